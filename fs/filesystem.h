@@ -128,8 +128,6 @@ class Filesystem {
   /// Lets go of everything in memory without writing.
   Task<void> abandon_mount();
 
-  class Keeper;
-
   Environment environment_;
   MountOptions options_;
   ondisk::SuperblockInfo superblock_;

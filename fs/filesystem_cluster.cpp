@@ -2,6 +2,7 @@
 #include <utility>
 
 #include "fs/filesystem.h"
+#include "fs/filesystem_keeper.h"
 #include "fs/space/quota_table.h"
 #include "fs/space/shared_totals.h"
 #include "fs/space/statfs_counters.h"
@@ -15,39 +16,8 @@ namespace {
 constexpr Duration kTotalsInterval = std::chrono::seconds(30);
 }  // namespace
 
-class Filesystem::Keeper final : public GlockKeeper {
- public:
-  explicit Keeper(Filesystem& filesystem) : fs_(filesystem) {}
-
-  Task<Result<>> write(Glock& glock) override {
-    if (!fs_.volume_.writable()) co_return fs_.volume_.withdrawn ? Result<>(fail(EIO)) : Result<>{};
-    if (glock.name() == kFreezeGlock) co_return co_await fs_.freezer_->giving_up();
-    if (glock.name() == kTotalsGlock) co_return co_await fs_.allocator_->totals().giving_up();
-    if (glock.name().type == GlockType::inode) {
-      // The data first: the commit that points to it waits for it anyhow.
-      if (InodeRef inode = fs_.inodes_->find(BlockNo(glock.name().number)))
-        CO_TRY_VOID(co_await fs_.data_->write_back(*inode));
-    }
-    co_return co_await fs_.journal_->sync(glock.blocks());
-  }
-
-  Task<void> forget(GlockName name) override {
-    if (name.type == GlockType::resource_group) fs_.glocks_.give_back_unneeded();
-    co_await fs_.allocator_->forget(name);
-  }
-
-  void iopen_wanted(BlockNo address) override { fs_.reclaimer_->wanted_by_another(address); }
-
-  void thaw_wanted() override { fs_.freezer_->thaw_wanted(); }
-
-  void glock_failed(const Error& error) override { fs_.volume_.withdraw(error); }
-
- private:
-  Filesystem& fs_;
-};
-
 Task<Result<>> Filesystem::join_cluster() {
-  keeper_ = std::make_unique<Keeper>(*this);
+  keeper_ = std::make_unique<FilesystemKeeper>(*this);
   glocks_.set_keeper(keeper_.get(), &cache_);
   cache_.set_shared(glocks_.clustered());
   if (!glocks_.clustered() || options_.spectator) co_return Result<>{};

@@ -3,7 +3,17 @@
 #include <algorithm>
 #include <utility>
 
+#include "fs/locks/mode_change.h"
+
 namespace corral {
+
+namespace {
+/// The strongest mode that `wanted` on another node leaves to one that has `has`.
+GlockMode mode_beside(GlockMode has, GlockMode wanted) {
+  if (compatible(has, wanted)) return has;
+  return wanted == GlockMode::shared && has == GlockMode::exclusive ? GlockMode::shared : GlockMode::unlocked;
+}
+}  // namespace
 
 void intrusive_ptr_add_ref(Glock* glock) {
   if (glock->references_++ != 0 || !glock->is_linked()) return;
@@ -33,63 +43,35 @@ void GlockHolder::release() {
 }
 
 Glock::Glock(GlockTable& table, GlockName name, GlockMode node_mode)
-    : table_(table), name_(name), blocks_(*this), node_mode_(node_mode), change_ended_(table.executor_) {}
+    : table_(table),
+      name_(name),
+      blocks_(*this),
+      use_(operations_of(name)),
+      node_mode_(node_mode),
+      change_ended_(table.executor_) {}
 
 std::string Glock::describe() const {
-  switch (name_.type) {
-    case GlockType::inode:
-      return fmt::format("inode {}", name_.number);
-    case GlockType::resource_group:
-      return fmt::format("resource group {}", name_.number);
-    default:
-      return fmt::format("glock {}/{}", static_cast<int>(name_.type), name_.number);
-  }
+  if (const char* noun = operations_of(name_).noun) return fmt::format("{} {}", noun, name_.number);
+  return fmt::format("glock {}/{}", static_cast<int>(name_.type), name_.number);
 }
 
 Time Glock::now() const {
   return table_.executor_.recent();
 }
 
-bool Glock::compatible_with_holders(GlockMode mode) const {
-  if (exclusive_ != 0) return false;
-  switch (mode) {
-    case GlockMode::shared:
-      return deferred_ == 0;
-    case GlockMode::deferred:
-      return shared_ == 0;
-    case GlockMode::exclusive:
-      return shared_ + deferred_ == 0;
-    case GlockMode::unlocked:
-      break;
-  }
-  CHECK_INVARIANT(false);
-  return false;
-}
-
 bool Glock::admit_now(GlockMode mode) {
-  if ((!queue_.empty() && !serving_) || !admits(mode) || !compatible_with_holders(mode)) return false;
-  count(mode, 1);
+  if ((!queue_.empty() && !serving_) || !admits(mode) || !use_.has_room_for(mode)) return false;
+  use_.enter(mode);
   return true;
 }
 
-void Glock::count(GlockMode mode, int change) {
-  std::uint32_t& counter = mode == GlockMode::shared ? shared_ : mode == GlockMode::deferred ? deferred_ : exclusive_;
-  counter += static_cast<std::uint32_t>(change);
-  if (change > 0) {
-    ++grants_;
-  } else if (table_.clustered() && !held_by_anyone()) {
-    idle_since_ = now();
-    if (mode == GlockMode::exclusive) changed_before_ = idle_since_;
-  }
-}
-
 void Glock::leave(GlockMode mode) {
-  count(mode, -1);
+  use_.leave(mode, now());
   advance();
 }
 
 void Glock::grant(Request& request) {
-  count(request.mode, 1);
+  use_.enter(request.mode);
   request.granted = true;
   table_.executor_.make_ready(request);
 }
@@ -98,7 +80,7 @@ void Glock::grant_in_order() {
   for (Waiter* next = queue_.first(); next != nullptr;) {
     auto& request = static_cast<Request&>(*next);
     next = WaitList::after(request);
-    if (admits(request.mode) && compatible_with_holders(request.mode))
+    if (admits(request.mode) && use_.has_room_for(request.mode))
       grant(request);
     else if (!serving_)
       return;
@@ -195,13 +177,13 @@ std::optional<GlockHolder> Glock::try_acquire(GlockMode mode) {
 std::optional<GlockHolder> Glock::try_join(GlockMode mode) {
   if (!held_by_anyone()) return try_acquire(mode);
   if (table_.refusing_ || !table_.lock_space_.was_certain() || changing_) return std::nullopt;
-  if (!covers(node_mode_, mode) || !compatible_with_holders(mode)) return std::nullopt;
-  count(mode, 1);
+  if (!covers(node_mode_, mode) || !use_.has_room_for(mode)) return std::nullopt;
+  use_.enter(mode);
   return GlockHolder(GlockRef(this), mode);
 }
 
 void Glock::set_value(const LockValue& value) {
-  CHECK_INVARIANT(exclusive_ != 0);
+  CHECK_INVARIANT(use_.is_held_exclusively());
   value_ = value;
 }
 
@@ -221,13 +203,13 @@ Task<Result<std::optional<GlockHolder>>> Glock::attempt(GlockMode mode, LockHow 
   if (table_.refusing_) co_return fail(EIO);
   if (admit_now(mode)) co_return GlockHolder(std::move(self), mode);
   const bool others_first =
-      !queue_.empty() || changing_ || demote_to_ || !compatible_with_holders(mode) || out_of_reach(mode);
+      !queue_.empty() || changing_ || demote_to_ || !use_.has_room_for(mode) || out_of_reach(mode);
   const bool by_way_of_unlocked = node_mode_ != GlockMode::unlocked && mode != GlockMode::exclusive;
   if (others_first || by_way_of_unlocked) co_return std::nullopt;
   // Aside, because the answer may take as long as the recovery of a dead node, and the process that asks may be killed
   // meanwhile.
-  const auto attempted = std::make_shared<Attempt>();
-  table_.changes_->spawn(carry_out(attempted, mode, how));
+  const auto attempted = std::make_shared<ModeChange::Attempt>();
+  table_.changes_->spawn(ModeChange::attempt(self, attempted, mode, how));
   while (!attempted->outcome) {
     if (table_.refusing_) co_return fail(EIO);
     if (Errand::is_called_off()) co_return fail(EINTR);
@@ -239,24 +221,6 @@ Task<Result<std::optional<GlockHolder>>> Glock::attempt(GlockMode mode, LockHow 
   co_return std::move(attempted->holder);
 }
 
-Task<void> Glock::carry_out(std::shared_ptr<Attempt> attempt, GlockMode mode, LockHow how) {
-  GlockRef self(this);
-  const LockAnswer answer = co_await ask_for(mode, how);
-  if (answer.outcome == LockOutcome::granted && !table_.refusing_) {
-    note_granted(mode, answer.value);
-    const bool still_wanted = attempt.use_count() > 1;
-    if (still_wanted) {
-      count(mode, 1);
-      attempt->holder = GlockHolder(self, mode);
-    }
-  } else if (answer.outcome == LockOutcome::withdrawn && !table_.refusing_) {
-    table_.keeper_->glock_failed(Error(EIO, describe() + ": the lock space is lost", ErrorKind::device));
-  }
-  attempt->outcome = answer.outcome;
-  change_ended_.notify_all();
-  advance();
-}
-
 void Glock::forget_if_unused() {
   if (!is_idle()) return;
   if (node_mode_ == table_.standing_mode_)
@@ -265,44 +229,34 @@ void Glock::forget_if_unused() {
     table_.note_idle(*this);
 }
 
-GlockTable::GlockTable(Executor& executor, LockSpace* lock_space)
-    : executor_(executor),
-      lock_space_(lock_space != nullptr ? *lock_space : alone_),
-      standing_mode_(lock_space_.standing_mode()),
-      changes_(std::make_unique<Scope>(executor)) {
-  lock_space_.set_client(this);
+void Glock::other_wants(GlockMode wanted) {
+  // While a change is under way the call may be about what it brings.
+  if (!changing_ && compatible(node_mode_, wanted)) return;
+  const GlockMode to = changing_ ? mode_beside(GlockMode::exclusive, wanted) : mode_beside(node_mode_, wanted);
+  if (!demote_to_ || covers(*demote_to_, to)) demote_to_ = to;
+  advance();
 }
 
-GlockTable::~GlockTable() {
-  lock_space_.set_client(nullptr);
-  changes_.reset();
-  idle_.clear();
-  unneeded_.clear();
-  for (const auto& [name, glock] : glocks_)
-    CHECK_INVARIANT(glock->is_idle());
+bool Glock::must_change() const {
+  if (changing_ || table_.refusing_) return false;
+  if (demote_to_) return !table_.settled_ && use_.next_demotion(node_mode_, *demote_to_).has_value();
+  return stuck() && use_.has_room_for(first_waiting().mode);
 }
 
-void GlockTable::set_keeper(GlockKeeper* keeper, BlockCache* cache) {
-  keeper_ = keeper;
-  cache_ = cache;
+bool Glock::stuck() const {
+  return contended() && !covers(node_mode_, first_waiting().mode);
 }
 
-GlockRef GlockTable::get(GlockType type, std::uint64_t number) {
-  GlockName name{type, number};
-  auto& glock = glocks_[name];
-  if (glock == nullptr) glock.reset(new Glock(*this, name, standing_mode_));
-  return GlockRef(glock.get());
+void Glock::advance() {
+  serve_queue();
+  if (running_ && !changing_ && stuck()) change_ended_.notify_all();
+  if (running_ || table_.changes_ == nullptr || !must_change()) return;
+  running_ = true;
+  table_.changes_->spawn(ModeChange::run(GlockRef(this)));
 }
 
-void GlockTable::abandon() {
-  lock_space_.set_client(nullptr);
-  changes_.reset();
-}
-
-void GlockTable::refuse() {
-  refusing_ = true;
-  for (const auto& [name, glock] : glocks_)
-    glock->refuse_all();
+Time Glock::kept_until() const {
+  return use_.kept_until(now(), table_.hand_over_, contended());
 }
 
 }  // namespace corral

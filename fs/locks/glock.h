@@ -9,8 +9,10 @@
 /// it was granted if it is in use, no later than its holders have gone; requests that come after the hold time wait
 /// until it was given up and granted anew. So neither the node's own requests nor other nodes starve. Coming down from
 /// exclusive, all that was changed under the glock is written to its place and no log entry of it is left alive, for
-/// another node will change it (GlockKeeper::write); coming down from shared, all that is cached under it is forgotten
-/// (GlockKeeper::forget, BlockCache::release).
+/// another node will change it (GlockOperations::write); coming down from shared, all that is cached under it is
+/// forgotten (GlockOperations::forget, BlockCache::release).
+///
+/// glock_use.h counts the holders, mode_change.h changes the node's mode, glock_operations.h has what differs by kind.
 ///
 /// Order, to be free of deadlock: directories before what they contain (two directories: an ancestor first, else by
 /// block number), inodes of one kind by block number, then resource groups by block number, then quota. A transaction
@@ -32,6 +34,7 @@
 #include "base/result.h"
 #include "base/sync.h"
 #include "base/task.h"
+#include "fs/locks/glock_use.h"
 #include "fs/locks/lock_space.h"
 #include "journal/block_cache.h"
 
@@ -57,6 +60,7 @@ class [[nodiscard]] GlockHolder {
 
  private:
   friend class Glock;
+  friend class ModeChange;
   GlockHolder(GlockRef glock, GlockMode mode) : glock_(std::move(glock)), mode_(mode) {}
   GlockRef glock_;
   GlockMode mode_ = GlockMode::shared;
@@ -82,10 +86,10 @@ class Glock : public boost::intrusive::list_base_hook<> {
   /// without holders here was given up, but for no holder. EIO and EINTR like acquire().
   Task<Result<std::optional<GlockHolder>>> attempt(GlockMode mode, LockHow how = LockHow::attempt);
 
-  bool held_by_anyone() const { return shared_ + deferred_ + exclusive_ != 0; }
+  bool held_by_anyone() const { return use_.is_held(); }
   bool contended() const { return !queue_.empty(); }
   /// When the node last got more of it.
-  Time granted_at() const { return granted_at_; }
+  Time granted_at() const { return use_.granted_at(); }
   /// The mode of this node as a whole.
   GlockMode node_mode() const { return node_mode_; }
   /// The value that goes with the glock's name on all nodes, as the last exclusive holder wrote it. To be read under
@@ -107,6 +111,7 @@ class Glock : public boost::intrusive::list_base_hook<> {
  private:
   friend class GlockTable;
   friend class GlockHolder;
+  friend class ModeChange;
   friend void intrusive_ptr_add_ref(Glock* glock);
   friend void intrusive_ptr_release(Glock* glock);
 
@@ -134,19 +139,13 @@ class Glock : public boost::intrusive::list_base_hook<> {
     Glock& glock_;
   };
 
-  static constexpr Duration kHoldToRead = std::chrono::milliseconds(2);
-  /// A reader that pauses no longer than this between two holds counts as still reading.
-  static constexpr Duration kBetweenReads = std::chrono::microseconds(300);
-
   Glock(GlockTable& table, GlockName name, GlockMode node_mode);
   bool is_idle() const { return references_ == 0 && blocks_.empty(); }
   void forget_if_unused();
-  bool compatible_with_holders(GlockMode mode) const;
   /// False while the node's mode does not allow it, or must be given up first.
   bool admits(GlockMode mode) const { return !changing_ && covers(node_mode_, mode) && (serving_ || !overdue()); }
   bool admit_now(GlockMode mode);
   void grant(Request& request);
-  void count(GlockMode mode, int change);
   void leave(GlockMode mode);
   void grant_in_order();
   /// Grants what can be; where nothing is waited for any more, what needs other nodes is refused.
@@ -157,12 +156,9 @@ class Glock : public boost::intrusive::list_base_hook<> {
   Time now() const;
 
   // The node's mode
-  /// True if holders keep it from coming down to `mode`. An iopen glock comes down to shared beside shared holders.
-  bool held_beyond(GlockMode mode) const;
   void other_wants(GlockMode wanted);
   /// How long other nodes wait for it, as it is used now.
   Time kept_until() const;
-  std::optional<GlockMode> next_demotion() const;
   bool must_change() const;
   /// True if the first request in the queue needs more than the node's mode: then no request can be granted.
   bool stuck() const;
@@ -170,43 +166,24 @@ class Glock : public boost::intrusive::list_base_hook<> {
   bool out_of_reach(GlockMode mode) const;
   /// Grants what can be, and has the node's mode changed where that is due.
   void advance();
-  Task<void> run_changes();
-  Task<void> change_once();
-  Task<LockAnswer> ask_for(GlockMode mode, LockHow how);
-  struct Attempt {
-    std::optional<LockOutcome> outcome;
-    GlockHolder holder;
-  };
-  Task<void> carry_out(std::shared_ptr<Attempt> attempt, GlockMode mode, LockHow how);
-  Task<void> promote(GlockMode mode);
-  Task<void> come_down(GlockMode to);
-  Task<void> demote(GlockMode to);
-  void note_granted(GlockMode mode, const LockValue& value);
-  void note_demoted(GlockMode mode);
 
   GlockTable& table_;
   GlockName name_;
   Blocks blocks_;
   std::uint32_t references_ = 0;
-  std::uint32_t shared_ = 0;
-  std::uint32_t deferred_ = 0;
-  std::uint32_t exclusive_ = 0;
+  GlockUse use_;
   WaitList queue_;
   bool unneeded_ = false;
 
   GlockMode node_mode_;
   bool changing_ = false;               ///< node_mode_ is on its way to another: no request is granted
-  bool running_ = false;                ///< run_changes() is at work
+  bool running_ = false;                ///< ModeChange::run() is at work
   std::optional<GlockMode> asked_for_;  ///< of the lock space, which may take its time
   bool invalidating_ = false;           ///< the upper layer is forgetting
   bool serving_ = false;                ///< serve_while_invalidating() was called
   bool exclusive_wanted_ = false;       ///< since the node gave the glock up last
   bool exclusive_expected_ = false;     ///< was wanted before that
-  std::uint32_t grants_ = 0;            ///< counted, to notice them
   std::optional<GlockMode> demote_to_;  ///< what others leave to this node
-  Time granted_at_{};
-  Time idle_since_{};      ///< when the last holder went
-  Time changed_before_{};  ///< when the last exclusive holder went
   LockValue value_{};
   Signal change_ended_;  ///< or need not wait for the hold time any more
 };
@@ -218,25 +195,6 @@ struct GlockCounters {
   std::uint64_t promotes = 0;   ///< asked of the lock space
   std::uint64_t demotes = 0;    ///< brought down
   std::uint64_t callbacks = 0;  ///< wanted by other nodes
-};
-
-/// What hangs on glocks beyond the cached blocks; implemented by Filesystem.
-class GlockKeeper {
- public:
-  virtual ~GlockKeeper() = default;
-  /// Writes all that was changed under the glock, which has no exclusive holder, to its place on the disk, stably, so
-  /// that no replay of this node's journal would touch it. Under the freeze glock everything is changed; it is written
-  /// whenever that is given up, from whatever mode, and the journal ends as that of a frozen volume. So it is with what
-  /// was counted under the totals glock, which goes to the file statfs.
-  virtual Task<Result<>> write(Glock& glock) = 0;
-  /// Forgets all that was derived from what the glock protects, except cached blocks.
-  virtual Task<void> forget(GlockName name) = 0;
-  /// Another node wants to free an inode and asks whether this one still has it in memory.
-  virtual void iopen_wanted(BlockNo inode) = 0;
-  /// Another node wants the volume to be thawed.
-  virtual void thaw_wanted() = 0;
-  /// A glock cannot be brought down, or the lock space is lost: nothing may be written any more.
-  virtual void glock_failed(const Error& error) = 0;
 };
 
 /// All glocks of a mount. A glock lives while it has references, blocks are cached under it, or the node has a lock
@@ -286,12 +244,6 @@ class GlockTable final : public LockClient {
   void set_idle_limit_bytes(std::uint64_t limit_bytes) { idle_limit_bytes_ = limit_bytes; }
   const GlockCounters& counters() const { return counters_; }
 
-  /// A node that changes what a glock protects keeps it for so long that handing it over costs little beside. Where
-  /// disk and network are equally fast for all nodes, each gets as much of it.
-  Duration hold_to_change() const;
-  /// A node that pauses no longer than this between two changes counts as still changing. To wait for much longer than
-  /// the handing over takes would not pay.
-  Duration between_changes() const;
   /// Glocks that are waited for, with holders and the node's modes, a line each: for an operator who looks into a hang.
   std::vector<std::string> waiting() const;
 
@@ -305,6 +257,7 @@ class GlockTable final : public LockClient {
 
  private:
   friend class Glock;
+  friend class ModeChange;
   friend void intrusive_ptr_add_ref(Glock* glock);
   friend void intrusive_ptr_release(Glock* glock);
   struct Hash {
@@ -328,7 +281,7 @@ class GlockTable final : public LockClient {
   Idle unneeded_;
   std::uint64_t idle_limit_bytes_ = 64u << 20;
   std::uint64_t invalidations_ = 0;
-  Duration handing_over_{};  ///< what it took lately to write what had been changed, and to tell the others
+  HandOverTime hand_over_;
   GlockCounters counters_;
   bool refusing_ = false;
   bool settled_ = false;

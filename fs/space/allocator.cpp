@@ -77,12 +77,13 @@ void Allocator::note_commit() {
   if (impl_->volume.options.discard) impl_->groups.settle_all();
 }
 
-Task<void> Allocator::forget(GlockName glock) {
-  const BlockNo number(glock.number);
-  if (glock.type == GlockType::resource_group) impl_->groups.forget(number);
-  if (glock.type != GlockType::inode) co_return;
-  impl_->quota.forget_records(number);
-  if (!impl_->groups.forget_index(number)) co_return;
+void Allocator::forget_group(BlockNo header) {
+  impl_->groups.forget(header);
+}
+
+Task<void> Allocator::forget_system_file(BlockNo inode) {
+  impl_->quota.forget_records(inode);
+  if (!impl_->groups.forget_index(inode)) co_return;
   impl_->work.set();
   // Where it fails, so does whatever needs what lies beyond; then there is something to say.
   static_cast<void>(co_await impl_->volume.device.refresh_size());

@@ -148,9 +148,10 @@ class Allocator {
   Task<void> close();
 
   /// The glock, which has no holders, is given up to another node: what is known of what it protects is forgotten.
-  /// Before the resource index is given up the device's size is looked at anew: the other node may be about to make the
-  /// volume larger, and this node must be able to follow what then points there.
-  Task<void> forget(GlockName glock);
+  void forget_group(BlockNo header);
+  /// The same of an inode's glock. Before the resource index is given up the device's size is looked at anew: the other
+  /// node may be about to make the volume larger, and this node must be able to follow what then points there.
+  Task<void> forget_system_file(BlockNo inode);
   /// A commit of the journal is stable: with -o discard, what it freed is discarded now.
   void note_commit();
   /// Lets go of what was read and is not in use, to give memory back.

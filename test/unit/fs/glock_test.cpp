@@ -41,10 +41,14 @@ class SlowLockSpace final : public LockSpace {
 
 class IdleKeeper final : public GlockKeeper {
  public:
-  Task<Result<>> write(Glock&) override { co_return Result<>{}; }
-  Task<void> forget(GlockName) override { co_return; }
-  void iopen_wanted(BlockNo) override {}
-  void thaw_wanted() override {}
+  Task<Result<>> write_blocks(Glock&) override { co_return Result<>{}; }
+  Task<Result<>> write_inode(Glock&) override { co_return Result<>{}; }
+  Task<Result<>> write_everything(Glock&) override { co_return Result<>{}; }
+  Task<Result<>> write_totals(Glock&) override { co_return Result<>{}; }
+  Task<void> forget_inode(GlockName) override { co_return; }
+  Task<void> forget_group(GlockName) override { co_return; }
+  void iopen_wanted(GlockName) override {}
+  void thaw_wanted(GlockName) override {}
   void glock_failed(const Error& error) override { FAIL(error.describe()); }
 };
 

@@ -1,0 +1,31 @@
+/// What a mounted filesystem does when one of its glocks comes down, or another node wants it.
+/// fs/locks/glock_operations.h says which of these belongs to which glock.
+#pragma once
+
+#include "fs/locks/glock_operations.h"
+
+namespace corral {
+
+class Filesystem;
+
+class FilesystemKeeper final : public GlockKeeper {
+ public:
+  explicit FilesystemKeeper(Filesystem& filesystem) : fs_(filesystem) {}
+
+  Task<Result<>> write_blocks(Glock& glock) override;
+  Task<Result<>> write_inode(Glock& glock) override;
+  Task<Result<>> write_everything(Glock& glock) override;
+  Task<Result<>> write_totals(Glock& glock) override;
+  Task<void> forget_inode(GlockName name) override;
+  Task<void> forget_group(GlockName name) override;
+  void iopen_wanted(GlockName name) override;
+  void thaw_wanted(GlockName name) override;
+  void glock_failed(const Error& error) override;
+
+ private:
+  Result<> nothing_written() const;
+
+  Filesystem& fs_;
+};
+
+}  // namespace corral

@@ -1,0 +1,154 @@
+#include "fs/locks/mode_change.h"
+
+#include <algorithm>
+
+namespace corral {
+
+Task<void> ModeChange::run(GlockRef glock) {
+  ModeChange change(*glock);
+  co_await change.table_.executor_.yield();  // the caller of Glock::advance() is in the middle of something
+  while (glock->must_change()) {
+    co_await change.change_once();
+    glock->serve_queue();
+    // The next change may have to wait for other nodes, and those for what an attempt's caller holds.
+    glock->change_ended_.notify_all();
+  }
+  glock->running_ = false;
+  glock->change_ended_.notify_all();
+}
+
+Task<void> ModeChange::attempt(GlockRef glock, std::shared_ptr<Attempt> attempt, GlockMode mode, LockHow how) {
+  ModeChange change(*glock);
+  const LockAnswer answer = co_await change.ask_for(mode, how);
+  if (answer.outcome == LockOutcome::granted && !change.table_.refusing_) {
+    change.note_granted(mode, answer.value);
+    const bool still_wanted = attempt.use_count() > 1;
+    if (still_wanted) {
+      glock->use_.enter(mode);
+      attempt->holder = GlockHolder(glock, mode);
+    }
+  } else if (answer.outcome == LockOutcome::withdrawn && !change.table_.refusing_) {
+    change.lock_space_lost();
+  }
+  attempt->outcome = answer.outcome;
+  glock->change_ended_.notify_all();
+  glock->advance();
+}
+
+Task<void> ModeChange::change_once() {
+  if (!glock_.demote_to_) {
+    co_return co_await promote(glock_.first_waiting().mode);
+  }
+  // The hold time is for requests that the present mode serves. Where the queue is stuck there are none.
+  if (!glock_.stuck() && !glock_.overdue()) {
+    // Looks again before its end: a user that has paused since counts as done.
+    co_await glock_.change_ended_.wait_until(std::min(glock_.kept_until(), glock_.now() + GlockUse::kBetweenReads));
+    co_return;
+  }
+  // The wait may have changed what is held.
+  if (const std::optional<GlockMode> to = glock_.use_.next_demotion(glock_.node_mode_, *glock_.demote_to_))
+    co_await come_down(*to);
+}
+
+/// Has the upper layer forget, then comes down; or does nothing, to be tried again, if requests were let in meanwhile:
+/// what they were answered may be remembered.
+Task<void> ModeChange::come_down(GlockMode to) {
+  if (table_.on_invalidate && operations_.known_to_kernel && !covers(to, glock_.node_mode_)) {
+    const std::uint32_t entries_before = glock_.use_.entries();
+    ++table_.invalidations_;
+    glock_.invalidating_ = true;
+    co_await table_.on_invalidate(glock_, to);
+    glock_.invalidating_ = glock_.serving_ = false;
+    if (glock_.use_.entries() != entries_before || glock_.held_by_anyone()) co_return;
+  }
+  co_await demote(to);
+}
+
+/// For more than the node has.
+Task<LockAnswer> ModeChange::ask_for(GlockMode mode, LockHow how) {
+  glock_.changing_ = true;
+  // Nothing should be there. It would be of a time when others had the lock.
+  if (glock_.node_mode_ == GlockMode::unlocked && !glock_.blocks_.empty())
+    co_await table_.cache_->release(glock_.blocks_);
+  LockAnswer answer = co_await table_.lock_space_.change(glock_.name_, glock_.node_mode_, mode, how, {});
+  glock_.changing_ = false;
+  co_return answer;
+}
+
+Task<void> ModeChange::promote(GlockMode mode) {
+  // Nothing but exclusive can be had on top of another mode.
+  if (glock_.node_mode_ != GlockMode::unlocked && mode != GlockMode::exclusive) {
+    co_return co_await come_down(GlockMode::unlocked);
+  }
+  ++table_.counters_.promotes;
+  // A process that looks for a name before it creates it would else wait for the other nodes twice.
+  const bool more_expected = glock_.exclusive_expected_ && mode == GlockMode::shared && operations_.expects_changes;
+  const GlockMode asked = more_expected ? GlockMode::exclusive : mode;
+  glock_.asked_for_ = mode;
+  const LockAnswer answer = co_await ask_for(asked, LockHow::wait);
+  glock_.asked_for_.reset();
+  switch (answer.outcome) {
+    case LockOutcome::granted:
+      note_granted(asked, answer.value);
+      if (more_expected) glock_.use_.expect_change();
+      co_return;
+    case LockOutcome::denied:
+      co_return co_await come_down(GlockMode::unlocked);
+    case LockOutcome::withdrawn:
+      lock_space_lost();
+  }
+}
+
+void ModeChange::note_granted(GlockMode mode, const LockValue& value) {
+  glock_.node_mode_ = mode;
+  glock_.value_ = value;
+  glock_.use_.granted(glock_.now());
+}
+
+/// Comes down, whether others want it or not.
+Task<void> ModeChange::demote(GlockMode to) {
+  CHECK_INVARIANT(!glock_.use_.is_held_beyond(to));
+  if (covers(to, glock_.node_mode_)) co_return note_demoted(glock_.node_mode_);
+  glock_.changing_ = true;
+  const Time begun = glock_.now();
+  const bool must_write =
+      operations_.changed_together ? to == GlockMode::unlocked : glock_.node_mode_ == GlockMode::exclusive;
+  if (must_write) {
+    Result<> written = co_await (table_.keeper_->*operations_.write)(glock_);
+    if (!written && !table_.refusing_) table_.keeper_->glock_failed(written.error().within(glock_.describe()));
+  }
+  if (to == GlockMode::unlocked && !table_.refusing_) {
+    if (operations_.forget != nullptr) co_await (table_.keeper_->*operations_.forget)(glock_.name_);
+    co_await table_.cache_->release(glock_.blocks_);
+  }
+  if (table_.refusing_) {
+    glock_.changing_ = false;  // what could not be written must not be seen by others: the lock stays
+    co_return;
+  }
+  ++table_.counters_.demotes;
+  const LockAnswer answer =
+      co_await table_.lock_space_.change(glock_.name_, glock_.node_mode_, to, LockHow::wait, glock_.value_);
+  glock_.changing_ = false;
+  if (answer.outcome == LockOutcome::withdrawn) {
+    lock_space_lost();
+    co_return;
+  }
+  if (must_write && !operations_.changed_together) table_.hand_over_.add(glock_.now() - begun);
+  note_demoted(to);
+}
+
+void ModeChange::note_demoted(GlockMode mode) {
+  glock_.node_mode_ = mode;
+  // What is kept says nothing about what it will be asked for next.
+  if (mode == GlockMode::unlocked) {
+    glock_.exclusive_expected_ = glock_.exclusive_wanted_;
+    glock_.exclusive_wanted_ = glock_.contended() && glock_.first_waiting().mode == GlockMode::exclusive;
+  }
+  if (glock_.demote_to_ && covers(*glock_.demote_to_, mode)) glock_.demote_to_.reset();
+}
+
+void ModeChange::lock_space_lost() {
+  table_.keeper_->glock_failed(Error(EIO, glock_.describe() + ": the lock space is lost", ErrorKind::device));
+}
+
+}  // namespace corral
