@@ -3,6 +3,7 @@
 #include <cstdlib>
 
 #include "fs/file_maps.h"
+#include "fs/filesystem_keeper.h"
 #include "fs/space/quota_table.h"
 #include "fs/space/shared_totals.h"
 #include "fs/space/statfs_counters.h"
@@ -25,16 +26,15 @@ Filesystem::Filesystem(Environment environment, MountOptions options, ondisk::Su
     : environment_(std::move(environment)),
       options_(std::move(options)),
       superblock_(std::move(superblock)),
-      geometry_(superblock_.geometry),
       device_(environment_.executor, environment_.device),
-      cache_(environment_.executor, device_, geometry_, options_.metadata_bytes()),
+      cache_(environment_.executor, device_, superblock_.geometry, options_.metadata_bytes()),
       glocks_(environment_.executor, environment_.lock_space),
       volume_{.executor = environment_.executor,
               .clock = environment_.executor.clock(),
               .device = device_,
               .log = Logger(environment_.log, fsid(superblock_, options_, environment_.journal)),
               .options = options_,
-              .geometry = geometry_,
+              .geometry = superblock_.geometry,
               .cache = cache_,
               .glocks = glocks_,
               .random = Random(environment_.random_seed),
@@ -42,8 +42,7 @@ Filesystem::Filesystem(Environment environment, MountOptions options, ondisk::Su
               .on_withdraw = {}},
       operations_(*this),
       maps_(std::make_unique<FileMaps>(*this)),
-      unmounting_(environment_.executor),
-      background_(std::make_unique<Scope>(environment_.executor)) {
+      upkeep_(std::make_unique<Upkeep>(*this, environment_.journal)) {
   glocks_.set_idle_limit_bytes(options_.metadata_bytes() / 2);
   rename_glock_ = glocks_.get(GlockType::nondisk, kRenameGlock);
   volume_.on_withdraw = [this](const Error& reason) { withdrawn(reason); };
@@ -68,7 +67,7 @@ Filesystem::~Filesystem() {
   maps_->abandon();
   freezer_.reset();
   ahead_.reset();
-  background_.reset();
+  upkeep_.reset();
   reclaimer_.reset();
   data_.reset();
   journal_.reset();
@@ -103,8 +102,8 @@ Task<Result<std::unique_ptr<Filesystem>>> Filesystem::mount(Environment environm
 
 Task<Result<>> Filesystem::open() {
   CO_TRY_VOID(co_await join_cluster());
-  CO_TRY_VOID(co_await replay_journals());
-  if (!options_.read_only && !options_.spectator) open_journal();
+  CO_TRY(const Replayed replayed, co_await replay_journals());
+  if (!options_.read_only && !options_.spectator) open_journal(*replayed.own);
   CO_TRY(Allocator::SystemFiles files, co_await open_system_files());
   CO_TRY_VOID(co_await allocator_->open(std::move(files)));
   CO_TRY(root_, inodes_->get(root(), superblock_.root_dir.formal_ino));
@@ -116,20 +115,27 @@ Task<Result<>> Filesystem::open() {
     allocator_->on_unlinked_found = [this](std::span<const BlockNo> found) { reclaimer_->found(found); };
     CO_TRY(const GlockHolder changing, co_await freezer_->enter());
     CO_TRY_VOID(co_await journal_->show_use());
-    // What nodes that died had open must not wait until its resource group happens to be used.
-    if (work_left_) {
-      co_await take_over_totals();
-      reclaim_orphans();
-    }
-    if (glocks_.clustered()) background_->spawn(keep_totals());
+    co_await upkeep_->begin(replayed.work_left);
   }
   co_return Result<>{};
 }
 
-Task<Result<>> Filesystem::replay_journals() {
+Task<Result<>> Filesystem::join_cluster() {
+  keeper_ = std::make_unique<FilesystemKeeper>(*this);
+  glocks_.set_keeper(keeper_.get(), &cache_);
+  cache_.set_shared(glocks_.clustered());
+  if (!glocks_.clustered() || options_.spectator) co_return Result<>{};
+  // Held for as long as the journal is this node's: the next node to get the glock replays the journal first.
+  GlockRef glock = glocks_.get(GlockType::journal, environment_.journal.value);
+  CO_TRY(journal_glock_, co_await glock->acquire(GlockMode::exclusive));
+  co_return Result<>{};
+}
+
+Task<Result<Filesystem::Replayed>> Filesystem::replay_journals() {
+  Replayed replayed;
   // In a cluster all journals were replayed before the mount. At most this node's own says that dead nodes left work,
   // and a mount that writes nothing leaves that to the next one.
-  if (options_.spectator || (options_.read_only && !environment_.first_mounter)) co_return Result<>{};
+  if (options_.spectator || (options_.read_only && !environment_.first_mounter)) co_return replayed;
   CO_TRY(VolumeReader reader, co_await VolumeReader::open(environment_.device));
   OfflineReplayOptions how;
   how.dry_run = environment_.device.geometry().read_only;
@@ -144,28 +150,27 @@ Task<Result<>> Filesystem::replay_journals() {
                      "spectator to look at the volume as it is",
                      replay.journal.id.value);
     }
-    work_left_ |= replay.report.replayed || replay.report.head.has_work_left();
-    if (replay.journal.id == environment_.journal) own_journal_ = std::move(replay);
+    replayed.work_left |= replay.report.replayed || replay.report.head.has_work_left();
+    if (replay.journal.id == environment_.journal) replayed.own = std::move(replay);
   }
-  if (!own_journal_) co_return fail_corrupt("the volume has no journal{}", environment_.journal.value);
+  if (!replayed.own) co_return fail_corrupt("the volume has no journal{}", environment_.journal.value);
   // A mount that writes moves the totals along itself.
-  if (environment_.first_mounter && options_.read_only && work_left_)
-    co_return co_await settle_totals(environment_.executor, reader, volume_.log);
-  co_return Result<>{};
+  if (environment_.first_mounter && options_.read_only && replayed.work_left)
+    CO_TRY_VOID(co_await settle_totals(environment_.executor, reader, volume_.log));
+  co_return replayed;
 }
 
-void Filesystem::open_journal() {
+void Filesystem::open_journal(const OfflineReplay& own) {
   Journal::Options options;
   options.id = environment_.journal;
-  options.inode = own_journal_->journal.inode;
-  options.head_block = own_journal_->report.next_block;
-  options.next_sequence = own_journal_->report.next_sequence;
+  options.inode = own.journal.inode;
+  options.head_block = own.report.next_block;
+  options.next_sequence = own.report.next_sequence;
   options.commit_interval = options_.commit_interval;
   options.header_extras = [this] { return allocator_->header_extras(); };
   options.on_failure = [this](const Error& error) { volume_.withdraw(error); };
   options.on_commit = [this] { allocator_->note_commit(); };
-  journal_ = std::make_unique<Journal>(environment_.executor, cache_, own_journal_->journal.map, std::move(options),
-                                       volume_.log);
+  journal_ = std::make_unique<Journal>(environment_.executor, cache_, own.journal.map, std::move(options), volume_.log);
   journal_->start();
   volume_.journal = journal_.get();
 }
@@ -216,18 +221,11 @@ Task<Result<Filesystem::FoundDinode>> Filesystem::find_dinode(BlockNo address, o
   co_return FoundDinode{std::move(holder), std::move(block)};
 }
 
-void Filesystem::reclaim_orphans() {
-  if (journal_ == nullptr) return;
-  totals_left_ = true;
-  background_->spawn(reclaimer_->sweep());
-}
-
 Task<void> Filesystem::reclaim_everything() {
-  unmounting_.set();
-  if (freezer_->frozen() && (reclaimer_->busy() || !inodes_->unlinked_inodes().empty() || totals_left_))
+  if (freezer_->frozen() && (reclaimer_->busy() || !inodes_->unlinked_inodes().empty() || upkeep_->totals_left()))
     volume_.log.warning(
         "there are inodes without links to be freed, but the volume is frozen: unmounting waits until it is thawed");
-  co_await background_->join();
+  co_await upkeep_->end();
   co_await reclaimer_->reclaim_everything();
 }
 
@@ -254,7 +252,7 @@ Task<Result<>> Filesystem::write_everything() {
     CO_TRY_VOID(co_await data_->write_back_all());
     CO_TRY_VOID(unless_unreachable(co_await allocator_->quota().sync()));
     CO_TRY_VOID(unless_unreachable(co_await allocator_->statfs().sync()));
-    if (std::exchange(totals_left_, false)) co_await take_over_totals();
+    co_await upkeep_->take_over_totals();
   }
   co_await reclaimer_->finished();
   co_await glocks_.settle();
@@ -265,7 +263,7 @@ Task<Result<>> Filesystem::write_everything() {
 Task<Result<>> Filesystem::come_to_rest() {
   if (journal_->frozen()) co_return Result<>{};
   CO_TRY_VOID(co_await write_what_is_waiting());
-  if (std::exchange(totals_left_, false)) co_await take_over_totals();
+  co_await upkeep_->take_over_totals();
   co_return co_await journal_->freeze();
 }
 
@@ -296,8 +294,7 @@ Task<void> Filesystem::abandon_mount() {
   glocks_.refuse();
   glocks_.abandon();
   freezer_->abandon();
-  unmounting_.set();
-  co_await background_->join();
+  co_await upkeep_->end();
   co_await reclaimer_->finished();
   for (const InodeRef& inode : inodes_->dirty_inodes())
     co_await data_->discard(*inode);

@@ -24,6 +24,7 @@
 #include "fs/operations.h"
 #include "fs/reclaimer.h"
 #include "fs/space/allocator.h"
+#include "fs/upkeep.h"
 #include "fs/volume.h"
 #include "offline/journals.h"
 #include "ondisk/validate.h"
@@ -87,38 +88,27 @@ class Filesystem {
   InodesAhead& ahead() { return *ahead_; }
   FileMaps& maps() { return *maps_; }
   Reclaimer& reclaimer() { return *reclaimer_; }
+  Upkeep& upkeep() { return *upkeep_; }
   GlockTable& glocks() { return glocks_; }
   /// One of the volume's own files or directories; a corrupt error if it is missing.
   Task<Result<InodeRef>> system_inode(InodeRef directory, std::string name);
   /// Keeps the shape of the directory tree still while a directory moves to another parent.
   Glock& rename_glock() { return *rename_glock_; }
 
-  /// The journal of a dead node was replayed on the disk, and the lock space still withholds that node's locks from all
-  /// others. Forgets cached copies of what was replayed, then frees in the background what the dead node had open.
-  void journal_recovered(const ReplayReport& report);
-  /// Frees in the background the unlinked inodes that no node has open, and moves along what dead nodes had counted.
-  void reclaim_orphans();
-  /// There is a new view, and messages sent shortly before may be lost (Reclaimer::view_changed()).
-  void view_changed();
-
   bool in_group(const Caller& caller, std::uint32_t gid) const;
-
-  /// False if the root directory is still another node's after some seconds: one that died, and waits to be recovered.
-  Task<bool> root_is_to_be_had();
 
  private:
   Filesystem(Environment environment, MountOptions options, ondisk::SuperblockInfo superblock);
   Task<Result<>> open();
   Task<Result<>> join_cluster();
-  Task<Result<>> replay_journals();
-  Result<> forget_replayed(const ReplayReport& report);
-  Task<void> keep_totals();
-  Task<void> take_over_totals();
-  Task<Result<>> take_over_totals_of_others();
+  struct Replayed {
+    std::optional<OfflineReplay> own;  ///< none on a mount that writes nothing
+    bool work_left = false;            ///< by nodes that died, or whose journals were left frozen
+  };
+  Task<Result<Replayed>> replay_journals();
   Task<Result<Allocator::SystemFiles>> open_system_files();
-  void open_journal();
+  void open_journal(const OfflineReplay& own);
   void withdrawn(const Error& reason);
-  Task<void> correct_root();
   Task<void> reclaim_everything();
   /// Everything is written, in its place, and the journal ends as that of a frozen volume.
   Task<Result<>> come_to_rest();
@@ -131,7 +121,6 @@ class Filesystem {
   Environment environment_;
   MountOptions options_;
   ondisk::SuperblockInfo superblock_;
-  ondisk::Geometry geometry_;
   FlushSaver device_;
   BlockCache cache_;
   GlockTable glocks_;
@@ -139,9 +128,6 @@ class Filesystem {
   GlockHolder journal_glock_;
   GlockRef rename_glock_;
   Volume volume_;
-  std::optional<OfflineReplay> own_journal_;
-  bool work_left_ = false;    ///< by nodes that died, or whose journals were left frozen
-  bool totals_left_ = false;  ///< by nodes that died, in their statfs_change files
   std::unique_ptr<Journal> journal_;
   std::unique_ptr<InodeTable> inodes_;
   std::unique_ptr<Allocator> allocator_;
@@ -155,9 +141,7 @@ class Filesystem {
   Operations operations_;
   std::unique_ptr<FileMaps> maps_;
   InodeRef root_;
-  bool root_shown_as_it_was_ = false;  ///< while a dead node has it
-  Event unmounting_;
-  std::unique_ptr<Scope> background_;
+  std::unique_ptr<Upkeep> upkeep_;
 };
 
 }  // namespace corral

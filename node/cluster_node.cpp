@@ -115,7 +115,7 @@ void ClusterNode::view_installed(const cluster::ViewInstalled& event) {
   View view = event.view;
   view.unrecovered.assign(life_.unrecovered.begin(), life_.unrecovered.end());
   life_.lock_manager->enter_view(view);
-  if (Filesystem* mounted = recovery_.filesystem()) mounted->view_changed();
+  if (Filesystem* mounted = recovery_.filesystem()) mounted->upkeep().view_changed();
   if (!std::exchange(fencing_kept_, true)) work_->spawn(depend_on(fencing_.maintain()));
   if (event.first) {
     work_->spawn(depend_on(recovery_.replay_all()));

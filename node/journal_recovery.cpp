@@ -18,7 +18,7 @@ JournalRecovery::JournalRecovery(NodeLife& life, NodeEvents& events, Device& vol
 
 void JournalRecovery::set_filesystem(Filesystem& filesystem) {
   filesystem_ = &filesystem;
-  if (std::exchange(orphans_left_, false)) filesystem_->reclaim_orphans();
+  if (std::exchange(orphans_left_, false)) filesystem_->upkeep().reclaim_orphans();
 }
 
 Task<void> JournalRecovery::take_filesystem_away() {
@@ -109,7 +109,7 @@ Task<Result<ReplayReport>> JournalRecovery::replay_for_filesystem(Member dead) {
   const bool mounted = pass && filesystem_ != nullptr;
   CO_TRY(ReplayReport report, co_await replay(dead, !mounted));
   if (pass && filesystem_ != nullptr)
-    filesystem_->journal_recovered(report);
+    filesystem_->upkeep().journal_recovered(report);
   else
     orphans_left_ = true;
   co_return report;

@@ -1,0 +1,126 @@
+#include "fs/upkeep.h"
+
+#include <utility>
+
+#include "fs/filesystem.h"
+#include "fs/space/quota_table.h"
+#include "fs/space/shared_totals.h"
+#include "fs/space/statfs_counters.h"
+#include "fs/system_inode.h"
+
+namespace corral {
+
+namespace {
+/// What this node has counted is added to the volume's totals at this interval, even if no node asks (GFS2's
+/// statfs_quantum, quota_quantum).
+constexpr Duration kTotalsInterval = std::chrono::seconds(30);
+}  // namespace
+
+Upkeep::Upkeep(Filesystem& filesystem, JournalId own_journal)
+    : fs_(filesystem),
+      own_journal_(own_journal),
+      ending_(filesystem.volume().executor),
+      background_(filesystem.volume().executor) {}
+
+Task<void> Upkeep::begin(bool work_left) {
+  // What nodes that died had open must not wait until its resource group happens to be used.
+  if (work_left) {
+    totals_left_ = true;
+    co_await take_over_totals();
+    reclaim_orphans();
+  }
+  if (fs_.glocks().clustered()) background_.spawn(keep_totals());
+}
+
+Task<void> Upkeep::end() {
+  ending_.set();
+  co_await background_.join();
+}
+
+void Upkeep::journal_recovered(const ReplayReport& report) {
+  if (Result<> forgotten = forget_replayed(report); !forgotten) return fs_.volume().withdraw(forgotten.error());
+  if (fs_.volume().writable()) reclaim_orphans();
+}
+
+/// What the dead node had changed, it had locked: nothing of it can be cached here but leftovers.
+Result<> Upkeep::forget_replayed(const ReplayReport& report) {
+  for (const LoggedBlock& block : report.plan.blocks) {
+    if (block.fate != LoggedBlock::Fate::write || fs_.volume().cache.forget_clean(block.place)) continue;
+    return fail_corrupt(
+        "block {} was changed by a node that had died and by this one at the same time; unmount and "
+        "run fsck",
+        block.place.value);
+  }
+  return {};
+}
+
+Task<void> Upkeep::keep_totals() {
+  while (!co_await ending_.wait_until(fs_.volume().executor.now() + kTotalsInterval)) {
+    if (!fs_.volume().writable()) co_return;
+    const auto changing = fs_.volume().try_change();
+    if (!changing) continue;
+    // A failure is the journal's, which has reported it, or lack of space, which passes.
+    static_cast<void>(co_await fs_.allocator().quota().sync());
+    static_cast<void>(co_await fs_.allocator().statfs().sync());
+    co_await take_over_totals();
+    co_await fs_.reclaimer().look_again();
+  }
+}
+
+Task<void> Upkeep::take_over_totals() {
+  if (!std::exchange(totals_left_, false)) co_return;
+  Result<> done = co_await take_over_totals_of_others();
+  // The totals are only a figure for df. What is wrong with the journal or the device, these have reported.
+  if (!done && !fs_.volume().withdrawn && !is_left_to_others(done.error()))
+    fs_.volume().log.warning("cannot add up what other nodes have counted: {}", done.error().describe());
+}
+
+/// A node holds its statfs_change file for as long as it is mounted, and when it is dead the file's glock is withheld
+/// until its journal was replayed. So a file whose glock can be had at once is in use by no node, and what stands in it
+/// was left by a node that died.
+Task<Result<>> Upkeep::take_over_totals_of_others() {
+  CO_TRY(InodeRef master,
+         fs_.inodes().get(BlockNo(fs_.superblock().master_dir.addr), fs_.superblock().master_dir.formal_ino));
+  CO_TRY(InodeRef per_node, co_await fs_.system_inode(master, "per_node"));
+  CO_TRY(LockedInode directory, co_await fs_.inodes().lock(per_node, GlockMode::shared));
+  for (JournalId id(0);; id = JournalId(id.value + 1)) {
+    if (id == own_journal_) continue;
+    auto entry = co_await fs_.directories().lookup(directory, fmt::format("statfs_change{}", id.value));
+    if (!entry && entry.error().code() == ENOENT) co_return Result<>{};
+    CO_TRY_VOID(entry);
+    CO_TRY(InodeRef file, fs_.inodes().get(entry->address, entry->formal_number));
+    CO_TRY(std::optional<GlockHolder> holder, co_await file->glock().attempt(GlockMode::exclusive));
+    if (!holder) continue;
+    CO_TRY(LockedInode left, co_await fs_.inodes().read(file, *std::move(holder)));
+    CO_TRY_VOID(co_await fs_.allocator().statfs().take_over(left, id));
+  }
+}
+
+void Upkeep::view_changed() {
+  if (fs_.reclaimer().view_changed()) background_.spawn(fs_.reclaimer().look_again());
+}
+
+Task<bool> Upkeep::root_is_to_be_had() {
+  const InodeRef root = fs_.inodes().find(fs_.root());
+  if (co_await is_to_be_had(fs_.volume().executor, root->glock())) co_return true;
+  if (!std::exchange(root_shown_as_it_was_, true)) background_.spawn(correct_root());
+  co_return false;
+}
+
+/// When the root is to be had again the kernel is to forget what it was told, as if another node wanted the glock.
+Task<void> Upkeep::correct_root() {
+  const InodeRef root = fs_.inodes().find(fs_.root());
+  {
+    [[maybe_unused]] const auto holder = co_await root->glock().acquire(GlockMode::shared);
+  }
+  root_shown_as_it_was_ = false;
+  fs_.glocks().blocked(root->glock().name(), GlockMode::exclusive);
+}
+
+void Upkeep::reclaim_orphans() {
+  if (fs_.journal() == nullptr) return;
+  totals_left_ = true;
+  background_.spawn(fs_.reclaimer().sweep());
+}
+
+}  // namespace corral
