@@ -18,4 +18,9 @@ Task<Result<>> Device::refresh_size() {
   co_return Result<>{};
 }
 
+Task<Result<>> Device::carry(Transfer transfer) {
+  if (transfer.writes) return write(transfer.offset_bytes, WriteSpan(transfer.memory), WriteMode::cached);
+  return read(transfer.offset_bytes, transfer.memory);
+}
+
 }  // namespace corral

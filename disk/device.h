@@ -49,6 +49,15 @@ enum class WriteMode {
 
 class LifeLocks;
 class Reservations;
+class Sequel;
+
+/// A read or a cached write that a process waits for.
+struct Transfer {
+  std::uint64_t offset_bytes = 0;
+  std::span<std::byte> memory;  ///< a write does not change it
+  bool writes = false;
+  Sequel* sequel = nullptr;  ///< disk/sequel.h; stays valid as the memory does
+};
 
 class Device {
  public:
@@ -62,6 +71,8 @@ class Device {
   virtual Task<Result<>> read(std::uint64_t offset_bytes, std::span<const ReadSpan> spans) = 0;
   /// Writes the spans, in order, from `offset_bytes` on. ENOSPC past the end of the device, EROFS on a read-only one.
   virtual Task<Result<>> write(std::uint64_t offset_bytes, std::span<const WriteSpan> spans, WriteMode mode) = 0;
+  /// read() or write(), where the device may run a sequel. For flush() the write has completed when that runs.
+  virtual Task<Result<>> carry(Transfer transfer);
   /// Makes every write that completed before the call stable.
   virtual Task<Result<>> flush() = 0;
   /// Tells the device that the range is not needed; its contents are undefined afterwards. EOPNOTSUPP if it cannot.

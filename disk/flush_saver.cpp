@@ -15,6 +15,14 @@ Task<Result<>> FlushSaver::write(std::uint64_t offset_bytes, std::span<const Wri
   co_return result;
 }
 
+Task<Result<>> FlushSaver::carry(Transfer transfer) {
+  ++carried_;
+  Result<> result = co_await device_.carry(transfer);
+  --carried_;
+  ++ended_;
+  co_return result;
+}
+
 Task<Result<>> FlushSaver::discard(std::uint64_t offset_bytes, std::uint64_t length_bytes) {
   Result<> result = co_await device_.discard(offset_bytes, length_bytes);
   ++ended_;
@@ -29,6 +37,7 @@ Task<Result<>> FlushSaver::write_zeros(std::uint64_t offset_bytes, std::uint64_t
 
 Task<Result<>> FlushSaver::flush() {
   if (!geometry().volatile_write_cache) co_return Result<>{};
+  if (carried_ != 0) ++ended_;
   const std::uint64_t wanted = ended_;
   if (stable_ >= wanted) co_return Result<>{};
   const Mutex::Guard turn = co_await turn_.lock();

@@ -20,6 +20,7 @@ class FlushSaver final : public ForwardingDevice {
   using Device::write;
   Task<Result<>> read(std::uint64_t offset_bytes, std::span<const ReadSpan> spans) override;
   Task<Result<>> write(std::uint64_t offset_bytes, std::span<const WriteSpan> spans, WriteMode mode) override;
+  Task<Result<>> carry(Transfer transfer) override;
   Task<Result<>> discard(std::uint64_t offset_bytes, std::uint64_t length_bytes) override;
   Task<Result<>> write_zeros(std::uint64_t offset_bytes, std::uint64_t length_bytes) override;
   /// Callers that wait for their turn share one. Linux does the same below, one flush at a time (block/blk-flush.c).
@@ -30,8 +31,9 @@ class FlushSaver final : public ForwardingDevice {
 
  private:
   Mutex turn_;
-  std::uint64_t ended_ = 1;   ///< transfers; the first stands for what happened before
-  std::uint64_t stable_ = 0;  ///< of these, what a flush has covered
+  std::uint64_t ended_ = 1;    ///< transfers; the first stands for what happened before
+  std::uint64_t stable_ = 0;   ///< of these, what a flush has covered
+  std::uint64_t carried_ = 0;  ///< under way, whose sequels may have told a process that they have ended
   std::uint64_t flushes_ = 0;
 };
 

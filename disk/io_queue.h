@@ -1,5 +1,5 @@
 /// Reads, writes and syncs of open files without blocking the loop's thread: the seam between a device and the ways to
-/// have the kernel do that (ring.h, io_threads.h).
+/// have the kernel do that (ring.h, ring_threads.h, io_threads.h).
 ///
 /// Memory named by a request stays valid until the request has completed, even where the waiting frame is destroyed;
 /// the list of vectors itself may go as soon as the coroutine is suspended. Destroying the queue waits (blocking) until
@@ -16,6 +16,7 @@
 #include "base/event_loop.h"
 #include "base/sync.h"
 #include "base/task.h"
+#include "disk/sequel.h"
 
 namespace corral {
 
@@ -34,6 +35,7 @@ struct IoRequest {
   std::span<const iovec> vectors{};  ///< at most IOV_MAX
   std::uint64_t length_bytes = 0;    ///< of allocate
   int mode = 0;                      ///< of allocate
+  Sequel* sequel = nullptr;          ///< prepared; of a transfer with one vector
 };
 
 /// Everything is for the loop's thread, unless it says otherwise.
@@ -51,6 +53,8 @@ class IoQueue : protected EventLoop::TurnHook {
   std::uint64_t in_flight() const { return in_flight_; }
   /// How many there have been.
   std::uint64_t requests() const { return requests_; }
+  /// Requests complete on other threads, which run their sequels.
+  virtual bool runs_sequels() const { return false; }
   /// See StorageDevice::remark().
   virtual std::string remark() const { return {}; }
 

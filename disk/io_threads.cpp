@@ -33,10 +33,7 @@ ssize_t call_kernel(const IoRequest& request) {
 }  // namespace
 
 IoThreads::IoThreads(EventLoop& loop, unsigned depth, int refusal)
-    : IoQueue(loop, depth), loop_(loop), refusal_(refusal), threads_(loop, std::min<std::size_t>(depth, kMostThreads)) {
-  completed_.reserve(depth);
-  taken_.reserve(depth);
-}
+    : ThreadedQueue(loop, depth), refusal_(refusal), threads_(loop, std::min<std::size_t>(depth, kMostThreads)) {}
 
 std::string IoThreads::remark() const {
   return fmt::format("io_uring is refused: {}; threads serve the disk, which is slower", std::strerror(refusal_));
@@ -48,27 +45,8 @@ void IoThreads::start(std::uint32_t slot) {
 
 void IoThreads::serve(std::uint32_t slot) {
   const ssize_t moved = call_kernel(request_in(slot));
-  const int result = moved < 0 ? -errno : static_cast<int>(moved);
-  bool first = false;
-  {
-    const std::lock_guard lock(mutex_);
-    first = completed_.empty();
-    completed_.push_back({slot, result});
-  }
-  // Wakes the loop, whose next turn takes all that has completed.
-  if (first) loop_.post([] {});
-}
-
-bool IoThreads::end_turn() {
-  if (in_flight() == 0) return false;
-  {
-    const std::lock_guard lock(mutex_);
-    taken_.swap(completed_);
-  }
-  for (const Completion& completion : taken_)
-    complete(completion.slot, completion.result);
-  taken_.clear();
-  return false;
+  const Completion completion{slot, moved < 0 ? -errno : static_cast<int>(moved)};
+  hand_back({&completion, 1});
 }
 
 }  // namespace corral

@@ -6,15 +6,12 @@
 /// the loop would stand still, and heartbeats with it. The system calls below do the same with O_DIRECT and without.
 #pragma once
 
-#include <mutex>
-#include <vector>
-
 #include "base/helper_threads.h"
-#include "disk/io_queue.h"
+#include "disk/threaded_queue.h"
 
 namespace corral {
 
-class IoThreads final : public IoQueue {
+class IoThreads final : public ThreadedQueue {
  public:
   /// `refusal`: the errno that came of asking for io_uring.
   IoThreads(EventLoop& loop, unsigned depth, int refusal);
@@ -22,22 +19,12 @@ class IoThreads final : public IoQueue {
   std::string remark() const override;
 
  private:
-  struct Completion {
-    std::uint32_t slot;
-    int result;
-  };
-
   void start(std::uint32_t slot) override;
-  bool end_turn() override;
   /// On a helper thread.
   void serve(std::uint32_t slot);
 
-  EventLoop& loop_;
   int refusal_;
-  std::mutex mutex_;
-  std::vector<Completion> completed_;
-  std::vector<Completion> taken_;  ///< the loop's thread's
-  HelperThreads threads_;          ///< ends before what its calls use
+  HelperThreads threads_;  ///< ends before what its calls use
 };
 
 }  // namespace corral

@@ -24,6 +24,7 @@
 #include "disk/io_threads.h"
 #include "disk/kernel_reservations.h"
 #include "disk/ring.h"
+#include "disk/ring_threads.h"
 #include "disk/transfer_check.h"
 
 namespace corral {
@@ -32,6 +33,8 @@ namespace {
 /// One request to the kernel: large enough to keep any device streaming, small enough that others get their turn.
 constexpr std::uint64_t kMostTransferBytes = 4 << 20;
 constexpr std::size_t kMostVectors = IOV_MAX;
+/// With fewer requests under way the loop's thread has time for all, and waking another would only delay them.
+constexpr std::uint64_t kLeastForThreads = 4;
 /// A process that was killed keeps its locks until its last transfers have ended. Nothing tells when; it is looked at.
 constexpr std::chrono::seconds kLongestAfterlife{5};
 constexpr std::chrono::milliseconds kAfterlifeCheck{10};
@@ -231,17 +234,41 @@ Task<Result<>> KernelDevice::write(std::uint64_t offset_bytes, std::span<const W
   co_return co_await transfer(kind, offset_bytes, spans, length);
 }
 
+Task<Result<>> KernelDevice::carry(Transfer what) {
+  const WriteSpan from = what.memory;
+  CO_TRY(const std::uint64_t length, what.writes ? check_write(*this, what.offset_bytes, std::span(&from, 1))
+                                                 : check_read(*this, what.offset_bytes, std::span(&what.memory, 1)));
+  co_return co_await transfer(what.writes ? IoRequest::Kind::write : IoRequest::Kind::read, what.offset_bytes,
+                              std::span(&from, 1), length, length <= kMostTransferBytes ? what.sequel : nullptr);
+}
+
+Result<> KernelDevice::carry_on_threads(EventLoop& loop, unsigned threads) {
+  if (threads == 0 || queue_->runs_sequels()) return {};
+  TRY(threads_, RingThreads::open(loop, threads));
+  return {};
+}
+
+IoQueue& KernelDevice::queue_for(const Sequel* sequel) {
+  if (sequel == nullptr || threads_ == nullptr) return *queue_;
+  return queue_->in_flight() + threads_->in_flight() < kLeastForThreads ? *queue_ : *threads_;
+}
+
 template <class Span>
 Task<Result<>> KernelDevice::transfer(IoRequest::Kind kind, std::uint64_t offset_bytes, std::span<const Span> spans,
-                                      std::uint64_t length_bytes) {
+                                      std::uint64_t length_bytes, Sequel* sequel) {
   std::optional<Gate::Pass> pass = gate_.enter();
   if (!pass) co_return closed();
   SpanCursor<Span> cursor(spans);
   std::vector<iovec> vectors;
   for (std::uint64_t done = 0; done < length_bytes;) {
     cursor.fill(vectors);
-    int moved = co_await queue_->perform(
-        {.kind = kind, .descriptor = file_.get(), .offset_bytes = offset_bytes + done, .vectors = vectors});
+    IoQueue& queue = queue_for(sequel);
+    if (sequel != nullptr && queue.runs_sequels()) sequel->prepare();
+    int moved = co_await queue.perform({.kind = kind,
+                                        .descriptor = file_.get(),
+                                        .offset_bytes = offset_bytes + done,
+                                        .vectors = vectors,
+                                        .sequel = sequel});
     if (moved == -EINTR || moved == -EAGAIN) {
       co_await executor_.yield();
       continue;
@@ -350,6 +377,7 @@ Task<Result<>> KernelDevice::refresh_size() {
 Task<void> KernelDevice::close() {
   co_await gate_.close();
   co_await queue_->drain();
+  if (threads_ != nullptr) co_await threads_->drain();
 }
 
 }  // namespace corral

@@ -35,12 +35,14 @@ class KernelDevice final : public StorageDevice {
   const IoQueue& queue() const { return *queue_; }
   std::string remark() const override { return queue_->remark(); }
   void release_claim() override { claim_ = FileDescriptor(); }
+  Result<> carry_on_threads(EventLoop& loop, unsigned threads) override;
 
   using Device::read;
   using Device::write;
   Task<Result<>> read(std::uint64_t offset_bytes, std::span<const ReadSpan> spans) override;
   Task<Result<>> write(std::uint64_t offset_bytes, std::span<const WriteSpan> spans, WriteMode mode) override;
   Task<Result<>> flush() override;
+  Task<Result<>> carry(Transfer transfer) override;
   Task<Result<>> discard(std::uint64_t offset_bytes, std::uint64_t length_bytes) override;
   Task<Result<>> write_zeros(std::uint64_t offset_bytes, std::uint64_t length_bytes) override;
   /// Has the kernel ask a SCSI disk, too; other block devices are as large as the kernel believes them to be.
@@ -56,7 +58,8 @@ class KernelDevice final : public StorageDevice {
                bool is_block_device, DeviceGeometry geometry, std::unique_ptr<IoQueue> queue);
   template <class Span>
   Task<Result<>> transfer(IoRequest::Kind kind, std::uint64_t offset_bytes, std::span<const Span> spans,
-                          std::uint64_t length_bytes);
+                          std::uint64_t length_bytes, Sequel* sequel = nullptr);
+  IoQueue& queue_for(const Sequel* sequel);
   std::unexpected<Error> closed() const;
 
   Executor& executor_;
@@ -68,6 +71,7 @@ class KernelDevice final : public StorageDevice {
   DeviceGeometry geometry_;
   Gate gate_;
   std::unique_ptr<IoQueue> queue_;
+  std::unique_ptr<IoQueue> threads_;  ///< for transfers with sequels; may be null
   HelperThreads helper_;
   std::unique_ptr<Reservations> reservations_;
   std::optional<FileLifeLocks> life_locks_;

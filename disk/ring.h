@@ -9,6 +9,8 @@
 
 namespace corral {
 
+struct NativeRing;
+
 class Ring final : public IoQueue {
  public:
   /// Fails where the kernel, or what keeps this process, refuses io_uring. Must be called on the loop's thread.
@@ -19,15 +21,13 @@ class Ring final : public IoQueue {
   std::uint64_t submissions() const { return submissions_; }
 
  private:
-  struct Native;
-
-  Ring(EventLoop& loop, std::unique_ptr<Native> native, unsigned depth);
+  Ring(EventLoop& loop, std::unique_ptr<NativeRing> native, unsigned depth);
   void start(std::uint32_t slot) override;
   bool end_turn() override;
   void submit();
   void reap();
 
-  std::unique_ptr<Native> native_;
+  std::unique_ptr<NativeRing> native_;
   std::uint64_t unsubmitted_ = 0;
   std::uint64_t submissions_ = 0;
   std::unique_ptr<EventLoop::Watch> watch_;

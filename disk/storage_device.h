@@ -10,6 +10,8 @@
 
 namespace corral {
 
+class EventLoop;
+
 struct StorageOptions {
   bool read_only = false;
   /// Refuse a device that is in use, and refuse it to others on this host.
@@ -27,6 +29,8 @@ class StorageDevice : public Device {
  public:
   /// Gives up the exclusive use of a block device, for a mount in the kernel that takes it over (type fuseblk).
   virtual void release_claim() {}
+  /// From now on so many threads share the work of carry() while there is much of it, where the kind of device can.
+  virtual Result<> carry_on_threads(EventLoop&, unsigned /*threads*/) { return {}; }
   /// For what must outlast the device's last operation: it is destroyed when the device was.
   void accompany(std::shared_ptr<void> companion) { companion_ = std::move(companion); }
   /// What an operator should know of the way in which the device is served; empty where there is nothing to tell.

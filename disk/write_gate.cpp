@@ -36,6 +36,13 @@ Task<Result<>> WriteGate::write(std::uint64_t offset_bytes, std::span<const Writ
   co_return co_await device_.write(offset_bytes, spans, mode);
 }
 
+Task<Result<>> WriteGate::carry(Transfer transfer) {
+  if (!transfer.writes) co_return co_await device_.carry(transfer);
+  if (!open()) CO_TRY_VOID(co_await wait_for_opening());
+  const Passage passage(*this);
+  co_return co_await device_.carry(transfer);
+}
+
 Task<Result<>> WriteGate::discard(std::uint64_t offset_bytes, std::uint64_t length_bytes) {
   if (!open()) CO_TRY_VOID(co_await wait_for_opening());
   const Passage passage(*this);

@@ -19,6 +19,7 @@ class WriteGate final : public ForwardingDevice {
   using Device::read;
   using Device::write;
   Task<Result<>> write(std::uint64_t offset_bytes, std::span<const WriteSpan> spans, WriteMode mode) override;
+  Task<Result<>> carry(Transfer transfer) override;
   Task<Result<>> discard(std::uint64_t offset_bytes, std::uint64_t length_bytes) override;
   Task<Result<>> write_zeros(std::uint64_t offset_bytes, std::uint64_t length_bytes) override;
 

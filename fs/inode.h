@@ -79,6 +79,13 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   std::unique_ptr<LookupAhead> lookup_ahead;  ///< of a directory in which names were looked up
   /// File data written but not yet on the disk; made on the first write. Owned here, defined in fs/data/file_data.
   std::shared_ptr<DirtyData> dirty;
+  /// Bytes of the file that a direct transfer is moving (fs/data/file_direct.h).
+  struct Claim : boost::intrusive::list_base_hook<boost::intrusive::link_mode<boost::intrusive::auto_unlink>> {
+    std::uint64_t begin;
+    std::uint64_t end;
+    bool writes;
+  };
+  boost::intrusive::list<Claim, boost::intrusive::constant_time_size<false>> claims;
 
  private:
   friend class InodeTable;
@@ -117,9 +124,9 @@ class [[nodiscard]] LockedInode {
     CHECK_INVARIANT(holder_.mode() == GlockMode::exclusive);
     return transaction.modify_as<ondisk::Dinode>(*block_);
   }
-  /// The same where only times change: fdatasync(2) does without them.
+  /// The same where only times change: fdatasync(2) does without them. Deferred is enough for that.
   ondisk::Dinode& modify_times(Transaction& transaction) const {
-    CHECK_INVARIANT(holder_.mode() == GlockMode::exclusive);
+    CHECK_INVARIANT(holder_.mode() != GlockMode::shared);
     return ondisk::view<ondisk::Dinode>(transaction.modify_times(*block_));
   }
   void release() { *this = LockedInode(); }

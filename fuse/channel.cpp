@@ -213,6 +213,11 @@ void Channel::Notifier::prune(std::uint64_t node) const {
   notify(*kernel_, protocol::kNotifyPrune, parts);
 }
 
+bool Channel::Notifier::answer(std::uint64_t unique, std::span<const std::byte> bytes) const {
+  const iovec part{const_cast<std::byte*>(bytes.data()), bytes.size()};
+  return send(*kernel_, {.len = 0, .error = 0, .unique = unique}, {&part, 1}) == 0;
+}
+
 std::string_view Request::name(std::size_t offset) const {
   std::span<const std::byte> bytes = rest(offset);
   const void* end = std::memchr(bytes.data(), 0, bytes.size());

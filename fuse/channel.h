@@ -79,6 +79,8 @@ class Channel {
   void answer(const Message& request, int error, std::span<const iovec> parts, bool regardless);
   /// The same for success, unless the judge wants it to be held: then it returns false, and nothing was answered.
   bool answer_now(const Message& request, std::span<const iovec> parts);
+  /// Notifier::answer() has answered it.
+  void was_answered(std::uint64_t unique) { let_go_.erase(unique); }
 
   /// The process that waits for the request is being killed, and waits no longer: the kernel gets EINTR now, and what
   /// is answered later goes to on_unwanted.
@@ -132,6 +134,8 @@ class Channel {
     void invalidate_data(std::uint64_t node, std::uint64_t offset, std::uint64_t length) const;
     /// Lets go of the node if nobody uses it. Linux 6.18.
     void prune(std::uint64_t node) const;
+    /// An answer of success that no judge sees (early_answer.h). False if the kernel has not taken it.
+    bool answer(std::uint64_t unique, std::span<const std::byte> bytes) const;
 
    private:
     std::shared_ptr<const KernelEnd> kernel_;
@@ -223,6 +227,11 @@ class Request {
     latencies_->add(header().opcode, begun_, now);
     channel_ = nullptr;
     return true;
+  }
+  /// Another thread has answered it.
+  void was_answered() {
+    latencies_->add(header().opcode, begun_, latencies_->clock.recent());
+    std::exchange(channel_, nullptr)->was_answered(header().unique);
   }
   /// With structures of the protocol, in order.
   template <class... T>

@@ -5,6 +5,8 @@
 #include <fcntl.h>
 #include <unistd.h>
 
+#include "fuse/early_answer.h"
+
 namespace corral {
 
 namespace {
@@ -139,6 +141,27 @@ Task<void> FileRequests::settle_size_for_holder(BlockNo inode) {
 }
 
 Task<void> FileRequests::read(Request request) {
+  const auto& in = request.fixed<fuse_read_in>();
+  const bool direct = (in.flags & O_DIRECT) != 0 && (in.read_flags & FUSE_READ_LOCKOWNER) != 0;
+  return direct ? read_directly(std::move(request)) : read_by_copy(std::move(request));
+}
+
+/// The kernel keeps nothing of the answer, so one that is held does not go out of date.
+Task<void> FileRequests::read_directly(Request request) {
+  const auto in = request.fixed<fuse_read_in>();
+  const std::size_t size = std::min(in.size, RequestContext::kMaxTransferBytes);
+  DataBuffers::Buffer buffer = context_.channel.buffers().take(size);
+  const std::span<std::byte> bytes = buffer.span().first(size);
+  EarlyAnswer early(context_, request, bytes);
+  const Result<std::size_t> length = co_await context_.operations().files.read_directly(
+      context_.inode_of(request), {.offset_bytes = in.offset, .memory = bytes, .sequel = &early},
+      (in.flags & O_NOATIME) == 0);
+  if (!length) co_return context_.refuse(request, length.error());
+  context_.counters.bytes_read += *length;
+  if (!early.settle()) request.succeed_with_bytes(bytes.first(*length));
+}
+
+Task<void> FileRequests::read_by_copy(Request request) {
   auto in = request.fixed<fuse_read_in>();
   const BlockNo inode = context_.inode_of(request);
   std::size_t size = std::min(in.size, RequestContext::kMaxTransferBytes);
@@ -243,10 +266,8 @@ void FileRequests::note_failed_write(const Request& request) {
   failed_writes_[handle] = {.thread = request.header().pid, .sizes_lost = known->told.sizes_lost};
 }
 
-Task<void> FileRequests::write(Request request) {
-  auto in = request.fixed<fuse_write_in>();
-  std::span<const std::byte> data = request.message().payload();
-  if (data.size() != in.size) co_return context_.refuse(request, Error(EIO));
+FileOperations::WriteHow FileRequests::how_to_write(const Request& request) const {
+  const auto& in = request.fixed<fuse_write_in>();
   FileOperations::WriteHow how;
   how.flags = static_cast<int>(in.flags);
   // Of O_DSYNC, RWF_DSYNC and the mount option sync the flags tell (fuse_write_flags()). After a write through pages
@@ -259,6 +280,14 @@ Task<void> FileRequests::write(Request request) {
   how.write_back = (context_.agreed & FUSE_WRITEBACK_CACHE) != 0 && (in.write_flags & FUSE_WRITE_CACHE) != 0;
   how.kill_set_ids = (in.write_flags & FUSE_WRITE_KILL_SUIDGID) != 0;
   if (how.kill_set_ids) how.caller = caller_of(request, 0);
+  return how;
+}
+
+Task<void> FileRequests::write(Request request) {
+  auto in = request.fixed<fuse_write_in>();
+  std::span<const std::byte> data = request.message().payload();
+  if (data.size() != in.size) co_return context_.refuse(request, Error(EIO));
+  FileOperations::WriteHow how = how_to_write(request);
   WritesUnderWay::Write under_way(
       context_.caches.pages().writes(),
       {.inode = context_.inode_of(request),
@@ -270,6 +299,9 @@ Task<void> FileRequests::write(Request request) {
        .locks_page = !how.from_pages && (!FileHandles::is_direct(in.fh) || in.offset >= Channel::kEndless)},
       context_.caches.shared() && !how.from_pages ? context_.caches.ends().view() : nullptr);
   how.writer = &under_way;
+  const fuse_write_out all{.size = in.size, .padding = 0};
+  EarlyAnswer early(context_, request, std::as_bytes(std::span(&all, 1)));
+  how.sequel = &early;
   Result<std::size_t> written =
       co_await context_.operations().files.write(context_.inode_of(request), in.offset, data, how);
   // Of an O_DIRECT write the kernel takes nothing but all or an error. Of one from pages it does not even look how much
@@ -288,6 +320,7 @@ Task<void> FileRequests::write(Request request) {
     co_return;
   }
   context_.counters.bytes_written += *written;
+  if (early.settle()) co_return;
   co_await settle_pages(request, in);
   request.succeed_with(fuse_write_out{.size = static_cast<std::uint32_t>(*written), .padding = 0});
   // A process that appends through pages has filled those where the kernel took the end to be, and keeps one locked

@@ -43,6 +43,9 @@ class FileRequests {
   bool may_keep_pages(const FileOperations::OpenedFile& opened, std::uint32_t flags) const;
   bool is_better_read_past_pages(BlockNo inode, bool changed_elsewhere) const;
   std::uint32_t cache_flags(const FileOperations::OpenedFile& opened, std::uint32_t flags, bool changing) const;
+  Task<void> read_directly(Request request);
+  Task<void> read_by_copy(Request request);
+  FileOperations::WriteHow how_to_write(const Request& request) const;
   Task<void> let_readers_finish(BlockNo inode);
   Task<void> settle_pages(const Request& request, const fuse_write_in& in);
   void note_failed_write(const Request& request);

@@ -284,6 +284,11 @@ Result<> MountArguments::set_value(std::string_view name, std::string_view value
     TRY(metrics, MetricsAddress::parse(std::string(value)));
     return {};
   }
+  if (name == "threads") {
+    TRY(std::uint64_t count, number_between(name, value, 0, 64));
+    threads = static_cast<unsigned>(count);
+    return {};
+  }
   if (name == "spin") {
     TRY(std::uint64_t microseconds, number_between(name, value, 0, 1000));
     spin = std::chrono::microseconds(microseconds);
@@ -295,7 +300,7 @@ Result<> MountArguments::set_value(std::string_view name, std::string_view value
 Result<> MountArguments::check_remount(std::string_view options) const {
   const auto settings = [](const MountArguments& a) {
     return std::tie(a.filesystem, a.node, a.security_options, a.writeback_cache, a.local_locks, a.metrics,
-                    a.event_hooks, a.rejoin, a.services, a.spin);
+                    a.event_hooks, a.rejoin, a.services, a.spin, a.threads);
   };
   for (const std::string_view option : split_options(options)) {
     MountArguments changed = *this;

@@ -34,6 +34,7 @@ struct MountArguments {
   bool end_lock_holders = false;                  ///< processes whose locks were lost are killed, not waited for
   bool services = false;                          ///< this node runs services that are written down on the volume
   Duration spin = std::chrono::microseconds(50);  ///< see EventLoop
+  std::optional<unsigned> threads;  ///< that carry direct reads and writes; none: as many as suit the host
   /// Options that were understood but change nothing here, to be told to the user.
   std::vector<std::string> without_effect;
   /// What to tell of options that were written for another filesystem.

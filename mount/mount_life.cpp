@@ -1,5 +1,8 @@
 #include "mount/mount_life.h"
 
+#include <algorithm>
+#include <thread>
+
 #include "base/system_random.h"
 #include "cluster/volume_gate.h"
 #include "fuse/caller_groups.h"
@@ -9,6 +12,11 @@ namespace corral {
 namespace {
 /// Lock protocol of volumes whose nodes are Corral mounts; any other one is that of other cluster software, or of none.
 constexpr const char* kClusterProtocol = "lock_corral";
+
+/// On a small host more threads would only take the processors from the processes that they serve.
+unsigned suitable_threads() {
+  return std::min(std::thread::hardware_concurrency() / 8 * 2, 4u);
+}
 }  // namespace
 
 MountLife::MountLife(EventLoop& loop, const MountArguments& arguments, LogSink& log)
@@ -49,6 +57,8 @@ Task<Result<>> MountLife::open_join_and_mount(bool clustered, bool device_claime
          co_await cluster::open_volume(loop_, arguments_.device, purpose, device_claimed));
   device_ = std::move(opened.device);
   if (const std::string remark = device_->remark(); !remark.empty()) Logger(log_).info("{}", remark);
+  if (const Result<> begun = device_->carry_on_threads(loop_, arguments_.threads.value_or(suitable_threads())); !begun)
+    Logger(log_).warning("{}; one thread carries all direct reads and writes", begun.error().describe());
   if (clustered && !given_up_) CO_TRY_VOID(co_await join());
   if (!given_up_) CO_TRY_VOID(co_await mount());
   co_return Result<>{};

@@ -45,7 +45,8 @@ class Lease {
  public:
   virtual ~Lease() = default;
   virtual bool certain() const = 0;
-  virtual bool was_certain() const = 0;  ///< at Clock::recent()
+  virtual bool was_certain() const = 0;              ///< at Clock::recent()
+  virtual Time certain_until() const { return {}; }  ///< see LockSpace
   virtual Task<bool> wait_until_certain() = 0;
 };
 
@@ -62,6 +63,7 @@ class DlmLockSpace final : public LockSpace {
   /// What waits for the family's lock goes on: that is soon over.
   void cancel(GlockName name) override;
   bool certain() const override { return lease_.certain(); }
+  Time certain_until() const override { return lease_.certain_until(); }
   bool was_certain() const override { return lease_.was_certain(); }
   Task<bool> wait_until_certain() override { return lease_.wait_until_certain(); }
   std::uint64_t memory_bytes() const override;

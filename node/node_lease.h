@@ -25,6 +25,7 @@ class NodeLease final : public Lease {
 
   bool certain() const override;
   bool was_certain() const override;
+  Time certain_until() const override { return was_certain() ? life_.membership->lease_end() : Time{}; }
   Task<bool> wait_until_certain() override;
 
   /// Goes on until the node has ended.

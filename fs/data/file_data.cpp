@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "fs/data/file_allocate.h"
+#include "fs/data/file_direct.h"
 #include "fs/data/file_parts.h"
 #include "fs/data/file_size.h"
 #include "fs/data/file_write.h"
@@ -23,6 +24,10 @@ Task<Result<std::size_t>> FileData::read(const LockedInode& inode, std::uint64_t
 Task<Result<std::size_t>> FileData::write(const LockedInode& inode, std::uint64_t offset,
                                           std::span<const std::byte> data, WriteOptions options) {
   return write_file(*impl_, inode, offset, data, options);
+}
+
+Task<Result<std::optional<std::size_t>>> FileData::transfer(const LockedInode& inode, Transfer transfer) {
+  return transfer_directly(*impl_, inode, transfer);
 }
 
 Task<Result<>> FileData::truncate(const LockedInode& inode, std::uint64_t size) {

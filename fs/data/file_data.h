@@ -9,6 +9,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <span>
 
 #include "base/aligned_buffer.h"
@@ -41,6 +42,10 @@ class FileData {
   };
   Task<Result<std::size_t>> write(const LockedInode& inode, std::uint64_t offset, std::span<const std::byte> data,
                                   WriteOptions options);
+
+  /// A direct read or write beside others (file_direct.h); its offset is one of the file. The bytes moved, or nothing
+  /// where it must go by read() or write().
+  Task<Result<std::optional<std::size_t>>> transfer(const LockedInode& inode, Transfer transfer);
 
   /// Sets the size; frees what lies beyond (crash safe: kDinodeTruncateInProgress as the kernel has it), zeroes the
   /// rest of the last block. mtime and ctime become now.

@@ -112,7 +112,7 @@ void Glock::refuse_all() {
 }
 
 bool Glock::Request::await_ready() {
-  glock.exclusive_wanted_ |= mode == GlockMode::exclusive;
+  glock.exclusive_wanted_ |= glock.use_.node_mode_for(mode) == GlockMode::exclusive;
   granted = glock.admit_now(mode);
   ++(granted ? glock.table_.counters_.hits : glock.table_.counters_.waits);
   return granted;

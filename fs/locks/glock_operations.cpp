@@ -7,7 +7,8 @@ constexpr GlockOperations kInode{.noun = "inode",
                                  .write = &GlockKeeper::write_inode,
                                  .forget = &GlockKeeper::forget_inode,
                                  .known_to_kernel = true,
-                                 .expects_changes = true};
+                                 .expects_changes = true,
+                                 .deferred_is_local = true};
 constexpr GlockOperations kResourceGroup{.noun = "resource group", .forget = &GlockKeeper::forget_group};
 constexpr GlockOperations kIopen{.wanted = &GlockKeeper::iopen_wanted, .shared_holders_stay = true};
 constexpr GlockOperations kFreeze{.write = &GlockKeeper::write_everything, .changed_together = true};

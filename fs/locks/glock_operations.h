@@ -44,6 +44,8 @@ struct GlockOperations {
   bool known_to_kernel = false;
   /// A read is often followed by a change, so a node that changed it last time asks for exclusive at once.
   bool expects_changes = false;
+  /// Deferred holders share it with each other only: the node has it exclusively for them (fs/data/file_direct.h).
+  bool deferred_is_local = false;
   /// Shared holders stay for long, so the node comes down to shared beside them.
   bool shared_holders_stay = false;
   /// Many nodes change what it protects at a time. It is written when a node unlocks, from whatever mode.

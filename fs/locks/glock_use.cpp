@@ -39,7 +39,7 @@ void GlockUse::leave(GlockMode mode, Time now) {
   --holders(mode);
   if (is_held()) return;
   idle_since_ = now;
-  if (mode == GlockMode::exclusive) changed_before_ = now;
+  if (node_mode_for(mode) == GlockMode::exclusive) changed_before_ = now;
 }
 
 bool GlockUse::is_held_beyond(GlockMode mode) const {
@@ -60,7 +60,8 @@ std::string GlockUse::describe() const {
 }
 
 bool GlockUse::is_changing(Time now, const HandOverTime& hand_over) const {
-  return exclusive_ != 0 || now < changed_before_ + hand_over.between_changes();
+  if (exclusive_ != 0 || (deferred_ != 0 && operations_.deferred_is_local)) return true;
+  return now < changed_before_ + hand_over.between_changes();
 }
 
 Time GlockUse::kept_until(Time now, const HandOverTime& hand_over, bool awaited) const {

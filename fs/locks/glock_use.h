@@ -33,6 +33,10 @@ class GlockUse {
 
   explicit GlockUse(const GlockOperations& operations) : operations_(operations) {}
 
+  /// The mode that the node must have for such a holder.
+  GlockMode node_mode_for(GlockMode mode) const {
+    return mode == GlockMode::deferred && operations_.deferred_is_local ? GlockMode::exclusive : mode;
+  }
   bool has_room_for(GlockMode mode) const;
   void enter(GlockMode mode);
   void leave(GlockMode mode, Time now);

@@ -119,6 +119,8 @@ class LockSpace {
   /// Whether it was at Clock::recent(). Enough where no process learns the outcome before this is asked once more, with
   /// the clock read anew.
   virtual bool was_certain() const { return certain(); }
+  /// certain() stays true until then, unless the node ends by itself. A time in the past where that is not known.
+  virtual Time certain_until() const { return {}; }
   /// Returns when certain() again, or with false when the lock space is gone for this node.
   virtual Task<bool> wait_until_certain() = 0;
   /// What the node's locks take of this process's memory.
@@ -137,6 +139,7 @@ class LocalLockSpace final : public LockSpace {
   }
   void cancel(GlockName) override {}
   bool certain() const override { return true; }
+  Time certain_until() const override { return Time::max(); }
   Task<bool> wait_until_certain() override { co_return true; }
   Task<void> leave() override { co_return; }
 };

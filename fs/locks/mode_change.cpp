@@ -75,7 +75,8 @@ Task<LockAnswer> ModeChange::ask_for(GlockMode mode, LockHow how) {
   co_return answer;
 }
 
-Task<void> ModeChange::promote(GlockMode mode) {
+Task<void> ModeChange::promote(GlockMode wanted) {
+  const GlockMode mode = glock_.use_.node_mode_for(wanted);
   // Nothing but exclusive can be had on top of another mode.
   if (glock_.node_mode_ != GlockMode::unlocked && mode != GlockMode::exclusive) {
     co_return co_await come_down(GlockMode::unlocked);
@@ -84,7 +85,7 @@ Task<void> ModeChange::promote(GlockMode mode) {
   // A process that looks for a name before it creates it would else wait for the other nodes twice.
   const bool more_expected = glock_.exclusive_expected_ && mode == GlockMode::shared && operations_.expects_changes;
   const GlockMode asked = more_expected ? GlockMode::exclusive : mode;
-  glock_.asked_for_ = mode;
+  glock_.asked_for_ = wanted;
   const LockAnswer answer = co_await ask_for(asked, LockHow::wait);
   glock_.asked_for_.reset();
   switch (answer.outcome) {

@@ -26,7 +26,7 @@ class ModeChange {
 
   Task<void> change_once();
   Task<LockAnswer> ask_for(GlockMode mode, LockHow how);
-  Task<void> promote(GlockMode mode);
+  Task<void> promote(GlockMode wanted);
   Task<void> come_down(GlockMode to);
   Task<void> demote(GlockMode to);
   void note_granted(GlockMode mode, const LockValue& value);

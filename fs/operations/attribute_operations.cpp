@@ -144,6 +144,13 @@ Task<Result<>> AttributeOperations::change_attributes(const LockedInode& inode, 
   co_return Result<>{};
 }
 
+Task<bool> AttributeOperations::has_privileges(const LockedInode& inode) {
+  if ((inode.mode_bits() & (S_ISUID | S_ISGID)) != 0) co_return true;
+  if (inode.dinode().eattr == 0) co_return false;
+  const auto capability = co_await fs_.attributes().get(inode, kCapability);
+  co_return capability.has_value() || capability.error().code() != ENODATA;
+}
+
 Task<Result<>> AttributeOperations::drop_privileges(const LockedInode& inode, bool kill_set_ids, Caller caller) {
   if (inode.dinode().eattr != 0) {
     auto capability = co_await fs_.attributes().get(inode, kCapability);
@@ -183,11 +190,15 @@ Task<void> AttributeOperations::accessed(BlockNo inode) {
   const auto changing = fs_.volume().try_change();
   if (!changing) co_return;
   auto locked = co_await inodes_.lock_to_change(inode);
-  if (!locked || !access_is_due(*locked)) co_return;
+  if (locked) co_await set_access_time(*locked);
+}
+
+Task<void> AttributeOperations::set_access_time(const LockedInode& inode) {
+  if (!access_is_due(inode)) co_return;
+  const auto changing = fs_.volume().try_change();
+  if (!changing) co_return;
   auto transaction = co_await fs_.volume().journal->begin({.blocks = 1, .revokes = 0});
-  if (!transaction) co_return;
-  Dinode& dinode = locked->modify_times(*transaction);
-  set_atime(dinode, now());
+  if (transaction) set_atime(inode.modify_times(*transaction), now());
 }
 
 Task<Result<std::uint32_t>> AttributeOperations::get_flags(BlockNo inode) {

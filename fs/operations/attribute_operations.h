@@ -62,6 +62,10 @@ class AttributeOperations {
 
   /// Whether a read moves the access time.
   bool access_is_due(const LockedInode& inode) const;
+  /// accessed() for a caller that has the inode deferred or exclusive.
+  Task<void> set_access_time(const LockedInode& inode);
+  /// Whether drop_privileges() has anything to do.
+  Task<bool> has_privileges(const LockedInode& inode);
   /// What a change of contents takes away: file capabilities always, set-id bits where the kernel says so.
   Task<Result<>> drop_privileges(const LockedInode& inode, bool kill_set_ids, Caller caller);
 

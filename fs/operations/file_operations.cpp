@@ -20,6 +20,11 @@ constexpr std::size_t kCopyStepBytes = 1u << 20;
 /// What was meant for a file before other nodes had it has come when this node has had it for so long again.
 constexpr Duration kLately = std::chrono::milliseconds(100);
 
+/// Nothing about the file needs a look under the exclusive glock. Mapped files are immutable.
+bool is_plain_file(const LockedInode& inode) {
+  return inode.is_regular() && (inode.dinode().flags & (kDinodeImmutable | kDinodeTruncateInProgress)) == 0;
+}
+
 bool wants_to_write(int flags) {
   return (flags & O_ACCMODE) != O_RDONLY;
 }
@@ -78,40 +83,95 @@ Task<Result<std::size_t>> FileOperations::read(BlockNo inode, std::uint64_t offs
   co_return co_await fs_.data().read(locked, offset, out);
 }
 
-Task<Result<std::size_t>> FileOperations::write(BlockNo inode, std::uint64_t offset, std::span<const std::byte> data,
-                                                WriteHow how) {
-  std::size_t written = 0;
-  std::size_t beyond_end = 0;
-  const Time came_at = fs_.volume().executor.recent();
+Task<Result<std::size_t>> FileOperations::read_directly(BlockNo inode, Transfer transfer, bool leaves_a_time) {
+  CO_TRY(const InodeRef known, co_await inodes_.find(inode));
+  const GlockMode mode = known->writers != 0 ? GlockMode::deferred : GlockMode::shared;
+  std::optional<std::size_t> length;
   {
-    CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
-    CO_TRY(LockedInode locked, co_await inodes_.lock_to_change(inode));
-    if (!locked.is_regular()) co_return fail(EINVAL);
-    if (!how.from_pages && (locked.dinode().flags & kDinodeImmutable) != 0) co_return fail(EPERM);
-    if (how.from_pages && !how.write_back) {
-      // Stores to shared memory never make a file longer; the kernel may take it for longer than it is.
-      const std::uint64_t room = locked.size_bytes() - std::min(offset, locked.size_bytes());
-      if (room == 0) co_return data.size();
-      beyond_end = data.size() - std::min<std::uint64_t>(data.size(), room);
-      data = data.first(data.size() - beyond_end);
+    CO_TRY(const LockedInode locked, co_await inodes_.lock(known, mode));
+    if (is_plain_file(locked)) {
+      if (leaves_a_time && mode == GlockMode::deferred) co_await attributes_.set_access_time(locked);
+      leaves_a_time = leaves_a_time && mode == GlockMode::shared && attributes_.access_is_due(locked);
+      CO_TRY(length, co_await fs_.data().transfer(locked, transfer));
     }
+  }
+  if (!length) {
+    CO_TRY(length, co_await read(inode, transfer.offset_bytes, transfer.memory));
+  }
+  if (leaves_a_time) co_await attributes_.accessed(inode);
+  co_return *length;
+}
+
+/// One call of write().
+struct FileOperations::Write {
+  std::uint64_t offset;
+  std::span<const std::byte> data;
+  WriteHow how;
+  Time came_at;
+
+  bool appends() const { return (how.flags & O_APPEND) != 0 && !how.write_back; }
+  bool is_synchronous() const { return (how.flags & (O_SYNC | O_DSYNC)) != 0 && !how.write_back; }
+  /// Adds the flags that show only when the file is locked.
+  Task<void> complete_flags(const LockedInode& locked) {
     if ((locked.dinode().flags & kDinodeSync) != 0 && !how.from_pages) how.flags |= O_DSYNC;
-    if (!how.write_back) {
-      CO_TRY_VOID(co_await attributes_.drop_privileges(locked, how.kill_set_ids, how.caller));
-    }
     const bool just_had = came_at < locked.inode().glock().granted_at() + kLately;
     const bool may_be_old_end = just_had || offset > locked.size_bytes();
     if (how.writer != nullptr && may_be_old_end && co_await how.writer->appends()) how.flags |= O_APPEND;
-    if ((how.flags & O_APPEND) != 0 && !how.write_back) offset = locked.size_bytes();
-    const FileData::WriteOptions options{.direct = (how.flags & O_DIRECT) != 0 && !how.write_back,
-                                         .keep_times = how.write_back};
-    CO_TRY(written, co_await fs_.data().write(locked, offset, data, options));
-    if (how.writer != nullptr) how.writer->carried_out(written);
   }
-  if ((how.flags & (O_SYNC | O_DSYNC)) != 0 && !how.write_back) {
-    CO_TRY_VOID(co_await fsync(inode, (how.flags & O_SYNC) != O_SYNC));
+};
+
+Task<Result<std::size_t>> FileOperations::write(BlockNo inode, std::uint64_t offset, std::span<const std::byte> data,
+                                                WriteHow how) {
+  Write write{.offset = offset, .data = data, .how = how, .came_at = fs_.volume().executor.recent()};
+  std::optional<std::size_t> written;
+  {
+    CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
+    if ((how.flags & (O_DIRECT | O_APPEND)) == O_DIRECT && !how.from_pages && !how.write_back) {
+      CO_TRY(written, co_await write_beside_others(inode, write));
+    }
+    if (!written) {
+      CO_TRY(written, co_await write_alone(inode, write));
+    }
   }
-  co_return written == data.size() ? written + beyond_end : written;
+  if (write.is_synchronous()) CO_TRY_VOID(co_await fsync(inode, (how.flags & O_SYNC) != O_SYNC));
+  co_return *written;
+}
+
+/// Nothing where more would change than the file's bytes and times.
+Task<Result<std::optional<std::size_t>>> FileOperations::write_beside_others(BlockNo inode, Write& write) {
+  CO_TRY(const LockedInode locked, co_await inodes_.lock(inode, GlockMode::deferred));
+  if (!is_plain_file(locked) || write.offset >= locked.size_bytes()) co_return std::nullopt;
+  if (co_await attributes_.has_privileges(locked)) co_return std::nullopt;
+  co_await write.complete_flags(locked);
+  if (write.appends()) co_return std::nullopt;
+  const Transfer transfer{.offset_bytes = write.offset,
+                          .memory = {const_cast<std::byte*>(write.data.data()), write.data.size()},
+                          .writes = true,
+                          .sequel = write.is_synchronous() ? nullptr : write.how.sequel};
+  CO_TRY(const std::optional<std::size_t> written, co_await fs_.data().transfer(locked, transfer));
+  if (written && write.how.writer != nullptr) write.how.writer->carried_out(*written);
+  co_return written;
+}
+
+Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& write) {
+  const WriteHow& how = write.how;
+  CO_TRY(const LockedInode locked, co_await inodes_.lock_to_change(inode));
+  if (!locked.is_regular()) co_return fail(EINVAL);
+  if (!how.from_pages && (locked.dinode().flags & kDinodeImmutable) != 0) co_return fail(EPERM);
+  std::span<const std::byte> data = write.data;
+  if (how.from_pages && !how.write_back) {
+    // Stores to shared memory never make a file longer; the kernel may take it for longer than it is.
+    if (write.offset >= locked.size_bytes()) co_return data.size();
+    data = data.first(std::min<std::uint64_t>(data.size(), locked.size_bytes() - write.offset));
+  }
+  if (!how.write_back) CO_TRY_VOID(co_await attributes_.drop_privileges(locked, how.kill_set_ids, how.caller));
+  co_await write.complete_flags(locked);
+  if (write.appends()) write.offset = locked.size_bytes();
+  const FileData::WriteOptions options{.direct = (how.flags & O_DIRECT) != 0 && !how.write_back,
+                                       .keep_times = how.write_back};
+  CO_TRY(const std::size_t written, co_await fs_.data().write(locked, write.offset, data, options));
+  if (how.writer != nullptr) how.writer->carried_out(written);
+  co_return written == data.size() ? write.data.size() : written;
 }
 
 Task<Result<>> FileOperations::fsync(BlockNo inode, bool data_only) {

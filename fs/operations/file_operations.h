@@ -7,6 +7,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <span>
 
 #include "base/result.h"
@@ -34,6 +35,8 @@ class FileOperations {
   void release(BlockNo inode, int flags);
 
   Task<Result<std::size_t>> read(BlockNo inode, std::uint64_t offset, std::span<std::byte> out);
+  /// The same for O_DIRECT, beside other direct reads and writes. `leaves_a_time`: it sets the access time if due.
+  Task<Result<std::size_t>> read_directly(BlockNo inode, Transfer transfer, bool leaves_a_time);
   /// What write() is to know of its caller, and tells it, while the file is locked.
   class Writer {
    public:
@@ -55,6 +58,7 @@ class FileOperations {
     bool kill_set_ids = false;
     Caller caller = {};  ///< whose groups decide about setgid
     Writer* writer = nullptr;
+    Sequel* sequel = nullptr;  ///< may run when all is written, and nothing is left to do
   };
   Task<Result<std::size_t>> write(BlockNo inode, std::uint64_t offset, std::span<const std::byte> data, WriteHow how);
   Task<Result<>> fsync(BlockNo inode, bool data_only);
@@ -70,6 +74,9 @@ class FileOperations {
 
  private:
   Task<Result<LockedInode>> lock_to_read_data(BlockNo inode);
+  struct Write;
+  Task<Result<std::optional<std::size_t>>> write_beside_others(BlockNo inode, Write& write);
+  Task<Result<std::size_t>> write_alone(BlockNo inode, Write& write);
 
   Filesystem& fs_;
   KernelInodes& inodes_;

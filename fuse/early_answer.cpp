@@ -1,0 +1,33 @@
+#include "fuse/early_answer.h"
+
+#include <algorithm>
+
+namespace corral {
+
+namespace {
+/// A node may end by itself before its lease does. Others go on no sooner than one heartbeat after that.
+constexpr Duration kLongest = std::chrono::milliseconds(20);
+}  // namespace
+
+void EarlyAnswer::prepare() {
+  const BlockNo inode = context_.inode_of(request_);
+  const KernelPages& pages = context_.caches.pages();
+  const bool must_drop_pages =
+      request_.header().opcode == FUSE_WRITE && (pages.may_know_data(inode) || pages.is_being_read(inode));
+  if (must_drop_pages || context_.channel.closed()) return;
+  kernel_ = context_.channel.notifier();
+  until_ = std::min(context_.filesystem->glocks().lock_space().certain_until(),
+                    context_.loop.executor().recent() + kLongest);
+}
+
+void EarlyAnswer::run() {
+  // A clock remembers its last reading, so this thread has its own.
+  given_ = SystemClock().now() < until_ && kernel_->answer(request_.header().unique, bytes_);
+}
+
+bool EarlyAnswer::settle() {
+  if (given_) request_.was_answered();
+  return given_;
+}
+
+}  // namespace corral
