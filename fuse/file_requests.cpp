@@ -279,7 +279,9 @@ FileOperations::WriteHow FileRequests::how_to_write(const Request& request) cons
   how.from_pages = (in.write_flags & FUSE_WRITE_CACHE) != 0;
   how.write_back = (context_.agreed & FUSE_WRITEBACK_CACHE) != 0 && (in.write_flags & FUSE_WRITE_CACHE) != 0;
   how.kill_set_ids = (in.write_flags & FUSE_WRITE_KILL_SUIDGID) != 0;
-  if (how.kill_set_ids) how.caller = caller_of(request, 0);
+  // The flag comes with every direct write of a process without CAP_FSETID (fuse_direct_io()), and to find out which
+  // user that is may cost more than the write.
+  if (how.kill_set_ids) how.caller = [&request] { return caller_of(request, 0); };
   return how;
 }
 

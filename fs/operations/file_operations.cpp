@@ -4,6 +4,7 @@
 
 #include <fcntl.h>
 #include <linux/falloc.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "fs/file_maps.h"
@@ -164,7 +165,8 @@ Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& writ
     if (write.offset >= locked.size_bytes()) co_return data.size();
     data = data.first(std::min<std::uint64_t>(data.size(), locked.size_bytes() - write.offset));
   }
-  if (!how.write_back) CO_TRY_VOID(co_await attributes_.drop_privileges(locked, how.kill_set_ids, how.caller));
+  const Caller caller = how.caller && (locked.mode_bits() & S_ISGID) != 0 ? how.caller() : Caller{};
+  if (!how.write_back) CO_TRY_VOID(co_await attributes_.drop_privileges(locked, how.kill_set_ids, caller));
   co_await write.complete_flags(locked);
   if (write.appends()) write.offset = locked.size_bytes();
   const FileData::WriteOptions options{.direct = (how.flags & O_DIRECT) != 0 && !how.write_back,

@@ -7,6 +7,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <functional>
 #include <optional>
 #include <span>
 
@@ -56,7 +57,7 @@ class FileOperations {
     bool from_pages = false;
     bool write_back = false;
     bool kill_set_ids = false;
-    Caller caller = {};  ///< whose groups decide about setgid
+    std::function<Caller()> caller = {};  ///< whose groups decide about setgid; asked only of a file with that bit
     Writer* writer = nullptr;
     Sequel* sequel = nullptr;  ///< may run when all is written, and nothing is left to do
   };
