@@ -37,7 +37,7 @@ corral_module(fs      USES base ondisk disk journal offline)
 corral_module(fence   USES base disk cluster)
 corral_module(control USES base disk LINKS nlohmann_json::nlohmann_json)
 corral_module(node    USES base disk journal offline cluster dlm fence fs LINKS nlohmann_json::nlohmann_json)
-corral_module(fuse    USES base ondisk journal fs dlm)
+corral_module(fuse    USES base ondisk journal fs dlm LINKS nlohmann_json::nlohmann_json)
 corral_module(mount   USES base ondisk disk journal fs node fuse control LINKS PkgConfig::fuse3)
 
 add_subdirectory(tools)

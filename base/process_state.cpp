@@ -13,8 +13,10 @@ namespace corral {
 
 namespace {
 std::string contents_of(const std::string& file) {
-  std::ifstream stream(file);
-  return {std::istreambuf_iterator<char>(stream), {}};
+  // Reading fails when the process has ended since the opening. An iterator over the stream would throw then.
+  std::ostringstream contents;
+  contents << std::ifstream(file).rdbuf();
+  return contents.str();
 }
 
 /// PF_EXITING in include/linux/sched.h, Linux 5.10 to 7.3.
@@ -25,6 +27,10 @@ bool has_exiting_flag(const std::vector<std::string>& fields) {
 }
 }  // namespace
 
+std::string process_status(const std::string& process) {
+  return contents_of("/proc/" + process + "/status");
+}
+
 std::vector<std::string> process_stat(const std::string& process) {
   return fields_of_stat(contents_of("/proc/" + process + "/stat"));
 }
@@ -34,15 +40,23 @@ std::vector<std::string> fields_of_stat(const std::string& stat) {
   return {std::istream_iterator<std::string>(words), {}};
 }
 
+std::uint32_t process_of_thread(std::uint32_t thread) {
+  constexpr std::string_view kGroup = "\nTgid:\t";
+  const std::string status = process_status(std::to_string(thread));
+  const std::size_t at = status.find(kGroup);
+  if (at == std::string::npos) return 0;
+  return static_cast<std::uint32_t>(std::strtoul(status.c_str() + at + kGroup.size(), nullptr, 10));
+}
+
 bool is_alive(const std::string& process) {
   const std::vector<std::string> fields = process_stat(process);
   if (fields.empty() || has_exiting_flag(fields)) return false;
-  const std::string status = contents_of("/proc/" + process + "/status");
+  const std::string status = process_status(process);
   return !status.empty() && !tells_of_killing(status);
 }
 
 bool is_being_killed(const std::string& process) {
-  return tells_of_killing(contents_of("/proc/" + process + "/status"));
+  return tells_of_killing(process_status(process));
 }
 
 /// Whatever ends a process becomes a SIGKILL of each of its threads (complete_signal() in kernel/signal.c).

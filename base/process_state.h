@@ -2,11 +2,14 @@
 #pragma once
 
 #include <cstddef>
+#include <cstdint>
 #include <string>
 #include <vector>
 
 namespace corral {
 
+/// The text of /proc/ID/status. Empty where there is no such process.
+std::string process_status(const std::string& process);
 /// The fields of /proc/ID/stat from the state on (proc_pid_stat(5): field 3), which follows the name. Empty where there
 /// is no such process.
 std::vector<std::string> process_stat(const std::string& process);
@@ -20,6 +23,9 @@ constexpr std::size_t kParent = 1;
 constexpr std::size_t kFlags = 6;
 constexpr std::size_t kStarted = 19;  ///< tells a process from a later one with its number
 }  // namespace process_field
+
+/// 0 where there is no such thread.
+std::uint32_t process_of_thread(std::uint32_t thread);
 
 /// False from the moment that the process was killed, although it is still seen for as long as the kernel takes its
 /// belongings apart: for a process that serves a mount this may be long.

@@ -5,6 +5,7 @@
 #include <span>
 
 #include "fs/data/file_parts.h"
+#include "fs/file_stamps.h"
 #include "fs/filesystem.h"
 
 namespace corral {
@@ -147,6 +148,7 @@ Task<Result<MapClaim>> FileMaps::begin(BlockNo address, bool shared) {
   CO_TRY(const std::optional<Mark> mark, co_await find_mark(inode));
   CO_TRY(const bool elsewhere, co_await is_mapped_elsewhere(inode));
   if (elsewhere && !shared) co_return fail(EBUSY, "another node has it mapped; --shared is for live migration");
+  CO_TRY_VOID(co_await put_own_stamp(fs_.volume(), inode));
   const std::uint64_t number = 1 + fs_.volume().random.below(kMany - 1);
   CO_TRY_VOID(co_await own(inode, number));
   const Result<> marked = co_await set_mark(inode, with(elsewhere && mark ? *mark : Mark{}, number), mark.has_value());

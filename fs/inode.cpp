@@ -5,6 +5,7 @@
 #include <sys/stat.h>
 
 #include "fs/names/lookup_ahead.h"
+#include "ondisk/dinode_times.h"
 #include "ondisk/validate.h"
 
 namespace corral {
@@ -155,6 +156,7 @@ Task<Result<LockedInode>> InodeTable::read(InodeRef inode, GlockHolder holder) {
       co_return misnamed(inode->address(), inode->formal_number(), dinode.num.formal_ino);
     co_return fail(ESTALE);
   }
+  inode->seen_stamped = stamp_of(dinode) != 0;
   if (dinode.nlink == 0 && (inode->lookups != 0 || inode->opens != 0)) inode->unlinked = true;
   co_return LockedInode(std::move(inode), std::move(holder), std::move(block));
 }

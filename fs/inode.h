@@ -72,6 +72,8 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   bool unlinked = false;
   /// Another node tried to free the inode while this one had it in memory: to be looked at after the last reference.
   bool free_wanted = false;
+  bool seen_stamped = false;  ///< when its dinode was last read
+  std::uint64_t stamp = 0;    ///< this node's, while the file is open; 0: none (fs/file_stamps.h)
   /// On clustered mounts, the inode's iopen glock, shared from the first reference on (InodeTable::pin) for as long as
   /// the inode is in memory: no other node frees the inode meanwhile.
   GlockHolder iopen;

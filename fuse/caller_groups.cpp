@@ -2,21 +2,14 @@
 
 #include <charconv>
 #include <cstring>
-#include <fstream>
-#include <iterator>
 #include <sstream>
 #include <string>
 
-#include <fmt/format.h>
+#include "base/process_state.h"
 
 namespace corral {
 
 namespace {
-std::string status_of(std::uint32_t process) {
-  std::ifstream file(fmt::format("/proc/{}/status", process));
-  return {std::istreambuf_iterator<char>(file), {}};
-}
-
 /// Real, effective and saved id come first.
 void find_id(std::string_view status, const char* title, std::uint32_t& id) {
   const std::size_t begin = status.find(title);
@@ -28,11 +21,11 @@ void find_id(std::string_view status, const char* title, std::uint32_t& id) {
 }  // namespace
 
 bool in_additional_groups(const Caller& caller, std::uint32_t gid) {
-  return caller.pid != 0 && status_has_group(status_of(caller.pid), gid);
+  return caller.pid != 0 && status_has_group(process_status(std::to_string(caller.pid)), gid);
 }
 
 void find_ids(Caller& caller) {
-  if (caller.pid != 0) find_ids(status_of(caller.pid), caller);
+  if (caller.pid != 0) find_ids(process_status(std::to_string(caller.pid)), caller);
 }
 
 void find_ids(std::string_view status, Caller& caller) {

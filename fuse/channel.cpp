@@ -35,6 +35,16 @@ int FuseDevice::send(std::span<const iovec> parts) const {
   return writev(descriptor_.get(), parts.data(), static_cast<int>(parts.size())) < 0 ? errno : 0;
 }
 
+Message Message::lend() {
+  Memory memory(static_cast<std::byte*>(std::malloc(length_)));
+  if (memory == nullptr) throw std::bad_alloc();
+  std::memcpy(memory.get(), memory_.get(), length_);
+  Message copy(std::move(memory), length_, {}, 0);
+  copy.payload_ = payload_;
+  copy.attempts_ = ++attempts_;
+  return copy;
+}
+
 Channel::Channel(std::shared_ptr<const KernelEnd> kernel, std::uint32_t max_write_bytes, Logger log)
     : kernel_(std::move(kernel)),
       max_write_bytes_(max_write_bytes),
@@ -166,6 +176,10 @@ void Channel::settle_held(int error) {
 
 void Channel::send_answer(std::uint64_t unique, int error, std::span<const iovec> parts) {
   if (closed()) return;
+  if (error == EIO && withheld_.contains(unique)) {
+    withheld_[unique] = true;
+    return;
+  }
   const int failed = send(*kernel_, {.len = 0, .error = -error, .unique = unique}, parts);
   if (failed == 0 || failed == ENOENT || failed == ENODEV) return;
   log_.error("answering the kernel: {}", strerror(failed));

@@ -10,6 +10,7 @@
 #include <cstdlib>
 #include <cstring>
 #include <functional>
+#include <map>
 #include <memory>
 #include <optional>
 #include <set>
@@ -41,7 +42,14 @@ class Message {
   using Memory = std::unique_ptr<std::byte, Free>;
 
   Message(Memory memory, std::size_t length, DataBuffers::Buffer payload, std::size_t payload_length)
-      : memory_(std::move(memory)), length_(length), payload_(std::move(payload)), payload_length_(payload_length) {}
+      : memory_(std::move(memory)),
+        length_(length),
+        buffer_(std::move(payload)),
+        payload_(buffer_.data(), payload_length) {}
+  /// A copy for one attempt at the request. Its payload stays this one's, which outlives it.
+  Message lend();
+  /// There was an attempt before this one.
+  bool is_repeated() const { return attempts_ > 1; }
 
   const fuse_in_header& header() const { return *reinterpret_cast<const fuse_in_header*>(memory_.get()); }
   /// What follows the header; without the data of a WRITE.
@@ -49,13 +57,14 @@ class Message {
     return {memory_.get() + sizeof(fuse_in_header), length_ - sizeof(fuse_in_header)};
   }
   /// The data of a WRITE, aligned to AlignedBuffer::kAlignment, so that whole blocks go to the device without a copy.
-  std::span<const std::byte> payload() const { return {payload_.data(), payload_length_}; }
+  std::span<const std::byte> payload() const { return payload_; }
 
  private:
   Memory memory_;
   std::size_t length_;
-  DataBuffers::Buffer payload_;
-  std::size_t payload_length_;
+  DataBuffers::Buffer buffer_;
+  std::span<const std::byte> payload_;
+  std::uint32_t attempts_ = 0;
 };
 
 class Channel {
@@ -114,6 +123,11 @@ class Channel {
   void settle_held(int error);
   bool holds(std::uint64_t unique) const;
 
+  /// Until stop_withholding() the kernel is not given EIO for this request.
+  void withhold_failure(std::uint64_t unique) { withheld_.emplace(unique, false); }
+  /// True if it has failed so, and is still to be answered.
+  bool stop_withholding(std::uint64_t unique) { return withheld_.extract(unique).mapped(); }
+
   /// Tells the kernel to ask for the node's attributes again. Waits for nothing in the kernel. False if the kernel does
   /// not know the node (any more, or yet).
   bool invalidate_attributes(std::uint64_t node);
@@ -161,6 +175,7 @@ class Channel {
   DataBuffers::Buffer receiving_;
   std::vector<Unwanted> held_;
   std::set<std::uint64_t> let_go_;  ///< requests that are still at work
+  std::map<std::uint64_t, bool> withheld_;
   Random endless_places_;
 };
 
@@ -194,6 +209,11 @@ class Request {
   }
 
   const Message& message() const { return message_; }
+  /// The caller sees to the answer from now on.
+  Message take_message() && {
+    channel_ = nullptr;
+    return std::move(message_);
+  }
   const fuse_in_header& header() const { return message_.header(); }
   Time begun() const { return begun_; }
   std::span<const std::byte> arguments() const { return message_.arguments(); }

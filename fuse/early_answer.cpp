@@ -26,8 +26,10 @@ void EarlyAnswer::run() {
 }
 
 bool EarlyAnswer::settle() {
-  if (given_) request_.was_answered();
-  return given_;
+  if (!given_) return false;
+  request_.was_answered();
+  ++context_.counters.answered_by_threads;
+  return true;
 }
 
 }  // namespace corral

@@ -53,22 +53,30 @@ bool FileRequests::is_better_read_past_pages(BlockNo inode, bool changed_elsewhe
   return maps_past_pages ? changed_elsewhere || changed_here : changed_elsewhere && changed_here;
 }
 
-/// open(2) beyond what the kernel has checked: counts the opening; truncates for O_TRUNC, which comes only with a
-/// CREATE (of an OPEN the kernel asks that by SETATTR).
+/// O_TRUNC comes only with a CREATE: of an OPEN the kernel asks that by SETATTR.
+Task<Result<>> FileRequests::prepare_opened(BlockNo inode, std::uint32_t flags, std::uint32_t open_flags,
+                                            Caller caller) {
+  if ((flags & O_TRUNC) != 0) {
+    AttributeChange change;
+    change.size_bytes = 0;
+    change.kill_set_ids = (open_flags & FUSE_OPEN_KILL_SUIDGID) != 0;
+    CO_TRY_VOID(co_await context_.operations().attributes.set(inode, change, caller));
+  }
+  if (context_.settings.files_survive && SurvivingFiles::needs_stamp(flags))
+    co_return co_await context_.operations().files.stamp(inode);
+  co_return Result<>{};
+}
+
+/// open(2) beyond what the kernel has checked: counts the opening.
 Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t flags, std::uint32_t open_flags,
                                                     Caller caller) {
   // Others may have the file for longer than is remembered that they wanted it: a node that has died, until its
   // recovery.
   const bool was_contended = context_.caches.contended(inode);
   CO_TRY(FileOperations::OpenedFile opened, co_await context_.operations().files.open(inode, static_cast<int>(flags)));
-  if ((flags & O_TRUNC) != 0) {
-    AttributeChange change;
-    change.size_bytes = 0;
-    change.kill_set_ids = (open_flags & FUSE_OPEN_KILL_SUIDGID) != 0;
-    if (auto truncated = co_await context_.operations().attributes.set(inode, change, caller); !truncated) {
-      context_.operations().files.release(inode, static_cast<int>(flags));
-      co_return std::unexpected(std::move(truncated).error());
-    }
+  if (Result<> prepared = co_await prepare_opened(inode, flags, open_flags, caller); !prepared) {
+    context_.operations().files.release(inode, static_cast<int>(flags));
+    co_return std::unexpected(std::move(prepared).error());
   }
   const bool changed_elsewhere = was_contended || context_.caches.contended(inode);
   const bool appender =
@@ -85,18 +93,23 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
   if ((out.open_flags & FOPEN_DIRECT_IO) == 0 && (flags & O_ACCMODE) != O_WRONLY) context_.caches.told_reader(inode);
   out.fh = context_.handles.make(
       {.direct = (out.open_flags & FOPEN_DIRECT_IO) != 0, .synchronous = (flags & O_DSYNC) != 0, .appender = appender});
+  if (context_.settings.files_survive && !context_.filesystem->volume().withdrawn)
+    context_.survivors.opened(*context_.filesystem->inodes().find(inode),
+                              {out.fh, flags, caller.pid, opened.changed_at});
   co_return out;
 }
 
 Task<void> FileRequests::open(Request request) {
   auto in = request.fixed<fuse_open_in>();
-  Result<fuse_open_out> opened = co_await open_file(context_.inode_of(request), in.flags, in.open_flags, Caller{});
+  Result<fuse_open_out> opened =
+      co_await open_file(context_.inode_of(request), in.flags, in.open_flags, Caller{.pid = request.header().pid});
   if (!opened) co_return context_.refuse(request, opened.error());
   request.succeed_with(*opened);
 }
 
 void FileRequests::close_file(BlockNo inode, std::uint32_t flags, std::uint64_t handle) {
   if (FileHandles::is_appender(handle)) context_.caches.ends().remove_appender(inode);
+  context_.survivors.closed(inode, handle);
   context_.operations().files.release(inode, static_cast<int>(flags));
 }
 
@@ -131,8 +144,9 @@ Task<void> FileRequests::release_directory(Request request) {
   co_return;
 }
 
-/// Of a lock on the file. What it reads no other process changes, so it is to find no zeros behind the end, either.
-Task<void> FileRequests::settle_size_for_holder(BlockNo inode) {
+/// What the holder reads no other process changes, so it is to find no zeros behind the end, either.
+Task<void> FileRequests::lock_granted(BlockNo inode) {
+  co_await context_.operations().files.note_lock(inode);
   bool can_settle = true;
   while (can_settle && context_.caches.ends().may_be_endless(inode)) {
     can_settle = (co_await context_.operations().attributes.get(inode)).has_value() &&
@@ -290,6 +304,8 @@ Task<void> FileRequests::write(Request request) {
   std::span<const std::byte> data = request.message().payload();
   if (data.size() != in.size) co_return context_.refuse(request, Error(EIO));
   FileOperations::WriteHow how = how_to_write(request);
+  // A second attempt goes where the first one went.
+  const bool may_append_unsaid = context_.caches.shared() && !how.from_pages && !request.message().is_repeated();
   WritesUnderWay::Write under_way(
       context_.caches.pages().writes(),
       {.inode = context_.inode_of(request),
@@ -299,7 +315,7 @@ Task<void> FileRequests::write(Request request) {
        .appends = !how.from_pages && (how.flags & O_APPEND) != 0,
        .from_pages = how.from_pages,
        .locks_page = !how.from_pages && (!FileHandles::is_direct(in.fh) || in.offset >= Channel::kEndless)},
-      context_.caches.shared() && !how.from_pages ? context_.caches.ends().view() : nullptr);
+      may_append_unsaid ? context_.caches.ends().view() : nullptr);
   how.writer = &under_way;
   const fuse_write_out all{.size = in.size, .padding = 0};
   EarlyAnswer early(context_, request, std::as_bytes(std::span(&all, 1)));
@@ -401,9 +417,9 @@ Task<void> FileRequests::flush(Request request) {
 Task<void> FileRequests::copy_range(Request request) {
   auto in = request.fixed<fuse_copy_file_range_in>();
   if (in.flags != 0) co_return context_.refuse(request, Error(EINVAL));
-  if (!context_.handles.is_of_this_life(in.fh_out)) co_return context_.refuse(request, Error(EIO));
   std::size_t length = std::min<std::uint64_t>(in.len, kMaxCopyBytes);
   const BlockNo to = context_.numbers.to_inode(in.nodeid_out);
+  if (context_.is_lost(to, in.fh_out)) co_return context_.refuse(request, Error(EIO));
   Result<std::size_t> copied =
       co_await context_.operations().files.copy_range(context_.inode_of(request), in.off_in, to, in.off_out, length);
   if (copied && FileHandles::is_synchronous(in.fh_out)) {

@@ -37,9 +37,10 @@ class FileRequests {
   /// If a SETATTR is the kernel's own after a failed write: Inode's count of lost sizes at that write.
   std::optional<std::uint32_t> cut_after_failed_write(const Request& request);
   /// A process has got a lock on the file.
-  Task<void> settle_size_for_holder(BlockNo inode);
+  Task<void> lock_granted(BlockNo inode);
 
  private:
+  Task<Result<>> prepare_opened(BlockNo inode, std::uint32_t flags, std::uint32_t open_flags, Caller caller);
   bool may_keep_pages(const FileOperations::OpenedFile& opened, std::uint32_t flags) const;
   bool is_better_read_past_pages(BlockNo inode, bool changed_elsewhere) const;
   std::uint32_t cache_flags(const FileOperations::OpenedFile& opened, std::uint32_t flags, bool changing) const;

@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <cstring>
 
+#include <nlohmann/json.hpp>
+
 #include "fuse/handshake.h"
 
 namespace corral {
@@ -115,6 +117,7 @@ Front::Front(EventLoop& loop, std::shared_ptr<const KernelEnd> kernel, Filesyste
              Logger log)
     : context_(loop, std::move(kernel), filesystem, settings, std::move(log)),
       running_(loop.executor(), [this](std::uint64_t unique) { let_process_go(unique); }),
+      waiting_(context_),
       files_(context_),
       names_(context_, files_),
       attributes_(context_, files_, running_),
@@ -131,7 +134,7 @@ Front::Front(EventLoop& loop, std::shared_ptr<const KernelEnd> kernel, Filesyste
     while (!ended_ && drain() == EventLoop::Drained::more) {
     }
   };
-  context_.locks.on_granted = [this](BlockNo inode) { return files_.settle_size_for_holder(inode); };
+  context_.locks.on_granted = [this](BlockNo inode) { return files_.lock_granted(inode); };
   context_.channel.judge = [this] { return judge_answer(); };
   context_.channel.on_held = [this] {
     if (!std::exchange(settling_, true)) requests_.spawn(settle_held_answers());
@@ -155,6 +158,8 @@ Task<void> Front::ended() {
   while (!ended_)
     co_await ended_changed_.wait();
   co_await requests_.join();
+  for (const Message& request : waiting_.take_all())
+    context_.channel.answer(request, EIO, {}, true);
   context_.caches.stop();
 }
 
@@ -221,6 +226,7 @@ void Front::settle_held(int error) {
 
 Task<void> Front::withdraw() {
   serving_ = false;
+  context_.survivors.lose();
   settle_held(EIO);
   // What writes a page that is dropped must be answered meanwhile.
   co_await context_.caches.drop_all();
@@ -230,14 +236,23 @@ Task<void> Front::withdraw() {
   context_.filesystem = nullptr;
 }
 
-void Front::attach(Filesystem& filesystem) {
+Task<Result<>> Front::attach(Filesystem& filesystem) {
   CHECK_INVARIANT(context_.filesystem == nullptr && filesystem.root() == root_);
+  CO_TRY(const std::vector<InodeRef> survivors, co_await context_.survivors.take_back(filesystem));
+  if (ended_) co_return fail(ECANCELED, "the mount was ended");
   context_.filesystem = &filesystem;
   context_.references.hand_over(filesystem);
   context_.caches.attach(filesystem);
   ++life_;
   context_.handles.begin_life();
+  for (const BlockNo inode : context_.survivors.go_on(filesystem)) {
+    context_.references.survives(inode);
+    context_.caches.ends().open_size(inode);
+  }
   serving_ = true;
+  for (Message& request : waiting_.take_all())
+    serve(Request(context_.channel, std::move(request), latencies_));
+  co_return Result<>{};
 }
 
 void Front::drop_kernel_caches() {
@@ -276,15 +291,31 @@ void Front::dispatch(Message message) {
     return request.fail(EIO);
   }
   if (opcode == FUSE_GETXATTR && asks_for_statistics(request)) return answer_statistics(std::move(request));
+  serve(std::move(request));
+}
+
+void Front::serve(Request request) {
+  const std::uint32_t opcode = request.header().opcode;
+  const Handler& handler = handlers_[opcode];
   const std::optional<std::uint64_t> handle = handle_of(request);
-  const bool lost = handle && !context_.handles.is_of_this_life(*handle);
+  if (handle && context_.is_lost(context_.inode_of(request), *handle)) return refuse_to_serve(std::move(request));
+  if (waiting_.may_wait(request)) return requests_.spawn(run_or_wait(handler, std::move(request).take_message()));
   const bool goes_on = opcode == FUSE_INIT || opcode == FUSE_DESTROY || opcode == FUSE_INTERRUPT;
-  if (lost || (!serving_ && !goes_on)) return refuse_to_serve(std::move(request));
+  if (!serving_ && !goes_on) return refuse_to_serve(std::move(request));
   const bool has_process = request.header().pid != 0;
   if (has_process && !goes_on)
-    requests_.spawn(run(*handler, std::move(request)));
+    requests_.spawn(run(handler, std::move(request)));
   else
-    requests_.spawn(handler->run(*this, std::move(request)));
+    requests_.spawn(handler.run(*this, std::move(request)));
+}
+
+Task<void> Front::run_or_wait(const Handler& handler, Message request) {
+  if (serving_) {
+    context_.channel.withhold_failure(request.header().unique);
+    co_await run(handler, Request(context_.channel, request.lend(), latencies_));
+    if (!context_.channel.stop_withholding(request.header().unique)) co_return;
+  }
+  waiting_.add(std::move(request));
 }
 
 Task<void> Front::run(const Handler& handler, Request request) {
@@ -349,8 +380,12 @@ void Front::refuse_to_serve(Request request) {
   const std::uint32_t opcode = request.header().opcode;
   if (!serving_ && !context_.locks.held().empty()) {
     context_.locks.note_letting_go(request, context_.inode_of(request));
-    if (context_.locks.held().empty() && on_lost_locks_gone) on_lost_locks_gone();
+    if (files_locked_in_lost_life().empty() && on_lost_locks_gone) on_lost_locks_gone();
   }
+  if (opcode == FUSE_RELEASE)
+    context_.survivors.closed(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
+  // What was stored to a mapping of the file is lost.
+  if (opcode == FUSE_WRITE && !serving_) context_.survivors.give_up(context_.inode_of(request));
   if (opcode == FUSE_RELEASE || opcode == FUSE_RELEASEDIR) {
     request.regardless();
     return request.succeed();
@@ -361,7 +396,7 @@ void Front::refuse_to_serve(Request request) {
 
 Task<void> Front::initialize(Request request) {
   const std::uint64_t wanted = wanted_flags(context_.settings, context_.caches.shared(), context_.locks.served());
-  const Result<Agreement> agreement = agree(request.arguments(), wanted);
+  const Result<Agreement> agreement = agree(request.arguments(), wanted, context_.settings.background_requests);
   if (agreement) {
     context_.agreed = agreement->flags;
     handlers_[FUSE_SETXATTR].fixed_bytes = AttributeRequests::set_xattr_bytes(agreement->flags);
@@ -401,18 +436,22 @@ void Front::answer_statistics(Request request) {
 }
 
 std::string Front::statistics() const {
-  std::string requests;
+  auto requests = nlohmann::ordered_json::object();
   for (std::uint32_t opcode = 0; opcode < protocol::kOpcodes; ++opcode) {
     if (context_.counters.requests[opcode] == 0) continue;
     const char* name = protocol::opcode_name(opcode);
-    requests += fmt::format("{}\"{}\":{}", requests.empty() ? "" : ",", name ? name : fmt::format("{}", opcode),
-                            context_.counters.requests[opcode]);
+    requests[name != nullptr ? name : std::to_string(opcode)] = context_.counters.requests[opcode];
   }
-  return fmt::format(
-      R"({{"requests":{{{}}},"errors":{},"bytes_read":{},"bytes_written":{},"running":{},"read_only":{},"serving":{},)"
-      R"("life":{}}})",
-      requests, context_.counters.errors, context_.counters.bytes_read, context_.counters.bytes_written,
-      requests_.running(), read_only_, serving_, life_);
+  const nlohmann::ordered_json all{{"requests", requests},
+                                   {"errors", context_.counters.errors},
+                                   {"bytes_read", context_.counters.bytes_read},
+                                   {"bytes_written", context_.counters.bytes_written},
+                                   {"answered_by_threads", context_.counters.answered_by_threads},
+                                   {"running", requests_.running()},
+                                   {"read_only", read_only_},
+                                   {"serving", serving_},
+                                   {"life", life_}};
+  return all.dump();
 }
 
 }  // namespace corral

@@ -19,7 +19,8 @@
 /// The filesystem may be replaced under the kernel's mount: when the node has been fenced or has lost its disk, and
 /// comes back as another one. From withdraw() on everything is answered with EIO, what waits for an answer included;
 /// from attach() on the next life serves. Inodes keep their numbers, with the kernel's references to them: those that
-/// are no more are answered with ESTALE. What was opened in an earlier life gives EIO until it is closed.
+/// are no more are answered with ESTALE. What was opened in an earlier life gives EIO until it is closed, unless
+/// it survives (surviving_files.h).
 ///
 /// Where other nodes share the volume, an answer is given only while the node is certain of its locks. It waits
 /// otherwise, and becomes EIO if they prove to be lost. corral.statistics is answered in any case.
@@ -49,6 +50,7 @@
 #include "fuse/protocol.h"
 #include "fuse/request_context.h"
 #include "fuse/running_requests.h"
+#include "fuse/waiting_requests.h"
 
 namespace corral {
 
@@ -81,11 +83,14 @@ class Front {
   /// kernel remembers nothing of it and no request uses it.
   Task<void> withdraw();
   /// After withdraw(): files on which processes take themselves to have locks of the life that was lost.
-  std::vector<BlockNo> files_locked_in_lost_life() const { return context_.locks.held().files(); }
+  std::vector<BlockNo> files_locked_in_lost_life() const { return context_.survivors.with_lost_locks(); }
   /// Called when there are none any more.
   std::function<void()> on_lost_locks_gone;
-  /// The next life of the same volume.
-  void attach(Filesystem& filesystem);
+  /// The next life of the same volume. After an error it does not serve, and must end; files_locked_in_lost_life() may
+  /// have more then.
+  Task<Result<>> attach(Filesystem& filesystem);
+  /// There will be no next life: no request waits for it.
+  void give_up() { context_.survivors.give_up_all(); }
   /// The node is not certain of its locks any more: the kernel is made to ask for everything anew.
   void drop_kernel_caches();
   /// Of a file that others are about to change without the filesystem: the kernel writes what it has in its pages of
@@ -115,6 +120,8 @@ class Front {
 
   EventLoop::Drained drain();
   void dispatch(Message message);
+  void serve(Request request);
+  Task<void> run_or_wait(const Handler& handler, Message request);
   Task<void> run(const Handler& handler, Request request);
   void let_process_go(std::uint64_t unique);
   void take_back(const Channel::Unwanted& answer);
@@ -133,6 +140,7 @@ class Front {
 
   RequestContext context_;
   RunningRequests running_;
+  WaitingRequests waiting_;
   FileRequests files_;
   NameRequests names_;
   AttributeRequests attributes_;

@@ -9,14 +9,10 @@
 namespace corral {
 
 namespace {
-/// Requests that the kernel sends without a process that waits (read-ahead, asynchronous O_DIRECT): enough to keep a
-/// device of depth 32 busy, each may hold a large buffer.
-constexpr std::uint16_t kMaxBackground = 64;
-constexpr std::uint16_t kCongestionThreshold = 48;
 /// Linux 5.10: what comes before lacks parts of the protocol that this front does not emulate.
 constexpr std::uint32_t kLeastMinor = 32;
 
-fuse_init_out answer_to(const fuse_init_in& in, std::uint64_t agreed) {
+fuse_init_out answer_to(const fuse_init_in& in, std::uint64_t agreed, std::uint16_t background) {
   constexpr std::uint32_t kMost = RequestContext::kMaxTransferBytes;
   fuse_init_out out{};
   out.major = protocol::kMajor;
@@ -24,8 +20,8 @@ fuse_init_out answer_to(const fuse_init_in& in, std::uint64_t agreed) {
   out.max_readahead = in.max_readahead;
   out.flags = static_cast<std::uint32_t>(agreed);
   out.flags2 = static_cast<std::uint32_t>(agreed >> 32);
-  out.max_background = kMaxBackground;
-  out.congestion_threshold = kCongestionThreshold;
+  out.max_background = background;
+  out.congestion_threshold = static_cast<std::uint16_t>(background / 4 * 3);
   out.max_write = kMost;
   // In pages of the kernel's size, which may be 64 KiB: what is asked for beyond kMost would be answered short, which
   // the kernel takes for the end of the file.
@@ -58,7 +54,7 @@ std::uint64_t wanted_flags(const FrontSettings& settings, bool shared, bool serv
   return flags;
 }
 
-Result<Agreement> agree(std::span<const std::byte> arguments, std::uint64_t wanted) {
+Result<Agreement> agree(std::span<const std::byte> arguments, std::uint64_t wanted, std::uint16_t background_requests) {
   fuse_init_in in{};
   std::memcpy(&in, arguments.data(), std::min(sizeof(in), arguments.size()));
   if (in.major != protocol::kMajor || in.minor < kLeastMinor)
@@ -66,7 +62,7 @@ Result<Agreement> agree(std::span<const std::byte> arguments, std::uint64_t want
                 in.major, in.minor, protocol::kMajor, kLeastMinor);
   const std::uint64_t offered = in.flags | ((in.flags & FUSE_INIT_EXT) != 0 ? std::uint64_t{in.flags2} << 32 : 0);
   const std::uint64_t agreed = wanted & offered;
-  return Agreement{.minor = in.minor, .flags = agreed, .answer = answer_to(in, agreed)};
+  return Agreement{.minor = in.minor, .flags = agreed, .answer = answer_to(in, agreed, background_requests)};
 }
 
 }  // namespace corral

@@ -23,6 +23,6 @@ struct Agreement {
   fuse_init_out answer{};
 };
 /// `arguments`: at least kShortInitBytes. EPROTONOSUPPORT for a kernel that is too old.
-Result<Agreement> agree(std::span<const std::byte> arguments, std::uint64_t wanted);
+Result<Agreement> agree(std::span<const std::byte> arguments, std::uint64_t wanted, std::uint16_t background_requests);
 
 }  // namespace corral

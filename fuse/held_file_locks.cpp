@@ -4,7 +4,10 @@ namespace corral {
 
 void HeldFileLocks::set(BlockNo inode, const FileLock& lock) {
   const auto kind = lock.kind == FileLockKind::flock ? dlm::RangeOwnerKind::flock : dlm::RangeOwnerKind::record;
-  const auto mode = lock.mode == FileLockMode::unlocked ? dlm::RangeMode::unlocked : dlm::RangeMode::write;
+  const auto mode = lock.mode == FileLockMode::unlocked ? dlm::RangeMode::unlocked
+                    : lock.mode == FileLockMode::read   ? dlm::RangeMode::read
+                                                        : dlm::RangeMode::write;
+  ++changes_;
   dlm::RangeTable& table = files_[inode];
   table.set({{Member{}, kind, lock.owner}, lock.process, mode, {lock.first, lock.last}});
   if (table.empty()) files_.erase(inode);
@@ -25,6 +28,20 @@ std::vector<BlockNo> HeldFileLocks::files() const {
   for (const auto& [inode, table] : files_)
     inodes.push_back(inode);
   return inodes;
+}
+
+std::vector<FileLock> HeldFileLocks::on(BlockNo inode) const {
+  std::vector<FileLock> locks;
+  if (!any_on(inode)) return locks;
+  for (const dlm::HeldRange& held : files_.at(inode).held()) {
+    locks.push_back({.kind = held.owner.kind == dlm::RangeOwnerKind::flock ? FileLockKind::flock : FileLockKind::record,
+                     .mode = held.mode == dlm::RangeMode::read ? FileLockMode::read : FileLockMode::write,
+                     .first = held.range.first,
+                     .last = held.range.last,
+                     .owner = held.owner.id,
+                     .process = held.process});
+  }
+  return locks;
 }
 
 }  // namespace corral

@@ -21,9 +21,13 @@ class HeldFileLocks {
   bool empty() const { return files_.empty(); }
   bool any_on(BlockNo inode) const { return files_.contains(inode); }
   std::vector<BlockNo> files() const;
+  std::vector<FileLock> on(BlockNo inode) const;
+  /// Counted, so that the caller notices them.
+  std::uint64_t changes() const { return changes_; }
 
  private:
   std::map<BlockNo, dlm::RangeTable> files_;
+  std::uint64_t changes_ = 0;
 };
 
 }  // namespace corral

@@ -70,6 +70,7 @@ class KernelEnds {
   /// file may_be_endless(). False if the kernel cannot ask now, because a process writes. `generation`: as the kernel
   /// was told.
   Task<bool> settle_size(BlockNo inode, std::uint32_t generation, Waiting waiting);
+  bool is_settling_any() const { return !settling_.empty(); }
   /// When the kernel asks because of KernelView::File::refresh(), and before it is answered. True if a READ waits for
   /// it.
   bool asked_for_size(BlockNo inode);

@@ -63,6 +63,7 @@ class KernelPages {
   bool is_being_read(BlockNo inode) const { return readings_.contains(inode); }
   /// Pages of the file are being dropped: until they are the kernel must not be told of a size beyond them.
   bool is_dropping(BlockNo inode) const { return dropping_.contains(inode); }
+  bool is_dropping_any() const { return !dropping_.empty(); }
   Task<void> data_dropped(BlockNo inode);
   /// Has the kernel let go of the inode if nobody uses it.
   void prune(BlockNo inode);

@@ -18,6 +18,10 @@ class KernelReferences {
   void take_over(Filesystem& filesystem);
   /// The next life's filesystem counts from now on.
   void hand_over(Filesystem& filesystem);
+  /// The file was open when the life was lost, and goes on: the kernel keeps its object.
+  void survives(BlockNo inode) {
+    if (const auto found = voided_.find(inode); found != voided_.end()) --found->second;
+  }
 
   /// What the kernel is told as the inode's generation. It knows 32 bits of it, and no object has the same nodeid and
   /// generation as one before it.

@@ -51,8 +51,9 @@ Task<void> LockRequests::set(Request request, BlockNo inode, bool wait) {
   else
     done = co_await lock(request, inode, wait, *wanted);
   if (done && wanted->mode != FileLockMode::unlocked && on_granted) co_await on_granted(inode);
+  if (done) co_return request.succeed();
   // EINTR is for a process that has a signal: without one the kernel would hand a code of its own on to the process.
-  const int error = done ? 0 : done.error().code();
+  const int error = done.error().code();
   request.fail(error == EINTR && ended_ ? EIO : error);
 }
 
@@ -80,6 +81,12 @@ Task<Result<>> LockRequests::unlock(const Request& request, BlockNo inode, FileL
   // Called off, because the process is being killed: the closing that follows has to unlock.
   if (!done && all) owners_.add(inode, request.fixed<fuse_lk_in>().fh, which.owner);
   co_return done;
+}
+
+Task<Result<>> LockRequests::take_anew(BlockNo inode) {
+  for (const FileLock& lock : held_.on(inode))
+    CO_TRY_VOID(co_await locks_->set(inode, lock, nullptr));
+  co_return Result<>{};
 }
 
 Task<void> LockRequests::test(Request request, BlockNo inode) {

@@ -38,6 +38,9 @@ class RecordLockOwners {
   bool remove(BlockNo inode, std::uint64_t owner);
   /// Forgets the open file, and tells the owners of locks taken through it.
   std::vector<std::uint64_t> remove_handle(BlockNo inode, std::uint64_t handle);
+  void keep_only(const HeldFileLocks& held) {
+    std::erase_if(known_, [&held](const auto& one) { return !held.any_on(std::get<0>(one)); });
+  }
   bool empty() const { return known_.empty(); }
 
  private:
@@ -50,12 +53,14 @@ class LockRequests {
   LockRequests(const LockRequests&) = delete;
   LockRequests& operator=(const LockRequests&) = delete;
 
-  /// `locks` grants from now on, and outlives the requests to it. What an earlier one has granted is void.
+  /// `locks` grants from now on, and outlives the requests to it. What an earlier one has granted is void, unless
+  /// it is taken anew.
   void set_locks(FileLocks& locks) {
     locks_ = &locks;
-    owners_ = {};
-    held_ = {};
+    owners_.keep_only(held_);
   }
+  /// Asks for all that processes had on the file in the lost life. EAGAIN where another node is in the way.
+  Task<Result<>> take_anew(BlockNo inode);
   /// Are there any? If not, locks are the kernel's affair, and nothing else here is called.
   bool served() const { return locks_ != nullptr; }
 

@@ -19,7 +19,8 @@ RequestContext::RequestContext(EventLoop& the_loop, std::shared_ptr<const Kernel
       block_size(the_filesystem.volume().geometry.block_size()),
       channel(std::move(kernel), kMaxTransferBytes, log),
       caches(loop, channel, the_filesystem),
-      references(the_filesystem.root()) {}
+      references(the_filesystem.root()),
+      survivors(locks, log) {}
 
 fuse_entry_out RequestContext::encode(const Entry& entry, BlockNo directory, Time asked_at) {
   Validity validity{.names_seconds = caches.names_seconds(directory),

@@ -19,6 +19,7 @@
 #include "fuse/kernel_references.h"
 #include "fuse/lock_requests.h"
 #include "fuse/protocol.h"
+#include "fuse/surviving_files.h"
 
 namespace corral {
 
@@ -38,6 +39,10 @@ struct FrontSettings {
   /// The host has a default for how long requests may wait (sysctl fs.fuse.default_request_timeout), after which the
   /// kernel ends the whole mount. A process may wait longer for a lock, so the kernel is asked for as long as it can.
   bool outlasts_request_timeout = false;
+  bool files_survive = false;  ///< onloss=wait, see surviving_files.h
+  /// Requests that the kernel may have under way without a process that waits (read-ahead, asynchronous O_DIRECT). Each
+  /// may hold a large buffer.
+  std::uint16_t background_requests = 64;
 };
 
 struct FrontCounters {
@@ -45,6 +50,7 @@ struct FrontCounters {
   std::uint64_t errors = 0;                                  ///< answered with an error
   std::uint64_t bytes_read = 0;
   std::uint64_t bytes_written = 0;
+  std::uint64_t answered_by_threads = 0;  ///< early_answer.h
 };
 
 struct RequestContext {
@@ -55,6 +61,10 @@ struct RequestContext {
                  FrontSettings settings, Logger log);
 
   BlockNo inode_of(const Request& request) const { return numbers.to_inode(request.header().nodeid); }
+  /// The file was opened in an earlier life, whose promises are void.
+  bool is_lost(BlockNo inode, std::uint64_t handle) const {
+    return !handles.is_of_this_life(handle) && !survivors.is_open(inode, handle);
+  }
   Operations& operations() const { return filesystem->operations(); }
 
   /// For an answer that is given at once; `directory` is where the name is.
@@ -85,6 +95,7 @@ struct RequestContext {
   KernelReferences references;
   LockRequests locks;
   FileHandles handles;
+  SurvivingFiles survivors;
   FrontCounters counters;
   std::uint64_t agreed = 0;  ///< flags of the protocol (FUSE_INIT) that the kernel knows, too
 

@@ -241,6 +241,7 @@ Result<> MountArguments::set_value(std::string_view name, std::string_view value
         {{"off", QuotaMode::off}, {"account", QuotaMode::account}, {"on", QuotaMode::on}, {"quiet", QuotaMode::on}});
   if (name == "errors")
     return choose(name, value, fs.errors, {{"withdraw", ErrorPolicy::withdraw}, {"panic", ErrorPolicy::panic}});
+  if (name == "onloss") return choose(name, value, files_survive, {{"error", false}, {"wait", true}});
   if (name == "lockholders") return choose(name, value, end_lock_holders, {{"wait", false}, {"kill", true}});
   if (name == "lockproto" || name == "locktable") {
     if (value.empty()) return fail(EINVAL, "option {}: a value is missing", name);
@@ -300,7 +301,7 @@ Result<> MountArguments::set_value(std::string_view name, std::string_view value
 Result<> MountArguments::check_remount(std::string_view options) const {
   const auto settings = [](const MountArguments& a) {
     return std::tie(a.filesystem, a.node, a.security_options, a.writeback_cache, a.local_locks, a.metrics,
-                    a.event_hooks, a.rejoin, a.services, a.spin, a.threads);
+                    a.event_hooks, a.rejoin, a.services, a.spin, a.threads, a.files_survive);
   };
   for (const std::string_view option : split_options(options)) {
     MountArguments changed = *this;

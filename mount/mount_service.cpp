@@ -44,6 +44,23 @@ void kill_all(const std::vector<FileUser>& users) {
 Duration spin_time(const MountArguments& arguments) {
   return std::thread::hardware_concurrency() > 1 ? arguments.spin : Duration::zero();
 }
+
+FrontSettings front_settings(const MountArguments& arguments, bool clustered) {
+  FrontSettings settings;
+  // Nodes cannot share a cache of sizes and times that only the kernel knows.
+  settings.writeback_cache = arguments.writeback_cache && !clustered;
+  settings.drop_pages_at_open = arguments.filesystem.atime == AtimePolicy::strictatime;
+  settings.directory_atime = (arguments.kernel_flags & MS_NODIRATIME) == 0;
+  settings.acl = arguments.filesystem.acl;
+  settings.selinux = access("/sys/fs/selinux", F_OK) == 0;
+  settings.outlasts_request_timeout = is_set("/proc/sys/fs/fuse/default_request_timeout");
+  settings.synchronous_names = (arguments.kernel_flags & (MS_SYNCHRONOUS | MS_DIRSYNC)) != 0;
+  settings.files_survive = arguments.files_survive && clustered;
+  // Their buffers take a quarter of cache= at the most.
+  settings.background_requests = static_cast<std::uint16_t>(std::clamp<std::uint64_t>(
+      arguments.filesystem.cache_bytes / 4 / Front::kMaxTransferBytes, settings.background_requests, 1024));
+  return settings;
+}
 }  // namespace
 
 MountService::MountService(MountArguments arguments, LogSink& log)
@@ -154,13 +171,14 @@ Task<void> MountService::replace_lost_lives() {
     const MountLife::Loss loss = *life_->loss();
     if (!loss.may_rejoin || !arguments_.rejoin) {
       log_.error("{}: everything gives EIO until it is unmounted", arguments_.directory);
+      front_->give_up();
       co_await maps_.give_up();
       co_await services_.end();
       co_await life_->close_device();
       co_return;
     }
-    log_.warning("{}: {}; what was open gives EIO until it is closed; rejoining the cluster", arguments_.directory,
-                 loss.reason.describe());
+    log_.warning("{}: {}; what was open gives EIO until it is closed; rejoining the cluster{}", arguments_.directory,
+                 loss.reason.describe(), arguments_.files_survive ? "; files that can go on wait for that" : "");
     const std::string why = fmt::format("{}; rejoining the cluster", loss.reason.describe());
     console_.explain(services_.begun() ? why + " when its services have ended" : why);
     co_await console_.detach();
@@ -168,7 +186,7 @@ Task<void> MountService::replace_lost_lives() {
     static_cast<void>(co_await life_->end());
     co_await outlast_lock_holders(why);
     co_await pause(pace_.lost(served));
-    co_await rejoin();
+    co_await rejoin(why);
   }
 }
 
@@ -211,7 +229,7 @@ void MountService::share_file_locks() {
 }
 
 /// Returns when the next life serves, or the mount ends.
-Task<void> MountService::rejoin() {
+Task<void> MountService::rejoin(std::string lost) {
   std::string said;
   while (!ending_) {
     life_ = new_life();
@@ -219,7 +237,9 @@ Task<void> MountService::rejoin() {
     if (begun) begun = check_same_volume();
     if (begun && !ending_) {
       share_file_locks();
-      front_->attach(life_->filesystem());
+      begun = co_await front_->attach(life_->filesystem());
+    }
+    if (begun && !ending_) {
       attach_life();
       services_.attach(*life_);
       serves_since_ = loop_.executor().now();
@@ -232,6 +252,7 @@ Task<void> MountService::rejoin() {
       log_.warning("{}: cannot rejoin yet: {}; trying again", arguments_.directory, begun.error().describe());
     said = begun.error().describe();
     console_.explain(fmt::format("cannot rejoin yet: {}; trying again", said));
+    if (!front_->files_locked_in_lost_life().empty()) co_await outlast_lock_holders(lost);
     co_await pause(pace_.refused());
   }
 }
@@ -256,20 +277,12 @@ Task<Result<>> MountService::mount_in_kernel() {
   co_await helpers_.run([&] { opened = kernel_mount_.open_channel(request); });
   CO_TRY(FileDescriptor channel, std::move(opened));
   const int descriptor = channel.get();
-  FrontSettings settings;
-  // Nodes cannot share a cache of sizes and times that only the kernel knows.
-  settings.writeback_cache = arguments_.writeback_cache && !clustered_;
-  settings.drop_pages_at_open = arguments_.filesystem.atime == AtimePolicy::strictatime;
-  settings.directory_atime = (arguments_.kernel_flags & MS_NODIRATIME) == 0;
-  settings.acl = arguments_.filesystem.acl;
-  settings.selinux = access("/sys/fs/selinux", F_OK) == 0;
-  settings.outlasts_request_timeout = is_set("/proc/sys/fs/fuse/default_request_timeout");
   if (is_set("/proc/sys/fs/fuse/max_request_timeout"))
     log_.warning(
         "sysctl fs.fuse.max_request_timeout is set: the kernel ends this mount when any request, such as one "
         "for a lock on a file, waits longer; set it to 0 and mount again");
-  settings.synchronous_names = (arguments_.kernel_flags & (MS_SYNCHRONOUS | MS_DIRSYNC)) != 0;
-  front_ = std::make_unique<Front>(loop_, std::move(channel), life_->filesystem(), settings, log_);
+  front_ = std::make_unique<Front>(loop_, std::move(channel), life_->filesystem(),
+                                   front_settings(arguments_, clustered_), log_);
   front_->on_lost_locks_gone = [this] { changed_.notify_all(); };
   share_file_locks();
 

@@ -59,7 +59,7 @@ class MountService {
   Task<void> outlast_lock_holders(std::string lost);
   void share_file_locks();
   void attach_life();
-  Task<void> rejoin();
+  Task<void> rejoin(std::string lost);
   Result<> check_same_volume() const;
   Result<> watch_signals();
   Task<void> leave();

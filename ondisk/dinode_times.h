@@ -18,7 +18,18 @@ inline void set_mtime(Dinode& dinode, WallTime time) {
   dinode.mtime_nanoseconds = time.nanoseconds;
 }
 
+/// 0 if the dinode has no stamp, or a void one: a program that knows none has changed the ctime without its copy.
+inline std::uint64_t stamp_of(const Dinode& dinode) {
+  const bool valid = dinode.stamped_ctime.value() == dinode.ctime.value() &&
+                     dinode.stamped_ctime_nanoseconds.value() == dinode.ctime_nanoseconds.value();
+  return valid ? dinode.stamp.value() : 0;
+}
+
 inline void set_ctime(Dinode& dinode, WallTime time) {
+  if (stamp_of(dinode) != 0) {
+    dinode.stamped_ctime = static_cast<std::uint64_t>(time.seconds);
+    dinode.stamped_ctime_nanoseconds = time.nanoseconds;
+  }
   dinode.ctime = static_cast<std::uint64_t>(time.seconds);
   dinode.ctime_nanoseconds = time.nanoseconds;
 }

@@ -226,7 +226,11 @@ struct Dinode {
   be32 atime_nanoseconds;
   be32 mtime_nanoseconds;
   be32 ctime_nanoseconds;
-  std::array<std::uint8_t, 44> reserved;
+  std::array<std::uint8_t, 24> reserved;
+  // Corral's own, at the end of di_reserved: fs/file_stamps.h.
+  be32 stamped_ctime_nanoseconds;
+  be64 stamped_ctime;
+  be64 stamp;
 };
 static_assert(sizeof(Dinode) == 232 && offsetof(Dinode, eattr) == 168);
 

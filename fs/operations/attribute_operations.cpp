@@ -7,6 +7,7 @@
 #include <sys/stat.h>
 
 #include "fs/file_maps.h"
+#include "fs/file_stamps.h"
 #include "fs/filesystem.h"
 #include "fs/names/symlink_target.h"
 #include "fs/space/quota_table.h"
@@ -74,6 +75,7 @@ Task<Result<Attributes>> AttributeOperations::set(BlockNo inode, AttributeChange
     if (locked.is_directory()) co_return fail(EISDIR);
     if (!locked.is_regular()) co_return fail(EINVAL);
     CO_TRY_VOID(co_await drop_privileges(locked, change.kill_set_ids, caller));
+    CO_TRY_VOID(co_await put_own_stamp(fs_.volume(), locked));
     if (*change.size_bytes != locked.size_bytes() || !change.mtime || !locked.is_stuffed()) {
       CO_TRY_VOID(co_await fs_.data().truncate(locked, *change.size_bytes));
     }
@@ -87,6 +89,7 @@ Task<Result<Attributes>> AttributeOperations::set(BlockNo inode, AttributeChange
     CO_TRY_VOID(co_await drop_privileges(locked, false, caller));
   }
   CO_TRY_VOID(co_await change_attributes(locked, change, caller));
+  if (locked.inode().stamp != 0) CO_TRY_VOID(co_await fs_.operations().files.fsync(inode, true));
   co_return attributes_of(locked.dinode(), fs_.volume().geometry);
 }
 

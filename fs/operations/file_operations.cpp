@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include "fs/file_maps.h"
+#include "fs/file_stamps.h"
 #include "fs/filesystem.h"
 
 namespace corral {
@@ -43,7 +44,9 @@ Task<Result<FileOperations::OpenedFile>> FileOperations::open(BlockNo inode, int
   }
   ++locked.inode().opens;
   if (writes) ++locked.inode().writers;
-  co_return OpenedFile{.access_is_due = attributes_.access_is_due(locked), .size_bytes = locked.size_bytes()};
+  co_return OpenedFile{.access_is_due = attributes_.access_is_due(locked),
+                       .size_bytes = locked.size_bytes(),
+                       .changed_at = attributes_of(locked.dinode(), fs_.volume().geometry).ctime};
 }
 
 void FileOperations::release(BlockNo inode, int flags) {
@@ -52,7 +55,27 @@ void FileOperations::release(BlockNo inode, int flags) {
   if (wants_to_write(flags) && known->writers != 0) --known->writers;
   // What was set aside for the file to grow is of use to others now.
   if (--known->opens == 0) known->window.reset();
+  if (known->opens == 0) known->stamp = 0;
   fs_.reclaimer().reclaim_if_unused(known);
+}
+
+Task<Result<>> FileOperations::stamp(BlockNo inode) {
+  CO_TRY(const InodeRef known, co_await inodes_.find(inode));
+  if (known->stamp == 0) known->stamp = 1 + fs_.volume().random.below(~std::uint64_t{0});
+  CO_TRY_VOID(co_await lock_and_stamp(inode));
+  co_return co_await fsync(inode, true);
+}
+
+Task<void> FileOperations::note_lock(BlockNo inode) {
+  const InodeRef known = fs_.inodes().find(inode);
+  // A process that gets an error here, as on a read-only mount, cannot change the file either.
+  if (known != nullptr && (known->seen_stamped || known->stamp != 0)) static_cast<void>(co_await lock_and_stamp(inode));
+}
+
+Task<Result<>> FileOperations::lock_and_stamp(BlockNo inode) {
+  CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
+  CO_TRY(const LockedInode locked, co_await inodes_.lock_to_change(inode));
+  co_return co_await put_own_stamp(fs_.volume(), locked);
 }
 
 Task<Result<LockedInode>> FileOperations::lock_to_read_data(BlockNo inode) {
@@ -115,6 +138,7 @@ struct FileOperations::Write {
   /// Adds the flags that show only when the file is locked.
   Task<void> complete_flags(const LockedInode& locked) {
     if ((locked.dinode().flags & kDinodeSync) != 0 && !how.from_pages) how.flags |= O_DSYNC;
+    if (locked.inode().stamp != 0) how.flags |= O_DSYNC;
     const bool just_had = came_at < locked.inode().glock().granted_at() + kLately;
     const bool may_be_old_end = just_had || offset > locked.size_bytes();
     if (how.writer != nullptr && may_be_old_end && co_await how.writer->appends()) how.flags |= O_APPEND;
@@ -142,7 +166,7 @@ Task<Result<std::size_t>> FileOperations::write(BlockNo inode, std::uint64_t off
 Task<Result<std::optional<std::size_t>>> FileOperations::write_beside_others(BlockNo inode, Write& write) {
   CO_TRY(const LockedInode locked, co_await inodes_.lock(inode, GlockMode::deferred));
   if (!is_plain_file(locked) || write.offset >= locked.size_bytes()) co_return std::nullopt;
-  if (co_await attributes_.has_privileges(locked)) co_return std::nullopt;
+  if (!has_own_stamp(locked) || co_await attributes_.has_privileges(locked)) co_return std::nullopt;
   co_await write.complete_flags(locked);
   if (write.appends()) co_return std::nullopt;
   const Transfer transfer{.offset_bytes = write.offset,
@@ -165,6 +189,7 @@ Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& writ
     if (write.offset >= locked.size_bytes()) co_return data.size();
     data = data.first(std::min<std::uint64_t>(data.size(), locked.size_bytes() - write.offset));
   }
+  CO_TRY_VOID(co_await put_own_stamp(fs_.volume(), locked));
   const Caller caller = how.caller && (locked.mode_bits() & S_ISGID) != 0 ? how.caller() : Caller{};
   if (!how.write_back) CO_TRY_VOID(co_await attributes_.drop_privileges(locked, how.kill_set_ids, caller));
   co_await write.complete_flags(locked);
@@ -202,7 +227,9 @@ Task<Result<>> FileOperations::fallocate(BlockNo inode, int mode, std::uint64_t 
     if ((bits & kDinodeImmutable) != 0) co_return fail(EPERM);
     if ((bits & kDinodeAppendOnly) != 0 && (mode & ~FALLOC_FL_KEEP_SIZE) != 0) co_return fail(EPERM);
     CO_TRY_VOID(co_await attributes_.drop_privileges(locked, false, {}));
+    CO_TRY_VOID(co_await put_own_stamp(fs_.volume(), locked));
     CO_TRY_VOID(co_await fs_.data().allocate_for_a_while(locked, allocation));
+    if (allocation.is_done && locked.inode().stamp != 0) CO_TRY_VOID(co_await fsync(inode, true));
   }
   co_return Result<>{};
 }

@@ -28,12 +28,17 @@ class FileOperations {
   struct OpenedFile {
     bool access_is_due = false;  ///< the first read will move the access time
     std::uint64_t size_bytes = 0;
+    WallTime changed_at{};
   };
   /// Counts an open file; release() gives it back. EROFS and EPERM (immutable, append-only) as open(2) says; `flags`
   /// are O_*.
   Task<Result<OpenedFile>> open(BlockNo inode, int flags);
   /// `flags` as given to open().
   void release(BlockNo inode, int flags);
+  /// Gives an open file a stamp until its last release(), and makes it stable (fs/file_stamps.h).
+  Task<Result<>> stamp(BlockNo inode);
+  /// Before a process is told that it has a lock on the file: takes another node's stamp away.
+  Task<void> note_lock(BlockNo inode);
 
   Task<Result<std::size_t>> read(BlockNo inode, std::uint64_t offset, std::span<std::byte> out);
   /// The same for O_DIRECT, beside other direct reads and writes. `leaves_a_time`: it sets the access time if due.
@@ -75,6 +80,7 @@ class FileOperations {
 
  private:
   Task<Result<LockedInode>> lock_to_read_data(BlockNo inode);
+  Task<Result<>> lock_and_stamp(BlockNo inode);
   struct Write;
   Task<Result<std::optional<std::size_t>>> write_beside_others(BlockNo inode, Write& write);
   Task<Result<std::size_t>> write_alone(BlockNo inode, Write& write);

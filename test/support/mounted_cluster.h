@@ -199,7 +199,7 @@ inline Task<Result<std::string>> read_all(Operations& operations, BlockNo inode)
 }
 inline Task<Result<std::size_t>> write(Operations& operations, BlockNo inode, std::uint64_t offset, std::string text,
                                        int flags = 0) {
-  co_return co_await operations.files.write(inode, offset, bytes_of(text), {.flags = flags, .caller = kRoot});
+  co_return co_await operations.files.write(inode, offset, bytes_of(text), {.flags = flags});
 }
 
 }  // namespace corral::test

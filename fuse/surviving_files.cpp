@@ -1,0 +1,132 @@
+#include "fuse/surviving_files.h"
+
+#include <algorithm>
+
+#include <fcntl.h>
+
+#include "base/process_state.h"
+#include "fs/file_stamps.h"
+
+namespace corral {
+
+namespace {
+bool writes(std::uint32_t flags) {
+  return (flags & O_ACCMODE) != O_RDONLY;
+}
+
+bool spoils(std::uint32_t flags) {
+  return writes(flags) && !SurvivingFiles::needs_stamp(flags);
+}
+
+/// Any other lock may stand for more than the file's own bytes, and another node may have had it meanwhile.
+bool guards_reading(const FileLock& lock) {
+  return lock.kind == FileLockKind::record && lock.mode == FileLockMode::read;
+}
+}  // namespace
+
+/// An append cannot be repeated.
+bool SurvivingFiles::needs_stamp(std::uint32_t flags) {
+  return writes(flags) && (flags & (O_DIRECT | O_APPEND)) == O_DIRECT;
+}
+
+void SurvivingFiles::opened(const Inode& inode, const Opening& opening) {
+  File& file = files_[inode.address()];
+  if (file.flags.empty()) file.identity = {.formal_number = inode.formal_number(), .changed_at = opening.changed_at};
+  file.flags.emplace(opening.handle, opening.flags);
+  if (needs_stamp(opening.flags)) file.identity.stamp = inode.stamp;
+  if (spoils(opening.flags)) ++file.page_writers;
+  if ((opening.flags & O_DIRECT) != 0) file.opener = process_of_thread(opening.thread);
+}
+
+void SurvivingFiles::closed(BlockNo inode, std::uint64_t handle) {
+  if (!is_open(inode, handle)) return;
+  File& file = files_.at(inode);
+  if (spoils(file.flags.extract(handle).mapped())) --file.page_writers;
+  if (file.flags.empty()) files_.erase(inode);
+}
+
+bool SurvivingFiles::is_open(BlockNo inode, std::uint64_t handle) const {
+  const auto found = files_.find(inode);
+  return found != files_.end() && found->second.flags.contains(handle);
+}
+
+bool SurvivingFiles::may_survive(BlockNo inode) const {
+  const auto found = files_.find(inode);
+  return found != files_.end() && found->second.page_writers == 0;
+}
+
+std::uint32_t SurvivingFiles::opener(BlockNo inode) const {
+  const auto found = files_.find(inode);
+  return found != files_.end() ? found->second.opener : 0;
+}
+
+void SurvivingFiles::lose() {
+  std::erase_if(files_, [this](const auto& entry) {
+    const auto& [inode, file] = entry;
+    return file.page_writers != 0 ||
+           (file.identity.stamp == 0 && !std::ranges::all_of(locks_.held().on(inode), guards_reading));
+  });
+}
+
+std::vector<BlockNo> SurvivingFiles::with_lost_locks() const {
+  std::vector<BlockNo> locked = locks_.held().files();
+  std::erase_if(locked, [this](BlockNo inode) { return files_.contains(inode); });
+  return locked;
+}
+
+std::vector<BlockNo> SurvivingFiles::inodes() const {
+  std::vector<BlockNo> all;
+  all.reserve(files_.size());
+  for (const auto& [inode, file] : files_)
+    all.push_back(inode);
+  return all;
+}
+
+Task<Result<std::vector<InodeRef>>> SurvivingFiles::take_back(Filesystem& next) {
+  const std::uint64_t changes_before = locks_.held().changes();
+  std::vector<InodeRef> taken;
+  for (const BlockNo inode : inodes()) {
+    if (!files_.contains(inode)) continue;
+    Result<InodeRef> found = co_await take_back(next, inode, files_.at(inode).identity);
+    if (next.volume().withdrawn) co_return fail(EIO, "{}", next.volume().withdraw_reason);
+    if (found) {
+      taken.push_back(*std::move(found));
+    } else {
+      log_.warning("inode {} gives EIO until it is closed: {}", inode.value, found.error().describe());
+      give_up(inode);
+    }
+  }
+  if (!with_lost_locks().empty()) co_return fail(EBUSY, "processes have locks on files that cannot go on");
+  if (locks_.held().changes() != changes_before) co_return fail(EAGAIN, "a process has just given up a lock");
+  co_return taken;
+}
+
+/// The locks first: with them no other node's process begins to use the file after the look at it.
+Task<Result<InodeRef>> SurvivingFiles::take_back(Filesystem& next, BlockNo inode, Identity identity) {
+  const Result<> locked_anew = co_await locks_.take_anew(inode);
+  if (!locked_anew && locked_anew.error().code() == EAGAIN) co_return fail(EBUSY, "another node has a lock on it");
+  CO_TRY_VOID(locked_anew);
+  const auto locked = co_await next.operations().inodes.lock_if_there(inode, identity.formal_number);
+  if (!locked && locked.error().code() == ESTALE) co_return fail(ESTALE, "it was removed");
+  if (!locked) co_return std::unexpected(locked.error());
+  const bool unchanged = identity.stamp != 0
+                             ? stamp_of(locked->dinode()) == identity.stamp
+                             : attributes_of(locked->dinode(), next.volume().geometry).ctime == identity.changed_at;
+  if (!unchanged) co_return fail(EBUSY, "it was changed or locked meanwhile");
+  CO_TRY_VOID(co_await next.inodes().pin(locked->reference()));
+  co_return locked->reference();
+}
+
+std::vector<BlockNo> SurvivingFiles::go_on(Filesystem& next) {
+  for (const auto& [address, file] : files_) {
+    const InodeRef inode = next.inodes().find(address);
+    inode->stamp = file.identity.stamp;
+    for (const auto& [handle, flags] : file.flags) {
+      ++inode->opens;
+      if (writes(flags)) ++inode->writers;
+    }
+  }
+  return inodes();
+}
+
+}  // namespace corral

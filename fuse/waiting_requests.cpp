@@ -1,0 +1,103 @@
+#include "fuse/waiting_requests.h"
+
+#include <fcntl.h>
+
+#include "base/process_state.h"
+#include "fuse/caller_syscall.h"
+
+namespace corral {
+
+namespace {
+constexpr Duration kBetweenLooks = std::chrono::milliseconds(100);
+constexpr Duration kLongestHoldingUp = std::chrono::seconds(10);
+
+/// A thread that has submitted an asynchronous request may end before the answer, and its process live on.
+bool is_dying(std::uint32_t thread, std::uint32_t process) {
+  const std::string asking = std::to_string(process_stat(std::to_string(thread)).empty() ? process : thread);
+  return is_being_killed(asking) || is_ending(asking);
+}
+}  // namespace
+
+bool WaitingRequests::may_wait(const Request& request) const {
+  if (!context_.survivors.may_survive(context_.inode_of(request))) return false;
+  switch (request.header().opcode) {
+    case FUSE_READ:
+    case FUSE_FSYNC:
+    case FUSE_FALLOCATE:
+    case FUSE_LSEEK:
+      return true;
+    case FUSE_WRITE: {
+      const auto& in = request.fixed<fuse_write_in>();
+      return SurvivingFiles::needs_stamp(in.flags) && (in.write_flags & FUSE_WRITE_CACHE) == 0 &&
+             in.offset < Channel::kEndless;
+    }
+    case FUSE_GETATTR:
+    case FUSE_SETATTR:
+    case FUSE_GETXATTR:  // the kernel asks for capabilities and ACLs on its way to a write
+      return !is_of_this_process(request.header().pid);
+    default:
+      return false;
+  }
+}
+
+void WaitingRequests::add(Message request) {
+  const BlockNo inode = context_.numbers.to_inode(request.header().nodeid);
+  const Time lease_end =
+      context_.filesystem != nullptr ? context_.filesystem->glocks().lock_space().certain_until() : Time{};
+  waiting_.push_back({std::move(request), inode, lease_end});
+  if (const Message& added = waiting_.back().request; added.header().opcode == FUSE_READ) {
+    // Its pages are locked, and empty: they need not be dropped.
+    const auto& in = *reinterpret_cast<const fuse_read_in*>(added.arguments().data());
+    if ((in.read_flags & FUSE_READ_LOCKOWNER) == 0)
+      waiting_.back().reading =
+          std::make_unique<KernelPages::Reading>(context_.caches.pages(), inode, in.offset, in.size);
+  }
+  if (watch_.running() == 0) watch_.spawn(watch());
+}
+
+std::vector<Message> WaitingRequests::take_all() {
+  std::vector<Message> all;
+  all.reserve(waiting_.size());
+  for (Waiting& waiting : waiting_)
+    all.push_back(std::move(waiting.request));
+  waiting_.clear();
+  return all;
+}
+
+bool WaitingRequests::is_in_vain(const Waiting& waiting) const {
+  if (!context_.survivors.may_survive(waiting.inode)) return true;
+  Filesystem* filesystem = context_.filesystem;
+  const bool lives =
+      filesystem != nullptr && !filesystem->volume().withdrawn && filesystem->glocks().lock_space().certain();
+  if (lives && context_.loop.executor().now() > waiting.lease_end) return true;
+  return is_dying(waiting.request.header().pid, context_.survivors.opener(waiting.inode));
+}
+
+/// The lost life ends when the kernel has dropped its pages. For that the kernel may need a lock that a waiting request
+/// has, or its place among the requests in the background.
+bool WaitingRequests::holds_up_withdrawal() {
+  const bool withdraws = context_.filesystem != nullptr && context_.filesystem->volume().withdrawn;
+  if (!withdraws || !(context_.caches.pages().is_dropping_any() || context_.caches.ends().is_settling_any())) {
+    kernel_busy_since_.reset();
+    return false;
+  }
+  const Time now = context_.loop.executor().now();
+  if (!kernel_busy_since_) kernel_busy_since_ = now;
+  return now - *kernel_busy_since_ > kLongestHoldingUp;
+}
+
+Task<void> WaitingRequests::watch() {
+  while (!waiting_.empty()) {
+    co_await context_.loop.executor().sleep_for(kBetweenLooks);
+    if (waiting_.empty()) break;
+    const bool all = holds_up_withdrawal();
+    waiting_.remove_if([this, all](const Waiting& waiting) {
+      if (!all && !is_in_vain(waiting)) return false;
+      context_.channel.answer(waiting.request, EIO, {}, true);
+      return true;
+    });
+  }
+  kernel_busy_since_.reset();
+}
+
+}  // namespace corral
