@@ -30,6 +30,10 @@ Task<void> AttributeRequests::get_attributes(Request request) {
   const BlockNo inode = context_.inode_of(request);
   const bool is_refresh = context_.caches.ends().may_be_endless(inode) && is_of_this_process(request.header().pid);
   if (is_refresh) co_return co_await tell_size(std::move(request));
+  if (context_.caches.promises().in_doubt(inode)) {
+    const Result<> confirmed = co_await context_.caches.promises().confirm(inode);
+    if (!confirmed) co_return context_.refuse(request, confirmed.error());
+  }
   // With a handle asks lseek(2) to the end, if it is not known. That has the inode's lock.
   const bool has_lock = (request.fixed<fuse_getattr_in>().getattr_flags & FUSE_GETATTR_FH) != 0;
   Result<Attributes> attributes;
@@ -99,7 +103,7 @@ Task<void> AttributeRequests::set_attributes(Request request) {
   }
   if (!changed) co_return context_.refuse(request, changed.error());
   Validity validity;
-  if (context_.caches.fresh(stamp))
+  if (context_.caches.fresh(stamp) && !context_.caches.must_ask_again(*changed))
     validity.attributes_seconds =
         context_.caches.attributes_seconds(context_.inode_of(request), context_.loop.executor().now());
   changed->size_bytes = context_.caches.size_to_tell(context_.inode_of(request), changed->size_bytes, stamp);

@@ -220,6 +220,16 @@ void Channel::Notifier::invalidate_data(std::uint64_t node, std::uint64_t offset
   notify_of_inode(*kernel_, node, static_cast<std::int64_t>(offset), static_cast<std::int64_t>(length));
 }
 
+void Channel::Notifier::invalidate_name(std::uint64_t directory, const std::string& name) const {
+  fuse_notify_inval_entry_out notification{};
+  notification.parent = directory;
+  notification.namelen = static_cast<std::uint32_t>(name.size());
+  const std::array<iovec, 2> parts{
+      {{&notification, sizeof(notification)}, {const_cast<char*>(name.c_str()), name.size() + 1}}};
+  // What can fail is that the kernel does not know the name, or is gone.
+  notify(*kernel_, FUSE_NOTIFY_INVAL_ENTRY, parts);
+}
+
 void Channel::Notifier::prune(std::uint64_t node) const {
   protocol::NotifyPrune notification{.count = 1, .padding = 0, .spare = 0};
   std::array<iovec, 2> parts{{{&notification, sizeof(notification)}, {&node, sizeof(node)}}};

@@ -146,6 +146,8 @@ class Channel {
     /// Drops cached pages of the node that overlap the bytes from `offset` on (length 0: to the end). Writes dirty ones
     /// first. Waits for pages that a READ, or a WRITE of part of a page, has locked.
     void invalidate_data(std::uint64_t node, std::uint64_t offset, std::uint64_t length) const;
+    /// Drops one name, and what is mounted there. Waits for the directory's lock.
+    void invalidate_name(std::uint64_t directory, const std::string& name) const;
     /// Lets go of the node if nobody uses it. Linux 6.18.
     void prune(std::uint64_t node) const;
     /// An answer of success that no judge sees (early_answer.h). False if the kernel has not taken it.

@@ -220,6 +220,7 @@ Task<void> Front::settle_held_answers() {
 }
 
 void Front::settle_held(int error) {
+  if (error == 0) context_.caches.promises().renew_all();
   context_.channel.settle_held(error);
   held_settled_.notify_all();
 }

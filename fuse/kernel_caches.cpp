@@ -1,6 +1,9 @@
 #include "fuse/kernel_caches.h"
 
 #include <algorithm>
+#include <cstdlib>
+
+#include <sys/stat.h>
 
 namespace corral {
 
@@ -22,6 +25,7 @@ KernelCaches::KernelCaches(EventLoop& loop, Channel& channel, Filesystem& filesy
             .work = work_},
       ends_(side_),
       pages_(side_),
+      promises_(side_),
       work_(loop.executor()) {
   if (side_.shared) watch_glocks();
 }
@@ -37,7 +41,9 @@ void KernelCaches::watch_glocks() {
 }
 
 void KernelCaches::agree(std::uint32_t minor) {
-  if (side_.shared && minor < protocol::kMinorOfPrune) names_may_stay_ = false;
+  // For tests and measurements, on a newer kernel, of what older ones get.
+  const bool as_if_old = std::getenv("CORRAL_WITHOUT_NAME_EPOCH") != nullptr;
+  if (side_.shared && (minor < protocol::kMinorOfPrune || as_if_old)) names_may_stay_ = false;
 }
 
 void KernelCaches::stop() {
@@ -65,6 +71,7 @@ Task<void> KernelCaches::drop_all() {
   if (!side_.shared || side_.stopped || side_.channel.closed()) co_return;
   // Names that a submount or an overlayfs holds on to are left to expire by themselves, within seconds.
   if (side_.loop.executor().now() < names_expire_ && !submounts_.any()) side_.channel.invalidate_names();
+  promises_.doubt_all();
   const std::vector<InodeRef> told = side_.filesystem->inodes().told_inodes();
   Scope drops(side_.loop.executor());
   for (const InodeRef& inode : told)
@@ -100,7 +107,7 @@ bool KernelCaches::contended(BlockNo inode) const {
 std::uint64_t KernelCaches::attributes_seconds(BlockNo inode, Time asked_at) {
   if (!side_.shared) return kForeverSeconds;
   InodeRef known = side_.find(inode);
-  if (known == nullptr) return 0;
+  if (known == nullptr || promises_.in_doubt(inode)) return 0;
   // The kernel ignores what it is told of an inode that was invalidated after it had asked (fuse_change_attributes()).
   const Time asked_before = asked_at - KernelSide::kRepeatAfter;
   if (!wanted_.may_be_wanted_since(inode, asked_before, side_.loop.executor().now())) {
@@ -121,6 +128,17 @@ std::uint64_t KernelCaches::names_seconds(BlockNo directory) {
   known->told.names = true;
   names_expire_ = now + std::chrono::seconds(kNamesSeconds) + KernelSide::kLongestTakingIn;
   return kNamesSeconds;
+}
+
+std::uint64_t KernelCaches::lookup_seconds(BlockNo directory, const std::string& name, BlockNo inode) {
+  if (names_may_stay_) return names_seconds(directory);
+  // overlayfs uses names of its layers without a look at their directories.
+  if (contended(directory) || submounts_.lately_any(side_.loop.executor().recent())) return 0;
+  return name == "." || name == ".." ? 0 : promises_.promise(directory, name, inode);
+}
+
+bool KernelCaches::must_ask_again(const Attributes& attributes) const {
+  return !names_may_stay_ && S_ISDIR(attributes.mode);
 }
 
 void KernelCaches::told_reader(BlockNo inode) {
@@ -167,6 +185,7 @@ Task<void> KernelCaches::forget(Glock& glock, GlockMode to) {
   watch.spawn(serve_if_stuck(glock, done));
   const bool may_still_read = to == GlockMode::shared;
   if (!may_still_read) {
+    promises_.doubt(inode->address());
     if (std::exchange(inode->told.names, false)) co_await forget_names();
     if (inode->told.attributes) co_await side_.forget_attributes(inode);
   }

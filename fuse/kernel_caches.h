@@ -6,10 +6,11 @@
 /// - Attributes: INVAL_INODE without a range, which waits for nothing. See KernelSide.
 /// - The size of an open file: kernel_ends.h.
 /// - Names: the epoch of all names of the mount, which waits for nothing. INVAL_ENTRY would wait for requests in the
-///   directory, and they perhaps for the glock that is to be given up. Kernels before Linux 6.18 may keep no names:
-///   they have no epoch, or one that the first releases with it were faulty with. Names that are dropped take what is
+///   directory, and they perhaps for the glock that is to be given up. Names that are dropped take what is
 ///   mounted on them along, so while anything is mounted in a Corral mount no name may be kept, and those that the
 ///   kernel has are waited for: they are valid for some seconds only.
+/// - Names before Linux 6.18, which has no epoch, or one that the first releases with it were faulty with:
+///   promised_names.h.
 /// - Pages: kernel_pages.h.
 ///
 /// Where the node is not certain of its locks any more, or has lost them, the glocks do not come down one by one: then
@@ -34,6 +35,7 @@
 #include "fuse/kernel_ends.h"
 #include "fuse/kernel_pages.h"
 #include "fuse/kernel_side.h"
+#include "fuse/promised_names.h"
 #include "fuse/submounts.h"
 #include "fuse/wanted_files.h"
 
@@ -64,6 +66,7 @@ class KernelCaches {
   bool shared() const { return side_.shared; }
   KernelEnds& ends() { return ends_; }
   KernelPages& pages() { return pages_; }
+  PromisedNames& promises() { return promises_; }
 
   /// A moment at which something was read.
   class Stamp {
@@ -79,6 +82,11 @@ class KernelCaches {
   /// `asked_at`: when the request came.
   std::uint64_t attributes_seconds(BlockNo inode, Time asked_at);
   std::uint64_t names_seconds(BlockNo directory);
+  /// The same for the answer to a LOOKUP. `inode`: 0 where there is no such name.
+  std::uint64_t lookup_seconds(BlockNo directory, const std::string& name, BlockNo inode);
+  /// The kernel takes the attributes in an answer to SETATTR or MKDIR in whatever it was told since. True if it must
+  /// not remember those, as promised names depend on its asking again.
+  bool must_ask_again(const Attributes& attributes) const;
   /// KernelEnds::size_to_tell() of a size that was read at that moment.
   std::uint64_t size_to_tell(BlockNo inode, std::uint64_t size, Stamp read_at);
   /// A process that reads the file through pages is answered now, and may not be done with its read(2) yet.
@@ -99,6 +107,7 @@ class KernelCaches {
   KernelSide side_;
   KernelEnds ends_;
   KernelPages pages_;
+  PromisedNames promises_;
   WantedFiles wanted_;
   bool names_may_stay_ = true;  ///< the kernel can be told to forget them
   Time names_expire_{};         ///< by then the kernel asks again for every name that it was told

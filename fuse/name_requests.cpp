@@ -26,17 +26,20 @@ Task<void> NameRequests::lookup(Request request) {
     entry = co_await look_up(directory, name);
   }
   if (entry) {
-    request.succeed_with(context_.encode(*entry, directory, request.begun()));
+    fuse_entry_out out = context_.encode(*entry, directory, request.begun());
+    out.entry_valid = context_.caches.lookup_seconds(directory, name, entry->attributes.inode);
+    request.succeed_with(out);
   } else if (entry.error().code() == ENOENT) {
-    request.succeed_with(
-        encode_absent({.names_seconds = context_.caches.names_seconds(directory), .attributes_seconds = 0}));
+    request.succeed_with(encode_absent(
+        {.names_seconds = context_.caches.lookup_seconds(directory, name, BlockNo(0)), .attributes_seconds = 0}));
   } else {
     context_.refuse(request, entry.error());
   }
 }
 
-Task<void> NameRequests::answer_new_entry(Request request, Result<Entry> entry, bool inode_is_new) {
+Task<void> NameRequests::answer_new_entry(Request request, std::string name, Result<Entry> entry, bool inode_is_new) {
   if (!entry) co_return context_.refuse(request, entry.error());
+  context_.caches.promises().changed(context_.inode_of(request), name);
   const KernelCaches::Stamp stamp = context_.caches.now();
   if (Result<> stable = co_await context_.stable_names(context_.inode_of(request)); !stable) {
     context_.operations().inodes.forget(entry->attributes.inode, 1);
@@ -51,9 +54,9 @@ Task<void> NameRequests::make_node(Request request) {
   NewNode node{
       .mode = in.mode, .device_major = device.major, .device_minor = device.minor, .symlink_target = std::string()};
   std::string name(request.name(sizeof(in)));
-  Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), std::move(name),
-                                                                    std::move(node), caller_of(request, in.umask));
-  co_await answer_new_entry(std::move(request), std::move(entry), true);
+  Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), name, std::move(node),
+                                                                    caller_of(request, in.umask));
+  co_await answer_new_entry(std::move(request), std::move(name), std::move(entry), true);
 }
 
 Task<void> NameRequests::make_directory(Request request) {
@@ -61,9 +64,9 @@ Task<void> NameRequests::make_directory(Request request) {
   NewNode node;
   node.mode = S_IFDIR | (in.mode & 07777);
   std::string name(request.name(sizeof(in)));
-  Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), std::move(name),
-                                                                    std::move(node), caller_of(request, in.umask));
-  co_await answer_new_entry(std::move(request), std::move(entry), true);
+  Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), name, std::move(node),
+                                                                    caller_of(request, in.umask));
+  co_await answer_new_entry(std::move(request), std::move(name), std::move(entry), true);
 }
 
 Task<void> NameRequests::make_symlink(Request request) {
@@ -71,17 +74,17 @@ Task<void> NameRequests::make_symlink(Request request) {
   NewNode node;
   node.mode = S_IFLNK | 0777;
   node.symlink_target = request.name(name.size() + 1);
-  Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), std::move(name),
-                                                                    std::move(node), caller_of(request, 0));
-  co_await answer_new_entry(std::move(request), std::move(entry), true);
+  Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), name, std::move(node),
+                                                                    caller_of(request, 0));
+  co_await answer_new_entry(std::move(request), std::move(name), std::move(entry), true);
 }
 
 Task<void> NameRequests::make_link(Request request) {
   auto in = request.fixed<fuse_link_in>();
   std::string name(request.name(sizeof(in)));
   Result<Entry> entry = co_await context_.operations().names.link(context_.numbers.to_inode(in.oldnodeid),
-                                                                  context_.inode_of(request), std::move(name));
-  co_await answer_new_entry(std::move(request), std::move(entry), false);
+                                                                  context_.inode_of(request), name);
+  co_await answer_new_entry(std::move(request), std::move(name), std::move(entry), false);
 }
 
 Task<void> NameRequests::answer_created(Request request, Result<Entry> entry, fuse_create_in how, bool is_new) {
@@ -112,10 +115,11 @@ Task<void> NameRequests::create(Request request) {
                                                                     caller_of(request, in.umask));
   const bool is_new = entry.has_value();
   if (is_new) {
+    context_.caches.promises().changed(context_.inode_of(request), name);
     in.flags &= ~static_cast<std::uint32_t>(O_TRUNC);
   } else if (entry.error().code() == EEXIST && (in.flags & O_EXCL) == 0) {
     // Another process or node has made the name first: then it is an open of what exists.
-    entry = co_await context_.operations().names.lookup(context_.inode_of(request), std::move(name));
+    entry = co_await context_.operations().names.lookup(context_.inode_of(request), name);
     if (entry && !S_ISREG(entry->attributes.mode)) {
       context_.operations().inodes.forget(entry->attributes.inode, 1);
       entry = fail(EEXIST);
@@ -134,12 +138,14 @@ Task<void> NameRequests::create_unnamed(Request request) {
 
 Task<void> NameRequests::unlink(Request request) {
   Result<> done = co_await context_.operations().names.unlink(context_.inode_of(request), std::string(request.name(0)));
+  if (done) context_.caches.promises().changed(context_.inode_of(request), request.name(0));
   co_await context_.answer_changed(std::move(request), std::move(done));
 }
 
 Task<void> NameRequests::remove_directory(Request request) {
   Result<> done =
       co_await context_.operations().names.remove_directory(context_.inode_of(request), std::string(request.name(0)));
+  if (done) context_.caches.promises().changed(context_.inode_of(request), request.name(0));
   co_await context_.answer_changed(std::move(request), std::move(done));
 }
 
@@ -168,8 +174,11 @@ Task<void> NameRequests::rename_to(Request request, std::uint64_t new_node, std:
   std::string old_name(request.name(names_at));
   std::string new_name(request.name(names_at + old_name.size() + 1));
   BlockNo new_directory = context_.numbers.to_inode(new_node);
-  Result<> done = co_await context_.operations().names.rename(context_.inode_of(request), std::move(old_name),
-                                                              new_directory, std::move(new_name), mode, whiteout);
+  Result<> done = co_await context_.operations().names.rename(context_.inode_of(request), old_name, new_directory,
+                                                              new_name, mode, whiteout);
+  if (done)
+    context_.caches.promises().moved(context_.inode_of(request), old_name, new_directory, new_name,
+                                     mode == RenameMode::exchange);
   // One commit makes both directories stable: a rename is one transaction.
   co_await context_.answer_changed(std::move(request), std::move(done));
 }

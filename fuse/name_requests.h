@@ -29,7 +29,7 @@ class NameRequests {
 
  private:
   Task<Result<Entry>> look_up(BlockNo directory, std::string name);
-  Task<void> answer_new_entry(Request request, Result<Entry> entry, bool inode_is_new);
+  Task<void> answer_new_entry(Request request, std::string name, Result<Entry> entry, bool inode_is_new);
   Task<void> answer_created(Request request, Result<Entry> entry, fuse_create_in how, bool is_new);
   Task<void> answer_listing(Request request, const DirectoryListing& listing);
   Task<void> rename_to(Request request, std::uint64_t new_node, std::uint32_t flags, std::size_t names_at);

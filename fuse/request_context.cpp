@@ -46,7 +46,7 @@ fuse_entry_out RequestContext::encode_made(const Entry& entry, BlockNo directory
   fuse_entry_out out = fresh ? encode(entry, directory, loop.executor().now()) : encode(entry, Validity{});
   if (!caches.ends().may_mistake_end(entry.attributes.inode))
     out.attr.size = caches.size_to_tell(entry.attributes.inode, out.attr.size, stamp);
-  if (!inode_is_new && caches.shared()) out.attr_valid = 0;
+  if ((!inode_is_new && caches.shared()) || caches.must_ask_again(entry.attributes)) out.attr_valid = 0;
   return out;
 }
 
