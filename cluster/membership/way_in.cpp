@@ -33,6 +33,7 @@ void WayIn::look_for_slot(const Scan& scan) {
     if (slot->state == SlotState::free) free.push_back(node);
     if (slot->state != SlotState::free && node_.lives.life(node) == Life::dead) dead.push_back(node);
   }
+  all_free_at_ = free.size() == node_.options.journals ? std::optional(scan.began) : std::nullopt;
   if (!free.empty()) {
     const auto cost = [this](NodeId node) { return cost_of(*node_.lives.slot(node)); };
     const int least = cost(*std::ranges::min_element(free, {}, cost));
@@ -74,6 +75,7 @@ void WayIn::claim(NodeId node, std::optional<Member> victim) {
 void WayIn::claimed(Time now, const Result<>& result) {
   if (result) {
     phase_ = Claiming{.written = now};
+    if (all_free_at_ && now - *all_free_at_ > node_.timing.claim_wait / 2) all_free_at_.reset();
     node_.lease.slot_claimed(now);
     return;
   }
@@ -197,7 +199,7 @@ std::optional<WayIn::FirstView> WayIn::elect(const Scan& scan) {
   if (election.holds_from) return check_election(scan);
   if (a_member_may_live() || a_lower_joiner_may_live() || !node_.lives.holds(node_.self)) {
     phase_ = Asking{election.unheard_since};
-  } else if (fence_all_dead()) {
+  } else if (!a_lower_slot_is_torn(scan) && fence_all_dead()) {
     election.looked = scan.began;
     node_.act(RecordView{node_.record_of(node_.next_number(), {node_.self})});
   }
@@ -218,7 +220,7 @@ void WayIn::recorded(Time now, bool written) {
   Electing& election = std::get<Electing>(phase_);
   const Duration taken = now - *election.looked;
   if (written && taken <= node_.timing.election_window) {
-    const bool unopposed = taken <= node_.timing.claim_wait / 2 && is_unopposed();
+    const bool unopposed = taken <= node_.timing.claim_wait / 2 && is_unopposed(now);
     election.holds_from = unopposed ? now : now + node_.timing.election_wait;
     if (unopposed) node_.act(LookAgain{});
     return;
@@ -249,13 +251,25 @@ bool WayIn::fence_all_dead() {
   return all;
 }
 
-/// No other node has begun to come in, or may still do something on the disk.
-bool WayIn::is_unopposed() const {
+/// No other node can be writing a view of its own. Either none has begun to come in. Or all were still waiting for their
+/// claims when this node's was written: then they see it before they would elect, and leave that to the lower slot, until
+/// they may take this node for dead.
+bool WayIn::is_unopposed(Time now) const {
+  const bool seen_by_all = all_free_at_ && now - *all_free_at_ < node_.timing.lease;
   for (std::uint32_t i = 0; i < node_.options.journals; ++i) {
     const Slot* slot = node_.lives.slot(NodeId(i));
-    if (slot == nullptr || (slot->state != SlotState::free && slot->member() != node_.self)) return false;
+    if (slot == nullptr) return false;
+    if (slot->state == SlotState::free || slot->member() == node_.self) continue;
+    if (!seen_by_all || slot->state != SlotState::joining || slot->id <= node_.self.node) return false;
   }
   return true;
+}
+
+/// It may be a node's that relies on being seen.
+bool WayIn::a_lower_slot_is_torn(const Scan& scan) const {
+  for (std::uint32_t i = 0; i < node_.self.node.value && i < scan.slots.size(); ++i)
+    if (!scan.slots[i].slot && node_.lives.life(NodeId(i)) != Life::dead) return true;
+  return false;
 }
 
 }  // namespace corral::cluster

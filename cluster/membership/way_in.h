@@ -73,12 +73,14 @@ class WayIn {
   std::optional<FirstView> elect(const Scan& scan);
   std::optional<FirstView> check_election(const Scan& scan);
   bool fence_all_dead();
-  bool is_unopposed() const;
+  bool is_unopposed(Time now) const;
+  bool a_lower_slot_is_torn(const Scan& scan) const;
 
   ThisNode& node_;
   Random random_;
   std::variant<Starting, Claiming, Asking, Electing> phase_;
   std::optional<Time> first_scan_;  ///< since this node looks for a slot
+  std::optional<Time> all_free_at_;  ///< a reading found no slot taken, and this node's claim followed at once
   std::uint32_t claims_ = 0;        ///< made so far
 };
 

@@ -41,7 +41,8 @@ byte change[HOSTS]; /* 0 none, 1 members are asked, 2 answered by all */
 byte change_number[HOSTS], change_members[HOSTS], unanswered[HOSTS];
 byte election[HOSTS]; /* 0 not begun, 1 the record is under way, 2 it is written */
 byte election_age[HOSTS];
-byte unopposed; /* hosts whose election began when no other had a slot */
+byte unopposed; /* hosts whose election began when no other could be electing */
+byte seen_by_all[HOSTS]; /* ticks for which others are sure to see its claim, and not to take it for dead */
 byte lease[HOSTS];    /* age of the older one of heartbeat_begun_ and confirmed_ */
 
 /* ---- commands under way ---- */

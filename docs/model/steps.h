@@ -131,7 +131,7 @@ static void forget(int h) {
   now.election[h] = now.election_age[h] = 0;
   now.lease[h] = LEASE;
   EACH(s, SLOTS) now.silence[h * SLOTS + s] = 0;
-  now.seen_to_change[h] = 0;
+  now.seen_to_change[h] = now.seen_by_all[h] = 0;
   now.settling[h] = 0, now.fence_victim[h] = NOBODY;
   now.to_free[h] = 0;
   if (now.free_step[h] == 1) now.free_step[h] = 0, now.free_victim[h] = NOBODY;
@@ -507,6 +507,10 @@ static void claim(int h, int s) {
 static void restart(int h) {
   end(h, ENDED);
 }
+static int has_just_claimed(int life) {
+  EACH(o, HOSTS) if (me(o) == life && now.claim_step[o] == 2 && now.claim_age[o] == 0) return 1;
+  return 0;
+}
 /* admit(), the fencing of the victim, and the slot. */
 static void write_claim(int h) {
   const int self = me(h), life = now.claim_victim[h];
@@ -519,6 +523,8 @@ static void write_claim(int h) {
       now.flying = 0;
     }
   }
+  now.seen_by_all[h] = LEASE;
+  EACH(s, SLOTS) if (occupied(s) && !has_just_claimed(now.slot_life[s])) now.seen_by_all[h] = 0;
   write_slot(now.slot_of[self], self, JOINING, 0);
   now.claim_victim[h] = NOBODY;
   now.claim_step[h] = 2;
@@ -558,7 +564,7 @@ static int fence_all_dead(int h) {
   return all;
 }
 static int is_unopposed(int h) {
-  EACH(s, SLOTS) if (occupied(s) && now.slot_life[s] != me(h)) return 0;
+  EACH(s, SLOTS) if (occupied(s) && now.slot_life[s] != me(h) && !(now.seen_by_all[h] && s > now.slot_of[me(h)])) return 0;
   return 1;
 }
 static void elect(int h) {
@@ -582,6 +588,7 @@ static void elect(int h) {
   now.election[h] = 1;
   now.election_age[h] = 0;
   now.unopposed = is_unopposed(h) ? now.unopposed | bit(h) : now.unopposed & ~bit(h);
+  now.seen_by_all[h] = 0;
   send_record(h, next_number(h), bit(me(h)));
 }
 static void ask(int h) {
@@ -889,6 +896,7 @@ static void tick(void) {
   now.turned = 0;
   EACH(h, HOSTS) {
     if (now.claim_step[h] == 2) now.claim_age[h] = older(now.claim_age[h], CLAIM_WAIT);
+    if (now.seen_by_all[h]) --now.seen_by_all[h];
     now.lease[h] = older(now.lease[h], LEASE);
     if (!runs(h)) continue;
     EACH(s, SLOTS) if (is_watched(h, s)) now.silence[h * SLOTS + s] = older(now.silence[h * SLOTS + s], TIMEOUT);

@@ -227,6 +227,21 @@ TEST_CASE("who was too late to be first is not let in by its own record") {
   CHECK(find<ClaimSlot>(next)->slot.incarnation > before.incarnation);
 }
 
+TEST_CASE("the first node waits for its election only where another may have missed its claim") {
+  const bool other_was_there = GENERATE(false, true);
+  Alone alone(0);
+  if (other_was_there) alone.beat(Incarnation(500), SlotState::joining);
+  alone.claim();
+  alone.beat(Incarnation(500), SlotState::joining);
+  const Actions elected = alone.scan();
+  REQUIRE(find<RecordView>(elected) != nullptr);
+  alone.record = find<RecordView>(elected)->record;
+  ++alone.record.generation;
+  alone.core.recorded(alone.now, alone.record);
+  alone.scan();
+  CHECK((alone.core.phase() == MembershipCore::Phase::member) == !other_was_there);
+}
+
 TEST_CASE("a joiner goes by the recorded view although it has read a newer one") {
   // A write that was under way for long landed over the last view. Its writer had died, and with it all members.
   Alone alone(1);
