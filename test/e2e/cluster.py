@@ -702,7 +702,7 @@ class Network:
         run("ip", "link", "del", self.bridge, check=False)
 
 
-class OnLun(Sharing, Death, ClusterTest):
+class LunTest(ClusterTest):
     """As separate hosts would: each node has its own network, its own initiator, and the LUN's reservations fence."""
 
     def prepare(self):
@@ -723,6 +723,8 @@ class OnLun(Sharing, Death, ClusterTest):
         return self.keep(Node(self.folder, number, url, ",".join(["port=7007", *self.options]),
                               self.network.inside(number)))
 
+
+class OnLun(Sharing, Death, LunTest):
     def work_under_lock(self, node):
         """A shell that is at work while it has a lock, and opens its file anew each time."""
         work = f"while sleep .1; do echo {node.name} >> {node.path('work')}; done"

@@ -14,6 +14,7 @@ import sqlite3
 import subprocess
 import sys
 import time
+import types
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path[:0] = [os.path.join(HERE, "..", "e2e"), os.path.join(HERE, "..", "posix")]
@@ -22,6 +23,7 @@ import cluster  # noqa: E402
 import suite  # noqa: E402
 import support  # noqa: E402
 from cluster import read, together, write  # noqa: E402
+from exercise import Exercise  # noqa: E402
 from support import run, tool  # noqa: E402
 
 SECONDS = int(os.environ.get("CORRAL_LOAD_SECONDS", "15"))
@@ -270,6 +272,36 @@ class Database(Load):
                 rows = database.execute("SELECT name, count(*), max(number) FROM entries GROUP BY name").fetchall()
                 self.assertEqual(len(rows), 2 * len(self.nodes))
                 self.assertEqual([count for _, count, _ in rows], [last + 1 for _, _, last in rows])
+        print(f"{sum(count for _, count, _ in rows)} rows")
+
+
+class OneFile(Load):
+    def test_all_ways_at_once(self):
+        """Mapped, direct, appending and vectored writers of all nodes, in rounds that the judges' memory can hold."""
+        for number in self.until_time_is_up():
+            folder = f"round-{number}"
+            for program in ("mixed-writers", "mount-history"):
+                os.mkdir(self.nodes[0].path(folder))
+                run(os.path.join(os.environ["CORRAL_BUILD"], "test", program), str(min(SECONDS, 20)),
+                    *(node.path(folder) for node in self.nodes), timeout=900)
+                run("rm", "-r", self.nodes[0].path(folder))
+            self.exercise_by_turns(number)
+
+    def exercise_by_turns(self, seed):
+        """The POSIX exercise of one file, each step on any node."""
+        checks = types.SimpleNamespace(passed=0)
+        users = [Exercise(checks, node.path("exercised"), f"{seed} {node.name}") for node in self.nodes]
+        chance, model = random.Random(seed), bytearray()
+        for _ in range(1000):
+            user = chance.choice(users)
+            user.model = model
+            user.step()
+            model = user.model
+        for user in users:
+            user.model = model
+            user.run(0)
+            user.close()
+        os.unlink(self.nodes[0].path("exercised"))
 
 
 class Conformance(Load):

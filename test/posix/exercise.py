@@ -216,14 +216,17 @@ class Exercise:
             assert data < offset <= len(self.model), f"data from {data} to {offset}"
         self.t.passed += 1
 
+    def step(self):
+        operation = self.choose.choice(self.operations)
+        self.done.append(operation.__name__)
+        arguments = operation()
+        self.done[-1] += f"{arguments}"
+        size = os.fstat(self.fd).st_size
+        assert size == len(self.model), f"size {size}, expected {len(self.model)}; {self.done[-12:]}"
+
     def run(self, steps):
         for _ in range(steps):
-            operation = self.choose.choice(self.operations)
-            self.done.append(operation.__name__)
-            arguments = operation()
-            self.done[-1] += f"{arguments}"
-            size = os.fstat(self.fd).st_size
-            assert size == len(self.model), f"size {size}, expected {len(self.model)}; {self.done[-12:]}"
+            self.step()
         self.compare("everything", 0, os.pread(self.fd, LARGEST * 2, 0), LARGEST * 2)
         self.drop()
         self.compare("everything again", 0, os.pread(self.fd, LARGEST * 2, 0), LARGEST * 2)

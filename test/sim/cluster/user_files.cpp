@@ -102,6 +102,7 @@ Task<void> User::write_slots(SharedFile& file) {
   const AlignedBuffer buffer = filled(value, std::size_t{file.slot_bytes} * count);
   FileOperations::WriteHow how;
   if (random_.chance(1, 16)) how.flags = O_DSYNC;
+  if (value % 4 == 0) how.flags |= O_DIRECT;
   const auto written =
       co_await operations().files.write(file.inode, std::uint64_t{file.slot_bytes} * first, buffer.span(), how);
   end(entry, code_of(written, buffer.span().size()));

@@ -1,0 +1,162 @@
+#!/usr/bin/env python3
+"""Files as guests use their disks: direct reads and writes, many at a time, which go on when the node was lost."""
+
+import contextlib
+import errno
+import fcntl
+import json
+import mmap
+import os
+import shutil
+import signal
+import struct
+import subprocess
+import sys
+
+import cluster
+import support
+from cluster import read, write
+from support import run, wait_until
+
+BLOCK = 4096
+
+
+def statistics(node):
+    return json.loads(os.getxattr(node.root, "corral.statistics"))
+
+
+def guest(path, *options):
+    """Writes at random, and reads what it wrote a moment ago."""
+    return ["fio", "--name=guest", "--thread", f"--filename={path}", "--direct=1", "--ioengine=libaio", "--iodepth=16",
+            "--rw=randwrite", "--bsrange=512-64k", "--verify=crc32c", "--verify_backlog=64", "--verify_fatal=1",
+            "--verify_state_save=0", *options]
+
+
+def block(byte):
+    memory = mmap.mmap(-1, BLOCK)
+    memory.write(byte * BLOCK)
+    return memory
+
+
+def lock(file, kind):
+    """As qemu does: one byte, for the open file."""
+    fcntl.fcntl(file, fcntl.F_OFD_SETLK, struct.pack("hhqqi", kind, os.SEEK_SET, 100, 1, 0))
+
+
+def close(file):
+    with contextlib.suppress(OSError):  # a lost file says EIO, and is closed all the same
+        file.close()
+
+
+class Threads(cluster.ClusterTest):
+    nodes_count = 2
+    options = ("threads=2",)
+
+    def test_other_node_reads_meanwhile(self):
+        one, two = self.mount_all()
+        run("fallocate", "-l", "32M", one.path("disk"))
+        with subprocess.Popen(guest(one.path("disk"), "--size=32M"), stdout=subprocess.DEVNULL) as writer:
+            while writer.poll() is None:
+                for node in (one, two):
+                    run("dd", f"if={node.path('disk')}", "of=/dev/null", "bs=64k", "count=1")
+        self.assertEqual(writer.returncode, 0)
+        run(*guest(two.path("disk"), "--size=32M", "--verify_only"))
+        self.assertTrue(read(one.path("disk")) == read(two.path("disk")))
+        self.assertGreater(sum(statistics(node)["answered_by_threads"] for node in (one, two)), 0)
+        self.umount_all()
+
+
+class Survival(cluster.LunTest):
+    nodes_count = 2
+    options = ("onloss=wait",)
+
+    def open(self, node, name, flags=os.O_RDWR | os.O_DIRECT):
+        if not os.path.exists(node.path(name)):
+            write(node.path(name), b"a" * 2 * BLOCK, sync=True)
+        file = os.fdopen(os.open(node.path(name), flags), "rb", buffering=0)
+        self.addCleanup(close, file)
+        return file
+
+    @contextlib.contextmanager
+    def fenced(self, node, other):
+        before = other.said().count("recovered node")
+        os.kill(node.process.pid, signal.SIGSTOP)
+        try:
+            wait_until(lambda: other.said().count("recovered node") > before, "recovery", cluster.RECOVERY_SECONDS)
+            yield
+        finally:
+            os.kill(node.process.pid, signal.SIGCONT)
+
+    def check_lost(self, file):
+        with self.assertRaises(OSError) as refused:
+            os.preadv(file.fileno(), [block(b"x")], 0)
+        self.assertEqual(refused.exception.errno, errno.EIO)
+        close(file)
+
+    def test_untouched_files_go_on(self):
+        one, two = self.mount_all()
+        disk, changed, locked, removed = (self.open(two, name) for name in ("disk", "changed", "locked", "removed"))
+        backing, paged = self.open(two, "backing", os.O_RDONLY), self.open(two, "paged", os.O_RDWR)
+        for file in (disk, backing):
+            lock(file, fcntl.F_RDLCK)
+        writer = subprocess.Popen(guest(two.path("thin"), "--size=24M", "--fallocate=none"), stdout=subprocess.PIPE)
+        self.addCleanup(writer.kill)
+        wait_until(lambda: statistics(two)["bytes_written"] > 1 << 20, "the guest writes", 60)
+        os.pwrite(disk.fileno(), block(b"n"), 2 * BLOCK)  # a new block, and never synced
+        with self.fenced(two, one):
+            self.assertIsNone(writer.poll())
+            self.assertEqual(read(one.path("disk"))[2 * BLOCK:], b"n" * BLOCK)
+            with self.open(one, "changed", os.O_RDWR) as file:
+                os.pwrite(file.fileno(), b"o", 0)
+            with self.open(one, "locked", os.O_RDONLY) as file:
+                lock(file, fcntl.F_RDLCK)
+            os.unlink(one.path("removed"))
+        os.pwrite(disk.fileno(), block(b"b"), 0)
+        self.assertEqual(statistics(two)["life"], 1)
+        for file in (changed, locked, removed, paged):
+            self.check_lost(file)
+        # A new look at its name leaves the open file as it is.
+        self.assertEqual(os.stat(two.path("disk")).st_size, 3 * BLOCK)
+        with self.fenced(two, one):
+            pass
+        os.pwrite(disk.fileno(), block(b"c"), BLOCK)
+        self.assertEqual(read(one.path("disk")), b"b" * BLOCK + b"c" * BLOCK + b"n" * BLOCK)
+        self.assertEqual(backing.read(), b"a" * 2 * BLOCK)
+        said = writer.communicate(timeout=300)[0]
+        self.assertEqual(writer.returncode, 0, said)
+        for name, holder in (("disk", disk), ("backing", backing)):
+            with self.open(one, name) as file:
+                self.assertRaises(BlockingIOError, lock, file, fcntl.F_WRLCK)
+                holder.close()
+                lock(file, fcntl.F_WRLCK)
+        self.umount_all()
+
+    def test_guest_started_elsewhere(self):
+        """Its old self writes nothing more, and other guests wait until it has ended. They can be killed meanwhile."""
+        one, two = self.mount_all()
+        moved, stayed = self.open(two, "moved"), self.open(two, "stayed")
+        lock(moved, fcntl.F_RDLCK)
+        writer = subprocess.Popen(guest(two.path("busy"), "--size=4M", "--loops=10000"), stdout=subprocess.DEVNULL)
+        self.addCleanup(writer.kill)
+        wait_until(lambda: statistics(two)["bytes_written"] > 1 << 20, "the guest writes", 60)
+        with self.fenced(two, one), self.open(one, "moved") as file:
+            os.pwrite(file.fileno(), block(b"o"), 0)
+        self.assertRaises(OSError, os.pwrite, moved.fileno(), block(b"x"), 0)
+        wait_until(lambda: "waiting until they have closed these files" in two.said(), "the process is named", 60)
+        self.assertIsNone(writer.poll())
+        writer.kill()
+        writer.wait(timeout=20)
+        self.assertNotIn("rejoined the cluster", two.said())
+        self.check_lost(moved)
+        os.pwrite(stayed.fileno(), block(b"b"), 0)
+        stayed.close()
+        self.assertEqual(read(two.path("moved")), b"o" * BLOCK + b"a" * BLOCK)
+        self.assertEqual(read(one.path("stayed")), b"b" * BLOCK + b"a" * BLOCK)
+        self.umount_all()
+
+
+if __name__ == "__main__":
+    if shutil.which("tgtd") is None or shutil.which("fio") is None:
+        print("SKIPPED: there is no tgtd or no fio (packages tgt, fio)")
+        sys.exit(support.SKIPPED)
+    support.main()
