@@ -20,6 +20,7 @@ constexpr std::uint64_t kBatchBlocks = 16384;
 constexpr std::uint64_t kBatchRevokedBlocks = 2048;
 /// Bitmap blocks (and so resource groups) changed at the same time.
 constexpr std::size_t kBatchBitmaps = 8;
+constexpr Duration kPause = std::chrono::microseconds(20);
 
 bool is_set(ondisk::be64 pointer) {
   return pointer != 0;
@@ -78,6 +79,9 @@ class Shrinking {
       for (bool more = true; more;) {
         CO_TRY(more, co_await step());
       }
+      // Nothing above waits where the tree is cached, and a terabyte takes longer than the failure timeout. A timer
+      // lets the loop see to heartbeats and requests; a yield would not, for hundreds of batches.
+      if (!complete) co_await volume_.executor.sleep_for(kPause);
     }
     co_return Result<>{};
   }

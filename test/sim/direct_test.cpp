@@ -86,6 +86,21 @@ TEST_CASE_METHOD(GuestDisk, "a flush covers a write of which only its process kn
   CHECK(saver.flushes() == 2);
 }
 
+TEST_CASE_METHOD(GuestDisk, "a node does other things while it frees a large file") {
+  must((*this)[0].files.fallocate(file, 0, 0, 100u << 20));
+  const LockedInode locked = must((*this)[0].inodes.lock_to_change(file));
+  const std::uint64_t before = locked.dinode().blocks;
+  const auto free_all = [](MetadataTree& tree, const LockedInode& inode) -> Task<void> {
+    static_cast<void>(co_await tree.free_range(inode, FileBlock(0), MetadataTree::kToEnd));
+  };
+  Scope freeing(executor);
+  freeing.spawn(free_all(nodes[0]->filesystem->tree(), locked));
+  clock.run_until(executor, [&] { return locked.dinode().blocks < before; });
+  CHECK(locked.dinode().blocks > 1);
+  pass(1s);
+  CHECK(locked.dinode().blocks == 1);
+}
+
 TEST_CASE_METHOD(GuestDisk, "a stamped file loses nothing with its node") {
   must((*this)[0].files.stamp(file));
   const std::uint64_t stamp = must(stamp_seen_by(0));
