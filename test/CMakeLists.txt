@@ -96,8 +96,9 @@ foreach(kind scsi nvme watchdog ports lvm lvm-nvme lvm-multipath map)
   add_test(NAME kernel_${kind} COMMAND ${kernel_tests}/cluster.py ${kind} $<TARGET_FILE_DIR:mount.corral>)
 endforeach()
 add_test(NAME kernel_host COMMAND ${kernel_tests}/host.py $<TARGET_FILE_DIR:mount.corral>)
+add_test(NAME kernel_names COMMAND ${kernel_tests}/names.py $<TARGET_FILE_DIR:mount.corral>)
 set_tests_properties(kernel_reservations kernel_scsi kernel_nvme kernel_watchdog kernel_ports kernel_lvm
-  kernel_lvm-nvme kernel_lvm-multipath kernel_map
+  kernel_lvm-nvme kernel_lvm-multipath kernel_map kernel_names
   kernel_host PROPERTIES LABELS kernel SKIP_RETURN_CODE 77 TIMEOUT 1800 ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
 # With the usual suites, too: it is short, and nothing in it depends on time.
 set_tests_properties(kernel_reservations PROPERTIES LABELS "kernel;e2e")
