@@ -27,7 +27,7 @@ constexpr Family kCounters[] = {
     {"corral_glock_hits", "/glocks/hits", "Glocks that were held already when an operation wanted them"},
     {"corral_glock_waits", "/glocks/waits", "Operations that had to wait for a glock"},
     {"corral_glock_promotes", "/glocks/promotes", "Glocks asked of the lock manager"},
-    {"corral_mode_changes", "/glocks/demotes", "Glocks given up or weakened"},
+    {"corral_glock_demotes", "/glocks/demotes", "Glocks given up or weakened"},
     {"corral_glock_callbacks", "/glocks/callbacks", "Glocks that another node wanted"},
     {"corral_local_lock_operations", "/locks/local_operations", "Lock operations mastered on this node"},
     {"corral_remote_lock_operations", "/locks/remote_operations", "Lock operations that took messages"},
