@@ -122,11 +122,15 @@ class Channel {
   /// Gives all that were held, as they were, or the error in their place.
   void settle_held(int error);
   bool holds(std::uint64_t unique) const;
+  bool holds_any() const { return !held_.empty(); }
 
   /// Until stop_withholding() the kernel is not given EIO for this request.
   void withhold_failure(std::uint64_t unique) { withheld_.emplace(unique, false); }
   /// True if it has failed so, and is still to be answered.
-  bool stop_withholding(std::uint64_t unique) { return withheld_.extract(unique).mapped(); }
+  bool stop_withholding(std::uint64_t unique) {
+    const auto found = withheld_.extract(unique);
+    return found && found.mapped();
+  }
 
   /// Tells the kernel to ask for the node's attributes again. Waits for nothing in the kernel. False if the kernel does
   /// not know the node (any more, or yet).

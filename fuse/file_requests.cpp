@@ -118,6 +118,7 @@ Task<void> FileRequests::release(Request request) {
   const auto in = request.fixed<fuse_release_in>();
   request.regardless();
   if (context_.locks.served()) co_await context_.locks.released(inode, in);
+  if (context_.settings.files_survive) co_await context_.operations().files.unstamp(inode);
   close_file(inode, in.flags, in.fh);
   failed_writes_.erase(in.fh);
   co_await context_.caches.ends().let_go(inode);
@@ -146,7 +147,10 @@ Task<void> FileRequests::release_directory(Request request) {
 
 /// What the holder reads no other process changes, so it is to find no zeros behind the end, either.
 Task<void> FileRequests::lock_granted(BlockNo inode) {
-  co_await context_.operations().files.note_lock(inode);
+  // Other mounts do not pay a look at the dinode for each lock: they go by their last one.
+  if (const InodeRef known = context_.filesystem->inodes().find(inode);
+      context_.settings.files_survive || (known != nullptr && known->seen_stamped))
+    co_await context_.operations().files.note_lock(inode);
   bool can_settle = true;
   while (can_settle && context_.caches.ends().may_be_endless(inode)) {
     can_settle = (co_await context_.operations().attributes.get(inode)).has_value() &&
@@ -331,6 +335,8 @@ Task<void> FileRequests::write(Request request) {
     written = more ? Result<std::size_t>(*written + *more) : more;
   }
   const BlockNo inode = context_.inode_of(request);
+  if (under_way.has_appended()) context_.channel.stop_withholding(request.header().unique);
+  if (request.message().is_repeated()) failed_writes_.erase(in.fh);
   if (!written) {
     if (goes_past_pages(in)) note_failed_write(request);
     context_.refuse(request, written.error());

@@ -89,6 +89,7 @@ class Front {
   /// The next life of the same volume. After an error it does not serve, and must end; files_locked_in_lost_life() may
   /// have more then.
   Task<Result<>> attach(Filesystem& filesystem);
+  WaitingRequests& waiting_requests() { return waiting_; }
   /// There will be no next life: no request waits for it.
   void give_up() { context_.survivors.give_up_all(); }
   /// The node is not certain of its locks any more: the kernel is made to ask for everything anew.

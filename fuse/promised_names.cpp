@@ -32,7 +32,7 @@ std::uint64_t PromisedNames::promise(BlockNo directory, const std::string& name,
 }
 
 void PromisedNames::forget_old(Time now) {
-  if (now < next_forgetting_) return;
+  if (now < next_forgetting_ || side_.channel.holds_any()) return;
   next_forgetting_ = now + std::chrono::seconds(1);
   count_ = 0;
   for (auto& [address, directory] : directories_) {

@@ -1,5 +1,7 @@
 #include "fuse/waiting_requests.h"
 
+#include <algorithm>
+
 #include <fcntl.h>
 
 #include "base/process_state.h"
@@ -70,14 +72,25 @@ bool WaitingRequests::is_in_vain(const Waiting& waiting) const {
   const bool lives =
       filesystem != nullptr && !filesystem->volume().withdrawn && filesystem->glocks().lock_space().certain();
   if (lives && context_.loop.executor().now() > waiting.lease_end) return true;
-  return is_dying(waiting.request.header().pid, context_.survivors.opener(waiting.inode));
+  const std::uint32_t thread = waiting.request.header().pid;
+  if (!awaited_.empty() && std::ranges::count(awaited_, process_of_thread(thread)) != 0) return true;
+  return is_dying(thread, context_.survivors.opener(waiting.inode));
 }
 
-/// The lost life ends when the kernel has dropped its pages. For that the kernel may need a lock that a waiting request
-/// has, or its place among the requests in the background.
-bool WaitingRequests::holds_up_withdrawal() {
-  const bool withdraws = context_.filesystem != nullptr && context_.filesystem->volume().withdrawn;
-  if (!withdraws || !(context_.caches.pages().is_dropping_any() || context_.caches.ends().is_settling_any())) {
+/// The lost life ends when the kernel has dropped its pages, and a killed process when its asynchronous requests are
+/// answered. For that the kernel may need a lock that a waiting request has, or its place among the requests in the
+/// background.
+bool WaitingRequests::may_hold_up_next_life() const {
+  if (context_.filesystem == nullptr)
+    return waiting_.size() >= context_.settings.background_requests && !context_.survivors.with_lost_locks().empty() &&
+           (awaited_.empty() ||
+            std::ranges::any_of(awaited_, [](std::uint32_t process) { return is_dying(process, process); }));
+  return context_.filesystem->volume().withdrawn &&
+         (context_.caches.pages().is_dropping_any() || context_.caches.ends().is_settling_any());
+}
+
+bool WaitingRequests::holds_up_next_life() {
+  if (!may_hold_up_next_life()) {
     kernel_busy_since_.reset();
     return false;
   }
@@ -90,7 +103,7 @@ Task<void> WaitingRequests::watch() {
   while (!waiting_.empty()) {
     co_await context_.loop.executor().sleep_for(kBetweenLooks);
     if (waiting_.empty()) break;
-    const bool all = holds_up_withdrawal();
+    const bool all = holds_up_next_life();
     waiting_.remove_if([this, all](const Waiting& waiting) {
       if (!all && !is_in_vain(waiting)) return false;
       context_.channel.answer(waiting.request, EIO, {}, true);

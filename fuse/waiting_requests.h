@@ -4,7 +4,8 @@
 /// failed with EIO waits here, too. If the node outlives the lease that it had then, the failure was the disk's own,
 /// and the process is told. Only requests that can be carried out twice wait.
 ///
-/// A request gets EIO when its file turns out not to survive, and when its process is killed.
+/// A request gets EIO when its file turns out not to survive, and when its process is killed or is one that the
+/// next life waits for.
 #pragma once
 
 #include <list>
@@ -22,6 +23,8 @@ class WaitingRequests {
   /// Of a well-formed request.
   bool may_wait(const Request& request) const;
   void add(Message request);
+  /// The next life waits until these processes have let go of lost locks, so they must not wait for it.
+  void set_awaited(std::vector<std::uint32_t> processes) { awaited_ = std::move(processes); }
   /// For the next life, in order of arrival.
   std::vector<Message> take_all();
 
@@ -33,11 +36,13 @@ class WaitingRequests {
     std::unique_ptr<KernelPages::Reading> reading{};
   };
   bool is_in_vain(const Waiting& waiting) const;
-  bool holds_up_withdrawal();
+  bool may_hold_up_next_life() const;
+  bool holds_up_next_life();
   Task<void> watch();
 
   RequestContext& context_;
   std::list<Waiting> waiting_;
+  std::vector<std::uint32_t> awaited_;
   std::optional<Time> kernel_busy_since_;
   Scope watch_;
 };

@@ -41,12 +41,17 @@ Task<Result<bool>> MountLife::is_clustered(EventLoop& loop, const MountArguments
 }
 
 Task<Result<>> MountLife::begin(bool clustered, bool device_claimed) {
-  beginning_ = true;
-  Result<> begun = co_await open_join_and_mount(clustered, device_claimed);
-  beginning_ = false;
+  Result<> begun = co_await go_on_beginning(open_join_and_mount(clustered, device_claimed));
   if (given_up_) co_return fail(ECANCELED, "the mount was ended");
   if (begun && loss_) co_return std::unexpected(loss_->reason);
   co_return begun;
+}
+
+Task<Result<>> MountLife::go_on_beginning(Task<Result<>> step) {
+  beginning_ = true;
+  Result<> done = co_await step;
+  beginning_ = false;
+  co_return done;
 }
 
 Task<Result<>> MountLife::open_join_and_mount(bool clustered, bool device_claimed) {

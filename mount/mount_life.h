@@ -34,6 +34,8 @@ class MountLife {
   /// Opens the device, joins the cluster, mounts the volume. `device_claimed`: StorageOptions::claimed. Errors say what
   /// to do; ECANCELED after give_up().
   Task<Result<>> begin(bool clustered, bool device_claimed);
+  /// After begin(): more that must be done before the life serves, and that give_up() ends as well.
+  Task<Result<>> go_on_beginning(Task<Result<>> step);
   /// If begin() is under way, it is not wanted any more: it returns as soon as the device lets it.
   void give_up();
   /// Unmounts the volume, leaves the cluster, closes the device; what a lost life has not written stays so. Errors:

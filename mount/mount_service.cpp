@@ -202,6 +202,10 @@ Task<void> MountService::outlast_lock_holders(std::string lost) {
       *users = users_of_files(mount, inodes);
       if (kills) kill_all(*users);
     });
+    std::vector<std::uint32_t> processes;
+    for (const FileUser& user : *users)
+      processes.push_back(static_cast<std::uint32_t>(user.process));
+    front_->waiting_requests().set_awaited(std::move(processes));
     const std::string names = describe(*users);
     const char* what = arguments_.end_lock_holders ? "killed" : "waiting until they have closed these files or ended";
     if (names != said)
@@ -213,6 +217,7 @@ Task<void> MountService::outlast_lock_holders(std::string lost) {
     if (!front_->files_locked_in_lost_life().empty())
       static_cast<void>(co_await changed_.wait_until(loop_.executor().now() + kLookAtLockHolders));
   }
+  front_->waiting_requests().set_awaited({});
   console_.explain(std::move(lost));
 }
 
@@ -237,7 +242,7 @@ Task<void> MountService::rejoin(std::string lost) {
     if (begun) begun = check_same_volume();
     if (begun && !ending_) {
       share_file_locks();
-      begun = co_await front_->attach(life_->filesystem());
+      begun = co_await life_->go_on_beginning(front_->attach(life_->filesystem()));
     }
     if (begun && !ending_) {
       attach_life();

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <set>
+#include <span>
 
 namespace corral::cluster {
 
@@ -251,9 +252,9 @@ bool WayIn::fence_all_dead() {
   return all;
 }
 
-/// No other node can be writing a view of its own. Either none has begun to come in. Or all were still waiting for their
-/// claims when this node's was written: then they see it before they would elect, and leave that to the lower slot, until
-/// they may take this node for dead.
+/// No other node can be writing a view of its own. Either none has begun to come in. Or all were still waiting for
+/// their claims when this node's was written: then they see it before they would elect, and leave that to the lower
+/// slot, until they may take this node for dead.
 bool WayIn::is_unopposed(Time now) const {
   const bool seen_by_all = all_free_at_ && now - *all_free_at_ < node_.timing.lease;
   for (std::uint32_t i = 0; i < node_.options.journals; ++i) {
@@ -265,11 +266,15 @@ bool WayIn::is_unopposed(Time now) const {
   return true;
 }
 
-/// It may be a node's that relies on being seen.
-bool WayIn::a_lower_slot_is_torn(const Scan& scan) const {
-  for (std::uint32_t i = 0; i < node_.self.node.value && i < scan.slots.size(); ++i)
-    if (!scan.slots[i].slot && node_.lives.life(NodeId(i)) != Life::dead) return true;
-  return false;
+/// It may be a node's that relies on being seen. One that stays so is damaged.
+bool WayIn::a_lower_slot_is_torn(const Scan& scan) {
+  std::optional<Time>& since = std::get<Electing>(phase_).torn_since;
+  const auto lower = std::span(scan.slots).first(std::min<std::size_t>(node_.self.node.value, scan.slots.size()));
+  if (std::ranges::all_of(lower, [](const FoundSlot& found) { return found.slot.has_value(); }))
+    since.reset();
+  else if (!since)
+    since = scan.ended;
+  return since && scan.began - *since < node_.timing.election_wait;
 }
 
 }  // namespace corral::cluster

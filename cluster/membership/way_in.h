@@ -54,6 +54,7 @@ class WayIn {
     Time unheard_since;                ///< of the asking before it
     std::optional<Time> looked{};      ///< begin of the reading on which the record stands
     std::optional<Time> holds_from{};  ///< a reading begun then or later tells whether the record holds
+    std::optional<Time> torn_since{};  ///< a lower slot could not be read
     bool is_recording() const { return looked && !holds_from; }
   };
 
@@ -74,14 +75,14 @@ class WayIn {
   std::optional<FirstView> check_election(const Scan& scan);
   bool fence_all_dead();
   bool is_unopposed(Time now) const;
-  bool a_lower_slot_is_torn(const Scan& scan) const;
+  bool a_lower_slot_is_torn(const Scan& scan);
 
   ThisNode& node_;
   Random random_;
   std::variant<Starting, Claiming, Asking, Electing> phase_;
-  std::optional<Time> first_scan_;  ///< since this node looks for a slot
+  std::optional<Time> first_scan_;   ///< since this node looks for a slot
   std::optional<Time> all_free_at_;  ///< a reading found no slot taken, and this node's claim followed at once
-  std::uint32_t claims_ = 0;        ///< made so far
+  std::uint32_t claims_ = 0;         ///< made so far
 };
 
 }  // namespace corral::cluster

@@ -67,9 +67,23 @@ Task<Result<>> FileOperations::stamp(BlockNo inode) {
 }
 
 Task<void> FileOperations::note_lock(BlockNo inode) {
-  const InodeRef known = fs_.inodes().find(inode);
+  {
+    const auto locked = co_await inodes_.lock(inode, GlockMode::shared);
+    if (!locked || has_own_stamp(*locked)) co_return;
+  }
   // A process that gets an error here, as on a read-only mount, cannot change the file either.
-  if (known != nullptr && (known->seen_stamped || known->stamp != 0)) static_cast<void>(co_await lock_and_stamp(inode));
+  static_cast<void>(co_await lock_and_stamp(inode));
+}
+
+Task<void> FileOperations::unstamp(BlockNo inode) {
+  const InodeRef known = fs_.inodes().find(inode);
+  if (known == nullptr || known->stamp == 0 || known->opens != 1) co_return;
+  const std::uint64_t own = std::exchange(known->stamp, 0);
+  const auto changing = fs_.volume().try_change();
+  std::optional<GlockHolder> holder = known->glock().try_acquire(GlockMode::exclusive);
+  if (!changing || !holder) co_return;
+  const auto locked = co_await fs_.inodes().read(known, *std::move(holder));
+  if (locked && stamp_of(locked->dinode()) == own) static_cast<void>(co_await put_own_stamp(fs_.volume(), *locked));
 }
 
 Task<Result<>> FileOperations::lock_and_stamp(BlockNo inode) {

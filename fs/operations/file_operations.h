@@ -37,6 +37,9 @@ class FileOperations {
   void release(BlockNo inode, int flags);
   /// Gives an open file a stamp until its last release(), and makes it stable (fs/file_stamps.h).
   Task<Result<>> stamp(BlockNo inode);
+  /// Before release(). If that is the last one the stamp goes, where no other node must be waited for. One that stays
+  /// costs the file's next user a commit.
+  Task<void> unstamp(BlockNo inode);
   /// Before a process is told that it has a lock on the file: takes another node's stamp away.
   Task<void> note_lock(BlockNo inode);
 
