@@ -2,18 +2,14 @@
 #pragma once
 
 #include <span>
-#include <string>
 #include <vector>
 
 #include "fsck/volume.h"
+#include "ondisk/directory_plan.h"
 
 namespace corral::fsck {
 
-struct NameEntry {
-  std::string name;
-  ondisk::InodeIdentity inode;
-  std::uint8_t type = 0;  ///< DT_*
-};
+using ondisk::NameEntry;
 
 /// Makes `directory` (its dinode passes check_dinode() except for what is set here) hold the entries, "." and ".."
 /// among them, in new blocks; writes them and the dinode. `old_blocks`, the blocks of its old table and leaves, are
