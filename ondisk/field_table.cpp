@@ -188,37 +188,4 @@ std::string describe_field(const Field& field, std::span<const std::byte> bytes)
   return fmt::format("{}", field_number(field, bytes));
 }
 
-std::string describe_type(MetaType type) {
-  switch (type) {
-    case MetaType::superblock:
-      return "superblock";
-    case MetaType::resource_group:
-      return "resource group";
-    case MetaType::resource_group_bitmap:
-      return "bitmap";
-    case MetaType::dinode:
-      return "dinode";
-    case MetaType::indirect:
-      return "indirect block";
-    case MetaType::leaf:
-      return "leaf";
-    case MetaType::journaled_data:
-      return "journaled data";
-    case MetaType::log_header:
-      return "log header";
-    case MetaType::log_descriptor:
-      return "log descriptor";
-    case MetaType::ea_block:
-      return "extended attributes";
-    case MetaType::ea_data:
-      return "extended attribute data";
-    case MetaType::log_block:
-      return "log block";
-    case MetaType::quota_change:
-      return "quota change";
-    default:
-      return fmt::format("type {}", static_cast<std::uint32_t>(type));
-  }
-}
-
 }  // namespace corral::ondisk

@@ -40,7 +40,5 @@ std::string describe_field(const Field& field, std::span<const std::byte> bytes)
 std::string describe_uuid(std::span<const std::byte> bytes);
 /// The value of a number.
 std::uint64_t field_number(const Field& field, std::span<const std::byte> bytes);
-/// Such as "dinode", or "type 77".
-std::string describe_type(MetaType type);
 
 }  // namespace corral::ondisk

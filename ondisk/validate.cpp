@@ -10,6 +10,7 @@
 
 #include "ondisk/checksum.h"
 #include "ondisk/text_field.h"
+#include "ondisk/type_names.h"
 
 namespace corral::ondisk {
 
@@ -19,40 +20,6 @@ constexpr std::uint32_t kMinBlockBytes = 512;
 constexpr std::uint32_t kMaxBlockBytes = 65536;
 /// A used dirent with the shortest name.
 constexpr std::size_t kMinDirentBytes = dirent_bytes(1);
-
-std::string_view type_name(std::uint32_t type) {
-  switch (static_cast<MetaType>(type)) {
-    case MetaType::none:
-      return "none";
-    case MetaType::superblock:
-      return "superblock";
-    case MetaType::resource_group:
-      return "resource group";
-    case MetaType::resource_group_bitmap:
-      return "resource group bitmap";
-    case MetaType::dinode:
-      return "dinode";
-    case MetaType::indirect:
-      return "indirect";
-    case MetaType::leaf:
-      return "directory leaf";
-    case MetaType::journaled_data:
-      return "journaled data";
-    case MetaType::log_header:
-      return "log header";
-    case MetaType::log_descriptor:
-      return "log descriptor";
-    case MetaType::ea_block:
-      return "extended attributes";
-    case MetaType::ea_data:
-      return "extended attribute data";
-    case MetaType::log_block:
-      return "log block";
-    case MetaType::quota_change:
-      return "quota change";
-  }
-  return "unknown";
-}
 
 Result<> check_inode_pointer(const InodeIdentity& identity, std::string_view name, const Geometry& geometry,
                              std::uint64_t volume_blocks) {
@@ -129,9 +96,9 @@ Result<> check_meta_header(std::span<const std::byte> block, BlockNo address, Me
   const std::uint32_t wanted = std::to_underlying(expected);
   if (header.magic != kMagic)
     return fail_corrupt("block {}: magic {:#010x}, expected {:#010x} ({})", address.value, header.magic.value(), kMagic,
-                        type_name(wanted));
+                        type_name(expected));
   return fail_corrupt("block {}: metadata type {} ({}), expected {} ({})", address.value, header.type.value(),
-                      type_name(header.type), wanted, type_name(wanted));
+                      type_name(header.meta_type()), wanted, type_name(expected));
 }
 
 Result<> check_pointer(BlockNo pointer, BlockNo holder, std::string_view field, const Geometry& geometry,

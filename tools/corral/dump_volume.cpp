@@ -12,6 +12,7 @@
 #include "journal/log_head.h"
 #include "offline/journals.h"
 #include "ondisk/field_table.h"
+#include "ondisk/type_names.h"
 #include "tools/adopt/group_blocks.h"
 
 namespace corral {

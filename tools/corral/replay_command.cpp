@@ -13,7 +13,7 @@
 #include "offline/journals.h"
 #include "offline/totals.h"
 #include "offline/volume_reader.h"
-#include "ondisk/field_table.h"
+#include "ondisk/type_names.h"
 #include "tools/corral/block_owners.h"
 #include "tools/corral/outcome.h"
 
