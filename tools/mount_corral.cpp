@@ -10,6 +10,7 @@
 
 #include <CLI/CLI.hpp>
 #include <fcntl.h>
+#include <nlohmann/json.hpp>
 #include <sys/mount.h>
 #include <sys/prctl.h>
 #include <sys/stat.h>
@@ -198,8 +199,10 @@ int remount(const CommandLine& line) {
     complain(fmt::format("{} is not a Corral mount", arguments.directory));
     return kFailed;
   }
-  bool to_write = (arguments.kernel_flags & MS_RDONLY) == 0;
-  if (to_write && std::strstr(statistics.data(), "\"read_only\":true") != nullptr) {
+  const auto state = nlohmann::json::parse(statistics.data(), nullptr, /*allow_exceptions=*/false);
+  const bool read_only = state.contains("read_only") && state["read_only"] == true;
+  const bool to_write = (arguments.kernel_flags & MS_RDONLY) == 0;
+  if (to_write && read_only) {
     complain(fmt::format("{} was mounted read-only; to write, unmount it and mount it again", arguments.directory));
     return kFailed;
   }
