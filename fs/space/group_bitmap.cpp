@@ -183,9 +183,7 @@ void GroupBitmap::take(Transaction& transaction, BlockRun run, ondisk::BlockStat
   CHECK_INVARIANT(run_length(run.first, run.length, nullptr, true) == run.length);
   while (const AllocationWindow* window = window_from(run.first, mine)) {
     if (window->next >= area_.block_at(run.end())) break;
-    auto& stolen = const_cast<AllocationWindow&>(*window);
-    stolen.unlink();
-    stolen.length = 0;
+    windows_.erase_and_dispose(windows_.iterator_to(*window), [](AllocationWindow* stolen) { stolen->length = 0; });
   }
   put_states(transaction, run, state);
   subtract_free(run);

@@ -30,9 +30,9 @@ constexpr std::string_view kLockCorral = "lock_corral";
 /// Clocks that are further apart than this are not kept right.
 constexpr std::int64_t kClockTolerance_s = 3;
 
-const char* kind_of(const Device& device) {
+const char* kind_of(Device& device) {
   if (!names_path(device.name())) return "a LUN behind iSCSI";
-  return const_cast<Device&>(device).life_locks() != nullptr ? "an image file" : "a device of the kernel's";
+  return device.life_locks() != nullptr ? "an image file" : "a device of the kernel's";
 }
 
 /// The advice for a device that cannot be opened.
