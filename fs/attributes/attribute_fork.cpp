@@ -188,15 +188,7 @@ Task<Result<>> AttributeUpdate::lock_space() {
   request.goal = inode_.address();
   request.blocks = new_value_blocks_ + (in_new_block_ ? 1u : 0u) + (needs_indirect_ ? 1u : 0u);
   request.owner = ownership_of(inode_.dinode());
-  if (request.blocks != 0 && !freed_.empty()) {
-    CO_TRY(auto both, co_await allocator_.allot_and_release(request, freed_));
-    allotment_.emplace(std::move(both.first));
-    release_.emplace(std::move(both.second));
-  } else if (request.blocks != 0) {
-    CO_TRY(allotment_, co_await allocator_.allot(request));
-  } else if (!freed_.empty()) {
-    CO_TRY(release_, co_await allocator_.prepare_release(freed_));
-  }
+  CO_TRY(groups_, co_await lock_resource_groups(allocator_, request, freed_));
   co_return Result<>{};
 }
 
@@ -205,8 +197,8 @@ Task<Result<>> AttributeUpdate::carry_out() {
   TransactionSize size;
   size.blocks = static_cast<std::uint32_t>(1 + rewrites_.size() + kept_value_blocks_.size()) + new_value_blocks_;
   if (in_new_block_) size.blocks += 2;  // and the indirect block
-  if (allotment_) size.blocks += allotment_->log_blocks();
-  if (release_) size.blocks += release_->log_blocks();
+  if (groups_.allotment) size.blocks += groups_.allotment->log_blocks();
+  if (groups_.release) size.blocks += groups_.release->log_blocks();
   size.revokes = static_cast<std::uint32_t>(freed_.size());
   CO_TRY(Transaction transaction, co_await volume_.journal->begin(size));
   Result<> applied = apply(transaction);
@@ -224,7 +216,7 @@ Result<> AttributeUpdate::apply(Transaction& transaction) {
 
   const Ownership owner = ownership_of(inode_.dinode());
   for (BlockNo block : freed_) {
-    TRY_VOID(release_->free_blocks(transaction, {block, 1}, owner));
+    TRY_VOID(groups_.release->free_blocks(transaction, {block, 1}, owner));
     transaction.free_block(block);
   }
   Dinode& dinode = inode_.modify(transaction);
@@ -236,7 +228,7 @@ Result<> AttributeUpdate::apply(Transaction& transaction) {
 Result<std::vector<BlockNo>> AttributeUpdate::take_blocks(Transaction& transaction, std::uint32_t count) {
   std::vector<BlockNo> blocks;
   while (blocks.size() < count) {
-    TRY(Extent extent, allotment_->take_blocks(transaction, count - static_cast<std::uint32_t>(blocks.size())));
+    TRY(Extent extent, groups_.allotment->take_blocks(transaction, count - static_cast<std::uint32_t>(blocks.size())));
     for (std::uint32_t i = 0; i < extent.length; ++i)
       blocks.push_back(extent.start + i);
   }

@@ -13,6 +13,7 @@
 #include "fs/attributes/extended_attributes.h"
 #include "fs/inode.h"
 #include "fs/space/allocator.h"
+#include "fs/space/locked_groups.h"
 #include "fs/volume.h"
 
 namespace corral {
@@ -100,8 +101,7 @@ class AttributeUpdate {
   std::uint32_t new_value_blocks_ = 0;
   std::vector<BlockRef> kept_value_blocks_;
   std::vector<BlockNo> freed_;
-  std::optional<Allotment> allotment_;
-  std::optional<Release> release_;
+  LockedGroups groups_;
   std::uint32_t blocks_added_ = 0;
 };
 
