@@ -116,7 +116,7 @@ describe("the activity", () => {
 });
 
 describe("the waits", () => {
-  it("name who waits for what, behind whom, the longest first", () => {
+  it("name what waits for which lock, behind which holder, the longest first", () => {
     const resource = {
       type: "inode",
       number: 77,

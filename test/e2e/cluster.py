@@ -198,7 +198,7 @@ class ClusterTest(unittest.TestCase):
         pass
 
     def bystander(self):
-        """The device as somebody sees it who is no node."""
+        """The device as a host that is no node sees it."""
         return self.image
 
     def new_node(self, *options):
@@ -293,7 +293,7 @@ class Sharing:
         self.umount_all()
 
     def doctor_sees_all(self):
-        """Run beside the nodes: each answers, each key is a node's, and nobody notices."""
+        """Run beside the nodes: each answers, each key is a node's, and no node notices."""
         done = run(tool("corral"), "doctor", "--json", self.bystander(), check=False)
         findings = json.loads(done.stdout)["findings"]
 
@@ -308,7 +308,7 @@ class Sharing:
         self.assertTrue(status(self.bystander())[1]["cluster"]["votes"]["quorate"])
 
     def image_beside_nodes(self):
-        """The metadata of a volume in use, without its secret; the image says who used it."""
+        """The metadata of a volume in use, without its secret; the image says which nodes used it."""
         image, copy = os.path.join(self.folder, "image"), os.path.join(self.folder, "copy")
         saved = json.loads(run(tool("corral"), "image", "save", "--json", self.bystander(), image).stdout)
         self.assertEqual(sorted(saved["living"]), sorted(node.name for node in self.nodes))
@@ -588,7 +588,7 @@ os.mkdir("patient", dir_fd={quiet})"""], pass_fds=[quiet])
         self.umount_all()
 
     def test_local_locks(self):
-        """With localflocks a node's processes keep each other out, and nobody else."""
+        """With localflocks a node's processes keep each other out, but not those of other nodes."""
         one, two = self.new_node("localflocks"), self.new_node("localflocks")
         one.start()
         two.start()
@@ -629,7 +629,7 @@ os.mkdir("patient", dir_fd={quiet})"""], pass_fds=[quiet])
         self.umount_all()
 
     def test_other_headers(self):
-        """Who does not know the cluster's secret, or its format, is not let in, and is told why."""
+        """A node that does not know the cluster's secret, or its format, is not let in, and is told why."""
         # A node that is not let in gives up after three failure timeouts.
         run(tool("corral"), "config", "set", self.image, "failure-timeout", "1s")
         one, two = self.new_node(), self.new_node()
@@ -787,7 +787,7 @@ class OnLun(Sharing, Death, ClusterTest):
         self.assertIn("no answer within 1 s", done.stderr)
 
     def test_another_disk_for_a_while(self):
-        """Whoever looks after the target has put another disk in the place of the volume's, and puts it right again."""
+        """The target's administrator has put another disk in the place of the volume's, and puts it right again."""
         one, two, _ = self.mount_all()
         write(one.path("file"), b"kept", sync=True)
         before = self.target.image
@@ -813,7 +813,7 @@ class OnLun(Sharing, Death, ClusterTest):
         self.umount_all()
 
     def test_nothing_lands(self):
-        """A node stands still in the middle of large writes. When it goes on nobody else is there, and not a byte of the
+        """A node stands still in the middle of large writes. When it goes on it is the only node, and not a byte of the
         disk changes."""
         one, two, three = (self.new_node() for _ in range(NODES))
         three.command[three.command.index("-o") + 1] += ",norejoin"

@@ -3,7 +3,7 @@
 network, a name, processes and mounts of their own, which share a LUN. Where the pages write /dev/sdb its iscsi:// name is put, as
 this machine's kernel has no SCSI disk.
 
-Every line of an indented block is a command, or is known as something else: whoever adds one sees it run here."""
+Every line of an indented block is a command, or is known as something else: a command that is added runs here."""
 
 import os
 import re

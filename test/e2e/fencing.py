@@ -178,7 +178,7 @@ class Manual(FencingTest):
         self.umount_all()
 
     def test_stands_still_for_a_while(self):
-        """Nobody took over what it had, so it goes on where it was."""
+        """No node took over what it had, so it goes on where it was."""
         one, two, three = self.mount_all()
         write(three.path("held"), b"x" * 4096)
         os.kill(three.process.pid, signal.SIGSTOP)

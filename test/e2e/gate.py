@@ -215,7 +215,7 @@ class UsedAlone(GateTest):
         self.assertIn("uses the volume alone", run(tool("corral"), "status", self.bystander(), check=False).stdout)
         # While it stands still it may write any time.
         process.send_signal(signal.SIGSTOP)
-        time.sleep(6)  # longer than the failure timeout: nothing would tell that nobody acts on a silence
+        time.sleep(6)  # longer than the failure timeout: nothing would tell that no node acts on a silence
         self.node_is_refused()
         process.send_signal(signal.SIGCONT)
         # Killed, it leaves nothing that others would have to wait for.
@@ -242,7 +242,7 @@ class UsedAlone(GateTest):
 
 
 class Newer(GateTest):
-    """What a newer program has made is nobody's to change."""
+    """What a newer program has made no command changes."""
 
     def unchanged(self, *wanted):
         before = digest(self.image)
@@ -329,7 +329,7 @@ class Copy(GateTest):
         return called
 
     def test_mounted(self):
-        """It is refused under any name, and the agent turns nobody off."""
+        """It is refused under any name, and the agent turns no host off."""
         called = self.use_agent()
         one, two = self.mount_all()
         copy = self.copy_disk()
@@ -361,7 +361,7 @@ class Copy(GateTest):
         wait_until(other.ready, "the copy is mounted", 60)
         self.assertFalse(os.path.exists(called))
         other.umount()
-        # On the disk itself nobody's word is needed.
+        # On the disk itself no operator's word is needed.
         run(tool("corral"), "fence", "ack", "-y", self.bystander(), two.name)
         one.start()
         wait_until(one.ready, "mounting again", 60)

@@ -88,7 +88,7 @@ def describe_file(path, info, line):
         line["flags"] = flags_of(fd)
         if found != ([[0, info.st_size]] if info.st_size else []):
             line["data"] = found
-        # Both hashes, whichever the list has; nobody reads terabytes of holes.
+        # Both hashes, whichever the list has; terabytes of holes are not read.
         if info.st_size <= 64 << 20:
             line["sha256"] = digest(fd, [[0, info.st_size]])
         line["sha256_data"] = digest(fd, found)

@@ -59,7 +59,7 @@ class KillLoop(cluster.ClusterTest):
         self.addCleanup(self.end_users)
         self.began = time.monotonic()
 
-    # What is mounted, and who uses it.
+    # What is mounted, and which processes use it.
 
     def url(self, initiator):
         return (f"iscsi://{self.target.address}:{self.target.port}/{TARGET}/1?timeout=2&"

@@ -474,7 +474,7 @@ class Read(Work):
             return str(wrong)
 
     def look_past_the_kernel(self, name):
-        """For whoever looks for the reason: whose memory it is that is old."""
+        """Helps to find the reason: says which cache is stale."""
         size = os.stat(name, dir_fd=self.folder).st_size
         direct = self.open_file(name, os.O_RDONLY | os.O_DIRECT)
         buffer = mmap.mmap(-1, (max(size, 1) // BLOCK + 16) * BLOCK)

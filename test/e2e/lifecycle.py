@@ -554,7 +554,7 @@ class AnsweredByTheKernel(MountedTest):
 
         open_and_read()
         made = self.requests_for(open_and_read)
-        made.pop("RELEASE", None)  # nobody waits for it: some may come later
+        made.pop("RELEASE", None)  # no process waits for it: some may come later
         self.assertEqual(made, {"OPEN": 50})
 
     def test_writing_asks_once_a_write(self):

@@ -123,7 +123,7 @@ class Locking:
         self.assertEqual(holder.ask("flock shared now"), "EAGAIN")
 
     def shown(self):
-        """Who waits for whom is told by the node that masters the file's locks: the first that used them."""
+        """Which process waits for which is told by the node that masters the file's locks: the first that used them."""
         one, two, _ = self.nodes
         holder, waiter = self.users("shown", (one, two))
         self.assertEqual(holder.ask("set process write 10 5"), "ok")

@@ -60,7 +60,7 @@ class Refusals(unittest.TestCase):
         self.refuses("this cannot change while the volume is mounted", *self.alone.mount_command("-o", "remount,commit=5"))
 
     def test_nobody_but_root_remounts(self):
-        # In a folder that is open to everybody, as that of the programs may not be.
+        # In a folder that is open to all users, as that of the programs may not be.
         folder = tempfile.mkdtemp(prefix="corral-e2e-")
         self.addCleanup(shutil.rmtree, folder)
         os.chmod(folder, 0o755)
@@ -262,7 +262,7 @@ class RefusingTarget:
 
 
 class OnTarget(unittest.TestCase):
-    """A volume of a cluster on a LUN, which is an image file for who is on the target's host."""
+    """A volume of a cluster on a LUN, which is an image file for programs on the target's host."""
 
     def setUp(self):
         self.volume = Volume(size_mib=192, journals=2, protocol="lock_corral", table="test:messages")

@@ -46,7 +46,7 @@ struct Progress {
 struct Truth {
   std::array<std::array<Progress, kEveryWriter>, kPages> numbers;
   std::array<Progress, kEveryWriter> records;
-  std::atomic<bool> over = false;  ///< nobody writes any more
+  std::atomic<bool> over = false;  ///< all writers have ended
   std::atomic<bool> failed = false;
   std::atomic<std::uint64_t> looks = 0;
   std::atomic<std::uint64_t> zeros = 0;  ///< behind the end, for a moment (docs/limits.md)

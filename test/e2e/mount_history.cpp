@@ -361,7 +361,7 @@ bool judge(const Model& model, const History& history, const typename Model::Sta
            (operation.kind == Kind::lookup && operation.error == 0);
   });
   if (last == spoilt.rend()) {
-    fmt::print("{}: nobody has seen anything\n", history.object());
+    fmt::print("{}: no process has seen anything\n", history.object());
     return false;
   }
   if (last->kind == Kind::read) last->seen.back() = fresh_value();

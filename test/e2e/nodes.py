@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""corral node: who is in, leaving in order, and nodes that an operator puts out and lets in again."""
+"""corral node: the members, leaving in order, and nodes that an operator puts out and lets in again."""
 
 import json
 import os

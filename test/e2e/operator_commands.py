@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """What an administrator does to a volume that is in use: trims it, sets quotas, makes it larger, adds journals, freezes it.
-Three mounts of one image file, and volumes that nobody has mounted."""
+Three mounts of one image file, and volumes that no node has mounted."""
 
 import errno
 import json
@@ -449,7 +449,7 @@ class Freeze(OperatorTest):
         return thread
 
     def check_copy(self, expected):
-        """A copy of the image is a volume with nothing to be replayed, on which nobody finds anything."""
+        """A copy of the image is a volume with nothing to be replayed, on which no check finds anything."""
         copy = os.path.join(self.folder, "copy.img")
         run("cp", "--sparse=always", self.image, copy)
         run("fsck.gfs2", "-n", copy)

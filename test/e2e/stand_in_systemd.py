@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """What services need of systemd, for hosts without it: units that run beside the program that asked for them, and start
-again when they end and nobody has asked for their stop.
+again when they end and were not told to stop.
 
 StandIn makes a folder with a `systemctl` in it, to be put into PATH. Hosts are told apart by their network namespaces."""
 

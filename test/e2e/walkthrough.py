@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The story of a cluster of five nodes on one LUN, as operators try one out: who is registered on the disk, a node that is
+"""The story of a cluster of five nodes on one LUN, as operators try one out: the keys on the disk, a node that is
 paused, one that loses its network, and one that loses only its way to the others."""
 
 import contextlib
@@ -214,7 +214,7 @@ class Walkthrough(cluster.ClusterTest):
         run(tool("corral"), "fence", "node", self.url("administrator"), two.name)
         self.assertNotIn(key, self.disk.keys())
         wait_until(lambda: two.said().count("rejoined the cluster") > lives, f"{two.name} comes back", 60)
-        wait_until(lambda: len(self.disk.keys()) == NODES, "all are registered, and nobody else", 30)
+        wait_until(lambda: len(self.disk.keys()) == NODES, "all are registered, and no other host", 30)
         self.fence_status()
 
     def test_story(self):

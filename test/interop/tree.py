@@ -51,7 +51,7 @@ def get_flags(path):
 
 
 def without_busy(root, path, dirs):
-    """Names in the folder busy of the root are nobody else's."""
+    """Names in the folder busy of the root are used by nothing else."""
     if path == root and "busy" in dirs:
         dirs.remove("busy")
 

@@ -128,7 +128,7 @@ TEST_CASE("release and clear") {
     REQUIRE(must(nodes.loop, nodes.reservations(0).read_reservation()).holder == kFirst);
     return;
   }
-  SECTION("anyone who is registered clears") {
+  SECTION("any registered initiator clears") {
     must(nodes.loop, nodes.reservations(1).clear(kSecond));
     REQUIRE(must(nodes.loop, nodes.reservations(0).read_reservation()).type == ReservationType::none);
     REQUIRE(nodes.keys(0).empty());
@@ -186,7 +186,7 @@ TEST_CASE("a target's restart loses registrations; a reset connection does not")
   REQUIRE(must(nodes.loop, nodes.reservations(0).read_reservation()).type == ReservationType::none);
 }
 
-TEST_CASE("a logical unit reset: reservations stay, everybody goes on") {
+TEST_CASE("a logical unit reset: reservations stay, all initiators go on") {
   NEED_TGT();
   Nodes nodes;
   nodes.reserve_for_first_two();

@@ -295,7 +295,7 @@ class Conformance(Load):
 
 
 class Files(Load):
-    """What programs do to files without asking anybody."""
+    """What programs do to files as a matter of course."""
 
     def test_directories_that_move(self):
         """Whole trees go to and fro between the nodes' folders. Each is in one place at a time, with all that is in it."""

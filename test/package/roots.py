@@ -140,7 +140,7 @@ class RootsTest(unittest.TestCase):
         self.share_a_volume()
 
     def know_a_user_from_elsewhere(self):
-        """One whom no file of the root names, but its getent does, as with users in a directory server."""
+        """A user that no file of the root names, but its getent does, as with users in a directory server."""
         getent = self.root.inside("usr/bin/getent")
         with open(getent, "w") as script:
             script.write("""#!/bin/sh

@@ -254,7 +254,7 @@ class AsynchronousWrite(ctypes.Structure):
 
 @test
 def asynchronous_direct_writes(t):
-    """What is read after one is what it wrote, though somebody reads through pages all the time."""
+    """What is read after one is what it wrote, though another process reads through pages all the time."""
     SETUP, DESTROY, GET_EVENTS, SUBMIT, WRITE = 206, 207, 208, 209, 1
     path, length = t.path("file"), 160 * 4096
     create(path)

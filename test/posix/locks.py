@@ -55,7 +55,7 @@ def record_locks(t):
                 t.expect("EAGAIN|EACCES" if conflict else "ok", lock_by_path, path, os.O_RDWR, theirs, start, length,
                          who="alice")
                 answer = t.expect("ok", query_by_path, path, theirs, start, length, who="alice")
-                t.equal("who holds it", answer[0], mine if conflict else fcntl.F_UNLCK)
+                t.equal("the holder's lock", answer[0], mine if conflict else fcntl.F_UNLCK)
                 if conflict:
                     t.equal("what is held", answer[1:], (100, 50, os.getpid()))
             for start, length in ((0, 100), (150, 0), (150, 1)):

@@ -1,4 +1,4 @@
-"""Who may do what: mode bits, owners, groups, sticky folders, set-id bits."""
+"""Which user may do what: mode bits, owners, groups, sticky folders, set-id bits."""
 
 import os
 import stat

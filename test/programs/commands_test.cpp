@@ -128,7 +128,7 @@ TEST_CASE("every command says its version, and 2 for what it does not understand
   }
 }
 
-TEST_CASE("who mistypes a command is told which word is wrong, and where to look") {
+TEST_CASE("a user who mistypes a command is told which word is wrong, and where to look") {
   const auto said = [](const std::string& words) { return run_command(kCorral + words + " 2>&1").output; };
   CHECK(said(" jurnals list x") == "corral: there is no command 'jurnals'; corral --help lists them\n");
   CHECK(said(" journals lst x") == "corral journals: there is no command 'lst'; corral journals --help lists them\n");

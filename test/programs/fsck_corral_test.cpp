@@ -76,7 +76,7 @@ TEST_CASE("what cannot be done gives 8, a wrong command line 16") {
   CHECK(fsck("--no-such-option " + image.path()).exit_code == 16);
   CHECK(fsck("").exit_code == 16);
   CHECK(fsck("-V").exit_code == 0);
-  // Standard input is empty: there is nobody to ask.
+  // Standard input is empty: no question gets an answer.
   CHECK(fsck(image.path()).exit_code == 16);
   const int file = ::open(image.path().c_str(), O_RDWR | O_CLOEXEC);
   REQUIRE(::flock(file, LOCK_EX | LOCK_NB) == 0);

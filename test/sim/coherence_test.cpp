@@ -1,4 +1,4 @@
-// Several nodes on one volume: what one has written the others read at once, nothing is lost, nobody waits for ever,
+// Several nodes on one volume: what one has written the others read at once, nothing is lost, no node waits for ever,
 // and the volume is sound in the end.
 #include <algorithm>
 #include <set>
@@ -380,7 +380,8 @@ TEST_CASE("a dinode that was freed while it was waited for is not looked at", "[
   cluster.check_volume();
 }
 
-TEST_CASE("who has an inode without names in memory frees it, though word of that was lost on its way", "[coherence]") {
+TEST_CASE("a node that has an inode without names in memory frees it, though word of that was lost on its way",
+          "[coherence]") {
   MountedCluster cluster(2, 1);
   const BlockNo root = cluster.root();
   const BlockNo file = cluster.must(create(cluster[0], root, "file", regular()));
@@ -434,7 +435,7 @@ TEST_CASE("nodes that make files by turns leave full resource groups alone", "[c
   cluster.check_volume();
 }
 
-TEST_CASE("nobody is asked for the locks of what he has freed", "[coherence]") {
+TEST_CASE("no node is asked for the locks of what it has freed", "[coherence]") {
   constexpr int kFiles = 300;
   MountedCluster cluster(2, 1);
   const BlockNo top = cluster.must(create(cluster[0], cluster.root(), "first", directory()));

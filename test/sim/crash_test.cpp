@@ -124,7 +124,7 @@ TEST_CASE("a size is not there before what the file has gained", "[crash]") {
   }
 }
 
-TEST_CASE("who was to look for inodes without a name dies as well, and the next mount does", "[crash]") {
+TEST_CASE("a node that was to look for inodes without a name dies as well, and the next mount does", "[crash]") {
   SimulatedDisk disk(formatted_volume(4096, 96));
   {
     World world(disk, 1, {});

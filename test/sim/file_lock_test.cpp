@@ -193,7 +193,7 @@ TEST_CASE("a node that may be dead neither grants nor is granted, and others get
   cluster.check_volume();
 }
 
-TEST_CASE("who waits for a lock when its node ends gets EIO", "[coherence]") {
+TEST_CASE("a process that waits for a lock when its node ends gets EIO", "[coherence]") {
   const std::uint64_t seed = fresh_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(2, seed);

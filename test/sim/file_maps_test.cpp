@@ -87,7 +87,7 @@ TEST_CASE("a mapped file keeps its blocks, on all nodes, until the last one has 
   cluster.check_volume();
 }
 
-TEST_CASE("what a dead node had mapped is in nobody's way once the node is recovered", "[maps]") {
+TEST_CASE("what a dead node had mapped is in no node's way once the node is recovered", "[maps]") {
   TwoNodes cluster;
   cluster.map(0);
   cluster.kill(0);
@@ -120,7 +120,7 @@ struct ReturningNode : TwoNodes {
   }
 };
 
-TEST_CASE("a node that was lost goes on with a file that nobody else has used", "[maps]") {
+TEST_CASE("a node that was lost goes on with a file that no other node has used", "[maps]") {
   ReturningNode cluster;
   cluster.lose();
   SECTION("no node has") {

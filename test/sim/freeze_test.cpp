@@ -151,7 +151,7 @@ TEST_CASE("a copy of a frozen volume is clean, and work goes on after the thaw",
   }
 }
 
-TEST_CASE("a volume is frozen once, by whoever it is, and again after a thaw", "[freeze]") {
+TEST_CASE("a volume is frozen once, by any node, and again after a thaw", "[freeze]") {
   const std::uint64_t seed = fresh_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
@@ -191,7 +191,7 @@ TEST_CASE("a volume is frozen once, by whoever it is, and again after a thaw", "
   cluster.check_volume();
 }
 
-TEST_CASE("who has frozen the volume dies, and it is thawed", "[freeze]") {
+TEST_CASE("a node that has frozen the volume dies, and it is thawed", "[freeze]") {
   const std::uint64_t seed = fresh_seed();
   for (std::uint64_t round = 0; round < 8; ++round) {
     INFO("CORRAL_SEED=" << seed << ", round " << round);

@@ -32,7 +32,8 @@ const GlockCounters& counters(MountedCluster& cluster, std::uint32_t node) {
 }
 }  // namespace
 
-TEST_CASE("who looks at one file after the other does not wait for other nodes each time", "[inodes_ahead]") {
+TEST_CASE("a process that looks at one file after the other does not wait for other nodes each time",
+          "[inodes_ahead]") {
   const std::uint64_t seed = fresh_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);

@@ -133,7 +133,7 @@ std::optional<std::uint32_t> run_until_said(MountedCluster& cluster, const std::
 
 }  // namespace
 
-TEST_CASE("who recovers a dead node dies as well, at every step of it, and another does it", "[coherence]") {
+TEST_CASE("a node that recovers a dead node dies as well, at every step of it, and another does it", "[coherence]") {
   const std::uint64_t seed = fresh_seed();
   INFO("CORRAL_SEED=" << seed);
   for (const char* step :
@@ -256,7 +256,7 @@ void count_on_each(MountedCluster& cluster, std::uint32_t last) {
 
 }  // namespace
 
-TEST_CASE("the totals are right after all nodes have died, whoever changed them last", "[coherence]") {
+TEST_CASE("the totals are right after all nodes have died, whichever changed them last", "[coherence]") {
   const std::uint64_t seed = fresh_seed();
   INFO("CORRAL_SEED=" << seed);
   for (std::uint32_t last = 0; last < 3; ++last) {
@@ -271,7 +271,7 @@ TEST_CASE("the totals are right after all nodes have died, whoever changed them 
   }
 }
 
-TEST_CASE("the totals are right after two of three nodes have died, whoever changed them last", "[coherence]") {
+TEST_CASE("the totals are right after two of three nodes have died, whichever changed them last", "[coherence]") {
   const std::uint64_t seed = fresh_seed();
   INFO("CORRAL_SEED=" << seed);
   for (std::uint32_t last = 0; last < 2; ++last) {
@@ -306,7 +306,7 @@ TEST_CASE("the totals are right when the last node leaves at any moment after an
   }
 }
 
-TEST_CASE("who was to look for inodes without a name dies as well, and the next one does", "[coherence]") {
+TEST_CASE("a node that was to look for inodes without a name dies as well, and the next one does", "[coherence]") {
   const std::uint64_t seed = fresh_seed();
   INFO("CORRAL_SEED=" << seed);
   const auto left_open = [](MountedCluster& cluster) {
@@ -572,7 +572,7 @@ TEST_CASE("a slot that cannot be written is written later, and the log says why"
   cluster.check_volume();
 }
 
-TEST_CASE("a node that reaches nobody any more leaves all the same", "[coherence]") {
+TEST_CASE("a node that reaches no other any more leaves all the same", "[coherence]") {
   const std::uint64_t seed = fresh_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
@@ -664,7 +664,7 @@ void unmount_beside_dead(std::uint64_t seed, std::uint32_t dead, std::vector<std
   cluster.pass(std::chrono::milliseconds(cluster.random.between(0, 20'000)));
   CHECK(by_hand.unmount(order.front()) < 40s);
   {
-    // Nobody gets what the dead node had locked.
+    // No node gets what the dead node had locked.
     bool read = false;
     Scope reading(cluster.executor);
     reading.spawn(read_it(cluster[order.back()], files[dead], read));

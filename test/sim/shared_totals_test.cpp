@@ -78,7 +78,7 @@ TEST_CASE("nodes that all write can ask all the time", "[totals]") {
   cluster.check_volume();
 }
 
-TEST_CASE("who asks does not wait for a dead node", "[totals]") {
+TEST_CASE("a node that asks for the totals does not wait for a dead node", "[totals]") {
   const std::uint64_t seed = fresh_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
@@ -97,7 +97,7 @@ TEST_CASE("who asks does not wait for a dead node", "[totals]") {
   cluster.check_volume();
 }
 
-TEST_CASE("on a frozen volume everybody can ask", "[totals]") {
+TEST_CASE("on a frozen volume every node can ask", "[totals]") {
   const std::uint64_t seed = fresh_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);

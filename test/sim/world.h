@@ -104,7 +104,7 @@ inline Task<Result<>> add_usage(Filesystem& filesystem, BlockNo inode, Usage& us
   co_return Result<>{};
 }
 
-/// Compares the quota's books with the tree; the first difference as a message. Nobody else works on the mount.
+/// Compares the quota's books with the tree; the first difference as a message. The mount is otherwise idle.
 inline Task<std::optional<std::string>> compare_quota(Filesystem& filesystem) {
   Usage usage;
   std::set<BlockNo> seen;

@@ -81,7 +81,7 @@ class MountedCluster {
           if (line.find("jid=") == std::string::npos) message += fmt::format("node {} log: {}\n", i, line);
         if (nodes[i]->node != nullptr) message += nodes[i]->node->lock_manager().dump().text();
       }
-      FAIL("somebody waits for ever:\n" << message);
+      FAIL("a request waits for ever:\n" << message);
     }
     return std::move(*value);
   }

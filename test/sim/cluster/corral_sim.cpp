@@ -147,7 +147,7 @@ int main(int argc, char** argv) {
   CLI::App app("Simulates whole clusters in one process, under virtual time");
   app.add_option("--seed", arguments.first, "the run's seed");
   app.add_option("--seeds", range, "A..B: all of them");
-  app.add_option("--fresh", fresh, "so many that nobody has tried: where they begin is printed");
+  app.add_option("--fresh", fresh, "so many that were never tried: where they begin is printed");
   app.add_option("--jobs", arguments.jobs, "processes at a time")->check(CLI::Range(1u, kJobsMost));
   app.add_option("--nodes", arguments.options.nodes, "how many; else the seed decides")->check(CLI::Range(1, 8));
   app.add_option("--time", seconds, "virtual seconds of work and faults")->check(CLI::Range(0.1, 1e6));

@@ -45,7 +45,7 @@ struct Operation {
     list,      ///< `tags`: addresses only
     // of both
     sync,   ///< what the node did before is safe
-    death,  ///< of the life: what it did and nobody else has seen, and was not synced, may be undone
+    death,  ///< of the life: what it did and no other node has seen, and was not synced, may be undone
   };
   Kind kind;
   LifeId life = 0;

@@ -11,7 +11,7 @@ namespace corral::sim {
 
 namespace {
 
-/// A disk with one node at it and nobody else, in a time of its own.
+/// A disk with only one node at it, in a time of its own.
 struct Alone {
   explicit Alone(const DiskImage& image) : disk(image), device(executor, disk, 1) {}
   template <class T>

@@ -52,7 +52,7 @@ TEST_CASE("operations at the same time may come in either order, but in one", "[
   CHECK_FALSE(possible({append(1, 1, 4, 7), append(2, 2, 3, 8), read(1, 5, 6, {7})}));
 }
 
-TEST_CASE("a power cut of the disk undoes data that was overwritten and seen, unless somebody synced",
+TEST_CASE("a power cut of the disk undoes data that was overwritten and seen, unless a node synced",
           "[linearizability]") {
   Operation death = simple(Kind::death, 1, 20, 21);
   death.with_disk = true;
@@ -75,7 +75,7 @@ TEST_CASE("a power cut of the disk undoes data that was overwritten and seen, un
   CHECK_FALSE(possible({append(1, 1, 2, 7), read(2, 3, 4, {7}), death, read(3, 22, 23, {})}, true));
 }
 
-TEST_CASE("a death undoes what nobody else has seen and was not synced", "[linearizability]") {
+TEST_CASE("a death undoes what no other node has seen and was not synced", "[linearizability]") {
   const Operation death = simple(Kind::death, 1, 5, 6);
   CHECK(possible({append(1, 1, 2, 7), death, read(2, 7, 8, {})}));
   CHECK(possible({append(1, 1, 2, 7), death, read(2, 7, 8, {7})}));
@@ -92,7 +92,7 @@ TEST_CASE("what was never answered may have happened, but not after the death", 
   CHECK_FALSE(possible({append(1, 1, kNever, 7), death, read(2, 7, 8, {}), read(2, 9, 10, {7})}));
 }
 
-TEST_CASE("of two who make one name one is told that it exists", "[linearizability]") {
+TEST_CASE("of two nodes that make one name one is told that it exists", "[linearizability]") {
   CHECK(possible_names({name(Kind::insert, 1, 1, 4, 0, 70), name(Kind::insert, 2, 2, 3, EEXIST, 80),
                         name(Kind::lookup, 3, 5, 6, 0, 70)}));
   CHECK_FALSE(possible_names({name(Kind::insert, 1, 1, 4, 0, 70), name(Kind::insert, 2, 2, 3, 0, 80)}));

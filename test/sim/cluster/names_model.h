@@ -1,5 +1,5 @@
 /// Which inodes the names of a directory may lead to, as the operations on it allow: the model of linearizability.h for
-/// directories. A node's death may undo its last changes that nobody has seen, the latest first.
+/// directories. A node's death may undo its last changes that no other node has seen, the latest first.
 #pragma once
 
 #include <algorithm>

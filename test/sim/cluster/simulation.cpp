@@ -402,10 +402,10 @@ void Simulation::wait_until_settled() {
            });
   });
   if (settled || failed()) return;
-  fail_run(all_up() ? "somebody waits for ever" : "not all nodes came back");
+  fail_run(all_up() ? "a request waits for ever" : "not all nodes came back");
 }
 
-/// What a dead node had open has to be looked for: where nobody works any more, no node comes across it.
+/// What a dead node had open has to be looked for: once all work has ended, no node comes across it.
 void Simulation::leave_orphan() {
   if (!swarm.leaves_orphan) return;
   Host& host = *any_host_up(random);
@@ -468,8 +468,8 @@ void Simulation::look_for_leftovers() {
     BlockCache& cache = filesystem.volume().cache;
     cache.drop_clean();
     if (cache.cached_bytes() > kCacheLeftMost)
-      simulation.fail_run(fmt::format("node {}: {} bytes of blocks that nobody uses stay in memory", host.name(),
-                                      cache.cached_bytes()));
+      simulation.fail_run(
+          fmt::format("node {}: {} bytes of unused blocks stay in memory", host.name(), cache.cached_bytes()));
   };
   for (auto& host : hosts)
     host->work().spawn(look(*this, *host));

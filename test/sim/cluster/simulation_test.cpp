@@ -44,7 +44,7 @@ TEST_CASE("the same seed tells the same story, byte for byte", "[simulation]") {
 
 // Fixed seeds unless the caller chooses: what a fresh one finds is for a developer who looks for faults, not for one
 // who has just built something else.
-TEST_CASE("whatever strikes a cluster, nothing is lost and nobody sees what was not", "[simulation]") {
+TEST_CASE("whatever strikes a cluster, nothing is lost and no node sees what was not", "[simulation]") {
   const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
   const std::uint64_t runs = test::number_from_environment("CORRAL_SEEDS", 6);
   for (std::uint64_t seed = first; seed < first + runs; ++seed) {
@@ -63,7 +63,7 @@ TEST_CASE("a node that dies right after it came in is recovered before others ha
   check_seed(39505, 60s);
 }
 
-TEST_CASE("who was on its way in is recovered when it dies as a member", "[simulation][found]") {
+TEST_CASE("a node that was on its way in is recovered when it dies as a member", "[simulation][found]") {
   check_seed(641, 40s, "deaths");
 }
 
@@ -75,13 +75,13 @@ TEST_CASE("a lock's master stays it when the view changes before all have recove
   check_seed(55419, 60s);
 }
 
-TEST_CASE("a view that was read while its writer died lets everybody in", "[simulation][found]") {
+TEST_CASE("a view that was read while its writer died lets all nodes in", "[simulation][found]") {
   check_seed(56786, 60s);
   // The one that would have to write it down again was let in by that very view, and had not read it.
   check_seed(502524, 60s, "any", 3);
 }
 
-TEST_CASE("nobody is fenced who lives", "[simulation][found]") {
+TEST_CASE("no living node is fenced", "[simulation][found]") {
   // The first node took another that began at the same time for a member that had died.
   for (const std::uint64_t seed : {167u, 168u, 181u, 196u})
     check_seed(seed, 10s, "calm");
@@ -90,7 +90,7 @@ TEST_CASE("nobody is fenced who lives", "[simulation][found]") {
     check_seed(seed, 30s, "stall");
 }
 
-TEST_CASE("seeds in which nobody got on", "[simulation][found]") {
+TEST_CASE("seeds in which no node got on", "[simulation][found]") {
   // Two nodes that wanted to make inodes in the same free block gave its glock to each other for ever.
   for (const auto& [seed, time] : {std::pair(13u, 60s), std::pair(152705945u, 30s)}) {
     check_seed(seed, time);
@@ -121,7 +121,7 @@ TEST_CASE("the first member looks whether the dead can still not write before it
   check_seed(20119, 60s);
 }
 
-TEST_CASE("who looks for inodes without a name has a resource group once, whoever else wants it",
+TEST_CASE("a node that looks for inodes without a name has a resource group once, whichever other node wants it",
           "[simulation][found]") {
   check_seed(7596, 60s);
 }
@@ -134,7 +134,7 @@ TEST_CASE("a node that stood still sends nothing when it goes on, though the dis
   check_seed(1943739980, 20s, "growth");
 }
 
-TEST_CASE("who leaves last among the dead keeps the reservation in force", "[simulation][found]") {
+TEST_CASE("a node that leaves last among the dead keeps the reservation in force", "[simulation][found]") {
   for (const std::uint64_t seed : {6794u, 9033u})
     check_seed(seed, 60s);
 }
@@ -143,11 +143,13 @@ TEST_CASE("a node that cannot write at its unmount does not give its locks back"
   check_seed(60221, 60s);
 }
 
-TEST_CASE("who wants an iopen glock shared does not wait for who frees the inode", "[simulation][found]") {
+TEST_CASE("a node that wants an iopen glock shared does not wait for the node that frees the inode",
+          "[simulation][found]") {
   check_seed(388, 30s);
 }
 
-TEST_CASE("who lets go of an inode hears that somebody tried to free it at the same time", "[simulation][found]") {
+TEST_CASE("a node that lets go of an inode hears that another one tried to free it at the same time",
+          "[simulation][found]") {
   check_seed(37293, 60s);
 }
 

@@ -43,7 +43,7 @@ std::vector<FaultKind> faults_of(std::string_view scenario) {
   all.reserve(kFaultKinds);
   for (std::size_t i = 0; i < kFaultKinds; ++i)
     all.push_back(static_cast<FaultKind>(i));
-  // Beside other faults nobody could tell what a node died of.
+  // Beside other faults it would not be clear what a node died of.
   std::erase(all, stalled_disk);
   // And they wait for longer than other faults of the network last.
   std::erase(all, small_packets);

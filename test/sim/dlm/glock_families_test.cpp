@@ -78,7 +78,7 @@ class Run {
     while (!cluster_.unrecovered.empty())
       recover(cluster_.unrecovered.front());
     if (cluster_.run_until([this] { return working_.empty(); }, cluster_.clock.now() + 60s)) return;
-    model_.failures.push_back("somebody waits for ever");
+    model_.failures.push_back("a request waits for ever");
     for (const auto& [id, node] : cluster_.nodes())
       model_.failures.push_back(node->manager.dump().text());
   }
@@ -299,7 +299,7 @@ TEST_CASE("a node that reads what another one has changed gets neighbouring gloc
   CHECK(change(cluster, maker, first, GlockMode::shared, GlockMode::exclusive) == LockOutcome::granted);
 }
 
-TEST_CASE("what a node had granted to itself nobody gets before its journal was replayed") {
+TEST_CASE("what a node had granted to itself no other gets before its journal was replayed") {
   Cluster cluster(2);
   cluster.family_of = glock_family;
   cluster.start_all(3);

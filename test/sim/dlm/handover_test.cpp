@@ -45,7 +45,7 @@ Task<void> release_later(Cluster& cluster, Lock& lock, Duration after) {
 
 }  // namespace
 
-TEST_CASE("who gives a lock up has heard of everybody who was refused because of it") {
+TEST_CASE("a node that gives a lock up has heard of every request that was refused because of it") {
   const std::uint32_t master = GENERATE(0u, 1u, 2u);
   Cluster cluster(1, fixed_latency());
   cluster.start_all(3);
@@ -282,7 +282,7 @@ TEST_CASE("two nodes that both convert up: one is told of the deadlock, or demot
   CHECK(second.granted() == Mode::exclusive);
 }
 
-TEST_CASE("forgotten resources: the directory learns of it, whoever asks at the wrong node is sent on") {
+TEST_CASE("forgotten resources: the directory learns of it, a request to the wrong node is sent on") {
   Cluster cluster(7);
   cluster.limits.unused_resources = 4;
   cluster.start_all(3);

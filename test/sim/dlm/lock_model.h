@@ -68,7 +68,7 @@ class LockModel {
       // A resource that is made anew while journals wait for their replay is in doubt as well.
       const bool made_anew = r.may_be_forgotten && value.sequence == 0;
       if (!r.may_be_invalid && !made_anew)
-        failures.push_back(fmt::format("resource {}: the value is not valid, nobody died", resource));
+        failures.push_back(fmt::format("resource {}: the value is not valid, no node died", resource));
       return;
     }
     if (value.bytes == r.value) return;

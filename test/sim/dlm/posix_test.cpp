@@ -99,7 +99,7 @@ TEST_CASE("the only user of a file needs no message for its locks after the firs
   CHECK(cluster.faults() == 0);
 }
 
-TEST_CASE("a file's locks are mastered by who uses it alone, also after others") {
+TEST_CASE("a file's locks are mastered by the node that uses it alone, also after others") {
   Cluster cluster(1);
   cluster.start_all(3);
   Processes one(cluster, 1);
@@ -317,7 +317,7 @@ class RandomProcesses {
     cluster_.announce(cluster_.next_view(), [this] { return random_delay(); });
     bury();
     stopping_ = true;
-    if (!cluster_.run_until([this] { return working_ == 0; })) failures.push_back("somebody waits for ever");
+    if (!cluster_.run_until([this] { return working_ == 0; })) failures.push_back("a request waits for ever");
     failures.insert(failures.end(), cluster_.log.lines.begin(), cluster_.log.lines.end());
   }
   std::vector<std::string> failures;

@@ -66,7 +66,7 @@ class Run {
       announce_recovered(dead);
     const bool ended = cluster_.run_until([this] { return nobody_works(); }, cluster_.clock.now() + 120s);
     if (ended) return;
-    model_.failures.push_back("somebody waits for ever");
+    model_.failures.push_back("a request waits for ever");
     for (const auto& [id, node] : cluster_.nodes())
       model_.failures.push_back(node->manager.dump().text());
   }

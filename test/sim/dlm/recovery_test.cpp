@@ -90,7 +90,7 @@ TEST_CASE("the master dies: holders find a new one and keep what they have") {
   CHECK(cluster.faults() == 0);
 }
 
-TEST_CASE("a resource that nobody living knows waits for the replay; one whose master lives does not") {
+TEST_CASE("a resource that no living node knows waits for the replay; one whose master lives does not") {
   Cluster cluster(3);
   cluster.start_all(3);
   const ResourceName known = name_kept_by(cluster.node(0), NodeId(0));
@@ -142,7 +142,7 @@ TEST_CASE("new resources of a family go on after a death if its master lives, an
   CHECK(cluster.faults() == 0);
 }
 
-TEST_CASE("a joiner is told by the view who has to be replayed") {
+TEST_CASE("a joiner is told by the view which journal has to be replayed") {
   Cluster cluster(4);
   cluster.start_all(2);
   const ResourceName name = name_kept_by(cluster.node(0), NodeId(1));
@@ -160,7 +160,7 @@ TEST_CASE("a joiner is told by the view who has to be replayed") {
   CHECK(acquire(cluster, *newcomer, Mode::exclusive, {.no_queue = true}) == 0);
 }
 
-TEST_CASE("who leaves in order leaves nothing locked, and the directory is spread anew") {
+TEST_CASE("a node that leaves in order leaves nothing locked, and the directory is spread anew") {
   Cluster cluster(5);
   cluster.start_all(3);
   std::vector<OwnedLock> locks;

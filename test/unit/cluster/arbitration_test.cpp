@@ -50,7 +50,7 @@ using Numbers = std::vector<std::uint32_t>;
 
 }  // namespace
 
-TEST_CASE("who hears everybody stays, the larger set wins, then health, then the lowest node") {
+TEST_CASE("a node that hears all others stays, the larger set wins, then health, then the lowest node") {
   CHECK(surviving(voters_without(3, {})) == Numbers{0, 1, 2});
   CHECK(surviving(voters_without(3, {{0, 1}, {0, 2}})) == Numbers{1, 2});
   CHECK(surviving(voters_without(2, {{0, 1}, {1, 0}})) == Numbers{0});

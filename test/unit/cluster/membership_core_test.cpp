@@ -206,7 +206,7 @@ TEST_CASE("a member that has freed its slot is not fenced, also when another nod
   }
 }
 
-TEST_CASE("who was too late to be first is not let in by its own record") {
+TEST_CASE("a node that was too late to be first is not let in by its own record") {
   Alone alone(1);
   alone.claim();
   const Actions elected = alone.scan();
@@ -269,7 +269,7 @@ TEST_CASE("a view that was read and is not on the disk any more is written again
   CHECK(record->record.view.members == std::vector{alone.self, other});
 }
 
-TEST_CASE("nobody founds a cluster while the member of a view lives whose record was lost") {
+TEST_CASE("no node founds a cluster while the member of a view lives whose record was lost") {
   Alone alone(0);
   alone.claim();
   const Incarnation other(500);
@@ -287,7 +287,7 @@ TEST_CASE("nobody founds a cluster while the member of a view lives whose record
   CHECK(founded);
 }
 
-TEST_CASE("who took a dead member's slot does not make it recovered") {
+TEST_CASE("a node that took a dead member's slot does not make it recovered") {
   Alone alone(0);
   const Member other = joined_with(alone);
   // The joiner found all slots silent, and fenced the member; its journal is not replayed yet.
@@ -346,7 +346,7 @@ TEST_CASE("a fenced life that writes again is fenced again before it is replayed
   CHECK(recovers);
 }
 
-TEST_CASE("who was said to write nothing more, and beats again, has to be fenced once more") {
+TEST_CASE("a node that was said to write nothing more, and beats again, has to be fenced once more") {
   Alone alone(0);
   const Member other = joined_with(alone);
   const auto fences = [&] {
@@ -447,7 +447,7 @@ TEST_CASE("an expelled member is fenced although its heart beats, and not let in
   CHECK(refusal->message.text.contains("expelled"));
 }
 
-TEST_CASE("who finds itself expelled is no member any more") {
+TEST_CASE("a node that finds itself expelled is no member any more") {
   Alone alone(0);
   const Member other = joined_with(alone);
   alone.beat(other.incarnation, SlotState::member);
@@ -465,7 +465,7 @@ TEST_CASE("who finds itself expelled is no member any more") {
   CHECK(find<FreeSlot>(refused) != nullptr);
 }
 
-TEST_CASE("who cannot write its own heartbeat takes nobody for dead") {
+TEST_CASE("a node that cannot write its own heartbeat takes no other for dead") {
   // The disk takes no writes from any node, and the first that get through are not those of the other node.
   Alone alone(0);
   const Member other = connected_with(alone);
@@ -485,7 +485,7 @@ TEST_CASE("who cannot write its own heartbeat takes nobody for dead") {
   CHECK(fenced);
 }
 
-TEST_CASE("who has a slot on a copy of the disk is told so") {
+TEST_CASE("a node that has a slot on a copy of the disk is told so") {
   Alone alone(0);
   alone.claim();
   alone.view(5, {alone.self});

@@ -151,7 +151,7 @@ TEST_CASE("a process that has ended is not waited for", "[sim]") {
   });
 }
 
-TEST_CASE("who is refused in the place of a living node goes by its heartbeats", "[sim]") {
+TEST_CASE("a living node whose address refuses connections is judged by its heartbeats", "[sim]") {
   for_seeds(20, [](std::uint64_t seed) {
     SimulatedCluster cluster({.seed = seed, .nodes = 3});
     start_all(cluster);
@@ -195,7 +195,7 @@ TEST_CASE("of a split the larger part goes on, the smaller comes back when it is
   });
 }
 
-TEST_CASE("where watchdogs fence, who is outvoted ends by itself", "[sim]") {
+TEST_CASE("where watchdogs fence, a node that is outvoted ends by itself", "[sim]") {
   cluster::Settings settings;
   settings.fence = cluster::FencePolicy::watchdog;
   SimulatedCluster cluster({.seed = 1, .nodes = 3, .settings = settings});
@@ -263,7 +263,8 @@ TEST_CASE("a connection lost in one direction takes one node out, not the cluste
   });
 }
 
-TEST_CASE("who does not hear every member is not let in, is told whom, and costs nobody anything", "[sim]") {
+TEST_CASE("a node that does not hear every member is not let in, is told which, and costs the members nothing",
+          "[sim]") {
   for_seeds(20, [](std::uint64_t seed) {
     SimulatedCluster cluster({.seed = seed, .nodes = 4, .journals = 4});
     for (std::uint32_t i = 0; i < 3; ++i)
@@ -336,7 +337,7 @@ TEST_CASE("a short pause costs nothing", "[sim]") {
   });
 }
 
-TEST_CASE("a disk slower than usual, but faster than the timeout, gets nobody fenced", "[sim]") {
+TEST_CASE("a disk slower than usual, but faster than the timeout, gets no node fenced", "[sim]") {
   for_seeds(10, [](std::uint64_t seed) {
     SimulatedCluster cluster({.seed = seed, .nodes = 3});
     start_all(cluster);
@@ -478,7 +479,7 @@ TEST_CASE("all die and all come back: the first one replays, then the others are
   });
 }
 
-TEST_CASE("a network that breaks for all, again and again, costs nobody anything", "[sim]") {
+TEST_CASE("a network that breaks for all, again and again, costs the members nothing", "[sim]") {
   for_seeds(10, [](std::uint64_t seed) {
     SimulatedCluster cluster({.seed = seed, .nodes = 5});
     start_all(cluster);
@@ -501,7 +502,7 @@ TEST_CASE("a network that breaks for all, again and again, costs nobody anything
   });
 }
 
-TEST_CASE("who goes on after a pause does not count a life whose slot its next one has taken", "[sim]") {
+TEST_CASE("a node that goes on after a pause does not count a life whose slot its next one has taken", "[sim]") {
   for_seeds(20, [](std::uint64_t seed) {
     SimulatedCluster cluster({.seed = seed, .nodes = 2, .journals = 2});
     start_all(cluster);
@@ -551,7 +552,7 @@ TEST_CASE("failing fencing delays the view, and never lets two go on", "[sim]") 
   });
 }
 
-TEST_CASE("who cannot be let in is told why", "[sim]") {
+TEST_CASE("a node that cannot be let in is told why", "[sim]") {
   auto refused = [](SimulatedCluster& cluster, std::uint32_t index, const std::string& text) {
     REQUIRE(cluster.run_until(120s, [&] { return cluster.node(index).end.has_value(); }));
     const MembershipEnded& end = *cluster.node(index).end;

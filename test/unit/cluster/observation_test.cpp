@@ -68,7 +68,7 @@ void start_all(SimulatedCluster& cluster) {
 
 }  // namespace
 
-TEST_CASE("who is alive is seen within two heartbeats, with votes as operators know them") {
+TEST_CASE("living nodes are seen within two heartbeats, with votes as operators know them") {
   SimulatedCluster cluster({.seed = 3, .nodes = 5, .journals = 5});
   Bystander bystander(cluster);
   CHECK(bystander.look().nodes.empty());
@@ -111,7 +111,7 @@ TEST_CASE("a node that died and was recovered is offline, one that left is too, 
   CHECK(seen.votes.quorate());
 }
 
-TEST_CASE("where all have died nobody is alive, and all are to be recovered") {
+TEST_CASE("where all have died no node is alive, and all are to be recovered") {
   SimulatedCluster cluster({.seed = 5, .nodes = 3});
   Bystander bystander(cluster);
   start_all(cluster);
@@ -127,7 +127,7 @@ TEST_CASE("where all have died nobody is alive, and all are to be recovered") {
   must(bystander.sole_use(SoleUse::writing));
 }
 
-TEST_CASE("who died as soon as it was let in is to be recovered") {
+TEST_CASE("a node that died as soon as it was let in is to be recovered") {
   for (std::uint64_t seed = 1; seed <= 20; ++seed) {
     INFO("seed " << seed);
     SimulatedCluster cluster({.seed = seed, .nodes = 2});
@@ -158,7 +158,7 @@ TEST_CASE("of a bad slot it is told, and the others are seen") {
   CHECK(seen.problems[0].find("slot 7") != std::string::npos);
 }
 
-TEST_CASE("a silent node that the disk still lets write is in the way of who writes, and of nobody who reads") {
+TEST_CASE("a silent node that the disk still lets write is in the way of writers, and not of readers") {
   ManualClock clock;
   Executor executor(clock);
   SimulatedDisk disk{DiskImage(cluster::kAreaBytes)};

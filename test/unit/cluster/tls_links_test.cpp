@@ -193,7 +193,7 @@ TEST_CASE("nodes connect over IPv4 and IPv6, and messages arrive whole and in or
     for (std::size_t i = 0; i < kMessages; ++i)
       REQUIRE(low.link->send(high.self, LinkChannel::locks, bytes_of(std::string(i * 7, 'x') + std::to_string(i))));
     REQUIRE(low.link->send(high.self, LinkChannel::locks, std::vector<std::byte>(kLinkMessageBytesMax)));
-    REQUIRE(low.link->send(high.self, LinkChannel::filesystem, bytes_of("nobody listens")));
+    REQUIRE(low.link->send(high.self, LinkChannel::filesystem, bytes_of("no node listens")));
     REQUIRE(high.link->send(low.self, LinkChannel::locks, {}));
     REQUIRE(high.wait([&] { return high.recorder.messages.size() == kMessages + 1; }));
     for (std::size_t i = 0; i < kMessages; ++i)
@@ -289,7 +289,7 @@ TEST_CASE("a node is let in only as the life that is expected, with the cluster'
   CHECK(low.recorder.peers.size() == 1);
 }
 
-TEST_CASE("strangers get nothing, are few, and disturb nobody") {
+TEST_CASE("strangers get nothing, are few, and disturb no node") {
   EventLoop loop;
   LinkOptions options = options_with(1);
   options.greeting_timeout = 300ms;

@@ -6,7 +6,7 @@
 using namespace corral;
 using nlohmann::json;
 
-TEST_CASE("locks are told with names of nodes, and who is in whose way") {
+TEST_CASE("locks are told with names of nodes, and the holders that are in the way") {
   const json answer = json::parse(R"({
     "names": {"0": "alpha", "1": "beta"},
     "resources": [

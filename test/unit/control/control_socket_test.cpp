@@ -132,7 +132,7 @@ TEST_CASE("bad input gets an error, and what came behind it its answer") {
   CHECK(endless == "{\"error\":\"a request has at most 4096 bytes\",\"ok\":false}\nEND");
 }
 
-TEST_CASE("where there are too many clients the oldest makes room, and idle ones keep nobody out") {
+TEST_CASE("where there are too many clients the oldest makes room, and idle ones keep no client out") {
   Folder folder;
   Bench bench(folder.socket());
   std::string served;
@@ -203,7 +203,7 @@ TEST_CASE("a process that does not answer is not waited for") {
   CHECK(answer.error().code() == ETIMEDOUT);
 }
 
-TEST_CASE("an answer that takes its time keeps nobody else waiting, and is waited for") {
+TEST_CASE("an answer that takes its time keeps no other client waiting, and is waited for") {
   Folder folder;
   Bench bench(folder.socket());
   Result<json> answer = fail(0);
@@ -245,7 +245,7 @@ TEST_CASE("a client that goes away takes its request back") {
   CHECK(stopped);
 }
 
-TEST_CASE("who waits for an answer is not cut off for those who do not") {
+TEST_CASE("a client that waits for an answer is not cut off for those that do not") {
   Folder folder;
   Bench bench(folder.socket());
   Result<json> answer = fail(0);

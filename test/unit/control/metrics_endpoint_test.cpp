@@ -60,7 +60,7 @@ std::vector<std::string> answers(const std::vector<std::vector<std::string>>& re
 
 }  // namespace
 
-TEST_CASE("metrics are given to who asks for them over HTTP, in however many pieces") {
+TEST_CASE("metrics are given to a client that asks for them over HTTP, in however many pieces") {
   const auto got = answers({{"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n"},
                             {"GET /met", "rics HTTP/1.0\r\n", "\r\n"},
                             {"HEAD /metrics HTTP/1.1\r\nHost: x\r\n\r\n"}});

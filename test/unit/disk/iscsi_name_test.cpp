@@ -64,7 +64,7 @@ TEST_CASE("names of devices are paths or iSCSI names") {
   REQUIRE(*absolute_device_name(file.path()) == file.path());
 }
 
-TEST_CASE("a CHAP secret is one line that nobody else can read") {
+TEST_CASE("a CHAP secret is one line that only its owner can read") {
   TemporaryFile file;
   auto put = [&](const std::string& text, mode_t mode) {
     std::ofstream(file.path()) << text;

@@ -246,7 +246,7 @@ TEST_CASE("what cannot be opened says why") {
   REQUIRE(KernelDevice::open(loop, "/dev/null").error().code() == ENOTBLK);
 }
 
-TEST_CASE("exclusive use is refused to a second opener, who is told of the first") {
+TEST_CASE("exclusive use is refused to a second opener, which is told of the first") {
   ImageBench bench(kMebibyte);
   auto second = KernelDevice::open(bench.loop, bench.file.path());
   REQUIRE(second.error().code() == EBUSY);

@@ -55,7 +55,7 @@ TEST_CASE("a gate that is held waits for what is under way, and lets nothing els
   CHECK(bench.written == 2);
 }
 
-TEST_CASE("a gate opens when the last of those who hold it lets go") {
+TEST_CASE("a gate opens when its last holder lets go") {
   Bench bench;
   std::optional<int> one, other;
   bench.scope.spawn(bench.hold(one));
@@ -69,7 +69,7 @@ TEST_CASE("a gate opens when the last of those who hold it lets go") {
   CHECK(bench.written == 1);
 }
 
-TEST_CASE("nothing begins while it may not, whoever comes first when that changes") {
+TEST_CASE("nothing begins while it may not, whichever request comes first when that changes") {
   Bench bench;
   const Time end = Time{} + 1s;
   std::optional<Time> renewed;

@@ -31,7 +31,7 @@ TEST_CASE("a recovery may be known before the death", "[deaths]") {
   CHECK_FALSE(deaths.unrecovered(kNode));
 }
 
-TEST_CASE("who was taken for dead before it came in is dead when it dies", "[deaths]") {
+TEST_CASE("a node that was taken for dead before it came in is dead when it dies", "[deaths]") {
   DeathTable deaths;
   deaths.died(life(7));
   deaths.recovered(life(7));  // it was on its way in

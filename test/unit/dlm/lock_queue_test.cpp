@@ -256,7 +256,7 @@ TEST_CASE("an attempt among the living is decided when the dead are recovered") 
   QueuedLock& reader = bench.request(Mode::protected_read);
   CHECK(bench.answer(reader) == ReplyCode::queued);
   bench.events.clear();
-  SECTION("somebody living is in the way: refused, those behind go on") {
+  SECTION("a living holder is in the way: refused, those behind go on") {
     bench.queue.unblock(NodeId(9));
     bench.queue.resume({}, bench.events);
     CHECK(bench.answer(later) == ReplyCode::would_block);
@@ -264,7 +264,7 @@ TEST_CASE("an attempt among the living is decided when the dead are recovered") 
     CHECK_FALSE(later.is_linked());
     CHECK(bench.answer(reader) == ReplyCode::granted);
   }
-  SECTION("nobody is") {
+  SECTION("no living holder is") {
     bench.unlock(holder);
     bench.events.clear();
     bench.queue.unblock(NodeId(9));

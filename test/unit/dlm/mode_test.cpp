@@ -49,7 +49,7 @@ TEST_CASE("two modes are compatible if neither does what the other excludes") {
   }
 }
 
-TEST_CASE("a down-conversion goes to a mode that the old one implies, and hinders nobody new") {
+TEST_CASE("a down-conversion goes to a mode that the old one implies, and hinders no further lock") {
   for (Mode from : kAllModes) {
     for (Mode to : kAllModes) {
       INFO(name(from) << " to " << name(to));
@@ -75,7 +75,7 @@ TEST_CASE("the meet of two modes is implied by both and implies all that both im
   }
 }
 
-TEST_CASE("the value block is written by who excluded other writers, read by who gains") {
+TEST_CASE("the value block is written by a lock that excluded other writers, read by one that gains") {
   for (Mode to : kAllModes)
     CHECK(value_transfer({}, to) == ValueTransfer::read);
   for (Mode from : kAllModes) {

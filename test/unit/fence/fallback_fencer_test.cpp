@@ -146,7 +146,7 @@ TEST_CASE("by hand, a life is fenced by a word that is about it as it stands sti
   CHECK_FALSE(disk.run(fencer->fence(next, {})));
 }
 
-TEST_CASE("a node that is back needs nobody's word about the life before") {
+TEST_CASE("a node that is back needs no operator's word about the life before") {
   Disk disk(FencePolicy::manual);
   const auto fencer = must(disk.choose());
   // Under another name, or an older life.
@@ -190,7 +190,7 @@ TEST_CASE("an agent turns the node off, and must say that it is") {
   CHECK(disk.fence(*fencer) == 0);
 }
 
-TEST_CASE("an agent turns nobody off who may have another disk") {
+TEST_CASE("an agent turns off no host that may have another disk") {
   using cluster::SameDisk;
   constexpr Member kSelf{NodeId(0), Incarnation(900)};
   constexpr std::uint64_t kOtherDevice = 4711;

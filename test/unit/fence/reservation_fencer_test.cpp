@@ -158,7 +158,7 @@ TEST_CASE("a fenced node writes nothing, with and without PREEMPT AND ABORT") {
   }
 }
 
-TEST_CASE("who was fenced can fence nobody") {
+TEST_CASE("a node that was fenced can fence no other") {
   Nodes nodes;
   for (std::size_t i = 0; i < 3; ++i)
     nodes.admit(i);
@@ -368,7 +368,7 @@ TEST_CASE("a program that reaches the disk as a node does cannot fence that node
   CHECK(nodes.write(1) == EBADE);
 }
 
-TEST_CASE("a disk that somebody else has reserved in another way is not taken from him") {
+TEST_CASE("a disk that a foreign host has reserved in another way is not taken from it") {
   Nodes nodes;
   TakenReservations taken;
   ReservationFencer fencer(nodes.executor, taken, {}, nullptr, kCluster, Logger(nodes.log));
@@ -379,7 +379,7 @@ TEST_CASE("a disk that somebody else has reserved in another way is not taken fr
       "another program holds a reservation of type 3 with key 0000000000000077 on the disk"));
 }
 
-TEST_CASE("somebody else's reservation is left alone") {
+TEST_CASE("a foreign host's reservation is left alone") {
   Nodes nodes;
   must(nodes.run(nodes.devices[2]->reservations()->register_and_ignore(ReservationKey(7), false)));
   must(nodes.run(nodes.devices[2]->reservations()->reserve(ReservationKey(7))));

@@ -170,7 +170,7 @@ TEST_CASE("allocator: quota sums follow every charge, also of the largest ids", 
       }
       CO_TRY_VOID(co_await check_all(m, expected));
     }
-    // System files are charged to nobody.
+    // System files are charged to no quota.
     CO_TRY_VOID(co_await take(m, {.blocks = 10, .owner = {.charged = false}}));
     CHECK(m.allocator->header_extras().quota_inode == m.layout.quota_change);
     co_return co_await check_all(m, expected);

@@ -207,7 +207,7 @@ TEST_CASE("writers wait when too much is dirty, and fail when nothing can be wri
   volume.unmount();
 }
 
-TEST_CASE("files that nobody refers to any more are written by syncfs", "[file_data]") {
+TEST_CASE("files that nothing refers to any more are written by syncfs", "[file_data]") {
   SimulatedDisk disk(formatted_volume(4096, 64));
   MountedVolume volume(disk, {}, SimulatedDeviceOptions::realistic());
   const AlignedBuffer large = pattern(4 * kMebibyte, 1);

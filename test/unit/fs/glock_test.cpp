@@ -84,7 +84,7 @@ Task<void> attempt_once(GlockRef glock, std::optional<bool>& had) {
 }
 }  // namespace
 
-TEST_CASE("an attempt at a glock does not wait for other nodes when somebody else begins to") {
+TEST_CASE("an attempt at a glock does not wait for other nodes when another holder begins to") {
   Node node;
   int had = 0;
   std::optional<bool> attempted;
@@ -116,7 +116,7 @@ TEST_CASE("an attempt at a glock does not wait for other nodes when somebody els
   node.settle();
 }
 
-TEST_CASE("who looks at something before he changes it is given it once, and keeps it until he has") {
+TEST_CASE("a node that looks at something before changing it is given it once, and keeps it until the change") {
   const GlockMode others_want = GENERATE(GlockMode::exclusive, GlockMode::shared);
   Node node;
   int had = 0;
@@ -165,7 +165,7 @@ Task<void> hold_on_errand(GlockRef glock, GlockMode mode, Errand& errand, int& e
 }
 }  // namespace
 
-TEST_CASE("an errand that is called off waits for a glock no more, and is in nobody's way") {
+TEST_CASE("an errand that is called off waits for a glock no more, and is in no holder's way") {
   const bool attempts = GENERATE(false, true);
   Node node;
   Errand unwanted(node.executor), wanted(node.executor);

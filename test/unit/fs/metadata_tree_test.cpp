@@ -193,7 +193,7 @@ TEST_CASE("a run goes on across indirect blocks", "[metadata_tree]") {
   volume.unmount();
 }
 
-TEST_CASE("who reads long stretches finds the pointers behind them in memory", "[metadata_tree]") {
+TEST_CASE("a reader of long stretches finds the pointers behind them in memory", "[metadata_tree]") {
   SimulatedDisk disk(formatted_volume(512, 64));
   {
     MountedVolume volume(disk);

@@ -38,7 +38,7 @@ DiskImage with_endless_quota_file(DiskImage image) {
 
 }  // namespace
 
-TEST_CASE("a quota file with more records than anybody could have is refused", "[fs][quota]") {
+TEST_CASE("a quota file with more records than any volume could have is refused", "[fs][quota]") {
   SimulatedDisk disk(with_endless_quota_file(formatted_volume(4096, 24)));
   MountOptions options;
   options.quota = QuotaMode::account;

@@ -158,7 +158,7 @@ TEST_CASE("volumes with dirty journals are sound once these are replayed", "[gol
   }
 }
 
-TEST_CASE("every damage to a golden volume is found and repaired, and hurts nobody else", "[golden]") {
+TEST_CASE("every damage to a golden volume is found and repaired, and hurts no other file", "[golden]") {
   auto base = golden_disk("corrupt/base.img");
   if (!base) return;
   SimulatedVolume sound(*base);

@@ -296,7 +296,7 @@ TEST_CASE("what does not fit between names and inodes is found without a list of
   }
 }
 
-TEST_CASE("random damage is repaired in one run, and hurts nobody else") {
+TEST_CASE("random damage is repaired in one run, and hurts no other file") {
   const std::uint64_t first = number_from_environment("CORRAL_SEED", 1);
   const std::uint64_t seeds = number_from_environment("CORRAL_SEEDS", 60);
   for (const std::uint32_t block_size : {4096u, 1024u, 512u}) {
@@ -332,7 +332,7 @@ TEST_CASE("random damage to a volume that was not unmounted is repaired in one r
   }
 }
 
-TEST_CASE("whoever declines some repairs can have them made later") {
+TEST_CASE("an operator who declines some repairs can have them made later") {
   const std::uint64_t first = number_from_environment("CORRAL_SEED", 1);
   const std::uint64_t seeds = number_from_environment("CORRAL_SEEDS", 60);
   // Large enough for a second journal: where a lost one is freed, a new one is made.

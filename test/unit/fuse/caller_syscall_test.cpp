@@ -9,7 +9,7 @@
 
 using namespace corral;
 
-TEST_CASE("who waits for an open file description lock is told by its system call") {
+TEST_CASE("a process that waits for an open file description lock is told by its system call") {
   CHECK(is_wait_for_open_file_lock("72 0x3 0x26 0x7ffe8c1ff0d0 0x0 0x0 0x0 0x7ffe8c1ff0c8 0x7f489ef34d1a"));
   CHECK_FALSE(is_wait_for_open_file_lock("72 0x26 0x7 0x7ffe8c1ff0d0 0x0 0x0 0x0 0x7ffe8c1ff0c8 0x7f489ef34d1a"));
   CHECK_FALSE(is_wait_for_open_file_lock("72 0x3 0x126 0x7ffe8c1ff0d0 0x0 0x0 0x0 0x7ffe8c1ff0c8 0x7f489ef34d1a"));
@@ -34,7 +34,7 @@ TEST_CASE("threads of this process are known") {
   CHECK_FALSE(is_of_this_process(static_cast<std::uint32_t>(getppid())));
 }
 
-TEST_CASE("who appends by RWF_APPEND is told by its system call") {
+TEST_CASE("a process that appends by RWF_APPEND is told by its system call") {
   const std::string call = std::to_string(SYS_pwritev2) + " 0x3 0x7ffe8c1ff0d0 0x1 0xffffffffffffffff 0x0 ";
   CHECK(true == is_write_to_end(call + "0x10 0x7ffe8c1ff0c8 0x7f489ef34d1a"));
   CHECK(true == is_write_to_end(call + "0x12 0x7ffe8c1ff0c8 0x7f489ef34d1a"));

@@ -200,7 +200,7 @@ TEST_CASE("SETLK is refused where SETLKW waits, until it is unlocked or interrup
   CHECK(kernel.answer(last) == EIO);
 }
 
-TEST_CASE("closing any descriptor lets go of the process's record locks on that file, and of nobody else's") {
+TEST_CASE("closing any descriptor lets go of the process's record locks on that file, and of no other process's") {
   Kernel kernel;
   REQUIRE(kernel.ask(FUSE_SETLK, {.owner = 1, .handle = 2}) == 0);
   REQUIRE(kernel.ask(FUSE_SETLK, {.owner = 1, .handle = 4}, kOther) == 0);
@@ -259,7 +259,7 @@ TEST_CASE("what a killed process did not come to unlock goes when its files are 
   CHECK(kernel.locks.held.empty());
 }
 
-TEST_CASE("without anybody to grant, there are no locks here") {
+TEST_CASE("without a lock manager, there are no locks here") {
   Kernel kernel(false);
   CHECK_FALSE(kernel.requests.served());
   CHECK(kernel.ask(FUSE_SETLK, {.owner = 1}) == ENOSYS);

@@ -30,7 +30,7 @@ TEST_CASE("a killed process waits for no lock, and gives back those that it has"
   CHECK_FALSE(can_be_called_off(request_of(FUSE_SETLK, F_UNLCK)));
   CHECK_FALSE(can_be_called_off(request_of(FUSE_SETLKW, F_UNLCK)));
   CHECK_FALSE(can_be_called_off(request_of(FUSE_FLUSH, F_WRLCK)));
-  // What was locked for a process that is no more, nobody would unlock.
+  // A lock granted to a process that has ended would never be unlocked.
   CHECK_FALSE(can_be_left_alone(request_of(FUSE_SETLKW, F_WRLCK)));
   CHECK(can_be_left_alone(request_of(FUSE_SETLK, F_UNLCK)));
   CHECK(can_be_left_alone(request_of(FUSE_FLUSH, F_WRLCK)));

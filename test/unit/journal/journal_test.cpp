@@ -292,7 +292,7 @@ TEST_CASE("a block that two owners claim is a damage, not a crash") {
   CHECK(f.run(both(f, other)) == ErrorKind::corrupt);
 }
 
-TEST_CASE("a block beyond the device's end is a damage that names it and who needs it") {
+TEST_CASE("a block beyond the device's end is a damage that names it and its owner") {
   Fixture f;
   auto read = [](Fixture& fixture, std::uint64_t number) -> Task<Error> {
     auto block = co_await fixture.cache.read(fixture.owner, BlockNo(number), any_block);

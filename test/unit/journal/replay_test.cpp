@@ -207,7 +207,7 @@ TEST_CASE("adjacent blocks are written in one go") {
     CHECK(TestJournal::read(bench.disk.contents(), BlockNo(place)) == TestJournal::metadata(1));
 }
 
-TEST_CASE("a journal whose orphans nobody looks for yet is clean, and says so") {
+TEST_CASE("a journal whose orphans no node looks for yet is clean, and says so") {
   const TestJournal journal = dirty_journal();
   SimulatedVolume bench(journal.image);
   ReplayJob job = journal.job(bench);

@@ -36,7 +36,7 @@ std::uint64_t stick(Bench& bench) {
 
 }  // namespace
 
-TEST_CASE("a mount trims, counts and limits for who asks it") {
+TEST_CASE("a mount trims, counts and limits for a client that asks it") {
   MountOptions options;
   options.quota = QuotaMode::on;
   Bench bench(options);
@@ -76,7 +76,7 @@ TEST_CASE("a request that makes no sense gets an error") {
   bench.volume.unmount();
 }
 
-TEST_CASE("who goes away, and a mount that ends, stop what is under way") {
+TEST_CASE("a client that goes away, and a mount that ends, stop what is under way") {
   for (const bool mount_ends : {false, true}) {
     Bench bench;
     const std::uint64_t fault = stick(bench);
@@ -117,7 +117,7 @@ TEST_CASE("who goes away, and a mount that ends, stop what is under way") {
   }
 }
 
-TEST_CASE("a mount that has withdrawn says why to whoever wants something done") {
+TEST_CASE("a mount that has withdrawn says why to a client that wants something done") {
   Bench bench;
   bench.volume.filesystem->volume().withdraw(Error(EIO, "the disk is on fire"));
   const Result<json> trimmed = bench.run({{"command", "trim"}});

@@ -49,7 +49,7 @@ TEST_CASE("a service runs on the best of the nodes that wait for it, in whatever
   CHECK(winner(moved, {"b", "a", "c"}, {"a", "b", "c"}) == "a");
 }
 
-TEST_CASE("who waited long for a service begins anew to let better nodes go first") {
+TEST_CASE("a node that waited long for a service begins anew to let better nodes go first") {
   Courtesy courtesy;
   CHECK_FALSE(courtesy.keeps(1, 1ms));
   CHECK_FALSE(courtesy.keeps(1, 1h));

@@ -9,7 +9,7 @@
 using namespace corral;
 using namespace corral::test;
 
-TEST_CASE("who has stopped counting gets no figures") {
+TEST_CASE("a count that was stopped gives no figures") {
   SimulatedVolume bench(formatted_volume(4096, 24));
   const VolumeReader volume = must(bench.run(VolumeReader::open(bench.device)));
   std::stop_source stop;
