@@ -51,7 +51,7 @@ const ObservedNode* Observation::find(NodeId node) const {
   return at == nodes.end() ? nullptr : &*at;
 }
 
-bool Observation::anybody_alive() const {
+bool Observation::any_node_alive() const {
   return std::ranges::any_of(nodes, &ObservedNode::alive);
 }
 
@@ -99,7 +99,7 @@ Task<Result<Observation>> Observer::look() {
     CO_TRY_VOID(co_await scan());
   } while (!certain() && executor_.now() < give_up);
   Observation observation = conclude();
-  CO_TRY_VOID(co_await see_who_is_admitted(observation));
+  CO_TRY_VOID(co_await note_admitted_nodes(observation));
   co_return observation;
 }
 
@@ -130,9 +130,9 @@ Observation Observer::conclude() const {
   return observation;
 }
 
-Task<Result<>> Observer::see_who_is_admitted(Observation& observation) const {
-  const bool anybody = std::ranges::any_of(observation.nodes, [](const ObservedNode& node) { return node.slot.key; });
-  if (!anybody) co_return Result<>{};
+Task<Result<>> Observer::note_admitted_nodes(Observation& observation) const {
+  const bool any_key = std::ranges::any_of(observation.nodes, [](const ObservedNode& node) { return node.slot.key; });
+  if (!any_key) co_return Result<>{};
   std::optional<RegisteredKeys> keys;
   if (Reservations* reservations = area_.device().reservations()) {
     auto found = co_await reservations->read_keys();

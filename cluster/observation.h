@@ -63,7 +63,7 @@ struct Observation {
   Votes votes;
 
   const ObservedNode* find(NodeId node) const;
-  bool anybody_alive() const;
+  bool any_node_alive() const;
 };
 
 class Observer {
@@ -82,7 +82,7 @@ class Observer {
   Task<Result<>> scan();
   bool certain() const;
   Observation conclude() const;
-  Task<Result<>> see_who_is_admitted(Observation& observation) const;
+  Task<Result<>> note_admitted_nodes(Observation& observation) const;
 
   Executor& executor_;
   ClusterArea area_;

@@ -46,17 +46,18 @@ std::string advice_for(const std::vector<const ObservedNode*>& hanging, const st
 
 }  // namespace
 
-Task<Result<NobodyThere>> check_no_node_lives(Executor& executor, ClusterArea area, SoleUse use, DiskWitness& witness) {
+Task<Result<NoLivingNode>> check_no_node_lives(Executor& executor, ClusterArea area, SoleUse use,
+                                               DiskWitness& witness) {
   Observer observer(executor, area);
   CO_TRY(const Observation seen, co_await observer.look());
   const std::string& device = area.device().name();
   std::vector<std::string> in_the_way;
   std::vector<const ObservedNode*> silent;
-  NobodyThere nobody;
+  NoLivingNode vacancy;
   for (const ObservedNode& node : seen.nodes) {
     if (node.alive()) in_the_way.push_back(describe(node, ""));
     if (node.state == NodeState::not_recovered) silent.push_back(&node);
-    if (node.slot.state != SlotState::free) nobody.silent.push_back(node.slot);
+    if (node.slot.state != SlotState::free) vacancy.silent.push_back(node.slot);
   }
   std::vector<std::string> elsewhere;
   if (in_the_way.empty() && !silent.empty()) {
@@ -74,8 +75,8 @@ Task<Result<NobodyThere>> check_no_node_lives(Executor& executor, ClusterArea ar
     in_the_way.push_back(describe(*node, ", but the disk still lets it write"));
     hanging.push_back(node);
   }
-  nobody.copied_from = std::move(elsewhere);
-  if (in_the_way.empty()) co_return nobody;
+  vacancy.copied_from = std::move(elsewhere);
+  if (in_the_way.empty()) co_return vacancy;
   co_return fail(EBUSY,
                  "{}: in use by a cluster: {}: unmount the volume there first; nodes that died are recovered when one "
                  "mounts it{}",

@@ -16,7 +16,7 @@ enum class SoleUse : std::uint8_t {
 };
 
 /// What is known where no node is in the way.
-struct NobodyThere {
+struct NoLivingNode {
   /// Names of the nodes whose disk this one is a copy of, if it is one: they live on theirs, or have died on it.
   std::vector<std::string> copied_from{};
   std::vector<Slot> silent{};  ///< slots that are in use all the same, as they were read
@@ -24,6 +24,6 @@ struct NobodyThere {
 
 /// EBUSY with the names of nodes, and of hosts whose programs use the volume alone, if one is in the way. Returns at
 /// once where no slot is in use. Errors: those of Observer::look().
-Task<Result<NobodyThere>> check_no_node_lives(Executor& executor, ClusterArea area, SoleUse use, DiskWitness& witness);
+Task<Result<NoLivingNode>> check_no_node_lives(Executor& executor, ClusterArea area, SoleUse use, DiskWitness& witness);
 
 }  // namespace corral::cluster

@@ -34,7 +34,7 @@ Result<Slot> SoleUser::choose(const std::vector<FoundSlot>& slots) {
 }
 
 /// A slot that was written since `silent` was read is that of a living node or program.
-Result<> SoleUser::check_nobody_came(const std::vector<FoundSlot>& slots) const {
+Result<> SoleUser::check_no_node_came(const std::vector<FoundSlot>& slots) const {
   for (const FoundSlot& found : slots) {
     if (!found.slot || is_own(found) || is_silent(*found.slot)) continue;
     if (found.slot->state == SlotState::free && found.slot->id != own_.id) continue;
@@ -73,7 +73,7 @@ Task<Result<>> SoleUser::claim() {
   // Another node or program that claims the same slot at the same time has written to it by now.
   co_await executor_.sleep_for(interval_);
   CO_TRY(const std::vector<FoundSlot> slots, co_await area_.read_slots(kSlots));
-  CO_TRY_VOID(check_nobody_came(slots));
+  CO_TRY_VOID(check_no_node_came(slots));
   own_.state = SlotState::member;
   ++own_.heartbeat;
   co_return co_await area_.write_slot(own_);

@@ -42,7 +42,7 @@ class SoleUser {
   bool is_own(const FoundSlot& found) const {
     return found.slot && found.slot->state != SlotState::free && found.slot->member() == own_.member();
   }
-  Result<> check_nobody_came(const std::vector<FoundSlot>& slots) const;
+  Result<> check_no_node_came(const std::vector<FoundSlot>& slots) const;
   Task<Result<>> claim();
   Task<Result<bool>> beat();
   Task<void> leave();

@@ -250,7 +250,7 @@ void TlsLinks::read_from(Connection& connection) {
   if (!connection.established) {
     connection.stranger_bytes += static_cast<std::size_t>(got);
     if (connection.stranger_bytes > kStrangerBytesMax && connection.side == TlsStream::Side::server)
-      return fail_connection(connection, "it says too much before it says who it is");
+      return fail_connection(connection, "it says too much before it says which node it is");
   }
   const Result<> result =
       connection.tls.receive(std::span(bytes).first(static_cast<std::size_t>(got)), connection.received);
@@ -464,7 +464,7 @@ Task<void> TlsLinks::work() {
     const Time now = loop_.clock().now();
     for (auto& [number, connection] : connections_) {
       if (!connection->established && connection->deadline <= now)
-        fail_connection(*connection, "it did not say who it is");
+        fail_connection(*connection, "it did not say which node it is");
       if (!connection->broken && !connection->watching_writable && !connection->output.empty()) flush(*connection);
     }
     for (auto& [member, state] : peers_) {

@@ -31,7 +31,7 @@ StorageOptions options_for(Purpose purpose, bool claimed) {
 
 /// What check_use() finds where nothing is in the way.
 struct Opening {
-  NobodyThere nobody{};
+  NoLivingNode vacancy{};
   /// Nodes of other hosts could mount the volume meanwhile. An image file is one host's, and no other can use it.
   bool others_may_come = false;
 };
@@ -40,7 +40,7 @@ bool wants_it_alone(Purpose purpose) {
   return purpose == Purpose::read || purpose == Purpose::write || purpose == Purpose::format;
 }
 
-Task<Result<NobodyThere>> check_use(EventLoop& loop, Device& device, ClusterArea area, SoleUse use) {
+Task<Result<NoLivingNode>> check_use(EventLoop& loop, Device& device, ClusterArea area, SoleUse use) {
   const Result<Header> header = co_await area.read_header();
   if (!header && header.error().code() == EPROTONOSUPPORT)
     co_return std::unexpected(header.error().within(device.name()));
@@ -57,7 +57,7 @@ Task<Result<Opening>> check_use(EventLoop& loop, Device& device, Purpose purpose
     const auto area = co_await ClusterArea::find(*volume);
     const SoleUse use = purpose == Purpose::read ? SoleUse::reading : SoleUse::writing;
     if (area) {
-      CO_TRY(opening.nobody, co_await check_use(loop, device, *area, use));
+      CO_TRY(opening.vacancy, co_await check_use(loop, device, *area, use));
       opening.others_may_come = device.life_locks() == nullptr;
       co_return opening;
     }
@@ -67,7 +67,7 @@ Task<Result<Opening>> check_use(EventLoop& loop, Device& device, Purpose purpose
   // be no more.
   const auto lost = co_await find_lost_area(loop.executor(), device);
   if (lost) {
-    CO_TRY(opening.nobody, co_await check_use(loop, device, *lost, SoleUse::reading));
+    CO_TRY(opening.vacancy, co_await check_use(loop, device, *lost, SoleUse::reading));
   }
   co_return opening;
 }
@@ -83,9 +83,9 @@ Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpos
     co_await looked_at->close();
     looked_at.reset();
     if (!alone) co_return std::unexpected(alone.error());
-    opened.copied_from = std::move(alone->nobody.copied_from);
+    opened.copied_from = std::move(alone->vacancy.copied_from);
     if (purpose == Purpose::write && alone->others_may_come) {
-      CO_TRY(sign, co_await SoleUserProcess::start(loop, name, std::move(alone->nobody.silent)));
+      CO_TRY(sign, co_await SoleUserProcess::start(loop, name, std::move(alone->vacancy.silent)));
     }
   }
   CO_TRY(opened.device, co_await open_device(loop, std::move(name), options_for(purpose, claimed)));

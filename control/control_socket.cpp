@@ -45,7 +45,7 @@ void remove_abandoned(const filesystem::path& folder) {
   }
 }
 
-/// Another process that starts takes a socket where nobody listens for an abandoned one. So it gets its name only when
+/// Another process that starts takes a socket without a listener for an abandoned one. So it gets its name only when
 /// this one listens.
 Result<FileDescriptor> bind_and_listen(const std::string& path) {
   const std::string unnamed = path + ".new";
@@ -53,7 +53,7 @@ Result<FileDescriptor> bind_and_listen(const std::string& path) {
   TRY(UnixAddress address, UnixAddress::of(unnamed));
   FileDescriptor listener(::socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
   if (!listener) return fail(errno, "cannot make a socket: {}", std::strerror(errno));
-  // Nobody can connect before listen(), so nobody does while the mode is still another. Where a living process has the
+  // No client can connect before listen(), and by then the mode is set. Where a living process has the
   // name, it keeps it.
   const bool listens = ::bind(listener.get(), address.get(), address.length()) == 0 &&
                        ::chmod(unnamed.c_str(), 0600) == 0 && ::listen(listener.get(), kBacklog) == 0 &&

@@ -306,7 +306,7 @@ Task<Result<bool>> DiskFencing::is_abandoned(std::size_t slots, std::size_t unre
   if (slots == 0) co_return true;
   if (unregistered < slots) co_return false;
   CO_TRY(const cluster::Observation seen, co_await observer_.look());
-  co_return !seen.anybody_alive();
+  co_return !seen.any_node_alive();
 }
 
 Task<Result<std::vector<ReservationKey>>> DiskFencing::clear_stale() {

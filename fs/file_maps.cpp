@@ -194,7 +194,7 @@ Task<Result<std::vector<Extent>>> FileMaps::extents(BlockNo address) {
   co_return co_await find_extents(inode);
 }
 
-/// Nobody can begin to map it while this node has the inode.
+/// No other node can begin to map it while this node has the inode.
 Task<Result<>> FileMaps::grow(BlockNo address, std::uint64_t size_bytes) {
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
   CO_TRY(const LockedInode inode, co_await lock(address, GlockMode::exclusive));

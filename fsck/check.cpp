@@ -92,9 +92,9 @@ class Check {
 /// where the names are whole: so these are repaired first in a copy that is thrown away.
 Task<Result<>> Check::find_nameless_journals(const ondisk::Superblock& superblock,
                                              std::vector<OfflineJournal>& journals) {
-  Findings nobody([](const Finding&) { return Outcome::repaired; });
+  Findings unreported([](const Finding&) { return Outcome::repaired; });
   WorkingCopy trial(executor_, disk_);
-  Volume volume(trial, nobody, [](auto, auto, auto) {}, superblock);
+  Volume volume(trial, unreported, [](auto, auto, auto) {}, superblock);
   const Result<> repaired = co_await check_structures(volume, {}, false);
   Result<std::vector<OfflineJournal>> found = std::move(journals);
   if (repaired) found = co_await old_journals(trial);

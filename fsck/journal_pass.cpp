@@ -59,7 +59,7 @@ class JournalPass {
 };
 
 Task<Result<ReplayReport>> JournalPass::replay(const OfflineJournal& journal, Device& device, bool dry_run) {
-  NullLogSink nobody;
+  NullLogSink no_log;
   ReplayJob job{.journal = {executor_, device, reader_->geometry(), journal.map},
                 .id = journal.id,
                 .inode = journal.inode,
@@ -67,7 +67,7 @@ Task<Result<ReplayReport>> JournalPass::replay(const OfflineJournal& journal, De
                 .journals = maps_,
                 .local_statfs = journal.local_statfs,
                 .dry_run = dry_run,
-                .log = dry_run ? Logger(nobody) : log_};
+                .log = dry_run ? Logger(no_log) : log_};
   co_return co_await replay_journal(std::move(job));
 }
 
@@ -140,10 +140,10 @@ Task<Result<JournalOutcome>> replay_in_memory(Executor& executor, WorkingCopy& d
   bool all = true;
   CO_TRY(const VolumeReader reader, co_await VolumeReader::open(disk));
   CO_TRY(std::vector<OfflineJournal> journals, co_await find_sound_journals(reader, all));
-  NullLogSink nobody;
+  NullLogSink no_log;
   CO_TRY(JournalOutcome outcome,
-         co_await replay_journals(executor, disk, nullptr, findings, Logger(nobody), std::move(journals)));
-  if (outcome.replayed) CO_TRY_VOID(co_await settle_replayed(executor, disk, Logger(nobody)));
+         co_await replay_journals(executor, disk, nullptr, findings, Logger(no_log), std::move(journals)));
+  if (outcome.replayed) CO_TRY_VOID(co_await settle_replayed(executor, disk, Logger(no_log)));
   co_return outcome;
 }
 

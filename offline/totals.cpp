@@ -41,8 +41,8 @@ Task<Result<>> move_totals(Executor& executor, const VolumeReader& volume, const
     *left = {};
   }
   if (lines.empty()) co_return Result<>{};
-  NullLogSink nobody;
-  CO_TRY_VOID(co_await transaction.commit(executor, executor.clock().wall(), Logger(nobody)));
+  NullLogSink no_log;
+  CO_TRY_VOID(co_await transaction.commit(executor, executor.clock().wall(), Logger(no_log)));
   for (const std::string& line : lines)
     log.info("{}", line);
   co_return Result<>{};

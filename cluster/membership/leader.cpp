@@ -49,10 +49,10 @@ std::vector<Member> Leader::wanted_members() const {
     const bool leaves = node_.lives.is_leaving(member) && (member != node_.self || !recoveries_.is_replaying());
     if (!leaves) wanted.push_back(member);
   }
-  const bool nobody_lost = std::ranges::all_of(node_.view.members, [this](const Member& member) {
+  const bool none_lost = std::ranges::all_of(node_.view.members, [this](const Member& member) {
     return arbiter_.goes_on(member) || node_.lives.is_leaving(member) || node_.lives.has_left(member);
   });
-  if (nobody_lost) std::ranges::copy(joiners_.admitted(), std::back_inserter(wanted));
+  if (none_lost) std::ranges::copy(joiners_.admitted(), std::back_inserter(wanted));
   std::ranges::sort(wanted);
   return wanted;
 }

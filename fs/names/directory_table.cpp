@@ -25,7 +25,7 @@ Result<> check_table_block(std::span<const std::byte> block, BlockNo address, co
 }  // namespace
 
 Error in_directory(const LockedInode& directory, Error error) {
-  // Everyday errors have no message, and nobody to read one.
+  // Everyday errors have no message: the kernel takes only their number.
   if (error.message().empty()) return error;
   return error.within(fmt::format("directory {}", directory.address().value));
 }

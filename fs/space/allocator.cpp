@@ -279,7 +279,7 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::prepare(AllotmentReques
   QuotaTable::Room room;
   QuotaTable::Room release_room;
   QuotaTable::Promise promise;
-  // The quota file's own growth is charged to nobody and must not wait for a quota sync.
+  // The quota file's own growth is charged to no quota and must not wait for a quota sync.
   if (request.owner.charged) {
     CO_TRY(room, co_await quota.prepare());
   }

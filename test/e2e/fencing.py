@@ -192,7 +192,7 @@ class Manual(FencingTest):
         self.assertNotIn("member of the cluster no more", three.said())
         self.umount_all()
 
-    def test_killed_processes_wait_for_nobody(self):
+    def test_killed_processes_need_no_operator(self):
         """Neither for what a dead node has in use, even where something was done already, nor for a majority."""
         self.configure("quorum", "majority")
         one, two, three = self.mount_all()

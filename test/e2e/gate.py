@@ -345,7 +345,7 @@ class Copy(GateTest):
         self.goes_on(one, two)
         self.umount_all()
 
-    def test_nobody_answers(self):
+    def test_without_an_answer(self):
         """A copy whose original's nodes cannot be asked: a person must say that they are off."""
         called = self.use_agent()
         one, two = self.mount_all()

@@ -59,7 +59,7 @@ class Refusals(unittest.TestCase):
         self.addCleanup(self.alone.umount)
         self.refuses("this cannot change while the volume is mounted", *self.alone.mount_command("-o", "remount,commit=5"))
 
-    def test_nobody_but_root_remounts(self):
+    def test_only_root_remounts(self):
         # In a folder that is open to all users, as that of the programs may not be.
         folder = tempfile.mkdtemp(prefix="corral-e2e-")
         self.addCleanup(shutil.rmtree, folder)

@@ -79,7 +79,7 @@ class Services(cluster.OnLun):
                 name, process, when = line.split()
                 first, _ = found.get((name, process), (float(when), None))
                 found[name, process] = first, float(when)
-        return sorted((first, last, *who) for who, (first, last) in found.items())
+        return sorted((first, last, *runner) for runner, (first, last) in found.items())
 
     def check_one_at_a_time(self):
         lives = self.lives()

@@ -118,7 +118,7 @@ namespace {
 
 /// Runs until one of the nodes has logged a line with these words, and gives that node; none if no node does.
 std::optional<std::uint32_t> run_until_said(MountedCluster& cluster, const std::string& words) {
-  const auto who = [&]() -> std::optional<std::uint32_t> {
+  const auto find_node = [&]() -> std::optional<std::uint32_t> {
     for (std::uint32_t node = 0; node < cluster.nodes.size(); ++node) {
       if (cluster.nodes[node] == nullptr) continue;
       const auto& lines = cluster.nodes[node]->log.lines;
@@ -127,8 +127,8 @@ std::optional<std::uint32_t> run_until_said(MountedCluster& cluster, const std::
     return std::nullopt;
   };
   const Time deadline = cluster.clock.now() + 60s;
-  cluster.clock.run_until(cluster.executor, [&] { return who() || cluster.clock.now() > deadline; });
-  return who();
+  cluster.clock.run_until(cluster.executor, [&] { return find_node() || cluster.clock.now() > deadline; });
+  return find_node();
 }
 
 }  // namespace

@@ -110,12 +110,12 @@ inline Task<std::optional<std::string>> compare_quota(Filesystem& filesystem) {
   std::set<BlockNo> seen;
   auto walked = co_await add_usage(filesystem, filesystem.root(), usage, seen);
   if (!walked) co_return walked.error().describe();
-  for (const auto& [who, blocks] : usage) {
-    auto figures = co_await filesystem.allocator().quota().figures({who.first, who.second});
+  for (const auto& [account, blocks] : usage) {
+    auto figures = co_await filesystem.allocator().quota().figures({account.first, account.second});
     if (!figures) co_return figures.error().describe();
     if (figures->used != blocks) {
       co_return fmt::format("quota of {} {}: {} blocks, the tree has {}",
-                            who.first == QuotaKind::user ? "user" : "group", who.second, figures->used, blocks);
+                            account.first == QuotaKind::user ? "user" : "group", account.second, figures->used, blocks);
     }
   }
   co_return std::nullopt;

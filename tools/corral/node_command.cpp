@@ -104,7 +104,7 @@ Json json_of(const Observation& seen) {
             {"disk", seen.votes.disk},
             {"expected", seen.votes.expected},
             {"quorum", seen.votes.quorum},
-            {"quorate", seen.votes.quorate() && seen.anybody_alive()}}}};
+            {"quorate", seen.votes.quorate() && seen.any_node_alive()}}}};
 }
 
 void print(const Observation& seen) {
@@ -178,7 +178,7 @@ Task<Result<>> expel_and_wait(Executor& executor, DiskFencing& fencing, Expulsio
       fmt::print("node {} is out of the cluster\n", node);
       co_return Result<>{};
     }
-    if (!seen.anybody_alive()) {
+    if (!seen.any_node_alive()) {
       fmt::print("node {} is expelled; no other node is alive: the next one that mounts the volume recovers it\n",
                  node);
       is_out = true;

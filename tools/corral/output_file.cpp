@@ -33,7 +33,7 @@ Result<OutputFile> OutputFile::create(const std::string& name) {
   if (flock(file.get(), LOCK_EX | LOCK_NB) != 0 || !is_at(path, file.get()))
     return fail(EBUSY, "{}: another process writes it", path);
   if (ftruncate(file.get(), 0) != 0) return fail(errno, "{}: {}", path, std::strerror(errno));
-  // A volume's names are not everybody's business: the file is its owner's, unless the caller opens it to others.
+  // A volume's names are private: the file is its owner's, unless the caller opens it to others.
   return OutputFile(name, path, std::move(file), false);
 }
 

@@ -30,10 +30,10 @@ std::string name_of(const std::string& kind, std::uint32_t id) {
   return name_of_account(accounts(kind), id);
 }
 
-Result<std::uint32_t> id_of(const std::string& kind, const std::string& who) {
-  if (const auto known = id_of_account(accounts(kind), who)) return *known;
-  if (const auto id = parse_number<std::uint32_t>(who)) return *id;
-  return fail(EINVAL, "this host knows no {} {}, and it is no number", kind, who);
+Result<std::uint32_t> id_of(const std::string& kind, const std::string& account) {
+  if (const auto known = id_of_account(accounts(kind), account)) return *known;
+  if (const auto id = parse_number<std::uint32_t>(account)) return *id;
+  return fail(EINVAL, "this host knows no {} {}, and it is no number", kind, account);
 }
 
 const char* kind_of(QuotaId id) {
@@ -90,7 +90,7 @@ QuotaCommand::QuotaCommand(CLI::App& app, int& status) {
   check_command->add_option("device", target_, "Device of a volume that no node has mounted")->required();
   check_command->add_flag("-y,--yes", mend_, "Record what was counted");
   set_command->add_option("kind", kind_, "user or group")->required()->check(CLI::IsMember({"user", "group"}));
-  set_command->add_option("who", who_, "Name or number")->required();
+  set_command->add_option("who", account_, "Name or number")->required();
   set_command->add_option("-l,--limit", limit_, "Never more than that; 0: no limit")->transform(byte_size());
   set_command->add_option("-w,--warn", warn_, "Beyond that the log says so; 0: never")->transform(byte_size());
   for (CLI::App* part : {report_command, check_command, set_command})
@@ -139,7 +139,7 @@ int QuotaCommand::report() const {
 }
 
 int QuotaCommand::set() const {
-  const auto id = id_of(kind_, who_);
+  const auto id = id_of(kind_, account_);
   if (!id || (!limit_ && !warn_)) {
     fmt::print(stderr, "corral: {}\n", id ? "nothing to set: give --limit or --warn" : id.error().describe());
     return kUsage;
@@ -155,7 +155,7 @@ int QuotaCommand::set() const {
   }
   // Sizes are kept in blocks, rounded up.
   const auto block_size = answer->value("block_size", 0u);
-  fmt::print("{} {}: limit {}, warn {}\n", kind_, who_,
+  fmt::print("{} {}: limit {}, warn {}\n", kind_, account_,
              limit_text(answer->value("limit_blocks", std::uint64_t{0}), block_size),
              limit_text(answer->value("warn_blocks", std::uint64_t{0}), block_size));
   warn_where_off(*answer);

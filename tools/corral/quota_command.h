@@ -38,7 +38,7 @@ class QuotaCommand {
 
   std::string target_;
   std::string kind_;
-  std::string who_;
+  std::string account_;
   std::optional<std::uint64_t> limit_;
   std::optional<std::uint64_t> warn_;
   bool mend_ = false;

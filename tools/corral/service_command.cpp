@@ -202,7 +202,7 @@ Result<> ServiceCommand::forget_and_end() const {
   TRY_VOID(forget());
   TRY_VOID(ask());
   const auto kept = wait_until_free(where.directory, service_.name, seconds(timeout_seconds_));
-  // One that somebody wrote by hand may have no lock, and has never run then.
+  // One that was written by hand may have no lock, and has never run then.
   if (!kept && kept.error().code() == ENOENT) return {};
   if (!kept) return std::unexpected(kept.error());
   TRY(const ServiceStore store, ServiceStore::open(where.directory));

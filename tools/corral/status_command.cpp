@@ -134,7 +134,7 @@ int StatusCommand::show() const {
       targets.push_back(mount.directory);
   }
   const auto timeout = seconds(timeout_seconds_);
-  int worst = targets.empty() ? status_exit::kNobody : status_exit::kWell;
+  int worst = targets.empty() ? status_exit::kNoneAlive : status_exit::kWell;
   if (targets.empty()) fmt::print(stderr, "corral: this host has no Corral mount\n");
   nlohmann::json reports = nlohmann::json::array();
   for (const std::string& target : targets) {

@@ -80,7 +80,7 @@ json to_json(const cluster::Observation& seen, const std::vector<Member>& local)
             {"expected", votes.expected},
             {"total", votes.total()},
             {"quorum", votes.quorum},
-            {"quorate", votes.quorate() && seen.anybody_alive()}}},
+            {"quorate", votes.quorate() && seen.any_node_alive()}}},
           {"nodes", std::move(nodes)},
           {"expelled", seen.header.expelled},
           {"problems", seen.problems}};
@@ -121,8 +121,8 @@ bool StatusReport::mount_is_well() const {
 int StatusReport::exit_code() const {
   const bool by_mount = !directory.empty();
   if (by_mount && !mount_is_well()) return status_exit::kNotMember;
-  if (!cluster) return by_mount ? status_exit::kWell : status_exit::kNobody;
-  if (!cluster->anybody_alive()) return status_exit::kNobody;
+  if (!cluster) return by_mount ? status_exit::kWell : status_exit::kNoneAlive;
+  if (!cluster->any_node_alive()) return status_exit::kNoneAlive;
   return cluster->votes.quorate() ? status_exit::kWell : status_exit::kNotQuorate;
 }
 
@@ -174,20 +174,20 @@ std::string describe_cluster(const cluster::Observation& seen) {
 std::string describe_freeze(const json& frozen) {
   const auto node = frozen.find("node");
   const auto slot = frozen.find("slot");
-  std::string who = "another node";
+  std::string freezer = "another node";
   if (frozen.value("here", false)) {
-    who = "this mount";
+    freezer = "this mount";
   } else if (node != frozen.end() && node->is_string()) {
-    who = fmt::format("node {}", node->get<std::string>());
+    freezer = fmt::format("node {}", node->get<std::string>());
   } else if (slot != frozen.end() && slot->is_number()) {
-    who = fmt::format("the node in slot {}", slot->get<std::uint32_t>());
+    freezer = fmt::format("the node in slot {}", slot->get<std::uint32_t>());
   }
   const auto since = static_cast<std::time_t>(frozen.value("since", std::int64_t{0}));
   std::string until;
   if (const auto end = frozen.find("until"); end != frozen.end() && end->is_number())
     until = fmt::format(", or until {:%H:%M:%S}", fmt::localtime(static_cast<std::time_t>(end->get<std::int64_t>())));
-  return fmt::format("by {}, since {:%Y-%m-%d %H:%M:%S}: changes wait for corral thaw{}", who, fmt::localtime(since),
-                     until);
+  return fmt::format("by {}, since {:%Y-%m-%d %H:%M:%S}: changes wait for corral thaw{}", freezer,
+                     fmt::localtime(since), until);
 }
 
 std::string describe_wait(const json& one) {
@@ -238,7 +238,7 @@ std::string StatusReport::summary() const {
   if (!cluster) return "no cluster (" + lock_protocol + ")";
   const auto alone = std::ranges::find(cluster->nodes, NodeState::alone, &ObservedNode::state);
   if (alone != cluster->nodes.end()) return fmt::format("A program on {} uses the volume alone", alone->slot.name);
-  if (!cluster->anybody_alive()) return "No node is alive";
+  if (!cluster->any_node_alive()) return "No node is alive";
   return cluster->votes.quorate() ? "Quorate" : "Not quorate";
 }
 

@@ -16,7 +16,7 @@ namespace corral {
 /// Exit codes of `corral status`.
 namespace status_exit {
 constexpr int kWell = 0;        ///< a quorate cluster lives; asked by mount point: and this mount is a member
-constexpr int kNobody = 1;      ///< no node is alive on the volume
+constexpr int kNoneAlive = 1;   ///< no node is alive on the volume
 constexpr int kUsage = 2;       ///< the command line was wrong
 constexpr int kNotMember = 3;   ///< this mount is no member (withdrawn, fenced, dead, or recovering)
 constexpr int kNotQuorate = 4;  ///< nodes live, but have no quorum

@@ -100,7 +100,7 @@ class Story:
         subprocess.run([*host.inside(), "sh", "-c", line], check=True, timeout=60)
 
     def look(self):
-        self.tell.chapter("Who is in, and who may write to the disk")
+        self.tell.chapter("Which nodes are in, and which may write to the disk")
         self.tell.show(self.hosts[0], "corral", "status", self.lab.url)
         self.tell.show(self.hosts[0], "corral", "fence", "status", self.lab.url)
 

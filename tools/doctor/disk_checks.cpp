@@ -345,9 +345,9 @@ Task<void> look_at_reservations(Executor& executor, Device& device, Findings& fi
     co_return look_at_fallback(settings, findings);
   const bool usable = co_await look_at_capabilities(device, findings);
   if (!usable) co_return;
-  NullLogSink nobody;
+  NullLogSink no_log;
   Random random(executor.clock().wall().nanoseconds);
-  auto fencing = co_await DiskFencing::open(executor, device, executor.clock().wall(), random, Logger(nobody));
+  auto fencing = co_await DiskFencing::open(executor, device, executor.clock().wall(), random, Logger(no_log));
   if (fencing) {
     auto state = co_await fencing->read();
     if (state) co_return tell_keys(*state, findings, device.name());

@@ -53,7 +53,7 @@ fsck::Outcome Questions::ask(const fsck::Finding& finding) {
     fmt::print("  {}? [y]es, [n]o, yes to [a]ll, no to all that [r]est: ", finding.repair);
     std::fflush(stdout);
     std::string answer;
-    // With nobody there to answer, nothing is repaired.
+    // Without an answer, nothing is repaired.
     if (!std::getline(std::cin, answer) || answer == "r") always_ = Always::no;
     if (answer == "a") always_ = Always::yes;
     if (answer == "y" || answer == "yes") return fsck::Outcome::repaired;

@@ -139,7 +139,7 @@ void Simulation::fail_run(std::string what) {
   if (failed()) return;
   trace.line("-", "WRONG", "{}", what);
   report.wrong = std::move(what);
-  if (options_.print_trace) say_who_waits();
+  if (options_.print_trace) print_waiters();
 }
 
 template <class Done>
@@ -174,7 +174,7 @@ void Simulation::note_death(Host& host, LifeId life, Member member, bool with_di
   if (over_.contains(life) || !dead_.insert(life).second) return;
   trace.line(host.name(), "node", "life {} is over", life);
   ++report.deaths;
-  if (swarm.everybody_lives()) return fail_run(fmt::format("{} was fenced or withdrew, and lived", host.name()));
+  if (swarm.all_nodes_live()) return fail_run(fmt::format("{} was fenced or withdrew, and lived", host.name()));
   deaths_.push_back({life, member});
   objects.begin_death(life, with_disk);
 }
@@ -206,16 +206,16 @@ void Simulation::let_disk_go_on(std::shared_ptr<SimulatedDevice> way_to_disk) {
 
 /// Whether all nodes that are up have taken note of the death and of the replay of the journal.
 bool Simulation::recovered(const Death& death) const {
-  bool anybody = false;
+  bool any_host = false;
   for (const auto& host : hosts) {
     if (host->state() != Host::State::up) continue;
     if (host->life() == death.life) return false;
     ClusterNode& node = *host->mount().node;
     if (!node.lock_manager().running() || node.lock_manager().view().contains(death.member)) return false;
     if (node.unrecovered().contains(death.member)) return false;
-    anybody = true;
+    any_host = true;
   }
-  return anybody;
+  return any_host;
 }
 
 /// One that was fenced answers from memory until it sees that, or its lease is over.
@@ -311,7 +311,7 @@ bool Simulation::all_up() const {
   return std::ranges::all_of(hosts, [](const auto& host) { return host->state() == Host::State::up; });
 }
 
-bool Simulation::anybody_sees_split() const {
+bool Simulation::any_node_sees_split() const {
   return std::ranges::any_of(hosts, [](const auto& host) {
     const auto& node = host->mount().node;
     return node != nullptr && node->membership() != nullptr && node->membership()->core().sees_split();
@@ -396,7 +396,7 @@ void Simulation::wait_until_settled() {
   for (auto& host : hosts)
     host->wind_down();
   const bool settled = run_until(kPatience, [this] {
-    return all_up() && deaths_.empty() && !anybody_sees_split() && std::ranges::all_of(hosts, [](const auto& host) {
+    return all_up() && deaths_.empty() && !any_node_sees_split() && std::ranges::all_of(hosts, [](const auto& host) {
              host->wind_down();
              return host->idle();
            });
@@ -421,7 +421,7 @@ void Simulation::leave_orphan() {
   wait_until_settled();
 }
 
-void Simulation::say_who_waits() {
+void Simulation::print_waiters() {
   for (auto& host : hosts) {
     trace.line(host->name(), "state", "state {}, idle {}", static_cast<int>(host->state()), host->idle());
     if (!host->has_mount()) continue;

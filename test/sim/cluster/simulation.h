@@ -115,7 +115,7 @@ class Simulation {
   void revoke_death(LifeId life);
   bool all_up() const;
   /// A node may still be fenced for not having been heard.
-  bool anybody_sees_split() const;
+  bool any_node_sees_split() const;
   void prepare();
   void work();
   void settle();
@@ -125,7 +125,7 @@ class Simulation {
   void look_for_leftovers();
   void unmount_all();
   void judge();
-  void say_who_waits();
+  void print_waiters();
   void examine_cut();
   Task<void> examine_now_and_then();
 

@@ -154,7 +154,7 @@ Result<Swarm> draw_swarm(std::string_view scenario, Random& random) {
   return swarm;
 }
 
-bool Swarm::everybody_lives() const {
+bool Swarm::all_nodes_live() const {
   return !leaves_orphan && std::ranges::all_of(faults, [](FaultKind kind) { return kind == FaultKind::stalled_disk; });
 }
 

@@ -103,7 +103,7 @@ struct Swarm {
   std::uint32_t branches = 0;  ///< directories that are moved into each other
 
   /// No fault is one that a node has to die of.
-  bool everybody_lives() const;
+  bool all_nodes_live() const;
   std::string describe() const;
 };
 

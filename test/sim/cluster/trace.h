@@ -33,19 +33,19 @@ class Trace {
   /// Since the run's beginning.
   Duration elapsed() const { return clock_.now() - begin_; }
 
-  /// `who` is a node ("b"), or "-" for the world; `kind` says what the line is about ("op", "msg", "disk", "fault",
+  /// `source` is a node ("b"), or "-" for the world; `kind` says what the line is about ("op", "msg", "disk", "fault",
   /// ...).
   template <class... Args>
-  void line(std::string_view who, std::string_view kind, fmt::format_string<Args...> format, Args&&... args) {
+  void line(std::string_view source, std::string_view kind, fmt::format_string<Args...> format, Args&&... args) {
     const auto microseconds = std::chrono::duration_cast<std::chrono::microseconds>(elapsed()).count();
     ++lines_;
     absorb(microseconds);
-    absorb(who);
+    absorb(source);
     absorb(kind);
     absorb(std::string_view(fmt::string_view(format).data(), fmt::string_view(format).size()));
     (absorb(args), ...);
     if (out_ == nullptr) return;
-    fmt::print(out_, "{:>12} {:<3} {:<5} ", microseconds, who, kind);
+    fmt::print(out_, "{:>12} {:<3} {:<5} ", microseconds, source, kind);
     fmt::print(out_, format, std::forward<Args>(args)...);
     std::fputc('\n', out_);
   }

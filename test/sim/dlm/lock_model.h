@@ -45,7 +45,7 @@ class LockModel {
       return;
     }
     r.held.erase(user);
-    if (nobody_lives(r)) r.may_be_forgotten = true;
+    if (no_user_lives(r)) r.may_be_forgotten = true;
   }
   /// A new value, never used before. What is written while a recovery is due (not `settled`) may be on its way to a
   /// master that is dead.
@@ -110,7 +110,7 @@ class LockModel {
     return number;
   }
   Resource& at(int resource) { return resources_[static_cast<std::size_t>(resource)]; }
-  bool nobody_lives(const Resource& r) const {
+  bool no_user_lives(const Resource& r) const {
     return std::ranges::all_of(r.held, [this](const auto& entry) { return dead_.contains(entry.first.node); });
   }
 

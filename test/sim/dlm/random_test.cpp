@@ -64,7 +64,7 @@ class Run {
     cluster_.network.heal_all();
     for (Member dead : std::exchange(unrecovered_, {}))
       announce_recovered(dead);
-    const bool ended = cluster_.run_until([this] { return nobody_works(); }, cluster_.clock.now() + 120s);
+    const bool ended = cluster_.run_until([this] { return all_idle(); }, cluster_.clock.now() + 120s);
     if (ended) return;
     model_.failures.push_back("a request waits for ever");
     for (const auto& [id, node] : cluster_.nodes())
@@ -298,7 +298,7 @@ class Run {
 
   /// All nodes run in a view without the dead.
   bool settled() const { return !view_wanted_ && cluster_.all_running(); }
-  bool nobody_works() const { return working_.empty(); }
+  bool all_idle() const { return working_.empty(); }
 
   void trace(const Delivery& delivery) {
     auto mix = [this](std::uint64_t number) { trace_hash_ = (trace_hash_ ^ number) * 0x100000001B3u; };

@@ -39,7 +39,7 @@ struct Bystander {
     cluster::Observer observer(cluster.world, cluster::ClusterArea(device, 0));
     return must(finish(observer.look()));
   }
-  Result<cluster::NobodyThere> sole_use(SoleUse use) {
+  Result<cluster::NoLivingNode> sole_use(SoleUse use) {
     return finish(cluster::check_no_node_lives(cluster.world, cluster::ClusterArea(device, 0), use, witness));
   }
 
@@ -119,7 +119,7 @@ TEST_CASE("where all have died no node is alive, and all are to be recovered") {
     cluster.kill(i, true);
   const Observation seen = bystander.look();
   CHECK(bystander.took < 10s);
-  CHECK_FALSE(seen.anybody_alive());
+  CHECK_FALSE(seen.any_node_alive());
   CHECK_FALSE(seen.leader);
   CHECK(seen.votes.total() == 0);
   for (const auto& node : cluster.nodes)

@@ -54,15 +54,15 @@ TEST_CASE("random ranges agree with a mode per byte") {
     RangeTable table;
     RangeMode model[4][kBytes] = {};
     for (int step = 0; step < 200; ++step) {
-      const std::uint64_t who = random.below(4);
+      const std::uint64_t asker = random.below(4);
       const std::uint64_t first = random.below(kBytes);
       const std::uint64_t last = random.between(first, kBytes - 1);
-      const HeldRange wanted{owner(who), 1, static_cast<RangeMode>(random.below(3)), {first, last}};
+      const HeldRange wanted{owner(asker), 1, static_cast<RangeMode>(random.below(3)), {first, last}};
       bool expected = false;
       for (std::uint64_t other = 0; other < 4; ++other) {
         for (std::uint64_t byte = first; byte <= last; ++byte) {
           const RangeMode held = model[other][byte];
-          if (other != who && wanted.mode != RangeMode::unlocked && held != RangeMode::unlocked)
+          if (other != asker && wanted.mode != RangeMode::unlocked && held != RangeMode::unlocked)
             expected |= held == RangeMode::write || wanted.mode == RangeMode::write;
         }
       }
@@ -72,7 +72,7 @@ TEST_CASE("random ranges agree with a mode per byte") {
       if (expected && !weaken) continue;
       weaken ? table.weaken(wanted) : table.set(wanted);
       for (std::uint64_t byte = first; byte <= last; ++byte)
-        model[who][byte] = weaken ? std::min(model[who][byte], wanted.mode) : wanted.mode;
+        model[asker][byte] = weaken ? std::min(model[asker][byte], wanted.mode) : wanted.mode;
       // The table says the same, in as few ranges as can be.
       RangeMode seen[4][kBytes] = {};
       const auto held = table.held();

@@ -128,8 +128,8 @@ TEST_CASE("allocator: quota sums follow every charge, also of the largest ids", 
     }
   } model;
   auto check = [](AllocatorMount& m, const Model& expected) -> Task<Result<>> {
-    for (const auto& [who, blocks] : expected.used) {
-      CO_TRY(const std::int64_t used, co_await used_by(m, who.first, who.second));
+    for (const auto& [account, blocks] : expected.used) {
+      CO_TRY(const std::int64_t used, co_await used_by(m, account.first, account.second));
       CHECK(used == blocks);
     }
     co_return Result<>{};
