@@ -89,12 +89,6 @@ void Journal::end(Transaction& transaction) {
   if (running_.log_blocks(cache_.geometry()) > log_.size_blocks() / 3) space_wanted_.set();
 }
 
-Task<void> Journal::forget_ordered(OrderedData& data) {
-  running_.forget(data);
-  while (std::ranges::find(committing_ordered_, &data) != committing_ordered_.end())
-    co_await may_begin_.wait();
-}
-
 Task<Result<>> Journal::flush() {
   return commit_up_to(running_.number());
 }

@@ -63,7 +63,7 @@ class [[nodiscard]] Transaction {
   /// forgotten.
   void free_block(BlockNo number);
   /// `data` writes what this transaction points to before it commits. `data` must stay alive until the next flush is
-  /// over (Journal::forget_ordered otherwise).
+  /// over.
   void order(OrderedData& data);
 
  private:
@@ -149,9 +149,6 @@ class Journal {
   void abandon();
   /// After abandon() or shut_down(): returns when the background work has ended.
   Task<void> stopped();
-  /// The ordered data is about to go away (inode evicted): takes it out of the running set and waits for a commit that
-  /// is writing it.
-  Task<void> forget_ordered(OrderedData& data);
 
   /// Sequence of the running set of transactions: a change made now is committed once committed_set() >= running_set()
   /// as read while the transaction is open.

@@ -56,11 +56,6 @@ void RunningSet::order(OrderedData& data) {
   ordered_.push_back(&data);
 }
 
-void RunningSet::forget(OrderedData& data) {
-  std::erase(ordered_, &data);
-  data.ordered_in_ = 0;
-}
-
 RunningSet::Changes RunningSet::set_aside() {
   CHECK_INVARIANT(open_ == 0);
   metadata_ = journaled_data_ = 0;

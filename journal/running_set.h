@@ -59,8 +59,6 @@ class RunningSet {
   void revoke(BlockNo number);
   void order(OrderedData& data);
 
-  /// The data is about to go away.
-  void forget(OrderedData& data);
   /// Pinned ones; null where the block was freed again.
   const std::vector<BlockRef>& blocks() const { return blocks_; }
 
