@@ -92,9 +92,7 @@ class HeadSearch {
 
 Task<Result<JournalHead>> find_head(JournalAccess journal) {
   CO_TRY(const JournalHead head, co_await HeadSearch(journal).run());
-  if (head.found && head.tail >= journal.map.size_blocks())
-    co_return fail_corrupt("log header at journal block {}: tail {}, expected less than {}", head.block, head.tail,
-                           journal.map.size_blocks());
+  if (head.found) CO_TRY_VOID(check_log_tail(head.tail, FileBlock(head.block), journal.map.size_blocks()));
   co_return head;
 }
 

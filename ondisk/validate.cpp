@@ -246,10 +246,10 @@ Result<> check_log_header(std::span<const std::byte> block, FileBlock place) {
   return {};
 }
 
-Result<> check_log_tail(const LogHeader& header, std::uint64_t journal_blocks) {
-  if (header.tail < journal_blocks) return {};
-  return fail_corrupt("log header at journal block {}: tail {}, expected less than {}", header.block_number.value(),
-                      header.tail.value(), journal_blocks);
+Result<> check_log_tail(std::uint32_t tail, FileBlock place, std::uint64_t journal_blocks) {
+  if (tail < journal_blocks) return {};
+  return fail_corrupt("log header at journal block {}: tail {}, expected less than {}", place.value, tail,
+                      journal_blocks);
 }
 
 Result<> check_log_descriptor(std::span<const std::byte> block, FileBlock place, std::uint64_t journal_blocks) {

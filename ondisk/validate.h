@@ -74,8 +74,8 @@ Result<> check_leaf(std::span<const std::byte> block, BlockNo address, std::uint
 /// does not hold a header that was written completely.
 Result<> check_log_header(std::span<const std::byte> block, FileBlock place);
 
-/// lh_tail of a checked header lies within a journal of so many blocks.
-Result<> check_log_tail(const LogHeader& header, std::uint64_t journal_blocks);
+/// lh_tail of the header at `place` lies within a journal of so many blocks.
+Result<> check_log_tail(std::uint32_t tail, FileBlock place, std::uint64_t journal_blocks);
 
 /// struct gfs2_log_descriptor at journal block `place`: its entries fit the block (and, of revokes, those following)
 /// and the blocks that it announces, and these fit the journal. Types other than metadata, revoke and journaled data

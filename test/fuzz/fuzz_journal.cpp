@@ -17,7 +17,7 @@ void fuzz_header(std::span<std::byte> block) {
     header.crc = log_header_crc(block);
     CHECK_INVARIANT(check_log_header(block, place));
   }
-  if (check_log_tail(header, kJournalBlocks)) CHECK_INVARIANT(header.tail < kJournalBlocks);
+  if (check_log_tail(header.tail, place, kJournalBlocks)) CHECK_INVARIANT(header.tail < kJournalBlocks);
 }
 
 void fuzz_descriptor(std::span<const std::byte> block) {

@@ -195,7 +195,7 @@ TEST_CASE("a new journal is full of headers, the last one its clean head") {
     const BlockBytes block = block_at(image, address);
     must(check_log_header(block, FileBlock(place)));
     const auto& header = view<LogHeader>(block);
-    must(check_log_tail(header, 8192));
+    must(check_log_tail(header.tail, FileBlock(place), 8192));
     CHECK(header.sequence == place);
     CHECK((header.flags & kLogHeadUnmount) != 0);
     CHECK(header.addr == address.value);

@@ -196,7 +196,7 @@ void check_journal(Reader& reader, BlockNo address) {
     if (has_meta_type(bytes, MetaType::log_header)) {
       ++headers;
       must(check_log_header(bytes, FileBlock(place)));
-      must(check_log_tail(view<LogHeader>(bytes), blocks));
+      must(check_log_tail(view<LogHeader>(bytes).tail, FileBlock(place), blocks));
       CHECK(view<LogHeader>(bytes).crc != 0);
     } else if (has_meta_type(bytes, MetaType::log_descriptor)) {
       must(check_log_descriptor(bytes, FileBlock(place), blocks));

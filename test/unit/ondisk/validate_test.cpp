@@ -290,8 +290,8 @@ TEST_CASE("log headers are at their place, with the right sums") {
   CHECK(check_log_header(block, FileBlock(77)));
   check_corrupt(check_log_header(block, FileBlock(78)), "says that it is block 77");
   check_corrupt(check_log_header(make_block(MetaType::log_block), FileBlock(77)), "not a log header");
-  CHECK(check_log_tail(view<LogHeader>(block), 78));
-  check_corrupt(check_log_tail(view<LogHeader>(block), 77), "tail 77, expected less than 77");
+  CHECK(check_log_tail(view<LogHeader>(block).tail, FileBlock(77), 78));
+  check_corrupt(check_log_tail(view<LogHeader>(block).tail, FileBlock(77), 77), "tail 77, expected less than 77");
 
   Block other = block;
   view<LogHeader>(other).sequence = 6;
