@@ -11,7 +11,7 @@
 ///
 /// The socket's name is the device number of the mount's files (stat's st_dev, "0:45.sock"), which every mount has for
 /// itself as long as it lives, and which /proc/self/mountinfo tells without touching the mount. Mode 0600. A process
-/// that was killed leaves its socket behind: nobody answers there any more, and the next mount removes it.
+/// that was killed leaves its socket behind: it refuses connections, and the next mount removes it.
 #pragma once
 
 #include <cstddef>

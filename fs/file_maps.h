@@ -6,16 +6,16 @@
 ///
 /// The mark means nothing when no node has the file mapped any more. Each that has holds the file's map lock (type
 /// flock, which is used for nothing else) deferred, for as long as its life lasts. What a dead node held in that mode
-/// is granted to nobody before the node is fenced and its journal replayed. So a node that gets the lock exclusively
+/// is granted to no other before the node is fenced and its journal replayed. So a node that gets the lock exclusively
 /// knows that nothing written through a map can arrive any more, and takes the mark away. Each node tries that before
 /// it changes or reads the file: a node that died leaves nothing in the way.
 ///
 /// The mark also tells whether a node that was lost may go on with the file when it is back. It has a number for each
 /// mapping that was begun and not ended in order. A node that finds no other one with the map lock takes the mark away,
-/// or begins it anew. So where a node finds its own number, and no other, the file is what it was: nobody else has read
-/// it, changed it or had it mapped since, or when the node was lost.
+/// or begins it anew. So where a node finds its own number, and no other, the file is what it was: no other node has
+/// read it, changed it or had it mapped since, or when the node was lost.
 ///
-/// Order of locks: the inode's glock, exclusive, then the map lock. Nobody waits for the map lock while another node
+/// Order of locks: the inode's glock, exclusive, then the map lock. No node waits for the map lock while another node
 /// holds it; it is only attempted, or comes at once.
 #pragma once
 

@@ -19,7 +19,7 @@ Task<Result<LockedInode>> lock_system_inode(Volume& volume, InodeRef inode, Gloc
 /// that is recovered, which an operator may have to see to.
 Task<bool> is_to_be_had(Executor& executor, Glock& glock);
 
-/// Reads the file from its start, past the block cache and in large pieces; for contents that nobody changes meanwhile.
+/// Reads the file from its start, past the block cache and in large pieces; for contents that do not change meanwhile.
 /// `sink` gets them in order, each piece but the last a multiple of the block size; its error ends the reading. A hole
 /// is a corrupt error.
 using SystemFileSink = std::function<Result<>(std::span<const std::byte>)>;

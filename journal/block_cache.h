@@ -108,7 +108,7 @@ class BlockOwner {
   virtual ~BlockOwner() { CHECK_INVARIANT(blocks_.empty()); }
   bool empty() const { return blocks_.empty(); }
   /// Names the owner in messages ("inode 1234").
-  virtual std::string describe() const { return "somebody else"; }
+  virtual std::string describe() const { return "another owner"; }
 
  protected:
   /// The last block has gone; the owner may destroy itself.

@@ -1,4 +1,4 @@
-/// The resources that this node knows: those on which it has locks, those that it masters, and some that nobody uses
+/// The resources that this node knows: those on which it has locks, those that it masters, and some that are not in use
 /// any more (Limits::unused_resources).
 ///
 /// They come in families (FamilyOf), and the first node that uses one of a family masters all of it. It stays master

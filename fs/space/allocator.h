@@ -41,7 +41,7 @@ struct Extent {
 struct Ownership {
   std::uint32_t uid = 0;
   std::uint32_t gid = 0;
-  bool charged = true;  ///< false for system inodes, which are in nobody's quota
+  bool charged = true;  ///< false for system inodes, which are in no quota
 };
 Ownership ownership_of(const ondisk::Dinode& dinode);
 

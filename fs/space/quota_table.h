@@ -93,7 +93,7 @@ class QuotaTable {
 
   /// Charges the owner (negative: gives back). Needs a Room; fails only before anything is changed.
   Result<> charge(Transaction& transaction, Ownership owner, std::int64_t blocks);
-  /// EDQUOT if the owner may not have so many blocks more, as transfer() is about to give him.
+  /// EDQUOT if the owner may not have so many blocks more, which transfer() is about to charge.
   Task<Result<>> check(Ownership owner, std::uint64_t blocks);
   /// From one owner to another, where user or group differ. Needs log_blocks().
   Task<Result<>> transfer(Transaction& transaction, Ownership from, Ownership to, std::int64_t blocks);

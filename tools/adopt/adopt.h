@@ -25,13 +25,13 @@ struct AdoptionContext {
   bool is_copy = false;  ///< the cluster area is that of the disk of which this one is a copy
 };
 
-/// Adds a cluster area with `header` to a volume of any lock protocol that nobody uses, and sets lock_corral; an area
+/// Adds a cluster area with `header` to a volume of any lock protocol that is not in use, and sets lock_corral; an area
 /// that is there already is kept, but for the cluster's identity where it is a copy. EBUSY: a journal is dirty; EEXIST:
 /// it is ours already; EINVAL: the volume has no lock table (CLUSTER:NAME) and `lock_table` is empty; ENOSPC.
 Task<Result<>> adopt_volume(AdoptionContext context, cluster::Header header, std::string lock_table);
 
-/// Sets `lock_protocol` (lock_dlm or lock_nolock) and removes the cluster area, of a volume that nobody uses. EBUSY: a
-/// journal is dirty; EINVAL: the volume has no cluster area and is not ours.
+/// Sets `lock_protocol` (lock_dlm or lock_nolock) and removes the cluster area, of a volume that is not in use. EBUSY:
+/// a journal is dirty; EINVAL: the volume has no cluster area and is not ours.
 Task<Result<>> release_volume(AdoptionContext context, std::string lock_protocol);
 
 }  // namespace corral

@@ -1,5 +1,5 @@
 /// Which blocks of a volume are metadata, judged as fsck.corral judges it: by what refers to them, as far as damage
-/// lets anybody see.
+/// lets a reader see.
 #pragma once
 
 #include <cstdint>

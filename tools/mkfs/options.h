@@ -50,7 +50,7 @@ struct FormatOptions {
   std::array<std::uint8_t, 16> uuid{};
   cluster::Header cluster{};  ///< of the cluster area, which volumes with lock_corral have
   WallTime now{};             ///< time stamp of every inode
-  std::uint32_t owner = 0;    ///< user who has the root directory
+  std::uint32_t owner = 0;    ///< user that owns the root directory
   std::uint32_t group = 0;    ///< the same
 };
 
