@@ -13,7 +13,7 @@ namespace corral {
 namespace {
 
 constexpr int kAsItWas = 1;
-constexpr std::uint64_t kLongestSeconds = 7 * 86400;
+constexpr std::uint64_t kLongestSeconds = std::uint64_t{7} * 86400;
 
 int report_change(const std::string& target, bool json, const Result<nlohmann::json>& answer, const char* done) {
   const bool changed = answer && answer->value("changed", false);
