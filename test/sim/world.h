@@ -104,18 +104,18 @@ inline Task<Result<>> add_usage(Filesystem& filesystem, BlockNo inode, Usage& us
   co_return Result<>{};
 }
 
-/// Compares the quota's books with the tree; the first difference as a message. Nobody else works on the mount.
+/// Compares the quota's books with the tree; the first difference as a message. The mount is otherwise idle.
 inline Task<std::optional<std::string>> compare_quota(Filesystem& filesystem) {
   Usage usage;
   std::set<BlockNo> seen;
   auto walked = co_await add_usage(filesystem, filesystem.root(), usage, seen);
   if (!walked) co_return walked.error().describe();
-  for (const auto& [who, blocks] : usage) {
-    auto figures = co_await filesystem.allocator().quota().figures({who.first, who.second});
+  for (const auto& [account, blocks] : usage) {
+    auto figures = co_await filesystem.allocator().quota().figures({account.first, account.second});
     if (!figures) co_return figures.error().describe();
     if (figures->used != blocks) {
       co_return fmt::format("quota of {} {}: {} blocks, the tree has {}",
-                            who.first == QuotaKind::user ? "user" : "group", who.second, figures->used, blocks);
+                            account.first == QuotaKind::user ? "user" : "group", account.second, figures->used, blocks);
     }
   }
   co_return std::nullopt;

@@ -30,9 +30,9 @@ constexpr std::string_view kLockCorral = "lock_corral";
 /// Clocks that are further apart than this are not kept right.
 constexpr std::int64_t kClockTolerance_s = 3;
 
-const char* kind_of(const Device& device) {
+const char* kind_of(Device& device) {
   if (!names_path(device.name())) return "a LUN behind iSCSI";
-  return const_cast<Device&>(device).life_locks() != nullptr ? "an image file" : "a device of the kernel's";
+  return device.life_locks() != nullptr ? "an image file" : "a device of the kernel's";
 }
 
 /// The advice for a device that cannot be opened.
@@ -345,9 +345,9 @@ Task<void> look_at_reservations(Executor& executor, Device& device, Findings& fi
     co_return look_at_fallback(settings, findings);
   const bool usable = co_await look_at_capabilities(device, findings);
   if (!usable) co_return;
-  NullLogSink nobody;
+  NullLogSink no_log;
   Random random(executor.clock().wall().nanoseconds);
-  auto fencing = co_await DiskFencing::open(executor, device, executor.clock().wall(), random, Logger(nobody));
+  auto fencing = co_await DiskFencing::open(executor, device, executor.clock().wall(), random, Logger(no_log));
   if (fencing) {
     auto state = co_await fencing->read();
     if (state) co_return tell_keys(*state, findings, device.name());
