@@ -179,6 +179,14 @@ Task<void> FileRequests::read_directly(Request request) {
   if (!early.settle()) request.succeed_with_bytes(bytes.first(*length));
 }
 
+/// Of a READ that ends behind an end which the kernel could not be told. More than one page is only ever read ahead.
+/// When that fails no process hears of it: the pages are unlocked, which the kernel may be waiting for, and it asks for
+/// each as it is needed (fuse_readpages_end(), filemap_update_page()).
+bool FileRequests::is_better_asked_again(BlockNo inode, std::size_t size) const {
+  return std::cmp_greater(size, sysconf(_SC_PAGESIZE)) && context_.caches.ends().may_be_endless(inode) &&
+         !context_.caches.pages().may_have_changed_data(inode);
+}
+
 Task<void> FileRequests::read_by_copy(Request request) {
   auto in = request.fixed<fuse_read_in>();
   const BlockNo inode = context_.inode_of(request);
@@ -208,6 +216,7 @@ Task<void> FileRequests::read_by_copy(Request request) {
       can_settle = co_await context_.settle_size(inode, KernelEnds::Waiting::page);
       continue;
     }
+    if (fills_pages && *length < size && is_better_asked_again(inode, size)) co_return request.fail(EIO);
     std::size_t shown = *length;
     if (fills_pages && shown == 0 && context_.caches.shared()) {
       const auto file = co_await context_.operations().attributes.get(inode);
@@ -224,7 +233,7 @@ Task<void> FileRequests::read_by_copy(Request request) {
       shown = context_.caches.pages().writes().add_to(inode, in.offset, buffer.span().first(size), shown);
       context_.caches.pages().told_data(inode);
       context_.caches.told_reader(inode);
-      if (shown < size) context_.caches.ends().told_end(inode);
+      if (shown < size) context_.caches.ends().told_end(inode, request.header().pid);
     }
     if (request.succeed_now_with_bytes(buffer.span().first(shown))) {
       context_.counters.bytes_read += *length;

@@ -45,6 +45,7 @@ class FileRequests {
   bool is_better_read_past_pages(BlockNo inode, bool changed_elsewhere) const;
   std::uint32_t cache_flags(const FileOperations::OpenedFile& opened, std::uint32_t flags, bool changing) const;
   Task<void> read_directly(Request request);
+  bool is_better_asked_again(BlockNo inode, std::size_t size) const;
   Task<void> read_by_copy(Request request);
   FileOperations::WriteHow how_to_write(const Request& request) const;
   Task<void> let_readers_finish(BlockNo inode);

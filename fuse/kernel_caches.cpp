@@ -77,15 +77,27 @@ Task<void> KernelCaches::drop_all() {
   for (const InodeRef& inode : told)
     if (inode->told.attributes) drops.spawn(side_.drop_attributes(inode));
   for (const InodeRef& inode : told)
-    if (inode->told.data) drops.spawn(pages_.drop_data_at_once(inode->address()));
+    if (inode->told.data || inode->told.size) drops.spawn(drop_pages_and_size(inode));
   co_await drops.join();
-  for (const InodeRef& inode : told) {
-    if (!inode->told.size || side_.filesystem == nullptr) continue;
-    if (ends_.is_taking_in(inode->address()))
-      side_.work.spawn(ends_.forget_size_when_taken_in(inode));
-    else
-      co_await ends_.forget_size(inode);
-  }
+}
+
+/// Both may wait for READs, and those for the lease. When that is back READs fill pages again, and a file that is taken
+/// for endless would show the zeros behind the end in its last one. But then no lock was lost, and the size is still
+/// true.
+Task<void> KernelCaches::drop_pages_and_size(InodeRef inode) {
+  const auto is_certain = [&glocks = side_.filesystem->glocks()] {
+    return !glocks.refusing() && glocks.lock_space().certain();
+  };
+  std::uint64_t fillings = 0;
+  do {
+    fillings = pages_.fillings();
+    if (inode->told.data) co_await pages_.drop_data_at_once(inode->address());
+    while (ends_.is_taking_in(inode->address()) && !is_certain())
+      co_await side_.loop.executor().sleep_for(KernelSide::kRepeatAfter);
+    co_await ends_.let_readers_run(inode);
+    if (is_certain() || side_.channel.closed()) co_return;
+  } while (fillings != pages_.fillings());
+  if (inode->told.size) co_await ends_.forget_size(inode);
 }
 
 KernelCaches::Stamp KernelCaches::now() const {
@@ -196,6 +208,7 @@ Task<void> KernelCaches::forget(Glock& glock, GlockMode to) {
   const bool may_be_valid = inode->told.data || (exclusive && pages_.is_dropping(inode->address()));
   if (may_be_valid && !none_valid && !side_.channel.closed()) co_await pages_.forget_data_or_leave_it(inode);
   if (exclusive && inode->writers != 0) co_await pages_.let_copies_arrive(glock, inode->address());
+  if (!may_still_read) co_await ends_.let_readers_run(inode);
   // Behind the end a valid page would show zeros. If one has come meanwhile, this is called again.
   const bool any_valid = inode->told.data && !none_valid;
   if (!may_still_read && !any_valid && inode->told.size) co_await ends_.forget_size(inode);

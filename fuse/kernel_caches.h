@@ -103,6 +103,7 @@ class KernelCaches {
   Task<void> let_readers_finish(Glock& glock, InodeRef inode);
   Task<void> serve_if_stuck(Glock& glock, Event& done);
   Task<void> forget_names();
+  Task<void> drop_pages_and_size(InodeRef inode);
 
   KernelSide side_;
   KernelEnds ends_;

@@ -27,6 +27,8 @@ constexpr Duration kBetweenThreadLooks = std::chrono::milliseconds(1);
 constexpr Duration kLongestReading = std::chrono::minutes(10);
 /// The kernel takes a size in as soon as the thread that asked for it runs, and says so much later.
 constexpr Duration kBetweenLooks = std::chrono::microseconds(50);
+/// Of a reader's processor time, from having its pages to having looked at the size.
+constexpr Duration kLongestLookAtSize = std::chrono::microseconds(500);
 
 /// A log: see the header.
 bool is_only_appended_to(const Inode& inode) {
@@ -122,11 +124,22 @@ Task<void> KernelEnds::forget_size(InodeRef inode) {
   co_await side_.tell_when_known(std::move(inode), &Channel::make_endless);
 }
 
-/// Sooner it would be in vain, and the READ for whose page the kernel may wait would be told no end.
-Task<void> KernelEnds::forget_size_when_taken_in(InodeRef inode) {
-  while (is_taking_in(inode->address()))
-    co_await side_.loop.executor().sleep_for(KernelSide::kRepeatAfter);
-  if (inode->told.size && !side_.channel.closed()) co_await forget_size(std::move(inode));
+void KernelEnds::told_end(BlockNo inode, std::uint32_t thread) {
+  note_told_size(inode, false);
+  if (side_.shared && thread != 0) last_readers_[inode] = thread;
+}
+
+/// read(2) takes its pages first and the size afterwards (filemap_read()), and keeps a page that is dropped in between.
+/// On a busy host it may stand there for long, ready to run. It would then copy the zeros behind the old end.
+Task<void> KernelEnds::let_readers_run(InodeRef inode) {
+  const auto reader = last_readers_.extract(inode->address());
+  if (!reader || view_ == nullptr || inode->writers != 0) co_return;
+  const Time latest = side_.loop.executor().now() + kLongestForReader;
+  const std::optional<Duration> before = view_->run_time_if_ready(reader.mapped());
+  for (std::optional<Duration> run = before;
+       run && *run - *before < kLongestLookAtSize && side_.loop.executor().now() < latest;
+       run = view_->run_time_if_ready(reader.mapped()))
+    co_await side_.loop.executor().sleep_for(kBetweenThreadLooks);
 }
 
 void KernelEnds::open_size(BlockNo inode) {
@@ -250,7 +263,8 @@ Task<bool> KernelEnds::settle_size(BlockNo inode, std::uint32_t generation, Wait
     const Time now = side_.loop.executor().now();
     Time latest = begun + longest_wait(waiting, *known, *settling);
     if (now >= latest) {
-      held_up = settling->is_held_up() ? held_up + 1 : 0;
+      // Without the lease the answer to the thread is held here.
+      held_up = !side_.channel.holds_any() && settling->is_held_up() ? held_up + 1 : 0;
       const bool others_may_wait = waiting == Waiting::attributes || known->writers != 0;
       if (held_up == 2 || (others_may_wait && now >= begun + kLongestForReader)) co_return false;
       if (side_.filesystem->glocks().refusing()) co_return false;
@@ -321,10 +335,11 @@ Task<void> KernelEnds::let_size_be_cleared(Glock& glock, BlockNo inode, const Ke
 }
 
 Task<void> KernelEnds::let_go(BlockNo inode) {
+  if (InodeRef known = side_.find(inode); known != nullptr && known->opens != 0) co_return;
+  last_readers_.erase(inode);
   const auto found = settling_.find(inode);
   if (found == settling_.end()) co_return;
   const std::shared_ptr<Settling> settling = found->second;
-  if (InodeRef known = side_.find(inode); known != nullptr && known->opens != 0) co_return;
   settling->wanted_until = side_.loop.executor().now();
   const Time latest = settling->wanted_until + kLongestForReader;
   while (!settling->ended && side_.loop.executor().now() < latest)

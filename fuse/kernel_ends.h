@@ -47,7 +47,7 @@ class KernelEnds {
   /// it if the attributes may not be remembered.
   std::uint64_t unknown_size(BlockNo inode);
   /// A READ that fills pages is answered up to the end of the file, which its reader looks at afterwards.
-  void told_end(BlockNo inode) { note_told_size(inode, false); }
+  void told_end(BlockNo inode, std::uint32_t thread);
 
   /// The kernel must not go by an old size of it: a file is about to be opened.
   void open_size(BlockNo inode);
@@ -81,11 +81,11 @@ class KernelEnds {
   // While the file's glock comes down, in this order.
   Task<void> let_size_be_taken_in(BlockNo inode);
   Task<void> let_size_be_cleared(Glock& glock, BlockNo inode, const KernelPages& pages);
+  /// When the pages are dropped.
+  Task<void> let_readers_run(InodeRef inode);
   Task<void> forget_size(InodeRef inode);
   /// The kernel has been told where the file ends, and may not have cleared all pages behind that.
   bool is_taking_in(BlockNo inode) const;
-  /// Where the glock stays, and is only not certain to be this node's.
-  Task<void> forget_size_when_taken_in(InodeRef inode);
 
  private:
   struct Settling;
@@ -104,7 +104,8 @@ class KernelEnds {
     BlockNo inode;
     bool in_any_case;  ///< taken in although the kernel has been told otherwise since
   };
-  std::deque<ToldSize> told_sizes_;  ///< of KernelSide::kRepeatAfter
+  std::deque<ToldSize> told_sizes_;                ///< of KernelSide::kRepeatAfter
+  std::map<BlockNo, std::uint32_t> last_readers_;  ///< of open files: the thread that was given the last page
   std::map<BlockNo, std::shared_ptr<Settling>> settling_;
   /// What they ask waits for glocks, perhaps, which must not keep others from coming down.
   HelperThreads threads_;

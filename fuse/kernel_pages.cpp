@@ -117,6 +117,7 @@ Task<void> KernelPages::data_dropped(BlockNo inode) {
 }
 
 void KernelPages::told_data(BlockNo inode) {
+  ++fillings_;
   if (InodeRef known = side_.find(inode)) known->told.data = true;
 }
 

@@ -50,6 +50,8 @@ class KernelPages {
 
   /// Pages of the file may be valid now.
   void told_data(BlockNo inode);
+  /// Counts told_data() of all files.
+  std::uint64_t fillings() const { return fillings_; }
   bool may_know_data(BlockNo inode) const;
   /// The file is open for writing here: the kernel may have stored to its pages.
   bool may_have_changed_data(BlockNo inode) const;
@@ -83,6 +85,7 @@ class KernelPages {
   std::multimap<BlockNo, Reading::Range> readings_;
   WritesUnderWay writes_;
   std::multiset<BlockNo> dropping_;  ///< files whose pages are being dropped: until then they may be valid
+  std::uint64_t fillings_ = 0;
   Signal data_dropped_;
   Signal reading_ended_;
   HelperThreads threads_;

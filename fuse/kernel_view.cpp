@@ -1,13 +1,17 @@
 #include "fuse/kernel_view.h"
 
 #include <array>
+#include <cstdlib>
 #include <cstring>
 #include <limits>
 
 #include <fcntl.h>
+#include <fmt/format.h>
 #include <sys/stat.h>
 
 #include "base/file_descriptor.h"
+#include "base/first_line.h"
+#include "base/process_state.h"
 #include "fuse/caller_syscall.h"
 
 namespace corral {
@@ -68,6 +72,15 @@ std::unique_ptr<KernelView::File> MountView::find(std::uint64_t node, std::uint3
 
 std::optional<bool> MountView::appends(std::uint32_t thread) const {
   return writes_to_end(thread);
+}
+
+/// The first number in schedstat is nanoseconds (proc_pid_schedstat() in fs/proc/base.c), where the kernel counts them.
+std::optional<Duration> MountView::run_time_if_ready(std::uint32_t thread) const {
+  const std::vector<std::string> stat = process_stat(std::to_string(thread));
+  if (stat.empty() || stat[process_field::kState] != "R") return std::nullopt;
+  const long long nanoseconds =
+      std::strtoll(first_line(fmt::format("/proc/{}/schedstat", thread)).c_str(), nullptr, 10);
+  return nanoseconds > 0 ? std::optional<Duration>(std::chrono::nanoseconds(nanoseconds)) : std::nullopt;
 }
 
 }  // namespace corral
