@@ -26,13 +26,12 @@ struct QueuedLock : boost::intrusive::list_base_hook<> {
   LockFlags flags;              ///< of the request
   Mode told = Mode::null;       ///< the strongest mode that its owner was told to be in the way of
   bool confirmed = true;        ///< by its owner, in the present view
-  bool demoted = false;         ///< by the conversion that waits
   Time since{};                 ///< in this state
 };
 
 /// Whether such a request does not keep to the order of those that wait.
 inline bool may_pass_others(LockFlags flags) {
-  return flags.no_order || flags.during_recovery;
+  return flags.during_recovery;
 }
 
 class LockLists {

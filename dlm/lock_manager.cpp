@@ -191,7 +191,7 @@ Lock::~Lock() {
   manager_.act();
 }
 
-Task<Result<Lock::Granted>> Lock::acquire(Mode mode, LockFlags flags, ValueBytes written) {
+Task<Result<>> Lock::acquire(Mode mode, LockFlags flags, ValueBytes written) {
   if (busy_) co_return fail(EBUSY);
   if (id_) {
     CO_TRY_VOID(manager_.engine_.convert(id_, mode, flags, written));
@@ -202,7 +202,7 @@ Task<Result<Lock::Granted>> Lock::acquire(Mode mode, LockFlags flags, ValueBytes
   }
   Outcome outcome = co_await finished();
   if (outcome.error != 0) co_return fail(outcome.error);
-  co_return Granted{outcome.demoted};
+  co_return Result<>{};
 }
 
 Task<Result<>> Lock::release(LockFlags flags, ValueBytes written) {

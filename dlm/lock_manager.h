@@ -135,12 +135,8 @@ class Lock {
 
   /// Asks for a mode: a new lock if none is held, else a conversion. With flags.value, a conversion from PW or EX that
   /// does not raise the mode writes `written`.
-  /// Errors: EAGAIN (no_queue), EDEADLK (the granted mode stays), ECANCELED, ENOLCK, EBUSY, EINVAL, ESHUTDOWN. On
-  /// success `demoted` says that the former mode was lost on the way (flags.demote_on_deadlock).
-  struct Granted {
-    bool demoted = false;
-  };
-  Task<Result<Granted>> acquire(Mode mode, LockFlags flags = {}, ValueBytes written = {});
+  /// Errors: EAGAIN (no_queue), EDEADLK (the granted mode stays), ECANCELED, ENOLCK, EBUSY, EINVAL, ESHUTDOWN.
+  Task<Result<>> acquire(Mode mode, LockFlags flags = {}, ValueBytes written = {});
   /// Gives the lock up. With flags.value a holder of PW or EX writes `written`.
   Task<Result<>> release(LockFlags flags = {}, ValueBytes written = {});
   /// Ends an acquire() that waits, with ECANCELED, unless it is granted first.

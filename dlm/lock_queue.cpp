@@ -24,7 +24,7 @@ void LockQueue::request(QueuedLock& lock, Mode mode, LockFlags flags, Time now, 
   if (flags.no_queue && (blocked_by_.empty() || !flags.after_recovery)) return refuse(lock, events);
   locks_.enter(lock, State::waiting, now);
   events.push_back({QueueEvent::Kind::reply, lock.owner, ReplyCode::queued});
-  // no_order may pass what waits ahead of it.
+  // A lock for recovery may pass what waits ahead of it.
   grant_pending(now, events);
   tell_holders(events);
 }
@@ -50,7 +50,6 @@ void LockQueue::convert(QueuedLock& lock, Mode mode, LockFlags flags, Time now, 
   CHECK_INVARIANT(lock.is_linked() && lock.state == State::granted);
   lock.requested = mode;
   lock.flags = flags;
-  lock.demoted = false;
   if (can_grant_now(lock, mode, flags, true)) {
     locks_.leave(lock);
     grant(lock, now, events);
@@ -64,15 +63,8 @@ void LockQueue::convert(QueuedLock& lock, Mode mode, LockFlags flags, Time now, 
     return;
   }
   if (deadlocks(lock)) {
-    if (!flags.demote_on_deadlock) {
-      events.push_back({QueueEvent::Kind::reply, lock.owner, ReplyCode::deadlock, lock.granted});
-      return;
-    }
-    locks_.leave(lock);
-    lock.granted = Mode::null;
-    locks_.enter(lock, State::granted, now);
-    lock.demoted = true;
-    lock.requested = mode;
+    events.push_back({QueueEvent::Kind::reply, lock.owner, ReplyCode::deadlock, lock.granted});
+    return;
   }
   convert_in_queue(lock, now, events);
 }
@@ -80,9 +72,7 @@ void LockQueue::convert(QueuedLock& lock, Mode mode, LockFlags flags, Time now, 
 void LockQueue::convert_in_queue(QueuedLock& lock, Time now, Events& events) {
   locks_.leave(lock);
   locks_.enter(lock, State::converting, now);
-  events.push_back({QueueEvent::Kind::reply, lock.owner, ReplyCode::queued, lock.granted, lock.demoted});
-  // A demoted lock made room for those ahead of it.
-  grant_pending(now, events);
+  events.push_back({QueueEvent::Kind::reply, lock.owner, ReplyCode::queued, lock.granted});
   tell_holders(events);
 }
 
@@ -98,8 +88,7 @@ bool LockQueue::cancel(QueuedLock& lock, Time now, Events& events) {
   const bool gone = lock.state == State::waiting;
   locks_.leave(lock);
   if (!gone) locks_.enter(lock, State::granted, now);
-  events.push_back({QueueEvent::Kind::reply, lock.owner, ReplyCode::cancelled, gone ? Mode::null : lock.granted,
-                    !gone && lock.demoted});
+  events.push_back({QueueEvent::Kind::reply, lock.owner, ReplyCode::cancelled, gone ? Mode::null : lock.granted});
   // What waited behind it may be first now.
   grant_pending(now, events);
   tell_holders(events);
@@ -160,9 +149,7 @@ bool LockQueue::admits(const QueuedLock& lock, Mode mode, LockFlags flags, bool 
 
 bool LockQueue::can_grant_now(const QueuedLock& lock, Mode mode, LockFlags flags, bool conversion) const {
   if (!admits(lock, mode, flags, conversion)) return false;
-  if (may_pass_others(flags)) return true;
-  if (conversion) return !flags.queue_convert || locks_.converting().empty() || is_down_conversion(lock.granted, mode);
-  if (flags.expedite && mode == Mode::null) return true;
+  if (conversion || may_pass_others(flags)) return true;
   return locks_.converting().empty() && locks_.waiting().empty();
 }
 
@@ -176,7 +163,7 @@ bool LockQueue::can_grant_queued(const QueuedLock& lock) const {
 
 bool LockQueue::deadlocks(const QueuedLock& lock) const {
   // It would wait behind all of them, and one that waits for it to give up its granted mode never moves. That goes for
-  // no_order too: what it waits for besides may be behind that one.
+  // one that may pass, too: what it waits for besides may be behind that one.
   return std::ranges::any_of(locks_.converting(),
                              [&](const QueuedLock& ahead) { return !compatible(lock.granted, ahead.requested); });
 }
@@ -185,7 +172,7 @@ void LockQueue::grant(QueuedLock& lock, Time now, Events& events) {
   lock.granted = lock.requested;
   lock.told = Mode::null;
   locks_.enter(lock, State::granted, now);
-  events.push_back({QueueEvent::Kind::reply, lock.owner, ReplyCode::granted, lock.granted, lock.demoted});
+  events.push_back({QueueEvent::Kind::reply, lock.owner, ReplyCode::granted, lock.granted});
 }
 
 void LockQueue::grant_pending(Time now, Events& events) {

@@ -3,12 +3,11 @@
 ///
 /// Rules (those of the VMS lock manager):
 /// - A new lock is granted at once if its mode is compatible with every granted mode and nothing converts or waits.
-/// - A conversion is granted at once if the new mode is compatible with all other granted modes. With queue_convert,
-///   that is so only if no other conversion waits.
+/// - A conversion is granted at once if the new mode is compatible with all other granted modes.
 ///   A down-conversion is always granted.
 /// - Whatever is not granted waits, in order of arrival; conversions come before new locks. A lock that converts keeps
 ///   its granted mode.
-/// - A conversion that would wait for one that waits for it is a deadlock: refused, or the lock is demoted to NL.
+/// - A conversion that would wait for one that waits for it is a deadlock, and is refused.
 /// - Holders in the way of something that waits are told once per mode that is asked of them.
 ///
 /// While dead nodes whose journals are not replayed may have changed what the resource protects, it is blocked: nothing
@@ -35,7 +34,6 @@ struct QueueEvent {
   LockOwner owner;
   ReplyCode code = ReplyCode::granted;
   Mode mode = Mode::null;
-  bool demoted = false;
 };
 
 class LockQueue {

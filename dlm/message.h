@@ -70,9 +70,9 @@ struct Reply {
   LockId lock;
   ReplyCode code = ReplyCode::granted;
   Mode mode = Mode::null;
-  bool demoted = false;  ///< the conversion lost its former mode on the way
+  bool reserved = false;
   LockValue value;
-  void fields(auto& f) { f(lock, code, mode, demoted, value); }
+  void fields(auto& f) { f(lock, code, mode, reserved, value); }
 };
 
 /// Master to owner: the lock is in the way of another one, for which `mode` was asked.

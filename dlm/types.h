@@ -68,29 +68,20 @@ struct LockOwner {
 
 /// How a request is to be treated.
 struct LockFlags {
-  bool no_queue : 1 = false;            ///< grant at once or refuse with EAGAIN
-  bool no_queue_blocking : 1 = false;   ///< a no_queue request that is refused tells the holders all the same ("try")
-  bool expedite : 1 = false;            ///< a new NL lock that passes every queue
-  bool queue_convert : 1 = false;       ///< a conversion goes behind the conversions that wait already
-  bool no_order : 1 = false;            ///< may be granted before what waits ahead of it
-  bool demote_on_deadlock : 1 = false;  ///< in a conversion deadlock lose the granted mode (to NL) instead of failing
-  bool value : 1 = false;               ///< read or write the value block
+  bool no_queue : 1 = false;           ///< grant at once or refuse with EAGAIN
+  bool no_queue_blocking : 1 = false;  ///< a no_queue request that is refused tells the holders all the same ("try")
+  bool value : 1 = false;              ///< read or write the value block
   bool during_recovery : 1 = false;  ///< for the replay of a journal: granted although a dead node's locks block others
   bool after_recovery : 1 = false;   ///< a new no_queue lock on a resource that dead nodes block is decided afterwards
 
   std::uint16_t bits() const {
-    return static_cast<std::uint16_t>(no_queue | no_queue_blocking << 1 | expedite << 2 | queue_convert << 3 |
-                                      no_order << 4 | demote_on_deadlock << 5 | value << 6 | during_recovery << 7 |
+    return static_cast<std::uint16_t>(no_queue | no_queue_blocking << 1 | value << 6 | during_recovery << 7 |
                                       after_recovery << 8);
   }
   static LockFlags from_bits(std::uint16_t bits) {
     LockFlags flags;
     flags.no_queue = (bits & 1) != 0;
     flags.no_queue_blocking = (bits & 2) != 0;
-    flags.expedite = (bits & 4) != 0;
-    flags.queue_convert = (bits & 8) != 0;
-    flags.no_order = (bits & 16) != 0;
-    flags.demote_on_deadlock = (bits & 32) != 0;
     flags.value = (bits & 64) != 0;
     flags.during_recovery = (bits & 128) != 0;
     flags.after_recovery = (bits & 256) != 0;

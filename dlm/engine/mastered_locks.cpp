@@ -91,8 +91,7 @@ void MasteredLocks::tell_owners(Resource& resource, const LockQueue::Events& eve
       node_.post(event.owner.node, Blocking{event.owner.lock, event.mode});
       continue;
     }
-    node_.post(event.owner.node,
-               Reply{event.owner.lock, event.code, event.mode, event.demoted, resource.queue->value()});
+    node_.post(event.owner.node, Reply{event.owner.lock, event.code, event.mode, false, resource.queue->value()});
     auto found = locks_.find(event.owner);
     CHECK_INVARIANT(found != locks_.end());
     if (!found->second.lock.is_linked()) locks_.erase(found);

@@ -42,8 +42,6 @@ OwnLock* OwnLocks::find(LockId id) {
 
 Result<LockId> OwnLocks::lock(const ResourceName& name, Mode mode, LockFlags flags) {
   if (node_.out_of_cluster()) return fail(ESHUTDOWN);
-  if (flags.expedite && mode != Mode::null) return fail(EINVAL, "expedite is for NL locks");
-  if (flags.queue_convert || flags.demote_on_deadlock) return fail(EINVAL, "a new lock cannot have conversion flags");
   if (locks_.size() >= node_.limits.locks) return fail(ENOLCK, "this node has {} locks already", locks_.size());
   Resource& resource = resources_.use(name);
   const LockId id(next_lock_++);
@@ -58,7 +56,7 @@ Result<LockId> OwnLocks::lock(const ResourceName& name, Mode mode, LockFlags fla
 Result<> OwnLocks::convert(LockId id, Mode mode, LockFlags flags, const std::array<std::byte, kLockValueBytes>& value) {
   if (node_.out_of_cluster()) return fail(ESHUTDOWN);
   OwnLock* lock = find(id);
-  if (lock == nullptr || flags.expedite) return fail(EINVAL);
+  if (lock == nullptr) return fail(EINVAL);
   if (lock->pending.operation != Operation::none) return fail(EBUSY);
   CHECK_INVARIANT(lock->granted.has_value());
   const bool written = write_value(*lock, mode, flags, value);
@@ -215,7 +213,6 @@ void OwnLocks::handle(Member from, const Reply& reply) {
   const Operation operation = lock->pending.operation;
   answered(*lock);
   if (operation == Operation::request) learn_master(*lock->resource->family, from);
-  lock->pending.demoted |= reply.demoted;
   if (reply.code == ReplyCode::queued) {
     lock->pending.sent_to = from;
     if (operation == Operation::convert) lock->granted = reply.mode;
@@ -256,7 +253,7 @@ void OwnLocks::finish_granted(OwnLock& lock, const Reply& reply) {
 }
 
 void OwnLocks::complete(OwnLock& lock, int error) {
-  node_.actions.emplace_back(CompleteAction{lock.id, {error, lock.granted, lock.pending.demoted, lock.value}});
+  node_.actions.emplace_back(CompleteAction{lock.id, {error, lock.granted, lock.value}});
   if (lock.granted) {
     lock.pending = {};
   } else {
@@ -331,9 +328,7 @@ Mode OwnLocks::surely_held(OwnLock& lock) {
   if (!pending.ever_sent) return *lock.granted;
   if (pending.operation == Operation::unlock) return Mode::null;
   if (pending.operation != Operation::convert) return *lock.granted;
-  const bool may_be_demoted = pending.flags.demote_on_deadlock && !is_down_conversion(*lock.granted, pending.mode);
-  if (may_be_demoted && *lock.granted != Mode::null) pending.demoted = true;
-  lock.granted = may_be_demoted ? Mode::null : meet(*lock.granted, pending.mode);
+  lock.granted = meet(*lock.granted, pending.mode);
   return *lock.granted;
 }
 

@@ -32,7 +32,6 @@ struct OwnLock : boost::intrusive::list_base_hook<> {
     bool value_written = false;
     bool ever_sent = false;  ///< a master may have acted on it
     bool cancel = false;
-    bool demoted = false;     ///< a conversion that has lost the mode it started from
     Member sent_to;           ///< and, once queued, the master that has it
     std::uint64_t order = 0;  ///< among all operations of this node
     Time since{};

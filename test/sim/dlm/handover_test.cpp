@@ -246,8 +246,7 @@ TEST_CASE("a request that waits can be cancelled, from wherever it is") {
   CHECK(cluster.faults() == 0);
 }
 
-TEST_CASE("two nodes that both convert up: one is told of the deadlock, or demoted") {
-  const bool demote = GENERATE(false, true);
+TEST_CASE("two nodes that both convert up: one is told of the deadlock") {
   Cluster cluster(6);
   cluster.start_all(2);
   const ResourceName name(kSpace, "both");
@@ -255,31 +254,18 @@ TEST_CASE("two nodes that both convert up: one is told of the deadlock, or demot
   Lock second(cluster.node(1).manager, name, nullptr);
   REQUIRE(acquire(cluster, first, Mode::protected_read) == 0);
   REQUIRE(acquire(cluster, second, Mode::protected_read) == 0);
-  std::optional<bool> first_done;
-  auto convert = [](Lock& lock, LockFlags flags, std::optional<bool>& demoted) -> Task<void> {
-    auto result = co_await lock.acquire(Mode::exclusive, flags);
-    if (result) demoted = result->demoted;
+  bool first_done = false;
+  auto convert = [](Lock& lock, bool& done) -> Task<void> {
+    done = (co_await lock.acquire(Mode::exclusive, {})).has_value();
   };
-  cluster.node(0).users.spawn(convert(first, {}, first_done));
+  cluster.node(0).users.spawn(convert(first, first_done));
   cluster.run_for(10ms);
   CHECK(!first_done);
-  if (!demote) {
-    CHECK(acquire(cluster, second, Mode::exclusive) == EDEADLK);
-    CHECK(second.granted() == Mode::protected_read);
-    REQUIRE(release(cluster, second) == 0);
-    cluster.run_for(10ms);
-    CHECK(first_done == false);
-    return;
-  }
-  std::optional<bool> second_done;
-  cluster.node(1).users.spawn(convert(second, {.demote_on_deadlock = true}, second_done));
+  CHECK(acquire(cluster, second, Mode::exclusive) == EDEADLK);
+  CHECK(second.granted() == Mode::protected_read);
+  REQUIRE(release(cluster, second) == 0);
   cluster.run_for(10ms);
-  REQUIRE(first_done == false);
-  CHECK(!second_done);
-  REQUIRE(release(cluster, first) == 0);
-  cluster.run_for(10ms);
-  CHECK(second_done == true);
-  CHECK(second.granted() == Mode::exclusive);
+  CHECK(first_done);
 }
 
 TEST_CASE("forgotten resources: the directory learns of it, a request to the wrong node is sent on") {

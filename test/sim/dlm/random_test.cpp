@@ -137,17 +137,10 @@ class Run {
     flags.value = true;
     flags.no_queue = random.chance(1, 8);
     flags.no_queue_blocking = random.chance(1, 2);
-    flags.no_order = random.chance(1, 16);
-    if (before) {
-      flags.queue_convert = random.chance(1, 2);
-      flags.demote_on_deadlock = random.chance(1, 3);
-    } else if (mode == Mode::null) {
-      flags.expedite = random.chance(1, 2);
-    }
     ValueBytes written{};
     if (before && value_transfer(before, mode) == ValueTransfer::write)
       written = run.model_.write(resource, run.settled());
-    if (before) run.model_.relies_on(resource, user, flags.demote_on_deadlock ? Mode::null : meet(*before, mode));
+    if (before) run.model_.relies_on(resource, user, meet(*before, mode));
     Scope canceller(run.cluster_.executor);
     if (random.chance(1, 6))
       canceller.spawn(cancel_later(run, lock, std::chrono::microseconds(random.between(0, 1500))));

@@ -109,10 +109,9 @@ TEST_CASE("a new lock does not pass one that waits, unless it may") {
   QueuedLock& late = bench.request(Mode::protected_read);
   CHECK(bench.answer(late) == ReplyCode::queued);
   CHECK(bench.answer(bench.request(Mode::null)) == ReplyCode::queued);
-  CHECK(bench.answer(bench.request(Mode::null, {.expedite = true})) == ReplyCode::granted);
-  CHECK(bench.answer(bench.request(Mode::protected_read, {.no_order = true})) == ReplyCode::granted);
+  CHECK(bench.answer(bench.request(Mode::protected_read, {.during_recovery = true})) == ReplyCode::granted);
   CHECK(bench.answer(bench.request(Mode::protected_read, {.no_queue = true})) == ReplyCode::would_block);
-  bench.unlock(bench.locks[5]);
+  bench.unlock(bench.locks[4]);
   bench.unlock(reader);
   CHECK(writer.state == State::granted);
   CHECK(late.state == State::waiting);
@@ -133,44 +132,29 @@ TEST_CASE("conversions come before new locks") {
   CHECK(bench.told(second) == Mode::exclusive);
 }
 
-TEST_CASE("a conversion passes waiting conversions, unless it is to queue behind them") {
-  for (bool queue_convert : {false, true}) {
-    Bench bench;
-    QueuedLock& held = bench.request(Mode::protected_read);
-    QueuedLock& first = bench.request(Mode::null);
-    QueuedLock& second = bench.request(Mode::null);
-    bench.convert(first, Mode::exclusive);
-    CHECK(bench.answer(first) == ReplyCode::queued);
-    bench.convert(second, Mode::protected_read, {.queue_convert = queue_convert});
-    CHECK(bench.answer(second) == (queue_convert ? ReplyCode::queued : ReplyCode::granted));
-    // A down-conversion does not wait.
-    bench.convert(held, Mode::concurrent_read, {.queue_convert = true});
-    CHECK(bench.answer(held) == ReplyCode::granted);
-  }
+TEST_CASE("a conversion passes waiting conversions") {
+  Bench bench;
+  QueuedLock& held = bench.request(Mode::protected_read);
+  QueuedLock& first = bench.request(Mode::null);
+  QueuedLock& second = bench.request(Mode::null);
+  bench.convert(first, Mode::exclusive);
+  CHECK(bench.answer(first) == ReplyCode::queued);
+  bench.convert(second, Mode::protected_read);
+  CHECK(bench.answer(second) == ReplyCode::granted);
+  bench.convert(held, Mode::concurrent_read);
+  CHECK(bench.answer(held) == ReplyCode::granted);
 }
 
-TEST_CASE("a conversion deadlock is refused, or ended by demotion") {
-  for (bool demote : {false, true}) {
-    Bench bench;
-    QueuedLock& first = bench.request(Mode::protected_read);
-    QueuedLock& second = bench.request(Mode::protected_read);
-    bench.convert(first, Mode::exclusive);
-    CHECK(bench.answer(first) == ReplyCode::queued);
-    bench.convert(second, Mode::exclusive, {.demote_on_deadlock = demote});
-    if (!demote) {
-      CHECK(bench.answer(second) == ReplyCode::deadlock);
-      CHECK(second.granted == Mode::protected_read);
-      CHECK(first.state == State::converting);
-      continue;
-    }
-    CHECK(bench.answer(first) == ReplyCode::granted);
-    CHECK(bench.answer(second) == ReplyCode::queued);
-    CHECK(bench.told(first) == Mode::exclusive);
-    bench.unlock(first);
-    CHECK(second.granted == Mode::exclusive);
-    CHECK(bench.events.size() == 2);
-    CHECK(bench.events[1].demoted);
-  }
+TEST_CASE("a conversion deadlock is refused") {
+  Bench bench;
+  QueuedLock& first = bench.request(Mode::protected_read);
+  QueuedLock& second = bench.request(Mode::protected_read);
+  bench.convert(first, Mode::exclusive);
+  CHECK(bench.answer(first) == ReplyCode::queued);
+  bench.convert(second, Mode::exclusive);
+  CHECK(bench.answer(second) == ReplyCode::deadlock);
+  CHECK(second.granted == Mode::protected_read);
+  CHECK(first.state == State::converting);
 }
 
 // Found by random runs: the one that may pass others waits for one that waits behind one that it hinders itself.
@@ -180,9 +164,9 @@ TEST_CASE("a conversion that may pass others does not escape deadlock by that") 
   QueuedLock& second = bench.request(Mode::concurrent_read);
   QueuedLock& third = bench.request(Mode::protected_read);
   bench.convert(first, Mode::protected_write);
-  bench.convert(second, Mode::protected_read, {.queue_convert = true});
+  bench.convert(second, Mode::concurrent_write);
   CHECK(bench.answer(second) == ReplyCode::queued);
-  bench.convert(third, Mode::exclusive, {.no_order = true});
+  bench.convert(third, Mode::exclusive, {.during_recovery = true});
   CHECK(bench.answer(third) == ReplyCode::deadlock);
 }
 
@@ -331,9 +315,7 @@ TEST_CASE("random operations keep the queue's rules") {
       }
       const Mode mode = kAllModes[random.below(kModes)];
       LockFlags flags;
-      flags.no_order = random.chance(1, 8);
-      flags.demote_on_deadlock = random.chance(1, 4);
-      flags.queue_convert = random.chance(1, 2);
+      flags.during_recovery = random.chance(1, 8);
       if (present.size() < 3 || (present.size() < 12 && random.chance(1, 3))) {
         bench.request(mode, flags);
       } else {

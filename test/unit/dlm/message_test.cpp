@@ -21,8 +21,8 @@ std::vector<Message> one_of_each() {
   value.sequence = 12;
   value.valid = false;
   const HeldRange held{{kFrom, RangeOwnerKind::flock, 99}, 1234, RangeMode::write, {5, 700}};
-  return {Request{kFrom, LockId(8), Mode::exclusive, LockFlags::from_bits(0x1A5), 3, name},
-          Convert{LockId(8), Mode::protected_read, LockFlags::from_bits(0x5A), true, value},
+  return {Request{kFrom, LockId(8), Mode::exclusive, LockFlags::from_bits(0x181), 3, name},
+          Convert{LockId(8), Mode::protected_read, LockFlags::from_bits(0x42), true, value},
           Unlock{LockId(9), true, value},
           Cancel{LockId(10)},
           Reply{LockId(11), ReplyCode::no_room, Mode::concurrent_write, true, value},
