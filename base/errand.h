@@ -43,7 +43,7 @@ class Errand {
   static bool is_called_off() {
     return detail::errand != nullptr && detail::errand->called_off_ && !detail::errand->changes_;
   }
-  /// Whether nobody waits for the running coroutine's work any more, for those that can stop halfway through a change.
+  /// Whether no process waits for the running coroutine any more, for work that can stop halfway through a change.
   static bool is_abandoned() { return detail::errand != nullptr && detail::errand->called_off_; }
   /// The running coroutine begins to change something.
   static void begin_to_change() {

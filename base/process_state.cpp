@@ -69,7 +69,7 @@ bool tells_of_killing(const std::string& status) {
 }
 
 bool is_ending(const std::string& process) {
-  return has_exiting_flag(process_stat(process));
+  return tells_of_ending(contents_of("/proc/" + process + "/stat"));
 }
 
 bool tells_of_ending(const std::string& stat) {

@@ -8,7 +8,6 @@
 #include <sys/sysmacros.h>
 
 #include "base/first_line.h"
-#include "base/mount_table.h"
 #include "base/parse_number.h"
 #include "disk/device_identity.h"
 
@@ -115,23 +114,6 @@ Result<std::vector<DiskBeneath>> disks_beneath(dev_t device, const files::path& 
 bool is_part_of_disks(dev_t device, const files::path& sys) {
   const files::path folder = folder_of(device, sys);
   return has(folder, "partition") || (has(folder, "dm") && !is_multipath(folder));
-}
-
-std::vector<std::string> mounts_beside(dev_t device) {
-  std::vector<std::string> mounts;
-  const auto own = disks_beneath(device);
-  if (!own) return mounts;
-  for (const MountEntry& mount : read_mount_table()) {
-    struct stat status{};
-    const bool other = mount.is_corral() && stat(mount.source.c_str(), &status) == 0 && S_ISBLK(status.st_mode) &&
-                       status.st_rdev != device;
-    const auto disks = other ? disks_beneath(status.st_rdev) : Result<std::vector<DiskBeneath>>();
-    const bool beside = disks && std::ranges::any_of(*disks, [&](const DiskBeneath& disk) {
-                          return std::ranges::find(*own, disk) != own->end();
-                        });
-    if (beside) mounts.push_back(fmt::format("{} (from {})", mount.directory, mount.source));
-  }
-  return mounts;
 }
 
 }  // namespace corral

@@ -36,8 +36,4 @@ Result<std::vector<DiskBeneath>> disks_beneath(dev_t device, const std::filesyst
 /// Whether the device is a partition or a map, so that others may lie on its disks beside it.
 bool is_part_of_disks(dev_t device, const std::filesystem::path& sys = "/sys");
 
-/// Where on this host other Corral volumes are mounted that lie on one of the device's disks, in words: "/mnt (from
-/// /dev/sda1)".
-std::vector<std::string> mounts_beside(dev_t device);
-
 }  // namespace corral

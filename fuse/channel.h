@@ -152,7 +152,7 @@ class Channel {
     void invalidate_data(std::uint64_t node, std::uint64_t offset, std::uint64_t length) const;
     /// Drops one name, and what is mounted there. Waits for the directory's lock.
     void invalidate_name(std::uint64_t directory, const std::string& name) const;
-    /// Lets go of the node if nobody uses it. Linux 6.18.
+    /// Lets go of the node if no process uses it. Linux 6.18.
     void prune(std::uint64_t node) const;
     /// An answer of success that no judge sees (early_answer.h). False if the kernel has not taken it.
     bool answer(std::uint64_t unique, std::span<const std::byte> bytes) const;

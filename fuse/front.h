@@ -97,7 +97,7 @@ class Front {
   /// Of a file that others are about to change without the filesystem: the kernel writes what it has in its pages of
   /// it, and drops them.
   Task<void> drop_pages(BlockNo inode) { return context_.caches.pages().drop_data_for_good(inode); }
-  /// Ends the service although the mount still exists (files are open that nobody will close): takes no more requests.
+  /// Ends the service although the mount still exists (files are open that stay so): takes no more requests.
   void disconnect();
   /// After ended(): lets go of the kernel; umount(2) returns now.
   void finish();

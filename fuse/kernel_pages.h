@@ -67,7 +67,7 @@ class KernelPages {
   bool is_dropping(BlockNo inode) const { return dropping_.contains(inode); }
   bool is_dropping_any() const { return !dropping_.empty(); }
   Task<void> data_dropped(BlockNo inode);
-  /// Has the kernel let go of the inode if nobody uses it.
+  /// Has the kernel let go of the inode if no process uses it.
   void prune(BlockNo inode);
 
   // While the file's glock comes down.

@@ -8,7 +8,7 @@
 /// kernel has marked the thread to be killed (fatal_signal_pending()), and then the request's errand is called off.
 ///
 /// That ends those for which nothing was done yet. What goes on all the same (there is no undo) holds all that it
-/// changes locked until it is done, so nobody can tell whether the process still waits: it is let go. So are processes
+/// changes locked until it is done, so it does not matter whether the process waits: it is let go. So are processes
 /// that wait at their end, as they close their files, for locks to be given back: of those the kernel says nothing
 /// (exit_signals() in kernel/signal.c: no signal reaches them any more).
 #pragma once
@@ -28,7 +28,7 @@ namespace corral {
 /// is well-formed.
 bool can_be_called_off(const Message& request);
 /// Whether its process may go on before the request is done. Not one that asks for a lock, for what a dead process has
-/// locked nobody would unlock.
+/// locked would stay locked.
 bool can_be_left_alone(const Message& request);
 
 class RunningRequests {

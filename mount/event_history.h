@@ -1,4 +1,4 @@
-/// What has happened to a mount and its cluster, for those who ask later: the events that hooks are told of
+/// What has happened to a mount and its cluster, for programs that ask later: the events that hooks are told of
 /// (mount/event_hooks.h), and the nodes that came and went. The last kMost of them, over all lives of the mount.
 #pragma once
 

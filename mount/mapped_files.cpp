@@ -95,7 +95,7 @@ Result<> MappedFiles::check(const std::string& disk) {
   return {};
 }
 
-/// The least piece of the disk will do, which nobody can take for a volume, nor write.
+/// The least piece of the disk will do, which no program can take for a volume, nor write.
 Task<Result<>> MappedFiles::claim(std::string disk, std::string volume) {
   CO_TRY(const dev_t found, find_whole_disk(disk));
   const std::string number = fmt::format("{}:{}", major(found), minor(found));

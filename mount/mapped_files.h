@@ -18,7 +18,7 @@
 /// A guest takes a write that the fence has cut off for an error of its disk. So all devices hold requests back from
 /// when a fence may come (set_doubt()): what was on its way has then been answered. When the node is lost requests get
 /// errors, or wait for the next life, as the mapping says. That life claims the file anew; what waited goes on if
-/// nobody else has used it (FileMaps::go_on), and gets errors otherwise.
+/// no other node has used it (FileMaps::go_on), and gets errors otherwise.
 ///
 /// While there are devices the mount is in use, as by an open file. Before any other program can have the disk a device
 /// without use (claim()) holds it for the device-mapper, which shares what it has with none but itself.
@@ -74,7 +74,7 @@ class MappedFiles {
   Task<void> detach();
   /// No life will come: what waits for one gets errors.
   Task<void> give_up();
-  /// The mount ends in order: devices that nobody has open are unmapped, the others fail. Then as detach().
+  /// The mount ends in order: devices that no process has open are unmapped, the others fail. Then as detach().
   Task<void> close();
   /// Gives the disk back. When nothing of the mount uses it any more.
   Task<void> release_claim();

@@ -178,7 +178,7 @@ Task<Result<json>> MountCommands::freeze(const json& request, std::stop_token st
     if (at_most) answer["seconds"] = at_most->count();
     co_return answer;
   }
-  // Nobody would know that it is frozen: the client has gone, or the mount ends.
+  // No operator would know that it is frozen: the client has gone, or the mount ends.
   CO_TRY_VOID(co_await filesystem_.freezer().thaw());
   co_return fail(ECANCELED, "{}: freezing was stopped", directory_);
 }

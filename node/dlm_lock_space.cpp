@@ -127,7 +127,7 @@ struct DlmLockSpace::Family final : dlm::LockListener {
   std::size_t guesses = 0;                           ///< of them, for which no other node is to give up anything
   dlm::Mode others_want = dlm::Mode::null;
   bool tended = false;      ///< the lock is changing
-  bool lying_down = false;  ///< not yet: its glocks come down to shared, if nobody here wants more
+  bool lying_down = false;  ///< not yet: its glocks come down to shared, if no request here wants more
   Result<> outcome;         ///< once it is an error, the lock can neither be had nor be shared
   Signal changed;
 };

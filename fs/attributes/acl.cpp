@@ -75,10 +75,6 @@ std::uint16_t permissions_of(std::uint32_t mode, unsigned shift) {
 }
 }  // namespace
 
-bool Acl::has_no_entries(std::span<const std::byte> xattr) {
-  return xattr.size() == sizeof(posix_acl_xattr_header);
-}
-
 Result<Acl> Acl::parse(std::span<const std::byte> xattr) {
   posix_acl_xattr_header header;
   if (xattr.size() < sizeof(header)) return fail(EINVAL);

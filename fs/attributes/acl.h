@@ -25,8 +25,6 @@ class Acl {
   /// EINVAL unless it is a well-formed ACL: the classes of entries in order, the required ones once each, a mask where
   /// users or groups are named. EOPNOTSUPP for another version. Like the kernel it takes named entries in any order.
   static Result<Acl> parse(std::span<const std::byte> xattr);
-  /// True of an attribute without entries: setting it means removing the ACL.
-  static bool has_no_entries(std::span<const std::byte> xattr);
   /// Most entries that GFS2 stores in an inode of that block size (E2BIG beyond).
   static std::size_t max_entries(std::uint32_t block_size) { return std::size_t{300} * block_size / 4096; }
   std::vector<std::byte> serialize() const;

@@ -22,7 +22,7 @@ constexpr std::uint64_t kZeroBytes = 1u << 20;
 constexpr std::uint64_t kLeastStepBytes = 8u << 20;
 constexpr std::uint64_t kMostStepBytes = WriteOut::kZeroedBytes;
 constexpr Duration kShortStep = std::chrono::milliseconds(50);
-/// Others who want the inode wait at most so long, and one step.
+/// Requests that want the inode wait at most so long, and one step.
 constexpr Duration kTurn = std::chrono::milliseconds(200);
 
 /// Bytes [begin, end).
@@ -164,7 +164,7 @@ Task<Result<std::uint64_t>> preallocate(FileParts& parts, const LockedInode& ino
   co_return std::min(range.end, parts.bytes_of(next));
 }
 
-/// Nobody would see there what an unfinished call has made.
+/// No process would see there what an unfinished call has made.
 Task<Result<>> free_behind_end(FileParts& parts, const LockedInode& inode, ByteRange made) {
   const std::uint64_t end = parts.volume.geometry.blocks_for(inode.size_bytes());
   if (parts.volume.withdrawn || made.begin == made.end) co_return Result<>{};

@@ -9,6 +9,7 @@
 #include "fs/names/symlink_target.h"
 #include "fs/operations/link_count.h"
 #include "fs/operations/name_operations.h"
+#include "fs/space/locked_groups.h"
 #include "ondisk/dinode_times.h"
 
 namespace corral {
@@ -236,17 +237,8 @@ Task<Result<Entry>> NameOperations::link(BlockNo target, BlockNo directory, std:
   request.owner = ownership_of(parent.dinode());
   std::vector<BlockNo> relinked;
   if (was_unnamed) relinked.push_back(inode.address());
-  std::optional<Allotment> allotment;
-  std::optional<Release> release;
-  if (insertion.new_blocks() != 0 && was_unnamed) {
-    CO_TRY(auto both, co_await fs_.allocator().allot_and_release(request, relinked));
-    allotment.emplace(std::move(both.first));
-    release.emplace(std::move(both.second));
-  } else if (insertion.new_blocks() != 0) {
-    CO_TRY(allotment, co_await fs_.allocator().allot(request));
-  } else if (was_unnamed) {
-    CO_TRY(release, co_await fs_.allocator().prepare_release(relinked));
-  }
+  CO_TRY(LockedGroups groups, co_await lock_resource_groups(fs_.allocator(), request, std::move(relinked)));
+  auto& [allotment, release] = groups;
 
   TransactionSize size;
   size.blocks =

@@ -6,6 +6,7 @@
 
 #include "fs/filesystem.h"
 #include "fs/operations/link_count.h"
+#include "fs/space/locked_groups.h"
 #include "ondisk/dinode_times.h"
 
 namespace corral {
@@ -153,15 +154,9 @@ Task<Result<>> Rename::prepare() {
     CO_TRY(whiteout_, co_await inodes_.lock(whiteout_inode_, GlockMode::exclusive));
     relinked.push_back(whiteout_.address());
   }
-  if (request.blocks != 0 && !relinked.empty()) {
-    CO_TRY(auto both, co_await fs_.allocator().allot_and_release(request, relinked));
-    allotment_.emplace(std::move(both.first));
-    release_.emplace(std::move(both.second));
-  } else if (request.blocks != 0) {
-    CO_TRY(allotment_, co_await fs_.allocator().allot(request));
-  } else if (!relinked.empty()) {
-    CO_TRY(release_, co_await fs_.allocator().prepare_release(relinked));
-  }
+  CO_TRY(LockedGroups groups, co_await lock_resource_groups(fs_.allocator(), request, std::move(relinked)));
+  allotment_ = std::move(groups.allotment);
+  release_ = std::move(groups.release);
   co_return Result<>{};
 }
 

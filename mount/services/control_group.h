@@ -1,5 +1,5 @@
 /// A control group (cgroup v2) for the processes of one service: the kernel ends all of them at once, and tells whether
-/// any is left even when nobody who started them lives. Hosts need not have it.
+/// any is left even when the process that started them has ended. Hosts need not have it.
 #pragma once
 
 #include <string>

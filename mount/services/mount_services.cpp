@@ -72,7 +72,7 @@ Task<Result<nlohmann::json>> MountServices::answer(nlohmann::json request) {
   co_return keeper_->report();
 }
 
-/// Nobody may be left to say that it was refused.
+/// No process may be left to say that it was refused.
 Task<void> MountServices::begin_unless_unmounted(std::uint64_t unmounting) {
   static_cast<void>(co_await mount_ends_.wait_until(parts_.loop.executor().now() + kLongestUnmounting));
   if (unmounting == unmountings_) begin();

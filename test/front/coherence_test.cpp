@@ -473,7 +473,7 @@ int logs_cut_short(const Mounts& mounts) {
 
 }  // namespace
 
-TEST_CASE("who reads a log while his own node appends to it misses nothing of other nodes", "[front]") {
+TEST_CASE("a process that reads a log while its own node appends to it misses nothing of other nodes", "[front]") {
   NEED_MOUNTS();
   const std::uint64_t seed = fresh_seed();
   INFO("CORRAL_SEED=" << seed);

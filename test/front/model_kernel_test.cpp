@@ -95,7 +95,7 @@ class ModelledNodes {
       co_await mount(*nodes_[number], number);
     Completion<std::string> done(loop_.executor());
     Event over(loop_.executor());
-    std::string complaint = "somebody waits for ever";
+    std::string complaint = "a process waits for ever";
     Scope stories(loop_.executor());
     stories.spawn(tell(story, complaint, over));
     if (!co_await over.wait_until(loop_.executor().now() + 60s)) {
@@ -267,7 +267,7 @@ void try_seeds(std::uint64_t more_nodes, Story story, std::uint64_t usual = 6) {
     expect_sound(2 + seed % more_nodes, seed, kKernelRules[seed % std::size(kKernelRules)], story);
 }
 
-/// One seed, with every kind of kernel. `answers_nobody`: see KernelRules.
+/// One seed, with every kind of kernel. `answers_no process`: see KernelRules.
 void try_kernels(std::size_t nodes, Story story, bool answers_nobody = false) {
   const std::uint64_t seed = fresh_seed();
   for (KernelRules rules : kKernelRules) {

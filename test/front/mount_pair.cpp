@@ -200,7 +200,7 @@ Task<std::string> MountPair::users_finished(Stage& users) {
   while (running != 0 && loop_.executor().now() < deadline)
     static_cast<void>(co_await ended.wait_until(deadline));
   watches.clear();
-  if (running != 0) co_return "somebody waits for ever:\n" + who_waits();
+  if (running != 0) co_return "a process waits for ever:\n" + who_waits();
   std::string complaints;
   for (auto& user : users)
     complaints += user->complaint();

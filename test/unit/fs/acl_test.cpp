@@ -103,8 +103,6 @@ TEST_CASE("attributes of a wrong size are refused") {
   bytes.pop_back();
   CHECK(Acl::parse(bytes).error().code() == EINVAL);
   CHECK(Acl::parse({}).error().code() == EINVAL);
-  CHECK(Acl::has_no_entries(encode({})));
-  CHECK(!Acl::has_no_entries(encode(kMinimal)));
 }
 
 TEST_CASE("the mode an ACL stands for") {
