@@ -19,7 +19,6 @@ struct Outcome {
   int error = 0;
   /// What is granted now; empty: the lock is gone.
   std::optional<Mode> granted;
-  /// The conversion lost its former mode on the way: what was cached under it may be out of date.
   /// The owner's copy: up to date if the operation raised the mode, or if the mode is PR or higher.
   LockValue value;
 };
