@@ -4,6 +4,7 @@
 #include <memory>
 #include <utility>
 
+#include "base/processor_pin.h"
 #include "base/sync.h"
 
 namespace corral {
@@ -40,6 +41,7 @@ void HelperThreads::start(std::function<void()> call) {
     wake_.notify_one();
     return;
   }
+  unpin_thread();
   // Signals are for the loop's thread.
   sigset_t all, before;
   sigfillset(&all);

@@ -6,6 +6,8 @@
 #include <spawn.h>
 #include <unistd.h>
 
+#include "base/processor_pin.h"
+
 namespace corral {
 
 namespace {
@@ -42,6 +44,7 @@ Result<pid_t> start_process(const std::string& path, const ProcessStart& how) {
   arguments.insert(arguments.begin(), const_cast<char*>(path.c_str()));
   std::vector<char*> environment;
   if (how.environment) environment = pointers_to(*how.environment);
+  unpin_thread();
   pid_t child = 0;
   const int error = posix_spawn(&child, path.c_str(), &actions, &attributes, arguments.data(),
                                 how.environment ? environment.data() : environ);

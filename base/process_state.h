@@ -21,7 +21,9 @@ namespace process_field {
 constexpr std::size_t kState = 0;
 constexpr std::size_t kParent = 1;
 constexpr std::size_t kFlags = 6;
-constexpr std::size_t kStarted = 19;  ///< tells a process from a later one with its number
+constexpr std::size_t kStarted = 19;    ///< tells a process from a later one with its number
+constexpr std::size_t kProcessor = 36;  ///< on which it ran last
+constexpr std::size_t kRealTimePriority = 37;
 }  // namespace process_field
 
 /// 0 where there is no such thread.

@@ -161,6 +161,7 @@ Task<void> FileRequests::lock_granted(BlockNo inode) {
 Task<void> FileRequests::read(Request request) {
   const auto& in = request.fixed<fuse_read_in>();
   const bool direct = (in.flags & O_DIRECT) != 0 && (in.read_flags & FUSE_READ_LOCKOWNER) != 0;
+  if (direct && context_.settings.follows_client) follower_.note(request.header().pid);
   return direct ? read_directly(std::move(request)) : read_by_copy(std::move(request));
 }
 
@@ -316,6 +317,7 @@ Task<void> FileRequests::write(Request request) {
   auto in = request.fixed<fuse_write_in>();
   std::span<const std::byte> data = request.message().payload();
   if (data.size() != in.size) co_return context_.refuse(request, Error(EIO));
+  if (goes_past_pages(in) && context_.settings.follows_client) follower_.note(request.header().pid);
   FileOperations::WriteHow how = how_to_write(request);
   // A second attempt goes where the first one went.
   const bool may_append_unsaid = context_.caches.shared() && !how.from_pages && !request.message().is_repeated();

@@ -5,13 +5,14 @@
 #include <map>
 #include <optional>
 
+#include "fuse/client_follower.h"
 #include "fuse/request_context.h"
 
 namespace corral {
 
 class FileRequests {
  public:
-  explicit FileRequests(RequestContext& context) : context_(context) {}
+  explicit FileRequests(RequestContext& context) : context_(context), follower_(context.loop.executor()) {}
 
   Task<void> open(Request request);
   Task<void> release(Request request);
@@ -53,6 +54,7 @@ class FileRequests {
   void note_failed_write(const Request& request);
 
   RequestContext& context_;
+  ClientFollower follower_;
   /// An O_DIRECT write that failed, by handle: the kernel may cut the file off at the end that it knew before.
   struct FailedWrite {
     std::uint32_t thread;

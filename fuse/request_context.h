@@ -39,7 +39,8 @@ struct FrontSettings {
   /// The host has a default for how long requests may wait (sysctl fs.fuse.default_request_timeout), after which the
   /// kernel ends the whole mount. A process may wait longer for a lock, so the kernel is asked for as long as it can.
   bool outlasts_request_timeout = false;
-  bool files_survive = false;  ///< onloss=wait, see surviving_files.h
+  bool follows_client = false;  ///< see client_follower.h
+  bool files_survive = false;   ///< onloss=wait, see surviving_files.h
   /// Requests that the kernel may have under way without a process that waits (read-ahead, asynchronous O_DIRECT). Each
   /// may hold a large buffer.
   std::uint16_t background_requests = 64;

@@ -199,7 +199,7 @@ bool MountArguments::set_kernel_flag(std::string_view name) {
 }
 
 bool MountArguments::set_switch(std::string_view name) {
-  static const std::array<std::pair<std::string_view, void (*)(MountArguments&)>, 22> kSwitches{{
+  static const std::array<std::pair<std::string_view, void (*)(MountArguments&)>, 24> kSwitches{{
       {"remount", [](MountArguments& a) { a.remount = true; }},
       {"acl", [](MountArguments& a) { a.filesystem.acl = true; }},
       {"noacl", [](MountArguments& a) { a.filesystem.acl = false; }},
@@ -219,6 +219,8 @@ bool MountArguments::set_switch(std::string_view name) {
       {"noservices", [](MountArguments& a) { a.services = false; }},
       {"map", [](MountArguments& a) { a.node.maps_files = true; }},
       {"nomap", [](MountArguments& a) { a.node.maps_files = false; }},
+      {"follow", [](MountArguments& a) { a.follows_client = true; }},
+      {"nofollow", [](MountArguments& a) { a.follows_client = false; }},
       {"rejoin", [](MountArguments& a) { a.rejoin = true; }},
       {"norejoin", [](MountArguments& a) { a.rejoin = false; }},
       {"nowriteback_cache", [](MountArguments& a) { a.writeback_cache = false; }},
@@ -301,7 +303,7 @@ Result<> MountArguments::set_value(std::string_view name, std::string_view value
 Result<> MountArguments::check_remount(std::string_view options) const {
   const auto settings = [](const MountArguments& a) {
     return std::tie(a.filesystem, a.node, a.security_options, a.writeback_cache, a.local_locks, a.metrics,
-                    a.event_hooks, a.rejoin, a.services, a.spin, a.threads, a.files_survive);
+                    a.event_hooks, a.rejoin, a.services, a.spin, a.threads, a.files_survive, a.follows_client);
   };
   for (const std::string_view option : split_options(options)) {
     MountArguments changed = *this;

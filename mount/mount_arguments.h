@@ -33,6 +33,7 @@ struct MountArguments {
   bool rejoin = true;                             ///< a node that the cluster has lost comes back by itself
   bool end_lock_holders = false;                  ///< processes whose locks were lost are killed, not waited for
   bool files_survive = false;                     ///< requests for guests' disks wait for the next life
+  bool follows_client = true;                     ///< see ClientFollower
   bool services = false;                          ///< this node runs services that are written down on the volume
   Duration spin = std::chrono::microseconds(50);  ///< see EventLoop
   std::optional<unsigned> threads;  ///< that carry direct reads and writes; none: as many as suit the host

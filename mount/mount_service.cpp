@@ -55,6 +55,7 @@ FrontSettings front_settings(const MountArguments& arguments, bool clustered) {
   settings.selinux = access("/sys/fs/selinux", F_OK) == 0;
   settings.outlasts_request_timeout = is_set("/proc/sys/fs/fuse/default_request_timeout");
   settings.synchronous_names = (arguments.kernel_flags & (MS_SYNCHRONOUS | MS_DIRSYNC)) != 0;
+  settings.follows_client = arguments.follows_client;
   settings.files_survive = arguments.files_survive && clustered;
   // Their buffers take a quarter of cache= at the most.
   settings.background_requests = static_cast<std::uint16_t>(std::clamp<std::uint64_t>(

@@ -1,0 +1,33 @@
+#include "base/processor_pin.h"
+
+#include <optional>
+
+#include <sched.h>
+
+namespace corral {
+
+namespace {
+thread_local std::optional<cpu_set_t> allowed_before;
+}
+
+bool pin_thread(unsigned processor) {
+  cpu_set_t allowed{};
+  if (allowed_before)
+    allowed = *allowed_before;
+  else if (sched_getaffinity(0, sizeof(allowed), &allowed) != 0)
+    return false;
+  if (!CPU_ISSET(processor, &allowed)) return false;
+  cpu_set_t one{};
+  CPU_SET(processor, &one);
+  if (sched_setaffinity(0, sizeof(one), &one) != 0) return false;
+  allowed_before = allowed;
+  return true;
+}
+
+void unpin_thread() {
+  // It fails only where all those processors were taken away, and then the kernel has chosen others.
+  if (allowed_before) sched_setaffinity(0, sizeof(cpu_set_t), &*allowed_before);
+  allowed_before.reset();
+}
+
+}  // namespace corral
