@@ -39,7 +39,7 @@ Task<void> AttributeRequests::get_attributes(Request request) {
   Result<Attributes> attributes;
   if (!has_lock && context_.caches.ends().may_mistake_end(inode)) {
     // With the glock at hand it takes no long time.
-    attributes = co_await context_.operations().attributes.get(inode);
+    attributes = co_await context_.attributes_as_for_reading(inode);
     if (attributes) co_await context_.settle_size(inode, KernelEnds::Waiting::attributes);
   }
   // The thread that drops pages may wait for a READ that waits until the kernel knows the end.
@@ -63,12 +63,9 @@ Task<void> AttributeRequests::get_attributes(Request request) {
 /// meanwhile. So it waits for other nodes for a moment only.
 Task<void> AttributeRequests::tell_size(Request request) {
   const BlockNo inode = context_.inode_of(request);
-  const bool for_reader = context_.caches.ends().asked_for_size(inode);
+  context_.caches.ends().asked_for_size(inode);
   work_.spawn(call_off_later(request.header().unique));
-  // Under the same mode of the glock as READs: the kernel waits for their pages before it lets writers go on.
-  std::byte first{};
-  if (for_reader) static_cast<void>(co_await context_.operations().files.read(inode, 0, {&first, 1}));
-  const Result<Attributes> attributes = co_await context_.operations().attributes.get(inode);
+  const Result<Attributes> attributes = co_await context_.attributes_as_for_reading(inode);
   if (!attributes) co_return context_.refuse(request, attributes.error());
   context_.caches.ends().tell_size(inode);
   request.succeed_with(encode_attribute_answer(*attributes, context_.block_size, Validity{}));

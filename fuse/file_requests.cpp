@@ -12,6 +12,8 @@ namespace corral {
 namespace {
 /// What one COPY_FILE_RANGE request copies at the most; the caller comes back for the rest.
 constexpr std::size_t kMaxCopyBytes = 64 << 20;
+/// How often other nodes may take a file away while the kernel learns its end for one READ.
+constexpr int kMostSettlings = 100;
 /// What is longer may fill a whole page.
 constexpr std::uint32_t kPageBytes = 4096;
 
@@ -153,7 +155,7 @@ Task<void> FileRequests::lock_granted(BlockNo inode) {
     co_await context_.operations().files.note_lock(inode);
   bool can_settle = true;
   while (can_settle && context_.caches.ends().may_be_endless(inode)) {
-    can_settle = (co_await context_.operations().attributes.get(inode)).has_value() &&
+    can_settle = (co_await context_.attributes_as_for_reading(inode)).has_value() &&
                  co_await context_.settle_size(inode, KernelEnds::Waiting::lock);
   }
 }
@@ -204,15 +206,13 @@ Task<void> FileRequests::read_by_copy(Request request) {
   const bool leaves_a_time = (in.flags & O_NOATIME) == 0;
   if (leaves_a_time && context_.locks.held().any_on(inode)) co_await context_.operations().attributes.accessed(inode);
   bool can_settle = fills_pages;
-  // Where processes here write to the file, one of them may wait for these pages.
-  const int most = context_.caches.pages().may_have_changed_data(inode) ? 3 : 100;
   for (int settled = 0;;) {
     const Result<std::size_t> length =
         co_await context_.operations().files.read(inode, in.offset, buffer.span().first(size));
     if (!length) co_return context_.refuse(request, length.error());
     // What is read beyond the end becomes zeros if the kernel does not know where that is when the answer comes. Others
     // may have had the file while it learned it.
-    if (can_settle && *length < size && context_.caches.ends().may_be_endless(inode) && settled < most) {
+    if (can_settle && *length < size && context_.caches.ends().may_be_endless(inode) && settled < kMostSettlings) {
       ++settled;
       can_settle = co_await context_.settle_size(inode, KernelEnds::Waiting::page);
       continue;

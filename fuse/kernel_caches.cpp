@@ -188,10 +188,8 @@ Task<void> KernelCaches::forget(Glock& glock, GlockMode to) {
   co_await let_readers_finish(glock, inode);
   // No other node writes under a shared glock, and no process here does: all that the kernel knows stays true.
   if (to == GlockMode::shared && inode->writers == 0) co_return;
-  if (to != GlockMode::shared && inode->opens != 0) {
-    co_await ends_.let_size_be_taken_in(inode->address());
-    co_await ends_.let_size_be_cleared(glock, inode->address(), pages_);
-  }
+  if (to != GlockMode::shared && inode->opens != 0) co_await ends_.let_size_be_taken_in(inode->address());
+  if (inode->opens != 0) co_await ends_.let_size_be_cleared(glock, inode->address(), pages_);
   Event done(side_.loop.executor());
   Scope watch(side_.loop.executor());
   watch.spawn(serve_if_stuck(glock, done));
@@ -208,14 +206,15 @@ Task<void> KernelCaches::forget(Glock& glock, GlockMode to) {
   const bool may_be_valid = inode->told.data || (exclusive && pages_.is_dropping(inode->address()));
   if (may_be_valid && !none_valid && !side_.channel.closed()) co_await pages_.forget_data_or_leave_it(inode);
   if (exclusive && inode->writers != 0) co_await pages_.let_copies_arrive(glock, inode->address());
+  done.set();
+  co_await watch.join();
+  glock.serve_while_invalidating(false);
   if (!may_still_read) co_await ends_.let_readers_run(inode);
   // Behind the end a valid page would show zeros. If one has come meanwhile, this is called again.
   const bool any_valid = inode->told.data && !none_valid;
   if (!may_still_read && !any_valid && inode->told.size) co_await ends_.forget_size(inode);
   // What the kernel has asked for until now it may ignore.
   wanted_.note(inode->address(), side_.loop.executor().now());
-  done.set();
-  co_await watch.join();
 }
 
 }  // namespace corral

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <atomic>
 
+#include <poll.h>
 #include <unistd.h>
 
 #include "base/process_state.h"
@@ -29,6 +30,13 @@ constexpr Duration kLongestReading = std::chrono::minutes(10);
 constexpr Duration kBetweenLooks = std::chrono::microseconds(50);
 /// Of a reader's processor time, from having its pages to having looked at the size.
 constexpr Duration kLongestLookAtSize = std::chrono::microseconds(500);
+
+/// Of a thread that sleeps in the kernel: its request may not have been read yet, or its answer waits for the lease.
+bool may_wait_for_this_process(const Channel& channel) {
+  if (channel.closed()) return false;
+  pollfd requests{.fd = channel.descriptor(), .events = POLLIN, .revents = 0};
+  return channel.holds_any() || (poll(&requests, 1, 0) > 0 && requests.revents == POLLIN);
+}
 
 /// A log: see the header.
 bool is_only_appended_to(const Inode& inode) {
@@ -133,7 +141,7 @@ void KernelEnds::told_end(BlockNo inode, std::uint32_t thread) {
 /// On a busy host it may stand there for long, ready to run. It would then copy the zeros behind the old end.
 Task<void> KernelEnds::let_readers_run(InodeRef inode) {
   const auto reader = last_readers_.extract(inode->address());
-  if (!reader || view_ == nullptr || inode->writers != 0) co_return;
+  if (!reader || view_ == nullptr) co_return;
   const Time latest = side_.loop.executor().now() + kLongestForReader;
   const std::optional<Duration> before = view_->run_time_if_ready(reader.mapped());
   for (std::optional<Duration> run = before;
@@ -183,12 +191,13 @@ struct KernelEnds::Settling {
   }
   /// The kernel waits for a process that has the file's lock, or for a page. Else the thread that asks is ready to run,
   /// and is only not given the processor; or its question waits here for another node.
-  bool is_held_up() const {
+  bool is_held_up(const Channel& channel) const {
     if (asked && !taking_in) return false;
     const int asking = thread;
     const std::vector<std::string> stat =
         asking != 0 ? process_stat(std::to_string(asking)) : std::vector<std::string>();
-    return !stat.empty() && stat[process_field::kState] != "R";
+    if (stat.empty() || stat[process_field::kState] == "R") return false;
+    return stat[process_field::kState] == "D" || !may_wait_for_this_process(channel);
   }
 };
 
@@ -201,11 +210,9 @@ void KernelEnds::note_append(BlockNo inode) {
   if (InodeRef known = side_.find(inode)) ++known->told.endless;
 }
 
-bool KernelEnds::asked_for_size(BlockNo inode) {
+void KernelEnds::asked_for_size(BlockNo inode) {
   const auto found = settling_.find(inode);
-  if (found == settling_.end()) return false;
-  found->second->asked = true;
-  return found->second->readers != 0;
+  if (found != settling_.end()) found->second->asked = true;
 }
 
 void KernelEnds::tell_size(BlockNo inode) {
@@ -263,10 +270,10 @@ Task<bool> KernelEnds::settle_size(BlockNo inode, std::uint32_t generation, Wait
     const Time now = side_.loop.executor().now();
     Time latest = begun + longest_wait(waiting, *known, *settling);
     if (now >= latest) {
-      // Without the lease the answer to the thread is held here.
-      held_up = !side_.channel.holds_any() && settling->is_held_up() ? held_up + 1 : 0;
+      held_up = settling->is_held_up(side_.channel) ? held_up + 1 : 0;
       const bool others_may_wait = waiting == Waiting::attributes || known->writers != 0;
-      if (held_up == 2 || (others_may_wait && now >= begun + kLongestForReader)) co_return false;
+      const Duration patience = waiting == Waiting::page ? KernelSide::kLongestTakingIn : kLongestForReader;
+      if (held_up == 2 || (others_may_wait && now >= begun + patience)) co_return false;
       if (side_.filesystem->glocks().refusing()) co_return false;
       latest = now + kBetweenThreadLooks;
     }

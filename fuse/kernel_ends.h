@@ -71,9 +71,8 @@ class KernelEnds {
   /// was told.
   Task<bool> settle_size(BlockNo inode, std::uint32_t generation, Waiting waiting);
   bool is_settling_any() const { return !settling_.empty(); }
-  /// When the kernel asks because of KernelView::File::refresh(), and before it is answered. True if a READ waits for
-  /// it.
-  bool asked_for_size(BlockNo inode);
+  /// When the kernel asks because of KernelView::File::refresh(), and before it is answered.
+  void asked_for_size(BlockNo inode);
   void tell_size(BlockNo inode);
   /// Returns when nothing here keeps the mount in use for the file.
   Task<void> let_go(BlockNo inode);

@@ -79,6 +79,13 @@ Task<Result<>> RequestContext::stable_names(BlockNo directory) {
   co_return co_await operations().files.fsync(directory, false);
 }
 
+Task<Result<Attributes>> RequestContext::attributes_as_for_reading(BlockNo inode) {
+  CO_TRY(const InodeRef known, co_await operations().inodes.find(inode));
+  CO_TRY(const LockedInode locked,
+         co_await filesystem->inodes().lock(known, known->writers != 0 ? GlockMode::deferred : GlockMode::shared));
+  co_return attributes_of(locked.dinode(), filesystem->volume().geometry);
+}
+
 Task<bool> RequestContext::settle_size(BlockNo inode, KernelEnds::Waiting waiting) {
   InodeRef known = filesystem->inodes().find(inode);
   const std::uint64_t generation = known != nullptr ? references.generation_of(inode, known->formal_number()) : 0;

@@ -82,6 +82,9 @@ struct RequestContext {
   Task<void> answer_changed(Request request, Result<> changed);
   /// For mount options sync and dirsync: the change that the request made is on the disk.
   Task<Result<>> stable_names(BlockNo directory);
+  /// A file's attributes under the mode of its glock that READs need. A kernel that is told the end waits for the pages
+  /// of READs. If those had to wait for other nodes it would have an old end afterwards, and could not be asked again.
+  Task<Result<Attributes>> attributes_as_for_reading(BlockNo inode);
   /// KernelCaches::settle_size().
   Task<bool> settle_size(BlockNo inode, KernelEnds::Waiting waiting);
 

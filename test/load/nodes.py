@@ -7,6 +7,7 @@ CORRAL_TOOLS is the folder of our programs. Needs root, and the Debian packages 
 """
 
 import contextlib
+import fcntl
 import os
 import random
 import signal
@@ -286,6 +287,28 @@ class OneFile(Load):
                     *(node.path(folder) for node in self.nodes), timeout=900)
                 run("rm", "-r", self.nodes[0].path(folder))
             self.exercise_by_turns(number)
+
+    def test_end_under_a_lock(self):
+        """The holder of a lock finds no zeros behind the end, while other nodes open the file and look at it."""
+        write(self.nodes[0].path("counter"), b"0" * 70)
+
+        def count(node):
+            with open(node.path("counter"), "r+b", buffering=0) as file:
+                for _ in self.until_time_is_up():
+                    fcntl.lockf(file, fcntl.LOCK_EX)
+                    text = os.pread(file.fileno(), 1000, 0)
+                    self.assertEqual(len(text), 70)
+                    os.pwrite(file.fileno(), b"%070d" % (int(text) + 1), 0)
+                    fcntl.lockf(file, fcntl.LOCK_UN)
+
+        opening = 'while :; do : <>"$0"; test -s "$0"; sleep .00$((RANDOM % 10)); done'
+        openers = [subprocess.Popen(["bash", "-c", opening, node.path("counter")]) for node in self.nodes]
+        try:
+            self.for_all(count)
+        finally:
+            for opener in openers:
+                opener.kill()
+                opener.wait()
 
     def exercise_by_turns(self, seed):
         """The POSIX exercise of one file, each step on any node."""
