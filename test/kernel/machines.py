@@ -119,8 +119,8 @@ class Kernel:
         return list(files)
 
 
-def make_root(kernel, modules, programs):
-    """An initramfs file in a folder of its own."""
+def make_root(kernel, modules, programs, init=INIT):
+    """An initramfs file in a folder of its own. `init` is the script that the machine runs."""
     busybox = shutil.which("busybox")
     if busybox is None or subprocess.run(["ldd", busybox], stderr=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
                                          check=False).returncode == 0:
@@ -145,7 +145,7 @@ def make_root(kernel, modules, programs):
                 run("xz", "-d", copy)
             script.write(f"insmod /modules/{os.path.basename(copy).removesuffix('.xz')}\n")
     with open(os.path.join(root, "init"), "w") as file:
-        file.write(INIT.replace("SUBNET", SUBNET))
+        file.write(init.replace("SUBNET", SUBNET))
     os.chmod(os.path.join(root, "init"), 0o755)
     run("sh", "-c", f"cd {root} && find . | busybox cpio -o -H newc >../initramfs")
     shutil.rmtree(root)
@@ -169,7 +169,7 @@ class Machine:
             command += ["-netdev", f"socket,id=net,mcast=239.77.0.1:{port},localaddr=127.0.0.1",
                         "-device", f"virtio-net-pci,netdev=net,mac=52:54:00:77:00:{number:02x}"]
         for disk in disks:
-            command += ["-drive", f"file={disk},format=raw,if=virtio,cache=writeback"]
+            command += ["-drive", f"file={disk},format=raw,if=virtio,cache=writeback,discard=unmap"]
         self.console = os.path.join(os.path.dirname(initramfs), f"console-{number}")
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
                                         stderr=subprocess.STDOUT)
