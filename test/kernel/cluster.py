@@ -16,6 +16,7 @@ Exit status 77, with a reason, where this cannot be tried."""
 
 import json
 import os
+import random
 import shutil
 import signal
 import sys
@@ -127,6 +128,9 @@ mkdir -p $port/lun/lun_1 && ln -s /sys/kernel/config/target/core/iblock_1/disk $
 
 class MappedFiles(Scsi):
     modules = (*Scsi.modules, "dm_mod", "loop")
+    programs = (*Scsi.programs, "/usr/bin/fio", "/usr/sbin/dmsetup")
+    # The LUN takes discards.
+    export = Scsi.export + "for way in tpu tpws; do echo 1 >core/iblock_0/disk/attrib/emulate_$way; done\n"
 
 
 class ScsiPorts(Scsi):
@@ -314,7 +318,7 @@ class Reservations(Machines):
         self.end()
 
 
-class Maps(Machines):
+class MappingMachines(Machines):
     """Files as block devices of the hosts, on a LUN that both have."""
     disk_kind = MappedFiles
 
@@ -327,6 +331,8 @@ class Maps(Machines):
         node.run(f"tr '\\0' {letter} </dev/zero | dd of={device} bs=1M count={megabytes} iflag=fullblock oflag=direct "
                  "2>/dev/null")
 
+
+class Maps(MappingMachines):
     def test_maps(self):
         one, two = self.one, self.two
         self.mount(one)
@@ -380,7 +386,7 @@ class Maps(Machines):
         run("fsck.gfs2", "-n", self.image)
 
 
-class WaitingMaps(Maps):
+class WaitingMaps(MappingMachines):
     """The cluster loses a node whose guests wait for its return. It does so by the network alone: the disk is there."""
 
     def cut(self, whether):
@@ -441,6 +447,79 @@ class WaitingMaps(Maps):
         self.cut(False)
         self.wait(two, "grep -q 'rejoined the cluster' /tmp/log")
         two.run("umount /mnt && wait")
+        self.end()
+
+
+class VerifiedMaps(MappingMachines):
+    """fio writes to a mapped file and verifies it, while things happen around it."""
+
+    def setUp(self):
+        super().setUp()
+        # Leaves room to grow into.
+        self.one.run(f"mkfs.corral -q -O -t test:machines -j 2 -J 8 {self.disk_kind.device} {(2 << 30) // 4096}")
+        self.one.run(f"corral config set {self.disk_kind.device} failure-timeout {FAILURE_TIMEOUT_SECONDS}s")
+        self.mount(self.one)
+        self.mount(self.two)
+        self.device = self.two.run("corral map --create 16M /mnt/disk")
+
+    def fio(self, mark):
+        """Each block has the mark and its own offset."""
+        return (f"fio --name=verify --filename={self.device} --size=4M --rw=randwrite --bs=16k --direct=1 --ioengine=libaio "
+                f"--iodepth=8 --rate_iops=200 --verify=pattern --verify_pattern={mark}%o --verify_fatal=1 >/tmp/fio 2>&1")
+
+    def begin_to_verify(self):
+        """Round after round, until one fails or /tmp/enough is there; then /tmp/ended is there."""
+        self.two.run(f"round=16; while [ ! -e /tmp/enough ] && {self.fio('$(printf %#x $round)')}; do round=$((round + 1)); "
+                     "touch /tmp/verified; done; touch /tmp/ended", background=True)
+        self.wait(self.two, "[ -e /tmp/verified ]")
+
+    def test_paused_host(self):
+        one, two = self.one, self.two
+        self.begin_to_verify()
+        two.run("until awk '$2 > 0 { writes = 1 } END { exit !writes }' /sys/block/dm-*/inflight; do :; done")
+        two.signal(signal.SIGSTOP)
+        self.assertEqual(one.run("corral map /mnt/disk"), self.device)
+        one.run(self.fio("0xcccc"))
+        two.signal(signal.SIGCONT)
+        self.wait(two, "[ -e /tmp/ended ]")
+        self.wait(two, "grep -q 'rejoined the cluster' /tmp/log")
+        one.run(self.fio("0xcccc") + " --verify_only")
+        one.run("corral unmap /mnt/disk")
+        two.run("umount /mnt && wait")
+        self.end()
+
+    def test_operations_beside(self):
+        one, two = self.one, self.two
+        refused = ("mv /mnt/disk /mnt/other", "touch /mnt/new && mv -f /mnt/new /mnt/disk", "rm -f /mnt/disk",
+                   "truncate -s 1M /mnt/disk", "fallocate -l 32M /mnt/disk", "chown 7 /mnt/disk", "ln /mnt/disk /mnt/link",
+                   "corral map --grow 32M /mnt/disk", f"fsck.corral -y {self.disk_kind.device}")
+        allowed = ("corral freeze /mnt && corral thaw /mnt", "corral quota set --limit 1G /mnt user 0",
+                   "corral quota report /mnt", "fallocate -l 4M /mnt/beside && rm /mnt/beside", "fstrim /mnt",
+                   "corral map --shared /mnt/disk && corral unmap /mnt/disk")
+        commands = [*refused, *allowed] * 2 + ["corral grow /mnt"]
+        seed = int(os.environ.get("CORRAL_SEED", random.randrange(1 << 32)))
+        print(f"CORRAL_SEED={seed}", flush=True)
+        random.Random(seed).shuffle(commands)
+        self.begin_to_verify()
+        for command in commands:
+            with self.subTest(command):
+                if command in refused:
+                    self.assertRegex(one.run(f"! {{ {command}; }} 2>&1"), "busy|not mapped on this host|in use|mounted")
+                else:
+                    one.run(command)
+        two.run("corral map --grow 32M /mnt/disk && rm /tmp/verified")
+        self.wait(two, "[ -e /tmp/verified ]")
+        two.run("touch /tmp/enough")
+        self.wait(two, "[ -e /tmp/ended ]")
+        self.assertIn("err= 0", two.run("cat /tmp/fio"))
+        [listed] = json.loads(two.run("corral map --list --json"))["maps"]
+        self.assertEqual((listed["file"], listed["device"], listed["size_bytes"]), ("/mnt/disk", self.device, 32 << 20))
+
+        # Discards reach the LUN, whose file gets holes.
+        before = os.stat(self.image).st_blocks
+        two.run(f"blkdiscard {self.device}")
+        self.assertGreater((before - os.stat(self.image).st_blocks) * 512, 3 << 20)
+        two.run("corral unmap /mnt/disk && umount /mnt && wait")
         self.end()
 
 
@@ -525,7 +604,7 @@ def main(kind, folder, *names):
     Reservations.disk_kind = {"nvme": Nvme, "lvm-nvme": LogicalVolumeOnNvme,
                               "lvm-multipath": LogicalVolumeOnMultipath}.get(kind, Scsi)
     tests = {"watchdog": ["Watchdog"], "ports": ["Ports"], "lvm": ["TwoVolumes"],
-             "map": ["Maps", "WaitingMaps.test_loss"]}.get(kind, ["Reservations"])
+             "map": ["Maps", "WaitingMaps", "VerifiedMaps"]}.get(kind, ["Reservations"])
     unittest.main(argv=[sys.argv[0], *(names or tests)], verbosity=2)
 
 
