@@ -156,7 +156,10 @@ Task<Result<json>> MappedFiles::run(json request) {
     if (size == request.end() || !size->is_number_unsigned()) co_return fail(EINVAL, "\"size_bytes\" must be a number");
     co_return co_await grow(inode, size->get<std::uint64_t>());
   }
-  if (!claimed()) co_return fail(EOPNOTSUPP, "mount the volume with -o map, so that its files can be mapped");
+  if (!claimed())
+    co_return fail(EOPNOTSUPP,
+                   "mount the volume with -o map, so that its files can be mapped; that needs a whole disk of this "
+                   "host's kernel, and an iscsi:// name has no device there");
   const auto file = request.find("file");
   const auto shared = request.find("shared");
   const auto on_loss = request.find("on_loss");

@@ -115,10 +115,18 @@ class Growth {
     return {};
   }
 
-  Result<> fill(const TreeNodes& nodes, const TreeNode& node, FileRange range, const MetadataTree::NewRun& is_new) {
+  /// The indirect blocks first: between the data they would cut a large range into pieces of two megabytes.
+  Result<> fill(const TreeNodes& nodes, FileRange range, const MetadataTree::NewRun& is_new) {
+    TRY_VOID(walk(nodes, nodes.root(), range, nullptr));
+    return walk(nodes, nodes.root(), range, &is_new);
+  }
+
+ private:
+  /// Makes the nodes that lack, and with `is_new` the data blocks.
+  Result<> walk(const TreeNodes& nodes, const TreeNode& node, FileRange range, const MetadataTree::NewRun* is_new) {
     range = intersection(range, node.range());
     if (range.empty()) return {};
-    if (nodes.is_lowest(node)) return fill_data(node, range, is_new);
+    if (nodes.is_lowest(node)) return is_new != nullptr ? fill_data(node, range, *is_new) : Result<>{};
     for (std::uint32_t index = node.index_of(range.first); index <= node.index_of(range.end - 1); ++index) {
       BlockRef created;
       if (node.pointers()[index] == 0) {
@@ -126,12 +134,11 @@ class Growth {
         set_pointer(transaction_, node, index, created->number());
       }
       TRY(TreeNode child, nodes.cached_child(node, index));
-      TRY_VOID(fill(nodes, child, range, is_new));
+      TRY_VOID(walk(nodes, child, range, is_new));
     }
     return {};
   }
 
- private:
   Result<> fill_data(const TreeNode& node, FileRange range, const MetadataTree::NewRun& is_new) {
     for (std::uint64_t block = range.first; block < range.end;) {
       std::uint32_t index = node.index_of(block);
@@ -225,7 +232,7 @@ Task<Result<>> MetadataTree::allocate(Transaction& transaction, Allotment& allot
   Result<> grown = growth.raise(volume_.geometry.height_for_blocks(range.end));
   if (grown) {
     TreeNodes nodes(volume_, inode);
-    grown = growth.fill(nodes, nodes.root(), range, is_new);
+    grown = growth.fill(nodes, range, is_new);
   }
   if (!grown) {
     volume_.withdraw(grown.error());

@@ -86,6 +86,13 @@ TEST_CASE_METHOD(GuestDisk, "a flush covers a write of which only its process kn
   CHECK(saver.flushes() == 2);
 }
 
+TEST_CASE_METHOD(GuestDisk, "a preallocated file lies in few extents") {
+  must((*this)[0].files.fallocate(file, 0, 0, 100u << 20));
+  must(nodes[0]->filesystem->maps().begin(file));
+  // It has 51 indirect blocks.
+  CHECK(must(nodes[0]->filesystem->maps().extents(file)).size() < 20);
+}
+
 TEST_CASE_METHOD(GuestDisk, "a node does other things while it frees a large file") {
   must((*this)[0].files.fallocate(file, 0, 0, 100u << 20));
   const LockedInode locked = must((*this)[0].inodes.lock_to_change(file));

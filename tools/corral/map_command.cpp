@@ -103,6 +103,7 @@ int MapCommand::run() const {
   json request{{"command", "map"}, {"shared", shared_}, {"on_loss", on_loss_}};
   if (grow_bytes_ != 0) request = {{"command", "grow-map"}, {"size_bytes", grow_bytes_}};
   const Result<json> answer = command_file(file_, request);
+  if (!answer && create_bytes_ != 0) unlink(file_.c_str());
   if (!answer) return report(file_, std::unexpected(answer.error()));
   return report_answer(answer, json_, [](const json& mapped) { fmt::print("{}\n", mapped.value("device", "")); });
 }
