@@ -564,7 +564,8 @@ static int fence_all_dead(int h) {
   return all;
 }
 static int is_unopposed(int h) {
-  EACH(s, SLOTS) if (occupied(s) && now.slot_life[s] != me(h) && !(now.seen_by_all[h] && s > now.slot_of[me(h)])) return 0;
+  EACH(s, SLOTS)
+  if (occupied(s) && now.slot_life[s] != me(h) && !(now.seen_by_all[h] && s > now.slot_of[me(h)])) return 0;
   return 1;
 }
 static void elect(int h) {
