@@ -4,7 +4,9 @@
 #include <cstring>
 #include <filesystem>
 
+#include <fcntl.h>
 #include <nlohmann/json.hpp>
+#include <sys/file.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/un.h>
@@ -36,6 +38,18 @@ bool is_abandoned(const std::string& path) {
   FileDescriptor probe(::socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
   if (!address || !probe) return false;
   return ::connect(probe.get(), address->get(), address->length()) != 0 && errno == ECONNREFUSED;
+}
+
+/// Between the look at a socket and its removal another mount may take the name, so mounts take turns. One that stands
+/// still during its turn is not waited for long: the caller's loop has heartbeats to write.
+FileDescriptor take_turn(const filesystem::path& folder) {
+  constexpr int kMostTries = 500;
+  constexpr useconds_t kBetweenTries = 500;
+  FileDescriptor turn(::open(folder.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  for (int tries = 0; tries < kMostTries && ::flock(turn.get(), LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK;
+       ++tries)
+    ::usleep(kBetweenTries);
+  return turn;
 }
 
 void remove_abandoned(const filesystem::path& folder) {
@@ -85,6 +99,7 @@ Result<std::unique_ptr<ControlSocket>> ControlSocket::listen(EventLoop& loop, st
   std::error_code error;
   filesystem::create_directories(folder, error);
   if (error) return fail(error.value(), "{}: {}", folder.string(), error.message());
+  const FileDescriptor turn = take_turn(folder);
   remove_abandoned(folder);
   TRY(FileDescriptor listener, bind_and_listen(path));
   std::unique_ptr<ControlSocket> socket(new ControlSocket(loop.executor(), std::move(path), std::move(answer)));
@@ -96,8 +111,9 @@ Result<std::unique_ptr<ControlSocket>> ControlSocket::listen(EventLoop& loop, st
 }
 
 ControlSocket::~ControlSocket() {
-  server_.reset();
+  // The name first: without a listener it could be taken away, and be another mount's by now.
   ::unlink(path_.c_str());
+  server_.reset();
 }
 
 /// One line at a time, so that what an answer takes in memory is bounded; the next when this one has been sent.
