@@ -267,7 +267,7 @@ void try_seeds(std::uint64_t more_nodes, Story story, std::uint64_t usual = 6) {
     expect_sound(2 + seed % more_nodes, seed, kKernelRules[seed % std::size(kKernelRules)], story);
 }
 
-/// One seed, with every kind of kernel. `answers_no process`: see KernelRules.
+/// One seed, with every kind of kernel. `answers_nobody`: see KernelRules.
 void try_kernels(std::size_t nodes, Story story, bool answers_nobody = false) {
   const std::uint64_t seed = fresh_seed();
   for (KernelRules rules : kKernelRules) {
@@ -370,7 +370,7 @@ Task<std::string> append_together(ModelledNodes& nodes) {
 
 }  // namespace
 
-TEST_CASE("records that are appended in every way at once are all there, and nobody reads what is not",
+TEST_CASE("records that are appended in every way at once are all there, and no process reads what is not",
           "[front][model]") {
   try_seeds(2, append_together);
 }
@@ -582,6 +582,6 @@ Task<std::string> share_pages(ModelledNodes& nodes) {
 
 }  // namespace
 
-TEST_CASE("processes of several nodes change one page, and no change is undone", "[front][model]") {
+TEST_CASE("processes of several nodes change one page, and no change is undone", "[front][model][quiet]") {
   try_seeds(2, share_pages, std::size(kKernelRules));
 }
