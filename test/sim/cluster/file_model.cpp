@@ -100,11 +100,13 @@ void FileModel::change(State& state, const Operation& operation) const {
     resize(state.now.slots, std::max(size, end));
     // What is written to holds one value from now on, whatever it may have held.
     auto& slots = state.now.slots;
+    const Candidates before = operation.torn ? slots : Candidates();
     const auto from = std::ranges::lower_bound(slots, first, {}, &Candidate::slot);
     const auto to = std::ranges::lower_bound(slots, end, {}, &Candidate::slot);
     auto next = slots.erase(from, to);
     for (std::uint32_t slot = first; slot < end; ++slot)
       next = std::next(slots.insert(next, {slot, operation.value}));
+    merge(slots, before);
   }
   merge(state.at_death.sizes, state.now.sizes);
   merge(state.at_death.slots, state.now.slots);

@@ -60,6 +60,7 @@ struct Operation {
   std::vector<SlotValue> seen{};
   std::vector<InodeTag> tags{};
   bool with_disk = false;       ///< of a death: the disk lost power at the same time
+  bool torn = false;            ///< of a direct write: the disk has failed it, and may have taken some of its sectors
   bool void_of_effect = false;  ///< it failed before it could do or see anything: does not count
 
   bool ended() const { return end != kNever; }

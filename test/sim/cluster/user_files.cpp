@@ -105,6 +105,7 @@ Task<void> User::write_slots(SharedFile& file) {
   if (value % 4 == 0) how.flags |= O_DIRECT;
   const auto written =
       co_await operations().files.write(file.inode, std::uint64_t{file.slot_bytes} * first, buffer.span(), how);
+  entry->torn = (how.flags & O_DIRECT) != 0 && !written && written.error().code() == EIO;
   end(entry, code_of(written, buffer.span().size()));
 }
 
