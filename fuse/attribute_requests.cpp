@@ -68,6 +68,7 @@ Task<void> AttributeRequests::tell_size(Request request) {
   const Result<Attributes> attributes = co_await context_.attributes_as_for_reading(inode);
   if (!attributes) co_return context_.refuse(request, attributes.error());
   context_.caches.ends().tell_size(inode);
+  if (request.header().opcode == FUSE_SETATTR) context_.caches.pages().note_writer_answered(inode);
   request.succeed_with(encode_attribute_answer(*attributes, context_.block_size, Validity{}));
 }
 
@@ -104,6 +105,7 @@ Task<void> AttributeRequests::set_attributes(Request request) {
     validity.attributes_seconds =
         context_.caches.attributes_seconds(context_.inode_of(request), context_.loop.executor().now());
   changed->size_bytes = context_.caches.size_to_tell(context_.inode_of(request), changed->size_bytes, stamp);
+  context_.caches.pages().note_writer_answered(context_.inode_of(request));
   request.succeed_with(encode_attribute_answer(*changed, context_.block_size, validity));
 }
 

@@ -92,6 +92,7 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
   context_.caches.ends().open_size(inode);
   fuse_open_out out{};
   out.open_flags = cache_flags(opened, flags, is_better_read_past_pages(inode, changed_elsewhere));
+  if ((out.open_flags & FOPEN_KEEP_CACHE) == 0) context_.caches.pages().note_drop_at_open(inode, opened.others_write);
   if ((out.open_flags & FOPEN_DIRECT_IO) == 0 && (flags & O_ACCMODE) != O_WRONLY) context_.caches.told_reader(inode);
   out.fh = context_.handles.make(
       {.direct = (out.open_flags & FOPEN_DIRECT_IO) != 0, .synchronous = (flags & O_DSYNC) != 0, .appender = appender});
@@ -113,6 +114,7 @@ void FileRequests::close_file(BlockNo inode, std::uint32_t flags, std::uint64_t 
   if (FileHandles::is_appender(handle)) context_.caches.ends().remove_appender(inode);
   context_.survivors.closed(inode, handle);
   context_.operations().files.release(inode, static_cast<int>(flags));
+  if (!context_.caches.pages().may_have_changed_data(inode)) context_.caches.pages().refilled().forget(inode);
 }
 
 Task<void> FileRequests::release(Request request) {
@@ -233,6 +235,8 @@ Task<void> FileRequests::read_by_copy(Request request) {
     if (fills_pages) {
       shown = context_.caches.pages().writes().add_to(inode, in.offset, buffer.span().first(size), shown);
       context_.caches.pages().told_data(inode);
+      context_.caches.pages().refilled().note_fill(inode, {in.offset, in.offset + size}, in.offset + *length,
+                                                   context_.loop.executor().recent());
       context_.caches.told_reader(inode);
       if (shown < size) context_.caches.ends().told_end(inode, request.header().pid);
     }
@@ -313,55 +317,71 @@ FileOperations::WriteHow FileRequests::how_to_write(const Request& request) cons
   return how;
 }
 
+WritesUnderWay::Write::What FileRequests::describe_write(const Request& request) const {
+  const auto& in = request.fixed<fuse_write_in>();
+  const BlockNo inode = context_.inode_of(request);
+  const bool from_pages = (in.write_flags & FUSE_WRITE_CACHE) != 0;
+  const bool at_unknown_end = context_.caches.shared() && in.offset >= Channel::kEndless;
+  const bool through_pages = !from_pages && !FileHandles::is_direct(in.fh) && !goes_past_pages(in);
+  WritesUnderWay::Write::What what{
+      .inode = inode,
+      .offset = in.offset,
+      .data = request.message().payload(),
+      .thread = request.header().pid,
+      // Where no other node writes, the kernel appends at the right offset.
+      .appends = !from_pages && context_.caches.shared() && ((in.flags & O_APPEND) != 0 || at_unknown_end),
+      .from_pages = from_pages,
+      .locks_page = !from_pages && (!FileHandles::is_direct(in.fh) || at_unknown_end),
+      .suspects = {}};
+  if (through_pages && !what.appends) {
+    what.suspects = context_.caches.pages().refilled().suspects(inode, {in.offset, in.offset + in.size},
+                                                                context_.loop.executor().recent());
+  }
+  return what;
+}
+
 Task<void> FileRequests::write(Request request) {
   auto in = request.fixed<fuse_write_in>();
-  std::span<const std::byte> data = request.message().payload();
-  if (data.size() != in.size) co_return context_.refuse(request, Error(EIO));
+  const BlockNo inode = context_.inode_of(request);
+  KernelPages& pages = context_.caches.pages();
+  if (request.message().payload().size() != in.size) co_return context_.refuse(request, Error(EIO));
   if (goes_past_pages(in) && context_.settings.follows_client) follower_.note(request.header().pid);
   FileOperations::WriteHow how = how_to_write(request);
   // A second attempt goes where the first one went.
   const bool may_append_unsaid = context_.caches.shared() && !how.from_pages && !request.message().is_repeated();
-  WritesUnderWay::Write under_way(
-      context_.caches.pages().writes(),
-      {.inode = context_.inode_of(request),
-       .offset = in.offset,
-       .data = data,
-       .thread = request.header().pid,
-       .appends = !how.from_pages && (how.flags & O_APPEND) != 0,
-       .from_pages = how.from_pages,
-       .locks_page = !how.from_pages && (!FileHandles::is_direct(in.fh) || in.offset >= Channel::kEndless)},
-      may_append_unsaid ? context_.caches.ends().view() : nullptr);
+  WritesUnderWay::Write under_way(pages.writes(), describe_write(request),
+                                  may_append_unsaid ? context_.caches.ends().view() : nullptr);
+  const std::span<const std::byte> data = under_way.data();
   how.writer = &under_way;
   const fuse_write_out all{.size = in.size, .padding = 0};
   EarlyAnswer early(context_, request, std::as_bytes(std::span(&all, 1)));
   how.sequel = &early;
-  Result<std::size_t> written =
-      co_await context_.operations().files.write(context_.inode_of(request), in.offset, data, how);
+  Result<std::size_t> written = co_await context_.operations().files.write(inode, in.offset, data, how);
   // Of an O_DIRECT write the kernel takes nothing but all or an error. Of one from pages it does not even look how much
   // was written (fuse_writepage_end()): msync(2) would succeed.
   const bool all_or_error = goes_past_pages(in) || how.from_pages;
   while (written && *written < data.size() && all_or_error) {
-    const auto more = co_await context_.operations().files.write(context_.inode_of(request), in.offset + *written,
-                                                                 data.subspan(*written), how);
+    const auto more =
+        co_await context_.operations().files.write(inode, in.offset + *written, data.subspan(*written), how);
     written = more ? Result<std::size_t>(*written + *more) : more;
   }
-  const BlockNo inode = context_.inode_of(request);
   if (under_way.has_appended()) context_.channel.stop_withholding(request.header().unique);
   if (request.message().is_repeated()) failed_writes_.erase(in.fh);
   if (!written) {
     if (goes_past_pages(in)) note_failed_write(request);
     context_.refuse(request, written.error());
-    if (under_way.was_shown()) co_await context_.caches.pages().drop_data(inode);
+    if (under_way.was_shown()) co_await pages.drop_data(inode);
     co_return;
   }
   context_.counters.bytes_written += *written;
   if (early.settle()) co_return;
+  if (under_way.suspects() && !under_way.has_appended()) co_await pages.drop_suspects(under_way);
   co_await settle_pages(request, in);
+  if (!how.from_pages) pages.note_writer_answered(inode);
   request.succeed_with(fuse_write_out{.size = static_cast<std::uint32_t>(*written), .padding = 0});
   // A process that appends through pages has filled those where the kernel took the end to be, and keeps one locked
   // until the answer.
-  if (context_.caches.shared() && under_way.has_appended() && !FileHandles::is_direct(in.fh))
-    co_await context_.caches.pages().drop_data(inode);
+  if (under_way.has_appended() && !FileHandles::is_direct(in.fh)) co_await pages.drop_data(inode);
 }
 
 Task<void> FileRequests::fsync(Request request) {

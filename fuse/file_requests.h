@@ -49,6 +49,7 @@ class FileRequests {
   bool is_better_asked_again(BlockNo inode, std::size_t size) const;
   Task<void> read_by_copy(Request request);
   FileOperations::WriteHow how_to_write(const Request& request) const;
+  WritesUnderWay::Write::What describe_write(const Request& request) const;
   Task<void> let_readers_finish(BlockNo inode);
   Task<void> settle_pages(const Request& request, const fuse_write_in& in);
   void note_failed_write(const Request& request);

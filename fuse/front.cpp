@@ -129,11 +129,11 @@ Front::Front(EventLoop& loop, std::shared_ptr<const KernelEnd> kernel, Filesyste
       ended_changed_(loop.executor()),
       requests_(loop.executor()) {
   context_.channel.on_unwanted = [this](const Channel::Unwanted& answer) { take_back(answer); };
-  if (!context_.caches.shared()) return;
   context_.caches.pages().receive_requests = [this] {
     while (!ended_ && drain() == EventLoop::Drained::more) {
     }
   };
+  if (!context_.caches.shared()) return;
   context_.locks.on_granted = [this](BlockNo inode) { return files_.lock_granted(inode); };
   context_.channel.judge = [this] { return judge_answer(); };
   context_.channel.on_held = [this] {

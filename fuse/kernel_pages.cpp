@@ -10,6 +10,8 @@ constexpr std::size_t kMostThreads = 16;
 constexpr std::size_t kMostDroppingThreads = 4;
 /// One that takes so long, of a file with a WRITE while changes are held up, is taken to wait for that.
 constexpr Duration kHeldUpPatience = std::chrono::milliseconds(100);
+/// On a busy host the thread that drops pages may not run for long.
+constexpr Duration kLongestForSuspects = std::chrono::milliseconds(500);
 /// Pages are of this size or a multiple of it.
 constexpr std::uint64_t kPageBytes = 4096;
 
@@ -36,15 +38,17 @@ KernelPages::Reading::~Reading() {
   pages_.reading_ended_.notify_all();
 }
 
-/// All bytes up to the end (0: wherever that is) but those of READs that wait.
-std::vector<KernelPages::Reading::Range> KernelPages::ranges_to_forget(BlockNo inode, std::uint64_t most) const {
-  std::vector<Reading::Range> waiting;
+/// All of these bytes (an end of 0: wherever that is) but those of READs that wait.
+std::vector<KernelPages::Range> KernelPages::ranges_to_forget(BlockNo inode, Range within) const {
+  std::vector<Range> waiting;
   for (auto [place, end] = readings_.equal_range(inode); place != end; ++place)
     waiting.push_back(place->second);
-  std::ranges::sort(waiting, {}, &Reading::Range::begin);
-  std::vector<Reading::Range> ranges;
-  std::uint64_t reached = 0;
-  for (const Reading::Range& range : waiting) {
+  std::ranges::sort(waiting, {}, &Range::begin);
+  std::vector<Range> ranges;
+  const std::uint64_t most = within.end;
+  std::uint64_t reached = within.begin;
+  for (const Range& range : waiting) {
+    if (most != 0 && range.begin >= most) break;
     if (range.begin > reached) ranges.push_back({reached, range.begin});
     reached = std::max(reached, range.end);
   }
@@ -71,7 +75,7 @@ Task<void> KernelPages::forget_data_or_leave_it(InodeRef inode) {
 /// (fuse_writepage_locked(), fuse_launder_folio()). Carried out after other nodes have had the file, it would undo what
 /// they have written.
 Task<void> KernelPages::let_copies_arrive(Glock& glock, BlockNo inode) {
-  if (receive_requests) receive_requests();
+  receive_requests();
   while (writes_.any_from_pages(inode)) {
     glock.serve_while_invalidating();
     const bool any_done = co_await writes_.changed().wait_until(side_.loop.executor().now() + kHeldUpPatience);
@@ -86,15 +90,54 @@ Task<void> KernelPages::drop_pages_and_tell(BlockNo inode, std::shared_ptr<Event
 }
 
 Task<void> KernelPages::drop_pages(HelperThreads& threads, BlockNo inode, std::uint64_t end) {
+  const Time begun = side_.loop.executor().now();
+  if (may_have_changed_data(inode)) refilled_.note_drop(inode, begun);
+  co_await drop_range(threads, inode, {0, end});
+  if (writes_.any_with_suspects(inode)) receive_requests();
+  writes_.note_gone(inode, begun);
+  refilled_.note_gone(inode, begun);
+}
+
+Task<void> KernelPages::drop_range(HelperThreads& threads, BlockNo inode, Range range) {
   auto drop = [notifier = side_.channel.notifier(), node = side_.node_of(inode),
-               ranges = ranges_to_forget(inode, end)] {
-    for (const Reading::Range& range : ranges)
-      notifier.invalidate_data(node, range.begin, range.end - range.begin);
+               ranges = ranges_to_forget(inode, range)] {
+    for (const Range& part : ranges)
+      notifier.invalidate_data(node, part.begin, part.end - part.begin);
   };
   const auto place = dropping_.insert(inode);
   co_await threads.run(std::move(drop));
   dropping_.erase(place);
   data_dropped_.notify_all();
+}
+
+Task<void> KernelPages::drop_range_and_tell(BlockNo inode, Range range, std::shared_ptr<bool> dropped) {
+  co_await drop_range(writers_threads_, inode, range);
+  *dropped = true;
+}
+
+/// The WRITE itself keeps a suspect locked if the kernel has evicted the page that was filled. Then the drop waits for
+/// the answer, so the answer must not wait for good. It does wait while the kernel writes a page.
+Task<void> KernelPages::drop_suspects(const WritesUnderWay::Write& write) {
+  if (!write.suspects() || side_.channel.closed()) co_return;
+  const BlockNo inode = write.inode();
+  const auto dropped = std::make_shared<bool>(false);
+  side_.work.spawn(drop_range_and_tell(inode, write.suspects()->pages, dropped));
+  while (write.suspects() && !*dropped) {
+    const bool any_ended = co_await data_dropped_.wait_until(side_.loop.executor().now() + kLongestForSuspects);
+    if (!any_ended && !writes_.any_from_pages(inode)) break;
+  }
+  // Copies of pages may be on their way: see let_copies_arrive().
+  receive_requests();
+}
+
+void KernelPages::note_drop_at_open(BlockNo inode, bool others_write) {
+  refilled_.forget(inode);
+  if (others_write) refilled_.note_drop(inode, side_.loop.executor().recent());
+}
+
+void KernelPages::note_writer_answered(BlockNo inode) {
+  refilled_.forget(inode);
+  if (is_dropping(inode) && may_have_changed_data(inode)) refilled_.note_drop(inode, side_.loop.executor().recent());
 }
 
 Task<void> KernelPages::drop_data(BlockNo inode, std::uint64_t end) {

@@ -18,12 +18,15 @@
 
 #include "base/helper_threads.h"
 #include "fuse/kernel_side.h"
+#include "fuse/refilled_pages.h"
 #include "fuse/writes_under_way.h"
 
 namespace corral {
 
 class KernelPages {
  public:
+  using Range = RefilledPages::Range;
+
   explicit KernelPages(KernelSide& side);
 
   /// A READ that fills pages, from its arrival to its answer.
@@ -35,16 +38,13 @@ class KernelPages {
     ~Reading();
 
    private:
-    struct Range {
-      std::uint64_t begin;
-      std::uint64_t end;
-    };
     friend class KernelPages;
     KernelPages& pages_;
     std::multimap<BlockNo, Range>::iterator place_;
   };
 
   WritesUnderWay& writes() { return writes_; }
+  RefilledPages& refilled() { return refilled_; }
   /// Takes what the kernel has sent until now.
   std::function<void()> receive_requests;
 
@@ -61,6 +61,12 @@ class KernelPages {
   Task<void> drop_data_for_good(BlockNo inode);
   /// Of a node that loses its locks.
   Task<void> drop_data_at_once(BlockNo inode) { return drop_pages(dropping_threads_, inode); }
+  /// Before the answer to a WRITE that was carried out: drops its suspects.
+  Task<void> drop_suspects(const WritesUnderWay::Write& write);
+  /// The kernel will drop the pages by itself, as it opens the file. `others_write`: through other open files.
+  void note_drop_at_open(BlockNo inode, bool others_write);
+  /// A WRITE or SETATTR of a process is answered, so no write(2) has bytes in a page that was dropped until now.
+  void note_writer_answered(BlockNo inode);
   /// True while a READ that fills pages is under way.
   bool is_being_read(BlockNo inode) const { return readings_.contains(inode); }
   /// Pages of the file are being dropped: until they are the kernel must not be told of a size beyond them.
@@ -75,15 +81,18 @@ class KernelPages {
   Task<void> let_copies_arrive(Glock& glock, BlockNo inode);
 
  private:
-  std::vector<Reading::Range> ranges_to_forget(BlockNo inode, std::uint64_t most) const;
+  std::vector<Range> ranges_to_forget(BlockNo inode, Range within) const;
   Task<void> forget_data(InodeRef inode, std::uint64_t end = 0);
   Task<void> drop_pages(HelperThreads& threads, BlockNo inode, std::uint64_t end = 0);
+  Task<void> drop_range(HelperThreads& threads, BlockNo inode, Range range);
+  Task<void> drop_range_and_tell(BlockNo inode, Range range, std::shared_ptr<bool> dropped);
   Task<void> drop_pages_and_tell(BlockNo inode, std::shared_ptr<Event> dropped);
   Task<void> prune_later(std::uint64_t node);
 
   KernelSide& side_;
-  std::multimap<BlockNo, Reading::Range> readings_;
+  std::multimap<BlockNo, Range> readings_;
   WritesUnderWay writes_;
+  RefilledPages refilled_;
   std::multiset<BlockNo> dropping_;  ///< files whose pages are being dropped: until then they may be valid
   std::uint64_t fillings_ = 0;
   Signal data_dropped_;

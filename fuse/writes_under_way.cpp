@@ -11,7 +11,23 @@ constexpr Duration kBetweenLooks = std::chrono::microseconds(50);
 }  // namespace
 
 WritesUnderWay::Write::Write(WritesUnderWay& all, const What& what, const KernelView* view)
-    : all_(all), what_(what), view_(view), place_(all.writes_.emplace(what.inode, this)) {}
+    : all_(all), what_(what), view_(view), place_(all.writes_.emplace(what.inode, this)) {
+  if (!what.from_pages) return;
+  for (auto earlier = all.writes_.lower_bound(what.inode); earlier != place_; ++earlier)
+    if (earlier->second->suspects()) add_missed_bytes(*earlier->second);
+}
+
+void WritesUnderWay::Write::add_missed_bytes(Write& earlier) {
+  const What& missed = earlier.what_;
+  const std::uint64_t begin = std::max(what_.offset, missed.suspects->pages.begin);
+  const std::uint64_t end = std::min(what_.offset + what_.data.size(), missed.suspects->pages.end);
+  if (begin >= end || earlier.look().value_or(false)) return;
+  AlignedBuffer mended(what_.data.size(), false);
+  std::ranges::copy(what_.data, mended.data());
+  std::ranges::copy(missed.data.subspan(begin - missed.offset, end - begin), mended.data() + (begin - what_.offset));
+  mended_ = std::move(mended);
+  what_.data = mended_.span();
+}
 
 WritesUnderWay::Write::~Write() {
   all_.writes_.erase(place_);
@@ -34,9 +50,8 @@ Task<bool> WritesUnderWay::Write::appends() {
 }
 
 void WritesUnderWay::Write::carried_out(std::size_t bytes) {
-  what_.offset += bytes;
-  what_.data = what_.data.subspan(bytes);
-  if (what_.data.empty()) all_.changed_.notify_all();
+  done_ += bytes;
+  if (done_ == what_.data.size()) all_.changed_.notify_all();
 }
 
 std::size_t WritesUnderWay::add_to(BlockNo inode, std::uint64_t offset, std::span<std::byte> bytes,
@@ -46,7 +61,7 @@ std::size_t WritesUnderWay::add_to(BlockNo inode, std::uint64_t offset, std::spa
     const std::span<const std::byte> data = write.what_.data;
     // What was stored to pages makes no file longer.
     const std::uint64_t last = offset + (write.what_.from_pages ? length : bytes.size());
-    const std::uint64_t begin = std::max(offset, write.what_.offset);
+    const std::uint64_t begin = std::max(offset, write.what_.offset + write.done_);
     const std::uint64_t until = std::min(last, write.what_.offset + data.size());
     if (begin >= until || write.look().value_or(false)) continue;
     const std::size_t at = begin - offset;
@@ -58,6 +73,18 @@ std::size_t WritesUnderWay::add_to(BlockNo inode, std::uint64_t offset, std::spa
   return length;
 }
 
+void WritesUnderWay::note_gone(BlockNo inode, Time begun) {
+  for (auto [place, end] = writes_.equal_range(inode); place != end; ++place) {
+    auto& suspects = place->second->what_.suspects;
+    if (suspects && suspects->filled < begun) suspects.reset();
+  }
+}
+
+bool WritesUnderWay::any_with_suspects(BlockNo inode) const {
+  const auto [begin, end] = writes_.equal_range(inode);
+  return std::any_of(begin, end, [](const auto& entry) { return entry.second->suspects().has_value(); });
+}
+
 bool WritesUnderWay::any_with_locked_page(BlockNo inode) const {
   const auto [begin, end] = writes_.equal_range(inode);
   return std::any_of(begin, end, [](const auto& entry) { return entry.second->what_.locks_page; });
@@ -66,8 +93,8 @@ bool WritesUnderWay::any_with_locked_page(BlockNo inode) const {
 bool WritesUnderWay::any_from_pages(BlockNo inode) const {
   const auto [begin, end] = writes_.equal_range(inode);
   return std::any_of(begin, end, [](const auto& entry) {
-    const Write::What& what = entry.second->what_;
-    return what.from_pages && !what.data.empty();
+    const Write& write = *entry.second;
+    return write.what_.from_pages && write.done_ < write.what_.data.size();
   });
 }
 

@@ -107,11 +107,8 @@ add_test(NAME kernel_softdog COMMAND ${kernel_tests}/watchdog $<TARGET_FILE_DIR:
 set_tests_properties(kernel_softdog PROPERTIES LABELS kernel SKIP_RETURN_CODE 77 TIMEOUT 900)
 
 # Two nodes with real mounts in one process; skips itself where there can be none.
-corral_test(test_front front EXCLUDE "[quiet]" USES simulated mkfs fuse fs offline journal disk ondisk base)
+corral_test(test_front front USES simulated mkfs fuse fs offline journal disk ondisk base)
 set_tests_properties(test_front PROPERTIES LABELS e2e SKIP_REGULAR_EXPRESSION "SKIPPED: " TIMEOUT 900)
-# A busy host may lose an update of a page that several nodes change (docs/limits.md), so nothing runs beside this.
-add_test(NAME test_front_quiet COMMAND test_front "[quiet]")
-set_tests_properties(test_front_quiet PROPERTIES LABELS e2e RUN_SERIAL ON TIMEOUT 900)
 
 # What real mounts answered, judged as the simulator judges its own.
 corral_tool(mount-history SOURCES e2e/mount_history.cpp USES simulation)

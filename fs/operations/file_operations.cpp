@@ -45,6 +45,7 @@ Task<Result<FileOperations::OpenedFile>> FileOperations::open(BlockNo inode, int
   ++locked.inode().opens;
   if (writes) ++locked.inode().writers;
   co_return OpenedFile{.access_is_due = attributes_.access_is_due(locked),
+                       .others_write = locked.inode().writers > (writes ? 1U : 0U),
                        .size_bytes = locked.size_bytes(),
                        .changed_at = attributes_of(locked.dinode(), fs_.volume().geometry).ctime};
 }

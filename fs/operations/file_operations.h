@@ -27,6 +27,7 @@ class FileOperations {
 
   struct OpenedFile {
     bool access_is_due = false;  ///< the first read will move the access time
+    bool others_write = false;   ///< it was open for writing on this node before
     std::uint64_t size_bytes = 0;
     WallTime changed_at{};
   };

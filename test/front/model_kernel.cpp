@@ -565,10 +565,12 @@ Task<long> ModelKernel::write_through_pages(File file, std::uint64_t offset, std
     LockedPage locked = co_await lock_page(at / kPageBytes);
     locked.page->bytes.replace(in_page, part.size(), part);
     if (part.size() == kPageBytes) locked.page->uptodate = true;
-    if (locked.page->uptodate) locked.lock.release();
+    const bool let_go = locked.page->uptodate;
+    if (let_go) locked.lock.release();
     // The server reads the page itself, and what others have done to it meanwhile.
     co_await let_be_written(locked.page);
     co_await pause();
+    if (Event* go_on = std::exchange(holds_write_, nullptr); go_on != nullptr && let_go) co_await go_on->wait();
     part = locked.page->bytes.substr(in_page, part.size());
     fuse_write_in write{};
     write.fh = file.handle;

@@ -88,6 +88,9 @@ class ModelKernel {
   Task<std::optional<char>> load(File file, std::uint64_t offset);
   Task<bool> store(File file, std::uint64_t offset, char byte);
 
+  /// The next write(2) through pages waits for `go_on` if it lets go of its page, as if it had lost its processor.
+  void hold_next_write(Event& go_on) { holds_write_ = &go_on; }
+
   /// The test is over: helper threads of the server wait for nothing any more.
   void abandon() { over_ = true; }
   /// What the kernel takes for the size, and what waits: to explain a failure.
@@ -164,6 +167,7 @@ class ModelKernel {
   std::uint64_t last_request_ = 0;
   std::set<std::uint32_t> appending_;  ///< threads within pwritev2(2) with RWF_APPEND
   std::uint32_t last_thread_ = 1;
+  Event* holds_write_ = nullptr;
   std::uint64_t node_ = 0;              ///< of the file
   std::vector<std::uint64_t> writers_;  ///< handles that can write pages
 

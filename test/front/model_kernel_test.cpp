@@ -582,6 +582,54 @@ Task<std::string> share_pages(ModelledNodes& nodes) {
 
 }  // namespace
 
-TEST_CASE("processes of several nodes change one page, and no change is undone", "[front][model][quiet]") {
+TEST_CASE("processes of several nodes change one page, and no change is undone", "[front][model]") {
   try_seeds(2, share_pages, std::size(kKernelRules));
+}
+
+namespace {
+
+Task<void> write_byte(ModelKernel& kernel, File file, std::uint64_t offset) {
+  co_await kernel.write(file, offset, "w");
+}
+
+/// A write(2) has put its byte into a page, and is not given a processor. Meanwhile the page is dropped for another
+/// node and filled anew. A process stores to the new page before the write(2) goes on, or afterwards.
+Task<std::string> write_late(ModelledNodes& nodes) {
+  ModelKernel& here = nodes.kernel(0);
+  ModelKernel& there = nodes.kernel(1);
+  const File file = co_await here.open(O_RDWR);
+  const File other = co_await there.open(O_RDONLY);
+  std::string truth(100, '.');
+  co_await here.write(file, 0, truth);
+  std::string wrong;
+  for (std::uint64_t round = 0; round < 4 && wrong.empty(); ++round) {
+    const bool stores_before = round % 2 == 0;
+    const std::uint64_t place = round < 2 ? 50 + round : truth.size();
+    co_await here.load(file, 0);
+    Event go_on(nodes.executor());
+    here.hold_next_write(go_on);
+    Scope writer(nodes.executor());
+    writer.spawn(write_byte(here, file, place));
+    co_await there.read(other, 0, 1);
+    co_await here.load(file, 0);
+    if (stores_before) co_await here.store(file, round, 's');
+    go_on.set();
+    co_await writer.join();
+    if (!stores_before) co_await here.store(file, round, 's');
+    truth[round] = 's';
+    truth.replace(place, 1, "w");
+    if (co_await here.load(file, place) != 'w')
+      wrong = fmt::format("round {}: the writer's node lacks the byte", round);
+    const std::string found = co_await there.read(other, 0, truth.size());
+    if (found != truth) wrong = fmt::format("round {}: {} instead of {}", round, found, truth);
+  }
+  co_await here.close(file);
+  co_await there.close(other);
+  co_return wrong;
+}
+
+}  // namespace
+
+TEST_CASE("a write that is sent after its page was dropped and filled anew is not lost", "[front][model]") {
+  try_kernels(2, write_late);
 }
