@@ -12,7 +12,7 @@
 /* ---- the disk ---- */
 byte keys;          /* lives that are registered; the reservation is always there */
 byte flying;        /* lives of which the disk has taken in a write to files that is not executed yet */
-byte slot_life[SLOTS];  /* who wrote it last */
+byte slot_life[SLOTS];  /* the life that wrote it last */
 byte slot_state[SLOTS];
 byte slot_hears[SLOTS]; /* slots */
 byte unread[SLOTS];     /* hosts that have not read the slot since it was written last */

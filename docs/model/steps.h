@@ -185,7 +185,7 @@ static void fence_ends(int h, int life, int done) {
   now.fenced[h] |= bit(life);
   now.fenced_age[h] = 0;
 }
-/* Who dies between removing the key and knowing of it has done the same as one who dies after. */
+/* A node may die after it removed the key and before it knows so. That is the same as to die just after. */
 static void fence(int h, int life) {
 #ifndef PLANT_FENCED_PREEMPTS
   if (!has_key(h)) {
@@ -406,7 +406,7 @@ static void send_record(int h, int number, int members) {
   now.record_number_of[h] = number, now.record_members_of[h] = members;
   now.record_generation_of[h] = now.record_generation + 1;
 }
-/* Who was asked answers no more: it promised a higher number to another. */
+/* A member that was asked answers no more: it promised a higher number to another leader. */
 static int refused_by_one(int h) {
   EACH(l, LIVES) {
     const int o = host_of(l);
@@ -473,7 +473,7 @@ static void prepare(int h, int o) {
   if (now.change[o] == 1) now.change[o] = now.change_number[o] = now.change_members[o] = now.unanswered[o] = 0;
   now.unanswered[h] &= ~bit(me(o));
 }
-/* The record is announced: who misses that finds it on the disk. */
+/* The record is announced. A member that misses that finds it on the disk. */
 static int can_commit(int o) {
   const int from = now.promised_to[o];
   if (!knows_area(o) || from == NOBODY || from == me(o) || now.promised[o] <= now.number[o]) return 0;
@@ -749,7 +749,7 @@ static void end_replay(int h) {
   now.to_free[h] |= bit(life);
   if (!holds(life) && has(now.awaiting[h], life)) node_recovered(h, life);
 }
-/* replay_all(): the first member, with nobody else in the cluster. */
+/* replay_all(): the first member, with no other node in the cluster. */
 static int can_replay_all(int h) {
   return now.phase[h] == MEMBER && has(now.replaying_all, h);
 }
