@@ -1,3 +1,5 @@
+/// Locks on bytes of a file, by which processes of one host learn of each other (file_life_locks.h,
+/// host_share_locks.h).
 #pragma once
 
 #include <cstdint>
