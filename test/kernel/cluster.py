@@ -47,7 +47,7 @@ TARGET = "iqn.2026-11.corral.test:disk"
 
 
 def portal_group(number, portal=None):
-    """Commands by which LIO has the disk in one more group of ports; without a portal nobody reaches it there yet."""
+    """Commands by which LIO has the disk in one more group of ports; without a portal no initiator reaches it there yet."""
     address = f" $port/np/{STORAGE}:{portal}" if portal else ""
     return f"""port=iscsi/{TARGET}/tpgt_{number}
 mkdir -p $port/lun/lun_0{address}
@@ -340,7 +340,7 @@ class Maps(MappingMachines):
         device = one.run("corral map --create 64M /mnt/disk")
         self.assertEqual(one.run(f"blockdev --getsize64 {device}"), str(64 << 20))
         self.pattern(one, device, "a")
-        # Nobody reads, changes or moves it; the mount is in use.
+        # No process reads, changes or moves it; the mount is in use.
         for node in (one, two):
             for refused in ("cat /mnt/disk", "truncate -s 1M /mnt/disk", "rm -f /mnt/disk", "mv /mnt/disk /mnt/other",
                             "echo >>/mnt/disk"):
@@ -408,7 +408,7 @@ class WaitingMaps(MappingMachines):
         # It is a linear map as a logical volume is: volumes on such parts of disks have no mapped files.
         self.assertIn("a logical volume", two.run(f"mount.corral -o map {device} /tmp 2>&1; true"))
 
-        # Nobody has the file meanwhile: the writer goes on as if nothing had been.
+        # No other node has the file meanwhile: the writer goes on as if nothing had been.
         self.begin_to_write(device)
         self.cut(True)
         self.wait(two, "corral map --list | grep -q waits")

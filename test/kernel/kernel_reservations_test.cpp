@@ -1,4 +1,4 @@
-// Runs in a guest (test/kernel/run) whose kernel offers one LIO disk over two I_T nexuses.
+// Runs in a guest (test/kernel/reservations.py) whose kernel offers one LIO disk over two I_T nexuses.
 #include <algorithm>
 #include <vector>
 

@@ -24,7 +24,7 @@ class ReservationTable {
     bool persist_through_power_loss = true;
     bool logical_unit_reset = true;
     /// False: the disk is told to have that reset, but it fails. So do Hyper-V's through the kernel's driver; see
-    /// ReservationFencer::settle_in_flight().
+    /// ReservedDisk::settle_in_flight().
     bool reset_arrives = true;
   };
   void set_features(Features features) { features_ = features; }
