@@ -235,7 +235,7 @@ Task<void> FileRequests::read_by_copy(Request request) {
     if (fills_pages) {
       shown = context_.caches.pages().writes().add_to(inode, in.offset, buffer.span().first(size), shown);
       context_.caches.pages().told_data(inode);
-      context_.caches.pages().refilled().note_fill(inode, {in.offset, in.offset + size}, in.offset + *length,
+      context_.caches.pages().refilled().note_fill(inode, {in.offset, in.offset + size},
                                                    context_.loop.executor().recent());
       context_.caches.told_reader(inode);
       if (shown < size) context_.caches.ends().told_end(inode, request.header().pid);
@@ -375,7 +375,8 @@ Task<void> FileRequests::write(Request request) {
   }
   context_.counters.bytes_written += *written;
   if (early.settle()) co_return;
-  if (under_way.suspects() && !under_way.has_appended()) co_await pages.drop_suspects(under_way);
+  if (under_way.suspects() && !under_way.has_appended())
+    co_await pages.drop_suspects(under_way, context_.caches.ends().view());
   co_await settle_pages(request, in);
   if (!how.from_pages) pages.note_writer_answered(inode);
   request.succeed_with(fuse_write_out{.size = static_cast<std::uint32_t>(*written), .padding = 0});

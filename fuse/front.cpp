@@ -265,11 +265,11 @@ Task<void> Front::drop_caches_once() {
   dropping_caches_ = false;
 }
 
-bool Front::well_formed(const Handler& handler, const Message& message) const {
+bool Front::Handler::fits(const Message& message) const {
   std::span<const std::byte> rest = message.arguments();
-  if (rest.size() < handler.fixed_bytes) return false;
-  rest = rest.subspan(handler.fixed_bytes);
-  for (unsigned i = 0; i < handler.names; ++i) {
+  if (rest.size() < fixed_bytes) return false;
+  rest = rest.subspan(fixed_bytes);
+  for (unsigned i = 0; i < names; ++i) {
     auto* end = static_cast<const std::byte*>(std::memchr(rest.data(), 0, rest.size()));
     if (end == nullptr) return false;
     rest = rest.subspan(static_cast<std::size_t>(end - rest.data()) + 1);
@@ -286,7 +286,7 @@ void Front::dispatch(Message message) {
   const Handler* handler = opcode < handlers_.size() ? &handlers_[opcode] : nullptr;
   if (handler == nullptr || handler->run == nullptr) return request.fail(ENOSYS);
   if (!agreed_ && opcode != FUSE_INIT) return request.fail(EIO);
-  if (!well_formed(*handler, request.message())) {
+  if (!handler->fits(request.message())) {
     context_.log.error("malformed {} request of {} bytes from the kernel", protocol::opcode_name(opcode),
                        request.header().len);
     return request.fail(EIO);

@@ -116,6 +116,7 @@ class Front {
     Task<void> (*run)(Front& front, Request request) = nullptr;
     std::size_t fixed_bytes = 0;  ///< of the structure that the arguments begin with
     unsigned names = 0;           ///< zero-terminated strings behind it
+    bool fits(const Message& message) const;
   };
   static std::array<Handler, protocol::kOpcodes> make_handlers();
 
@@ -128,7 +129,6 @@ class Front {
   void take_back(const Channel::Unwanted& answer);
   void settle_held(int error);
   void end();
-  bool well_formed(const Handler& handler, const Message& message) const;
   void refuse_to_serve(Request request);
   void answer_statistics(Request request);
   Channel::Verdict judge_answer() const;

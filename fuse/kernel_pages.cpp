@@ -1,6 +1,9 @@
 #include "fuse/kernel_pages.h"
 
 #include <algorithm>
+#include <atomic>
+
+#include <unistd.h>
 
 namespace corral {
 
@@ -10,8 +13,8 @@ constexpr std::size_t kMostThreads = 16;
 constexpr std::size_t kMostDroppingThreads = 4;
 /// One that takes so long, of a file with a WRITE while changes are held up, is taken to wait for that.
 constexpr Duration kHeldUpPatience = std::chrono::milliseconds(100);
-/// On a busy host the thread that drops pages may not run for long.
-constexpr Duration kLongestForSuspects = std::chrono::milliseconds(500);
+/// At the thread that drops pages.
+constexpr Duration kBetweenLooks = std::chrono::microseconds(50);
 /// Pages are of this size or a multiple of it.
 constexpr std::uint64_t kPageBytes = 4096;
 
@@ -19,6 +22,12 @@ std::uint64_t rounded_up(std::uint64_t bytes) {
   return (bytes + kPageBytes - 1) / kPageBytes * kPageBytes;
 }
 }  // namespace
+
+/// One notification on a helper thread.
+struct KernelPages::Drop {
+  std::atomic<int> thread = 0;  ///< from when it begins
+  bool ended = false;
+};
 
 KernelPages::KernelPages(KernelSide& side)
     : side_(side),
@@ -92,42 +101,44 @@ Task<void> KernelPages::drop_pages_and_tell(BlockNo inode, std::shared_ptr<Event
 Task<void> KernelPages::drop_pages(HelperThreads& threads, BlockNo inode, std::uint64_t end) {
   const Time begun = side_.loop.executor().now();
   if (may_have_changed_data(inode)) refilled_.note_drop(inode, begun);
-  co_await drop_range(threads, inode, {0, end});
+  co_await drop_range(threads, inode, {0, end}, std::make_shared<Drop>());
   if (writes_.any_with_suspects(inode)) receive_requests();
   writes_.note_gone(inode, begun);
   refilled_.note_gone(inode, begun);
 }
 
-Task<void> KernelPages::drop_range(HelperThreads& threads, BlockNo inode, Range range) {
-  auto drop = [notifier = side_.channel.notifier(), node = side_.node_of(inode),
-               ranges = ranges_to_forget(inode, range)] {
+Task<void> KernelPages::drop_range(HelperThreads& threads, BlockNo inode, Range range, std::shared_ptr<Drop> drop) {
+  auto tell = [notifier = side_.channel.notifier(), node = side_.node_of(inode),
+               ranges = ranges_to_forget(inode, range), drop] {
+    drop->thread = gettid();
     for (const Range& part : ranges)
       notifier.invalidate_data(node, part.begin, part.end - part.begin);
   };
   const auto place = dropping_.insert(inode);
-  co_await threads.run(std::move(drop));
+  co_await threads.run(std::move(tell));
   dropping_.erase(place);
+  drop->ended = true;
   data_dropped_.notify_all();
 }
 
-Task<void> KernelPages::drop_range_and_tell(BlockNo inode, Range range, std::shared_ptr<bool> dropped) {
-  co_await drop_range(writers_threads_, inode, range);
-  *dropped = true;
-}
-
-/// The WRITE itself keeps a suspect locked if the kernel has evicted the page that was filled. Then the drop waits for
-/// the answer, so the answer must not wait for good. It does wait while the kernel writes a page.
-Task<void> KernelPages::drop_suspects(const WritesUnderWay::Write& write) {
+/// The page that was filled may be gone again, and the WRITE may keep a new one locked in its place. That is its last
+/// page, and has its bytes. A drop that waits for a page while the kernel waits for no other answer has come so far.
+Task<void> KernelPages::drop_suspects(const WritesUnderWay::Write& write, const KernelView* view) {
   if (!write.suspects() || side_.channel.closed()) co_return;
+  Executor& executor = side_.loop.executor();
   const BlockNo inode = write.inode();
-  const auto dropped = std::make_shared<bool>(false);
-  side_.work.spawn(drop_range_and_tell(inode, write.suspects()->pages, dropped));
-  while (write.suspects() && !*dropped) {
-    const bool any_ended = co_await data_dropped_.wait_until(side_.loop.executor().now() + kLongestForSuspects);
-    if (!any_ended && !writes_.any_from_pages(inode)) break;
+  const auto drop = std::make_shared<Drop>();
+  side_.work.spawn(drop_range(writers_threads_, inode, write.suspects()->pages, drop));
+  const Time latest = executor.now() + KernelSide::kLongestTakingIn;
+  int held_up = 0;  // as often as it was looked at, one time after the other
+  while (write.suspects() && !drop->ended && held_up < 2 && executor.now() < latest) {
+    static_cast<void>(co_await data_dropped_.wait_until(executor.now() + kBetweenLooks));
+    // Copies of pages may be on their way, also when the drop has ended: see let_copies_arrive().
+    receive_requests();
+    const auto thread = static_cast<std::uint32_t>(drop->thread);
+    const bool may_wait_for_write = !drop->ended && thread != 0 && !writes_.any_from_pages(inode);
+    held_up = may_wait_for_write && (view == nullptr || view->waits_for_page(thread)) ? held_up + 1 : 0;
   }
-  // Copies of pages may be on their way: see let_copies_arrive().
-  receive_requests();
 }
 
 void KernelPages::note_drop_at_open(BlockNo inode, bool others_write) {

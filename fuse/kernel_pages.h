@@ -62,7 +62,7 @@ class KernelPages {
   /// Of a node that loses its locks.
   Task<void> drop_data_at_once(BlockNo inode) { return drop_pages(dropping_threads_, inode); }
   /// Before the answer to a WRITE that was carried out: drops its suspects.
-  Task<void> drop_suspects(const WritesUnderWay::Write& write);
+  Task<void> drop_suspects(const WritesUnderWay::Write& write, const KernelView* view);
   /// The kernel will drop the pages by itself, as it opens the file. `others_write`: through other open files.
   void note_drop_at_open(BlockNo inode, bool others_write);
   /// A WRITE or SETATTR of a process is answered, so no write(2) has bytes in a page that was dropped until now.
@@ -81,11 +81,11 @@ class KernelPages {
   Task<void> let_copies_arrive(Glock& glock, BlockNo inode);
 
  private:
+  struct Drop;
   std::vector<Range> ranges_to_forget(BlockNo inode, Range within) const;
   Task<void> forget_data(InodeRef inode, std::uint64_t end = 0);
   Task<void> drop_pages(HelperThreads& threads, BlockNo inode, std::uint64_t end = 0);
-  Task<void> drop_range(HelperThreads& threads, BlockNo inode, Range range);
-  Task<void> drop_range_and_tell(BlockNo inode, Range range, std::shared_ptr<bool> dropped);
+  Task<void> drop_range(HelperThreads& threads, BlockNo inode, Range range, std::shared_ptr<Drop> drop);
   Task<void> drop_pages_and_tell(BlockNo inode, std::shared_ptr<Event> dropped);
   Task<void> prune_later(std::uint64_t node);
 

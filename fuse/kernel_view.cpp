@@ -74,6 +74,12 @@ std::optional<bool> MountView::appends(std::uint32_t thread) const {
   return writes_to_end(thread);
 }
 
+/// No signal ends the wait for a page's lock (folio_lock() in mm/filemap.c), and little else in a drop waits at all.
+bool MountView::waits_for_page(std::uint32_t thread) const {
+  const std::vector<std::string> stat = process_stat(std::to_string(thread));
+  return !stat.empty() && stat[process_field::kState] == "D";
+}
+
 /// The first number in schedstat is nanoseconds (proc_pid_schedstat() in fs/proc/base.c), where the kernel counts them.
 std::optional<Duration> MountView::run_time_if_ready(std::uint32_t thread) const {
   const std::vector<std::string> stat = process_stat(std::to_string(thread));

@@ -32,6 +32,8 @@ class KernelView {
   /// Whether the thread that sent a WRITE asked for RWF_APPEND, of which the request does not tell. Waits for nothing.
   /// None: it cannot be seen yet.
   virtual std::optional<bool> appends(std::uint32_t thread) const = 0;
+  /// Whether a thread of this process that drops pages waits for one of them.
+  virtual bool waits_for_page(std::uint32_t thread) const = 0;
   /// The processor time that a thread has had, if it runs or waits for nothing but a processor.
   virtual std::optional<Duration> run_time_if_ready(std::uint32_t /*thread*/) const { return std::nullopt; }
 };
@@ -45,6 +47,7 @@ class MountView final : public KernelView {
   explicit MountView(std::string directory) : directory_(std::move(directory)) {}
   std::unique_ptr<File> find(std::uint64_t node, std::uint32_t generation) const override;
   std::optional<bool> appends(std::uint32_t thread) const override;
+  bool waits_for_page(std::uint32_t thread) const override;
   std::optional<Duration> run_time_if_ready(std::uint32_t thread) const override;
 
  private:

@@ -2,7 +2,8 @@
 ///
 /// Corral speaks it directly. libfuse answers DESTROY before the volume is written back, and its versions of Debian 12
 /// and 13 lack what a disk filesystem needs: KILLPRIV_V2 (else each write(2) costs a GETXATTR of its own), TMPFILE,
-/// SYNCFS, and SETXATTR's flag to clear setgid. It makes the mounts of ordinary users (user_mount.h), and no more.
+/// SYNCFS, and SETXATTR's flag to clear setgid. It makes the mounts of ordinary users (mount/user_mount.h), and no
+/// more.
 #pragma once
 
 #include <cstdint>
@@ -19,11 +20,11 @@ static_assert(FUSE_KERNEL_VERSION == kMajor && FUSE_KERNEL_MINOR_VERSION >= 36);
 
 /// FUSE_DIRECT_IO_ALLOW_MMAP (7.39): files opened with FOPEN_DIRECT_IO can be mapped shared.
 constexpr std::uint64_t kDirectIoAllowMmap = std::uint64_t{1} << 36;
-/// FUSE_REQUEST_TIMEOUT (7.43): the kernel ends a whole mount when one request waits longer. fuse_init_out names the
-/// seconds, at kRequestTimeoutAt.
 /// FUSE_ALLOW_IDMAP (7.41): mounts may map users and groups, and most requests come without these.
 constexpr std::uint64_t kAllowIdmap = std::uint64_t{1} << 40;
 constexpr std::uint32_t kUnknownId = 0xffffffff;  ///< FUSE_INVALID_UIDGID
+/// FUSE_REQUEST_TIMEOUT (7.43): the kernel ends a whole mount when one request waits longer. fuse_init_out names the
+/// seconds, at kRequestTimeoutAt.
 constexpr std::uint64_t kRequestTimeout = std::uint64_t{1} << 42;
 constexpr std::size_t kRequestTimeoutAt = 40;
 static_assert(sizeof(fuse_init_out) == 64);

@@ -2,8 +2,6 @@
 
 #include <algorithm>
 
-#include <unistd.h>
-
 #include "fuse/kernel_side.h"
 
 namespace corral {
@@ -11,11 +9,6 @@ namespace corral {
 namespace {
 /// A thread that is ready to run gets a processor within this time.
 constexpr Duration kLongestDelay = KernelSide::kLongestTakingIn;
-
-std::uint64_t page_begin(std::uint64_t offset) {
-  static const auto kPageBytes = static_cast<std::uint64_t>(sysconf(_SC_PAGESIZE));
-  return offset - offset % kPageBytes;
-}
 }  // namespace
 
 void RefilledPages::note_drop(BlockNo inode, Time now) {
@@ -27,11 +20,11 @@ void RefilledPages::note_gone(BlockNo inode, Time begun) {
     std::erase_if(file->second.fills, [begun](const Fill& fill) { return fill.at < begun; });
 }
 
-void RefilledPages::note_fill(BlockNo inode, Range pages, std::uint64_t data_end, Time now) {
+void RefilledPages::note_fill(BlockNo inode, Range pages, Time now) {
   const auto file = files_.find(inode);
   if (file == files_.end()) return;
   if (now < file->second.dropped + kLongestDelay)
-    file->second.fills.push_back({pages, data_end, now});
+    file->second.fills.push_back({pages, now});
   else if (file->second.fills.empty() || now > file->second.fills.back().at + kLongestDelay)
     files_.erase(file);
 }
@@ -41,10 +34,7 @@ std::optional<RefilledPages::Suspects> RefilledPages::suspects(BlockNo inode, Ra
   if (file == files_.end() || now > file->second.dropped + 2 * kLongestDelay) return std::nullopt;
   std::optional<Suspects> found;
   for (const Fill& fill : file->second.fills) {
-    // write(2) keeps its last page locked if it has filled a part of a new one. The kernel lets go of pages behind the
-    // end when it learns where that is.
-    const std::uint64_t last_page = page_begin(written.end);
-    const std::uint64_t end = std::min(last_page >= fill.data_end ? last_page : written.end, fill.pages.end);
+    const std::uint64_t end = std::min(written.end, fill.pages.end);
     const std::uint64_t begin = std::max(written.begin, fill.pages.begin);
     if (begin >= end) continue;
     const Range before = found ? found->pages : Range{begin, end};

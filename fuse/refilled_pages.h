@@ -28,8 +28,8 @@ class RefilledPages {
   void note_drop(BlockNo inode, Time now);
   /// All that was filled before `begun` has been dropped.
   void note_gone(BlockNo inode, Time begun);
-  /// A READ is answered. `data_end`: where the file's bytes end in it.
-  void note_fill(BlockNo inode, Range pages, std::uint64_t data_end, Time now);
+  /// A READ is answered.
+  void note_fill(BlockNo inode, Range pages, Time now);
   /// A request is answered for which a process has the inode's lock, or no process can write to the file any more.
   void forget(BlockNo inode) { files_.erase(inode); }
 
@@ -37,14 +37,12 @@ class RefilledPages {
     Range pages;
     Time filled;  ///< the last of them
   };
-  /// The pages that may lack the bytes of a WRITE which has just arrived. Never one that the WRITE is known to keep
-  /// locked.
+  /// The pages that may lack the bytes of a WRITE which has just arrived.
   std::optional<Suspects> suspects(BlockNo inode, Range written, Time now) const;
 
  private:
   struct Fill {
     Range pages;
-    std::uint64_t data_end;
     Time at;
   };
   struct File {

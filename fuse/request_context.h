@@ -85,7 +85,7 @@ struct RequestContext {
   /// A file's attributes under the mode of its glock that READs need. A kernel that is told the end waits for the pages
   /// of READs. If those had to wait for other nodes it would have an old end afterwards, and could not be asked again.
   Task<Result<Attributes>> attributes_as_for_reading(BlockNo inode);
-  /// KernelCaches::settle_size().
+  /// KernelEnds::settle_size().
   Task<bool> settle_size(BlockNo inode, KernelEnds::Waiting waiting);
 
   EventLoop& loop;

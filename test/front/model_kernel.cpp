@@ -92,6 +92,7 @@ class ModelKernel::View final : public KernelView {
     if (kernel_.random_.chance(1, 4)) return std::nullopt;
     return kernel_.appending_.contains(thread);
   }
+  bool waits_for_page(std::uint32_t) const override { return kernel_.write_keeps_page_; }
 
  private:
   class Found final : public File {
@@ -567,6 +568,7 @@ Task<long> ModelKernel::write_through_pages(File file, std::uint64_t offset, std
     if (part.size() == kPageBytes) locked.page->uptodate = true;
     const bool let_go = locked.page->uptodate;
     if (let_go) locked.lock.release();
+    write_keeps_page_ = !let_go;
     // The server reads the page itself, and what others have done to it meanwhile.
     co_await let_be_written(locked.page);
     co_await pause();
@@ -578,6 +580,7 @@ Task<long> ModelKernel::write_through_pages(File file, std::uint64_t offset, std
     write.size = static_cast<std::uint32_t>(part.size());
     write.flags = file.flags;
     error = (co_await call(FUSE_WRITE, node_, write, part, {}, thread)).error;
+    write_keeps_page_ = false;
     co_await pause();
     if (error != 0)
       locked.page->uptodate = false;

@@ -168,6 +168,7 @@ class ModelKernel {
   std::set<std::uint32_t> appending_;  ///< threads within pwritev2(2) with RWF_APPEND
   std::uint32_t last_thread_ = 1;
   Event* holds_write_ = nullptr;
+  bool write_keeps_page_ = false;       ///< locked, until its WRITE is answered
   std::uint64_t node_ = 0;              ///< of the file
   std::vector<std::uint64_t> writers_;  ///< handles that can write pages
 
