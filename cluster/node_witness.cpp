@@ -21,8 +21,6 @@ namespace {
 
 /// For a connection, a handshake and one reading of the node's disk.
 constexpr Duration kAnswerTime = std::chrono::seconds(2);
-/// Between two answers that must agree before a disk is taken for a copy.
-constexpr Duration kSecondLook = std::chrono::milliseconds(250);
 constexpr std::size_t kQuestionsAtATime = 16;
 
 struct FrameHead {
@@ -101,7 +99,8 @@ class Conversation {
 }  // namespace
 
 NodeWitness::NodeWitness(EventLoop& loop, const Header& header)
-    : loop_(loop),
+    : SlotWitness(loop.executor()),
+      loop_(loop),
       key_(std::make_shared<const TlsKey>(header.cluster, header.secret)),
       threads_(loop, kQuestionsAtATime) {}
 
@@ -126,26 +125,13 @@ Task<void> NodeWitness::ask_into(Address address, std::uint16_t port, NodeId abo
   if (said->slot) best.slot = std::move(said->slot);
 }
 
-Task<SameDisk> NodeWitness::ask_once(const ClusterArea& area, const Slot& node, NodeId about) {
-  const Result<FoundSlot> before = co_await area.read_slot(about);
+Task<NodeWitness::Answer> NodeWitness::question(const Slot& node, NodeId about) {
   Answer answer;
   Scope asked(loop_.executor());
   for (const Address& address : node.addresses)
     asked.spawn(ask_into(address, node.port, about, answer));
   co_await asked.join();
-  if (!answer.is_member) co_return SameDisk::unheard;
-  const Result<FoundSlot> after = co_await area.read_slot(about);
-  if (!answer.slot || !before || !before->slot || !after || !after->slot) co_return SameDisk::untold;
-  co_return lies_between(*before->slot, *answer.slot, *after->slot) ? SameDisk::yes : SameDisk::no;
-}
-
-/// A slot that is freed late, over a later life's, goes back for a moment (Membership::free_slot): so another disk must
-/// show twice.
-Task<SameDisk> NodeWitness::ask(ClusterArea area, Slot node, NodeId about) {
-  const SameDisk first = co_await ask_once(area, node, about);
-  if (first != SameDisk::no) co_return first;
-  co_await loop_.executor().sleep_for(kSecondLook);
-  co_return co_await ask_once(area, node, about);
+  co_return answer;
 }
 
 }  // namespace corral::cluster

@@ -5,7 +5,7 @@
 
 #include "base/event_loop.h"
 #include "base/helper_threads.h"
-#include "cluster/disk_witness.h"
+#include "cluster/slot_witness.h"
 #include "cluster/tls_stream.h"
 
 namespace corral::cluster {
@@ -13,21 +13,15 @@ namespace corral::cluster {
 /// Kind of the frames that ask about a slot and answer.
 inline constexpr std::uint8_t kSlotQuestion = 0xFE;
 
-class NodeWitness final : public DiskWitness {
+class NodeWitness final : public SlotWitness {
  public:
   /// Only holders of the cluster's secret are asked, and believed.
   NodeWitness(EventLoop& loop, const Header& header);
 
-  Task<SameDisk> ask(ClusterArea area, Slot node, NodeId about) override;
-
  private:
-  struct Answer {
-    bool is_member = false;  ///< the program there knows the cluster's secret
-    std::optional<Slot> slot;
-  };
+  Task<Answer> question(const Slot& node, NodeId about) override;
   static Answer ask_at(const TlsKey& key, const Address& address, std::uint16_t port, NodeId about);
   Task<void> ask_into(Address address, std::uint16_t port, NodeId about, Answer& best);
-  Task<SameDisk> ask_once(const ClusterArea& area, const Slot& node, NodeId about);
 
   EventLoop& loop_;
   std::shared_ptr<const TlsKey> key_;  ///< shared with threads, which go on when their coroutine has ended
