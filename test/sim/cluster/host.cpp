@@ -59,8 +59,8 @@ std::unique_ptr<LockSpace> Host::watched(LockSpace& real) {
 }
 
 Task<void> Host::live() {
-  const Result<> started = co_await mount_->start(name_, static_cast<std::uint32_t>(simulation_.hosts.size()),
-                                                  simulation_.swarm.mount, simulation_.random.split());
+  const auto journals = static_cast<std::uint32_t>(simulation_.hosts.size()) + simulation_.swarm.spare_journals;
+  const Result<> started = co_await mount_->start(name_, journals, simulation_.swarm.mount, simulation_.random.split());
   if (!started) {
     simulation_.trace.line(name_, "node", "cannot mount: {}", started.error().describe());
     enter(State::lost);

@@ -13,6 +13,7 @@ namespace {
 constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"cached-header", "power", 19},
     {"careless-reader", "any", 1},
+    {"copy-as-original", "copies", 1},
     {"demote-keeps-cache", "any", 1},
     {"demote-without-write", "any", 1},
     {"dropped-callback", "any", 2},
@@ -32,6 +33,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"lost-revoke", "power", 17, 1},
     {"lost-statfs-change", "any", 1},
     {"lost-wakeup", "any", 1},
+    {"many-votes", "majority", 1},
     {"metadata-before-data", "power", 8, 1},
     {"mistaken-for-recovered", "deaths", 9},
     {"pretended-fencing", "deaths", 2},

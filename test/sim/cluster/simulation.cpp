@@ -6,6 +6,7 @@
 #include <sys/stat.h>
 
 #include "cluster/area.h"
+#include "test/sim/cluster/cluster_watches.h"
 #include "test/sim/cluster/faults.h"
 #include "test/sim/cluster/judge.h"
 #include "test/sim/cluster/user.h"
@@ -48,12 +49,13 @@ Task<Result<>> change_settings(Device& device, const Swarm& swarm) {
   CO_TRY(cluster::Header header, co_await area.read_header());
   header.settings.failure_timeout_ms = swarm.failure_timeout_ms;
   header.settings.fence = swarm.fence;
+  header.settings.quorum = swarm.quorum;
   CO_TRY_VOID(co_await area.write_header(header));
   co_return Result<>{};
 }
 
 Result<DiskImage> volume_for(std::uint32_t nodes, const Swarm& swarm) {
-  TRY(DiskImage volume, volume_with(nodes, swarm.volume_mebibytes));
+  TRY(DiskImage volume, volume_with(nodes + swarm.spare_journals, swarm.volume_mebibytes));
   ManualClock clock;
   Executor executor(clock);
   SimulatedDisk disk(std::move(volume));
@@ -518,6 +520,8 @@ SimulationReport Simulation::run() {
   trace.line("-", "run", "seed {}, {} nodes: {}", options_.seed, hosts.size(), swarm.describe());
   background_->spawn(supervise());
   background_->spawn(watch_recoveries());
+  if (swarm.quorum == cluster::QuorumPolicy::majority) background_->spawn(watch_votes(*this));
+  if (swarm.copies_disk) background_->spawn(watch_copies(*this, random.split()));
   for (auto& host : hosts)
     host->boot();
   void (Simulation::* const phases[])() = {&Simulation::prepare,     &Simulation::work,

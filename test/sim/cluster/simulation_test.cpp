@@ -188,6 +188,11 @@ TEST_CASE("clients lock files, and make the volume larger, whatever strikes", "[
   check_seed(3, 30s, "growth");
 }
 
+TEST_CASE("a host has one vote, and a copy of the disk is told from the disk, whatever strikes", "[simulation]") {
+  check_seed(3, 30s, "majority");
+  check_seed(3, 30s, "copies");
+}
+
 TEST_CASE("a scenario that does not exist is refused", "[simulation]") {
   SimulationOptions options;
   options.scenario = "bliss";

@@ -20,18 +20,19 @@ std::string_view name_of(FaultKind kind) {
 
 namespace {
 
-constexpr std::string_view kScenarios[] = {"any",   "calm",   "mixed",     "deaths",   "network",
-                                           "disk",  "power",  "isolation", "watchdog", "freeze",
-                                           "locks", "growth", "stall",     "killed",   "small-packets"};
+constexpr std::string_view kScenarios[] = {"any",   "calm",      "mixed",         "deaths",   "network", "disk",
+                                           "power", "isolation", "watchdog",      "freeze",   "locks",   "growth",
+                                           "stall", "killed",    "small-packets", "majority", "copies"};
 
 std::vector<FaultKind> faults_of(std::string_view scenario) {
   using enum FaultKind;
-  if (scenario == "deaths") return {kill, power_off, pause, leave};
+  if (scenario == "deaths" || scenario == "majority") return {kill, power_off, pause, leave};
   if (scenario == "network") return {split, one_way, broken_connection, slow_connection};
   if (scenario == "disk")
     return {stuck_path, lingering_commands, failing_path, read_errors, write_errors, lost_registrations};
   if (scenario == "stall") return {stalled_disk};
   if (scenario == "killed") return {kill, power_off, pause, split};
+  if (scenario == "copies") return {kill, power_off, pause, split, leave};
   if (scenario == "small-packets") return {small_packets};
   if (scenario == "power") return {rack_power, power_off};
   if (scenario == "isolation") return {split, one_way, stuck_path, lingering_commands, kill, cut_off};
@@ -142,6 +143,11 @@ Result<Swarm> draw_swarm(std::string_view scenario, Random& random) {
     swarm.device = SimulatedDeviceOptions::realistic();
   }
   if (scenario == "growth") swarm.volume_mebibytes = kDiskMebibytes * 2 / 3;
+  if (scenario == "majority") {
+    swarm.quorum = cluster::QuorumPolicy::majority;
+    swarm.spare_journals = 2;
+  }
+  swarm.copies_disk = scenario == "copies";
   swarm.kills_clients = scenario == "killed";
   swarm.leaves_orphan = scenario == "deaths";
   if (scenario == "small-packets") {

@@ -84,6 +84,10 @@ struct Swarm {
   bool leaves_orphan = false;
   std::uint32_t failure_timeout_ms = 5000;
   cluster::FencePolicy fence = cluster::FencePolicy::scsi_pr;
+  cluster::QuorumPolicy quorum = cluster::Settings().quorum;
+  /// More than there are hosts: a node can come back while its last life still has a slot.
+  std::uint32_t spare_journals = 0;
+  bool copies_disk = false;
   bool target_has_abort = true;
   bool persisting_registrations = true;
   SimulatedDeviceOptions device = SimulatedDeviceOptions::realistic();
@@ -110,7 +114,8 @@ struct Swarm {
 /// Scenarios by name: "any" (all of it by chance), "calm" (no faults), "mixed" (no faults, an even load: for
 /// measuring), "stall" (of the disk, for all nodes, which no node may die of), "deaths", "network", "disk", "power",
 /// "isolation" (from the others and from the disk), "watchdog" (a disk that keeps no node from writing), "killed"
-/// (processes that use the mounts, at any moment), "small-packets" (only these arrive between two nodes), and with any
+/// (processes that use the mounts, at any moment), "small-packets" (only these arrive between two nodes), "majority"
+/// (is needed to go on, while nodes die and come back), "copies" (of the disk, beside deaths and splits), and with any
 /// faults "freeze", "locks" (of fcntl and flock), "growth" (of the volume). EINVAL for another name.
 std::string scenario_names();
 Result<Swarm> draw_swarm(std::string_view scenario, Random& random);

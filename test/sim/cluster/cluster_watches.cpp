@@ -1,0 +1,108 @@
+#include "test/sim/cluster/cluster_watches.h"
+
+#include <algorithm>
+
+#include "cluster/slot_witness.h"
+#include "test/sim/cluster/simulation.h"
+
+namespace corral::sim {
+
+using namespace std::chrono_literals;
+
+namespace {
+
+bool answers(Host& host) {
+  return host.has_mount() && !host.processor().paused;
+}
+
+/// Each host that runs says what the cluster's own disk shows.
+class HostsAsWitness final : public cluster::SlotWitness {
+ public:
+  HostsAsWitness(Simulation& simulation, cluster::ClusterArea original, Random random)
+      : SlotWitness(simulation.time.executor), simulation_(simulation), original_(original), random_(random) {}
+
+  std::set<std::string> unheard;
+
+ private:
+  Task<Answer> question(const cluster::Slot& node, NodeId about) override {
+    co_await simulation_.time.executor.sleep_for(random_.below(300) * 1ms);
+    const auto host = std::ranges::find(simulation_.hosts, node.name, [](const auto& one) { return one->name(); });
+    if (host == simulation_.hosts.end() || !answers(**host)) {
+      unheard.insert(node.name);
+      co_return Answer{};
+    }
+    Result<cluster::FoundSlot> found = co_await original_.read_slot(about);
+    if (!found || !found->slot) unheard.insert(node.name);
+    co_await simulation_.time.executor.sleep_for(random_.below(300) * 1ms);
+    co_return Answer{.is_member = true, .slot = found ? std::move(found->slot) : std::nullopt};
+  }
+
+  Simulation& simulation_;
+  cluster::ClusterArea original_;
+  Random random_;
+};
+
+Task<Result<cluster::ClusterArea>> area_on(Device& device) {
+  CO_TRY(const VolumeReader volume, co_await VolumeReader::open(device));
+  co_return co_await cluster::ClusterArea::find(volume);
+}
+
+/// Lives that serve now, by the names of their hosts.
+std::map<std::string, LifeId> serving_lives(Simulation& simulation) {
+  std::map<std::string, LifeId> lives;
+  for (const auto& host : simulation.hosts) {
+    const bool serves = host->state() == Host::State::up && host->filesystem().glocks().lock_space().certain();
+    if (serves && answers(*host)) lives.emplace(host->name(), host->life());
+  }
+  return lives;
+}
+
+Task<Result<>> try_a_copy(Simulation& simulation, cluster::ClusterArea original, Random& random) {
+  Executor& executor = simulation.time.executor;
+  const std::map<std::string, LifeId> before = serving_lives(simulation);
+  SimulatedDisk copy(simulation.disk.after_cut_now(PowerCut::Unstable::landed, random.next()));
+  SimulatedDevice device(executor, copy, random.next());
+  CO_TRY(const cluster::ClusterArea area, co_await area_on(device));
+  simulation.trace.line("-", "judge", "the disk is copied");
+  // A node that still serves after this has written a heartbeat since.
+  co_await executor.sleep_for(simulation.swarm.failure_timeout_ms * 1ms);
+  const std::map<std::string, LifeId> after = serving_lives(simulation);
+  HostsAsWitness witness(simulation, original, random.split());
+  CO_TRY(const auto of_copy, co_await cluster::find_nodes_elsewhere(executor, witness, area));
+  for (const auto& [name, life] : before) {
+    const bool lived_on = after.contains(name) && after.at(name) == life && !witness.unheard.contains(name);
+    if (lived_on && !std::ranges::binary_search(of_copy, name))
+      co_return fail(EINVAL, "a copy of the disk is taken for the disk of node {}", name);
+  }
+  CO_TRY(const auto of_original, co_await cluster::find_nodes_elsewhere(executor, witness, original));
+  if (!of_original.empty()) co_return fail(EINVAL, "the disk of node {} is taken for a copy", of_original.front());
+  co_return Result<>{};
+}
+
+}  // namespace
+
+Task<void> watch_votes(Simulation& simulation) {
+  for (;;) {
+    co_await simulation.time.executor.sleep_for(100ms);
+    for (const auto& host : simulation.hosts) {
+      if (host->state() != Host::State::up) continue;
+      const std::uint32_t expected = host->mount().node->membership()->core().votes().expected;
+      if (expected > simulation.hosts.size())
+        simulation.fail_run(
+            fmt::format("node {} expects {} votes of {} hosts", host->name(), expected, simulation.hosts.size()));
+    }
+  }
+}
+
+Task<void> watch_copies(Simulation& simulation, Random random) {
+  SimulatedDevice device(simulation.time.executor, simulation.disk, random.next());
+  const Result<cluster::ClusterArea> original = co_await area_on(device);
+  CHECK_INVARIANT(original.has_value());
+  for (;;) {
+    co_await simulation.time.executor.sleep_for(random.below(3000) * 1ms);
+    if (const Result<> told = co_await try_a_copy(simulation, *original, random); !told)
+      simulation.fail_run(told.error().message());
+  }
+}
+
+}  // namespace corral::sim
