@@ -23,7 +23,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"first-mounter-skips-replay", "power", 5},
     {"forgotten-orphans", "deaths", 2},
     {"free-in-use", "mixed", 12, 8},
-    {"fsync-without-data", "power", 55},
+    {"fsync-without-data", "power", 19, 1},
     {"fsync-without-log", "power", 5, 1},
     {"grant-early", "any", 1},
     {"hasty-judge", "stall", 3},
