@@ -44,6 +44,8 @@ FileDescriptor open_abort_switch(KernelMount::DeviceNumber mount) {
 }
 
 [[noreturn]] void guard(pid_t guarded, int telling) {
+  // A signal to the mount's whole process group must not end the guard along with it.
+  setsid();
   telling = become_companion("corral-guard", telling);
   sigset_t death;
   sigemptyset(&death);
