@@ -10,7 +10,25 @@ namespace corral {
 
 namespace {
 constexpr Duration kBetweenLooks = std::chrono::milliseconds(100);
+/// Each look reads /proc, and a slow disk may have a thousand requests under way.
+constexpr Duration kBetweenUnaskedLooks = std::chrono::milliseconds(500);
+
+/// Pages are the host's, whichever thread has set them on their way: other processes may wait for the same READ, and
+/// the WRITE carries what they have stored. Of a wait for a lock, which may last for days, the kernel always tells.
+bool may_die_untold(const Message& request) {
+  const std::byte* arguments = request.arguments().data();
+  switch (request.header().opcode) {
+    case FUSE_READ:
+      return (reinterpret_cast<const fuse_read_in*>(arguments)->read_flags & FUSE_READ_LOCKOWNER) != 0;
+    case FUSE_WRITE:
+      return (reinterpret_cast<const fuse_write_in*>(arguments)->write_flags & FUSE_WRITE_CACHE) == 0;
+    case FUSE_SETLKW:
+      return false;
+    default:
+      return true;
+  }
 }
+}  // namespace
 
 bool can_be_called_off(const Message& request) {
   switch (request.header().opcode) {
@@ -45,12 +63,14 @@ RunningRequests::Running::Running(RunningRequests& all, const Message& request)
       thread_(request.header().pid),
       opcode_(request.header().opcode),
       since_(all.executor_.recent()),
+      looked_at_(since_),
+      may_die_untold_(may_die_untold(request)),
       can_be_called_off_(corral::can_be_called_off(request)),
       can_be_left_alone_(corral::can_be_left_alone(request)),
       errand_(all.executor_) {
   if (next_ != nullptr) next_->previous_ = this;
   all.first_ = this;
-  if (!can_be_called_off_) all.begin_to_watch();
+  if (may_die_untold_ || !can_be_called_off_) all.begin_to_watch();
 }
 
 RunningRequests::Running::~Running() {
@@ -72,9 +92,12 @@ void RunningRequests::call_off(std::uint64_t unique) {
 }
 
 /// Most requests are done before the first look.
-bool RunningRequests::Running::is_dying(Time now) const {
+bool RunningRequests::Running::is_dying(Time now) {
   if (signalled_ && is_being_killed(std::to_string(thread_))) return true;
-  return !can_be_called_off_ && now - since_ >= kBetweenLooks && is_ending(std::to_string(thread_));
+  if (!can_be_called_off_) return now - since_ >= kBetweenLooks && is_ending(std::to_string(thread_));
+  if (signalled_ || !may_die_untold_ || now - looked_at_ < kBetweenUnaskedLooks) return false;
+  looked_at_ = now;
+  return is_being_killed(std::to_string(thread_));
 }
 
 /// True if it is to be looked at again.
@@ -87,7 +110,7 @@ bool RunningRequests::Running::look(Time now) {
   }
   killed_ = is_dying(now);
   if (killed_ && can_be_called_off_) errand_.call_off();
-  return killed_ || signalled_ || !can_be_called_off_;
+  return killed_ || signalled_ || may_die_untold_ || !can_be_called_off_;
 }
 
 bool RunningRequests::look_at_all() {

@@ -7,6 +7,10 @@
 /// program expects EINTR from open(2) or mkdir(2). So from the INTERRUPT on it is looked up now and then whether the
 /// kernel has marked the thread to be killed (fatal_signal_pending()), and then the request's errand is called off.
 ///
+/// For a direct read or write no INTERRUPT comes at all: the kernel sends it in the background, and the thread waits
+/// where no signal reaches it (fuse_direct_IO() in fs/fuse/file.c). So the thread of a request that has lasted for a
+/// while is looked at without one, too.
+///
 /// That ends those for which nothing was done yet. What goes on all the same (there is no undo) holds all that it
 /// changes locked until it is done, so it does not matter whether the process waits: it is let go. So are processes
 /// that wait at their end, as they close their files, for locks to be given back: of those the kernel says nothing
@@ -51,7 +55,7 @@ class RunningRequests {
    private:
     friend class RunningRequests;
     bool look(Time now);
-    bool is_dying(Time now) const;
+    bool is_dying(Time now);
     RunningRequests& all_;
     Running* previous_ = nullptr;
     Running* next_;
@@ -59,6 +63,8 @@ class RunningRequests {
     std::uint32_t thread_;
     std::uint32_t opcode_;
     Time since_;
+    Time looked_at_;  ///< without an INTERRUPT
+    bool may_die_untold_;
     bool can_be_called_off_;
     bool can_be_left_alone_;
     bool signalled_ = false;
