@@ -70,7 +70,9 @@ class Front {
 
   /// `locks` grants locks on files from now on. Not called where such locks are the kernel's affair. Before start(),
   /// and again before each attach().
-  void set_file_locks(FileLocks& locks) { context_.locks.set_locks(locks); }
+  void set_file_locks(FileLocks& locks, LockedFilesWatcher* watcher = nullptr) {
+    context_.locks.set_locks(locks, watcher);
+  }
   /// Of the mount in the kernel, when there is one.
   void set_view(std::shared_ptr<const KernelView> view) { context_.caches.ends().set_view(std::move(view)); }
   /// Begins to take requests.

@@ -9,7 +9,10 @@ void HeldFileLocks::set(BlockNo inode, const FileLock& lock) {
                                                         : dlm::RangeMode::write;
   ++changes_;
   dlm::RangeTable& table = files_[inode];
+  const bool was_locked = !table.empty();
   table.set({{Member{}, kind, lock.owner}, lock.process, mode, {lock.first, lock.last}});
+  if (watcher_ != nullptr && !was_locked && !table.empty()) watcher_->locked(inode);
+  if (watcher_ != nullptr && was_locked && table.empty()) watcher_->unlocked(inode);
   if (table.empty()) files_.erase(inode);
 }
 

@@ -12,8 +12,18 @@
 
 namespace corral {
 
+/// Told when a file gets its first lock, before the process hears of it, and when it loses its last.
+class LockedFilesWatcher {
+ public:
+  virtual ~LockedFilesWatcher() = default;
+  virtual void locked(BlockNo inode) = 0;
+  virtual void unlocked(BlockNo inode) = 0;
+};
+
 class HeldFileLocks {
  public:
+  /// Null for none.
+  void set_watcher(LockedFilesWatcher* watcher) { watcher_ = watcher; }
   /// The owner has this mode on these bytes from now on.
   void set(BlockNo inode, const FileLock& lock);
   /// The owner has nothing of that kind on the file any more.
@@ -28,6 +38,7 @@ class HeldFileLocks {
  private:
   std::map<BlockNo, dlm::RangeTable> files_;
   std::uint64_t changes_ = 0;
+  LockedFilesWatcher* watcher_ = nullptr;
 };
 
 }  // namespace corral

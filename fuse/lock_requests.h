@@ -55,8 +55,9 @@ class LockRequests {
 
   /// `locks` grants from now on, and outlives the requests to it. What an earlier one has granted is void, unless
   /// it is taken anew.
-  void set_locks(FileLocks& locks) {
+  void set_locks(FileLocks& locks, LockedFilesWatcher* watcher = nullptr) {
     locks_ = &locks;
+    held_.set_watcher(watcher);
     owners_.keep_only(held_);
   }
   /// Asks for all that processes had on the file in the lost life. EAGAIN where another node is in the way.

@@ -18,11 +18,12 @@ namespace corral {
 namespace {
 namespace files = std::filesystem;
 
-/// The mount's places in the process's mount namespace, as "mnt_id" of /proc/PID/fdinfo names them.
-std::set<std::uint64_t> places_of(KernelMount::DeviceNumber mount, const files::path& process) {
+/// The places of other filesystems in the process's mount namespace, as "mnt_id" of /proc/PID/fdinfo names them. Their
+/// files are not looked at, for that may hang. The mount's own place is not listed after umount -l.
+std::set<std::uint64_t> places_beside(KernelMount::DeviceNumber mount, const files::path& process) {
   std::set<std::uint64_t> places;
   for (const MountEntry& entry : read_mount_table(process / "mountinfo"))
-    if (entry.device_major == mount.major && entry.device_minor == mount.minor) places.insert(entry.id);
+    if (entry.device_major != mount.major || entry.device_minor != mount.minor) places.insert(entry.id);
   return places;
 }
 
@@ -35,18 +36,18 @@ std::uint64_t place_of_descriptor(const files::path& process, const std::string&
 
 /// As the kernel knows it: with AT_STATX_DONT_SYNC it sends the mount no request (fuse_update_get_attr() in
 /// fs/fuse/dir.c).
-std::uint64_t inode_behind(const files::path& link) {
+std::uint64_t inode_behind(const files::path& link, KernelMount::DeviceNumber mount) {
   struct statx status{};
   const int failed = statx(AT_FDCWD, link.c_str(), AT_STATX_DONT_SYNC, STATX_INO, &status);
-  return failed == 0 ? status.stx_ino : 0;
+  return failed == 0 && status.stx_dev_major == mount.major && status.stx_dev_minor == mount.minor ? status.stx_ino : 0;
 }
 
-bool has_open(const files::path& process, const std::set<std::uint64_t>& places,
-              const std::vector<std::uint64_t>& inodes) {
+bool has_open(const files::path& process, KernelMount::DeviceNumber mount, const std::vector<std::uint64_t>& inodes) {
+  const std::set<std::uint64_t> others = places_beside(mount, process);
   std::error_code error;
   for (files::directory_iterator at(process / "fd", error), end; !error && at != end; at.increment(error)) {
-    if (!places.contains(place_of_descriptor(process, at->path().filename()))) continue;
-    if (std::ranges::find(inodes, inode_behind(at->path())) != inodes.end()) return true;
+    if (others.contains(place_of_descriptor(process, at->path().filename()))) continue;
+    if (std::ranges::find(inodes, inode_behind(at->path(), mount)) != inodes.end()) return true;
   }
   return false;
 }
@@ -71,8 +72,7 @@ std::vector<FileUser> users_of_files(KernelMount::DeviceNumber mount, const std:
   for (files::directory_iterator at("/proc", error), end; !error && at != end; at.increment(error)) {
     const auto process = parse_number<std::uint32_t>(at->path().filename().string());
     if (!process) continue;
-    const std::set<std::uint64_t> places = places_of(mount, at->path());
-    if (!places.empty() && (has_open(at->path(), places, inodes) || has_mapped(at->path(), mount, inodes)))
+    if (has_open(at->path(), mount, inodes) || has_mapped(at->path(), mount, inodes))
       users.push_back({static_cast<pid_t>(*process), first_line(at->path() / "comm")});
   }
   return users;

@@ -9,7 +9,7 @@
 #include <sys/mount.h>
 
 #include "base/first_line.h"
-#include "mount/file_users.h"
+#include "mount/lock_holders.h"
 #include "ondisk/field_table.h"
 
 namespace corral {
@@ -24,21 +24,6 @@ constexpr std::uint64_t kReadAheadBytes = 4 << 20;
 
 /// A process that closes its file is noticed at once; the others are looked at so often.
 constexpr Duration kLookAtLockHolders = 5s;
-constexpr std::size_t kMostNamed = 10;
-
-std::string describe(const std::vector<FileUser>& users) {
-  if (users.empty()) return "none that can be seen from here: perhaps an NFS server of this host";
-  std::string text;
-  for (std::size_t i = 0; i < std::min(users.size(), kMostNamed); ++i)
-    text += fmt::format("{}{} ({})", i == 0 ? "" : ", ", users[i].process, users[i].name);
-  return users.size() > kMostNamed ? fmt::format("{} and {} more", text, users.size() - kMostNamed) : text;
-}
-
-/// Not the one that all others depend on.
-void kill_all(const std::vector<FileUser>& users) {
-  for (const FileUser& user : users)
-    if (user.process != 1) ::kill(user.process, SIGKILL);
-}
 
 /// A lone CPU is the clients' while this process has nothing to do.
 Duration spin_time(const MountArguments& arguments) {
@@ -70,6 +55,7 @@ MountService::MountService(MountArguments arguments, LogSink& log)
       log_(log),
       loop_(spin_time(arguments_)),
       helpers_(loop_, kHelperThreads),
+      lock_note_(log_),
       maps_(loop_, kernel_device_mapper(), log_),
       services_({.loop = loop_,
                  .arguments = arguments_,
@@ -123,6 +109,7 @@ std::unique_ptr<MountLife> MountService::new_life() {
   };
   life->on_sight = [this](const std::string& json) { console_.note_sight(json); };
   life->on_loss = [this] {
+    lock_note_.set_valid(false);
     services_.lost();
     changed_.notify_all();
   };
@@ -143,11 +130,25 @@ Task<Result<>> MountService::mount_volume() {
   if (begun) {
     serves_since_ = loop_.executor().now();
     volume_.emplace(life_->filesystem().superblock());
-  } else {
+    begun = co_await outlast_earlier_mounts();
+  }
+  if (!begun) {
     static_cast<void>(co_await life_->end());
     life_.reset();
   }
   co_return begun;
+}
+
+/// mount.corral has asked by the device's name. The volume may have had another one, and an earlier mount may have died
+/// since.
+Task<Result<>> MountService::outlast_earlier_mounts() {
+  Result<> outlasted;
+  co_await helpers_.run([&, volume = volume_uuid()] { outlasted = outlast_earlier_holders(arguments_, volume, log_); });
+  co_return outlasted;
+}
+
+std::string MountService::volume_uuid() const {
+  return ondisk::describe_uuid(std::as_bytes(std::span(volume_->uuid)));
 }
 
 /// An ordinary user can have made none.
@@ -201,13 +202,13 @@ Task<void> MountService::outlast_lock_holders(std::string lost) {
     auto users = std::make_shared<std::vector<FileUser>>();
     co_await helpers_.run([users, inodes, mount = kernel_mount_.device_number(), kills = arguments_.end_lock_holders] {
       *users = users_of_files(mount, inodes);
-      if (kills) kill_all(*users);
+      if (kills) kill_holders(*users);
     });
     std::vector<std::uint32_t> processes;
     for (const FileUser& user : *users)
       processes.push_back(static_cast<std::uint32_t>(user.process));
     front_->waiting_requests().set_awaited(std::move(processes));
-    const std::string names = describe(*users);
+    const std::string names = describe_holders(*users);
     const char* what = arguments_.end_lock_holders ? "killed" : "waiting until they have closed these files or ended";
     if (names != said)
       log_.warning("{}: other nodes may have the locks that processes of this host had on files; {}: {}",
@@ -231,7 +232,7 @@ Task<void> MountService::pause(Duration time) {
 /// Without it the kernel keeps locks on files by itself.
 void MountService::share_file_locks() {
   ClusterNode* node = life_->node();
-  if (node != nullptr && !arguments_.local_locks) front_->set_file_locks(node->file_locks());
+  if (node != nullptr && !arguments_.local_locks) front_->set_file_locks(node->file_locks(), &lock_note_);
 }
 
 /// Returns when the next life serves, or the mount ends.
@@ -295,7 +296,7 @@ Task<Result<>> MountService::mount_in_kernel() {
   life_->device().release_claim();
   if (arguments_.node.maps_files) {
     request.claimed = true;
-    const std::string name = "corral-" + ondisk::describe_uuid(std::as_bytes(std::span(volume_->uuid))).substr(0, 8);
+    const std::string name = "corral-" + volume_uuid().substr(0, 8);
     if (Result<> claimed = co_await maps_.claim(arguments_.device, name); !claimed) {
       front_->disconnect();
       co_return claimed;
@@ -308,6 +309,7 @@ Task<Result<>> MountService::mount_in_kernel() {
     co_return mounted;
   }
   guard_.watch(kernel_mount_.device_number());
+  begin_lock_note();
   front_->set_view(std::make_shared<MountView>(arguments_.directory));
   Result<> started = front_->start();
   if (started) started = co_await front_->ready();
@@ -321,6 +323,13 @@ Task<Result<>> MountService::mount_in_kernel() {
   }
   co_await helpers_.run([this] { kernel_mount_.set_read_ahead(kReadAheadBytes); });
   co_return Result<>{};
+}
+
+void MountService::begin_lock_note() {
+  const KernelMount::DeviceNumber number = kernel_mount_.device_number();
+  LockNote::remove_earlier(number);
+  if (clustered_ && !arguments_.local_locks)
+    lock_note_.begin({.number = number, .volume = volume_uuid(), .device = arguments_.device});
 }
 
 Result<> MountService::watch_signals() {
@@ -351,6 +360,7 @@ Task<void> MountService::leave() {
 }
 
 void MountService::attach_life() {
+  lock_note_.set_valid(!life_->loss());
   console_.attach(*life_, *front_);
   maps_.attach(life_->filesystem(), *front_, arguments_.directory);
 }

@@ -8,7 +8,7 @@
 /// had an fcntl or flock lock of the life that was lost: a process of another node may have that lock by now, and two
 /// processes must not work under the same one. The mount waits until such processes have closed the file or ended; with
 /// -o lockholders=kill it kills them. With -o norejoin, or where the volume itself is damaged, it stays as it is until
-/// it is unmounted.
+/// it is unmounted. A new mount goes by the same rule for the locks of earlier ones (mount/lock_holders.h).
 ///
 /// Signals, once the mount is usable: SIGTERM and SIGINT unmount (files that are still open get errors from then on),
 /// SIGUSR1 writes the counters to the log, SIGHUP is ignored. Before, they end the process; the volume is replayed at
@@ -28,6 +28,7 @@
 #include "fuse/front.h"
 #include "mount/abort_guard.h"
 #include "mount/kernel_mount.h"
+#include "mount/lock_note.h"
 #include "mount/mapped_files.h"
 #include "mount/mount_arguments.h"
 #include "mount/mount_console.h"
@@ -51,7 +52,10 @@ class MountService {
   Task<Result<>> serve(std::function<void()> ready);
   Task<Result<>> mount_volume();
   Task<Result<>> stop_left_over_maps();
+  Task<Result<>> outlast_earlier_mounts();
   Task<Result<>> mount_in_kernel();
+  void begin_lock_note();
+  std::string volume_uuid() const;
   Task<Result<>> unmount_volume();
   std::unique_ptr<MountLife> new_life();
   Task<void> replace_lost_lives();
@@ -71,6 +75,7 @@ class MountService {
   EventLoop loop_;
   HelperThreads helpers_;
   bool clustered_ = false;
+  LockNote lock_note_;
   std::unique_ptr<MountLife> life_;
   std::unique_ptr<Front> front_;
   std::optional<ondisk::SuperblockInfo> volume_;  ///< as it was in the first life

@@ -23,6 +23,7 @@
 #include "control/control_client.h"
 #include "control/control_socket.h"
 #include "disk/open_device.h"
+#include "mount/lock_holders.h"
 #include "mount/mount_service.h"
 #include "mount/services/guard_process.h"
 
@@ -153,8 +154,19 @@ Result<std::string> absolute(const std::string& path) {
   return std::string(buffer.data());
 }
 
-Result<> check_places(MountArguments& arguments) {
+/// Before a dead mount is detached: the holders would write into the folder beneath it.
+Result<> check_lock_holders(const CommandLine& line) {
+  const MountArguments& arguments = line.arguments;
+  const std::string directory = std::filesystem::absolute(arguments.directory);
+  if (arguments.remount || KernelMount::is_mounted_on(arguments.device, directory)) return {};
+  SystemLogSink log(kProgram, LogLevel::info, true, !line.foreground);
+  return outlast_earlier_holders(arguments, {}, Logger(log));
+}
+
+Result<> check_places(CommandLine& line) {
+  MountArguments& arguments = line.arguments;
   TRY(arguments.device, absolute_device_name(arguments.device));
+  TRY_VOID(check_lock_holders(line));
   TRY(const int dead, KernelMount::detach_dead_mounts(std::filesystem::absolute(arguments.directory)));
   if (dead != 0) complain(fmt::format("{}: unmounted what a dead process had left there", arguments.directory));
   TRY(arguments.directory, absolute(arguments.directory));
@@ -237,7 +249,7 @@ int main(int argc, char** argv) {
   if (argc == 2 && std::strcmp(argv[1], kServiceGuard) == 0) return run_service_guard();
   CommandLine line = parse(argc, argv);
   line.arguments.finish();
-  if (Result<> checked = check_places(line.arguments); !checked) {
+  if (Result<> checked = check_places(line); !checked) {
     complain(checked.error().describe());
     return kFailed;
   }

@@ -44,30 +44,52 @@ std::map<pid_t, Process> all_processes() {
   return found;
 }
 
-/// In the order of their generations.
-std::vector<pid_t> descendants_among(const std::map<pid_t, Process>& all, pid_t spared) {
+/// The roots and their descendants, in the order of their generations.
+std::vector<pid_t> families_among(const std::map<pid_t, Process>& all, std::vector<pid_t> found, pid_t spared) {
   std::multimap<pid_t, pid_t> children;
   for (const auto& [pid, process] : all)
     children.emplace(process.parent, pid);
-  std::vector<pid_t> found{getpid()};
   for (std::size_t next = 0; next < found.size(); ++next) {
     const auto [begin, end] = children.equal_range(found[next]);
     for (auto child = begin; child != end; ++child)
       if (child->second != spared) found.push_back(child->second);
+    children.erase(begin, end);  // one root may descend from another
   }
-  found.erase(found.begin());
   return found;
+}
+
+/// Not to a later process that has the number.
+void send(pid_t pid, const Process& process, int signal) {
+  const FileDescriptor handle(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
+  const auto now = look_at(pid);
+  if (handle && now && now->started == process.started)
+    syscall(SYS_pidfd_send_signal, handle.get(), signal, nullptr, 0);
 }
 }  // namespace
 
 void signal_descendants(int signal, pid_t spared) {
   const auto all = all_processes();
-  for (const pid_t pid : descendants_among(all, spared)) {
-    const FileDescriptor handle(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
-    const auto now = look_at(pid);
-    if (handle && now && now->started == all.at(pid).started)
-      syscall(SYS_pidfd_send_signal, handle.get(), signal, nullptr, 0);
+  for (const pid_t pid : families_among(all, {getpid()}, spared))
+    if (pid != getpid()) send(pid, all.at(pid), signal);
+}
+
+/// All are stopped first: a child that is born after the look at /proc could not be found once its parent is dead.
+void kill_with_descendants(std::vector<pid_t> roots) {
+  constexpr int kMostLooks = 100;
+  std::erase(roots, getpid());
+  std::map<pid_t, Process> stopped;
+  bool found_more = !roots.empty();
+  for (int look = 0; found_more && look < kMostLooks; ++look) {
+    found_more = false;
+    const auto all = all_processes();
+    for (const pid_t pid : families_among(all, roots, getpid())) {
+      if (!all.contains(pid) || !stopped.emplace(pid, all.at(pid)).second) continue;
+      send(pid, all.at(pid), SIGSTOP);
+      found_more = true;
+    }
   }
+  for (const auto& [pid, process] : stopped)
+    send(pid, process, SIGKILL);
 }
 
 }  // namespace corral

@@ -1,0 +1,81 @@
+#include "mount/lock_holders.h"
+
+#include <algorithm>
+#include <chrono>
+#include <thread>
+
+#include <fmt/format.h>
+
+#include "base/mount_table.h"
+#include "mount/lock_note.h"
+#include "mount/services/descendants.h"
+
+namespace corral {
+
+using namespace std::chrono_literals;
+
+namespace {
+constexpr std::size_t kMostNamed = 10;
+/// Most programs end at their first I/O error, and a service's guard ends the service.
+constexpr auto kTimeToEnd = 2s;
+/// A large process takes a while to die.
+constexpr auto kTimeToDie = 20s;
+constexpr auto kBetweenLooks = 100ms;
+
+/// The device number of a mount that is gone may be another filesystem's by now.
+bool sees_other_filesystem(const FileUser& user, KernelMount::DeviceNumber number) {
+  const std::vector<MountEntry> table = read_mount_table(fmt::format("/proc/{}/mountinfo", user.process));
+  return std::ranges::any_of(table, [number](const MountEntry& mount) {
+    return mount.device_major == number.major && mount.device_minor == number.minor && !mount.is_corral();
+  });
+}
+
+std::vector<FileUser> earlier_holders(const std::string& device, const std::string& volume) {
+  std::vector<FileUser> holders;
+  for (const VoidLocks& locks : read_void_locks()) {
+    if (locks.mount.device != device && locks.mount.volume != volume) continue;
+    for (FileUser& user : users_of_files(locks.mount.number, locks.inodes))
+      if (!sees_other_filesystem(user, locks.mount.number)) holders.push_back(std::move(user));
+  }
+  return holders;
+}
+}  // namespace
+
+std::string describe_holders(const std::vector<FileUser>& holders) {
+  if (holders.empty()) return "none that can be seen from here: perhaps an NFS server of this host";
+  std::string text;
+  for (std::size_t i = 0; i < std::min(holders.size(), kMostNamed); ++i)
+    text += fmt::format("{}{} ({})", i == 0 ? "" : ", ", holders[i].process, holders[i].name);
+  return holders.size() > kMostNamed ? fmt::format("{} and {} more", text, holders.size() - kMostNamed) : text;
+}
+
+void kill_holders(const std::vector<FileUser>& holders) {
+  std::vector<pid_t> processes;
+  // Not the one that all others depend on.
+  for (const FileUser& holder : holders)
+    if (holder.process != 1) processes.push_back(holder.process);
+  kill_with_descendants(std::move(processes));
+}
+
+Result<> outlast_earlier_holders(const MountArguments& arguments, const std::string& volume, const Logger& log) {
+  const bool kills = arguments.end_lock_holders;
+  const auto give_up = std::chrono::steady_clock::now() + (kills ? kTimeToDie : kTimeToEnd);
+  for (bool first = true;; first = false) {
+    const std::vector<FileUser> holders = earlier_holders(arguments.device, volume);
+    if (holders.empty()) return {};
+    if (std::chrono::steady_clock::now() >= give_up)
+      return fail(EBUSY,
+                  "{}: processes of this host still have files open that were locked through an earlier mount, and "
+                  "other nodes may have the locks by now: {}; {}",
+                  arguments.device, describe_holders(holders),
+                  kills ? "they cannot be killed: mount again when they have ended"
+                        : "end them and mount again, or mount with -o lockholders=kill");
+    if (kills) kill_holders(holders);
+    if (kills && first)
+      log.warning("{}: other nodes may have the locks that processes of this host had on files; killed: {}",
+                  arguments.directory, describe_holders(holders));
+    std::this_thread::sleep_for(kBetweenLooks);
+  }
+}
+
+}  // namespace corral
