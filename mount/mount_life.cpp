@@ -12,6 +12,8 @@ namespace corral {
 namespace {
 /// Lock protocol of volumes whose nodes are Corral mounts; any other one is that of other cluster software, or of none.
 constexpr const char* kClusterProtocol = "lock_corral";
+/// A beginning that was given up and lasts this long ends as by a death: the others recover the node.
+constexpr Duration kTimeToGiveUp = std::chrono::seconds(60);
 
 /// On a small host more threads would only take the processors from the processes that they serve.
 unsigned suitable_threads() {
@@ -20,7 +22,12 @@ unsigned suitable_threads() {
 }  // namespace
 
 MountLife::MountLife(EventLoop& loop, const MountArguments& arguments, LogSink& log)
-    : loop_(loop), arguments_(arguments), log_(log) {}
+    : loop_(loop),
+      arguments_(arguments),
+      log_(log),
+      errand_(loop.executor()),
+      begun_(loop.executor()),
+      giving_up_(loop.executor()) {}
 
 Task<Result<bool>> MountLife::is_clustered(EventLoop& loop, const MountArguments& arguments) {
   std::string protocol = arguments.filesystem.lock_protocol;
@@ -41,16 +48,26 @@ Task<Result<bool>> MountLife::is_clustered(EventLoop& loop, const MountArguments
 }
 
 Task<Result<>> MountLife::begin(bool clustered, bool device_claimed) {
-  Result<> begun = co_await go_on_beginning(open_join_and_mount(clustered, device_claimed));
+  Result<> begun = co_await while_beginning(open_join_and_mount(clustered, device_claimed));
   if (given_up_) co_return fail(ECANCELED, "the mount was ended");
   if (begun && loss_) co_return std::unexpected(loss_->reason);
   co_return begun;
 }
 
 Task<Result<>> MountLife::go_on_beginning(Task<Result<>> step) {
+  return while_beginning(on_errand(std::move(step)));
+}
+
+Task<Result<>> MountLife::on_errand(Task<Result<>> step) {
+  const OnErrand on(errand_);
+  co_return co_await step;
+}
+
+Task<Result<>> MountLife::while_beginning(Task<Result<>> step) {
   beginning_ = true;
   Result<> done = co_await step;
   beginning_ = false;
+  begun_.notify_all();
   co_return done;
 }
 
@@ -65,7 +82,7 @@ Task<Result<>> MountLife::open_join_and_mount(bool clustered, bool device_claime
   if (const Result<> begun = device_->carry_on_threads(loop_, arguments_.threads.value_or(suitable_threads())); !begun)
     Logger(log_).warning("{}; one thread carries all direct reads and writes", begun.error().describe());
   if (clustered && !given_up_) CO_TRY_VOID(co_await join());
-  if (!given_up_) CO_TRY_VOID(co_await mount());
+  if (!given_up_) CO_TRY_VOID(co_await on_errand(mount()));
   co_return Result<>{};
 }
 
@@ -80,7 +97,10 @@ Task<Result<>> MountLife::join() {
   node.events().on_event = on_event;
   node.events().on_sight = on_sight;
   if (given_up_) co_return Result<>{};
-  co_return co_await node.join();
+  joining_ = true;
+  Result<> joined = co_await node.join();
+  joining_ = false;
+  co_return joined;
 }
 
 Task<Result<>> MountLife::mount() {
@@ -104,9 +124,19 @@ Task<Result<>> MountLife::mount() {
 }
 
 void MountLife::give_up() {
-  if (!beginning_) return;
-  given_up_ = true;
-  if (cluster_) cluster_->node().fail(Error(ECANCELED, "the mount was ended"));
+  if (!beginning_ || std::exchange(given_up_, true)) return;
+  errand_.call_off();
+  if (!cluster_) return;
+  // Leaving ends the joining. Later the filesystem has to let go of its locks first, and end() leaves.
+  giving_up_.spawn(joining_ ? cluster_->node().leave() : cluster_->node().take_filesystem_away());
+  giving_up_.spawn(stop_beginning());
+}
+
+Task<void> MountLife::stop_beginning() {
+  const Time limit = loop_.executor().now() + kTimeToGiveUp;
+  while (beginning_ && loop_.executor().now() < limit)
+    static_cast<void>(co_await begun_.wait_until(limit));
+  if (beginning_) cluster_->node().fail(Error(ECANCELED, "the mount was ended"));
 }
 
 void MountLife::note_loss(const Error& reason, bool may_rejoin) {
@@ -135,6 +165,7 @@ Task<void> MountLife::close_device() {
 
 /// Leaves the cluster, if in order, after the filesystem has let go of everything.
 Task<Result<>> MountLife::end() {
+  co_await giving_up_.join();
   Result<> unmounted;
   if (filesystem_) {
     if (cluster_) co_await cluster_->node().take_filesystem_away();

@@ -10,10 +10,12 @@
 #include <optional>
 #include <string>
 
+#include "base/errand.h"
 #include "base/event_loop.h"
 #include "base/host_watchdog.h"
 #include "base/log.h"
 #include "base/result.h"
+#include "base/sync.h"
 #include "disk/storage_device.h"
 #include "fs/filesystem.h"
 #include "mount/mount_arguments.h"
@@ -36,7 +38,8 @@ class MountLife {
   Task<Result<>> begin(bool clustered, bool device_claimed);
   /// After begin(): more that must be done before the life serves, and that give_up() ends as well.
   Task<Result<>> go_on_beginning(Task<Result<>> step);
-  /// If begin() is under way, it is not wanted any more: it returns as soon as the device lets it.
+  /// If begin() is under way, it is not wanted any more: it waits no longer for other nodes, a thaw or an
+  /// operator, and returns as soon as the device lets it. The node leaves in order, so the others need not fence it.
   void give_up();
   /// Unmounts the volume, leaves the cluster, closes the device; what a lost life has not written stays so. Errors:
   /// what could not be written.
@@ -67,6 +70,9 @@ class MountLife {
 
  private:
   Task<Result<>> open_join_and_mount(bool clustered, bool device_claimed);
+  Task<Result<>> while_beginning(Task<Result<>> step);
+  Task<Result<>> on_errand(Task<Result<>> step);
+  Task<void> stop_beginning();
   Task<Result<>> join();
   Task<Result<>> mount();
   void note_loss(const Error& reason, bool may_rejoin);
@@ -83,7 +89,11 @@ class MountLife {
   std::unique_ptr<Filesystem> filesystem_;
   std::optional<Loss> loss_;
   bool beginning_ = false;
+  bool joining_ = false;
   bool given_up_ = false;
+  Errand errand_;  ///< of the steps that wait for glocks
+  Signal begun_;   ///< beginning_ is over
+  Scope giving_up_;
 };
 
 }  // namespace corral

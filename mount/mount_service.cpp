@@ -125,6 +125,8 @@ Task<Result<>> MountService::mount_volume() {
                    "lockproto=lock_nolock",
                    arguments_.device);
   CO_TRY_VOID(co_await stop_left_over_maps());
+  // Up to here a signal may end the process: the cluster does not know of it.
+  CO_TRY_VOID(watch_signals());
   life_ = new_life();
   Result<> begun = co_await life_->begin(clustered_, false);
   if (begun) {
@@ -132,6 +134,7 @@ Task<Result<>> MountService::mount_volume() {
     volume_.emplace(life_->filesystem().superblock());
     begun = co_await outlast_earlier_mounts();
   }
+  if (called_off_) begun = check_still_wanted();
   if (!begun) {
     static_cast<void>(co_await life_->end());
     life_.reset();
@@ -313,7 +316,8 @@ Task<Result<>> MountService::mount_in_kernel() {
   front_->set_view(std::make_shared<MountView>(arguments_.directory));
   Result<> started = front_->start();
   if (started) started = co_await front_->ready();
-  if (started) started = watch_signals();
+  if (started) started = check_still_wanted();
+  usable_ = started.has_value();
   if (!started) {
     front_->disconnect();
     co_await front_->ended();
@@ -334,11 +338,27 @@ void MountService::begin_lock_note() {
 
 Result<> MountService::watch_signals() {
   TRY(signals_, loop_.watch_signals({SIGTERM, SIGINT, SIGUSR1}, [this](int signal) {
-    if (signal == SIGUSR1) return log_.info("statistics of {}: {}", arguments_.directory, front_->statistics());
+    if (signal == SIGUSR1) {
+      if (usable_) log_.info("statistics of {}: {}", arguments_.directory, front_->statistics());
+      return;
+    }
+    const char* name = signal == SIGTERM ? "SIGTERM" : "SIGINT";
+    if (!usable_) return call_off(name);
     if (std::exchange(leaving_, true)) return;
-    log_.info("{}: unmounting {}", signal == SIGTERM ? "SIGTERM" : "SIGINT", arguments_.directory);
+    log_.info("{}: unmounting {}", name, arguments_.directory);
     leave_.spawn(leave());
   }));
+  return {};
+}
+
+void MountService::call_off(const char* signal) {
+  if (std::exchange(called_off_, true)) return;
+  log_.info("{}: not mounting {}", signal, arguments_.directory);
+  if (life_) life_->give_up();
+}
+
+Result<> MountService::check_still_wanted() const {
+  if (called_off_) return fail(ECANCELED, "{}: mounting was called off by a signal", arguments_.directory);
   return {};
 }
 

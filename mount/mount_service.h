@@ -10,9 +10,9 @@
 /// -o lockholders=kill it kills them. With -o norejoin, or where the volume itself is damaged, it stays as it is until
 /// it is unmounted. A new mount goes by the same rule for the locks of earlier ones (mount/lock_holders.h).
 ///
-/// Signals, once the mount is usable: SIGTERM and SIGINT unmount (files that are still open get errors from then on),
-/// SIGUSR1 writes the counters to the log, SIGHUP is ignored. Before, they end the process; the volume is replayed at
-/// the next mount. A usable mount answers questions about itself on its control socket (mount/mount_console.h).
+/// Signals: SIGTERM and SIGINT unmount (files that are still open get errors from then on), SIGUSR1 writes the counters
+/// to the log, SIGHUP is ignored. Before the mount is usable the first two call it off: the node leaves in order, and
+/// nothing is mounted. A usable mount answers questions about itself on its control socket (mount/mount_console.h).
 #pragma once
 
 #include <functional>
@@ -66,6 +66,8 @@ class MountService {
   Task<void> rejoin(std::string lost);
   Result<> check_same_volume() const;
   Result<> watch_signals();
+  void call_off(const char* signal);
+  Result<> check_still_wanted() const;
   Task<void> leave();
 
   MountArguments arguments_;
@@ -84,6 +86,8 @@ class MountService {
   MountServices services_;
   MountConsole console_;
   std::unique_ptr<EventLoop::Watch> signals_;
+  bool usable_ = false;      ///< the kernel's requests are served
+  bool called_off_ = false;  ///< by a signal that came before that
   bool leaving_ = false;
   Scope leave_;
   bool ending_ = false;  ///< the kernel has let go: no life comes any more

@@ -223,6 +223,9 @@ Task<void> ClusterNode::tell_lost(Error reason) {
 }
 
 Task<void> ClusterNode::leave() {
+  // The first member may be asked to leave within join(). Cut off halfway, its replay would have to be fenced.
+  while (!life_.ended && life_.membership && life_.membership->core().node().is_member() && !recovery_.all_replayed())
+    co_await life_.changed.wait();
   if (!life_.ended && life_.membership) {
     const Duration timeout = life_.membership->core().timing().failure_timeout;
     const Time begun = environment_.executor.now();

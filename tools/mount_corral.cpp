@@ -51,7 +51,24 @@ void stay_alive() {
   std::ofstream("/proc/self/oom_score_adj") << -1000;
 }
 
-/// The way a daemon tells the program that started it how the mounting went.
+/// For the handler of signals in the process that has started the daemon.
+volatile std::sig_atomic_t daemon_process = 0;
+volatile std::sig_atomic_t passed_on = 0;
+
+/// The daemon has a session of its own, which the terminal's signals do not reach.
+void pass_signals_on(pid_t daemon) {
+  daemon_process = daemon;
+  for (const int signal : {SIGINT, SIGTERM}) {
+    const auto before = std::signal(signal, [](int received) {
+      passed_on = received;
+      kill(daemon_process, SIGTERM);
+    });
+    if (before == SIG_IGN) std::signal(signal, SIG_IGN);
+  }
+}
+
+/// The way a daemon tells the program that started it how the mounting went. If that program is ended first, the
+/// mounting is called off.
 class Starter {
  public:
   /// In the child; in the parent waits for the child's word and exits.
@@ -73,6 +90,7 @@ Starter Starter::fork_daemon() {
     complain(fmt::format("pipe: {}", strerror(errno)));
     std::exit(kSystem);
   }
+  const pid_t parent = getpid();
   pid_t child = fork();
   if (child < 0) {
     complain(fmt::format("fork: {}", strerror(errno)));
@@ -81,13 +99,21 @@ Starter Starter::fork_daemon() {
   if (child == 0) {
     close(ends[0]);
     setsid();
+    prctl(PR_SET_PDEATHSIG, SIGTERM);
+    if (getppid() != parent) std::exit(kFailed);
     return Starter(ends[1]);
   }
   close(ends[1]);
+  pass_signals_on(child);
   unsigned char code = 0;
-  if (read(ends[0], &code, 1) == 1) std::exit(code);
+  if (read(ends[0], &code, 1) == 1 && passed_on == 0) std::exit(code);
   int status = 0;
   waitpid(child, &status, 0);
+  if (passed_on != 0) {
+    // A shell goes on with its script unless the command has died of the signal.
+    std::signal(passed_on, SIG_DFL);
+    raise(passed_on);
+  }
   complain(WIFSIGNALED(status) ? fmt::format("ended by signal {}", WTERMSIG(status)) : "ended without mounting");
   std::exit(kFailed);
 }
@@ -98,6 +124,7 @@ void Starter::report(int code) const {
 }
 
 void Starter::succeeded() {
+  prctl(PR_SET_PDEATHSIG, 0);
   if (chdir("/") != 0) complain(fmt::format("/: {}", strerror(errno)));
   int null = open("/dev/null", O_RDWR | O_CLOEXEC);
   for (int standard : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO})
