@@ -4,6 +4,7 @@ namespaces of their own over one LUN of a tgtd of the test's own."""
 
 import contextlib
 import errno
+import fcntl
 import json
 import mmap
 import os
@@ -108,6 +109,11 @@ def write(path, contents, sync=False):
         if sync:
             file.flush()
             os.fsync(file.fileno())
+
+
+def group_runs(process):
+    """Whether any process of its group has not ended."""
+    return run("pgrep", "--pgroup", str(process.pid), "--runstates", "R,S,D,T", check=False).returncode == 0
 
 
 def record_history(nodes, seconds):
@@ -223,6 +229,19 @@ class ClusterTest(unittest.TestCase):
             if node.process is not None and node.process.poll() is None:
                 node.umount()
         run("fsck.gfs2", "-n", self.image)
+
+    def work_under_lock(self, node, *how):
+        """A shell that is at work while it has a lock, and opens its file anew each time. `how`: options of flock(1)."""
+        work = f"while sleep .1; do echo {node.name} >> {node.path('work')}; done"
+        process = subprocess.Popen(["flock", *how, node.path("lock"), "sh", "-c", work], stderr=subprocess.DEVNULL,
+                                   start_new_session=True)
+        self.addCleanup(lambda: group_runs(process) and os.killpg(process.pid, signal.SIGKILL))
+        return process
+
+    def end_work(self, process, node):
+        os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+        node.wait_until_unused()
 
     def wait_for_recovery(self, *living):
         wait_until(lambda: any("recovered node" in node.said() for node in living), "recovery", RECOVERY_SECONDS)
@@ -543,6 +562,49 @@ class OnFile(Sharing, Death, Locking, ClusterTest):
         self.assertEqual(read(one.path("more")), b"here")
         self.umount_all()
 
+    def test_locks_of_a_dead_mount(self):
+        """A new mount does not begin while processes go on as if they had them."""
+        one, _, three = self.mount_all()
+        holder = self.work_under_lock(three, "--close")
+        wait_until(lambda: os.path.exists(one.path("work")), "work under a lock")
+        # So many that the mount's note of them has to grow.
+        many = subprocess.Popen([sys.executable, "-c", """
+import fcntl, os, sys
+files = [os.open(f"{sys.argv[1]}/{number}", os.O_RDWR | os.O_CREAT) for number in range(600)]
+for file in files:
+    fcntl.lockf(file, fcntl.LOCK_EX)
+os.closerange(files[0], files[-1])
+print(flush=True)
+sys.stdin.read()""", three.root], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self.addCleanup(many.communicate)
+        many.stdout.readline()
+        with open(three.path("locked before"), "wb", buffering=0) as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
+            fcntl.flock(file, fcntl.LOCK_UN)
+            bystander = subprocess.Popen(["sleep", "600"], stdout=file)
+        self.addCleanup(lambda: (bystander.kill(), bystander.wait()))
+        three.process.kill()
+        three.process.wait()
+        done = run(*three.command, check=False, timeout=20)
+        self.assertEqual(done.returncode, 32)
+        self.assertIn(f"{holder.pid} (flock)", done.stderr)
+        self.assertIn(f"{many.pid} (python", done.stderr)
+        self.assertNotIn(f"{bystander.pid} (sleep)", done.stderr)
+        # The dead mount has stayed, or the shell would write into the folder beneath it.
+        self.assertRaises(OSError, os.listdir, three.root)
+        # The volume is known under another name, too.
+        three.command[-2] = os.path.join(self.folder, "other name")
+        os.link(self.image, three.command[-2])
+        three.command[three.command.index("-o") + 1] += ",lockholders=kill"
+        three.start()
+        # First this: the dead mount looks like a ready one until it is detached.
+        wait_until(lambda: f"{holder.pid} (flock)" in three.said(), "the holder is named", 90)
+        wait_until(three.ready, "mounting again", 90)
+        wait_until(lambda: not group_runs(holder), "the holder ends with its children")
+        holder.wait()
+        self.assertIsNone(bystander.poll())
+        self.umount_all()
+
     def test_killed_while_waiting(self):
         """A process that waits for the end of a freeze can be killed, and has changed nothing; signals that do not kill end nothing."""
         one, two, _ = self.mount_all()
@@ -577,6 +639,22 @@ os.mkdir("patient", dir_fd={quiet})"""], pass_fds=[quiet])
         for node in self.nodes:
             self.assertEqual(sorted(os.listdir(node.root)), ["folder", "quiet", "there"])
             self.assertEqual(read(node.path("there")), b"before")
+        self.umount_all()
+
+    def test_killed_in_direct_write(self):
+        """The kernel does not tell the mount of this process's signals."""
+        one, two, _ = self.mount_all()
+        write(two.path("file"), b"x" * 4096, sync=True)
+        direct = os.open(two.path("file"), os.O_WRONLY | os.O_DIRECT)
+        with open(direct, "wb", buffering=0) as file:
+            run(tool("corral"), "freeze", "--for", "30s", one.root)
+            writer = subprocess.Popen(["dd", "if=/dev/zero", "bs=4k", "count=1"], stdout=file)
+        wait_until(lambda: any(wait["operation"] == "WRITE" for wait in status(two.root)[1]["mount"]["waiting"]),
+                   "the write waits")
+        writer.kill()
+        writer.wait(timeout=10)
+        run(tool("corral"), "thaw", one.root)
+        self.assertEqual(read(two.path("file")), b"x" * 4096)
         self.umount_all()
 
     def test_freeze_for_a_while(self):
@@ -725,23 +803,10 @@ class LunTest(ClusterTest):
 
 
 class OnLun(Sharing, Death, LunTest):
-    def work_under_lock(self, node):
-        """A shell that is at work while it has a lock, and opens its file anew each time."""
-        work = f"while sleep .1; do echo {node.name} >> {node.path('work')}; done"
-        process = subprocess.Popen(["flock", node.path("lock"), "sh", "-c", work], stderr=subprocess.DEVNULL,
-                                   start_new_session=True)
-        self.addCleanup(lambda: process.poll() is None and os.killpg(process.pid, signal.SIGKILL))
-        return process
-
-    def end_work(self, process, node):
-        os.killpg(process.pid, signal.SIGKILL)
-        process.wait()
-        node.wait_until_unused()
-
-    def lose_a_lock(self):
+    def lose_a_lock(self, *how):
         """Node 3 stands still while it works under a lock, which node 1 gets; then it goes on."""
         one, two, three = self.mount_all()
-        lost = self.work_under_lock(three)
+        lost = self.work_under_lock(three, *how)
         wait_until(lambda: os.path.exists(two.path("work")), "work under a lock", 30)
         gained = self.work_under_lock(one)
         os.kill(three.process.pid, signal.SIGSTOP)
@@ -770,10 +835,30 @@ class OnLun(Sharing, Death, LunTest):
         self.end_work(gained, self.nodes[0])
         self.umount_all()
 
+    def test_lost_lock_and_new_mount(self):
+        """The lost mount's process lives on, out of sight."""
+        lost, gained = self.lose_a_lock()
+        three = self.nodes[2]
+        wait_until(lambda: f"{lost.pid} (flock)" in three.said(), "the process is named", 60)
+        run("umount", "-l", three.root)
+        done = run(*three.command, check=False, timeout=20)
+        self.assertEqual(done.returncode, 32)
+        self.assertIn(f"{lost.pid} (flock)", done.stderr)
+        os.killpg(lost.pid, signal.SIGKILL)
+        lost.wait()
+        three.process.wait(timeout=60)
+        three.start()
+        wait_until(three.ready, "mounting again", 90)
+        self.check_one_at_work()
+        self.end_work(gained, self.nodes[0])
+        self.umount_all()
+
     def test_lost_lock_ends_its_holder(self):
         self.options = ("lockholders=kill",)
-        lost, gained = self.lose_a_lock()
-        lost.wait(timeout=60)
+        # The shell that does the work does not have the file open.
+        lost, gained = self.lose_a_lock("--close")
+        wait_until(lambda: not group_runs(lost), "the holder ends with its children", 30)
+        lost.wait()
         wait_until(lambda: "rejoined the cluster" in self.nodes[2].said(), "the node comes back", 60)
         self.check_one_at_work()
         self.end_work(gained, self.nodes[0])

@@ -177,6 +177,43 @@ class Manual(FencingTest):
         self.assertEqual(read(three.path("left behind")), b"synced")
         self.umount_all()
 
+    def test_mounting_is_called_off(self):
+        """A node that is told to end while it waits leaves in order: no operator is asked for it."""
+        one, two, three = (self.new_node() for _ in range(NODES))
+        for node in (one, two):
+            node.start()
+            wait_until(node.ready, "mounting", 90)
+
+        def call_off(command, sent, waits):
+            with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+                waits(process)
+                process.send_signal(sent)
+                # The daemon has the other end of the pipe until it ends.
+                self.assertIn("mounting was called off", process.communicate(timeout=20)[1])
+                self.assertNotEqual(process.returncode, 0)
+            self.assertFalse(os.path.ismount(three.root))
+            self.assertEqual(self.node_on_disk(three)["state"], "offline")
+
+        def for_the_thaw(process):
+            self.assertTrue(any("mounting waits until it is thawed" in line for line in process.stderr))
+
+        def to_be_let_in(_):
+            wait_until(lambda: self.node_on_disk(three)["state"] != "offline", "it has a slot")
+
+        run(tool("corral"), "freeze", "--for", "60s", one.root)
+        call_off(three.command, signal.SIGTERM, for_the_thaw)
+        for sent in (signal.SIGTERM, signal.SIGKILL):
+            call_off([word for word in three.command if word != "-f"], sent, for_the_thaw)
+        run(tool("corral"), "thaw", one.root)
+        self.goes_on(one, two)
+        two.kill()
+        self.waits_for_operator(two, one)
+        call_off(three.command, signal.SIGINT, to_be_let_in)
+        self.ack(two, "-y")
+        self.goes_on(one)
+        self.assertNotIn(f"node {three.name} is off", one.said())
+        self.umount_all()
+
     def test_stands_still_for_a_while(self):
         """No node took over what it had, so it goes on where it was."""
         one, two, three = self.mount_all()

@@ -190,6 +190,17 @@ class Endings(MountedTest):
         self.assertIn("a dead process", self.volume.mount().stderr)
         self.assertEqual(self.read("kept"), b"x")
 
+    def test_guard_outlives_the_process_group(self):
+        self.volume.umount()
+        process = subprocess.Popen(self.volume.mount_command("-f"), stderr=subprocess.DEVNULL, start_new_session=True)
+        wait_until(self.volume.mounted, "it is mounted")
+        guard = int(run("pgrep", "--parent", str(process.pid), "corral-guard").stdout)
+        self.assertEqual(os.getsid(guard), guard)
+        os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+        wait_until(lambda: self.dead() and self.volume.server() is None, "the mount is dead, and its guard has ended")
+        self.volume.mount()
+
     def test_foreground(self):
         self.volume.umount()
         process = subprocess.Popen(self.volume.mount_command("-f"), stderr=subprocess.PIPE, text=True)
