@@ -4,7 +4,7 @@
 /// this process' answers bring about (a page that a READ keeps locked, the end of an unmounting) cannot be killed and
 /// keeps the descriptor open: the process would stay, and programs that use the mount would wait for ever. So a second
 /// process, which does nothing else, is told of the death by the kernel, and aborts the connection. It also has the
-/// devices fail that the process had made of files (mapped_files.h).
+/// devices fail that the process had made of files (mapped_files.h). It has a session of its own.
 #pragma once
 
 #include <sys/types.h>
