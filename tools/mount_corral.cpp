@@ -216,6 +216,7 @@ Result<CommandLine> running_command_line(const std::string& directory) {
   for (std::string word; std::getline(file, word, '\0');)
     words.push_back(word);
   std::vector<char*> pointers;
+  pointers.reserve(words.size());
   for (std::string& word : words)
     pointers.push_back(word.data());
   if (pointers.empty()) return fail(ESRCH, "{}: its process cannot be looked at", directory);
