@@ -23,6 +23,7 @@
 #include "control/control_client.h"
 #include "control/control_socket.h"
 #include "disk/open_device.h"
+#include "mount/lock_holders.h"
 #include "mount/mount_service.h"
 #include "mount/services/guard_process.h"
 
@@ -50,7 +51,24 @@ void stay_alive() {
   std::ofstream("/proc/self/oom_score_adj") << -1000;
 }
 
-/// The way a daemon tells the program that started it how the mounting went.
+/// For the handler of signals in the process that has started the daemon.
+volatile std::sig_atomic_t daemon_process = 0;
+volatile std::sig_atomic_t passed_on = 0;
+
+/// The daemon has a session of its own, which the terminal's signals do not reach.
+void pass_signals_on(pid_t daemon) {
+  daemon_process = daemon;
+  for (const int signal : {SIGINT, SIGTERM}) {
+    const auto before = std::signal(signal, [](int received) {
+      passed_on = received;
+      kill(daemon_process, SIGTERM);
+    });
+    if (before == SIG_IGN) std::signal(signal, SIG_IGN);
+  }
+}
+
+/// The way a daemon tells the program that started it how the mounting went. If that program is ended first, the
+/// mounting is called off.
 class Starter {
  public:
   /// In the child; in the parent waits for the child's word and exits.
@@ -72,6 +90,7 @@ Starter Starter::fork_daemon() {
     complain(fmt::format("pipe: {}", strerror(errno)));
     std::exit(kSystem);
   }
+  const pid_t parent = getpid();
   pid_t child = fork();
   if (child < 0) {
     complain(fmt::format("fork: {}", strerror(errno)));
@@ -80,13 +99,21 @@ Starter Starter::fork_daemon() {
   if (child == 0) {
     close(ends[0]);
     setsid();
+    prctl(PR_SET_PDEATHSIG, SIGTERM);
+    if (getppid() != parent) std::exit(kFailed);
     return Starter(ends[1]);
   }
   close(ends[1]);
+  pass_signals_on(child);
   unsigned char code = 0;
-  if (read(ends[0], &code, 1) == 1) std::exit(code);
+  if (read(ends[0], &code, 1) == 1 && passed_on == 0) std::exit(code);
   int status = 0;
   waitpid(child, &status, 0);
+  if (passed_on != 0) {
+    // A shell goes on with its script unless the command has died of the signal.
+    std::signal(passed_on, SIG_DFL);
+    raise(passed_on);
+  }
   complain(WIFSIGNALED(status) ? fmt::format("ended by signal {}", WTERMSIG(status)) : "ended without mounting");
   std::exit(kFailed);
 }
@@ -97,6 +124,7 @@ void Starter::report(int code) const {
 }
 
 void Starter::succeeded() {
+  prctl(PR_SET_PDEATHSIG, 0);
   if (chdir("/") != 0) complain(fmt::format("/: {}", strerror(errno)));
   int null = open("/dev/null", O_RDWR | O_CLOEXEC);
   for (int standard : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO})
@@ -153,8 +181,19 @@ Result<std::string> absolute(const std::string& path) {
   return std::string(buffer.data());
 }
 
-Result<> check_places(MountArguments& arguments) {
+/// Before a dead mount is detached: the holders would write into the folder beneath it.
+Result<> check_lock_holders(const CommandLine& line) {
+  const MountArguments& arguments = line.arguments;
+  const std::string directory = std::filesystem::absolute(arguments.directory);
+  if (arguments.remount || KernelMount::is_mounted_on(arguments.device, directory)) return {};
+  SystemLogSink log(kProgram, LogLevel::info, true, !line.foreground);
+  return outlast_earlier_holders(arguments, {}, Logger(log));
+}
+
+Result<> check_places(CommandLine& line) {
+  MountArguments& arguments = line.arguments;
   TRY(arguments.device, absolute_device_name(arguments.device));
+  TRY_VOID(check_lock_holders(line));
   TRY(const int dead, KernelMount::detach_dead_mounts(std::filesystem::absolute(arguments.directory)));
   if (dead != 0) complain(fmt::format("{}: unmounted what a dead process had left there", arguments.directory));
   TRY(arguments.directory, absolute(arguments.directory));
@@ -177,6 +216,7 @@ Result<CommandLine> running_command_line(const std::string& directory) {
   for (std::string word; std::getline(file, word, '\0');)
     words.push_back(word);
   std::vector<char*> pointers;
+  pointers.reserve(words.size());
   for (std::string& word : words)
     pointers.push_back(word.data());
   if (pointers.empty()) return fail(ESRCH, "{}: its process cannot be looked at", directory);
@@ -237,7 +277,7 @@ int main(int argc, char** argv) {
   if (argc == 2 && std::strcmp(argv[1], kServiceGuard) == 0) return run_service_guard();
   CommandLine line = parse(argc, argv);
   line.arguments.finish();
-  if (Result<> checked = check_places(line.arguments); !checked) {
+  if (Result<> checked = check_places(line); !checked) {
     complain(checked.error().describe());
     return kFailed;
   }
