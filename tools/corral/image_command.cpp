@@ -188,12 +188,11 @@ int ImageCommand::save() const {
   Result<Saved> saved =
       output ? save_volume(device, *output, {.filter = {.keep_contents = contents_, .blank = blank_}, .scan = scan_})
              : std::unexpected(output.error());
-  if (saved)
-    if (const Result<> finished = output->finish(); !finished) saved = std::unexpected(finished.error());
   if (!saved) {
     fmt::print(stderr, "corral: {}\n", describe_failure(saved.error(), output ? device : file_));
     return kFailed;
   }
+  if (const Result<> finished = output->finish(); !finished) return report(file_, finished);
   if (json_) {
     fmt::print("{}\n", json_of(*saved, device, file_).dump(2));
   } else {
@@ -223,13 +222,6 @@ Result<image::Header> ImageCommand::restore_to_file() const {
   const auto header = reader.begin();
   if (!header) return std::unexpected(header.error().within(file_));
   EventLoop loop;
-  if (std::filesystem::exists(device_)) {
-    // A volume that is in use does not lose its name.
-    const auto present = loop.run_until_done(cluster::open_volume(loop, device_, cluster::Purpose::format));
-    const int refused = present ? 0 : present.error().code();
-    if (refused == EBUSY || refused == EPROTONOSUPPORT) return std::unexpected(present.error());
-    if (present) loop.run_until_done(present->device->close());
-  }
   TRY(OutputFile output, OutputFile::create(device_));
   if (ftruncate(output.descriptor(), static_cast<off_t>(header->device_bytes)) != 0)
     return fail(errno, "{}: {}", output.path(), std::strerror(errno));

@@ -7,6 +7,9 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "base/event_loop.h"
+#include "cluster/volume_gate.h"
+
 namespace corral {
 
 namespace {
@@ -17,6 +20,17 @@ bool is_at(const std::string& path, int descriptor) {
   return stat(path.c_str(), &named) == 0 && fstat(descriptor, &opened) == 0 && named.st_dev == opened.st_dev &&
          named.st_ino == opened.st_ino;
 }
+
+/// A file that is replaced is lost as if it were formatted. Most are no volume, which the gate lets pass.
+Result<> check_replaceable(const std::string& path) {
+  if (access(path.c_str(), F_OK) != 0) return {};
+  EventLoop loop;
+  const auto present = loop.run_until_done(cluster::open_volume(loop, path, cluster::Purpose::format));
+  if (present) loop.run_until_done(present->device->close());
+  const int refused = present ? 0 : present.error().code();
+  if (refused == EBUSY || refused == EPROTONOSUPPORT) return std::unexpected(present.error());
+  return {};
+}
 }  // namespace
 
 Result<OutputFile> OutputFile::create(const std::string& name) {
@@ -25,13 +39,17 @@ Result<OutputFile> OutputFile::create(const std::string& name) {
   struct stat present{};
   if (stat(name.c_str(), &present) == 0 && !S_ISREG(present.st_mode))
     return fail(EINVAL, "{}: is there, and no file; - is standard output", name);
+  TRY_VOID(check_replaceable(name));
   const std::string path = name + ".partial";
+  // Asked before the lock is taken, which the gate would take for a user's.
+  const Result<> partial_is_unused = check_replaceable(path);
   // Truncated only once it is locked: another process may be writing it.
   FileDescriptor file(open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0600));
   if (!file) return fail(errno, "{}: {}", path, std::strerror(errno));
   // It may have got its name between opening and locking: then it is whole, and not ours to truncate.
   if (flock(file.get(), LOCK_EX | LOCK_NB) != 0 || !is_at(path, file.get()))
     return fail(EBUSY, "{}: another process writes it", path);
+  TRY_VOID(partial_is_unused);
   if (ftruncate(file.get(), 0) != 0) return fail(errno, "{}: {}", path, std::strerror(errno));
   // A volume's names are private: the file is its owner's, unless the caller opens it to others.
   return OutputFile(name, path, std::move(file), false);
@@ -53,8 +71,10 @@ Result<> OutputFile::write(std::span<const std::byte> bytes) {
 
 Result<> OutputFile::finish() {
   if (standard_output_) return {};
-  if (fsync(file_.get()) != 0 || rename(path_.c_str(), name_.c_str()) != 0)
-    return fail(errno, "{}: {}", name_, std::strerror(errno));
+  if (fsync(file_.get()) != 0) return fail(errno, "{}: {}", name_, std::strerror(errno));
+  // Writing may have taken long enough for a node to mount what has the name.
+  TRY_VOID(check_replaceable(name_));
+  if (rename(path_.c_str(), name_.c_str()) != 0) return fail(errno, "{}: {}", name_, std::strerror(errno));
   path_.clear();
   return {};
 }

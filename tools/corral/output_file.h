@@ -15,7 +15,8 @@ namespace corral {
 class OutputFile {
  public:
   /// "-" is standard output, which has neither. EBUSY where another process writes the file; EINVAL where the name is
-  /// that of something else than a file.
+  /// that of something else than a file. A volume that is in use, or of a newer version, is not replaced: the errors
+  /// of cluster::open_volume(), here and from finish().
   static Result<OutputFile> create(const std::string& name);
   OutputFile(OutputFile&&) = default;
   OutputFile& operator=(OutputFile&&) = delete;
