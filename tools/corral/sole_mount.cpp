@@ -2,12 +2,14 @@
 
 #include <csignal>
 #include <cstdio>
+#include <optional>
 
 #include <fmt/format.h>
 
 #include "base/log.h"
 #include "base/system_random.h"
 #include "cluster/volume_gate.h"
+#include "fsck/working_copy.h"
 #include "mount/mount_commands.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
@@ -31,6 +33,10 @@ Task<Result<>> command_into(Filesystem& filesystem, std::string name, nlohmann::
   co_return Result<>{};
 }
 
+bool only_looks(const nlohmann::json& request) {
+  return request.value("command", "") == "quota-report" || request.value("dry_run", false);
+}
+
 }  // namespace
 
 Result<std::unique_ptr<SoleVolume>> SoleVolume::open(const std::string& name, bool read_only) {
@@ -40,6 +46,7 @@ Result<std::unique_ptr<SoleVolume>> SoleVolume::open(const std::string& name, bo
   const cluster::Purpose purpose = read_only ? cluster::Purpose::read : cluster::Purpose::write;
   TRY(cluster::OpenedVolume opened, volume->loop_.run_until_done(cluster::open_volume(volume->loop_, name, purpose)));
   volume->device_ = std::move(opened.device);
+  volume->read_only_ = read_only;
   return volume;
 }
 
@@ -50,14 +57,18 @@ SoleVolume::~SoleVolume() {
 Result<> SoleVolume::mounted(MountOptions options, JournalId journal, const Work& work) {
   SystemLogSink log("corral", LogLevel::warning, true, false);
   options.lock_protocol = "lock_nolock";
-  return loop_.run_until_done(work_mounted(
-      {.executor = loop_.executor(), .device = *device_, .log = log, .random_seed = random_seed(), .journal = journal},
+  std::optional<fsck::WorkingCopy> in_memory;
+  Device& device = read_only_ ? static_cast<Device&>(in_memory.emplace(loop_.executor(), *device_)) : *device_;
+  Result<> worked = loop_.run_until_done(work_mounted(
+      {.executor = loop_.executor(), .device = device, .log = log, .random_seed = random_seed(), .journal = journal},
       std::move(options), work));
+  if (in_memory) loop_.run_until_done(in_memory->close());
+  return worked;
 }
 
 Result<nlohmann::json> command_volume(const std::string& target, const nlohmann::json& request) {
   if (names_mount_point(target)) return command_mount_at(target, request);
-  TRY(const auto volume, SoleVolume::open(target, false));
+  TRY(const auto volume, SoleVolume::open(target, only_looks(request)));
   nlohmann::json answer;
   TRY_VOID(volume->mounted({}, JournalId(0), [&](Filesystem& filesystem) {
     return command_into(filesystem, target, request, volume->stop(), answer);

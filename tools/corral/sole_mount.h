@@ -33,6 +33,7 @@ class SoleVolume {
 
   /// Mounts the volume, which replays its journals, with this one as its own; runs the work, which ends with ECANCELED
   /// soon after a stop was requested; unmounts. The work's error first, then what could not be written at the end.
+  /// Where the volume was opened read-only, all that the mount writes stays in memory and is forgotten.
   using Work = std::function<Task<Result<>>(Filesystem& filesystem)>;
   Result<> mounted(MountOptions options, JournalId journal, const Work& work);
 
@@ -43,10 +44,11 @@ class SoleVolume {
   std::stop_source stop_;
   std::unique_ptr<EventLoop::Watch> signals_;
   std::unique_ptr<StorageDevice> device_;
+  bool read_only_ = false;
 };
 
 /// Has the request (mount/mount_commands.h) done: by the mount at that mount point, or, where `target` is a device, by
-/// a mount of this program's own.
+/// a mount of this program's own. A request that only looks writes nothing to the device.
 Result<nlohmann::json> command_volume(const std::string& target, const nlohmann::json& request);
 
 }  // namespace corral
