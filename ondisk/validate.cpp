@@ -70,15 +70,20 @@ Result<> check_dinode_directory(const Dinode& dinode, BlockNo address, const Geo
 }  // namespace
 
 Result<> check_version(const Superblock& superblock) {
-  // GFS2 numbers its formats in hundreds: GFS2_FORMAT_FS is 1801, GFS2_FORMAT_MULTI 1900 (linux/gfs2_ondisk.h). What
-  // lies outside of them is no number that any version wrote.
+  // GFS2 numbers its formats in hundreds: GFS2_FORMAT_FS is 1801, GFS2_FORMAT_MULTI 1900 (linux/gfs2_ondisk.h). A
+  // later version may begin another hundred. But no version would count beyond five digits, where nearly all garbage
+  // lies.
   constexpr std::uint32_t kFamily = 100;
+  constexpr std::uint32_t kHighestPlausible = 99'999;
   const std::uint32_t format = superblock.fs_format;
   const std::uint32_t multihost = superblock.multihost_format;
   const bool known = format >= kFilesystemFormatMin && format <= kFilesystemFormatMax;
   const bool other_format = format / kFamily == kFilesystemFormatMin / kFamily && !known;
   const bool other_multihost = multihost / kFamily == kMultihostFormat / kFamily && multihost != kMultihostFormat;
-  if (!other_format && !other_multihost) return {};
+  const bool plausible = superblock.header.magic == kMagic && superblock.header.meta_type() == MetaType::superblock &&
+                         std::max(format, multihost) <= kHighestPlausible;
+  const bool higher = format > kFilesystemFormatMax || multihost > kMultihostFormat;
+  if (!other_format && !other_multihost && !(plausible && higher)) return {};
   return fail(EPROTONOSUPPORT,
               "superblock: format {} (multihost {}), only {} to {} (multihost {}) are known: use a newer program; "
               "nothing was changed",

@@ -140,7 +140,10 @@ TEST_CASE("what is no superblock, or one of an unknown format, is EINVAL and not
   check_unknown(damaged_superblock([](Superblock& s) { s.fs_format = 1800; }), "format 1800");
   check_unknown(damaged_superblock([](Superblock& s) { s.fs_format = 1803; }), "format 1803");
   check_unknown(damaged_superblock([](Superblock& s) { s.multihost_format = 1901; }), "multihost 1901");
+  check_unknown(damaged_superblock([](Superblock& s) { s.fs_format = 1900; }), "format 1900");
+  check_unknown(damaged_superblock([](Superblock& s) { s.multihost_format = 2000; }), "multihost 2000");
   // No version ever wrote these.
+  check_unknown(damaged_superblock([](Superblock& s) { s.fs_format = 0xa5a5a5a5; }), "format 2779096485", EINVAL);
   check_unknown(damaged_superblock([](Superblock& s) { s.multihost_format = 1; }), "multihost 1", EINVAL);
   check_unknown(damaged_superblock([](Superblock& s) { s.fs_format = 0; }), "format 0", EINVAL);
 }
