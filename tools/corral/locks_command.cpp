@@ -125,7 +125,7 @@ std::string LocksCommand::text(const json& answer) {
   if (!glocks.empty()) text += "Glocks of this mount that are on their way:\n";
   for (const json& glock : glocks)
     text += "    " + glock.get<std::string>() + '\n';
-  if (text.empty()) text = "Nobody waits for a lock.\n";
+  if (text.empty()) text = "No node waits for a lock that this one knows of.\n";
   return text;
 }
 

@@ -28,7 +28,7 @@ TEST_CASE("locks are told with names of nodes, and the holders that are in the w
         "    alpha                process 31 wants write lock on bytes 0 to 9, for 0.500 s, behind beta\n"
         "Glocks of this mount that are on their way:\n"
         "    inode 5: waited for\n");
-  CHECK(LocksCommand::text(json::object()) == "Nobody waits for a lock.\n");
+  CHECK(LocksCommand::text(json::object()) == "No node waits for a lock that this one knows of.\n");
 }
 
 TEST_CASE("rates are of the time between two answers") {
