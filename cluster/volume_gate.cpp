@@ -4,7 +4,9 @@
 #include "cluster/node_witness.h"
 #include "cluster/sole_use.h"
 #include "cluster/sole_user_process.h"
+#include "cluster/vacancy_watch.h"
 #include "disk/open_device.h"
+#include "offline/journals.h"
 
 namespace corral::cluster {
 
@@ -34,6 +36,8 @@ struct Opening {
   NoLivingNode vacancy{};
   /// Nodes of other hosts could mount the volume meanwhile. An image file is one host's, and no other can use it.
   bool others_may_come = false;
+  /// Where a program that only reads must look out for nodes; also on an image file, which it shares with them.
+  std::optional<VacancyWatch::Vacancy> to_watch{};
 };
 
 bool wants_it_alone(Purpose purpose) {
@@ -49,6 +53,12 @@ Task<Result<NoLivingNode>> check_use(EventLoop& loop, Device& device, ClusterAre
   co_return co_await check_no_node_lives(loop.executor(), area, use, witness);
 }
 
+/// A node takes no slot that has no journal.
+Task<std::uint32_t> count_usable_slots(const VolumeReader& volume) {
+  const auto journals = co_await find_journals(volume);
+  co_return journals && !journals->empty() ? std::min<std::size_t>(journals->size(), kSlots) : kSlots;
+}
+
 Task<Result<Opening>> check_use(EventLoop& loop, Device& device, Purpose purpose) {
   Opening opening;
   const auto volume = co_await VolumeReader::open(device);
@@ -59,6 +69,8 @@ Task<Result<Opening>> check_use(EventLoop& loop, Device& device, Purpose purpose
     if (area) {
       CO_TRY(opening.vacancy, co_await check_use(loop, device, *area, use));
       opening.others_may_come = device.life_locks() == nullptr;
+      if (purpose == Purpose::read)
+        opening.to_watch = {area->offset_bytes(), co_await count_usable_slots(*volume), opening.vacancy.silent};
       co_return opening;
     }
     if (area.error().code() == ENOENT) co_return opening;
@@ -77,6 +89,7 @@ Task<Result<Opening>> check_use(EventLoop& loop, Device& device, Purpose purpose
 Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpose purpose, bool claimed) {
   OpenedVolume opened;
   std::shared_ptr<SoleUserProcess> sign;
+  std::optional<VacancyWatch::Vacancy> to_watch;
   if (wants_it_alone(purpose)) {
     CO_TRY(auto looked_at, co_await open_device(loop, name, options_for(Purpose::look, false)));
     auto alone = co_await check_use(loop, *looked_at, purpose);
@@ -84,12 +97,21 @@ Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpos
     looked_at.reset();
     if (!alone) co_return std::unexpected(alone.error());
     opened.copied_from = std::move(alone->vacancy.copied_from);
+    to_watch = std::move(alone->to_watch);
     if (purpose == Purpose::write && alone->others_may_come) {
       CO_TRY(sign, co_await SoleUserProcess::start(loop, name, std::move(alone->vacancy.silent)));
     }
   }
   CO_TRY(opened.device, co_await open_device(loop, std::move(name), options_for(purpose, claimed)));
   opened.device->accompany(std::move(sign));
+  if (!to_watch) co_return opened;
+  auto watch = std::make_unique<VacancyWatch>(loop.executor(), std::move(opened.device), *std::move(to_watch));
+  if (const Result<> begun = co_await watch->begin(); !begun) {
+    co_await watch->close();
+    co_return std::unexpected(begun.error());
+  }
+  opened.watch = watch.get();
+  opened.device = std::move(watch);
   co_return opened;
 }
 

@@ -13,11 +13,13 @@
 
 namespace corral::cluster {
 
+class VacancyWatch;
+
 enum class Purpose : std::uint8_t {
   look,    ///< to read beside the nodes that use the volume, and to live with what changes meanwhile
   manage,  ///< to change what stands in the cluster area for operators, beside the nodes
   join,    ///< to become a node of the volume's cluster
-  read,    ///< to read what must stand still, and write nothing
+  read,    ///< to read what must stand still, and write nothing; reads fail once a node has come
   write,   ///< to change a volume that no other program uses
   format,  ///< to put something else in its place
   fill,    ///< to write a volume into a new file, which this program has made and holds
@@ -27,6 +29,8 @@ struct OpenedVolume {
   std::unique_ptr<StorageDevice> device;
   /// Nodes whose disk this one is a copy of; none for look, manage and join, which do not ask.
   std::vector<std::string> copied_from{};
+  /// For read, where the volume is a cluster's: `device` as what it is (vacancy_watch.h). Else null.
+  VacancyWatch* watch = nullptr;
 };
 
 /// Opens the device. For read, write and format no other program of this host has it, and no node of any host lives on

@@ -4,6 +4,7 @@
 #include <thread>
 
 #include "base/system_random.h"
+#include "cluster/vacancy_watch.h"
 #include "cluster/volume_gate.h"
 #include "fuse/caller_groups.h"
 
@@ -16,6 +17,16 @@ constexpr const char* kClusterProtocol = "lock_corral";
 /// On a small host more threads would only take the processors from the processes that they serve.
 unsigned suitable_threads() {
   return std::min(std::thread::hardware_concurrency() / 8 * 2, 4u);
+}
+
+/// With the nodes that would be in the way of following the advice.
+Task<std::unexpected<Error>> refuse_spectator(EventLoop& loop, std::string device) {
+  const auto unused = co_await cluster::open_volume(loop, device, cluster::Purpose::read);
+  if (unused) co_await unused->device->close();
+  co_return fail(EINVAL,
+                 "{}: option spectator: a volume of a cluster is looked at with -o lockproto=lock_nolock,"
+                 "spectator, and only while no node has it mounted{}",
+                 device, unused ? "" : "; " + unused.error().describe());
 }
 }  // namespace
 
@@ -32,11 +43,7 @@ Task<Result<bool>> MountLife::is_clustered(EventLoop& loop, const MountArguments
     protocol = volume->superblock().lock_protocol;
   }
   const bool clustered = protocol == kClusterProtocol;
-  if (clustered && arguments.filesystem.spectator)
-    co_return fail(EINVAL,
-                   "{}: option spectator: a volume of a cluster is looked at with -o lockproto=lock_nolock,"
-                   "spectator, and only while no node has it mounted",
-                   arguments.device);
+  if (clustered && arguments.filesystem.spectator) co_return co_await refuse_spectator(loop, arguments.device);
   co_return clustered;
 }
 
@@ -61,6 +68,11 @@ Task<Result<>> MountLife::open_join_and_mount(bool clustered, bool device_claime
   CO_TRY(cluster::OpenedVolume opened,
          co_await cluster::open_volume(loop_, arguments_.device, purpose, device_claimed));
   device_ = std::move(opened.device);
+  if (opened.watch != nullptr)
+    opened.watch->on_arrival = [this](const Error& reason) {
+      note_loss(reason, false);
+      if (filesystem_) filesystem_->volume().withdraw(reason);
+    };
   if (const std::string remark = device_->remark(); !remark.empty()) Logger(log_).info("{}", remark);
   if (const Result<> begun = device_->carry_on_threads(loop_, arguments_.threads.value_or(suitable_threads())); !begun)
     Logger(log_).warning("{}; one thread carries all direct reads and writes", begun.error().describe());

@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include "base/event_loop.h"
+#include "cluster/vacancy_watch.h"
 #include "cluster/volume_gate.h"
 #include "fsck/check.h"
 #include "tools/fsck_corral/command_line.h"
@@ -127,7 +128,10 @@ int Run::main() {
   }
   fsck::Findings findings([this](const fsck::Finding& finding) { return decide(finding); });
   auto report = check(*opened->device, findings);
+  const Result<> stood_still = opened->watch != nullptr ? loop_.run_until_done(opened->watch->check()) : Result<>{};
   loop_.run_until_done(opened->device->close());
+  if (!stood_still && stood_still.error().code() == EBUSY)
+    report = std::unexpected(stood_still.error().within("the findings are void"));
   if (report) return sum_up(*report);
   fmt::print(stderr, "fsck.corral: {}: {}\n", command_.device, report.error().describe());
   return fsck_exit::kFailed;
