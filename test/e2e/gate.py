@@ -10,6 +10,7 @@ import hashlib
 import itertools
 import os
 import re
+import select
 import shutil
 import signal
 import socket
@@ -52,7 +53,7 @@ ROWS = {
     "corral fence node": [("beside", "DEVICE", "nobody")],
     "corral fence status": [("beside", "DEVICE")],
     "corral freeze": [("mount",)],
-    "corral grow": [("alone", "DEVICE")],
+    "corral grow": [("alone", "DEVICE"), ("alone", "-T", "DEVICE")],
     "corral image restore": [("alone", "-y", "IMAGE", "DEVICE")],
     "corral image save": [("beside", "DEVICE", "SAVED")],
     "corral journals add": [("alone", "DEVICE")],
@@ -166,6 +167,24 @@ class InUse(GateTest):
         self.assertEqual(read(two.path("file")), b"synced")
         self.umount_all()
 
+    def test_as_output(self):
+        """No file that a command makes takes the place of the disk."""
+        one, two = self.mount_all()
+        other = os.path.join(self.folder, "other.img")
+        run(tool("corral"), "image", "restore", self.saved, other)
+        for words in (("save", other), ("save", self.bystander()), ("restore", "-y", self.saved)):
+            self.assertIn("node-1", self.refused(tool("corral"), "image", *words, self.image))
+        os.link(self.image, self.saved + ".partial")
+        self.assertIn("node-1", self.refused(tool("corral"), "image", "save", other, self.saved))
+        self.goes_on(one, two)
+        self.umount_all()
+
+    def test_spectator(self):
+        self.mount_all()
+        done = run(tool("mount.corral"), "-o", "spectator", self.bystander(), self.mount_point, check=False)
+        self.assertRegex(done.stderr, "lockproto=lock_nolock,spectator.*node-[12].*node-[12]")
+        self.umount_all()
+
     def test_damaged(self):
         """Nodes that live are seen although superblock or system directories are garbage."""
         one, two = self.mount_all()
@@ -241,6 +260,73 @@ class UsedAlone(GateTest):
         node.umount()
 
 
+class OnlyRead(GateTest):
+    """A program that only reads writes nothing, not even a sign: it gives way to a node that comes."""
+
+    def test_dirty(self):
+        node = self.new_node()
+        node.start()
+        wait_until(node.ready, "the volume is mounted", 60)
+        run(tool("corral"), "quota", "set", node.root, "user", "4711", "--limit", "1G")
+        write(node.path("file"), b"synced", sync=True)
+        node.kill()
+        run(tool("corral"), "fence", "ack", "-y", self.bystander(), node.name)
+        before = digest(self.image)
+        self.assertIn("4711", run(tool("corral"), "quota", "report", self.bystander()).stdout)
+        self.assertIn("nothing to add", run(tool("corral"), "grow", "-T", self.bystander()).stdout)
+        self.assertEqual(digest(self.image), before)
+
+    def test_mount_withdraws(self):
+        node = self.new_node()
+        node.start()
+        wait_until(node.ready, "the volume is mounted", 60)
+        for name in ("read", "unread"):
+            write(node.path(name), b"old" * 10000)
+        node.umount()
+        for option, stands_still in (("ro", False), ("spectator", True)):
+            reader = Node(self.folder, next(self.numbers), self.bystander(), f"lockproto=lock_nolock,{option}")
+            self.addCleanup(reader.remove)
+            reader.start()
+            wait_until(reader.ready, "the volume is mounted", 60)
+            self.assertEqual(read(reader.path("read")), b"old" * 10000)
+            with open(reader.path("unread"), "rb") as unread:
+                if stands_still:
+                    reader.process.send_signal(signal.SIGSTOP)
+                node.start()
+                wait_until(node.ready, "a node comes", 60)
+                write(node.path("unread"), b"new" * 10000)
+                node.umount()
+                reader.process.send_signal(signal.SIGCONT)
+                self.assertRaisesRegex(OSError, "Input/output error", unread.read)
+            wait_until(lambda: f"node {node.name} has begun to use the volume" in reader.said(), "the log says why")
+            reader.umount()
+
+    def test_findings_are_void(self):
+        """The check stands still at its first finding, as its output goes to a pipe that is full."""
+        ends = os.pipe()
+        os.set_blocking(ends[1], False)
+        while os.write(ends[1], bytes(4096)) and select.select([], [ends[1]], [], 0)[1]:
+            pass
+        os.set_blocking(ends[1], True)
+        with open(self.image, "r+b") as file:
+            # A damage that no node minds: in a slot without a journal.
+            file.seek(AreaHeader(self.image).offset + 60 * AreaHeader.RECORD)
+            file.write(b"garbage")
+        check = subprocess.Popen(["stdbuf", "-o0", tool("fsck.corral"), "-n", self.bystander()], stdout=ends[1],
+                                 stderr=subprocess.PIPE, text=True)
+        self.addCleanup(check.kill)
+        os.close(ends[1])
+        with open(ends[0], "rb") as output:
+            wait_until(lambda: "pipe" in first_line(f"/proc/{check.pid}/wchan"), "it waits for its output")
+            node = self.new_node()
+            node.start()
+            wait_until(node.ready, "a node comes", 60)
+            output.read()
+        self.assertIn(f"the findings are void: node {node.name} has begun", check.communicate()[1])
+        self.assertEqual(check.returncode, 8)
+        node.umount()
+
+
 class Newer(GateTest):
     """What a newer program has made no command changes."""
 
@@ -250,7 +336,7 @@ class Newer(GateTest):
         self.assertEqual(digest(self.image), before)
 
     def test_formats(self):
-        for place, number in ((24, 1803), (24, 1800), (28, 1901)):
+        for place, number in ((24, 1803), (24, 1800), (24, 1900), (28, 1901), (28, 2000)):
             with open(self.image, "r+b") as file:
                 file.seek(65536 + place)
                 old = file.read(4)
