@@ -65,6 +65,7 @@ std::string MountConsole::metrics() const {
 
 void MountConsole::attach(MountLife& life, Front& front) {
   const std::string& directory = parts_.arguments.directory;
+  poor_links_.clear();
   report_ = std::make_unique<MountReport>(MountReport::Parts{.device = parts_.arguments.device,
                                                              .directory = directory,
                                                              .filesystem = life.filesystem(),
@@ -92,6 +93,9 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
   if (MappedFiles::knows(request)) co_return co_await parts_.maps.run(std::move(request));
   // Between two lives, too: that is when it is asked why.
   if (command_of(request) == "events") co_return history_.answer();
+  if (!report_ && command_of(request) == "absence")
+    co_return nlohmann::json{
+        {"device", parts_.arguments.device}, {"reason", why_none_}, {"poor_links", describe_links(poor_links_)}};
   if (!report_)
     co_return fail(ESHUTDOWN, "{}: the cluster has lost this node: {}", parts_.arguments.directory, why_none_);
   if (MountCommands::knows(request)) co_return co_await commands_->run(std::move(request), std::move(stop));

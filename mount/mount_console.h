@@ -5,13 +5,14 @@
 ///     hooks, history    what happens to the node and its cluster, when it happens and later
 ///     log               names processes that have waited for long
 ///
-/// Between two lives it says why there is none. A mount that cannot be asked is better than none, so a socket that
-/// cannot be opened is only a line in the log.
+/// Between two lives it says why there is none, and the command "absence" gives that as data. A mount that cannot be
+/// asked is better than none, so a socket that cannot be opened is only a line in the log.
 #pragma once
 
 #include <memory>
 #include <stop_token>
 #include <string>
+#include <vector>
 
 #include <nlohmann/json_fwd.hpp>
 
@@ -54,6 +55,8 @@ class MountConsole {
   Task<void> detach();
   /// Why no life serves.
   void explain(std::string why) { why_none_ = std::move(why); }
+  /// What a life that has ended knew of its links: it is told until the next one serves.
+  void note_poor_links(std::vector<cluster::PoorLink> links) { poor_links_ = std::move(links); }
 
   /// What concerns operators: NodeEvents' on_event and on_sight, and the like.
   void tell_event(std::string event, std::string json);
@@ -76,6 +79,7 @@ class MountConsole {
   EventHooks hooks_;
   EventHistory history_;
   std::string why_none_;
+  std::vector<cluster::PoorLink> poor_links_;
   std::unique_ptr<MountReport> report_;      ///< of the life that serves
   std::unique_ptr<MountCommands> commands_;  ///< of that life, until its last command has ended
   std::unique_ptr<ControlSocket> control_;

@@ -154,6 +154,7 @@ Task<Result<>> MountLife::end() {
   }
   filesystem_.reset();
   if (cluster_) co_await cluster_->node().leave();
+  if (cluster_ && on_poor_links && !cluster_->node().poor_links().empty()) on_poor_links(cluster_->node().poor_links());
   cluster_.reset();
   co_await close_device();
   node_devices_.reset();

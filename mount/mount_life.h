@@ -9,6 +9,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "base/event_loop.h"
 #include "base/host_watchdog.h"
@@ -64,6 +65,8 @@ class MountLife {
   std::function<void(bool doubt)> on_doubt;
   std::function<void(std::string event, std::string json)> on_event;
   std::function<void(std::string json)> on_sight;
+  /// Told by end() of the links that lost large packets, if this life has met any.
+  std::function<void(std::vector<cluster::PoorLink> links)> on_poor_links;
 
  private:
   Task<Result<>> open_join_and_mount(bool clustered, bool device_claimed);

@@ -148,6 +148,13 @@ json requests_of(const Front& front) {
 
 }  // namespace
 
+json describe_links(const std::vector<cluster::PoorLink>& links) {
+  json list = json::array();
+  for (const cluster::PoorLink& link : links)
+    list.push_back({{"node", link.name}, {"packet_bytes", link.packet_bytes}, {"trouble", link.describe()}});
+  return list;
+}
+
 Result<json> MountReport::answer(const json& request) const {
   const std::string name = command_of(request);
   if (name == "status") return status();
@@ -228,11 +235,8 @@ json MountReport::membership() const {
     for (const auto& [victim, reason] : membership->fencing().not_fenced())
       not_fenced.push_back({{"slot", victim.node.value}, {"reason", reason}});
     shown["not_fenced"] = std::move(not_fenced);
-    json poor_links = json::array();
-    for (const cluster::PoorLink& link : membership->warnings().poor_links())
-      poor_links.push_back({{"node", link.name}, {"packet_bytes", link.packet_bytes}, {"trouble", link.describe()}});
-    shown["poor_links"] = std::move(poor_links);
   }
+  shown["poor_links"] = describe_links(node.poor_links());
   return shown;
 }
 

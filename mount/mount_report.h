@@ -9,6 +9,7 @@
 #pragma once
 
 #include <string>
+#include <vector>
 
 #include <nlohmann/json_fwd.hpp>
 
@@ -18,6 +19,9 @@
 #include "node/cluster_node.h"
 
 namespace corral {
+
+/// "poor_links" of a status.
+nlohmann::json describe_links(const std::vector<cluster::PoorLink>& links);
 
 class MountReport {
  public:

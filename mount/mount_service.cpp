@@ -122,6 +122,7 @@ std::unique_ptr<MountLife> MountService::new_life() {
     console_.tell_event(std::move(event), std::move(json));
   };
   life->on_sight = [this](const std::string& json) { console_.note_sight(json); };
+  life->on_poor_links = [this](std::vector<cluster::PoorLink> links) { console_.note_poor_links(std::move(links)); };
   life->on_loss = [this] {
     services_.lost();
     changed_.notify_all();

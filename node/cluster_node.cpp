@@ -195,6 +195,10 @@ void ClusterNode::set_health(std::uint8_t health) {
   if (life_.membership) life_.membership->set_health(health);
 }
 
+std::vector<cluster::PoorLink> ClusterNode::poor_links() const {
+  return life_.membership && !life_.ended ? life_.membership->warnings().poor_links() : last_poor_links_;
+}
+
 void ClusterNode::fail(const Error& reason) {
   end(reason);
 }
@@ -202,6 +206,7 @@ void ClusterNode::fail(const Error& reason) {
 /// The locks are void from here on, and nothing is sent. Membership is not destroyed here: it may be the caller.
 void ClusterNode::end(const Error& reason) {
   if (life_.ended) return;
+  last_poor_links_ = poor_links();
   life_.ended = reason;
   environment_.writes.shut(
       fail_device(EBADE, "this node is a member of the cluster no more: {}", reason.message()).error());

@@ -79,6 +79,8 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   /// Null while the node is not (or no more) in the cluster.
   const cluster::Membership* membership() const { return life_.membership.get(); }
   const std::set<Member>& unrecovered() const { return life_.unrecovered; }
+  /// Links that lose large packets; after the membership's end, as it knew them last.
+  std::vector<cluster::PoorLink> poor_links() const;
   /// To be told of what they see.
   NodeLease& lease() { return lease_; }
   NodeEvents& events() { return events_; }
@@ -135,6 +137,7 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   JournalRecovery recovery_;
   bool fencing_kept_ = false;  ///< fencing_.maintain() runs
   bool left_ = false;
+  std::vector<cluster::PoorLink> last_poor_links_;
   std::unique_ptr<DlmLockSpace> lock_space_;
   std::unique_ptr<DlmFileLocks> file_locks_;
   std::unique_ptr<Scope> work_;

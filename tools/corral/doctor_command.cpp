@@ -72,17 +72,38 @@ void check_kind_of_device(const std::string& device, bool needs_reservations, Fi
     doctor::check_block_device("/sys", major(status.st_rdev), minor(status.st_rdev), needs_reservations, findings);
 }
 
-/// What this host's mounts of the device have seen of their links since they were made: a new connection, as
-/// check_peers() makes it, works where only long packets are lost.
-void check_links(const std::string& device, Findings& findings) {
-  for (const CorralMount& mount : corral_mounts().value_or(std::vector<CorralMount>())) {
-    const auto answer = mount.ask({{"command", "status"}});
-    if (!answer || answer->value("device", "") != device) continue;
-    const auto member = answer->find("cluster");
-    if (member == answer->end() || !member->is_object()) continue;
-    for (const json& link : member->value("poor_links", json::array()))
-      findings.problem("packet size", link.value("trouble", ""), "compare: ip link; ping -M do -s 1472 HOST");
-  }
+void tell_poor_links(const json& node, Findings& findings) {
+  for (const json& link : node.value("poor_links", json::array()))
+    findings.problem("packet size", link.value("trouble", ""), "compare: ip link; ping -M do -s 1472 HOST");
+}
+
+/// What the mount has seen of its links, also in the lives that it has lost. False where it is no node on the device,
+/// or does not tell.
+bool check_mount(const CorralMount& mount, const std::string& device, Findings& findings) {
+  const auto status = mount.ask({{"command", "status"}});
+  const json told = status ? *status : mount.absence(status.error());
+  const bool of_device = mount.device == device || (told.is_object() && told.value("device", "") == device);
+  if (!of_device) return false;
+  const std::string advice = "corral status " + mount.directory;
+  // Other errors may be this program's own: only root can ask a mount.
+  if (!status && (told.is_object() || status.error().code() == ETIMEDOUT))
+    findings.problem("mount", status.error().describe(), advice);
+  if (status && status->value("withdrawn", false))
+    findings.problem(
+        "mount", fmt::format("{} has withdrawn: {}", mount.directory, status->value("withdraw_reason", "")), advice);
+  const json node = status ? told.value("cluster", json()) : told;
+  if (node.is_object()) tell_poor_links(node, findings);
+  return node.is_object();
+}
+
+/// A new connection, as check_peers() makes it, works where only long packets are lost: only nodes notice that.
+void check_links(const std::string& device, bool peers_live, Findings& findings) {
+  bool checked = false;
+  for (const CorralMount& mount : corral_mounts().value_or(std::vector<CorralMount>()))
+    checked |= check_mount(mount, device, findings);
+  if (peers_live && !checked)
+    findings.note("packet size", "not checked: no node of this host tells what it has seen on this device",
+                  "corral doctor on each node, or: ping -M do -s 1472 HOST");
 }
 
 /// Reading slots and connecting; what takes as long as the cluster's failure timeout says.
@@ -97,7 +118,7 @@ void check_cluster(const std::string& device, const ClusterFacts& facts, Finding
     if (found.is_array()) living = found.get<std::vector<Peer>>();
   }
   doctor::check_peers(living, kConnectLimit, findings);
-  check_links(device, findings);
+  check_links(device, !living.empty(), findings);
 }
 
 Findings examine(const std::string& device) {

@@ -20,6 +20,11 @@ Result<nlohmann::json> CorralMount::ask(const nlohmann::json& request) const {
   return ask_mount(control_socket_path(device_major, device_minor), request, kAnswerLimit);
 }
 
+nlohmann::json CorralMount::absence(const Error& refusal) const {
+  if (refusal.code() == ETIMEDOUT) return {};
+  return ask({{"command", "absence"}}).value_or(nlohmann::json());
+}
+
 Result<nlohmann::json> CorralMount::command(const nlohmann::json& request) const {
   return command_mount(control_socket_path(device_major, device_minor), request, kAnswerLimit);
 }

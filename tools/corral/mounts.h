@@ -21,6 +21,9 @@ struct CorralMount {
 
   /// Asks the mount's process; see ask_mount().
   Result<nlohmann::json> ask(const nlohmann::json& request) const;
+  /// After a question has failed with `refusal`: "device", "reason" and "poor_links" of a mount that the cluster has
+  /// lost. Null for any other; one that hangs is not waited for again.
+  nlohmann::json absence(const Error& refusal) const;
   /// Has it do something that takes its time; see command_mount().
   Result<nlohmann::json> command(const nlohmann::json& request) const;
 };

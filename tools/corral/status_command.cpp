@@ -34,7 +34,11 @@ void ask_mounts(StatusReport& report, const std::optional<CorralMount>& asked, b
                      mount.device_minor == asked->device_minor;
     if (only && !own) continue;
     auto answer = mount.ask({{"command", "status"}});
-    if (own && !answer) report.mount_error = answer.error().describe();
+    if (own && !answer) {
+      report.mount_error = answer.error().describe();
+      report.absence = mount.absence(answer.error());
+      if (report.absence.is_object()) report.device = report.absence.value("device", report.device);
+    }
     if (!answer) continue;
     const std::optional<Member> member = member_of(*answer);
     if (member) report.local.push_back(*member);

@@ -141,6 +141,7 @@ json StatusReport::to_json() const {
   report["own_slot"] = own ? json(own->node.value) : json();
   report["mount"] = mount;
   if (!mount_error.empty()) report["mount_error"] = mount_error;
+  if (absence.is_object()) report["absence"] = absence;
   return report;
 }
 
@@ -203,6 +204,13 @@ std::string describe_service(const json& one) {
                      trouble.empty() ? "" : "; here: " + trouble);
 }
 
+std::string describe_poor_links(const json& node) {
+  std::string text;
+  for (const json& one : node.value("poor_links", json::array()))
+    text += line("Poor link", one.value("trouble", ""));
+  return text;
+}
+
 std::string describe_mount(const json& mount) {
   std::string text = line("Mount process", fmt::format("{}", mount.value("pid", 0)));
   if (mount.value("withdrawn", false)) text += line("Withdrawn", mount.value("withdraw_reason", ""));
@@ -223,8 +231,7 @@ std::string describe_mount(const json& mount) {
   if (not_fenced != member->end())
     for (const json& one : *not_fenced)
       text += line("Cannot fence", fmt::format("node {}: {}", one.value("slot", 0u), one.value("reason", "")));
-  for (const json& one : member->value("poor_links", json::array()))
-    text += line("Poor link", one.value("trouble", ""));
+  text += describe_poor_links(*member);
   const auto recovering = member->find("not_recovered");
   if (recovering != member->end() && !recovering->empty())
     text +=
@@ -247,6 +254,7 @@ std::string StatusReport::text() const {
   text += line("Device", directory.empty() ? device : fmt::format("{} on {}", device, directory));
   if (mount.is_object()) text += describe_mount(mount);
   if (!mount_error.empty()) text += line("Mount process", mount_error);
+  if (absence.is_object()) text += describe_poor_links(absence);
   if (!cluster) return text;
   text += describe_cluster(*cluster) + '\n';
   std::vector<std::vector<std::string>> rows{

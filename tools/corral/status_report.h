@@ -46,6 +46,7 @@ struct StatusReport {
   /// The mount's own word (mount/mount_report.h), or why there is none.
   nlohmann::json mount;
   std::string mount_error;
+  nlohmann::json absence;  ///< CorralMount::absence()
 
   int exit_code() const;
   nlohmann::json to_json() const;

@@ -69,7 +69,9 @@ void tell(const Peer& peer, std::size_t index, const std::vector<Attempt>& attem
   for (const Attempt& attempt : attempts) {
     if (attempt.peer != index) continue;
     const std::string where = fmt::format("{} port {}", cluster::describe_address(attempt.address), peer.port);
-    if (attempt.error == 0) return findings.good("peers", fmt::format("node {} answers at {}", peer.name, where));
+    if (attempt.error == 0)
+      return findings.good("peers",
+                           fmt::format("node {} answers at {}; large packets were not tried", peer.name, where));
     failures.push_back(fmt::format("{}: {}", where, std::strerror(attempt.error)));
   }
   findings.problem(
