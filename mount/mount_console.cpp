@@ -112,15 +112,18 @@ Task<void> MountConsole::tell_of_waits() {
   while (!closing_.is_set()) {
     const nlohmann::json waiting = report_ ? report_->waiting(kLongWait) : nlohmann::json::array();
     std::set<std::uint32_t> still;
+    std::size_t news = 0;
     for (const nlohmann::json& one : waiting) {
       const auto process = one.at("process").get<std::uint32_t>();
       still.insert(process);
-      if (!told.contains(process))
-        parts_.log.warning("{}: process {} ({}) has waited for {} s{}{}; see corral status and corral locks",
-                           parts_.arguments.directory, process, one.value("name", ""),
-                           one.value("for_ms", std::int64_t{0}) / 1000,
-                           one.value("waits_for", "").empty() ? "" : ", for ", one.value("waits_for", ""));
+      if (told.contains(process) || ++news > MountReport::kMostWaiting) continue;
+      parts_.log.warning("{}: process {} ({}) has waited for {} s{}; see corral status and corral locks",
+                         parts_.arguments.directory, process, one.value("name", ""),
+                         one.value("for_ms", std::int64_t{0}) / 1000, describe_awaited(one));
     }
+    if (news > MountReport::kMostWaiting)
+      parts_.log.warning("{}: {} more processes have waited for long", parts_.arguments.directory,
+                         news - MountReport::kMostWaiting);
     told = std::move(still);
     static_cast<void>(co_await closing_.wait_until(parts_.loop.executor().now() + kLookAtWaits));
   }

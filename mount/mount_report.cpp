@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <charconv>
+#include <map>
 #include <optional>
 
 #include <nlohmann/json.hpp>
@@ -9,7 +10,9 @@
 
 #include "base/first_line.h"
 #include "base/parse_number.h"
+#include "base/process_state.h"
 #include "control/control_socket.h"
+#include "node/wait_reasons.h"
 
 namespace corral {
 
@@ -21,7 +24,6 @@ namespace {
 constexpr std::size_t kMostResources = 100'000;
 /// A shorter wait is not worth a word.
 constexpr Duration kLongWait = std::chrono::seconds(2);
-constexpr std::size_t kMostWaiting = 10;
 
 std::int64_t milliseconds(Duration duration) {
   return duration / std::chrono::milliseconds(1);
@@ -155,6 +157,15 @@ json describe_links(const std::vector<cluster::PoorLink>& links) {
   return list;
 }
 
+std::string describe_awaited(const json& waiting) {
+  std::string text;
+  if (const auto requests = waiting.value("requests", 1u); requests > 1)
+    text += fmt::format(", with {} requests", requests);
+  if (const std::string what = waiting.value("waits_for", ""); !what.empty()) text += ", for " + what;
+  if (const std::string reason = waiting.value("reason", ""); !reason.empty()) text += ": " + reason;
+  return text;
+}
+
 Result<json> MountReport::answer(const json& request) const {
   const std::string name = command_of(request);
   if (name == "status") return status();
@@ -167,6 +178,9 @@ Result<json> MountReport::answer(const json& request) const {
 json MountReport::status() const {
   const Volume& volume = parts_.filesystem.volume();
   const ondisk::SuperblockInfo& superblock = parts_.filesystem.superblock();
+  json named = waiting(kLongWait);
+  const std::size_t left_out = named.size() - std::min(named.size(), kMostWaiting);
+  named.erase(named.end() - static_cast<std::ptrdiff_t>(left_out), named.end());
   return {{"device", parts_.device},
           {"directory", parts_.directory},
           {"pid", getpid()},
@@ -177,22 +191,40 @@ json MountReport::status() const {
           {"withdraw_reason", volume.withdraw_reason},
           {"requests_running", parts_.front.running()},
           {"frozen", frozen()},
-          {"waiting", waiting(kLongWait)},
+          {"waiting", std::move(named)},
+          {"waiting_left_out", left_out},
           {"cluster", parts_.node == nullptr ? json() : membership()}};
 }
 
 json MountReport::waiting(Duration longer_than) const {
   json list = json::array();
+  std::map<std::uint32_t, std::size_t> places;  // in the list, by process
+  std::optional<WaitReasons> reasons;           // made only when a process waits: it goes through all locks
   for (const RunningRequests::Waiting& one : parts_.front.running_requests().waiting(longer_than)) {
-    if (list.size() == kMostWaiting) break;
+    const std::uint32_t process = process_of_thread(one.thread);
+    const auto [place, is_new] = places.try_emplace(process != 0 ? process : one.thread, list.size());
+    if (!is_new) {
+      ++list[place->second]["requests"].get_ref<json::number_unsigned_t&>();
+      continue;
+    }
+    if (!reasons && parts_.node != nullptr) reasons.emplace(*parts_.node);
     const char* operation = protocol::opcode_name(one.opcode);
     list.push_back({{"process", one.thread},
                     {"name", first_line(fmt::format("/proc/{}/comm", one.thread))},
                     {"operation", operation != nullptr ? operation : ""},
                     {"for_ms", milliseconds(one.since)},
-                    {"waits_for", one.what}});
+                    {"waits_for", one.what},
+                    {"reason", reasons ? reason_for(one.what, *reasons) : ""},
+                    {"requests", 1u}});
   }
   return list;
+}
+
+std::string MountReport::reason_for(const std::string& awaited, const WaitReasons& reasons) const {
+  std::string own = reasons.of_lock(awaited);
+  if (const json freeze = frozen(); own.empty() && freeze.is_object() && freeze.at("node").is_string())
+    own = fmt::format("node {} has frozen the volume", freeze.at("node").get<std::string>());
+  return reasons.of_node() + (own.empty() || reasons.of_node().empty() ? "" : "; ") + own;
 }
 
 /// "slot" and "node" are null where it is not known which node has frozen the volume, or is about to.

@@ -20,8 +20,13 @@
 
 namespace corral {
 
+class WaitReasons;
+
 /// "poor_links" of a status.
 nlohmann::json describe_links(const std::vector<cluster::PoorLink>& links);
+
+/// How the sentence about one of a status's "waiting" goes on: ", for inode 22: behind node b". May be empty.
+std::string describe_awaited(const nlohmann::json& waiting);
 
 class MountReport {
  public:
@@ -38,13 +43,16 @@ class MountReport {
   /// EINVAL for a command that there is not.
   Result<nlohmann::json> answer(const nlohmann::json& request) const;
   nlohmann::json status() const;
-  /// The processes that wait for other nodes, a freeze or a lock for longer than that, a few at most. The longest
-  /// first.
+  /// The processes that wait for other nodes, a freeze or a lock for longer than that: each once, with its oldest
+  /// request and the reason as far as it is known. The longest first.
   nlohmann::json waiting(Duration longer_than) const;
+  /// So many of them are named at a time.
+  static constexpr std::size_t kMostWaiting = 10;
   nlohmann::json counters() const;
 
  private:
   nlohmann::json frozen() const;
+  std::string reason_for(const std::string& awaited, const WaitReasons& reasons) const;
   nlohmann::json membership() const;
   nlohmann::json locks(bool all) const;
 

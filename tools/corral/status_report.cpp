@@ -9,6 +9,7 @@
 
 #include "cluster/address.h"
 #include "cluster/settings.h"
+#include "mount/mount_report.h"
 #include "ondisk/field_table.h"
 #include "tools/corral/text_table.h"
 
@@ -191,10 +192,17 @@ std::string describe_freeze(const json& frozen) {
                      fmt::localtime(since), until);
 }
 
-std::string describe_wait(const json& one) {
-  const std::string what = one.value("waits_for", "");
-  return fmt::format("process {} ({}) for {} s{}{}", one.value("process", 0u), one.value("name", ""),
-                     one.value("for_ms", std::int64_t{0}) / 1000, what.empty() ? "" : ", for ", what);
+std::string describe_waits(const json& mount) {
+  std::string text;
+  for (const json& one : mount.value("waiting", json::array()))
+    text += line("Waiting", fmt::format("process {} ({}) for {} s{}", one.value("process", 0u), one.value("name", ""),
+                                        one.value("for_ms", std::int64_t{0}) / 1000, describe_awaited(one)));
+  if (const auto more = mount.value("waiting_left_out", 0u); more > 0)
+    text += line("Waiting", fmt::format("{} more {}", more, more == 1 ? "process" : "processes"));
+  if (!text.empty())
+    text += line("See also", fmt::format("corral locks -p {}, here and on the node that manages a lock",
+                                         mount.value("directory", "")));
+  return text;
 }
 
 std::string describe_service(const json& one) {
@@ -216,8 +224,7 @@ std::string describe_mount(const json& mount) {
   if (mount.value("withdrawn", false)) text += line("Withdrawn", mount.value("withdraw_reason", ""));
   if (const auto frozen = mount.find("frozen"); frozen != mount.end() && frozen->is_object())
     text += line("Frozen", describe_freeze(*frozen));
-  for (const json& one : mount.value("waiting", json::array()))
-    text += line("Waiting", describe_wait(one));
+  text += describe_waits(mount);
   for (const json& one : mount.value("services", json::array()))
     text += line("Service", describe_service(one));
   const auto member = mount.find("cluster");

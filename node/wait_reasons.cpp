@@ -1,0 +1,82 @@
+#include "node/wait_reasons.h"
+
+#include <optional>
+#include <set>
+#include <vector>
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include "base/parse_number.h"
+
+namespace corral {
+
+namespace {
+
+/// Of the glocks for which processes wait by name.
+std::optional<GlockName> glock_called(std::string_view words) {
+  const std::size_t space = words.rfind(' ');
+  if (space == std::string_view::npos) return std::nullopt;
+  const auto number = parse_number<std::uint64_t>(words.substr(space + 1));
+  if (number && words.substr(0, space) == "inode") return GlockName{GlockType::inode, *number};
+  if (number && words.substr(0, space) == "resource group") return GlockName{GlockType::resource_group, *number};
+  return std::nullopt;
+}
+
+}  // namespace
+
+WaitReasons::WaitReasons(const ClusterNode& node)
+    : node_(node), of_node_(find_trouble()), waited_for_(node.lock_manager().dump(dlm::DumpScope::waited_for)) {}
+
+std::string WaitReasons::name_of(NodeId id) const {
+  const cluster::Membership* membership = node_.membership();
+  const cluster::Slot* slot = membership != nullptr ? membership->core().monitor().slot(id) : nullptr;
+  return slot != nullptr && !slot->name.empty() ? "node " + slot->name : fmt::format("the node in slot {}", id.value);
+}
+
+std::string WaitReasons::find_trouble() const {
+  const cluster::Membership* membership = node_.membership();
+  if (membership == nullptr) return "the cluster has lost this node";
+  const cluster::MembershipCore& core = membership->core();
+  // A dead node stays in the view until it is fenced, and for as long as there is no quorum.
+  cluster::Votes votes = core.votes();
+  std::vector<std::string> missing;
+  for (const Member& member : core.view().members) {
+    if (member == core.self()) continue;
+    if (!core.monitor().holds(member) || core.monitor().life(member.node) == cluster::Life::dead) {
+      --votes.nodes;
+      missing.push_back(name_of(member.node) + " has died and is not recovered yet");
+    } else if (!core.node().lives.hears(member)) {
+      missing.push_back(name_of(member.node) + " is not heard");
+    }
+  }
+  for (const Member& member : node_.unrecovered())
+    if (!core.view().contains(member)) missing.push_back(name_of(member.node) + " has died and is not recovered yet");
+  if (!votes.quorate())
+    missing.insert(missing.begin(), fmt::format("no quorum ({} of the {} votes needed)", votes.total(), votes.quorum));
+  if (!membership->may_serve()) missing.emplace_back("this node's lease has run out");
+  return fmt::format("{}", fmt::join(missing, ", "));
+}
+
+std::string WaitReasons::of_lock(std::string_view awaited) const {
+  const std::optional<GlockName> glock = glock_called(awaited);
+  if (!glock) return {};
+  const dlm::ResourceName name = glock_resource(*glock);
+  std::optional<Member> master;
+  std::set<std::string> in_the_way;
+  for (const dlm::DumpedResource& resource : waited_for_.resources) {
+    if (glock_family(resource.name) != glock_family(name)) continue;
+    master = resource.master;
+    // The lock of the whole family ("2/805xx") comes before that of the inode.
+    if (resource.name != name && !resource.name.bytes().ends_with('x')) continue;
+    for (const dlm::DumpedLock& lock : resource.locks) {
+      if (lock.owner.node != node_.self()) continue;
+      for (const dlm::LockOwner& other : lock.waits_for)
+        in_the_way.insert(name_of(other.node.node));
+    }
+  }
+  if (!in_the_way.empty()) return fmt::format("behind {}", fmt::join(in_the_way, ", "));
+  return master ? name_of(master->node) + " manages the lock" : "";
+}
+
+}  // namespace corral
