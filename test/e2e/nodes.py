@@ -201,6 +201,92 @@ class ByHand(cluster.ClusterTest):
         self.umount_all()
 
 
+class Waits(cluster.ClusterTest):
+    """corral status says for which node processes wait."""
+
+    prepare = ByHand.prepare
+    new_node = ByHand.new_node
+
+    def start(self, *command):
+        process = subprocess.Popen(command)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        return process
+
+    def shown(self, node, words):
+        said = lambda: corral("status", "--local", node.root, check=False).stdout
+        wait_until(lambda: words in said(), f"status says: {words}", 30)
+        return said()
+
+    def test_frozen(self):
+        one, two, _ = self.mount_all()
+        files = [two.path(f"file{number}") for number in range(16)]
+        for file in files:
+            write(file, b"")
+        corral("freeze", one.root)
+        threads = "import os, sys, threading\nfor f in sys.argv[1:]: threading.Thread(target=os.utime, args=[f]).start()"
+        waiting = [self.start(sys.executable, "-c", threads, *files[:4])]
+        self.shown(two, "with 4 requests, for the end of a freeze: node node-1 has frozen the volume")
+        waiting += [self.start("chmod", "600", file) for file in files[4:]]
+        self.assertIn("corral locks", self.shown(two, "3 more processes"))
+        corral("thaw", one.root)
+        for process in waiting:
+            process.wait(timeout=30)
+        self.umount_all()
+
+    def test_dead(self):
+        corral("config", "set", self.loops[NODES], "quorum", "majority")
+        one, two, three = self.mount_all()
+        write(three.path("file"), b"")
+        three.kill()
+        self.start("cat", one.path("file"))
+        self.assertNotIn("quorum", self.shown(one, "node node-3 has died and is not recovered yet"))
+        two.kill()
+        self.shown(one, "no quorum (1 of the 2 votes needed)")
+
+    def test_lock(self):
+        corral("config", "set", self.loops[NODES], "failure-timeout", "10s")
+        one, two, _ = self.mount_all()
+        write(two.path("file"), b"")
+        two.process.send_signal(signal.SIGSTOP)
+        reader = self.start("cat", one.path("file"))
+        said = self.shown(one, "(cat)")
+        two.process.send_signal(signal.SIGCONT)
+        self.assertRegex(said, r"for inode \d+: (behind node node-2|node node-\d manages the lock)")
+        reader.wait(timeout=30)
+        self.umount_all()
+
+
+class SmallPackets(cluster.LunTest):
+    """The wire of one node takes no large packets any more."""
+
+    nodes_count = 2
+
+    def test_named_by_the_node_that_is_out(self):
+        for name in self.network.names:
+            run("ip", "-n", name, "link", "set", "eth0", "gso_max_segs", "1")
+            # The way to the disk stays sound.
+            run("ip", "-n", name, "route", "add", self.target.address, "dev", "eth0", "mtu", "576")
+        one, two = self.mount_all()
+        for number in range(200):
+            write(one.path(f"file{number}"), b"")
+        run("ip", "link", "set", self.network.wire(2), "mtu", "576")
+        # Its messages are the first that do not arrive.
+        listing = subprocess.Popen(["ls", "-l", two.root], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        self.addCleanup(listing.wait)
+        self.addCleanup(listing.kill)
+        said = lambda: corral("status", "--local", two.root, check=False).stdout
+        wait_until(lambda: all(words in said() for words in ("has lost this node", "those of 1500 bytes")),
+                   "the node that is out names the packet size", 60)
+        found = corral("doctor", two.root, check=False).stdout
+        self.assertRegex(found, "problem +packet size .*those of 1500 bytes")
+        self.assertRegex(found, "problem +mount .*has lost this node")
+        run("ip", "link", "set", self.network.wire(2), "mtu", "1500")
+        wait_until(lambda: "rejoined the cluster" in two.said(), "it comes back", 60)
+        self.assertNotIn("Poor link", said())
+        self.umount_all()
+
+
 class Health(cluster.ClusterTest):
     """A program of the operator's says how sound a node is; the nodes go on together whatever it says."""
 
