@@ -65,6 +65,7 @@ std::string MountConsole::metrics() const {
 
 void MountConsole::attach(MountLife& life, Front& front) {
   const std::string& directory = parts_.arguments.directory;
+  poor_links_.clear();
   report_ = std::make_unique<MountReport>(MountReport::Parts{.device = parts_.arguments.device,
                                                              .directory = directory,
                                                              .filesystem = life.filesystem(),
@@ -92,6 +93,9 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
   if (MappedFiles::knows(request)) co_return co_await parts_.maps.run(std::move(request));
   // Between two lives, too: that is when it is asked why.
   if (command_of(request) == "events") co_return history_.answer();
+  if (!report_ && command_of(request) == "absence")
+    co_return nlohmann::json{
+        {"device", parts_.arguments.device}, {"reason", why_none_}, {"poor_links", describe_links(poor_links_)}};
   if (!report_)
     co_return fail(ESHUTDOWN, "{}: the cluster has lost this node: {}", parts_.arguments.directory, why_none_);
   if (MountCommands::knows(request)) co_return co_await commands_->run(std::move(request), std::move(stop));
@@ -108,15 +112,18 @@ Task<void> MountConsole::tell_of_waits() {
   while (!closing_.is_set()) {
     const nlohmann::json waiting = report_ ? report_->waiting(kLongWait) : nlohmann::json::array();
     std::set<std::uint32_t> still;
+    std::size_t news = 0;
     for (const nlohmann::json& one : waiting) {
       const auto process = one.at("process").get<std::uint32_t>();
       still.insert(process);
-      if (!told.contains(process))
-        parts_.log.warning("{}: process {} ({}) has waited for {} s{}{}; see corral status and corral locks",
-                           parts_.arguments.directory, process, one.value("name", ""),
-                           one.value("for_ms", std::int64_t{0}) / 1000,
-                           one.value("waits_for", "").empty() ? "" : ", for ", one.value("waits_for", ""));
+      if (told.contains(process) || ++news > MountReport::kMostWaiting) continue;
+      parts_.log.warning("{}: process {} ({}) has waited for {} s{}; see corral status and corral locks",
+                         parts_.arguments.directory, process, one.value("name", ""),
+                         one.value("for_ms", std::int64_t{0}) / 1000, describe_awaited(one));
     }
+    if (news > MountReport::kMostWaiting)
+      parts_.log.warning("{}: {} more processes have waited for long", parts_.arguments.directory,
+                         news - MountReport::kMostWaiting);
     told = std::move(still);
     static_cast<void>(co_await closing_.wait_until(parts_.loop.executor().now() + kLookAtWaits));
   }

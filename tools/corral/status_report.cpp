@@ -9,6 +9,7 @@
 
 #include "cluster/address.h"
 #include "cluster/settings.h"
+#include "mount/mount_report.h"
 #include "ondisk/field_table.h"
 #include "tools/corral/text_table.h"
 
@@ -141,6 +142,7 @@ json StatusReport::to_json() const {
   report["own_slot"] = own ? json(own->node.value) : json();
   report["mount"] = mount;
   if (!mount_error.empty()) report["mount_error"] = mount_error;
+  if (absence.is_object()) report["absence"] = absence;
   return report;
 }
 
@@ -190,10 +192,17 @@ std::string describe_freeze(const json& frozen) {
                      fmt::localtime(since), until);
 }
 
-std::string describe_wait(const json& one) {
-  const std::string what = one.value("waits_for", "");
-  return fmt::format("process {} ({}) for {} s{}{}", one.value("process", 0u), one.value("name", ""),
-                     one.value("for_ms", std::int64_t{0}) / 1000, what.empty() ? "" : ", for ", what);
+std::string describe_waits(const json& mount) {
+  std::string text;
+  for (const json& one : mount.value("waiting", json::array()))
+    text += line("Waiting", fmt::format("process {} ({}) for {} s{}", one.value("process", 0u), one.value("name", ""),
+                                        one.value("for_ms", std::int64_t{0}) / 1000, describe_awaited(one)));
+  if (const auto more = mount.value("waiting_left_out", 0u); more > 0)
+    text += line("Waiting", fmt::format("{} more {}", more, more == 1 ? "process" : "processes"));
+  if (!text.empty())
+    text += line("See also", fmt::format("corral locks -p {}, here and on the node that manages a lock",
+                                         mount.value("directory", "")));
+  return text;
 }
 
 std::string describe_service(const json& one) {
@@ -203,13 +212,19 @@ std::string describe_service(const json& one) {
                      trouble.empty() ? "" : "; here: " + trouble);
 }
 
+std::string describe_poor_links(const json& node) {
+  std::string text;
+  for (const json& one : node.value("poor_links", json::array()))
+    text += line("Poor link", one.value("trouble", ""));
+  return text;
+}
+
 std::string describe_mount(const json& mount) {
   std::string text = line("Mount process", fmt::format("{}", mount.value("pid", 0)));
   if (mount.value("withdrawn", false)) text += line("Withdrawn", mount.value("withdraw_reason", ""));
   if (const auto frozen = mount.find("frozen"); frozen != mount.end() && frozen->is_object())
     text += line("Frozen", describe_freeze(*frozen));
-  for (const json& one : mount.value("waiting", json::array()))
-    text += line("Waiting", describe_wait(one));
+  text += describe_waits(mount);
   for (const json& one : mount.value("services", json::array()))
     text += line("Service", describe_service(one));
   const auto member = mount.find("cluster");
@@ -223,8 +238,7 @@ std::string describe_mount(const json& mount) {
   if (not_fenced != member->end())
     for (const json& one : *not_fenced)
       text += line("Cannot fence", fmt::format("node {}: {}", one.value("slot", 0u), one.value("reason", "")));
-  for (const json& one : member->value("poor_links", json::array()))
-    text += line("Poor link", one.value("trouble", ""));
+  text += describe_poor_links(*member);
   const auto recovering = member->find("not_recovered");
   if (recovering != member->end() && !recovering->empty())
     text +=
@@ -247,6 +261,7 @@ std::string StatusReport::text() const {
   text += line("Device", directory.empty() ? device : fmt::format("{} on {}", device, directory));
   if (mount.is_object()) text += describe_mount(mount);
   if (!mount_error.empty()) text += line("Mount process", mount_error);
+  if (absence.is_object()) text += describe_poor_links(absence);
   if (!cluster) return text;
   text += describe_cluster(*cluster) + '\n';
   std::vector<std::vector<std::string>> rows{
