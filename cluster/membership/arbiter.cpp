@@ -2,7 +2,18 @@
 
 #include <algorithm>
 
+#include "cluster/fencer.h"
+
 namespace corral::cluster {
+
+namespace {
+/// With watchdogs the survivors can only wait until the node is silent, and on an image file until it has closed that.
+bool must_end_by_itself(const ThisNode& node) {
+  const Slot* own = node.lives.slot(node.self.node);
+  return node.header.settings.fence == FencePolicy::watchdog ||
+         (own != nullptr && way_of_key(own->key) == FencingWay::life_locks);
+}
+}  // namespace
 
 void Arbiter::view_installed() {
   outvoted_ = false;
@@ -21,8 +32,7 @@ void Arbiter::judge(const Scan& scan) {
   const bool few = too_few();
   outvoted_ = put_out || few;
   leads_ = !outvoted_ && survivors_.front() == node_.self;
-  // With watchdogs the survivors can only wait until this node is silent.
-  if (put_out && !few && node_.header.settings.fence == FencePolicy::watchdog)
+  if (put_out && !few && must_end_by_itself(node_))
     node_.end(MembershipEnded::Why::lost,
               Error(ESTALE, "this node does not hear all others, and those that hear each other go on without it"));
 }

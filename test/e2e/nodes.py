@@ -287,6 +287,30 @@ class SmallPackets(cluster.LunTest):
         self.umount_all()
 
 
+class SplitOnFile(cluster.ClusterTest):
+    """Two containers on one image file, which cannot keep a process from writing."""
+
+    nodes_count = 2
+
+    def prepare(self):
+        self.network = cluster.Network(self.nodes_count)
+        self.addCleanup(self.network.end)
+
+    def new_node(self):
+        number = len(self.nodes) + 1
+        return self.keep(Node(self.folder, number, self.image, "port=7007", self.network.inside(number)))
+
+    def test_the_node_that_is_out_ends_by_itself(self):
+        one, two = self.mount_all()
+        write(two.path("file"), b"synced", sync=True)
+        run("ip", "link", "set", self.network.wire(2), "down")
+        self.wait_for_recovery(one)
+        self.assertEqual(read(one.path("file")), b"synced")
+        run("ip", "link", "set", self.network.wire(2), "up")
+        wait_until(lambda: "rejoined the cluster" in two.said(), "it comes back", 60)
+        self.umount_all()
+
+
 class Health(cluster.ClusterTest):
     """A program of the operator's says how sound a node is; the nodes go on together whatever it says."""
 
