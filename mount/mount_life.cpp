@@ -85,6 +85,7 @@ Task<Result<>> MountLife::open_join_and_mount(bool clustered, bool device_claime
   CO_TRY(cluster::OpenedVolume opened,
          co_await cluster::open_volume(loop_, arguments_.device, purpose, device_claimed));
   device_ = std::move(opened.device);
+  if (purpose == cluster::Purpose::read) in_memory_ = std::make_unique<fsck::WorkingCopy>(loop_.executor(), *device_);
   if (opened.watch != nullptr)
     opened.watch->on_arrival = [this](const Error& reason) {
       note_loss(reason, false);
@@ -115,9 +116,15 @@ Task<Result<>> MountLife::join() {
   co_return joined;
 }
 
+Device& MountLife::device_of_filesystem() {
+  if (node_devices_) return node_devices_->writes;
+  if (in_memory_) return *in_memory_;
+  return *device_;
+}
+
 Task<Result<>> MountLife::mount() {
   Filesystem::Environment environment{.executor = loop_.executor(),
-                                      .device = node_devices_ ? static_cast<Device&>(node_devices_->writes) : *device_,
+                                      .device = device_of_filesystem(),
                                       .log = log_,
                                       .random_seed = random_seed(),
                                       .in_additional_groups = in_additional_groups,
@@ -189,6 +196,7 @@ Task<Result<>> MountLife::end() {
   cluster_.reset();
   co_await close_device();
   node_devices_.reset();
+  in_memory_.reset();
   device_.reset();
   co_return unmounted;
 }

@@ -19,6 +19,7 @@
 #include "base/sync.h"
 #include "disk/storage_device.h"
 #include "fs/filesystem.h"
+#include "fsck/working_copy.h"
 #include "mount/mount_arguments.h"
 #include "node/cluster_mount.h"
 #include "node/node_devices.h"
@@ -78,6 +79,7 @@ class MountLife {
   Task<void> stop_beginning();
   Task<Result<>> join();
   Task<Result<>> mount();
+  Device& device_of_filesystem();
   void note_loss(const Error& reason, bool may_rejoin);
   void withdrew(const Error& reason);
   void node_lost(const Error& reason);
@@ -88,7 +90,9 @@ class MountLife {
   HostWatchdog watchdog_;  ///< runs from joining until nothing of this life can reach the disk any more
   std::unique_ptr<StorageDevice> device_;
   std::unique_ptr<NodeDevices> node_devices_;  ///< the same; where the volume is a cluster's
-  std::unique_ptr<ClusterMount> cluster_;      ///< the same
+  /// The same; for a read-only mount without a cluster, which replays journals in memory.
+  std::unique_ptr<fsck::WorkingCopy> in_memory_;
+  std::unique_ptr<ClusterMount> cluster_;  ///< the same
   std::unique_ptr<Filesystem> filesystem_;
   std::optional<Loss> loss_;
   bool beginning_ = false;

@@ -275,6 +275,12 @@ class Sound(unittest.TestCase):
                 volume.umount()
                 volume.fsck()
 
+    def test_a_read_only_mount_replays_in_memory(self):
+        volume = self.open("dirty-journal-cluster/dirty.img", "ro")
+        self.same(volume, manifest("dirty-journal-cluster/after-replay.manifest.jsonl"))
+        volume.umount()
+        self.assertIn("dirty", run(support.tool("corral"), "journals", "list", volume.image).stdout)
+
     def test_quota_changes(self):
         for name, lines, image in (("quota", "quota.jsonl", "volume.img"),
                                    ("quota-pending", "after-replay.quota.jsonl", "dirty.img")):

@@ -79,7 +79,9 @@ class Refusals(unittest.TestCase):
         volume = self.killed_volume()
         device = run("losetup", "--find", "--show", "--read-only", volume.image).stdout.strip()
         self.addCleanup(run, "losetup", "--detach", device)
-        self.refuses("must be replayed, but the device is read-only", *volume.mount_command("-o", "ro", device=device))
+        run(*volume.mount_command("-o", "ro", device=device))
+        self.addCleanup(run, "umount", volume.root)
+        self.assertEqual(os.listdir(volume.root), ["file"])
 
     def killed_volume(self):
         """Its server was killed while it had something in its journal."""
