@@ -71,7 +71,7 @@ Task<Result<>> FileRequests::prepare_opened(BlockNo inode, std::uint32_t flags, 
 
 /// open(2) beyond what the kernel has checked: counts the opening.
 Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t flags, std::uint32_t open_flags,
-                                                    Caller caller) {
+                                                    Caller caller, bool is_new) {
   // Others may have the file for longer than is remembered that they wanted it: a node that has died, until its
   // recovery.
   const bool was_contended = context_.caches.contended(inode);
@@ -89,7 +89,7 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
     if (context_.caches.ends().may_be_endless(inode))
       co_await context_.settle_size(inode, KernelEnds::Waiting::attributes);
   }
-  context_.caches.ends().open_size(inode);
+  context_.caches.ends().open_size(inode, is_new);
   fuse_open_out out{};
   out.open_flags = cache_flags(opened, flags, is_better_read_past_pages(inode, changed_elsewhere));
   if ((out.open_flags & FOPEN_KEEP_CACHE) == 0) context_.caches.pages().note_drop_at_open(inode, opened.others_write);

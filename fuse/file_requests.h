@@ -32,7 +32,8 @@ class FileRequests {
   Task<void> flush(Request request);
 
   // For requests that open a file beside something else.
-  Task<Result<fuse_open_out>> open_file(BlockNo inode, std::uint32_t flags, std::uint32_t open_flags, Caller caller);
+  Task<Result<fuse_open_out>> open_file(BlockNo inode, std::uint32_t flags, std::uint32_t open_flags, Caller caller,
+                                        bool is_new = false);
   void close_file(BlockNo inode, std::uint32_t flags, std::uint64_t handle);
 
   /// If a SETATTR is the kernel's own after a failed write: Inode's count of lost sizes at that write.

@@ -150,9 +150,9 @@ Task<void> KernelEnds::let_readers_run(InodeRef inode) {
     co_await side_.loop.executor().sleep_for(kBetweenThreadLooks);
 }
 
-void KernelEnds::open_size(BlockNo inode) {
+void KernelEnds::open_size(BlockNo inode, bool is_new) {
   InodeRef known = side_.shared ? side_.find(inode) : nullptr;
-  if (known == nullptr || is_only_appended_to(*known) || std::exchange(known->told.size, true)) return;
+  if (known == nullptr || is_only_appended_to(*known) || std::exchange(known->told.size, true) || is_new) return;
   ++known->told.endless;
   // One that the kernel does not know comes with its size.
   side_.channel.make_endless(side_.node_of(inode));

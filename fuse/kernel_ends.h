@@ -49,8 +49,8 @@ class KernelEnds {
   /// A READ that fills pages is answered up to the end of the file, which its reader looks at afterwards.
   void told_end(BlockNo inode, std::uint32_t thread);
 
-  /// The kernel must not go by an old size of it: a file is about to be opened.
-  void open_size(BlockNo inode);
+  /// The kernel must not go by an old size of it: a file is about to be opened. Of one that `is_new` it has none.
+  void open_size(BlockNo inode, bool is_new = false);
   /// A process has opened the file only to append to it, and has closed it.
   void add_appender(BlockNo inode);
   void remove_appender(BlockNo inode);

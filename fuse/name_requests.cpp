@@ -92,7 +92,7 @@ Task<void> NameRequests::answer_created(Request request, Result<Entry> entry, fu
   const KernelCaches::Stamp stamp = context_.caches.now();
   BlockNo inode = entry->attributes.inode;
   Result<fuse_open_out> opened =
-      co_await files_.open_file(inode, how.flags, how.open_flags, caller_of(request, how.umask));
+      co_await files_.open_file(inode, how.flags, how.open_flags, caller_of(request, how.umask), is_new);
   if (opened) {
     if (Result<> stable = co_await context_.stable_names(context_.inode_of(request)); !stable) {
       files_.close_file(inode, how.flags, opened->fh);

@@ -562,6 +562,18 @@ class OnFile(Sharing, Death, Locking, ClusterTest):
         self.assertEqual(read(one.path("more")), b"here")
         self.umount_all()
 
+    def test_a_new_file_costs_few_requests(self):
+        """The kernel has no old end of it, and need not be made to ask for the right one."""
+        node = self.mount_all()[0]
+        files = 100
+        for number in range(files):
+            with open(node.path(str(number)), "wb") as file:
+                file.write(b"new")
+        requests = json.loads(os.getxattr(node.root, "corral.statistics"))["requests"]
+        self.assertEqual(requests["CREATE"], files)
+        self.assertLess(requests.get("SETATTR", 0), files // 10)
+        self.umount_all()
+
     def test_locks_of_a_dead_mount(self):
         """A new mount does not begin while processes go on as if they had them."""
         one, _, three = self.mount_all()
