@@ -154,7 +154,8 @@ struct FileOperations::Write {
   Task<void> complete_flags(const LockedInode& locked) {
     if ((locked.dinode().flags & kDinodeSync) != 0 && !how.from_pages) how.flags |= O_DSYNC;
     if (locked.inode().stamp != 0) how.flags |= O_DSYNC;
-    const bool just_had = came_at < locked.inode().glock().granted_at() + kLately;
+    const bool others_had = locked.inode().told.sizes_lost != 0;
+    const bool just_had = others_had && came_at < locked.inode().glock().granted_at() + kLately;
     const bool may_be_old_end = just_had || offset > locked.size_bytes();
     if (how.writer != nullptr && may_be_old_end && co_await how.writer->appends()) how.flags |= O_APPEND;
   }
