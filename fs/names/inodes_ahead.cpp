@@ -91,9 +91,9 @@ bool InodesAhead::look_into(BlockNo directory, Guesses& guesses) {
   if (block == nullptr) return !is_coming(directory);
   const auto& dinode = block->as<ondisk::Dinode>();
   if (!S_ISDIR(dinode.mode.value()) || (dinode.flags & ondisk::kDinodeHashedDirectory) != 0) return true;
-  static_cast<void>(for_each_dirent(block->bytes(), directory, [&](const ondisk::Dirent& dirent) {
-    add(guesses, ondisk::name_of(dirent), entry_of(dirent).address);
-  }));
+  [[maybe_unused]] const Result<> walked = for_each_dirent(
+      block->bytes(), directory,
+      [&](const ondisk::Dirent& dirent) { add(guesses, ondisk::name_of(dirent), entry_of(dirent).address); });
   return true;
 }
 
