@@ -29,10 +29,6 @@ Result<> for_each_dirent(std::span<const std::byte> block, BlockNo address, Visi
   }
 }
 
-inline bool is_dot(std::string_view name) {
-  return name == "." || name == "..";
-}
-
 DirectoryEntry entry_of(const ondisk::Dirent& dirent);
 
 /// What a block holds, seen with one name in mind. Offsets are bytes from the block's start; 0: there is none.

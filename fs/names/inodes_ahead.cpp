@@ -3,11 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-#include <dirent.h>
-#include <sys/stat.h>
-
 #include "fs/names/directory_cookie.h"
-#include "fs/names/dirent_block.h"
 #include "ondisk/validate.h"
 
 namespace corral {
@@ -15,8 +11,6 @@ namespace corral {
 namespace {
 /// Inodes that other nodes are asked for together. What they have to do for them holds up their own users.
 constexpr std::size_t kWantedTogether = 512;
-constexpr std::size_t kWantedBeside = 128;
-constexpr std::size_t kMostDirectories = 256;
 
 /// What is read while another node may change it must not be cached. A glock that is waited for, here or elsewhere, may
 /// be on its way down, with what is cached already forgotten.
@@ -40,72 +34,36 @@ Task<DirectoryCookie> InodesAhead::fetch(const LockedInode& directory, Directory
   co_return (co_await fetch_some(directory, cookie, entries)).reached;
 }
 
-void InodesAhead::add(Guesses& guesses, std::string_view name, BlockNo inode) {
-  if (is_dot(name) || volume_.cache.contains(inode)) return;
-  GlockRef glock = volume_.glocks.get(GlockType::inode, inode.value);
-  if (may_read_under(*glock))
-    guesses.had.push_back(std::move(glock));
-  else if (is_to_be_had(*glock))
-    guesses.to_be_had.push_back(std::move(glock));
-}
-
-void InodesAhead::start(Guesses guesses) {
-  read(guesses.had);
-  const std::size_t wanted = credit_.spend(guesses.size());
-  volume_.glocks.set_reads_widely(wanted != 0);
-  if (asking_ == nullptr) return;
-  for (std::size_t i = 0; i < guesses.to_be_had.size(); ++i) {
-    GlockRef& inode = guesses.to_be_had[i];
-    asking_->spawn(ask(volume_.glocks.get(GlockType::iopen, inode->name().number)));
-    if (i < wanted)
-      wanting_->spawn(want_and_read(std::move(inode)));
-    else
-      asking_->spawn(ask_and_read(std::move(inode)));
-  }
-}
-
 Task<InodesAhead::Fetched> InodesAhead::fetch_some(const LockedInode& directory, DirectoryCookie cookie,
                                                    std::size_t entries) {
-  Guesses guesses;
+  std::vector<GlockRef> had;
+  std::vector<GlockRef> to_be_had;
   Fetched fetched{};
   auto collect = [&](std::string_view name, const DirectoryEntry& entry, DirectoryCookie next) {
     fetched.reached = next;
-    add(guesses, name, entry.address);
-    if (entry.type == DT_DIR && !is_dot(name) && volume_.glocks.clustered()) {
-      if (directories_ahead_.size() == kMostDirectories) directories_ahead_.pop_front();
-      directories_ahead_.push_back(entry.address);
+    if (name != "." && name != ".." && !volume_.cache.contains(entry.address)) {
+      GlockRef glock = volume_.glocks.get(GlockType::inode, entry.address.value);
+      if (may_read_under(*glock))
+        had.push_back(std::move(glock));
+      else if (is_to_be_had(*glock))
+        to_be_had.push_back(std::move(glock));
     }
     return ++fetched.listed < entries;
   };
   const Result<> done = co_await directories_.list(directory, cookie, collect);
   if (!done || fetched.listed < entries) fetched.reached = 0;
-  start(std::move(guesses));
+  read(had);
+  const std::size_t wanted = credit_.spend(had.size() + to_be_had.size());
+  volume_.glocks.set_reads_widely(wanted != 0);
+  if (asking_ == nullptr) co_return fetched;
+  for (std::size_t i = 0; i < to_be_had.size(); ++i) {
+    asking_->spawn(ask(volume_.glocks.get(GlockType::iopen, to_be_had[i]->name().number)));
+    if (i < wanted)
+      wanting_->spawn(want_and_read(std::move(to_be_had[i])));
+    else
+      asking_->spawn(ask_and_read(std::move(to_be_had[i])));
+  }
   co_return fetched;
-}
-
-/// Waits for nothing: only a directory that is in memory, and has its names in its dinode, is looked into. False if it
-/// is still on its way. Damage shows when the directory is listed.
-bool InodesAhead::look_into(BlockNo directory, Guesses& guesses) {
-  const GlockRef glock = volume_.glocks.get(GlockType::inode, directory.value);
-  const BlockRef block = may_read_under(*glock) ? volume_.cache.find(glock->blocks(), directory) : nullptr;
-  if (block == nullptr) return !is_coming(directory);
-  const auto& dinode = block->as<ondisk::Dinode>();
-  if (!S_ISDIR(dinode.mode.value()) || (dinode.flags & ondisk::kDinodeHashedDirectory) != 0) return true;
-  [[maybe_unused]] const Result<> walked = for_each_dirent(
-      block->bytes(), directory,
-      [&](const ondisk::Dirent& dirent) { add(guesses, ondisk::name_of(dirent), entry_of(dirent).address); });
-  return true;
-}
-
-/// A walk comes to those directories next that were found along with this one, and after it.
-void InodesAhead::fetch_beside(BlockNo directory) {
-  auto next = std::ranges::find(directories_ahead_, directory);
-  if (next == directories_ahead_.end()) return;
-  next = directories_ahead_.erase(next);
-  Guesses guesses;
-  while (next != directories_ahead_.end() && guesses.size() < kWantedBeside && credit_.is_trusted())
-    next = look_into(*next, guesses) ? directories_ahead_.erase(next) : std::next(next);
-  if (guesses.size() != 0) start(std::move(guesses));
 }
 
 /// The inode, and what it owns, stays as long as it is locked.
@@ -127,7 +85,6 @@ Task<void> InodesAhead::listed(const LockedInode& directory) {
   std::unique_ptr<LookupAhead>& ahead = directory.inode().lookup_ahead;
   if (ahead == nullptr) ahead = std::make_unique<LookupAhead>();
   co_await fetch_next(directory, ahead->begin());
-  fetch_beside(directory.address());
 }
 
 Task<void> InodesAhead::looked_up(const LockedInode& directory, std::string_view name, BlockNo inode) {

@@ -3,12 +3,10 @@
 ///
 /// Each inode costs two glocks there (inode and iopen), and each of those a message to another node and its answer. A
 /// process that goes through a directory would wait for them one by one. Asked for together they share messages, and
-/// the node that made the files writes all of them with one commit. A small directory is too little to share much. So
-/// when a process goes down into one directory of several, the inodes in those beside it are asked for, too.
+/// the node that made the files writes all of them with one commit.
 #pragma once
 
 #include <cstddef>
-#include <deque>
 #include <memory>
 #include <string_view>
 #include <vector>
@@ -43,16 +41,6 @@ class InodesAhead {
     DirectoryCookie reached;  ///< 0 at the end
     std::size_t listed;
   };
-  /// Glocks of inodes that are not in memory.
-  struct Guesses {
-    std::vector<GlockRef> had;
-    std::vector<GlockRef> to_be_had;
-    std::size_t size() const { return had.size() + to_be_had.size(); }
-  };
-  void add(Guesses& guesses, std::string_view name, BlockNo inode);
-  void start(Guesses guesses);
-  void fetch_beside(BlockNo directory);
-  bool look_into(BlockNo directory, Guesses& guesses);
   Task<Fetched> fetch_some(const LockedInode& directory, DirectoryCookie cookie, std::size_t entries);
   Task<void> fetch_next(const LockedInode& directory, std::size_t entries);
   bool is_coming(BlockNo inode) const;
@@ -66,10 +54,9 @@ class InodesAhead {
   Volume& volume_;
   Directories& directories_;
   WalkCredit credit_;
-  std::deque<BlockNo> directories_ahead_;  ///< were read ahead, and not listed yet; the latest last
-  std::vector<GlockRef> came_;             ///< glocks of dinodes that are read in a moment, together
-  std::unique_ptr<Scope> asking_;          ///< for what can be had at once; null after close()
-  std::unique_ptr<Scope> wanting_;         ///< waits for other nodes
+  std::vector<GlockRef> came_;      ///< glocks of dinodes that are read in a moment, together
+  std::unique_ptr<Scope> asking_;   ///< for what can be had at once; null after close()
+  std::unique_ptr<Scope> wanting_;  ///< waits for other nodes
 };
 
 }  // namespace corral

@@ -7,7 +7,6 @@
 #include <sys/stat.h>
 
 #include "fs/filesystem.h"
-#include "fs/names/dirent_block.h"
 #include "fs/names/symlink_target.h"
 #include "fs/operations/link_count.h"
 
@@ -82,6 +81,10 @@ struct ListedName {
   DirectoryEntry entry;
   DirectoryCookie next;
 };
+
+bool is_dot(std::string_view name) {
+  return name == "." || name == "..";
+}
 }  // namespace
 
 Task<Result<>> NameOperations::list_plus(BlockNo directory, DirectoryCookie cookie, EntrySink sink) {

@@ -1,8 +1,6 @@
 // A node that goes through the files of a directory does not wait for each, and takes no lock from others by a guess.
 #include <vector>
 
-#include <dirent.h>
-
 #include "test/support/environment.h"
 #include "test/support/mounted_cluster.h"
 
@@ -102,45 +100,6 @@ TEST_CASE("a node that walks through another one's folders gets their files by t
   const std::uint64_t promotes = counters(cluster, 1).promotes;
   CHECK(walk(cluster, 1) < 1ms);
   CHECK(counters(cluster, 1).promotes == promotes);
-  cluster.unmount_all();
-  cluster.check_volume();
-}
-
-namespace {
-/// As du(1) does: each name of a folder is looked at, and a folder among them is gone through at once.
-int walk_down(MountedCluster& cluster, std::uint32_t node, BlockNo folder) {
-  std::vector<std::pair<std::string, bool>> names;
-  const auto note = [&](std::string_view listed, const DirectoryEntry& entry, DirectoryCookie) {
-    if (!listed.starts_with('.')) names.emplace_back(listed, entry.type == DT_DIR);
-    return true;
-  };
-  cluster.must(cluster[node].names.list(folder, 0, note));
-  int files = 0;
-  for (const auto& [listed, is_folder] : names) {
-    const BlockNo found = cluster.must(find(cluster[node], folder, listed));
-    files += is_folder ? walk_down(cluster, node, found) : 1;
-  }
-  return files;
-}
-}  // namespace
-
-TEST_CASE("a walk through small folders does not wait for each of them", "[inodes_ahead]") {
-  MountedCluster cluster(2, 1);
-  constexpr int kEach = 10;
-  for (int outer = 0; outer < kEach; ++outer) {
-    const BlockNo above = cluster.must(create(cluster[0], cluster.root(), name(outer), directory()));
-    for (int inner = 0; inner < kEach; ++inner) {
-      const BlockNo folder = cluster.must(create(cluster[0], above, name(inner), directory()));
-      for (int i = 0; i < kEach; ++i) {
-        const BlockNo file = cluster.must(create(cluster[0], folder, name(i), regular()));
-        cluster.must(write(cluster[0], file, 0, std::string(5000, 'x')));
-      }
-    }
-  }
-  const Time begun = cluster.clock.now();
-  CHECK(walk_down(cluster, 1, cluster.root()) == kEach * kEach * kEach);
-  // One folder after the other takes 77 ms.
-  CHECK(cluster.clock.now() - begun < 65ms);
   cluster.unmount_all();
   cluster.check_volume();
 }
