@@ -16,7 +16,7 @@
 #include "base/file_descriptor.h"
 #include "base/first_line.h"
 #include "base/fnv.h"
-#include "disk/iscsi_name.h"
+#include "disk/iscsi/iscsi_name.h"
 #include "disk/open_device.h"
 
 namespace corral {

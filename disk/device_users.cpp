@@ -14,7 +14,7 @@
 #include "base/first_line.h"
 #include "base/mount_table.h"
 #include "base/process_state.h"
-#include "disk/iscsi_name.h"
+#include "disk/iscsi/iscsi_name.h"
 
 namespace corral {
 

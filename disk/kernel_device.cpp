@@ -21,10 +21,10 @@
 #include "base/aligned_buffer.h"
 #include "disk/block_geometry.h"
 #include "disk/device_users.h"
-#include "disk/io_threads.h"
+#include "disk/io/io_threads.h"
+#include "disk/io/ring.h"
+#include "disk/io/ring_threads.h"
 #include "disk/kernel_reservations.h"
-#include "disk/ring.h"
-#include "disk/ring_threads.h"
 #include "disk/transfer_check.h"
 
 namespace corral {

@@ -11,7 +11,7 @@
 #include "base/helper_threads.h"
 #include "base/sync.h"
 #include "disk/file_life_locks.h"
-#include "disk/io_queue.h"
+#include "disk/io/io_queue.h"
 #include "disk/reservation.h"
 #include "disk/storage_device.h"
 

@@ -8,13 +8,13 @@
 #include <sys/stat.h>
 
 #include "base/file_descriptor.h"
-#include "disk/disks_beneath.h"
+#include "disk/dm/disks_beneath.h"
 #include "disk/host_share_locks.h"
-#include "disk/nvme_passthrough.h"
-#include "disk/nvme_reservations.h"
+#include "disk/nvme/nvme_passthrough.h"
+#include "disk/nvme/nvme_reservations.h"
 #include "disk/part_reservations.h"
-#include "disk/path_reservations.h"
-#include "disk/sg_transport.h"
+#include "disk/scsi/path_reservations.h"
+#include "disk/scsi/sg_transport.h"
 
 namespace corral {
 

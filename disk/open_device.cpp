@@ -7,7 +7,7 @@
 
 #include <sys/stat.h>
 
-#include "disk/iscsi_device.h"
+#include "disk/iscsi/iscsi_device.h"
 #include "disk/kernel_device.h"
 
 namespace corral {

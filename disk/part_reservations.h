@@ -7,7 +7,7 @@
 #include <utility>
 #include <vector>
 
-#include "disk/disks_beneath.h"
+#include "disk/dm/disks_beneath.h"
 #include "disk/reservation.h"
 #include "disk/shared_disks.h"
 

@@ -10,7 +10,7 @@
 
 #include "base/result.h"
 #include "disk/reservation.h"
-#include "disk/scsi.h"
+#include "disk/scsi/scsi.h"
 
 namespace corral::reservation_format {
 

@@ -17,7 +17,7 @@
 #include <unistd.h>
 
 #include "base/companion_process.h"
-#include "disk/device_mapper.h"
+#include "disk/dm/device_mapper.h"
 
 namespace corral {
 

@@ -12,7 +12,7 @@
 #include <unistd.h>
 
 #include "control/control_socket.h"
-#include "disk/disks_beneath.h"
+#include "disk/dm/disks_beneath.h"
 
 namespace corral {
 

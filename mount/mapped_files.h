@@ -39,7 +39,7 @@
 #include "base/result.h"
 #include "base/sync.h"
 #include "base/task.h"
-#include "disk/device_mapper.h"
+#include "disk/dm/device_mapper.h"
 #include "fs/file_maps.h"
 #include "fs/filesystem.h"
 #include "fuse/front.h"

@@ -14,9 +14,9 @@
 #include "base/aligned_buffer.h"
 #include "base/event_loop.h"
 #include "base/random.h"
+#include "disk/io/ring.h"
 #include "disk/kernel_device.h"
 #include "disk/open_device.h"
-#include "disk/ring.h"
 
 using namespace corral;
 

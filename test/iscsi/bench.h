@@ -8,7 +8,7 @@
 
 #include "base/aligned_buffer.h"
 #include "base/random.h"
-#include "disk/iscsi_device.h"
+#include "disk/iscsi/iscsi_device.h"
 #include "test/support/catch.h"
 #include "test/support/tgt_target.h"
 

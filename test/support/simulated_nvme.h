@@ -6,7 +6,7 @@
 #include <string>
 #include <vector>
 
-#include "disk/nvme.h"
+#include "disk/nvme/nvme.h"
 #include "test/support/catch.h"
 
 namespace corral::test {

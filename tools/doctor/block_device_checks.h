@@ -4,7 +4,7 @@
 #include <cstdint>
 #include <string>
 
-#include "disk/disks_beneath.h"
+#include "disk/dm/disks_beneath.h"
 #include "tools/doctor/finding.h"
 
 namespace corral::doctor {

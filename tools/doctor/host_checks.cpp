@@ -15,7 +15,7 @@
 #include "base/first_line.h"
 #include "base/host_names.h"
 #include "cluster/area_format.h"
-#include "disk/ring.h"
+#include "disk/io/ring.h"
 #include "disk/storage_device.h"
 
 namespace corral::doctor {

@@ -1,5 +1,5 @@
 // Which disks a device lies on, in a sysfs made of files.
-#include "disk/disks_beneath.h"
+#include "disk/dm/disks_beneath.h"
 
 #include <filesystem>
 #include <fstream>

@@ -1,4 +1,4 @@
-#include "disk/iscsi_name.h"
+#include "disk/iscsi/iscsi_name.h"
 
 #include <fstream>
 

@@ -19,7 +19,7 @@
 
 #include "base/aligned_buffer.h"
 #include "base/random.h"
-#include "disk/ring.h"
+#include "disk/io/ring.h"
 #include "test/support/catch.h"
 #include "test/support/temporary_file.h"
 

@@ -1,5 +1,5 @@
 // Reservations of an NVMe namespace, whatever target offers it.
-#include "disk/nvme_reservations.h"
+#include "disk/nvme/nvme_reservations.h"
 
 #include <memory>
 #include <vector>

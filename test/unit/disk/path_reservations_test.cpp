@@ -1,6 +1,6 @@
 // The SCSI side of reservations against a logical unit made of the simulator's table: what one encodes the other
 // decodes.
-#include "disk/path_reservations.h"
+#include "disk/scsi/path_reservations.h"
 
 #include <memory>
 #include <vector>

@@ -3,7 +3,7 @@
 #include <functional>
 #include <vector>
 
-#include "disk/scsi_reservations.h"
+#include "disk/scsi/scsi_reservations.h"
 #include "disk/write_cache_state.h"
 #include "test/support/catch.h"
 #include "test/support/manual_clock.h"

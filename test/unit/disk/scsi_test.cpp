@@ -1,4 +1,4 @@
-#include "disk/scsi.h"
+#include "disk/scsi/scsi.h"
 
 #include <vector>
 

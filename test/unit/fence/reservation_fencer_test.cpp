@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "base/aligned_buffer.h"
-#include "disk/nvme_reservations.h"
+#include "disk/nvme/nvme_reservations.h"
 #include "fence/disk_fencing.h"
 #include "fence/fencing.h"
 #include "test/support/catch.h"

@@ -1,0 +1,46 @@
+#include "disk/io/native_ring.h"
+
+#include <sys/syscall.h>
+#include <unistd.h>
+
+namespace corral {
+
+NativeRing::~NativeRing() {
+  if (created) io_uring_queue_exit(&ring);
+}
+
+int NativeRing::create(unsigned depth, bool for_this_thread) {
+  // A kernel that does not know a flag refuses it; each one only saves work.
+  const unsigned alone = for_this_thread ? IORING_SETUP_SINGLE_ISSUER : 0;
+  int error = -EINVAL;
+  for (unsigned flags : {alone | IORING_SETUP_COOP_TASKRUN, IORING_SETUP_COOP_TASKRUN, 0u}) {
+    if (error == -EINVAL) error = io_uring_queue_init(depth, &ring, flags);
+  }
+  if (error < 0) return error;
+  created = true;
+  // A seccomp profile may allow to make a ring, and not to use it.
+  return syscall(__NR_io_uring_enter, ring.ring_fd, 0, 0, 0, nullptr, 0) < 0 ? -errno : 0;
+}
+
+void NativeRing::queue(const IoRequest& request, std::uint32_t slot) {
+  const iovec* vectors = request.vectors.data();
+  const auto count = static_cast<unsigned>(request.vectors.size());
+  io_uring_sqe* entry = io_uring_get_sqe(&ring);
+  CHECK_INVARIANT(entry != nullptr);
+  const bool writing = request.kind != IoRequest::Kind::read;
+  if (request.kind == IoRequest::Kind::sync) {
+    io_uring_prep_fsync(entry, request.descriptor, IORING_FSYNC_DATASYNC);
+  } else if (request.kind == IoRequest::Kind::allocate) {
+    io_uring_prep_fallocate(entry, request.descriptor, request.mode, request.offset_bytes, request.length_bytes);
+  } else if (count == 1) {
+    io_uring_prep_rw(writing ? IORING_OP_WRITE : IORING_OP_READ, entry, request.descriptor, vectors->iov_base,
+                     static_cast<unsigned>(vectors->iov_len), request.offset_bytes);
+  } else {
+    io_uring_prep_rw(writing ? IORING_OP_WRITEV : IORING_OP_READV, entry, request.descriptor, vectors, count,
+                     request.offset_bytes);
+  }
+  if (request.kind == IoRequest::Kind::write_through) entry->rw_flags = RWF_DSYNC;
+  io_uring_sqe_set_data64(entry, slot);
+}
+
+}  // namespace corral

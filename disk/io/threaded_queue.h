@@ -1,0 +1,35 @@
+/// An I/O queue whose requests complete on other threads: their way back to the loop's thread.
+#pragma once
+
+#include <mutex>
+#include <span>
+#include <vector>
+
+#include "disk/io/io_queue.h"
+
+namespace corral {
+
+class ThreadedQueue : public IoQueue {
+ public:
+  bool runs_sequels() const override { return true; }
+
+ protected:
+  struct Completion {
+    std::uint32_t slot;
+    int result;
+  };
+
+  ThreadedQueue(EventLoop& loop, unsigned depth) : IoQueue(loop, depth), loop_(loop) {}
+
+  /// On any thread. Runs the requests' sequels first.
+  void hand_back(std::span<const Completion> completions);
+  bool end_turn() override;
+
+ private:
+  EventLoop& loop_;
+  std::mutex mutex_;
+  std::vector<Completion> completed_;
+  std::vector<Completion> taken_;  ///< the loop's thread's
+};
+
+}  // namespace corral
