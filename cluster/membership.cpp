@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <utility>
 
-#include "cluster/clock_difference.h"
-#include "cluster/disk_size.h"
+#include "cluster/area/disk_size.h"
+#include "cluster/membership/clock_difference.h"
 
 namespace corral::cluster {
 

@@ -13,13 +13,13 @@
 #include "base/log.h"
 #include "base/random.h"
 #include "base/sync.h"
-#include "cluster/area.h"
-#include "cluster/area_scanner.h"
+#include "cluster/area/area.h"
+#include "cluster/area/area_scanner.h"
 #include "cluster/fencer.h"
-#include "cluster/link_provider.h"
-#include "cluster/membership_core.h"
-#include "cluster/membership_warnings.h"
-#include "cluster/node_fencing.h"
+#include "cluster/membership/membership_core.h"
+#include "cluster/membership/membership_warnings.h"
+#include "cluster/membership/node_fencing.h"
+#include "cluster/net/link_provider.h"
 
 namespace corral::cluster {
 

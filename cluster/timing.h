@@ -5,7 +5,7 @@
 #include <chrono>
 
 #include "base/clock.h"
-#include "cluster/area_format.h"
+#include "cluster/area/area_format.h"
 
 namespace corral::cluster {
 

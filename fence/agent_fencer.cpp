@@ -4,7 +4,7 @@
 #include <sstream>
 #include <utility>
 
-#include "cluster/settings.h"
+#include "cluster/area/settings.h"
 #include "disk/device_identity.h"
 #include "fence/acknowledgement.h"
 

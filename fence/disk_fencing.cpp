@@ -4,7 +4,7 @@
 #include <map>
 #include <utility>
 
-#include "cluster/membership_core.h"
+#include "cluster/membership/membership_core.h"
 #include "fence/part_fencer.h"
 #include "offline/volume_reader.h"
 

@@ -5,7 +5,7 @@
 #include <optional>
 
 #include "base/aligned_buffer.h"
-#include "cluster/area.h"
+#include "cluster/area/area.h"
 #include "offline/volume_reader.h"
 #include "ondisk/text_field.h"
 

@@ -4,8 +4,8 @@
 #include <thread>
 
 #include "base/system_random.h"
-#include "cluster/vacancy_watch.h"
-#include "cluster/volume_gate.h"
+#include "cluster/access/vacancy_watch.h"
+#include "cluster/access/volume_gate.h"
 #include "fuse/caller_groups.h"
 
 namespace corral {

@@ -11,7 +11,7 @@
 #include <unistd.h>
 
 #include "base/host_names.h"
-#include "cluster/address.h"
+#include "cluster/net/address.h"
 #include "disk/device_identity.h"
 #include "offline/journals.h"
 

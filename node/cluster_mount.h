@@ -9,8 +9,8 @@
 
 #include "base/event_loop.h"
 #include "base/spawned_programs.h"
-#include "cluster/node_witness.h"
-#include "cluster/tls_links.h"
+#include "cluster/access/node_witness.h"
+#include "cluster/net/tls_links.h"
 #include "fence/fencing.h"
 #include "node/cluster_node.h"
 #include "node/health_check.h"

@@ -4,8 +4,8 @@
 #include <utility>
 
 #include "base/check.h"
-#include "cluster/disk_size.h"
-#include "cluster/disk_witness.h"
+#include "cluster/access/disk_witness.h"
+#include "cluster/area/disk_size.h"
 
 namespace corral {
 

@@ -1,5 +1,5 @@
 /// The cluster's health program, run on this node again and again: what it says of the node counts when the nodes stop
-/// hearing each other and only some may go on (cluster/arbitration.h). It never takes a node out by itself.
+/// hearing each other and only some may go on (cluster/membership/arbitration.h). It never takes a node out by itself.
 ///
 /// Exit status 0: the node is sound; a number from 0 to 100 on the first line of output says how much so. Anything
 /// else, and taking longer than the interval, is a failure. After as many failures in a row as the settings say the
@@ -13,7 +13,7 @@
 
 #include "base/log.h"
 #include "base/program_runner.h"
-#include "cluster/area_format.h"
+#include "cluster/area/area_format.h"
 
 namespace corral {
 

@@ -10,8 +10,8 @@
 #include <unistd.h>
 
 #include "base/event_loop.h"
-#include "cluster/vacancy_watch.h"
-#include "cluster/volume_gate.h"
+#include "cluster/access/vacancy_watch.h"
+#include "cluster/access/volume_gate.h"
 #include "fsck/check.h"
 #include "tools/fsck_corral/command_line.h"
 #include "tools/fsck_corral/terminal.h"

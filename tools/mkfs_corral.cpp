@@ -9,7 +9,7 @@
 
 #include "base/clock.h"
 #include "base/event_loop.h"
-#include "cluster/volume_gate.h"
+#include "cluster/access/volume_gate.h"
 #include "tools/mkfs/volume_image.h"
 #include "tools/mkfs/write_volume.h"
 #include "tools/mkfs_corral/command_line.h"

@@ -9,8 +9,8 @@
 
 #include "base/clock.h"
 #include "base/result.h"
-#include "cluster/area.h"
-#include "cluster/membership_message.h"
+#include "cluster/area/area.h"
+#include "cluster/membership/membership_message.h"
 
 namespace corral::cluster {
 

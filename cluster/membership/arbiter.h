@@ -1,12 +1,12 @@
 /// Which members of the view go on. Each decides it for itself after every reading, from what the slots say that the
-/// others hear; all that see the same slots decide the same (cluster/arbitration.h). The first of those that go on
-/// leads them, and has the others fenced.
+/// others hear; all that see the same slots decide the same (cluster/membership/arbitration.h). The first of those that
+/// go on leads them, and has the others fenced.
 #pragma once
 
 #include <optional>
 #include <vector>
 
-#include "cluster/arbitration.h"
+#include "cluster/membership/arbitration.h"
 #include "cluster/membership/expected_nodes.h"
 #include "cluster/membership/joiners.h"
 #include "cluster/membership/this_node.h"

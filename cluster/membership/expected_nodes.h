@@ -5,7 +5,7 @@
 
 #include <vector>
 
-#include "cluster/arbitration.h"
+#include "cluster/membership/arbitration.h"
 #include "cluster/membership/this_node.h"
 
 namespace corral::cluster {

@@ -17,9 +17,9 @@
 #include <string>
 #include <vector>
 
-#include "cluster/heard_peers.h"
+#include "cluster/area/slot_monitor.h"
 #include "cluster/membership/actions.h"
-#include "cluster/slot_monitor.h"
+#include "cluster/net/heard_peers.h"
 
 namespace corral::cluster {
 

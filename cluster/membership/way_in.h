@@ -17,7 +17,7 @@
 
 namespace corral::cluster {
 
-/// Of a membership: those of the way in, then the others (cluster/membership_core.h).
+/// Of a membership: those of the way in, then the others (cluster/membership/membership_core.h).
 enum class MembershipPhase { starting, claiming, asking, electing, member, ended };
 
 class WayIn {

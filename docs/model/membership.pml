@@ -1,6 +1,6 @@
 /*
  * Membership, arbitration, fencing and replay as the code has them. README.md tells what is left out, and why that is
- * sound. Functions that are named like the code's (cluster/membership_core.h, fence/reservation_fencer.cpp,
+ * sound. Functions that are named like the code's (cluster/membership/membership_core.h, fence/reservation_fencer.cpp,
  * node/cluster_node.cpp) do what those do; they are C that spin compiles in, each one step of the model.
  *
  * A host lives several lives, each with a higher incarnation: life h * LIVES_OF_HOST + k is the k-th of host h. Sets of lives, of

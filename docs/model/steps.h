@@ -41,7 +41,7 @@ static void bad(int which) {
   if (!now.fault) now.fault = which;
 }
 
-/* ---- what a host sees: cluster/slot_monitor.cpp ---- */
+/* ---- what a host sees: cluster/area/slot_monitor.cpp ---- */
 static int silence_of(int h, int s) {
   return now.silence[h * SLOTS + s];
 }
@@ -279,7 +279,7 @@ static void notice_recovered(int h) {
   }
 }
 
-/* ---- arbitration: cluster/arbitration.cpp, membership/arbiter.cpp, membership/leader.cpp ---- */
+/* ---- arbitration: cluster/membership/arbitration.cpp, membership/arbiter.cpp, membership/leader.cpp ---- */
 static int heard_slots(int h) {
   return slots_of(now.heard[h]);
 }

@@ -1,7 +1,7 @@
 // A record of the cluster area, its checksum made right so that the fields behind it are reached. What is accepted says
 // the same when it is written again.
 #include "base/check.h"
-#include "cluster/area_format.h"
+#include "cluster/area/area_format.h"
 #include "ondisk/crc.h"
 #include "ondisk/endian.h"
 #include "test/fuzz/input.h"

@@ -20,7 +20,7 @@ TEST_CASE("no program opens a device but through the gate") {
       ++looked_at;
       std::ifstream file(entry.path());
       for (std::string line; std::getline(file, line);) {
-        INFO(entry.path().string() << ": " << line << "\nuse cluster::open_volume() (cluster/volume_gate.h)");
+        INFO(entry.path().string() << ": " << line << "\nuse cluster::open_volume() (cluster/access/volume_gate.h)");
         const bool is_comment = line.find("//") < line.find("open_");
         CHECK((is_comment || !std::regex_search(line, opens)));
       }

@@ -7,7 +7,7 @@
 #include <utility>
 #include <vector>
 
-#include "cluster/disk_witness.h"
+#include "cluster/access/disk_witness.h"
 
 namespace corral::test {
 

@@ -20,7 +20,7 @@
 #include "base/random.h"
 #include "base/sync.h"
 #include "base/task.h"
-#include "cluster/link.h"
+#include "cluster/net/link.h"
 
 namespace corral {
 

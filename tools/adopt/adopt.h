@@ -11,7 +11,7 @@
 #include "base/log.h"
 #include "base/result.h"
 #include "base/task.h"
-#include "cluster/area.h"
+#include "cluster/area/area.h"
 #include "disk/device.h"
 
 namespace corral {

@@ -6,8 +6,8 @@
 #include <set>
 
 #include "base/parse_number.h"
-#include "cluster/address.h"
-#include "cluster/area.h"
+#include "cluster/area/area.h"
+#include "cluster/net/address.h"
 #include "fs/space/bitmap.h"
 #include "journal/log_head.h"
 #include "offline/journals.h"

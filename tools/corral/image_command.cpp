@@ -12,8 +12,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "cluster/observation.h"
-#include "cluster/volume_gate.h"
+#include "cluster/access/volume_gate.h"
+#include "cluster/area/observation.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/output_file.h"
 #include "tools/corral/watched_volume.h"

@@ -4,7 +4,7 @@
 
 #include <fmt/format.h>
 
-#include "cluster/area.h"
+#include "cluster/area/area.h"
 #include "journal/log_head.h"
 #include "offline/journals.h"
 #include "tools/corral/byte_size.h"

@@ -7,7 +7,7 @@
 #include <fmt/ranges.h>
 #include <nlohmann/json.hpp>
 
-#include "cluster/address.h"
+#include "cluster/net/address.h"
 #include "tools/corral/confirmation.h"
 #include "tools/corral/fencing_session.h"
 #include "tools/corral/outcome.h"

@@ -9,7 +9,7 @@
 
 #include "base/event_loop.h"
 #include "base/log.h"
-#include "cluster/volume_gate.h"
+#include "cluster/access/volume_gate.h"
 #include "offline/journals.h"
 #include "offline/totals.h"
 #include "offline/volume_reader.h"

@@ -8,7 +8,7 @@
 
 #include "base/log.h"
 #include "base/system_random.h"
-#include "cluster/volume_gate.h"
+#include "cluster/access/volume_gate.h"
 #include "fsck/working_copy.h"
 #include "mount/mount_commands.h"
 #include "tools/corral/mounts.h"

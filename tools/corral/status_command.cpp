@@ -7,7 +7,7 @@
 #include <unistd.h>
 
 #include "base/event_loop.h"
-#include "cluster/volume_gate.h"
+#include "cluster/access/volume_gate.h"
 #include "disk/open_device.h"
 #include "journal/log_head.h"
 #include "offline/journals.h"

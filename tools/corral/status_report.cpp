@@ -7,8 +7,8 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
-#include "cluster/address.h"
-#include "cluster/settings.h"
+#include "cluster/area/settings.h"
+#include "cluster/net/address.h"
 #include "mount/mount_report.h"
 #include "ondisk/field_table.h"
 #include "tools/corral/text_table.h"

@@ -9,7 +9,7 @@
 
 #include <nlohmann/json.hpp>
 
-#include "cluster/observation.h"
+#include "cluster/area/observation.h"
 
 namespace corral {
 

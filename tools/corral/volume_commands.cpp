@@ -7,9 +7,9 @@
 
 #include "base/event_loop.h"
 #include "base/log.h"
-#include "cluster/area.h"
-#include "cluster/settings.h"
-#include "cluster/volume_gate.h"
+#include "cluster/access/volume_gate.h"
+#include "cluster/area/area.h"
+#include "cluster/area/settings.h"
 #include "tools/adopt/adopt.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/watched_volume.h"

@@ -4,7 +4,7 @@
 #include <string>
 
 #include "base/event_loop.h"
-#include "cluster/volume_gate.h"
+#include "cluster/access/volume_gate.h"
 #include "disk/open_device.h"
 #include "offline/volume_reader.h"
 #include "tools/corral/answer_deadline.h"

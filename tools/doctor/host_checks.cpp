@@ -14,7 +14,7 @@
 #include "base/file_descriptor.h"
 #include "base/first_line.h"
 #include "base/host_names.h"
-#include "cluster/area_format.h"
+#include "cluster/area/area_format.h"
 #include "disk/io/ring.h"
 #include "disk/storage_device.h"
 

@@ -9,7 +9,7 @@
 #include <sys/socket.h>
 
 #include "base/file_descriptor.h"
-#include "cluster/address.h"
+#include "cluster/net/address.h"
 #include "node/cluster_mount.h"
 
 namespace corral::doctor {

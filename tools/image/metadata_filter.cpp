@@ -5,7 +5,7 @@
 
 #include <sys/stat.h>
 
-#include "cluster/area_format.h"
+#include "cluster/area/area_format.h"
 #include "ondisk/crc.h"
 #include "ondisk/ea_walker.h"
 

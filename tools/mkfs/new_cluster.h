@@ -1,7 +1,7 @@
 /// The identity of a new cluster, from the system's source of randomness.
 #pragma once
 
-#include "cluster/area_format.h"
+#include "cluster/area/area_format.h"
 
 namespace corral::mkfs {
 

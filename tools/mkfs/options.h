@@ -8,7 +8,7 @@
 
 #include "base/clock.h"
 #include "base/result.h"
-#include "cluster/area_format.h"
+#include "cluster/area/area_format.h"
 #include "ondisk/group_shape.h"
 #include "ondisk/layout.h"
 #include "ondisk/new_journal.h"

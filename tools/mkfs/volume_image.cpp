@@ -9,7 +9,7 @@
 #include <sys/stat.h>
 
 #include "base/check.h"
-#include "cluster/area.h"
+#include "cluster/area/area.h"
 #include "ondisk/checksum.h"
 #include "ondisk/dinode_times.h"
 #include "ondisk/new_journal.h"

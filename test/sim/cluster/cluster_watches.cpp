@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "cluster/slot_witness.h"
+#include "cluster/access/slot_witness.h"
 #include "test/sim/cluster/simulation.h"
 
 namespace corral::sim {

@@ -11,7 +11,7 @@
 #include "base/clock.h"
 #include "base/random.h"
 #include "base/result.h"
-#include "cluster/area_format.h"
+#include "cluster/area/area_format.h"
 #include "fs/mount_options.h"
 #include "test/support/simulated_device.h"
 

@@ -1,4 +1,4 @@
-#include "cluster/address.h"
+#include "cluster/net/address.h"
 
 #include <arpa/inet.h>
 

@@ -1,9 +1,9 @@
-#include "cluster/arbitration.h"
+#include "cluster/membership/arbitration.h"
 
 #include <array>
 
 #include "base/random.h"
-#include "cluster/membership_message.h"
+#include "cluster/membership/membership_message.h"
 #include "test/support/catch.h"
 
 using namespace corral;

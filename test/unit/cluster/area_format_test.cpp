@@ -1,10 +1,10 @@
-#include "cluster/area_format.h"
+#include "cluster/area/area_format.h"
 
 #include <cstring>
 
 #include "base/aligned_buffer.h"
 #include "base/random.h"
-#include "cluster/settings.h"
+#include "cluster/area/settings.h"
 #include "test/support/catch.h"
 
 using namespace corral;

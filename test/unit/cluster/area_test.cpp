@@ -1,4 +1,4 @@
-#include "cluster/area.h"
+#include "cluster/area/area.h"
 
 #include "test/support/catch.h"
 #include "test/support/formatted_volume.h"

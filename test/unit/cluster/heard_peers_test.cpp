@@ -1,4 +1,4 @@
-#include "cluster/heard_peers.h"
+#include "cluster/net/heard_peers.h"
 
 #include "test/support/catch.h"
 

@@ -1,5 +1,5 @@
 // The state machine by itself, in situations that whole clusters come into too seldom.
-#include "cluster/membership_core.h"
+#include "cluster/membership/membership_core.h"
 
 #include <algorithm>
 #include <array>

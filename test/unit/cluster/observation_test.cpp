@@ -1,7 +1,7 @@
-#include "cluster/observation.h"
+#include "cluster/area/observation.h"
 
-#include "cluster/clock_difference.h"
-#include "cluster/sole_use.h"
+#include "cluster/access/sole_use.h"
+#include "cluster/membership/clock_difference.h"
 #include "disk/reservation.h"
 #include "ondisk/crc.h"
 #include "ondisk/endian.h"

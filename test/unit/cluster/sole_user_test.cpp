@@ -1,4 +1,4 @@
-#include "cluster/sole_user.h"
+#include "cluster/access/sole_user.h"
 
 #include "test/support/catch.h"
 #include "test/support/must.h"

@@ -1,4 +1,4 @@
-#include "cluster/tls_links.h"
+#include "cluster/net/tls_links.h"
 
 #include <array>
 #include <cstring>
@@ -7,7 +7,7 @@
 #include <netinet/in.h>
 #include <sys/socket.h>
 
-#include "cluster/node_witness.h"
+#include "cluster/access/node_witness.h"
 #include "test/support/catch.h"
 #include "test/support/memory_device.h"
 

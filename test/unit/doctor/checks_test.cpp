@@ -9,7 +9,7 @@
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
-#include "cluster/address.h"
+#include "cluster/net/address.h"
 #include "test/support/catch.h"
 #include "tools/doctor/block_device_checks.h"
 #include "tools/doctor/bounded.h"

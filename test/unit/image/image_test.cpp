@@ -4,7 +4,7 @@
 #include <fmt/format.h>
 
 #include "base/sanitizers.h"
-#include "cluster/area.h"
+#include "cluster/area/area.h"
 #include "ondisk/checksum.h"
 #include "test/support/catch.h"
 #include "test/support/environment.h"

@@ -1,0 +1,63 @@
+#include "cluster/access/disk_witness.h"
+
+#include <algorithm>
+#include <tuple>
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+namespace corral::cluster {
+
+namespace {
+
+/// A living node writes its slot more than once in this time, as a rule.
+constexpr Duration kSomeHeartbeats = std::chrono::milliseconds(150);
+
+/// A life ends with its slot being free; a later life has a higher incarnation (WayIn::claim).
+auto age_of(const Slot& slot) {
+  return std::tuple(slot.incarnation, slot.state == SlotState::free, slot.heartbeat);
+}
+
+Task<void> ask_into(DiskWitness& witness, ClusterArea area, Slot node, std::vector<std::string>& elsewhere) {
+  const NodeId own = node.id;
+  std::string name = node.name;
+  const SameDisk answer = co_await witness.ask(area, std::move(node), own);
+  if (answer == SameDisk::no) elsewhere.push_back(std::move(name));
+}
+
+}  // namespace
+
+bool lies_between(const Slot& before, const Slot& said, const Slot& after) {
+  return age_of(before) <= age_of(said) && age_of(said) <= age_of(after);
+}
+
+Task<Result<std::vector<std::string>>> find_nodes_elsewhere(Executor& executor, DiskWitness& witness,
+                                                            ClusterArea area) {
+  CO_TRY(const std::vector<FoundSlot> before, co_await area.read_slots(kSlots));
+  std::vector<std::string> elsewhere;
+  const auto in_use = [](const FoundSlot& found) { return found.slot && found.slot->state != SlotState::free; };
+  if (std::ranges::none_of(before, in_use)) co_return elsewhere;
+  co_await executor.sleep_for(kSomeHeartbeats);
+  CO_TRY(std::vector<FoundSlot> slots, co_await area.read_slots(kSlots));
+  Scope asked(executor);
+  for (std::size_t i = 0; i < slots.size(); ++i) {
+    // A node that writes to this disk has it, and need not be asked.
+    const bool beats = before[i].slot && slots[i].slot && age_of(*before[i].slot) != age_of(*slots[i].slot);
+    if (in_use(slots[i]) && !beats) asked.spawn(ask_into(witness, area, *std::move(slots[i].slot), elsewhere));
+  }
+  co_await asked.join();
+  std::ranges::sort(elsewhere);
+  co_return elsewhere;
+}
+
+std::string describe_nodes(const std::vector<std::string>& names) {
+  if (names.size() == 1) return "node " + names.front();
+  const std::vector<std::string> others(names.begin(), names.end() - 1);
+  return fmt::format("nodes {} and {}", fmt::join(others, ", "), names.back());
+}
+
+std::string advice_for_copy(const std::string& device) {
+  return fmt::format("give it a cluster of its own, then mount it: corral tune -U random {}", device);
+}
+
+}  // namespace corral::cluster

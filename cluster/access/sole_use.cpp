@@ -1,0 +1,86 @@
+#include "cluster/access/sole_use.h"
+
+#include <algorithm>
+
+#include <fmt/ranges.h>
+
+#include "base/host_names.h"
+#include "disk/device_identity.h"
+
+namespace corral::cluster {
+
+namespace {
+
+bool contains(const std::vector<std::string>& names, const std::string& name) {
+  return std::ranges::find(names, name) != names.end();
+}
+
+std::string describe(const ObservedNode& node, const char* more) {
+  return fmt::format("node {} (slot {}, {}{})", node.slot.name, node.slot.id.value, name_of(node.state), more);
+}
+
+/// Whether it is known to write to this very device, whatever that is called on its host: neither registrations nor
+/// locks come along with a copy.
+bool is_admitted_here(const ObservedNode& node) {
+  if (node.slot.alone) return false;
+  const FencingWay way = way_of_key(node.slot.key);
+  return node.admitted.value_or(false) && (way == FencingWay::reservations || way == FencingWay::life_locks);
+}
+
+/// True for a program of this host that had the device alone: it has ended, or the kernel will keep this one out.
+bool is_over(const ObservedNode& silent) {
+  return silent.slot.alone && silent.slot.name == host_name().value_or("");
+}
+
+/// Where the disk cannot keep a node from writing, an operator may know that it has ended.
+std::string advice_for(const std::vector<const ObservedNode*>& hanging, const std::string& device) {
+  for (const ObservedNode* node : hanging) {
+    const FencingWay way = way_of_key(node->slot.key);
+    if (way == FencingWay::host || way == FencingWay::manual || node->slot.alone)
+      return fmt::format(
+          "; if the host of node {0} is off, or this is a copy of its disk, say so: corral fence ack {1} {0}",
+          node->slot.name, device);
+  }
+  return {};
+}
+
+}  // namespace
+
+Task<Result<NoLivingNode>> check_no_node_lives(Executor& executor, ClusterArea area, SoleUse use,
+                                               DiskWitness& witness) {
+  Observer observer(executor, area);
+  CO_TRY(const Observation seen, co_await observer.look());
+  const std::string& device = area.device().name();
+  std::vector<std::string> in_the_way;
+  std::vector<const ObservedNode*> silent;
+  NoLivingNode vacancy;
+  for (const ObservedNode& node : seen.nodes) {
+    if (node.alive()) in_the_way.push_back(describe(node, ""));
+    if (node.state == NodeState::not_recovered) silent.push_back(&node);
+    if (node.slot.state != SlotState::free) vacancy.silent.push_back(node.slot);
+  }
+  std::vector<std::string> elsewhere;
+  if (in_the_way.empty() && !silent.empty()) {
+    CO_TRY(elsewhere, co_await find_nodes_elsewhere(executor, witness, area));
+  }
+  const std::uint64_t identity = device_identity(device);
+  std::vector<const ObservedNode*> hanging;
+  for (const ObservedNode* node : silent) {
+    const bool here = is_admitted_here(*node);
+    const bool other_device = !here && identity != kNoDeviceIdentity && node->slot.device > kNoDeviceIdentity &&
+                              node->slot.device != identity;
+    if (other_device && !contains(elsewhere, node->slot.name)) elsewhere.push_back(node->slot.name);
+    const bool is_elsewhere = !here && contains(elsewhere, node->slot.name);
+    if (use == SoleUse::reading || !node->admitted.value_or(false) || is_elsewhere || is_over(*node)) continue;
+    in_the_way.push_back(describe(*node, ", but the disk still lets it write"));
+    hanging.push_back(node);
+  }
+  vacancy.copied_from = std::move(elsewhere);
+  if (in_the_way.empty()) co_return vacancy;
+  co_return fail(EBUSY,
+                 "{}: in use by a cluster: {}: unmount the volume there first; nodes that died are recovered when one "
+                 "mounts it{}",
+                 device, fmt::join(in_the_way, ", "), advice_for(hanging, device));
+}
+
+}  // namespace corral::cluster

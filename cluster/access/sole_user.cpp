@@ -1,0 +1,109 @@
+#include "cluster/access/sole_user.h"
+
+#include <algorithm>
+
+#include "cluster/membership/clock_difference.h"
+#include "cluster/membership/membership_core.h"
+#include "cluster/protocol_versions.h"
+#include "disk/device_identity.h"
+
+namespace corral::cluster {
+
+SoleUser::SoleUser(Executor& executor, ClusterArea area, SoleUserOptions options, Random random)
+    : executor_(executor), area_(area), options_(std::move(options)), random_(random) {}
+
+bool SoleUser::is_silent(const Slot& slot) const {
+  return std::ranges::any_of(options_.silent, [&slot](const Slot& one) {
+    return one.id == slot.id && one.member() == slot.member() && one.heartbeat == slot.heartbeat;
+  });
+}
+
+/// A free slot; where there is none, that of a dead node, whose record comes back afterwards. Any of them, so that two
+/// programs that begin at the same time seldom meet in one.
+Result<Slot> SoleUser::choose(const std::vector<FoundSlot>& slots) {
+  std::vector<const Slot*> free;
+  std::vector<const Slot*> silent;
+  for (const FoundSlot& found : slots) {
+    if (!found.slot || found.slot->id.value >= options_.journals) continue;
+    if (found.slot->state == SlotState::free) free.push_back(&*found.slot);
+    if (is_silent(*found.slot)) silent.push_back(&*found.slot);
+  }
+  const std::vector<const Slot*>& usable = free.empty() ? silent : free;
+  if (usable.empty()) return fail(EBUSY, "{}: all slots of the cluster area are in use", area_.device().name());
+  return *usable[random_.below(usable.size())];
+}
+
+/// A slot that was written since `silent` was read is that of a living node or program.
+Result<> SoleUser::check_no_node_came(const std::vector<FoundSlot>& slots) const {
+  for (const FoundSlot& found : slots) {
+    if (!found.slot || is_own(found) || is_silent(*found.slot)) continue;
+    if (found.slot->state == SlotState::free && found.slot->id != own_.id) continue;
+    return fail(EBUSY, "{}: in use: node {} (slot {}) has begun to use the volume at the same time",
+                area_.device().name(), found.slot->name, found.slot->id.value);
+  }
+  return {};
+}
+
+Task<Result<>> SoleUser::begin() {
+  CO_TRY(const Header header, co_await area_.read_header());
+  interval_ = Timing::of(header.settings).heartbeat_interval;
+  CO_TRY(const std::vector<FoundSlot> slots, co_await area_.read_slots(kSlots));
+  CO_TRY(before_, choose(slots));
+  const Incarnation incarnation = std::max(new_incarnation(executor_.clock().wall(), random_), before_.incarnation + 1);
+  own_ = {.id = before_.id,
+          .cluster = header.cluster,
+          .incarnation = incarnation,
+          .protocol_version = kProtocolVersion,
+          .health = 100,
+          .fenced = before_.fenced,
+          .rules = kRules,
+          .alone = true,
+          .name = options_.name,
+          .device = device_identity(area_.device().name())};
+  Result<> claimed = co_await claim();
+  if (!claimed) co_await leave();
+  co_return claimed;
+}
+
+/// A node writes its claim before it looks at the others', as this program does. So of the two one at least sees the
+/// other. First it is a joiner, which no node minds: a member that is gone at once would have to be recovered.
+Task<Result<>> SoleUser::claim() {
+  own_.state = SlotState::joining;
+  CO_TRY_VOID(co_await area_.write_slot(own_));
+  // Another node or program that claims the same slot at the same time has written to it by now.
+  co_await executor_.sleep_for(interval_);
+  CO_TRY(const std::vector<FoundSlot> slots, co_await area_.read_slots(kSlots));
+  CO_TRY_VOID(check_no_node_came(slots));
+  own_.state = SlotState::member;
+  ++own_.heartbeat;
+  co_return co_await area_.write_slot(own_);
+}
+
+/// False where the slot is another's by now, or no slot any more.
+Task<Result<bool>> SoleUser::beat() {
+  CO_TRY(const FoundSlot found, co_await area_.read_slot(own_.id));
+  if (!is_own(found)) co_return false;
+  ++own_.heartbeat;
+  own_.wall_ms = milliseconds_of(executor_.clock().wall());
+  CO_TRY_VOID(co_await area_.write_slot(own_));
+  co_return true;
+}
+
+Task<void> SoleUser::stay(Event& over) {
+  for (;;) {
+    // A disk that does not answer for a while is asked again.
+    const Result<bool> beaten = co_await beat();
+    if (beaten && !*beaten) co_return;
+    if (co_await over.wait_until(executor_.now() + interval_)) break;
+  }
+  co_await leave();
+}
+
+Task<void> SoleUser::leave() {
+  const Result<FoundSlot> found = co_await area_.read_slot(own_.id);
+  if (!found || !is_own(*found)) co_return;
+  // If this fails, the slot falls silent, and the next node recovers it.
+  [[maybe_unused]] const Result<> restored = co_await area_.write_slot(before_);
+}
+
+}  // namespace corral::cluster

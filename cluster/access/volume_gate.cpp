@@ -1,0 +1,134 @@
+#include "cluster/access/volume_gate.h"
+
+#include "cluster/access/node_witness.h"
+#include "cluster/access/sole_use.h"
+#include "cluster/access/sole_user_process.h"
+#include "cluster/access/vacancy_watch.h"
+#include "cluster/area/lost_area.h"
+#include "disk/open_device.h"
+#include "offline/journals.h"
+
+namespace corral::cluster {
+
+namespace {
+
+StorageOptions options_for(Purpose purpose, bool claimed) {
+  switch (purpose) {
+    case Purpose::look:
+      return {.read_only = true, .exclusive = false, .shared_file = true};
+    case Purpose::manage:
+      return {.exclusive = false, .shared_file = true};
+    case Purpose::fill:
+      return {.exclusive = false};
+    case Purpose::join:
+      return {.claimed = claimed, .shared_file = true};
+    case Purpose::read:
+      return {.read_only = true, .claimed = claimed};
+    case Purpose::write:
+    case Purpose::format:
+      return {.claimed = claimed};
+  }
+  return {};
+}
+
+/// What check_use() finds where nothing is in the way.
+struct Opening {
+  NoLivingNode vacancy{};
+  /// Nodes of other hosts could mount the volume meanwhile. An image file is one host's, and no other can use it.
+  bool others_may_come = false;
+  /// Where a program that only reads must look out for nodes; also on an image file, which it shares with them.
+  std::optional<VacancyWatch::Vacancy> to_watch{};
+};
+
+bool wants_it_alone(Purpose purpose) {
+  return purpose == Purpose::read || purpose == Purpose::write || purpose == Purpose::format;
+}
+
+Task<Result<NoLivingNode>> check_use(EventLoop& loop, Device& device, ClusterArea area, SoleUse use) {
+  const Result<Header> header = co_await area.read_header();
+  if (!header && header.error().code() == EPROTONOSUPPORT)
+    co_return std::unexpected(header.error().within(device.name()));
+  // Without the cluster's secret no node answers.
+  NodeWitness witness(loop, header.value_or(Header()));
+  co_return co_await check_no_node_lives(loop.executor(), area, use, witness);
+}
+
+/// A node takes no slot that has no journal.
+Task<std::uint32_t> count_usable_slots(const VolumeReader& volume) {
+  const auto journals = co_await find_journals(volume);
+  co_return journals && !journals->empty() ? std::min<std::size_t>(journals->size(), kSlots) : kSlots;
+}
+
+Task<Result<Opening>> check_use(EventLoop& loop, Device& device, Purpose purpose) {
+  Opening opening;
+  const auto volume = co_await VolumeReader::open(device);
+  if (!volume && volume.error().code() == EPROTONOSUPPORT) co_return std::unexpected(volume.error());
+  if (volume) {
+    const auto area = co_await ClusterArea::find(*volume);
+    const SoleUse use = purpose == Purpose::read ? SoleUse::reading : SoleUse::writing;
+    if (area) {
+      CO_TRY(opening.vacancy, co_await check_use(loop, device, *area, use));
+      opening.others_may_come = device.life_locks() == nullptr;
+      if (purpose == Purpose::read)
+        opening.to_watch = {area->offset_bytes(), co_await count_usable_slots(*volume), opening.vacancy.silent};
+      co_return opening;
+    }
+    if (area.error().code() == ENOENT) co_return opening;
+  }
+  // Living nodes may use a damaged volume, and no other node can mount it. Dead ones are not in the way: the volume may
+  // be no more.
+  const auto lost = co_await find_lost_area(loop.executor(), device);
+  if (lost) {
+    CO_TRY(opening.vacancy, co_await check_use(loop, device, *lost, SoleUse::reading));
+  }
+  co_return opening;
+}
+
+}  // namespace
+
+Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpose purpose, bool claimed) {
+  OpenedVolume opened;
+  std::shared_ptr<SoleUserProcess> sign;
+  std::optional<VacancyWatch::Vacancy> to_watch;
+  if (wants_it_alone(purpose)) {
+    CO_TRY(auto looked_at, co_await open_device(loop, name, options_for(Purpose::look, false)));
+    auto alone = co_await check_use(loop, *looked_at, purpose);
+    co_await looked_at->close();
+    looked_at.reset();
+    if (!alone) co_return std::unexpected(alone.error());
+    opened.copied_from = std::move(alone->vacancy.copied_from);
+    to_watch = std::move(alone->to_watch);
+    if (purpose == Purpose::write && alone->others_may_come) {
+      CO_TRY(sign, co_await SoleUserProcess::start(loop, name, std::move(alone->vacancy.silent)));
+    }
+  }
+  CO_TRY(opened.device, co_await open_device(loop, std::move(name), options_for(purpose, claimed)));
+  opened.device->accompany(std::move(sign));
+  if (!to_watch) co_return opened;
+  auto watch = std::make_unique<VacancyWatch>(loop.executor(), std::move(opened.device), *std::move(to_watch));
+  if (const Result<> begun = co_await watch->begin(); !begun) {
+    co_await watch->close();
+    co_return std::unexpected(begun.error());
+  }
+  opened.watch = watch.get();
+  opened.device = std::move(watch);
+  co_return opened;
+}
+
+Task<Result<>> check_still_unused(EventLoop& loop, const OpenedVolume& volume) {
+  CO_TRY_VOID(co_await check_use(loop, *volume.device, Purpose::format));
+  co_return Result<>{};
+}
+
+void give_up_sign(const OpenedVolume& volume) {
+  volume.device->accompany(nullptr);
+}
+
+std::string next_step_for_copy(const OpenedVolume& volume) {
+  if (volume.copied_from.empty()) return {};
+  const std::string& name = volume.device->name();
+  return fmt::format("{}: a copy of the disk of {}: {}", name, describe_nodes(volume.copied_from),
+                     advice_for_copy(name));
+}
+
+}  // namespace corral::cluster

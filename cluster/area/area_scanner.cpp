@@ -1,0 +1,40 @@
+#include "cluster/area/area_scanner.h"
+
+#include <algorithm>
+#include <utility>
+
+namespace corral::cluster {
+
+namespace {
+/// Scans are a tenth of the failure timeout apart; a node in the slot of a new journal waits for three timeouts.
+constexpr std::uint32_t kScansPerLookAtAll = 5;
+}  // namespace
+
+/// The slots of the journals that are known. Others may have been added since: whether nodes have their slots is looked
+/// at now and then, and at once where a view names one.
+Task<Result<std::vector<FoundSlot>>> AreaScanner::read_slots(const View& recorded) {
+  const std::uint32_t known = core_.node().options.journals;
+  const bool named =
+      std::ranges::any_of(recorded.members, [known](const Member& member) { return member.node.value >= known; });
+  const bool all = named || scans_++ % kScansPerLookAtAll == 0;
+  CO_TRY(std::vector<FoundSlot> slots, co_await area_.read_slots(all ? kSlots : known));
+  while (slots.size() > known && (!slots.back().slot || slots.back().slot->state == SlotState::free))
+    slots.pop_back();
+  co_return slots;
+}
+
+Task<Result<Scan>> AreaScanner::scan() {
+  Scan scan{.began = executor_.now(), .ended = {}, .record = {}, .slots = {}};
+  // The view first: a slot that a view contains was written before it.
+  CO_TRY(ClusterArea::HeaderAndView read, co_await area_.read_header_and_view());
+  CO_TRY(scan.record, std::move(read.view));
+  if (read.header) scan.expelled = std::move(read.header->expelled);
+  CO_TRY(scan.slots, co_await read_slots(scan.record.view));
+  const auto newer = std::ranges::find(scan.slots, true, &FoundSlot::newer);
+  if (newer != scan.slots.end() && core_.phase() != MembershipCore::Phase::member)
+    co_return fail(EPROTONOSUPPORT, "{}", newer->problem);
+  scan.ended = executor_.now();
+  co_return scan;
+}
+
+}  // namespace corral::cluster

@@ -1,0 +1,311 @@
+#include "cluster/membership/membership_core.h"
+
+#include <algorithm>
+#include <iterator>
+#include <utility>
+
+#include "base/check.h"
+
+namespace corral::cluster {
+
+MembershipCore::MembershipCore(Header header, NodeOptions options, Random random)
+    : node_(std::move(header), std::move(options)),
+      expected_(node_),
+      recoveries_(node_),
+      joiners_(node_, recoveries_),
+      arbiter_(node_, expected_, joiners_),
+      leader_(node_, expected_, arbiter_, joiners_, recoveries_),
+      way_in_(std::in_place, node_, random) {}
+
+MembershipCore::Phase MembershipCore::phase() const {
+  if (node_.ended) return Phase::ended;
+  return way_in_ ? way_in_->phase() : Phase::member;
+}
+
+Actions MembershipCore::scanned(const Scan& scan) {
+  if (node_.ended) return {};
+  if (scan.record.cluster != node_.header.cluster) {
+    node_.end(MembershipEnded::Why::lost, Error(ESTALE, "the disk holds the volume of another cluster now"));
+    return node_.take_actions();
+  }
+  // Some journals may have been added since this node looked.
+  node_.options.journals = std::max(node_.options.journals, static_cast<std::uint32_t>(scan.slots.size()));
+  node_.lives.scanned(scan);
+  if (has_heartbeat()) node_.excuse_silence(scan.began, scan.ended);
+  node_.take_record(scan);
+  if (node_.lives.expelled().contains(node_.options.name)) {
+    const bool was_member = node_.is_member();
+    if (!was_member && node_.self.incarnation) node_.act(FreeSlot{node_.self});
+    node_.end(was_member ? MembershipEnded::Why::lost : MembershipEnded::Why::refused, expelled(node_.options.name));
+    return node_.take_actions();
+  }
+  if (const Slot* user = node_.lives.sole_user(); user != nullptr && !node_.is_member()) {
+    if (node_.self.incarnation) node_.act(FreeSlot{node_.self});
+    node_.end(MembershipEnded::Why::refused, used_alone(user->name));
+    return node_.take_actions();
+  }
+  node_.lives.forget_outdated(scan);
+  for (const auto& [peer, link] : node_.lives.peers().links())
+    node_.send(peer, {.type = MembershipMessage::Type::ping});
+  if (!way_in_) {
+    go_on_as_member(scan);
+  } else if (const std::optional<WayIn::FirstView> in = way_in_->scanned(scan)) {
+    node_.lease.confirmed(scan.began);
+    expected_.take(in->record);
+    install(scan.ended, in->record.view, in->founded);
+  }
+  return node_.take_actions();
+}
+
+void MembershipCore::go_on_as_member(const Scan& scan) {
+  check_record(scan);
+  if (node_.ended) return;
+  recoveries_.notice_done();
+  arbiter_.judge(scan);
+  if (node_.ended) return;
+  tell_members();
+  leader_.scanned(scan);
+}
+
+/// What the recorded view says about this member.
+void MembershipCore::check_record(const Scan& scan) {
+  const View& recorded = scan.record.view;
+  // A reading from before the installation may still give the view before it.
+  if (scan.began < node_.installed) return;
+  if (recorded.number > node_.view.number) {
+    expected_.take(scan.record);
+    if (recorded.contains(node_.self)) return install(scan.ended, recorded, false);
+    if (node_.is_leaving()) return node_.free_slot_and_end(MembershipEnded::Why::left, Error(0, "left the cluster"));
+    return node_.end(MembershipEnded::Why::lost,
+                     Error(ESTALE, fmt::format("{} was removed from the cluster by view {}", node_.self.describe(),
+                                               recorded.number.value)));
+  }
+  if (recorded.number < node_.view.number) return;  // see Leader::is_unrecorded()
+  // A foreign record in place of ours is a claim that came late: no node installs it. The leader makes another view.
+  if (recorded.number != node_.view.number || recorded.members != node_.view.members) {
+    node_.broken = true;
+    return;
+  }
+  node_.lease.confirmed(scan.began);
+  expected_.take(scan.record);
+}
+
+/// What the leader has to know, whichever member that is.
+void MembershipCore::tell_members() {
+  using Type = MembershipMessage::Type;
+  if (node_.is_leaving()) {
+    for (const Member& member : node_.view.members)
+      node_.send(member, {.type = Type::leave});
+  }
+  if (node_.broken) {
+    for (const Member& member : node_.view.members)
+      node_.send(member, {.type = Type::reform, .number = node_.view.number.value});
+  }
+}
+
+void MembershipCore::install(Time now, View view, bool first) {
+  CHECK_INVARIANT(view.number > node_.view.number && view.contains(node_.self) && view.well_formed());
+  const std::vector<Member> gone = recoveries_.gone_by(view);
+  ViewInstalled event{.view = view, .gone = gone, .first = first};
+  recoveries_.view_installed(event);
+  node_.view = std::move(view);
+  way_in_.reset();
+  node_.installed = now;
+  node_.promised.number = std::max(node_.promised.number, node_.view.number);
+  node_.broken = false;
+  arbiter_.view_installed();
+  leader_.drop_change();
+  joiners_.view_installed();
+  node_.lives.forget_leavers(node_.view, recoveries_.unrecovered());
+  // A connection that is missing between members of the new view broke before it, and is reported once more.
+  for (const Member& member : node_.view.members) {
+    if (member != node_.self && !node_.lives.hears(member)) node_.broken = true;
+  }
+  node_.act(std::move(event));
+  recoveries_.excuse_left(gone);
+  // Recovery begins with a scan, and others wait for it. So do the first answers of a node that has just come in.
+  if (!recoveries_.unrecovered().empty() || !node_.lease.is_confirmed()) node_.act(LookAgain{});
+}
+
+Actions MembershipCore::claimed(Time now, const Result<>& result) {
+  if (phase() == Phase::claiming) way_in_->claimed(now, result);
+  return node_.take_actions();
+}
+
+/// A heartbeat whose write fails may land all the same. Then the others see a living node, and would wait for ever for
+/// what it has locked, while it may serve nothing: such a node ends.
+Actions MembershipCore::heartbeat_written(Time began, Time ended, const Result<>& result) {
+  if (node_.ended) return {};
+  if (result) {
+    node_.excuse_silence(ended, ended);
+    node_.lease.heartbeat_written(began);
+    return node_.take_actions();
+  }
+  node_.end_if_fenced(result.error());
+  const std::optional<Time> last = node_.lease.slot_written();
+  if (last && ended - *last >= node_.timing.failure_timeout)
+    node_.end(MembershipEnded::Why::lost, result.error().within("this node cannot write its heartbeat"));
+  return node_.take_actions();
+}
+
+Actions MembershipCore::fenced(Time now, Member victim, const Result<>& result) {
+  node_.lives.end_fencing(now, victim, result.has_value());
+  if (node_.ended) return {};
+  if (result) {
+    node_.act(LookAgain{});
+  } else {
+    node_.end_if_fenced(result.error());
+  }
+  // Other failures: the next scan asks again.
+  return node_.take_actions();
+}
+
+Actions MembershipCore::recorded(Time now, const Result<ViewRecord>& result) {
+  if (node_.ended) return {};
+  if (result) {
+    node_.record = *result;
+    expected_.take(*result);
+  } else {
+    node_.end_if_fenced(result.error());
+    if (node_.ended) return node_.take_actions();
+  }
+  if (phase() == Phase::electing) {
+    way_in_->recorded(now, result.has_value());
+  } else if (std::optional<View> next = leader_.recorded(result)) {
+    install(now, *std::move(next), false);
+  }
+  return node_.take_actions();
+}
+
+Actions MembershipCore::connected(Member peer) {
+  node_.lives.connected(peer);
+  for (MembershipMessage& message : proof_of_link())
+    node_.send(peer, std::move(message));
+  return node_.take_actions();
+}
+
+Actions MembershipCore::disconnected(Member peer) {
+  node_.lives.disconnected(peer);
+  if (node_.view.contains(peer)) node_.broken = true;
+  leader_.disconnected(peer);
+  return node_.take_actions();
+}
+
+Actions MembershipCore::refused(Member peer) {
+  if (!node_.is_member() || !node_.lives.refused(peer)) return {};
+  node_.act(LookAgain{});
+  return node_.take_actions();
+}
+
+Actions MembershipCore::received(Time now, Member from, const MembershipMessage& message) {
+  using Type = MembershipMessage::Type;
+  const bool proven = message.type == Type::ping && message.number == 1;
+  if (proven) node_.lives.proven(from);
+  // Without a slot it is no node that others mean.
+  if (!has_heartbeat()) return {};
+  // With that it can ask to be let in.
+  if (proven && phase() == Phase::asking) node_.act(LookAgain{});
+  const ViewNumber number(message.number);
+  switch (message.type) {
+    case Type::join:
+      if (joiners_.add(from)) node_.act(LookAgain{});
+      break;
+    case Type::refuse:
+      if (phase() == Phase::asking && node_.record.view.contains(from)) way_in_->refused(message);
+      break;
+    case Type::leave:
+      if (node_.view.contains(from)) node_.lives.begins_to_leave(from);
+      break;
+    case Type::reform:
+      if (node_.view.contains(from) && number == node_.view.number) node_.broken = true;
+      break;
+    case Type::prepare:
+      if (phase() == Phase::electing || !node_.promise(from, {.number = number, .members = message.members})) break;
+      leader_.drop_change();
+      node_.send(from, {.type = Type::prepared, .number = message.number});
+      break;
+    case Type::prepared:
+      leader_.prepared(from, number);
+      break;
+    case Type::commit:
+      if (node_.has_promised(from, number)) install(now, node_.promised, false);
+      break;
+    case Type::ping:
+      break;
+  }
+  return node_.take_actions();
+}
+
+Actions MembershipCore::recovered(Member member) {
+  if (!node_.ended) recoveries_.replayed(member);
+  return node_.take_actions();
+}
+
+Actions MembershipCore::volume_settled() {
+  leader_.volume_settled();
+  return {LookAgain{}};
+}
+
+Actions MembershipCore::leave() {
+  if (node_.ended) return {};
+  if (node_.is_member()) {
+    node_.lives.begins_to_leave(node_.self);
+    return {};
+  }
+  if (phase() != Phase::starting) node_.act(FreeSlot{node_.self});
+  node_.end(MembershipEnded::Why::left, Error(0, "left before it was a member"));
+  return node_.take_actions();
+}
+
+Actions MembershipCore::refuse(Error reason) {
+  if (node_.ended || node_.is_member()) return {};
+  if (phase() != Phase::starting) node_.act(FreeSlot{node_.self});
+  node_.end(MembershipEnded::Why::refused, std::move(reason));
+  return node_.take_actions();
+}
+
+Actions MembershipCore::leave_alone() {
+  if (!node_.is_member() || !node_.is_leaving() || leader_.is_busy() || recoveries_.is_replaying()) return {};
+  node_.free_slot_and_end(MembershipEnded::Why::left,
+                          Error(0, "left the cluster, in which another node is not recovered yet"));
+  return node_.take_actions();
+}
+
+bool MembershipCore::misses_member() const {
+  return node_.is_member() && std::ranges::any_of(node_.view.members, [this](const Member& member) {
+           return member != node_.self && !node_.lives.has_left(member) &&
+                  (node_.lives.is_dead(member) || !node_.lives.hears(member));
+         });
+}
+
+Duration MembershipCore::scan_interval() const {
+  const auto refused = [this](const Member& member) { return node_.lives.is_refused(member); };
+  const bool hurry = node_.is_member() && (std::ranges::any_of(node_.view.members, refused) ||
+                                           std::ranges::any_of(recoveries_.unrecovered(), refused));
+  // What a node waits for on its way in, others say in their heartbeats.
+  const bool on_its_way = phase() == Phase::claiming || phase() == Phase::asking;
+  if (on_its_way) return node_.timing.heartbeat_interval;
+  return hurry ? node_.timing.hurried_scan : node_.timing.scan_interval;
+}
+
+bool MembershipCore::has_heartbeat() const {
+  return phase() == Phase::asking || phase() == Phase::electing || node_.is_member();
+}
+
+std::optional<Slot> MembershipCore::next_heartbeat() {
+  if (node_.is_member()) return node_.next_slot(SlotState::member);
+  if (phase() == Phase::asking || phase() == Phase::electing) return node_.next_slot(SlotState::joining);
+  return std::nullopt;
+}
+
+bool MembershipCore::may_serve(Time now) const {
+  if (!node_.is_member() || arbiter_.is_outvoted() || node_.is_leaving()) return false;
+  return now < node_.lease.end();
+}
+
+bool MembershipCore::is_well(Time began, Time now) const {
+  if (!has_heartbeat()) return false;
+  return now < (node_.is_member() ? node_.lease.end() : began + node_.timing.lease);
+}
+
+}  // namespace corral::cluster

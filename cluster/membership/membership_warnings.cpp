@@ -1,0 +1,85 @@
+#include "cluster/membership/membership_warnings.h"
+
+#include <utility>
+
+#include "cluster/membership/clock_difference.h"
+
+namespace corral::cluster {
+
+namespace {
+/// From one warning of a failure to the next of the same one.
+constexpr Duration kWarningInterval = std::chrono::minutes(1);
+}  // namespace
+
+std::string PoorLink::describe() const {
+  const std::string lost = packet_bytes != 0 ? fmt::format("those of {} bytes", packet_bytes) : "large ones";
+  return fmt::format(
+      "node {}: small packets arrive, {} do not: set the same packet size (MTU) on both hosts and on all "
+      "switches between them",
+      name, lost);
+}
+
+void MembershipWarnings::warn(const std::string& text) {
+  const Time now = executor_.now();
+  std::erase_if(warned_, [now](const auto& said) { return now - said.second >= kWarningInterval; });
+  if (warned_.try_emplace(text, now).second) log_.warning("{}", text);
+}
+
+void MembershipWarnings::scanned() {
+  look_for_slots();
+  look_at_clocks();
+  look_at_links();
+}
+
+/// A node that comes finds no slot free, and dead ones that the others have yet to recover: it waits for that.
+void MembershipWarnings::look_for_slots() {
+  if (core_.phase() != MembershipCore::Phase::starting) return;
+  const SlotMonitor& monitor = core_.monitor();
+  const std::vector<const Slot*> occupied = monitor.occupied();
+  if (occupied.size() < core_.node().options.journals) return;
+  for (const Slot* slot : occupied) {
+    if (monitor.life(slot->id) != Life::dead) continue;
+    warn(
+        fmt::format("waiting for a free journal: all {} are in use, one of them by node {}, which has died and is not "
+                    "recovered yet; corral status tells what that waits for, and with one journal more than nodes "
+                    "(corral journals add) none has to wait",
+                    core_.node().options.journals, slot->name));
+  }
+}
+
+void MembershipWarnings::look_at_clocks() {
+  const SlotMonitor& monitor = core_.monitor();
+  for (const Slot* slot : monitor.occupied()) {
+    if (monitor.life(slot->id) != Life::alive || slot->member() == core_.self()) continue;
+    const auto seconds = clock_difference(*slot, monitor.silence(slot->id), executor_.clock().wall());
+    if (!seconds || !clocks_told_.insert(slot->member()).second) continue;
+    log_.warning("the clock of node {}'s host is {} this host's: one of them is wrong", slot->name,
+                 describe_clock_difference(*seconds));
+  }
+}
+
+void MembershipWarnings::look_at_links() {
+  for (const auto& [peer, link] : core_.node().lives.peers().links())
+    if (const std::uint32_t bytes = links_.packet_bytes(peer); bytes != 0) packet_bytes_[link.name] = bytes;
+  // A node that is not let in for it hears so when it is refused.
+  if (core_.phase() != MembershipCore::Phase::member) return;
+  for (const PoorLink& link : poor_links())
+    warn("link to " + link.describe());
+}
+
+std::vector<PoorLink> MembershipWarnings::poor_links() const {
+  std::vector<PoorLink> links;
+  for (std::string& name : core_.node().lives.peers().with_small_packets_only()) {
+    const auto known = packet_bytes_.find(name);
+    links.push_back({std::move(name), known != packet_bytes_.end() ? known->second : 0});
+  }
+  return links;
+}
+
+/// A program from before version 5 does not tell its own administrator.
+void MembershipWarnings::note_foreigner(const Slot& slot) {
+  if (core_.phase() != MembershipCore::Phase::member || core_.monitor().life(slot.id) != Life::alive) return;
+  warn(no_common_version({slot.name, slot.protocols()}, core_.node().speaker()));
+}
+
+}  // namespace corral::cluster
