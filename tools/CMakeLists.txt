@@ -63,7 +63,7 @@ if(CORRAL_LLD)
   set_target_properties(fsck.corral PROPERTIES LINK_DEPENDS ${link_order})
 endif()
 
-file(GLOB corral_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/corral/*.cpp)
+file(GLOB_RECURSE corral_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/corral/*.cpp)
 corral_tool(corral
   SOURCES corral.cpp ${corral_sources} fsck_corral/terminal.cpp
   USES mount doctor adopt image mkfs control fence cluster fs offline journal disk ondisk base

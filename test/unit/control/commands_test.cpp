@@ -1,7 +1,7 @@
 // What the programs make of a mount's answers.
 #include "test/support/catch.h"
-#include "tools/corral/locks_command.h"
-#include "tools/corral/top_command.h"
+#include "tools/corral/cluster/locks_command.h"
+#include "tools/corral/cluster/top_command.h"
 
 using namespace corral;
 using nlohmann::json;

@@ -1,5 +1,5 @@
 // What users and groups have, counted without a mount.
-#include "tools/corral/quota_check.h"
+#include "tools/corral/volume/quota_check.h"
 
 #include "test/support/catch.h"
 #include "test/support/formatted_volume.h"

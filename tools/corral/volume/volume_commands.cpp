@@ -1,4 +1,4 @@
-#include "tools/corral/volume_commands.h"
+#include "tools/corral/volume/volume_commands.h"
 
 #include <cstdio>
 
@@ -11,8 +11,8 @@
 #include "cluster/area/area.h"
 #include "cluster/area/settings.h"
 #include "tools/adopt/adopt.h"
+#include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/outcome.h"
-#include "tools/corral/watched_volume.h"
 #include "tools/mkfs/new_cluster.h"
 
 namespace corral {

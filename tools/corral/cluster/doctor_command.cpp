@@ -1,4 +1,4 @@
-#include "tools/corral/doctor_command.h"
+#include "tools/corral/cluster/doctor_command.h"
 
 #include <algorithm>
 #include <cstdio>
@@ -11,8 +11,8 @@
 
 #include "disk/open_device.h"
 #include "mount/event_hooks.h"
+#include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/mounts.h"
-#include "tools/corral/watched_volume.h"
 #include "tools/doctor/block_device_checks.h"
 #include "tools/doctor/bounded.h"
 #include "tools/doctor/disk_checks.h"

@@ -1,4 +1,4 @@
-#include "tools/corral/add_journals_command.h"
+#include "tools/corral/volume/add_journals_command.h"
 
 #include <cstdio>
 
@@ -9,7 +9,7 @@
 #include "fs/journal_addition.h"
 #include "ondisk/new_journal.h"
 #include "tools/corral/outcome.h"
-#include "tools/corral/sole_mount.h"
+#include "tools/corral/volume/sole_mount.h"
 
 namespace corral {
 

@@ -1,4 +1,4 @@
-#include "tools/corral/sole_mount.h"
+#include "tools/corral/volume/sole_mount.h"
 
 #include <csignal>
 #include <cstdio>

@@ -1,4 +1,4 @@
-#include "tools/corral/freeze_command.h"
+#include "tools/corral/volume/freeze_command.h"
 
 #include <cstdio>
 

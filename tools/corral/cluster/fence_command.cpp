@@ -1,4 +1,4 @@
-#include "tools/corral/fence_command.h"
+#include "tools/corral/cluster/fence_command.h"
 
 #include <algorithm>
 #include <cstdio>
@@ -6,10 +6,10 @@
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
+#include "tools/corral/cluster/fencing_session.h"
+#include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/confirmation.h"
-#include "tools/corral/fencing_session.h"
 #include "tools/corral/outcome.h"
-#include "tools/corral/watched_volume.h"
 
 namespace corral {
 

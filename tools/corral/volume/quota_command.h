@@ -10,7 +10,7 @@
 
 #include "base/result.h"
 #include "fs/space/quota_changes.h"
-#include "tools/corral/quota_check.h"
+#include "tools/corral/volume/quota_check.h"
 
 namespace corral {
 

@@ -1,12 +1,12 @@
-#include "tools/corral/locks_command.h"
+#include "tools/corral/cluster/locks_command.h"
 
 #include <cstdio>
 
 #include <fmt/format.h>
 
-#include "tools/corral/find_paths.h"
+#include "tools/corral/cluster/watched_volume.h"
+#include "tools/corral/inspect/find_paths.h"
 #include "tools/corral/outcome.h"
-#include "tools/corral/watched_volume.h"
 
 namespace corral {
 

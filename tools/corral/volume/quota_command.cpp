@@ -1,4 +1,4 @@
-#include "tools/corral/quota_command.h"
+#include "tools/corral/volume/quota_command.h"
 
 #include <cstdio>
 
@@ -11,7 +11,7 @@
 #include "tools/corral/byte_size.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
-#include "tools/corral/sole_mount.h"
+#include "tools/corral/volume/sole_mount.h"
 
 namespace corral {
 

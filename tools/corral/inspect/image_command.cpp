@@ -1,4 +1,4 @@
-#include "tools/corral/image_command.h"
+#include "tools/corral/inspect/image_command.h"
 
 #include <cstdio>
 #include <cstring>
@@ -14,9 +14,9 @@
 
 #include "cluster/access/volume_gate.h"
 #include "cluster/area/observation.h"
+#include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/output_file.h"
-#include "tools/corral/watched_volume.h"
 #include "tools/fsck_corral/terminal.h"
 
 namespace corral {

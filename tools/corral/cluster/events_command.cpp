@@ -1,4 +1,4 @@
-#include "tools/corral/events_command.h"
+#include "tools/corral/cluster/events_command.h"
 
 #include <cstdio>
 #include <vector>

@@ -1,4 +1,4 @@
-#include "tools/corral/top_command.h"
+#include "tools/corral/cluster/top_command.h"
 
 #include <algorithm>
 #include <cstdio>

@@ -1,4 +1,4 @@
-#include "tools/corral/find_paths.h"
+#include "tools/corral/inspect/find_paths.h"
 
 #include <deque>
 

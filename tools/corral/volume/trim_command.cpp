@@ -1,4 +1,4 @@
-#include "tools/corral/trim_command.h"
+#include "tools/corral/volume/trim_command.h"
 
 #include <cstdio>
 
@@ -7,7 +7,7 @@
 
 #include "tools/corral/byte_size.h"
 #include "tools/corral/outcome.h"
-#include "tools/corral/sole_mount.h"
+#include "tools/corral/volume/sole_mount.h"
 
 namespace corral {
 

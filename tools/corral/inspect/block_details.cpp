@@ -1,4 +1,4 @@
-#include "tools/corral/block_details.h"
+#include "tools/corral/inspect/block_details.h"
 
 #include <array>
 

@@ -12,7 +12,7 @@
 #include "base/task.h"
 #include "journal/log_reader.h"
 #include "offline/volume_reader.h"
-#include "tools/corral/block_details.h"
+#include "tools/corral/inspect/block_details.h"
 
 namespace corral {
 

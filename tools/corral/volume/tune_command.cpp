@@ -1,4 +1,4 @@
-#include "tools/corral/tune_command.h"
+#include "tools/corral/volume/tune_command.h"
 
 #include <cstdio>
 

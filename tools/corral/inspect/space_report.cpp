@@ -1,4 +1,4 @@
-#include "tools/corral/space_report.h"
+#include "tools/corral/inspect/space_report.h"
 
 #include <algorithm>
 

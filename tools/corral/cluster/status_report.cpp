@@ -1,4 +1,4 @@
-#include "tools/corral/status_report.h"
+#include "tools/corral/cluster/status_report.h"
 
 #include <algorithm>
 #include <array>

@@ -1,11 +1,11 @@
-#include "tools/corral/quota_check.h"
+#include "tools/corral/volume/quota_check.h"
 
 #include <algorithm>
 #include <cstring>
 
 #include "fs/space/bitmap.h"
 #include "tools/adopt/group_blocks.h"
-#include "tools/corral/space_report.h"
+#include "tools/corral/inspect/space_report.h"
 
 namespace corral {
 

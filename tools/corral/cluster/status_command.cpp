@@ -1,4 +1,4 @@
-#include "tools/corral/status_command.h"
+#include "tools/corral/cluster/status_command.h"
 
 #include <cstdio>
 #include <thread>
@@ -12,9 +12,9 @@
 #include "journal/log_head.h"
 #include "offline/journals.h"
 #include "tools/corral/answer_deadline.h"
+#include "tools/corral/cluster/status_report.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/seconds.h"
-#include "tools/corral/status_report.h"
 
 namespace corral {
 

@@ -1,4 +1,4 @@
-#include "tools/corral/dump_volume.h"
+#include "tools/corral/inspect/dump_volume.h"
 
 #include <algorithm>
 #include <array>

@@ -1,4 +1,4 @@
-#include "tools/corral/inspect_commands.h"
+#include "tools/corral/inspect/inspect_commands.h"
 
 #include <cstdio>
 
@@ -8,10 +8,10 @@
 #include "journal/log_head.h"
 #include "offline/journals.h"
 #include "tools/corral/byte_size.h"
-#include "tools/corral/dump_volume.h"
+#include "tools/corral/cluster/watched_volume.h"
+#include "tools/corral/inspect/dump_volume.h"
+#include "tools/corral/inspect/space_report.h"
 #include "tools/corral/outcome.h"
-#include "tools/corral/space_report.h"
-#include "tools/corral/watched_volume.h"
 
 namespace corral {
 

@@ -1,4 +1,4 @@
-#include "tools/corral/map_command.h"
+#include "tools/corral/volume/map_command.h"
 
 #include <cerrno>
 #include <cstdio>

@@ -1,4 +1,4 @@
-#include "tools/corral/service_command.h"
+#include "tools/corral/cluster/service_command.h"
 
 #include <algorithm>
 #include <cstdio>
@@ -6,9 +6,9 @@
 
 #include <fmt/format.h>
 
+#include "tools/corral/cluster/service_store.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/seconds.h"
-#include "tools/corral/service_store.h"
 #include "tools/corral/text_table.h"
 
 namespace corral {

@@ -1,4 +1,4 @@
-#include "tools/corral/replay_command.h"
+#include "tools/corral/volume/replay_command.h"
 
 #include <cstdio>
 #include <map>
@@ -14,7 +14,7 @@
 #include "offline/totals.h"
 #include "offline/volume_reader.h"
 #include "ondisk/type_names.h"
-#include "tools/corral/block_owners.h"
+#include "tools/corral/inspect/block_owners.h"
 #include "tools/corral/outcome.h"
 
 namespace corral {

@@ -1,4 +1,4 @@
-#include "tools/corral/node_command.h"
+#include "tools/corral/cluster/node_command.h"
 
 #include <algorithm>
 #include <cstdio>
@@ -8,13 +8,13 @@
 #include <nlohmann/json.hpp>
 
 #include "cluster/net/address.h"
+#include "tools/corral/cluster/fencing_session.h"
+#include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/confirmation.h"
-#include "tools/corral/fencing_session.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/seconds.h"
 #include "tools/corral/text_table.h"
 #include "tools/corral/unmount.h"
-#include "tools/corral/watched_volume.h"
 
 namespace corral {
 

@@ -1,4 +1,4 @@
-#include "tools/corral/service_store.h"
+#include "tools/corral/cluster/service_store.h"
 
 #include <cerrno>
 #include <cstdio>
