@@ -8,7 +8,7 @@
 
 #include "base/mount_table.h"
 #include "mount/lock_note.h"
-#include "mount/services/descendants.h"
+#include "services/descendants.h"
 
 namespace corral {
 

@@ -30,7 +30,7 @@
 #include "mount/mount_commands.h"
 #include "mount/mount_life.h"
 #include "mount/mount_report.h"
-#include "mount/services/mount_services.h"
+#include "mount/mount_services.h"
 
 namespace corral {
 

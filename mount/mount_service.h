@@ -4,7 +4,7 @@
 /// A node of a cluster that was fenced, removed, or whose disk failed it has lost the life that it had: what it holds
 /// is dropped, the kernel's caches included, and what applications have open gives EIO. Then it comes back by itself as
 /// a new incarnation, under the same mount in the kernel; while the disk or the cluster refuses it, it tries again
-/// every few seconds (mount/rejoin_pace.h). But it does not come back while a process of this host still acts as if it
+/// every few seconds (node/rejoin_pace.h). But it does not come back while a process of this host still acts as if it
 /// had an fcntl or flock lock of the life that was lost: a process of another node may have that lock by now, and two
 /// processes must not work under the same one. The mount waits until such processes have closed the file or ended; with
 /// -o lockholders=kill it kills them. With -o norejoin, or where the volume itself is damaged, it stays as it is until
@@ -33,8 +33,8 @@
 #include "mount/mount_arguments.h"
 #include "mount/mount_console.h"
 #include "mount/mount_life.h"
-#include "mount/rejoin_pace.h"
-#include "mount/services/mount_services.h"
+#include "mount/mount_services.h"
+#include "node/rejoin_pace.h"
 
 namespace corral {
 

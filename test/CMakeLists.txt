@@ -44,6 +44,7 @@ corral_test(test_doctor  unit/doctor  USES doctor cluster disk base LINKS nlohma
 corral_test(test_fs      unit/fs      GOLDEN USES simulated mkfs fs offline journal disk ondisk base)
 corral_test(test_fuse    unit/fuse    USES simulated mkfs fuse fs journal disk ondisk base)
 corral_test(test_mount   unit/mount   USES simulated mkfs mount fs journal disk ondisk base)
+corral_test(test_services unit/services USES simulated mkfs services fs journal disk ondisk base)
 corral_test(test_mkfs    unit/mkfs    USES simulated mkfs disk ondisk base)
 
 # A mounted filesystem on a simulated disk; CORRAL_SEED, CORRAL_SEEDS and CORRAL_CUTS choose what is tried.

@@ -25,7 +25,7 @@
 #include "disk/open_device.h"
 #include "mount/lock_holders.h"
 #include "mount/mount_service.h"
-#include "mount/services/guard_process.h"
+#include "services/guard_process.h"
 
 namespace {
 

@@ -12,8 +12,8 @@ TEST_CASE("no program opens a device but through the gate") {
   const files::path tree = CORRAL_SOURCE_FOLDER;
   const std::regex opens(R"((^|[^_a-z])(open_device|KernelDevice::open|IscsiDevice::open)\()");
   std::size_t looked_at = 0;
-  for (const char* folder :
-       {"cluster", "control", "dlm", "fence", "fs", "fsck", "fuse", "journal", "node", "offline", "tools"}) {
+  for (const char* folder : {"cluster", "control", "dlm", "fence", "fs", "fsck", "fuse", "journal", "node", "offline",
+                             "services", "tools"}) {
     for (const files::directory_entry& entry : files::recursive_directory_iterator(tree / folder)) {
       const std::string kind = entry.path().extension();
       if ((kind != ".cpp" && kind != ".h") || entry.path().filename() == "volume_gate.cpp") continue;

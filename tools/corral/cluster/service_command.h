@@ -6,7 +6,7 @@
 
 #include <CLI/CLI.hpp>
 
-#include "mount/services/service.h"
+#include "services/service.h"
 #include "tools/corral/mounts.h"
 
 namespace corral {

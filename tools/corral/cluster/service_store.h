@@ -1,4 +1,4 @@
-/// What is written down of services on a mounted volume (mount/services/service.h), as the administrator's commands
+/// What is written down of services on a mounted volume (services/service.h), as the administrator's commands
 /// change it: through the mount, like any other program.
 #pragma once
 
@@ -7,7 +7,7 @@
 
 #include "base/file_descriptor.h"
 #include "base/result.h"
-#include "mount/services/service.h"
+#include "services/service.h"
 
 namespace corral {
 

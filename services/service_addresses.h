@@ -8,8 +8,8 @@
 #include <vector>
 
 #include "base/clock.h"
-#include "mount/services/service.h"
-#include "mount/services/service_address.h"
+#include "services/service.h"
+#include "services/service_address.h"
 
 namespace corral {
 

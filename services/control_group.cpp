@@ -1,4 +1,4 @@
-#include "mount/services/control_group.h"
+#include "services/control_group.h"
 
 #include <algorithm>
 #include <csignal>

@@ -1,4 +1,4 @@
-#include "mount/services/unit_commands.h"
+#include "services/unit_commands.h"
 
 #include <fmt/format.h>
 

@@ -1,4 +1,4 @@
-#include "mount/services/descendants.h"
+#include "services/descendants.h"
 
 #include <csignal>
 #include <cstdlib>

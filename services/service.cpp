@@ -1,4 +1,4 @@
-#include "mount/services/service.h"
+#include "services/service.h"
 
 #include <algorithm>
 #include <concepts>
@@ -6,7 +6,7 @@
 
 #include <nlohmann/json.hpp>
 
-#include "mount/services/service_address.h"
+#include "services/service_address.h"
 
 namespace corral {
 

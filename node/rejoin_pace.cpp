@@ -1,4 +1,4 @@
-#include "mount/rejoin_pace.h"
+#include "node/rejoin_pace.h"
 
 #include <algorithm>
 #include <chrono>

@@ -1,4 +1,4 @@
-#include "mount/services/service_keeper.h"
+#include "services/service_keeper.h"
 
 #include <algorithm>
 

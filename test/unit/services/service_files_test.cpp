@@ -1,4 +1,4 @@
-#include "mount/services/service_files.h"
+#include "services/service_files.h"
 
 #include "test/support/catch.h"
 #include "test/support/mounted_volume.h"

@@ -1,4 +1,4 @@
-#include "mount/services/service_addresses.h"
+#include "services/service_addresses.h"
 
 #include <csignal>
 #include <cstring>

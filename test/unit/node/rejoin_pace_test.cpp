@@ -1,4 +1,4 @@
-#include "mount/rejoin_pace.h"
+#include "node/rejoin_pace.h"
 
 #include "test/support/catch.h"
 

@@ -16,7 +16,7 @@
 #include "base/sync.h"
 #include "mount/mount_arguments.h"
 #include "mount/mount_life.h"
-#include "mount/services/service_keeper.h"
+#include "services/service_keeper.h"
 
 namespace corral {
 

@@ -1,9 +1,9 @@
 #include <algorithm>
 #include <map>
 
-#include "mount/services/placement.h"
-#include "mount/services/service.h"
-#include "mount/services/service_address.h"
+#include "services/placement.h"
+#include "services/service.h"
+#include "services/service_address.h"
 #include "test/support/catch.h"
 
 using namespace corral;

@@ -1,4 +1,4 @@
-#include "mount/services/guard_process.h"
+#include "services/guard_process.h"
 
 #include <algorithm>
 #include <array>
@@ -24,11 +24,11 @@
 
 #include "base/clock.h"
 #include "base/file_descriptor.h"
-#include "mount/services/control_group.h"
-#include "mount/services/descendants.h"
-#include "mount/services/service.h"
-#include "mount/services/service_addresses.h"
-#include "mount/services/unit_commands.h"
+#include "services/control_group.h"
+#include "services/descendants.h"
+#include "services/service.h"
+#include "services/service_addresses.h"
+#include "services/unit_commands.h"
 
 namespace corral {
 

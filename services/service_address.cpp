@@ -1,4 +1,4 @@
-#include "mount/services/service_address.h"
+#include "services/service_address.h"
 
 #include <algorithm>
 #include <cerrno>

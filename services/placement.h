@@ -6,7 +6,7 @@
 #include <string>
 
 #include "base/clock.h"
-#include "mount/services/service.h"
+#include "services/service.h"
 
 namespace corral {
 

@@ -12,7 +12,7 @@
 
 #include "base/event_loop.h"
 #include "base/file_descriptor.h"
-#include "mount/services/service.h"
+#include "services/service.h"
 
 namespace corral {
 

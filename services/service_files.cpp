@@ -1,4 +1,4 @@
-#include "mount/services/service_files.h"
+#include "services/service_files.h"
 
 #include <utility>
 

@@ -1,4 +1,4 @@
-#include "mount/services/placement.h"
+#include "services/placement.h"
 
 #include <algorithm>
 

@@ -6,7 +6,7 @@
 #include <string>
 
 #include "fs/filesystem.h"
-#include "mount/services/service.h"
+#include "services/service.h"
 
 namespace corral {
 

@@ -1,4 +1,4 @@
-#include "mount/services/service_guard.h"
+#include "services/service_guard.h"
 
 #include <array>
 #include <cerrno>
@@ -12,9 +12,9 @@
 #include <unistd.h>
 
 #include "base/process_start.h"
-#include "mount/services/control_group.h"
-#include "mount/services/guard_process.h"
-#include "mount/services/service_addresses.h"
+#include "services/control_group.h"
+#include "services/guard_process.h"
+#include "services/service_addresses.h"
 
 namespace corral {
 

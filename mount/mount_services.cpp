@@ -1,4 +1,4 @@
-#include "mount/services/mount_services.h"
+#include "mount/mount_services.h"
 
 #include <utility>
 

@@ -20,11 +20,11 @@
 #include "base/log.h"
 #include "base/sync.h"
 #include "fs/filesystem.h"
-#include "mount/rejoin_pace.h"
-#include "mount/services/placement.h"
-#include "mount/services/service_files.h"
-#include "mount/services/service_guard.h"
 #include "node/cluster_node.h"
+#include "node/rejoin_pace.h"
+#include "services/placement.h"
+#include "services/service_files.h"
+#include "services/service_guard.h"
 
 namespace corral {
 
