@@ -43,9 +43,9 @@ add_library(corral_doctor STATIC ${doctor_sources})
 target_precompile_headers(corral_doctor REUSE_FROM corral_precompiled_common)
 target_link_libraries(corral_doctor PUBLIC corral_options corral_adopt corral_node)
 
-file(GLOB mkfs_corral_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/mkfs_corral/*.cpp)
+file(GLOB mkfs_corral_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/mkfs/cli/*.cpp)
 corral_tool(mkfs.corral
-  SOURCES mkfs_corral.cpp ${mkfs_corral_sources}
+  SOURCES ${mkfs_corral_sources}
   USES mkfs disk ondisk base
   LINKS CLI11::CLI11 PkgConfig::blkid PkgConfig::uuid)
 

@@ -10,11 +10,11 @@
 #include "base/clock.h"
 #include "base/event_loop.h"
 #include "cluster/access/volume_gate.h"
+#include "tools/mkfs/cli/command_line.h"
+#include "tools/mkfs/cli/signatures.h"
+#include "tools/mkfs/cli/terminal.h"
 #include "tools/mkfs/volume_image.h"
 #include "tools/mkfs/write_volume.h"
-#include "tools/mkfs_corral/command_line.h"
-#include "tools/mkfs_corral/signatures.h"
-#include "tools/mkfs_corral/terminal.h"
 
 using namespace corral;
 using namespace corral::mkfs;

@@ -1,4 +1,4 @@
-#include "tools/mkfs_corral/terminal.h"
+#include "tools/mkfs/cli/terminal.h"
 
 #include <cstdio>
 #include <iostream>

@@ -1,4 +1,4 @@
-#include "tools/mkfs_corral/signatures.h"
+#include "tools/mkfs/cli/signatures.h"
 
 #include <algorithm>
 #include <cstring>

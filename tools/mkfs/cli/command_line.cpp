@@ -1,4 +1,4 @@
-#include "tools/mkfs_corral/command_line.h"
+#include "tools/mkfs/cli/command_line.h"
 
 #include <algorithm>
 #include <cstdio>
