@@ -56,12 +56,6 @@ corral_tool(fsck.corral
   SOURCES fsck_corral.cpp ${fsck_corral_sources}
   USES fsck cluster offline journal disk ondisk base
   LINKS CLI11::CLI11 nlohmann_json::nlohmann_json)
-# What it runs on a sound volume lies together: the rest, most of the program, need not be in memory.
-if(CORRAL_LLD)
-  set(link_order ${CMAKE_CURRENT_SOURCE_DIR}/fsck_corral/link_order.txt)
-  target_link_options(fsck.corral PRIVATE -Wl,--symbol-ordering-file=${link_order},--no-warn-symbol-ordering)
-  set_target_properties(fsck.corral PROPERTIES LINK_DEPENDS ${link_order})
-endif()
 
 file(GLOB_RECURSE corral_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/corral/*.cpp)
 corral_tool(corral
