@@ -12,7 +12,7 @@
 namespace corral {
 
 namespace {
-std::size_t class_of(std::size_t size) {
+std::size_t buffer_class_of(std::size_t size) {
   return static_cast<std::size_t>(std::countr_zero(size) - std::countr_zero(DataBuffers::kLeastBytes));
 }
 }  // namespace
@@ -29,7 +29,7 @@ DataBuffers::Buffer DataBuffers::take(std::size_t bytes) {
   CHECK_INVARIANT(bytes <= kMostBytes);
   const std::size_t size = std::bit_ceil(std::max(bytes, kLeastBytes));
   if (size == kMostBytes) return Buffer(*this, take_half(), size);
-  auto& free = free_[class_of(size)];
+  auto& free = free_[buffer_class_of(size)];
   if (free.empty()) return Buffer(*this, allocate_aligned(AlignedBuffer::kAlignment, size), size);
   std::byte* memory = free.back();
   free.pop_back();
@@ -39,7 +39,7 @@ DataBuffers::Buffer DataBuffers::take(std::size_t bytes) {
 
 void DataBuffers::give(std::byte* memory, std::size_t size) {
   if (size < kMostBytes) {
-    free_[class_of(size)].push_back(memory);
+    free_[buffer_class_of(size)].push_back(memory);
   } else {
     const auto page = std::ranges::find_if(huge_pages_, [memory](const HugePage& one) {
       return memory >= one.memory && memory < one.memory + kHugePageBytes;

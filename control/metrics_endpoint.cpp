@@ -23,7 +23,7 @@ namespace {
 namespace http = boost::beast::http;
 
 constexpr std::size_t kMostRequestBytes = 8192;
-constexpr int kBacklog = 16;
+constexpr int kMetricsBacklog = 16;
 constexpr const char* kContentType = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 using Addresses = std::unique_ptr<addrinfo, decltype(&freeaddrinfo)>;
@@ -75,7 +75,7 @@ Result<std::unique_ptr<MetricsEndpoint>> MetricsEndpoint::listen(EventLoop& loop
   FileDescriptor listener(::socket(found->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
   const int reuse = 1;
   if (!listener || setsockopt(listener.get(), SOL_SOCKET, SO_REUSEADDR, &reuse, sizeof(reuse)) != 0 ||
-      ::bind(listener.get(), found->ai_addr, found->ai_addrlen) != 0 || ::listen(listener.get(), kBacklog) != 0)
+      ::bind(listener.get(), found->ai_addr, found->ai_addrlen) != 0 || ::listen(listener.get(), kMetricsBacklog) != 0)
     return fail(errno, "cannot listen on {}:{} for metrics: {}", address.host, address.port, std::strerror(errno));
   std::unique_ptr<MetricsEndpoint> endpoint(new MetricsEndpoint(std::move(text)));
   TRY(endpoint->server_,

@@ -9,7 +9,7 @@ namespace corral::dlm {
 
 namespace {
 template <typename Body, typename... Bodies>
-constexpr bool is_one_of = (std::is_same_v<Body, Bodies> || ...);
+constexpr bool kIsOneOf = (std::is_same_v<Body, Bodies> || ...);
 }  // namespace
 
 Engine::Engine(Member self, const Clock& clock, Limits limits, FamilyOf family_of)
@@ -108,13 +108,13 @@ void Engine::received(const FrameHeader& header, std::vector<Message> messages) 
 /// Each part takes the messages that are for it.
 void Engine::handle(Member from, Message& message) {
   const auto hand_over = [&]<typename Body>(Body& body) {
-    if constexpr (is_one_of<Body, Register, FindMaster, Forget>)
+    if constexpr (kIsOneOf<Body, Register, FindMaster, Forget>)
       directory_.handle(from, body);
-    else if constexpr (is_one_of<Body, Request, Convert, Unlock, Cancel, Report>)
+    else if constexpr (kIsOneOf<Body, Request, Convert, Unlock, Cancel, Report>)
       mastered_.handle(from, body);
-    else if constexpr (is_one_of<Body, Reply, Blocking, YouAreMaster>)
+    else if constexpr (kIsOneOf<Body, Reply, Blocking, YouAreMaster>)
       own_.handle(from, body);
-    else if constexpr (is_one_of<Body, RangeRequest, RangeCancel, RangeReport, RangeReply>)
+    else if constexpr (kIsOneOf<Body, RangeRequest, RangeCancel, RangeReport, RangeReply>)
       ranges_.handle(from, body);
     else
       recovery_.handle(from, body);

@@ -148,7 +148,7 @@ Message make_alternative(std::size_t alternative, std::index_sequence<I...>) {
   return message;
 }
 constexpr std::size_t kMessageTypes = std::variant_size_v<Message>;
-constexpr std::array<std::string_view, kMessageTypes> kNames = {
+constexpr std::array<std::string_view, kMessageTypes> kMessageNames = {
     "Request",      "Convert",   "Unlock",       "Cancel",      "Reply",      "Blocking",
     "YouAreMaster", "Forget",    "Hello",        "Register",    "FindMaster", "MasterIs",
     "Report",       "PhaseDone", "RangeRequest", "RangeCancel", "RangeReply", "RangeReport"};
@@ -164,7 +164,7 @@ constexpr std::size_t kFrameBytesOffset = 8;
 }  // namespace
 
 std::string_view message_name(const Message& message) {
-  return kNames[message.index()];
+  return kMessageNames[message.index()];
 }
 
 FrameWriter::FrameWriter(FrameHeader header) : header_(header) {
@@ -207,12 +207,13 @@ Result<Message> decode_message(std::span<const std::byte>& rest, std::size_t num
   if (!head.failed().empty()) return fail(EPROTO, "lock message {} {}", number, head.failed());
   if (type < 1 || type > kMessageTypes) return fail(EPROTO, "lock message {} has the unknown type {}", number, type);
   if (reserved != 0 || length < kMessageHeaderBytes || length > rest.size())
-    return fail(EPROTO, "lock message {} ({}) has a wrong header", number, kNames[type - 1u]);
+    return fail(EPROTO, "lock message {} ({}) has a wrong header", number, kMessageNames[type - 1u]);
   Decoder body(rest.subspan(kMessageHeaderBytes, length - kMessageHeaderBytes));
   Message message = make_alternative(type - 1u, std::make_index_sequence<kMessageTypes>());
   std::visit([&body](auto& fields) { fields.fields(body); }, message);
-  if (!body.failed().empty()) return fail(EPROTO, "lock message {} ({}) {}", number, kNames[type - 1u], body.failed());
-  if (!body.at_end()) return fail(EPROTO, "lock message {} ({}) is too long", number, kNames[type - 1u]);
+  if (!body.failed().empty())
+    return fail(EPROTO, "lock message {} ({}) {}", number, kMessageNames[type - 1u], body.failed());
+  if (!body.at_end()) return fail(EPROTO, "lock message {} ({}) is too long", number, kMessageNames[type - 1u]);
   rest = rest.subspan(length);
   return message;
 }

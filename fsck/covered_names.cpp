@@ -21,11 +21,11 @@ std::size_t name_length_by_hash(const Dirent& dirent, std::size_t room) {
 
 namespace {
 
-using Found = std::multimap<BlockNo, CoveredName>;
+using NamesByBlock = std::multimap<BlockNo, CoveredName>;
 
 class FindCovered final : public FollowBlocks {
  public:
-  FindCovered(Volume& volume, BlockNo directory, const std::vector<BlockNo>& nameless, Found& found)
+  FindCovered(Volume& volume, BlockNo directory, const std::vector<BlockNo>& nameless, NamesByBlock& found)
       : FollowBlocks(volume), directory_(directory), nameless_(nameless), found_(found) {}
 
   bool see_dirent_block(BlockNo, std::span<std::byte> block, bool) override {
@@ -56,7 +56,7 @@ class FindCovered final : public FollowBlocks {
 
   BlockNo directory_;
   const std::vector<BlockNo>& nameless_;
-  Found& found_;
+  NamesByBlock& found_;
 };
 
 }  // namespace
@@ -64,7 +64,7 @@ class FindCovered final : public FollowBlocks {
 Task<Result<std::map<BlockNo, CoveredName>>> find_covered_names(Volume& volume, const std::vector<BlockNo>& nameless) {
   std::vector<BlockNo> sorted = nameless;
   std::ranges::sort(sorted);
-  Found found;
+  NamesByBlock found;
   const std::size_t count = sorted.empty() ? 0 : volume.inodes.directories().size();
   for (std::size_t i = 0; i < count; ++i) {
     const BlockNo directory(volume.inodes.directories()[i].address);

@@ -13,13 +13,13 @@ namespace corral {
 
 namespace {
 /// Others attach loop devices too and may take the free one first.
-constexpr int kAttempts = 32;
+constexpr int kAttachAttempts = 32;
 
 Result<LoopDevice> attach_to(const FileDescriptor& backing, const std::string& file, bool read_only) {
   int access = read_only ? O_RDONLY : O_RDWR;
   FileDescriptor control(open("/dev/loop-control", O_RDWR | O_CLOEXEC));
   if (!control) return fail(errno, "/dev/loop-control: {}", strerror(errno));
-  for (int attempt = 0; attempt < kAttempts; ++attempt) {
+  for (int attempt = 0; attempt < kAttachAttempts; ++attempt) {
     int number = ioctl(control.get(), LOOP_CTL_GET_FREE);
     if (number < 0) return fail(errno, "no free loop device: {}", strerror(errno));
     std::string path = fmt::format("/dev/loop{}", number);

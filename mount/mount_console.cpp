@@ -13,7 +13,7 @@ using namespace std::chrono_literals;
 
 namespace {
 /// From when on the log tells of a process that waits, and how often that is looked at.
-constexpr Duration kLongWait = 30s;
+constexpr Duration kWaitWorthLogging = 30s;
 constexpr Duration kLookAtWaits = 10s;
 }  // namespace
 
@@ -110,7 +110,7 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
 Task<void> MountConsole::tell_of_waits() {
   std::set<std::uint32_t> told;
   while (!closing_.is_set()) {
-    const nlohmann::json waiting = report_ ? report_->waiting(kLongWait) : nlohmann::json::array();
+    const nlohmann::json waiting = report_ ? report_->waiting(kWaitWorthLogging) : nlohmann::json::array();
     std::set<std::uint32_t> still;
     std::size_t news = 0;
     for (const nlohmann::json& one : waiting) {

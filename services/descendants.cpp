@@ -59,7 +59,7 @@ std::vector<pid_t> families_among(const std::map<pid_t, Process>& all, std::vect
 }
 
 /// Not to a later process that has the number.
-void send(pid_t pid, const Process& process, int signal) {
+void send_signal(pid_t pid, const Process& process, int signal) {
   const FileDescriptor handle(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
   const auto now = look_at(pid);
   if (handle && now && now->started == process.started)
@@ -70,7 +70,7 @@ void send(pid_t pid, const Process& process, int signal) {
 void signal_descendants(int signal, pid_t spared) {
   const auto all = all_processes();
   for (const pid_t pid : families_among(all, {getpid()}, spared))
-    if (pid != getpid()) send(pid, all.at(pid), signal);
+    if (pid != getpid()) send_signal(pid, all.at(pid), signal);
 }
 
 /// All are stopped first: a child that is born after the look at /proc could not be found once its parent is dead.
@@ -84,12 +84,12 @@ void kill_with_descendants(std::vector<pid_t> roots) {
     const auto all = all_processes();
     for (const pid_t pid : families_among(all, roots, getpid())) {
       if (!all.contains(pid) || !stopped.emplace(pid, all.at(pid)).second) continue;
-      send(pid, all.at(pid), SIGSTOP);
+      send_signal(pid, all.at(pid), SIGSTOP);
       found_more = true;
     }
   }
   for (const auto& [pid, process] : stopped)
-    send(pid, process, SIGKILL);
+    send_signal(pid, process, SIGKILL);
 }
 
 }  // namespace corral

@@ -20,7 +20,7 @@ using namespace std::chrono_literals;
 constexpr const char* kFolder = "/run/corral/addresses";
 /// Neighbours that miss one announcement hear the next.
 constexpr int kAnnouncements = 5;
-constexpr Duration kLook = 1s;
+constexpr Duration kAddressPollInterval = 1s;
 
 /// Addresses belong to a network namespace, whose number its file has.
 std::string own_prefix() {
@@ -94,7 +94,7 @@ Result<> ServiceAddresses::note() const {
 
 void ServiceAddresses::look_after() {
   const Time now = SystemClock().now();
-  if (placed_.empty() || now - looked_ < kLook) return;
+  if (placed_.empty() || now - looked_ < kAddressPollInterval) return;
   looked_ = now;
   for (const Placed& one : placed_) {
     const auto put = put_address(one.address, one.interface);

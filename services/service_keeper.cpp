@@ -13,7 +13,7 @@ namespace {
 constexpr Duration kReadAgain = 1s;
 constexpr Duration kAllHaveRead = kReadAgain + 200ms;
 /// Processes of a service whose guard was killed.
-constexpr Duration kLookAtKilled = 20ms;
+constexpr Duration kKilledPollInterval = 20ms;
 constexpr Duration kShortestPause = 1s;
 /// Others must have the time to take a service that has failed here, also if they have just read of it.
 constexpr Duration kShortestPauseForOthers = 3s;
@@ -265,7 +265,7 @@ Task<void> ServiceKeeper::clean_up(KeptService service, Service started) {
   const bool can_be_seen = !started.unit.empty() || service->guard->has_group();
   while (!co_await end_left_over(service, started)) {
     if (can_be_seen) {
-      co_await parts_.loop.executor().sleep_for(kLookAtKilled);
+      co_await parts_.loop.executor().sleep_for(kKilledPollInterval);
       continue;
     }
     if (ending_ || (service->file.service && service->file.service->starts != starts)) co_return;

@@ -6,8 +6,6 @@
 
 namespace corral::cluster {
 
-using Type = MembershipMessage::Type;
-
 namespace {
 /// A change that was not answered for so many scan intervals was promised to another leader, or lost: a new number is
 /// tried.
@@ -72,7 +70,9 @@ void Leader::drive_change(const std::vector<Member>& wanted) {
   if (!change_ && can_change_to(wanted)) begin_change(wanted);
   if (!change_) return;
   for (const Member& member : change_->unanswered)
-    node_.send(member, {.type = Type::prepare, .number = change_->number.value, .members = change_->members});
+    node_.send(
+        member,
+        {.type = MembershipMessage::Type::prepare, .number = change_->number.value, .members = change_->members});
   if (!change_->unanswered.empty()) return;
   change_->recording = true;
   node_.act(RecordView{expected_.with_absent(node_.record_of(change_->number, change_->members))});
@@ -117,7 +117,8 @@ std::optional<View> Leader::recorded(const Result<ViewRecord>& result) {
   if (result->view.number != change_->number) return std::nullopt;
   View view{.number = change_->number, .members = change_->members};
   for (const Member& member : view.members) {
-    if (member != node_.self) node_.send(member, {.type = Type::commit, .number = view.number.value});
+    if (member != node_.self)
+      node_.send(member, {.type = MembershipMessage::Type::commit, .number = view.number.value});
   }
   if (view.contains(node_.self)) return view;
   node_.free_slot_and_end(MembershipEnded::Why::left, Error(0, "left the cluster"));

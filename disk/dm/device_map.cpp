@@ -14,7 +14,7 @@
 namespace corral {
 
 namespace {
-constexpr const char* kControl = "/dev/mapper/control";
+constexpr const char* kMapperControl = "/dev/mapper/control";
 constexpr std::size_t kFirstBytes = 16 << 10;
 constexpr std::size_t kMostBytes = 16 << 20;
 
@@ -38,8 +38,8 @@ Result<std::vector<std::string>> decode(std::span<const std::byte> answer) {
 }  // namespace
 
 Result<std::vector<std::string>> map_target_types(dev_t device) {
-  const FileDescriptor control(open(kControl, O_RDWR | O_CLOEXEC));
-  if (!control) return fail(errno, "{}: {}", kControl, std::strerror(errno));
+  const FileDescriptor control(open(kMapperControl, O_RDWR | O_CLOEXEC));
+  if (!control) return fail(errno, "{}: {}", kMapperControl, std::strerror(errno));
   for (std::size_t room = kFirstBytes; room <= kMostBytes; room *= 4) {
     std::vector<std::byte> data(room);
     dm_ioctl ask{};

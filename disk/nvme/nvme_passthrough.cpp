@@ -11,13 +11,13 @@ namespace corral {
 
 namespace {
 /// One ioctl, with all that it touches. `result` is a negative errno, or the completion's status field.
-struct Call {
+struct NvmeCall {
   nvme::Command command;
   std::vector<std::byte> data;
   int result = 0;
 };
 
-int perform(int descriptor, Call& call) {
+int perform(int descriptor, NvmeCall& call) {
   const int space = ioctl(descriptor, NVME_IOCTL_ID);
   if (space < 0) return -errno;
   nvme_passthru_cmd passed{};
@@ -47,7 +47,7 @@ NvmePassthrough::NvmePassthrough(EventLoop& loop, FileDescriptor device, std::st
     : name_(std::move(name)), device_(std::make_shared<FileDescriptor>(std::move(device))), helper_(loop, 1) {}
 
 Task<Result<nvme::Status>> NvmePassthrough::execute(nvme::Command command, std::span<std::byte> data) {
-  auto call = std::make_shared<Call>();
+  auto call = std::make_shared<NvmeCall>();
   call->command = command;
   call->data.assign(data.begin(), data.end());
   co_await helper_.run([call, device = device_] { call->result = perform(device->get(), *call); });

@@ -11,7 +11,7 @@ namespace {
 constexpr std::size_t kFirstBytes = 4096;
 constexpr std::size_t kMostBytes = 1 << 20;
 /// A controller that is reset, or a path that is changed, is away for that long.
-constexpr int kAttempts = 50;
+constexpr int kNvmeAttempts = 50;
 constexpr Duration kPause = 100ms;
 }  // namespace
 
@@ -73,7 +73,7 @@ Task<Result<nvme::Status>> NvmeReservations::ask(nvme::Command command, std::spa
     Result<nvme::Status> status = co_await transport_->execute(command, into);
     const int code = status ? nvme::error_code(*status) : status.error().code();
     const bool answered = (status && *status == nvme::kSuccess) || code != ECONNABORTED;
-    if (answered || attempt == kAttempts) co_return status;
+    if (answered || attempt == kNvmeAttempts) co_return status;
     co_await executor_.sleep_for(kPause);
   }
 }

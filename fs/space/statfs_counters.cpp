@@ -16,7 +16,7 @@ Result<> check_counts_inode(const LockedInode& inode, const char* name) {
 }
 
 /// The files' contents are anything: sums wrap instead of being undefined.
-std::int64_t sum(std::int64_t a, std::int64_t b) {
+std::int64_t wrapping_sum(std::int64_t a, std::int64_t b) {
   return static_cast<std::int64_t>(static_cast<std::uint64_t>(a) + static_cast<std::uint64_t>(b));
 }
 }  // namespace
@@ -63,13 +63,13 @@ Task<Result<LockedInode>> StatfsCounters::lock_master(GlockMode mode) {
 }
 
 void StatfsCounters::change(Transaction& transaction, std::int64_t free, std::int64_t dinodes) {
-  local_.free = sum(local_.free, free);
-  local_.dinodes = sum(local_.dinodes, dinodes);
+  local_.free = wrapping_sum(local_.free, free);
+  local_.dinodes = wrapping_sum(local_.dinodes, dinodes);
   write(transaction, local_inode_.block(), local_);
 }
 
 void StatfsCounters::grow(Transaction& transaction, std::uint64_t blocks) {
-  local_.total = sum(local_.total, static_cast<std::int64_t>(blocks));
+  local_.total = wrapping_sum(local_.total, static_cast<std::int64_t>(blocks));
   change(transaction, static_cast<std::int64_t>(blocks), 0);
 }
 
@@ -77,9 +77,9 @@ void StatfsCounters::grow(Transaction& transaction, std::uint64_t blocks) {
 /// figures as this node saw them last.
 Task<Result<SpaceFigures>> StatfsCounters::figures() {
   if (co_await is_to_be_had(volume_.executor, master_->glock())) CO_TRY_VOID(co_await lock_master(GlockMode::shared));
-  const std::int64_t total = std::max<std::int64_t>(0, sum(master_counts_.total, local_.total));
-  const std::int64_t free = std::clamp<std::int64_t>(sum(master_counts_.free, local_.free), 0, total);
-  const std::int64_t dinodes = std::max<std::int64_t>(0, sum(master_counts_.dinodes, local_.dinodes));
+  const std::int64_t total = std::max<std::int64_t>(0, wrapping_sum(master_counts_.total, local_.total));
+  const std::int64_t free = std::clamp<std::int64_t>(wrapping_sum(master_counts_.free, local_.free), 0, total);
+  const std::int64_t dinodes = std::max<std::int64_t>(0, wrapping_sum(master_counts_.dinodes, local_.dinodes));
   co_return SpaceFigures{static_cast<std::uint64_t>(total), static_cast<std::uint64_t>(free),
                          static_cast<std::uint64_t>(dinodes)};
 }
@@ -111,8 +111,8 @@ Task<Result<>> StatfsCounters::take_over(const LockedInode& left, JournalId of) 
 }
 
 void StatfsCounters::add_to_master(Transaction& transaction, const LockedInode& master, const Counts& counts) {
-  master_counts_ = {sum(master_counts_.total, counts.total), sum(master_counts_.free, counts.free),
-                    sum(master_counts_.dinodes, counts.dinodes)};
+  master_counts_ = {wrapping_sum(master_counts_.total, counts.total), wrapping_sum(master_counts_.free, counts.free),
+                    wrapping_sum(master_counts_.dinodes, counts.dinodes)};
   write(transaction, master.block(), master_counts_);
 }
 

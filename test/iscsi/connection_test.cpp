@@ -37,7 +37,7 @@ Task<void> work(Device& device, std::uint64_t region, int rounds, std::string& f
   }
 }
 
-Task<void> join(Scope& scope) {
+Task<void> wait_for_all(Scope& scope) {
   co_await scope.join();
 }
 
@@ -46,7 +46,7 @@ void work_all(EventLoop& loop, Device& device, int regions, int rounds) {
   Scope scope(loop.executor());
   for (int region = 0; region < regions; ++region)
     scope.spawn(work(device, static_cast<std::uint64_t>(region), rounds, failure));
-  loop.run_until_done(join(scope));
+  loop.run_until_done(wait_for_all(scope));
   INFO(failure);
   REQUIRE(failure.empty());
 }
@@ -119,7 +119,7 @@ TEST_CASE("connections that carry little more than one transfer get any number o
   Scope scope(loop.executor());
   for (int number = 0; number < kTransfers; ++number)
     scope.spawn(write_large(*device, static_cast<std::uint64_t>(number), bytes.span(), done));
-  loop.run_until_done(join(scope));
+  loop.run_until_done(wait_for_all(scope));
   REQUIRE(done == kTransfers);
   REQUIRE(proxy.resets() >= kTransfers / 2);
   proxy.reset_after(0);
@@ -156,7 +156,7 @@ TEST_CASE("a target that dies and comes back is written to again, in order") {
   }
   loop.run_until_done(wait_for(loop.executor(), state, state.acknowledged + 200));
   state.stop = true;
-  loop.run_until_done(join(scope));
+  loop.run_until_done(wait_for_all(scope));
   INFO(state.failure);
   REQUIRE(state.failure.empty());
   REQUIRE(device->connections() >= 4);

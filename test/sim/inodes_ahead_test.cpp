@@ -8,7 +8,7 @@ using namespace corral;
 using namespace corral::test;
 
 namespace {
-constexpr int kFiles = 300;
+constexpr int kListedFiles = 300;
 
 std::string name(int number) {
   return fmt::format("file{}", number);
@@ -16,7 +16,7 @@ std::string name(int number) {
 
 BlockNo fill_folder(MountedCluster& cluster, std::uint32_t node) {
   const BlockNo folder = cluster.must(create(cluster[node], cluster.root(), "folder", directory()));
-  for (int i = 0; i < kFiles; ++i)
+  for (int i = 0; i < kListedFiles; ++i)
     cluster.must(create(cluster[node], folder, name(i), regular()));
   return folder;
 }
@@ -38,11 +38,11 @@ TEST_CASE("a process that looks at one file after the other does not wait for ot
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   fill_folder(cluster, 0);
-  look_at(cluster, 1, kFiles);
+  look_at(cluster, 1, kListedFiles);
   const std::uint64_t waits = counters(cluster, 2).waits;
-  look_at(cluster, 2, kFiles);
+  look_at(cluster, 2, kListedFiles);
   // Nearly always 9. Where the first answers cross it was up to 111: 3 of 600 seeds.
-  CHECK(counters(cluster, 2).waits <= waits + kFiles / 2);
+  CHECK(counters(cluster, 2).waits <= waits + kListedFiles / 2);
   cluster.unmount_all();
   cluster.check_volume();
 }
@@ -146,7 +146,7 @@ TEST_CASE("a node may leave while it still asks for what it would have needed ne
   const BlockNo folder = fill_folder(cluster, 0);
   look_at(cluster, 1, 5);
   cluster.unmount(1);
-  for (int i = 0; i < kFiles; ++i)
+  for (int i = 0; i < kListedFiles; ++i)
     cluster.must(cluster[0].names.unlink(folder, name(i)));
   cluster.unmount_all();
   cluster.check_volume();
@@ -157,7 +157,7 @@ TEST_CASE("a node that is cut off while it still asks can let go of the volume",
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   fill_folder(cluster, 0);
-  look_at(cluster, 2, kFiles);
+  look_at(cluster, 2, kListedFiles);
   look_at(cluster, 1, static_cast<int>(cluster.random.between(3, 60)));
   for (const std::uint32_t other : {0u, 2u}) {
     const NodeId here = cluster.nodes[1]->node->self().node;

@@ -19,7 +19,7 @@ using ondisk::view;
 
 namespace {
 
-constexpr std::array<char, 8> kMagic{'C', 'O', 'R', 'R', 'A', 'L', 'M', 'I'};
+constexpr std::array<char, 8> kImageMagic{'C', 'O', 'R', 'R', 'A', 'L', 'M', 'I'};
 constexpr std::uint32_t kFrameMagic = 0x434D4946;  // "CMIF"
 constexpr std::uint32_t kNodesLived = 1;
 constexpr std::uint32_t kContentsKept = 2;
@@ -107,7 +107,7 @@ Result<std::vector<std::byte>> expand(std::span<const std::byte> header_bytes, s
 std::vector<std::byte> encode_header(const Header& header) {
   std::vector<std::byte> bytes(kHeaderBytes);
   auto& out = view<HeaderBytes>(bytes);
-  out.magic = kMagic;
+  out.magic = kImageMagic;
   out.version = kFormatVersion;
   out.block_size = header.block_size;
   out.flags = (header.nodes_lived ? kNodesLived : 0) | (header.contents_kept ? kContentsKept : 0) |
@@ -119,7 +119,7 @@ std::vector<std::byte> encode_header(const Header& header) {
 }
 
 Result<Header> decode_header(std::span<const std::byte> bytes) {
-  if (bytes.size() < kHeaderBytes || view<HeaderBytes>(bytes).magic != kMagic)
+  if (bytes.size() < kHeaderBytes || view<HeaderBytes>(bytes).magic != kImageMagic)
     return fail(EINVAL, "no metadata image of corral image save");
   const auto& in = view<HeaderBytes>(bytes);
   if (in.crc != crc_of_header(bytes.first(kHeaderBytes)))

@@ -58,9 +58,9 @@ LockOutcome change(Cluster& cluster, Space& space, GlockName name, GlockMode hel
   return *outcome;
 }
 
-class Run {
+class FamilyRun {
  public:
-  explicit Run(std::uint64_t seed)
+  explicit FamilyRun(std::uint64_t seed)
       : random_(seed), nodes_(static_cast<std::uint32_t>(random_.between(2, 4))), cluster_(seed), model_(kGlocks) {
     cluster_.family_of = glock_family;
     for (std::uint32_t number = 0; number < nodes_; ++number)
@@ -115,7 +115,7 @@ class Run {
     }
   }
 
-  static Task<void> use(Run& run, Space& space, int glock, Random random) {
+  static Task<void> use(FamilyRun& run, Space& space, int glock, Random random) {
     const GlockName name = name_of(glock);
     const User user{space.member, glock};
     Signal wanted_elsewhere(run.cluster_.executor);
@@ -142,7 +142,7 @@ class Run {
     return static_cast<GlockMode>(random.between(1, 3));
   }
 
-  static Task<GlockMode> change_once(Run& run, Space& space, int glock, GlockMode held, GlockMode wanted,
+  static Task<GlockMode> change_once(FamilyRun& run, Space& space, int glock, GlockMode held, GlockMode wanted,
                                      Random& random) {
     const User user{space.member, glock};
     const bool down = covers(held, wanted);
@@ -330,7 +330,7 @@ TEST_CASE("random changes of neighbouring glocks agree with the model") {
   std::uint64_t grants = 0;
   std::uint64_t free_changes = 0;
   for (std::uint64_t seed = first; seed < first + count; ++seed) {
-    Run run(seed);
+    FamilyRun run(seed);
     run.play();
     INFO("replay with CORRAL_SEED=" << seed << "\n" << run.report());
     REQUIRE(run.report().empty());

@@ -8,7 +8,7 @@ using namespace std::chrono_literals;
 
 namespace {
 
-constexpr LockspaceId kSpace{1};
+constexpr LockspaceId kHandoverSpace{1};
 
 SimulatedNetworkOptions fixed_latency() {
   SimulatedNetworkOptions options;
@@ -49,7 +49,7 @@ TEST_CASE("a node that gives a lock up has heard of every request that was refus
   const std::uint32_t master = GENERATE(0u, 1u, 2u);
   Cluster cluster(1, fixed_latency());
   cluster.start_all(3);
-  const ResourceName name(kSpace, "x");
+  const ResourceName name(kHandoverSpace, "x");
   Lock first(cluster.node(master).manager, name, nullptr);
   REQUIRE(acquire(cluster, first, Mode::null) == 0);
   int refused = 0;
@@ -75,7 +75,7 @@ TEST_CASE("a node's private working set needs no message after its first use") {
   LockManager& manager = cluster.node(2).manager;
   std::vector<std::unique_ptr<Lock>> locks;
   for (int i = 0; i < 200; ++i) {
-    locks.push_back(std::make_unique<Lock>(manager, ResourceName(kSpace, fmt::format("file {}", i)), nullptr));
+    locks.push_back(std::make_unique<Lock>(manager, ResourceName(kHandoverSpace, fmt::format("file {}", i)), nullptr));
     REQUIRE(acquire(cluster, *locks.back(), Mode::exclusive) == 0);
   }
   cluster.run_for(1s);
@@ -100,7 +100,7 @@ TEST_CASE("a family has one master, which is asked for once") {
   cluster.start_all(4);
   auto take_all = [&](std::uint32_t node) {
     for (int i = 0; i < 100; ++i) {
-      Lock lock(cluster.node(node).manager, ResourceName(kSpace, fmt::format("tree/{}", i)), nullptr);
+      Lock lock(cluster.node(node).manager, ResourceName(kHandoverSpace, fmt::format("tree/{}", i)), nullptr);
       REQUIRE(acquire(cluster, lock, Mode::exclusive) == 0);
       REQUIRE(release(cluster, lock) == 0);
     }
@@ -109,9 +109,9 @@ TEST_CASE("a family has one master, which is asked for once") {
   CHECK(take_all(1) <= 1);
   // No node has locks there any more, so the family goes to the node that wants them.
   CHECK(take_all(2) <= 1);
-  Lock held(cluster.node(2).manager, ResourceName(kSpace, "tree/7"), nullptr);
+  Lock held(cluster.node(2).manager, ResourceName(kHandoverSpace, "tree/7"), nullptr);
   REQUIRE(acquire(cluster, held, Mode::exclusive) == 0);
-  Lock elsewhere(cluster.node(3).manager, ResourceName(kSpace, "tree/8"), nullptr);
+  Lock elsewhere(cluster.node(3).manager, ResourceName(kHandoverSpace, "tree/8"), nullptr);
   REQUIRE(acquire(cluster, elsewhere, Mode::exclusive) == 0);
   CHECK(cluster.node(2).manager.dump().text().contains("tree/8 mastered by node 2"));
   CHECK(cluster.faults() == 0);
@@ -120,7 +120,7 @@ TEST_CASE("a family has one master, which is asked for once") {
 TEST_CASE("operations on locks mastered here end without suspending") {
   Cluster cluster(1);
   cluster.start_all(1);
-  Lock lock(cluster.node(0).manager, ResourceName(kSpace, "x"), nullptr);
+  Lock lock(cluster.node(0).manager, ResourceName(kHandoverSpace, "x"), nullptr);
   bool ended = false;
   auto run = [](Lock& l, bool& out) -> Task<void> {
     for (Mode mode : {Mode::exclusive, Mode::null, Mode::protected_read, Mode::exclusive})
@@ -163,7 +163,7 @@ TEST_CASE("a clean lock goes from node to node in at most three message trips") 
 TEST_CASE("a value block goes from the last writer to the next reader") {
   Cluster cluster(3);
   cluster.start_all(3);
-  const ResourceName name(kSpace, "counts");
+  const ResourceName name(kHandoverSpace, "counts");
   Lock first(cluster.node(0).manager, name, nullptr);
   Lock second(cluster.node(1).manager, name, nullptr);
   Lock third(cluster.node(2).manager, name, nullptr);
@@ -191,7 +191,7 @@ TEST_CASE("a value block goes from the last writer to the next reader") {
 TEST_CASE("no_queue and try: a refusal, with and without a word to the holder") {
   Cluster cluster(4);
   cluster.start_all(2);
-  const ResourceName name(kSpace, "busy");
+  const ResourceName name(kHandoverSpace, "busy");
   Yielding yielding(cluster.node(0).users, Mode::protected_read);
   Lock held(cluster.node(0).manager, name, &yielding);
   REQUIRE(acquire(cluster, held, Mode::exclusive) == 0);
@@ -249,7 +249,7 @@ TEST_CASE("a request that waits can be cancelled, from wherever it is") {
 TEST_CASE("two nodes that both convert up: one is told of the deadlock") {
   Cluster cluster(6);
   cluster.start_all(2);
-  const ResourceName name(kSpace, "both");
+  const ResourceName name(kHandoverSpace, "both");
   Lock first(cluster.node(0).manager, name, nullptr);
   Lock second(cluster.node(1).manager, name, nullptr);
   REQUIRE(acquire(cluster, first, Mode::protected_read) == 0);
@@ -275,7 +275,7 @@ TEST_CASE("forgotten resources: the directory learns of it, a request to the wro
   Random random(11);
   for (int round = 0; round < 2000; ++round) {
     const auto node = static_cast<std::uint32_t>(random.below(3));
-    Lock lock(cluster.node(node).manager, ResourceName(kSpace, fmt::format("r{}", random.below(12))), nullptr);
+    Lock lock(cluster.node(node).manager, ResourceName(kHandoverSpace, fmt::format("r{}", random.below(12))), nullptr);
     REQUIRE(acquire(cluster, lock, Mode::exclusive) == 0);
     if (random.chance(1, 2)) REQUIRE(release(cluster, lock) == 0);
   }
@@ -300,7 +300,7 @@ TEST_CASE("one hundred thousand locks") {
     Node& node = cluster.node(static_cast<std::uint32_t>(i % 3));
     // Every name is locked by two nodes.
     locks.push_back(
-        std::make_unique<Lock>(node.manager, ResourceName(kSpace, fmt::format("inode {}", i / 2)), nullptr));
+        std::make_unique<Lock>(node.manager, ResourceName(kHandoverSpace, fmt::format("inode {}", i / 2)), nullptr));
     node.users.spawn(Crowd::take(*locks.back(), granted));
   }
   REQUIRE(cluster.run_until([&] { return granted == 100'000; }));

@@ -16,7 +16,7 @@ using test::SimulatedVolume;
 
 namespace {
 
-Header sample_header() {
+Header adopted_header() {
   Header header;
   header.cluster[0] = 0x42;
   return header;
@@ -41,7 +41,7 @@ Task<Result<std::string>> protocol_of(Device& device) {
   co_return volume.superblock().lock_protocol;
 }
 
-Task<Result<ClusterArea>> open_area(Device& device) {
+Task<Result<ClusterArea>> open_adopted_area(Device& device) {
   CO_TRY(VolumeReader volume, co_await VolumeReader::open(device));
   co_return co_await ClusterArea::find(volume);
 }
@@ -70,7 +70,8 @@ void cut_everywhere(SimulatedVolume& bench, Work work) {
     if (!again) REQUIRE((again.error().code() == EEXIST || again.error().code() == EINVAL));
     REQUIRE(test::fsck_gfs2(after.disk.contents()).empty());
     CHECK(must(after.run(protocol_of(after.device))) == must(bench.run(protocol_of(bench.device))));
-    CHECK(after.run(open_area(after.device)).has_value() == bench.run(open_area(bench.device)).has_value());
+    CHECK(after.run(open_adopted_area(after.device)).has_value() ==
+          bench.run(open_adopted_area(bench.device)).has_value());
   }
 }
 
@@ -80,17 +81,17 @@ TEST_CASE("a volume is adopted and released, and fsck.gfs2 finds nothing at each
   for (std::uint32_t block_size : {1024u, 2048u, 4096u}) {
     INFO(block_size);
     SimulatedVolume bench(dlm_volume(block_size));
-    must(bench.run(adopt_volume(context_of(bench), sample_header(), {})));
+    must(bench.run(adopt_volume(context_of(bench), adopted_header(), {})));
     CHECK(test::fsck_gfs2(bench.disk.contents()).empty());
     CHECK(must(bench.run(protocol_of(bench.device))) == mkfs::kLockCorral);
-    const ClusterArea area = must(bench.run(open_area(bench.device)));
-    CHECK(must(bench.run(area.read_header())).cluster == sample_header().cluster);
-    const auto twice = bench.run(adopt_volume(context_of(bench), sample_header(), {}));
+    const ClusterArea area = must(bench.run(open_adopted_area(bench.device)));
+    CHECK(must(bench.run(area.read_header())).cluster == adopted_header().cluster);
+    const auto twice = bench.run(adopt_volume(context_of(bench), adopted_header(), {}));
     CHECK(twice.error().code() == EEXIST);
     must(bench.run(release_volume(context_of(bench), mkfs::kLockDlm)));
     CHECK(test::fsck_gfs2(bench.disk.contents()).empty());
     CHECK(must(bench.run(protocol_of(bench.device))) == mkfs::kLockDlm);
-    CHECK(bench.run(open_area(bench.device)).error().code() == ENOENT);
+    CHECK(bench.run(open_adopted_area(bench.device)).error().code() == ENOENT);
     CHECK(bench.run(release_volume(context_of(bench), mkfs::kLockDlm)).error().code() == EINVAL);
   }
 }
@@ -100,27 +101,27 @@ TEST_CASE("a volume of mkfs.corral can be released and adopted again", "[fsck]")
     SimulatedVolume bench(dlm_volume(block_size, mkfs::kLockCorral));
     must(bench.run(release_volume(context_of(bench), mkfs::kLockNolock)));
     CHECK(test::fsck_gfs2(bench.disk.contents()).empty());
-    must(bench.run(adopt_volume(context_of(bench), sample_header(), {})));
+    must(bench.run(adopt_volume(context_of(bench), adopted_header(), {})));
     CHECK(test::fsck_gfs2(bench.disk.contents()).empty());
   }
 }
 
 TEST_CASE("adopting and releasing, cut anywhere, leave a sound volume and can be repeated", "[fsck]") {
   SimulatedVolume bench(dlm_volume(4096));
-  cut_everywhere(bench, [](SimulatedVolume& on) { return adopt_volume(context_of(on), sample_header(), {}); });
+  cut_everywhere(bench, [](SimulatedVolume& on) { return adopt_volume(context_of(on), adopted_header(), {}); });
   cut_everywhere(bench, [](SimulatedVolume& on) { return release_volume(context_of(on), mkfs::kLockDlm); });
 }
 
 TEST_CASE("a copy that is adopted gets a cluster of its own, without the original's nodes") {
   SimulatedVolume bench(dlm_volume(4096));
-  cluster::Header header = sample_header();
+  cluster::Header header = adopted_header();
   header.settings.failure_timeout_ms = 7000;
   must(bench.run(adopt_volume(context_of(bench), header, {})));
-  const ClusterArea area = must(bench.run(open_area(bench.device)));
+  const ClusterArea area = must(bench.run(open_adopted_area(bench.device)));
   must(bench.run(area.write_slot(
       {.id = NodeId(1), .state = SlotState::member, .incarnation = Incarnation(3), .heartbeat = 9, .name = "beta"})));
-  CHECK(bench.run(adopt_volume(context_of(bench), sample_header(), {})).error().code() == EEXIST);
-  cluster::Header fresh = sample_header();
+  CHECK(bench.run(adopt_volume(context_of(bench), adopted_header(), {})).error().code() == EEXIST);
+  cluster::Header fresh = adopted_header();
   fresh.cluster[0] ^= 1;
   AdoptionContext context = context_of(bench);
   context.is_copy = true;
@@ -138,7 +139,7 @@ TEST_CASE("a copy that is adopted gets a cluster of its own, without the origina
 TEST_CASE("a full leaf of the master directory, as with blocks of 512 bytes, is told and nothing is changed") {
   SimulatedVolume bench(dlm_volume(512));
   const DiskImage before = bench.disk.contents();
-  const auto adopted = bench.run(adopt_volume(context_of(bench), sample_header(), {}));
+  const auto adopted = bench.run(adopt_volume(context_of(bench), adopted_header(), {}));
   REQUIRE_FALSE(adopted);
   CHECK(adopted.error().code() == ENOSPC);
   CHECK(adopted.error().message().find("no room for another name") != std::string::npos);
@@ -161,7 +162,7 @@ TEST_CASE("a volume without room, or with damage, is left alone") {
     must(bench.run(bench.device.write(entry.addr * 4096, block.span(), WriteMode::write_through)));
   }
   const DiskImage before = bench.disk.contents();
-  const auto adopted = bench.run(adopt_volume(context_of(bench), sample_header(), {}));
+  const auto adopted = bench.run(adopt_volume(context_of(bench), adopted_header(), {}));
   REQUIRE_FALSE(adopted);
   CHECK(adopted.error().code() == ENOSPC);
   CHECK(bench.disk.contents() == before);

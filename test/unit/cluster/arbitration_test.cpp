@@ -11,10 +11,10 @@ using namespace corral::cluster;
 
 namespace {
 
-using Pairs = std::vector<std::pair<std::uint32_t, std::uint32_t>>;
+using NodePairs = std::vector<std::pair<std::uint32_t, std::uint32_t>>;
 
 /// Voters 0 to count - 1 that hear each other but for the pairs (first does not hear second).
-std::vector<Voter> voters_without(std::uint32_t count, const Pairs& deaf) {
+std::vector<Voter> voters_without(std::uint32_t count, const NodePairs& deaf) {
   std::vector<Voter> voters;
   for (std::uint32_t i = 0; i < count; ++i) {
     voters.push_back({.node = NodeId(i), .health = 100, .hears = {}});
@@ -55,7 +55,7 @@ TEST_CASE("a node that hears all others stays, the larger set wins, then health,
   CHECK(surviving(voters_without(3, {{0, 1}, {0, 2}})) == Numbers{1, 2});
   CHECK(surviving(voters_without(2, {{0, 1}, {1, 0}})) == Numbers{0});
   CHECK(surviving(voters_without(3, {{2, 0}})) == Numbers{0, 1});
-  const Pairs halves{{0, 2}, {0, 3}, {1, 2}, {1, 3}};
+  const NodePairs halves{{0, 2}, {0, 3}, {1, 2}, {1, 3}};
   CHECK(surviving(voters_without(4, halves)) == Numbers{0, 1});
   std::vector<Voter> sick = voters_without(4, halves);
   sick[1].health = 99;
@@ -64,7 +64,7 @@ TEST_CASE("a node that hears all others stays, the larger set wins, then health,
 }
 
 TEST_CASE("the first name wins among equals, and the lowest slot where a node of before takes part") {
-  const Pairs halves{{0, 2}, {0, 3}, {1, 2}, {1, 3}};
+  const NodePairs halves{{0, 2}, {0, 3}, {1, 2}, {1, 3}};
   std::vector<Voter> voters = voters_without(4, halves);
   const std::array names{"d", "c", "b", "a"};
   for (std::size_t i = 0; i < names.size(); ++i)

@@ -57,7 +57,7 @@ NodeState state_of(const Observation& seen, const SimulatedCluster::Node& node) 
   return NodeState::offline;
 }
 
-void start_all(SimulatedCluster& cluster) {
+void start_observed(SimulatedCluster& cluster) {
   std::vector<std::uint32_t> members;
   for (std::uint32_t i = 0; i < cluster.options.nodes; ++i) {
     cluster.start(i);
@@ -74,7 +74,7 @@ TEST_CASE("living nodes are seen within two heartbeats, with votes as operators 
   CHECK(bystander.look().nodes.empty());
   CHECK(bystander.took < 100ms);
   must(bystander.sole_use(SoleUse::writing));
-  start_all(cluster);
+  start_observed(cluster);
   const Observation seen = bystander.look();
   const cluster::Timing timing = cluster::Timing::of(seen.header.settings);
   CHECK(bystander.took <= 3 * timing.heartbeat_interval);
@@ -97,7 +97,7 @@ TEST_CASE("living nodes are seen within two heartbeats, with votes as operators 
 TEST_CASE("a node that died and was recovered is offline, one that left is too, one alone goes on") {
   SimulatedCluster cluster({.seed = 4, .nodes = 3});
   Bystander bystander(cluster);
-  start_all(cluster);
+  start_observed(cluster);
   cluster.kill(0, true);
   cluster.leave(1);
   REQUIRE(cluster.run_until(120s, [&] { return cluster.agreed({2}); }));
@@ -114,7 +114,7 @@ TEST_CASE("a node that died and was recovered is offline, one that left is too, 
 TEST_CASE("where all have died no node is alive, and all are to be recovered") {
   SimulatedCluster cluster({.seed = 5, .nodes = 3});
   Bystander bystander(cluster);
-  start_all(cluster);
+  start_observed(cluster);
   for (std::uint32_t i = 0; i < 3; ++i)
     cluster.kill(i, true);
   const Observation seen = bystander.look();
@@ -147,7 +147,7 @@ TEST_CASE("a node that died as soon as it was let in is to be recovered") {
 TEST_CASE("of a bad slot it is told, and the others are seen") {
   SimulatedCluster cluster({.seed = 6, .nodes = 2});
   Bystander bystander(cluster);
-  start_all(cluster);
+  start_observed(cluster);
   AlignedBuffer bad(512);
   bad.span()[0] = std::byte{0xFF};
   must(bystander.finish(bystander.device.write((cluster::kFirstSlotRecord + 7) * cluster::kRecordBytes, bad.span(),

@@ -13,7 +13,7 @@ using namespace corral;
 using namespace corral::test;
 
 namespace {
-constexpr ReservationKey kFirst(0x1001), kSecond(0x2002), kThird(0x3003);
+constexpr ReservationKey kFirstHost(0x1001), kSecondHost(0x2002), kThirdHost(0x3003);
 
 struct Hosts {
   Hosts() {
@@ -42,19 +42,19 @@ TEST_CASE("NVMe: a host's new key takes the place of its old one, and none stays
     Hosts all;
     all.space.replace_registers = replace_registers;
     NvmeReservations& one = *all.hosts[0];
-    REQUIRE(all.code(one.register_and_ignore(kFirst, false)) == 0);
-    REQUIRE(all.code(one.reserve(kFirst)) == 0);
+    REQUIRE(all.code(one.register_and_ignore(kFirstHost, false)) == 0);
+    REQUIRE(all.code(one.reserve(kFirstHost)) == 0);
     // The next life of a host that crashed.
-    REQUIRE(all.code(one.register_and_ignore(kSecond, false)) == 0);
-    REQUIRE(all.keys() == std::vector{kSecond});
-    REQUIRE(must(run_to_end(all.clock, all.executor, one.read_reservation())).holder == kSecond);
-    REQUIRE(all.code(one.register_key(kFirst, {}, false)) == EBADE);
-    REQUIRE(all.code(one.register_key(kSecond, {}, false)) == 0);
+    REQUIRE(all.code(one.register_and_ignore(kSecondHost, false)) == 0);
+    REQUIRE(all.keys() == std::vector{kSecondHost});
+    REQUIRE(must(run_to_end(all.clock, all.executor, one.read_reservation())).holder == kSecondHost);
+    REQUIRE(all.code(one.register_key(kFirstHost, {}, false)) == EBADE);
+    REQUIRE(all.code(one.register_key(kSecondHost, {}, false)) == 0);
     REQUIRE(all.keys().empty());
-    REQUIRE(all.code(one.register_key({}, kThird, false)) == 0);
-    REQUIRE(all.code(one.register_key({}, kFirst, false)) == EBADE);
-    REQUIRE(all.code(one.register_key(kThird, kFirst, false)) == 0);
-    REQUIRE(all.keys() == std::vector{kFirst});
+    REQUIRE(all.code(one.register_key({}, kThirdHost, false)) == 0);
+    REQUIRE(all.code(one.register_key({}, kFirstHost, false)) == EBADE);
+    REQUIRE(all.code(one.register_key(kThirdHost, kFirstHost, false)) == 0);
+    REQUIRE(all.keys() == std::vector{kFirstHost});
   }
 }
 
@@ -62,17 +62,17 @@ TEST_CASE("NVMe: statuses are told apart") {
   Hosts all;
   all.space.preempt_and_abort = false;
   NvmeReservations& one = *all.hosts[0];
-  REQUIRE(all.code(one.register_and_ignore(kFirst, false)) == 0);
-  REQUIRE(all.code(all.hosts[1]->register_and_ignore(kSecond, false)) == 0);
-  REQUIRE(all.code(one.reserve(kFirst)) == 0);
-  REQUIRE(all.code(all.hosts[1]->reserve(kSecond)) == EBADE);
-  REQUIRE(all.code(one.preempt_and_abort(kFirst, kSecond)) == EOPNOTSUPP);
+  REQUIRE(all.code(one.register_and_ignore(kFirstHost, false)) == 0);
+  REQUIRE(all.code(all.hosts[1]->register_and_ignore(kSecondHost, false)) == 0);
+  REQUIRE(all.code(one.reserve(kFirstHost)) == 0);
+  REQUIRE(all.code(all.hosts[1]->reserve(kSecondHost)) == EBADE);
+  REQUIRE(all.code(one.preempt_and_abort(kFirstHost, kSecondHost)) == EOPNOTSUPP);
   all.ahead = {nvme::kInternalError};
-  REQUIRE(all.code(one.preempt_and_abort(kFirst, kSecond)) == EIO);
+  REQUIRE(all.code(one.preempt_and_abort(kFirstHost, kSecondHost)) == EIO);
   all.ahead = {nvme::kHostPathError};
-  REQUIRE(all.code(one.preempt_and_abort(kFirst, kSecond)) == ECONNABORTED);
+  REQUIRE(all.code(one.preempt_and_abort(kFirstHost, kSecondHost)) == ECONNABORTED);
   REQUIRE(all.space.may_write(1));
-  REQUIRE(all.code(one.preempt(kFirst, kSecond)) == 0);
+  REQUIRE(all.code(one.preempt(kFirstHost, kSecondHost)) == 0);
   REQUIRE_FALSE(all.space.may_write(1));
 }
 
@@ -80,13 +80,13 @@ TEST_CASE("NVMe: a report that fails is no report without keys") {
   for (const bool extended : {true, false}) {
     Hosts all;
     all.space.extended = extended;
-    REQUIRE(all.code(all.hosts[0]->register_and_ignore(kFirst, false)) == 0);
+    REQUIRE(all.code(all.hosts[0]->register_and_ignore(kFirstHost, false)) == 0);
     // The controller is reset.
     all.ahead = {nvme::kHostPathError, nvme::kHostPathError, nvme::kHostPathError};
-    REQUIRE(all.keys() == std::vector{kFirst});
+    REQUIRE(all.keys() == std::vector{kFirstHost});
     all.ahead = {nvme::kInternalError};
     REQUIRE(all.code(all.hosts[0]->read_keys()) == EIO);
-    REQUIRE(all.keys() == std::vector{kFirst});
+    REQUIRE(all.keys() == std::vector{kFirstHost});
   }
 }
 
@@ -97,6 +97,6 @@ TEST_CASE("NVMe: registrations persist where the namespace says that they can") 
     const auto can = must(run_to_end(all.clock, all.executor, all.hosts[0]->report_capabilities()));
     REQUIRE(can.persist_through_power_loss == persists);
     REQUIRE(can.write_exclusive_registrants_only);
-    REQUIRE(all.code(all.hosts[0]->register_and_ignore(kFirst, can.persist_through_power_loss)) == 0);
+    REQUIRE(all.code(all.hosts[0]->register_and_ignore(kFirstHost, can.persist_through_power_loss)) == 0);
   }
 }

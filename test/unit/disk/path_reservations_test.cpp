@@ -93,8 +93,8 @@ class TableUnit final : public scsi::Transport {
 constexpr ReservationKey kOurs(0x11), kTheirs(0x22);
 
 /// Two paths of ours and one of another node.
-struct Bench {
-  Bench() {
+struct PathBench {
+  PathBench() {
     std::vector<std::unique_ptr<scsi::Transport>> paths;
     for (TableUnit*& unit : units) {
       auto made = std::make_unique<TableUnit>(table);
@@ -119,7 +119,7 @@ struct Bench {
 }  // namespace
 
 TEST_CASE("a key is registered on every path, and every path may write") {
-  Bench bench;
+  PathBench bench;
   REQUIRE(bench.code(bench.theirs.register_and_ignore(kTheirs, false)) == 0);
   REQUIRE(bench.code(bench.theirs.reserve(kTheirs)) == 0);
   REQUIRE_FALSE(bench.units[0]->may_write());
@@ -137,7 +137,7 @@ TEST_CASE("a key is registered on every path, and every path may write") {
 }
 
 TEST_CASE("a preempted node with several paths does not come back by one of them") {
-  Bench bench;
+  PathBench bench;
   REQUIRE(bench.code(bench.ours->register_and_ignore(kOurs, false)) == 0);
   REQUIRE(bench.code(bench.theirs.register_and_ignore(kTheirs, false)) == 0);
   REQUIRE(bench.code(bench.theirs.preempt_and_abort(kTheirs, kOurs)) == 0);
@@ -146,7 +146,7 @@ TEST_CASE("a preempted node with several paths does not come back by one of them
 }
 
 TEST_CASE("questions go over the next path where one is broken; changes are told as lost") {
-  Bench bench;
+  PathBench bench;
   REQUIRE(bench.code(bench.ours->register_and_ignore(kOurs, false)) == 0);
   REQUIRE(bench.code(bench.ours->reserve(kOurs)) == 0);
   bench.units[0]->unreachable = true;

@@ -12,7 +12,7 @@ using namespace corral;
 using namespace corral::reservation_format;
 
 namespace {
-std::vector<std::byte> bytes(std::initializer_list<int> values, std::size_t length = 0) {
+std::vector<std::byte> report_bytes(std::initializer_list<int> values, std::size_t length = 0) {
   std::vector<std::byte> made;
   for (int value : values)
     made.push_back(static_cast<std::byte>(value));
@@ -52,8 +52,8 @@ scsi::Outcome attention(std::uint8_t asc, std::uint8_t ascq) {
   return {.status = scsi::Status::check_condition, .sense = {scsi::kUnitAttention, asc, ascq}};
 }
 
-struct Bench {
-  explicit Bench(ScriptedUnit::Answer answer) : unit(std::move(answer)) {}
+struct FormatBench {
+  explicit FormatBench(ScriptedUnit::Answer answer) : unit(std::move(answer)) {}
   template <class T>
   Result<T> run(Task<Result<T>> task) {
     return run_to_end(clock, executor, std::move(task));
@@ -73,7 +73,7 @@ TEST_CASE("PERSISTENT RESERVE OUT and IN have the bytes of SPC-4") {
   REQUIRE(reserve_out(Action::register_and_ignore).cdb[2] == 0);
   auto list = encode_parameters(ReservationKey(0x1122), ReservationKey(0x3344), true);
   REQUIRE(std::vector<std::byte>(list.begin(), list.end()) ==
-          bytes({0, 0, 0, 0, 0, 0, 0x11, 0x22, 0, 0, 0, 0, 0, 0, 0x33, 0x44, 0, 0, 0, 0, 1, 0, 0, 0}));
+          report_bytes({0, 0, 0, 0, 0, 0, 0x11, 0x22, 0, 0, 0, 0, 0, 0, 0x33, 0x44, 0, 0, 0, 0, 1, 0, 0, 0}));
   scsi::Command read = reserve_in(Query::read_reservation, 0x1234);
   REQUIRE(std::vector<int>(read.cdb.begin(), read.cdb.begin() + 10) ==
           std::vector<int>{0x5E, 1, 0, 0, 0, 0, 0, 0x12, 0x34, 0});
@@ -87,14 +87,14 @@ TEST_CASE("key lists, whole, cut short and absurd") {
   KeyList part = *decode_keys(std::span(whole).first(key_list_bytes(4) + 3));
   REQUIRE(part.registered.keys.size() == 4);
   REQUIRE(part.needed_bytes == key_list_bytes(10));
-  REQUIRE(decode_keys(bytes({0, 0, 0, 1, 0xFF, 0xFF, 0xFF, 0xF8}))->registered.keys.empty());
-  REQUIRE_FALSE(decode_keys(bytes({0, 0, 0, 1, 0, 0, 0, 7}, 64)));
-  REQUIRE_FALSE(decode_keys(bytes({0, 0, 0})));
+  REQUIRE(decode_keys(report_bytes({0, 0, 0, 1, 0xFF, 0xFF, 0xFF, 0xF8}))->registered.keys.empty());
+  REQUIRE_FALSE(decode_keys(report_bytes({0, 0, 0, 1, 0, 0, 0, 7}, 64)));
+  REQUIRE_FALSE(decode_keys(report_bytes({0, 0, 0})));
 }
 
 TEST_CASE("reservations and capabilities") {
-  REQUIRE(decode_reservation(bytes({0, 0, 0, 5, 0, 0, 0, 0}))->type == ReservationType::none);
-  auto held = bytes({0, 0, 0, 5, 0, 0, 0, 16, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0x05, 0, 0});
+  REQUIRE(decode_reservation(report_bytes({0, 0, 0, 5, 0, 0, 0, 0}))->type == ReservationType::none);
+  auto held = report_bytes({0, 0, 0, 5, 0, 0, 0, 16, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0x05, 0, 0});
   ReservationState state = *decode_reservation(held);
   REQUIRE(state.generation == 5);
   REQUIRE(state.holder == ReservationKey(9));
@@ -105,15 +105,15 @@ TEST_CASE("reservations and capabilities") {
   held[21] = std::byte{0x15};
   REQUIRE_FALSE(decode_reservation(held));
 
-  REQUIRE(decode_capabilities(bytes({0, 8, 1, 0x81, 0x20, 0, 0, 0}))->persist_through_power_loss);
-  REQUIRE(decode_capabilities(bytes({0, 8, 0, 0x80, 0x20, 0, 0, 0}))->write_exclusive_registrants_only);
-  REQUIRE_FALSE(decode_capabilities(bytes({0, 8, 0, 0x80, 0x02, 0, 0, 0}))->write_exclusive_registrants_only);
-  REQUIRE(decode_capabilities(bytes({0, 8, 0, 0, 0, 0, 0, 0}))->write_exclusive_registrants_only);
-  REQUIRE_FALSE(decode_capabilities(bytes({0, 7, 0, 0, 0, 0, 0, 0})));
+  REQUIRE(decode_capabilities(report_bytes({0, 8, 1, 0x81, 0x20, 0, 0, 0}))->persist_through_power_loss);
+  REQUIRE(decode_capabilities(report_bytes({0, 8, 0, 0x80, 0x20, 0, 0, 0}))->write_exclusive_registrants_only);
+  REQUIRE_FALSE(decode_capabilities(report_bytes({0, 8, 0, 0x80, 0x02, 0, 0, 0}))->write_exclusive_registrants_only);
+  REQUIRE(decode_capabilities(report_bytes({0, 8, 0, 0, 0, 0, 0, 0}))->write_exclusive_registrants_only);
+  REQUIRE_FALSE(decode_capabilities(report_bytes({0, 7, 0, 0, 0, 0, 0, 0})));
 }
 
 TEST_CASE("NVMe reservation reports of both sizes") {
-  auto report = bytes({7, 0, 0, 0, 3, 2, 0, 0, 0, 1}, 24 + 2 * 24);
+  auto report = report_bytes({7, 0, 0, 0, 3, 2, 0, 0, 0, 1}, 24 + 2 * 24);
   report[24 + 2] = std::byte{1};
   report[24 + 16] = std::byte{0xAB};
   report[48 + 16] = std::byte{0xCD};
@@ -129,13 +129,13 @@ TEST_CASE("NVMe reservation reports of both sizes") {
   report[4] = std::byte{9};
   REQUIRE_FALSE(decode_nvme_report(report, false));
 
-  auto extended = bytes({1, 0, 0, 0, 0, 1, 0}, 128);
+  auto extended = report_bytes({1, 0, 0, 0, 0, 1, 0}, 128);
   extended[64 + 8] = std::byte{0x77};
   REQUIRE(decode_nvme_report(extended, true)->registered.keys == std::vector{ReservationKey(0x77)});
 }
 
 TEST_CASE("a key list that does not fit is read again with more room") {
-  Bench bench([](const scsi::Command& command, std::span<std::byte> data) -> Result<scsi::Outcome> {
+  FormatBench bench([](const scsi::Command& command, std::span<std::byte> data) -> Result<scsi::Outcome> {
     auto list = key_list(200, 4);
     std::size_t length = std::min(list.size(), data.size());
     CHECK(command.length_bytes == data.size());
@@ -148,7 +148,7 @@ TEST_CASE("a key list that does not fit is read again with more room") {
 }
 
 TEST_CASE("a unit that tells of more keys than it gives does not keep us for ever") {
-  Bench bench([](const scsi::Command&, std::span<std::byte> data) -> Result<scsi::Outcome> {
+  FormatBench bench([](const scsi::Command&, std::span<std::byte> data) -> Result<scsi::Outcome> {
     scsi::put_big(data, 4, 4, 800);
     return scsi::Outcome{.transferred_bytes = 8};
   });
@@ -158,7 +158,8 @@ TEST_CASE("a unit that tells of more keys than it gives does not keep us for eve
 TEST_CASE("unit attentions are met: retried, except where a key could come back") {
   std::vector<scsi::Outcome> answers{attention(0x29, 0), attention(0x2A, 5), {}};
   std::size_t next = 0;
-  Bench bench([&](const scsi::Command&, std::span<std::byte>) -> Result<scsi::Outcome> { return answers[next++]; });
+  FormatBench bench(
+      [&](const scsi::Command&, std::span<std::byte>) -> Result<scsi::Outcome> { return answers[next++]; });
   SECTION("REGISTER names its own key") {
     REQUIRE(bench.run(bench.reservations.register_key(ReservationKey(1), ReservationKey(2), false)));
     REQUIRE(next == 3);
@@ -172,12 +173,12 @@ TEST_CASE("unit attentions are met: retried, except where a key could come back"
 
 TEST_CASE("a unit that is always busy or attentive gives an error in the end") {
   scsi::Outcome answer = GENERATE(attention(0x29, 0), scsi::Outcome{.status = scsi::Status::task_set_full});
-  Bench bench([&](const scsi::Command&, std::span<std::byte>) -> Result<scsi::Outcome> { return answer; });
+  FormatBench bench([&](const scsi::Command&, std::span<std::byte>) -> Result<scsi::Outcome> { return answer; });
   REQUIRE_FALSE(bench.run(bench.reservations.reserve(ReservationKey(1))));
 }
 
 TEST_CASE("a question is asked again where the way broke, a change is not") {
-  Bench bench([&](const scsi::Command&, std::span<std::byte> data) -> Result<scsi::Outcome> {
+  FormatBench bench([&](const scsi::Command&, std::span<std::byte> data) -> Result<scsi::Outcome> {
     if (bench.unit.commands == 1) return fail(ECONNABORTED);
     return scsi::Outcome{.transferred_bytes = static_cast<std::uint32_t>(std::min<std::size_t>(8, data.size()))};
   });

@@ -293,8 +293,8 @@ TEST_CASE("a read beside a write sees a mix of old and new sectors") {
 
 TEST_CASE("thousands of cuts of a workload differ and take a moment") {
   Random random(11);
-  constexpr std::uint64_t kBytes = 64 << 20;
-  DiskImage image(kBytes);
+  constexpr std::uint64_t kDiskBytes = 64 << 20;
+  DiskImage image(kDiskBytes);
   std::vector<std::byte> block(4096, std::byte{1});
   for (std::uint64_t offset = 0; offset < 16 << 20; offset += 4096)
     image.write(offset, block);
@@ -305,7 +305,7 @@ TEST_CASE("thousands of cuts of a workload differ and take a moment") {
     if (i % 20 == 19) disk.end(disk.begin_flush(), random);
   }
   std::uint64_t distinct = 0;
-  DiskImage previous(kBytes);
+  DiskImage previous(kDiskBytes);
   for (std::uint64_t cut = 0; cut < 2'000; ++cut) {
     DiskImage after =
         disk.after({.event = cut * disk.event_count() / 2'000, .unstable = Unstable::random, .seed = cut});

@@ -13,7 +13,7 @@ using namespace std::chrono_literals;
 namespace {
 constexpr ReservationKey kFirst(0xA1), kSecond(0xB2), kThird(0xC3);
 
-Task<void> keep_result(Task<Result<>> operation, std::optional<Result<>>& out) {
+Task<void> store_result(Task<Result<>> operation, std::optional<Result<>>& out) {
   out.emplace(co_await operation);
 }
 
@@ -145,7 +145,7 @@ TEST_CASE("a write that arrives after its node was preempted is refused, however
   std::ranges::fill(cluster.block.span(), std::byte{7});
   Scope scope(cluster.executor);
   scope.spawn(
-      keep_result(cluster.devices[1]->write(0, std::as_const(cluster.block).span(), WriteMode::cached), written));
+      store_result(cluster.devices[1]->write(0, std::as_const(cluster.block).span(), WriteMode::cached), written));
   cluster.clock.run_until_idle(cluster.executor);
   REQUIRE(cluster.code(cluster.node(0).preempt(kFirst, kSecond)) == 0);
   cluster.devices[1]->remove_fault(fault);
@@ -164,7 +164,7 @@ TEST_CASE("a write that the disk has accepted lands after a preemption, unless t
   std::ranges::fill(cluster.block.span(), std::byte{7});
   Scope scope(cluster.executor);
   scope.spawn(
-      keep_result(cluster.devices[1]->write(0, std::as_const(cluster.block).span(), WriteMode::cached), written));
+      store_result(cluster.devices[1]->write(0, std::as_const(cluster.block).span(), WriteMode::cached), written));
   cluster.clock.run_until_idle(cluster.executor);
   SECTION("PREEMPT lets it go on") {
     REQUIRE(cluster.code(cluster.node(0).preempt(kFirst, kSecond)) == 0);
@@ -224,7 +224,7 @@ TEST_CASE("a change of reservations whose sender dies may have been made, or not
     std::optional<Result<>> registered;
     {
       Scope scope(cluster.executor);
-      scope.spawn(keep_result(mortal->reservations()->register_and_ignore(kFirst, false), registered));
+      scope.spawn(store_result(mortal->reservations()->register_and_ignore(kFirst, false), registered));
     }
     mortal.reset();
     made += run_to_end(cluster.clock, cluster.executor, survivor.reservations()->read_keys())->keys.size() == 1;
@@ -266,7 +266,7 @@ TEST_CASE("no moment of a preemption lets a registration be made again behind it
     SimulatedDevice anew(cluster.executor, cluster.disk, 5, {.reservation_latency = {.least = 1ms, .most = 2ms}});
     std::optional<Result<>> restored;
     Scope scope(cluster.executor);
-    scope.spawn(keep_result(restore_registration(*anew.reservations(), kSecond, false), restored));
+    scope.spawn(store_result(restore_registration(*anew.reservations(), kSecond, false), restored));
     Time moment = cluster.clock.now() + std::chrono::microseconds(microseconds);
     cluster.clock.run_until(cluster.executor, [&] {
       auto next = cluster.executor.next_timer();

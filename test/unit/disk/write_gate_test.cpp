@@ -11,7 +11,7 @@ using namespace corral;
 using namespace std::chrono_literals;
 
 namespace {
-struct Bench {
+struct GateBench {
   static SimulatedDeviceOptions slow_writes() {
     SimulatedDeviceOptions options;
     options.write_latency = {.least = 10ms, .most = 10ms};
@@ -43,7 +43,7 @@ struct Bench {
 }  // namespace
 
 TEST_CASE("a gate that is held waits for what is under way, and lets nothing else begin") {
-  Bench bench;
+  GateBench bench;
   std::optional<int> drained;
   bench.scope.spawn(bench.write());
   bench.scope.spawn(bench.hold(drained));
@@ -56,7 +56,7 @@ TEST_CASE("a gate that is held waits for what is under way, and lets nothing els
 }
 
 TEST_CASE("a gate opens when its last holder lets go") {
-  Bench bench;
+  GateBench bench;
   std::optional<int> one, other;
   bench.scope.spawn(bench.hold(one));
   bench.clock.run_until(bench.executor, [&] { return bench.clock.now() >= Time{} + 500ms || one.has_value(); });
@@ -70,7 +70,7 @@ TEST_CASE("a gate opens when its last holder lets go") {
 }
 
 TEST_CASE("nothing begins while it may not, whichever request comes first when that changes") {
-  Bench bench;
+  GateBench bench;
   const Time end = Time{} + 1s;
   std::optional<Time> renewed;
   bench.gate.begin_only_if([&] { return renewed || bench.clock.now() < end; });
@@ -89,7 +89,7 @@ TEST_CASE("nothing begins while it may not, whichever request comes first when t
 }
 
 TEST_CASE("a gate that is shut lets nothing begin any more, and fails what it holds back") {
-  Bench bench;
+  GateBench bench;
   std::optional<int> drained;
   bench.scope.spawn(bench.write());
   bench.scope.spawn(bench.hold(drained));

@@ -10,7 +10,7 @@ using ondisk::BlockState;
 namespace {
 
 /// The plain way: one element a block.
-struct Model {
+struct BitmapModel {
   std::vector<BlockState> states;
   std::vector<bool> held;
 
@@ -33,7 +33,7 @@ struct Model {
   }
 };
 
-void check_same(const Model& model, std::span<const std::byte> bytes, const HeldBlocks& held, Random& random) {
+void check_same(const BitmapModel& model, std::span<const std::byte> bytes, const HeldBlocks& held, Random& random) {
   const BitmapView view(bytes);
   const std::uint32_t blocks = view.blocks();
   REQUIRE(blocks == model.states.size());
@@ -75,7 +75,7 @@ TEST_CASE("bitmap: searching and changing agree with a plain model at every size
   for (std::size_t size : {1u, 7u, 8u, 9u, 63u, 384u, 488u, 514u}) {
     std::vector<std::byte> bytes(size);
     const auto blocks = static_cast<std::uint32_t>(size * 4);
-    Model model{std::vector<BlockState>(blocks), std::vector<bool>(blocks)};
+    BitmapModel model{std::vector<BlockState>(blocks), std::vector<bool>(blocks)};
     HeldBlocks held;
     for (int round = 0; round < 30; ++round) {
       const auto first = static_cast<std::uint32_t>(random.below(blocks));

@@ -13,7 +13,7 @@ namespace {
 
 constexpr std::uint64_t kDeviceBytes = 64 << 20;
 
-FormatOptions sound() {
+FormatOptions small_volume() {
   FormatOptions options;
   options.lock_table = "a:b";
   return options;
@@ -33,7 +33,7 @@ struct Bench {
   SimulatedDevice device{executor, disk, 1, SimulatedDeviceOptions::realistic()};
 
   Result<> format(WriteOptions options = {}) {
-    auto image = VolumeImage::plan(sound(), device.geometry());
+    auto image = VolumeImage::plan(small_volume(), device.geometry());
     REQUIRE(image);
     return run_to_end(clock, executor, write_volume(executor, device, *image, options));
   }
@@ -56,7 +56,7 @@ TEST_CASE("what is written is the planned volume, on a device that held somethin
     Bench bench;
     REQUIRE(bench.format({.discard = discard}));
     CHECK((bench.device.counters().discards > 0) == discard);
-    const auto image = VolumeImage::plan(sound(), bench.device.geometry());
+    const auto image = VolumeImage::plan(small_volume(), bench.device.geometry());
     for (const WrittenRange& range : image->written_ranges()) {
       for (BlockNo block = range.start; block < range.start + range.blocks; ++block) {
         BlockBytes expected(4096);
@@ -137,12 +137,12 @@ TEST_CASE("progress rises to the whole") {
 
 TEST_CASE("format_device plans for the device that it writes to") {
   Bench bench;
-  FormatOptions options = sound();
+  FormatOptions options = small_volume();
   options.journals = 40;
   auto refused = run_to_end(bench.clock, bench.executor, format_device(bench.executor, bench.device, options));
   REQUIRE(!refused);
   CHECK(refused.error().code() == ENOSPC);
   CHECK(bench.device.counters().writes == 0);
-  REQUIRE(run_to_end(bench.clock, bench.executor, format_device(bench.executor, bench.device, sound())));
+  REQUIRE(run_to_end(bench.clock, bench.executor, format_device(bench.executor, bench.device, small_volume())));
   CHECK(superblock_of(bench.disk.contents()));
 }

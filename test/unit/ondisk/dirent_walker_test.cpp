@@ -8,12 +8,12 @@ using namespace corral::ondisk::test;
 
 namespace {
 
-constexpr BlockNo kPlace{1000};
+constexpr BlockNo kLeafPlace{1000};
 
 /// Names and "-" for unused dirents, or the error.
 Result<std::vector<std::string>> names_in(const Block& block) {
   std::vector<std::string> names;
-  DirentWalker walker(block, kPlace);
+  DirentWalker walker(block, kLeafPlace);
   for (;;) {
     TRY(const Dirent* dirent, walker.next());
     if (dirent == nullptr) return names;
@@ -40,7 +40,7 @@ TEST_CASE("the dirents of a leaf and of a stuffed directory are given in order")
 
 TEST_CASE("the walker tells where a dirent and the one before it are") {
   Block block = make_leaf();
-  DirentWalker walker(block, kPlace);
+  DirentWalker walker(block, kLeafPlace);
   REQUIRE(walker.next().value() != nullptr);
   CHECK(walker.offset_bytes() == 104);
   CHECK(walker.previous_offset_bytes() == 0);
@@ -84,7 +84,7 @@ TEST_CASE("dirents with a bad name length are refused") {
 TEST_CASE("a walk is over after an error") {
   Block block = make_leaf();
   view<Dirent>(block, 104).record_length = 0;
-  DirentWalker walker(block, kPlace);
+  DirentWalker walker(block, kLeafPlace);
   CHECK(!walker.next());
   CHECK(walker.next().value() == nullptr);
 }

@@ -8,7 +8,7 @@ using namespace corral::ondisk::test;
 
 namespace {
 
-constexpr BlockNo kPlace{1000};
+constexpr BlockNo kEaPlace{1000};
 constexpr std::size_t kFirst = sizeof(MetaHeader);
 
 ExtendedAttributeHeader& put_record(Block& block, std::size_t offset, std::uint32_t record_length, EaType type,
@@ -40,7 +40,7 @@ Block make_attributes() {
 
 Result<std::vector<EaRecord>> records_in(const Block& block, std::uint32_t fs_format = 1802) {
   std::vector<EaRecord> records;
-  EaWalker walker(block, kPlace, fs_format);
+  EaWalker walker(block, kEaPlace, fs_format);
   for (;;) {
     TRY(auto record, walker.next());
     if (!record) return records;
@@ -49,7 +49,7 @@ Result<std::vector<EaRecord>> records_in(const Block& block, std::uint32_t fs_fo
 }
 
 template <class Change>
-Result<std::vector<EaRecord>> damaged(std::size_t offset, Change change, std::uint32_t fs_format = 1802) {
+Result<std::vector<EaRecord>> walk_damaged(std::size_t offset, Change change, std::uint32_t fs_format = 1802) {
   Block block = make_attributes();
   change(view<ExtendedAttributeHeader>(block, offset));
   return records_in(block, fs_format);
@@ -80,8 +80,8 @@ TEST_CASE("attributes are given with their value or its blocks") {
 }
 
 TEST_CASE("an attribute may have an empty value and more pointers than it needs") {
-  CHECK(damaged(kFirst, [](Header& h) { h.data_length = 0; }));
-  auto records = damaged(kFirst + 72, [](Header& h) { h.data_length = 488; });
+  CHECK(walk_damaged(kFirst, [](Header& h) { h.data_length = 0; }));
+  auto records = walk_damaged(kFirst + 72, [](Header& h) { h.data_length = 488; });
   REQUIRE(records);
   CHECK(records->back().pointers.size() == 1);
 }
@@ -101,32 +101,32 @@ TEST_CASE("a block of another type has no attributes") {
 
 TEST_CASE("attribute records with a bad length are refused") {
   for (std::uint32_t length : {0u, 8u, 20u, 33u, 492u, 0xFFFFFFF8u})
-    check_corrupt(damaged(kFirst, [&](Header& h) { h.record_length = length; }), "record at byte 24 has length");
-  check_corrupt(damaged(kFirst + 72, [](Header& h) { h.record_length = 400; }), "expected 416 to the block's end");
-  check_corrupt(damaged(kFirst + 72, [](Header& h) { h.flags = 0; }), "0 bytes left at byte 512, too few");
+    check_corrupt(walk_damaged(kFirst, [&](Header& h) { h.record_length = length; }), "record at byte 24 has length");
+  check_corrupt(walk_damaged(kFirst + 72, [](Header& h) { h.record_length = 400; }), "expected 416 to the block's end");
+  check_corrupt(walk_damaged(kFirst + 72, [](Header& h) { h.flags = 0; }), "0 bytes left at byte 512, too few");
 }
 
 TEST_CASE("attribute records whose contents do not fit are refused") {
-  check_corrupt(damaged(kFirst, [](Header& h) { h.data_length = 11; }), "length 32, but its contents need 40");
-  check_corrupt(damaged(kFirst, [](Header& h) { h.name_length = 14; }), "but its contents need 40");
-  check_corrupt(damaged(kFirst, [](Header& h) { h.name_length = 0; }), "empty name");
-  check_corrupt(damaged(kFirst, [](Header& h) { h.data_length = 65'537; }), "65537 bytes, expected at most 65536");
-  check_corrupt(damaged(kFirst + 72, [](Header& h) { h.num_ptrs = 1; }), "1 pointers for a value of 600 bytes");
-  check_corrupt(damaged(kFirst + 72, [](Header& h) { h.data_length = 0; }), "2 pointers for a value of 0 bytes");
-  check_corrupt(damaged(kFirst + 72, [](Header& h) { h.num_ptrs = 255; }), "but its contents need");
+  check_corrupt(walk_damaged(kFirst, [](Header& h) { h.data_length = 11; }), "length 32, but its contents need 40");
+  check_corrupt(walk_damaged(kFirst, [](Header& h) { h.name_length = 14; }), "but its contents need 40");
+  check_corrupt(walk_damaged(kFirst, [](Header& h) { h.name_length = 0; }), "empty name");
+  check_corrupt(walk_damaged(kFirst, [](Header& h) { h.data_length = 65'537; }), "65537 bytes, expected at most 65536");
+  check_corrupt(walk_damaged(kFirst + 72, [](Header& h) { h.num_ptrs = 1; }), "1 pointers for a value of 600 bytes");
+  check_corrupt(walk_damaged(kFirst + 72, [](Header& h) { h.data_length = 0; }), "2 pointers for a value of 0 bytes");
+  check_corrupt(walk_damaged(kFirst + 72, [](Header& h) { h.num_ptrs = 255; }), "but its contents need");
 }
 
 TEST_CASE("attribute types depend on the volume's format") {
   auto trusted = [](Header& h) { h.type = 4; };
-  CHECK(damaged(kFirst, trusted, 1802));
-  check_corrupt(damaged(kFirst, trusted, 1801), "type 4, expected at most 3");
-  check_corrupt(damaged(kFirst, [](Header& h) { h.type = 5; }), "type 5, expected at most 4");
+  CHECK(walk_damaged(kFirst, trusted, 1802));
+  check_corrupt(walk_damaged(kFirst, trusted, 1801), "type 4, expected at most 3");
+  check_corrupt(walk_damaged(kFirst, [](Header& h) { h.type = 5; }), "type 5, expected at most 4");
 }
 
 TEST_CASE("a walk of attributes is over after an error") {
   Block block = make_attributes();
   view<Header>(block, kFirst).record_length = 0;
-  EaWalker walker(block, kPlace, 1802);
+  EaWalker walker(block, kEaPlace, 1802);
   CHECK(!walker.next());
   CHECK(!walker.next().value().has_value());
 }
