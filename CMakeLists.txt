@@ -16,10 +16,17 @@ include(cmake/compiler.cmake)
 include(cmake/dependencies.cmake)
 include(cmake/precompiled.cmake)
 include(cmake/planted.cmake)
+include(cmake/unity.cmake)
 include(cmake/modules.cmake)
 
 set_source_files_properties(cluster/program_version.cpp PROPERTIES
   COMPILE_DEFINITIONS CORRAL_VERSION="${CORRAL_VERSION}")
+# The first instantiates templates explicitly, the second includes kernel headers that clash with the C library's.
+set_source_files_properties(base/format_library.cpp ondisk/linux_layout_check.cpp PROPERTIES
+  SKIP_UNITY_BUILD_INCLUSION ON)
+# These define constants of one name.
+set_source_files_properties(fuse/kernel_pages.cpp fuse/promised_names.cpp fuse/running_requests.cpp
+  fuse/waiting_requests.cpp fuse/writes_under_way.cpp PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 if(CORRAL_PACKAGE)
   set_source_files_properties(base/host_names.cpp PROPERTIES COMPILE_DEFINITIONS CORRAL_STATIC)
 endif()

@@ -1,11 +1,13 @@
-# corral_module(NAME USES module... LINKS library...): the static library of the folder NAME and its subfolders.
+# corral_module(NAME [SOURCES source...] USES module... LINKS library...): the static library corral_NAME. Its sources
+# are by default those of the directory NAME and its subdirectories.
 function(corral_module name)
-  cmake_parse_arguments(ARG "" "" "USES;LINKS" ${ARGN})
-  file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${CMAKE_SOURCE_DIR}/${name}/*.cpp)
+  cmake_parse_arguments(ARG "" "" "SOURCES;USES;LINKS" ${ARGN})
+  set(sources ${ARG_SOURCES})
   if(NOT sources)
-    return()
+    file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/${name}/*.cpp)
   endif()
   corral_plant_bugs(sources)
+  corral_unity(${name} sources)
   add_library(corral_${name} STATIC ${sources})
   target_link_libraries(corral_${name} PUBLIC corral_options ${ARG_LINKS})
   target_precompile_headers(corral_${name} REUSE_FROM corral_precompiled_common)
@@ -15,6 +17,9 @@ function(corral_module name)
     endif()
   endforeach()
 endfunction()
+
+# Test cases compile in a fraction of the time without optimisation. The code that they test stays optimised.
+set(CORRAL_TEST_OPTIONS -O0)
 
 # corral_test(NAME FOLDER [GOLDEN] [EXCLUDE TAGS] [ONLY REGEX] USES module... LINKS library...): one Catch2 program from test/FOLDER, run by ctest.
 # GOLDEN: it has tests tagged [golden], which run as NAME_golden and count as skipped without golden volumes.
@@ -26,9 +31,7 @@ function(corral_test name folder)
   if(ARG_ONLY)
     list(FILTER sources INCLUDE REGEX "${ARG_ONLY}")
   endif()
-  if(NOT sources)
-    return()
-  endif()
+  corral_unity(${name} sources)
   add_executable(${name} ${sources})
   target_link_libraries(${name} PRIVATE corral_options corral_catch ${ARG_LINKS})
   foreach(used ${ARG_USES})
@@ -36,9 +39,7 @@ function(corral_test name folder)
       target_link_libraries(${name} PRIVATE corral_${used})
     endif()
   endforeach()
-  if(CORRAL_SANITIZE)
-    target_compile_options(${name} PRIVATE -O0)  # half the time to compile; what is tested stays optimised
-  endif()
+  target_compile_options(${name} PRIVATE ${CORRAL_TEST_OPTIONS})
   target_precompile_headers(${name} REUSE_FROM corral_precompiled_tests)
   set(tests "~[golden]")
   if(ARG_EXCLUDE)

@@ -1,7 +1,10 @@
 # The headers that nearly every source reads are parsed once per set of flags: most of a build's time went there.
 set(CORRAL_COMMON_HEADERS
-  <algorithm> <array> <chrono> <coroutine> <cstdint> <cstring> <expected> <filesystem> <functional> <map> <memory>
-  <optional> <ranges> <set> <span> <sstream> <string> <string_view> <utility> <variant> <vector> <fmt/format.h>)
+  <algorithm> <array> <atomic> <chrono> <condition_variable> <coroutine> <cstdint> <cstring> <deque> <expected>
+  <filesystem> <fstream> <functional> <list> <map> <memory> <mutex> <optional> <ranges> <set> <span> <sstream> <string>
+  <string_view> <thread> <unordered_map> <unordered_set> <utility> <variant> <vector>
+  <boost/intrusive/list.hpp> <boost/intrusive/set.hpp> <boost/smart_ptr/intrusive_ptr.hpp> <fmt/format.h>
+  <nlohmann/json.hpp>)
 
 # corral_precompiled(NAME HEADERS header... LINKS library... OPTIONS option...): a target to reuse precompiled headers from.
 function(corral_precompiled name)

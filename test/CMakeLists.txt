@@ -2,17 +2,13 @@ find_package(Catch2 REQUIRED)
 add_library(corral_catch STATIC support/catch_main.cpp support/sha256.cpp support/golden.cpp support/manifest.cpp)
 target_link_libraries(corral_catch PUBLIC corral_options Catch2::Catch2 corral_formatting nlohmann_json::nlohmann_json
   PRIVATE OpenSSL::Crypto)
-set(test_options "")
-if(CORRAL_SANITIZE)
-  set(test_options -O0)  # see corral_test
-endif()
+target_compile_options(corral_catch PRIVATE ${CORRAL_TEST_OPTIONS})
 # Disks, reservations and networks that are simulated.
-add_library(corral_simulated STATIC support/disk_image.cpp support/reservation_table.cpp support/simulated_device.cpp
-  support/simulated_disk.cpp support/simulated_network.cpp support/simulated_reservations.cpp)
-target_precompile_headers(corral_simulated REUSE_FROM corral_precompiled_common)
-target_link_libraries(corral_simulated PUBLIC corral_options corral_disk corral_cluster)
+corral_module(simulated USES disk cluster SOURCES support/disk_image.cpp support/reservation_table.cpp
+  support/simulated_device.cpp support/simulated_disk.cpp support/simulated_network.cpp
+  support/simulated_reservations.cpp)
 corral_precompiled(corral_precompiled_tests HEADERS ${CORRAL_COMMON_HEADERS} [["test/support/catch.h"]]
-  LINKS Catch2::Catch2 corral_formatting OPTIONS ${test_options})
+  LINKS Catch2::Catch2 corral_formatting OPTIONS ${CORRAL_TEST_OPTIONS})
 
 corral_test(test_base    unit/base    USES base)
 corral_test(test_ondisk  unit/ondisk  GOLDEN USES simulated ondisk base)
@@ -56,9 +52,6 @@ set_tests_properties(test_sim test_sim_crash PROPERTIES LABELS sim TIMEOUT 1800 
 # Whole clusters as a program; see docs/TESTING.md.
 file(GLOB simulation_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/sim/cluster/*.cpp)
 list(FILTER simulation_sources EXCLUDE REGEX "(corral_sim|_test)\\.cpp$")
-add_library(corral_simulation STATIC ${simulation_sources} sim/workload.cpp sim/workload_special.cpp)
-target_precompile_headers(corral_simulation REUSE_FROM corral_precompiled_common)
-target_link_libraries(corral_simulation PUBLIC corral_options corral_simulated corral_mkfs corral_fsck corral_node)
 file(GLOB planted_bugs CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/planted/*.patch)
 list(LENGTH planted_bugs planted_bugs)
 set(planted_bugs CORRAL_PLANTED_BUGS=${planted_bugs})
@@ -66,6 +59,8 @@ if(CORRAL_PLANT_BUGS)
   list(APPEND planted_bugs CORRAL_PLANT_BUGS)
 endif()
 set_source_files_properties(sim/cluster/planted_bugs.cpp PROPERTIES COMPILE_DEFINITIONS "${planted_bugs}")
+corral_module(simulation SOURCES ${simulation_sources} sim/workload.cpp sim/workload_special.cpp
+  USES simulated mkfs fsck node)
 add_test(NAME planted_bugs_fit COMMAND planted/plant ${CMAKE_CURRENT_BINARY_DIR}/planted
   WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR})
 corral_tool(corral-sim SOURCES sim/cluster/corral_sim.cpp USES simulation LINKS CLI11::CLI11)
