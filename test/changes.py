@@ -1,0 +1,44 @@
+"""What the working tree has changed since the commit from which on the linters apply. Older code gets no lint pass."""
+
+import os
+import pathlib
+import re
+import subprocess
+import sys
+
+TREE = pathlib.Path(__file__).resolve().parent.parent
+SINCE = os.environ.get("CORRAL_SINCE", "a9f3277")
+
+
+def git(*arguments: str) -> str:
+    done = subprocess.run(["git", "-c", "core.quotePath=false", *arguments], cwd=TREE, capture_output=True, text=True,
+                          errors="replace")
+    if done.returncode != 0:
+        sys.exit(f"{done.stderr}The linters compare with commit {SINCE}, so they need a clone with its history.")
+    return done.stdout
+
+
+def untracked_files() -> list[str]:
+    return git("ls-files", "--others", "--exclude-standard").splitlines()
+
+
+def added_files() -> list[str]:
+    """A file that was moved is not added."""
+    return git("diff", "--name-only", "--find-renames", "--diff-filter=A", SINCE, "--").splitlines() + untracked_files()
+
+
+def changed_lines(suffixes: tuple[str, ...]) -> dict[str, dict[int, str]]:
+    """The added and changed lines of each file, by line number."""
+    changed: dict[str, dict[int, str]] = {}
+    patterns = ["*" + suffix for suffix in suffixes]
+    diff = git("diff", "--unified=0", "--find-renames", "--no-prefix", "--no-ext-diff", SINCE, "--", *patterns)
+    for part in re.split(r"^diff --git .*\n", diff, flags=re.MULTILINE):
+        name = re.search(r"^\+\+\+ (.*)", part, re.MULTILINE)
+        for hunk in re.finditer(r"^@@ \S+ \+(\d+).*\n((?:[-+\\].*\n)*)", part, re.MULTILINE):
+            added = [line[1:] for line in hunk[2].split("\n") if line.startswith("+")]
+            if name and added:
+                changed.setdefault(name[1], {}).update(enumerate(added, int(hunk[1])))
+    for path in untracked_files():
+        if path.endswith(suffixes):
+            changed[path] = dict(enumerate((TREE / path).read_text().split("\n"), 1))
+    return changed
