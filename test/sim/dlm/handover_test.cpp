@@ -169,7 +169,7 @@ TEST_CASE("a value block goes from the last writer to the next reader") {
   Lock third(cluster.node(2).manager, name, nullptr);
   for (Lock* lock : {&first, &second, &third})
     REQUIRE(acquire(cluster, *lock, Mode::null) == 0);
-  CHECK(first.value() == LockValue{});
+  CHECK(first.value() == dlm::LockValue{});
   REQUIRE(acquire(cluster, second, Mode::protected_write) == 0);
   REQUIRE(acquire(cluster, second, Mode::null, {.value = true}, value_of(5)) == 0);
   REQUIRE(acquire(cluster, third, Mode::protected_read) == 0);

@@ -36,7 +36,7 @@ class Scripts {
   files::path folder;
 };
 
-bool is_alive(const std::string& pid) {
+bool is_running(const std::string& pid) {
   return kill(std::stoi(pid), 0) == 0;
 }
 
@@ -78,7 +78,7 @@ TEST_CASE("what takes too long is killed, with all that it started") {
   // The grandchild is reaped by another process; it is gone or about to be.
   const std::string pid = contents_of(pid_file);
   REQUIRE_FALSE(pid.empty());
-  for (int looks = 0; looks < 500 && is_alive(pid) && contents_of("/proc/" + pid + "/cmdline") != ""; ++looks)
+  for (int looks = 0; looks < 500 && is_running(pid) && contents_of("/proc/" + pid + "/cmdline") != ""; ++looks)
     loop.run_until_done([](Executor& executor) -> Task<void> { co_await executor.sleep_for(10ms); }(loop.executor()));
   CHECK(contents_of("/proc/" + pid + "/cmdline") == "");
 }

@@ -14,10 +14,10 @@ namespace {
 
 constexpr std::size_t kBlockBytes = 4096;
 constexpr std::uint64_t kBlocks = 256;
-using Block = std::array<std::byte, kBlockBytes>;
+using Contents = std::array<std::byte, kBlockBytes>;
 
-Block filled(std::uint64_t value) {
-  Block block;
+Contents filled(std::uint64_t value) {
+  Contents block;
   block.fill(static_cast<std::byte>(value));
   return block;
 }
@@ -38,7 +38,7 @@ TEST_CASE("a block that was expected is fetched as it is by then") {
   auto expect = [&](std::uint64_t block) { disk.expect(block * kBlockBytes, kBlockBytes); };
   auto put = [&](std::uint64_t block, std::uint64_t value) { disk.put(block * kBlockBytes, filled(value)); };
   auto fetched = [&](std::uint64_t block) {
-    Block bytes{};
+    Contents bytes{};
     must(bench.run(disk.fetch(block * kBlockBytes, bytes)));
     return bytes;
   };

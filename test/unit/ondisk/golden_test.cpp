@@ -27,7 +27,7 @@ using Block = std::vector<std::byte>;
 /// Walks a whole volume, checking whatever it meets.
 class Reader {
  public:
-  explicit Reader(const test::GoldenImage& image)
+  explicit Reader(const corral::test::GoldenImage& image)
       : image_(image), info_(must(parse_superblock(image.read(kSuperblockOffsetBytes, 512), image.size_bytes()))) {}
 
   const SuperblockInfo& info() const { return info_; }
@@ -168,7 +168,7 @@ class Reader {
   std::uint64_t attribute_records = 0;
 
  private:
-  const test::GoldenImage& image_;
+  const corral::test::GoldenImage& image_;
   SuperblockInfo info_;
 };
 
@@ -207,7 +207,7 @@ void check_journal(Reader& reader, BlockNo address) {
 
 void check_volume(const std::string& name, std::uint32_t block_size, const std::string& lock_table,
                   std::size_t journals) {
-  auto image = test::GoldenImage::unpack(name);
+  auto image = corral::test::GoldenImage::unpack(name);
   if (!image) return;
   Reader reader(*image);
   CHECK(reader.geometry().block_size() == block_size);
@@ -248,7 +248,7 @@ TEST_CASE("a kernel-made volume of 1 KiB blocks passes every check", "[golden]")
 
 TEST_CASE("journals that a power cut left dirty pass every check", "[golden]") {
   for (const char* name : {"dirty-journal-revoke/dirty.img", "dirty-journal-jdata/dirty.img"}) {
-    auto image = test::GoldenImage::unpack(name);
+    auto image = corral::test::GoldenImage::unpack(name);
     if (!image) return;
     Reader reader(*image);
     auto master = reader.entries(reader.dinode(BlockNo(reader.info().master_dir.addr)));
