@@ -45,9 +45,20 @@ function(corral_test name folder)
   if(ARG_EXCLUDE)
     string(APPEND tests "~${ARG_EXCLUDE}")
   endif()
-  add_test(NAME ${name} COMMAND ${name} "${tests}")
+  corral_add_test(${name} ${name} "${tests}")
   if(ARG_GOLDEN)
-    add_test(NAME ${name}_golden COMMAND ${name} "[golden]")
-    set_tests_properties(${name}_golden PROPERTIES LABELS golden SKIP_REGULAR_EXPRESSION "SKIPPED: CORRAL_GOLDEN")
+    corral_add_test(${name}_golden ${name} "[golden]")
+    set_tests_properties(${name}_golden PROPERTIES LABELS golden)
   endif()
+endfunction()
+
+# corral_add_test(NAME PROGRAM ARGUMENT...): a test for ctest. PROGRAM is a target or a path.
+# Exit status 77 means that it could not run (test/support/skip.h). Each test has a mount namespace of its own: a
+# namespace that one test creates would otherwise copy the mounts of the tests beside it, and keep them alive.
+function(corral_add_test name program)
+  if(TARGET ${program})
+    set(program $<TARGET_FILE:${program}>)
+  endif()
+  add_test(NAME ${name} COMMAND ${CMAKE_SOURCE_DIR}/test/support/isolated ${program} ${ARGN})
+  set_tests_properties(${name} PROPERTIES SKIP_RETURN_CODE 77)
 endfunction()

@@ -14,7 +14,7 @@ corral_test(test_base    unit/base    USES base)
 corral_test(test_ondisk  unit/ondisk  GOLDEN USES simulated ondisk base)
 corral_test(test_disk    unit/disk    USES simulated disk base)
 # The same devices where io_uring is forbidden.
-add_test(NAME test_disk_threads COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/support/without-io-uring $<TARGET_FILE:test_disk>
+corral_add_test(test_disk_threads ${CMAKE_CURRENT_SOURCE_DIR}/support/without-io-uring $<TARGET_FILE:test_disk>
   --filenames-as-tags "[#kernel_device_test]~[io_uring]")
 corral_test(test_journal unit/journal USES simulated journal disk ondisk base)
 corral_test(test_offline unit/offline GOLDEN USES simulated adopt mkfs cluster fs offline journal disk ondisk base
@@ -24,7 +24,7 @@ foreach(source volume/quota_check inspect/space_report)
 endforeach()
 corral_test(test_cluster unit/cluster EXCLUDE "[sim]" USES simulated adopt mkfs cluster fs offline journal disk ondisk base)
 target_sources(test_cluster PRIVATE support/simulated_cluster.cpp)
-add_test(NAME test_cluster_sim COMMAND test_cluster "[sim]")
+corral_add_test(test_cluster_sim test_cluster "[sim]")
 set_tests_properties(test_cluster_sim PROPERTIES LABELS sim TIMEOUT 900)
 corral_test(test_dlm     unit/dlm     USES dlm cluster base)
 corral_test(test_control unit/control USES control offline disk base LINKS CLI11::CLI11)
@@ -45,7 +45,7 @@ corral_test(test_mkfs    unit/mkfs    USES simulated mkfs disk ondisk base)
 
 # A mounted filesystem on a simulated disk; CORRAL_SEED, CORRAL_SEEDS and CORRAL_CUTS choose what is tried.
 corral_test(test_sim sim EXCLUDE "[crash]" USES simulated mkfs fsck node fence dlm cluster fs offline journal disk ondisk base)
-add_test(NAME test_sim_crash COMMAND test_sim "[crash]")
+corral_add_test(test_sim_crash test_sim "[crash]")
 # The longest of all begin first, so that the others run beside them.
 set_tests_properties(test_sim test_sim_crash PROPERTIES LABELS sim TIMEOUT 1800 COST 1000)
 
@@ -71,7 +71,7 @@ endif()
 corral_test(test_simulation sim/cluster ONLY "_test\\.cpp$" ${found_seeds} USES simulation)
 set_tests_properties(test_simulation PROPERTIES LABELS sim TIMEOUT 1800 COST 500)
 if(NOT CORRAL_SANITIZE)
-  add_test(NAME fresh_seeds COMMAND corral-sim --fresh 60 --quiet)
+  corral_add_test(fresh_seeds corral-sim --fresh 60 --quiet)
   set_tests_properties(fresh_seeds PROPERTIES LABELS sim TIMEOUT 900)
 endif()
 
@@ -87,24 +87,24 @@ set_tests_properties(test_dlm_sim PROPERTIES LABELS sim TIMEOUT 1800)
 add_executable(kernel_reservations kernel/kernel_reservations_test.cpp)
 target_link_libraries(kernel_reservations PRIVATE corral_options corral_catch corral_disk corral_base)
 set(kernel_tests ${CMAKE_CURRENT_SOURCE_DIR}/kernel)
-add_test(NAME kernel_reservations COMMAND ${kernel_tests}/reservations.py $<TARGET_FILE:kernel_reservations>)
+corral_add_test(kernel_reservations ${kernel_tests}/reservations.py $<TARGET_FILE:kernel_reservations>)
 foreach(kind scsi nvme watchdog ports lvm lvm-nvme lvm-multipath map)
-  add_test(NAME kernel_${kind} COMMAND ${kernel_tests}/cluster.py ${kind} $<TARGET_FILE_DIR:mount.corral>)
+  corral_add_test(kernel_${kind} ${kernel_tests}/cluster.py ${kind} $<TARGET_FILE_DIR:mount.corral>)
 endforeach()
-add_test(NAME kernel_host COMMAND ${kernel_tests}/host.py $<TARGET_FILE_DIR:mount.corral>)
-add_test(NAME kernel_names COMMAND ${kernel_tests}/names.py $<TARGET_FILE_DIR:mount.corral>)
+corral_add_test(kernel_host ${kernel_tests}/host.py $<TARGET_FILE_DIR:mount.corral>)
+corral_add_test(kernel_names ${kernel_tests}/names.py $<TARGET_FILE_DIR:mount.corral>)
 set_tests_properties(kernel_reservations kernel_scsi kernel_nvme kernel_watchdog kernel_ports kernel_lvm
   kernel_lvm-nvme kernel_lvm-multipath kernel_map kernel_names
-  kernel_host PROPERTIES LABELS kernel SKIP_RETURN_CODE 77 TIMEOUT 1800 ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
+  kernel_host PROPERTIES LABELS kernel TIMEOUT 1800 ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
 # With the usual suites, too: it is short, and nothing in it depends on time.
 set_tests_properties(kernel_reservations PROPERTIES LABELS "kernel;e2e")
 # A watchdog that resets its machine, in User Mode Linux.
-add_test(NAME kernel_softdog COMMAND ${kernel_tests}/watchdog $<TARGET_FILE_DIR:mount.corral>)
-set_tests_properties(kernel_softdog PROPERTIES LABELS kernel SKIP_RETURN_CODE 77 TIMEOUT 900)
+corral_add_test(kernel_softdog ${kernel_tests}/watchdog $<TARGET_FILE_DIR:mount.corral>)
+set_tests_properties(kernel_softdog PROPERTIES LABELS kernel TIMEOUT 900)
 
 # Two nodes with real mounts in one process; skips itself where there can be none.
 corral_test(test_front front USES simulated mkfs fuse fs offline journal disk ondisk base)
-set_tests_properties(test_front PROPERTIES LABELS e2e SKIP_REGULAR_EXPRESSION "SKIPPED: " TIMEOUT 900)
+set_tests_properties(test_front PROPERTIES LABELS e2e TIMEOUT 900)
 
 # What real mounts answered, judged as the simulator judges its own.
 corral_tool(mount-history SOURCES e2e/mount_history.cpp USES simulation)
@@ -132,9 +132,8 @@ add_dependencies(test_interop mkfs.corral corral)
 target_compile_definitions(test_interop PRIVATE CORRAL_TOOLS_FOLDER="$<TARGET_FILE_DIR:mkfs.corral>"
   CORRAL_SOURCE_FOLDER="${CMAKE_SOURCE_DIR}")
 set_tests_properties(test_interop PROPERTIES LABELS interop TIMEOUT 3600)
-add_test(NAME test_interop_kernel COMMAND test_interop "[uml]")
-set_tests_properties(test_interop_kernel PROPERTIES LABELS interop TIMEOUT 3600
-  SKIP_REGULAR_EXPRESSION "SKIPPED: linux.uml")
+corral_add_test(test_interop_kernel test_interop "[uml]")
+set_tests_properties(test_interop_kernel PROPERTIES LABELS interop TIMEOUT 3600)
 
 # Real mounts, and volumes that pass between us and the kernel's GFS2.
 add_subdirectory(e2e)
@@ -144,10 +143,10 @@ if("$ENV{CORRAL_INTEROP}" STREQUAL "all")
   list(APPEND round_trip_block_sizes 1024 2048)
 endif()
 foreach(block_size ${round_trip_block_sizes})
-  add_test(NAME round_trip_${block_size}
-    COMMAND ${CMAKE_CURRENT_SOURCE_DIR}/interop/round-trip $<TARGET_FILE_DIR:mount.corral> ${block_size}
-    WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR})
-  set_tests_properties(round_trip_${block_size} PROPERTIES LABELS interop SKIP_RETURN_CODE 77 TIMEOUT 1800)
+  corral_add_test(round_trip_${block_size}
+    ${CMAKE_CURRENT_SOURCE_DIR}/interop/round-trip $<TARGET_FILE_DIR:mount.corral> ${block_size})
+  set_tests_properties(round_trip_${block_size} PROPERTIES WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}
+    LABELS interop TIMEOUT 1800)
 endforeach()
 
 # What test/run builds without sanitizers: the programs, and the tests that use them or many seeds.

@@ -7,8 +7,8 @@ function(corral_e2e name script block_size)
   if(ARG_WITHOUT_IO_URING)
     set(launcher ${CMAKE_SOURCE_DIR}/test/support/without-io-uring)
   endif()
-  add_test(NAME e2e_${name} COMMAND ${launcher} python3 ${CMAKE_CURRENT_SOURCE_DIR}/${script} ${ARG_WITHOUT_IO_URING})
-  set_tests_properties(e2e_${name} PROPERTIES LABELS e2e SKIP_RETURN_CODE 77 TIMEOUT 900 ENVIRONMENT
+  corral_add_test(e2e_${name} ${launcher} python3 ${CMAKE_CURRENT_SOURCE_DIR}/${script} ${ARG_WITHOUT_IO_URING})
+  set_tests_properties(e2e_${name} PROPERTIES LABELS e2e TIMEOUT 900 ENVIRONMENT
     "CORRAL_TOOLS=${CMAKE_BINARY_DIR}/tools;CORRAL_BUILD=${CMAKE_BINARY_DIR};CORRAL_E2E_BLOCK_SIZE=${block_size};PYTHONDONTWRITEBYTECODE=1")
 endfunction()
 

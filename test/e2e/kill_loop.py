@@ -239,7 +239,7 @@ class KillLoop(cluster.ClusterTest):
     def check_with_kernel(self, listed):
         """The kernel's GFS2 sees the tree that was seen through the mounts."""
         if shutil.which("linux.uml") is None:
-            self.say("linux.uml is not installed: the kernel's GFS2 has not looked at the volume")
+            print("SKIPPED: the check by the kernel's GFS2: linux.uml is not installed")
             return
         share = os.path.join(self.folder, "share")
         os.mkdir(share)

@@ -207,4 +207,9 @@ def main():
     if reason is not None:
         print(f"SKIPPED: {reason}")
         sys.exit(SKIPPED)
-    unittest.main(verbosity=2, buffer=False)
+    result = unittest.main(verbosity=2, buffer=False, exit=False).result
+    for test, reason in result.skipped:
+        print(f"SKIPPED: {test.id().removeprefix('__main__.')}: {reason}")
+    if not result.wasSuccessful():
+        sys.exit(1)
+    sys.exit(SKIPPED if len(result.skipped) >= result.testsRun else 0)

@@ -15,6 +15,7 @@
 #include "test/support/catch.h"
 #include "test/support/simulated_device.h"
 #include "test/support/simulated_volume.h"
+#include "test/support/skip.h"
 
 namespace corral::test {
 
@@ -23,7 +24,7 @@ std::string why_no_mounts();
 /// Begins a test that needs them.
 #define NEED_MOUNTS()                                          \
   if (const std::string why = why_no_mounts(); !why.empty()) { \
-    WARN("SKIPPED: " << why);                                  \
+    corral::test::skip(why);                                   \
     return;                                                    \
   }
 

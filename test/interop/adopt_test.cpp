@@ -7,6 +7,7 @@
 
 #include "test/support/catch.h"
 #include "test/support/command.h"
+#include "test/support/skip.h"
 #include "test/support/temporary_file.h"
 
 using namespace corral;
@@ -42,7 +43,7 @@ TEST_CASE("the kernel uses volumes with a cluster area, and ones that were adopt
       run_command(fmt::format("{0}/test/interop/uml -t 600 -d {1} -d {2} {0}/test/interop/use-volumes 2",
                               CORRAL_SOURCE_FOLDER, with_area.path(), released.path()));
   constexpr int kSkipped = 77;
-  if (used.exit_code == kSkipped) return std::puts(used.output.c_str()), void();
+  if (used.exit_code == kSkipped) return corral::test::skip("User Mode Linux does not run: " + used.output);
   INFO(used.output);
   REQUIRE(used.exit_code == 0);
   for (const TemporaryFile* file : {&with_area, &released})

@@ -12,6 +12,7 @@
 
 #include "test/support/catch.h"
 #include "test/support/command.h"
+#include "test/support/skip.h"
 #include "test/support/temporary_file.h"
 
 using namespace corral;
@@ -94,7 +95,7 @@ std::optional<CommandResult> run_uml(const std::string& options, const std::stri
   CommandResult result =
       run_command(fmt::format("{0}/test/interop/uml {1} {0}/test/interop/{2}", CORRAL_SOURCE_FOLDER, options, script));
   if (result.exit_code != kSkipped) return result;
-  std::puts(result.output.c_str());
+  corral::test::skip("User Mode Linux does not run: " + result.output);
   return std::nullopt;
 }
 

@@ -9,6 +9,7 @@
 
 #include "test/support/catch.h"
 #include "test/support/command.h"
+#include "test/support/skip.h"
 
 using namespace corral::test;
 
@@ -161,7 +162,7 @@ TEST_CASE("bash completes every command, and every option of it") {
 
 TEST_CASE("zsh completes every command") {
   if (run_command("command -v zsh").exit_code != 0) {
-    WARN("zsh is not installed: its completion takes the commands from the help, as bash's does");
+    corral::test::skip("zsh is not installed");
     return;
   }
   const std::string script = kSource + "/tools/package/completions/_corral";

@@ -12,6 +12,7 @@
 
 #include "test/support/catch.h"
 #include "test/support/command.h"
+#include "test/support/skip.h"
 #include "test/support/temporary_file.h"
 
 using namespace corral;
@@ -230,7 +231,7 @@ TEST_CASE("an image that another program has locked is refused") {
 
 TEST_CASE("a block device is formatted, and refused while it is mounted", "[root]") {
   if (::geteuid() != 0 || run_command("losetup -f").exit_code != 0) {
-    std::puts("SKIPPED: loop devices need root");
+    corral::test::skip("loop devices need root");
     return;
   }
   const Image image;

@@ -15,7 +15,10 @@ namespace corral::test {
 /// What it says of the volume; empty if it finds nothing, or is not installed.
 inline std::string fsck_gfs2(const DiskImage& image) {
   constexpr const char* kProgram = "/usr/sbin/fsck.gfs2";
-  if (::access(kProgram, X_OK) != 0) return {};
+  if (::access(kProgram, X_OK) != 0) {
+    std::puts("SKIPPED: the check by fsck.gfs2, which is not installed");
+    return {};
+  }
   const std::string path =
       (std::filesystem::temp_directory_path() / fmt::format("corral-test-{}.img", ::getpid())).string();
   if (auto saved = image.save(path); !saved) return saved.error().describe();

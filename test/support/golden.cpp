@@ -9,12 +9,14 @@
 #include <fmt/format.h>
 #include <unistd.h>
 
+#include "test/support/skip.h"
+
 namespace corral::test {
 
 std::optional<std::filesystem::path> golden_folder() {
   const char* folder = std::getenv("CORRAL_GOLDEN");
   if (folder != nullptr && std::filesystem::is_directory(folder)) return folder;
-  std::puts("SKIPPED: CORRAL_GOLDEN does not name a folder of golden volumes");
+  skip("CORRAL_GOLDEN does not name a directory of golden volumes");
   return std::nullopt;
 }
 

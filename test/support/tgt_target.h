@@ -7,6 +7,7 @@
 
 #include <sys/types.h>
 
+#include "test/support/skip.h"
 #include "test/support/temporary_file.h"
 
 namespace corral::test {
@@ -55,6 +56,6 @@ std::uint16_t free_port();
 /// For the start of a test that needs a target: skips it, with a word, where there can be none.
 #define NEED_TGT()                                                          \
   if (std::string why = corral::test::TgtTarget::why_not(); !why.empty()) { \
-    WARN("SKIPPED: " << why);                                               \
+    corral::test::skip(why);                                                \
     return;                                                                 \
   }

@@ -21,6 +21,7 @@
 #include "base/random.h"
 #include "disk/io/ring.h"
 #include "test/support/catch.h"
+#include "test/support/skip.h"
 #include "test/support/temporary_file.h"
 
 using namespace corral;
@@ -400,7 +401,7 @@ struct LoopDevice {
 TEST_CASE("a full filesystem under an image gives ENOSPC") {
   SmallFilesystem filesystem;
   if (!filesystem.mounted) {
-    WARN("skipped: may not mount a tmpfs here");
+    test::skip("a tmpfs cannot be mounted");
     return;
   }
   EventLoop loop;
@@ -422,7 +423,7 @@ TEST_CASE("a block device: geometry, transfers, discard, exclusive use") {
   for (std::uint32_t sector_bytes : {512u, 4096u}) {
     LoopDevice block(file.path(), sector_bytes);
     if (block.path.empty()) {
-      WARN("skipped: no loop device to be had here");
+      test::skip("there is no loop device");
       return;
     }
     EventLoop loop;
@@ -489,7 +490,7 @@ struct LargeSectorFilesystem {
 TEST_CASE("a mounted device is refused with the place; an image on large sectors goes through the page cache") {
   LargeSectorFilesystem filesystem;
   if (!filesystem.mounted) {
-    WARN("skipped: no filesystem on a loop device to be had here");
+    test::skip("a filesystem on a loop device cannot be mounted");
     return;
   }
   EventLoop loop;
