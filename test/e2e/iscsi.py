@@ -208,11 +208,12 @@ class Iscsi(unittest.TestCase):
         self.assert_same(beside)
         self.umount()
 
-    def kill_while_unmounting(self):
-        """Whether a thread of the process waited in the kernel then; what was there in its place is printed."""
-        log = os.path.join(self.folder, "unmounting.log")
-        with open(log, "wb") as said:
-            server = subprocess.Popen([tool("mount.corral"), "-f", f"{self.url}?recovery=300", self.root], stderr=said)
+    def test_killed_while_the_kernel_waits_for_it(self):
+        """The thread that unmounts waits in the kernel for a reply that only its own process could give.
+
+        umount(2) waits only for the last copy of a mount, so no other mount namespace may have copied this one. ctest
+        ensures that with test/support/isolated."""
+        server = subprocess.Popen([tool("mount.corral"), "-f", f"{self.url}?recovery=300", self.root])
         self.addCleanup(server.kill)
         wait_until(lambda: os.path.ismount(self.root), "the mount")
         with open(os.path.join(self.root, "file"), "wb") as file:
@@ -229,20 +230,11 @@ class Iscsi(unittest.TestCase):
             return places
         try:
             wait_until(lambda: "request_wait_answer" in waits_in(), "the unmounting waits for the process", 10)
-            return True
-        except AssertionError:
-            with open(log) as said:
-                print(f"its threads were in {waits_in()}, and it said:\n{said.read()}", flush=True)
-            return False
         finally:
             server.kill()
             server.wait(timeout=60)
             os.kill(self.target.process.pid, signal.SIGCONT)
             run("umount", "-l", self.root, check=False)
-
-    def test_killed_while_the_kernel_waits_for_it(self):
-        """The thread that unmounts waits in the kernel for an answer that only its own process could give."""
-        self.assertTrue(any(self.kill_while_unmounting() for _ in range(3)))
 
     def test_target_restarts_between_writes(self):
         self.mount()
