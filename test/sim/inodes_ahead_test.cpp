@@ -41,8 +41,8 @@ TEST_CASE("a process that looks at one file after the other does not wait for ot
   look_at(cluster, 1, kListedFiles);
   const std::uint64_t waits = counters(cluster, 2).waits;
   look_at(cluster, 2, kListedFiles);
-  // Nearly always 9. Where the first answers cross it was up to 111: 3 of 600 seeds.
-  CHECK(counters(cluster, 2).waits <= waits + kListedFiles / 2);
+  // It waits 9 times with each of 600 seeds.
+  CHECK(counters(cluster, 2).waits <= waits + kListedFiles / 20);
   cluster.unmount_all();
   cluster.check_volume();
 }
