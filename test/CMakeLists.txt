@@ -10,6 +10,8 @@ corral_module(simulated USES disk cluster SOURCES support/disk_image.cpp support
 corral_precompiled(corral_precompiled_tests HEADERS ${CORRAL_COMMON_HEADERS} [["test/support/catch.h"]]
   LINKS Catch2::Catch2 corral_formatting OPTIONS ${CORRAL_TEST_OPTIONS})
 
+corral_add_test(harness ${CMAKE_CURRENT_SOURCE_DIR}/harness-test $<TARGET_FILE:test_ondisk>)
+
 corral_test(test_base    unit/base    USES base)
 corral_test(test_ondisk  unit/ondisk  GOLDEN USES simulated ondisk base)
 corral_test(test_disk    unit/disk    USES simulated disk base)
