@@ -2,7 +2,7 @@
 if(NOT CMAKE_CXX_COMPILER_ID STREQUAL "Clang" OR CMAKE_CXX_COMPILER_VERSION VERSION_LESS 19)
   if(NOT (CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND CMAKE_CXX_COMPILER_VERSION VERSION_GREATER_EQUAL 15))
     message(FATAL_ERROR
-      "Corral needs clang 19 or later: ${CMAKE_CXX_COMPILER_ID} ${CMAKE_CXX_COMPILER_VERSION} "
+      "Corral needs clang 19 or GCC 15, or later: ${CMAKE_CXX_COMPILER_ID} ${CMAKE_CXX_COMPILER_VERSION} "
       "miscompiles C++ coroutines or lacks parts of C++23.\n"
       "Install it with: tools/install-dependencies   (Debian: apt-get install clang-19)\n"
       "then configure in a fresh build folder with: cmake -DCMAKE_CXX_COMPILER=clang++-19 ...")
@@ -25,6 +25,17 @@ target_include_directories(corral_options INTERFACE ${CMAKE_SOURCE_DIR})
 target_compile_options(corral_options INTERFACE
   -Wall -Wextra -Wpedantic -Wshadow -Wconversion -Wno-sign-conversion -Wnon-virtual-dtor -Wold-style-cast
   -Wimplicit-fallthrough -Werror -fno-strict-aliasing)
+if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
+  if(CORRAL_SANITIZE OR CORRAL_FUZZ)
+    message(FATAL_ERROR "The sanitizer and fuzz builds need clang: configure with -DCMAKE_CXX_COMPILER=clang++-19")
+  endif()
+  # GCC's -Wshadow also rejects a constructor parameter named like its member, and its -Wextra a designated
+  # initializer that leaves members at their defaults. It takes the sources of a unity unit for headers, where types of
+  # an anonymous namespace would be a mistake.
+  target_compile_options(corral_options INTERFACE -Wno-shadow -Wno-missing-field-initializers -Wno-subobject-linkage)
+  # The presets name clang's option for line tables.
+  string(REPLACE -gline-tables-only -g1 CMAKE_CXX_FLAGS_RELWITHDEBINFO "${CMAKE_CXX_FLAGS_RELWITHDEBINFO}")
+endif()
 if(CORRAL_SANITIZE)
   # The function sanitizer cannot represent coroutine frames.
   target_compile_options(corral_options INTERFACE -fsanitize=${CORRAL_SANITIZE} -fno-sanitize-recover=all
@@ -49,8 +60,10 @@ if(CORRAL_PACKAGE)
   target_compile_options(corral_options INTERFACE -fstack-protector-strong -fstack-clash-protection -fcf-protection
     -U_FORTIFY_SOURCE -D_FORTIFY_SOURCE=3)
 endif()
-find_program(CORRAL_LLD NAMES ld.lld-19 ld.lld)
-if(CORRAL_LLD)
-  target_link_options(corral_options INTERFACE --ld-path=${CORRAL_LLD})
+if(CMAKE_CXX_COMPILER_ID STREQUAL "Clang")
+  find_program(CORRAL_LLD NAMES ld.lld-19 ld.lld)
+  if(CORRAL_LLD)
+    target_link_options(corral_options INTERFACE --ld-path=${CORRAL_LLD})
+  endif()
+  include(cmake/cache.cmake)
 endif()
-include(cmake/cache.cmake)
