@@ -14,7 +14,7 @@ if(CORRAL_PACKAGE)
   set(CORRAL_NOTICES ${CMAKE_BINARY_DIR}/notices)
 endif()
 install(FILES ${CORRAL_NOTICES} DESTINATION share/doc/corral RENAME copyright)
-install(FILES ${CMAKE_SOURCE_DIR}/README.md DESTINATION share/doc/corral)
+install(FILES README.md CHANGELOG.md SECURITY.md DESTINATION share/doc/corral)
 install(DIRECTORY ${CMAKE_SOURCE_DIR}/docs/ DESTINATION share/doc/corral/docs
   FILES_MATCHING PATTERN "*.md" PATTERN "*.json" PATTERN man EXCLUDE)
 install(FILES ${CMAKE_SOURCE_DIR}/tools/package/corral@.service DESTINATION lib/systemd/system)
