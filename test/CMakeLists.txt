@@ -139,6 +139,7 @@ set_tests_properties(test_interop_kernel PROPERTIES LABELS interop TIMEOUT 3600)
 
 # Real mounts, and volumes that pass between us and the kernel's GFS2.
 add_subdirectory(e2e)
+add_subdirectory(differential)
 # Block sizes beside 4096 and 512 only where CORRAL_INTEROP is all when CMake runs.
 set(round_trip_block_sizes 4096 512)
 if("$ENV{CORRAL_INTEROP}" STREQUAL "all")
@@ -154,4 +155,4 @@ endforeach()
 # What test/run builds without sanitizers: the programs, and the tests that use them or many seeds.
 add_custom_target(release_suites DEPENDS mkfs.corral fsck.corral mount.corral corral
   test_programs test_interop test_iscsi test_front kernel_reservations test_cluster test_sim test_dlm_sim
-  test_simulation corral-sim mount-history mixed-writers failing-calls)
+  test_simulation corral-sim mount-history mixed-writers failing-calls differential)
