@@ -9,7 +9,7 @@ export class CommandError extends Error {
   readonly missing: boolean;
 
   constructor(command: Command, why: CockpitProblem, output: string) {
-    super(why.message || why.problem || `${command[0]} ended with status ${why.exit_status}`);
+    super(why.message || why.problem || `${command[0]} exited with status ${why.exit_status}`);
     this.output = output;
     this.status = why.exit_status ?? null;
     this.missing = why.problem === "not-found";

@@ -35,11 +35,11 @@ describe("the status", () => {
     };
     expect(word(() => {})).toBe("Quorate");
     expect(word((of) => Object.assign(of.cluster.nodes[1]!, { state: "silent" }))).toBe("Recovering");
-    expect(word((of) => Object.assign(of.cluster.nodes[1]!, { waits_for_operator: true }))).toBe("Waits for you");
+    expect(word((of) => Object.assign(of.cluster.nodes[1]!, { waits_for_operator: true }))).toBe("Needs manual fencing");
     expect(word((of) => (of.cluster.votes.quorate = false))).toBe("Not quorate");
-    expect(word((of) => (of.mount.cluster.serving = false))).toBe("Lost here");
+    expect(word((of) => (of.mount.cluster.serving = false))).toBe("Unavailable here");
     expect(word((of) => Object.assign(of.mount, { frozen: { here: true, since: 1 } }))).toBe("Frozen");
-    expect(word((of) => Object.assign(of, { mount_error: "does not answer" }))).toBe("Lost here");
+    expect(word((of) => Object.assign(of, { mount_error: "does not answer" }))).toBe("Unavailable here");
   });
 
   it("names the node that cannot be fenced", () => {
@@ -128,11 +128,11 @@ describe("the waits", () => {
       ranges: [{ slot: 1, process: 9, waiting: true, mode: "write", first: 0, last: 5, for_ms: 99, waits_for: [{ slot: 5 }] }],
     };
     expect(readWaits({ names: { 0: "one", 1: "two" }, resources: [resource] })).toEqual([
-      { waiter: "two, process 9", wants: "inode 77", how: "bytes 0 to 5, to write", forMs: 99, behind: ["node 5"] },
-      { waiter: "two", wants: "inode 77", how: "to read", forMs: 10, behind: ["one", "the replay of node 2's journal"] },
+      { waiter: "two, process 9", wants: "inode 77", how: "bytes 0 to 5, write lock", forMs: 99, behind: ["node 5"] },
+      { waiter: "two", wants: "inode 77", how: "shared (PR)", forMs: 10, behind: ["one", "the replay of node 2's journal"] },
     ]);
     const whole = { slot: 1, process: 9, waiting: true, mode: "write", first: 0, last: 9223372036854775807 };
-    expect(readWaits({ resources: [{ path: "/a", ranges: [whole] }] })[0]).toMatchObject({ wants: "/a", how: "all of it, to write" });
+    expect(readWaits({ resources: [{ path: "/a", ranges: [whole] }] })[0]).toMatchObject({ wants: "/a", how: "whole file, write lock" });
     expect(readWaits(undefined)).toEqual([]);
   });
 });
@@ -158,8 +158,8 @@ describe("the timeline", () => {
   it("tells the newest event first, in words, also of events that it does not know", () => {
     expect(readEvents({ events }).map((event) => event.says)).toEqual([
       "x: constructor",
-      "two was recovered by one 0.4 s after its last heartbeat, with 1 block from its journal",
-      "two was put out as dead",
+      "two was recovered by one 0.4 s after its last heartbeat, with 1 block replayed",
+      "two was declared dead",
     ]);
   });
 

@@ -88,13 +88,13 @@ export function ActionDialog({ title, commands, verb, done, agreement, danger, n
             <Checkbox id="agreement" label={agreement} isChecked={agreed} onChange={(_, ticked) => setAgreed(ticked)} />
           )}
           {commands && (
-            <FormGroup label="The same in a terminal">
+            <FormGroup label="Equivalent command">
               <Commands commands={commands} />
             </FormGroup>
           )}
           {failure && (
             <div ref={bringIntoView}>
-              <Alert isInline variant="danger" title="It was not done" className="keeps-lines">
+              <Alert isInline variant="danger" title="The command failed" className="keeps-lines">
                 {failure}
               </Alert>
             </div>

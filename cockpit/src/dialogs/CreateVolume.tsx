@@ -11,9 +11,9 @@ const SELDOM = 3_600_000;
 const OTHER = "other";
 
 const FENCING: [string, string][] = [
-  [DEFAULT_FENCING, "by the disk (persistent reservations)"],
-  ["watchdog", "by a watchdog in each host"],
-  ["manual", "by hand: an operator turns the host off"],
+  [DEFAULT_FENCING, "Persistent reservations"],
+  ["watchdog", "A watchdog on each host"],
+  ["manual", "Manual: an operator powers the host off"],
 ];
 
 function describeDisk(disk: Disk): string {
@@ -26,12 +26,12 @@ function Verdict({ doctor, withReservations }: { doctor: Polled; withReservation
   if (doctor.answer === undefined) return <Spinner size="md" aria-label="Checking the disk" />;
   const findings = findingsForNewVolume(doctor.answer, withReservations);
   const problem = findings.some((finding) => finding.severity === "problem");
-  if (findings.length === 0) return <Alert isInline isPlain variant="success" title="The disk is fit." />;
+  if (findings.length === 0) return <Alert isInline isPlain variant="success" title="The disk is suitable." />;
   return (
     <Alert
       isInline
       variant={problem ? "danger" : "warning"}
-      title={problem ? "The disk is not fit" : "The disk is fit, with remarks"}
+      title={problem ? "The disk is not suitable" : "The disk is suitable, with warnings"}
     >
       <List>
         {findings.map((finding) => (
@@ -96,9 +96,9 @@ export function CreateVolume() {
         value={disk.choice}
         onChange={disk.setChoice}
         choices={[
-          ["", "Choose a disk that all nodes see"],
+          ["", "Choose a shared disk"],
           ...freeDisks(blocks.answer).map((one): [string, string] => [one.device, describeDisk(one)]),
-          [OTHER, "Another device, image file or iSCSI name"],
+          [OTHER, "Another device, image file or iSCSI URL"],
         ]}
       />
       {disk.choice === OTHER && (
@@ -117,24 +117,24 @@ export function CreateVolume() {
         type="number"
         value={String(volume.journals)}
         onChange={(journals) => change({ journals: Number(journals) })}
-        help="How many can have it mounted at a time: each needs a journal. More can be added later."
+        help="Each mounted node needs one journal. You can add more later."
       />
       <ChoiceField
-        label="A dead node is kept from writing"
+        label="Fencing method"
         value={volume.fence}
         onChange={(fence) => change({ fence })}
         choices={FENCING}
       />
       <TextField
-        label="Mount it at"
+        label="Mount point"
         value={volume.directory}
         onChange={(directory) => change({ directory })}
-        help="Such as /mydata. Empty: only create it."
+        help="Such as /mydata. Leave it empty to skip mounting."
       />
       {overwrites && (
         <Checkbox
           id="erase"
-          label="Erase what is on the disk"
+          label="Erase all data on the disk"
           isChecked={volume.erase}
           onChange={(_, erase) => change({ erase })}
         />

@@ -16,12 +16,12 @@ export function ExpelNode({ target, node }: Props) {
       title={`Expel ${node}`}
       verb="Expel"
       done={`${node} is expelled.`}
-      agreement="What it has not synced may be lost."
+      agreement="I accept that its unsynced writes may be lost."
       commands={does.expel(target, node)}
     >
       <Content>
-        The other nodes fence <Name>{node}</Name> and go on without it, although it may be alive. Its programs get I/O
-        errors. It does not come back before it is admitted.
+        The other nodes fence <Name>{node}</Name> even if it is alive. Its applications get I/O errors, and it
+        cannot rejoin until you admit it.
       </Content>
     </ActionDialog>
   );
@@ -32,11 +32,11 @@ export function AdmitNode({ target, node }: Props) {
     <ActionDialog
       title={`Admit ${node}`}
       verb="Admit"
-      done={`${node} may come back.`}
+      done={`${node} may rejoin.`}
       commands={does.admit(target, node)}
     >
       <Content>
-        <Name>{node}</Name> may join the cluster again. A mount that waits for this comes back by itself.
+        <Name>{node}</Name> may join the cluster again. A waiting mount rejoins automatically.
       </Content>
     </ActionDialog>
   );
@@ -46,16 +46,16 @@ export function AcknowledgeFencing({ target, node }: Props) {
   return (
     <ActionDialog
       danger
-      title={`Acknowledge that ${node} is off`}
-      verb="Acknowledge"
-      done={`${node} counts as fenced.`}
-      agreement="I have made sure of that."
+      title={`Confirm fencing of ${node}`}
+      verb="Confirm"
+      done={`${node} is marked as fenced.`}
+      agreement="I have verified that the host cannot write."
       commands={does.acknowledge(target, node)}
     >
       <Content>
-        The other nodes wait for this word, then replay the journal of <Name>{node}</Name>. Its host must be off, or have
-        been restarted since it fell silent, or be cut off from the disk until it is restarted. <strong>If it can still
-        write, the volume will be damaged.</strong>
+        After you confirm, the other nodes replay the journal of <Name>{node}</Name>. Its host must be powered off, rebooted
+        since its last heartbeat, or disconnected from the disk until its next reboot. <strong>If it can still write, the
+        volume will be corrupted.</strong>
       </Content>
     </ActionDialog>
   );

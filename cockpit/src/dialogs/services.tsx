@@ -20,12 +20,12 @@ export function AddService({ directory }: { directory: string }) {
     <ActionDialog
       title="Add a service"
       verb="Add"
-      done={`Service ${service.name} runs.`}
+      done={`Service ${service.name} is running.`}
       commands={service.name && service.runs ? does.addService(directory, service) : null}
     >
       <TextField label="Name" value={service.name} onChange={(name) => change({ name })} />
       <ChoiceField
-        label="What runs"
+        label="Type"
         value={service.kind}
         onChange={(kind) => change({ kind: kind === "unit" ? "unit" : "command" })}
         choices={[
@@ -37,25 +37,25 @@ export function AddService({ directory }: { directory: string }) {
         label={service.kind === "unit" ? "Unit" : "Command"}
         value={service.runs}
         onChange={(runs) => change({ runs })}
-        help={service.kind === "unit" ? "Such as nginx.service" : "As root, by sh -c. It stays in the foreground."}
+        help={service.kind === "unit" ? "Such as nginx.service" : "Runs as root through sh -c, in the foreground."}
       />
       <TextField
         label="Address"
         value={service.address}
         onChange={(address) => change({ address })}
-        help="Goes along with the service, such as 10.0.0.100/24. May be empty."
+        help="Optional floating address, such as 10.0.0.100/24."
       />
       <TextField
         label="Preferred nodes"
         value={service.prefer}
         onChange={(prefer) => change({ prefer })}
-        help="The best first, separated by commas. May be empty."
+        help="Optional. Comma-separated, in order of preference."
       />
       <TextField
-        label="Check"
+        label="Health check"
         value={service.check}
         onChange={(check) => change({ check })}
-        help="A command that fails where the service is not well. May be empty."
+        help="Optional. A command that exits with 0 if the service is healthy."
       />
     </ActionDialog>
   );
@@ -67,9 +67,9 @@ interface Props {
 }
 
 const CHANGES = {
-  start: { verb: "Start", done: "is started", words: "runs again, on the best node." },
-  stop: { verb: "Stop", done: "is stopped", words: "ends, and stays stopped until it is started." },
-  remove: { verb: "Remove", done: "is removed", words: "ends, and is forgotten." },
+  start: { verb: "Start", done: "is started", words: "will start on its preferred node." },
+  stop: { verb: "Stop", done: "is stopped", words: "will stay stopped until you start it." },
+  remove: { verb: "Remove", done: "is removed", words: "will be stopped and deleted." },
 } as const;
 
 export function ChangeService({ directory, name, change }: Props & { change: keyof typeof CHANGES }) {
@@ -98,7 +98,7 @@ export function MoveService({ directory, name, nodes }: Props & { nodes: string[
       done={`Service ${name} has moved.`}
       commands={does.moveService(directory, name, node)}
     >
-      <Content>It ends where it runs, and starts on the other node. Clients miss it for a moment.</Content>
+      <Content>The service stops and restarts on the other node. It is briefly unavailable.</Content>
       <ChoiceField
         label="To"
         value={node}

@@ -30,25 +30,25 @@ export function MountVolume({ volume }: { volume?: Volume }) {
       next={volume && [directory]}
       commands={isTarget(device) && isTarget(directory) ? chosen : null}
     >
-      <TextField label="Device" value={device} onChange={setDevice} help="Or an image file, or iscsi://HOST/TARGET/LUN" />
+      <TextField label="Device" value={device} onChange={setDevice} help="A block device, an image file or iscsi://HOST/TARGET/LUN" />
       <TextField
-        label="Mount it at"
+        label="Mount point"
         value={directory}
         onChange={setDirectory}
-        help="Until the host restarts. For longer, add a line to /etc/fstab."
+        help="To mount it at boot, add an entry to /etc/fstab."
       />
       <Checkbox
         id="services"
-        label="Run services that are written down on the volume"
+        label="Run the services defined on the volume"
         isChecked={services}
         onChange={(_, ticked) => setServices(ticked)}
       />
-      <Checkbox id="quota" label="Keep to quotas" isChecked={quota} onChange={(_, ticked) => setQuota(ticked)} />
+      <Checkbox id="quota" label="Enforce quotas" isChecked={quota} onChange={(_, ticked) => setQuota(ticked)} />
       <TextField
         label="Other options"
         value={others}
         onChange={setOthers}
-        help="Separated by commas, as in /etc/fstab: man mount.corral"
+        help="Comma-separated, as in /etc/fstab. See mount.corral(8)."
       />
     </ActionDialog>
   );
@@ -64,8 +64,8 @@ export function UnmountVolume({ directory }: { directory: string }) {
       commands={does.unmount(directory)}
     >
       <Content>
-        This host leaves the cluster, and the others go on. Services that run here stop first, and start on another node.
-        It is refused while programs use files of <Name>{directory}</Name>.
+        This host leaves the cluster, and its services move to other nodes. The unmount fails while processes have files open
+        in <Name>{directory}</Name>.
       </Content>
     </ActionDialog>
   );
@@ -81,14 +81,14 @@ export function FreezeVolume({ directory }: { directory: string }) {
       commands={Number(minutes) >= 0 ? does.freeze(directory, Math.floor(Number(minutes))) : null}
     >
       <Content>
-        On all nodes, whatever would change the volume waits until the thaw. Take a snapshot of the disk meanwhile.
+        Writes block on all nodes until the thaw, so that you can take a consistent snapshot.
       </Content>
       <TextField
-        label="Thaw by itself after minutes"
+        label="Thaw automatically after (minutes)"
         type="number"
         value={minutes}
         onChange={setMinutes}
-        help="0: it stays frozen until it is thawed."
+        help="With 0, the volume stays frozen until you thaw it."
       />
     </ActionDialog>
   );
@@ -97,17 +97,17 @@ export function FreezeVolume({ directory }: { directory: string }) {
 export function ThawVolume({ directory }: { directory: string }) {
   return (
     <ActionDialog title="Thaw the volume" verb="Thaw" done="The volume is thawed." commands={does.thaw(directory)}>
-      <Content>Changes that have waited go on, on all nodes.</Content>
+      <Content>Blocked writes resume on all nodes.</Content>
     </ActionDialog>
   );
 }
 
 function Growth({ answer }: { answer: unknown }) {
   const size = (field: string) => bytes(number(answer, field) * number(answer, "block_size"));
-  if (number(answer, "groups") === 0) return <Content>There is nothing to add: the volume is as large as its disk.</Content>;
+  if (number(answer, "groups") === 0) return <Content>There is nothing to add: the volume already fills its disk.</Content>;
   return (
     <Content>
-      {size("blocks")} would be added, {size("total_blocks")} in all. Every node must see the new size of the disk first.
+      {size("blocks")} would be added, for a total of {size("total_blocks")}. Every node must see the new disk size first.
     </Content>
   );
 }
@@ -118,10 +118,10 @@ export function GrowVolume({ target }: { target: string }) {
     <ActionDialog
       title="Grow the volume"
       verb="Grow"
-      done="The volume is as large as its disk."
+      done="The volume now fills its disk."
       commands={number(answer, "groups") > 0 ? does.grow(target) : null}
     >
-      {answer === undefined && !error && <Spinner size="md" aria-label="Asking how much could be added" />}
+      {answer === undefined && !error && <Spinner size="md" aria-label="Checking the disk size" />}
       {error && <Content>{error.message}</Content>}
       {answer !== undefined && <Growth answer={answer} />}
     </ActionDialog>
@@ -137,8 +137,8 @@ export function AddJournals({ target }: { target: string }) {
       done="The journals were added."
       commands={Number(count) >= 1 ? does.addJournals(target, Math.floor(Number(count))) : null}
     >
-      <Content>Each node that has the volume mounted needs one. They cannot be removed.</Content>
-      <TextField label="How many" type="number" value={count} onChange={setCount} />
+      <Content>Each mounted node needs one journal. Journals cannot be removed.</Content>
+      <TextField label="Number of journals" type="number" value={count} onChange={setCount} />
     </ActionDialog>
   );
 }
@@ -152,7 +152,7 @@ export function ChangeSetting({ device, name, value }: { device: string; name: s
       done={`${name} was changed.`}
       commands={typed === value ? null : does.configure(device, name, typed)}
     >
-      <TextField label={name} value={typed} onChange={setTyped} help="For all nodes, from their next mount on." />
+      <TextField label={name} value={typed} onChange={setTyped} help="Applies to all nodes at their next mount." />
     </ActionDialog>
   );
 }
@@ -178,13 +178,13 @@ export function SetQuota({ target, known }: { target: string; known?: Account })
     >
       <Checkbox
         id="group"
-        label="Of a group"
+        label="Group quota"
         isChecked={kind === "group"}
         onChange={(_, ticked) => setKind(ticked ? "group" : "user")}
       />
-      <TextField label="Name or number" value={account} onChange={setAccount} />
-      <TextField label="Limit" value={limit} onChange={setLimit} help="Such as 10G. 0: none. Empty: as it is." />
-      <TextField label="Warn from" value={warn} onChange={setWarn} help="Beyond that the log says so." />
+      <TextField label="Name or ID" value={account} onChange={setAccount} />
+      <TextField label="Limit" value={limit} onChange={setLimit} help="Such as 10G, or 0 for unlimited. Leave it empty to keep the current limit." />
+      <TextField label="Warning limit" value={warn} onChange={setWarn} help="Usage above this limit is logged." />
     </ActionDialog>
   );
 }

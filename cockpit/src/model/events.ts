@@ -13,20 +13,20 @@ export interface Event {
 function recovery(event: unknown): string {
   const took = entries(event, "phases_ms").reduce((sum, [, ms]) => sum + number(ms), 0);
   const blocks = number(event, "blocks_replayed");
-  return `${took > 0 ? ` ${duration(took)} after its last heartbeat` : ""}, with ${count(blocks, "block")} from its journal`;
+  return `${took > 0 ? ` ${duration(took)} after its last heartbeat` : ""}, with ${count(blocks, "block")} replayed`;
 }
 
 type Words = (event: unknown, about: string, by: string) => string;
 
 const KINDS: Record<string, { mood: Mood; words: Words }> = {
-  join: { mood: "success", words: (_, about) => `${about}, this node, joined the cluster` },
-  leave: { mood: "info", words: (_, about) => `${about}, this node, left the cluster` },
-  withdrawn: { mood: "danger", words: (_, about) => `${about}, this node, was lost to the cluster` },
+  join: { mood: "success", words: (_, about) => `${about} (this node) joined the cluster` },
+  leave: { mood: "info", words: (_, about) => `${about} (this node) left the cluster` },
+  withdrawn: { mood: "danger", words: (_, about) => `${about} (this node) lost its membership` },
   fenced: { mood: "warning", words: (_, about, by) => `${about} was fenced by ${by}` },
   recovered: { mood: "success", words: (event, about, by) => `${about} was recovered by ${by}${recovery(event)}` },
   "node-joined": { mood: "success", words: (_, about) => `${about} joined the cluster` },
   "node-left": { mood: "info", words: (_, about) => `${about} left the cluster` },
-  "node-lost": { mood: "danger", words: (_, about) => `${about} was put out as dead` },
+  "node-lost": { mood: "danger", words: (_, about) => `${about} was declared dead` },
   "node-recovered": { mood: "success", words: (_, about) => `${about} was recovered by another node` },
   "service-started": { mood: "success", words: (_, about, by) => `Service ${about} was started on ${by}` },
   "service-stopped": { mood: "info", words: (_, about, by) => `Service ${about} was stopped on ${by}` },

@@ -91,13 +91,13 @@ function whyLost(status: unknown): string {
   const error = text(status, "mount_error");
   if (error) return error;
   const mount = at(status, "mount");
-  if (isTrue(mount, "withdrawn")) return `It has withdrawn: ${text(mount, "withdraw_reason")}`;
+  if (isTrue(mount, "withdrawn")) return `The mount has withdrawn: ${text(mount, "withdraw_reason")}`;
   const own = at(mount, "cluster");
   if (!own) return "";
   const ended = text(own, "ended");
   if (ended) return ended;
-  if (at(own, "member") === false) return "This node is no member of the cluster.";
-  return at(own, "serving") === false ? "The lease of this node has run out: requests wait." : "";
+  if (at(own, "member") === false) return "This node is not a cluster member.";
+  return at(own, "serving") === false ? "This node's lease has expired. Requests are blocked." : "";
 }
 
 function describeFreeze(frozen: unknown, nowMs: number): string {
@@ -105,7 +105,7 @@ function describeFreeze(frozen: unknown, nowMs: number): string {
   const by = isTrue(frozen, "here") ? "this host" : text(frozen, "node") || "another node";
   const until = number(frozen, "until");
   const ends = until > 0 ? `, for another ${duration(Math.max(0, until * 1000 - nowMs))}` : "";
-  return `Frozen by ${by} for ${duration(Math.max(0, nowMs - number(frozen, "since") * 1000))}${ends}. Changes wait.`;
+  return `Frozen by ${by} for ${duration(Math.max(0, nowMs - number(frozen, "since") * 1000))}${ends}. Writes are blocked.`;
 }
 
 function problemsOf(status: unknown, nodes: Node[]): string[] {
@@ -150,10 +150,10 @@ export type Mood = "success" | "warning" | "danger" | "info";
 
 /** The state of a volume in a word. */
 export function verdict(status: Status): { word: string; mood: Mood } {
-  if (status.lost) return { word: "Lost here", mood: "danger" };
+  if (status.lost) return { word: "Unavailable here", mood: "danger" };
   if (status.frozen) return { word: "Frozen", mood: "info" };
-  if (!status.votes) return { word: status.directory ? "One node" : "Not mounted", mood: "info" };
-  if (status.nodes.some((node) => node.waitsForOperator)) return { word: "Waits for you", mood: "danger" };
+  if (!status.votes) return { word: status.directory ? "Single node" : "Not mounted", mood: "info" };
+  if (status.nodes.some((node) => node.waitsForOperator)) return { word: "Needs manual fencing", mood: "danger" };
   if (!status.votes.quorate && status.votes.total > 0) return { word: "Not quorate", mood: "danger" };
   if (status.nodes.some((node) => DEAD.includes(node.state))) return { word: "Recovering", mood: "warning" };
   return status.votes.quorate ? { word: "Quorate", mood: "success" } : { word: "Not in use", mood: "info" };

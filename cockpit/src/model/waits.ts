@@ -33,20 +33,20 @@ const LAST_BYTE = 2 ** 63 - 1;
 
 function extent(first: number, last: number): string {
   if (last < LAST_BYTE) return `bytes ${first} to ${last}`;
-  return first === 0 ? "all of it" : `from byte ${first} on`;
+  return first === 0 ? "whole file" : `byte ${first} to EOF`;
 }
 
 function waitOfRange(range: unknown, resource: unknown, nameOf: (slot: number) => string): Wait {
   return {
     waiter: `${nameOf(number(range, "slot"))}, process ${number(range, "process")}`,
     wants: what(resource),
-    how: `${extent(number(range, "first"), number(range, "last"))}, to ${text(range, "mode")}`,
+    how: `${extent(number(range, "first"), number(range, "last"))}, ${text(range, "mode")} lock`,
     forMs: number(range, "for_ms"),
     behind: list(range, "waits_for").map((one) => nameOf(number(one, "slot"))),
   };
 }
 
-const MODES: Record<string, string> = { PR: "to read", CW: "for direct I/O", EX: "to change" };
+const MODES: Record<string, string> = { PR: "shared (PR)", CW: "deferred (CW)", EX: "exclusive (EX)" };
 
 /** The longest wait first. */
 export function readWaits(answer: unknown): Wait[] {

@@ -102,20 +102,20 @@ function figuresOf(samples: Sample[], replays: number[], nowMs: number): Figure[
   const throughput = last ? `; reads ${bytes(last.readBytes)}/s, writes ${bytes(last.writtenBytes)}/s` : "";
   return [
     {
-      title: "Operations a second",
+      title: "Operations per second",
       now: `${(last?.operations ?? 0).toFixed(0)} now${throughput}`,
       lines: [line((sample) => sample.operations)],
       least: 10,
     },
     {
-      title: "Latency in ms",
+      title: "Latency (ms)",
       now: `${(last?.meanMs ?? 0).toFixed(2)} on average, 99% below ${(last?.mostMs ?? 0).toFixed(2)}`,
       lines: [line((sample) => sample.mostMs), line((sample) => sample.meanMs)],
-      names: ["99% are faster", "average"],
+      names: ["99th percentile", "average"],
       least: 1,
     },
     {
-      title: "Locks handed to other nodes a second",
+      title: "Glock hand-overs per second",
       now: `${(last?.handedOver ?? 0).toFixed(0)} now`,
       lines: [line((sample) => sample.handedOver)],
       least: 10,

@@ -60,14 +60,14 @@ function Volumes() {
   const disks = usePoll(LSBLK, DISKS_MS);
   const activity = useActivity(mounts);
   const looked = useLooked(mounts.answer, path[0]);
-  if (mounts.error?.missing) return <Nothing title="The package corral is not installed on this host" />;
+  if (mounts.error?.missing) return <Nothing title="The corral package is not installed on this host" />;
   const volumes = findVolumes(mounts.answer, fstab.answer, disks.answer);
   const [target, tab] = path;
   if (target === undefined) return <VolumesView volumes={volumes} mounts={mounts} />;
   const volume = volumes.find((one) => one.target === target);
   if (volume) return <VolumeView key={target} volume={volume} tab={tab ?? "nodes"} activity={activity.of(target)} />;
   return (
-    <Nothing title={looked ? "This host does not have that volume (any more)" : "Looking for the volume"}>
+    <Nothing title={looked ? "Volume not found on this host" : "Looking for the volume"}>
       <Button variant="link" onClick={() => window.cockpit.location.go([])}>
         All volumes
       </Button>
@@ -82,7 +82,7 @@ export function App() {
       <main>
         {allowed && <Volumes />}
         {allowed === false && (
-          <Nothing title="Administrative access is needed">Switch it on at the top of the window.</Nothing>
+          <Nothing title="Administrative access is required">Turn it on at the top of the window.</Nothing>
         )}
       </main>
     </DialogPlace>

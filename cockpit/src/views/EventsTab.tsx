@@ -11,12 +11,12 @@ const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle
 
 function Timeline({ events }: { events: Event[] }) {
   return (
-    <Table aria-label="Events, the newest first" variant="compact">
+    <Table aria-label="Events, newest first" variant="compact">
       <Thead>
         <Tr>
           <Th modifier="fitContent">Time</Th>
           <Th modifier="fitContent">Event</Th>
-          <Th>What happened</Th>
+          <Th>Description</Th>
         </Tr>
       </Thead>
       <Tbody>
@@ -28,7 +28,7 @@ function Timeline({ events }: { events: Event[] }) {
             <Td dataLabel="Event">
               <Mark mood={event.mood}>{event.kind}</Mark>
             </Td>
-            <Td dataLabel="What happened">
+            <Td dataLabel="Description">
               <Name>{event.says}</Name>
             </Td>
           </Tr>
@@ -47,8 +47,8 @@ export function EventsTab({ directory }: { directory: string }) {
         const leftOut = number(answer, "left_out");
         return (
           <>
-            {events.length === 0 ? <Nothing title="Nothing has happened yet" /> : <Timeline events={events} />}
-            {leftOut > 0 && <p>{count(leftOut, "older event")} in the system's log</p>}
+            {events.length === 0 ? <Nothing title="No events yet" /> : <Timeline events={events} />}
+            {leftOut > 0 && <p>{count(leftOut, "older event")} in the system log</p>}
           </>
         );
       }}

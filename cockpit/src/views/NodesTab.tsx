@@ -28,11 +28,11 @@ function factsOf(status: Status): [string, string][] {
   if (votes) {
     facts.push([
       "Votes",
-      `${votes.total} of ${votes.expected} (${votes.nodes} of nodes, ${votes.disk} of the disk); ${votes.quorum} are a quorum`,
+      `${votes.total} of ${votes.expected} (nodes ${votes.nodes}, disk ${votes.disk}); quorum is ${votes.quorum}`,
     ]);
     facts.push(["Leader", nodes.find((node) => node.leads)?.name ?? "none"]);
   }
-  facts.push(["Journals", inWords(countEach(journals)) || "not known"]);
+  facts.push(["Journals", inWords(countEach(journals)) || "unknown"]);
   if (nodes.length > FEW) facts.push(["Nodes", inWords(countStates(nodes))]);
   return facts;
 }
@@ -46,7 +46,7 @@ function NodeActions({ target, node, expelled }: { target: string; node: Node; e
       : { title: "Expel", onClick: () => open(<ExpelNode {...props} />) },
   ];
   if (node.state === "not recovered")
-    items.push({ title: "Acknowledge that it is off", onClick: () => open(<AcknowledgeFencing {...props} />) });
+    items.push({ title: "Confirm fencing", onClick: () => open(<AcknowledgeFencing {...props} />) });
   return <RowActions of={node.name} items={items} />;
 }
 
@@ -108,7 +108,7 @@ function Filter(props: { wanted: string; want: (name: string) => void; unwell: b
         <ToolbarItem alignSelf="center">
           <Checkbox
             id="unwell"
-            label="Only those not online"
+            label="Hide online nodes"
             isChecked={props.unwell}
             onChange={(_, ticked) => props.setUnwell(ticked)}
           />
@@ -137,20 +137,20 @@ function KeyRows({ answer }: { answer: unknown }) {
   return (
     <>
       <p>
-        Dead nodes are kept from writing by {text(answer, "way") || "nothing"}.
-        {unregistered.length > 0 && ` Without a key, and so fenced: ${unregistered.join(", ")}.`}
+        Fencing method: {text(answer, "way") || "none"}.
+        {unregistered.length > 0 && ` Fenced (no registered key): ${unregistered.join(", ")}.`}
       </p>
       {keys.length > 0 && (
-        <Table aria-label="Keys on the disk" variant="compact">
-          <Heads titles={["Key", "Whose", "Paths"]} />
+        <Table aria-label="Registered keys" variant="compact">
+          <Heads titles={["Key", "Owner", "Paths"]} />
           <Tbody>
             {keys.map((key) => (
               <Tr key={text(key, "key")}>
                 <Td dataLabel="Key">
                   <code>{text(key, "key")}</code>
                 </Td>
-                <Td dataLabel="Whose">
-                  {isTrue(key, "stale") ? <Mark mood="warning">stale</Mark> : <Name>{text(key, "node") || "another volume's"}</Name>}
+                <Td dataLabel="Owner">
+                  {isTrue(key, "stale") ? <Mark mood="warning">stale</Mark> : <Name>{text(key, "node") || "another volume"}</Name>}
                 </Td>
                 <Td dataLabel="Paths">{number(key, "paths")}</Td>
               </Tr>
@@ -185,7 +185,7 @@ export function NodesTab({ target, status }: { target: string; status: Status })
     <>
       <Facts facts={factsOf(status)} columnModifier={{ default: "1Col", lg: "3Col" }} />
       {nodes.length > FEW && <Filter wanted={wanted} want={want} unwell={unwell} setUnwell={setUnwell} />}
-      {nodes.length === 0 && <Nothing title={status.votes ? "No node uses the volume" : "It has no cluster"} />}
+      {nodes.length === 0 && <Nothing title={status.votes ? "No node uses the volume" : "This is a single-node volume"} />}
       {nodes.length > 0 && <NodeTable target={target} nodes={shown} expelled={expelled} />}
       {shown.length < nodes.length && <p>{count(nodes.length - shown.length, "node")} not shown</p>}
       <Away target={target} names={expelled.filter((name) => !nodes.some((node) => node.name === name))} />

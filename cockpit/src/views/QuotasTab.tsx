@@ -18,14 +18,14 @@ function Record({ target, record, blockSize }: { target: string; record: unknown
   const known = { kind, account: id, limit: String(size("limit_blocks")), warn: String(size("warn_blocks")) };
   return (
     <Tr>
-      <Td dataLabel="Whose">
+      <Td dataLabel="Owner">
         <span>
           {kind} <Name>{text(record, "name") || id}</Name>
         </span>
       </Td>
       <Td dataLabel="Used">{bytes(Math.max(0, size("used_blocks")))}</Td>
       <Td dataLabel="Limit">{limit("limit_blocks")}</Td>
-      <Td dataLabel="Warn from">{limit("warn_blocks")}</Td>
+      <Td dataLabel="Warning limit">{limit("warn_blocks")}</Td>
       <Td isActionCell>
         <Button variant="link" size="sm" onClick={() => open(<SetQuota target={target} known={known} />)}>
           Change
@@ -37,10 +37,10 @@ function Record({ target, record, blockSize }: { target: string; record: unknown
 
 function Records({ target, answer }: { target: string; answer: unknown }) {
   const records = list(answer, "records");
-  if (records.length === 0) return <Nothing title="Nothing is recorded yet" />;
+  if (records.length === 0) return <Nothing title="No quota records" />;
   return (
     <Table aria-label="Quotas" variant="compact">
-      <Heads titles={["Whose", "Used", "Limit", "Warn from"]} actions />
+      <Heads titles={["Owner", "Used", "Limit", "Warning limit"]} actions />
       <Tbody>
         {records.map((record) => (
           <Record
@@ -62,7 +62,7 @@ export function QuotasTab({ target }: { target: string }) {
     <>
       <div className="with-button">
         <Title headingLevel="h2" size="lg">
-          What users and groups use
+          Usage by user and group
         </Title>
         <Button variant="secondary" isDisabled={!polled.answer} onClick={() => open(<SetQuota target={target} />)}>
           Set quota
@@ -72,7 +72,7 @@ export function QuotasTab({ target }: { target: string }) {
         {(answer) => (
           <>
             {text(answer, "quota") === "off" && (
-              <Alert isInline variant="info" title="It is mounted without quotas: usage is not counted here, and no limit is kept to." />
+              <Alert isInline variant="info" title="Quotas are off on this mount. It neither tracks usage nor enforces limits." />
             )}
             <Records target={target} answer={answer} />
           </>

@@ -34,12 +34,12 @@ function Services({ directory, answer }: { directory: string; answer: unknown })
   if (services.length === 0)
     return (
       <Nothing title="There are no services">
-        Add a web server, for instance. Nodes that mount the volume with the option “services” run it, one at a time.
+        A service, such as a web server, runs on one of the nodes that mount with the “services” option.
       </Nothing>
     );
   return (
     <Table aria-label="Services" variant="compact">
-      <Heads titles={["Service", "State", "Node", "Why not here"]} actions />
+      <Heads titles={["Service", "State", "Node", "Reason"]} actions />
       <Tbody>
         {services.map((service) => (
           <Tr key={text(service, "name")}>
@@ -52,7 +52,7 @@ function Services({ directory, answer }: { directory: string; answer: unknown })
             <Td dataLabel="Node">
               <Name>{text(service, "node") || "-"}</Name>
             </Td>
-            <Td dataLabel="Why not here">
+            <Td dataLabel="Reason">
               <Name>{text(service, "trouble") || "-"}</Name>
             </Td>
             <Td isActionCell>
@@ -72,7 +72,7 @@ export function ServicesTab({ directory }: { directory: string }) {
     <>
       <div className="with-button">
         <Title headingLevel="h2" size="lg">
-          Programs that run on one node, and elsewhere when it dies
+          Failover services
         </Title>
         <Button variant="secondary" isDisabled={!polled.answer} onClick={() => open(<AddService directory={directory} />)}>
           Add service

@@ -9,14 +9,14 @@ import { Answered, Heads, Name } from "./parts";
 const SETTINGS_MS = 10_000;
 
 const WORDS: Record<string, string> = {
-  "failure-timeout": "How long a node may be silent before it counts as dead",
-  quorum: "Which nodes go on after failures",
+  "failure-timeout": "How long a node may miss heartbeats before it is declared dead",
+  quorum: "Quorum policy",
   port: "TCP port of the nodes",
-  fence: "What keeps a dead node from writing",
-  "fence-agent-options": "What the fence agent is told",
-  "health-program": "Program that finds out whether a node is sound",
-  "health-interval": "How often it runs",
-  "health-failures": "So many failures in a row, and the node is not sound",
+  fence: "Fencing method",
+  "fence-agent-options": "Options for the fence agent",
+  "health-program": "Health check that each node runs",
+  "health-interval": "Interval between health checks",
+  "health-failures": "Consecutive failures that make a node unhealthy",
 };
 
 export function SettingsTab({ target, status }: { target: string; status: Status }) {
@@ -28,7 +28,7 @@ export function SettingsTab({ target, status }: { target: string; status: Status
       {(answer) => (
         <>
           {inUse && (
-            <Alert isInline isPlain variant="info" title="Settings can be changed while no node has the volume mounted." />
+            <Alert isInline isPlain variant="info" title="To change settings, unmount the volume on all nodes." />
           )}
           <Table aria-label="Settings" variant="compact">
             <Heads titles={["Setting", "Value", "Meaning"]} actions />

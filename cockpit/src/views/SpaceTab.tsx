@@ -17,7 +17,7 @@ function Map({ groups }: { groups: Group[] }) {
       <p>
         Empty <span className="legend" /> full
       </p>
-      <div className="groups" role="img" aria-label={`How full ${count(groups.length, "resource group")} are: see the table`}>
+      <div className="groups" role="img" aria-label={`Usage of ${count(groups.length, "resource group")}; the table has the figures`}>
         {cells.map((cell) => {
           const used = `${Math.round(cell.used * 100)}%`;
           const which = cell.first === cell.last ? `Group ${cell.first}` : `Groups ${cell.first} to ${cell.last}`;

@@ -83,15 +83,15 @@ function WaitForOperator({ target, dead }: { target: string; dead: Node[] }) {
   const { open } = useDialogs();
   const [first, second] = dead;
   if (!first) return null;
-  const [whose, they] = second ? [`${dead.length} nodes have`, "they are"] : [`${first.name} has`, "it is"];
+  const [subject, hosts] = second ? [`${dead.length} nodes have`, "their hosts are"] : [`${first.name} has`, "its host is"];
   return (
     <Alert
       isInline
       variant="danger"
-      title={`${whose} died, and the others wait until you have made sure that ${they} off`}
+      title={`${subject} failed. Recovery is blocked until you confirm that ${hosts} powered off.`}
       actionLinks={dead.slice(0, MOST_OFFERED).map(({ slot, name }) => (
         <AlertActionLink key={slot} onClick={() => open(<AcknowledgeFencing target={target} node={name} />)}>
-          Acknowledge that {second ? <Name>{name}</Name> : "it"} is off
+          Confirm fencing{second && <> of <Name>{name}</Name></>}
         </AlertActionLink>
       ))}
     />
@@ -103,7 +103,7 @@ function Troubles({ volume, status }: { volume: Volume; status: Status }) {
   return (
     <div className="troubles">
       {status.lost && (
-        <Alert isInline variant="danger" title="This host cannot use the volume now">
+        <Alert isInline variant="danger" title="The volume is unavailable on this host">
           {status.lost}
         </Alert>
       )}
@@ -156,7 +156,7 @@ function tabsOf(volume: Volume, status: Status, activity: Sample[]): [string, st
   const [nodes, ...others] = always as [(typeof always)[0], ...typeof always];
   return [
     nodes,
-    ["waiting", "Waiting", <WaitingTab directory={target} status={status} />],
+    ["waiting", "Locks", <WaitingTab directory={target} status={status} />],
     ["activity", "Activity", <ActivityTab directory={target} samples={activity} />],
     ["events", "Events", <EventsTab directory={target} />],
     ["services", "Services", <ServicesTab directory={target} />],
@@ -194,7 +194,7 @@ export function VolumeView({ volume, tab, activity }: { volume: Volume; tab: str
               <Troubles volume={volume} status={status} />
               <Tabs
                 activeKey={tab}
-                aria-label="What is shown of the volume"
+                aria-label="Volume details"
                 onSelect={(_, chosen) => window.cockpit.location.go([volume.target, String(chosen)])}
                 mountOnEnter
                 unmountOnExit

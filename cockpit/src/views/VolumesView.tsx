@@ -23,7 +23,7 @@ const UNMOUNTED_MS = 15_000;
 
 function VolumeFacts({ volume, status }: { volume: Volume; status: Status | null }) {
   const facts: [string, string][] = [
-    ["Mounted at", volume.mounted ? volume.target : volume.wanted ? `not now (${volume.wanted})` : "not on this host"],
+    ["Mounted at", volume.mounted ? volume.target : volume.wanted ? `not mounted (${volume.wanted} in /etc/fstab)` : "not mounted"],
     ["Device", volume.device],
   ];
   if (status?.votes)
@@ -35,7 +35,7 @@ function VolumeCard({ volume }: { volume: Volume }) {
   const { open } = useDialogs();
   const polled = usePoll(["corral", "status", "--json", volume.target], volume.mounted ? MOUNTED_MS : UNMOUNTED_MS);
   const status = polled.answer === undefined ? null : readStatus(polled.answer);
-  const { word, mood } = status ? verdict(status) : { word: polled.error ? "No answer" : "Asking", mood: "info" as const };
+  const { word, mood } = status ? verdict(status) : { word: polled.error ? "No response" : "Loading", mood: "info" as const };
   return (
     <Card isFullHeight component="article">
       <CardHeader actions={{ actions: <Mark mood={mood}>{word}</Mark>, hasNoOffset: true }}>
@@ -78,7 +78,7 @@ export function VolumesView({ volumes, mounts }: { volumes: Volume[]; mounts: Po
         {() =>
           volumes.length === 0 ? (
             <Nothing title="This host has no Corral volume">
-              Create one on a disk that all nodes see, or mount one that is there.
+              Create a volume on a shared disk, or mount an existing one.
             </Nothing>
           ) : (
             <Gallery hasGutter minWidths={{ default: "min(100%, 22rem)" }}>

@@ -13,20 +13,20 @@ const LOCKS_MS = 3000;
 const MOST = 200;
 
 function Processes({ waiting }: { waiting: WaitingProcess[] }) {
-  if (waiting.length === 0) return <p>No process of this host has waited for longer than 2 s.</p>;
+  if (waiting.length === 0) return <p>No local process has been blocked for more than 2 s.</p>;
   return (
-    <Table aria-label="Processes that wait" variant="compact">
-      <Heads titles={["Process", "Waits for", "Since"]} />
+    <Table aria-label="Blocked processes" variant="compact">
+      <Heads titles={["Process", "Blocked on", "Duration"]} />
       <Tbody>
         {waiting.map((one) => (
           <Tr key={one.process}>
             <Td dataLabel="Process">
               {one.process} <Name>{one.name}</Name>
             </Td>
-            <Td dataLabel="Waits for">
-              <Name>{one.waitsFor || "not known"}</Name>
+            <Td dataLabel="Blocked on">
+              <Name>{one.waitsFor || "unknown"}</Name>
             </Td>
-            <Td dataLabel="Since">{duration(one.forMs)}</Td>
+            <Td dataLabel="Duration">{duration(one.forMs)}</Td>
           </Tr>
         ))}
       </Tbody>
@@ -35,25 +35,25 @@ function Processes({ waiting }: { waiting: WaitingProcess[] }) {
 }
 
 function Locks({ waits }: { waits: Wait[] }) {
-  if (waits.length === 0) return <p>No node waits for a lock that this one knows of.</p>;
+  if (waits.length === 0) return <p>This node sees no contended locks.</p>;
   return (
-    <Table aria-label="Locks that are waited for" variant="compact">
-      <Heads titles={["Who waits", "For what", "Behind", "Since"]} />
+    <Table aria-label="Contended locks" variant="compact">
+      <Heads titles={["Waiter", "Resource", "Blocked by", "Duration"]} />
       <Tbody>
         {waits.slice(0, MOST).map((wait, index) => (
           <Tr key={index}>
-            <Td dataLabel="Who waits">
+            <Td dataLabel="Waiter">
               <Name>{wait.waiter}</Name>
             </Td>
-            <Td dataLabel="For what">
+            <Td dataLabel="Resource">
               <span>
                 <Name>{wait.wants}</Name>, {wait.how}
               </span>
             </Td>
-            <Td dataLabel="Behind">
+            <Td dataLabel="Blocked by">
               <Name>{wait.behind.join(", ") || "-"}</Name>
             </Td>
-            <Td dataLabel="Since">{duration(wait.forMs)}</Td>
+            <Td dataLabel="Duration">{duration(wait.forMs)}</Td>
           </Tr>
         ))}
       </Tbody>
@@ -87,11 +87,11 @@ export function WaitingTab({ directory, status }: { directory: string; status: S
       </Answered>
       <Checkbox
         id="paths"
-        label="Look for the names of files on the disk, which takes its time"
+        label="Resolve file paths (slow on large volumes)"
         isChecked={paths}
         onChange={(_, ticked) => setPaths(ticked)}
       />
-      <Content component="small">Each node knows the locks that it manages. Look at the other hosts, too.</Content>
+      <Content component="small">Only a lock's master knows all its waiters. Check the other hosts too.</Content>
     </>
   );
 }

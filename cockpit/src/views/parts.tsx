@@ -65,11 +65,11 @@ export function Answered({ polled, children }: { polled: Polled; children: (answ
   return (
     <>
       {error && (
-        <Alert isInline variant="warning" title="No answer" className="keeps-lines">
+        <Alert isInline variant="warning" title="No response" className="keeps-lines">
           {error.message}
         </Alert>
       )}
-      {answer === undefined && !error && <Spinner aria-label="Asking" />}
+      {answer === undefined && !error && <Spinner aria-label="Loading" />}
       {answer !== undefined && children(answer)}
     </>
   );

@@ -24,13 +24,13 @@ export async function confirm(view, button) {
 /** The program refuses, and the dialog stays and tells its words. */
 export async function isRefused(view, button, words) {
   await press(view, button);
-  await dialog(view).getByText("It was not done").waitFor();
+  await dialog(view).getByText("The command failed").waitFor();
   assert.match(await dialog(view).innerText(), words);
 }
 
 /** The dialog says how to do the same in a terminal. */
 export async function shows(view, command) {
-  const shown = (await dialog(view).innerText()).split("The same in a terminal")[1];
+  const shown = (await dialog(view).innerText()).split("Equivalent command")[1];
   assert.ok(shown?.includes(command), `${command} is not in: ${shown}`);
 }
 
@@ -48,7 +48,7 @@ export async function createVolume(view, device) {
   await view.getByRole("button", { name: "Create volume" }).click();
   await field(view, "Disk").selectOption("other");
   await field(view, "Device").fill(device);
-  await view.getByText("The disk is fit").waitFor();
+  await view.getByText("The disk is suitable").waitFor();
   await field(view, "Cluster").fill("<b>test</b>");
   await field(view, "Volume").fill("page");
   await field(view, "Nodes").fill("3");
@@ -63,15 +63,15 @@ export async function mountVolume(view, device, node) {
   await view.getByRole("button", { name: "Mount volume" }).click();
   await field(view, "Device").fill(device);
   await fillMount(view, node);
-  await field(view, "Run services that are written down on the volume").check();
-  await field(view, "Keep to quotas").check();
+  await field(view, "Run the services defined on the volume").check();
+  await field(view, "Enforce quotas").check();
   await picture(view, "mount");
   await confirm(view, "Mount");
   await view.getByText(node.root, { exact: true }).first().waitFor();
 }
 
 export async function fillMount(view, node) {
-  await field(view, "Mount it at").fill(node.root);
+  await field(view, "Mount point").fill(node.root);
   await field(view, "Other options").fill(await node.options());
 }
 
@@ -91,7 +91,7 @@ export async function expelAndAdmit(view, node) {
 export async function freezeAndThaw(view) {
   await view.getByRole("button", { name: "Actions", exact: true }).press("Enter");
   await view.getByRole("menuitem", { name: "Freeze" }).press("Enter");
-  await field(view, "Thaw by itself after minutes").press("Enter");
+  await field(view, "Thaw automatically after (minutes)").press("Enter");
   await view.getByText("Frozen by this host").first().waitFor();
   await picture(view, "frozen");
   await view.getByRole("button", { name: "Thaw", exact: true }).click();
@@ -101,9 +101,9 @@ export async function freezeAndThaw(view) {
 
 export async function addJournals(view) {
   await choose(view, "Actions", "Add journals");
-  await field(view, "How many").fill("1000");
+  await field(view, "Number of journals").fill("1000");
   await isRefused(view, "Add", /journals/);
-  await field(view, "How many").fill("1");
+  await field(view, "Number of journals").fill("1");
   await shows(view, "corral journals add -j 1");
   await confirm(view, "Add");
   await tab(view, "Nodes");
@@ -125,16 +125,16 @@ export async function grow(view) {
 export async function setQuota(view, nasty) {
   await tab(view, "Quotas");
   await view.getByRole("button", { name: "Set quota" }).click();
-  await field(view, "Name or number").fill(nasty);
+  await field(view, "Name or ID").fill(nasty);
   await field(view, "Limit").fill("10M");
   await isRefused(view, "Set", /img src=x/);
   await picture(view, "refused");
-  await field(view, "Name or number").fill("nobody");
+  await field(view, "Name or ID").fill("nobody");
   await shows(view, "corral quota set --limit=10M");
   await confirm(view, "Set");
   await row(view, "nobody").getByText("10 MiB").waitFor();
   await row(view, "nobody").getByRole("button", { name: "Change" }).click();
-  await field(view, "Warn from").fill("8M");
+  await field(view, "Warning limit").fill("8M");
   await confirm(view, "Set");
   await row(view, "nobody").getByText("8 MiB").waitFor();
   await row(view, "nobody").getByText("10 MiB").waitFor();

@@ -33,9 +33,9 @@ export async function lookAtMany(page) {
   await view.getByRole("button", { name: "my-cluster:storage" }).click();
   const rows = view.getByRole("grid", { name: "Nodes" }).getByRole("row");
   await rows.nth(NODES).waitFor();
-  for (const name of ["Nodes", "Waiting", "Events", "Services", "Space", "Quotas", "Settings"]) {
+  for (const name of ["Nodes", "Locks", "Events", "Services", "Space", "Quotas", "Settings"]) {
     await tab(view, name);
-    await view.getByLabel("Asking").first().waitFor({ state: "detached" });
+    await view.getByLabel("Loading").first().waitFor({ state: "detached" });
     await picture(view, `many-${name.toLowerCase()}`);
   }
   await tab(view, "Nodes");

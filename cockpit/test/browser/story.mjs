@@ -32,7 +32,7 @@ const devices = [];
 async function dieAndComeBack(view, node) {
   await node.kill();
   await deeds.tab(view, "Events");
-  for (const happened of ["was put out as dead", "was fenced by one", "was recovered by one"])
+  for (const happened of ["was declared dead", "was fenced by one", "was recovered by one"])
     await view.getByText(`${node.name} ${happened}`).first().waitFor();
   await picture(view, "events");
   await deeds.waitForState(view, node, "offline");
@@ -44,9 +44,9 @@ async function dieAndComeBack(view, node) {
 async function waitForLock(view, one, two) {
   writeFileSync(join(one.root, NASTY), "");
   const holder = start(["flock", "--no-fork", join(one.root, NASTY), "sleep", "infinity"]);
-  await deeds.tab(view, "Waiting");
+  await deeds.tab(view, "Locks");
   const waiter = start(["flock", join(two.root, NASTY), "true"]);
-  await view.getByLabel("Look for the names of files on the disk").check();
+  await view.getByLabel("Resolve file paths").check();
   await view.getByText(NASTY).first().waitFor();
   await picture(view, "waiting");
   await deeds.choose(view, "Actions", "Unmount");
@@ -63,7 +63,7 @@ async function waitForLock(view, one, two) {
 async function lookAtAll(view) {
   for (const name of ["Nodes", "Activity", "Space", "Quotas", "Services", "Settings"]) {
     await deeds.tab(view, name);
-    await view.getByLabel("Asking").first().waitFor({ state: "detached" });
+    await view.getByLabel("Loading").first().waitFor({ state: "detached" });
     await picture(view, name.toLowerCase());
   }
 }
@@ -120,10 +120,10 @@ async function onDisks(view, [one, two]) {
   await two.start(devices[1]);
   await deeds.waitForState(view, two, "online");
   await two.kill();
-  await view.getByRole("button", { name: "Acknowledge that it is off" }).click();
+  await view.getByRole("button", { name: "Confirm fencing" }).click();
   await picture(view, "acknowledge");
   await deeds.shows(view, "corral fence ack -y");
-  await deeds.confirm(view, "Acknowledge");
+  await deeds.confirm(view, "Confirm");
   await deeds.waitForState(view, two, "offline");
   await deeds.choose(view, "Actions", "Unmount");
   await deeds.confirm(view, "Unmount");
