@@ -50,12 +50,12 @@ class Story:
         self.death()
 
     def storage(self):
-        self.tell.chapter("A disk that several machines see, and the machines")
+        self.tell.chapter("A shared disk and the nodes")
         self.lab.make_storage()
-        self.tell.say("An iSCSI target (tgtd) with one 2 GiB disk: what a storage array, a shared VHDX or a cloud's\n"
-                      f"shared disk is elsewhere. Its name on every node: {self.lab.url}")
+        self.tell.say("An iSCSI target (tgtd) with one 2 GiB LUN stands in for a storage array.\n"
+                      f"Its URL on every node: {self.lab.url}")
         self.lab.make_hosts()
-        self.tell.say(f"{len(self.hosts)} nodes, each with a network, a name and an initiator of its own: "
+        self.tell.say(f"{len(self.hosts)} nodes, each with its own network namespace, host name and initiator: "
                       f"{', '.join(host.name for host in self.hosts)}")
 
     def format(self):
@@ -100,13 +100,13 @@ class Story:
         subprocess.run([*host.inside(), "sh", "-c", line], check=True, timeout=60)
 
     def look(self):
-        self.tell.chapter("Which nodes are in, and which may write to the disk")
+        self.tell.chapter("Members and reservation keys")
         self.tell.show(self.hosts[0], "corral", "status", self.lab.url)
         self.tell.show(self.hosts[0], "corral", "fence", "status", self.lab.url)
 
     def death(self):
         victim, living = self.hosts[-1], self.hosts[:-1]
-        self.tell.chapter(f"{victim.name} dies while all are at work")
+        self.tell.chapter(f"{victim.name} dies under load")
         writers = [Writer(host) for host in self.hosts]
         for writer in writers:
             writer.start()
@@ -128,7 +128,7 @@ class Story:
         for writer in writers:
             writer.stop()
         for host in living:
-            self.tell.say(f"What {host.name} has to say about it:")
+            self.tell.say(f"The log of {host.name}:")
             self.tell.quote(news(host).splitlines())
         self.judge(writers, killed, recovered)
         self.come_back(victim)
@@ -147,9 +147,9 @@ class Story:
         if torn_lines(os.path.join(reader.mount_point, "log-of-all"), {host.name for host in self.hosts}):
             raise LabError("the common log has torn lines")
         total = sum(writer.done for writer in writers)
-        self.tell.good(f"Fenced and recovered after {recovered:.1f} s; the longest that another node had to wait was "
-                       f"{pause:.1f} s.\nAll {total} files that fsync had promised are there, those of the dead node too; "
-                       "the common log is whole.")
+        self.tell.good(f"Fenced and recovered after {recovered:.1f} s; the longest stall on another node was "
+                       f"{pause:.1f} s.\nAll {total} fsynced files are intact, including the dead node's, and "
+                       "the shared log has no torn lines.")
         self.figures += [("kill to recovered", recovered), ("longest wait of another node", pause)]
 
     def come_back(self, victim):
@@ -158,21 +158,21 @@ class Story:
         self.processes[victim.name].wait()
         seconds = self.mount([victim])
         self.tell.show(victim, "tail", "-n", "2", f"{victim.mount_point}/log-of-all")
-        self.tell.good(f"Back after {seconds:.1f} s, without a reboot, as a new life of the same node.")
+        self.tell.good(f"Back after {seconds:.1f} s, without a reboot, as a new incarnation of the same node.")
         self.figures.append(("coming back", seconds))
 
     def end(self):
-        self.tell.chapter("Unmounting everywhere, and what the checkers say")
+        self.tell.chapter("Unmounting and checking the volume")
         for host in self.hosts:
             self.tell.show(host, "umount", host.mount_point)
             self.processes[host.name].wait(timeout=60)
         self.tell.show(self.hosts[0], "fsck.corral", "-n", self.lab.url)
-        self.tell.say("fsck.gfs2, which is not ours, on the target's image of the disk:")
+        self.tell.say("The independent fsck.gfs2, on the LUN's backing file:")
         self.tell.show(self.hosts[0], "fsck.gfs2", "-n", self.lab.disk)
         self.tell.good("Both find nothing wrong.")
 
     def replaced(self):
-        self.tell.chapter("What took the place of what is done by hand with RHCS and GFS2")
+        self.tell.chapter("The equivalent steps with RHCS and GFS2")
         for there, here in BY_HAND:
             self.tell.say(f"  {there:54} {here}")
         self.tell.good(f"To set up five nodes: 100 commands and 5 reboots there (docs/gfs2.md). Here, for "
@@ -242,7 +242,7 @@ def tell_story(arguments):
         keep_logs(lab, arguments.log)
         if not kept:
             lab.take_down()
-        tell.say(f"\nThe whole story: {os.path.relpath(arguments.log)}; what each node said is beside it.")
+        tell.say(f"\nThe full output is in {os.path.relpath(arguments.log)}, and the nodes' logs are beside it.")
     return 0
 
 
