@@ -13,6 +13,7 @@
 #include "fsck/superblock_pass.h"
 #include "fsck/system_pass.h"
 #include "fsck/totals_pass.h"
+#include "offline/volume_size.h"
 
 namespace corral::fsck {
 
@@ -74,6 +75,7 @@ class Check {
 
  private:
   Task<Result<>> passes();
+  Task<Result<>> check_size();
   Task<Result<>> find_nameless_journals(const ondisk::Superblock& superblock, std::vector<OfflineJournal>& journals);
   Task<Result<>> commit();
 
@@ -104,8 +106,20 @@ Task<Result<>> Check::find_nameless_journals(const ondisk::Superblock& superbloc
   co_return repaired || repaired.error().kind() != ErrorKind::device ? Result<>{} : repaired;
 }
 
+Task<Result<>> Check::check_size() {
+  if (options_.truncate) co_return Result<>{};
+  const Result<> holds = co_await check_device_holds_volume(disk_);
+  if (holds || holds.error().kind() == ErrorKind::device) co_return holds;
+  co_return fail(ENXIO, "{}. Nothing was repaired. If the end of the device is lost for good, --truncate discards it",
+                 holds.error().describe());
+}
+
+/// The size is checked again whenever a step may have uncovered more of the volume: a rebuilt superblock, or a journal
+/// that holds the rindex of a volume that has just grown.
 Task<Result<>> Check::passes() {
+  CO_TRY_VOID(co_await check_size());
   CO_TRY(const ondisk::Superblock superblock, co_await check_superblock(disk_, findings_));
+  if (findings_.count() > 0) CO_TRY_VOID(co_await check_size());
   bool all_named = true;
   CO_TRY(const VolumeReader reader, co_await VolumeReader::open(disk_));
   CO_TRY(std::vector<OfflineJournal> found, co_await find_sound_journals(reader, all_named));
@@ -113,6 +127,7 @@ Task<Result<>> Check::passes() {
   CO_TRY(JournalOutcome journals, co_await replay_journals(executor_, disk_, options_.write ? &device_ : nullptr,
                                                            findings_, log_, std::move(found)));
   replayed_ = journals.replayed;
+  if (journals.dirty) CO_TRY_VOID(co_await check_size());
   volume_.emplace(disk_, findings_, options_.progress ? options_.progress : [](auto, auto, auto) {}, superblock);
   Volume& volume = *volume_;
   report_.blocks = volume.blocks;

@@ -24,6 +24,8 @@ struct CheckOptions {
   bool list_inodes = false;
   /// Replay dirty journals and look no further if there was nothing else to do (preening).
   bool only_journals = false;
+  /// If the device is shorter than the volume, discard what is past its end. Otherwise the check fails with ENXIO.
+  bool truncate = false;
   Progress progress{};
 };
 

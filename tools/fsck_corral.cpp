@@ -84,6 +84,7 @@ Result<fsck::CheckReport> Run::check(Device& device, fsck::Findings& findings) {
   fsck::CheckOptions options;
   options.write = writes();
   options.only_journals = command_.preen && !command_.force;
+  options.truncate = command_.truncate;
   options.progress = [this](std::string_view phase, std::uint64_t done, std::uint64_t total) {
     bar_.update(phase, done, total);
   };
@@ -120,7 +121,7 @@ int Run::sum_up(const fsck::CheckReport& report) {
 }
 
 int Run::main() {
-  const cluster::Purpose purpose = writes() ? cluster::Purpose::write : cluster::Purpose::read;
+  const cluster::Purpose purpose = writes() ? cluster::Purpose::repair : cluster::Purpose::read;
   const auto opened = loop_.run_until_done(cluster::open_volume(loop_, command_.device, purpose));
   if (!opened) {
     fmt::print(stderr, "fsck.corral: {}\n", opened.error().describe());

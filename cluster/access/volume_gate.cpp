@@ -7,6 +7,7 @@
 #include "cluster/area/lost_area.h"
 #include "disk/open_device.h"
 #include "offline/journals.h"
+#include "offline/volume_size.h"
 
 namespace corral::cluster {
 
@@ -25,6 +26,7 @@ StorageOptions options_for(Purpose purpose, bool claimed) {
     case Purpose::read:
       return {.read_only = true, .claimed = claimed};
     case Purpose::write:
+    case Purpose::repair:
     case Purpose::format:
       return {.claimed = claimed};
   }
@@ -40,8 +42,22 @@ struct Opening {
   std::optional<VacancyWatch::Vacancy> to_watch{};
 };
 
+bool changes_it_alone(Purpose purpose) {
+  return purpose == Purpose::write || purpose == Purpose::repair;
+}
+
 bool wants_it_alone(Purpose purpose) {
-  return purpose == Purpose::read || purpose == Purpose::write || purpose == Purpose::format;
+  return purpose == Purpose::read || changes_it_alone(purpose) || purpose == Purpose::format;
+}
+
+/// The disk may have grown since this host last read its capacity.
+Task<Result<>> check_size_after_refresh(Device& device) {
+  Result<> holds = co_await check_device_holds_volume(device);
+  if (holds || holds.error().kind() == ErrorKind::device) co_return holds;
+  if (const Result<> refreshed = co_await device.refresh_size(); refreshed)
+    holds = co_await check_device_holds_volume(device);
+  if (!holds) co_return std::unexpected(holds.error().within(device.name()));
+  co_return holds;
 }
 
 Task<Result<NoLivingNode>> check_use(EventLoop& loop, Device& device, ClusterArea area, SoleUse use) {
@@ -98,12 +114,18 @@ Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpos
     if (!alone) co_return std::unexpected(alone.error());
     opened.copied_from = std::move(alone->vacancy.copied_from);
     to_watch = std::move(alone->to_watch);
-    if (purpose == Purpose::write && alone->others_may_come) {
+    if (changes_it_alone(purpose) && alone->others_may_come) {
       CO_TRY(sign, co_await SoleUserProcess::start(loop, name, std::move(alone->vacancy.silent)));
     }
   }
   CO_TRY(opened.device, co_await open_device(loop, std::move(name), options_for(purpose, claimed)));
   opened.device->accompany(std::move(sign));
+  if (purpose == Purpose::write || purpose == Purpose::join) {
+    if (const Result<> holds = co_await check_size_after_refresh(*opened.device); !holds) {
+      co_await opened.device->close();
+      co_return std::unexpected(holds.error());
+    }
+  }
   if (!to_watch) co_return opened;
   auto watch = std::make_unique<VacancyWatch>(loop.executor(), std::move(opened.device), *std::move(to_watch));
   if (const Result<> begun = co_await watch->begin(); !begun) {

@@ -21,6 +21,7 @@ enum class Purpose : std::uint8_t {
   join,    ///< to become a node of the volume's cluster
   read,    ///< to read what must stand still, and write nothing; reads fail once a node has come
   write,   ///< to change a volume that no other program uses
+  repair,  ///< the same as write, but the caller checks the size of the device itself
   format,  ///< to put something else in its place
   fill,    ///< to write a volume into a new file, which this program has made and holds
 };
@@ -35,7 +36,8 @@ struct OpenedVolume {
 
 /// Opens the device. For read, write and format no other program of this host has it, and no node of any host lives on
 /// it: else EBUSY with their names. EPROTONOSUPPORT where the volume or its cluster area is of a newer version; nothing
-/// was written then. `claimed`: StorageOptions::claimed.
+/// was written then. For join and write, ENXIO if the device is shorter than the volume. `claimed`:
+/// StorageOptions::claimed.
 Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpose purpose, bool claimed = false);
 
 /// For a device that was opened to be formatted, after a person has thought about it: EBUSY where nodes have begun to

@@ -20,6 +20,7 @@
 #include "fence/disk_fencing.h"
 #include "journal/log_head.h"
 #include "offline/journals.h"
+#include "offline/volume_size.h"
 #include "tools/adopt/group_blocks.h"
 
 namespace corral::doctor {
@@ -103,10 +104,14 @@ void DiskLook::look_at_blocks(const VolumeReader& volume) {
 }
 
 Task<void> DiskLook::look_at_size(const VolumeReader& volume) {
+  if (const Result<> holds = co_await check_device_holds_volume(device_); !holds) {
+    findings_.problem("volume size", holds.error().describe(), "compare lsblk -b on all hosts");
+    co_return;
+  }
   const auto groups = co_await read_rindex(volume);
   if (!groups || groups->empty()) {
     findings_.problem("volume size", groups ? std::string("it has no resource groups") : groups.error().describe(),
-                      "if the device has shrunk, give it back its size; else fsck.corral -n tells more");
+                      "fsck.corral -n tells more");
     co_return;
   }
   std::uint64_t end = 0;

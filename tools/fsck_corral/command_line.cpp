@@ -21,6 +21,8 @@ std::variant<FsckCommand, int> parse_fsck_command(int argc, char** argv) {
   app.add_flag("-f", command.force, "Check although the volume seems clean");
   app.add_flag("-q", quiet, "Say nothing but errors");
   app.add_flag("-v", verbose, "Say more");
+  app.add_flag("--truncate", command.truncate, "Discard what is past the end of a device that is too short")
+      ->excludes(preen_flag);
   app.add_flag("--json", command.json, "Report as JSON on standard output; asks nothing");
   app.add_option("device", command.device, "Block device or image file")->required();
   never_flag->excludes(yes_flag)->excludes(preen_flag);

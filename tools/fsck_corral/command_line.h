@@ -25,8 +25,9 @@ struct FsckCommand {
   };
   std::string device;
   Mode mode = Mode::ask;
-  bool preen = false;  ///< -a, -p: no more than the journals where that is enough
-  bool force = false;  ///< -f: a whole check although preening finds the volume clean
+  bool preen = false;     ///< -a, -p: no more than the journals where that is enough
+  bool force = false;     ///< -f: a whole check although preening finds the volume clean
+  bool truncate = false;  ///< --truncate: cut the volume down to a device that is too short
   bool json = false;
   int verbosity = 0;  ///< -1 with -q; each -v adds one
 };
