@@ -131,8 +131,65 @@ Task<Result<>> change_totals(OfflineTransaction& transaction, std::int64_t free_
   co_return Result<>{};
 }
 
+/// With blocks of 512 bytes, the system files fill the only leaf of the master directory. Splits the leaf that the
+/// area's name hashes to. The volume is consistent after this transaction, with or without an
+/// area. False if the leaf cannot be split within the present hash table, which no known mkfs leaves behind.
+Task<Result<bool>> split_master_leaf(AdoptionContext context, const VolumeReader& volume) {
+  CO_TRY(const OfflineInode master, co_await volume.system_file(""));
+  const std::uint32_t table_depth = master.dinode().depth;
+  const bool table_in_dinode = master.is_hashed_directory() && master.dinode().height == 0 && table_depth > 0 &&
+                               table_depth <= kDirMaxDepth &&
+                               (std::size_t{1} << table_depth) <= pointers(master.block(), sizeof(Dinode)).size();
+  if (!table_in_dinode) co_return false;
+  OfflineTransaction transaction(volume);
+  CO_TRY(const std::span<std::byte> dinode, co_await transaction.change(master.number()));
+  const auto table = pointers(dinode, sizeof(Dinode));
+  const std::uint32_t index = HashedName(cluster::kAreaFileName).hash >> (32 - table_depth);
+  const BlockNo full(table[index]);
+  CO_TRY(AlignedBuffer upper, co_await volume.read_block(full));
+  CO_TRY_VOID(check_leaf_block(upper.span(), full, volume.geometry()));
+  const std::uint32_t depth = view<Leaf>(upper.span()).depth + 1u;
+  if (depth > table_depth || view<Leaf>(upper.span()).next != 0) co_return false;
+
+  AlignedBuffer lower(volume.geometry().block_size());
+  initialize_leaf(lower.span(), master.number(), depth, 1);
+  const std::uint32_t half = 1u << (table_depth - depth);
+  const std::uint32_t first = index & ~(2 * half - 1);
+  move_lower_dirents(upper.span(), lower.span(), (first + half) << (32 - table_depth));
+  view<Leaf>(upper.span()).depth = static_cast<std::uint16_t>(depth);
+  // A replay finds the journal through this directory, so its names must be readable after any subset of the writes.
+  // Both halves therefore go to free blocks first, and one write of the dinode switches to them.
+  CO_TRY(const BlockNo added, co_await find_free_run(volume, 2));
+  Device& device = volume.device();
+  CO_TRY_VOID(co_await device.write(volume.geometry().offset_bytes(added), lower.span(), WriteMode::cached));
+  CO_TRY_VOID(co_await device.write(volume.geometry().offset_bytes(added + 1), upper.span(), WriteMode::cached));
+  CO_TRY_VOID(co_await device.flush());
+  for (std::uint32_t i = 0; i < 2 * half; ++i)
+    table[first + i] = added.value + i / half;
+  view<Dinode>(dinode).blocks = view<Dinode>(dinode).blocks + 1;
+  CO_TRY_VOID(co_await mark_run(transaction, added, 2, true, 0));
+  CO_TRY_VOID(co_await mark_run(transaction, full, 1, false, 0));
+  CO_TRY_VOID(co_await change_totals(transaction, -1, 0));
+  CO_TRY_VOID(co_await transaction.commit(context.executor, context.now, context.log));
+  co_return true;
+}
+
+Task<Result<>> make_room_in_master(AdoptionContext context, const VolumeReader& volume) {
+  for (;;) {
+    CO_TRY(const OfflineInode master, co_await volume.system_file(""));
+    const auto place = co_await find_dirent_block(volume, master, std::string(cluster::kAreaFileName), true);
+    if (place) co_return Result<>{};
+    if (place.error().code() != ENOSPC) co_return std::unexpected(place.error());
+    CO_TRY(const bool split, co_await split_master_leaf(context, volume));
+    if (!split) co_return std::unexpected(place.error());
+  }
+}
+
 Task<Result<>> add_area(AdoptionContext context, const VolumeReader& volume, cluster::Header header) {
   const auto blocks = static_cast<std::uint32_t>(area_tree(volume, BlockNo(1)).blocks());
+  // A volume without space for the area is refused before anything changes.
+  CO_TRY_VOID(co_await find_free_run(volume, blocks));
+  CO_TRY_VOID(co_await make_room_in_master(context, volume));
   CO_TRY(BlockNo first, co_await find_free_run(volume, blocks));
   OfflineTransaction transaction(volume);
   CO_TRY(std::uint64_t formal_ino, co_await take_formal_ino(transaction));

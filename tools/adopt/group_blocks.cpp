@@ -66,7 +66,8 @@ Task<Result<BlockNo>> find_free_run(const VolumeReader& volume, std::uint32_t bl
   co_return fail(ENOSPC, "{}: no resource group has {} free blocks in one piece", volume.device().name(), blocks);
 }
 
-Task<Result<>> mark_run(OfflineTransaction& transaction, BlockNo first, std::uint32_t blocks, bool take) {
+Task<Result<>> mark_run(OfflineTransaction& transaction, BlockNo first, std::uint32_t blocks, bool take,
+                        std::uint32_t dinodes) {
   CO_TRY(ResourceGroupIndexEntry entry, co_await group_of(transaction.volume(), first, blocks));
   const auto begin = static_cast<std::uint32_t>(first.value - entry.data0);
   const std::uint32_t end = begin + blocks;
@@ -77,7 +78,7 @@ Task<Result<>> mark_run(OfflineTransaction& transaction, BlockNo first, std::uin
     const auto bitmap = block.subspan(bitmap_offset(i));
     const auto told = static_cast<std::uint32_t>(bitmap.size()) * kBlocksPerBitmapByte;
     for (std::uint32_t at = std::max(begin, block_first); at < std::min(end, block_first + told); ++at) {
-      const BlockState in_use = at == begin ? BlockState::dinode : BlockState::used;
+      const BlockState in_use = at < begin + dinodes ? BlockState::dinode : BlockState::used;
       const BlockState from = take ? BlockState::free : in_use;
       const BlockState found = BitmapView(bitmap).at(at - block_first);
       if (found != from)
@@ -90,7 +91,7 @@ Task<Result<>> mark_run(OfflineTransaction& transaction, BlockNo first, std::uin
   CO_TRY(std::span<std::byte> head, co_await transaction.change(BlockNo(entry.addr)));
   auto& group = view<ResourceGroup>(head);
   group.free = take ? group.free - blocks : group.free + blocks;
-  group.dinodes = take ? group.dinodes + 1 : group.dinodes - 1;
+  group.dinodes = take ? group.dinodes + dinodes : group.dinodes - dinodes;
   group.crc = rgrp_crc(group);
   co_return Result<>{};
 }

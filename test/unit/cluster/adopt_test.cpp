@@ -78,7 +78,7 @@ void cut_everywhere(SimulatedVolume& bench, Work work) {
 }  // namespace
 
 TEST_CASE("a volume is adopted and released, and fsck.gfs2 finds nothing at each step", "[fsck]") {
-  for (std::uint32_t block_size : {1024u, 2048u, 4096u}) {
+  for (std::uint32_t block_size : {512u, 1024u, 2048u, 4096u}) {
     INFO(block_size);
     SimulatedVolume bench(dlm_volume(block_size));
     must(bench.run(adopt_volume(context_of(bench), adopted_header(), {})));
@@ -136,14 +136,9 @@ TEST_CASE("a copy that is adopted gets a cluster of its own, without the origina
   CHECK(slot->fenced == cluster::FencedLife::none);
 }
 
-TEST_CASE("a full leaf of the master directory, as with blocks of 512 bytes, is told and nothing is changed") {
+TEST_CASE("a full leaf of the master directory is split, and a power cut leaves a consistent volume", "[fsck]") {
   SimulatedVolume bench(dlm_volume(512));
-  const DiskImage before = bench.disk.contents();
-  const auto adopted = bench.run(adopt_volume(context_of(bench), adopted_header(), {}));
-  REQUIRE_FALSE(adopted);
-  CHECK(adopted.error().code() == ENOSPC);
-  CHECK(adopted.error().message().find("no room for another name") != std::string::npos);
-  CHECK(bench.disk.contents() == before);
+  cut_everywhere(bench, [](SimulatedVolume& on) { return adopt_volume(context_of(on), adopted_header(), {}); });
 }
 
 TEST_CASE("a volume without room, or with damage, is left alone") {
