@@ -10,4 +10,9 @@ namespace corral {
 /// \xNN.
 std::string quoted(std::string_view text);
 
+/// The same without quotes, and quotes and backslashes stay. Escaping a text twice changes nothing more.
+std::string escaped(std::string_view text);
+
+bool is_utf8(std::string_view text);
+
 }  // namespace corral

@@ -123,4 +123,10 @@ std::string behind_loop_device(const std::string& path) {
   return backing.empty() ? path : backing;
 }
 
+std::string behind_stand_in(const std::string& path) {
+  const std::string name = std::filesystem::path(path).filename();
+  const bool stand_in = first_line("/sys/block/" + name + "/loop/backing_file").starts_with("/memfd:");
+  return stand_in ? behind_loop_device(path) : path;
+}
+
 }  // namespace corral

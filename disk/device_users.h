@@ -26,5 +26,7 @@ std::string find_loop_device(int descriptor);
 /// What the path of a block device stands for: behind a loop device the file or the name that was told when it was
 /// attached, else itself.
 std::string behind_loop_device(const std::string& path);
+/// The same, but only for the stand-in loop device of a mount, which has none of the volume's contents.
+std::string behind_stand_in(const std::string& path);
 
 }  // namespace corral

@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <array>
 #include <functional>
-#include <limits>
 #include <optional>
 #include <tuple>
 #include <utility>
@@ -12,6 +11,7 @@
 #include <sys/sysinfo.h>
 
 #include "base/parse_number.h"
+#include "base/parse_quantity.h"
 #include "mount/foreign_options.h"
 
 namespace corral {
@@ -62,6 +62,8 @@ constexpr std::array<std::string_view, 12> kWithoutEffect{
     "barrier",   "nobarrier",   "hostdata", "localcaching",   "rgrplvb",       "norgrplvb",
     "loccookie", "noloccookie", "upgrade",  "statfs_quantum", "quota_quantum", "ignore_local_fs"};
 
+constexpr std::array<std::string_view, 3> kLockProtocols{"lock_corral", "lock_nolock", "lock_dlm"};
+
 constexpr std::array<std::string_view, 4> kSecurity{"context", "fscontext", "defcontext", "rootcontext"};
 
 template <std::size_t N>
@@ -78,21 +80,12 @@ Result<std::uint64_t> number_between(std::string_view name, std::string_view val
 }
 
 Result<std::uint64_t> bytes_of(std::string_view name, std::string_view value) {
-  std::string_view digits = value;
-  unsigned shift = 0;
-  if (!digits.empty()) {
-    constexpr std::string_view kUnits = "KMGT";
-    if (std::size_t unit = kUnits.find(digits.back()); unit != std::string_view::npos) {
-      shift = static_cast<unsigned>(unit + 1) * 10;
-      digits.remove_suffix(1);
-    }
-  }
-  std::optional<std::uint64_t> number = parse_number(digits);
   constexpr std::uint64_t kLeast = 4 << 20;
-  if (!number || *number > std::numeric_limits<std::uint64_t>::max() >> shift || *number << shift < kLeast)
+  const std::optional<std::uint64_t> bytes = parse_size(value);
+  if (!bytes || *bytes < kLeast)
     return fail(EINVAL, "option {}={}: the value must be a size of 4M or more, in bytes or with K, M, G or T", name,
                 value);
-  return *number << shift;
+  return *bytes;
 }
 
 template <class T>
@@ -247,6 +240,11 @@ Result<> MountArguments::set_value(std::string_view name, std::string_view value
   if (name == "lockholders") return choose(name, value, end_lock_holders, {{"wait", false}, {"kill", true}});
   if (name == "lockproto" || name == "locktable") {
     if (value.empty()) return fail(EINVAL, "option {}: a value is missing", name);
+    if (name == "lockproto" && !contains(kLockProtocols, value))
+      return fail(EINVAL,
+                  "option lockproto={}: unknown lock protocol; leave the option out, or use lockproto=lock_nolock to "
+                  "mount the volume on this host alone",
+                  value);
     (name == "lockproto" ? fs.lock_protocol : fs.lock_table) = value;
     return {};
   }
@@ -270,7 +268,9 @@ Result<> MountArguments::set_value(std::string_view name, std::string_view value
     return {};
   }
   if (name == "commit") {
-    TRY(std::uint64_t seconds, number_between(name, value, 1, 3600));
+    const std::uint64_t seconds = parse_whole_seconds(value).value_or(0);
+    if (seconds < 1 || seconds > 3600)
+      return fail(EINVAL, "option {}={}: the value must be a number from 1 to 3600", name, value);
     fs.commit_interval = std::chrono::seconds(seconds);
     return {};
   }

@@ -42,12 +42,18 @@ MountLife::MountLife(EventLoop& loop, const MountArguments& arguments, LogSink& 
 
 Task<Result<bool>> MountLife::is_clustered(EventLoop& loop, const MountArguments& arguments) {
   std::string protocol = arguments.filesystem.lock_protocol;
-  if (protocol.empty()) {
+  if (protocol.empty() || protocol == "lock_dlm") {
     CO_TRY(const auto opened, co_await cluster::open_volume(loop, arguments.device, cluster::Purpose::look));
     auto volume = co_await VolumeReader::open(*opened.device);
     co_await opened.device->close();
     if (!volume) co_return std::unexpected(volume.error());
-    protocol = volume->superblock().lock_protocol;
+    const std::string& on_disk = volume->superblock().lock_protocol;
+    if (!protocol.empty() && on_disk == kClusterProtocol)
+      co_return fail(EINVAL,
+                     "{}: option lockproto=lock_dlm is for the kernel's GFS2, and this is a Corral volume: "
+                     "remove the option",
+                     arguments.device);
+    if (protocol.empty()) protocol = on_disk;
   }
   const bool clustered = protocol == kClusterProtocol;
   if (clustered && arguments.filesystem.spectator) co_return co_await refuse_spectator(loop, arguments.device);

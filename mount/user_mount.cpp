@@ -37,7 +37,7 @@ class Arguments {
 };
 
 /// A comma ends an option, but for one behind a backslash.
-std::string escaped(const std::string& value) {
+std::string with_backslashes(const std::string& value) {
   std::string text;
   for (const char c : value) {
     if (c == ',' || c == '\\') text += '\\';
@@ -49,7 +49,7 @@ std::string escaped(const std::string& value) {
 
 Result<std::unique_ptr<UserMount>> UserMount::mount(const std::string& source, const std::string& directory,
                                                     unsigned long flags) {
-  std::string options = "default_permissions,subtype=corral,fsname=" + escaped(source);
+  std::string options = "default_permissions,subtype=corral,fsname=" + with_backslashes(source);
   for (const Flag& one : kFlags)
     if ((flags & one.flag) != 0) options += std::string(",") + one.name;
   Arguments arguments;

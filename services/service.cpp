@@ -1,11 +1,13 @@
 #include "services/service.h"
 
 #include <algorithm>
+#include <array>
 #include <concepts>
 #include <set>
 
 #include <nlohmann/json.hpp>
 
+#include "base/quoted.h"
 #include "services/service_address.h"
 
 namespace corral {
@@ -134,6 +136,10 @@ Result<> Service::check_sense() const {
                 kLongestName);
   if (command.empty() == unit.empty()) return fail(EINVAL, "a service is either a command or a unit");
   if (!is_text(command) || !is_text(check)) return fail(EINVAL, "a command has no zero bytes");
+  // The definition is stored as JSON.
+  if (!std::ranges::all_of(std::array{command, check, interface, move_to}, is_utf8) ||
+      !std::ranges::all_of(prefer, is_utf8))
+    return fail(EINVAL, "a service is defined in UTF-8: put a command with other bytes into a script");
   if (!unit.empty() && !is_unit_name(unit)) return fail(EINVAL, "\"{}\" is no name of a systemd unit", unit);
   for (const std::string& address : addresses)
     TRY_VOID(ServiceAddress::parse(address));

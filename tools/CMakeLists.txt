@@ -33,25 +33,27 @@ corral_module(mkfs SOURCES ${mkfs_sources} USES cluster ondisk disk base)
 corral_module(adopt USES mkfs fs offline cluster)
 # Images of a volume's metadata.
 corral_module(image USES fsck cluster offline LINKS PkgConfig::zstd)
+# Numbers, sizes, times and device names on the command lines of all programs.
+corral_module(input USES disk base LINKS CLI11::CLI11 PkgConfig::blkid)
 # The checks of `corral doctor`.
 corral_module(doctor USES adopt node)
 
 file(GLOB mkfs_corral_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/mkfs/cli/*.cpp)
 corral_tool(mkfs.corral
   SOURCES ${mkfs_corral_sources}
-  USES mkfs disk ondisk base
+  USES input mkfs disk ondisk base
   LINKS CLI11::CLI11 PkgConfig::blkid PkgConfig::uuid)
 
-corral_tool(mount.corral SOURCES mount_corral.cpp USES mount LINKS CLI11::CLI11)
+corral_tool(mount.corral SOURCES mount_corral.cpp USES input mount LINKS CLI11::CLI11)
 
 file(GLOB fsck_corral_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/fsck_corral/*.cpp)
 corral_tool(fsck.corral
   SOURCES fsck_corral.cpp ${fsck_corral_sources}
-  USES fsck cluster offline journal disk ondisk base
+  USES input fsck cluster offline journal disk ondisk base
   LINKS CLI11::CLI11 nlohmann_json::nlohmann_json)
 
 file(GLOB_RECURSE corral_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/corral/*.cpp)
 corral_tool(corral
   SOURCES corral.cpp ${corral_sources} fsck_corral/terminal.cpp
-  USES mount doctor adopt image mkfs control fence cluster fs offline journal disk ondisk base
+  USES input mount doctor adopt image mkfs control fence cluster fs offline journal disk ondisk base
   LINKS CLI11::CLI11 nlohmann_json::nlohmann_json PkgConfig::uuid)

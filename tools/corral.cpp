@@ -26,6 +26,7 @@
 #include "tools/corral/volume/trim_command.h"
 #include "tools/corral/volume/tune_command.h"
 #include "tools/corral/volume/volume_commands.h"
+#include "tools/input/typed_input.h"
 
 int main(int argc, char** argv) {
   CLI::App app("Looks after Corral volumes.", "corral");
@@ -59,6 +60,7 @@ int main(int argc, char** argv) {
   corral::NodeCommand node(app, status);
   corral::ServiceCommand service(app, status);
   corral::DoctorCommand doctor(app, status);
+  corral::normalize_input(app);
   try {
     app.parse(argc, argv);
   } catch (const CLI::ParseError& error) {

@@ -26,6 +26,7 @@
 #include "mount/lock_holders.h"
 #include "mount/mount_service.h"
 #include "services/guard_process.h"
+#include "tools/input/typed_input.h"
 
 namespace {
 
@@ -161,6 +162,7 @@ CommandLine parse(int argc, char** argv) {
   app.add_flag("-v", line.verbose, "tell more");
   app.add_flag("-n,-s", ignored, "for mount(8), without effect");
   app.add_option("-t", unused, "for mount(8), without effect");
+  normalize_input(app);
   try {
     app.parse(argc, argv);
     for (const std::string& option : line.options) {

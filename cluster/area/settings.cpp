@@ -2,8 +2,12 @@
 
 #include <algorithm>
 #include <array>
+#include <cctype>
+#include <limits>
+#include <optional>
 
 #include "base/parse_number.h"
+#include "base/parse_quantity.h"
 
 namespace corral::cluster {
 
@@ -17,18 +21,10 @@ constexpr std::string_view kWatchdog = "watchdog";
 constexpr std::string_view kAgent = "agent:";
 
 Result<std::uint32_t> parse_milliseconds(std::string_view name, std::string_view text) {
-  std::uint32_t unit_ms = 1000;
-  std::string_view digits = text;
-  if (digits.ends_with("ms")) {
-    unit_ms = 1;
-    digits.remove_suffix(2);
-  } else if (digits.ends_with('s')) {
-    digits.remove_suffix(1);
-  }
-  const auto number = parse_number<std::uint32_t>(digits);
-  if (!number || *number > kMostFailureTimeoutMs)
+  const auto time = parse_duration(text);
+  if (!time || time->count() > std::numeric_limits<std::uint32_t>::max())
     return fail(EINVAL, "{} '{}': must be a time such as 5s or 1500ms", name, text);
-  return *number * unit_ms;
+  return static_cast<std::uint32_t>(time->count());
 }
 
 std::string describe_milliseconds(std::uint32_t ms) {
@@ -71,12 +67,39 @@ Result<> set_fence(Settings& settings, std::string_view value) {
   return {};
 }
 
+/// Fence agents have many names for credentials: passwd, snmp_priv_passwd, secret_key, token, community and others.
+bool names_credential(std::string_view key) {
+  constexpr std::array kCredentials{"passw", "passphrase", "secret", "token", "apikey", "api_key", "community"};
+  constexpr std::array kIndirect{"script", "file", "path"};
+  std::string name(key);
+  for (char& c : name)
+    c = c == '-' ? '_' : static_cast<char>(std::tolower(static_cast<unsigned char>(c)));
+  return std::ranges::any_of(kCredentials, [&](const char* word) { return name.contains(word); }) &&
+         std::ranges::none_of(kIndirect, [&](const char* word) { return name.ends_with(word); });
+}
+
+/// The key of a credential in the option, also where options were joined by commas or semicolons by mistake.
+std::optional<std::string_view> find_credential(std::string_view option) {
+  while (!option.empty()) {
+    const std::string_view part = option.substr(0, option.find_first_of(",;"));
+    const std::string_view key = part.substr(0, part.find('='));
+    if (key != part && names_credential(key)) return key;
+    option.remove_prefix(std::min(part.size() + 1, option.size()));
+  }
+  return std::nullopt;
+}
+
 /// Refuses options that would turn off another host than the one that is meant, and passwords: every program that reads
 /// the volume could read them.
 Result<> check_agent_option(std::string_view option) {
-  constexpr std::array<std::string_view, 2> kSecret{"passwd", "password"};
   const std::size_t equals = option.find('=');
   const std::string_view key = option.substr(0, equals);
+  // First, because the other messages repeat the value.
+  if (const auto credential = find_credential(option))
+    return fail(EINVAL,
+                "fence-agent-options: '{}' would stand readable on the volume: give passwd_script=PROGRAM, which says "
+                "the password",
+                *credential);
   if (equals == std::string_view::npos || key.empty())
     return fail(EINVAL, "fence-agent-options: '{}': must be key=value", option);
   if (key == "action") return fail(EINVAL, "fence-agent-options: 'action' is not for them to say");
@@ -84,11 +107,6 @@ Result<> check_agent_option(std::string_view option) {
     return fail(EINVAL,
                 "fence-agent-options: '{}': must contain {}, or every node's fencing would turn the same one off",
                 option, kNodePlaceholder);
-  if (std::ranges::find(kSecret, key) != kSecret.end())
-    return fail(EINVAL,
-                "fence-agent-options: '{}' would stand readable on the volume: give passwd_script=PROGRAM, which says "
-                "the password",
-                key);
   return {};
 }
 
@@ -103,9 +121,9 @@ Result<> set_health(HealthSettings& health, std::string_view name, std::string_v
   if (name == "health-program") {
     health.program = value;
   } else if (name == "health-interval") {
-    const auto seconds = parse_number<std::uint16_t>(value.ends_with('s') ? value.substr(0, value.size() - 1) : value);
-    if (!seconds || *seconds == 0) return fail(EINVAL, "{} '{}': must be 1s to 65535s", name, value);
-    health.interval_s = *seconds;
+    const std::uint64_t seconds = parse_whole_seconds(value).value_or(0);
+    if (seconds == 0 || seconds > 65535) return fail(EINVAL, "{} '{}': must be 1s to 65535s", name, value);
+    health.interval_s = static_cast<std::uint16_t>(seconds);
   } else if (name == "health-failures") {
     const auto failures = parse_number<std::uint8_t>(value);
     if (!failures || *failures == 0) return fail(EINVAL, "{} '{}': must be 1 to 255", name, value);

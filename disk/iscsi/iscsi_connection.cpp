@@ -230,8 +230,11 @@ Task<Result<>> IscsiConnection::log_in(std::string portal) {
 std::unexpected<Error> IscsiConnection::login_error() const {
   switch (status_in(reason_)) {
     case kAuthenticationFailed:
-      return fail_device(EACCES, "the target refused the login: {} credentials (CHAP user and secret)",
-                         identity_.user.empty() ? "it wants" : "wrong");
+      return fail_device(EACCES, "the target refused the login: {} credentials (CHAP user and secret){}",
+                         identity_.user.empty() ? "it wants" : "wrong",
+                         identity_.secret.find_first_of(" \t\r\n") == std::string::npos
+                             ? ""
+                             : "; the secret's file contains blanks or a second line, which count as part of it");
     case kForbidden:
       return fail_device(EACCES, "the target does not allow initiator {}: add it to the target's access list",
                          identity_.initiator);

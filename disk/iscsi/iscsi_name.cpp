@@ -144,6 +144,8 @@ Result<std::string> read_secret(const std::string& file) {
   ssize_t length = read(descriptor.get(), text.data(), text.size());
   if (length < 0) return fail(errno, "{}: {}", file, strerror(errno));
   std::string secret(text.data(), static_cast<std::size_t>(length));
+  // Editors on Windows start a file with a byte order mark.
+  if (constexpr std::string_view kMark = "\xEF\xBB\xBF"; secret.starts_with(kMark)) secret.erase(0, kMark.size());
   secret.erase(secret.find_last_not_of("\r\n") + 1);
   if (secret.empty() || secret.size() > kLongestName || secret.find('\0') != std::string::npos)
     return fail(EINVAL, "{} holds no usable CHAP secret: one line of 1 to {} characters", file, kLongestName);

@@ -1,22 +1,13 @@
-/// Sizes on the command line and on the screen.
+/// Sizes on the screen.
 #pragma once
 
 #include <array>
 #include <cstdint>
 #include <string>
 
-#include <CLI/CLI.hpp>
 #include <fmt/format.h>
 
 namespace corral {
-
-/// For an option whose value is a number of bytes: K, M, G, T and so on, with B or iB behind or without, are powers of
-/// 1024.
-inline CLI::AsSizeValue byte_size() {
-  CLI::AsSizeValue size(false);
-  size.description("");
-  return size;
-}
 
 /// "3.2 GiB"
 inline std::string describe_bytes(std::uint64_t bytes) {

@@ -3,6 +3,7 @@
 #include <CLI/CLI.hpp>
 
 #include "cluster/program_version.h"
+#include "tools/input/typed_input.h"
 
 namespace corral {
 
@@ -27,6 +28,7 @@ std::variant<FsckCommand, int> parse_fsck_command(int argc, char** argv) {
   app.add_option("device", command.device, "Block device or image file")->required();
   never_flag->excludes(yes_flag)->excludes(preen_flag);
   yes_flag->excludes(preen_flag);
+  normalize_input(app);
   try {
     app.parse(argc, argv);
   } catch (const CLI::ParseError& error) {

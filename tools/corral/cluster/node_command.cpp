@@ -15,6 +15,7 @@
 #include "tools/corral/seconds.h"
 #include "tools/corral/text_table.h"
 #include "tools/corral/unmount.h"
+#include "tools/input/typed_input.h"
 
 namespace corral {
 
@@ -205,6 +206,7 @@ NodeCommand::NodeCommand(CLI::App& app, int& status) {
   const auto with_node = [this](CLI::App* one) { one->add_option("node", node_, "Its name")->required(); };
   const auto with_timeout = [this](CLI::App* one) {
     one->add_option("--timeout", timeout_seconds_, "Seconds to wait for it")
+        ->transform(time_in_seconds())
         ->capture_default_str()
         ->check(CLI::Range(0.1, 3600.0));
   };

@@ -10,6 +10,7 @@
 #include "tools/corral/outcome.h"
 #include "tools/corral/seconds.h"
 #include "tools/corral/text_table.h"
+#include "tools/input/typed_input.h"
 
 namespace corral {
 
@@ -45,7 +46,8 @@ ServiceCommand::ServiceCommand(CLI::App& app, int& status) {
   const auto named = [&](const char* name, const char* help, int (ServiceCommand::*run)()) {
     CLI::App* made = part(name, help, run);
     made->add_option("name", service_.name, "Name of the service")->required();
-    made->add_option("-t,--timeout", timeout_seconds_, "Seconds to wait for the nodes (default 60)");
+    made->add_option("-t,--timeout", timeout_seconds_, "Seconds to wait for the nodes (default 60)")
+        ->transform(time_in_seconds());
     return made;
   };
   add_options_of_service(*named("add", "Write a service down, and start it", &ServiceCommand::add));
@@ -66,10 +68,13 @@ void ServiceCommand::add_options_of_service(CLI::App& command) {
   command.add_option("--interface", service_.interface, "For the address (default: that of the same network)");
   command.add_option("--prefer", service_.prefer, "Nodes, the best first, separated by commas")->delimiter(',');
   command.add_option("--check", service_.check, "Command that fails where the service is not well");
-  command.add_option("--check-interval", check_interval_, "Seconds between checks (default 5)");
+  command.add_option("--check-interval", check_interval_, "Seconds between checks (default 5)")
+      ->transform(time_in_seconds());
   command.add_option("--check-failures", service_.check_failures, "So many in a row move the service (default 3)");
-  command.add_option("--start-limit", start_limit_, "Seconds until a first check must succeed (default 60)");
-  command.add_option("--stop-limit", stop_limit_, "Seconds from SIGTERM to SIGKILL (default 10)");
+  command.add_option("--start-limit", start_limit_, "Seconds until a first check must succeed (default 60)")
+      ->transform(time_in_seconds());
+  command.add_option("--stop-limit", stop_limit_, "Seconds from SIGTERM to SIGKILL (default 10)")
+      ->transform(time_in_seconds());
 }
 
 Result<CorralMount> ServiceCommand::mount() const {

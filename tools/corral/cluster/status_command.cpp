@@ -15,6 +15,7 @@
 #include "tools/corral/cluster/status_report.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/seconds.h"
+#include "tools/input/typed_input.h"
 
 namespace corral {
 
@@ -121,9 +122,11 @@ StatusCommand::StatusCommand(CLI::App& app, int& status) {
   command->add_flag("--local", local_, "Only what the mount says of itself; the disk is not read");
   command->add_flag("-w,--watch", watch_, "Show it again and again");
   command->add_option("-i,--interval", interval_seconds_, "Seconds between two reports with --watch")
+      ->transform(time_in_seconds())
       ->capture_default_str()
       ->check(CLI::Range(0.1, 3600.0));
   command->add_option("--timeout", timeout_seconds_, "Seconds to wait for each answer of the disk")
+      ->transform(time_in_seconds())
       ->capture_default_str()
       ->check(CLI::Range(0.1, 3600.0));
   command->callback([this, &status] { status = run(); });

@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "tools/corral/outcome.h"
+#include "tools/input/typed_input.h"
 
 namespace corral {
 
@@ -102,6 +103,7 @@ TopCommand::TopCommand(CLI::App& app, int& status) {
   command->add_option("directory", directory_, "Mount point (default: all mounts of this host)");
   command->add_flag("-b,--once", once_, "Show the rates over one interval, once, without clearing the screen");
   command->add_option("-i,--interval", interval_seconds_, "Seconds over which rates are taken")
+      ->transform(time_in_seconds())
       ->capture_default_str()
       ->check(CLI::Range(0.1, 3600.0));
   command->add_flag("--json", json_, "The counters themselves, as JSON: a line each time");

@@ -7,6 +7,7 @@
 
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
+#include "tools/input/typed_input.h"
 
 namespace corral {
 
@@ -29,12 +30,12 @@ FreezeCommand::FreezeCommand(CLI::App& app, int& status) {
   CLI::App* command = app.add_subcommand("freeze", "Keep all nodes from changing a volume, to copy its device");
   command->add_option("directory", target_, "Mount point")->required();
   command->add_option("-t,--timeout", timeout_seconds_, "Seconds in which all nodes must come to rest (default 60)")
+      ->transform(time_in_seconds())
       ->check(CLI::Range(1u, 86400u));
   command
       ->add_option("--for", for_seconds_,
                    "Thaw by itself after this time, such as 90s, 10m or 1h (default: not before corral thaw)")
-      ->transform(CLI::AsNumberWithUnit(std::map<std::string, std::uint64_t>{{"s", 1}, {"m", 60}, {"h", 3600}},
-                                        CLI::AsNumberWithUnit::CASE_INSENSITIVE, "TIME"))
+      ->transform(time_in_seconds())
       ->check(CLI::Range(std::uint64_t{1}, kLongestSeconds));
   command->add_flag("--json", json_, "Report as JSON");
   command->callback([this, &status] { status = run(); });

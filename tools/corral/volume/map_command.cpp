@@ -16,6 +16,7 @@
 #include "tools/corral/byte_size.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
+#include "tools/input/typed_input.h"
 
 namespace corral {
 

@@ -12,6 +12,7 @@
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/volume/sole_mount.h"
+#include "tools/input/typed_input.h"
 
 namespace corral {
 

@@ -8,6 +8,7 @@
 #include "tools/corral/byte_size.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/volume/sole_mount.h"
+#include "tools/input/typed_input.h"
 
 namespace corral {
 

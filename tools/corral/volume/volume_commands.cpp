@@ -4,6 +4,7 @@
 
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
+#include <unistd.h>
 
 #include "base/event_loop.h"
 #include "base/log.h"
@@ -149,6 +150,12 @@ int ConfigCommand::get() const {
 }
 
 int ConfigCommand::set() const {
+  // A path may contain blanks, so only this host's files tell it from a command line.
+  if (name_ == "health-program" && value_.contains(' ') && access(value_.c_str(), X_OK) != 0)
+    return report(device_, fail(EINVAL,
+                                "health-program '{}': this host has no such program; it takes no arguments, so put "
+                                "the command into a script",
+                                value_));
   return report(device_, with_device(device_, cluster::Purpose::write, [&](EventLoop&, const OpenedVolume& volume) {
                   return change_setting(*volume.device, name_, value_);
                 }));

@@ -12,6 +12,7 @@
 
 #include "base/parse_number.h"
 #include "cluster/program_version.h"
+#include "tools/input/typed_input.h"
 #include "tools/mkfs/new_cluster.h"
 
 namespace corral::mkfs {
@@ -159,6 +160,7 @@ std::variant<CommandLine, ExitCode> parse_command_line(int argc, const char* con
   RawOptions raw;
   CLI::App app("Makes a Corral volume (a GFS2 filesystem) on a block device or image file.", "mkfs.corral");
   describe(app, raw);
+  normalize_input(app);
   try {
     app.parse(argc, argv);
   } catch (const CLI::ParseError& error) {

@@ -1,0 +1,76 @@
+#include "base/parse_quantity.h"
+
+#include <algorithm>
+#include <array>
+#include <cctype>
+#include <limits>
+#include <string>
+#include <utility>
+
+#include "base/parse_number.h"
+
+namespace corral {
+
+namespace {
+/// The number, and the unit in lower case.
+std::pair<std::string_view, std::string> split_off_unit(std::string_view text) {
+  const std::string_view number = text.substr(0, text.find_first_not_of("0123456789."));
+  text.remove_prefix(number.size());
+  if (text.size() > 1 && text.front() == ' ') text.remove_prefix(1);
+  std::string unit(text);
+  for (char& c : unit)
+    c = static_cast<char>(std::tolower(static_cast<unsigned char>(c)));
+  return {number, unit};
+}
+}  // namespace
+
+std::optional<std::uint64_t> parse_size(std::string_view text) {
+  if (text.starts_with("0x")) {
+    std::uint64_t bytes = 0;
+    const auto [end, error] = std::from_chars(text.data() + 2, text.data() + text.size(), bytes, 16);
+    if (error != std::errc() || end != text.data() + text.size()) return std::nullopt;
+    return bytes;
+  }
+  const auto [digits, unit] = split_off_unit(text);
+  std::size_t shift = 0;
+  if (!unit.empty() && unit != "b") {
+    const std::size_t power = std::string_view("kmgtpe").find(unit.front());
+    const std::string rest = unit.substr(1);
+    if (power == std::string_view::npos || (!rest.empty() && rest != "b" && rest != "i" && rest != "ib"))
+      return std::nullopt;
+    shift = (power + 1) * 10;
+  }
+  const auto number = parse_number(digits);
+  if (!number || *number > std::numeric_limits<std::uint64_t>::max() >> shift) return std::nullopt;
+  return *number << shift;
+}
+
+std::optional<std::chrono::milliseconds> parse_duration(std::string_view text) {
+  using Unit = std::pair<std::string_view, std::uint64_t>;
+  static constexpr std::array<Unit, 6> kUnits{
+      {{"", 1000}, {"s", 1000}, {"ms", 1}, {"m", 60'000}, {"min", 60'000}, {"h", 3'600'000}}};
+  // Twelve digits times the largest unit fit into 63 bits.
+  constexpr std::uint64_t kDigitsBelow = 1'000'000'000'000;
+  constexpr std::size_t kMostDecimals = 12;
+  const auto [number, name] = split_off_unit(text);
+  const auto* unit = std::ranges::find(kUnits, std::string_view(name), &Unit::first);
+  const std::size_t point = std::min(number.find('.'), number.size());
+  const std::string_view decimals = number.substr(std::min(point + 1, number.size()));
+  const auto digits = parse_number(std::string(number.substr(0, point)).append(decimals));
+  if (unit == kUnits.end() || !digits || *digits >= kDigitsBelow || decimals.size() > kMostDecimals)
+    return std::nullopt;
+  std::uint64_t divisor = 1;
+  for (std::size_t i = 0; i < decimals.size(); ++i)
+    divisor *= 10;
+  const std::uint64_t scaled = *digits * unit->second;
+  if (scaled % divisor != 0) return std::nullopt;
+  return std::chrono::milliseconds(scaled / divisor);
+}
+
+std::optional<std::uint64_t> parse_whole_seconds(std::string_view text) {
+  const auto time = parse_duration(text);
+  if (!time || time->count() % 1000 != 0) return std::nullopt;
+  return time->count() / 1000;
+}
+
+}  // namespace corral

@@ -1,0 +1,78 @@
+#include "tools/input/typed_input.h"
+
+#include <algorithm>
+#include <array>
+#include <cstdlib>
+#include <memory>
+
+#include <blkid.h>
+#include <fmt/format.h>
+#include <unistd.h>
+
+#include "base/parse_quantity.h"
+#include "base/quoted.h"
+#include "disk/device_users.h"
+
+namespace corral {
+
+// Each function returns what CLI11 expects of a validator: the complaint, or nothing.
+namespace {
+
+std::string to_unsigned_decimal(std::string& value) {
+  if (value.find_first_of("0123456789.+") != 0)
+    return fmt::format("{} is not a number of 0 or more", corral::quoted(value));
+  if (value.starts_with('+')) value.erase(0, 1);
+  while (value.size() > 1 && value[0] == '0' && value[1] >= '0' && value[1] <= '9')
+    value.erase(0, 1);
+  return {};
+}
+
+std::string to_device_name(std::string& value) {
+  constexpr std::array kTags{"UUID=", "LABEL=", "PARTUUID=", "PARTLABEL="};
+  const bool tagged = std::ranges::any_of(kTags, [&](const char* tag) { return value.starts_with(tag); });
+  if (tagged && access(value.c_str(), F_OK) != 0) {
+    const std::unique_ptr<char, decltype(&std::free)> found(blkid_evaluate_tag(value.c_str(), nullptr, nullptr),
+                                                            &std::free);
+    if (!found) return fmt::format("no block device of this host has {} (lsblk -f lists them)", escaped(value));
+    value = found.get();
+  }
+  value = behind_stand_in(value);
+  return {};
+}
+
+}  // namespace
+
+CLI::Validator byte_size() {
+  return {[](std::string& value) {
+            const auto bytes = parse_size(value);
+            if (!bytes) return fmt::format("{} is not a size such as 4096, 64M or 2T", corral::quoted(value));
+            value = std::to_string(*bytes);
+            return std::string();
+          },
+          ""};
+}
+
+CLI::Validator time_in_seconds() {
+  return {[](std::string& value) {
+            const auto time = parse_duration(value);
+            if (!time) return fmt::format("{} is not a time such as 30, 1.5s, 10m or 1h", corral::quoted(value));
+            value = fmt::format("{}", std::chrono::duration<double>(*time).count());
+            return std::string();
+          },
+          ""};
+}
+
+void normalize_input(CLI::App& app) {
+  for (CLI::Option* option : app.get_options()) {
+    const std::string type = option->get_type_name();
+    const bool takes_value = option->get_items_expected_max() > 0;
+    if (takes_value && (type.starts_with("UINT") || type.starts_with("INT") || type.starts_with("FLOAT")))
+      option->transform(CLI::Validator(to_unsigned_decimal, ""));
+    if (option->get_name() == "device" || option->get_name() == "target")
+      option->transform(CLI::Validator(to_device_name, ""));
+  }
+  for (CLI::App* command : app.get_subcommands([](CLI::App*) { return true; }))
+    normalize_input(*command);
+}
+
+}  // namespace corral
