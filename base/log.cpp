@@ -6,6 +6,8 @@
 #include <spdlog/sinks/stdout_sinks.h>
 #include <spdlog/sinks/syslog_sink.h>
 
+#include "base/quoted.h"
+
 namespace corral {
 
 namespace {
@@ -48,7 +50,7 @@ SystemLogSink::SystemLogSink(std::string program, LogLevel lowest, bool to_stder
 SystemLogSink::~SystemLogSink() = default;
 
 void SystemLogSink::write(LogLevel level, std::string_view line) {
-  impl_->logger->log(to_spdlog(level), "{}", line);
+  impl_->logger->log(to_spdlog(level), "{}", escaped(line));
 }
 
 }  // namespace corral

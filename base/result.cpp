@@ -2,10 +2,12 @@
 
 #include <system_error>
 
+#include "base/quoted.h"
+
 namespace corral {
 
 std::string Error::describe() const {
-  return message_.empty() ? std::generic_category().message(code_) : message_;
+  return message_.empty() ? std::generic_category().message(code_) : escaped(message_);
 }
 
 Error Error::within(const std::string& context) const {

@@ -108,7 +108,7 @@ int Run::sum_up(const fsck::CheckReport& report) {
                                 {"inodes", report.inodes},
                                 {"directories", report.directories},
                                 {"exit_code", code}};
-    fmt::print("{}\n", all.dump(2, ' ', false, nlohmann::json::error_handler_t::replace));
+    fmt::print("{}\n", all.dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
     return code;
   }
   if (command_.verbosity > 0)

@@ -4,12 +4,14 @@
 
 #include <fmt/format.h>
 
+#include "base/quoted.h"
+
 namespace corral {
 
 int report(const std::string& target, const Result<>& result) {
   if (result) return 0;
   const std::string words = result.error().describe();
-  fmt::print(stderr, "corral: {}{}\n", words.starts_with(target) ? "" : target + ": ", words);
+  fmt::print(stderr, "corral: {}{}\n", words.starts_with(escaped(target)) ? "" : escaped(target) + ": ", words);
   return kFailed;
 }
 
@@ -20,7 +22,7 @@ int report_answer(const Result<nlohmann::json>& answer, bool json,
     return kFailed;
   }
   if (json) {
-    fmt::print("{}\n", answer->dump(2));
+    fmt::print("{}\n", answer->dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
   } else {
     in_words(*answer);
   }

@@ -17,3 +17,11 @@ TEST_CASE("text of unknown origin is shown in one line that a terminal can take"
   // A control character of two bytes.
   CHECK(quoted("\xc2\x9b") == R"("\xc2\x9b")");
 }
+
+TEST_CASE("an escaped text has no control characters, and can be escaped again") {
+  const std::string once = corral::escaped("\"größer\" \\ \x1b[2J\n\xe4\xc2\x9b");
+  CHECK(once == R"("größer" \ \x1b[2J\x0a\xe4\xc2\x9b)");
+  CHECK(corral::escaped(once) == once);
+  CHECK(corral::is_utf8("größer\n"));
+  CHECK_FALSE(corral::is_utf8("gr\xf6"));
+}

@@ -9,6 +9,7 @@
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
 
+#include "base/quoted.h"
 #include "disk/open_device.h"
 #include "mount/event_hooks.h"
 #include "tools/corral/cluster/watched_volume.h"
@@ -150,8 +151,8 @@ Findings examine(const std::string& device) {
 void print(const Findings& findings, bool quiet) {
   for (const doctor::Finding& finding : findings.all()) {
     if (quiet && finding.severity < Severity::warning) continue;
-    fmt::print("{:<8} {:<13} {}\n", name_of(finding.severity), finding.check, finding.found);
-    if (!finding.advice.empty()) fmt::print("{:<8} {:<13}   -> {}\n", "", "", finding.advice);
+    fmt::print("{:<8} {:<13} {}\n", name_of(finding.severity), finding.check, escaped(finding.found));
+    if (!finding.advice.empty()) fmt::print("{:<8} {:<13}   -> {}\n", "", "", escaped(finding.advice));
   }
 }
 
@@ -175,7 +176,7 @@ int DoctorCommand::run() const {
   const Findings findings = examine(device);
   if (json_) {
     const json report = {{"device", device}, {"worst", name_of(findings.worst())}, {"findings", findings.all()}};
-    fmt::print("{}\n", report.dump(2, ' ', false, json::error_handler_t::replace));
+    fmt::print("{}\n", report.dump(2, ' ', true, json::error_handler_t::replace));
   } else {
     print(findings, quiet_);
   }

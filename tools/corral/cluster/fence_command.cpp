@@ -186,7 +186,7 @@ int FenceCommand::show() const {
       with_fencing(device, true, [&state](Executor&, DiskFencing& fencing) { return read_into(fencing, state); });
   if (!result) return report(device, result);
   if (json_)
-    fmt::print("{}\n", json_of(state).dump(2));
+    fmt::print("{}\n", json_of(state).dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
   else
     print(state);
   const bool stale = std::ranges::any_of(state.keys, &FencingState::Key::is_stale);

@@ -4,6 +4,7 @@
 
 #include <fmt/format.h>
 
+#include "base/quoted.h"
 #include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/inspect/find_paths.h"
 #include "tools/corral/outcome.h"
@@ -51,7 +52,7 @@ class Lines {
     std::string text = resource.value("resource", "?");
     if (resource.contains("number"))
       text = fmt::format("{} {}", resource.value("type", ""), resource.value("number", std::uint64_t{0}));
-    if (resource.contains("path")) text += fmt::format(" {}", resource["path"].get<std::string>());
+    if (resource.contains("path")) text += fmt::format(" {}", escaped(resource["path"].get<std::string>()));
     text += fmt::format(" ({})", resource.value("lockspace", ""));
     const auto master = resource.find("master");
     text += master == resource.end() || master->is_null() ? ", master not known"

@@ -131,7 +131,7 @@ Task<Result<>> look_and_show(Executor& executor, const VolumeReader& volume, boo
   cluster::Observer observer(executor, area);
   CO_TRY(const Observation seen, co_await observer.look());
   if (json)
-    fmt::print("{}\n", json_of(seen).dump(2, ' ', false, Json::error_handler_t::replace));
+    fmt::print("{}\n", json_of(seen).dump(2, ' ', true, Json::error_handler_t::replace));
   else
     print(seen);
   co_return Result<>{};

@@ -6,6 +6,7 @@
 
 #include <fmt/format.h>
 
+#include "base/quoted.h"
 #include "tools/corral/cluster/service_store.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/seconds.h"
@@ -108,7 +109,7 @@ int ServiceCommand::list() {
       rows.push_back({one.value("name", ""), one.value("node", "").empty() ? "-" : one.value("node", ""),
                       one.value("state", ""), one.value("trouble", "")});
     fmt::print("{}", text_table(rows));
-    if (!shown.value("trouble", "").empty()) fmt::print("cannot be read: {}\n", shown.value("trouble", ""));
+    if (!shown.value("trouble", "").empty()) fmt::print("cannot be read: {}\n", escaped(shown.value("trouble", "")));
   });
 }
 

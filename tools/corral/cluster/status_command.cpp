@@ -157,7 +157,7 @@ int StatusCommand::show() const {
   }
   if (!json_ || (!target_.empty() && reports.empty())) return worst;
   const nlohmann::json& shown = target_.empty() ? reports : reports.front();
-  fmt::print("{}\n", shown.dump(watch_ ? -1 : 2, ' ', false, nlohmann::json::error_handler_t::replace));
+  fmt::print("{}\n", shown.dump(watch_ ? -1 : 2, ' ', true, nlohmann::json::error_handler_t::replace));
   return worst;
 }
 

@@ -7,6 +7,7 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include "base/quoted.h"
 #include "cluster/area/settings.h"
 #include "cluster/net/address.h"
 #include "mount/mount_report.h"
@@ -94,7 +95,7 @@ std::string words_for(NodeState state) {
 }
 
 std::string line(std::string_view name, const std::string& value) {
-  return fmt::format("{:<18}{}\n", fmt::format("{}:", name), value);
+  return fmt::format("{:<18}{}\n", fmt::format("{}:", name), escaped(value));
 }
 }  // namespace
 

@@ -193,7 +193,7 @@ int TopCommand::show_counters() const {
       one["device"] = mount.device;
       list.push_back(std::move(one));
     }
-    fmt::print("{}\n", list.dump(-1, ' ', false, json::error_handler_t::replace));
+    fmt::print("{}\n", list.dump(-1, ' ', true, json::error_handler_t::replace));
     std::fflush(stdout);
     if (once_) return 0;
     std::this_thread::sleep_for(std::chrono::duration<double>(interval_seconds_));

@@ -6,6 +6,7 @@
 #include <set>
 
 #include "base/parse_number.h"
+#include "base/quoted.h"
 #include "cluster/area/area.h"
 #include "cluster/net/address.h"
 #include "fs/space/bitmap.h"
@@ -14,6 +15,7 @@
 #include "ondisk/field_table.h"
 #include "ondisk/type_names.h"
 #include "tools/adopt/group_blocks.h"
+#include "tools/image/metadata_filter.h"
 
 namespace corral {
 
@@ -50,6 +52,9 @@ DumpJson fields_of_block(std::span<const std::byte> block, BlockNo number) {
   add_fields(ondisk::fields_of(type), block, dump);
   return dump;
 }
+
+/// The only field whose text has several lines.
+constexpr const char* kHexLines = "bytes";
 
 std::string hex_lines(std::span<const std::byte> bytes) {
   std::string text;
@@ -305,11 +310,13 @@ Task<Result<DumpJson>> VolumeDump::cluster_area() const {
 Task<Result<DumpJson>> VolumeDump::block(std::string number) const {
   const auto parsed = parse_number<std::uint64_t>(number);
   if (!parsed) co_return fail(EINVAL, "'{}' is no number of a block", number);
-  CO_TRY(const AlignedBuffer block, co_await volume_.read_block(BlockNo(*parsed)));
+  CO_TRY(AlignedBuffer block, co_await volume_.read_block(BlockNo(*parsed)));
+  // People paste this output into bug reports.
+  image::remove_secret(block.span());
   DumpJson dump = is_metadata(block.span()) ? fields_of_block(block.span(), BlockNo(*parsed))
                                             : DumpJson{{"block", *parsed}, {"type", "no metadata"}};
   if (is_metadata(block.span())) add_details(block.span(), BlockNo(*parsed), volume_.superblock().fs_format, dump);
-  dump["bytes"] = hex_lines(block.span());
+  dump[kHexLines] = hex_lines(block.span());
   co_return dump;
 }
 
@@ -324,12 +331,12 @@ void add_lines(const DumpJson& dump, std::size_t indent, std::string& text) {
         add_lines(one, indent + 4, text);
         text += '\n';
       }
-    } else if (value.is_string() && value.get_ref<const std::string&>().find('\n') != std::string::npos) {
+    } else if (name == kHexLines && value.is_string()) {
       text += fmt::format("{}{}:\n{}", margin, name, value.get<std::string>());
     } else {
       text += fmt::format("{}{:<28} {}\n", margin, name,
-                          value.is_string() ? value.get<std::string>()
-                                            : value.dump(-1, ' ', false, DumpJson::error_handler_t::replace));
+                          value.is_string() ? escaped(value.get<std::string>())
+                                            : value.dump(-1, ' ', true, DumpJson::error_handler_t::replace));
     }
   }
 }

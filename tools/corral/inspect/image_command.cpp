@@ -194,7 +194,7 @@ int ImageCommand::save() const {
   }
   if (const Result<> finished = output->finish(); !finished) return report(file_, finished);
   if (json_) {
-    fmt::print("{}\n", json_of(*saved, device, file_).dump(2));
+    fmt::print("{}\n", json_of(*saved, device, file_).dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
   } else {
     tell(*saved, device, file_);
   }
@@ -273,7 +273,7 @@ int ImageCommand::restore() const {
                             {"nodes_lived", header->nodes_lived},
                             {"contents_kept", header->contents_kept},
                             {"blanked", header->blanked}}
-                           .dump(2));
+                           .dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
   } else if (header->nodes_lived) {
     fmt::print(stderr, "{}: was saved while nodes used the volume: it may not be consistent\n", device_);
   }

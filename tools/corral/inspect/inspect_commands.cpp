@@ -19,7 +19,7 @@ namespace {
 
 void print(const DumpJson& dump, bool as_json) {
   if (as_json) {
-    fmt::print("{}\n", dump.dump(2, ' ', false, DumpJson::error_handler_t::replace));
+    fmt::print("{}\n", dump.dump(2, ' ', true, DumpJson::error_handler_t::replace));
   } else {
     fmt::print("{}", VolumeDump::text(dump));
   }

@@ -13,6 +13,7 @@
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
+#include "base/quoted.h"
 #include "tools/corral/byte_size.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
@@ -126,7 +127,7 @@ int MapCommand::list() const {
   const int listed = report_answer(json{{"maps", all}}, json_, [&all](const json&) {
     for (const json& map : all)
       fmt::print("{}  {}  {}{}\n", map.value("device", ""), describe_bytes(map.value("size_bytes", std::uint64_t{0})),
-                 map.value("file", ""), map.value("waits", false) ? "  (waits)" : "");
+                 escaped(map.value("file", "")), map.value("waits", false) ? "  (waits)" : "");
   });
   return listed != 0 ? listed : status;
 }
@@ -141,7 +142,7 @@ UnmapCommand::UnmapCommand(CLI::App& app, int& status) {
 int UnmapCommand::run() const {
   const Result<json> answer = command_file(file_, {{"command", "unmap"}});
   if (!answer) return report(file_, std::unexpected(answer.error()));
-  return report_answer(answer, json_, [this](const json&) { fmt::print("{}: unmapped\n", file_); });
+  return report_answer(answer, json_, [this](const json&) { fmt::print("{}: unmapped\n", escaped(file_)); });
 }
 
 }  // namespace corral

@@ -151,7 +151,7 @@ int QuotaCommand::set() const {
   const auto answer = ask(request);
   if (!answer) return failed(answer.error());
   if (json_) {
-    fmt::print("{}\n", answer->dump(2));
+    fmt::print("{}\n", answer->dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
     return 0;
   }
   // Sizes are kept in blocks, rounded up.
@@ -198,7 +198,7 @@ int QuotaCommand::check() const {
     fmt::print(
         "{}\n",
         json{{"block_size", checked->block_size}, {"differences", std::move(list)}, {"mended", mend_ && any}}.dump(
-            2, ' ', false, json::error_handler_t::replace));
+            2, ' ', true, json::error_handler_t::replace));
   return any && !mend_ ? kWrong : 0;
 }
 

@@ -195,7 +195,7 @@ int ReplayCommand::run() const {
       print_blocks(one, contents);
     }
   }
-  if (json_) fmt::print("{}\n", report.dump(2));
+  if (json_) fmt::print("{}\n", report.dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
   if (!next_step.empty()) fmt::print(stderr, "corral: {}\n", next_step);
   return dry_run_ && dirty ? kDirty : 0;
 }

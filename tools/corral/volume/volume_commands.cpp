@@ -42,7 +42,7 @@ Task<Result<>> print_settings(Device& device, std::string name, bool json) {
     shown[key] = value;
     if (!json) fmt::print("{}\n", name.empty() ? fmt::format("{} = {}", key, value) : value);
   }
-  if (json && !shown.empty()) fmt::print("{}\n", shown.dump(2));
+  if (json && !shown.empty()) fmt::print("{}\n", shown.dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
   if (shown.empty()) co_return fail(EINVAL, "setting '{}' is not known", name);
   co_return Result<>{};
 }
