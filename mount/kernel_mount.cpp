@@ -7,6 +7,7 @@
 
 #include <fcntl.h>
 #include <fmt/format.h>
+#include <linux/major.h>
 #include <sys/mount.h>
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
@@ -14,10 +15,10 @@
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
+#include "base/first_line.h"
 #include "base/mount_table.h"
 #include "disk/device_users.h"
 #include "disk/open_device.h"
-#include "mount/loop_device.h"
 
 namespace corral {
 
@@ -50,6 +51,14 @@ bool is_block_device(const std::string& path) {
   return stat(path.c_str(), &status) == 0 && S_ISBLK(status.st_mode);
 }
 
+/// /dev/dm-N differs from host to host, and /dev/mapper/NAME does not. mount(8) also gives the kernel that name.
+std::string stable_device_path(const std::string& path) {
+  if (!path.starts_with("/dev/dm-")) return path;
+  const std::string named = "/dev/mapper/" + first_line("/sys/block/" + path.substr(5) + "/dm/name");
+  std::error_code error;
+  return std::filesystem::canonical(named, error) == path ? named : path;
+}
+
 /// The kernel's dirty pages.
 Result<> write_pages(const std::string& place) {
   const FileDescriptor directory(open(place.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
@@ -59,10 +68,15 @@ Result<> write_pages(const std::string& place) {
 }
 
 Result<LoopDevice> attach_loop_device(const KernelMount::Request& request) {
-  if (!names_path(request.source)) return LoopDevice::attach_placeholder(request.source);
+  if (!names_path(request.source)) return LoopDevice::attach_stand_in(request.source, request.volume);
   return LoopDevice::attach(request.source, (request.flags & MS_RDONLY) != 0);
 }
 }  // namespace
+
+KernelMount::~KernelMount() {
+  if (device_number_.major == LOOP_MAJOR && (!names_path(request_.source) || is_block_device(request_.source)))
+    LoopDevice::remove_stand_in(request_.volume);
+}
 
 Result<bool> KernelMount::mount_again(const std::string& source, const std::string& directory, unsigned long flags) {
   struct stat device{};
@@ -131,7 +145,7 @@ Result<> KernelMount::mount(int fuse_device, Request request, const Logger& log)
   if (request_.claimed) {
     mounted = mount_placeholder(block_options);
   } else if (is_block_device(request_.source)) {
-    mounted = mount_as_block_device(request_.source, block_options);
+    mounted = mount_as_block_device(stable_device_path(request_.source), block_options);
     if (!mounted && mounted.error().code() == EBUSY && claim_device()) mounted = mount_placeholder(block_options);
   } else if (auto loop = attach_loop_device(request_); loop) {
     mounted = mount_as_block_device(loop->path, block_options);
@@ -155,7 +169,7 @@ bool KernelMount::claim_device() {
 }
 
 Result<> KernelMount::mount_placeholder(const std::string& options) const {
-  TRY(const LoopDevice loop, LoopDevice::attach_placeholder(request_.source));
+  TRY(const LoopDevice loop, LoopDevice::attach_stand_in(request_.source, request_.volume));
   return mount_as_block_device(loop.path, options);
 }
 

@@ -3,7 +3,7 @@
 ///
 /// The mount is of type fuseblk, whose umount(2) waits until the front has answered DESTROY: when umount returns, the
 /// volume is written and its journal clean. fuseblk wants a block device, which the kernel then holds exclusively. For
-/// an image file a loop device is attached for that purpose alone, and for a disk behind iSCSI one without contents;
+/// an image file a loop device is attached for that purpose alone, and for a disk behind iSCSI a stand-in;
 /// the filesystem's own I/O goes to the file or the disk.
 ///
 /// So it is also done for a block device on hosts that forbid writing to mounted ones (bdev_allow_write_mounted=0, or a
@@ -18,6 +18,7 @@
 #include "base/file_descriptor.h"
 #include "base/log.h"
 #include "base/result.h"
+#include "mount/loop_device.h"
 #include "mount/user_mount.h"
 
 namespace corral {
@@ -32,7 +33,13 @@ class KernelMount {
     std::uint32_t block_size = 0;
     /// The device-mapper has the block device for this mount: the kernel's mount must not claim it.
     bool claimed = false;
+    VolumeIdentity volume{};
   };
+
+  KernelMount() = default;
+  ~KernelMount();
+  KernelMount(const KernelMount&) = delete;
+  KernelMount& operator=(const KernelMount&) = delete;
 
   /// Where the block device is a Corral mount already, mounts that on `directory` as well, as the kernel's own
   /// filesystems do; of `flags` it has its own. False if it is mounted nowhere else.

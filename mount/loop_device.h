@@ -1,6 +1,8 @@
-/// A loop block device over an image file, or over nothing.
+/// Loop devices: over an image file, or as a stand-in for a mount that has no block device to give to the kernel.
 #pragma once
 
+#include <array>
+#include <cstdint>
 #include <string>
 
 #include "base/file_descriptor.h"
@@ -8,14 +10,27 @@
 
 namespace corral {
 
+/// What programs recognize a volume by.
+struct VolumeIdentity {
+  std::array<std::uint8_t, 16> uuid{};
+  std::string label{};  ///< the lock table
+};
+
 struct LoopDevice {
   std::string path;
   /// Keeps it attached; it detaches by itself when neither this nor a mount holds it any more.
   FileDescriptor descriptor;
 
   static Result<LoopDevice> attach(const std::string& file, bool read_only);
-  /// A block device without contents, `name` being told as its backing file: for a mount that wants some block device.
-  static Result<LoopDevice> attach_placeholder(const std::string& name);
+
+  /// A block device whose backing file is called `name`, and that holds only enough of a superblock for blkid to find
+  /// the volume's UUID and label: NFS-Ganesha derives its file handles from that UUID. The minor number is computed
+  /// from the UUID, so st_dev is the same on every node and after every mount, as incremental backups and Samba
+  /// expect. Any free loop device is used if that number is taken or has no device node, as in a container.
+  static Result<LoopDevice> attach_stand_in(const std::string& name, const VolumeIdentity& volume);
+
+  /// Removes the volume's stand-in, if it is unused. Waits a moment for an unmount to release it.
+  static void remove_stand_in(const VolumeIdentity& volume);
 };
 
 }  // namespace corral

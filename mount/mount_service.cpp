@@ -283,7 +283,8 @@ Task<Result<>> MountService::mount_in_kernel() {
                                .directory = arguments_.directory,
                                .flags = arguments_.kernel_flags,
                                .security_options = arguments_.security_options,
-                               .block_size = volume_->geometry.block_size()};
+                               .block_size = volume_->geometry.block_size(),
+                               .volume = {volume_->uuid, volume_->lock_table}};
   Result<FileDescriptor> opened = fail(ENODEV);
   co_await helpers_.run([&] { opened = kernel_mount_.open_channel(request); });
   CO_TRY(FileDescriptor channel, std::move(opened));
