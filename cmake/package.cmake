@@ -17,7 +17,11 @@ install(FILES ${CORRAL_NOTICES} DESTINATION share/doc/corral RENAME copyright)
 install(FILES README.md CHANGELOG.md SECURITY.md DESTINATION share/doc/corral)
 install(DIRECTORY ${CMAKE_SOURCE_DIR}/docs/ DESTINATION share/doc/corral/docs
   FILES_MATCHING PATTERN "*.md" PATTERN "*.json" PATTERN man EXCLUDE)
-install(FILES ${CMAKE_SOURCE_DIR}/tools/package/corral@.service DESTINATION lib/systemd/system)
+install(FILES ${CMAKE_SOURCE_DIR}/tools/package/corral@.service ${CMAKE_SOURCE_DIR}/tools/package/corral-wait@.service
+  DESTINATION lib/systemd/system)
+install(PROGRAMS ${CMAKE_SOURCE_DIR}/tools/package/corral-generator DESTINATION lib/systemd/system-generators)
+install(PROGRAMS ${CMAKE_SOURCE_DIR}/tools/package/umount.corral DESTINATION sbin)
+install(FILES ${CMAKE_SOURCE_DIR}/tools/package/61-corral.rules DESTINATION lib/udev/rules.d)
 # Pacemaker looks for resource agents there: this one is ocf:corral:Filesystem.
 install(PROGRAMS ${CMAKE_SOURCE_DIR}/tools/package/ocf/Filesystem DESTINATION lib/ocf/resource.d/corral)
 install(FILES ${CMAKE_SOURCE_DIR}/tools/package/ocf/disks-first.conf
@@ -71,5 +75,6 @@ set(CPACK_RPM_PACKAGE_DESCRIPTION "${CPACK_PACKAGE_DESCRIPTION}")
 # Those folders belong to other packages.
 set(CPACK_RPM_EXCLUDE_FROM_AUTO_FILELIST_ADDITION /usr/sbin /usr/share/man /usr/share/man/man8 /usr/lib/systemd
   /usr/lib/systemd/system /usr/share/bash-completion /usr/share/bash-completion/completions /usr/share/zsh
-  /usr/share/zsh/vendor-completions /usr/lib/ocf /usr/lib/ocf/resource.d)
+  /usr/share/zsh/vendor-completions /usr/lib/ocf /usr/lib/ocf/resource.d
+  /usr/lib/systemd/system-generators /usr/lib/udev /usr/lib/udev/rules.d)
 include(CPack)

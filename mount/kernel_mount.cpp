@@ -154,10 +154,12 @@ Result<> KernelMount::mount(int fuse_device, Request request, const Logger& log)
     mounted = mount_plain(options);
   }
   if (mounted) remember_mount();
+  if (mounted && !noted_) log.warning("systemd will not see the option _netdev: {}", noted_.error().describe());
   return mounted;
 }
 
-Result<> KernelMount::mount_as_block_device(const std::string& device, const std::string& options) const {
+Result<> KernelMount::mount_as_block_device(const std::string& device, const std::string& options) {
+  note_netdev(device);
   if (::mount(device.c_str(), request_.directory.c_str(), kBlockType, request_.flags, options.c_str()) == 0) return {};
   if (errno == EBUSY) return fail(EBUSY, "{} is in use, or already mounted on {}", device, request_.directory);
   return fail(errno, "mounting {} on {}: {}", device, request_.directory, strerror(errno));
@@ -168,12 +170,18 @@ bool KernelMount::claim_device() {
   return static_cast<bool>(claim_);
 }
 
-Result<> KernelMount::mount_placeholder(const std::string& options) const {
+Result<> KernelMount::mount_placeholder(const std::string& options) {
   TRY(const LoopDevice loop, LoopDevice::attach_stand_in(request_.source, request_.volume));
   return mount_as_block_device(loop.path, options);
 }
 
-Result<> KernelMount::mount_plain(const std::string& options) const {
+/// With helper=corral, umount(8) runs umount.corral, which stops services and waits for applications at shutdown.
+void KernelMount::note_netdev(const std::string& source) {
+  if (request_.needs_network) noted_ = utab_.write(source, request_.directory, "_netdev,helper=corral");
+}
+
+Result<> KernelMount::mount_plain(const std::string& options) {
+  note_netdev(request_.source);
   if (::mount(request_.source.c_str(), request_.directory.c_str(), kPlainType, request_.flags, options.c_str()) == 0)
     return {};
   return fail(errno, "mounting {} on {}: {}", request_.source, request_.directory, strerror(errno));

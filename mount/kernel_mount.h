@@ -20,6 +20,7 @@
 #include "base/result.h"
 #include "mount/loop_device.h"
 #include "mount/user_mount.h"
+#include "mount/utab_entry.h"
 
 namespace corral {
 
@@ -34,6 +35,7 @@ class KernelMount {
     /// The device-mapper has the block device for this mount: the kernel's mount must not claim it.
     bool claimed = false;
     VolumeIdentity volume{};
+    bool needs_network = false;  ///< _netdev
   };
 
   KernelMount() = default;
@@ -83,15 +85,18 @@ class KernelMount {
  private:
   /// Opens the block device exclusively. False where another program or mount of this host has done so already.
   bool claim_device();
-  Result<> mount_placeholder(const std::string& options) const;
-  Result<> mount_as_block_device(const std::string& device, const std::string& options) const;
-  Result<> mount_plain(const std::string& options) const;
+  Result<> mount_placeholder(const std::string& options);
+  Result<> mount_as_block_device(const std::string& device, const std::string& options);
+  Result<> mount_plain(const std::string& options);
+  void note_netdev(const std::string& source);
   void remember_mount();
   static Result<Unmounted> unmount_from(const std::string& place);
 
   Request request_;
   std::unique_ptr<UserMount> user_mount_;  ///< where the process is an ordinary user's
   FileDescriptor claim_;                   ///< on the block device, where the kernel's mount holds another one
+  UtabEntry utab_;
+  Result<> noted_;  ///< of the last note_netdev()
   DeviceNumber device_number_;
   std::string backing_device_info_;  ///< folder of the mount's read-ahead setting
 };

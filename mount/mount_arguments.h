@@ -25,6 +25,7 @@ struct MountArguments {
   unsigned long kernel_flags = 0;  ///< MS_* for mount(2)
   std::string security_options;    ///< SELinux contexts, for mount(2)
   bool remount = false;
+  bool needs_network = false;   ///< _netdev
   bool for_filesystem = false;  ///< options beyond the generic ones of mount(2) were given
   bool writeback_cache = false;
   bool local_locks = false;  ///< fcntl(2) and flock(2) locks hold among this host's processes only

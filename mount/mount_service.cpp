@@ -284,7 +284,8 @@ Task<Result<>> MountService::mount_in_kernel() {
                                .flags = arguments_.kernel_flags,
                                .security_options = arguments_.security_options,
                                .block_size = volume_->geometry.block_size(),
-                               .volume = {volume_->uuid, volume_->lock_table}};
+                               .volume = {volume_->uuid, volume_->lock_table},
+                               .needs_network = arguments_.needs_network};
   Result<FileDescriptor> opened = fail(ENODEV);
   co_await helpers_.run([&] { opened = kernel_mount_.open_channel(request); });
   CO_TRY(FileDescriptor channel, std::move(opened));

@@ -4,11 +4,13 @@
 #include <array>
 #include <cerrno>
 #include <climits>
+#include <csignal>
 #include <cstring>
 #include <filesystem>
 #include <fstream>
 #include <functional>
 #include <sstream>
+#include <thread>
 #include <vector>
 
 #include <fcntl.h>
@@ -149,6 +151,27 @@ Result<> wait_for_end(const FileDescriptor& process, const CorralMount& mount, D
                 "another mount namespace; the node leaves the cluster when it ends",
                 mount.directory, limit / std::chrono::seconds(1));
   return {};
+}
+
+Result<> unmount_by_force(const FileDescriptor& process, const CorralMount& mount, Duration limit) {
+  const SystemClock clock;
+  const Time give_up = clock.now() + limit;
+  Result<> unmounted = unmount_within(mount.directory, limit);
+  while (!unmounted && unmounted.error().code() == EBUSY && clock.now() < give_up) {
+    std::this_thread::sleep_for(std::chrono::milliseconds(100));
+    unmounted = unmount_within(mount.directory, limit);
+  }
+  if (!process) {
+    // The process has died or does not reply, so the mount can only be detached.
+    const bool busy = !unmounted && unmounted.error().code() == EBUSY;
+    return busy && umount2(mount.directory.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH) == 0 ? Result<>{} : unmounted;
+  }
+  // A bind mount or a container may keep the filesystem alive after a successful umount(2), too.
+  if (unmounted && wait_for_end(process, mount, limit)) return {};
+  syscall(SYS_pidfd_send_signal, process.get(), SIGTERM, nullptr, 0);
+  if (ends_within(process, limit)) return {};
+  return fail(ETIMEDOUT, "{}: the mount's process has not left the cluster {} s after SIGTERM", mount.directory,
+              limit / std::chrono::seconds(1));
 }
 
 }  // namespace corral

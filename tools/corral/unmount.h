@@ -22,4 +22,9 @@ FileDescriptor process_of(const CorralMount& mount);
 /// containers do; ETIMEDOUT.
 Result<> wait_for_end(const FileDescriptor& process, const CorralMount& mount, Duration limit);
 
+/// Unmounts whatever it takes, for a host that shuts down. Waits up to `limit` for the users of the mount to go, then
+/// has the mount's process detach it, write everything and leave the cluster, and waits up to `limit` for that.
+/// Processes that still have files open get errors from then on.
+Result<> unmount_by_force(const FileDescriptor& process, const CorralMount& mount, Duration limit);
+
 }  // namespace corral

@@ -216,6 +216,7 @@ NodeCommand::NodeCommand(CLI::App& app, int& status) {
   list_command->callback([this, &status] { status = list(); });
   CLI::App* leave_command = command->add_subcommand("leave", "Unmount here, and leave the cluster in order");
   leave_command->add_option("mountpoint", target_, "Mount point (default: the only one of this host)");
+  leave_command->add_flag("--force", force_, "If it is still in use after the timeout, leave all the same");
   with_timeout(leave_command);
   leave_command->callback([this, &status] { status = leave(); });
   CLI::App* expel_command = command->add_subcommand("expel", "Fence a node, and let it in no more");
@@ -245,10 +246,10 @@ int NodeCommand::leave() const {
   // Its services may use it. An error: it runs none.
   if (process) [[maybe_unused]]
     const auto ended = mount->command({{"command", "services"}, {"leave", true}});
-  Result<> left = unmount_within(mount->directory, limit);
+  Result<> left = force_ ? unmount_by_force(process, *mount, limit) : unmount_within(mount->directory, limit);
   if (!left && left.error().code() == EBUSY) [[maybe_unused]]
     const auto begun = mount->ask({{"command", "services"}, {"stay", true}});
-  if (left) left = wait_for_end(process, *mount, limit);
+  if (left && !force_) left = wait_for_end(process, *mount, limit);
   if (left) fmt::print("{} is unmounted; this node has left the cluster of {}\n", mount->directory, mount->device);
   return report_of_nodes(mount->directory, left);
 }

@@ -25,6 +25,7 @@ class NodeCommand {
   std::string node_;
   bool json_ = false;
   bool sure_ = false;
+  bool force_ = false;
   double timeout_seconds_ = 120;
 };
 

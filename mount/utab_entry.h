@@ -1,0 +1,34 @@
+/// A mount's line in libmount's table of userspace options, /run/mount/utab.
+///
+/// systemd unmounts a filesystem before it stops the network only if it finds _netdev there, whatever fstab says
+/// (mount_add_default_dependencies() in src/core/mount.c). libmount joins a line to a mount by source, root and target
+/// (mnt_table_merge_user_fs() in libmount/src/tab_parse.c). mount(8) writes the source that it was given, and the
+/// kernel often has another one: /dev/loopN or /dev/dm-N. So the mount writes a line with the kernel's source itself.
+///
+/// libmount's own functions can remove a line only by its target, which may be the next mount's by then.
+#pragma once
+
+#include <string>
+
+#include "base/result.h"
+
+namespace corral {
+
+class UtabEntry {
+ public:
+  UtabEntry() = default;
+  ~UtabEntry() { remove(); }
+  UtabEntry(const UtabEntry&) = delete;
+  UtabEntry& operator=(const UtabEntry&) = delete;
+
+  /// Replaces the line that this object wrote before. To be called before mount(2): systemd reads both tables as soon
+  /// as the kernel's changes.
+  Result<> write(const std::string& source, const std::string& target, const std::string& options);
+  /// Removes the line, unless umount(8) has.
+  void remove();
+
+ private:
+  std::string written_;  ///< the start of the line, up to the options; empty: there is none
+};
+
+}  // namespace corral
