@@ -41,7 +41,10 @@ constexpr std::uint64_t kAreaBytes = (kFirstSlotRecord + kSlots) * kRecordBytes;
 constexpr std::size_t kNameMostBytes = 64;
 /// Of the rules that nodes of this version go by, as their slots say. Nodes of version 0 (their slots have nothing
 /// there) give ties to the lowest slot and prove no link; see Voter and HeardPeers.
-constexpr std::uint8_t kRules = 1;
+constexpr std::uint8_t kRulesOfProofs = 1;
+/// From this version on, nodes understand the message `recovered`.
+constexpr std::uint8_t kRulesOfRecovered = 2;
+constexpr std::uint8_t kRules = kRulesOfRecovered;
 constexpr std::size_t kMostAddresses = 4;
 constexpr std::size_t kMostAgentNameBytes = 64;
 constexpr std::size_t kMostAgentOptionsBytes = 864;

@@ -94,7 +94,7 @@ bool all_hear_each_other(std::span<const Voter> voters) {
 std::vector<NodeId> survivors(std::span<const Voter> voters, QuorumPolicy policy) {
   CHECK_INVARIANT(std::ranges::is_sorted(voters, {}, &Voter::node) && voters.size() <= kSlots);
   std::vector<Voter> ordered(voters.begin(), voters.end());
-  const bool by_name = std::ranges::all_of(voters, [](const Voter& voter) { return voter.rules >= kRules; });
+  const bool by_name = std::ranges::all_of(voters, [](const Voter& voter) { return voter.rules >= kRulesOfProofs; });
   if (by_name) std::ranges::sort(ordered, {}, [](const Voter& voter) { return std::tie(voter.name, voter.node); });
   std::vector<NodeId> nodes;
   for (Mask set = CliqueSearch(ordered, policy).best(); set != 0; set &= set - 1)

@@ -35,7 +35,7 @@ void KnownLives::notice_writing_again(const Scan& scan) {
 
 void KnownLives::connected(Member peer) {
   const Slot* slot = monitor_.holds(peer) ? monitor_.slot(peer.node) : nullptr;
-  const bool proves = slot != nullptr && slot->rules >= kRules;
+  const bool proves = slot != nullptr && slot->rules >= kRulesOfProofs;
   peers_.connected(peer, slot != nullptr ? slot->name : peer.describe(), proves);
   refused_.erase(peer);
 }

@@ -230,6 +230,9 @@ Actions MembershipCore::received(Time now, Member from, const MembershipMessage&
     case Type::commit:
       if (node_.has_promised(from, number)) install(now, node_.promised, false);
       break;
+    case Type::recovered:
+      if (node_.view.contains(from) && number == node_.view.number) recoveries_.recovered_by_leader(message.members);
+      break;
     case Type::ping:
       break;
   }

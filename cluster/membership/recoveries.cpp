@@ -36,11 +36,26 @@ void Recoveries::tell_recovered(Member member) {
   if (unrecovered_.erase(member) > 0) node_.act(NodeRecovered{member});
 }
 
+void Recoveries::announce_recovered(Member member) {
+  if (!unrecovered_.contains(member)) return;
+  tell_recovered(member);
+  for (const Member& other : node_.view.members) {
+    if (!node_.lives.holds(other) || node_.lives.slot(other.node)->rules < kRulesOfRecovered) continue;
+    node_.send(other,
+               {.type = MembershipMessage::Type::recovered, .number = node_.view.number.value, .members = {member}});
+  }
+}
+
+void Recoveries::recovered_by_leader(const std::vector<Member>& members) {
+  for (const Member& member : members)
+    tell_recovered(member);
+}
+
 void Recoveries::notice_done() {
   // By this node. The slot may be another's already, without ever having been seen free.
   std::erase_if(freeing_, [this](const Member& member) {
     if (node_.lives.holds(member)) return false;
-    tell_recovered(member);
+    announce_recovered(member);
     return true;
   });
   std::erase_if(unrecovered_, [this](const Member& gone) {
@@ -90,7 +105,7 @@ void Recoveries::replayed(Member member) {
   // node's.
   freeing_.insert(member);
   node_.act(FreeSlot{member, !node_.lives.process_ended(member) && !node_.lives.is_back(member)});
-  if (!node_.lives.holds(member)) tell_recovered(member);
+  if (!node_.lives.holds(member)) announce_recovered(member);
 }
 
 /// Where the slot could not be freed the next scan begins the recovery anew.

@@ -5,6 +5,9 @@
 ///                   journal to the layer above, to be replayed
 ///     freeing       replayed. Its slot is on the way to be free, which tells the others that it is recovered
 ///
+/// The leader also announces it. A member reads the slots only once per scan interval, and a fenced node that rejoins
+/// at once takes its slot again in between.
+///
 /// The leader that begins a recovery also ends it, or dies, or unmounts when the replay has failed.
 #pragma once
 
@@ -28,6 +31,8 @@ class Recoveries {
   void excuse_left(const std::vector<Member>& gone);
   /// Tells the layer above which lives are recovered, as the last reading shows.
   void notice_done();
+  /// The leader has announced that these are recovered.
+  void recovered_by_leader(const std::vector<Member>& members);
 
   /// The leader's work: what is dead, and in no view, is fenced, then handed to the layer above.
   void drive();
@@ -49,6 +54,7 @@ class Recoveries {
  private:
   void recover_when_gone(Member member, bool dead);
   void tell_recovered(Member member);
+  void announce_recovered(Member member);
   bool is_recovered(Member gone) const;
 
   ThisNode& node_;
