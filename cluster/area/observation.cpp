@@ -85,6 +85,18 @@ bool Observer::certain() const {
   });
 }
 
+std::vector<std::string> Observation::absent_voters() const {
+  std::vector<std::string> names;
+  if (header.settings.quorum != QuorumPolicy::majority) return names;
+  for (const NameDigest digest : record.absent) {
+    if (std::ranges::find(header.expelled, digest, digest_of) != header.expelled.end()) continue;
+    const auto node =
+        std::ranges::find(nodes, digest, [](const ObservedNode& one) { return digest_of(one.slot.name); });
+    names.push_back(node != nodes.end() ? node->slot.name : "");
+  }
+  return names;
+}
+
 Task<Result<Observation>> Observer::look() {
   CO_TRY_VOID(co_await look_at_header());
   const Timing timing = Timing::of(header_.settings);

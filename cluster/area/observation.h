@@ -64,6 +64,9 @@ struct Observation {
 
   const ObservedNode* find(NodeId node) const;
   bool any_node_alive() const;
+  /// With quorum majority, the nodes that were lost and still count among the expected votes. A name is empty if
+  /// another node has reused the slot.
+  std::vector<std::string> absent_voters() const;
 };
 
 class Observer {

@@ -58,6 +58,12 @@ int WayIn::cost_of(const Slot& free) const {
   const bool own = free.name == node_.options.name;
   const bool fenced = free.fenced != FencedLife::none;
   if (own) return fenced ? 0 : 1;
+  // The view has only a digest of an absent voter's name, and an operator needs the name to expel it. If all free slots
+  // are such, the vote that was lost first is dropped (ExpectedNodes::with_absent()).
+  const std::vector<NameDigest>& absent = node_.record.absent;
+  const auto voter = std::ranges::find(absent, digest_of(free.name));
+  if (node_.header.settings.quorum == QuorumPolicy::majority && voter != absent.end())
+    return 4 + static_cast<int>(voter - absent.begin());
   return fenced ? 3 : 2;
 }
 

@@ -9,6 +9,7 @@
 
 #include "cluster/net/address.h"
 #include "tools/corral/cluster/fencing_session.h"
+#include "tools/corral/cluster/status_report.h"
 #include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/confirmation.h"
 #include "tools/corral/outcome.h"
@@ -100,6 +101,7 @@ Json json_of(const Observation& seen) {
           {"leader", seen.leader ? Json(seen.leader->value) : Json()},
           {"nodes", std::move(nodes)},
           {"expelled", seen.header.expelled},
+          {"absent", seen.absent_voters()},
           {"votes",
            {{"node", seen.votes.nodes},
             {"disk", seen.votes.disk},
@@ -121,6 +123,7 @@ void print(const Observation& seen) {
   fmt::print("{}", text_table(rows));
   fmt::print("{} votes of nodes and {} of the disk of {} expected, quorum {}{}\n", seen.votes.nodes, seen.votes.disk,
              seen.votes.expected, seen.votes.quorum, seen.leader ? "" : "; no node is alive");
+  fmt::print("{}", describe_absent_voters(seen));
   if (!seen.header.expelled.empty()) fmt::print("expelled: {}\n", fmt::join(seen.header.expelled, ", "));
   for (const std::string& problem : seen.problems)
     fmt::print("problem: {}\n", problem);
@@ -149,13 +152,14 @@ Task<Result<>> confirm_and_expel(DiskFencing& fencing, Expulsion what) {
   const std::string& node = what.node;
   CO_TRY(const Observation seen, co_await fencing.look());
   const auto found = std::ranges::find_if(seen.nodes, [&](const ObservedNode& one) { return one.slot.name == node; });
-  if (found == seen.nodes.end()) co_return fail(ENOENT, "no node \"{}\" has ever used the volume", node);
   if (is_expelled(seen, node)) co_return fail(EALREADY, "node {} is expelled already", node);
+  const bool absent = std::ranges::find(seen.record.absent, cluster::digest_of(node)) != seen.record.absent.end();
+  if (found == seen.nodes.end() && !absent) co_return fail(ENOENT, "no node \"{}\" has ever used the volume", node);
   if (!what.sure) {
     fmt::print(
         "Node {} ({}) loses the volume at once: what it has not synced is lost, and its programs get I/O errors.\n"
         "{}It is not let in again before: corral node admit {} {}\n",
-        node, cluster::name_of(found->state),
+        node, found != seen.nodes.end() ? cluster::name_of(found->state) : "absent",
         seen.header.settings.fence == cluster::FencePolicy::agent ? "The fence agent turns its host off.\n" : "",
         what.device, node);
     CO_TRY_VOID(confirm(fmt::format("Expel node {}?", node)));

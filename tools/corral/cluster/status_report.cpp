@@ -85,6 +85,7 @@ json to_json(const cluster::Observation& seen, const std::vector<Member>& local)
             {"quorate", votes.quorate() && seen.any_node_alive()}}},
           {"nodes", std::move(nodes)},
           {"expelled", seen.header.expelled},
+          {"absent", seen.absent_voters()},
           {"problems", seen.problems}};
 }
 
@@ -248,6 +249,14 @@ std::string describe_mount(const json& mount) {
 }
 }  // namespace
 
+std::string describe_absent_voters(const cluster::Observation& seen) {
+  std::vector<std::string> names = seen.absent_voters();
+  if (names.empty()) return {};
+  std::ranges::replace(names, std::string(), std::string("(a node whose slot was reused)"));
+  return fmt::format("Absent, with a vote until they rejoin or corral node expel removes it: {}\n",
+                     fmt::join(names, ", "));
+}
+
 std::string StatusReport::summary() const {
   if (lock_protocol.empty()) return "the disk was not read";
   if (!cluster) return "no cluster (" + lock_protocol + ")";
@@ -280,7 +289,7 @@ std::string StatusReport::text() const {
                     in_slot ? fmt::format("{:.1f}s", std::chrono::duration<double>(node.silence).count()) : "-",
                     fmt::format("{:x}", node.slot.incarnation.value), describe_endpoint(node.slot)});
   }
-  text += text_table(rows);
+  text += text_table(rows) + describe_absent_voters(*cluster);
   if (!cluster->header.expelled.empty())
     text += fmt::format("Expelled, until corral node admit: {}\n", fmt::join(cluster->header.expelled, ", "));
   for (const ObservedNode& node : cluster->nodes)

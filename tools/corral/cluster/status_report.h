@@ -58,4 +58,7 @@ struct StatusReport {
   bool mount_is_well() const;
 };
 
+/// A line that names the absent nodes that keep a vote, and says how to remove it; empty if there are none.
+std::string describe_absent_voters(const cluster::Observation& seen);
+
 }  // namespace corral
