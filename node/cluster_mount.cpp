@@ -2,17 +2,15 @@
 
 #include <algorithm>
 #include <array>
-#include <cstring>
 
 #include <arpa/inet.h>
-#include <ifaddrs.h>
-#include <net/if.h>
 #include <netinet/in.h>
 #include <unistd.h>
 
 #include "base/host_names.h"
 #include "cluster/net/address.h"
 #include "disk/device_identity.h"
+#include "node/host_addresses.h"
 #include "offline/journals.h"
 
 namespace corral {
@@ -62,27 +60,6 @@ Task<Result<>> check_is_original(Executor& executor, cluster::DiskWitness& witne
                  elsewhere.size() == 1 ? "s" : "", cluster::advice_for_copy(device));
 }
 }  // namespace
-
-Result<std::vector<Address>> addresses_of_host() {
-  ifaddrs* list = nullptr;
-  if (getifaddrs(&list) != 0) return fail(errno, "cannot list this host's addresses: {}", std::strerror(errno));
-  std::vector<Address> four;
-  std::vector<Address> six;
-  for (const ifaddrs* one = list; one != nullptr; one = one->ifa_next) {
-    if (one->ifa_addr == nullptr || (one->ifa_flags & IFF_UP) == 0 || (one->ifa_flags & IFF_LOOPBACK) != 0) continue;
-    if (one->ifa_addr->sa_family == AF_INET) {
-      four.push_back(address_of(reinterpret_cast<const sockaddr_in*>(one->ifa_addr)->sin_addr));
-    } else if (one->ifa_addr->sa_family == AF_INET6) {
-      const in6_addr& address = reinterpret_cast<const sockaddr_in6*>(one->ifa_addr)->sin6_addr;
-      if (!IN6_IS_ADDR_LINKLOCAL(&address)) six.push_back(address_of(address));
-    }
-  }
-  freeifaddrs(list);
-  four.insert(four.end(), six.begin(), six.end());
-  four.resize(std::min(four.size(), cluster::kMostAddresses));
-  if (four.empty()) four.push_back(address_of(in6_addr(IN6ADDR_LOOPBACK_INIT)));
-  return four;
-}
 
 Result<std::vector<Address>> parse_addresses(const std::vector<std::string>& texts) {
   std::vector<Address> addresses;

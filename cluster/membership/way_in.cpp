@@ -4,6 +4,8 @@
 #include <set>
 #include <span>
 
+#include "cluster/net/address.h"
+
 namespace corral::cluster {
 
 std::optional<WayIn::FirstView> WayIn::scanned(const Scan& scan) {
@@ -190,10 +192,17 @@ Error WayIn::unreachable(Member member) const {
                  fmt::format("node {} lives, but of what it sends only small packets arrive: set the same "
                              "packet size (MTU) on both hosts and on all switches between them",
                              name));
-  return Error(EHOSTUNREACH,
-               fmt::format("node {} lives, as its heartbeat on the disk shows, but there is no connection "
-                           "to it: check network, firewall and port {}",
-                           name, slot != nullptr ? slot->port : 0));
+  // The node in the higher slot connects.
+  const bool connects = member.node < node_.self.node && slot != nullptr;
+  std::string addresses;
+  for (const Address& address : connects ? slot->addresses : node_.options.addresses)
+    addresses += (addresses.empty() ? "" : ", ") + describe_address(address);
+  return Error(
+      EHOSTUNREACH,
+      fmt::format("node {} lives, as its heartbeat on the disk shows, but there is no connection "
+                  "to it: check network, firewall and port {}; node {} is tried at {}, and -o addr= there "
+                  "names other addresses",
+                  name, connects ? slot->port : node_.options.port, connects ? name : node_.options.name, addresses));
 }
 
 /// No member lives: writes a view of its own and sees whether it stays. Two nodes that do so at the same time write to

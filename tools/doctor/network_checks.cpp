@@ -10,7 +10,7 @@
 
 #include "base/file_descriptor.h"
 #include "cluster/net/address.h"
-#include "node/cluster_mount.h"
+#include "node/host_addresses.h"
 
 namespace corral::doctor {
 
