@@ -29,8 +29,13 @@ struct Member {
   NodeId node{};
   Incarnation incarnation{};
   auto operator<=>(const Member&) const = default;
-  /// "node 3 (incarnation 17)".
-  std::string describe() const { return fmt::format("node {} (incarnation {})", node.value, incarnation.value); }
+  /// "node 3 (incarnation 1f)". Incarnations are shown in hexadecimal everywhere.
+  std::string describe() const { return fmt::format("node {} (incarnation {:x})", node.value, incarnation.value); }
+  /// "node my-vm4 (slot 3, incarnation 1f)"; as above if the name is empty.
+  std::string describe(const std::string& name) const {
+    if (name.empty()) return describe();
+    return fmt::format("node {} (slot {}, incarnation {:x})", name, node.value, incarnation.value);
+  }
 };
 
 /// The members from one change of membership to the next, in ascending order of their nodes; one life of a node only.

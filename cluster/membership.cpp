@@ -77,7 +77,8 @@ void Membership::disconnected(Member peer) {
 
 void Membership::refused(Member peer) {
   Actions actions = core_.refused(peer);
-  if (!actions.empty()) environment_.log.info("membership {}: nothing listens at its port any more", peer.describe());
+  if (!actions.empty())
+    environment_.log.info("membership {}: nothing listens at its port any more", core_.monitor().describe(peer));
   perform(std::move(actions));
 }
 
@@ -269,7 +270,8 @@ Task<void> Membership::look_at_size() {
 Task<void> Membership::carry_out(FenceNode action) {
   const auto fenced = co_await fencing_.fence(action.victim);
   if (!fenced)
-    warnings_.warn(fmt::format("membership cannot fence {}: {}", action.victim.describe(), fenced.error().describe()));
+    warnings_.warn(fmt::format("membership cannot fence {}: {}", core_.monitor().describe(action.victim),
+                               fenced.error().describe()));
   else if (*fenced)
     environment_.user.fenced(action.victim, **fenced);
   const Result<> result = fenced ? Result<>{} : std::unexpected(fenced.error());
@@ -308,8 +310,8 @@ Task<Result<>> Membership::free_slot(FreeSlot action) {
 Task<void> Membership::carry_out(FreeSlot action) {
   const Result<> result = co_await free_slot(action);
   if (!result)
-    warnings_.warn(
-        fmt::format("membership cannot free the slot of {}: {}", action.member.describe(), result.error().describe()));
+    warnings_.warn(fmt::format("membership cannot free the slot of {}: {}", core_.monitor().describe(action.member),
+                               result.error().describe()));
   core_.recoveries().slot_freed(action.member, result);
   // That it is free tells that the node is recovered.
   look_again_.set();
@@ -322,7 +324,7 @@ void Membership::update_peers() {
   for (const Slot* slot : core_.monitor().occupied()) {
     if (slot->member() == core_.self()) continue;
     if (const auto version = core_.node().version_with(slot->id))
-      peers.push_back({slot->member(), slot->addresses, slot->port, *version});
+      peers.push_back({slot->member(), slot->addresses, slot->port, *version, slot->name});
     else
       warnings_.note_foreigner(*slot);
   }

@@ -28,13 +28,9 @@ Task<Result<std::uint32_t>> count_journals(const VolumeReader& volume) {
   co_return static_cast<std::uint32_t>(journals.size());
 }
 
-Result<NodeOptions> options_of(const NodeSettings& settings, std::uint32_t journals, std::uint16_t port,
-                               Incarnation incarnation) {
-  NodeOptions options{.name = settings.name,
-                      .port = port,
-                      .journals = journals,
-                      .incarnation = incarnation,
-                      .outlasted = settings.maps_files};
+Result<NodeOptions> options_of(const NodeSettings& settings, std::uint32_t journals, Incarnation incarnation) {
+  NodeOptions options{
+      .name = settings.name, .journals = journals, .incarnation = incarnation, .outlasted = settings.maps_files};
   if (options.name.empty()) {
     const Result<std::string> name = host_name();
     if (!name) return fail(name.error().code(), "{}; give one with -o node=", name.error().message());
@@ -58,6 +54,20 @@ Task<Result<>> check_is_original(Executor& executor, cluster::DiskWitness& witne
   const std::string& device = area.device().name();
   co_return fail(EBUSY, "{}: a copy of the disk on which {} work{}: {}", device, cluster::describe_nodes(elsewhere),
                  elsewhere.size() == 1 ? "s" : "", cluster::advice_for_copy(device));
+}
+
+/// Another volume of this host may have the cluster's port. Peers read this node's port from its slot, so any will do;
+/// the next ones are tried in order, so that a firewall can allow them.
+Result<std::unique_ptr<TlsLinks>> listen_for_peers(EventLoop& loop, const Header& header, std::uint16_t given,
+                                                   const Logger& log) {
+  constexpr unsigned kPortsTried = 16;
+  const std::uint16_t first = given != 0 ? given : header.settings.port;
+  const unsigned last = given != 0 ? given : std::min(first + kPortsTried - 1, 65535u);
+  for (std::uint16_t port = first;; ++port) {
+    auto links = TlsLinks::listen(loop, {.cluster = header.cluster, .secret = header.secret, .port = port}, log);
+    if (links && port != first) log.warning("TCP port {} is in use on this host; listening on port {}", first, port);
+    if (links || links.error().code() != EADDRINUSE || port == last) return links;
+  }
 }
 }  // namespace
 
@@ -95,9 +105,7 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
   Random random(random_seed);
   std::unique_ptr<ClusterMount> mount(new ClusterMount);
   Logger logger(log);
-  const std::uint16_t port = settings.port != 0 ? settings.port : header.settings.port;
-  CO_TRY(NodeOptions options,
-         options_of(settings, journals, port, cluster::new_incarnation(loop.clock().wall(), random)));
+  CO_TRY(NodeOptions options, options_of(settings, journals, cluster::new_incarnation(loop.clock().wall(), random)));
   if (std::ranges::find(header.expelled, options.name) != header.expelled.end())
     co_return std::unexpected(cluster::expelled(options.name).within(device.name()));
   options.device = device_identity(device.name());
@@ -109,8 +117,8 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
   CO_TRY(mount->fencer_, co_await choose_fencer({loop.executor(), *area, devices.writes, *mount->programs_, watchdog,
                                                  *mount->witness_, options.name, logger},
                                                 header));
-  CO_TRY(mount->links_,
-         TlsLinks::listen(loop, {.cluster = header.cluster, .secret = header.secret, .port = port}, logger));
+  CO_TRY(mount->links_, listen_for_peers(loop, header, settings.port, logger));
+  options.port = mount->links_->port();
   mount->links_->read_slot = [where = *area](NodeId slot) { return where.read_slot(slot); };
   mount->node_ = std::make_unique<ClusterNode>(
       ClusterNode::Environment{loop.executor(), devices.volume, devices.writes, *mount->links_, *mount->fencer_, log},

@@ -64,7 +64,7 @@ Task<Result<>> JournalRecovery::wait_until_fenced(Member dead) {
   while (!fenced && fenced.error().code() != EBADE) {
     if (life_.ended) co_return std::unexpected(*life_.ended);
     if (life_.unmounting && life_.waits_in_vain()) co_return fenced;
-    life_.log.warning("{} can write again, its journal is not replayed yet: {}", dead.describe(),
+    life_.log.warning("{} can write again, its journal is not replayed yet: {}", life_.describe(dead),
                       fenced.error().describe());
     co_await life_.executor.sleep_for(life_.membership->core().timing().heartbeat_interval);
     if (life_.ended) co_return std::unexpected(*life_.ended);
@@ -87,15 +87,15 @@ Task<Result<>> JournalRecovery::recover(Member dead) {
     if (life_.unmounting && life_.waits_in_vain()) {
       life_.log.error(
           "cannot replay the journal of {}: {}; this node unmounts, so another one is to do it, or the next mount",
-          dead.describe(), report.error().describe());
+          life_.describe(dead), report.error().describe());
       life_.membership->give_recovery_up(dead);
       co_return Result<>{};
     }
     life_.log.error("cannot replay the journal of {}: {}; what it had locked stays locked, trying again",
-                    dead.describe(), report.error().describe());
+                    life_.describe(dead), report.error().describe());
     co_await life_.executor.sleep_for(life_.membership->core().timing().failure_timeout);
   }
-  life_.log.info("recovered {}", dead.describe());
+  life_.log.info("recovered {}", life_.describe(dead));
   if (life_.membership) life_.membership->recovered(dead);
   // For a life that was in no view the membership tells nothing more.
   if (!life_.unrecovered.contains(dead)) events_.forget(dead);

@@ -13,6 +13,10 @@ std::string NodeLife::name_of(Member member) const {
   return slot != nullptr && slot->member() == member ? slot->name : member.describe();
 }
 
+std::string NodeLife::describe(Member member) const {
+  return membership ? membership->core().monitor().describe(member) : member.describe();
+}
+
 bool NodeLife::waits_in_vain() const {
   return membership && missing_since && executor.now() - *missing_since >= membership->core().timing().failure_timeout;
 }

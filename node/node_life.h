@@ -21,6 +21,8 @@ struct NodeLife {
 
   /// Of any member, as its slot says; its numbers where that is another life's by now.
   std::string name_of(Member member) const;
+  /// Member::describe(), with the name if it is known.
+  std::string describe(Member member) const;
   /// Another node has been out of reach for so long that it may stay so until an operator acts.
   bool waits_in_vain() const;
 

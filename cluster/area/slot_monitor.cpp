@@ -69,6 +69,11 @@ bool SlotMonitor::holds(Member member) const {
   return found != nullptr && found->state != SlotState::free && found->incarnation == member.incarnation;
 }
 
+std::string SlotMonitor::describe(Member member) const {
+  const Slot* found = slot(member.node);
+  return member.describe(found != nullptr && found->incarnation == member.incarnation ? found->name : "");
+}
+
 Life SlotMonitor::life(NodeId node) const {
   const Observed* observed = find(node);
   if (observed == nullptr) return Life::unknown;

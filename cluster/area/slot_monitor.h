@@ -40,6 +40,8 @@ class SlotMonitor {
   bool has_beaten_since(NodeId node, Time time) const;
   /// True if the slot carries this life and is not free.
   bool holds(Member member) const;
+  /// Member::describe(), with the name while the slot has it.
+  std::string describe(Member member) const;
   /// Begin of the last reading.
   Time last_scan() const { return last_scan_; }
 

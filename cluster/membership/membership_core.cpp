@@ -77,8 +77,8 @@ void MembershipCore::check_record(const Scan& scan) {
     if (recorded.contains(node_.self)) return install(scan.ended, recorded, false);
     if (node_.is_leaving()) return node_.free_slot_and_end(MembershipEnded::Why::left, Error(0, "left the cluster"));
     return node_.end(MembershipEnded::Why::lost,
-                     Error(ESTALE, fmt::format("{} was removed from the cluster by view {}", node_.self.describe(),
-                                               recorded.number.value)));
+                     Error(ESTALE, fmt::format("{} was removed from the cluster by view {}",
+                                               node_.self.describe(node_.options.name), recorded.number.value)));
   }
   if (recorded.number < node_.view.number) return;  // see Leader::is_unrecorded()
   // A foreign record in place of ours is a claim that came late: no node installs it. The leader makes another view.

@@ -25,7 +25,7 @@ Task<Result<std::optional<FencingTimes>>> NodeFencing::fence(Member victim) {
     times->second = {.last_heard = now - core_.monitor().silence(victim.node),
                      .suspected = suspected != suspected_.end() ? suspected->second : now,
                      .decided = now};
-    log_.info("membership fencing {}", victim.describe());
+    log_.info("membership fencing {}", core_.monitor().describe(victim));
   }
   const Result<> result = co_await fencer_.fence(victim, silence_of(core_.monitor(), victim));
   not_fenced_.erase(victim);

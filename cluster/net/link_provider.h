@@ -2,6 +2,7 @@
 #pragma once
 
 #include <cstdint>
+#include <string>
 #include <vector>
 
 #include "cluster/area/area_format.h"
@@ -15,6 +16,7 @@ struct Peer {
   std::vector<Address> addresses;
   std::uint16_t port = 0;
   std::uint32_t protocol = kProtocolVersion;  ///< the version that the two nodes speak
+  std::string name{};                         ///< for the log
 
   bool operator==(const Peer&) const = default;
 };

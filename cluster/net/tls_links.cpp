@@ -388,7 +388,10 @@ void TlsLinks::watch_writable(Connection& connection, bool writable) {
 void TlsLinks::fail_connection(Connection& connection, const std::string& why) {
   if (connection.broken) return;
   connection.broken = true;
-  if (connection.told) log_.warning("link to {} broke: {}", connection.peer.describe(), why);
+  const auto peer = peers_.find(connection.peer);
+  if (connection.told)
+    log_.warning("link to {} broke: {}", connection.peer.describe(peer != peers_.end() ? peer->second.peer.name : ""),
+                 why);
   work_.notify_all();
 }
 

@@ -176,7 +176,7 @@ class Quota(OperatorTest):
     def test_limits_hold_on_every_node(self):
         one, two, three = self.mount_all()
         said = corral("quota", "set", one.root, "user", str(USER), "--limit", "8M", "--warn", "4M")
-        self.assertEqual(said, f"user {USER}: limit 2048 (8.0 MiB), warn 1024 (4.0 MiB)\n")
+        self.assertEqual(said, f"user {USER}: limit 2048 blocks (8.0 MiB), warn 1024 blocks (4.0 MiB)\n")
         report = corral("quota", "report", "--json", two.root)
         self.assertEqual(report["quota"], "on")
         record = next(r for r in report["records"] if (r["kind"], r["id"]) == ("user", USER))

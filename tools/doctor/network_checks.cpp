@@ -107,7 +107,7 @@ void check_port(std::uint16_t port, bool used_here, Findings& findings) {
   const int error = errno;
   if (error == EADDRINUSE && used_here)
     return findings.note("port", fmt::format("TCP port {} is in use on this host, where a volume is mounted", port),
-                         "another mount here needs -o port=N");
+                         "another mount here takes the next free port: the firewall must allow that one, too");
   findings.problem("port", fmt::format("TCP port {} cannot be listened on: {}", port, std::strerror(error)),
                    error == EADDRINUSE
                        ? "ss -ltnp shows which program has it; mount with -o port=N, or corral config set DEVICE port"

@@ -221,7 +221,11 @@ std::string describe_poor_links(const json& node) {
   return text;
 }
 
-std::string describe_mount(const json& mount) {
+std::string describe_mount(const json& mount, const std::optional<cluster::Observation>& seen) {
+  const auto node_in = [&seen](std::uint32_t slot) {
+    const ObservedNode* node = seen ? seen->find(NodeId(slot)) : nullptr;
+    return node != nullptr ? fmt::format("{} (slot {})", node->slot.name, slot) : fmt::format("{}", slot);
+  };
   std::string text = line("Mount process", fmt::format("{}", mount.value("pid", 0)));
   if (mount.value("withdrawn", false)) text += line("Withdrawn", mount.value("withdraw_reason", ""));
   if (const auto frozen = mount.find("frozen"); frozen != mount.end() && frozen->is_object())
@@ -239,12 +243,12 @@ std::string describe_mount(const json& mount) {
   const auto not_fenced = member->find("not_fenced");
   if (not_fenced != member->end())
     for (const json& one : *not_fenced)
-      text += line("Cannot fence", fmt::format("node {}: {}", one.value("slot", 0u), one.value("reason", "")));
+      text += line("Cannot fence", fmt::format("node {}: {}", node_in(one.value("slot", 0u)), one.value("reason", "")));
   text += describe_poor_links(*member);
-  const auto recovering = member->find("not_recovered");
-  if (recovering != member->end() && !recovering->empty())
-    text +=
-        line("In recovery", fmt::format("nodes {}", fmt::join(recovering->get<std::vector<std::uint32_t>>(), ", ")));
+  std::vector<std::string> recovering;
+  for (const json& slot : member->value("not_recovered", json::array()))
+    recovering.push_back(node_in(slot.get<std::uint32_t>()));
+  if (!recovering.empty()) text += line("In recovery", fmt::format("nodes {}", fmt::join(recovering, ", ")));
   return text;
 }
 }  // namespace
@@ -269,7 +273,7 @@ std::string StatusReport::summary() const {
 std::string StatusReport::text() const {
   std::string text = fmt::format("Cluster status for {}: {}\n\n", lock_table.empty() ? device : lock_table, summary());
   text += line("Device", directory.empty() ? device : fmt::format("{} on {}", device, directory));
-  if (mount.is_object()) text += describe_mount(mount);
+  if (mount.is_object()) text += describe_mount(mount, cluster);
   if (!mount_error.empty()) text += line("Mount process", mount_error);
   if (absence.is_object()) text += describe_poor_links(absence);
   if (!cluster) return text;

@@ -42,7 +42,7 @@ const char* kind_of(QuotaId id) {
 }
 
 std::string limit_text(std::uint64_t blocks, std::uint32_t block_size) {
-  return blocks == 0 ? "-" : fmt::format("{} ({})", blocks, describe_bytes(blocks * block_size));
+  return blocks == 0 ? "-" : fmt::format("{} blocks ({})", blocks, describe_bytes(blocks * block_size));
 }
 
 int failed(const Error& error) {
@@ -104,13 +104,13 @@ QuotaCommand::QuotaCommand(CLI::App& app, int& status) {
 std::string QuotaCommand::text(const json& answer) {
   const auto block_size = answer.value("block_size", 0u);
   std::string text =
-      fmt::format("{:<6} {:>10} {:<16} {:>24} {:>24} {:>24}\n", "kind", "id", "name", "used", "limit", "warn");
+      fmt::format("{:<6} {:>10} {:<16} {:>28} {:>28} {:>28}\n", "kind", "id", "name", "used", "limit", "warn");
   for (const json& record : answer.value("records", json::array())) {
     const auto used = record.value("used_blocks", std::int64_t{0});
     text += fmt::format(
-        "{:<6} {:>10} {:<16} {:>24} {:>24} {:>24}\n", record.value("kind", ""), record.value("id", 0u),
+        "{:<6} {:>10} {:<16} {:>28} {:>28} {:>28}\n", record.value("kind", ""), record.value("id", 0u),
         record.value("name", ""),
-        fmt::format("{} ({})", used,
+        fmt::format("{} blocks ({})", used,
                     describe_bytes(static_cast<std::uint64_t>(std::max<std::int64_t>(used, 0)) * block_size)),
         limit_text(record.value("limit_blocks", std::uint64_t{0}), block_size),
         limit_text(record.value("warn_blocks", std::uint64_t{0}), block_size));
