@@ -11,6 +11,7 @@
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
 
+#include "base/filesystem_users.h"
 #include "base/first_line.h"
 #include "base/mount_table.h"
 #include "base/process_state.h"
@@ -54,6 +55,16 @@ void add_holders(dev_t device, std::vector<std::string>& users) {
     users.push_back("part of /dev/" + name);
   }
 }
+
+/// A mount that was detached, as after a crash of its process, or that is in another mount namespace.
+void add_hidden_mount(dev_t device, std::vector<std::string>& users) {
+  constexpr std::size_t kMostNamed = 10;
+  std::vector<std::string> processes = processes_on_filesystem(device);
+  processes.resize(std::min(processes.size(), kMostNamed));
+  std::ranges::transform(processes, processes.begin(), describe_process);
+  if (!processes.empty())
+    users.push_back(fmt::format("a mount that is not visible here is still held by {}", fmt::join(processes, ", ")));
+}
 }  // namespace
 
 std::string describe_process(const std::string& number) {
@@ -83,6 +94,7 @@ std::string describe_users(int descriptor) {
     add_mounts(status.st_rdev, users);
     add_swap(status.st_rdev, users);
     add_holders(status.st_rdev, users);
+    if (users.empty()) add_hidden_mount(status.st_rdev, users);
   } else {
     for (const std::string& process : locking_processes(descriptor))
       users.push_back("locked by " + describe_process(process));

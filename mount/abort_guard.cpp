@@ -14,6 +14,7 @@
 #include <sys/socket.h>
 #include <sys/syscall.h>
 #include <sys/wait.h>
+#include <syslog.h>
 #include <unistd.h>
 
 #include "base/companion_process.h"
@@ -23,6 +24,8 @@ namespace corral {
 
 namespace {
 constexpr int kDeath = SIGUSR1;
+/// The last message to the guard.
+constexpr char kOrderlyEnd = 0;
 
 /// glibc has no functions for these calls before 2.36.
 template <class... Arguments>
@@ -43,6 +46,11 @@ FileDescriptor open_abort_switch(KernelMount::DeviceNumber mount) {
   return FileDescriptor(openat(connections.get(), name.c_str(), O_WRONLY | O_CLOEXEC));
 }
 
+void log_death(pid_t guarded) {
+  openlog("mount.corral", 0, LOG_DAEMON);
+  syslog(LOG_ERR, "mount process %d has died; its files give errors until the volume is mounted again", guarded);
+}
+
 [[noreturn]] void guard(pid_t guarded, int telling) {
   // A signal to the mount's whole process group must not end the guard along with it.
   setsid();
@@ -61,13 +69,18 @@ FileDescriptor open_abort_switch(KernelMount::DeviceNumber mount) {
     if (events[1].revents != 0) break;
     if (events[0].revents == 0) continue;
     KernelMount::DeviceNumber mount;
-    // A killed process, too, closes its files before its death is told. After an end in order there are no maps.
-    if (read(telling, &mount, sizeof(mount)) != sizeof(mount))
-      _exit(fail_maps(*kernel_device_mapper(), maps).has_value() ? 0 : 1);
+    // A killed process closes its files before its death is told. After an end in order there are no maps.
+    const ssize_t got = read(telling, &mount, sizeof(mount));
+    if (got != sizeof(mount)) {
+      const bool stopped = fail_maps(*kernel_device_mapper(), maps).has_value();
+      if (got != sizeof(kOrderlyEnd) && abort_switch) log_death(guarded);
+      _exit(stopped ? 0 : 1);
+    }
     abort_switch = open_abort_switch(mount);
   }
   const bool aborted = write(abort_switch.get(), "1", 1) == 1;
   const bool stopped = fail_maps(*kernel_device_mapper(), maps).has_value();
+  if (abort_switch) log_death(guarded);
   _exit(aborted && stopped ? 0 : 1);
 }
 }  // namespace
@@ -83,6 +96,7 @@ AbortGuard::AbortGuard() {
 }
 
 AbortGuard::~AbortGuard() {
+  if (guard_ > 0) send(told_.get(), &kOrderlyEnd, sizeof(kOrderlyEnd), MSG_NOSIGNAL);
   told_ = FileDescriptor();
   if (guard_ > 0) waitpid(guard_, nullptr, 0);
 }

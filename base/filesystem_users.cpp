@@ -1,0 +1,51 @@
+#include "base/filesystem_users.h"
+
+#include <algorithm>
+#include <filesystem>
+#include <fstream>
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <sys/stat.h>
+#include <sys/sysmacros.h>
+
+#include "base/mount_table.h"
+#include "base/parse_number.h"
+
+namespace corral {
+
+namespace {
+/// With AT_STATX_DONT_SYNC, FUSE and NFS reply from the kernel's inode, also when their server is gone.
+bool leads_onto(const std::filesystem::path& link, dev_t device) {
+  struct statx status{};
+  return statx(AT_FDCWD, link.c_str(), AT_STATX_DONT_SYNC, 0, &status) == 0 &&
+         makedev(status.stx_dev_major, status.stx_dev_minor) == device;
+}
+
+bool keeps_alive(const std::filesystem::path& process, dev_t device) {
+  for (const char* link : {"cwd", "root", "exe"})
+    if (leads_onto(process / link, device)) return true;
+  std::error_code error;
+  for (std::filesystem::directory_iterator at(process / "fd", error), end; !error && at != end; at.increment(error))
+    if (leads_onto(at->path(), device)) return true;
+  const std::string number = fmt::format(" {:02x}:{:02x} ", major(device), minor(device));
+  std::ifstream maps(process / "maps");
+  for (std::string line; std::getline(maps, line);)
+    if (line.substr(0, line.find('/')).contains(number)) return true;
+  return std::ranges::any_of(read_mount_table(process / "mountinfo"), [device](const MountEntry& mount) {
+    return makedev(mount.device_major, mount.device_minor) == device;
+  });
+}
+}  // namespace
+
+std::vector<std::string> processes_on_filesystem(dev_t device) {
+  std::vector<std::string> processes;
+  std::error_code error;
+  for (std::filesystem::directory_iterator at("/proc", error), end; !error && at != end; at.increment(error)) {
+    const std::string name = at->path().filename();
+    if (parse_number(name) && keeps_alive(at->path(), device)) processes.push_back(name);
+  }
+  return processes;
+}
+
+}  // namespace corral

@@ -1,0 +1,16 @@
+/// Which processes keep a filesystem alive. After umount -l it is in no mount table of theirs, but it still holds its
+/// block device.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include <sys/types.h>
+
+namespace corral {
+
+/// The numbers of the processes that have their working directory, root, executable, an open file or a mapping on the
+/// filesystem with this st_dev, or that have it mounted in their namespace. No filesystem is sent a request.
+std::vector<std::string> processes_on_filesystem(dev_t device);
+
+}  // namespace corral
