@@ -1,11 +1,15 @@
 #include "base/process_start.h"
 
+#include <array>
 #include <csignal>
 #include <cstring>
 
-#include <spawn.h>
+#include <fcntl.h>
+#include <sys/prctl.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
+#include "base/file_descriptor.h"
 #include "base/processor_pin.h"
 
 namespace corral {
@@ -20,38 +24,68 @@ std::vector<char*> pointers_to(const std::vector<std::string>& texts) {
   pointers.push_back(nullptr);
   return pointers;
 }
+
+/// dup2() leaves FD_CLOEXEC alone if both descriptors are the same.
+bool move_descriptor(int from, int to) {
+  return from == to ? fcntl(to, F_SETFD, 0) == 0 : dup2(from, to) == to;
+}
+
+/// Runs in the child of vfork(), with all signals blocked: system calls only. Writes errno to `failure`.
+[[noreturn]] void execute(char* const* arguments, char* const* environment, const ProcessStart& how, int failure) {
+  struct sigaction by_default{};
+  for (int signal = 1; signal < NSIG; ++signal)
+    sigaction(signal, &by_default, nullptr);
+  if (!how.privileged) drop_memory_privileges();
+  const bool prepared =
+      move_descriptor(how.input, STDIN_FILENO) &&
+      (!how.output || (move_descriptor(*how.output, STDOUT_FILENO) && move_descriptor(*how.output, STDERR_FILENO))) &&
+      (!how.own_group || setpgid(0, 0) == 0);
+  sigset_t none;
+  sigemptyset(&none);
+  if (prepared && sigprocmask(SIG_SETMASK, &none, nullptr) == 0) execve(arguments[0], arguments, environment);
+  const int error = errno;
+  [[maybe_unused]] const ssize_t written = write(failure, &error, sizeof(error));
+  _exit(127);
+}
+
+/// posix_spawn() cannot change oom_score_adj before the program runs, and fork() would copy the page tables of a whole
+/// cache. The child of vfork() has a value of its own (copy_oom_score_adj() in the kernel's kernel/fork.c).
+[[gnu::noinline]] pid_t spawn(char* const* arguments, char* const* environment, const ProcessStart& how, int failure) {
+  const pid_t child = vfork();                                    // NOLINT(clang-analyzer-security.insecureAPI.vfork)
+  if (child == 0) execute(arguments, environment, how, failure);  // NOLINT(clang-analyzer-unix.Vfork)
+  return child;
+}
 }  // namespace
 
+void drop_memory_privileges() {
+#ifdef PR_SET_IO_FLUSHER
+  prctl(PR_SET_IO_FLUSHER, 0, 0, 0, 0);
+#endif
+  const FileDescriptor score(open("/proc/self/oom_score_adj", O_WRONLY | O_CLOEXEC));
+  [[maybe_unused]] const ssize_t written = write(score.get(), "0", 1);
+}
+
 Result<pid_t> start_process(const std::string& path, const ProcessStart& how) {
-  posix_spawn_file_actions_t actions;
-  posix_spawnattr_t attributes;
-  posix_spawn_file_actions_init(&actions);
-  posix_spawn_file_actions_adddup2(&actions, how.input, STDIN_FILENO);
-  if (how.output) {
-    posix_spawn_file_actions_adddup2(&actions, *how.output, STDOUT_FILENO);
-    posix_spawn_file_actions_adddup2(&actions, *how.output, STDERR_FILENO);
-  }
-  posix_spawnattr_init(&attributes);
-  sigset_t signals;
-  sigemptyset(&signals);
-  posix_spawnattr_setsigmask(&attributes, &signals);
-  sigfillset(&signals);
-  posix_spawnattr_setsigdefault(&attributes, &signals);
-  posix_spawnattr_setpgroup(&attributes, 0);
-  const int group = how.own_group ? POSIX_SPAWN_SETPGROUP : 0;
-  posix_spawnattr_setflags(&attributes, static_cast<short>(POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF | group));
   std::vector<char*> arguments = pointers_to(how.arguments);
   arguments.insert(arguments.begin(), const_cast<char*>(path.c_str()));
   std::vector<char*> environment;
   if (how.environment) environment = pointers_to(*how.environment);
+  std::array<int, 2> ends{};
+  if (pipe2(ends.data(), O_CLOEXEC | O_NONBLOCK) != 0) return fail(errno, "{}: {}", path, std::strerror(errno));
+  const FileDescriptor failures(ends[0]);
+  const FileDescriptor failure(ends[1]);
   unpin_thread();
-  pid_t child = 0;
-  const int error = posix_spawn(&child, path.c_str(), &actions, &attributes, arguments.data(),
-                                how.environment ? environment.data() : environ);
-  posix_spawnattr_destroy(&attributes);
-  posix_spawn_file_actions_destroy(&actions);
-  if (error != 0) return fail(error, "{}: {}", path, std::strerror(error));
-  return child;
+  sigset_t all;
+  sigset_t before;
+  sigfillset(&all);
+  pthread_sigmask(SIG_SETMASK, &all, &before);
+  const pid_t child = spawn(arguments.data(), how.environment ? environment.data() : environ, how, failure.get());
+  int error = errno;
+  pthread_sigmask(SIG_SETMASK, &before, nullptr);
+  // vfork() returns after the child has executed the program or has exited.
+  if (child > 0 && read(failures.get(), &error, sizeof(error)) != sizeof(error)) return child;
+  if (child > 0) waitpid(child, nullptr, 0);
+  return fail(error, "{}: {}", path, std::strerror(error));
 }
 
 }  // namespace corral

@@ -11,6 +11,10 @@
 
 namespace corral {
 
+/// Gives up what protects a mount's process under memory pressure, and what its children would inherit: the OOM killer
+/// may choose the caller, and the kernel may write back pages to get memory for it. Async-signal-safe.
+void drop_memory_privileges();
+
 /// All signals are as they are by default.
 struct ProcessStart {
   std::vector<std::string> arguments{};                   ///< after the program's own name
@@ -18,6 +22,7 @@ struct ProcessStart {
   int input = -1;                                         ///< becomes standard input
   std::optional<int> output{};                            ///< becomes standard output and standard error; none: as here
   bool own_group = false;                                 ///< in a process group of its own
+  bool privileged = false;                                ///< without drop_memory_privileges()
 };
 
 /// The new process. Errors name the path.

@@ -6,7 +6,6 @@
 #include <csignal>
 #include <cstring>
 #include <ctime>
-#include <fstream>
 #include <optional>
 #include <string>
 #include <vector>
@@ -24,6 +23,7 @@
 
 #include "base/clock.h"
 #include "base/file_descriptor.h"
+#include "base/process_start.h"
 #include "services/control_group.h"
 #include "services/descendants.h"
 #include "services/service.h"
@@ -68,10 +68,7 @@ Duration slept() {
   setsid();
   // Where the guard itself is killed, at least the first process ends with it.
   prctl(PR_SET_PDEATHSIG, SIGKILL);
-#ifdef PR_SET_IO_FLUSHER
-  prctl(PR_SET_IO_FLUSHER, 0, 0, 0, 0);
-#endif
-  std::ofstream("/proc/self/oom_score_adj") << 0;
+  drop_memory_privileges();
   sigset_t none;
   sigemptyset(&none);
   sigprocmask(SIG_SETMASK, &none, nullptr);

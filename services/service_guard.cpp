@@ -56,10 +56,11 @@ Result<std::unique_ptr<ServiceGuard>> ServiceGuard::start(EventLoop& loop, const
   const std::vector<std::string> environment{
       fmt::format("PATH={}", path != nullptr ? path : "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"),
       "LANG=C.UTF-8", "CORRAL_SERVICE=" + how.service.name, "CORRAL_MOUNT=" + how.directory};
-  TRY(const pid_t process,
-      start_process(
-          "/proc/self/exe",
-          {.arguments = {kServiceGuard}, .environment = environment, .input = other.get(), .own_group = true}));
+  TRY(const pid_t process, start_process("/proc/self/exe", {.arguments = {kServiceGuard},
+                                                            .environment = environment,
+                                                            .input = other.get(),
+                                                            .own_group = true,
+                                                            .privileged = true}));
   std::unique_ptr<ServiceGuard> guard(new ServiceGuard(std::move(own), process, std::move(changed)));
   // It does nothing before it is told what.
   TRY_VOID(guard->watch(loop));
