@@ -10,6 +10,7 @@
 #include <sys/mount.h>
 #include <sys/sysinfo.h>
 
+#include "base/memory_limit.h"
 #include "base/parse_number.h"
 #include "base/parse_quantity.h"
 #include "mount/foreign_options.h"
@@ -102,11 +103,12 @@ Result<> choose(std::string_view name, std::string_view value, T& into,
   return fail(EINVAL, "option {}={}: the value must be one of {}", name, value, words);
 }
 
-/// A quarter of the memory, but no more than 1 GiB.
+/// A quarter of the memory of the host or the cgroup, but no more than 1 GiB.
 std::uint64_t default_cache_bytes() {
   struct sysinfo info{};
   if (sysinfo(&info) != 0) return MountOptions{}.cache_bytes;
-  return std::min<std::uint64_t>(std::uint64_t{info.totalram} * info.mem_unit / 4, 1u << 30);
+  const std::uint64_t host = std::uint64_t{info.totalram} * info.mem_unit;
+  return std::clamp<std::uint64_t>(std::min(host, cgroup_memory_limit().value_or(host)) / 4, 4u << 20, 1u << 30);
 }
 }  // namespace
 
