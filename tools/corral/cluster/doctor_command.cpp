@@ -19,6 +19,7 @@
 #include "tools/doctor/disk_checks.h"
 #include "tools/doctor/host_checks.h"
 #include "tools/doctor/network_checks.h"
+#include "tools/doctor/policy_checks.h"
 
 namespace corral {
 
@@ -65,6 +66,7 @@ void check_host(Findings& findings) {
   doctor::check_host_name(findings);
   doctor::check_hooks(folders, findings);
   doctor::check_addresses(findings);
+  doctor::check_selinux(folders.sys, findings);
 }
 
 void check_kind_of_device(const std::string& device, bool needs_reservations, Findings& findings) {
@@ -134,6 +136,8 @@ Findings examine(const std::string& device) {
   });
   bounded("device", kLimit, findings, [&](Findings& inner) {
     check_kind_of_device(device, !facts.is_object() || facts.get<ClusterFacts>().needs_reservations, inner);
+    doctor::check_lvm_devices_file("/etc", device, inner);
+    if (facts.is_object() || !names_path(device)) doctor::check_fstab("/etc", device, inner);
     return json();
   });
   const bool opened = std::ranges::none_of(findings.all(), [](const doctor::Finding& finding) {
