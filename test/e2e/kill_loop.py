@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Five nodes on one LUN under mixed load (kill_loop_user.py), of which every few seconds something fails at random. Judges:
 nothing that was synced is lost, no byte is wrong, nothing waits longer than recovery explains, every node comes back by
-itself, and the volume is sound, for fsck.gfs2, fsck.corral and the kernel's GFS2.
+itself, the file locks of a recovered node are free within a second, and the volume is sound, for fsck.gfs2, fsck.corral and the kernel's GFS2.
 
   CORRAL_KILL_SECONDS  how long (default 600)
   CORRAL_SEED          what fails when (default: at random; it is printed)
@@ -34,6 +34,56 @@ LONGEST_CALL_SECONDS = DISK_RECOVERY_SECONDS + 60
 # From the mending of all failures to every node's having got further.
 RETURN_SECONDS = 120
 ROUNDS_PER_CHECK = 12
+# From the leader's "recovered" until another node has a file lock that the recovered node held.
+LOCK_AFTER_RECOVERY_SECONDS = 1
+
+
+class LockProbe(threading.Thread):
+    """A file lock that one node holds and another one waits for, to time its release when the first is recovered."""
+
+    def __init__(self, nodes, holder, waiter, name):
+        super().__init__(daemon=True)
+        self.nodes = nodes
+        self.line = f"recovered node {holder.name} "
+        self.seen = self.recoveries()
+        self.mended = threading.Event()
+        self.waited = None
+        cluster.write(holder.path(name), b"", sync=True)
+        self.holder = self.lock(holder.path(name))
+        self.holder.stdout.readline()
+        self.waiter = self.lock(waiter.path(name))
+        self.start()
+
+    @staticmethod
+    def lock(path):
+        """The process prints the time when it has the lock, and keeps it."""
+        program = ("import fcntl, sys, time; file = open(sys.argv[1]); fcntl.flock(file, fcntl.LOCK_EX);"
+                   "print(time.monotonic(), flush=True); time.sleep(3600)")
+        return subprocess.Popen([sys.executable, "-c", program, path], stdout=subprocess.PIPE, text=True)
+
+    def recoveries(self):
+        return sum(node.said().count(self.line) for node in self.nodes)
+
+    def run(self):
+        while self.recoveries() == self.seen and not self.mended.wait(0.05):
+            pass
+        recovered = time.monotonic() if self.recoveries() > self.seen else None
+        # A fenced node does not rejoin while the holder lives.
+        self.holder.kill()
+        granted = self.waiter.stdout.readline()
+        if recovered is not None and granted:
+            self.waited = float(granted) - recovered
+
+    def end(self):
+        """Seconds from the recovery to the lock. None if the node was not fenced, or the waiter's node was."""
+        self.mended.set()
+        self.join(LONGEST_CALL_SECONDS)
+        stuck = self.is_alive()
+        for process in (self.waiter, self.holder):
+            process.kill()
+            process.wait()
+            process.stdout.close()
+        return float("inf") if stuck else self.waited
 
 
 class KillLoop(cluster.ClusterTest):
@@ -54,6 +104,7 @@ class KillLoop(cluster.ClusterTest):
         self.starts_refused = 0
         self.disturbed = []  # nodes, first and last second of each failure
         self.longest_call = 0
+        self.lock_waits = []  # seconds after a recovery
         self.users = []
         self.watching = threading.Event()
         self.addCleanup(self.end_users)
@@ -146,6 +197,15 @@ class KillLoop(cluster.ClusterTest):
         for near, far in routes:
             run("ip", "-n", self.network.names[near], "route", "del", "blackhole", f"{self.network.subnet}.{far + 2}/32")
 
+    def fail_port(self, number, seconds):
+        """Only the cluster's port. The node keeps its disk, so it is fenced alive and takes its slot again at once."""
+        rules = [("ipproto", "tcp", end, "7007", "blackhole") for end in ("sport", "dport")]
+        for rule in rules:
+            run("ip", "-n", self.network.names[number], "rule", "add", *rule)
+        time.sleep(seconds)
+        for rule in rules:
+            run("ip", "-n", self.network.names[number], "rule", "del", *rule)
+
     def fail_target(self, _, seconds):
         self.target.stop()
         time.sleep(min(seconds, DISK_RECOVERY_SECONDS / 2))
@@ -166,7 +226,7 @@ class KillLoop(cluster.ClusterTest):
         self.board.rest(number, 0)
 
     KINDS_OF_FAILURE = {"kill": fail_kill, "stop": fail_stop, "network": fail_network, "link": fail_link,
-                        "target": fail_target, "leave": fail_leave}
+                        "port": fail_port, "target": fail_target, "leave": fail_leave}
 
     # Judges.
 
@@ -276,6 +336,11 @@ class KillLoop(cluster.ClusterTest):
     def round(self, number):
         failures, threads, drawn = [], [], self.draw_failures()
         self.failing = {kind for kind, _, _ in drawn}
+        probe = None
+        # A second failure is a good reason for a lock to wait.
+        if len(drawn) == 1 and self.failing <= {"kill", "stop", "network", "port"}:
+            victim = drawn[0][1]
+            probe = LockProbe(self.nodes, self.nodes[victim], self.nodes[victim - 1], f"probe-{number}")
         for kind, node, seconds in drawn:
             self.injected[kind] += 1
             on = "" if kind == "target" else f" of node-{node + 1}"
@@ -285,6 +350,10 @@ class KillLoop(cluster.ClusterTest):
             time.sleep(self.random.uniform(0, 2))
         for thread in threads:
             thread.join()
+        if probe is not None and (waited := probe.end()) is not None:
+            self.lock_waits.append(waited)
+            if waited > LOCK_AFTER_RECOVERY_SECONDS:
+                failures.append(AssertionError(f"a file lock was granted {waited:.1f} s after its holder was recovered"))
         if failures:
             self.say(self.state())
             raise failures[0]
@@ -336,6 +405,8 @@ class KillLoop(cluster.ClusterTest):
             longest = max(took, key=lambda note: note["took"], default=None)
             what = f"{longest['took']:.1f} s ({longest['kind']} on node-{longest['node'] + 1})" if longest else "under 3 s"
             print(f"longest call on {name}: {what}; of more than 3 s there were {len(took)}")
+        if self.lock_waits:
+            print(f"file locks after {len(self.lock_waits)} recoveries: granted within {max(0, *self.lock_waits):.2f} s")
         print("steps: " + ", ".join(f"{kind} {sum(int(self.board.steps(number, kind)) for number in range(NODES))}"
                                     for kind in KINDS))
 

@@ -80,6 +80,35 @@ class Agent(unittest.TestCase):
         self.assertIsNone(self.volume.server())
         self.volume.fsck()
 
+    def test_mount_point_is_not_touched(self):
+        """stat(2) on it would block for as long as the mount waits."""
+        os.symlink("mnt", os.path.join(self.volume.folder, "link"))
+        self.parameters["directory"] = self.volume.folder + "/./link/"
+        self.assertEqual(self.call("start"), SUCCESS, self.said)
+        shims = os.path.join(self.volume.folder, "bin")
+        os.mkdir(shims)
+        # coreutils 9 calls only readlink(2); this is what version 8 does, and fuser.
+        for program in ("realpath", "fuser"):
+            with open(os.path.join(shims, program), "w") as shim:
+                shim.write(f'#!/bin/sh\nfor last; do :; done\nstat -L -c %m "$last" >> {shims}/seen\n'
+                           f'exec {shutil.which(program)} "$@"\n')
+            os.chmod(shim.name, 0o755)
+        self.path = f"{shims}:{self.path}"
+        self.begin("sleep", "100", cwd=self.volume.root)
+        self.assertEqual(self.call("monitor"), SUCCESS, self.said)
+        self.assertEqual(self.call("stop"), SUCCESS, self.said)
+        with open(os.path.join(shims, "seen")) as seen:
+            self.assertNotIn(self.volume.root, seen.read())
+
+    def test_device_by_uuid(self):
+        device = run("losetup", "--find", "--show", self.volume.image).stdout.strip()
+        self.addCleanup(run, "losetup", "-d", device)
+        uuid = run("blkid", "-p", "-s", "UUID", "-o", "value", device).stdout.strip()
+        for form in ("-U ", "-U", "--uuid=", "UUID="):
+            self.parameters["device"] = form + uuid
+            self.assertEqual(self.call("start"), SUCCESS, self.said)
+            self.assertEqual(self.call("stop"), SUCCESS, self.said)
+
     def test_what_cannot_be_mounted(self):
         self.parameters["device"] = "/dev/not-there"
         self.assertEqual(self.call("start"), FAILED)

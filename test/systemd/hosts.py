@@ -23,6 +23,9 @@ MORE_PACKAGES = ("pacemaker", "corosync", "pacemaker-cli-utils", "pcs")
 # What systemd would start by itself; corral service refuses units that are enabled.
 NOT_BY_ITSELF = ("nginx", "postgresql", "corosync", "pacemaker", "pcsd")
 PROGRAMS = ("mount.corral", "mkfs.corral", "corral")
+PACKAGE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../tools/package")
+PACKAGED = {"umount.corral": "usr/sbin", "corral-generator": "usr/lib/systemd/system-generators",
+            "corral@.service": "usr/lib/systemd/system", "corral-wait@.service": "usr/lib/systemd/system"}
 LOOP_DEVICES = 64
 
 
@@ -64,6 +67,9 @@ class Host:
         run("mount", "-t", "overlay", "-o", layers, "overlay", self.root)
         for program in PROGRAMS:
             shutil.copy(tool(program), self.inside("usr/sbin"))
+        for file, directory in PACKAGED.items():
+            os.makedirs(self.inside(directory), exist_ok=True)
+            shutil.copy(os.path.join(PACKAGE, file), self.inside(directory))
         self.write("etc/hostname", f"{name}\n")
         self.write("etc/machine-id", "")
         self.console = os.path.join(self.folder, "console")

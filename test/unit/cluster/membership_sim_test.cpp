@@ -195,6 +195,22 @@ TEST_CASE("of a split the larger part goes on, the smaller comes back when it is
   });
 }
 
+TEST_CASE("all members learn of a recovery at once, also if the fenced node takes its slot again", "[sim]") {
+  for_seeds(20, [](std::uint64_t seed) {
+    SimulatedCluster cluster({.seed = seed});
+    start_all(cluster);
+    const Member cut_off = cluster.node(2).self();
+    cluster.split({2}, {0, 1});
+    const auto waiting = [&] {
+      return cluster.node(0).not_recovered.count(cut_off) + cluster.node(1).not_recovered.count(cut_off);
+    };
+    REQUIRE(cluster.run_until(60s, [&] { return cluster.replayed.contains(cut_off) && waiting() < 2; }));
+    cluster.run_for(100ms);
+    INFO(cluster.describe());
+    CHECK(waiting() == 0);
+  });
+}
+
 TEST_CASE("where watchdogs fence, a node that is outvoted ends by itself", "[sim]") {
   cluster::Settings settings;
   settings.fence = cluster::FencePolicy::watchdog;

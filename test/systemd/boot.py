@@ -1,0 +1,123 @@
+#!/usr/bin/env python3
+"""A host with a real systemd boots with the manual's fstab line and powers off: its applications start after the mount,
+and they and its services stop before the node leaves, which it does before the network goes down."""
+
+import json
+import os
+import subprocess
+import threading
+import unittest
+
+import hosts
+import support
+from cluster import Network, read
+from iscsi import TARGET, Target
+from support import run, tool, wait_until
+
+UNITS = {
+    # As a network manager does it. A container also lacks the nodes of loop devices.
+    "wire": f"""[Unit]
+Before=network.target network-online.target
+Wants=network.target
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=sh -c 'for n in $$(seq 0 {hosts.LOOP_DEVICES - 1}); do mknod /dev/loop$$n b 7 $$n; done; ip link set eth0 up'
+ExecStop=ip link set eth0 down
+""",
+    # Ordered as nginx is. It has no file open.
+    "ordered": """[Unit]
+After=remote-fs.target
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=sh -c 'echo started > /mydata/ordered'
+ExecStop=sh -c 'sleep 1; echo stopped >> /mydata/ordered'
+""",
+    # Ordered as PostgreSQL is, and slow to stop.
+    "unordered": """[Unit]
+After=network.target
+[Service]
+WorkingDirectory=/mydata
+ExecStart=sh -c 'trap "sleep 4; echo stopped > unordered; exit" TERM; while :; do sleep 0.2; done'
+KillMode=mixed
+""",
+}
+SERVICE = "trap 'echo stopped > $CORRAL_MOUNT/service; exit' TERM; while :; do sleep 0.2; done"
+
+
+class BootAndShutdown(unittest.TestCase):
+    def setUp(self):
+        self.network = Network(1)
+        self.addCleanup(self.network.end)
+        self.host = hosts.Host("vm1", self.network.names[0])
+        self.addCleanup(self.host.remove)
+        self.image = os.path.join(self.host.folder, "disk")
+        with open(self.image, "wb") as image:
+            image.truncate(256 << 20)
+        run(tool("mkfs.corral"), "-q", "-t", "test:boot", "-j", "2", "-J", "8", self.image)
+        self.target = Target(self.image, f"{self.network.subnet}.1")
+        self.addCleanup(lambda: self.target.stop())
+        self.url = f"iscsi://{self.target.address}:{self.target.port}/{TARGET}/1"
+        run("ip", "-n", self.network.names[0], "link", "set", "eth0", "down")
+        os.mkdir(self.host.inside("mydata"))
+        for name, text in UNITS.items():
+            self.host.write(f"etc/systemd/system/{name}.service", text)
+        self.enable("wire.service", "ordered.service")
+
+    def enable(self, *units):
+        for unit in units:
+            run("chroot", self.host.root, "systemctl", "add-wants", "multi-user.target", unit)
+
+    def journal(self):
+        return run("journalctl", "--directory", self.host.inside("var/log/journal"), check=False).stdout
+
+    def work_and_power_off(self):
+        self.host.run("corral", "service", "add", "worker", "--command", SERVICE)
+        self.host.run("systemctl", "start", "unordered")
+        self.host.run("systemctl", "poweroff", check=False)
+        assert self.host.process is not None
+        try:
+            self.host.process.wait(timeout=60)
+        except subprocess.TimeoutExpired:
+            self.fail(f"the host does not power off:\n{self.journal()}")
+        self.host.process = None
+        self.assertRegex(self.journal(), r"(?s)mount.corral.*membership left.*Stopping wire")
+        self.assertNotRegex(self.journal(), "Failed unmounting.*mydata|mydata.*Failed|rdering cycle")
+        bystander = f"{self.url}?initiator=iqn.2026-11.corral.test:bystander"
+        listed = json.loads(run(tool("corral"), "node", "list", "--json", bystander).stdout)
+        self.assertEqual([node["state"] for node in listed["nodes"]], ["offline"])
+        self.assertEqual(json.loads(run(tool("corral"), "fence", "status", "--json", bystander).stdout)["keys"], [])
+        self.assertEqual(os.listdir(self.host.inside("mydata")), [])
+        root = os.path.join(self.host.folder, "look")
+        os.mkdir(root)
+        run(tool("mount.corral"), "-o", "ro,lockproto=lock_nolock", self.image, root)
+        self.addCleanup(run, "umount", root)
+        self.assertEqual([read(os.path.join(root, name)) for name in ("ordered", "unordered", "service")],
+                         [b"started\nstopped\n", b"stopped\n", b"stopped\n"])
+
+    def test_fstab_and_a_late_target(self):
+        self.host.write("etc/fstab", f"{self.url} /mydata corral _netdev,nofail,services 0 0\n")
+        self.target.stop()
+
+        def start_target():
+            wait_until(lambda: f"corral: {self.url}" in self.journal(), "the host misses the target", 60)
+            self.target.start()
+        late = threading.Thread(target=start_target)
+        late.start()
+        self.host.start()
+        late.join()
+        self.work_and_power_off()
+
+    def test_unit(self, options="noauto"):
+        self.host.write("etc/fstab", f"{self.url} /mydata corral {options},services 0 0\n")
+        self.enable("corral@mydata.service")
+        self.host.start()
+        self.work_and_power_off()
+
+    def test_unit_beside_an_ordered_mount_unit(self):
+        self.test_unit("noauto,_netdev,nofail")
+
+
+if __name__ == "__main__":
+    support.main()
