@@ -9,6 +9,7 @@
 
 #include <fcntl.h>
 #include <sys/prctl.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
@@ -194,7 +195,7 @@ class Supervisor {
         if (runs(children_[slot])) check(slot);
       }
       if (std::ranges::none_of(children_, [&](const Child& child) { return runs(child) && child.is_writer; })) {
-        round_.board->finished = true;
+        finish();
       }
       const Child& victim = children_[random_.below(children_.size())];
       if (round_.kinds.has(Kind::stop) && random_.one_in(5) && runs(victim) && Clock::now() < round_.deadline) {
@@ -202,6 +203,14 @@ class Supervisor {
         std::this_thread::sleep_for(random_.delay(round_.options));
         kill(victim.pid, SIGCONT);
       }
+    }
+  }
+
+  void finish() {
+    if (round_.board->finished.exchange(true)) return;
+    // On a busy host a bystander would take long to end.
+    for (const Child& child : children_) {
+      if (child.pid != 0) setpriority(PRIO_PROCESS, child.pid, getpriority(PRIO_PROCESS, 0));
     }
   }
 

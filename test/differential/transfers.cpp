@@ -26,6 +26,7 @@ std::vector<iovec> vectors_of(const Transfer& transfer) {
   const size_t units = transfer.bytes.size() / transfer.unit;
   const size_t parts = std::clamp<size_t>(units, 1, transfer.parts), step = units / parts * transfer.unit;
   std::vector<iovec> vectors;
+  vectors.reserve(parts);
   for (size_t part = 0; part < parts; ++part) {
     vectors.push_back({&transfer.bytes[part * step], part + 1 < parts ? step : transfer.bytes.size() - part * step});
   }

@@ -1,0 +1,83 @@
+#!/usr/bin/env python3
+"""Runs the differential tester in an emulated guest with a stock Debian kernel: three nodes on one image file.
+
+    coherence.py SECONDS SUITE [-o MOUNT_OPTIONS] [--ext4] [OPTION OF THE TESTER...]
+
+SUITE is bullseye (Linux 5.10), bookworm (6.1), bookworm-backports (6.12) or a later one. CORRAL_TOOLS is the directory
+of mount.corral. The tester is CORRAL_DIFFERENTIAL, or that of the build directory CORRAL_BUILD. Exit status 77 where
+this cannot be tried."""
+
+import argparse
+import contextlib
+import os
+import random
+import shlex
+import shutil
+import sys
+
+from machines import LONGEST_COMMAND_SECONDS, Kernel, Machine, make_root, run
+
+NODES = ("a", "b", "c")
+# A run is cut into several commands, each with time left to report a hang.
+SLICE_SECONDS = LONGEST_COMMAND_SECONDS // 2
+# An emulated CPU needs longer for the steps of a round.
+ROUND_MILLISECONDS = 5000
+
+
+def programs():
+    tester = os.environ.get("CORRAL_DIFFERENTIAL") or os.path.join(os.environ["CORRAL_BUILD"], "test", "differential",
+                                                                   "differential")
+    names = ("mount.corral", "mkfs.corral", "fsck.corral", "corral")
+    return [tester, *(os.path.join(os.environ["CORRAL_TOOLS"], name) for name in names)]
+
+
+def run_tester(guest, seconds, seed, arguments):
+    for number, begun in enumerate(range(0, seconds, SLICE_SECONDS)):
+        print(guest.run(f"differential --seed {seed + number} --seconds {min(SLICE_SECONDS, seconds - begun)} "
+                        f"--round-time {ROUND_MILLISECONDS} {shlex.join(arguments)}"), flush=True)
+
+
+def mount_nodes(guest, options):
+    guest.run("truncate -s 256M image && mkfs.corral -q -t test:coherence -j 3 -J 8 image")
+    # The tester starves processes on purpose, and no node is meant to be fenced for that.
+    guest.run("corral config set image failure-timeout 60s")
+    for port, node in enumerate(NODES, 7001):
+        own = ",".join([f"node={node}", "addr=127.0.0.1", f"port={port}", *options])
+        guest.run(f"mkdir /{node} && mount.corral -o {own} /tmp/image /{node}")
+    return [f"/{node}" for node in NODES]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, allow_abbrev=False)
+    parser.add_argument("seconds", type=int)
+    parser.add_argument("suite")
+    parser.add_argument("-o", dest="options", action="append", default=[], help="more options for each mount")
+    parser.add_argument("--ext4", action="store_true", help="test the tester: use this kernel's ext4, not Corral")
+    parser.add_argument("--seed", type=lambda text: int(text, 0),
+                        default=os.environ.get("CORRAL_RUN_SEED", str(random.getrandbits(32))))
+    known, arguments = parser.parse_known_args()
+    kernel = Kernel(known.suite)
+    modules = ("virtio_pci", "virtio_blk", "crc32c_generic", "ext4") if known.ext4 else ("fuse", "loop")
+    initramfs = make_root(kernel, ("configfs", *modules), programs())
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(shutil.rmtree, os.path.dirname(initramfs))
+        disks = [os.path.join(os.path.dirname(initramfs), "ext4")] if known.ext4 else []
+        for disk in disks:
+            run("mkfs.ext4", "-q", "-b", "4096", disk, "256M")
+        guest = Machine(kernel, initramfs, disks=disks)
+        cleanup.callback(guest.stop)
+        print(f"Linux {guest.run('uname -r')}", flush=True)
+        if known.ext4:
+            guest.run("mount -t ext4 /dev/vda /mnt")
+            run_tester(guest, known.seconds, known.seed, [*arguments, "--local", *["/mnt"] * len(NODES)])
+            return
+        roots = mount_nodes(guest, known.options)
+        run_tester(guest, known.seconds, known.seed, [*arguments, *roots])
+        guest.run(f"umount {' '.join(roots)} && while pidof mount.corral; do sleep 1; done && fsck.corral -n image")
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except RuntimeError as error:
+        sys.exit(str(error))
