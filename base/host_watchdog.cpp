@@ -43,20 +43,21 @@ Result<> stop_and_close(const std::string& path, FileDescriptor device) {
   const bool told = write(device.get(), "V", 1) == 1;
   if (told && !refused) return {};
   return fail(EBUSY,
-              "{}: this watchdog cannot be stopped (its driver is loaded with nowayout): it resets this host if no "
-              "other program takes it over at once",
+              "{}: this watchdog cannot be stopped (its driver is loaded with nowayout): it will reset this host "
+              "unless another process takes it over at once",
               path);
 }
 
 Result<> set_up(const std::string& path, const FileDescriptor& device, std::chrono::seconds timeout) {
   watchdog_info about{};
   if (ioctl(device.get(), WDIOC_GETSUPPORT, &about) != 0 || !outlives_its_user(about))
-    return fail(ENOTSUP, "{}: its driver stops it when its user dies", path);
+    return fail(ENOTSUP, "{}: its driver disarms it when its user dies", path);
   const auto wanted = static_cast<int>(timeout.count());
   int seconds = wanted;
   const bool set = ioctl(device.get(), WDIOC_SETTIMEOUT, &seconds) == 0;
   if (ioctl(device.get(), WDIOC_GETTIMEOUT, &seconds) == 0 && seconds == wanted) return {};
-  return fail(ERANGE, "{}: its driver {} a timeout of {} s, it has {} s: set failure-timeout to what it takes", path,
+  return fail(ERANGE,
+              "{}: its driver {} a timeout of {} s, it has {} s: set failure-timeout to a value that it supports", path,
               set ? "rounds" : "refuses", wanted, seconds);
 }
 
@@ -98,11 +99,10 @@ Result<> HostWatchdog::start(std::chrono::seconds timeout) {
     note(ready.error().message());
     if (const Result<> stopped = stop_and_close(path, std::move(device)); !stopped) note(stopped.error().message());
   }
-  return fail(
-      ENODEV,
-      "nodes of this cluster are fenced by the watchdogs of their hosts (setting fence), and this host has none "
-      "to be used ({}): load its driver, or softdog (modprobe softdog), or give the setting another value",
-      why.empty() ? "there is no /dev/watchdog" : why);
+  return fail(ENODEV,
+              "this cluster is fenced by watchdogs (setting fence), and this host has no usable watchdog ({}): load "
+              "its driver or softdog (modprobe softdog), or choose another fencing method",
+              why.empty() ? "there is no /dev/watchdog" : why);
 }
 
 void HostWatchdog::keep_alive() {

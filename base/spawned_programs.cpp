@@ -109,7 +109,8 @@ void SpawnedPrograms::reap() {
 }
 
 Task<Result<std::string>> SpawnedPrograms::find(std::string name) {
-  if (name.empty() || name.find('/') != std::string::npos) co_return fail(ENOENT, "'{}' is no program's name", name);
+  if (name.empty() || name.find('/') != std::string::npos)
+    co_return fail(ENOENT, "'{}' is not a valid program name", name);
   std::string places;
   for (const std::string& folder : folders_) {
     const std::filesystem::path path = std::filesystem::path(folder) / name;
@@ -138,8 +139,8 @@ Task<Result<ProgramRun>> SpawnedPrograms::run(std::string path, std::string inpu
   Child child(*this, pid, std::move(from.out));
   CO_TRY_VOID(child.watch());
   if (!co_await child.ended_by(due))
-    co_return fail(ETIMEDOUT, "{}: did not end within {} s and was killed", path, limit / std::chrono::seconds(1));
-  if (!WIFEXITED(child.status())) co_return fail(EIO, "{}: ended by signal {}", path, WTERMSIG(child.status()));
+    co_return fail(ETIMEDOUT, "{}: did not exit within {} s and was killed", path, limit / std::chrono::seconds(1));
+  if (!WIFEXITED(child.status())) co_return fail(EIO, "{}: killed by signal {}", path, WTERMSIG(child.status()));
   co_return ProgramRun{WEXITSTATUS(child.status()), child.take_output()};
 }
 

@@ -78,7 +78,8 @@ void Membership::disconnected(Member peer) {
 void Membership::refused(Member peer) {
   Actions actions = core_.refused(peer);
   if (!actions.empty())
-    environment_.log.info("membership {}: nothing listens at its port any more", core_.monitor().describe(peer));
+    environment_.log.info("membership {}: its host refuses connections, so its process has exited",
+                          core_.monitor().describe(peer));
   perform(std::move(actions));
 }
 
@@ -128,7 +129,7 @@ Task<void> Membership::tell(MembershipEnded event) {
   Mutex::Guard guard = co_await own_slot_.lock();
   if (event.why != MembershipEnded::Why::lost) {
     if (auto left = co_await give_key_up(); !left)
-      environment_.log.warning("membership cannot give its key up: {}", left.error().describe());
+      environment_.log.warning("membership cannot unregister its key: {}", left.error().describe());
   }
   guard.release();
   // Not from within the link's own call.
@@ -303,7 +304,7 @@ Task<Result<>> Membership::free_slot(FreeSlot action) {
   else if (action.may_write)
     slot.fenced = FencedLife::last;
   // After a standstill what was read may be out of date.
-  if (stood_still(core_.last_heartbeat())) co_return fail(EAGAIN, "this node stood still meanwhile");
+  if (stood_still(core_.last_heartbeat())) co_return fail(EAGAIN, "this node was paused meanwhile");
   co_return co_await environment_.area.write_slot(slot);
 }
 

@@ -46,7 +46,7 @@ Result<std::string> receive_line(int socket, const std::string& path, const Pati
     if (got == 0) return fail(EPROTO, "{}: the mount's process has closed the connection", path);
     line.append(bytes.data(), static_cast<std::size_t>(got));
     if (line.back() == '\n') return line;
-    if (line.size() > kMostAnswerBytes) return fail(EPROTO, "{}: the answer has no end", path);
+    if (line.size() > kMostAnswerBytes) return fail(EPROTO, "{}: the reply is too long", path);
   }
 }
 
@@ -63,8 +63,8 @@ Result<nlohmann::json> exchange(const std::string& socket_path, const nlohmann::
   TRY(const std::string text, receive_line(socket.get(), socket_path, patience));
   nlohmann::json answer = nlohmann::json::parse(text, nullptr, false);
   if (!answer.is_object() || !answer.contains("ok"))
-    return fail(EPROTO, "{}: the answer of the mount's process makes no sense", socket_path);
-  if (answer["ok"] != true) return fail(EINVAL, "{}", answer.value("error", "the mount's process refuses"));
+    return fail(EPROTO, "{}: the reply of the mount process is invalid", socket_path);
+  if (answer["ok"] != true) return fail(EINVAL, "{}", answer.value("error", "the mount process refused the request"));
   answer.erase("ok");
   return answer;
 }

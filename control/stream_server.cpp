@@ -130,7 +130,7 @@ void StreamServer::watch(std::uint64_t number, const Client& client) const {
   const std::uint32_t wanted = client.talk.pending ? EPOLLRDHUP : busy ? EPOLLOUT : EPOLLIN;
   epoll_event event{.events = wanted, .data = {.u64 = number}};
   if (epoll_ctl(poll_.get(), EPOLL_CTL_MOD, client.socket.get(), &event) != 0)
-    log_.warning("a client of a socket is lost: {}", std::strerror(errno));
+    log_.warning("a socket client was dropped: {}", std::strerror(errno));
 }
 
 }  // namespace corral

@@ -75,7 +75,7 @@ Result<> FileLifeLocks::give_up(std::uint64_t number) {
 Result<bool> FileLifeLocks::taken_by_another(std::uint64_t number) const {
   struct flock lock = byte_for(number, F_WRLCK);
   if (fcntl(descriptor_, F_OFD_GETLK, &lock) != 0)
-    return fail_device(errno, "{}: cannot ask for locks: {}", name_, std::strerror(errno));
+    return fail_device(errno, "{}: cannot query locks: {}", name_, std::strerror(errno));
   return lock.l_type != F_UNLCK;
 }
 

@@ -28,7 +28,7 @@ Result<bool> HostShareLocks::enter() {
   struct flock lock = lock_on_bytes(F_WRLCK, kEntrance);
   if (fcntl(descriptor, F_OFD_SETLK, &lock) == 0) return true;
   if (errno == EAGAIN || errno == EACCES) return false;
-  return fail_device(errno, "cannot lock the disk's file: {}", std::strerror(errno));
+  return fail_device(errno, "cannot lock the disk's device node: {}", std::strerror(errno));
 }
 
 void HostShareLocks::leave() {
@@ -40,7 +40,7 @@ Result<ReservationKey> HostShareLocks::key_of_others() {
   TRY(const int descriptor, file());
   struct flock lock = lock_on_bytes(F_WRLCK, kEntrance + 1, 0);
   if (fcntl(descriptor, F_OFD_GETLK, &lock) != 0)
-    return fail_device(errno, "cannot ask for locks of the disk's file: {}", std::strerror(errno));
+    return fail_device(errno, "cannot query the locks of the disk's device node: {}", std::strerror(errno));
   return lock.l_type == F_UNLCK ? ReservationKey() : ReservationKey(static_cast<std::uint64_t>(lock.l_start));
 }
 
@@ -50,7 +50,7 @@ Result<> HostShareLocks::write_under(ReservationKey key) {
   if (key) {
     struct flock lock = lock_on_bytes(F_RDLCK, key.value);
     if (fcntl(descriptor, F_OFD_SETLK, &lock) != 0)
-      return fail_device(errno, "cannot lock the disk's file: {}", std::strerror(errno));
+      return fail_device(errno, "cannot lock the disk's device node: {}", std::strerror(errno));
   }
   if (key_) {
     struct flock lock = lock_on_bytes(F_UNLCK, key_.value);

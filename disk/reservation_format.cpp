@@ -113,7 +113,7 @@ Result<KeyList> decode_keys(Bytes data) {
   KeyList list;
   list.registered.generation = static_cast<std::uint32_t>(scsi::get_big(data, 0, 4));
   std::uint64_t additional = scsi::get_big(data, 4, 4);
-  if (additional % 8 != 0) return fail(EPROTO, "READ KEYS tells of {} bytes of keys", additional);
+  if (additional % 8 != 0) return fail(EPROTO, "READ KEYS reports {} bytes of keys", additional);
   list.needed_bytes = key_list_bytes(0) + additional;
   std::size_t given = std::min<std::uint64_t>(list.needed_bytes, data.size());
   for (std::size_t at = key_list_bytes(0); at + 8 <= given; at += 8)
@@ -128,7 +128,7 @@ Result<ReservationState> decode_reservation(Bytes data) {
   std::uint64_t additional = scsi::get_big(data, 4, 4);
   if (additional == 0) return state;
   if (additional < 16 || data.size() < kReservationBytes)
-    return fail(EPROTO, "READ RESERVATION gave {} bytes and tells of {} more", data.size(), additional);
+    return fail(EPROTO, "READ RESERVATION gave {} bytes and reports {} more", data.size(), additional);
   state.holder = ReservationKey(scsi::get_big(data, 8, 8));
   std::uint64_t scope = scsi::get_big(data, 21, 1) >> 4;
   if (scope != 0) return fail(EPROTO, "a reservation of the unknown scope {} is reported", scope);

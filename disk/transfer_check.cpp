@@ -65,7 +65,7 @@ Result<> check_write_zeros(const Device& device, std::uint64_t offset_bytes, std
 Result<> check_discard(const Device& device, std::uint64_t offset_bytes, std::uint64_t length_bytes) {
   TRY_VOID(check_change(device, "discard", EINVAL, offset_bytes, length_bytes));
   if (device.geometry().discard_granularity_bytes == 0)
-    return fail_device(EOPNOTSUPP, "{}: the device cannot discard", device.name());
+    return fail_device(EOPNOTSUPP, "{}: the device does not support discard", device.name());
   return {};
 }
 

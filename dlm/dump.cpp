@@ -93,7 +93,7 @@ std::string Dump::text() const {
     text += fmt::format("journal of node {} has to be replayed\n", node.value);
   for (const DumpedResource& resource : resources) {
     text += resource.name.describe();
-    text += resource.master ? fmt::format(" mastered by node {}", resource.master->node.value) : " master not known";
+    text += resource.master ? fmt::format(" mastered by node {}", resource.master->node.value) : " master unknown";
     if (resource.master == self)
       text += fmt::format(", value {}{}", resource.value.sequence, resource.value.valid ? "" : " (not valid)");
     for (NodeId node : resource.blocked_by)

@@ -27,7 +27,7 @@ LockManager::~LockManager() {
 void LockManager::enter_view(const View& view) {
   engine_.enter_view(view);
   if (engine_.out_of_cluster()) {
-    logger_.warning("lock manager: view {} is without this node: locks are void", view.number.value);
+    logger_.warning("lock manager: view {} excludes this node: its locks are void", view.number.value);
     state_changed_.notify_all();
   }
   act();
@@ -62,7 +62,7 @@ void LockManager::received(Member from, std::span<const std::byte> message) {
   auto frame = decode_frame(message);
   if (!frame || frame->header.from != from) {
     FaultAction action{fmt::format("lock manager: from {}: {}", from.describe(),
-                                   frame ? "a frame in another's name" : frame.error().describe())};
+                                   frame ? "a frame with the wrong sender" : frame.error().describe())};
     carry_out(action);
     return;
   }

@@ -8,8 +8,8 @@ using cluster::FoundSlot;
 using cluster::SlotState;
 
 namespace {
-constexpr const char* kAcknowledged = "an operator has said that it can write nothing more (corral fence ack)";
-constexpr const char* kBack = "its node has come back";
+constexpr const char* kAcknowledged = "an operator confirmed that it cannot write (corral fence ack)";
+constexpr const char* kBack = "its node has rejoined";
 }  // namespace
 
 Task<Result<SeenLife>> look_at_life(const FencingParts& parts, Member life) {

@@ -29,7 +29,7 @@ Task<Result<std::string>> find_fence_agent(ProgramRunner& programs, std::string 
   if (path) co_return path;
   co_return fail(path.error().code(),
                  "{}: nodes are fenced by this fence agent (setting fence): install it on every node (package "
-                 "fence-agents), or give the setting another value",
+                 "fence-agents), or choose another fencing method",
                  path.error().message());
 }
 
@@ -76,16 +76,15 @@ Task<Result<>> AgentFencer::check_same_disk(Member victim, cluster::Slot slot) {
   const std::uint64_t recorded = slot.device;
   const SameDisk said = co_await parts_.witness.ask(parts_.area, std::move(slot), (has_own_slot ? self_ : victim).node);
   if (said == SameDisk::no)
-    co_return fail(EINPROGRESS, "node {} lives, and has another disk: this one is a copy; unmount it and {}", name,
+    co_return fail(EINPROGRESS, "node {} is alive and uses another disk: this one is a copy; unmount it and {}", name,
                    cluster::advice_for_copy(device));
   const bool is_known = is_same_device(recorded, device_identity(device));
   if ((said == SameDisk::yes && has_own_slot) || fellows_.contains(key_of(victim)) || is_known) co_return Result<>{};
-  co_return fail(
-      EINPROGRESS,
-      "node {0} {2}, and may have another disk of which this one is a copy: it is not turned off; if {1} is a "
-      "copy, unmount it and {3}; if the host of node {0} is off, say so: corral fence ack {1} {0}",
-      name, device, said == SameDisk::unheard ? "does not answer" : "does not say which disk it has",
-      cluster::advice_for_copy(device));
+  co_return fail(EINPROGRESS,
+                 "node {0} {2}, and this disk may be a copy of the one it uses, so it is not powered off; if {1} is a "
+                 "copy, unmount it and {3}; if the host of node {0} is off, confirm that: corral fence ack {1} {0}",
+                 name, device, said == SameDisk::unheard ? "does not answer" : "does not report which disk it uses",
+                 cluster::advice_for_copy(device));
 }
 
 Task<Result<>> AgentFencer::fence(Member victim, std::optional<Duration>) {
@@ -95,10 +94,9 @@ Task<Result<>> AgentFencer::fence(Member victim, std::optional<Duration>) {
   if (seen.ended) co_return Result<>{};
   const std::string& device = parts_.area.device().name();
   if (seen.name.empty())
-    co_return fail(EINPROGRESS,
-                   "its slot does not say its name any more: turn its host off, unmount everywhere, and give "
-                   "fsck.corral -y {}",
-                   device);
+    co_return fail(
+        EINPROGRESS,
+        "its slot no longer holds its name: power off its host, unmount everywhere, and run fsck.corral -y {}", device);
   if (Result<> same = co_await check_same_disk(victim, seen.slot); !same) {
     next_attempt_[victim] = parts_.executor.now() + kAgentPause;
     co_return same;
@@ -110,7 +108,7 @@ Task<Result<>> AgentFencer::fence(Member victim, std::optional<Duration>) {
   if (!done) {
     next_attempt_[victim] = parts_.executor.now() + kAgentPause;
     co_return fail(EINPROGRESS,
-                   "{0}; trying again; or turn node {1} off by hand, and then say so: corral fence ack {2} {1}",
+                   "{0}; trying again; or power off node {1} by hand, and confirm that: corral fence ack {2} {1}",
                    done.error().message(), seen.name, device);
   }
   next_attempt_.erase(victim);

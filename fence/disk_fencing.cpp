@@ -22,7 +22,7 @@ const char* without_reservations(cluster::FencePolicy policy) {
     case cluster::FencePolicy::agent:
       return "nodes of this cluster are fenced by a fence agent, when they are dead or expelled";
     case cluster::FencePolicy::manual:
-      return "nodes of this cluster are fenced by hand: turn the host off, then corral fence ack";
+      return "nodes of this cluster are fenced by hand: power off the host, then run corral fence ack";
     case cluster::FencePolicy::watchdog:
       return "nodes of this cluster are fenced by the watchdogs of their hosts, when they are dead";
   }
@@ -30,7 +30,7 @@ const char* without_reservations(cluster::FencePolicy policy) {
 }
 
 std::string same_way(const std::string& node) {
-  return fmt::format("node {} reaches the disk the same way as this program: fence it from another host", node);
+  return fmt::format("node {} shares this host's path to the disk: fence it from another host", node);
 }
 
 DiskFencing::Way way_of(cluster::FencePolicy policy) {
@@ -91,7 +91,7 @@ Task<Result<ReservationCapabilities>> DiskFencing::capabilities() {
   if (!can && can.error().code() == EOPNOTSUPP)
     co_return fail(EOPNOTSUPP, "{}",
                    device_->life_locks() != nullptr
-                       ? "nodes on an image file are fenced by ending their processes on this host"
+                       ? "nodes on an image file are fenced by killing their processes on this host"
                        : "the disk has no persistent reservations of the type that fences nodes");
   co_return can;
 }
@@ -230,15 +230,15 @@ Task<Result<cluster::ObservedNode>> DiskFencing::find_dead(std::string node) {
     return one.slot.name == node && one.slot.state != cluster::SlotState::free;
   });
   if (found == seen.nodes.end())
-    co_return fail(ENOENT, "no node \"{}\" uses the volume: nothing of it is to be fenced", node);
+    co_return fail(ENOENT, "no node \"{}\" uses the volume: there is nothing to fence", node);
   const cluster::FencingWay way = cluster::way_of_key(found->slot.key);
   if (way != cluster::FencingWay::manual && way != cluster::FencingWay::host && !found->slot.alone)
     co_return fail(EOPNOTSUPP, "node {} is fenced by {}, which needs no acknowledgement", node,
-                   way == cluster::FencingWay::life_locks ? "the end of its process" : "the disk's reservations");
+                   way == cluster::FencingWay::life_locks ? "the exit of its process" : "the disk's reservations");
   if (found->alive())
     co_return fail(EBUSY,
-                   "node {} lives, as its heartbeat on the disk shows ({}): turn its host off, or unmount the volume "
-                   "there; when it has been silent for the failure timeout, say so again",
+                   "node {} is alive and writes heartbeats ({}): power off its host, or unmount the volume there, and "
+                   "try again after the failure timeout",
                    node, cluster::name_of(found->state));
   if (!found->admitted.value_or(true)) co_return fail(EALREADY, "node {} is acknowledged already", node);
   co_return *found;
@@ -247,7 +247,7 @@ Task<Result<cluster::ObservedNode>> DiskFencing::find_dead(std::string node) {
 Task<Result<>> DiskFencing::acknowledge(cluster::ObservedNode dead) {
   CO_TRY(const cluster::FoundSlot now, co_await area_.read_slot(dead.slot.id));
   if (!now.slot || now.slot->member() != dead.slot.member() || now.slot->heartbeat != dead.slot.heartbeat)
-    co_return fail(EBUSY, "node {} lives again, or was recovered meanwhile: nothing was recorded", dead.slot.name);
+    co_return fail(EBUSY, "node {} is alive again, or was recovered meanwhile: nothing was recorded", dead.slot.name);
   CO_TRY(cluster::Header header, co_await area_.read_header());
   header.acknowledged[dead.slot.id.value] = {dead.slot.incarnation, dead.slot.heartbeat};
   co_return co_await write_header(std::move(header));

@@ -55,13 +55,12 @@ Task<Result<Chosen>> reservation_fencer(FencingParts parts, cluster::Uuid cluste
     if (fencer || fencer.error().code() != EOPNOTSUPP) co_return fencer;
     if (reservations->shared_disks() != nullptr) reason = fencer.error().describe();
   }
-  co_return fail(
-      EOPNOTSUPP,
-      "{}: a node that died or hangs could not be kept from writing to this disk: {}, and it is no image file on a "
-      "local filesystem; use a disk that has them, let a fence agent turn hosts off (corral config set {} fence "
-      "agent:NAME), their watchdogs reset them (corral config set {} fence watchdog), do it by hand (corral config "
-      "set {} fence manual), or mount it on one node only (-o lockproto=lock_nolock)",
-      device.name(), reason, device.name(), device.name(), device.name());
+  co_return fail(EOPNOTSUPP,
+                 "{}: a failed node could not be fenced from this disk: {}, and it is not an image file on a local "
+                 "filesystem; use a disk with reservations, a fence agent (corral config set {} fence agent:NAME), "
+                 "watchdogs (corral config set {} fence watchdog) or manual fencing (corral config set {} fence "
+                 "manual), or mount it on one node only (-o lockproto=lock_nolock)",
+                 device.name(), reason, device.name(), device.name(), device.name());
 }
 }  // namespace
 

@@ -52,7 +52,7 @@ Task<Result<>> PartFencer::add(SharedDisk& disk) {
   auto added = std::make_unique<Disk>(JoinedDisk(executor_, disk, can, writes_, log_), executor_.now());
   // To maintain() it is a disk that has lost its registrations.
   if (own_) {
-    log_.info("the volume lies on {}, too, by now", disk.name);
+    log_.info("the volume now also spans {}", disk.name);
     added->joined.reserved().act_as(own_);
   }
   disks_.push_back(std::move(added));
@@ -73,7 +73,7 @@ Task<Result<PartFencer::Entered>> PartFencer::enter() {
     here.clear();
     co_await executor_.sleep_for(kEntryPause);
   }
-  co_return fail_device(EAGAIN, "another process of this host has been registering with the disk for long");
+  co_return fail_device(EAGAIN, "another process on this host is taking too long to register with the disk");
 }
 
 /// The key that this host has already on some of the disks, and on which; 0: on none.
@@ -84,7 +84,7 @@ Task<Result<ReservationKey>> PartFencer::key_of_host(std::vector<bool>& register
     registered.push_back(static_cast<bool>(found));
     if (found && key && found != key)
       co_return fail(EBUSY,
-                     "the volume lies on several disks, which other mounts of this host use under different keys: "
+                     "the volume spans several disks, which other mounts of this host use under different keys: "
                      "unmount one of these volumes, and mount it again after this one");
     if (found) key = found;
   }
@@ -140,8 +140,8 @@ Task<Result<ReservationKey>> PartFencer::key_of_program(cluster::Slot slot) {
   CO_TRY(const cluster::Header header, co_await area_.read_header());
   if (cluster::is_acknowledged(header, slot)) co_return ReservationKey{};
   co_return fail(EINPROGRESS,
-                 "waiting for an operator: a program on host {0} had the volume for itself, and is silent; make sure "
-                 "that it has ended, or that the host is off, and then say so: corral fence ack {1} {0}",
+                 "waiting for an operator: a tool on host {0} had exclusive access to the volume, and is silent; make "
+                 "sure that it has exited, or that the host is off, and then confirm that: corral fence ack {1} {0}",
                  slot.name, area_.device().name());
 }
 
@@ -168,7 +168,7 @@ Task<Result<>> PartFencer::verify(Member victim) {
 Result<> PartFencer::judge(Disk& disk, Result<> done) const {
   if (done || is_answer(done.error())) disk.reached = executor_.now();
   if (done || executor_.now() - disk.reached < kOutOfReach) return done;
-  return fail_device(ENODEV, "{}, on which the volume lies, has not been reached from this host for {} s: {}",
+  return fail_device(ENODEV, "{}, which underlies the volume, has been unreachable from this host for {} s: {}",
                      disk.joined.name(), kOutOfReach / 1s, done.error().describe());
 }
 

@@ -17,8 +17,8 @@ Task<Result<>> WatchdogFencer::fence(Member victim, std::optional<Duration> sile
   if (seen.ended) co_return Result<>{};
   if (seen.slot.alone)
     co_return fail(EINPROGRESS,
-                   "waiting for an operator: a program on host {0} had the volume for itself, and no watchdog resets a "
-                   "host for that: make sure that it is off, and then say so: corral fence ack {1} {0}",
+                   "waiting for an operator: a tool on host {0} had exclusive access to the volume, which no watchdog "
+                   "covers: make sure that the host is off, and then confirm that: corral fence ack {1} {0}",
                    seen.name, parts_.area.device().name());
   if (silent >= timing_.reset_after) {
     without_slot_.erase(victim);
@@ -26,7 +26,7 @@ Task<Result<>> WatchdogFencer::fence(Member victim, std::optional<Duration> sile
                     silent / std::chrono::milliseconds(1));
     co_return Result<>{};
   }
-  co_return fail(EINPROGRESS, "waiting until it has been silent for {} ms: its host's watchdog has reset it then",
+  co_return fail(EINPROGRESS, "waiting until it has been silent for {} ms, when its watchdog must have reset its host",
                  timing_.reset_after / std::chrono::milliseconds(1));
 }
 

@@ -53,13 +53,14 @@ Task<Result<bool>> FileMaps::is_marked(const LockedInode& inode) {
 Task<Result<>> FileMaps::check_mappable(const LockedInode& inode) {
   const std::uint64_t address = inode.address().value;
   if (!inode.is_regular() || (inode.dinode().flags & kDinodeSystem) != 0)
-    co_return fail(EINVAL, "inode {} is no regular file", address);
-  if (inode.dinode().nlink == 0) co_return fail(ENOENT, "inode {} has no name any more", address);
+    co_return fail(EINVAL, "inode {} is not a regular file", address);
+  if (inode.dinode().nlink == 0) co_return fail(ENOENT, "inode {} is unlinked", address);
   if (inode.is_journaled_data())
-    co_return fail(EINVAL, "inode {}: its data goes through the journal; chattr -j ends that", address);
+    co_return fail(EINVAL, "inode {}: its data is journaled; turn that off with chattr -j", address);
   const std::uint32_t sector = fs_.volume().device.geometry().sector_bytes;
   if (inode.is_stuffed() || inode.size_bytes() % sector != 0)
-    co_return fail(EINVAL, "inode {}: its size, {} bytes, is none that a disk can have", address, inode.size_bytes());
+    co_return fail(EINVAL, "inode {}: its size, {} bytes, is not valid for a block device", address,
+                   inode.size_bytes());
   CO_TRY(const bool marked, co_await is_marked(inode));
   if (!marked && (inode.dinode().flags & (kDinodeImmutable | kDinodeAppendOnly)) != 0) co_return fail(EPERM);
   co_return Result<>{};
@@ -213,7 +214,7 @@ Task<Result<>> FileMaps::grow(BlockNo address, std::uint64_t size_bytes) {
   const GlockRef map_lock = fs_.glocks().get(GlockType::flock, address.value);
   CO_TRY(GlockHolder holder, co_await map_lock->acquire(GlockMode::deferred));
   const auto still = own_.find(address);
-  if (still == own_.end()) co_return fail(EIO, "inode {}: the mount has ended", address.value);
+  if (still == own_.end()) co_return fail(EIO, "inode {}: the volume was unmounted", address.value);
   still->second.lock = std::move(holder);
   co_return grown;
 }

@@ -83,9 +83,9 @@ Task<Result<std::unique_ptr<Filesystem>>> Filesystem::mount(Environment environm
       options.lock_protocol.empty() ? reader.superblock().lock_protocol : options.lock_protocol;
   if (protocol != "lock_nolock" && environment.lock_space == nullptr) {
     co_return fail(EINVAL,
-                   "{}: the volume belongs to a cluster of another kind (lock protocol {}); with no node having it "
-                   "mounted, \"corral adopt {}\" makes it a volume for several nodes of Corral, and -o "
-                   "lockproto=lock_nolock mounts it on this node alone",
+                   "{}: the volume belongs to a cluster of another kind (lock protocol {}); unmount it everywhere, and "
+                   "then \"corral adopt {}\" makes it a Corral cluster volume, or -o lockproto=lock_nolock mounts it "
+                   "on this node alone",
                    environment.device.name(), protocol, environment.device.name());
   }
   if (environment.device.geometry().read_only && !options.read_only) {
@@ -223,8 +223,7 @@ Task<Result<Filesystem::FoundDinode>> Filesystem::find_dinode(BlockNo address, o
 
 Task<void> Filesystem::reclaim_everything() {
   if (freezer_->frozen() && (reclaimer_->busy() || !inodes_->unlinked_inodes().empty() || upkeep_->totals_left()))
-    volume_.log.warning(
-        "there are inodes without links to be freed, but the volume is frozen: unmounting waits until it is thawed");
+    volume_.log.warning("unlinked inodes must be freed, but the volume is frozen: unmounting waits until it is thawed");
   co_await upkeep_->end();
   co_await reclaimer_->reclaim_everything();
 }
@@ -240,7 +239,7 @@ Task<Result<>> Filesystem::write_what_is_waiting() {
 Result<> Filesystem::unless_unreachable(Result<> synced) {
   if (!synced && is_left_to_others(synced.error())) return {};
   if (synced || synced.error().kind() != ErrorKind::device) return synced;
-  volume_.log.warning("cannot add to the totals of the volume, which are right again after the next mount: {}",
+  volume_.log.warning("cannot update the statfs counters, which the next mount will correct: {}",
                       synced.error().describe());
   return {};
 }

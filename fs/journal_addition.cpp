@@ -108,8 +108,8 @@ Result<> JournalAddition::check_count(std::uint64_t count) const {
   const std::uint64_t most = shared ? kMostSharedJournals : kMostJournals;
   const std::uint64_t present = journals_.names.size();
   if (count > 0 && count <= most && present + count <= most) return {};
-  return fail(EINVAL, "{}: {} journals cannot be added to {}: a volume {} has {} at the most", volume_.device.name(),
-              count, present, shared ? "for several nodes" : "of this kind", most);
+  return fail(EINVAL, "{}: {} journals cannot be added to {}: a volume {} has at most {}", volume_.device.name(), count,
+              present, shared ? "for several nodes" : "of this kind", most);
 }
 
 Task<Result<>> JournalAddition::check_room(std::uint64_t count, std::uint64_t journal_bytes,
@@ -144,7 +144,7 @@ Task<Result<InodeRef>> JournalAddition::make(std::uint32_t mode, std::uint32_t f
 
 Task<Result<>> JournalAddition::allocate(const InodeRef& file, std::uint64_t size_bytes) {
   for (std::uint64_t at = 0; at < size_bytes; at += kPieceBytes) {
-    if (stop_.stop_requested()) co_return fail(ECANCELED, "{}: adding journals was stopped", volume_.device.name());
+    if (stop_.stop_requested()) co_return fail(ECANCELED, "{}: adding journals was interrupted", volume_.device.name());
     CO_TRY(const LockedInode locked, co_await fs_.inodes().lock(file, GlockMode::exclusive));
     CO_TRY_VOID(co_await fs_.data().allocate(locked, 0, at, std::min(kPieceBytes, size_bytes - at)));
   }
@@ -157,7 +157,7 @@ Task<Result<>> JournalAddition::write(const InodeRef& file, const FillBlock& fil
   const std::uint32_t block_size = volume_.geometry.block_size();
   const std::uint64_t blocks = locked.size_bytes() / block_size;
   for (FileBlock at; at.value < blocks;) {
-    if (stop_.stop_requested()) co_return fail(ECANCELED, "{}: adding journals was stopped", volume_.device.name());
+    if (stop_.stop_requested()) co_return fail(ECANCELED, "{}: adding journals was interrupted", volume_.device.name());
     const std::uint64_t wanted = std::min(blocks - at.value, kWriteBytes / block_size);
     CO_TRY(const MappedRun run, co_await fs_.tree().map(locked, at, wanted));
     if (run.is_hole()) co_return fail_corrupt("inode {}: hole at its block {}", locked.address().value, at.value);
@@ -230,8 +230,8 @@ Task<Result<>> JournalAddition::switch_names(const LockedInode& master, const st
   }
   if (locations[0].block != locations[1].block)
     co_return fail(EOPNOTSUPP,
-                   "{}: the names jindex and per_node stand in two blocks of the master directory, which "
-                   "a power cut could part: journals can be added by gfs2_jadd only",
+                   "{}: the entries jindex and per_node are in different blocks of the master directory, so they "
+                   "cannot be updated atomically: journals can be added by gfs2_jadd only",
                    volume_.device.name());
   std::vector<BlockNo> dinodes;
   for (const auto* inodes : {&old, &made})

@@ -183,7 +183,7 @@ Task<void> Reclaimer::sweep() {
   auto visit = [this](BlockNo address) -> Task<Result<>> { return reclaim_one_left_over(address); };
   Result<> swept = co_await fs_.allocator().for_each_unlinked(visit);
   if (!swept && !volume_.withdrawn && !is_left_to_others(swept.error())) {
-    volume_.log.warning("cannot look for inodes without links: {}", swept.error().describe());
+    volume_.log.warning("cannot scan for unlinked inodes: {}", swept.error().describe());
   }
 }
 

@@ -46,10 +46,8 @@ void Upkeep::journal_recovered(const ReplayReport& report) {
 Result<> Upkeep::forget_replayed(const ReplayReport& report) {
   for (const LoggedBlock& block : report.plan.blocks) {
     if (block.fate != LoggedBlock::Fate::write || fs_.volume().cache.forget_clean(block.place)) continue;
-    return fail_corrupt(
-        "block {} was changed by a node that had died and by this one at the same time; unmount and "
-        "run fsck",
-        block.place.value);
+    return fail_corrupt("block {} was changed by a dead node and by this one at the same time; unmount and run fsck",
+                        block.place.value);
   }
   return {};
 }
@@ -72,7 +70,7 @@ Task<void> Upkeep::take_over_totals() {
   Result<> done = co_await take_over_totals_of_others();
   // The totals are only a figure for df. What is wrong with the journal or the device, these have reported.
   if (!done && !fs_.volume().withdrawn && !is_left_to_others(done.error()))
-    fs_.volume().log.warning("cannot add up what other nodes have counted: {}", done.error().describe());
+    fs_.volume().log.warning("cannot merge other nodes' statfs changes: {}", done.error().describe());
 }
 
 /// A node holds its statfs_change file for as long as it is mounted, and when it is dead the file's glock is withheld

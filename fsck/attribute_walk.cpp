@@ -96,7 +96,7 @@ Task<Result<>> InodeWalk::walk_ea_block(Pointer pointer, Ruling ruling, bool& ke
           policy_.repairs() &&
           volume_.found(Kind::extended_attributes, pointer.block,
                         fmt::format("inode {}: {}", inode_.value, record.error().describe()),
-                        keep ? "remove this attribute and those behind it" : "remove the attributes in this block");
+                        keep ? "remove this attribute and those after it" : "remove the attributes in this block");
       keep |= !accepted;
       if (accepted && keep) end_records(bytes, good);
       changed |= accepted && keep;
@@ -131,8 +131,7 @@ Task<Result<>> InodeWalk::walk_attributes() {
   const Pointer pointer{BlockNo(dinode().eattr), indirect ? PointerKind::ea_indirect : PointerKind::ea_block, false};
   const Ruling ruling = policy_.rule(pointer);
   bool keep = is_kept(ruling);
-  std::string problem =
-      fmt::format("block {}, where its extended attributes are, is none that could be its own", pointer.block.value);
+  std::string problem = fmt::format("block {} is not a valid extended attribute block for it", pointer.block.value);
   if (keep && !indirect) {
     CO_TRY_VOID(co_await walk_ea_block(pointer, ruling, keep));
     problem.clear();

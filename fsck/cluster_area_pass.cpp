@@ -91,7 +91,7 @@ void AreaPass::check_slots() {
     const std::uint64_t index = cluster::kFirstSlotRecord + id;
     Found<cluster::Slot> slot = found_of(cluster::decode_slot(record(index), NodeId(id)));
     if (slot.contents && header_ && slot.contents->cluster != header_->cluster)
-      slot = {{}, fmt::format("cluster area: slot {} is of another cluster", id)};
+      slot = {{}, fmt::format("cluster area: slot {} belongs to another cluster", id)};
     if (slot.contents) highest_view_ = std::max(highest_view_, slot.contents->view.value);
     if (slot.problem.empty() || !header_) continue;
     if (!volume_.found(Kind::cluster_area, block_, fmt::format("{} (at byte {})", slot.problem, place(index)),
@@ -123,7 +123,7 @@ Task<Result<>> AreaPass::run() {
       volume_.found(Kind::cluster_area, block_,
                     "cluster area: both copies of the header, with the cluster's secret, "
                     "are damaged",
-                    "none from here: corral release and corral adopt make a new area"))
+                    "none here: corral release and corral adopt create a new area"))
     volume_.findings.failed();
   check_slots();
   const auto view = check_copies<cluster::ViewRecord>(cluster::kViewRecord, cluster::decode_view, cluster::encode_view);
@@ -142,7 +142,7 @@ Task<Result<>> check_cluster_area(Volume& volume) {
   if (!area && !ours && area.error().code() == ENOENT) co_return Result<>{};
   if (!area) {
     if (volume.found(Kind::cluster_area, volume.master(), area.error().describe(),
-                     "none from here: corral adopt adds a new area where there is none"))
+                     "none here: corral adopt adds a missing area"))
       volume.findings.failed();
     co_return Result<>{};
   }

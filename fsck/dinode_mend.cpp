@@ -72,7 +72,7 @@ std::string mend_directory(Volume& volume, std::span<std::byte> block) {
   if ((dinode.flags & kDinodeHashedDirectory) == 0) {
     // It is not hashed as far as one can see, and has a tree: its names are gathered from its leaves.
     dinode.height = 0;
-    return "take it as a directory whose table is lost";
+    return "treat it as a directory whose hash table is lost";
   }
   const std::uint64_t slots = dinode.size / sizeof(be64);
   const std::uint32_t least = volume.geometry.first_hash_depth();

@@ -86,7 +86,7 @@ Task<Result<>> lay_out_directory(Volume& volume, BlockNo directory, std::vector<
     if (!blocks) {
       for (BlockNo old : given_up)
         volume.map.set_use(old, Use::metadata);
-      co_return fail(ENOSPC, "directory {}: no {} free blocks to lay it out anew", directory.value, count);
+      co_return fail(ENOSPC, "directory {}: no {} free blocks to rebuild it", directory.value, count);
     }
     write_hashed(volume, directory, plan, *blocks, block);
   }

@@ -87,20 +87,20 @@ class CheckEntries final : public FollowBlocks {
 };
 
 std::string CheckEntries::reason_to_remove(const Dirent& dirent, const InodeRecord* target) {
-  if (!is_valid_name(name_of(dirent))) return "has a name that no file can have";
-  if (target == nullptr) return fmt::format("leads to block {}, where there is no inode", dirent.inum.addr.value());
+  if (!is_valid_name(name_of(dirent))) return "has an invalid name";
+  if (target == nullptr) return fmt::format("points to block {}, where there is no inode", dirent.inum.addr.value());
   if (target->is(InodeRecord::kSystem) != self_->is(InodeRecord::kSystem))
-    return fmt::format("leads to inode {}, which is {} system file", target->address,
+    return fmt::format("points to inode {}, which is {} system file", target->address,
                        self_->is(InodeRecord::kSystem) ? "no" : "a");
-  if (names_.contains(std::string(name_of(dirent)))) return "stands there twice";
+  if (names_.contains(std::string(name_of(dirent)))) return "is a duplicate";
   if (target->type != DT_DIR && target->is(InodeRecord::kSystem) && target->names > 0)
-    return fmt::format("leads to system file {}, which has a name already", target->address);
+    return fmt::format("points to system file {}, which has a name already", target->address);
   if (target->type != DT_DIR) return {};
   if (target->number() == volume_.root() || target->number() == volume_.master() || target->number() == directory_)
-    return fmt::format("leads to directory {}, which cannot be below this one", target->address);
+    return fmt::format("points to directory {}, which cannot be below this one", target->address);
   const DirectoryRecord* record = volume_.inodes.find_directory(target->number());
   if (record->parent != 0 || strays_.contains(target->number()))
-    return fmt::format("leads to directory {}, which has a name in directory {}", target->address,
+    return fmt::format("points to directory {}, which has a name in directory {}", target->address,
                        record->parent != 0 ? record->parent : record->dot_dot);
   return {};
 }
@@ -141,9 +141,9 @@ bool CheckEntries::check_dots(BlockNo address, Dirent& dirent) {
   if (name_of(dirent) == ".") {
     if (dirent.inum.addr == self_->address) return check_fields(address, dirent, *self_);
     if (!volume_.found(Kind::directory_entry, address,
-                       fmt::format("{}: leads to block {}, expected the directory itself", describe(dirent),
+                       fmt::format("{}: points to block {}, expected the directory itself", describe(dirent),
                                    dirent.inum.addr.value()),
-                       "let it lead there"))
+                       "correct the entry"))
       return false;
     dirent.inum = {self_->formal_ino, self_->address};
     check_fields(address, dirent, *self_);

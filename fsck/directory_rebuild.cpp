@@ -111,7 +111,7 @@ Task<Result<bool>> Rebuild::run() {
   add_dots();
   const bool accepted =
       volume_.found(Kind::directory, directory_, fmt::format("directory {}: {}", directory_.value, damage_.fault),
-                    fmt::format("lay it out anew with the {} names found", entries_.size() - 2));
+                    fmt::format("rebuild it from the {} entries found", entries_.size() - 2));
   if (!accepted) co_return false;
   DirectoryRecord* record = volume_.inodes.find_directory(directory_);
   record->dot_dot = entries_.back().inode.addr;

@@ -147,7 +147,7 @@ Task<Result<>> DuplicatePass::separate(BlockNo inode) {
         fmt::format("inode {}: {} of its blocks {} used twice (block {}, {} {})", inode.value, foreign->second.size(),
                     foreign->second.size() == 1 ? "is" : "are", first.value, owner == inode ? "by" : "also by",
                     owner == inode ? "itself" : fmt::format("inode {}", owner.value)),
-        "give it copies of its own");
+        "give it its own copies");
     declined_ |= !accepted;
     if (!accepted) co_return Result<>{};
     volume_.separated.insert(inode);

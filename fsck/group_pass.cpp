@@ -115,11 +115,11 @@ Task<Result<>> GroupFinder::read_index() {
   }
   expected_ = contents->size() / sizeof(ResourceGroupIndexEntry);
   if (contents->size() % sizeof(ResourceGroupIndexEntry) != 0)
-    note(fmt::format("the file rindex is {} bytes long, which is no whole number of entries", contents->size()));
+    note(fmt::format("the file rindex is {} bytes long, which is not a whole number of entries", contents->size()));
   for (std::uint64_t i = 0; i < expected_; ++i) {
     const auto& entry = view<ResourceGroupIndexEntry>(*contents, i * sizeof(ResourceGroupIndexEntry));
     if (i > 0 && !groups_.empty() && entry.addr < groups_.back().addr.value)
-      note(fmt::format("rindex entry {}: resource group {} stands behind a later one", i, entry.addr.value()));
+      note(fmt::format("rindex entry {}: resource group {} is out of order", i, entry.addr.value()));
     CO_TRY_VOID(co_await take_entry(entry, i));
   }
   co_return Result<>{};

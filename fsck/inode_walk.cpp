@@ -160,15 +160,14 @@ Task<Result<bool>> InodeWalk::walk_pointers(Holder holder, std::uint32_t height)
   bad_pointers_ += dropped.size();
   if (directory) {
     // A table with a hole in it is of no use: the directory is laid out anew from its leaves.
-    fault(fmt::format("pointer {} of its block {} leads to block {}, which holds no part of its table", dropped[0],
+    fault(fmt::format("pointer {} of its block {} points to block {}, which is not part of its hash table", dropped[0],
                       holder.block.value, all[dropped[0]].value()));
     co_return changed;
   }
   if (!policy_.repairs()) co_return changed;
   const bool accepted = volume_.found(
       Kind::block_pointer, holder.block,
-      fmt::format("inode {}: {} of the pointers in block {} lead{} to no block that could be the inode's (pointer {}: "
-                  "block {})",
+      fmt::format("inode {}: {} of the pointers in block {} point{} to no valid block (pointer {}: block {})",
                   inode_.value, dropped.size(), holder.block.value, dropped.size() == 1 ? "s" : "", dropped[0],
                   all[dropped[0]].value()),
       "clear them; what they held reads as zeros");

@@ -62,7 +62,8 @@ Task<Result<>> InodeWalk::walk_chain(BlockNo first, std::uint32_t slot, std::uin
     const LeafPlace place{next, slot, run, length == 0};
     const Ruling ruling = policy_.rule(pointer);
     if (ruling.verdict == Verdict::drop || ruling.verdict == Verdict::stop || length > volume_.blocks) {
-      fault(fmt::format("slot {} of its hash table leads to block {}, which is no leaf of it", slot, next.value));
+      fault(fmt::format("slot {} of its hash table points to block {}, which is not one of its leaves", slot,
+                        next.value));
       co_return Result<>{};
     }
     CO_TRY(BlockBytes bytes, co_await content(pointer, ruling));
@@ -83,13 +84,13 @@ Task<Result<>> InodeWalk::walk_chain(BlockNo first, std::uint32_t slot, std::uin
 bool InodeWalk::check_leaf_place(std::span<const std::byte> bytes, const LeafPlace& place) {
   const std::uint32_t depth = dinode().depth;
   if (!has_meta_type(bytes, MetaType::leaf)) {
-    fault(fmt::format("slot {} of its hash table leads to block {}, which is no leaf", place.first_slot,
+    fault(fmt::format("slot {} of its hash table points to block {}, which is not a leaf", place.first_slot,
                       place.block.value));
     return false;
   }
   const auto& leaf = view<Leaf>(bytes);
   if (leaf.inode != 0 && leaf.inode != inode_.value) {
-    fault(fmt::format("slot {} of its hash table leads to leaf {}, which belongs to directory {}", place.first_slot,
+    fault(fmt::format("slot {} of its hash table points to leaf {}, which belongs to directory {}", place.first_slot,
                       place.block.value, leaf.inode.value()));
     return false;
   }
@@ -99,7 +100,7 @@ bool InodeWalk::check_leaf_place(std::span<const std::byte> bytes, const LeafPla
   }
   const std::uint32_t span = 1u << (depth - leaf.depth);
   if (place.first_of_chain && (span != place.slots || place.first_slot % span != 0))
-    fault(fmt::format("leaf {} of depth {} stands in {} slots from {} on, expected {}", place.block.value,
+    fault(fmt::format("leaf {} of depth {} is in {} slots from {} on, expected {}", place.block.value,
                       leaf.depth.value(), place.slots, place.first_slot, span));
   if (place.first_of_chain || directory_fault_) return true;
   if (leaf.depth != depth && span != place.slots)
@@ -124,7 +125,7 @@ bool InodeWalk::see_dirents(std::span<const std::byte> block, BlockNo address, c
     if (place == nullptr) continue;
     const std::uint32_t slot = name_hash(name_of(**dirent)) >> (32 - depth);
     if (slot < place->first_slot || slot >= place->first_slot + place->slots)
-      fault(fmt::format("leaf {} holds a name that belongs into slot {} of the hash table", address.value, slot));
+      fault(fmt::format("leaf {} holds an entry that belongs in slot {} of the hash table", address.value, slot));
   }
 }
 

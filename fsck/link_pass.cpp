@@ -75,7 +75,7 @@ class OrphanPass {
 Task<Result<>> OrphanPass::cut_off(DirectoryRecord& directory) {
   const BlockNo parent(directory.parent);
   if (!volume_.found(Kind::directory, BlockNo(directory.address),
-                     fmt::format("directory {} lies below itself", directory.address),
+                     fmt::format("directory {} is its own ancestor", directory.address),
                      fmt::format("remove its name from directory {}", parent.value)))
     co_return Result<>{};
   co_return co_await remove_name(volume_, parent, BlockNo(directory.address));
@@ -135,7 +135,7 @@ Task<Result<bool>> OrphanPass::free_if_deleted(InodeRecord& inode) {
   if (!deleted && !leftover) co_return false;
   const bool accepted =
       deleted ? volume_.found(Kind::unlinked_inode, inode.number(),
-                              fmt::format("inode {} was deleted and is not freed", inode.address), "free it")
+                              fmt::format("inode {} was unlinked but not freed", inode.address), "free it")
               : volume_.found(Kind::orphan, inode.number(),
                               fmt::format("inode {} is a system file without a name", inode.address), "free it");
   // Those in deleted directories were never counted.
@@ -152,7 +152,7 @@ Task<Result<BlockNo>> OrphanPass::lost_and_found() {
   if (entry != root.entries.end()) {
     const InodeRecord* inode = volume_.inodes.find(BlockNo(entry->inode.addr));
     if (inode != nullptr && inode->type == DT_DIR) co_return inode->number();
-    co_return fail(EEXIST, "/lost+found is no directory");
+    co_return fail(EEXIST, "/lost+found is not a directory");
   }
   co_return co_await make_inode(volume_, volume_.root(), std::string(kLostAndFound), S_IFDIR | 0700,
                                 kDinodeJournaledData);
@@ -231,9 +231,9 @@ Task<Result<>> check_links(Volume& volume) {
     const InodeRecord* parent = volume.inodes.find(BlockNo(directory.parent));
     if (parent == nullptr ||
         !volume.found(Kind::directory_entry, address,
-                      fmt::format("directory {}: its \"..\" leads to block {}, expected directory {}", address.value,
+                      fmt::format("directory {}: its \"..\" points to block {}, expected directory {}", address.value,
                                   directory.dot_dot, directory.parent),
-                      "let it lead there"))
+                      "correct the entry"))
       continue;
     CO_TRY(BlockBytes block, co_await volume.read(address));
     SetDotDot set(volume, {parent->formal_ino, parent->address});

@@ -162,7 +162,7 @@ Result<Superblock> mended(const Superblock& old, const Search& search, bool keep
 Task<Result<Superblock>> check_superblock(WorkingCopy& disk, Findings& findings) {
   const std::size_t bytes = std::max<std::size_t>(disk.geometry().sector_bytes, kStepBytes);
   if (disk.geometry().size_bytes < kSuperblockOffsetBytes + bytes)
-    co_return fail(EINVAL, "{}: {} bytes are too few for a GFS2 volume", disk.name(), disk.geometry().size_bytes);
+    co_return fail(EINVAL, "{}: {} bytes are too small for a GFS2 volume", disk.name(), disk.geometry().size_bytes);
   std::vector<std::byte> block(bytes);
   CO_TRY_VOID(co_await disk.fetch(kSuperblockOffsetBytes, block));
   auto& superblock = view<Superblock>(block);
@@ -180,7 +180,7 @@ Task<Result<Superblock>> check_superblock(WorkingCopy& disk, Findings& findings)
   }
   // A disk that once was a GFS2 volume and is now something else still holds inodes, but also something in front.
   const std::unexpected<Error> not_only_ours =
-      fail(EINVAL, "{}: there is no superblock, and what else is there is not only a GFS2 volume", disk.name());
+      fail(EINVAL, "{}: there is no superblock, and the device holds more than just a GFS2 volume", disk.name());
   const bool lost = !has_right_field(superblock);
   if (lost) {
     CO_TRY(const bool empty, co_await is_front_empty(disk));

@@ -203,14 +203,14 @@ Task<Result<BlockNo>> SystemPass::file(BlockNo directory, Names& names, std::str
     const bool directory_wanted = role == Role::jindex || role == Role::per_node;
     if ((inode->type == DT_DIR) == directory_wanted) co_return number;
     if (!volume_.found(Kind::system_file, directory,
-                       fmt::format("the name {} leads to inode {}, which is {} directory", name, number.value,
+                       fmt::format("the entry {} points to inode {}, which is {} directory", name, number.value,
                                    directory_wanted ? "no" : "a"),
                        "remove the entry"))
       co_return BlockNo(0);
     CO_TRY_VOID(co_await remove_name(volume_, directory, number));
   }
   CO_TRY(const BlockNo nameless, co_await find_nameless(role));
-  const std::string repair = nameless ? fmt::format("give inode {} that name", nameless.value) : "make a new one";
+  const std::string repair = nameless ? fmt::format("give inode {} that name", nameless.value) : "create a new one";
   if (!volume_.found(Kind::system_file, directory, fmt::format("the system file {} is missing", name), repair))
     co_return BlockNo(0);
   Result<BlockNo> made = nameless;
@@ -242,7 +242,7 @@ Task<Result<>> SystemPass::check_journal(BlockNo inode, std::uint32_t number, Bl
   if (!map && map.error().kind() == ErrorKind::device) co_return std::unexpected(map.error());
   if (!map) {
     if (!volume_.found(Kind::journal, inode, fmt::format("journal {}: {}", number, map.error().describe()),
-                       "make it anew, empty"))
+                       "recreate it empty"))
       co_return Result<>{};
     auto done = co_await fill_new(inode, Role::journal);
     if (!done) co_return volume_.excuse(done);
@@ -273,7 +273,7 @@ Task<Result<>> SystemPass::check_quota_change(BlockNo inode) {
     if (!volume_.found(
             Kind::system_file, inode,
             fmt::format("inode {}: a quota_change file of {} bytes with {} blocks", inode.value, size, mapped),
-            "make it anew, empty"))
+            "recreate it empty"))
       co_return Result<>{};
     co_return volume_.excuse(co_await fill_new(inode, Role::quota_change));
   }
@@ -298,7 +298,7 @@ Task<Result<>> SystemPass::check_stuffed(BlockNo inode, std::string_view name, s
   if (!volume_.found(Kind::system_file, inode,
                      fmt::format("the system file {} (inode {}): {} bytes, height {}, expected {} within the inode",
                                  name, inode.value, dinode.size.value(), dinode.height.value(), bytes),
-                     "make it so"))
+                     "correct it"))
     co_return Result<>{};
   std::vector<std::byte> contents(bytes);
   if (dinode.height == 0) std::memcpy(contents.data(), block.data() + sizeof(Dinode), bytes);
@@ -316,7 +316,7 @@ Task<Result<>> SystemPass::check_inum(BlockNo inum) {
   auto& next = view<be64>(block, sizeof(Dinode));
   if (next != 0 && next >> 62 == 0) co_return Result<>{};
   if (!volume_.found(Kind::system_file, inum,
-                     fmt::format("the file inum gives out formal inode numbers from {} on", next.value()),
+                     fmt::format("the file inum allocates formal inode numbers from {} on", next.value()),
                      fmt::format("set it to {}", volume_.next_formal_ino)))
     co_return Result<>{};
   next = volume_.next_formal_ino;
@@ -403,9 +403,9 @@ Task<Result<>> ensure_directory(Volume& volume, const InodeIdentity& identity, s
   const InodeRecord* record = volume.inodes.find(address);
   if (record != nullptr && record->type == DT_DIR && record->is(InodeRecord::kSystem) == system) co_return Result<>{};
   if (!volume.map.contains(address))
-    co_return fail(ECANCELED, "the superblock's {} directory lies in no resource group", name);
+    co_return fail(ECANCELED, "the superblock's {} directory is outside all resource groups", name);
   if (!volume.found(Kind::dinode, address, fmt::format("the {} directory (inode {}) is lost", name, address.value),
-                    "make it anew"))
+                    "recreate it"))
     co_return fail(ECANCELED, "without a {} directory nothing more can be checked", name);
   if (record != nullptr) CO_TRY_VOID(co_await free_inode(volume, address));
   const std::uint32_t mode = S_IFDIR | (system ? 0700u : 0755u);

@@ -88,10 +88,10 @@ Task<Result<>> GroupCheck::check_bitmap() {
     CO_TRY(const BlockBytes block, co_await volume_.read(group_.addr + i));
     if (!has_meta_type(block, MetaType::resource_group_bitmap))
       problem =
-          fmt::format("resource group {}: block {} is no bitmap block", group_.addr.value, (group_.addr + i).value);
+          fmt::format("resource group {}: block {} is not a bitmap block", group_.addr.value, (group_.addr + i).value);
   }
   if (problem.empty()) co_return Result<>{};
-  if (!volume_.found(Kind::bitmap, group_.addr, problem, "write what the blocks are used for")) co_return Result<>{};
+  if (!volume_.found(Kind::bitmap, group_.addr, problem, "rebuild the bitmap")) co_return Result<>{};
   co_return co_await write_bitmap();
 }
 
@@ -156,7 +156,7 @@ Task<Result<>> GroupCheck::check_header() {
   auto& found = view<ResourceGroup>(block);
   const ResourceGroup expected = expected_header(found);
   const std::string problem = header_problem(found, expected);
-  if (problem.empty() || !volume_.found(Kind::resource_group, group_.addr, problem, "write the right header"))
+  if (problem.empty() || !volume_.found(Kind::resource_group, group_.addr, problem, "correct the header"))
     co_return Result<>{};
   found = expected;
   volume_.write(group_.addr, block);
@@ -222,7 +222,7 @@ Task<Result<>> check_statfs(Volume& volume) {
                    fmt::format("the file statfs says {} blocks, {} free and {} dinodes, expected {}, {} and {}",
                                sum.total.value(), sum.free.value(), sum.dinodes.value(), right.total.value(),
                                right.free.value(), right.dinodes.value()),
-                   "write the right totals");
+                   "correct the statfs counters");
   if (!accepted) co_return Result<>{};
   for (TotalsFile& local : locals) {
     local.totals() = StatfsChange{};

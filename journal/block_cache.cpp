@@ -178,8 +178,8 @@ Task<Result<>> BlockCache::fill(BlockRef block, BlockCheck check_block) {
   const BlockOwner& owner = *block->owner_;
   if (block->number_.value >= device_.geometry().size_bytes >> geometry_.block_shift()) {
     forget(*block);
-    co_return fail_corrupt("block {}, which {} needs, lies beyond the end of {}", block->number_.value,
-                           owner.describe(), device_.name());
+    co_return fail_corrupt("block {}, which {} needs, is beyond the end of {}", block->number_.value, owner.describe(),
+                           device_.name());
   }
   block->reading_ = true;
   Result<> result = co_await device_.read(geometry_.offset_bytes(block->number_), block->bytes_->buffer.span());

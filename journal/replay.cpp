@@ -113,7 +113,7 @@ Task<Result<ReplayReport>> look_and_replay(const ReplayJob& job) {
   report.next_block = job.journal.forward(report.head.block, 1);
   report.next_sequence = report.head.sequence + 1;
   job.log.info("jid={}: Journal head lookup took {} ms", id, milliseconds(report.times.head));
-  if (!report.head.found) job.log.warning("jid={}: The journal holds no log header; it is taken for empty", id);
+  if (!report.head.found) job.log.warning("jid={}: The journal holds no log header; treating it as empty", id);
   if (report.head.clean()) {
     if (job.afterwards == JournalEnd::work_left_always && !job.dry_run) CO_TRY_VOID(co_await end_log(job, report));
     co_return report;

@@ -44,7 +44,7 @@ Result<> wait_for(pid_t child, const std::string& program) {
   waitpid(child, &status, 0);
   if (!ended) return fail(ETIMEDOUT, "{}: took too long and was killed", program);
   if (WIFEXITED(status) && WEXITSTATUS(status) == 0) return {};
-  if (WIFSIGNALED(status)) return fail(EIO, "{}: ended by signal {}", program, WTERMSIG(status));
+  if (WIFSIGNALED(status)) return fail(EIO, "{}: killed by signal {}", program, WTERMSIG(status));
   return fail(EIO, "{}: exit status {}", program, WEXITSTATUS(status));
 }
 
@@ -75,7 +75,8 @@ EventHooks::EventHooks(EventLoop& loop, std::string folder, Logger log)
 
 void EventHooks::run(std::string event, std::string json) {
   if (runs_.running() >= kMostWaiting)
-    return log_.warning("event {}: the programs in {} have not finished with earlier ones: not told", event, folder_);
+    return log_.warning("event {}: dropped, because the hooks in {} are still busy with earlier events", event,
+                        folder_);
   runs_.spawn(run_one(std::move(event), std::move(json)));
 }
 

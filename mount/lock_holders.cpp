@@ -42,7 +42,7 @@ std::vector<FileUser> earlier_holders(const std::string& device, const std::stri
 }  // namespace
 
 std::string describe_holders(const std::vector<FileUser>& holders) {
-  if (holders.empty()) return "none that can be seen from here: perhaps an NFS server of this host";
+  if (holders.empty()) return "none that are visible from here, perhaps an NFS server on this host";
   std::string text;
   for (std::size_t i = 0; i < std::min(holders.size(), kMostNamed); ++i)
     text += fmt::format("{}{} ({})", i == 0 ? "" : ", ", holders[i].process, holders[i].name);
@@ -66,13 +66,13 @@ Result<> outlast_earlier_holders(const MountArguments& arguments, const std::str
     if (std::chrono::steady_clock::now() >= give_up)
       return fail(EBUSY,
                   "{}: processes of this host still have files open that were locked through an earlier mount, and "
-                  "other nodes may have the locks by now: {}; {}",
+                  "other nodes may hold the locks now: {}; {}",
                   arguments.device, describe_holders(holders),
-                  kills ? "they cannot be killed: mount again when they have ended"
-                        : "end them and mount again, or mount with -o lockholders=kill");
+                  kills ? "they cannot be killed: mount again when they have exited"
+                        : "kill them and mount again, or mount with -o lockholders=kill");
     if (kills) kill_holders(holders);
     if (kills && first)
-      log.warning("{}: other nodes may have the locks that processes of this host had on files; killed: {}",
+      log.warning("{}: other nodes may now hold the file locks that local processes held; killed: {}",
                   arguments.directory, describe_holders(holders));
     std::this_thread::sleep_for(kBetweenLooks);
   }

@@ -122,8 +122,8 @@ void LockNote::unlocked(BlockNo inode) {
 void LockNote::complain(const Error& error) {
   if (std::exchange(complained_, true)) return;
   log_.warning(
-      "cannot note which files are locked: {}; if this mount dies, end the programs that had locks before you mount "
-      "again",
+      "cannot record which files are locked: {}; if this mount dies, kill the processes that held locks before you "
+      "mount again",
       error.describe());
 }
 

@@ -68,7 +68,7 @@ bool MountCommands::knows(const json& request) {
 
 Task<Result<json>> MountCommands::run(json request, std::stop_token stop) {
   const std::optional<Gate::Pass> pass = gate_.enter();
-  if (!pass) co_return fail(ECANCELED, "{}: the mount is ending", directory_);
+  if (!pass) co_return fail(ECANCELED, "{}: the volume is being unmounted", directory_);
   const Volume& volume = filesystem_.volume();
   if (volume.withdrawn) co_return fail(EIO, "{}: the filesystem has withdrawn: {}", directory_, volume.withdraw_reason);
   // The command stops when the client goes away or the mount ends, whichever comes first.
@@ -78,7 +78,7 @@ Task<Result<json>> MountCommands::run(json request, std::stop_token stop) {
   const std::stop_callback mount_ends(ending_.get_token(), end);
   auto answer = co_await dispatch(request, either.get_token());
   if (!answer && ending_.stop_requested() && answer.error().code() == ECANCELED)
-    co_return fail(ECANCELED, "{}: the mount is ending; the command was stopped", directory_);
+    co_return fail(ECANCELED, "{}: the volume is being unmounted; the command was interrupted", directory_);
   co_return answer;
 }
 
@@ -180,7 +180,7 @@ Task<Result<json>> MountCommands::freeze(const json& request, std::stop_token st
   }
   // No operator would know that it is frozen: the client has gone, or the mount ends.
   CO_TRY_VOID(co_await filesystem_.freezer().thaw());
-  co_return fail(ECANCELED, "{}: freezing was stopped", directory_);
+  co_return fail(ECANCELED, "{}: freezing was interrupted", directory_);
 }
 
 Task<Result<json>> MountCommands::thaw() {

@@ -25,7 +25,7 @@ void MountServices::attach(MountLife& life) {
   if (!parts_.arguments.services || life.loss()) return;
   if (life.node() == nullptr || parts_.arguments.local_locks)
     return parts_.log.error(
-        "{}: option services has no effect: it needs a volume of a cluster, and locks that all nodes share",
+        "{}: option services has no effect: it needs a cluster volume and cluster-wide locks (no localflocks)",
         parts_.arguments.directory);
   life_ = &life;
   begin();

@@ -59,9 +59,10 @@ Result<std::unique_ptr<UserMount>> UserMount::mount(const std::string& source, c
   std::unique_ptr<UserMount> mount(new UserMount(fuse_session_new(arguments.get(), &none, sizeof(none), nullptr)));
   if (mount->session_ == nullptr) return fail(EINVAL, "{}: libfuse takes no mount with {}", directory, options);
   if (fuse_session_mount(mount->session_, directory.c_str()) != 0)
-    return fail(EPERM,
-                "{}: fusermount3 has not mounted it; it must be installed (package fuse3), and the folder your own",
-                directory);
+    return fail(
+        EPERM,
+        "{}: fusermount3 has not mounted it; it must be installed (package fuse3), and you must own the mount point",
+        directory);
   return mount;
 }
 

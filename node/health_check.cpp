@@ -57,9 +57,10 @@ void HealthCheck::failed(const std::string& why) {
 void HealthCheck::change(std::uint8_t health, const std::string& why) {
   if (health == health_) return;
   health_ = health;
-  const std::string text = fmt::format("health of this node: {} of 100, says {}: {}", health, settings_.program, why);
+  const std::string text =
+      fmt::format("health of this node: {} of 100, according to {}: {}", health, settings_.program, why);
   if (health == 0) {
-    log_.warning("{}; where nodes stop hearing each other, sound ones go on without it", text);
+    log_.warning("{}; in a network partition, healthy nodes will continue without it", text);
   } else {
     log_.info("{}", text);
   }

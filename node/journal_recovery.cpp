@@ -86,13 +86,13 @@ Task<Result<>> JournalRecovery::recover(Member dead) {
     if (life_.ended || report.error().code() == EBADE) co_return std::unexpected(report.error());
     if (life_.unmounting && life_.waits_in_vain()) {
       life_.log.error(
-          "cannot replay the journal of {}: {}; this node unmounts, so another one is to do it, or the next mount",
+          "cannot replay the journal of {}: {}; this node is unmounting, so another node or the next mount must do it",
           life_.describe(dead), report.error().describe());
       life_.membership->give_recovery_up(dead);
       co_return Result<>{};
     }
-    life_.log.error("cannot replay the journal of {}: {}; what it had locked stays locked, trying again",
-                    life_.describe(dead), report.error().describe());
+    life_.log.error("cannot replay the journal of {}: {}; its locks stay blocked, trying again", life_.describe(dead),
+                    report.error().describe());
     co_await life_.executor.sleep_for(life_.membership->core().timing().failure_timeout);
   }
   life_.log.info("recovered {}", life_.describe(dead));
@@ -138,7 +138,7 @@ Task<void> JournalRecovery::settle_volume() {
   const Result<> settled =
       volume ? co_await settle_totals(life_.executor, *volume, life_.log) : Result<>(std::unexpected(volume.error()));
   if (!settled)
-    life_.log.warning("cannot add up what nodes that died have counted, which the next mount does: {}",
+    life_.log.warning("cannot merge the statfs changes of dead nodes, which the next mount will do: {}",
                       settled.error().describe());
   if (life_.membership) life_.membership->volume_settled();
 }

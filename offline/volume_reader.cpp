@@ -36,7 +36,7 @@ Task<Result<VolumeReader>> VolumeReader::open(Device& device) {
   const DeviceGeometry& figures = device.geometry();
   const std::size_t bytes = std::max<std::size_t>(figures.sector_bytes, 512);
   if (figures.size_bytes < kSuperblockOffsetBytes + bytes)
-    co_return fail(EINVAL, "{}: {} bytes are too few for a GFS2 volume", device.name(), figures.size_bytes);
+    co_return fail(EINVAL, "{}: {} bytes are too small for a GFS2 volume", device.name(), figures.size_bytes);
   AlignedBuffer block(bytes, false);
   CO_TRY_VOID(co_await device.read(kSuperblockOffsetBytes, block.span()));
   Result<SuperblockInfo> info = parse_superblock(block.span(), figures.size_bytes);
@@ -172,7 +172,7 @@ Task<Result<>> VolumeReader::list_leaves(const OfflineInode& directory, std::vec
 }
 
 Task<Result<std::vector<OfflineDirent>>> VolumeReader::list(const OfflineInode& directory) const {
-  if (!directory.is_directory()) co_return fail(ENOTDIR, "inode {} is no directory", directory.number().value);
+  if (!directory.is_directory()) co_return fail(ENOTDIR, "inode {} is not a directory", directory.number().value);
   std::vector<OfflineDirent> entries;
   CO_TRY_VOID(directory.is_hashed_directory() ? co_await list_leaves(directory, entries)
                                               : add_dirents(directory.block(), directory.number(), entries));

@@ -152,7 +152,7 @@ Result<> check_dinode(std::span<const std::byte> block, BlockNo address, const G
   const bool directory = kind == S_IFDIR;
   const bool symlink = kind == S_IFLNK;
   if (!regular && !directory && !symlink && kind != S_IFCHR && kind != S_IFBLK && kind != S_IFIFO && kind != S_IFSOCK)
-    return fail_corrupt("dinode {}: mode {:#o} is no type of file", address.value, dinode.mode.value());
+    return fail_corrupt("dinode {}: mode {:#o} is not a valid file type", address.value, dinode.mode.value());
 
   const std::uint32_t height = dinode.height;
   const std::uint64_t size = dinode.size;
@@ -160,7 +160,7 @@ Result<> check_dinode(std::span<const std::byte> block, BlockNo address, const G
   if (height > most_height)
     return fail_corrupt("dinode {}: height {}, expected at most {}", address.value, height, most_height);
   if (size > std::uint64_t{std::numeric_limits<std::int64_t>::max()})
-    return fail_corrupt("dinode {}: size {} is beyond the greatest file size", address.value, size);
+    return fail_corrupt("dinode {}: size {} exceeds the maximum file size", address.value, size);
   if (height == 0 && size > geometry.stuffed_bytes())
     return fail_corrupt("dinode {}: size {} within the inode, expected at most {}", address.value, size,
                         geometry.stuffed_bytes());

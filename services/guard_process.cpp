@@ -80,9 +80,9 @@ Duration slept() {
 
 std::string describe_end(int status) {
   if (WIFEXITED(status) && WEXITSTATUS(status) == kUnitIsEnabled)
-    return "systemd would start its unit on every node, with the host: run systemctl disable there";
-  if (WIFSIGNALED(status)) return fmt::format("ended by signal {}", WTERMSIG(status));
-  return fmt::format("ended with exit status {}", WEXITSTATUS(status));
+    return "systemd would start its unit on every node at boot: run systemctl disable there";
+  if (WIFSIGNALED(status)) return fmt::format("killed by signal {}", WTERMSIG(status));
+  return fmt::format("exited with status {}", WEXITSTATUS(status));
 }
 
 class Guard {
@@ -194,7 +194,7 @@ void Guard::take(const json& message) {
     slept_ = slept();
   }
   if (message.contains("stop")) stop();
-  if (message.contains("kill")) kill_all("the node is no member of the cluster any more", true);
+  if (message.contains("kill")) kill_all("the node is no longer a cluster member", true);
 }
 
 bool Guard::may_run() const {
@@ -365,8 +365,8 @@ int Guard::run() {
     reap();
     if (has_ended()) break;
     if (phase_ == Phase::killing) kill_all(reason_, failed_);
-    if (mount_ended_) kill_all("the mount's process has ended", true);
-    if (!may_run()) kill_all("the node's lease has run out", true);
+    if (mount_ended_) kill_all("the mount process has exited", true);
+    if (!may_run()) kill_all("the node's lease has expired", true);
     if (phase_ == Phase::stopping && now() >= kill_due_) kill_all("killed: it did not stop in time", false);
     if (phase_ != Phase::killing) {
       addresses_->look_after();
@@ -374,7 +374,7 @@ int Guard::run() {
     }
     wait();
     // Before the messages: what they allow now may have been over for a while.
-    if (!may_run()) kill_all("the node's lease has run out", true);
+    if (!may_run()) kill_all("the node's lease has expired", true);
     if (!mount_ended_) take_messages();
   }
   if (addresses_) addresses_->remove();

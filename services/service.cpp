@@ -43,7 +43,7 @@ class Fields {
     const auto found = object_.find(name);
     if (found == object_.end() || !error_.empty()) return;
     if (!matches(*found, into)) {
-      error_ = fmt::format("its field \"{}\" makes no sense", name);
+      error_ = fmt::format("its field \"{}\" is invalid", name);
     } else {
       into = found->get<T>();
     }
@@ -84,7 +84,7 @@ bool is_service_name(std::string_view name) {
 
 Result<Service> Service::parse(std::string name, std::string_view text) {
   const json object = json::parse(text, nullptr, false);
-  if (!object.is_object()) return fail(EINVAL, "it is no JSON object");
+  if (!object.is_object()) return fail(EINVAL, "it is not a JSON object");
   Service service;
   service.name = std::move(name);
   std::uint32_t format = 0;
@@ -132,22 +132,22 @@ std::string Service::text() const {
 
 Result<> Service::check_sense() const {
   if (!is_service_name(name))
-    return fail(EINVAL, "\"{}\" is no name for a service: up to {} letters, digits, \"-\", \"_\" and \".\"", name,
-                kLongestName);
+    return fail(EINVAL, "\"{}\" is not a valid service name: use up to {} letters, digits, \"-\", \"_\" and \".\"",
+                name, kLongestName);
   if (command.empty() == unit.empty()) return fail(EINVAL, "a service is either a command or a unit");
-  if (!is_text(command) || !is_text(check)) return fail(EINVAL, "a command has no zero bytes");
+  if (!is_text(command) || !is_text(check)) return fail(EINVAL, "a command must not contain NUL bytes");
   // The definition is stored as JSON.
   if (!std::ranges::all_of(std::array{command, check, interface, move_to}, is_utf8) ||
       !std::ranges::all_of(prefer, is_utf8))
     return fail(EINVAL, "a service is defined in UTF-8: put a command with other bytes into a script");
-  if (!unit.empty() && !is_unit_name(unit)) return fail(EINVAL, "\"{}\" is no name of a systemd unit", unit);
+  if (!unit.empty() && !is_unit_name(unit)) return fail(EINVAL, "\"{}\" is not a valid systemd unit name", unit);
   for (const std::string& address : addresses)
     TRY_VOID(ServiceAddress::parse(address));
   if (interface.size() > 15 || interface.find('/') != std::string::npos)
-    return fail(EINVAL, "\"{}\" is no name of a network interface", interface);
+    return fail(EINVAL, "\"{}\" is not a valid network interface name", interface);
   if (check_interval < std::chrono::seconds(1) || check_interval > std::chrono::hours(1))
-    return fail(EINVAL, "a check is made every 1 to 3600 seconds");
-  if (check_failures == 0) return fail(EINVAL, "a service fails after at least one failed check");
+    return fail(EINVAL, "the check interval must be 1 to 3600 seconds");
+  if (check_failures == 0) return fail(EINVAL, "the number of check failures must be at least 1");
   return {};
 }
 

@@ -74,14 +74,14 @@ struct AddressRequest {
 Result<int> ask_kernel(const AddressRequest& request) {
   TRY(const FileDescriptor socket, open_socket(AF_NETLINK, SOCK_RAW, NETLINK_ROUTE));
   if (send(socket.get(), &request, request.head.nlmsg_len, 0) < 0)
-    return fail(errno, "cannot ask the kernel about an address: {}", std::strerror(errno));
+    return fail(errno, "cannot send a netlink address request: {}", std::strerror(errno));
   struct {
     nlmsghdr head;
     nlmsgerr error;
     std::array<std::byte, 512> rest;
   } answer{};
   if (recv(socket.get(), &answer, sizeof(answer), 0) < 0 || answer.head.nlmsg_type != NLMSG_ERROR)
-    return fail(EIO, "the kernel's answer about an address is not understood");
+    return fail(EIO, "the netlink reply to an address request is invalid");
   return -answer.error.error;
 }
 
@@ -89,7 +89,7 @@ Result<HardwareAddress> hardware_address(int socket, const std::string& interfac
   ifreq request{};
   interface.copy(request.ifr_name, IFNAMSIZ - 1);
   if (ioctl(socket, SIOCGIFHWADDR, &request) != 0) return fail(errno, "{}: {}", interface, std::strerror(errno));
-  if (request.ifr_hwaddr.sa_family != ARPHRD_ETHER) return fail(EOPNOTSUPP, "{}: is no Ethernet", interface);
+  if (request.ifr_hwaddr.sa_family != ARPHRD_ETHER) return fail(EOPNOTSUPP, "{}: not an Ethernet interface", interface);
   HardwareAddress address;
   std::memcpy(address.data(), request.ifr_hwaddr.sa_data, address.size());
   return address;
@@ -165,7 +165,7 @@ Result<ServiceAddress> ServiceAddress::parse(std::string_view text) {
                                                       : parse_number<std::uint8_t>(text.substr(slash + 1));
   if (inet_pton(address.family, host.c_str(), address.bytes.data()) != 1 || !prefix || *prefix == 0 ||
       *prefix > 8 * address.size())
-    return fail(EINVAL, "\"{}\" is no address with its network, such as 10.0.0.100/24 or fd00::100/64", text);
+    return fail(EINVAL, "\"{}\" is not an address with a prefix length, such as 10.0.0.100/24 or fd00::100/64", text);
   address.prefix = *prefix;
   return address;
 }
@@ -197,7 +197,7 @@ Result<std::string> interface_near(const ServiceAddress& address) {
   }
   freeifaddrs(list);
   if (found.empty())
-    return fail(ENODEV, "no interface of this host has an address of the service's network: name one (--interface)");
+    return fail(ENODEV, "no interface of this host has an address in the service's subnet: specify one (--interface)");
   return found;
 }
 
@@ -205,7 +205,7 @@ Result<bool> put_address(const ServiceAddress& address, const std::string& inter
   TRY(const int index, index_of(interface));
   TRY(const int error, ask_kernel(AddressRequest(RTM_NEWADDR, NLM_F_CREATE | NLM_F_EXCL, address, index)));
   if (error != 0 && error != EEXIST)
-    return fail(error, "{}: cannot put the service's address on: {}", interface, std::strerror(error));
+    return fail(error, "{}: cannot add the service's address: {}", interface, std::strerror(error));
   return error == 0;
 }
 
@@ -213,7 +213,7 @@ Result<> remove_address(const ServiceAddress& address, const std::string& interf
   TRY(const int index, index_of(interface));
   TRY(const int error, ask_kernel(AddressRequest(RTM_DELADDR, 0, address, index)));
   if (error != 0 && error != EADDRNOTAVAIL)
-    return fail(error, "{}: cannot take the service's address off: {}", interface, std::strerror(error));
+    return fail(error, "{}: cannot remove the service's address: {}", interface, std::strerror(error));
   return {};
 }
 

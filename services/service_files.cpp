@@ -37,7 +37,7 @@ Result<> check_roots_own(const Attributes& attributes, bool directory, const std
     return fail(EINVAL, "{} is no {}", name, directory ? "folder" : "file");
   const bool sticky = directory && (attributes.mode & S_ISVTX) != 0;
   if (attributes.uid == 0 && ((attributes.mode & (S_IWGRP | S_IWOTH)) == 0 || sticky)) return {};
-  return fail(EPERM, "{} can be changed by others than root: its services are not used", name);
+  return fail(EPERM, "{} is writable by users other than root: its services are ignored", name);
 }
 
 /// ENOENT where the volume has no services.
@@ -45,7 +45,7 @@ Task<Result<Found>> find_folder(Filesystem& filesystem) {
   CO_TRY(const Attributes top, co_await filesystem.operations().attributes.get(filesystem.root()));
   CO_TRY(Found own, co_await Found::look_up(filesystem, filesystem.root(), kCorralFolder));
   CO_TRY(Found services, co_await Found::look_up(filesystem, own.inode(), kServicesFolder));
-  CO_TRY_VOID(check_roots_own(top, true, "the volume's top folder"));
+  CO_TRY_VOID(check_roots_own(top, true, "the volume's root directory"));
   CO_TRY_VOID(check_roots_own(own.attributes(), true, fmt::format("/{}", kCorralFolder)));
   CO_TRY_VOID(check_roots_own(services.attributes(), true, fmt::format("/{}/{}", kCorralFolder, kServicesFolder)));
   co_return services;

@@ -40,7 +40,7 @@ Result<> send_first(int connection, const json& message, int listener) {
   header->cmsg_len = CMSG_LEN(sizeof(listener));
   std::memcpy(CMSG_DATA(header), &listener, sizeof(listener));
   if (sendmsg(connection, &packet, MSG_NOSIGNAL) < 0)
-    return fail(errno, "cannot tell the service's guard what to do: {}", std::strerror(errno));
+    return fail(errno, "cannot send a command to the service's guard: {}", std::strerror(errno));
   return {};
 }
 }  // namespace
@@ -128,7 +128,7 @@ void ServiceGuard::note_end() {
   if (end_ || waitpid(process_, &status, WNOHANG) != process_) return;
   read_messages();
   const bool in_order = WIFEXITED(status);
-  end_ = last_word_.value_or(End{in_order ? "its guard could not begin" : "its guard was killed", true, in_order});
+  end_ = last_word_.value_or(End{in_order ? "its guard could not start" : "its guard was killed", true, in_order});
   changed_();
 }
 

@@ -68,7 +68,7 @@ Task<void> ServiceKeeper::read_again_and_again() {
     auto files = co_await read_service_files(parts_.filesystem);
     const std::string trouble = files ? "" : files.error().describe();
     if (!files && trouble != trouble_ && !ending_)
-      parts_.log.error("{}: services cannot be read: {}; those that run go on", parts_.directory, trouble);
+      parts_.log.error("{}: services cannot be read: {}; running services continue", parts_.directory, trouble);
     trouble_ = trouble;
     if (files) take_in(*std::move(files));
     co_await find_where_they_run();
@@ -206,7 +206,7 @@ Task<void> ServiceKeeper::release_lock(BlockNo lock) {
 Result<std::unique_ptr<ServiceGuard>> ServiceKeeper::start_guard(const Service& service, bool only_to_end) {
   const cluster::Membership* membership = parts_.node.membership();
   if (!only_to_end && (membership == nullptr || !membership->may_serve()))
-    return fail(EAGAIN, "the node's lease has run out");
+    return fail(EAGAIN, "the node's lease has expired");
   return ServiceGuard::start(parts_.loop,
                              {.service = service,
                               .directory = parts_.directory,
@@ -270,10 +270,10 @@ Task<void> ServiceKeeper::clean_up(KeptService service, Service started) {
     }
     if (ending_ || (service->file.service && service->file.service->starts != starts)) co_return;
     if (service->trouble.empty())
-      parts_.log.error("{}: service {}: its guard was killed, and what is left of it cannot be found", parts_.directory,
-                       service->name);
+      parts_.log.error("{}: service {}: its guard was killed, and its remaining processes cannot be found",
+                       parts_.directory, service->name);
     service->trouble =
-        "its guard was killed, and what is left of it cannot be found: end that, then run corral service start";
+        "its guard was killed, and its remaining processes cannot be found: kill them, then run corral service start";
     static_cast<void>(co_await changed_.wait_until(now() + kReadAgain));
   }
 }

@@ -29,7 +29,7 @@
 #include "tools/input/typed_input.h"
 
 int main(int argc, char** argv) {
-  CLI::App app("Looks after Corral volumes.", "corral");
+  CLI::App app("Administers Corral volumes.", "corral");
   app.formatter(std::make_shared<corral::HelpFormatter>());
   app.failure_message(corral::explain_usage_error);
   app.set_version_flag("--version,-V", corral::cluster::program_version("corral"));

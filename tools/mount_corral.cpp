@@ -115,7 +115,7 @@ Starter Starter::fork_daemon() {
     std::signal(passed_on, SIG_DFL);
     raise(passed_on);
   }
-  complain(WIFSIGNALED(status) ? fmt::format("ended by signal {}", WTERMSIG(status)) : "ended without mounting");
+  complain(WIFSIGNALED(status) ? fmt::format("killed by signal {}", WTERMSIG(status)) : "exited without mounting");
   std::exit(kFailed);
 }
 
@@ -156,12 +156,12 @@ CommandLine parse(int argc, char** argv) {
   app.set_version_flag("-V,--version", cluster::program_version(kProgram));
   app.add_option("device", line.arguments.device, "block device, image file or iscsi://host[:port]/target/lun")
       ->required();
-  app.add_option("directory", line.arguments.directory, "where to mount it")->required();
+  app.add_option("directory", line.arguments.directory, "mount point")->required();
   app.add_option("-o", line.options, "mount options, separated by commas")->allow_extra_args(false);
-  app.add_flag("-f", line.foreground, "stay in the foreground, messages to stderr");
-  app.add_flag("-v", line.verbose, "tell more");
-  app.add_flag("-n,-s", ignored, "for mount(8), without effect");
-  app.add_option("-t", unused, "for mount(8), without effect");
+  app.add_flag("-f", line.foreground, "stay in the foreground and log to stderr");
+  app.add_flag("-v", line.verbose, "log more messages");
+  app.add_flag("-n,-s", ignored, "ignored, for mount(8)");
+  app.add_option("-t", unused, "ignored, for mount(8)");
   normalize_input(app);
   try {
     app.parse(argc, argv);
@@ -197,7 +197,7 @@ Result<> check_places(CommandLine& line) {
   TRY(arguments.device, absolute_device_name(arguments.device));
   TRY_VOID(check_lock_holders(line));
   TRY(const int dead, KernelMount::detach_dead_mounts(std::filesystem::absolute(arguments.directory)));
-  if (dead != 0) complain(fmt::format("{}: unmounted what a dead process had left there", arguments.directory));
+  if (dead != 0) complain(fmt::format("{}: unmounted a dead mount", arguments.directory));
   TRY(arguments.directory, absolute(arguments.directory));
   struct stat status{};
   if (stat(arguments.directory.c_str(), &status) != 0)
@@ -221,7 +221,7 @@ Result<CommandLine> running_command_line(const std::string& directory) {
   pointers.reserve(words.size());
   for (std::string& word : words)
     pointers.push_back(word.data());
-  if (pointers.empty()) return fail(ESRCH, "{}: its process cannot be looked at", directory);
+  if (pointers.empty()) return fail(ESRCH, "{}: cannot inspect its process", directory);
   return parse(static_cast<int>(pointers.size()), pointers.data());
 }
 
@@ -300,7 +300,7 @@ int main(int argc, char** argv) {
   const Result<bool> again = KernelMount::mount_again(wanted.device, wanted.directory, wanted.kernel_flags);
   if (!again) complain(again.error().describe());
   if (again && *again && wanted.for_filesystem)
-    complain(fmt::format("{} is mounted already, and keeps the options that it has", wanted.device));
+    complain(fmt::format("{} is mounted already, and keeps its current options", wanted.device));
   if (!again || *again) return again ? 0 : kFailed;
   if (line.foreground) return run(std::move(line), std::nullopt);
   Starter starter = Starter::fork_daemon();

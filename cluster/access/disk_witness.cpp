@@ -57,7 +57,7 @@ std::string describe_nodes(const std::vector<std::string>& names) {
 }
 
 std::string advice_for_copy(const std::string& device) {
-  return fmt::format("give it a cluster of its own, then mount it: corral tune -U random {}", device);
+  return fmt::format("give it its own cluster identity, then mount it: corral tune -U random {}", device);
 }
 
 }  // namespace corral::cluster

@@ -38,7 +38,7 @@ std::string advice_for(const std::vector<const ObservedNode*>& hanging, const st
     const FencingWay way = way_of_key(node->slot.key);
     if (way == FencingWay::host || way == FencingWay::manual || node->slot.alone)
       return fmt::format(
-          "; if the host of node {0} is off, or this is a copy of its disk, say so: corral fence ack {1} {0}",
+          "; if the host of node {0} is off, or this is a copy of its disk, confirm that: corral fence ack {1} {0}",
           node->slot.name, device);
   }
   return {};
@@ -78,8 +78,7 @@ Task<Result<NoLivingNode>> check_no_node_lives(Executor& executor, ClusterArea a
   vacancy.copied_from = std::move(elsewhere);
   if (in_the_way.empty()) co_return vacancy;
   co_return fail(EBUSY,
-                 "{}: in use by a cluster: {}: unmount the volume there first; nodes that died are recovered when one "
-                 "mounts it{}",
+                 "{}: in use by a cluster: {}: unmount the volume there first; the next mount recovers dead nodes{}",
                  device, fmt::join(in_the_way, ", "), advice_for(hanging, device));
 }
 

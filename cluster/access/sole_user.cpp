@@ -38,7 +38,7 @@ Result<> SoleUser::check_no_node_came(const std::vector<FoundSlot>& slots) const
   for (const FoundSlot& found : slots) {
     if (!found.slot || is_own(found) || is_silent(*found.slot)) continue;
     if (found.slot->state == SlotState::free && found.slot->id != own_.id) continue;
-    return fail(EBUSY, "{}: in use: node {} (slot {}) has begun to use the volume at the same time",
+    return fail(EBUSY, "{}: in use: node {} (slot {}) started to use the volume at the same time",
                 area_.device().name(), found.slot->name, found.slot->id.value);
   }
   return {};

@@ -90,7 +90,7 @@ Task<void> accompany(EventLoop& loop, std::string name, std::vector<Slot> silent
 Result<> read_answer(int line) {
   Answer answer;
   if (recv(line, &answer, sizeof(answer), 0) != sizeof(answer))
-    return fail(ECHILD, "the process that keeps others from the volume has ended");
+    return fail(ECHILD, "the process that holds the exclusive claim on the volume has exited");
   if (answer.code == 0) return {};
   return fail(answer.code, "{}", answer.text.data());
 }

@@ -49,9 +49,10 @@ Error VacancyWatch::arrival_of(const FoundSlot& found) {
   std::string comer = "another program";
   if (found.slot && !found.slot->name.empty())
     comer = fmt::format("{} {}", found.slot->alone ? "a program on" : "node", found.slot->name);
-  return Error(EBUSY, fmt::format("{} has begun to use the volume while it was read here without the cluster: begin "
-                                  "anew when no node has it mounted",
-                                  comer));
+  return Error(
+      EBUSY,
+      fmt::format("{} has started to use the volume during this offline read: try again when no node has it mounted",
+                  comer));
 }
 
 Task<Result<>> VacancyWatch::look() {

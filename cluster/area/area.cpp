@@ -58,7 +58,7 @@ Task<Result<ClusterArea>> ClusterArea::find(const VolumeReader& volume) {
   const std::uint64_t blocks = geometry.blocks_for(bytes);
   CO_TRY(std::vector<FileExtent> extents, co_await volume.map(*inode, FileBlock(blocks)));
   if (extents.size() != 1 || extents[0].first != FileBlock(0) || extents[0].length < blocks)
-    co_return fail_corrupt("inode {}: cluster area is not in one piece", inode->number().value);
+    co_return fail_corrupt("inode {}: cluster area is not contiguous", inode->number().value);
   co_return ClusterArea(volume.device(), area_offset_in(geometry.offset_bytes(extents[0].start)));
 }
 

@@ -57,10 +57,10 @@ Result<> set_fence(Settings& settings, std::string_view value) {
     settings.fence = FencePolicy::agent;
     settings.fence_agent = value.substr(kAgent.size());
     if (!is_valid_agent_name(settings.fence_agent))
-      return fail(EINVAL,
-                  "fence '{}': a fence agent is the name of a program in the system's folders for programs, such as "
-                  "agent:fence_ipmilan",
-                  value);
+      return fail(
+          EINVAL,
+          "fence '{}': a fence agent is the name of a program in a system directory, such as agent:fence_ipmilan",
+          value);
   } else {
     return fail(EINVAL, "fence '{}': must be {}, {}, {} or {}NAME", value, kScsiPr, kWatchdog, kManual, kAgent);
   }
@@ -97,22 +97,21 @@ Result<> check_agent_option(std::string_view option) {
   // First, because the other messages repeat the value.
   if (const auto credential = find_credential(option))
     return fail(EINVAL,
-                "fence-agent-options: '{}' would stand readable on the volume: give passwd_script=PROGRAM, which says "
-                "the password",
+                "fence-agent-options: '{}' would be stored in clear text on the volume: use passwd_script=PROGRAM, "
+                "which prints the password",
                 *credential);
   if (equals == std::string_view::npos || key.empty())
     return fail(EINVAL, "fence-agent-options: '{}': must be key=value", option);
-  if (key == "action") return fail(EINVAL, "fence-agent-options: 'action' is not for them to say");
+  if (key == "action") return fail(EINVAL, "fence-agent-options: 'action' is set by Corral and must not be given");
   if (std::ranges::find(kNodeOptions, key) != kNodeOptions.end() && !option.contains(kNodePlaceholder))
-    return fail(EINVAL,
-                "fence-agent-options: '{}': must contain {}, or every node's fencing would turn the same one off",
+    return fail(EINVAL, "fence-agent-options: '{}': must contain {}, or fencing any node would power off the same host",
                 option, kNodePlaceholder);
   return {};
 }
 
 std::unexpected<Error> unknown(std::string_view name) {
   return fail(EINVAL,
-              "setting '{}' is not known: there are failure-timeout, quorum, port, fence, fence-agent-options, "
+              "unknown setting '{}': the settings are failure-timeout, quorum, port, fence, fence-agent-options, "
               "health-program, health-interval and health-failures",
               name);
 }

@@ -33,8 +33,9 @@ void Arbiter::judge(const Scan& scan) {
   outvoted_ = put_out || few;
   leads_ = !outvoted_ && survivors_.front() == node_.self;
   if (put_out && !few && must_end_by_itself(node_))
-    node_.end(MembershipEnded::Why::lost,
-              Error(ESTALE, "this node does not hear all others, and those that hear each other go on without it"));
+    node_.end(
+        MembershipEnded::Why::lost,
+        Error(ESTALE, "this node is on the losing side of a network partition, and the others continue without it"));
 }
 
 /// All that live, or of a split that lasts one side.

@@ -40,12 +40,11 @@ std::optional<MembershipMessage> Joiners::objection_to(Member joiner, const Join
   if (!node_.lives.holds(joiner)) {
     const Slot* slot = node_.lives.slot(joiner.node);
     const bool taken = slot != nullptr && slot->state != SlotState::free;
-    return MembershipMessage{
-        .type = MembershipMessage::Type::refuse,
-        .number = taken ? 1u : 0u,
-        .text =
-            "its slot does not show on the cluster's disk: this volume is a copy of the cluster's; give the copy "
-            "a cluster of its own (corral tune -U random)"};
+    return MembershipMessage{.type = MembershipMessage::Type::refuse,
+                             .number = taken ? 1u : 0u,
+                             .text =
+                                 "its slot does not show on the cluster's disk: this volume is a copy of the "
+                                 "cluster's; give the copy its own cluster identity (corral tune -U random)"};
   }
   const Slot& slot = *node_.lives.slot(joiner.node);
   if (!node_.version_with(joiner.node))

@@ -14,8 +14,8 @@ constexpr Duration kWarningInterval = std::chrono::minutes(1);
 std::string PoorLink::describe() const {
   const std::string lost = packet_bytes != 0 ? fmt::format("those of {} bytes", packet_bytes) : "large ones";
   return fmt::format(
-      "node {}: small packets arrive, {} do not: set the same packet size (MTU) on both hosts and on all "
-      "switches between them",
+      "node {}: small packets arrive, {} do not (MTU mismatch?): set the same MTU on both hosts and on all switches "
+      "between them",
       name, lost);
 }
 
@@ -39,11 +39,10 @@ void MembershipWarnings::look_for_slots() {
   if (occupied.size() < core_.node().options.journals) return;
   for (const Slot* slot : occupied) {
     if (monitor.life(slot->id) != Life::dead) continue;
-    warn(
-        fmt::format("waiting for a free journal: all {} are in use, one of them by node {}, which has died and is not "
-                    "recovered yet; corral status tells what that waits for, and with one journal more than nodes "
-                    "(corral journals add) none has to wait",
-                    core_.node().options.journals, slot->name));
+    warn(fmt::format(
+        "waiting for a free journal: all {} are in use, one of them by node {}, which has died and is not recovered "
+        "yet; corral status shows what blocks the recovery, and a spare journal (corral journals add) avoids this wait",
+        core_.node().options.journals, slot->name));
   }
 }
 

@@ -188,10 +188,9 @@ Error WayIn::unreachable(Member member) const {
   if (!node_.version_with(member.node))
     return Error(EPROTONOSUPPORT, no_common_version(node_.speaker(), {name, slot->protocols()}));
   if (node_.lives.peers().only_small_packets(name))
-    return Error(EHOSTUNREACH,
-                 fmt::format("node {} lives, but of what it sends only small packets arrive: set the same "
-                             "packet size (MTU) on both hosts and on all switches between them",
-                             name));
+    return Error(EHOSTUNREACH, fmt::format("node {} is up, but its large packets are dropped (MTU mismatch?): set the "
+                                           "same MTU on both hosts and on all switches between them",
+                                           name));
   // The node in the higher slot connects.
   const bool connects = member.node < node_.self.node && slot != nullptr;
   std::string addresses;

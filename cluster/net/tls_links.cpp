@@ -137,7 +137,7 @@ void TlsLinks::set_peers(std::vector<Peer> peers) {
   peers_ = std::move(kept);
   for (auto& [number, connection] : connections_) {
     if (connection->peer.incarnation && !peers_.contains(connection->peer))
-      fail_connection(*connection, "it is no peer any more");
+      fail_connection(*connection, "it is no longer a peer");
   }
   work_.notify_all();
 }
@@ -162,7 +162,7 @@ bool TlsLinks::send(Member to, LinkChannel channel, std::vector<std::byte> messa
   if (!connection.told || connection.broken) return false;
   send_frame(connection, static_cast<std::uint8_t>(channel), message);
   if (connection.output.size() - connection.output_sent > kLinkQueueBytesMax)
-    fail_connection(connection, "it does not take what is sent to it");
+    fail_connection(connection, "the send queue is full");
   work_.notify_all();
   return true;
 }
@@ -227,7 +227,7 @@ EventLoop::Drained TlsLinks::drain() {
     if (found == connections_.end() || found->second->broken) continue;
     if ((event.events & EPOLLOUT) != 0) {
       if (found->second->probe && (event.events & EPOLLERR) == 0) {
-        fail_connection(*found->second, "a program listens there");
+        fail_connection(*found->second, "a process is listening there");
         continue;
       }
       flush(*found->second);
@@ -250,7 +250,7 @@ void TlsLinks::read_from(Connection& connection) {
   if (!connection.established) {
     connection.stranger_bytes += static_cast<std::size_t>(got);
     if (connection.stranger_bytes > kStrangerBytesMax && connection.side == TlsStream::Side::server)
-      return fail_connection(connection, "it says too much before it says which node it is");
+      return fail_connection(connection, "it sent too much data before its greeting");
   }
   const Result<> result =
       connection.tls.receive(std::span(bytes).first(static_cast<std::size_t>(got)), connection.received);
@@ -292,7 +292,7 @@ void TlsLinks::take_frames(Connection& connection) {
 /// False where the connection is not the one that either side wants; it is broken then.
 bool TlsLinks::take_greeting(Connection& connection, std::span<const std::byte> frame) {
   const bool whole = frame.size() == sizeof(Greeting) && view<Greeting>(frame).magic == kGreetingMagic;
-  if (!whole) return fail_connection(connection, "its greeting is not understood"), false;
+  if (!whole) return fail_connection(connection, "its greeting is invalid"), false;
   const auto& greeting = view<Greeting>(frame);
   const Member from{NodeId(greeting.from_node), Incarnation(greeting.from_incarnation)};
   const Member to{NodeId(greeting.to_node), Incarnation(greeting.to_incarnation)};
@@ -303,8 +303,7 @@ bool TlsLinks::take_greeting(Connection& connection, std::span<const std::byte> 
     return fail_connection(connection, from.describe() + " is not expected here"), false;
   // Both nodes have found the same version in each other's slot.
   if (greeting.version != peers_.at(from).peer.protocol)
-    return fail_connection(connection, fmt::format("it speaks version {} of the protocol", greeting.version.value())),
-           false;
+    return fail_connection(connection, fmt::format("it uses protocol version {}", greeting.version.value())), false;
   connection.peer = from;
   if (!client) {
     send_greeting(connection);
@@ -319,7 +318,7 @@ bool TlsLinks::take_greeting(Connection& connection, std::span<const std::byte> 
 void TlsLinks::take_question(Connection& connection, std::span<const std::byte> frame) {
   const bool sound = connection.side == TlsStream::Side::server && frame.size() == sizeof(be32) && read_slot &&
                      view<be32>(frame) < kSlots;
-  if (!sound) return fail_connection(connection, "its question is not understood");
+  if (!sound) return fail_connection(connection, "its clone detection query is invalid");
   const NodeId slot(view<be32>(frame));
   connection.received.clear();
   scope_.spawn(answer(connection.number, slot));
@@ -467,7 +466,7 @@ Task<void> TlsLinks::work() {
     const Time now = loop_.clock().now();
     for (auto& [number, connection] : connections_) {
       if (!connection->established && connection->deadline <= now)
-        fail_connection(*connection, "it did not say which node it is");
+        fail_connection(*connection, "it sent no greeting in time");
       if (!connection->broken && !connection->watching_writable && !connection->output.empty()) flush(*connection);
     }
     for (auto& [member, state] : peers_) {

@@ -148,7 +148,7 @@ Result<> TlsStream::receive(std::span<const std::byte> bytes, std::vector<std::b
     if (error == SSL_ERROR_ZERO_RETURN) return fail(ECONNRESET, "the other side has closed the connection");
     const char* reason = ERR_reason_error_string(ERR_get_error());
     ERR_clear_error();
-    return fail(EPROTO, "no TLS of this cluster: {}", reason != nullptr ? reason : "broken off");
+    return fail(EPROTO, "TLS handshake with this cluster's key failed: {}", reason != nullptr ? reason : "aborted");
   }
 }
 

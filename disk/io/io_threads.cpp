@@ -36,7 +36,8 @@ IoThreads::IoThreads(EventLoop& loop, unsigned depth, int refusal)
     : ThreadedQueue(loop, depth), refusal_(refusal), threads_(loop, std::min<std::size_t>(depth, kMostThreads)) {}
 
 std::string IoThreads::remark() const {
-  return fmt::format("io_uring is refused: {}; threads serve the disk, which is slower", std::strerror(refusal_));
+  return fmt::format("io_uring is refused: {}; using a thread pool for disk I/O, which is slower",
+                     std::strerror(refusal_));
 }
 
 void IoThreads::start(std::uint32_t slot) {

@@ -52,14 +52,14 @@ Result<> set_option(IscsiName& name, std::string_view text, std::string_view opt
   std::string_view key = take_until(value, '=');
   if (key == "initiator") {
     if (!is_iscsi_name(value))
-      return wrong(text, fmt::format("\"{}\" is no iSCSI name (iqn.YYYY-MM.domain:id)", value));
+      return wrong(text, fmt::format("\"{}\" is not an iSCSI name (iqn.YYYY-MM.domain:id)", value));
     name.initiator = value;
     return {};
   }
   if (key != "timeout" && key != "recovery") return wrong(text, fmt::format("unknown option \"{}\"", key));
   constexpr std::uint32_t kMostSeconds = 3600;
   auto seconds = number_in(value, 1, kMostSeconds);
-  if (!seconds) return wrong(text, fmt::format("{}=\"{}\" is no number from 1 to {}", key, value, kMostSeconds));
+  if (!seconds) return wrong(text, fmt::format("{}=\"{}\" is not a number from 1 to {}", key, value, kMostSeconds));
   (key == "timeout" ? name.timeout : name.recovery) = std::chrono::seconds(*seconds);
   return {};
 }
@@ -79,7 +79,7 @@ Result<> set_portal(IscsiName& name, std::string_view text, std::string_view por
   name.host = host;
   if (port.empty()) return {};
   auto number = number_in(port.substr(1), 1, 65535);
-  if (port[0] != ':' || !number) return wrong(text, fmt::format("\"{}\" is no port", port));
+  if (port[0] != ':' || !number) return wrong(text, fmt::format("\"{}\" is not a port", port));
   name.port = static_cast<std::uint16_t>(*number);
   return {};
 }
@@ -107,9 +107,9 @@ Result<IscsiName> IscsiName::parse(std::string_view text) {
   }
   TRY_VOID(set_portal(name, text, take_until(rest, '/')));
   name.target = take_until(rest, '/');
-  if (!is_iscsi_name(name.target)) return wrong(text, fmt::format("\"{}\" is no target name", name.target));
+  if (!is_iscsi_name(name.target)) return wrong(text, fmt::format("\"{}\" is not a target name", name.target));
   auto lun = number_in(rest, 0, kMostLun);
-  if (!lun) return wrong(text, fmt::format("\"{}\" is no LUN from 0 to {}", rest, kMostLun));
+  if (!lun) return wrong(text, fmt::format("\"{}\" is not a LUN from 0 to {}", rest, kMostLun));
   name.lun = *lun;
   while (!options.empty())
     TRY_VOID(set_option(name, text, take_until(options, '&')));
@@ -139,7 +139,7 @@ Result<std::string> read_secret(const std::string& file) {
   struct stat status{};
   if (fstat(descriptor.get(), &status) != 0) return fail(errno, "{}: {}", file, strerror(errno));
   if ((status.st_mode & (S_IRWXG | S_IRWXO)) != 0)
-    return fail(EACCES, "the CHAP secret {} is open to others: chmod 600 it", file);
+    return fail(EACCES, "the CHAP secret {} is accessible to other users: chmod 600 it", file);
   std::array<char, 256> text{};
   ssize_t length = read(descriptor.get(), text.data(), text.size());
   if (length < 0) return fail(errno, "{}: {}", file, strerror(errno));

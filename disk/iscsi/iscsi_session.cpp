@@ -113,7 +113,7 @@ Task<Result<std::unique_ptr<IscsiSession>>> IscsiSession::open(EventLoop& loop, 
   }
   // A nexus of this process alone: programs on one host must not end each other's sessions.
   std::uint64_t random = 0;
-  if (getrandom(&random, sizeof(random), 0) != sizeof(random)) co_return fail(EIO, "no random numbers to be had");
+  if (getrandom(&random, sizeof(random), 0) != sizeof(random)) co_return fail(EIO, "cannot get random numbers");
   identity.session_random = static_cast<std::uint32_t>(random) & 0xFFFFFF;
   identity.session_qualifier = static_cast<std::uint16_t>(random >> 32);
   Result<> connected = co_await session->connect();
@@ -150,7 +150,7 @@ Task<Result<>> IscsiSession::examine(IscsiConnection& connection) {
   CO_TRY(scsi::Inquiry inquiry, scsi::decode_inquiry(data));
   if (inquiry.qualifier != 0) co_return fail_device(ENXIO, "the target has no LUN {}", target_.lun);
   if (inquiry.device_type != 0)
-    co_return fail_device(ENOTBLK, "LUN {} is no disk but a device of type {}", target_.lun, inquiry.device_type);
+    co_return fail_device(ENOTBLK, "LUN {} is not a disk but a device of type {}", target_.lun, inquiry.device_type);
   bool power_on = std::exchange(power_on_seen_, false);
   CO_TRY_VOID(co_await await_ready(connection, power_on));
   CO_TRY_VOID(co_await identify(connection));
@@ -288,9 +288,8 @@ Task<Result<IscsiConnection*>> IscsiSession::connected() {
     }
     bool waiting = !wrong_disk_ && executor_.now() < down_since_ + target_.recovery;
     if (!waiting) {
-      co_return fail_device(wrong_disk_ ? ENODEV : ETIMEDOUT,
-                            "{}: the connection was lost and could not be made again: {}", shown_name_,
-                            last_error_.describe());
+      co_return fail_device(wrong_disk_ ? ENODEV : ETIMEDOUT, "{}: the connection was lost and reconnecting failed: {}",
+                            shown_name_, last_error_.describe());
     }
     [[maybe_unused]] bool notified = co_await changed_.wait_until(down_since_ + target_.recovery);
   }
@@ -332,7 +331,7 @@ Task<Result<scsi::Outcome>> IscsiSession::perform(scsi::Command command, IscsiDa
     if (answer.answered && !meet_obstacle(answer.outcome)) co_return answer.outcome;
     if (executor_.now() > give_up) {
       co_return fail_device(ETIMEDOUT, "{}: {} did not succeed in time: {}", shown_name_, command.name,
-                            answer.answered ? scsi::describe(answer.outcome) : "the connection broke again and again");
+                            answer.answered ? scsi::describe(answer.outcome) : "the connection broke repeatedly");
     }
     bool attention = answer.answered && answer.outcome.sense.key == scsi::kUnitAttention;
     if (answer.answered && !attention) co_await executor_.sleep_for(kBusyPause);

@@ -16,17 +16,17 @@ void put_little(std::span<std::byte> data, std::size_t offset, std::uint64_t val
 const char* text_of(Status status) {
   switch (status) {
     case kInvalidOpcode:
-      return " (unknown command)";
+      return " (invalid opcode)";
     case kInvalidField:
-      return " (unknown field in the command)";
+      return " (invalid field in command)";
     case kInternalError:
       return " (internal error)";
     case kHostIdInconsistent:
-      return " (host identifiers of another length)";
+      return " (host identifier inconsistent format)";
     case kReservationConflict:
       return " (reservation conflict)";
     case kHostPathError:
-      return " (the way to the controller broke)";
+      return " (path error)";
     default:
       return "";
   }

@@ -125,7 +125,7 @@ Task<Result<ReservationCapabilities>> NvmeReservations::report_capabilities() {
 }
 
 Task<Result<>> NvmeReservations::reset_logical_unit() {
-  co_return fail_device(EOPNOTSUPP, "{}: NVMe has no reset of a namespace alone", transport_->name());
+  co_return fail_device(EOPNOTSUPP, "{}: NVMe cannot reset a single namespace", transport_->name());
 }
 
 }  // namespace corral

@@ -70,7 +70,7 @@ Task<Result<scsi::Outcome>> SgTransport::execute(scsi::Command command, std::spa
     co_return fail_device(call->error, "{}: {} could not be sent: {}", name_, command.name, std::strerror(call->error));
   }
   if (header.host_status != 0) {
-    co_return fail_device(ECONNABORTED, "{}: the way to the disk broke during {} (host status {:02X}h)", name_,
+    co_return fail_device(ECONNABORTED, "{}: the path to the disk failed during {} (host status {:02X}h)", name_,
                           command.name, header.host_status);
   }
   scsi::Outcome outcome{.status = static_cast<scsi::Status>(header.status)};

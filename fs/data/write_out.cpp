@@ -77,8 +77,8 @@ Task<Result<>> WriteOut::make_room() {
     if (in_flight_bytes_ == 0) start_all();
     if (dirty_bytes_ < limit_bytes_) break;
     if (in_flight_bytes_ == 0)
-      co_return fail_device(EIO, "{}: {} bytes of file data cannot be written, no room for more", volume_.device.name(),
-                            dirty_bytes_);
+      co_return fail_device(EIO, "{}: {} bytes of file data cannot be written, and the cache is full",
+                            volume_.device.name(), dirty_bytes_);
     co_await progress_.wait();
   }
   co_return Result<>{};

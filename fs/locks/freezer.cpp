@@ -109,10 +109,10 @@ Task<Result<GlockHolder>> Freezer::take_exclusively(Duration patience, std::stop
   while (!taken && !stop.stop_requested() && volume_.executor.now() < give_up)
     static_cast<void>(co_await changed_.wait_until(give_up));
   if (taken) co_return *std::move(taken);
-  if (stop.stop_requested()) co_return fail(ECANCELED, "{}: freezing was stopped", volume_.device.name());
+  if (stop.stop_requested()) co_return fail(ECANCELED, "{}: freezing was interrupted", volume_.device.name());
   co_return fail(ETIMEDOUT,
-                 "{}: not all nodes came to rest within {} s: long work goes on somewhere (corral top, corral locks), "
-                 "or a node does not answer (corral status); nothing is frozen",
+                 "{}: not all nodes quiesced within {} s: a long operation is running (corral top, corral locks), or a "
+                 "node does not respond (corral status); the volume is not frozen",
                  volume_.device.name(), std::chrono::duration_cast<std::chrono::seconds>(patience).count());
 }
 
@@ -137,7 +137,7 @@ Task<Result<>> Freezer::freeze(Duration patience, std::stop_token stop, std::opt
   held_ = Held{*std::move(changes), std::move(requests)};
   if (at_most) thaw_at_ = volume_.executor.now() + *at_most;
   if (at_most && timer_ && timer_->running() == 0) timer_->spawn(thaw_in_time());
-  volume_.log.info("the volume is frozen: nothing is changed on any node until it is thawed");
+  volume_.log.info("the volume is frozen: writes block on all nodes until it is thawed");
   co_return Result<>{};
 }
 
@@ -202,7 +202,7 @@ Task<void> Freezer::follow() {
     const auto recorded = parse(record_->value());
     if (recorded && *recorded->by != self_) {
       frozen_ = recorded;
-      volume_.log.info("the volume is frozen, {}: what would change it waits", describe(*frozen_));
+      volume_.log.info("the volume is frozen, {}: writes are blocked", describe(*frozen_));
     }
   }
   if (const auto changing = co_await volume_.change(); !changing) co_return;
@@ -226,7 +226,7 @@ Task<Result<std::optional<GlockHolder>>> Freezer::change_unless_at_rest() {
 Task<void> Freezer::close() {
   timer_.reset();
   if (held_) {
-    volume_.log.warning("the volume was frozen by this node, which unmounts: it is thawed");
+    volume_.log.warning("the volume was frozen by this node, which is unmounting: thawing it");
     co_await thaw_here_and_tell();
   }
   if (thawing_) co_await thawing_->join();

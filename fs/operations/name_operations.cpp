@@ -144,7 +144,7 @@ Task<Result<>> NameOperations::remove(BlockNo directory, std::string name, bool 
     CO_TRY(LockedInode parent, co_await inodes_.lock_to_change_names(directory, true));
     CO_TRY(Directories::Location location, co_await fs_.directories().locate(parent, name));
     if (location.entry.address == parent.address()) {
-      co_return fail_corrupt("inode {}: its entry \"{}\" stands for itself", directory.value, name);
+      co_return fail_corrupt("inode {}: its entry \"{}\" points to the directory itself", directory.value, name);
     }
     CO_TRY(removed, fs_.inodes().get(location.entry.address, location.entry.formal_number));
     CO_TRY(LockedInode child, co_await inodes_.lock(removed, GlockMode::exclusive));

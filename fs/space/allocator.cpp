@@ -265,7 +265,7 @@ Result<> Allocator::Impl::room_is_out_of_reach(std::uint32_t blocks) {
   for (std::size_t index = 0; index < groups.count(); ++index) {
     const ResourceGroup& group = groups.at(index);
     if (group.out_of_reach(volume.clock.recent()) && group.room_bound() >= blocks)
-      return fail_device(EIO, "{}: there is no space but in resource groups that cannot be used, {} among them",
+      return fail_device(EIO, "{}: the only free space is in unusable resource groups, such as {}",
                          volume.device.name(), group.address().value);
   }
   return {};

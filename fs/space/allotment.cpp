@@ -39,7 +39,7 @@ Result<Extent> Allotment::take_blocks(Transaction& transaction, std::uint32_t wa
 
 Result<Extent> Allotment::take_blocks(Transaction& transaction, std::uint32_t wanted, Ownership owner) {
   CHECK_INVARIANT(wanted > 0);
-  if (available() == 0) return fail(ENOSPC, "more blocks were taken than were allotted");
+  if (available() == 0) return fail(ENOSPC, "more blocks were allocated than were reserved");
   AllocationWindow* window = state_->request.window;
   const BlockRun run = state_->choose(std::min(wanted, state_->reserved), window);
   TRY_VOID(state_->take(transaction, run, ondisk::BlockState::used, owner));
@@ -73,7 +73,7 @@ Result<Allotment::NewDinode> Allotment::take_dinode(Transaction& transaction, on
     run = *state_->aside;
     state_->take_from_aside();
   } else {
-    if (available() == 0) return fail(ENOSPC, "more blocks were taken than were allotted");
+    if (available() == 0) return fail(ENOSPC, "more blocks were allocated than were reserved");
     run = state_->choose(1, nullptr);
   }
   TRY_VOID(state_->take(transaction, run, state, state_->request.owner));

@@ -51,7 +51,7 @@ Task<Result<std::uint64_t>> Allocator::trim(std::uint64_t start_bytes, std::uint
   CO_TRY_VOID(volume.check_writable());
   CO_TRY_VOID(co_await impl_->groups.refresh());
   const std::uint64_t granularity = volume.device.geometry().discard_granularity_bytes;
-  if (granularity == 0) co_return fail(EOPNOTSUPP, "{}: the device cannot discard", volume.device.name());
+  if (granularity == 0) co_return fail(EOPNOTSUPP, "{}: the device does not support discard", volume.device.name());
   const std::uint32_t shift = volume.geometry.block_shift();
   const std::uint64_t start = start_bytes >> shift;
   const std::uint64_t end = start + (length_bytes >> shift);
@@ -59,7 +59,7 @@ Task<Result<std::uint64_t>> Allocator::trim(std::uint64_t start_bytes, std::uint
   const std::uint64_t minimum = std::max(least, volume.geometry.blocks_for(minimum_bytes));
   const ResourceGroup& last = impl_->groups.at(impl_->groups.count() - 1);
   if (end <= start || start >= last.first_block().value + last.blocks())
-    co_return fail(EINVAL, "{}: the range to be trimmed has no block of the volume in it", volume.device.name());
+    co_return fail(EINVAL, "{}: the range to trim contains no block of the volume", volume.device.name());
 
   std::uint64_t discarded_blocks = 0;
   for (std::size_t index = 0; index < impl_->groups.count(); ++index) {
@@ -78,7 +78,7 @@ Task<Result<std::uint64_t>> Allocator::trim(std::uint64_t start_bytes, std::uint
 }
 
 Task<Result<std::uint64_t>> Allocator::Impl::trim_group(std::size_t index, Trim what) {
-  if (what.stop.stop_requested()) co_return fail(ECANCELED, "{}: trimming was stopped", volume.device.name());
+  if (what.stop.stop_requested()) co_return fail(ECANCELED, "{}: trimming was interrupted", volume.device.name());
   CO_TRY(GroupUse use, co_await groups.use(index, 0));
   ResourceGroup& group = use.group();
   if ((group.header().flags & ondisk::kRgrpTrimmed) != 0) co_return std::uint64_t{0};
@@ -97,7 +97,7 @@ Task<Result<std::uint64_t>> Allocator::Impl::trim_group(std::size_t index, Trim 
     if (run.length < what.minimum_blocks) continue;
     CO_TRY_VOID(co_await discard_held(group, run));
     discarded_blocks += run.length;
-    if (what.stop.stop_requested()) co_return fail(ECANCELED, "{}: trimming was stopped", volume.device.name());
+    if (what.stop.stop_requested()) co_return fail(ECANCELED, "{}: trimming was interrupted", volume.device.name());
     if (!use.overdue()) continue;
     // A device takes its time for many extents. What the others free meanwhile is not seen here.
     all = false;
@@ -117,7 +117,7 @@ Task<Result<>> Allocator::Impl::discard_held(ResourceGroup& group, BlockRun run)
   --discards_running;
   discards_done.notify_all();
   if (!discarded && discarded.error().code() == EOPNOTSUPP)
-    co_return fail(EOPNOTSUPP, "{}: the device cannot discard", volume.device.name());
+    co_return fail(EOPNOTSUPP, "{}: the device does not support discard", volume.device.name());
   co_return discarded;
 }
 

@@ -67,7 +67,7 @@ Task<Result<VolumeGrowth>> Allocator::grow(bool dry_run, std::stop_token stop) {
 Task<Result<>> Allocator::Impl::write_groups(std::span<const PlannedGroup> planned, std::stop_token stop) {
   const std::uint32_t block_size = volume.geometry.block_size();
   for (const PlannedGroup& group : planned) {
-    if (stop.stop_requested()) co_return fail(ECANCELED, "{}: growing was stopped", volume.device.name());
+    if (stop.stop_requested()) co_return fail(ECANCELED, "{}: growing was interrupted", volume.device.name());
     AlignedBuffer buffer(std::size_t{group.shape.length} * block_size);
     for (std::uint32_t i = 0; i < group.shape.length; ++i)
       ondisk::fill_group_block(buffer.span().subspan(std::size_t{i} * block_size, block_size), i, group.address,

@@ -148,7 +148,7 @@ Result<> QuotaTable::charge(Transaction& transaction, Ownership owner, std::int6
   // Can only fail for more owners than a Room is for.
   const auto missing = std::ranges::count_if(ids_of(owner), [this](QuotaId id) { return !entries_[id].slot; });
   if (std::cmp_less(changes_.available(), missing))
-    return fail(ENOSPC, "no slot of the quota_change file, inode {}, is at hand", changes_.inode().value);
+    return fail(ENOSPC, "no slot of the quota_change file, inode {}, is available", changes_.inode().value);
   for (QuotaId id : ids_of(owner))
     charge_one(transaction, id, blocks);
   return {};

@@ -55,8 +55,7 @@ Result<> ResourceGroups::check_device_has(const ondisk::ResourceGroupIndexEntry&
   const std::uint64_t size_bytes = volume_.device.geometry().size_bytes;
   if (end_bytes <= size_bytes) return {};
   return fail_device(EIO,
-                     "{}: the volume was grown to {} bytes, but here the device has {}: have this host look at the "
-                     "disk's size again",
+                     "{}: the volume was grown to {} bytes, but here the device has {}: rescan the disk on this host",
                      volume_.device.name(), end_bytes, size_bytes);
 }
 

@@ -72,7 +72,7 @@ class WithoutAWay(FencingTest):
         node = self.new_node()
         node.start()
         node.process.wait(timeout=60)
-        self.assertIn("could not be kept from writing to this disk", node.said())
+        self.assertIn("could not be fenced from this disk", node.said())
         self.assertIn("fence manual", node.said())
         # One node alone needs none.
         run(tool("mount.corral"), "-o", "lockproto=lock_nolock", self.loops[0], node.root)
@@ -127,12 +127,12 @@ class Manual(FencingTest):
         # What the dead node did not have goes on.
         done = self.ack(three, answer="well\n")
         self.assertEqual(done.returncode, 8)
-        self.assertIn("its host is off", done.stdout)
+        self.assertIn("its host is powered off", done.stdout)
         self.assertIn("nothing was done", done.stderr)
         done = self.ack(three, answer="yes\n")
         self.assertEqual(done.returncode, 0, done.stderr)
         self.wait_for_recovery(one, two)
-        self.assertIn("an operator has said", one.said() + two.said())
+        self.assertIn("an operator confirmed", one.said() + two.said())
         self.assertEqual(read(one.path("left behind")), b"synced")
         self.goes_on(one, two)
         # That word does not count for the next life.
@@ -172,7 +172,7 @@ class Manual(FencingTest):
         self.waits_for_operator(three, one, two)
         three.start()
         wait_until(three.ready, "mounting again", 90)
-        self.assertIn("its node has come back", one.said() + two.said())
+        self.assertIn("its node has rejoined", one.said() + two.said())
         self.goes_on(one, two, three)
         self.assertEqual(read(three.path("left behind")), b"synced")
         self.umount_all()

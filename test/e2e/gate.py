@@ -298,7 +298,7 @@ class OnlyRead(GateTest):
                 node.umount()
                 reader.process.send_signal(signal.SIGCONT)
                 self.assertRaisesRegex(OSError, "Input/output error", unread.read)
-            wait_until(lambda: f"node {node.name} has begun to use the volume" in reader.said(), "the log says why")
+            wait_until(lambda: f"node {node.name} has started to use the volume" in reader.said(), "the log says why")
             reader.umount()
 
     def test_findings_are_void(self):
@@ -322,7 +322,7 @@ class OnlyRead(GateTest):
             node.start()
             wait_until(node.ready, "a node comes", 60)
             output.read()
-        self.assertIn(f"the findings are void: node {node.name} has begun", check.communicate()[1])
+        self.assertIn(f"the findings are void: node {node.name} has started", check.communicate()[1])
         self.assertEqual(check.returncode, 8)
         node.umount()
 
@@ -377,7 +377,7 @@ class Copy(GateTest):
         copy = self.copy_disk()
         # They work, and say what is left to do.
         self.assertIn(f"corral tune -U random {copy}", run(tool("corral"), "replay", copy).stderr)
-        self.assertIn("cluster of its own", run(tool("corral"), "tune", "-U", "random", copy).stderr)
+        self.assertIn("its own cluster identity", run(tool("corral"), "tune", "-U", "random", copy).stderr)
         self.beside(copy, one, two)
         released = self.copy_disk()
         run(tool("corral"), "replay", released)

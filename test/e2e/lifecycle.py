@@ -187,7 +187,7 @@ class Endings(MountedTest):
         run("sync", self.write("kept", b"x"))
         os.kill(self.volume.server(), signal.SIGKILL)
         wait_until(self.dead, "the mount is dead")
-        self.assertIn("a dead process", self.volume.mount().stderr)
+        self.assertIn("a dead mount", self.volume.mount().stderr)
         self.assertEqual(self.read("kept"), b"x")
 
     def test_guard_outlives_the_process_group(self):

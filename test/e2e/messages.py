@@ -105,11 +105,11 @@ class Refusals(unittest.TestCase):
     def test_commands(self):
         corral, image = tool("corral"), self.alone.image
         self.refuses("nothing to change: give -t, -U or -p", corral, "tune", image)
-        self.refuses("corral release gives it another lock protocol", corral, "tune", "-p", "lock_dlm", self.shared.image)
+        self.refuses("use corral release to change its lock protocol", corral, "tune", "-p", "lock_dlm", self.shared.image)
         self.refuses("give one as CLUSTER:NAME", corral, "adopt", "-t", "messages", image)
         self.refuses("is neither a number nor a path from the root", corral, "dump", "inode", image, "file")
-        self.refuses("is no number of a block", corral, "dump", "block", image, "first")
-        self.refuses("this host knows no group", corral, "quota", "set", image, "group", "no-such-group", "-l", "1M")
+        self.refuses("is not a block number", corral, "dump", "block", image, "first")
+        self.refuses("this host has no group", corral, "quota", "set", image, "group", "no-such-group", "-l", "1M")
         self.refuses("journals are more than the 64 nodes that a cluster can have", tool("mkfs.corral"), "-O", "-t",
                      "test:messages", "-j", "65", image)
 
@@ -123,7 +123,7 @@ class Refusals(unittest.TestCase):
         saved = os.path.join(self.alone.folder, "saved")
         with open(saved + ".partial", "w") as other:
             support.system_call("flock", other.fileno(), 2)
-            self.refuses("another process writes it", corral, "image", "save", image, saved)
+            self.refuses("another process is writing it", corral, "image", "save", image, saved)
         run(corral, "image", "save", image, saved)
         # Through a pipe it cannot be looked at before it is written.
         device_file = os.path.join(self.alone.folder, "target")
@@ -132,7 +132,7 @@ class Refusals(unittest.TestCase):
         device = run("losetup", "--find", "--show", device_file).stdout.strip()
         self.addCleanup(run, "losetup", "--detach", device)
         half = f"head -c {os.path.getsize(saved) // 2} {saved} | {corral} image restore -y - {device}"
-        self.refuses("holds no volume now, only a part of", "sh", "-c", half)
+        self.refuses("now holds no valid volume, only a part of", "sh", "-c", half)
 
     def test_an_image_of_a_damaged_volume(self):
         volume = Volume(size_mib=128)
@@ -143,7 +143,7 @@ class Refusals(unittest.TestCase):
             image.seek(superblock["sb_root_dir.no_addr"] * support.BLOCK_SIZE + 32)
             image.write(bytes(8))
         done = run(tool("corral"), "image", "save", volume.image, os.path.join(volume.folder, "saved"))
-        self.assertIn("what could be found is saved", done.stderr)
+        self.assertIn("all metadata that could be found was saved", done.stderr)
 
     def test_settings_while_a_dead_node_waits(self):
         volume = Volume(size_mib=192, journals=2, protocol="lock_corral", table="test:messages")
@@ -156,7 +156,7 @@ class Refusals(unittest.TestCase):
         os.kill(pid, signal.SIGKILL)
         support.wait_until(lambda: not os.path.exists(f"/proc/{pid}"), "the server to end")
         run("umount", volume.root)
-        self.refuses("can be fenced only in the way that is set now", corral, "config", "set", volume.image, "fence",
+        self.refuses("can be fenced only by the current method", corral, "config", "set", volume.image, "fence",
                      "manual")
         self.refuses("which needs no acknowledgement", corral, "fence", "ack", "-y", volume.image, "first")
         done = run(corral, "node", "expel", "-y", volume.image, "first")
@@ -216,7 +216,7 @@ class Refusals(unittest.TestCase):
         def small_files():
             signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
             resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, 1 << 20))
-        self.refuses("cannot look for other contents on", *make, device, preexec_fn=small_files)
+        self.refuses("for existing signatures", *make, device, preexec_fn=small_files)
 
     def in_own_world(self, prepare):
         """Mounts and unmounts in a mount namespace in which `prepare` was run."""
@@ -324,7 +324,7 @@ class OnTarget(unittest.TestCase):
         network = Network(self.target.port)
         self.addCleanup(network.end)
         network.reset_after = 60000
-        self.refuses("did not succeed in time: the connection broke again and again", tool("fsck.corral"), "-n",
+        self.refuses("did not succeed in time: the connection broke repeatedly", tool("fsck.corral"), "-n",
                      self.url_at(network.port, "?timeout=1&recovery=1"))
 
     def test_an_initiator_that_is_not_allowed(self):
@@ -341,7 +341,7 @@ class OnTarget(unittest.TestCase):
         script = (f"mount --bind {nothing} /dev/loop-control && {mount} && echo text > {self.volume.root}/file && {stop} && "
                   f"{tool('corral')} node leave --timeout 1 {self.volume.root}; {go_on}")
         done = run(*in_own_mounts("sh", "-c", script), check=False)
-        self.assertIn("unmounted, but its process goes on after 1 s", done.stderr)
+        self.assertIn("unmounted, but its process is still running after 1 s", done.stderr)
         wait_until(lambda: self.volume.server() is None, "the process ends", 60)
 
 

@@ -68,13 +68,13 @@ class Story:
             held.write(b"kept")
         self.goes_on(one, two, three)
         # Of several mounts one must be named.
-        self.assertIn("name the one", corral("node", "leave", check=False).stderr)
+        self.assertIn("specify which one", corral("node", "leave", check=False).stderr)
         self.assertIn("has left the cluster", corral("node", "leave", three.root).stdout)
         three.process.wait(timeout=60)
         self.assertEqual(self.nodes_on_disk()[three.name]["state"], "offline")
         self.assertEqual(read(one.path("held")), b"kept")
         self.assertNotIn("fenced", one.said() + two.said())
-        self.assertIn("no Corral mount", corral("node", "leave", three.root, check=False).stderr)
+        self.assertIn("not a Corral mount", corral("node", "leave", three.root, check=False).stderr)
         # A mount whose process stands still is not waited for without end. The other node would wake it: it stands too.
         for node in (one, two):
             os.kill(node.process.pid, signal.SIGSTOP)

@@ -108,8 +108,8 @@ class Trim(OperatorTest):
         self.new_node().start()
         node = self.nodes[0]
         wait_until(node.ready, "mounted", 90)
-        self.assertIn("no Corral mount", corral("trim", self.folder, code=8))
-        self.assertIn("no Corral mount", corral("status", self.folder, code=8))
+        self.assertIn("not a Corral mount", corral("trim", self.folder, code=8))
+        self.assertIn("not a Corral mount", corral("status", self.folder, code=8))
         corral("trim", "-m", "much", node.root, code=2)
         corral("quota", "set", node.root, "user", "nobody-of-that-name", "-l", "1M", code=2)
         corral("quota", "set", node.root, "user", "1", code=2)
@@ -129,12 +129,12 @@ class Trim(OperatorTest):
         with open(volume, "wb") as file:
             file.truncate(64 * MIB)
         run(tool("mkfs.corral"), "-q", "-O", "-p", "lock_nolock", "-j", "1", "-J", "8", volume)
-        self.assertIn("the device cannot discard", corral("trim", volume, code=8))
+        self.assertIn("the device does not support discard", corral("trim", volume, code=8))
         root = os.path.join(self.folder, "mnt")
         os.mkdir(root)
         run(tool("mount.corral"), volume, root)
         try:
-            self.assertIn("the device cannot discard", corral("trim", root, code=8))
+            self.assertIn("the device does not support discard", corral("trim", root, code=8))
             write(os.path.join(root, "file"), b"x", sync=True)
         finally:
             run("umount", root)
@@ -338,7 +338,7 @@ class Grow(OperatorTest):
         write(node.path("file"), b"stays", sync=True)
         self.umount_all()
         self.lengthen(cluster.SIZE_MIB + 20)
-        self.assertIn("32 MiB are the least", corral("grow", self.image))
+        self.assertIn("the minimum growth is 32 MiB", corral("grow", self.image))
         self.lengthen(cluster.SIZE_MIB + 300)
         self.assertIn("would be added", corral("grow", "-T", self.image))
         self.assertIn("added", corral("grow", self.image))
@@ -365,7 +365,7 @@ class Journals(OperatorTest):
 
         def work(node):
             if node is nodes[1]:
-                self.assertIn(f"{present + 2} in all", corral("journals", "add", "-j", "2", "-J", "9", node.root))
+                self.assertIn(f"{present + 2} in total", corral("journals", "add", "-j", "2", "-J", "9", node.root))
                 return
             for number in range(20):
                 contents = os.urandom(200_000)
@@ -381,7 +381,7 @@ class Journals(OperatorTest):
         late.kill()
         self.wait_for_recovery(*self.nodes[:-1])
         self.assertEqual(read(nodes[2].path("late")), b"here")
-        self.assertIn("at the most", corral("journals", "add", "-j", "64", nodes[0].root, code=8))
+        self.assertIn("has at most", corral("journals", "add", "-j", "64", nodes[0].root, code=8))
         self.assertIn("more than are free", corral("journals", "add", "-J", "1024", nodes[0].root, code=8))
         self.assertIn("node node-1", corral("journals", "add", self.image, code=8))
         self.umount_all()
@@ -574,7 +574,7 @@ class Freeze(OperatorTest):
             write(os.path.join(root, "file"), b"more")
         finally:
             run("umount", root)
-        self.assertIn("no Corral mount", corral("freeze", volume, code=8))
+        self.assertIn("not a Corral mount", corral("freeze", volume, code=8))
         corral("freeze", "-t", "0", root, code=2)
         run("fsck.gfs2", "-n", volume)
 

@@ -29,7 +29,7 @@ class Refused(unittest.TestCase):
                 self.run_refused(error, tool("mkfs.corral"), "-q", "-O", "-p", "lock_nolock", "-j", "1", "-J", "8",
                                  self.volume.image)
                 mounted = self.run_refused(error, *self.volume.mount_command("-v"))
-                self.assertEqual(mounted.stderr.count(f"io_uring is refused: {reason}; threads serve the disk"), 1)
+                self.assertEqual(mounted.stderr.count(f"io_uring is refused: {reason}; using a thread pool"), 1)
                 path = os.path.join(self.volume.root, "file")
                 with open(path, "wb") as file:
                     file.write(contents)

@@ -49,7 +49,7 @@ class Input(unittest.TestCase):
     def test_credentials_are_not_stored(self):
         setting = (tool("corral"), "config", "set", self.image, "fence-agent-options")
         for option in ("Password=", "token=", "snmp_priv_passwd=", "secret-key=", "ip=a,password="):
-            self.assertNotIn("hunter2", self.refused("would stand readable", *setting, option + "hunter2"))
+            self.assertNotIn("hunter2", self.refused("would be stored in clear text", *setting, option + "hunter2"))
         run(*setting, "passwd_script=/root/say identity_file=/root/key ip=a,b")
 
     def test_the_cause_is_named(self):

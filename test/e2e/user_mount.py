@@ -63,7 +63,7 @@ class OrdinaryUser(unittest.TestCase):
         self.assertIn("only root can mount a cluster's volume", refused.stderr)
         refused = self.as_user(*mount, "-o", "lockproto=lock_nolock", "/mnt", check=False)
         self.assertEqual(refused.returncode, 32)
-        self.assertIn("the folder your own", refused.stderr)
+        self.assertIn("you must own the mount point", refused.stderr)
         os.chown(self.path("own.img"), 0, 0)
         os.chmod(self.path("own.img"), 0o600)
         self.assertIn("Permission denied", self.as_user(*mount, self.path("mnt"), check=False).stderr)

@@ -41,7 +41,7 @@ class Host(unittest.TestCase):
         self.assertEqual(host.run(f"mount.corral {device} /mnt && cat /mnt/file"), "kept")
         # Mounting on a mount whose process has died gives a sound one.
         host.run("killall -9 mount.corral; while pidof mount.corral >/dev/null; do sleep 0.1; done")
-        self.assertIn("dead process", host.run(f"mount.corral {device} /mnt 2>&1"))
+        self.assertIn("dead mount", host.run(f"mount.corral {device} /mnt 2>&1"))
         self.assertEqual(host.run("cat /mnt/file; umount /mnt"), "kept")
 
     def check(self, suite, parameters=""):

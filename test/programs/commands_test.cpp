@@ -133,9 +133,9 @@ TEST_CASE("a user who mistypes a command is told which word is wrong, and where 
   const auto said = [](const std::string& words) { return run_command(kCorral + words + " 2>&1").output; };
   CHECK(said(" jurnals list x") == "corral: there is no command 'jurnals'; corral --help lists them\n");
   CHECK(said(" journals lst x") == "corral journals: there is no command 'lst'; corral journals --help lists them\n");
-  CHECK(said("") == "corral: which command? corral --help lists them\n");
-  CHECK(said(" journals") == "corral journals: which command? corral journals --help lists them\n");
-  CHECK(said(" journals list") == "corral journals list: target is required; corral journals list --help tells more\n");
+  CHECK(said("") == "corral: a command is required; corral --help lists them\n");
+  CHECK(said(" journals") == "corral journals: a command is required; corral journals --help lists them\n");
+  CHECK(said(" journals list") == "corral journals list: target is required; see corral journals list --help\n");
 }
 
 TEST_CASE("bash completes every command, and every option of it") {

@@ -72,7 +72,7 @@ TEST_CASE("an image goes through pipes") {
                        one.copy()));
   must_run(fmt::format("{}/fsck.corral -n {}", kTools, one.copy()));
   CHECK(run_command(fmt::format("{}/corral image save --json {} - | cat", kTools, one.volume.path()))
-            .output.find("standard output takes the image") != std::string::npos);
+            .output.find("the image goes to standard output") != std::string::npos);
 }
 
 TEST_CASE("what is there is not overwritten unasked, and nothing half done has a name") {
@@ -87,7 +87,7 @@ TEST_CASE("what is there is not overwritten unasked, and nothing half done has a
   files::resize_file(one.image(), files::file_size(one.image()) - 5);
   const CommandResult cut = run_command(one.restore() + " -y");
   CHECK(cut.exit_code == 8);
-  CHECK(cut.output.find("cut off") != std::string::npos);
+  CHECK(cut.output.find("truncated") != std::string::npos);
   CHECK(files::file_size(one.copy()) == 9);
   CHECK_FALSE(files::exists(one.copy() + ".partial"));
 
@@ -95,7 +95,7 @@ TEST_CASE("what is there is not overwritten unasked, and nothing half done has a
   CHECK_FALSE(files::exists(one.image() + "2"));
   CHECK_FALSE(files::exists(one.image() + "2.partial"));
   CHECK(run_command(fmt::format("{}/corral image restore {} {}", kTools, one.volume.path(), one.copy() + "2"))
-            .output.find("no metadata image") != std::string::npos);
+            .output.find("not a metadata image") != std::string::npos);
   CHECK_FALSE(files::exists(one.copy() + "2"));
 }
 

@@ -118,7 +118,7 @@ TEST_CASE("every figure on the command line counts") {
   CHECK(contains(made, "Block size:                1024\n"));
   CHECK(contains(made, "Journal size:              9 MiB\n"));
   CHECK(contains(made, "\"lock_dlm\""));
-  CHECK(contains(made, "multiples of 64 blocks, behind whole stripes of 128 blocks"));
+  CHECK(contains(made, "multiples of 64 blocks, after whole stripes of 128 blocks"));
   CHECK(image.read(65536 + 24, 4) == std::string("\0\0\x07\x09", 4));
   CHECK(image.read(65536 + 256, 16) != std::string(16, '\0'));
 }
@@ -132,7 +132,7 @@ TEST_CASE("wrong usage changes nothing") {
   check_refused(mkfs("-t a:b -p lock_other " + path), kUsageError, "lock_other");
   check_refused(mkfs("-t a:b -b 3000 " + path), kUsageError, "power of two");
   check_refused(mkfs("-t a:b -J 4 " + path), kUsageError, "from 8 to 1024");
-  check_refused(mkfs("-t a:b -U 123 " + path), kUsageError, "no UUID");
+  check_refused(mkfs("-t a:b -U 123 " + path), kUsageError, "not a UUID");
   check_refused(mkfs("-t a:b -o what=1 " + path), kUsageError, "'what' is not known");
   check_refused(mkfs("-t a:b -o sunit=4096 " + path), kUsageError, "together");
   check_refused(mkfs("-t a:b -o sunit=4k,swidth=8k " + path), kUsageError, "sunit needs a number, not '4k'");

@@ -68,7 +68,7 @@ Task<Result<BlockNo>> find_dirent_block(const VolumeReader& volume, const Offlin
   const HashedName hashed(name);
   auto suits = [to_insert](const DirentScan& scan) { return to_insert ? scan.has_room : scan.found != 0; };
   const std::unexpected<Error> missing =
-      fail(ENOSPC, "{}: the master directory has no room for another name", volume.device().name());
+      fail(ENOSPC, "{}: the master directory has no space for another entry", volume.device().name());
   if (!directory.is_hashed_directory()) {
     CO_TRY(DirentScan scan, scan_dirents(directory.block(), directory.number(), hashed));
     if (suits(scan)) co_return directory.number();
@@ -210,7 +210,8 @@ Task<Result<>> remove_area(AdoptionContext context, const VolumeReader& volume) 
   const bool as_made =
       inode.dinode().blocks == tree.blocks() && inode.dinode().height == tree.height() && inode.dinode().eattr == 0 &&
       std::ranges::equal(inode.block().subspan(sizeof(Dinode)), std::as_const(expected).span().subspan(sizeof(Dinode)));
-  if (!as_made) co_return fail_corrupt("inode {}: the cluster area is not as it was made", inode.number().value);
+  if (!as_made)
+    co_return fail_corrupt("inode {}: the cluster area does not match its original layout", inode.number().value);
   const auto blocks = static_cast<std::uint32_t>(tree.blocks());
   OfflineTransaction transaction(volume);
   CO_TRY_VOID(co_await change_master(transaction, std::nullopt));
@@ -240,7 +241,7 @@ Task<Result<>> adopt_volume(AdoptionContext context, cluster::Header header, std
   CO_TRY_VOID(co_await complete_cut_off_commit(context.executor, volume, context.log));
   CO_TRY(std::optional<ClusterArea> area, co_await find_area(volume));
   if (area && superblock.lock_protocol == mkfs::kLockCorral && !context.is_copy)
-    co_return fail(EEXIST, "{}: the volume is in Corral's care already", context.device.name());
+    co_return fail(EEXIST, "{}: the volume is already a Corral cluster volume", context.device.name());
   CO_TRY_VOID(co_await check_journals_clean(context.executor, volume));
   if (!area) CO_TRY_VOID(co_await add_area(context, volume, header));
   if (area && context.is_copy) CO_TRY_VOID(co_await renew_cluster(*area, header, true));
@@ -254,7 +255,7 @@ Task<Result<>> release_volume(AdoptionContext context, std::string lock_protocol
   if (!area && volume.superblock().lock_protocol != mkfs::kLockCorral) {
     // The removal of the area is the last step.
     if (completed) co_return Result<>{};
-    co_return fail(EINVAL, "{}: the volume is not in Corral's care (lock protocol {})", context.device.name(),
+    co_return fail(EINVAL, "{}: the volume is not a Corral cluster volume (lock protocol {})", context.device.name(),
                    volume.superblock().lock_protocol);
   }
   CO_TRY_VOID(co_await check_journals_clean(context.executor, volume));

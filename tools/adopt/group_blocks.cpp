@@ -38,7 +38,7 @@ Task<Result<ResourceGroupIndexEntry>> group_of(const VolumeReader& volume, Block
   for (const ResourceGroupIndexEntry& entry : groups) {
     if (first.value >= entry.data0 && first.value + blocks <= entry.data0 + entry.data) co_return entry;
   }
-  co_return fail_corrupt("blocks {} to {} do not lie in one resource group", first.value, first.value + blocks - 1);
+  co_return fail_corrupt("blocks {} to {} are not in one resource group", first.value, first.value + blocks - 1);
 }
 
 }  // namespace
@@ -63,7 +63,7 @@ Task<Result<BlockNo>> find_free_run(const VolumeReader& volume, std::uint32_t bl
     const BlockRun run = BitmapView(bitmap).find_run(0, entry.data, blocks, HeldBlocks());
     if (run.length >= blocks) co_return BlockNo(entry.data0 + run.first);
   }
-  co_return fail(ENOSPC, "{}: no resource group has {} free blocks in one piece", volume.device().name(), blocks);
+  co_return fail(ENOSPC, "{}: no resource group has {} contiguous free blocks", volume.device().name(), blocks);
 }
 
 Task<Result<>> mark_run(OfflineTransaction& transaction, BlockNo first, std::uint32_t blocks, bool take,

@@ -8,7 +8,7 @@
 namespace corral {
 
 Result<> confirm(const std::string& question) {
-  fmt::print("{} Write \"yes\" if so: ", question);
+  fmt::print("{} Type \"yes\" to confirm: ", question);
   std::fflush(stdout);
   std::string answer;
   if (!std::getline(std::cin, answer)) fmt::print("\n");

@@ -66,8 +66,9 @@ std::string explain_usage_error(const CLI::App* app, const CLI::Error& error) {
   const bool has_commands = app->get_require_subcommand_min() > 0;
   if (has_commands && !unknown.empty() && !unknown.front().starts_with("-"))
     return fmt::format("{0}: there is no command '{1}'; {0} --help lists them\n", command, unknown.front());
-  if (has_commands && unknown.empty()) return fmt::format("{0}: which command? {0} --help lists them\n", command);
-  return fmt::format("{0}: {1}; {0} --help tells more\n", command, error.what());
+  if (has_commands && unknown.empty())
+    return fmt::format("{0}: a command is required; {0} --help lists them\n", command);
+  return fmt::format("{0}: {1}; see {0} --help\n", command, error.what());
 }
 
 }  // namespace corral

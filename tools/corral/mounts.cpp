@@ -55,7 +55,7 @@ Result<CorralMount> mount_at(const std::string& path) {
   // The last one covers those before it.
   for (auto mount = mounts.rbegin(); mount != mounts.rend(); ++mount)
     if (mount->directory == wanted) return *mount;
-  return fail(ENOENT, "{}: no Corral mount", path);
+  return fail(ENOENT, "{}: not a Corral mount", path);
 }
 
 Result<CorralMount> mount_at_or_only(const std::string& path, std::string_view advice) {

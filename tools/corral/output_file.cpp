@@ -38,7 +38,7 @@ Result<OutputFile> OutputFile::create(const std::string& name) {
   // Giving the file its name takes that from what has it: no device is to be lost that way.
   struct stat present{};
   if (stat(name.c_str(), &present) == 0 && !S_ISREG(present.st_mode))
-    return fail(EINVAL, "{}: is there, and no file; - is standard output", name);
+    return fail(EINVAL, "{}: exists and is not a regular file; use - for standard output", name);
   TRY_VOID(check_replaceable(name));
   const std::string path = name + ".partial";
   // Asked before the lock is taken, which the gate would take for a user's.
@@ -48,7 +48,7 @@ Result<OutputFile> OutputFile::create(const std::string& name) {
   if (!file) return fail(errno, "{}: {}", path, std::strerror(errno));
   // It may have got its name between opening and locking: then it is whole, and not ours to truncate.
   if (flock(file.get(), LOCK_EX | LOCK_NB) != 0 || !is_at(path, file.get()))
-    return fail(EBUSY, "{}: another process writes it", path);
+    return fail(EBUSY, "{}: another process is writing it", path);
   TRY_VOID(partial_is_unused);
   if (ftruncate(file.get(), 0) != 0) return fail(errno, "{}: {}", path, std::strerror(errno));
   // A volume's names are private: the file is its owner's, unless the caller opens it to others.

@@ -104,8 +104,8 @@ Result<> unmount_within(const std::string& directory, Duration limit) {
   const FileDescriptor handle = handle_of(child);
   if (handle && !ends_within(handle, limit))
     return fail(ETIMEDOUT,
-                "{}: still unmounting after {} s: the disk or the mount's process does not answer, or there is much to "
-                "write; it goes on in the background",
+                "{}: still unmounting after {} s: the disk or the mount process does not respond, or there is much to "
+                "write; the unmount continues in the background",
                 directory, limit / std::chrono::seconds(1));
   int status = 0;
   waitpid(child, &status, 0);
@@ -113,8 +113,8 @@ Result<> unmount_within(const std::string& directory, Duration limit) {
   if (code == 0) return {};
   if (code != EBUSY) return fail(code, "{}: {}", directory, std::strerror(code));
   const std::string users = name_processes([&](const files::path& process) { return uses(process, directory); });
-  return fail(EBUSY, "{}: in use{}: end that first (fuser -vm {} shows more); the node stays in the cluster", directory,
-              users.empty() ? "" : " by " + users, directory);
+  return fail(EBUSY, "{}: in use{}: stop that first (fuser -vm {} shows more); the node stays in the cluster",
+              directory, users.empty() ? "" : " by " + users, directory);
 }
 
 FileDescriptor process_of(const CorralMount& mount) {
@@ -136,19 +136,19 @@ std::string other_places(const CorralMount& mount) {
 Result<> wait_for_end(const FileDescriptor& process, const CorralMount& mount, Duration limit) {
   if (const std::string places = other_places(mount); !places.empty())
     return fail(EBUSY,
-                "{}: unmounted, but the volume or a folder of it is also mounted on {}: the node stays in the cluster "
-                "until that is unmounted, too",
+                "{}: unmounted, but the volume or one of its directories is also mounted on {}: the node stays in the "
+                "cluster until that is unmounted, too",
                 mount.directory, places);
   const std::string holders = name_processes([&](const files::path& other) { return sees(other, mount); });
   if (!holders.empty())
     return fail(EBUSY,
-                "{}: unmounted here, but still there in another mount namespace, of {}: the node stays in the cluster "
-                "until that ends (a container?) or unmounts it, too",
+                "{}: unmounted here, but still mounted in another mount namespace, of {}: the node stays in the "
+                "cluster until that process (a container?) exits or unmounts it",
                 mount.directory, holders);
   if (process && !ends_within(process, limit))
     return fail(ETIMEDOUT,
-                "{}: unmounted, but its process goes on after {} s: there is much to write, or it is still there in "
-                "another mount namespace; the node leaves the cluster when it ends",
+                "{}: unmounted, but its process is still running after {} s: there is much to write, or it is still "
+                "mounted in another mount namespace; the node leaves the cluster when the process exits",
                 mount.directory, limit / std::chrono::seconds(1));
   return {};
 }

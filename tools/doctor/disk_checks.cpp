@@ -32,21 +32,21 @@ constexpr std::string_view kLockCorral = "lock_corral";
 constexpr std::int64_t kClockTolerance_s = 3;
 
 const char* kind_of(Device& device) {
-  if (!names_path(device.name())) return "a LUN behind iSCSI";
-  return device.life_locks() != nullptr ? "an image file" : "a device of the kernel's";
+  if (!names_path(device.name())) return "an iSCSI LUN";
+  return device.life_locks() != nullptr ? "an image file" : "a kernel block device";
 }
 
 /// The advice for a device that cannot be opened.
 std::string advice_for(const Error& error, const std::string& device) {
   if (error.code() == EACCES || error.code() == EPERM)
     return names_path(device) ? "run this as root"
-                              : "the CHAP user or secret is wrong, or the target lets no initiator in";
+                              : "the CHAP user or secret is wrong, or the target's ACL rejects this initiator";
   if (error.code() == ENOENT || error.code() == ENXIO || error.code() == ENODEV)
     return names_path(device) ? "lsblk shows the disks that this host sees"
                               : "iscsi-ls iscsi://HOST (libiscsi-bin) shows the target's names and LUNs";
   if (error.code() == ECONNREFUSED || error.code() == ETIMEDOUT || error.code() == EHOSTUNREACH)
-    return "is the target on, its port right, and no firewall between?";
-  return "see the kernel's log and the storage";
+    return "check that the target is running, that the port is right, and that no firewall blocks it";
+  return "check the kernel log and the storage";
 }
 
 class DiskLook {
@@ -75,30 +75,31 @@ void DiskLook::look_at_geometry() {
                                        geometry.physical_sector_bytes));
   // It was opened for reading, so its geometry does not tell.
   if (names_path(device_.name()) && access(device_.name().c_str(), W_OK) != 0)
-    findings_.problem("read only", fmt::format("{} takes no writes: {}", device_.name(), std::strerror(errno)),
+    findings_.problem("read only", fmt::format("{} is not writable: {}", device_.name(), std::strerror(errno)),
                       "blockdev --setrw, the storage's setting, or the file's mode");
   if (geometry.alignment_offset_bytes != 0)
     findings_.warn("alignment",
-                   fmt::format("the device begins {} bytes off its physical sectors", geometry.alignment_offset_bytes),
-                   "use the whole disk, or a LUN that is aligned: each write costs a read otherwise");
+                   fmt::format("the device is misaligned by {} bytes against its physical sectors",
+                               geometry.alignment_offset_bytes),
+                   "use the whole disk or an aligned LUN, or each write needs a read-modify-write");
   if (geometry.volatile_write_cache) {
-    findings_.note("write cache",
-                   "it is volatile, or the device does not tell: every commit flushes it, and nothing is lost",
-                   "where the storage keeps it through a power cut, let it say so, and commits get faster");
+    findings_.note("write cache", "volatile or not reported: every commit flushes it, which is safe",
+                   "if the cache is non-volatile, have the storage report that, and commits become faster");
   } else {
-    findings_.good("write cache", "completed writes are stable");
+    findings_.good("write cache", "completed writes are durable");
   }
   if (geometry.discard_granularity_bytes == 0)
-    findings_.note("discard", "freed space is not given back to the storage");
+    findings_.note("discard", "not supported: freed space is not returned to the storage");
 }
 
 void DiskLook::look_at_blocks(const VolumeReader& volume) {
   const std::uint32_t block = volume.geometry().block_size();
   if (block < device_.geometry().physical_sector_bytes)
-    findings_.warn("block size",
-                   fmt::format("blocks of {} bytes on physical sectors of {} bytes: each small write costs a read",
-                               block, device_.geometry().physical_sector_bytes),
-                   "mkfs.corral -b 4096, when the volume is made anew");
+    findings_.warn(
+        "block size",
+        fmt::format("blocks of {} bytes on physical sectors of {} bytes: each small write needs a read-modify-write",
+                    block, device_.geometry().physical_sector_bytes),
+        "use mkfs.corral -b 4096 when you next format it");
   else
     findings_.good("block size", fmt::format("{} bytes", block));
 }
@@ -143,19 +144,20 @@ Task<void> DiskLook::look_at_journals(const VolumeReader& volume, std::optional<
     ahead = std::max<std::int64_t>(ahead, head->time.seconds - executor_.clock().wall().seconds);
   }
   if (ahead > kClockTolerance_s)
-    findings_.problem("clocks", fmt::format("the volume was written {} s from now: clocks of nodes differ", ahead),
+    findings_.problem("clocks",
+                      fmt::format("the volume was last written {} s in the future: the nodes' clocks differ", ahead),
                       "synchronise the clocks of this host and of the others (chrony, systemd-timesyncd)");
   if (!dirty.empty() && slots_in_use.value_or(0) == 0)
-    findings_.note("journals", fmt::format("to be replayed: {}", fmt::join(dirty, ", ")),
-                   "the next mount does it; corral replay does it now");
+    findings_.note("journals", fmt::format("need replay: {}", fmt::join(dirty, ", ")),
+                   "the next mount replays them, or run corral replay");
   if (!slots_in_use) {
     findings_.good("journals", fmt::format("{} journals", journals->size()));
     co_return;
   }
   const std::size_t free = journals->size() - std::min(journals->size(), *slots_in_use);
-  const std::string words = fmt::format("{} journals, {} of them in no node's slot", journals->size(), free);
+  const std::string words = fmt::format("{} journals, {} of them free", journals->size(), free);
   if (free == 0)
-    findings_.warn("journals", words, "one more node cannot mount: add journals, or unmount on another node");
+    findings_.warn("journals", words, "no further node can mount: add journals, or unmount on another node");
   else
     findings_.good("journals", words);
 }
@@ -165,7 +167,7 @@ void warn_of_other_checker(const std::string& device, Findings& findings) {
   constexpr std::array<const char*, 2> kPlaces{"/sbin/fsck.gfs2", "/usr/sbin/fsck.gfs2"};
   if (std::ranges::none_of(kPlaces, [](const char* place) { return access(place, X_OK) == 0; })) return;
   findings.note("fsck.gfs2",
-                "it is installed here, cannot see Corral's nodes, and clears the journal of one that lives",
+                "it is installed here; it does not detect Corral nodes, and clears the journal of a live one",
                 names_path(device) ? fmt::format("check this volume with fsck.corral, or fsck -t corral {}", device)
                                    : "check this volume with fsck.corral");
 }
@@ -177,9 +179,10 @@ Task<std::optional<ClusterFacts>> DiskLook::look_at_cluster(const VolumeReader& 
     if (protocol == kLockCorral)
       findings_.problem("cluster area", area.error().describe(), "fsck.corral, with the volume unmounted everywhere");
     else
-      findings_.note("cluster area",
-                     fmt::format("none: the volume's lock protocol is {}, for one node of Corral's", protocol),
-                     "corral adopt makes it a volume for several nodes, once no kernel has it mounted");
+      findings_.note(
+          "cluster area",
+          fmt::format("none: the volume's lock protocol is {}, so Corral mounts it on one node only", protocol),
+          "unmount it everywhere, and run corral adopt to make it a cluster volume");
     co_return std::nullopt;
   }
   const auto header = co_await area->read_header();
@@ -200,8 +203,8 @@ Task<std::optional<ClusterFacts>> DiskLook::look_at_cluster(const VolumeReader& 
     constexpr cluster::ProtocolVersions kOwn;
     if (!cluster::common_version(kOwn, slot.protocols()))
       findings_.problem("protocol",
-                        fmt::format("node {} speaks version {} of the protocol between nodes, this program {}",
-                                    slot.name, slot.protocols().describe(), kOwn.describe()),
+                        fmt::format("node {} uses version {} of the cluster protocol, this release {}", slot.name,
+                                    slot.protocols().describe(), kOwn.describe()),
                         "install the same release on all nodes");
   }
   warn_of_other_checker(device_.name(), findings_);
@@ -214,9 +217,9 @@ Task<std::optional<ClusterFacts>> DiskLook::run() {
   look_at_geometry();
   const auto volume = co_await VolumeReader::open(device_);
   if (!volume) {
-    findings_.problem(
-        "volume", volume.error().describe(),
-        volume.error().kind() == ErrorKind::corrupt ? "fsck.corral -n tells what is damaged" : "mkfs.corral makes one");
+    findings_.problem("volume", volume.error().describe(),
+                      volume.error().kind() == ErrorKind::corrupt ? "fsck.corral -n shows what is damaged"
+                                                                  : "mkfs.corral creates one");
     co_return std::nullopt;
   }
   look_at_blocks(*volume);
@@ -251,18 +254,18 @@ Task<bool> look_at_capabilities(Device& device, Findings& findings) {
   Result<ReservationCapabilities> can = fail(EOPNOTSUPP);
   if (reservations != nullptr) can = co_await reservations->report_capabilities();
   if (!can && can.error().code() == EOPNOTSUPP && device.life_locks() != nullptr) {
-    findings.note("fencing", "an image file: nodes are fenced by the end of their processes, on this host alone");
+    findings.note("fencing", "an image file: nodes are fenced by process exit, and must all run on this host");
     co_return false;
   }
   if (!can) {
     const bool none = can.error().code() == EOPNOTSUPP;
-    findings.problem("reservations",
-                     none ? std::string("the disk has no persistent reservations, or they cannot be reached")
-                          : can.error().describe(),
-                     none ? "several nodes need a whole disk with SCSI-3 or NVMe reservations: turn them on at the "
-                            "storage, or set another way (corral config set DEVICE fence); one node mounts with "
-                            "-o lockproto=lock_nolock"
-                          : "run this as root; see the kernel's log and the storage");
+    findings.problem(
+        "reservations",
+        none ? std::string("the disk has no persistent reservations, or they cannot be reached")
+             : can.error().describe(),
+        none ? "a cluster needs a disk with SCSI-3 or NVMe reservations: enable them on the storage, or choose another "
+               "fencing method (corral config set DEVICE fence); a single node can mount with -o lockproto=lock_nolock"
+             : "run this as root; check the kernel log and the storage");
     co_return false;
   }
   if (!can->write_exclusive_registrants_only) {
@@ -271,18 +274,18 @@ Task<bool> look_at_capabilities(Device& device, Findings& findings) {
     co_return false;
   }
   findings.good("reservations",
-                fmt::format("type 5 is there; through a power loss of the disk: {}; PREEMPT AND ABORT: {}",
+                fmt::format("type 5 is supported; keys after a power loss (APTPL): {}; PREEMPT AND ABORT: {}",
                             can->persist_through_power_loss ? "kept" : "not kept",
-                            !can->preempt_and_abort   ? "it does not tell"
+                            !can->preempt_and_abort   ? "not reported"
                             : *can->preempt_and_abort ? "yes"
                                                       : "no"));
   if (!can->persist_through_power_loss)
     findings.note("reservations", "keys do not survive a power loss of the disk (no APTPL)",
-                  "nodes register again by themselves; see docs/limits.md");
+                  "nodes register again automatically; see docs/limits.md");
   if (can->preempt_and_abort == false && !can->logical_unit_reset)
     findings.warn("reservations",
-                  "what a fenced node has on its way cannot be aborted (no PREEMPT AND ABORT, no reset)",
-                  "ask the storage's maker for PREEMPT AND ABORT");
+                  "a fenced node's in-flight commands cannot be aborted (no PREEMPT AND ABORT, no reset)",
+                  "ask the storage vendor for PREEMPT AND ABORT");
   co_return true;
 }
 
@@ -291,17 +294,17 @@ void tell_keys(const FencingState& state, Findings& findings, const std::string&
   for (const FencingState::Key& key : state.keys)
     if (key.is_stale()) stale.push_back(fmt::format("{:016x}", key.key.value));
   if (!stale.empty())
-    findings.warn("keys", fmt::format("registered, and no node's: {}", fmt::join(stale, ", ")),
-                  fmt::format("another cluster's, or left behind: corral fence clear --stale {}", device));
+    findings.warn("keys", fmt::format("registered keys without a node: {}", fmt::join(stale, ", ")),
+                  fmt::format("they are stale, or belong to another cluster: corral fence clear --stale {}", device));
   if (!state.unregistered.empty())
-    findings.warn("keys", fmt::format("without a key, fenced: {}", fmt::join(state.unregistered, ", ")),
-                  "such a node comes back by itself, or has died: corral status");
+    findings.warn("keys", fmt::format("fenced (no key): {}", fmt::join(state.unregistered, ", ")),
+                  "such a node is rejoining or has died: see corral status");
   if (state.reservation.type != ReservationType::none &&
       state.reservation.type != ReservationType::write_exclusive_registrants_only)
     findings.problem("keys",
                      fmt::format("the disk has a reservation of type {}, which is not Corral's",
                                  static_cast<unsigned>(state.reservation.type)),
-                     "another program uses this disk: find out which before anything else");
+                     "other software uses this disk: identify it before you continue");
   if (stale.empty() && state.unregistered.empty())
     findings.good("keys", fmt::format("{} registered, none of them stale", state.keys.size()));
 }
@@ -319,7 +322,7 @@ Task<cluster::Settings> settings_of(Device& device) {
 /// What is to be seen here where no disk fences.
 void look_at_fallback(const cluster::Settings& settings, Findings& findings) {
   if (settings.fence == cluster::FencePolicy::manual) {
-    findings.note("fencing", "by hand: when a node dies the others wait until an operator has said that it is off",
+    findings.note("fencing", "manual: when a node dies, the others wait until an operator confirms that it is off",
                   "see docs/fencing.md");
     return;
   }
@@ -336,8 +339,7 @@ void look_at_fallback(const cluster::Settings& settings, Findings& findings) {
   for (const char* folder : {"/usr/sbin", "/usr/bin"}) {
     const std::string path = fmt::format("{}/{}", folder, settings.fence_agent);
     if (access(path.c_str(), X_OK) != 0) continue;
-    findings.good("fencing",
-                  fmt::format("the fence agent {} is there; whether it reaches the hosts was not tried", path));
+    findings.good("fencing", fmt::format("the fence agent {} is installed; it was not tested against the hosts", path));
     return;
   }
   findings.problem("fencing", fmt::format("this host has no fence agent {}", settings.fence_agent),
@@ -356,14 +358,14 @@ Task<void> look_at_reservations(Executor& executor, Device& device, Findings& fi
   if (fencing) {
     auto state = co_await fencing->read();
     if (state) co_return tell_keys(*state, findings, device.name());
-    findings.problem("keys", state.error().describe(), "see the kernel's log and the storage");
+    findings.problem("keys", state.error().describe(), "check the kernel log and the storage");
     co_return;
   }
   // Without a cluster area every key is a stranger's.
   const auto keys = co_await device.reservations()->read_keys();
   if (keys && !keys->keys.empty())
     findings.warn("keys", fmt::format("{} are registered on a volume without a cluster", keys->keys.size()),
-                  "another program uses this disk: find out which before mounting it");
+                  "other software uses this disk: identify it before you mount");
 }
 
 /// Where all nodes say the same, it is this host's clock that is wrong.
@@ -378,10 +380,11 @@ void tell_clocks(const cluster::Observation& seen, Findings& findings) {
   }
   if (off.empty()) return;
   const bool all = living > 1 && off.size() == living;
-  findings.problem("clocks",
-                   fmt::format("{}: {}", all ? "this host's clock is not that of any node" : "clocks of hosts differ",
-                               fmt::join(off, ", ")),
-                   "synchronise the clocks of these hosts and of this one (chrony, systemd-timesyncd)");
+  findings.problem(
+      "clocks",
+      fmt::format("{}: {}", all ? "this host's clock differs from every node's" : "the hosts' clocks differ",
+                  fmt::join(off, ", ")),
+      "synchronise the clocks of these hosts and of this one (chrony, systemd-timesyncd)");
 }
 
 Task<void> look_at_members(Executor& executor, Device& device, Findings& findings, std::vector<Peer>& living) {
@@ -392,7 +395,7 @@ Task<void> look_at_members(Executor& executor, Device& device, Findings& finding
   cluster::Observer observer(executor, *area);
   const auto seen = co_await observer.look();
   if (!seen) {
-    findings.problem("members", seen.error().describe(), "corral status tells more");
+    findings.problem("members", seen.error().describe(), "see corral status");
     co_return;
   }
   tell_clocks(*seen, findings);
@@ -405,9 +408,9 @@ Task<void> look_at_members(Executor& executor, Device& device, Findings& finding
   for (const std::string& problem : seen->problems)
     findings.warn("cluster area", problem, "fsck.corral, with the volume unmounted everywhere");
   if (!lost.empty())
-    findings.note("members", fmt::format("died and not recovered yet: {}", fmt::join(lost, ", ")),
-                  "the others do it, or the next node that mounts the volume");
-  if (living.empty()) co_return findings.good("members", "no node lives on the volume");
+    findings.note("members", fmt::format("dead and not recovered yet: {}", fmt::join(lost, ", ")),
+                  "the other nodes, or the next mount, will recover them");
+  if (living.empty()) co_return findings.good("members", "no node is alive on the volume");
   const auto names = [&] {
     std::vector<std::string> list;
     list.reserve(living.size());
@@ -419,7 +422,7 @@ Task<void> look_at_members(Executor& executor, Device& device, Findings& finding
     findings.good("members", fmt::format("alive: {}", fmt::join(names, ", ")));
   else
     findings.problem("members", fmt::format("alive without quorum: {}", fmt::join(names, ", ")),
-                     "corral status tells what is missing");
+                     "corral status shows what is missing");
 }
 
 }  // namespace

@@ -44,10 +44,10 @@ void check_kernel(const HostFolders& folders, Findings& findings) {
     findings.problem("kernel", fmt::format("Linux {}", release), "Corral needs Linux 5.10 or later");
   } else if (version < std::pair{6u, 18u}) {
     findings.note("kernel",
-                  fmt::format("Linux {}: the kernel keeps no names of a cluster mount, and what others delete stays in "
-                              "its memory for a while",
+                  fmt::format("Linux {}: dentries of a cluster mount are cached only briefly, and files that other "
+                              "nodes delete keep their space for a while",
                               release),
-                  "names are looked up faster, and space of deleted files is free sooner, from Linux 6.18 on");
+                  "Linux 6.18 and later have faster lookups, and free the space of deleted files sooner");
   } else {
     findings.good("kernel", fmt::format("Linux {}", release));
   }
@@ -68,14 +68,13 @@ void check_request_timeouts(const HostFolders& folders, Findings& findings) {
   const std::string most = folders.proc + "/sys/fs/fuse/max_request_timeout";
   if (!is_set(most)) return;
   findings.warn("fuse",
-                fmt::format("the kernel ends a whole mount when one request waits for {} s, also one for a lock "
-                            "on a file",
+                fmt::format("the kernel aborts the whole mount when one request waits for {} s, even for a file lock",
                             first_line(most)),
                 "sysctl fs.fuse.max_request_timeout=0, and mount again");
 }
 
 void check_helper(const HostFolders& folders, Findings& findings) {
-  if (access(folders.helper.c_str(), X_OK) == 0) return findings.good("mount helper", folders.helper + " is there");
+  if (access(folders.helper.c_str(), X_OK) == 0) return findings.good("mount helper", folders.helper + " exists");
   findings.warn("mount helper",
                 fmt::format("{}: {}: mount -t corral and /etc/fstab do not work", folders.helper, std::strerror(errno)),
                 "install the package, or: cmake --install build/release --prefix /usr");
@@ -109,21 +108,21 @@ void check_hooks(const HostFolders& folders, Findings& findings) {
     }
     if (access(path.c_str(), X_OK) != 0) {
       sound = false;
-      findings.warn("events", path + " is not executable, and is not run", "chmod +x " + path + ", or take it away");
+      findings.warn("events", path + " is not executable, and is not run", "chmod +x " + path + ", or remove it");
     } else {
       ++programs;
     }
   }
-  if (sound) findings.good("events", fmt::format("{} programs in {}", programs, folders.hooks));
+  if (sound) findings.good("events", fmt::format("{} hooks in {}", programs, folders.hooks));
 }
 
 void check_clock(Findings& findings) {
   timex state{};
   const int status = adjtimex(&state);
-  if (status < 0) return findings.note("clock", fmt::format("its state cannot be seen: {}", std::strerror(errno)));
+  if (status < 0) return findings.note("clock", fmt::format("its state cannot be read: {}", std::strerror(errno)));
   if (status == TIME_ERROR || (state.status & STA_UNSYNC) != 0) {
-    findings.warn("clock", "no program keeps the clock right (it is not synchronised)",
-                  "run chrony, systemd-timesyncd or another NTP client on every node: times of files come from it");
+    findings.warn("clock", "the clock is not synchronised",
+                  "run chrony, systemd-timesyncd or another NTP client on every node: file timestamps depend on it");
   } else {
     findings.good("clock", fmt::format("synchronised, off by at most {} ms", state.maxerror / 1000));
   }
@@ -132,11 +131,10 @@ void check_clock(Findings& findings) {
 void check_host_name(Findings& findings) {
   const std::string name = host_name().value_or("");
   if (!cluster::is_valid_node_name(name)) {
-    findings.problem("name", fmt::format("the host's name, \"{}\", cannot be a node's", name),
+    findings.problem("name", fmt::format("the host name \"{}\" is not a valid node name", name),
                      "mount with -o node=NAME: 1 to 64 printable ASCII characters without spaces");
   } else if (name == "localhost") {
-    findings.warn("name", "the host is called localhost",
-                  "give each host a name of its own, or mount with -o node=NAME");
+    findings.warn("name", "the host is called localhost", "give each host a unique name, or mount with -o node=NAME");
   } else {
     findings.good("name", fmt::format("this node is {}", name));
   }

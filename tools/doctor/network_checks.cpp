@@ -74,9 +74,8 @@ void tell(const Peer& peer, std::size_t index, const std::vector<Attempt>& attem
                            fmt::format("node {} answers at {}; large packets were not tried", peer.name, where));
     failures.push_back(fmt::format("{}: {}", where, std::strerror(attempt.error)));
   }
-  findings.problem(
-      "peers", fmt::format("node {} cannot be reached: {}", peer.name, fmt::join(failures, "; ")),
-      "open the port in the firewalls of both hosts; a node with several networks is mounted with -o addr=");
+  findings.problem("peers", fmt::format("node {} cannot be reached: {}", peer.name, fmt::join(failures, "; ")),
+                   "open the port in the firewalls of both hosts; mount a multihomed node with -o addr=");
 }
 
 }  // namespace
@@ -88,10 +87,10 @@ void check_addresses(Findings& findings) {
   for (const cluster::Address& address : *addresses)
     texts.push_back(cluster::describe_address(address));
   if (texts.size() == 1 && texts.front() == "::1")
-    findings.warn("addresses", "this host has none but the loopback's: only nodes of this host can reach it",
+    findings.warn("addresses", "this host has only loopback addresses: only nodes on this host can reach it",
                   "bring up the network, or mount with -o addr=ADDRESS");
   else
-    findings.good("addresses", fmt::format("other nodes are told: {}", fmt::join(texts, ", ")));
+    findings.good("addresses", fmt::format("advertised to other nodes: {}", fmt::join(texts, ", ")));
 }
 
 void check_port(std::uint16_t port, bool used_here, Findings& findings) {
@@ -108,9 +107,9 @@ void check_port(std::uint16_t port, bool used_here, Findings& findings) {
   if (error == EADDRINUSE && used_here)
     return findings.note("port", fmt::format("TCP port {} is in use on this host, where a volume is mounted", port),
                          "another mount here takes the next free port: the firewall must allow that one, too");
-  findings.problem("port", fmt::format("TCP port {} cannot be listened on: {}", port, std::strerror(error)),
+  findings.problem("port", fmt::format("cannot listen on TCP port {}: {}", port, std::strerror(error)),
                    error == EADDRINUSE
-                       ? "ss -ltnp shows which program has it; mount with -o port=N, or corral config set DEVICE port"
+                       ? "ss -ltnp shows which process uses it; mount with -o port=N, or corral config set DEVICE port"
                        : "mount with -o port=N, or corral config set DEVICE port");
 }
 

@@ -19,12 +19,12 @@ std::variant<FsckCommand, int> parse_fsck_command(int argc, char** argv) {
   auto* preen_flag = app.add_flag("-a,-p", preen, "Replay the journals; check the rest only if one was dirty");
   auto* never_flag = app.add_flag("-n", never, "Answer no: write nothing");
   auto* yes_flag = app.add_flag("-y", yes, "Answer yes: repair everything");
-  app.add_flag("-f", command.force, "Check although the volume seems clean");
-  app.add_flag("-q", quiet, "Say nothing but errors");
-  app.add_flag("-v", verbose, "Say more");
+  app.add_flag("-f", command.force, "Check even if the volume looks clean");
+  app.add_flag("-q", quiet, "Print only errors");
+  app.add_flag("-v", verbose, "Print more details");
   app.add_flag("--truncate", command.truncate, "Discard what is past the end of a device that is too short")
       ->excludes(preen_flag);
-  app.add_flag("--json", command.json, "Report as JSON on standard output; asks nothing");
+  app.add_flag("--json", command.json, "Report as JSON on standard output; never prompts");
   app.add_option("device", command.device, "Block device or image file")->required();
   never_flag->excludes(yes_flag)->excludes(preen_flag);
   yes_flag->excludes(preen_flag);

@@ -50,7 +50,7 @@ fsck::Outcome Questions::ask(const fsck::Finding& finding) {
   for (;;) {
     if (always_ == Always::yes) return fsck::Outcome::repaired;
     if (always_ == Always::no) return fsck::Outcome::declined;
-    fmt::print("  {}? [y]es, [n]o, yes to [a]ll, no to all that [r]est: ", finding.repair);
+    fmt::print("  {}? [y]es, [n]o, yes to [a]ll, no to the [r]est: ", finding.repair);
     std::fflush(stdout);
     std::string answer;
     // Without an answer, nothing is repaired.

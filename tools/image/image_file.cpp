@@ -37,7 +37,7 @@ Result<> ImageWriter::end(std::uint64_t unreadable) {
 Result<std::vector<std::byte>> ImageReader::take(std::size_t bytes) {
   std::vector<std::byte> taken(bytes);
   TRY(const std::size_t came, source_(taken));
-  if (came != bytes) return fail_corrupt("it ends within frame {}: the file was cut off", sequence_);
+  if (came != bytes) return fail_corrupt("it ends within frame {}: the file is truncated", sequence_);
   return taken;
 }
 
@@ -53,7 +53,7 @@ Result<> ImageReader::finish(std::span<const std::byte> header, std::span<const 
   if (totals_.blocks != blocks_) return fail_corrupt("{} blocks found, and {} were saved", blocks_, totals_.blocks);
   std::byte more{};
   TRY(const std::size_t came, source_(std::span(&more, 1)));
-  if (came != 0) return fail_corrupt("something follows behind its end");
+  if (came != 0) return fail_corrupt("there is trailing data after its end");
   return {};
 }
 

@@ -120,13 +120,13 @@ std::vector<std::byte> encode_header(const Header& header) {
 
 Result<Header> decode_header(std::span<const std::byte> bytes) {
   if (bytes.size() < kHeaderBytes || view<HeaderBytes>(bytes).magic != kImageMagic)
-    return fail(EINVAL, "no metadata image of corral image save");
+    return fail(EINVAL, "not a metadata image from corral image save");
   const auto& in = view<HeaderBytes>(bytes);
   if (in.crc != crc_of_header(bytes.first(kHeaderBytes)))
     return fail_corrupt("header: checksum {:#x}, expected {:#x}", in.crc.value(),
                         crc_of_header(bytes.first(kHeaderBytes)));
   if (in.version != kFormatVersion)
-    return fail(EPROTONOSUPPORT, "format version {}, this program knows {}: use a newer one", in.version.value(),
+    return fail(EPROTONOSUPPORT, "format version {}, this release supports {}: use a newer one", in.version.value(),
                 kFormatVersion);
   const std::uint32_t block_size = in.block_size;
   if (!std::has_single_bit(block_size) || block_size < ondisk::kBasicBlockBytes || block_size > 65536)

@@ -93,7 +93,7 @@ Result<Header> verify_image(ImageReader& reader) {
 Task<Result<>> restore_metadata(Device& device, ImageReader& reader, Header header, RestoreOptions options) {
   const DeviceGeometry& figures = device.geometry();
   if (figures.size_bytes < header.device_bytes)
-    co_return fail(EINVAL, "{}: {} bytes are too few for the image of a volume on {} bytes", device.name(),
+    co_return fail(EINVAL, "{}: {} bytes are too small for the image of a volume on {} bytes", device.name(),
                    figures.size_bytes, header.device_bytes);
   if (header.block_size % figures.sector_bytes != 0)
     co_return fail(EINVAL, "{}: blocks of {} bytes cannot be written on a device with sectors of {} bytes",

@@ -86,7 +86,7 @@ TEST_CASE("an area whose blocks do not follow each other is none") {
   must(bench.run(bench.device.write(offset, block.span(), WriteMode::write_through)));
   const auto area = bench.run(open_area(bench.device));
   REQUIRE_FALSE(area);
-  CHECK(area.error().message().contains("cluster area is not in one piece"));
+  CHECK(area.error().message().contains("cluster area is not contiguous"));
 }
 
 TEST_CASE("one damaged copy of header or view does not matter, two are told") {

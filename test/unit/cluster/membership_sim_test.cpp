@@ -224,7 +224,7 @@ TEST_CASE("where watchdogs fence, a node that is outvoted ends by itself", "[sim
   cluster.node(0).fencer.failing = cluster.node(1).fencer.failing = false;
   CHECK(cluster.node(2).end->why == MembershipEnded::Why::lost);
   CHECK(cluster.node(2).end->reason.message() ==
-        "this node does not hear all others, and those that hear each other go on without it");
+        "this node is on the losing side of a network partition, and the others continue without it");
   expect(cluster, 60s, {0, 1});
 }
 

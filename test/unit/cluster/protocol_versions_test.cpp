@@ -23,7 +23,7 @@ TEST_CASE("a node that is too old or too new is told so, and what to do") {
   const Speaker old{.name = "b", .versions = {4, 0}};
   const Speaker young{.name = "a", .versions = {6, 1}};
   CHECK(no_common_version(old, young) ==
-        "node b has a Corral that is too old for node a: of the protocol between nodes it speaks version 4, node a "
+        "node b has a Corral that is too old for node a: it supports cluster protocol version 4, node a "
         "version 5 to 6; install the release of node a on node b");
   CHECK(no_common_version(young, old)
             .ends_with("version 4; upgrade the other nodes first, or install the release of node b on node a"));

@@ -24,11 +24,11 @@ TEST_CASE("locks are told with names of nodes, and the holders that are in the w
         "inode 32860 (glock), master alpha, blocked until the journal of node 2 is replayed\n"
         "    beta                 has EX\n"
         "    alpha                wants PR, for 1.234 s, behind beta\n"
-        "2:x (fcntl), master not known\n"
+        "2:x (fcntl), master unknown\n"
         "    alpha                process 31 wants write lock on bytes 0 to 9, for 0.500 s, behind beta\n"
-        "Glocks of this mount that are on their way:\n"
+        "Glocks of this mount that are changing state:\n"
         "    inode 5: waited for\n");
-  CHECK(LocksCommand::text(json::object()) == "No node waits for a lock that this one knows of.\n");
+  CHECK(LocksCommand::text(json::object()) == "This node sees no contended locks.\n");
 }
 
 TEST_CASE("rates are of the time between two answers") {

@@ -204,7 +204,7 @@ TEST_CASE("an agent turns off no host that may have another disk") {
       {SameDisk::no, 0, false, "corral tune -U random"},
       {SameDisk::no, kOtherDevice, true, "corral tune -U random"},
       {SameDisk::yes, kOtherDevice, false, ""},
-      {SameDisk::untold, 0, false, "does not say which disk it has"},
+      {SameDisk::untold, 0, false, "does not report which disk it uses"},
       {SameDisk::untold, kOtherDevice, false, "corral fence ack"},
       {SameDisk::untold, 0, true, ""},
       {std::nullopt, 0, false, "does not answer"},
@@ -398,7 +398,7 @@ TEST_CASE("where the slot tells no name any more the message says what is left t
     const auto fencer = disk.choose_fellow();
     disk.write_slot({kDead.node, kDead.incarnation + 1}, "another");
     CHECK(disk.fence(*fencer) == EINPROGRESS);
-    CHECK(disk.said.contains("its slot does not say its name any more: turn its host off"));
+    CHECK(disk.said.contains("its slot no longer holds its name: power off its host"));
     CHECK(disk.said.contains("waiting for an operator, but its slot") == (policy == FencePolicy::manual));
   }
 }

@@ -361,8 +361,7 @@ TEST_CASE("a program that reaches the disk as a node does cannot fence that node
   DiskFencing fencing = must(nodes.run(DiskFencing::open_at(nodes.executor, area, {}, random, Logger(nodes.log))));
   const Result<> done = nodes.run(fencing.fence("node-0"));
   REQUIRE_FALSE(done);
-  CHECK(done.error().message() ==
-        "node node-0 reaches the disk the same way as this program: fence it from another host");
+  CHECK(done.error().message() == "node node-0 shares this host's path to the disk: fence it from another host");
   must(nodes.run(fencing.fence("node-1")));
   CHECK(nodes.write(0) == 0);
   CHECK(nodes.write(1) == EBADE);

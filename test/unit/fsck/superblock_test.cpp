@@ -39,6 +39,6 @@ TEST_CASE("a disk that has become something else is refused by its beginning alo
   const CheckedImage refused = check_image(bench, true);
   REQUIRE(!refused.outcome);
   CHECK(refused.outcome.error().code() == EINVAL);
-  CHECK(refused.outcome.error().message().find("is not only a GFS2 volume") != std::string::npos);
+  CHECK(refused.outcome.error().message().find("holds more than just a GFS2 volume") != std::string::npos);
   CHECK((bench.disk.contents() == image));
 }

@@ -80,7 +80,7 @@ TEST_CASE("an image that was cut off anywhere is refused") {
   }
   std::vector<std::byte> longer = whole;
   longer.push_back(std::byte{0});
-  CHECK(error_of(longer).find("follows") != std::string::npos);
+  CHECK(error_of(longer).find("trailing data") != std::string::npos);
 }
 
 TEST_CASE("a change of any byte of an image is noticed") {
@@ -106,7 +106,7 @@ TEST_CASE("frames that are missing or stand in another order are noticed") {
 }
 
 TEST_CASE("what is no image is told from a newer one") {
-  CHECK(error_of(std::vector<std::byte>(4096)) == "no metadata image of corral image save");
+  CHECK(error_of(std::vector<std::byte>(4096)) == "not a metadata image from corral image save");
   std::vector<std::byte> bytes = encode_header(kHeader);
   CHECK(decode_header(bytes));
   CHECK_FALSE(decode_header(std::span(bytes).first(63)));

@@ -52,7 +52,7 @@ TEST_CASE("only failures in a row make a node yield, and one success ends that")
   ScriptedRuns runs(executor);
   const ProgramRun sound{0, ""};
   const ProgramRun bad{1, "no answer"};
-  const Result<ProgramRun> late = fail(ETIMEDOUT, "/sbin/look: did not end within 5 s and was killed");
+  const Result<ProgramRun> late = fail(ETIMEDOUT, "/sbin/look: did not exit within 5 s and was killed");
   runs.answers = {sound, bad, late, sound, bad, bad, late, bad, ProgramRun{0, "40"}, sound};
   std::vector<int> told;
   NullLogSink sink;

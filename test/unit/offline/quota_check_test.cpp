@@ -17,5 +17,5 @@ TEST_CASE("a count that was stopped gives no figures") {
   stop.request_stop();
   const auto stopped = bench.run(count_usage(volume, stop.get_token()));
   REQUIRE_FALSE(stopped);
-  CHECK(stopped.error().message().contains("counting was stopped"));
+  CHECK(stopped.error().message().contains("counting was interrupted"));
 }

@@ -188,7 +188,7 @@ TEST_CASE("damaged inodes are refused") {
   check_corrupt(check_dinode(make_block(MetaType::leaf), kPlace, k4096), "expected 4 (dinode)");
   check_corrupt(check_damaged_dinode(S_IFREG, 0, [](Dinode& d) { d.num.addr = 1001; }), "its own address says 1001");
   check_corrupt(check_damaged_dinode(S_IFREG, 0, [](Dinode& d) { d.num.formal_ino = 0; }), "formal inode number");
-  check_corrupt(check_damaged_dinode(0, 0, [](Dinode&) {}), "mode 0 is no type of file");
+  check_corrupt(check_damaged_dinode(0, 0, [](Dinode&) {}), "mode 0 is not a valid file type");
   check_corrupt(check_damaged_dinode(0150644, 0, [](Dinode&) {}), "mode 0150644");
   check_corrupt(check_damaged_dinode(S_IFREG, 0, [](Dinode& d) { d.height = 7; }), "height 7, expected at most 6");
   check_corrupt(check_damaged_dinode(S_IFLNK, 5, [](Dinode& d) { d.height = 1; }), "height 1, expected at most 0");

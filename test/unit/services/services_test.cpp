@@ -87,9 +87,9 @@ TEST_CASE("what is damaged, of a newer version, or makes no sense is no service,
     const auto service = Service::parse("web", text);
     return service ? std::string() : service.error().message();
   };
-  CHECK(why("") == "it is no JSON object");
-  CHECK(why("{\"format\": 1, \"command\": \"tru") == "it is no JSON object");
-  CHECK(why("[]") == "it is no JSON object");
+  CHECK(why("") == "it is not a JSON object");
+  CHECK(why("{\"format\": 1, \"command\": \"tru") == "it is not a JSON object");
+  CHECK(why("[]") == "it is not a JSON object");
   CHECK(why(R"({"command": "true"})").starts_with("it is of format 0"));
   CHECK(why(R"({"format": 2, "command": "true", "after": "x"})").starts_with("it is of format 2"));
   CHECK(why(R"({"format": 1, "command": "true", "after": "x"})").contains("\"after\""));

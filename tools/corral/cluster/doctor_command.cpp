@@ -46,7 +46,7 @@ json bounded(const std::string& what, Duration limit, Findings& findings, Work w
   });
   if (!answer) {
     findings.problem(what, fmt::format("no answer within {} s", limit / std::chrono::seconds(1)),
-                     "see the kernel's log, the storage and the network");
+                     "check the kernel log, the storage and the network");
     return {};
   }
   for (const json& one : answer->at("findings"))
@@ -105,7 +105,7 @@ void check_links(const std::string& device, bool peers_live, Findings& findings)
   for (const CorralMount& mount : corral_mounts().value_or(std::vector<CorralMount>()))
     checked |= check_mount(mount, device, findings);
   if (peers_live && !checked)
-    findings.note("packet size", "not checked: no node of this host tells what it has seen on this device",
+    findings.note("packet size", "not checked: no mount on this host reports on this device",
                   "corral doctor on each node, or: ping -M do -s 1472 HOST");
 }
 
@@ -168,9 +168,9 @@ int exit_code(Severity worst) {
 }  // namespace
 
 DoctorCommand::DoctorCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("doctor", "Check host, disk and network for what makes a node fail later");
+  CLI::App* command = app.add_subcommand("doctor", "Check the host, disk and network for problems");
   command->add_option("target", target_, "Device, as for mount.corral, or mount point")->required();
-  command->add_flag("-q,--quiet", quiet_, "Only warnings and problems");
+  command->add_flag("-q,--quiet", quiet_, "Print only warnings and problems");
   command->add_flag("--json", json_, "Report as JSON");
   command->callback([this, &status] { status = run(); });
 }

@@ -23,7 +23,7 @@ std::string local_time(std::int64_t time_ms) {
 }
 
 void print_events(const json& answer) {
-  std::vector<std::vector<std::string>> rows{{"Time", "Event", "About", "Told by", ""}};
+  std::vector<std::vector<std::string>> rows{{"Time", "Event", "About", "Reported by", ""}};
   for (const json& event : answer.value("events", json::array()))
     rows.push_back({local_time(event.value("time_ms", std::int64_t{0})), event.value("event", ""),
                     event.value("node", event.value("service", "")), event.value("by", ""), event.value("detail", "")});
@@ -33,14 +33,14 @@ void print_events(const json& answer) {
 }  // namespace
 
 EventsCommand::EventsCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("events", "Show what has happened to a mount and its cluster");
-  command->add_option("directory", directory_, "Mount point, where this host has several");
+  CLI::App* command = app.add_subcommand("events", "Show recent cluster events");
+  command->add_option("directory", directory_, "Mount point, if this host has several");
   command->add_flag("--json", json_, "Report as JSON");
   command->callback([this, &status] { status = run(); });
 }
 
 int EventsCommand::run() const {
-  const auto mount = mount_at_or_only(directory_, "name the one that is meant");
+  const auto mount = mount_at_or_only(directory_, "specify one");
   const Result<json> answer = mount ? mount->ask({{"command", "events"}}) : std::unexpected(mount.error());
   return report_answer(answer, json_, print_events);
 }

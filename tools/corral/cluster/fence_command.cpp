@@ -88,16 +88,15 @@ Json json_of(const FencingState& state) {
 }
 
 void print(const FencingState& state) {
-  fmt::print("way         {}\n", name_of(state.way));
+  fmt::print("method      {}\n", name_of(state.way));
   if (state.way == DiskFencing::Way::life_locks)
-    fmt::print("            a node is fenced when its process on this host has ended; end one that hangs (SIGKILL)\n");
+    fmt::print("            a node is fenced when its process on this host has exited; kill a hung one (SIGKILL)\n");
   if (state.way == DiskFencing::Way::agent)
-    fmt::print("            {} turns the host of a dead node off\n", state.agent);
+    fmt::print("            {} powers off the host of a dead node\n", state.agent);
   if (state.way == DiskFencing::Way::watchdog)
-    fmt::print("            the host of a node that writes no heartbeat is reset by its watchdog\n");
+    fmt::print("            a watchdog resets the host of a node that writes no heartbeat\n");
   if (state.way == DiskFencing::Way::manual)
-    fmt::print(
-        "            a dead node is fenced when an operator has turned its host off and said so: corral fence ack\n");
+    fmt::print("            an operator powers off the host of a dead node, and confirms that with corral fence ack\n");
   if (state.way != DiskFencing::Way::reservations) return;
   fmt::print("generation  {}\n", state.generation);
   fmt::print("reservation {}", name_of(state.reservation.type));
@@ -130,45 +129,44 @@ Task<Result<>> confirm_and_acknowledge(DiskFencing& fencing, std::string device,
   if (!sure) {
     fmt::print(
         "Node {} (slot {}, incarnation {:x}) has been silent for at least {:.0f} s, and the disk still lets it write.\n"
-        "Be sure of one of these before you go on:\n"
-        "  - its host is off (not merely hanging or cut off from the network), or\n"
-        "  - its host was restarted since it fell silent, or\n"
-        "  - its host is cut off from the disk, and will stay so until it is restarted.\n"
-        "If it can still write, the volume will be damaged: the other nodes replay its journal at once.\n",
+        "Before you continue, verify one of these:\n"
+        "  - its host is powered off (not just hung or unreachable), or\n"
+        "  - its host has rebooted since its last heartbeat, or\n"
+        "  - its host is disconnected from the disk, and will stay so until it reboots.\n"
+        "WARNING: the other nodes replay its journal at once. If it can still write, the volume will be damaged.\n",
         node, dead.slot.id.value, dead.slot.incarnation.value, std::chrono::duration<double>(dead.silence).count());
-    CO_TRY_VOID(confirm(fmt::format("Can node {} write nothing more?", node)));
+    CO_TRY_VOID(confirm(fmt::format("Is node {} unable to write?", node)));
   }
   CO_TRY_VOID(co_await fencing.acknowledge(dead));
-  note_in_syslog(device, "an operator has said that {} ({}) can write nothing more", node,
-                 dead.slot.member().describe());
-  fmt::print("recorded: node {} can write nothing more; the others recover it\n", node);
+  note_in_syslog(device, "an operator confirmed that {} ({}) is fenced", node, dead.slot.member().describe());
+  fmt::print("recorded: node {} is fenced; the other nodes will recover it\n", node);
   co_return Result<>{};
 }
 
 }  // namespace
 
 FenceCommand::FenceCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("fence", "Show and change what keeps dead nodes from writing to the disk");
+  CLI::App* command = app.add_subcommand("fence", "Show reservation keys, or fence a node");
   command->require_subcommand(1);
   const auto with_target = [this](CLI::App* one) {
     one->add_option("target", target_, "Device, as for mount.corral, or mount point")->required();
   };
-  CLI::App* show_command = command->add_subcommand("status", "Show the keys on the disk and whose they are");
+  CLI::App* show_command = command->add_subcommand("status", "Show the registered keys and their nodes");
   with_target(show_command);
-  show_command->add_flag("--json", json_, "As a JSON object");
+  show_command->add_flag("--json", json_, "Report as JSON");
   show_command->callback([this, &status] { status = show(); });
-  CLI::App* node_command = command->add_subcommand("node", "Keep a node from writing, now");
+  CLI::App* node_command = command->add_subcommand("node", "Fence a node now");
   with_target(node_command);
-  node_command->add_option("node", node_, "Its name")->required();
+  node_command->add_option("node", node_, "Node name")->required();
   node_command->callback([this, &status] { status = fence(); });
-  CLI::App* clear_command = command->add_subcommand("clear", "Remove keys that belong to no node");
-  clear_command->add_flag("--stale", stale_, "Only those that belong to no node; must be given")->required();
+  CLI::App* clear_command = command->add_subcommand("clear", "Remove stale keys");
+  clear_command->add_flag("--stale", stale_, "Remove only keys that belong to no node (required)")->required();
   with_target(clear_command);
   clear_command->callback([this, &status] { status = clear(); });
-  CLI::App* ack_command = command->add_subcommand("ack", "Say that a dead node can write nothing more");
+  CLI::App* ack_command = command->add_subcommand("ack", "Confirm that a dead node is fenced");
   with_target(ack_command);
-  ack_command->add_option("node", node_, "Its name")->required();
-  ack_command->add_flag("-y,--yes", sure_, "Do not ask: it is certain");
+  ack_command->add_option("node", node_, "Node name")->required();
+  ack_command->add_flag("-y,--yes", sure_, "Do not ask for confirmation");
   ack_command->callback([this, &status] { status = acknowledge(); });
 }
 

@@ -55,7 +55,7 @@ class Lines {
     if (resource.contains("path")) text += fmt::format(" {}", escaped(resource["path"].get<std::string>()));
     text += fmt::format(" ({})", resource.value("lockspace", ""));
     const auto master = resource.find("master");
-    text += master == resource.end() || master->is_null() ? ", master not known"
+    text += master == resource.end() || master->is_null() ? ", master unknown"
                                                           : ", master " + node(master->get<std::uint32_t>());
     for (const json& blocker : resource.value("blocked_by", json::array()))
       text += ", blocked until the journal of " + node(blocker.get<std::uint32_t>()) + " is replayed";
@@ -106,10 +106,10 @@ class Lines {
 }  // namespace
 
 LocksCommand::LocksCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("locks", "Show which nodes wait for which lock, and which hold it");
+  CLI::App* command = app.add_subcommand("locks", "Show contended locks, with holders and waiters");
   command->add_option("directory", directory_, "Mount point")->required();
-  command->add_flag("-a,--all", all_, "Also locks that no node waits for");
-  command->add_flag("-p,--paths", paths_, "Look for the inodes' paths on the disk, directory by directory");
+  command->add_flag("-a,--all", all_, "Include uncontended locks");
+  command->add_flag("-p,--paths", paths_, "Resolve inodes to paths by scanning the directories (slow)");
   command->add_flag("--json", json_, "Report as JSON");
   command->callback([this, &status] { status = run(); });
 }
@@ -123,10 +123,10 @@ std::string LocksCommand::text(const json& answer) {
   if (const auto left_out = answer.value("resources_left_out", std::uint64_t{0}); left_out > 0)
     text += fmt::format("and {} more\n", left_out);
   const json glocks = answer.value("glocks_waited_for", json::array());
-  if (!glocks.empty()) text += "Glocks of this mount that are on their way:\n";
+  if (!glocks.empty()) text += "Glocks of this mount that are changing state:\n";
   for (const json& glock : glocks)
     text += "    " + glock.get<std::string>() + '\n';
-  if (text.empty()) text = "No node waits for a lock that this one knows of.\n";
+  if (text.empty()) text = "This node sees no contended locks.\n";
   return text;
 }
 
@@ -138,7 +138,7 @@ int LocksCommand::run() const {
     return kFailed;
   }
   if (const Result<> found = paths_ ? add_paths(directory_, *answer) : Result<>{}; !found)
-    fmt::print(stderr, "corral: no paths: {}\n", found.error().describe());
+    fmt::print(stderr, "corral: cannot resolve paths: {}\n", found.error().describe());
   if (json_) {
     fmt::print("{}\n", answer->dump(2, ' ', false, json::error_handler_t::replace));
   } else {

@@ -121,7 +121,7 @@ void print(const Observation& seen) {
          describe_fencing(node, seen.header.settings), fmt::format("{}", votes_of(seen, node)),
          describe_addresses(node.slot)});
   fmt::print("{}", text_table(rows));
-  fmt::print("{} votes of nodes and {} of the disk of {} expected, quorum {}{}\n", seen.votes.nodes, seen.votes.disk,
+  fmt::print("{} node votes and {} disk votes of {} expected, quorum {}{}\n", seen.votes.nodes, seen.votes.disk,
              seen.votes.expected, seen.votes.quorum, seen.leader ? "" : "; no node is alive");
   fmt::print("{}", describe_absent_voters(seen));
   if (!seen.header.expelled.empty()) fmt::print("expelled: {}\n", fmt::join(seen.header.expelled, ", "));
@@ -157,10 +157,11 @@ Task<Result<>> confirm_and_expel(DiskFencing& fencing, Expulsion what) {
   if (found == seen.nodes.end() && !absent) co_return fail(ENOENT, "no node \"{}\" has ever used the volume", node);
   if (!what.sure) {
     fmt::print(
-        "Node {} ({}) loses the volume at once: what it has not synced is lost, and its programs get I/O errors.\n"
-        "{}It is not let in again before: corral node admit {} {}\n",
+        "Node {} ({}) loses access to the volume at once: its unsynced writes are lost, and its applications get I/O "
+        "errors.\n"
+        "{}It cannot rejoin until you run: corral node admit {} {}\n",
         node, found != seen.nodes.end() ? cluster::name_of(found->state) : "absent",
-        seen.header.settings.fence == cluster::FencePolicy::agent ? "The fence agent turns its host off.\n" : "",
+        seen.header.settings.fence == cluster::FencePolicy::agent ? "The fence agent will power off its host.\n" : "",
         what.device, node);
     CO_TRY_VOID(confirm(fmt::format("Expel node {}?", node)));
   }
@@ -184,16 +185,15 @@ Task<Result<>> expel_and_wait(Executor& executor, DiskFencing& fencing, Expulsio
       co_return Result<>{};
     }
     if (!seen.any_node_alive()) {
-      fmt::print("node {} is expelled; no other node is alive: the next one that mounts the volume recovers it\n",
-                 node);
+      fmt::print("node {} is expelled; no other node is alive: the next mount will recover it\n", node);
       is_out = true;
       co_return Result<>{};
     }
     if (executor.now() < give_up && !at->waits_for_operator()) continue;
-    fmt::print("node {} is expelled, and not out yet: {}\n", node,
+    fmt::print("node {} is expelled, but not evicted yet: {}\n", node,
                at->waits_for_operator()
                    ? fmt::format("make sure that it is off, then: corral fence ack {} {}", what.device, node)
-                   : fmt::format("it is {}; corral status on the others' mounts says what they wait for",
+                   : fmt::format("it is {}; run corral status on the other nodes to see what they are waiting for",
                                  cluster::name_of(at->state)));
     co_return Result<>{};
   }
@@ -202,34 +202,34 @@ Task<Result<>> expel_and_wait(Executor& executor, DiskFencing& fencing, Expulsio
 }  // namespace
 
 NodeCommand::NodeCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("node", "Show the nodes of a cluster; take one out, or let it in again");
+  CLI::App* command = app.add_subcommand("node", "List, remove, expel or admit nodes");
   command->require_subcommand(1);
   const auto with_target = [this](CLI::App* one) {
     one->add_option("target", target_, "Device or mount point")->required();
   };
-  const auto with_node = [this](CLI::App* one) { one->add_option("node", node_, "Its name")->required(); };
+  const auto with_node = [this](CLI::App* one) { one->add_option("node", node_, "Node name")->required(); };
   const auto with_timeout = [this](CLI::App* one) {
-    one->add_option("--timeout", timeout_seconds_, "Seconds to wait for it")
+    one->add_option("--timeout", timeout_seconds_, "Timeout in seconds")
         ->transform(time_in_seconds())
         ->capture_default_str()
         ->check(CLI::Range(0.1, 3600.0));
   };
-  CLI::App* list_command = command->add_subcommand("list", "Show every node, as the disk tells");
+  CLI::App* list_command = command->add_subcommand("list", "List the nodes recorded on the disk");
   with_target(list_command);
-  list_command->add_flag("--json", json_, "As a JSON object");
+  list_command->add_flag("--json", json_, "Report as JSON");
   list_command->callback([this, &status] { status = list(); });
-  CLI::App* leave_command = command->add_subcommand("leave", "Unmount here, and leave the cluster in order");
-  leave_command->add_option("mountpoint", target_, "Mount point (default: the only one of this host)");
+  CLI::App* leave_command = command->add_subcommand("leave", "Unmount here, and leave the cluster cleanly");
+  leave_command->add_option("mountpoint", target_, "Mount point (default: this host's only Corral mount)");
   leave_command->add_flag("--force", force_, "If it is still in use after the timeout, leave all the same");
   with_timeout(leave_command);
   leave_command->callback([this, &status] { status = leave(); });
-  CLI::App* expel_command = command->add_subcommand("expel", "Fence a node, and let it in no more");
+  CLI::App* expel_command = command->add_subcommand("expel", "Fence a node and ban it from the cluster");
   with_target(expel_command);
   with_node(expel_command);
-  expel_command->add_flag("-y,--yes", sure_, "Do not ask");
+  expel_command->add_flag("-y,--yes", sure_, "Do not ask for confirmation");
   with_timeout(expel_command);
   expel_command->callback([this, &status] { status = expel(); });
-  CLI::App* admit_command = command->add_subcommand("admit", "Let an expelled node in again");
+  CLI::App* admit_command = command->add_subcommand("admit", "Allow an expelled node to rejoin");
   with_target(admit_command);
   with_node(admit_command);
   admit_command->callback([this, &status] { status = admit(); });
@@ -243,7 +243,7 @@ int NodeCommand::list() const {
 }
 
 int NodeCommand::leave() const {
-  const auto mount = mount_at_or_only(target_, "name the one that is to leave");
+  const auto mount = mount_at_or_only(target_, "specify which one is to leave");
   if (!mount) return report_of_nodes(target_.empty() ? "node leave" : target_, std::unexpected(mount.error()));
   const auto limit = seconds(timeout_seconds_);
   const FileDescriptor process = process_of(*mount);
@@ -272,7 +272,7 @@ int NodeCommand::admit() const {
   const std::string device = device_behind(target_);
   const Result<> done =
       with_fencing(device, false, [this](Executor&, DiskFencing& fencing) { return fencing.let_in(node_); });
-  if (done) note_in_syslog(device, "an operator lets node {} in again", node_);
+  if (done) note_in_syslog(device, "an operator has admitted node {}", node_);
   return report_of_nodes(target_, done);
 }
 

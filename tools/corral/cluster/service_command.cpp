@@ -36,11 +36,11 @@ json find_service(const json& answer, const std::string& name) {
 }  // namespace
 
 ServiceCommand::ServiceCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("service", "Run programs on exactly one node, elsewhere when it dies");
+  CLI::App* command = app.add_subcommand("service", "Manage failover services");
   command->require_subcommand(1);
   const auto part = [&](const char* name, const char* help, int (ServiceCommand::*run)()) {
     CLI::App* made = command->add_subcommand(name, help);
-    made->add_option("-m,--mount", mount_point_, "Mount point of the volume, where this host has several");
+    made->add_option("-m,--mount", mount_point_, "Mount point of the volume, if this host has several");
     made->callback([this, run, &status] { status = (this->*run)(); });
     return made;
   };
@@ -51,35 +51,35 @@ ServiceCommand::ServiceCommand(CLI::App& app, int& status) {
         ->transform(time_in_seconds());
     return made;
   };
-  add_options_of_service(*named("add", "Write a service down, and start it", &ServiceCommand::add));
-  part("list", "Show the services, and where they run", &ServiceCommand::list)
+  add_options_of_service(*named("add", "Define a service and start it", &ServiceCommand::add));
+  part("list", "List the services and where they run", &ServiceCommand::list)
       ->add_flag("--json", json_, "Report as JSON");
-  named("start", "Start a service that was stopped, or has failed", &ServiceCommand::start);
+  named("start", "Start a stopped or failed service", &ServiceCommand::start);
   named("stop", "Stop a service until it is started again", &ServiceCommand::stop);
-  named("move", "Have another node run it", &ServiceCommand::move)
+  named("move", "Move a service to another node", &ServiceCommand::move)
       ->add_option("node", node_, "Name of the node (default: any other)");
-  named("remove", "Stop a service and forget it", &ServiceCommand::remove);
+  named("remove", "Stop a service and delete its definition", &ServiceCommand::remove);
 }
 
 void ServiceCommand::add_options_of_service(CLI::App& command) {
-  command.add_option("-c,--command", service_.command, "What runs, as root, by sh -c; or:");
-  command.add_option("-u,--unit", service_.unit, "A systemd unit, disabled on every node");
-  command.add_option("-a,--address", service_.addresses, "Address that goes along, as 10.0.0.100/24")
+  command.add_option("-c,--command", service_.command, "Command, run as root through sh -c");
+  command.add_option("-u,--unit", service_.unit, "A systemd unit instead, disabled on every node");
+  command.add_option("-a,--address", service_.addresses, "Floating address, such as 10.0.0.100/24")
       ->allow_extra_args(false);
-  command.add_option("--interface", service_.interface, "For the address (default: that of the same network)");
-  command.add_option("--prefer", service_.prefer, "Nodes, the best first, separated by commas")->delimiter(',');
-  command.add_option("--check", service_.check, "Command that fails where the service is not well");
+  command.add_option("--interface", service_.interface, "Interface for the address (default: by subnet)");
+  command.add_option("--prefer", service_.prefer, "Comma-separated nodes, in order of preference")->delimiter(',');
+  command.add_option("--check", service_.check, "Health check that exits with 0 if healthy");
   command.add_option("--check-interval", check_interval_, "Seconds between checks (default 5)")
       ->transform(time_in_seconds());
-  command.add_option("--check-failures", service_.check_failures, "So many in a row move the service (default 3)");
-  command.add_option("--start-limit", start_limit_, "Seconds until a first check must succeed (default 60)")
+  command.add_option("--check-failures", service_.check_failures, "Consecutive failures before failover (default 3)");
+  command.add_option("--start-limit", start_limit_, "Seconds for the first check to pass (default 60)")
       ->transform(time_in_seconds());
   command.add_option("--stop-limit", stop_limit_, "Seconds from SIGTERM to SIGKILL (default 10)")
       ->transform(time_in_seconds());
 }
 
 Result<CorralMount> ServiceCommand::mount() const {
-  return mount_at_or_only(mount_point_, "name the one that is meant (--mount)");
+  return mount_at_or_only(mount_point_, "specify one with --mount");
 }
 
 /// The mount's word on all services. It reads what is written down at once.
@@ -137,7 +137,8 @@ Result<std::string> ServiceCommand::wait_until_runs(const std::string& not_on) c
     trouble = service.value("trouble", "");
     std::this_thread::sleep_for(kLookAgain);
   }
-  return fail(ETIMEDOUT, "service {} does not run yet{}{}", service_.name, trouble.empty() ? "" : "; here: ", trouble);
+  return fail(ETIMEDOUT, "service {} is not running yet{}{}", service_.name,
+              trouble.empty() ? "" : "; here: ", trouble);
 }
 
 int ServiceCommand::tell_where_it_runs(const std::string& not_on) const {
@@ -176,7 +177,7 @@ int ServiceCommand::move() {
     TRY(const json answer, ask());
     before = find_service(answer, service_.name).value("node", "");
     const auto living = answer.value("living", std::vector<std::string>());
-    if (before.empty()) return fail(EINVAL, "service {} does not run", service_.name);
+    if (before.empty()) return fail(EINVAL, "service {} is not running", service_.name);
     if (node_ == before) return fail(EALREADY, "service {} runs on {} already", service_.name, node_);
     if (!node_.empty() && std::ranges::find(living, node_) == living.end())
       return fail(ENOENT, "no node {} is in the cluster", node_);

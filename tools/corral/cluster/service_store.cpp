@@ -34,7 +34,7 @@ Result<FileDescriptor> own_folder(int above, const char* name) {
   struct stat status{};
   if (!folder || fstat(folder.get(), &status) != 0) return failed(name);
   if (status.st_uid != 0 || (status.st_mode & (S_IWGRP | S_IWOTH)) != 0)
-    return fail(EPERM, "{} can be changed by others than root", name);
+    return fail(EPERM, "{} is writable by users other than root", name);
   return folder;
 }
 
@@ -74,7 +74,7 @@ Result<> ServiceStore::write(const Service& service) const {
 Result<> ServiceStore::add(const Service& service) const {
   TRY_VOID(service.check_sense());
   if (faccessat(folder_.get(), (service.name + kDefinitionEnding).c_str(), F_OK, AT_SYMLINK_NOFOLLOW) == 0)
-    return fail(EEXIST, "there is a service {} already", service.name);
+    return fail(EEXIST, "service {} already exists", service.name);
   TRY_VOID(open_at(folder_.get(), service.name + kLockEnding, O_RDWR | O_CREAT));
   return write(service);
 }
@@ -119,7 +119,7 @@ Result<FileDescriptor> wait_until_free(const std::string& mount_point, const std
   const Time end = clock.now() + limit;
   while (flock(lock.get(), LOCK_EX | LOCK_NB) != 0) {
     if (errno != EWOULDBLOCK && errno != EINTR) return failed(name);
-    if (clock.now() >= end) return fail(ETIMEDOUT, "service {} has not ended yet", name);
+    if (clock.now() >= end) return fail(ETIMEDOUT, "service {} has not stopped yet", name);
     std::this_thread::sleep_for(kTryAgain);
   }
   return lock;

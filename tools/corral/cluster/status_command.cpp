@@ -115,17 +115,17 @@ Result<StatusReport> gather(const std::string& target, bool local, Duration time
 }  // namespace
 
 StatusCommand::StatusCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("status", "Show which nodes are in the cluster, read from the disk");
+  CLI::App* command = app.add_subcommand("status", "Show members, quorum and journals");
   command->add_option("target", target_,
                       "Mount point, or device as for mount.corral (default: all mounts of this host)");
   command->add_flag("--json", json_, "Report as JSON");
-  command->add_flag("--local", local_, "Only what the mount says of itself; the disk is not read");
-  command->add_flag("-w,--watch", watch_, "Show it again and again");
+  command->add_flag("--local", local_, "Query only the mount process; do not read the disk");
+  command->add_flag("-w,--watch", watch_, "Repeat the report");
   command->add_option("-i,--interval", interval_seconds_, "Seconds between two reports with --watch")
       ->transform(time_in_seconds())
       ->capture_default_str()
       ->check(CLI::Range(0.1, 3600.0));
-  command->add_option("--timeout", timeout_seconds_, "Seconds to wait for each answer of the disk")
+  command->add_option("--timeout", timeout_seconds_, "Timeout for each disk read, in seconds")
       ->transform(time_in_seconds())
       ->capture_default_str()
       ->check(CLI::Range(0.1, 3600.0));

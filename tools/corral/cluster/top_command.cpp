@@ -99,31 +99,31 @@ std::string request_lines(const json& before, const json& after, const Rates& ra
 }  // namespace
 
 TopCommand::TopCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("top", "Show what a mount does, as rates per second");
+  CLI::App* command = app.add_subcommand("top", "Show request rates and latencies");
   command->add_option("directory", directory_, "Mount point (default: all mounts of this host)");
-  command->add_flag("-b,--once", once_, "Show the rates over one interval, once, without clearing the screen");
-  command->add_option("-i,--interval", interval_seconds_, "Seconds over which rates are taken")
+  command->add_flag("-b,--once", once_, "Print one interval and exit, without clearing the screen");
+  command->add_option("-i,--interval", interval_seconds_, "Sampling interval in seconds")
       ->transform(time_in_seconds())
       ->capture_default_str()
       ->check(CLI::Range(0.1, 3600.0));
-  command->add_flag("--json", json_, "The counters themselves, as JSON: a line each time");
+  command->add_flag("--json", json_, "Print the raw counters as JSON, one line per interval");
   command->callback([this, &status] { status = run(); });
 }
 
 std::string TopCommand::text(const std::string& directory, const json& before, const json& after) {
   const Rates rates(before, after);
-  std::string text = fmt::format("{}: {:.0f} requests under way, read {}/s, written {}/s, {:.1f} errors/s\n", directory,
+  std::string text = fmt::format("{}: {:.0f} requests in flight, read {}/s, written {}/s, {:.1f} errors/s\n", directory,
                                  rates.now("/running"), mebibytes(rates.rate("/bytes_read")),
                                  mebibytes(rates.rate("/bytes_written")), rates.rate("/errors"));
   text += fmt::format(
-      "  Glocks   {:.0f} in memory; per s: {:.1f} hits, {:.1f} waits, {:.1f} asked for, {:.1f} given up, "
-      "{:.1f} wanted by others\n",
+      "  Glocks   {:.0f} in memory; per s: {:.1f} hits, {:.1f} waits, {:.1f} promotes, {:.1f} demotes, {:.1f} "
+      "callbacks\n",
       rates.now("/glocks/held"), rates.rate("/glocks/hits"), rates.rate("/glocks/waits"),
       rates.rate("/glocks/promotes"), rates.rate("/glocks/demotes"), rates.rate("/glocks/callbacks"));
   if (after.contains("locks"))
-    text += fmt::format("  Locks    {:.0f} held; per s: {:.1f} operations here, {:.1f} at other nodes\n",
-                        rates.now("/locks/held"), rates.rate("/locks/local_operations"),
-                        rates.rate("/locks/remote_operations"));
+    text +=
+        fmt::format("  Locks    {:.0f} held; per s: {:.1f} local operations, {:.1f} remote\n", rates.now("/locks/held"),
+                    rates.rate("/locks/local_operations"), rates.rate("/locks/remote_operations"));
   if (after.contains("journal"))
     text += fmt::format(
         "  Journal  {:.0f} blocks free; per s: {:.1f} transactions, {:.1f} commits, {:.1f} device "
@@ -131,7 +131,7 @@ std::string TopCommand::text(const std::string& directory, const json& before, c
         rates.now("/journal/free_log_blocks"), rates.rate("/journal/transactions"), rates.rate("/journal/flushes"),
         rates.rate("/journal/device_flushes"), rates.rate("/journal/logged_blocks"),
         rates.rate("/journal/written_in_place"));
-  text += fmt::format("  Cache    {} of {}; {:.0f} inodes in memory, {:.0f} at rest\n",
+  text += fmt::format("  Cache    {} of {}; {:.0f} inodes in memory, {:.0f} cached only by the kernel\n",
                       mebibytes(rates.now("/cache/bytes")), mebibytes(rates.now("/cache/limit_bytes")),
                       rates.now("/inodes/awake"), rates.now("/inodes/resting"));
   return text + request_lines(before, after, rates);

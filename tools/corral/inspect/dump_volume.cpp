@@ -209,7 +209,7 @@ Task<Result<DumpJson>> VolumeDump::leaves(const OfflineInode& directory) const {
 
 Task<Result<DumpJson>> VolumeDump::directory(std::string path_or_number) const {
   CO_TRY(const OfflineInode directory, co_await find(path_or_number));
-  if (!directory.is_directory()) co_return fail(ENOTDIR, "inode {} is no directory", directory.number().value);
+  if (!directory.is_directory()) co_return fail(ENOTDIR, "inode {} is not a directory", directory.number().value);
   DumpJson dump = {{"inode", directory.number().value}, {"di_depth", directory.dinode().depth.value()}};
   if (directory.is_hashed_directory()) {
     CO_TRY(dump["leaves"], co_await leaves(directory));
@@ -309,7 +309,7 @@ Task<Result<DumpJson>> VolumeDump::cluster_area() const {
 
 Task<Result<DumpJson>> VolumeDump::block(std::string number) const {
   const auto parsed = parse_number<std::uint64_t>(number);
-  if (!parsed) co_return fail(EINVAL, "'{}' is no number of a block", number);
+  if (!parsed) co_return fail(EINVAL, "'{}' is not a block number", number);
   CO_TRY(AlignedBuffer block, co_await volume_.read_block(BlockNo(*parsed)));
   // People paste this output into bug reports.
   image::remove_secret(block.span());

@@ -124,7 +124,8 @@ void tell(const Saved& saved, const std::string& device, const std::string& file
   if (!saved.living.empty())
     fmt::print(stderr, "{}: in use by {}: the image may not be consistent\n", device, fmt::join(saved.living, ", "));
   if (report.findings > 0)
-    fmt::print(stderr, "{}: damaged in {} places: what could be found is saved\n", device, report.findings);
+    fmt::print(stderr, "{}: damaged in {} places: all metadata that could be found was saved\n", device,
+               report.findings);
   if (report.unreadable > 0)
     fmt::print(stderr, "{}: {} blocks could not be read, and are zeros in the image\n", device, report.unreadable);
 }
@@ -155,19 +156,19 @@ Result<> put_back(EventLoop& loop, Device& device, image::ImageReader& reader, i
 }  // namespace
 
 ImageCommand::ImageCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("image", "Save a volume's metadata, without file data, or restore it");
+  CLI::App* command = app.add_subcommand("image", "Save or restore a metadata image");
   command->require_subcommand(1);
   CLI::App* save_command = command->add_subcommand("save", "Save the metadata of a volume to a file");
   save_command->add_option("device", device_, "Device, as for mount.corral, or mount point")->required();
   save_command->add_option("file", file_, "The image; - is standard output")->required();
-  save_command->add_flag("--scan", scan_, "Search every block in use for metadata (slow)");
-  save_command->add_flag("--contents", contents_, "Keep short files' contents, and logged data");
+  save_command->add_flag("--scan", scan_, "Search every allocated block for metadata (slow)");
+  save_command->add_flag("--contents", contents_, "Include stuffed and journaled file data");
   save_command->add_flag("--blank", blank_, "Overwrite symlink targets and extended attributes");
   save_command->add_flag("--json", json_, "Report as JSON");
   save_command->callback([this, &status] { status = save(); });
-  CLI::App* restore_command = command->add_subcommand("restore", "Make a volume without file data of an image");
+  CLI::App* restore_command = command->add_subcommand("restore", "Recreate a volume, without file data, from an image");
   restore_command->add_option("file", file_, "The image; - is standard input")->required();
-  restore_command->add_option("device", device_, "Image file to be made, or device to be overwritten")->required();
+  restore_command->add_option("device", device_, "Image file to create, or device to overwrite")->required();
   restore_command->add_flag("-y,--yes", yes_, "Overwrite without asking");
   restore_command->add_flag("--json", json_, "Report as JSON");
   restore_command->callback([this, &status] { status = restore(); });
@@ -175,7 +176,7 @@ ImageCommand::ImageCommand(CLI::App& app, int& status) {
 
 int ImageCommand::save() const {
   if (file_ == "-" && (json_ || isatty(STDOUT_FILENO) != 0)) {
-    fmt::print(stderr, "corral: standard output takes the image: {}\n",
+    fmt::print(stderr, "corral: the image goes to standard output: {}\n",
                json_ ? "--json needs another file" : "it is a terminal");
     return kDeclined;
   }
@@ -204,10 +205,10 @@ int ImageCommand::save() const {
 bool ImageCommand::confirmed() const {
   if (yes_ || (names_path(device_) && !std::filesystem::exists(device_))) return true;
   if (file_ == "-" || isatty(STDIN_FILENO) == 0) {
-    fmt::print(stderr, "corral: {} is there already; -y overwrites it\n", device_);
+    fmt::print(stderr, "corral: {} already exists; -y overwrites it\n", device_);
     return false;
   }
-  fmt::print(stderr, "{} is there already. All that is on it will be lost. Go on? [y/N] ", device_);
+  fmt::print(stderr, "{} already exists. All data on it will be lost. Continue? [y/N] ", device_);
   std::string answer;
   std::getline(std::cin, answer);
   if (answer == "y" || answer == "Y" || answer == "yes") return true;
@@ -254,7 +255,7 @@ Result<image::Header> ImageCommand::restore_to_device() const {
   if (done) return header;
   // Refused before anything was written.
   if (done.error().code() == EINVAL) return std::unexpected(done.error());
-  return std::unexpected(done.error().within(device_ + " holds no volume now, only a part of " + file_));
+  return std::unexpected(done.error().within(device_ + " now holds no valid volume, only a part of " + file_));
 }
 
 int ImageCommand::restore() const {
@@ -275,7 +276,7 @@ int ImageCommand::restore() const {
                             {"blanked", header->blanked}}
                            .dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
   } else if (header->nodes_lived) {
-    fmt::print(stderr, "{}: was saved while nodes used the volume: it may not be consistent\n", device_);
+    fmt::print(stderr, "{}: was saved while the volume was mounted: it may not be consistent\n", device_);
   }
   return 0;
 }

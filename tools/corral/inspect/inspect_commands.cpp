@@ -53,7 +53,7 @@ Task<Result<>> print_dump(Executor& executor, const VolumeReader& volume, const 
 }  // namespace
 
 DumpCommand::DumpCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("dump", "Show what stands on a volume, field by field");
+  CLI::App* command = app.add_subcommand("dump", "Print on-disk structures");
   command->require_subcommand(1);
   command->add_flag("--json", json_, "Report as JSON");
   auto add = [&](const std::string& what, const std::string& words) {
@@ -67,11 +67,11 @@ DumpCommand::DumpCommand(CLI::App& app, int& status) {
   CLI::App* journal = add("journal", "A journal's log from tail to head, in order");
   journal->add_option("number", journal_, "Number of the journal, from 0")->required();
   journal->add_flag("-a,--all", all_, "Every block of the journal");
-  add("inode", "A dinode, and where its data lies")
-      ->add_option("which", which_, "Number of its block, path from the root (/...), or \"master\"")
+  add("inode", "A dinode and its data extents")
+      ->add_option("which", which_, "Dinode block number, path from the root (/...), or \"master\"")
       ->required();
-  add("directory", "A directory's names and leaves")
-      ->add_option("which", which_, "Number of its block, path from the root (/...), or \"master\"")
+  add("directory", "A directory's entries and leaves")
+      ->add_option("which", which_, "Dinode block number, path from the root (/...), or \"master\"")
       ->required();
   add("area", "The cluster area, without the secret");
   add("block", "A block's fields and bytes")->add_option("which", which_, "Number of the block")->required();
@@ -141,14 +141,14 @@ void print_sum(const DumpJson& sum) {
   fmt::print("Used     {:>10}  {} blocks, {:.1f}%\n", size(sum["used"]), sum["used"].get<std::uint64_t>(), part);
   fmt::print("Free     {:>10}  {} blocks\n", size(sum["free"]), sum["free"].get<std::uint64_t>());
   if (sum.contains("free_runs"))
-    fmt::print("Longest  {:>10}  of {} runs of free blocks\n", size(sum["longest_free_run"]),
+    fmt::print("Longest  {:>10}  of {} free extents\n", size(sum["longest_free_run"]),
                sum["free_runs"].get<std::uint64_t>());
   fmt::print("Inodes   {:>10}\n", sum["dinodes"].get<std::uint64_t>());
 }
 
 void print_group_lines(const std::vector<GroupSpace>& groups, const SpaceRequest& request) {
   fmt::print("\n{:>12} {:>10} {:>10} {:>6} {:>10}", "Group", "Blocks", "Free", "Free%", "Dinodes");
-  if (request.fragmentation) fmt::print(" {:>10} {:>10} {:>12}", "Unlinked", "Free runs", "Longest");
+  if (request.fragmentation) fmt::print(" {:>10} {:>10} {:>12}", "Unlinked", "Free extents", "Longest");
   fmt::print("\n");
   for (const GroupSpace& group : groups) {
     const double part = group.entry.data == 0 ? 0 : 100.0 * group.free / group.entry.data;
@@ -179,10 +179,10 @@ Task<Result<>> print_space(const VolumeReader& volume, SpaceRequest request) {
 }  // namespace
 
 DfCommand::DfCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("df", "Show how a volume's space is used, by resource group");
+  CLI::App* command = app.add_subcommand("df", "Show a volume's space usage");
   command->add_option("target", target_, "Device, as for mount.corral, or mount point")->required();
-  command->add_flag("-g,--groups", groups_, "Every resource group");
-  command->add_flag("-f,--fragmentation", fragmentation_, "Read the bitmaps: runs of free blocks");
+  command->add_flag("-g,--groups", groups_, "List every resource group");
+  command->add_flag("-f,--fragmentation", fragmentation_, "Read the bitmaps and show the free extents");
   command->add_flag("--json", json_, "Report as JSON");
   command->callback([this, &status] { status = run(); });
 }
@@ -233,9 +233,9 @@ Task<Result<>> print_journals(Executor& executor, const VolumeReader& volume, bo
 }  // namespace
 
 JournalsCommand::JournalsCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("journals", "Show the journals of a volume, or add some");
+  CLI::App* command = app.add_subcommand("journals", "List or add journals");
   command->require_subcommand(1);
-  CLI::App* all = command->add_subcommand("list", "Every journal with its state, and the node in its slot");
+  CLI::App* all = command->add_subcommand("list", "List each journal with its state and its node");
   all->add_option("target", target_, "Device, as for mount.corral, or mount point")->required();
   all->add_flag("--json", json_, "Report as JSON");
   all->callback([this, &status] { status = list(); });

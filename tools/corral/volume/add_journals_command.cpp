@@ -16,10 +16,11 @@ namespace corral {
 static_assert(kMostSharedJournals == kNodesMax);
 
 AddJournalsCommand::AddJournalsCommand(CLI::App& journals, int& status) {
-  CLI::App* command = journals.add_subcommand("add", "Add journals, so that more nodes can mount (as gfs2_jadd)");
-  command->add_option("target", target_, "Mount point, or device of a volume that no node has mounted")->required();
-  command->add_option("-j,--journals", count_, "How many (default 1)")->check(CLI::Range(1u, ondisk::kMostJournals));
-  command->add_option("-J,--journal-size", mebibytes_, "MiB of each (default: as the first one that is there)")
+  CLI::App* command = journals.add_subcommand("add", "Add journals, so that more nodes can mount (like gfs2_jadd)");
+  command->add_option("target", target_, "Mount point, or device of an unmounted volume")->required();
+  command->add_option("-j,--journals", count_, "Number of journals (default 1)")
+      ->check(CLI::Range(1u, ondisk::kMostJournals));
+  command->add_option("-J,--journal-size", mebibytes_, "Size of each in MiB (default: that of the first journal)")
       ->check(CLI::Range(ondisk::kLeastJournalMebibytes, ondisk::kMostJournalMebibytes));
   command->add_flag("--json", json_, "Report as JSON");
   command->callback([this, &status] { status = run(); });
@@ -31,7 +32,7 @@ int AddJournalsCommand::run() const {
   return report_answer(answer, json_, [this](const nlohmann::json& added) {
     const auto first = added.value("first", std::uint64_t{0});
     const auto count = added.value("count", std::uint64_t{0});
-    fmt::print("{}: {} journal{} of {} MiB added; {} in all\n", target_, count, count == 1 ? "" : "s",
+    fmt::print("{}: {} journal{} of {} MiB added; {} in total\n", target_, count, count == 1 ? "" : "s",
                added.value("mebibytes", std::uint64_t{0}), first + count);
   });
 }

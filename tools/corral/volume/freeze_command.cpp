@@ -27,14 +27,14 @@ int report_change(const std::string& target, bool json, const Result<nlohmann::j
 }  // namespace
 
 FreezeCommand::FreezeCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("freeze", "Keep all nodes from changing a volume, to copy its device");
+  CLI::App* command = app.add_subcommand("freeze", "Block writes on all nodes for a snapshot");
   command->add_option("directory", target_, "Mount point")->required();
-  command->add_option("-t,--timeout", timeout_seconds_, "Seconds in which all nodes must come to rest (default 60)")
+  command->add_option("-t,--timeout", timeout_seconds_, "Seconds to wait for all nodes to quiesce (default 60)")
       ->transform(time_in_seconds())
       ->check(CLI::Range(1u, 86400u));
   command
       ->add_option("--for", for_seconds_,
-                   "Thaw by itself after this time, such as 90s, 10m or 1h (default: not before corral thaw)")
+                   "Thaw automatically after this time, such as 90s, 10m or 1h (default: only by corral thaw)")
       ->transform(time_in_seconds())
       ->check(CLI::Range(std::uint64_t{1}, kLongestSeconds));
   command->add_flag("--json", json_, "Report as JSON");
@@ -47,15 +47,16 @@ int FreezeCommand::run() const {
   const Result<nlohmann::json> answer = command_mount_at(target_, request);
   const std::string until = for_seconds_ ? fmt::format(", or for {} s", *for_seconds_) : "";
   const int status =
-      report_change(target_, json_, answer, ("frozen: nothing changes on any node until corral thaw" + until).c_str());
+      report_change(target_, json_, answer, ("frozen: writes block on all nodes until corral thaw" + until).c_str());
   const bool ignored = for_seconds_ && status == 0 && !answer->contains("seconds");
-  if (ignored) fmt::print(stderr, "corral: {}: mounted by an older program, which does not thaw by itself\n", target_);
+  if (ignored)
+    fmt::print(stderr, "corral: {}: mounted by an older release, which cannot thaw automatically\n", target_);
   return status;
 }
 
 ThawCommand::ThawCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("thaw", "Let all nodes change a volume again that was frozen");
-  command->add_option("directory", target_, "Mount point, of any node")->required();
+  CLI::App* command = app.add_subcommand("thaw", "Resume writes to a frozen volume");
+  command->add_option("directory", target_, "Mount point on any node")->required();
   command->add_flag("--json", json_, "Report as JSON");
   command->callback([this, &status] { status = run(); });
 }

@@ -20,13 +20,11 @@ void print(const std::string& target, const nlohmann::json& answer, bool dry_run
   };
   const auto groups = answer.value("groups", std::uint64_t{0});
   if (groups == 0) {
-    fmt::print(
-        "{}: nothing to add; the device has {} more than the volume, and 32 MiB are the least that can be "
-        "added\n",
-        target, bytes("spare_blocks"));
+    fmt::print("{}: nothing to add; the device has {} more than the volume, and the minimum growth is 32 MiB\n", target,
+               bytes("spare_blocks"));
     return;
   }
-  fmt::print("{}: {} resource groups {}, {} in {} blocks; {} in all\n", target, groups,
+  fmt::print("{}: {} resource groups {}, {} in {} blocks; {} in total\n", target, groups,
              dry_run ? "would be added" : "added", bytes("blocks"), answer.value("blocks", std::uint64_t{0}),
              bytes("total_blocks"));
 }
@@ -34,9 +32,9 @@ void print(const std::string& target, const nlohmann::json& answer, bool dry_run
 }  // namespace
 
 GrowCommand::GrowCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("grow", "Make a volume as large as its device (as gfs2_grow)");
-  command->add_option("target", target_, "Mount point, or device of a volume that no node has mounted")->required();
-  command->add_flag("-T,--test", dry_run_, "Only say what would be added");
+  CLI::App* command = app.add_subcommand("grow", "Grow a volume to fill its device (like gfs2_grow)");
+  command->add_option("target", target_, "Mount point, or device of an unmounted volume")->required();
+  command->add_flag("-T,--test", dry_run_, "Dry run: show what would be added");
   command->add_flag("--json", json_, "Report as JSON");
   command->callback([this, &status] { status = run(); });
 }

@@ -55,7 +55,7 @@ Result<MountedFile> find_mapped(const std::string& device) {
       if (map.value("device", "") == device)
         return MountedFile{FileDescriptor(), mount, map.value("inode", std::uint64_t{0}), map.value("file", "")};
   }
-  return fail(ENOENT, "no device of a file that is mapped on this host");
+  return fail(ENOENT, "not the device of a file that is mapped on this host");
 }
 
 /// A new file of zeros. One that cannot be had whole is not left there.
@@ -78,20 +78,19 @@ Result<json> command_file(const std::string& path, json request) {
 }  // namespace
 
 MapCommand::MapCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("map", "Make a file a block device of this host, as fast as the disk");
-  command->add_option("file", file_, "A file on a volume that is mounted with -o map; without holes");
-  command->add_option("--create", create_bytes_, "Make the file first, with this size, such as 40G")
+  CLI::App* command = app.add_subcommand("map", "Expose a file as a block device");
+  command->add_option("file", file_, "A file without holes, on a volume mounted with -o map");
+  command->add_option("--create", create_bytes_, "Create the file first, with this size, such as 40G")
       ->transform(byte_size());
-  command->add_option("--grow", grow_bytes_, "Make a file that is mapped here as large as this")
+  command->add_option("--grow", grow_bytes_, "Grow a file that is mapped here to this size")
       ->transform(byte_size())
       ->excludes("--create");
-  command->add_flag("--shared", shared_, "Also where another node has it mapped: for live migration");
+  command->add_flag("--shared", shared_, "Map it although another node has, for live migration");
   command
       ->add_option("--on-loss", on_loss_,
-                   "While the cluster has lost this node, requests get errors (error, the default), or wait for its "
-                   "return (wait)")
+                   "While this node is fenced, I/O fails (error, the default) or is queued until it rejoins (wait)")
       ->check(CLI::IsMember({"error", "wait"}));
-  command->add_flag("--list", list_, "Tell which files are mapped on this host");
+  command->add_flag("--list", list_, "List the files that are mapped on this host");
   command->add_flag("--json", json_, "Report as JSON");
   command->callback([this, &status, command] {
     if (list_ == !file_.empty()) throw CLI::ValidationError(command->get_name(), "give a file, or --list");
@@ -133,7 +132,7 @@ int MapCommand::list() const {
 }
 
 UnmapCommand::UnmapCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("unmap", "End what corral map has begun");
+  CLI::App* command = app.add_subcommand("unmap", "Remove a block device created by corral map");
   command->add_option("file", file_, "The file, or its device")->required();
   command->add_flag("--json", json_, "Report as JSON");
   command->callback([this, &status] { status = run(); });

@@ -147,7 +147,7 @@ Task<Result<QuotaUsage>> count_usage(const VolumeReader& volume, std::stop_token
   QuotaUsage usage;
   CO_TRY(const std::vector<ResourceGroupIndexEntry> entries, co_await read_rindex(volume));
   for (const ResourceGroupIndexEntry& entry : entries) {
-    if (stop.stop_requested()) co_return fail(ECANCELED, "{}: counting was stopped", volume.device().name());
+    if (stop.stop_requested()) co_return fail(ECANCELED, "{}: counting was interrupted", volume.device().name());
     CO_TRY_VOID(co_await add_group(volume, entry, usage));
   }
   co_return usage;

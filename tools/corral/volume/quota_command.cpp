@@ -34,7 +34,7 @@ std::string name_of(const std::string& kind, std::uint32_t id) {
 Result<std::uint32_t> id_of(const std::string& kind, const std::string& account) {
   if (const auto known = id_of_account(accounts(kind), account)) return *known;
   if (const auto id = parse_number<std::uint32_t>(account)) return *id;
-  return fail(EINVAL, "this host knows no {} {}, and it is no number", kind, account);
+  return fail(EINVAL, "this host has no {} {}, and that is not a numeric ID", kind, account);
 }
 
 const char* kind_of(QuotaId id) {
@@ -52,7 +52,7 @@ int failed(const Error& error) {
 
 void warn_where_off(const json& answer) {
   if (answer.value("quota", "") == "off")
-    fmt::print("Mounted with quota=off: what is used is not counted here, and no limit is kept to.\n");
+    fmt::print("Mounted with quota=off: this mount neither tracks usage nor enforces limits.\n");
 }
 
 Task<Result<>> mend_in(Filesystem& filesystem, const std::vector<QuotaDifference>& differences) {
@@ -81,19 +81,19 @@ Result<> mend(SoleVolume& volume, const std::vector<JournalId>& with_changes,
 }  // namespace
 
 QuotaCommand::QuotaCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("quota", "Show, check or set how much of a volume users and groups use");
+  CLI::App* command = app.add_subcommand("quota", "Report, set or check disk quotas");
   command->require_subcommand(1);
   CLI::App* report_command = command->add_subcommand("report", "Show usage and limits of all users and groups");
-  CLI::App* check_command = command->add_subcommand("check", "Compare recorded usage with what files really use");
+  CLI::App* check_command = command->add_subcommand("check", "Compare the recorded usage with the actual usage");
   CLI::App* set_command = command->add_subcommand("set", "Set the limits of a user or group");
   for (CLI::App* part : {report_command, set_command})
-    part->add_option("target", target_, "Mount point, or device of a volume that no node has mounted")->required();
-  check_command->add_option("device", target_, "Device of a volume that no node has mounted")->required();
-  check_command->add_flag("-y,--yes", mend_, "Record what was counted");
+    part->add_option("target", target_, "Mount point, or device of an unmounted volume")->required();
+  check_command->add_option("device", target_, "Device of an unmounted volume")->required();
+  check_command->add_flag("-y,--yes", mend_, "Correct the recorded usage");
   set_command->add_option("kind", kind_, "user or group")->required()->check(CLI::IsMember({"user", "group"}));
-  set_command->add_option("who", account_, "Name or number")->required();
-  set_command->add_option("-l,--limit", limit_, "Never more than that; 0: no limit")->transform(byte_size());
-  set_command->add_option("-w,--warn", warn_, "Beyond that the log says so; 0: never")->transform(byte_size());
+  set_command->add_option("who", account_, "Name or numeric ID")->required();
+  set_command->add_option("-l,--limit", limit_, "Hard limit; 0 for unlimited")->transform(byte_size());
+  set_command->add_option("-w,--warn", warn_, "Log a warning above this usage; 0 for never")->transform(byte_size());
   for (CLI::App* part : {report_command, check_command, set_command})
     part->add_flag("--json", json_, "Report as JSON");
   report_command->callback([this, &status] { status = report(); });

@@ -152,11 +152,11 @@ void print_blocks(const OfflineReplay& one, const std::vector<BlockContents>& co
 }  // namespace
 
 ReplayCommand::ReplayCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("replay", "Replay the journals of a volume that is not mounted");
+  CLI::App* command = app.add_subcommand("replay", "Replay the journals of an unmounted volume");
   command->add_option("device", device_, "Block device, image file or iscsi://host[:port]/target/lun")->required();
-  command->add_flag("-n,--dry-run", dry_run_, "Only say what would be replayed; exit status 1 if a journal is dirty");
+  command->add_flag("-n,--dry-run", dry_run_, "Dry run; exit status 1 if a journal is dirty");
   command->add_option("--journal", journal_, "Only this journal (0 is the first)");
-  command->add_flag("-l,--list", list_, "List the logged blocks with type and inode; walks through all inodes");
+  command->add_flag("-l,--list", list_, "List the logged blocks with type and inode (scans all inodes)");
   command->add_flag("--json", json_, "Report as JSON");
   command->callback([this, &status] { status = run(); });
 }

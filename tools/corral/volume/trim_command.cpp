@@ -13,11 +13,11 @@
 namespace corral {
 
 TrimCommand::TrimCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("trim", "Tell the disk which blocks of a volume are free (as fstrim)");
-  command->add_option("target", target_, "Mount point, or device of a volume that no node has mounted")->required();
-  command->add_option("-o,--offset", offset_, "Where to begin (default 0)")->transform(byte_size());
-  command->add_option("-l,--length", length_, "How far to go (default: to the end)")->transform(byte_size());
-  command->add_option("-m,--minimum", minimum_, "Leave shorter free extents alone")->transform(byte_size());
+  CLI::App* command = app.add_subcommand("trim", "Discard free blocks (like fstrim)");
+  command->add_option("target", target_, "Mount point, or device of an unmounted volume")->required();
+  command->add_option("-o,--offset", offset_, "Start of the range (default 0)")->transform(byte_size());
+  command->add_option("-l,--length", length_, "Length of the range (default: to the end)")->transform(byte_size());
+  command->add_option("-m,--minimum", minimum_, "Skip free extents shorter than this")->transform(byte_size());
   command->add_flag("--json", json_, "Report as JSON");
   command->callback([this, &status] { status = run(); });
 }

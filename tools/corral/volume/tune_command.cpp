@@ -27,7 +27,7 @@ Task<Result<>> tune(Device& device, SuperblockChange change, bool is_copy) {
   CO_TRY(VolumeReader volume, co_await VolumeReader::open(device));
   const std::string& present = volume.superblock().lock_protocol;
   if (change.lock_protocol && present == mkfs::kLockCorral)
-    co_return fail(EINVAL, "{}: the volume is in Corral's care: corral release gives it another lock protocol",
+    co_return fail(EINVAL, "{}: this is a Corral cluster volume: use corral release to change its lock protocol",
                    device.name());
   mkfs::FormatOptions resulting;
   resulting.lock_protocol = change.lock_protocol.value_or(present);
@@ -59,7 +59,7 @@ Result<SuperblockChange> TuneCommand::wanted() const {
   if (uuid_ == "random") {
     uuid_generate(uuid);
   } else if (uuid_parse(uuid_.c_str(), uuid) != 0) {
-    return fail(EINVAL, "'{}' is no UUID", uuid_);
+    return fail(EINVAL, "'{}' is not a UUID", uuid_);
   }
   change.uuid.emplace();
   std::copy_n(uuid, change.uuid->size(), change.uuid->begin());
@@ -85,7 +85,7 @@ int TuneCommand::run() const {
   loop.run_until_done(opened->device->close());
   if (done && is_copy)
     fmt::print(stderr, "corral: {}\n",
-               renews ? device_ + ": this copy has a cluster of its own now, and can be mounted beside the original"
+               renews ? device_ + ": this copy now has its own cluster identity, and can be mounted beside the original"
                       : next_step);
   return report(device_, done);
 }

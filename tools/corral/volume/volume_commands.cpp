@@ -43,7 +43,7 @@ Task<Result<>> print_settings(Device& device, std::string name, bool json) {
     if (!json) fmt::print("{}\n", name.empty() ? fmt::format("{} = {}", key, value) : value);
   }
   if (json && !shown.empty()) fmt::print("{}\n", shown.dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
-  if (shown.empty()) co_return fail(EINVAL, "setting '{}' is not known", name);
+  if (shown.empty()) co_return fail(EINVAL, "unknown setting '{}'", name);
   co_return Result<>{};
 }
 
@@ -55,8 +55,8 @@ Task<Result<>> check_all_recovered(cluster::ClusterArea area) {
     // One that is used alone is this program's, which the gate has let in.
     if (!found.slot || found.slot->state == cluster::SlotState::free || found.slot->alone) continue;
     co_return fail(EBUSY,
-                   "node {} (slot {}) has not left and is not recovered yet, and can be fenced only in the way that is "
-                   "set now: mount the volume on a node, which recovers it, unmount it, and set this again",
+                   "node {} (slot {}) is not recovered yet, and can be fenced only by the current method: mount the "
+                   "volume on a node, which recovers it, then unmount it and try again",
                    found.slot->name, found.slot->id.value);
   }
   co_return Result<>{};
@@ -80,18 +80,17 @@ AdoptionContext context_of(EventLoop& loop, const OpenedVolume& volume, LogSink&
 Task<Result<>> release_and_tell(AdoptionContext context, std::string protocol) {
   CO_TRY_VOID(co_await release_volume(context, std::move(protocol)));
   if (context.is_copy)
-    fmt::print(
-        stderr,
-        "corral: {0}: this copy is no cluster's any more: corral adopt {0} makes it a volume for several nodes, -o "
-        "lockproto=lock_nolock mounts it on one\n",
-        context.device.name());
+    fmt::print(stderr,
+               "corral: {0}: this copy no longer belongs to a cluster: corral adopt {0} makes it a cluster volume, and "
+               "-o lockproto=lock_nolock mounts it on one node\n",
+               context.device.name());
   co_return Result<>{};
 }
 
 }  // namespace
 
 AdoptCommand::AdoptCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("adopt", "Take a GFS2 volume, unmounted everywhere, into Corral's care");
+  CLI::App* command = app.add_subcommand("adopt", "Convert an unmounted GFS2 volume to a Corral cluster volume");
   command->add_option("device", device_, "Block device, image file or iscsi://host[:port]/target/lun")->required();
   command->add_option("-t,--lock-table", lock_table_, "CLUSTER:NAME (default: the volume's own)");
   command->callback([this, &status] { status = run(); });
@@ -108,7 +107,7 @@ int AdoptCommand::run() const {
 }
 
 ReleaseCommand::ReleaseCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("release", "Give a volume, unmounted everywhere, back to the kernel's GFS2");
+  CLI::App* command = app.add_subcommand("release", "Convert an unmounted volume back to kernel GFS2");
   command->add_option("device", device_, "Block device, image file or iscsi://host[:port]/target/lun")->required();
   command->add_option("-p,--lock-protocol", protocol_, "lock_dlm or lock_nolock")
       ->capture_default_str()
@@ -125,17 +124,17 @@ int ReleaseCommand::run() const {
 }
 
 ConfigCommand::ConfigCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("config", "Show or change the cluster's settings");
+  CLI::App* command = app.add_subcommand("config", "Show or change the cluster settings");
   command->require_subcommand(1);
   CLI::App* get_command = command->add_subcommand("get", "Show all settings, or the value of one");
   get_command->add_option("target", device_, "Device, as for mount.corral, or mount point")->required();
   get_command->add_option("name", name_, "Setting");
   get_command->add_flag("--json", json_, "Report as JSON");
   get_command->callback([this, &status] { status = get(); });
-  CLI::App* set_command = command->add_subcommand("set", "Change one setting of a volume that is unmounted everywhere");
+  CLI::App* set_command = command->add_subcommand("set", "Change one setting of an unmounted volume");
   set_command->add_option("device", device_, "Block device, image file or iscsi://host[:port]/target/lun")->required();
   set_command->add_option("name", name_, "Setting")->required();
-  set_command->add_option("value", value_, "Its new value")->required();
+  set_command->add_option("value", value_, "New value")->required();
   set_command->callback([this, &status] { status = set(); });
 }
 

@@ -58,7 +58,7 @@ Result<> check_uuid(const std::string& text, CommandLine& command) {
     return {};
   }
   if (uuid_parse(text.c_str(), command.format.uuid.data()) == 0) return {};
-  return fail(EINVAL, "'{}' is no UUID; one looks like 1b4e28ba-2fa1-11d2-883f-b9a761bde3fb", text);
+  return fail(EINVAL, "'{}' is not a UUID, such as 1b4e28ba-2fa1-11d2-883f-b9a761bde3fb", text);
 }
 
 /// What CLI11 fills and what needs a second look.
@@ -75,23 +75,23 @@ void describe(CLI::App& app, RawOptions& raw) {
   app.add_option("-t,--lock-table", format.lock_table,
                  "CLUSTER:NAME of the volume, at most 32 and 30 letters, digits, - and _")
       ->type_name("CLUSTER:NAME");
-  app.add_option("-j,--journals", format.journals, "Number of journals: how many nodes can mount at a time")
+  app.add_option("-j,--journals", format.journals, "Number of journals, one for each mounted node")
       ->capture_default_str();
   app.add_option("-J,--journal-size", format.journal_mebibytes,
-                 "MiB of each journal, 8 to 1024 (default: by the volume's size)");
-  app.add_option("-b,--block-size", format.block_size, "Bytes of a block: 512, 1024, 2048 or 4096")
+                 "Journal size in MiB, 8 to 1024 (default: by volume size)");
+  app.add_option("-b,--block-size", format.block_size, "Block size in bytes: 512, 1024, 2048 or 4096")
       ->capture_default_str();
   app.add_option("-r,--resource-group-size", format.resource_group_mebibytes,
-                 "MiB of a resource group, 32 to 2048 (default: by the volume's size)");
-  app.add_option("-c,--quota-change-size", format.quota_change_mebibytes, "MiB of each quota change file, 1 to 64")
+                 "Resource group size in MiB, 32 to 2048 (default: by volume size)");
+  app.add_option("-c,--quota-change-size", format.quota_change_mebibytes, "Quota change file size in MiB, 1 to 64")
       ->capture_default_str();
   app.add_option("-p,--lock-protocol", format.lock_protocol, "lock_corral, lock_nolock or lock_dlm")
       ->capture_default_str();
   app.add_option("-U,--uuid", raw.uuid, "UUID of the volume (default: a random one)");
   app.add_option("-o,--extended", raw.extended, "Extended options, separated by commas; -o help lists them");
   app.add_flag("-K,--no-discard", raw.no_discard, "Do not discard the device's contents first");
-  app.add_flag("-O,--override,--yes", raw.command.override_contents, "Do not ask: overwrite what is on the device");
-  app.add_flag("-q,--quiet", raw.command.quiet, "Print nothing but errors");
+  app.add_flag("-O,--override,--yes", raw.command.override_contents, "Overwrite existing contents without asking");
+  app.add_flag("-q,--quiet", raw.command.quiet, "Print only errors");
   app.add_flag("-D,--debug", raw.command.debug, "Print the layout in detail");
   app.add_option("device", raw.command.device, "Block device or image file");
   app.add_option("block-count", format.block_count, "Size of the volume in blocks (default: the whole device)");
@@ -158,7 +158,7 @@ Result<> apply_extended_options(std::string_view list, CommandLine& command) {
 
 std::variant<CommandLine, ExitCode> parse_command_line(int argc, const char* const* argv, WallTime now) {
   RawOptions raw;
-  CLI::App app("Makes a Corral volume (a GFS2 filesystem) on a block device or image file.", "mkfs.corral");
+  CLI::App app("Creates a Corral volume (a GFS2 filesystem) on a block device or image file.", "mkfs.corral");
   describe(app, raw);
   normalize_input(app);
   try {
@@ -171,7 +171,7 @@ std::variant<CommandLine, ExitCode> parse_command_line(int argc, const char* con
     return 0;
   }
   if (auto complete_or_not = complete(raw, now); !complete_or_not) {
-    fmt::print(stderr, "mkfs.corral: {} (--help tells more)\n", complete_or_not.error().describe());
+    fmt::print(stderr, "mkfs.corral: {} (see --help)\n", complete_or_not.error().describe());
     return kUsageError;
   }
   return std::move(raw.command);

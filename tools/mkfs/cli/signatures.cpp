@@ -37,7 +37,7 @@ class Probe {
   static Result<Probe> open(int file, const Device& device) {
     Handle probe(blkid_new_probe());
     if (!probe || blkid_probe_set_device(probe.get(), file, 0, 0) != 0)
-      return fail(EIO, "cannot look for other contents on {}", device.name());
+      return fail(EIO, "cannot probe {} for existing signatures", device.name());
     blkid_probe_set_sectorsize(probe.get(), device.geometry().sector_bytes);
     blkid_probe_enable_superblocks(probe.get(), 1);
     blkid_probe_set_superblocks_flags(probe.get(), BLKID_SUBLKS_TYPE | BLKID_SUBLKS_LABEL | BLKID_SUBLKS_MAGIC);
@@ -96,7 +96,7 @@ std::vector<Signatures::End> Signatures::ends_of(const DeviceGeometry& geometry)
 Task<Result<Signatures>> Signatures::find(Device& device) {
   FileDescriptor file(memfd_create("signatures", MFD_CLOEXEC));
   if (!file || ftruncate(file.get(), static_cast<off_t>(device.geometry().size_bytes)) != 0)
-    co_return fail(errno, "cannot look for other contents on {}: {}", device.name(), std::strerror(errno));
+    co_return fail(errno, "cannot probe {} for existing signatures: {}", device.name(), std::strerror(errno));
   Signatures signatures(std::move(file));
   for (End end : ends_of(device.geometry())) {
     AlignedBuffer buffer(end.length_bytes);

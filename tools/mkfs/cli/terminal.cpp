@@ -54,7 +54,7 @@ std::string layout_details(const VolumeImage& image) {
   std::string text;
   auto out = std::back_inserter(text);
   if (placement.alignment.enabled()) {
-    fmt::format_to(out, "Resource groups begin at multiples of {} blocks, behind whole stripes of {} blocks\n",
+    fmt::format_to(out, "Resource groups start at multiples of {} blocks, after whole stripes of {} blocks\n",
                    placement.alignment.unit_blocks, placement.alignment.width_blocks);
   } else {
     fmt::format_to(out, "Resource groups are not aligned to stripes\n");
@@ -89,7 +89,7 @@ void ProgressLine::end() {
 }
 
 bool confirm_overwrite(const std::string& device, const std::string& contents) {
-  fmt::print("{} contains {}.\nAll of it will be lost. Go on? [y/N] ", device, contents);
+  fmt::print("{} contains {}.\nAll of it will be lost. Continue? [y/N] ", device, contents);
   std::fflush(stdout);
   std::string answer;
   std::getline(std::cin, answer);
