@@ -22,6 +22,11 @@ namespace {
 constexpr const char* kControl = "/dev/mapper/control";
 constexpr const char* kIdentity = "CORRAL-";
 constexpr std::size_t kListBytes = 1 << 20;
+/// A mapped file has a guest's partitions, RAID members and physical volumes, which the host must not scan or activate.
+/// The kernel passes this number to udev as DM_COOKIE (do_resume() in drivers/md/dm-ioctl.c). Its upper half are flags,
+/// which 55-dm.rules decodes with "dmsetup udevflags" and keeps for later events: disable the subsystem (2), disk (4)
+/// and other (8) rules; the event is from the device's owner (0x40).
+constexpr std::uint32_t kHiddenFromUdev = (0x2 | 0x4 | 0x8 | 0x40) << 16;
 
 std::string path_of(const std::string& name) {
   return "/dev/mapper/" + name;
@@ -185,6 +190,7 @@ class KernelDeviceMapper final : public DeviceMapper {
   /// No filesystem is to be frozen for that, nor what waits written: it may be done because the disk takes no more.
   Result<> suspend_or_resume(const std::string& name, std::uint32_t suspend, const char* what) {
     dm_ioctl command = request(name, suspend | DM_SKIP_LOCKFS_FLAG | DM_NOFLUSH_FLAG);
+    command.event_nr = kHiddenFromUdev;
     return call(DM_DEV_SUSPEND, what, command);
   }
 
