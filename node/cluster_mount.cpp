@@ -93,6 +93,12 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
                                                                   Watchdog& watchdog, NodeSettings settings,
                                                                   LogSink& log, std::uint64_t random_seed) {
   Device& device = devices.area;
+  // The geometry is read once, so a node that waited here for its first heartbeat would wait for ever.
+  if (device.geometry().read_only)
+    co_return fail_device(EROFS,
+                          "{}: the disk is write-protected, and a node must write its heartbeat; lift the protection "
+                          "at the storage, then rescan the kernel's SCSI devices",
+                          device.name());
   CO_TRY(VolumeReader volume, co_await VolumeReader::open(device));
   auto area = co_await ClusterArea::find(volume);
   if (!area && area.error().code() == ENOENT)

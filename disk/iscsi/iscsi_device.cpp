@@ -125,7 +125,7 @@ Task<Result<>> IscsiDevice::learn() {
   scsi::Provisioning provisioning;
   if (auto page = co_await session_->query(scsi::inquiry_page(scsi::kProvisioningPage, kPageBytes)))
     if (auto decoded = scsi::decode_provisioning(*page)) provisioning = *decoded;
-  co_await learn_caching();
+  geometry_.read_only |= co_await learn_caching();
   geometry_.minimum_io_bytes = saturated_product(limits.optimal_granularity_blocks, block_bytes);
   geometry_.optimal_io_bytes = saturated_product(limits.optimal_transfer_blocks, block_bytes);
   most_transfer_bytes_ = std::max(kMostTransferBytes, block_bytes);
@@ -165,18 +165,21 @@ Task<void> IscsiDevice::learn_zeroing(const scsi::BlockLimits& limits, bool writ
 
 /// While the disk is reserved, some targets (tgt) tell their caching to registered nexuses only. Then the most careful
 /// is assumed until something is written, which takes a registration as well.
-Task<void> IscsiDevice::learn_caching() {
+///
+/// Returns whether the disk is write-protected. That counts only when the device is opened: later the target refuses
+/// each write itself, for as long as the protection lasts.
+Task<bool> IscsiDevice::learn_caching() {
   caching_known_ = true;
   auto page = co_await session_->query(scsi::mode_sense_caching());
   if (!page) {
     caching_known_ = page.error().code() != EBADE;
-    co_return;
+    co_return false;
   }
   const auto caching = scsi::decode_caching(*page);
-  if (!caching) co_return;
+  if (!caching) co_return false;
   geometry_.volatile_write_cache = caching->write_cache;
-  geometry_.read_only |= caching->write_protected;
   force_unit_access_ = caching->force_unit_access;
+  co_return caching->write_protected;
 }
 
 std::unexpected<Error> IscsiDevice::closed() const {

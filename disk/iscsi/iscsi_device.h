@@ -47,7 +47,7 @@ class IscsiDevice final : public StorageDevice {
               StorageOptions options);
   Task<Result<>> learn();
   Task<void> learn_zeroing(const scsi::BlockLimits& limits, bool write_same_unmaps);
-  Task<void> learn_caching();
+  Task<bool> learn_caching();
   template <class Span>
   Task<Result<>> transfer(bool writing, bool force_unit_access, std::uint64_t offset_bytes,
                           std::span<const Span> spans);

@@ -885,6 +885,20 @@ class OnLun(Sharing, Death, LunTest):
         self.assertEqual(done.returncode, 5)
         self.assertIn("no answer within 1 s", done.stderr)
 
+    def test_write_protection(self):
+        self.mount_all()
+        write(self.nodes[0].path("before"), b"synced", sync=True)
+        self.target.protect(True)
+        for node in self.nodes:
+            wait_until(lambda node=node: "cannot rejoin yet" in node.said() or "cannot claim a slot" in node.said(),
+                       f"{node.name} tries to rejoin", 60)
+        self.target.protect(False)
+        for node in self.nodes:
+            wait_until(lambda node=node: "rejoined the cluster" in node.said(), f"{node.name} rejoins", 60)
+            self.assertEqual(read(node.path("before")), b"synced")
+            write(node.path(node.name), b"after", sync=True)
+        self.umount_all()
+
     def test_another_disk_for_a_while(self):
         """The target's administrator has put another disk in the place of the volume's, and puts it right again."""
         one, two, _ = self.mount_all()

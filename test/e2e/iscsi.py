@@ -57,6 +57,10 @@ class Target:
         self.administer("--op", "new", "--mode", "logicalunit", "--tid", "1", "--lun", "1", "-b", self.image)
         self.administer("--op", "bind", "--mode", "target", "--tid", "1", "-I", "ALL")
 
+    def protect(self, whether: bool) -> None:
+        self.administer("--op", "update", "--mode", "logicalunit", "--tid", "1", "--lun", "1", "--params",
+                        f"readonly={int(whether)}")
+
     def stop(self):
         self.process.kill()
         self.process.wait()

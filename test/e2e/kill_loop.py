@@ -34,6 +34,8 @@ LONGEST_CALL_SECONDS = DISK_RECOVERY_SECONDS + 60
 # From the mending of all failures to every node's having got further.
 RETURN_SECONDS = 120
 ROUNDS_PER_CHECK = 12
+# Failures that strike all nodes.
+OF_THE_DISK = {"target", "protect"}
 # From the leader's "recovered" until another node has a file lock that the recovered node held.
 LOCK_AFTER_RECOVERY_SECONDS = 1
 
@@ -97,6 +99,7 @@ class KillLoop(cluster.ClusterTest):
         self.addCleanup(self.network.end)
         self.target = cluster.Target(self.image, f"{self.network.subnet}.1")
         self.addCleanup(lambda: self.target.stop())
+        self.target_in_work = threading.Lock()
         self.board = Board.make(os.path.join(self.folder, "board"))
         self.notes = os.path.join(self.folder, "notes")
         open(self.notes, "w").close()
@@ -207,9 +210,16 @@ class KillLoop(cluster.ClusterTest):
             run("ip", "-n", self.network.names[number], "rule", "del", *rule)
 
     def fail_target(self, _, seconds):
-        self.target.stop()
-        time.sleep(min(seconds, DISK_RECOVERY_SECONDS / 2))
-        self.target.start()
+        with self.target_in_work:
+            self.target.stop()
+            time.sleep(min(seconds, DISK_RECOVERY_SECONDS / 2))
+            self.target.start()
+
+    def fail_protect(self, _, seconds):
+        with self.target_in_work:
+            self.target.protect(True)
+            time.sleep(seconds)
+            self.target.protect(False)
 
     def fail_leave(self, number, seconds):
         """In order, whatever else fails: then it takes longer."""
@@ -219,14 +229,14 @@ class KillLoop(cluster.ClusterTest):
         node.umount()
         # A target that restarts meanwhile has forgotten which nodes may write.
         said = node.said()[before:]
-        may_withdraw = "target" in self.failing and "the filesystem had withdrawn" in said
+        may_withdraw = self.failing & OF_THE_DISK and "the filesystem had withdrawn" in said
         self.assertTrue(node.process.returncode == 0 or may_withdraw, said[-3000:])
         time.sleep(seconds)
         self.start_node(node)
         self.board.rest(number, 0)
 
     KINDS_OF_FAILURE = {"kill": fail_kill, "stop": fail_stop, "network": fail_network, "link": fail_link,
-                        "port": fail_port, "target": fail_target, "leave": fail_leave}
+                        "port": fail_port, "target": fail_target, "protect": fail_protect, "leave": fail_leave}
 
     # Judges.
 
@@ -322,7 +332,7 @@ class KillLoop(cluster.ClusterTest):
             self.KINDS_OF_FAILURE[kind](self, number, seconds)
         except BaseException as failure:  # shown by the loop
             failures.append(failure)
-        self.disturbed.append((None if kind == "target" else number, began, time.monotonic()))
+        self.disturbed.append((None if kind in OF_THE_DISK else number, began, time.monotonic()))
 
     def draw_failures(self):
         kinds = os.environ.get("CORRAL_KILL_KINDS", ",".join(self.KINDS_OF_FAILURE)).split(",")
@@ -343,7 +353,7 @@ class KillLoop(cluster.ClusterTest):
             probe = LockProbe(self.nodes, self.nodes[victim], self.nodes[victim - 1], f"probe-{number}")
         for kind, node, seconds in drawn:
             self.injected[kind] += 1
-            on = "" if kind == "target" else f" of node-{node + 1}"
+            on = "" if kind in OF_THE_DISK else f" of node-{node + 1}"
             self.say(f"round {number}: {kind}{on} for {seconds:.1f} s")
             threads.append(threading.Thread(target=self.one_failure, args=(kind, node, seconds, failures)))
             threads[-1].start()
