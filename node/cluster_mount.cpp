@@ -11,6 +11,7 @@
 #include "cluster/net/address.h"
 #include "disk/device_identity.h"
 #include "node/host_addresses.h"
+#include "node/mapping_check.h"
 #include "offline/journals.h"
 
 namespace corral {
@@ -115,6 +116,7 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
   if (std::ranges::find(header.expelled, options.name) != header.expelled.end())
     co_return std::unexpected(cluster::expelled(options.name).within(device.name()));
   options.device = device_identity(device.name());
+  CO_TRY(options.mapping, co_await watch_mapping(loop, devices.mapping, volume, *area, options.device, logger));
   mount->witness_ = std::make_unique<cluster::NodeWitness>(loop, header);
   // Before anything is written: what a node leaves behind on a disk, a reservation for instance, would be in the way
   // when the copy is made a volume of its own.

@@ -9,7 +9,15 @@ std::optional<Error> FencingUpkeep::stranger_in_view() const {
   const auto& core = life_.membership->core();
   for (const Member& member : core.view().members) {
     const cluster::Slot* slot = core.monitor().slot(member.node);
-    if (slot == nullptr || slot->member() != member || fencer_.reaches(member, slot->key)) continue;
+    if (slot == nullptr || slot->member() != member) continue;
+    // Nodes that mount at the same time have not seen each other's slots before (node/mapping_check.h).
+    const cluster::SlotMapping& own = core.node().options.mapping;
+    if (slot->mapping.bytes == own.bytes && slot->mapping.digest != own.digest)
+      return Error(ESTALE,
+                   fmt::format("node {} maps the volume to other extents than this host: unmount it everywhere, "
+                               "and run lvchange --refresh on every host",
+                               slot->name));
+    if (fencer_.reaches(member, slot->key)) continue;
     return Error(EINVAL, fmt::format("node {} reaches the disk in another way, by which it could not be fenced from "
                                      "here: use the same device, or the same iSCSI target, on every node",
                                      slot->name));

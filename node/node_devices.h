@@ -1,6 +1,7 @@
 /// The ways of a cluster's node to the volume's disk.
 #pragma once
 
+#include "disk/dm/mapping_guard.h"
 #include "disk/kept_memory_device.h"
 #include "disk/write_gate.h"
 
@@ -9,9 +10,15 @@ namespace corral {
 struct NodeDevices {
   /// The device outlives it, and has completed all operations, or is about to be destroyed, when this is destroyed.
   NodeDevices(Executor& executor, Device& device)
-      : area(executor, device), writes(executor, device), volume(executor, writes) {}
+      : mapping(device),
 
-  /// For heartbeats, views and reservations, which nothing holds back.
+        area(executor, mapping),
+        writes(executor, mapping),
+        volume(executor, writes) {}
+
+  /// Beneath all others: fails when a logical volume is moved.
+  MappingGuard mapping;
+  /// For heartbeats, views and reservations, which need no lease.
   KeptMemoryDevice area;
   /// For the filesystem: held back while the node's lease has run out, shut when the node is lost.
   WriteGate writes;

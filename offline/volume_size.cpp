@@ -22,20 +22,6 @@ bool is_self_consistent(const ondisk::ResourceGroupIndexEntry& entry, const ondi
          ondisk::check_rindex_entry(entry, 0, geometry, kUnboundedBytes >> geometry.block_shift());
 }
 
-/// The block after the last resource group of the rindex.
-Task<Result<std::uint64_t>> end_by_rindex(Device& device) {
-  CO_TRY(const VolumeReader volume, co_await VolumeReader::open(device));
-  CO_TRY(const OfflineInode rindex, co_await volume.system_file("rindex"));
-  CO_TRY(const std::vector<std::byte> entries, co_await volume.read_contents(rindex, kLongestRindexBytes));
-  constexpr std::size_t kEntryBytes = sizeof(ondisk::ResourceGroupIndexEntry);
-  std::uint64_t end = 0;
-  for (std::size_t at = 0; at + kEntryBytes <= entries.size(); at += kEntryBytes) {
-    const auto& entry = ondisk::view<ondisk::ResourceGroupIndexEntry>(entries, at);
-    if (is_self_consistent(entry, volume.geometry())) end = std::max<std::uint64_t>(end, entry.data0 + entry.data);
-  }
-  co_return end;
-}
-
 /// The header in the block, if it has a valid checksum and describes the group at this address.
 std::optional<ondisk::ResourceGroup> group_header_in(std::span<const std::byte> block, std::uint64_t address,
                                                      const ondisk::Geometry& geometry) {
@@ -67,6 +53,19 @@ Task<Result<std::uint64_t>> end_by_headers(Device& device, ondisk::Geometry geom
 }
 
 }  // namespace
+
+Task<Result<std::uint64_t>> end_by_rindex(Device& device) {
+  CO_TRY(const VolumeReader volume, co_await VolumeReader::open(device));
+  CO_TRY(const OfflineInode rindex, co_await volume.system_file("rindex"));
+  CO_TRY(const std::vector<std::byte> entries, co_await volume.read_contents(rindex, kLongestRindexBytes));
+  constexpr std::size_t kEntryBytes = sizeof(ondisk::ResourceGroupIndexEntry);
+  std::uint64_t end = 0;
+  for (std::size_t at = 0; at + kEntryBytes <= entries.size(); at += kEntryBytes) {
+    const auto& entry = ondisk::view<ondisk::ResourceGroupIndexEntry>(entries, at);
+    if (is_self_consistent(entry, volume.geometry())) end = std::max<std::uint64_t>(end, entry.data0 + entry.data);
+  }
+  co_return end;
+}
 
 Task<Result<>> check_device_holds_volume(Device& device) {
   const std::uint64_t device_bytes = device.geometry().size_bytes;

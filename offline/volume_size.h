@@ -9,6 +9,9 @@
 
 namespace corral {
 
+/// The block after the last resource group of the rindex.
+Task<Result<std::uint64_t>> end_by_rindex(Device& device);
+
 /// Fails with ENXIO, and says what to do, if a resource group ends past the end of the device. Only a record whose
 /// fields agree with each other counts as evidence, so a corrupt volume passes and is left to the caller. Read errors
 /// are returned. Reads the rindex, or every resource group header if the rindex is out of reach. Writes nothing.

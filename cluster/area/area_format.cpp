@@ -112,8 +112,10 @@ struct SlotBytes {
   std::uint8_t alone;
   std::uint8_t outlasted;
   be64 disk_bytes;
+  be64 mapping_bytes;
+  be64 mapping_digest;
 };
-static_assert(sizeof(SlotBytes) == 258 && sizeof(SlotBytes) <= kSlotRecordBytes);
+static_assert(sizeof(SlotBytes) == 274 && sizeof(SlotBytes) <= kSlotRecordBytes);
 
 std::uint32_t crc_of(std::span<const std::byte> bytes) {
   std::vector<std::byte> copy(bytes.begin(), bytes.end());
@@ -369,6 +371,8 @@ void encode_slot(const Slot& slot, std::span<std::byte> record) {
   bytes.alone = slot.alone ? 1 : 0;
   bytes.outlasted = slot.outlasted ? 1 : 0;
   bytes.disk_bytes = slot.disk_bytes;
+  bytes.mapping_bytes = slot.mapping.bytes;
+  bytes.mapping_digest = slot.mapping.digest;
   bytes.address_count = static_cast<std::uint8_t>(slot.addresses.size());
   std::ranges::copy(slot.addresses, bytes.addresses.begin());
   bytes.name_bytes = static_cast<std::uint8_t>(slot.name.size());
@@ -404,7 +408,8 @@ Result<Slot> decode_slot(std::span<const std::byte> record, NodeId id) {
             .port = bytes.port,
             .device = bytes.device,
             .wall_ms = static_cast<std::int64_t>(bytes.wall_ms.value()),
-            .disk_bytes = bytes.disk_bytes};
+            .disk_bytes = bytes.disk_bytes,
+            .mapping = {bytes.mapping_bytes, bytes.mapping_digest}};
   if (bytes.slot != id.value) return fail_corrupt("cluster area: {}: carries number {}", what, bytes.slot.value());
   if (bytes.state > static_cast<std::uint32_t>(SlotState::member))
     return fail_corrupt("cluster area: {}: state {} is not known", what, bytes.state.value());

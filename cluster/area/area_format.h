@@ -148,6 +148,13 @@ enum class FencedLife : std::uint8_t {
   earlier = 2,  ///< another node's, which had the slot before
 };
 
+/// Where a node's host maps the volume to (disk/dm/volume_mapping.h).
+struct SlotMapping {
+  std::uint64_t bytes = 0;   ///< how much of the device the digest covers
+  std::uint64_t digest = 0;  ///< 0: the device is not mapped, or the node does not say
+  bool operator==(const SlotMapping&) const = default;
+};
+
 /// What a node says of itself, and its heartbeat.
 struct Slot {
   NodeId id{};
@@ -172,6 +179,7 @@ struct Slot {
   std::uint64_t device = 0;      ///< the disk that the node writes to (disk/device_identity.h); 0: it does not say
   std::int64_t wall_ms = 0;      ///< its host's clock at the heartbeat, since 1970; 0: it does not say
   std::uint64_t disk_bytes = 0;  ///< how large its host takes the disk to be; 0: it does not say
+  SlotMapping mapping{};
 
   bool operator==(const Slot&) const = default;
   Member member() const { return {id, incarnation}; }

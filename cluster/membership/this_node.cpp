@@ -111,7 +111,8 @@ Slot ThisNode::next_slot(SlotState state) {
             .addresses = options.addresses,
             .name = options.name,
             .hears = lives.heard(),
-            .device = options.device};
+            .device = options.device,
+            .mapping = options.mapping};
   return slot;
 }
 

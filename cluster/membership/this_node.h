@@ -24,6 +24,7 @@ struct NodeOptions {
   ProtocolVersions protocols{};
   std::uint64_t device = 0;  ///< Slot::device
   bool outlasted = false;    ///< Slot::outlasted
+  SlotMapping mapping{};
 };
 
 /// An incarnation that is higher than all earlier ones as long as the wall clock does not go back, and that most likely

@@ -59,6 +59,7 @@ Slot sample_slot() {
   slot.device = 0xFEDCBA9876543210;
   slot.wall_ms = 1'700'000'000'000;
   slot.disk_bytes = 0x0123456789ABCDEF;
+  slot.mapping = {.bytes = 1 << 30, .digest = 0x1122334455667788};
   return slot;
 }
 
