@@ -6,7 +6,7 @@ option(CORRAL_UNITY "Compile neighbouring sources together" ON)
 # one unit only. Add a prefix when a unit takes more than about 30 seconds to compile.
 set(CORRAL_UNITY_CUTS
   cluster/membership cluster/net
-  disk/iscsi disk/k
+  disk/iscsi disk/k disk/multipath disk/n
   fs/data/file_s fs/e fs/n fs/r
   fsck/i
   fuse/k

@@ -378,6 +378,7 @@ Task<void> KernelDevice::close() {
   co_await gate_.close();
   co_await queue_->drain();
   if (threads_ != nullptr) co_await threads_->drain();
+  if (reservations_ != nullptr) co_await reservations_->close();
 }
 
 }  // namespace corral

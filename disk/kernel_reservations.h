@@ -1,5 +1,5 @@
-/// Persistent reservations of a block device of the kernel's: a SCSI disk, a multipath device over such, an NVMe
-/// namespace; and of the disks that a partition or logical volume lies on.
+/// Persistent reservations of a block device of the kernel's: a SCSI disk, an NVMe namespace, a multipath device over
+/// either; and of the disks that a partition or logical volume lies on.
 #pragma once
 
 #include <memory>

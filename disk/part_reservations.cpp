@@ -12,7 +12,6 @@ Result<std::vector<SharedDisk*>> PartReservations::find() {
   TRY(const std::vector<DiskBeneath> beneath, find_());
   std::vector<SharedDisk*> disks;
   for (const DiskBeneath& one : beneath) {
-    // Its paths may have changed since: as of a multipath device, they are taken as they were found.
     auto known = std::ranges::find_if(opened_, [&one](const auto& disk) {
       return disk.first.identity == one.identity && disk.first.name == one.name;
     });
@@ -24,6 +23,18 @@ Result<std::vector<SharedDisk*>> PartReservations::find() {
     disks.push_back(known->second.get());
   }
   return disks;
+}
+
+std::vector<MultipathReservations*> PartReservations::multipaths() {
+  std::vector<MultipathReservations*> all;
+  for (const auto& [beneath, disk] : opened_)
+    std::ranges::copy(disk->reservations->multipaths(), std::back_inserter(all));
+  return all;
+}
+
+Task<void> PartReservations::close() {
+  for (std::size_t i = 0; i < opened_.size(); ++i)  // NOLINT(modernize-loop-convert): find() may add to it meanwhile
+    co_await opened_[i].second->reservations->close();
 }
 
 Task<Result<RegisteredKeys>> PartReservations::read_keys() {

@@ -21,6 +21,8 @@ class PartReservations final : public Reservations, public SharedDisks {
 
   Result<std::vector<SharedDisk*>> find() override;
   SharedDisks* shared_disks() override { return this; }
+  std::vector<MultipathReservations*> multipaths() override;
+  Task<void> close() override;
 
   /// EOPNOTSUPP, all of them.
   Task<Result<>> register_key(ReservationKey, ReservationKey, bool) override { return refuse(); }

@@ -10,6 +10,7 @@
 ///                  anew. Only REGISTER AND IGNORE EXISTING KEY gives this, for it alone would bring back a key that
 ///                  others have removed meanwhile.
 ///     ECONNABORTED the way to the disk broke; the command may have been executed, or not: read the keys.
+///     ENOLINK      the port is not ready (ALUA, for instance); the command was not executed.
 ///     EOPNOTSUPP   the disk, or the way to it, cannot do this.
 ///     EPROTO       the disk's answer makes no sense.
 ///
@@ -60,6 +61,7 @@ struct ReservationCapabilities {
   bool logical_unit_reset = false;               ///< reset_logical_unit() is there
 };
 
+class MultipathReservations;
 class SharedDisks;
 
 class Reservations {
@@ -68,6 +70,12 @@ class Reservations {
 
   /// Null but for a device that is a part of its disks: there each disk is to be dealt with by itself.
   virtual SharedDisks* shared_disks() { return nullptr; }
+  /// The multipath devices among the disks that were used so far. They live as long as this object.
+  virtual std::vector<MultipathReservations*> multipaths() { return {}; }
+  /// This process is going to write under a key that another process of this host has registered.
+  virtual Task<Result<>> adopt(ReservationKey, bool /*persist*/) { co_return Result<>{}; }
+  /// Returns when no command is in flight whose caller has not waited for it.
+  virtual Task<void> close() { co_return; }
 
   /// REGISTER: from `old_key` (0: not registered yet) to `new_key` (0: unregister; a reservation that this nexus holds
   /// is released). `persist` asks for APTPL: registrations then survive the disk's power loss.

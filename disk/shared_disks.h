@@ -17,6 +17,7 @@ struct SharedDisk {
   std::string name;      ///< for messages
   std::unique_ptr<Reservations> reservations;
   std::unique_ptr<HostShare> share;
+  std::string host{};  ///< the name of this host
 };
 
 class SharedDisks {

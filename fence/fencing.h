@@ -8,6 +8,7 @@
 #include <memory>
 #include <string>
 
+#include "base/fnv.h"
 #include "base/log.h"
 #include "base/program_runner.h"
 #include "base/result.h"
@@ -32,6 +33,10 @@ std::uint64_t fencing_key(const cluster::Uuid& cluster, Member member, FencingWa
 /// stays registered, as others may need the reservation.
 constexpr std::uint64_t left_key(std::uint64_t key) {
   return key | 0x7F;
+}
+/// The same on a multipath device, where the host's next mount must recognise the key.
+constexpr std::uint64_t left_key_of(std::string_view host) {
+  return left_key(fnv1a(host) & ~(cluster::kWayHighBit | cluster::kWayLowBit));
 }
 constexpr bool is_left_key(std::uint64_t key) {
   return key == left_key(key) && cluster::way_of_key(key) == FencingWay::reservations;

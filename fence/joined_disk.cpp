@@ -30,11 +30,15 @@ Task<Result<ReservationKey>> JoinedDisk::key_of_host() {
 Task<Result<>> JoinedDisk::join(ReservationKey key, bool is_registered) {
   // First: a process that finds no mark may register another key.
   CO_TRY_VOID(disk_.share->write_under(key));
-  if (is_registered)
+  if (is_registered) {
     reserved_.act_as(key);
-  else
-    CO_TRY_VOID(co_await reserved_.register_own(key));
-  co_return Result<>{};
+    co_return co_await disk_.reservations->adopt(key, reserved_.persist());
+  }
+  CO_TRY_VOID(co_await reserved_.register_own(key));
+  if (disk_.reservations->multipaths().empty()) co_return Result<>{};
+  // A path that is down keeps the key with which this host left. No fence would remove that.
+  bool aborted = false;
+  co_return co_await reserved_.remove_key(ReservationKey(left_key_of(disk_.host)), aborted);
 }
 
 Task<Result<>> JoinedDisk::give_up() {
@@ -45,8 +49,8 @@ Task<Result<>> JoinedDisk::give_up() {
   if (!keys.contains(own)) co_return Result<>{};
   CO_TRY(const ReservationKey others, disk_.share->key_of_others());
   Result<> left;
-  if (!others)
-    left = co_await disk_.reservations->register_key(own, ReservationKey(left_key(own.value)), reserved_.persist());
+  const ReservationKey after(disk_.reservations->multipaths().empty() ? left_key(own.value) : left_key_of(disk_.host));
+  if (!others) left = co_await disk_.reservations->register_key(own, after, reserved_.persist());
   if (!left) co_return left.error().code() == EBADE ? Result<>() : left;
   reserved_.act_as({});
   co_return disk_.share->write_under({});

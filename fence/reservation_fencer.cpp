@@ -82,8 +82,8 @@ Task<Result<>> ReservationFencer::give_up_key(const RegisteredKeys& keys) {
   disk_.act_as({});
   if (!keys.contains(own)) co_return Result<>{};
   // Some targets (tgt) also list it for connections that this node has replaced, and leave the reservation to one of
-  // them.
-  if (std::ranges::count(keys.keys, own) > 1) [[maybe_unused]]
+  // them. A multipath device removes the key from all its paths by itself.
+  if (std::ranges::count(keys.keys, own) > 1 && disk_.reservations().multipaths().empty()) [[maybe_unused]]
     Result<> only_here = co_await disk_.reservations().preempt(own, own);
   Result<> left = co_await disk_.reservations().register_key(own, {}, disk_.persist());
   if (!left && left.error().code() == EBADE) co_return Result<>{};

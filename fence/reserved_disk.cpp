@@ -75,6 +75,13 @@ Task<Result<ReservationState>> ReservedDisk::keep_in_force(const std::vector<std
     CO_TRY_VOID(co_await register_anew());
     CO_TRY(keys, co_await reservations_.read_keys());
   }
+  CO_TRY_VOID(co_await reservations_.adopt(own_, persist()));
+  // A fenced host was registering a path, and lost that path before it could take the registration back. Its next
+  // incarnation could write there under the old key.
+  for (const ReservationKey key : keys.keys) {
+    bool aborted = false;
+    if (reserved && fenced_.contains(key)) CO_TRY_VOID(co_await remove_key(key, aborted));
+  }
   const bool all_here =
       std::ranges::all_of(members, [&](std::uint64_t key) { return keys.contains(ReservationKey(key)); });
   if (!reserved && all_here) CO_TRY_VOID(co_await reserve_if_free());
@@ -126,6 +133,7 @@ Task<Result<RegisteredKeys>> ReservedDisk::check_fenced(ReservationKey victim) {
 Task<Result<RegisteredKeys>> ReservedDisk::fence(ReservationKey victim) {
   bool aborted = false;
   CO_TRY_VOID(co_await remove_key(victim, aborted));
+  fenced_.insert(victim);
   // Another node may have removed the key, and have died before it aborted what was in flight.
   if (!aborted) CO_TRY_VOID(co_await settle_in_flight());
   co_return co_await check_fenced(victim);

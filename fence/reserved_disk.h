@@ -6,6 +6,7 @@
 
 #include <cstdint>
 #include <functional>
+#include <set>
 #include <vector>
 
 #include "base/log.h"
@@ -55,6 +56,7 @@ class ReservedDisk {
   WriteGate* writes_;
   Logger log_;
   ReservationKey own_{};
+  std::set<ReservationKey> fenced_;  ///< by this node
 };
 
 }  // namespace corral

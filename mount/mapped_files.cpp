@@ -265,7 +265,7 @@ bool MappedFiles::serves() const {
 
 MappedFiles::Use MappedFiles::wanted_use(const Mapped& mapped) const {
   if (!mapped.claimed) return mapped.outlasts_loss ? Use::held : Use::failing;
-  return doubt_ ? Use::held : Use::open;
+  return doubt_ || held_ ? Use::held : Use::open;
 }
 
 /// Tries again for as long as it takes: nothing else of this host may reach the disk before.
@@ -306,6 +306,22 @@ Task<Result<>> MappedFiles::settle_one(BlockNo inode) {
 
 void MappedFiles::set_doubt(bool doubt) {
   doubt_ = doubt;
+  if (!mapped_.empty()) work_.spawn(settle());
+}
+
+Task<void> MappedFiles::hold() {
+  held_ = true;
+  // The caller's frame may be destroyed, and settle() must not be cut off.
+  const auto settled = std::make_shared<Event>(loop_.executor());
+  work_.spawn([](MappedFiles& maps, std::shared_ptr<Event> done) -> Task<void> {
+    co_await maps.settle();
+    done->set();
+  }(*this, settled));
+  co_await settled->wait();
+}
+
+void MappedFiles::release() {
+  held_ = false;
   if (!mapped_.empty()) work_.spawn(settle());
 }
 

@@ -68,6 +68,9 @@ class MappedFiles {
 
   /// NodeLease::on_doubt.
   void set_doubt(bool doubt);
+  /// While a path is registered (PathGate): returns when no device has a request in flight. Lasts until release().
+  Task<void> hold();
+  void release();
   /// The life is lost: returns when nothing is on its way by any device, nor can set out.
   Task<void> lose();
   /// Returns when no command uses the lost life any more either.
@@ -118,6 +121,7 @@ class MappedFiles {
   Front* front_ = nullptr;
   std::string directory_;
   bool doubt_ = false;
+  bool held_ = false;
   Mutex commands_;  ///< one at a time
   Mutex settling_;
   HelperThreads thread_;

@@ -70,7 +70,8 @@ void MountConsole::attach(MountLife& life, Front& front) {
                                                              .directory = directory,
                                                              .filesystem = life.filesystem(),
                                                              .front = front,
-                                                             .node = life.node()});
+                                                             .node = life.node(),
+                                                             .paths = life.paths()});
   commands_ = std::make_unique<MountCommands>(life.filesystem(), directory, life.node());
 }
 

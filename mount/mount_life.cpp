@@ -107,6 +107,8 @@ Task<Result<>> MountLife::open_join_and_mount(bool clustered, bool device_claime
 
 Task<Result<>> MountLife::join() {
   node_devices_ = std::make_unique<NodeDevices>(loop_.executor(), *device_);
+  node_devices_->paths.hold_kernel_writes = hold_kernel_writes;
+  node_devices_->paths.release_kernel_writes = release_kernel_writes;
   CO_TRY(cluster_,
          co_await ClusterMount::prepare(loop_, *node_devices_, watchdog_, arguments_.node, log_, random_seed()));
   ClusterNode& node = cluster_->node();

@@ -53,6 +53,8 @@ class MountLife {
   StorageDevice& device() { return *device_; }
   /// Null where the volume is no cluster's.
   ClusterNode* node() { return cluster_ ? &cluster_->node() : nullptr; }
+  /// Null where the volume is no cluster's.
+  PathGate* paths() { return node_devices_ ? &node_devices_->paths : nullptr; }
   /// The socket on which the node listens for others.
   int listener() const { return cluster_->listener(); }
 
@@ -67,6 +69,9 @@ class MountLife {
   /// NodeLease's on_uncertain and on_doubt, NodeEvents' on_event and on_sight.
   std::function<void()> on_uncertain;
   std::function<void(bool doubt)> on_doubt;
+  /// PathGate's hooks of the same names.
+  std::function<Task<void>()> hold_kernel_writes;
+  std::function<void()> release_kernel_writes;
   std::function<void(std::string event, std::string json)> on_event;
   std::function<void(std::string json)> on_sight;
   /// Told by end() of the links that lost large packets, if this life has met any.

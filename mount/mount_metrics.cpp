@@ -107,6 +107,14 @@ void add_latencies(std::string& out, const json& requests) {
   }
 }
 
+void add_paths(std::string& out, const json& paths) {
+  if (paths.empty()) return;
+  head(out, "corral_path_up", "gauge", "1 if the path reaches the disk and is registered under this node's key");
+  for (const json& path : paths)
+    out += fmt::format("corral_path_up{{device=\"{}\",path=\"{}\"}} {}\n", label(path.value("device", "")),
+                       label(path.value("path", "")), path.value("up", false) ? 1 : 0);
+}
+
 void add_services(std::string& out, const json& services) {
   if (services.empty()) return;
   head(out, "corral_service_here", "gauge", "1 if this node runs the service");
@@ -129,6 +137,7 @@ std::string open_metrics(const json& status, const json& counters) {
     head(out, "corral_nodes_not_recovered", "gauge", "Dead nodes whose journals are not replayed yet");
     out += fmt::format("corral_nodes_not_recovered {}\n", status.at(unrecovered).size());
   }
+  add_paths(out, status.value("paths", json::array()));
   add_services(out, status.value("services", json::array()));
   add_values(out, kGauges, "gauge", counters);
   add_values(out, kCounters, "counter", counters);

@@ -130,6 +130,19 @@ json describe(const dlm::DumpedResource& resource) {
   return shown;
 }
 
+json describe_paths(PathGate* gate) {
+  json list = json::array();
+  if (gate == nullptr) return list;
+  for (const PathReport& path : gate->report())
+    list.push_back({{"device", path.device},
+                    {"path", path.name},
+                    {"state", path.state},
+                    {"registered", path.registered},
+                    {"failure", path.failure},
+                    {"up", path.healthy()}});
+  return list;
+}
+
 json requests_of(const Front& front) {
   json requests = json::object();
   for (std::uint32_t opcode = 0; opcode < protocol::kOpcodes; ++opcode) {
@@ -191,6 +204,7 @@ json MountReport::status() const {
           {"withdraw_reason", volume.withdraw_reason},
           {"requests_running", parts_.front.running()},
           {"frozen", frozen()},
+          {"paths", describe_paths(parts_.paths)},
           {"waiting", std::move(named)},
           {"waiting_left_out", left_out},
           {"cluster", parts_.node == nullptr ? json() : membership()}};

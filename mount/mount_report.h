@@ -14,6 +14,7 @@
 #include <nlohmann/json_fwd.hpp>
 
 #include "base/result.h"
+#include "disk/multipath/path_gate.h"
 #include "fs/filesystem.h"
 #include "fuse/front.h"
 #include "node/cluster_node.h"
@@ -37,6 +38,7 @@ class MountReport {
     Filesystem& filesystem;
     const Front& front;
     const ClusterNode* node = nullptr;
+    PathGate* paths = nullptr;
   };
   explicit MountReport(Parts parts) : parts_(std::move(parts)) {}
 

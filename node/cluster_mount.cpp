@@ -125,6 +125,7 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
   CO_TRY(mount->fencer_, co_await choose_fencer({loop.executor(), *area, devices.writes, *mount->programs_, watchdog,
                                                  *mount->witness_, options.name, logger},
                                                 header));
+  devices.paths.watch(logger);
   CO_TRY(mount->links_, listen_for_peers(loop, header, settings.port, logger));
   options.port = mount->links_->port();
   mount->links_->read_slot = [where = *area](NodeId slot) { return where.read_slot(slot); };

@@ -3,6 +3,7 @@
 
 #include "disk/dm/mapping_guard.h"
 #include "disk/kept_memory_device.h"
+#include "disk/multipath/path_gate.h"
 #include "disk/write_gate.h"
 
 namespace corral {
@@ -11,13 +12,15 @@ struct NodeDevices {
   /// The device outlives it, and has completed all operations, or is about to be destroyed, when this is destroyed.
   NodeDevices(Executor& executor, Device& device)
       : mapping(device),
-
-        area(executor, mapping),
-        writes(executor, mapping),
+        paths(executor, mapping),
+        area(executor, paths),
+        writes(executor, paths),
         volume(executor, writes) {}
 
   /// Beneath all others: fails when a logical volume is moved.
   MappingGuard mapping;
+  /// Beneath those that follow: holds all writes back while a new path is registered.
+  PathGate paths;
   /// For heartbeats, views and reservations, which need no lease.
   KeptMemoryDevice area;
   /// For the filesystem: held back while the node's lease has run out, shut when the node is lost.

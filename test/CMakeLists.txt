@@ -6,7 +6,7 @@ target_compile_options(corral_catch PRIVATE ${CORRAL_TEST_OPTIONS})
 # Disks, reservations and networks that are simulated.
 corral_module(simulated USES disk cluster SOURCES support/disk_image.cpp support/reservation_table.cpp
   support/simulated_device.cpp support/simulated_disk.cpp support/simulated_network.cpp
-  support/simulated_reservations.cpp)
+  support/simulated_paths.cpp support/simulated_reservations.cpp)
 corral_precompiled(corral_precompiled_tests HEADERS ${CORRAL_COMMON_HEADERS} [["test/support/catch.h"]]
   LINKS Catch2::Catch2 corral_formatting OPTIONS ${CORRAL_TEST_OPTIONS})
 
@@ -35,6 +35,7 @@ foreach(source cluster/locks_command cluster/top_command mounts inspect/find_pat
 endforeach()
 corral_test(test_node    unit/node    USES node fence cluster disk base)
 corral_test(test_fence   unit/fence   USES simulated fence cluster disk base)
+target_sources(test_fence PRIVATE sim/cluster/path_simulation.cpp)
 corral_test(test_fsck    unit/fsck    GOLDEN USES simulated mkfs fsck fs offline journal disk ondisk base LINKS nlohmann_json::nlohmann_json)
 corral_test(test_image   unit/image   GOLDEN USES simulated image mkfs fsck fs offline journal disk ondisk base
   LINKS nlohmann_json::nlohmann_json)
@@ -98,6 +99,10 @@ corral_add_test(kernel_names ${kernel_tests}/names.py $<TARGET_FILE_DIR:mount.co
 set_tests_properties(kernel_reservations kernel_scsi kernel_nvme kernel_watchdog kernel_ports kernel_lvm
   kernel_lvm-nvme kernel_lvm-multipath kernel_map kernel_names
   kernel_host PROPERTIES LABELS kernel TIMEOUT 1800 ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
+foreach(case Paths Reboots MappedFile LogicalVolumes NvmeNative NvmeMapped)
+  corral_add_test(multipath_${case} ${kernel_tests}/multipath.py $<TARGET_FILE_DIR:mount.corral> ${case})
+  set_tests_properties(multipath_${case} PROPERTIES LABELS multipath TIMEOUT 3600 ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
+endforeach()
 # With the usual suites, too: it is short, and nothing in it depends on time.
 set_tests_properties(kernel_reservations PROPERTIES LABELS "kernel;e2e")
 # A watchdog that resets its machine, in User Mode Linux.

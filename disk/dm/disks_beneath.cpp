@@ -10,6 +10,7 @@
 #include "base/first_line.h"
 #include "base/parse_number.h"
 #include "disk/device_identity.h"
+#include "disk/multipath/kernel_paths.h"
 
 namespace corral {
 
@@ -88,13 +89,16 @@ class Walk {
 
   Result<> add(const files::path& folder) {
     DiskBeneath disk{.identity = disk_identity(folder), .name = folder.filename(), .paths = {}};
-    TRY(const std::vector<files::path> slaves, slaves_of(folder));
-    if (!slaves.empty() && !is_multipath(folder))
-      return fail(EOPNOTSUPP, "{} is made of other disks, and not by device mapper", disk.name);
-    for (const files::path& slave : slaves)
-      disk.paths.push_back(slave.filename());
-    if (disk.paths.empty()) disk.paths.push_back(disk.name);
-    if (std::ranges::find(disks_, disk) == disks_.end()) disks_.push_back(std::move(disk));
+    if (is_multipath(folder)) {
+      // Unlike a disk, a path may be gone, and so may all of them.
+      for (const FoundPath& path : find_paths_of(folder))
+        disk.paths.push_back(path.name);
+    } else {
+      TRY(const std::vector<files::path> slaves, slaves_of(folder));
+      if (!slaves.empty()) return fail(EOPNOTSUPP, "{} is made of other disks, and not by device mapper", disk.name);
+      disk.paths.push_back(disk.name);
+    }
+    if (std::ranges::find(disks_, disk.name, &DiskBeneath::name) == disks_.end()) disks_.push_back(std::move(disk));
     return {};
   }
 

@@ -17,6 +17,7 @@ struct DiskBeneath {
   std::string identity;            ///< disk_identity(); empty where it has none
   std::string name;                ///< the kernel's: "sda", or "dm-0" for a multipath device
   std::vector<std::string> paths;  ///< names of the devices that take its commands: its paths, or itself
+  bool is_multipath() const { return paths != std::vector{name}; }
   bool operator==(const DiskBeneath&) const = default;
 };
 

@@ -41,6 +41,9 @@ struct SenseText {
 };
 constexpr SenseText kSenseTexts[] = {
     {0x04, 0x01, "becoming ready"},
+    {0x04, 0x0A, "the port's ALUA state is transitioning"},
+    {0x04, 0x0B, "the port's ALUA state is standby"},
+    {0x04, 0x0C, "the port's ALUA state is unavailable"},
     {0x20, 0x00, "unknown command"},
     {0x21, 0x00, "beyond the end"},
     {0x24, 0x00, "unknown field in the command"},

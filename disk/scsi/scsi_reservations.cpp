@@ -19,9 +19,12 @@ constexpr std::size_t kFirstKeys = 32;
 ScsiReservations::ScsiReservations(Executor& executor, scsi::Transport& transport)
     : executor_(executor), transport_(transport), turn_(executor) {}
 
+ScsiReservations::ScsiReservations(Executor& executor, std::unique_ptr<scsi::Transport> transport)
+    : executor_(executor), transport_(*transport), owned_(std::move(transport)), turn_(executor) {}
+
 std::unexpected<Error> ScsiReservations::refused(const scsi::Command& command, const scsi::Outcome& outcome) const {
-  return fail_device(scsi::error_code(outcome), "{}: {} failed: {}", transport_.name(), command.name,
-                     scsi::describe(outcome));
+  const int code = outcome.sense.key == scsi::kNotReady ? ENOLINK : scsi::error_code(outcome);
+  return fail_device(code, "{}: {} failed: {}", transport_.name(), command.name, scsi::describe(outcome));
 }
 
 Task<Result<scsi::Outcome>> ScsiReservations::execute(scsi::Command command, std::span<std::byte> data,

@@ -1,6 +1,7 @@
 /// Persistent reservations over any way that takes SCSI commands.
 #pragma once
 
+#include <memory>
 #include <span>
 
 #include "base/sync.h"
@@ -14,6 +15,7 @@ class ScsiReservations final : public Reservations {
  public:
   /// `transport` must outlive it.
   ScsiReservations(Executor& executor, scsi::Transport& transport);
+  ScsiReservations(Executor& executor, std::unique_ptr<scsi::Transport> transport);
 
   Task<Result<>> register_key(ReservationKey old_key, ReservationKey new_key, bool persist) override;
   Task<Result<>> register_and_ignore(ReservationKey new_key, bool persist) override;
@@ -38,6 +40,7 @@ class ScsiReservations final : public Reservations {
 
   Executor& executor_;
   scsi::Transport& transport_;
+  std::unique_ptr<scsi::Transport> owned_;  ///< the same, or null
   Mutex turn_;
 };
 

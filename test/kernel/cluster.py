@@ -21,6 +21,7 @@ import shutil
 import signal
 import sys
 import unittest
+from typing import Any
 
 from machines import SUBNET, Kernel, Machine, make_root, run
 
@@ -34,6 +35,9 @@ RECOVERY_SECONDS = 60
 class Disk:
     """One that nodes have, and a volume on it."""
     disks = 1
+    modules: tuple[str, ...]
+    programs: tuple[str, ...]
+    files: tuple[str, ...] = ()  # beside the programs
     disk_bytes = 4 << 30
     fsck_in_guest = False  # where the volume is not the whole disk
 
@@ -159,8 +163,8 @@ class ScsiWithoutReservations(Scsi):
 class Nvme(Disk):
     # The first kernels whose target keeps reservations.
     suite = "trixie-backports"
-    modules = ("nvmet-tcp", "nvme-tcp")
-    programs = ()
+    modules: tuple[str, ...] = ("nvmet-tcp", "nvme-tcp")
+    programs: tuple[str, ...] = ()
     disk = device = "/dev/nvme0n1"
     name = "nqn.2026-11.corral.test:disk"
     export = f"""
@@ -221,14 +225,14 @@ class LogicalVolumeOnMultipath(OneLogicalVolume, Scsi):
 class Machines(unittest.TestCase):
     """One that has the disk, and two nodes with a volume on it."""
 
-    disk_kind = None
+    disk_kind: Any = None
     tools = None
 
     def setUp(self):
         kind = self.disk_kind
         kernel = Kernel(kind.suite)
         programs = [os.path.join(self.tools, name) for name in ("mount.corral", "mkfs.corral", "corral", "fsck.corral")]
-        initramfs = make_root(kernel, MODULES + kind.modules, [*programs, *kind.programs])
+        initramfs = make_root(kernel, MODULES + kind.modules, [*programs, *kind.programs], files=kind.files)
         folder = os.path.dirname(initramfs)
         self.addCleanup(shutil.rmtree, folder)
         images = [os.path.join(folder, f"disk-{number}") for number in range(kind.disks)]
@@ -237,15 +241,18 @@ class Machines(unittest.TestCase):
             with open(image, "wb") as file:
                 file.truncate(kind.disk_bytes)
         port = 20000 + os.getpid() % 20000
-        self.storage, self.one, self.two = (
-            self.start(Machine(kernel, initramfs, number, port, images if number == 1 else ()))
-            for number in (1, 2, 3))
+        self.machine = lambda number: self.start(Machine(kernel, initramfs, number, port, images if number == 1 else ()))
+        self.storage = self.machine(1)
         self.storage.run(kind.export)
-        for number, node in ((2, self.one), (3, self.two)):
-            node.run(kind.attach(number))
-            if kind.disk:
-                node.run(f"for try in $(seq 100); do [ -b {kind.disk} ] && break; sleep 0.1; done; [ -b {kind.disk} ]")
+        self.one, self.two = self.boot(2), self.boot(3)
         kind.prepare(self.one, self.two)
+
+    def boot(self, number):
+        kind, node = self.disk_kind, self.machine(number)
+        node.run(kind.attach(number))
+        if kind.disk:
+            node.run(f"for try in $(seq 100); do [ -b {kind.disk} ] && break; sleep 0.1; done; [ -b {kind.disk} ]")
+        return node
 
     def start(self, machine):
         self.addCleanup(machine.stop)

@@ -119,8 +119,9 @@ class Kernel:
         return list(files)
 
 
-def make_root(kernel, modules, programs, init=INIT):
-    """An initramfs file in a folder of its own. `init` is the script that the machine runs."""
+def make_root(kernel, modules, programs, init=INIT, files=()):
+    """An initramfs file in a folder of its own. `init` is the script that the machine runs. `programs` go to /bin, `files` keep
+    their paths. A module's name may be followed by its parameters."""
     busybox = shutil.which("busybox")
     if busybox is None or subprocess.run(["ldd", busybox], stderr=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
                                          check=False).returncode == 0:
@@ -135,15 +136,18 @@ def make_root(kernel, modules, programs, init=INIT):
         copy = os.path.join(root, "bin", os.path.basename(program))
         shutil.copy(program, copy)
         run("strip", "--strip-debug", copy)
-        for library in re.findall(r"(/\S+) \(0x", run("ldd", program)):
-            os.makedirs(root + os.path.dirname(library), exist_ok=True)
-            shutil.copy(library, root + library)
+    needed = subprocess.run(["ldd", *programs, *files], capture_output=True, text=True, check=False).stdout
+    for file in {*files, *re.findall(r"(/\S+) \(0x", needed)}:
+        os.makedirs(root + os.path.dirname(file), exist_ok=True)
+        shutil.copy(file, root + file)
+    parameters = dict(module.partition(" ")[::2] for module in modules)
     with open(os.path.join(root, "insmod"), "w") as script:
-        for file in kernel.module_files(modules):
+        for file in kernel.module_files(parameters):
             copy = shutil.copy(file, os.path.join(root, "modules"))
             if copy.endswith(".xz"):
                 run("xz", "-d", copy)
-            script.write(f"insmod /modules/{os.path.basename(copy).removesuffix('.xz')}\n")
+            name = os.path.basename(copy).removesuffix(".xz")
+            script.write(f"insmod /modules/{name} {parameters.get(name.removesuffix('.ko'), '')}\n")
     with open(os.path.join(root, "init"), "w") as file:
         file.write(init.replace("SUBNET", SUBNET))
     os.chmod(os.path.join(root, "init"), 0o755)

@@ -9,6 +9,7 @@
 #include <sys/sysmacros.h>
 
 #include "base/first_line.h"
+#include "disk/multipath/kernel_paths.h"
 
 namespace corral::doctor {
 
@@ -43,6 +44,23 @@ struct Part {
 
 void check_same_disk(const files::path& sys, const files::path& folder, const std::string& name, Findings& findings);
 
+/// dm-multipath, or native NVMe multipath.
+void check_paths(const files::path& folder, const std::string& name, Findings& findings) {
+  const std::vector<FoundPath> paths = find_paths_of(folder);
+  std::vector<std::string> states;
+  std::size_t usable = 0;
+  for (const FoundPath& path : paths) {
+    states.push_back(path.state.empty() ? path.name : fmt::format("{} {}", path.name, path.state));
+    usable += path.online && path.state != "unavailable" && path.state != "inaccessible" ? 1 : 0;
+  }
+  const std::string what = fmt::format("{} is a multipath device with {} path{} ({})", name, paths.size(),
+                                       paths.size() == 1 ? "" : "s", fmt::join(states, ", "));
+  const char* advice = "multipath -ll or nvme list-subsys shows the state of each path";
+  if (usable < 2) return findings.warn("paths", what + ": there is no redundancy", advice);
+  if (usable < paths.size()) return findings.warn("paths", what + ": not all are usable", advice);
+  findings.good("paths", what);
+}
+
 void tell_of_part(const Part& part, const std::string& what, bool needs_reservations, Findings& findings) {
   if (!needs_reservations)
     return findings.good("whole disk", what + ", which will do: the volume's nodes are fenced without reservations");
@@ -59,18 +77,16 @@ void tell_of_part(const Part& part, const std::string& what, bool needs_reservat
       fmt::format("{}, and its nodes are fenced by all of {}: a host that is fenced can write to nothing there", what,
                   fmt::join(names, ", ")));
   for (const DiskBeneath& disk : *disks)
-    if (disk.paths.front() == disk.name) check_same_disk(part.sys, part.sys / "block" / disk.name, disk.name, findings);
+    if (disk.is_multipath())
+      check_paths(part.sys / "block" / disk.name, disk.name, findings);
+    else
+      check_same_disk(part.sys, part.sys / "block" / disk.name, disk.name, findings);
 }
 
 void check_mapped(const Part& part, const files::path& folder, const std::string& name, bool needs_reservations,
                   Findings& findings) {
   const std::string uuid = first_line(folder / "dm" / "uuid");
-  const std::size_t paths = names_in(folder / "slaves").size();
-  if (uuid.starts_with("mpath-")) {
-    if (paths > 1) return findings.good("paths", fmt::format("{} is a multipath device with {} paths", name, paths));
-    return findings.warn("paths", fmt::format("{} is a multipath device with {} path", name, paths),
-                         "multipath -ll shows what became of the others");
-  }
+  if (uuid.starts_with("mpath-")) return check_paths(folder, name, findings);
   const std::string kind = uuid.starts_with("LVM-")     ? "a logical volume"
                            : uuid.starts_with("part")   ? "a partition of a multipath device"
                            : uuid.starts_with("CRYPT-") ? "an encrypted device"
@@ -86,6 +102,7 @@ void check_same_disk(const files::path& sys, const files::path& folder, const st
     return findings.problem("paths", fmt::format("{} is one path of a multipath device", name),
                             fmt::format("use /dev/mapper/{}", first_line(sys / "block" / holder / "dm" / "name")));
   }
+  if (find_paths_of(folder).size() > 1) return check_paths(folder, name, findings);
   const std::string own_id = wwid_of(folder);
   if (own_id.empty()) return findings.note("paths", fmt::format("{} tells no WWID: other paths cannot be seen", name));
   std::vector<std::string> same;

@@ -49,8 +49,10 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"trusted-link", "small-packets", 6},
     {"unblocked-dead", "any", 1},
     {"unfenced-recovery", "deaths", 2},
+    {"unheld-writes", "paths", 1},
     {"unkillable-wait", "killed", 1},
     {"unlimited-lease", "isolation", 11},
+    {"unproven-path", "paths", 1},
     {"unreported-locks", "any", 2},
 }};
 }  // namespace

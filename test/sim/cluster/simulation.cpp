@@ -9,6 +9,7 @@
 #include "test/sim/cluster/cluster_watches.h"
 #include "test/sim/cluster/faults.h"
 #include "test/sim/cluster/judge.h"
+#include "test/sim/cluster/path_simulation.h"
 #include "test/sim/cluster/user.h"
 #include "test/support/format_image.h"
 
@@ -73,6 +74,7 @@ SimulatedNetworkOptions network_options(const Swarm& swarm) {
 }  // namespace
 
 Result<SimulationReport> simulate(const SimulationOptions& options) {
+  if (options.scenario == "paths") return SimulationReport{.wrong = simulate_paths(options.seed).wrong};
   Random random(options.seed);
   TRY(Swarm swarm, draw_swarm(options.scenario, random));
   const std::uint32_t nodes =

@@ -129,7 +129,7 @@ void draw_more(Swarm& swarm, Random random) {
 }  // namespace
 
 std::string scenario_names() {
-  return fmt::format("{}", fmt::join(kScenarios, ", "));
+  return fmt::format("{}, paths", fmt::join(kScenarios, ", "));
 }
 
 Result<Swarm> draw_swarm(std::string_view scenario, Random& random) {

@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include <sys/sysmacros.h>
 
+#include "disk/multipath/kernel_paths.h"
 #include "test/support/catch.h"
 #include "test/support/must.h"
 
@@ -131,4 +132,20 @@ TEST_CASE("a disk that is gone from under a map is not forgotten") {
   const auto found = devices.beneath(253, 0);
   REQUIRE_FALSE(found);
   CHECK(found.error().code() == ENODEV);
+}
+
+TEST_CASE("a multipath device is found with a deleted path, and with none") {
+  Devices devices;
+  devices.disk("sda", 0, "naa.1");
+  devices.disk("sdb", 16, "naa.1");
+  devices.map(0, "mpath-31", {}, {"sda", "sdb"});
+  devices.map(1, "LVM-a", {"linear"}, {"dm-0"});
+  devices.map(2, "mpath-32", {}, {});
+  devices.remove("sda");
+  CHECK(devices.names(253, 1) == "dm-0 ");
+  const std::vector<FoundPath> paths = find_paths_of(devices.sys() / "devices/dm-0");
+  REQUIRE(paths.size() == 2);
+  CHECK_FALSE(paths[0].online);
+  CHECK(paths[1].online);
+  CHECK(must(devices.beneath(253, 2)).front().is_multipath());
 }

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <map>
 
 #include <fmt/chrono.h>
 #include <fmt/format.h>
@@ -221,6 +222,22 @@ std::string describe_poor_links(const json& node) {
   return text;
 }
 
+std::string describe_paths(const json& mount) {
+  std::string text;
+  std::map<std::string, int> usable;
+  for (const json& path : mount.value("paths", json::array())) {
+    const std::string failure = path.value("failure", "");
+    const bool up = path.value("up", false);
+    usable[path.value("device", "")] += up ? 1 : 0;
+    const char* trouble = failure.empty() ? "not registered" : "down";
+    text += line("Path", fmt::format("{} of {}: {} ({})", path.value("path", ""), path.value("device", ""),
+                                     up ? "up" : trouble, failure.empty() ? path.value("state", "") : failure));
+  }
+  for (const auto& [device, paths] : usable)
+    if (paths < 2) text += line("Warning", fmt::format("{} has no redundancy; usable paths: {}", device, paths));
+  return text;
+}
+
 std::string describe_mount(const json& mount, const std::optional<cluster::Observation>& seen) {
   const auto node_in = [&seen](std::uint32_t slot) {
     const ObservedNode* node = seen ? seen->find(NodeId(slot)) : nullptr;
@@ -228,6 +245,7 @@ std::string describe_mount(const json& mount, const std::optional<cluster::Obser
   };
   std::string text = line("Mount process", fmt::format("{}", mount.value("pid", 0)));
   if (mount.value("withdrawn", false)) text += line("Withdrawn", mount.value("withdraw_reason", ""));
+  text += describe_paths(mount);
   if (const auto frozen = mount.find("frozen"); frozen != mount.end() && frozen->is_object())
     text += line("Frozen", describe_freeze(*frozen));
   text += describe_waits(mount);
