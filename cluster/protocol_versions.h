@@ -8,10 +8,9 @@
 namespace corral::cluster {
 
 /// The newest that this program speaks; of all that nodes say to each other, on every channel.
-constexpr std::uint32_t kProtocolVersion = 4;
-/// How many versions before it this program speaks, too. From version 5 on it is 1, so that a cluster can be upgraded
-/// node by node.
-constexpr std::uint8_t kOlderProtocols = 0;
+constexpr std::uint32_t kProtocolVersion = 5;
+/// How many versions before it this program speaks, too. It is 1, so that a cluster can be upgraded node by node.
+constexpr std::uint8_t kOlderProtocols = 1;
 
 /// Those that a node speaks, without a gap.
 struct ProtocolVersions {

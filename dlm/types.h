@@ -98,6 +98,22 @@ struct LockValue {
   /// next write makes it valid again.
   bool valid = true;
   bool operator==(const LockValue&) const = default;
+
+  /// In place of the resource's value, the refusal of a new no_queue lock names the nodes whose locks conflict with it.
+  static LockValue naming(std::uint64_t nodes) {
+    LockValue value;
+    for (std::size_t i = 0; i < sizeof(nodes); ++i)
+      value.bytes[i] = static_cast<std::byte>(nodes >> (8 * i));
+    value.bytes[sizeof(nodes)] = std::byte{1};
+    return value;
+  }
+  /// One bit for each node. A master of protocol version 4 names none, and then any node may be a holder.
+  std::uint64_t named_nodes() const {
+    std::uint64_t nodes = 0;
+    for (std::size_t i = 0; i < sizeof(nodes); ++i)
+      nodes |= std::to_integer<std::uint64_t>(bytes[i]) << (8 * i);
+    return bytes[sizeof(nodes)] == std::byte{1} ? nodes : ~std::uint64_t{0};
+  }
 };
 
 }  // namespace corral::dlm

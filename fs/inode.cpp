@@ -113,7 +113,6 @@ Result<InodeRef> InodeTable::get(BlockNo address, std::uint64_t formal_number) {
     if (!may_be_stale) return misnamed(address, formal_number, inode->formal_number_);
     inode->formal_number_ = formal_number;
     inode->unlinked = inode->free_wanted = false;
-    inode->told = {};
     inode->window.reset();
   }
   return inode;
@@ -132,7 +131,7 @@ void InodeTable::discard(Inode& inode) {
   inode.unlinked = inode.free_wanted = false;
   inode.iopen.release();
   inode.lookups = 0;
-  inode.opens = inode.writers = inode.told.appenders = 0;
+  inode.opens = inode.writers = 0;
 }
 
 void InodeTable::discard_all() {
@@ -248,12 +247,6 @@ std::vector<InodeRef> InodeTable::unlinked_inodes() {
 void InodeTable::unpin_all() {
   for (const InodeRef& inode : select([](const Inode& one) { return one.iopen.held(); }))
     inode->iopen.release();
-}
-
-std::vector<InodeRef> InodeTable::told_inodes() {
-  return select([](const Inode& inode) {
-    return inode.told.attributes || inode.told.names || inode.told.data || inode.told.size;
-  });
 }
 
 }  // namespace corral

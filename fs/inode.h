@@ -54,19 +54,6 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   /// Open files that may write. While there are any on a clustered mount, what is read for the kernel's page cache is
   /// read under the exclusive glock (FileOperations::open).
   std::uint32_t writers = 0;
-  /// What the upper layer (the kernel) may remember of what it was told; the upper layer's to keep.
-  struct Told {
-    bool attributes = false;
-    bool names = false;  ///< of a directory: what is in it and what is not
-    bool data = false;
-    bool size = false;             ///< of a file: what the kernel takes for its end is where it is, or far beyond
-    std::uint32_t appenders = 0;   ///< of `writers`, those that can do nothing to the file but append to it
-    std::uint32_t endless = 0;     ///< how often the kernel has come to take the file for endless
-    std::uint32_t settled = 0;     ///< after how many of these it was seen to know the end again
-    std::uint32_t sizes_lost = 0;  ///< how often others may have changed the size since it was known
-    Time to_reader{};              ///< the last answer to a process that reads the file through pages
-  };
-  Told told;
   /// Set by the operation that took the last link away, or when an inode that is referred to is found without links
   /// (another node took the last one). The inode's blocks are freed when it has no references any more.
   bool unlinked = false;
@@ -193,8 +180,6 @@ class InodeTable {
   std::size_t resting() const { return resting_.size(); }
   /// size() beyond which inodes rest.
   std::size_t most_awake() const;
-  /// Every inode of which the upper layer may remember something, in order of address.
-  std::vector<InodeRef> told_inodes();
   /// Every inode with dirty data (for syncfs and memory pressure), in order of address.
   std::vector<InodeRef> dirty_inodes();
   /// Every inode that this node may have to free: known to have no links, or wanted free by another node. By address.

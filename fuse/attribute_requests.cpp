@@ -28,91 +28,94 @@ Result<T> value_of(std::span<const std::byte> bytes) {
 
 Task<void> AttributeRequests::get_attributes(Request request) {
   const BlockNo inode = context_.inode_of(request);
-  const bool is_refresh = context_.caches.ends().may_be_endless(inode) && is_of_this_process(request.header().pid);
-  if (is_refresh) co_return co_await tell_size(std::move(request));
-  if (context_.caches.promises().in_doubt(inode)) {
-    const Result<> confirmed = co_await context_.caches.promises().confirm(inode);
+  KernelCaches& caches = context_.caches;
+  const KernelControl::Origin origin = context_.control.origin(request.header().pid);
+  if (origin == KernelControl::Origin::refresh)
+    if (auto file = caches.active_file(inode)) co_return co_await reply_to_refresh(std::move(request), std::move(file));
+  // This process's own calls use no dentries, and must not wait for each other.
+  const bool is_own = origin != KernelControl::Origin::application;
+  if (!is_own && caches.leases().in_doubt(inode)) {
+    const Result<> confirmed = co_await caches.leases().confirm(inode);
     if (!confirmed) co_return context_.refuse(request, confirmed.error());
   }
-  // With a handle asks lseek(2) to the end, if it is not known. That has the inode's lock.
-  const bool has_lock = (request.fixed<fuse_getattr_in>().getattr_flags & FUSE_GETATTR_FH) != 0;
-  Result<Attributes> attributes;
-  if (!has_lock && context_.caches.ends().may_mistake_end(inode)) {
-    // With the glock at hand it takes no long time.
-    attributes = co_await context_.attributes_as_for_reading(inode);
-    if (attributes) co_await context_.settle_size(inode, KernelEnds::Waiting::attributes);
+  Result<Attributes> attributes = co_await context_.operations().attributes.get(inode);
+  if (attributes && !is_own && caches.needs_preparing(*attributes)) {
+    const bool has_handle = (request.fixed<fuse_getattr_in>().getattr_flags & FUSE_GETATTR_FH) != 0;
+    attributes = co_await caches.prepare(*attributes, has_handle);
   }
-  // The thread that drops pages may wait for a READ that waits until the kernel knows the end.
-  const bool any_size_is_better = context_.caches.ends().may_be_endless(inode);
-  do {
-    if (!any_size_is_better) co_await context_.caches.pages().data_dropped(inode);
-    attributes = co_await context_.operations().attributes.get(inode);
-  } while (!any_size_is_better && context_.caches.pages().is_dropping(inode));
   if (!attributes) co_return context_.refuse(request, attributes.error());
-  if (has_lock) context_.caches.told_reader(inode);
-  Validity validity;
-  if (has_lock || !context_.caches.ends().may_mistake_end(inode))
-    validity.attributes_seconds = context_.caches.attributes_seconds(inode, request.begun());
-  else
-    context_.channel.invalidate_attributes(
-        request.header().nodeid);  // The kernel shows the answer, and ignores it otherwise.
+  const Validity validity{.names_seconds = 0, .attributes_seconds = caches.tell(*attributes)};
   request.succeed_with(encode_attribute_answer(*attributes, context_.block_size, validity));
 }
 
-/// The answer to KernelView::File::refresh(). Processes that write to the file wait for it, and cannot be killed
-/// meanwhile. So it waits for other nodes for a moment only.
-Task<void> AttributeRequests::tell_size(Request request) {
-  const BlockNo inode = context_.inode_of(request);
-  context_.caches.ends().asked_for_size(inode);
-  work_.spawn(call_off_later(request.header().unique));
-  const Result<Attributes> attributes = co_await context_.attributes_as_for_reading(inode);
+Task<void> AttributeRequests::reply_to_refresh(Request request, std::shared_ptr<CachedFile> file) {
+  const Result<Attributes> attributes = co_await file->size().attributes_for_refresh();
   if (!attributes) co_return context_.refuse(request, attributes.error());
-  context_.caches.ends().tell_size(inode);
-  if (request.header().opcode == FUSE_SETATTR) context_.caches.pages().note_writer_answered(inode);
   request.succeed_with(encode_attribute_answer(*attributes, context_.block_size, Validity{}));
 }
 
-Task<void> AttributeRequests::call_off_later(std::uint64_t unique) {
-  constexpr Duration kLongestRefresh = std::chrono::milliseconds(20);
-  co_await context_.loop.executor().sleep_for(kLongestRefresh);
-  running_.call_off(unique);
+Task<Result<Attributes>> AttributeRequests::change_inode(BlockNo inode, const AttributeChange& change,
+                                                         const Caller& caller) {
+  CO_TRY(const Attributes changed, co_await context_.operations().attributes.set(inode, change, caller));
+  CO_TRY_VOID(co_await context_.stable_names(inode));
+  co_return changed;
+}
+
+/// A regular file on a cluster mount.
+Task<Result<Attributes>> AttributeRequests::change_file(const Request& request, FileChange& file_change,
+                                                        const AttributeChange& change, const Caller& caller) {
+  CachedFile& file = file_change.file();
+  if (!change.size_bytes) co_return co_await change_inode(file.inode(), change, caller);
+  CO_TRY(const std::uint64_t before, co_await file_change.begin_with_size());
+  file.size().observe(before);
+  // EINTR makes the kernel invalidate the attributes. No application sees it.
+  if (files_.undoes_failed_write(request) && *change.size_bytes < before && file.size().was_resized_elsewhere())
+    co_return fail(EINTR);
+  Result<Attributes> changed = co_await change_inode(file.inode(), change, caller);
+  // A truncate that fails halfway has set the size all the same.
+  const Result<Attributes> after = changed ? changed : co_await file.attributes();
+  if (after) file_change.resized(before, after->size_bytes);
+  co_return changed;
 }
 
 Task<void> AttributeRequests::set_attributes(Request request) {
-  auto in = request.fixed<fuse_setattr_in>();
-  if (context_.caches.shared() && is_refresh(in, request.header().pid))
-    co_return co_await tell_size(std::move(request));
-  AttributeChange change = decode_change(in, context_.loop.clock().wall());
-  change.size_meant_for = files_.cut_after_failed_write(request);
-  // After a failed write the kernel cuts the file off at the end that it knows. Where it takes the file for endless,
-  // that is refused: no process hears of the error.
-  if (context_.caches.shared() && change.size_bytes.value_or(0) >= Channel::kEndless)
-    co_return context_.refuse(request, Error(EFBIG));
+  const auto in = request.fixed<fuse_setattr_in>();
+  const BlockNo inode = context_.inode_of(request);
+  const std::shared_ptr<CachedFile> file = context_.caches.shared_file(inode);
+  if (context_.control.origin(request.header().pid) == KernelControl::Origin::lock_inode) {
+    if (file) co_await file->lock().hold_barrier(request.header().unique);
+    co_return request.fail(KernelControl::kBarrierReply);
+  }
+  AttributeChange change = decode_change(in, context_.executor.clock().wall());
   // The kernel asks for nothing when it only wants setuid and setgid cleared (a write, a chown to the same owner).
   if (in.valid == 0) change.kill_set_ids = true;
   const bool depends_on_caller = change.uid || change.gid || change.kill_set_ids;
   const Caller caller = depends_on_caller ? caller_of(request, 0) : Caller{};
-  Result<Attributes> changed =
-      co_await context_.operations().attributes.set(context_.inode_of(request), change, caller);
   const KernelCaches::Stamp stamp = context_.caches.now();
-  if (changed) {
-    if (Result<> stable = co_await context_.stable_names(context_.inode_of(request)); !stable)
-      changed = std::unexpected(std::move(stable).error());
+  Result<Attributes> changed;
+  if (file) {
+    const auto kind = change.size_bytes ? InodeLock::Kind::truncate : InodeLock::Kind::attributes;
+    FileChange file_change(file, InodeLock::Holder{.unique = request.header().unique, .kind = kind, .locked_page = {}});
+    changed = co_await change_file(request, file_change, change, caller);
+    if (changed) {
+      changed = co_await file_change.finish_with_attributes();
+    } else {
+      co_await file_change.finish(0, true, false);
+      // Another node's notice may have relied on this reply.
+      if (change.size_bytes && file->handles().all != 0) file->size().settle_in_background();
+    }
+  } else {
+    changed = co_await change_inode(inode, change, caller);
   }
   if (!changed) co_return context_.refuse(request, changed.error());
-  Validity validity;
-  if (context_.caches.fresh(stamp) && !context_.caches.must_ask_again(*changed))
-    validity.attributes_seconds =
-        context_.caches.attributes_seconds(context_.inode_of(request), context_.loop.executor().now());
-  changed->size_bytes = context_.caches.size_to_tell(context_.inode_of(request), changed->size_bytes, stamp);
-  context_.caches.pages().note_writer_answered(context_.inode_of(request));
+  const Validity validity{.names_seconds = 0,
+                          .attributes_seconds = context_.caches.tell_unconditionally(*changed, stamp)};
   request.succeed_with(encode_attribute_answer(*changed, context_.block_size, validity));
 }
 
 Task<void> AttributeRequests::get_xattr(Request request) {
   auto in = request.fixed<fuse_getxattr_in>();
   std::string name(request.name(sizeof(in)));
-  if (is_of_overlay(name)) context_.caches.note_overlay();
   const bool idle_label = name == "security.selinux" && !context_.settings.selinux;
   Result<std::vector<std::byte>> value =
       co_await context_.operations().attributes.get_xattr(context_.inode_of(request), std::move(name));

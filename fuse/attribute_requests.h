@@ -4,16 +4,15 @@
 #include <span>
 #include <vector>
 
+#include "fuse/cache/file_change.h"
 #include "fuse/file_requests.h"
 #include "fuse/request_context.h"
-#include "fuse/running_requests.h"
 
 namespace corral {
 
 class AttributeRequests {
  public:
-  AttributeRequests(RequestContext& context, FileRequests& files, RunningRequests& running)
-      : context_(context), files_(files), running_(running), work_(context.loop.executor()) {}
+  AttributeRequests(RequestContext& context, FileRequests& files) : context_(context), files_(files) {}
 
   Task<void> get_attributes(Request request);
   Task<void> set_attributes(Request request);
@@ -31,16 +30,16 @@ class AttributeRequests {
   }
 
  private:
-  Task<void> tell_size(Request request);
-  Task<void> call_off_later(std::uint64_t unique);
+  Task<void> reply_to_refresh(Request request, std::shared_ptr<CachedFile> file);
+  Task<Result<Attributes>> change_file(const Request& request, FileChange& file_change, const AttributeChange& change,
+                                       const Caller& caller);
+  Task<Result<Attributes>> change_inode(BlockNo inode, const AttributeChange& change, const Caller& caller);
   Task<void> shut_down(Request request, std::uint64_t how_at);
   Task<Result<std::vector<std::byte>>> run_control(BlockNo inode, std::uint32_t command, std::span<const std::byte> in,
                                                    Caller caller);
 
   RequestContext& context_;
   FileRequests& files_;
-  RunningRequests& running_;
-  Scope work_;  ///< which no request waits for
 };
 
 }  // namespace corral

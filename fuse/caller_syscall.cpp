@@ -46,27 +46,12 @@ bool is_wait_for_open_file_lock(std::string_view line) {
   return call && call->arguments[1] == F_OFD_SETLKW;
 }
 
-std::optional<bool> writes_to_end(std::uint32_t thread) {
-  return is_write_to_end(line_of(thread));
-}
-
-std::optional<bool> is_write_to_end(std::string_view line) {
-  if (line == "running") return std::nullopt;  // proc_pid_syscall() in fs/proc/base.c
-  // pwritev2(descriptor, parts, count, low half of the offset, high half, flags)
-  const std::optional<Syscall> call = parse(line);
-  return call && call->number == SYS_pwritev2 && (call->arguments[5] & RWF_APPEND) != 0;
-}
-
 std::optional<std::uint32_t> read_memory(std::uint32_t thread, std::uint64_t address) {
   std::uint32_t value = 0;
   const iovec here{&value, sizeof(value)};
   const iovec there{std::bit_cast<void*>(address), sizeof(value)};
   const ssize_t length = process_vm_readv(static_cast<pid_t>(thread), &here, 1, &there, 1, 0);
   return length == static_cast<ssize_t>(sizeof(value)) ? std::optional(value) : std::nullopt;
-}
-
-bool is_of_this_process(std::uint32_t thread) {
-  return thread != 0 && syscall(SYS_tgkill, getpid(), static_cast<pid_t>(thread), 0) == 0;
 }
 
 }  // namespace corral

@@ -14,15 +14,7 @@ bool waits_for_open_file_lock(std::uint32_t thread);
 /// The same of the line in that file: a number, then the arguments in hexadecimal (proc(5)).
 bool is_wait_for_open_file_lock(std::string_view line);
 
-/// Whether the thread waits in pwritev2(2) with RWF_APPEND. None while it runs: a thread that has sent a request may
-/// have yet to go to sleep, on a busy host for long.
-std::optional<bool> writes_to_end(std::uint32_t thread);
-std::optional<bool> is_write_to_end(std::string_view line);
-
 /// Four bytes of the memory of the thread's process. None where there are none, or they cannot be seen.
 std::optional<std::uint32_t> read_memory(std::uint32_t thread, std::uint64_t address);
-
-/// Whether it is a thread of this process.
-bool is_of_this_process(std::uint32_t thread);
 
 }  // namespace corral

@@ -6,7 +6,6 @@
 #include <cstdlib>
 #include <cstring>
 #include <new>
-#include <random>
 
 #include <fcntl.h>
 #include <unistd.h>
@@ -18,10 +17,6 @@ namespace {
 constexpr std::size_t kCopyLimit = 32768;
 /// Header and arguments of an answer; the largest is READ's: header and data.
 constexpr std::size_t kMostParts = 4;
-
-/// Where a file may end for the kernel that is taken for endless. Room for 8 TiB of appended data is left behind.
-constexpr std::uint64_t kEndlessPageBytes = 65536;
-constexpr std::uint64_t kEndlessPages = std::uint64_t{1} << 27;
 
 /// Memory kept for payloads: what a sequential reader has under way.
 constexpr std::size_t kKeptBytes = 24u << 20;
@@ -50,8 +45,7 @@ Channel::Channel(std::shared_ptr<const KernelEnd> kernel, std::uint32_t max_writ
       max_write_bytes_(max_write_bytes),
       log_(std::move(log)),
       buffers_(kKeptBytes),
-      receiving_(buffers_.take(max_write_bytes)),
-      endless_places_(std::random_device{}()) {}
+      receiving_(buffers_.take(max_write_bytes)) {}
 
 Channel::Received Channel::receive(std::optional<Message>& message) {
   if (closed()) return Received::ended;
@@ -91,10 +85,8 @@ Message Channel::take_message(std::size_t length) {
   return Message(std::move(memory), head, std::move(payload), rest);
 }
 
-namespace {
-/// An answer or a notification: the header, with its length filled in, and what follows it. An errno value.
-int send(const KernelEnd& kernel, fuse_out_header header, std::span<const iovec> parts) {
-  header.len = sizeof(header);
+int KernelEnd::reply(std::uint64_t unique, int error, std::span<const iovec> parts) const {
+  fuse_out_header header{.len = sizeof(header), .error = -error, .unique = unique};
   std::array<iovec, kMostParts> all;
   CHECK_INVARIANT(parts.size() < all.size());
   all[0] = {&header, sizeof(header)};
@@ -102,21 +94,8 @@ int send(const KernelEnd& kernel, fuse_out_header header, std::span<const iovec>
     all[i + 1] = parts[i];
     header.len += static_cast<std::uint32_t>(parts[i].iov_len);
   }
-  return kernel.send({all.data(), parts.size() + 1});
+  return send({all.data(), parts.size() + 1});
 }
-
-/// An errno value; what only means that the kernel has nothing to forget, or is gone, is not said to be an error by the
-/// callers.
-int notify(const KernelEnd& kernel, int code, std::span<const iovec> parts) {
-  return send(kernel, {.len = 0, .error = code, .unique = 0}, parts);
-}
-
-int notify_of_inode(const KernelEnd& kernel, std::uint64_t node, std::int64_t offset, std::int64_t length) {
-  fuse_notify_inval_inode_out notification{.ino = node, .off = offset, .len = length};
-  iovec part{&notification, sizeof(notification)};
-  return notify(kernel, FUSE_NOTIFY_INVAL_INODE, {&part, 1});
-}
-}  // namespace
 
 Channel::Unwanted Channel::remember(const Message& request, int error, std::span<const iovec> parts) {
   Unwanted answer{.request = request.header(), .arguments = {}, .error = error, .answer = {}};
@@ -183,66 +162,24 @@ void Channel::send_answer(std::uint64_t unique, int error, std::span<const iovec
     withheld_[unique] = true;
     return;
   }
-  const int failed = send(*kernel_, {.len = 0, .error = -error, .unique = unique}, parts);
+  const int failed = kernel_->reply(unique, error, parts);
   if (failed == 0 || failed == ENOENT || failed == ENODEV) return;
   log_.error("answering the kernel: {}", strerror(failed));
 }
 
 bool Channel::invalidate_attributes(std::uint64_t node) {
   if (closed()) return true;
-  const int error = notify_of_inode(*kernel_, node, -1, 0);
+  fuse_notify_inval_inode_out notification{.ino = node, .off = -1, .len = 0};
+  const iovec part{&notification, sizeof(notification)};
+  const int error = kernel_->notify(FUSE_NOTIFY_INVAL_INODE, {&part, 1});
   if (error != 0 && error != ENOENT && error != ENODEV)
     log_.error("telling the kernel of changed attributes: {}", strerror(error));
   return error != ENOENT;
 }
 
-/// FUSE_NOTIFY_STORE raises the kernel's size to the end of what it stores (fuse_notify_store() in fs/fuse/dev.c),
-/// since Linux 5.16 only if that is one byte at least (fuse_write_update_attr()). The kernel locks the byte's page for
-/// that. It is another page each time, so that no READ at such a place has it locked already. The page does not count
-/// as filled, for the byte is not its first, and goes when the kernel hears of the real size.
-bool Channel::make_endless(std::uint64_t node) {
-  if (closed()) return true;
-  const std::uint64_t end = kEndless + (1 + endless_places_.below(kEndlessPages)) * kEndlessPageBytes;
-  fuse_notify_store_out notification{.nodeid = node, .offset = end - 1, .size = 1, .padding = 0};
-  char byte = 0;
-  const std::array<iovec, 2> parts{{{&notification, sizeof(notification)}, {&byte, 1}}};
-  const int error = notify(*kernel_, FUSE_NOTIFY_STORE, parts);
-  if (error != 0 && error != ENOENT && error != ENODEV)
-    log_.error("telling the kernel that the size of inode {} is open: {}", node, strerror(error));
-  return error != ENOENT;
-}
-
-void Channel::invalidate_names() {
-  if (closed()) return;
-  if (const int error = notify(*kernel_, protocol::kNotifyIncrementEpoch, {}); error != 0 && error != ENODEV)
-    log_.error("telling the kernel of changed names: {}", strerror(error));
-}
-
-void Channel::Notifier::invalidate_data(std::uint64_t node, std::uint64_t offset, std::uint64_t length) const {
-  // What can fail is that the kernel does not know the node, or is gone.
-  notify_of_inode(*kernel_, node, static_cast<std::int64_t>(offset), static_cast<std::int64_t>(length));
-}
-
-void Channel::Notifier::invalidate_name(std::uint64_t directory, const std::string& name) const {
-  fuse_notify_inval_entry_out notification{};
-  notification.parent = directory;
-  notification.namelen = static_cast<std::uint32_t>(name.size());
-  const std::array<iovec, 2> parts{
-      {{&notification, sizeof(notification)}, {const_cast<char*>(name.c_str()), name.size() + 1}}};
-  // What can fail is that the kernel does not know the name, or is gone.
-  notify(*kernel_, FUSE_NOTIFY_INVAL_ENTRY, parts);
-}
-
-void Channel::Notifier::prune(std::uint64_t node) const {
-  protocol::NotifyPrune notification{.count = 1, .padding = 0, .spare = 0};
-  std::array<iovec, 2> parts{{{&notification, sizeof(notification)}, {&node, sizeof(node)}}};
-  // A hint: a kernel that does not know it lets go when memory is short.
-  notify(*kernel_, protocol::kNotifyPrune, parts);
-}
-
 bool Channel::Notifier::answer(std::uint64_t unique, std::span<const std::byte> bytes) const {
   const iovec part{const_cast<std::byte*>(bytes.data()), bytes.size()};
-  return send(*kernel_, {.len = 0, .error = 0, .unique = unique}, {&part, 1}) == 0;
+  return kernel_->reply(unique, 0, {&part, 1}) == 0;
 }
 
 std::string_view Request::name(std::size_t offset) const {

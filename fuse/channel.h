@@ -27,7 +27,6 @@
 #include "base/data_buffers.h"
 #include "base/latency_histogram.h"
 #include "base/log.h"
-#include "base/random.h"
 #include "fuse/kernel_end.h"
 #include "fuse/protocol.h"
 
@@ -72,7 +71,7 @@ class Channel {
   /// `max_write_bytes`: at most DataBuffers::kMostBytes.
   Channel(std::shared_ptr<const KernelEnd> kernel, std::uint32_t max_write_bytes, Logger log);
 
-  int descriptor() const { return kernel_->descriptor(); }
+  const KernelEnd& kernel() const { return *kernel_; }
   std::uint32_t max_write_bytes() const { return max_write_bytes_; }
   DataBuffers& buffers() { return buffers_; }
 
@@ -122,7 +121,6 @@ class Channel {
   /// Gives all that were held, as they were, or the error in their place.
   void settle_held(int error);
   bool holds(std::uint64_t unique) const;
-  bool holds_any() const { return !held_.empty(); }
 
   /// Until stop_withholding() the kernel is not given EIO for this request.
   void withhold_failure(std::uint64_t unique) { withheld_.emplace(unique, false); }
@@ -135,25 +133,11 @@ class Channel {
   /// Tells the kernel to ask for the node's attributes again. Waits for nothing in the kernel. False if the kernel does
   /// not know the node (any more, or yet).
   bool invalidate_attributes(std::uint64_t node);
-  /// Makes the kernel take the file for endless: longer than any file is, from some place beyond kEndless on. Waits for
-  /// nothing. False if the kernel does not know the node (any more, or yet).
-  bool make_endless(std::uint64_t node);
-  static constexpr std::uint64_t kEndless = 0x7fff'f000'0000'0000;
-  /// Makes the kernel ask again for every name of the mount when it is next used. Waits for nothing. Linux 6.16.
-  void invalidate_names();
 
-  /// Notifications that may wait in the kernel for other requests' answers: for helper threads. Keeps the kernel's end
-  /// open for as long as it lives.
+  /// Lets a helper thread reply. It keeps the kernel's end open for as long as it lives.
   class Notifier {
    public:
     explicit Notifier(std::shared_ptr<const KernelEnd> kernel) : kernel_(std::move(kernel)) {}
-    /// Drops cached pages of the node that overlap the bytes from `offset` on (length 0: to the end). Writes dirty ones
-    /// first. Waits for pages that a READ, or a WRITE of part of a page, has locked.
-    void invalidate_data(std::uint64_t node, std::uint64_t offset, std::uint64_t length) const;
-    /// Drops one name, and what is mounted there. Waits for the directory's lock.
-    void invalidate_name(std::uint64_t directory, const std::string& name) const;
-    /// Lets go of the node if no process uses it. Linux 6.18.
-    void prune(std::uint64_t node) const;
     /// An answer of success that no judge sees (early_answer.h). False if the kernel has not taken it.
     bool answer(std::uint64_t unique, std::span<const std::byte> bytes) const;
 
@@ -182,7 +166,6 @@ class Channel {
   std::vector<Unwanted> held_;
   std::set<std::uint64_t> let_go_;  ///< requests that are still at work
   std::map<std::uint64_t, bool> withheld_;
-  Random endless_places_;
 };
 
 /// How long requests took, by opcode.

@@ -10,14 +10,9 @@ constexpr Duration kLongest = std::chrono::milliseconds(20);
 }  // namespace
 
 void EarlyAnswer::prepare() {
-  const BlockNo inode = context_.inode_of(request_);
-  const KernelPages& pages = context_.caches.pages();
-  const bool must_drop_pages =
-      request_.header().opcode == FUSE_WRITE && (pages.may_know_data(inode) || pages.is_being_read(inode));
-  if (must_drop_pages || context_.channel.closed()) return;
+  if ((write_ != nullptr && !write_->may_reply_early()) || context_.channel.closed()) return;
   kernel_ = context_.channel.notifier();
-  until_ = std::min(context_.filesystem->glocks().lock_space().certain_until(),
-                    context_.loop.executor().recent() + kLongest);
+  until_ = std::min(context_.filesystem->glocks().lock_space().certain_until(), context_.executor.recent() + kLongest);
 }
 
 void EarlyAnswer::run() {

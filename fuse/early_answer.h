@@ -9,6 +9,7 @@
 #include <span>
 
 #include "disk/sequel.h"
+#include "fuse/cache/file_change.h"
 #include "fuse/request_context.h"
 
 namespace corral {
@@ -16,8 +17,9 @@ namespace corral {
 class EarlyAnswer final : public Sequel {
  public:
   /// `bytes`: the whole answer, as it is when the transfer has succeeded.
-  EarlyAnswer(RequestContext& context, Request& request, std::span<const std::byte> bytes)
-      : context_(context), request_(request), bytes_(bytes) {}
+  EarlyAnswer(RequestContext& context, Request& request, std::span<const std::byte> bytes,
+              const FileWrite* write = nullptr)
+      : context_(context), request_(request), bytes_(bytes), write_(write) {}
 
   void prepare() override;
   void run() override;
@@ -28,6 +30,7 @@ class EarlyAnswer final : public Sequel {
   RequestContext& context_;
   Request& request_;
   std::span<const std::byte> bytes_;
+  const FileWrite* write_;
   std::optional<Channel::Notifier> kernel_;
   Time until_{};
   bool given_ = false;

@@ -5,6 +5,7 @@
 #include <map>
 #include <optional>
 
+#include "fuse/cache/file_change.h"
 #include "fuse/client_follower.h"
 #include "fuse/request_context.h"
 
@@ -12,7 +13,7 @@ namespace corral {
 
 class FileRequests {
  public:
-  explicit FileRequests(RequestContext& context) : context_(context), follower_(context.loop.executor()) {}
+  explicit FileRequests(RequestContext& context) : context_(context), follower_(context.executor) {}
 
   Task<void> open(Request request);
   Task<void> release(Request request);
@@ -31,36 +32,33 @@ class FileRequests {
   Task<void> test_lock(Request request);
   Task<void> flush(Request request);
 
-  // For requests that open a file beside something else.
-  Task<Result<fuse_open_out>> open_file(BlockNo inode, std::uint32_t flags, std::uint32_t open_flags, Caller caller,
-                                        bool is_new = false);
+  /// What the kernel knows of a file that is being opened. After a CREATE it has no inode yet.
+  enum class Opening { known, created, found };
+  Task<Result<fuse_open_out>> open_file(BlockNo inode, std::uint32_t flags, std::uint32_t thread, Opening opening);
   void close_file(BlockNo inode, std::uint32_t flags, std::uint64_t handle);
 
-  /// If a SETATTR is the kernel's own after a failed write: Inode's count of lost sizes at that write.
-  std::optional<std::uint32_t> cut_after_failed_write(const Request& request);
+  /// Whether a SETATTR is the kernel's own truncate after a failed direct write.
+  bool undoes_failed_write(const Request& request);
   /// A process has got a lock on the file.
   Task<void> lock_granted(BlockNo inode);
 
  private:
-  Task<Result<>> prepare_opened(BlockNo inode, std::uint32_t flags, std::uint32_t open_flags, Caller caller);
   bool may_keep_pages(const FileOperations::OpenedFile& opened, std::uint32_t flags) const;
-  bool is_better_read_past_pages(BlockNo inode, bool changed_elsewhere) const;
-  std::uint32_t cache_flags(const FileOperations::OpenedFile& opened, std::uint32_t flags, bool changing) const;
-  Task<void> read_directly(Request request);
-  bool is_better_asked_again(BlockNo inode, std::size_t size) const;
-  Task<void> read_by_copy(Request request);
+  Task<bool> bypasses_page_cache(CachedFile& file, std::uint32_t flags, Opening opening) const;
+  Task<Result<>> prepare_handle(CachedFile& file, std::uint32_t flags, std::uint64_t size, Opening opening);
+  Task<void> read_past_pages(Request request);
+  Task<void> read_into_pages(Request request);
   FileOperations::WriteHow how_to_write(const Request& request) const;
-  WritesUnderWay::Write::What describe_write(const Request& request) const;
-  Task<void> let_readers_finish(BlockNo inode);
-  Task<void> settle_pages(const Request& request, const fuse_write_in& in);
-  void note_failed_write(const Request& request);
+  Task<Result<std::size_t>> write_bytes(const Request& request, const FileOperations::WriteHow& how);
+  Task<void> write_back(Request request);
+  Task<Result<>> allocate_step(const Request& request, FileChange& change, int mode);
 
   RequestContext& context_;
   ClientFollower follower_;
-  /// An O_DIRECT write that failed, by handle: the kernel may cut the file off at the end that it knew before.
+  /// The last request of a handle, if it was a direct write that failed.
   struct FailedWrite {
     std::uint32_t thread;
-    std::uint32_t sizes_lost;
+    std::uint64_t least_size;  ///< of the kernel's i_size at that time
   };
   std::map<std::uint64_t, FailedWrite> failed_writes_;
 };

@@ -6,6 +6,7 @@
 #include <nlohmann/json.hpp>
 
 #include "fuse/handshake.h"
+#include "fuse/linux_control.h"
 
 namespace corral {
 
@@ -45,6 +46,11 @@ std::optional<std::uint64_t> handle_of(const Request& request) {
     default:
       return std::nullopt;
   }
+}
+
+/// The kernel may send such a request long after its thread has queued it.
+bool is_background(std::uint32_t opcode) {
+  return opcode == FUSE_READ || opcode == FUSE_WRITE || opcode == FUSE_RELEASE || opcode == FUSE_RELEASEDIR;
 }
 
 bool asks_for_statistics(const Request& request) {
@@ -113,23 +119,33 @@ std::array<Front::Handler, protocol::kOpcodes> Front::make_handlers() {
   return handlers;
 }
 
-Front::Front(EventLoop& loop, std::shared_ptr<const KernelEnd> kernel, Filesystem& filesystem, FrontSettings settings,
-             Logger log)
-    : context_(loop, std::move(kernel), filesystem, settings, std::move(log)),
-      running_(loop.executor(), [this](std::uint64_t unique) { let_process_go(unique); }),
+Front::Front(EventLoop& loop, FileDescriptor device, Filesystem& filesystem, FrontSettings settings, Logger log)
+    : Front(loop, std::make_shared<const FuseDevice>(loop, std::move(device)), filesystem, settings, std::move(log)) {}
+
+Front::Front(EventLoop& loop, const std::shared_ptr<const FuseDevice>& device, Filesystem& filesystem,
+             FrontSettings settings, Logger log)
+    : Front(loop.executor(), device, std::make_unique<LinuxControl>(loop, device), filesystem, settings,
+            std::move(log)) {}
+
+Front::Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::unique_ptr<KernelControl> control,
+             Filesystem& filesystem, FrontSettings settings, Logger log)
+    : control_(std::move(control)),
+      context_(executor, std::move(kernel), *control_, filesystem, settings, std::move(log)),
+      running_(executor, [this](std::uint64_t unique) { return let_process_go(unique); }),
       waiting_(context_),
       files_(context_),
       names_(context_, files_),
-      attributes_(context_, files_, running_),
+      attributes_(context_, files_),
       root_(filesystem.root()),
       read_only_(filesystem.volume().options.read_only),
-      latencies_(loop.clock()),
-      agreed_changed_(loop.executor()),
-      held_settled_(loop.executor()),
-      ended_changed_(loop.executor()),
-      requests_(loop.executor()) {
+      latencies_(executor.clock()),
+      agreed_changed_(executor),
+      held_settled_(executor),
+      ended_changed_(executor),
+      requests_(executor) {
   context_.channel.on_unwanted = [this](const Channel::Unwanted& answer) { take_back(answer); };
-  context_.caches.pages().receive_requests = [this] {
+  context_.caches.context().max_background = settings.background_requests;
+  context_.caches.context().receive_requests = [this] {
     while (!ended_ && drain() == EventLoop::Drained::more) {
     }
   };
@@ -144,7 +160,7 @@ Front::Front(EventLoop& loop, std::shared_ptr<const KernelEnd> kernel, Filesyste
 Front::~Front() = default;
 
 Result<> Front::start() {
-  TRY(watch_, context_.loop.watch_readable(context_.channel.descriptor(), [this] { return drain(); }));
+  TRY(watch_, context_.channel.kernel().watch([this] { return drain(); }));
   return {};
 }
 
@@ -154,13 +170,29 @@ Task<Result<>> Front::ready() {
   co_return *agreed_;
 }
 
+Task<Result<>> Front::reach_mount(std::string block_device) {
+  return dynamic_cast<LinuxControl&>(*control_).reach_mount(std::move(block_device));
+}
+
+Task<Result<GlockHolder>> Front::own_data(BlockNo inode) {
+  const GlockRef glock = context_.filesystem->glocks().get(GlockType::data, inode.value);
+  co_return co_await glock->acquire(GlockMode::deferred);
+}
+
+Task<void> Front::drop_pages(BlockNo inode) {
+  if (!context_.caches.is_known(inode)) co_return;
+  const std::shared_ptr<CachedFile> file = context_.caches.file(inode);
+  if ((context_.agreed & FUSE_WRITEBACK_CACHE) != 0) file->pages().note_cached(ByteRange{});
+  co_await file->drop_pages();
+}
+
 Task<void> Front::ended() {
   while (!ended_)
     co_await ended_changed_.wait();
   co_await requests_.join();
   for (const Message& request : waiting_.take_all())
     context_.channel.answer(request, EIO, {}, true);
-  context_.caches.stop();
+  co_await context_.caches.stop();
 }
 
 void Front::disconnect() {
@@ -182,6 +214,8 @@ void Front::end() {
   ended_ = true;
   watch_.reset();
   context_.locks.end();
+  control_->stop();
+  context_.caches.cut_off();
   if (!agreed_) {
     agreed_ = fail(ENOTCONN, "the kernel ended the mount before it was ready");
     agreed_changed_.notify_all();
@@ -220,7 +254,6 @@ Task<void> Front::settle_held_answers() {
 }
 
 void Front::settle_held(int error) {
-  if (error == 0) context_.caches.promises().renew_all();
   context_.channel.settle_held(error);
   held_settled_.notify_all();
 }
@@ -229,6 +262,7 @@ Task<void> Front::withdraw() {
   serving_ = false;
   context_.survivors.lose();
   settle_held(EIO);
+  context_.caches.cut_off();
   // What writes a page that is dropped must be answered meanwhile.
   co_await context_.caches.drop_all();
   co_await requests_.join();
@@ -248,7 +282,9 @@ Task<Result<>> Front::attach(Filesystem& filesystem) {
   context_.handles.begin_life();
   for (const BlockNo inode : context_.survivors.go_on(filesystem)) {
     context_.references.survives(inode);
-    context_.caches.ends().open_size(inode);
+    for (const auto& [handle, flags] : context_.survivors.handles(inode))
+      context_.caches.add_handle(inode)->count_handle(flags, FileHandles::is_direct(handle), 1);
+    context_.caches.file(inode)->size().settle_in_background();
   }
   serving_ = true;
   for (Message& request : waiting_.take_all())
@@ -282,6 +318,7 @@ void Front::dispatch(Message message) {
   if (opcode < context_.counters.requests.size()) ++context_.counters.requests[opcode];
   if (opcode == FUSE_FORGET || opcode == FUSE_BATCH_FORGET)
     return context_.references.forget(context_.filesystem, message);
+  if (!is_background(opcode)) context_.caches.leases().heard_from(message.header().pid);
   Request request(context_.channel, std::move(message), latencies_);
   const Handler* handler = opcode < handlers_.size() ? &handlers_[opcode] : nullptr;
   if (handler == nullptr || handler->run == nullptr) return request.fail(ENOSYS);
@@ -299,6 +336,10 @@ void Front::serve(Request request) {
   const std::uint32_t opcode = request.header().opcode;
   const Handler& handler = handlers_[opcode];
   const std::optional<std::uint64_t> handle = handle_of(request);
+  if (handle == FileHandles::kOwn && (opcode == FUSE_RELEASE || opcode == FUSE_FLUSH)) {
+    request.regardless();
+    return request.succeed();
+  }
   if (handle && context_.is_lost(context_.inode_of(request), *handle)) return refuse_to_serve(std::move(request));
   if (waiting_.may_wait(request)) return requests_.spawn(run_or_wait(handler, std::move(request).take_message()));
   const bool goes_on = opcode == FUSE_INIT || opcode == FUSE_DESTROY || opcode == FUSE_INTERRUPT;
@@ -329,9 +370,11 @@ Task<void> Front::run(const Handler& handler, Request request) {
   }
 }
 
-void Front::let_process_go(std::uint64_t unique) {
+bool Front::let_process_go(std::uint64_t unique) {
+  if (!context_.caches.let_go(unique)) return false;
   context_.channel.let_go(unique);
   held_settled_.notify_all();
+  return true;
 }
 
 /// The kernel refers to nothing that it was not told of. After EINTR it asks for attributes and names anew, for it
@@ -358,17 +401,18 @@ void Front::take_back(const Channel::Unwanted& answer) {
         context_.references.forget(context_.filesystem, node, 1);
       break;
     case FUSE_OPEN:
-      if (answer.error == 0) files_.close_file(inode, flags, answer.part<fuse_open_out>().fh);
+      if (const std::uint64_t handle = answer.part<fuse_open_out>().fh; handle != FileHandles::kOwn)
+        files_.close_file(inode, flags, handle);
       break;
     case FUSE_WRITE:
     case FUSE_SETATTR:
     case FUSE_FALLOCATE:
-      requests_.spawn(context_.caches.pages().drop_data(inode));
+      context_.caches.repair(inode);
       break;
     case FUSE_COPY_FILE_RANGE: {
       fuse_copy_file_range_in in{};
       std::memcpy(&in, answer.arguments.data(), sizeof(in));
-      requests_.spawn(context_.caches.pages().drop_data(context_.numbers.to_inode(in.nodeid_out)));
+      context_.caches.repair(context_.numbers.to_inode(in.nodeid_out));
       break;
     }
     default:
@@ -401,7 +445,8 @@ Task<void> Front::initialize(Request request) {
   if (agreement) {
     context_.agreed = agreement->flags;
     handlers_[FUSE_SETXATTR].fixed_bytes = AttributeRequests::set_xattr_bytes(agreement->flags);
-    context_.caches.agree(agreement->minor);
+    context_.caches.context().recent_kernel = agreement->minor >= protocol::kMinorOfPrune;
+    context_.caches.context().maps_direct_handles = (agreement->flags & protocol::kDirectIoAllowMmap) != 0;
     agreed_ = Result<>{};
     request.succeed_with(agreement->answer);
   } else {

@@ -1,13 +1,11 @@
 /// The FUSE front of a mounted filesystem: takes the kernel's requests, runs each as a coroutine over Operations, and
 /// answers from the loop's thread.
 ///
-/// What the kernel may answer without us: with lock_nolock no other node changes the volume, so names, absent names,
-/// attributes, pages, symlinks and directory listings stay valid for good; on a cluster mount what a glock protects
-/// stays valid until it comes down (kernel_caches.h), and there are no cached listings, no READDIRPLUS and no writeback
-/// cache. counters() shows what it did ask. Opening a file is always asked (immutable and append-only files must be
-/// refused), opening a directory only on a cluster mount. All permissions are checked by the kernel
-/// (default_permissions), ACLs included. Locks on files (fcntl, flock), and with them FLUSH, come here on a cluster
-/// mount only (lock_requests.h).
+/// On a single-node mount the kernel caches dentries, attributes, pages, symlinks and directory listings for good. On a
+/// cluster mount cache/kernel_caches.h keeps its caches true, and there are no cached listings, no READDIRPLUS and no
+/// writeback cache. Every open of a file comes here, because immutable and append-only files must be refused. The
+/// kernel checks all permissions (default_permissions), including ACLs. File locks (fcntl, flock), and with them FLUSH,
+/// come here on a cluster mount only (lock_requests.h).
 ///
 /// Requests run to their end, as on any local disk filesystem. But a process that is killed does not wait for other
 /// nodes (running_requests.h), and any signal ends the waiting for a lock on a file.
@@ -61,11 +59,12 @@ class Front {
   /// Largest WRITE payload and READ answer.
   static constexpr std::uint32_t kMaxTransferBytes = RequestContext::kMaxTransferBytes;
 
-  /// `device`: /dev/fuse as given to mount(2). Everything outlives the front, the filesystem until withdraw() returns.
-  Front(EventLoop& loop, FileDescriptor device, Filesystem& filesystem, FrontSettings settings, Logger log)
-      : Front(loop, std::make_shared<FuseDevice>(std::move(device)), filesystem, settings, std::move(log)) {}
-  Front(EventLoop& loop, std::shared_ptr<const KernelEnd> kernel, Filesystem& filesystem, FrontSettings settings,
-        Logger log);
+  /// `device` is /dev/fuse as given to mount(2). The arguments outlive the server, the filesystem until withdraw()
+  /// returns.
+  Front(EventLoop& loop, FileDescriptor device, Filesystem& filesystem, FrontSettings settings, Logger log);
+  /// For a modelled kernel.
+  Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::unique_ptr<KernelControl> control,
+        Filesystem& filesystem, FrontSettings settings, Logger log);
   ~Front();
 
   /// `locks` grants locks on files from now on. Not called where such locks are the kernel's affair. Before start(),
@@ -73,12 +72,13 @@ class Front {
   void set_file_locks(FileLocks& locks, LockedFilesWatcher* watcher = nullptr) {
     context_.locks.set_locks(locks, watcher);
   }
-  /// Of the mount in the kernel, when there is one.
-  void set_view(std::shared_ptr<const KernelView> view) { context_.caches.ends().set_view(std::move(view)); }
   /// Begins to take requests.
   Result<> start();
   /// Returns when the kernel has agreed on the protocol, or with the reason why it cannot be.
   Task<Result<>> ready();
+  /// After ready(), for a real kernel: see LinuxControl::reach_mount(). Until this succeeds, a cluster mount opens
+  /// every file as with coherence=strict.
+  Task<Result<>> reach_mount(std::string block_device);
   /// Returns when the kernel has let go of the mount and all its requests have been answered.
   Task<void> ended();
   /// The filesystem has withdrawn and is a member of the cluster no more, or must be treated so. Returns when the
@@ -96,9 +96,11 @@ class Front {
   void give_up() { context_.survivors.give_up_all(); }
   /// The node is not certain of its locks any more: the kernel is made to ask for everything anew.
   void drop_kernel_caches();
-  /// Of a file that others are about to change without the filesystem: the kernel writes what it has in its pages of
-  /// it, and drops them.
-  Task<void> drop_pages(BlockNo inode) { return context_.caches.pages().drop_data_for_good(inode); }
+  /// For a file that is about to be changed without the filesystem. No other node has pages of it while the holder
+  /// lasts.
+  Task<Result<GlockHolder>> own_data(BlockNo inode);
+  /// This node's kernel writes its dirty pages of the file back, and drops all of them.
+  Task<void> drop_pages(BlockNo inode);
   /// Ends the service although the mount still exists (files are open that stay so): takes no more requests.
   void disconnect();
   /// After ended(): lets go of the kernel; umount(2) returns now.
@@ -114,6 +116,9 @@ class Front {
   std::string statistics() const;
 
  private:
+  Front(EventLoop& loop, const std::shared_ptr<const FuseDevice>& device, Filesystem& filesystem,
+        FrontSettings settings, Logger log);
+
   struct Handler {
     Task<void> (*run)(Front& front, Request request) = nullptr;
     std::size_t fixed_bytes = 0;  ///< of the structure that the arguments begin with
@@ -127,7 +132,7 @@ class Front {
   void serve(Request request);
   Task<void> run_or_wait(const Handler& handler, Message request);
   Task<void> run(const Handler& handler, Request request);
-  void let_process_go(std::uint64_t unique);
+  bool let_process_go(std::uint64_t unique);
   void take_back(const Channel::Unwanted& answer);
   void settle_held(int error);
   void end();
@@ -141,6 +146,7 @@ class Front {
   Task<void> destroy(Request request);
   Task<void> interrupt(Request request);
 
+  std::unique_ptr<KernelControl> control_;
   RequestContext context_;
   RunningRequests running_;
   WaitingRequests waiting_;

@@ -1,11 +1,14 @@
-/// The kernel's end of a mount as the front meets it: /dev/fuse, or a model of a kernel in tests.
+/// The kernel's end of a FUSE connection: /dev/fuse, or a modelled kernel in tests.
 #pragma once
 
+#include <functional>
+#include <memory>
 #include <span>
 
 #include <sys/types.h>
 #include <sys/uio.h>
 
+#include "base/event_loop.h"
 #include "base/file_descriptor.h"
 
 namespace corral {
@@ -13,23 +16,31 @@ namespace corral {
 class KernelEnd {
  public:
   virtual ~KernelEnd() = default;
-  /// Readable while a request waits.
-  virtual int descriptor() const = 0;
-  /// Takes one request, as readv(2) does; never waits.
+  /// Calls `drain` while requests are waiting, until the watch is destroyed.
+  virtual Result<std::unique_ptr<EventLoop::Watch>> watch(std::function<EventLoop::Drained()> drain) const = 0;
+  /// Takes one request, as readv(2) does. It never blocks.
   virtual ssize_t receive(std::span<const iovec> parts) const = 0;
-  /// Gives an answer or a notification. An errno value. From any thread: notifications may wait for answers.
+  /// Sends a reply or a notification, from any thread, and returns an errno value.
   virtual int send(std::span<const iovec> parts) const = 0;
+
+  /// send() with the header of a reply, or of a notification.
+  int reply(std::uint64_t unique, int error, std::span<const iovec> parts) const;
+  int notify(int code, std::span<const iovec> parts) const { return reply(0, -code, parts); }
 };
 
 /// /dev/fuse, or a SOCK_SEQPACKET socket in tests.
 class FuseDevice final : public KernelEnd {
  public:
-  explicit FuseDevice(FileDescriptor descriptor) : descriptor_(std::move(descriptor)) {}
-  int descriptor() const override { return descriptor_.get(); }
+  FuseDevice(EventLoop& loop, FileDescriptor descriptor) : loop_(loop), descriptor_(std::move(descriptor)) {}
+  int descriptor() const { return descriptor_.get(); }
+  Result<std::unique_ptr<EventLoop::Watch>> watch(std::function<EventLoop::Drained()> drain) const override {
+    return loop_.watch_readable(descriptor(), std::move(drain));
+  }
   ssize_t receive(std::span<const iovec> parts) const override;
   int send(std::span<const iovec> parts) const override;
 
  private:
+  EventLoop& loop_;
   FileDescriptor descriptor_;
 };
 

@@ -41,15 +41,14 @@ void KernelReferences::forget(Filesystem* filesystem, std::uint64_t node, std::u
   const BlockNo inode(node);
   if (filesystem != nullptr) {
     filesystem->operations().inodes.forget(inode, count);
-    if (voided_.empty()) return;
-    InodeRef known = filesystem->inodes().find(inode);
-    if (known == nullptr || known->lookups == 0) voided_.erase(inode);
+    if (const InodeRef known = filesystem->inodes().find(inode); known != nullptr && known->lookups != 0) return;
   } else if (auto known = known_.find(inode); known != known_.end()) {
     known->second.lookups -= std::min(count, known->second.lookups);
     if (known->second.lookups != 0) return;
     known_.erase(known);
-    voided_.erase(inode);
   }
+  voided_.erase(inode);
+  if (on_forgotten) on_forgotten(inode);
 }
 
 }  // namespace corral

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <map>
 
 #include "fs/filesystem.h"
@@ -27,6 +28,8 @@ class KernelReferences {
   /// generation as one before it.
   std::uint64_t generation_of(BlockNo inode, std::uint64_t formal_number) const;
 
+  /// Called when the kernel's last reference to an inode has gone.
+  std::function<void(BlockNo inode)> on_forgotten;
   /// FORGET and BATCH_FORGET. `filesystem` is null between two lives.
   void forget(Filesystem* filesystem, const Message& message);
   void forget(Filesystem* filesystem, std::uint64_t node, std::uint64_t count);

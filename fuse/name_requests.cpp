@@ -7,6 +7,8 @@
 #include <linux/fs.h>
 #include <sys/stat.h>
 
+#include "fuse/cache/file_change.h"
+
 namespace corral {
 
 /// "." and ".." come from file handles (NFS, open_by_handle_at); paths are walked by the kernel.
@@ -16,36 +18,48 @@ Task<Result<Entry>> NameRequests::look_up(BlockNo directory, std::string name) {
   return context_.operations().names.lookup(directory, std::move(name));
 }
 
-Task<void> NameRequests::lookup(Request request) {
-  const std::string name(request.name(0));
-  const BlockNo directory = context_.inode_of(request);
-  Result<Entry> entry = co_await look_up(directory, name);
-  while (entry && context_.caches.pages().is_dropping(entry->attributes.inode)) {
-    co_await context_.caches.pages().data_dropped(entry->attributes.inode);
-    context_.operations().inodes.forget(entry->attributes.inode, 1);
-    entry = co_await look_up(directory, name);
-  }
-  if (entry) {
-    fuse_entry_out out = context_.encode(*entry, directory, request.begun());
-    out.entry_valid = context_.caches.lookup_seconds(directory, name, entry->attributes.inode);
-    request.succeed_with(out);
-  } else if (entry.error().code() == ENOENT) {
-    request.succeed_with(encode_absent(
-        {.names_seconds = context_.caches.lookup_seconds(directory, name, BlockNo(0)), .attributes_seconds = 0}));
-  } else {
-    context_.refuse(request, entry.error());
-  }
+std::uint64_t NameRequests::lease(const Request& request, std::string_view name, BlockNo inode) {
+  return context_.caches.tell_name(context_.inode_of(request), name, inode, request.header().pid);
 }
 
-Task<void> NameRequests::answer_new_entry(Request request, std::string name, Result<Entry> entry, bool inode_is_new) {
+void NameRequests::take_back(const Entry& entry) {
+  context_.references.forget(context_.filesystem, context_.numbers.to_node(entry.attributes.inode), 1);
+}
+
+Task<void> NameRequests::lookup(Request request) {
+  // KernelControl wants to know whether the kernel has the inode, not to load it.
+  if (context_.is_own(request)) co_return request.fail(ESTALE);
+  const std::string name(request.name(0));
+  Result<Entry> entry = co_await look_up(context_.inode_of(request), name);
+  if (!entry && entry.error().code() == ENOENT)
+    co_return request.succeed_with(
+        encode_absent({.names_seconds = lease(request, name, BlockNo(0)), .attributes_seconds = 0}));
   if (!entry) co_return context_.refuse(request, entry.error());
-  context_.caches.promises().changed(context_.inode_of(request), name);
+  Validity validity{.names_seconds = lease(request, name, entry->attributes.inode), .attributes_seconds = 0};
+  if (context_.caches.needs_preparing(entry->attributes)) {
+    // After an error the reply still confirms the name. A failure would invalidate the dentry.
+    const Result<Attributes> prepared = co_await context_.caches.prepare(entry->attributes, false);
+    if (prepared) entry->attributes = *prepared;
+    const std::uint64_t seconds = context_.caches.tell(entry->attributes);
+    validity.attributes_seconds = prepared ? seconds : 0;
+  } else {
+    validity.attributes_seconds = context_.caches.tell(entry->attributes);
+  }
+  request.succeed_with(context_.encode(*entry, validity));
+}
+
+Task<void> NameRequests::answer_new_entry(Request request, std::string name, Result<Entry> entry) {
+  if (!entry) co_return context_.refuse(request, entry.error());
+  const BlockNo directory = context_.inode_of(request);
+  const std::uint64_t names_seconds = lease(request, name, entry->attributes.inode);
   const KernelCaches::Stamp stamp = context_.caches.now();
-  if (Result<> stable = co_await context_.stable_names(context_.inode_of(request)); !stable) {
-    context_.operations().inodes.forget(entry->attributes.inode, 1);
+  context_.caches.note_created(entry->attributes, directory);
+  if (Result<> stable = co_await context_.stable_names(directory); !stable) {
+    take_back(*entry);
     co_return context_.refuse(request, stable.error());
   }
-  request.succeed_with(context_.encode_made(*entry, context_.inode_of(request), inode_is_new, stamp));
+  request.succeed_with(
+      context_.encode(*entry, {names_seconds, context_.caches.tell_unconditionally(entry->attributes, stamp)}));
 }
 
 Task<void> NameRequests::make_node(Request request) {
@@ -56,7 +70,7 @@ Task<void> NameRequests::make_node(Request request) {
   std::string name(request.name(sizeof(in)));
   Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), name, std::move(node),
                                                                     caller_of(request, in.umask));
-  co_await answer_new_entry(std::move(request), std::move(name), std::move(entry), true);
+  co_await answer_new_entry(std::move(request), std::move(name), std::move(entry));
 }
 
 Task<void> NameRequests::make_directory(Request request) {
@@ -66,7 +80,7 @@ Task<void> NameRequests::make_directory(Request request) {
   std::string name(request.name(sizeof(in)));
   Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), name, std::move(node),
                                                                     caller_of(request, in.umask));
-  co_await answer_new_entry(std::move(request), std::move(name), std::move(entry), true);
+  co_await answer_new_entry(std::move(request), std::move(name), std::move(entry));
 }
 
 Task<void> NameRequests::make_symlink(Request request) {
@@ -76,56 +90,90 @@ Task<void> NameRequests::make_symlink(Request request) {
   node.symlink_target = request.name(name.size() + 1);
   Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), name, std::move(node),
                                                                     caller_of(request, 0));
-  co_await answer_new_entry(std::move(request), std::move(name), std::move(entry), true);
+  co_await answer_new_entry(std::move(request), std::move(name), std::move(entry));
 }
 
+/// The kernel holds the inode lock, and applies the attributes in the reply unconditionally (fuse_link()).
 Task<void> NameRequests::make_link(Request request) {
   auto in = request.fixed<fuse_link_in>();
-  std::string name(request.name(sizeof(in)));
-  Result<Entry> entry = co_await context_.operations().names.link(context_.numbers.to_inode(in.oldnodeid),
-                                                                  context_.inode_of(request), name);
-  co_await answer_new_entry(std::move(request), std::move(name), std::move(entry), false);
+  const std::string name(request.name(sizeof(in)));
+  const BlockNo inode = context_.numbers.to_inode(in.oldnodeid);
+  std::optional<FileChange> change;
+  if (auto file = context_.caches.shared_file(inode))
+    change.emplace(std::move(file), InodeLock::Holder{.unique = request.header().unique, .locked_page = {}});
+  Result<Entry> entry = co_await context_.operations().names.link(inode, context_.inode_of(request), name);
+  const std::uint64_t names_seconds = entry ? lease(request, name, inode) : 0;
+  Result<> done = entry ? co_await context_.stable_names(context_.inode_of(request)) : std::unexpected(entry.error());
+  if (change && done) {
+    const Result<Attributes> attributes = co_await change->finish_with_attributes();
+    if (attributes)
+      entry->attributes = *attributes;
+    else
+      done = std::unexpected(attributes.error());
+  } else if (change) {
+    co_await change->finish(0, true, false);
+  }
+  if (!done) {
+    if (entry) take_back(*entry);
+    co_return context_.refuse(request, done.error());
+  }
+  const std::uint64_t seconds = context_.caches.tell_unconditionally(entry->attributes, context_.caches.now());
+  request.succeed_with(context_.encode(*entry, {names_seconds, context_.caches.shared() ? 0 : seconds}));
 }
 
-Task<void> NameRequests::answer_created(Request request, Result<Entry> entry, fuse_create_in how, bool is_new) {
+Task<void> NameRequests::answer_created(Request request, std::string_view name, Result<Entry> entry, fuse_create_in how,
+                                        bool is_new) {
   if (!entry) co_return context_.refuse(request, entry.error());
+  const BlockNo inode = entry->attributes.inode;
+  const BlockNo directory = context_.inode_of(request);
+  const std::uint64_t names_seconds = name.empty() ? 0 : lease(request, name, inode);
   const KernelCaches::Stamp stamp = context_.caches.now();
-  BlockNo inode = entry->attributes.inode;
+  context_.caches.note_created(entry->attributes, directory);
   Result<fuse_open_out> opened =
-      co_await files_.open_file(inode, how.flags, how.open_flags, caller_of(request, how.umask), is_new);
+      co_await files_.open_file(inode, how.flags, request.header().pid, is_new ? Opening::created : Opening::found);
   if (opened) {
-    if (Result<> stable = co_await context_.stable_names(context_.inode_of(request)); !stable) {
+    if (Result<> stable = co_await context_.stable_names(directory); !stable) {
       files_.close_file(inode, how.flags, opened->fh);
       opened = std::unexpected(std::move(stable).error());
     }
   }
   if (!opened) {
-    context_.operations().inodes.forget(inode, 1);
+    take_back(*entry);
     co_return context_.refuse(request, opened.error());
   }
-  request.succeed_with(context_.encode_made(*entry, context_.inode_of(request), is_new, stamp), *opened);
+  request.succeed_with(
+      context_.encode(*entry, {names_seconds, context_.caches.tell_unconditionally(entry->attributes, stamp)}),
+      *opened);
+}
+
+/// Another node has made the name between the kernel's LOOKUP and its CREATE. After a CREATE the kernel checks no
+/// permission, and applies the attributes without the inode lock. ESTALE makes it walk the path again and open the file
+/// in the usual way, but only once (do_filp_open()). So the plain case, a race between two creators, is served here.
+Task<Result<Entry>> NameRequests::find_created_elsewhere(const Request& request, const std::string& name) {
+  const auto& in = request.fixed<fuse_create_in>();
+  Result<Entry> entry = co_await context_.operations().names.lookup(context_.inode_of(request), name);
+  if (!entry) co_return entry.error().code() == ENOENT ? fail(ESTALE) : std::unexpected(entry.error());
+  const Attributes& found = entry->attributes;
+  const std::uint32_t uid = request.header().uid;
+  const bool permitted = uid == 0 || (uid == found.uid && (found.mode & 0600) == 0600);
+  const bool truncates = (in.flags & O_TRUNC) != 0 && found.size_bytes != 0;
+  if (S_ISREG(found.mode) && permitted && !truncates && !context_.caches.is_known(found.inode)) co_return entry;
+  take_back(*entry);
+  co_return fail(ESTALE);
 }
 
 Task<void> NameRequests::create(Request request) {
   auto in = request.fixed<fuse_create_in>();
-  std::string name(request.name(sizeof(in)));
+  const std::string name(request.name(sizeof(in)));
   NewNode node;
   node.mode = in.mode;
   Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), name, std::move(node),
                                                                     caller_of(request, in.umask));
   const bool is_new = entry.has_value();
-  if (is_new) {
-    context_.caches.promises().changed(context_.inode_of(request), name);
-    in.flags &= ~static_cast<std::uint32_t>(O_TRUNC);
-  } else if (entry.error().code() == EEXIST && (in.flags & O_EXCL) == 0) {
-    // Another process or node has made the name first: then it is an open of what exists.
-    entry = co_await context_.operations().names.lookup(context_.inode_of(request), name);
-    if (entry && !S_ISREG(entry->attributes.mode)) {
-      context_.operations().inodes.forget(entry->attributes.inode, 1);
-      entry = fail(EEXIST);
-    }
-  }
-  co_await answer_created(std::move(request), std::move(entry), in, is_new);
+  if (!is_new && entry.error().code() == EEXIST && (in.flags & O_EXCL) == 0)
+    entry = co_await find_created_elsewhere(request, name);
+  in.flags &= ~static_cast<std::uint32_t>(O_TRUNC);
+  co_await answer_created(std::move(request), name, std::move(entry), in, is_new);
 }
 
 Task<void> NameRequests::create_unnamed(Request request) {
@@ -133,19 +181,19 @@ Task<void> NameRequests::create_unnamed(Request request) {
   Result<Entry> entry = co_await context_.operations().names.create_unnamed(context_.inode_of(request), in.mode,
                                                                             caller_of(request, in.umask));
   in.flags &= ~static_cast<std::uint32_t>(O_TRUNC);
-  co_await answer_created(std::move(request), std::move(entry), in, true);
+  co_await answer_created(std::move(request), {}, std::move(entry), in, true);
 }
 
 Task<void> NameRequests::unlink(Request request) {
   Result<> done = co_await context_.operations().names.unlink(context_.inode_of(request), std::string(request.name(0)));
-  if (done) context_.caches.promises().changed(context_.inode_of(request), request.name(0));
+  if (done) context_.caches.leases().removed(context_.inode_of(request), request.name(0));
   co_await context_.answer_changed(std::move(request), std::move(done));
 }
 
 Task<void> NameRequests::remove_directory(Request request) {
   Result<> done =
       co_await context_.operations().names.remove_directory(context_.inode_of(request), std::string(request.name(0)));
-  if (done) context_.caches.promises().changed(context_.inode_of(request), request.name(0));
+  if (done) context_.caches.leases().removed(context_.inode_of(request), request.name(0));
   co_await context_.answer_changed(std::move(request), std::move(done));
 }
 
@@ -177,8 +225,8 @@ Task<void> NameRequests::rename_to(Request request, std::uint64_t new_node, std:
   Result<> done = co_await context_.operations().names.rename(context_.inode_of(request), old_name, new_directory,
                                                               new_name, mode, whiteout);
   if (done)
-    context_.caches.promises().moved(context_.inode_of(request), old_name, new_directory, new_name,
-                                     mode == RenameMode::exchange);
+    context_.caches.leases().moved(context_.inode_of(request), old_name, new_directory, new_name,
+                                   mode == RenameMode::exchange);
   // One commit makes both directories stable: a rename is one transaction.
   co_await context_.answer_changed(std::move(request), std::move(done));
 }
@@ -214,9 +262,10 @@ Task<void> NameRequests::list_plus(Request request) {
   auto in = request.fixed<fuse_read_in>();
   DirectoryListing listing(std::min(in.size, RequestContext::kMaxTransferBytes));
   const BlockNo directory = context_.inode_of(request);
-  auto add = [this, directory, &listing, asked_at = request.begun()](std::string_view name, const Entry& entry,
-                                                                     DirectoryCookie next) {
-    fuse_entry_out head = context_.encode(entry, directory, asked_at);
+  // Only single-node mounts get this request, and there everything is valid for good.
+  auto add = [this, directory, &listing](std::string_view name, Entry entry, DirectoryCookie next) {
+    fuse_entry_out head = context_.encode(entry, {context_.caches.tell_name(directory, name, entry.attributes.inode, 0),
+                                                  context_.caches.tell(entry.attributes)});
     bool known = entry.attributes.generation != 0;
     auto type = static_cast<std::uint8_t>(IFTODT(entry.attributes.mode));
     return listing.add_plus(name, entry.attributes.inode, type, known ? &head : nullptr, next);

@@ -32,9 +32,7 @@ constexpr std::uint32_t kTmpfile = 51;          ///< FUSE_TMPFILE (7.37)
 constexpr std::uint32_t kStatx = 52;            ///< FUSE_STATX (7.39)
 constexpr std::uint32_t kCopyFileRange64 = 53;  ///< FUSE_COPY_FILE_RANGE_64 (7.45)
 
-/// Notifications later than 7.38. 7.44: every name that the kernel knows is asked for again. 7.45: unused nodes are let
-/// go; the structure is followed by `count` node numbers.
-constexpr int kNotifyIncrementEpoch = 8;
+/// FUSE_NOTIFY_PRUNE (7.45, Linux 6.18) evicts unused inodes. `count` node numbers follow the structure.
 constexpr int kNotifyPrune = 9;
 struct NotifyPrune {
   std::uint32_t count;

@@ -9,44 +9,26 @@ namespace {
 constexpr std::size_t kMostLogged = 256;
 }  // namespace
 
-RequestContext::RequestContext(EventLoop& the_loop, std::shared_ptr<const KernelEnd> kernel, Filesystem& the_filesystem,
-                               FrontSettings the_settings, Logger the_log)
-    : loop(the_loop),
+RequestContext::RequestContext(Executor& the_executor, std::shared_ptr<const KernelEnd> kernel,
+                               KernelControl& the_control, Filesystem& the_filesystem, FrontSettings the_settings,
+                               Logger the_log)
+    : executor(the_executor),
+      control(the_control),
       filesystem(&the_filesystem),
       settings(the_settings),
       log(std::move(the_log)),
       numbers(the_filesystem.root()),
       block_size(the_filesystem.volume().geometry.block_size()),
       channel(std::move(kernel), kMaxTransferBytes, log),
-      caches(loop, channel, the_filesystem),
       references(the_filesystem.root()),
-      survivors(locks, log) {}
-
-fuse_entry_out RequestContext::encode(const Entry& entry, BlockNo directory, Time asked_at) {
-  Validity validity{.names_seconds = caches.names_seconds(directory),
-                    .attributes_seconds = caches.attributes_seconds(entry.attributes.inode, asked_at)};
-  if (!caches.ends().may_mistake_end(entry.attributes.inode)) return encode(entry, validity);
-  validity.attributes_seconds = 0;
-  fuse_entry_out out = encode(entry, validity);
-  out.attr.size = caches.ends().unknown_size(entry.attributes.inode);
-  return out;
+      caches(executor, channel, control, references, the_filesystem),
+      survivors(locks, log) {
+  references.on_forgotten = [this](BlockNo inode) { caches.forget(inode); };
 }
 
 fuse_entry_out RequestContext::encode(const Entry& entry, const Validity& validity) const {
   fuse_entry_out out = encode_entry(entry, numbers, block_size, validity);
   out.generation = references.generation_of(entry.attributes.inode, entry.attributes.generation);
-  return out;
-}
-
-/// What the kernel is told of an inode that it may have known before, it takes in without regard to an invalidation in
-/// between, before Linux 6.16 at least: such attributes are not to be remembered on a cluster mount.
-fuse_entry_out RequestContext::encode_made(const Entry& entry, BlockNo directory, bool inode_is_new,
-                                           KernelCaches::Stamp stamp) {
-  const bool fresh = caches.fresh(stamp);
-  fuse_entry_out out = fresh ? encode(entry, directory, loop.executor().now()) : encode(entry, Validity{});
-  if (!caches.ends().may_mistake_end(entry.attributes.inode))
-    out.attr.size = caches.size_to_tell(entry.attributes.inode, out.attr.size, stamp);
-  if ((!inode_is_new && caches.shared()) || caches.must_ask_again(entry.attributes)) out.attr_valid = 0;
   return out;
 }
 
@@ -77,19 +59,6 @@ Task<void> RequestContext::answer_changed(Request request, Result<> changed) {
 Task<Result<>> RequestContext::stable_names(BlockNo directory) {
   if (!settings.synchronous_names) co_return Result<>{};
   co_return co_await operations().files.fsync(directory, false);
-}
-
-Task<Result<Attributes>> RequestContext::attributes_as_for_reading(BlockNo inode) {
-  CO_TRY(const InodeRef known, co_await operations().inodes.find(inode));
-  CO_TRY(const LockedInode locked,
-         co_await filesystem->inodes().lock(known, known->writers != 0 ? GlockMode::deferred : GlockMode::shared));
-  co_return attributes_of(locked.dinode(), filesystem->volume().geometry);
-}
-
-Task<bool> RequestContext::settle_size(BlockNo inode, KernelEnds::Waiting waiting) {
-  InodeRef known = filesystem->inodes().find(inode);
-  const std::uint64_t generation = known != nullptr ? references.generation_of(inode, known->formal_number()) : 0;
-  co_return co_await caches.ends().settle_size(inode, static_cast<std::uint32_t>(generation), waiting);
 }
 
 Caller caller_of(const Request& request, std::uint32_t umask) {

@@ -9,13 +9,12 @@
 #include <set>
 #include <string>
 
-#include "base/event_loop.h"
 #include "base/log.h"
 #include "fs/filesystem.h"
+#include "fuse/cache/kernel_caches.h"
 #include "fuse/channel.h"
 #include "fuse/encode.h"
 #include "fuse/file_handles.h"
-#include "fuse/kernel_caches.h"
 #include "fuse/kernel_references.h"
 #include "fuse/lock_requests.h"
 #include "fuse/protocol.h"
@@ -39,6 +38,8 @@ struct FrontSettings {
   /// The host has a default for how long requests may wait (sysctl fs.fuse.default_request_timeout), after which the
   /// kernel ends the whole mount. A process may wait longer for a lock, so the kernel is asked for as long as it can.
   bool outlasts_request_timeout = false;
+  /// coherence=strict: every handle on a cluster mount bypasses the page cache.
+  bool strict = false;
   bool follows_client = false;  ///< see client_follower.h
   bool files_survive = false;   ///< onloss=wait, see surviving_files.h
   /// Requests that the kernel may have under way without a process that waits (read-ahead, asynchronous O_DIRECT). Each
@@ -58,8 +59,8 @@ struct RequestContext {
   /// Largest WRITE payload and READ answer.
   static constexpr std::uint32_t kMaxTransferBytes = 1 << 20;
 
-  RequestContext(EventLoop& loop, std::shared_ptr<const KernelEnd> kernel, Filesystem& filesystem,
-                 FrontSettings settings, Logger log);
+  RequestContext(Executor& executor, std::shared_ptr<const KernelEnd> kernel, KernelControl& control,
+                 Filesystem& filesystem, FrontSettings settings, Logger log);
 
   BlockNo inode_of(const Request& request) const { return numbers.to_inode(request.header().nodeid); }
   /// The file was opened in an earlier life, whose promises are void.
@@ -68,11 +69,12 @@ struct RequestContext {
   }
   Operations& operations() const { return filesystem->operations(); }
 
-  /// For an answer that is given at once; `directory` is where the name is.
-  fuse_entry_out encode(const Entry& entry, BlockNo directory, Time asked_at);
+  /// Whether this process has caused the request, through KernelControl.
+  bool is_own(const Request& request) const {
+    return control.origin(request.header().pid) != KernelControl::Origin::application;
+  }
+
   fuse_entry_out encode(const Entry& entry, const Validity& validity) const;
-  /// For the answer to a request that made a name, perhaps of an existing inode, after something was awaited.
-  fuse_entry_out encode_made(const Entry& entry, BlockNo directory, bool inode_is_new, KernelCaches::Stamp stamp);
 
   /// An answer of an errno value; errors of device and volume are also logged, each message once.
   void refuse(Request& request, const Error& error);
@@ -82,21 +84,17 @@ struct RequestContext {
   Task<void> answer_changed(Request request, Result<> changed);
   /// For mount options sync and dirsync: the change that the request made is on the disk.
   Task<Result<>> stable_names(BlockNo directory);
-  /// A file's attributes under the mode of its glock that READs need. A kernel that is told the end waits for the pages
-  /// of READs. If those had to wait for other nodes it would have an old end afterwards, and could not be asked again.
-  Task<Result<Attributes>> attributes_as_for_reading(BlockNo inode);
-  /// KernelEnds::settle_size().
-  Task<bool> settle_size(BlockNo inode, KernelEnds::Waiting waiting);
 
-  EventLoop& loop;
+  Executor& executor;
+  KernelControl& control;
   Filesystem* filesystem;  ///< null between two lives
   FrontSettings settings;
   Logger log;
   const NodeNumbers numbers;
   const std::uint32_t block_size;
   Channel channel;
-  KernelCaches caches;
   KernelReferences references;
+  KernelCaches caches;
   LockRequests locks;
   FileHandles handles;
   SurvivingFiles survivors;

@@ -86,11 +86,6 @@ void RunningRequests::signalled(std::uint64_t unique) {
   }
 }
 
-void RunningRequests::call_off(std::uint64_t unique) {
-  for (Running* one = first_; one != nullptr; one = one->next_)
-    if (one->unique_ == unique) return one->errand_.call_off();
-}
-
 /// Most requests are done before the first look.
 bool RunningRequests::Running::is_dying(Time now) {
   if (signalled_ && is_being_killed(std::to_string(thread_))) return true;
@@ -104,8 +99,7 @@ bool RunningRequests::Running::is_dying(Time now) {
 bool RunningRequests::Running::look(Time now) {
   if (let_go_) return false;
   if (killed_) {
-    let_go_ = can_be_left_alone_;
-    if (let_go_) all_.let_go_(unique_);
+    let_go_ = can_be_left_alone_ && all_.let_go_(unique_);
     return !let_go_;
   }
   killed_ = is_dying(now);

@@ -37,8 +37,8 @@ bool can_be_left_alone(const Message& request);
 
 class RunningRequests {
  public:
-  /// `let_go` answers the request's process.
-  RunningRequests(Executor& executor, std::function<void(std::uint64_t unique)> let_go)
+  /// `let_go` replies to the request's thread, or returns false if that must wait.
+  RunningRequests(Executor& executor, std::function<bool(std::uint64_t unique)> let_go)
       : executor_(executor), let_go_(std::move(let_go)), watch_(executor) {}
   ~RunningRequests() { CHECK_INVARIANT(first_ == nullptr); }
 
@@ -77,9 +77,6 @@ class RunningRequests {
   /// INTERRUPT of the request with this number.
   void signalled(std::uint64_t unique);
 
-  /// The request need not wait for other nodes any longer.
-  void call_off(std::uint64_t unique);
-
   struct Waiting {
     std::uint32_t thread;
     std::uint32_t opcode;
@@ -95,7 +92,7 @@ class RunningRequests {
   bool look_at_all();
 
   Executor& executor_;
-  std::function<void(std::uint64_t unique)> let_go_;
+  std::function<bool(std::uint64_t unique)> let_go_;
   Running* first_ = nullptr;
   bool watching_ = false;
   Scope watch_;

@@ -36,6 +36,8 @@ class SurvivingFiles {
   void opened(const Inode& inode, const Opening& opening);
   void closed(BlockNo inode, std::uint64_t handle);
   bool is_open(BlockNo inode, std::uint64_t handle) const;
+  /// The open flags of a file that survives, by handle.
+  const std::map<std::uint64_t, std::uint32_t>& handles(BlockNo inode) const { return files_.at(inode).flags; }
   /// As far as is known now.
   bool may_survive(BlockNo inode) const;
   /// The process that opened the file for O_DIRECT last; 0 if there is none.

@@ -5,7 +5,6 @@
 #include <fcntl.h>
 
 #include "base/process_state.h"
-#include "fuse/caller_syscall.h"
 
 namespace corral {
 
@@ -30,13 +29,12 @@ bool WaitingRequests::may_wait(const Request& request) const {
       return true;
     case FUSE_WRITE: {
       const auto& in = request.fixed<fuse_write_in>();
-      return SurvivingFiles::needs_stamp(in.flags) && (in.write_flags & FUSE_WRITE_CACHE) == 0 &&
-             in.offset < Channel::kEndless;
+      return SurvivingFiles::needs_stamp(in.flags) && (in.write_flags & FUSE_WRITE_CACHE) == 0;
     }
     case FUSE_GETATTR:
     case FUSE_SETATTR:
     case FUSE_GETXATTR:  // the kernel asks for capabilities and ACLs on its way to a write
-      return !is_of_this_process(request.header().pid);
+      return !context_.is_own(request);
     default:
       return false;
   }
@@ -50,9 +48,12 @@ void WaitingRequests::add(Message request) {
   if (const Message& added = waiting_.back().request; added.header().opcode == FUSE_READ) {
     // Its pages are locked, and empty: they need not be dropped.
     const auto& in = *reinterpret_cast<const fuse_read_in*>(added.arguments().data());
-    if ((in.read_flags & FUSE_READ_LOCKOWNER) == 0)
-      waiting_.back().reading =
-          std::make_unique<KernelPages::Reading>(context_.caches.pages(), inode, in.offset, in.size);
+    if ((in.read_flags & FUSE_READ_LOCKOWNER) == 0) {
+      Waiting& read = waiting_.back();
+      read.file = context_.caches.file(inode);
+      read.fill.range = context_.caches.context().pages_of(in.offset, in.size);
+      read.file->pages().add_fill(read.fill);
+    }
   }
   if (watch_.running() == 0) watch_.spawn(watch());
 }
@@ -71,7 +72,7 @@ bool WaitingRequests::is_in_vain(const Waiting& waiting) const {
   Filesystem* filesystem = context_.filesystem;
   const bool lives =
       filesystem != nullptr && !filesystem->volume().withdrawn && filesystem->glocks().lock_space().certain();
-  if (lives && context_.loop.executor().now() > waiting.lease_end) return true;
+  if (lives && context_.executor.now() > waiting.lease_end) return true;
   const std::uint32_t thread = waiting.request.header().pid;
   if (!awaited_.empty() && std::ranges::count(awaited_, process_of_thread(thread)) != 0) return true;
   return is_dying(thread, context_.survivors.opener(waiting.inode));
@@ -85,8 +86,7 @@ bool WaitingRequests::may_hold_up_next_life() const {
     return waiting_.size() >= context_.settings.background_requests && !context_.survivors.with_lost_locks().empty() &&
            (awaited_.empty() ||
             std::ranges::any_of(awaited_, [](std::uint32_t process) { return is_dying(process, process); }));
-  return context_.filesystem->volume().withdrawn &&
-         (context_.caches.pages().is_dropping_any() || context_.caches.ends().is_settling_any());
+  return context_.filesystem->volume().withdrawn && context_.caches.is_dropping_all();
 }
 
 bool WaitingRequests::holds_up_next_life() {
@@ -94,14 +94,14 @@ bool WaitingRequests::holds_up_next_life() {
     kernel_busy_since_.reset();
     return false;
   }
-  const Time now = context_.loop.executor().now();
+  const Time now = context_.executor.now();
   if (!kernel_busy_since_) kernel_busy_since_ = now;
   return now - *kernel_busy_since_ > kLongestHoldingUp;
 }
 
 Task<void> WaitingRequests::watch() {
   while (!waiting_.empty()) {
-    co_await context_.loop.executor().sleep_for(kBetweenLooks);
+    co_await context_.executor.sleep_for(kBetweenLooks);
     if (waiting_.empty()) break;
     const bool all = holds_up_next_life();
     waiting_.remove_if([this, all](const Waiting& waiting) {

@@ -18,7 +18,7 @@ namespace corral {
 
 class WaitingRequests {
  public:
-  explicit WaitingRequests(RequestContext& context) : context_(context), watch_(context.loop.executor()) {}
+  explicit WaitingRequests(RequestContext& context) : context_(context), watch_(context.executor) {}
 
   /// Of a well-formed request.
   bool may_wait(const Request& request) const;
@@ -33,7 +33,8 @@ class WaitingRequests {
     Message request;
     BlockNo inode;
     Time lease_end;  ///< when it came here
-    std::unique_ptr<KernelPages::Reading> reading{};
+    std::shared_ptr<CachedFile> file{};
+    PageCache::Span fill{};  ///< of a READ that keeps pages locked
   };
   bool is_in_vain(const Waiting& waiting) const;
   bool may_hold_up_next_life() const;

@@ -160,7 +160,10 @@ Result<> KernelMount::mount(int fuse_device, Request request, const Logger& log)
 
 Result<> KernelMount::mount_as_block_device(const std::string& device, const std::string& options) {
   note_netdev(device);
-  if (::mount(device.c_str(), request_.directory.c_str(), kBlockType, request_.flags, options.c_str()) == 0) return {};
+  if (::mount(device.c_str(), request_.directory.c_str(), kBlockType, request_.flags, options.c_str()) == 0) {
+    block_device_ = device;
+    return {};
+  }
   if (errno == EBUSY) return fail(EBUSY, "{} is in use, or already mounted on {}", device, request_.directory);
   return fail(errno, "mounting {} on {}: {}", device, request_.directory, strerror(errno));
 }

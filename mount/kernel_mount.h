@@ -66,6 +66,8 @@ class KernelMount {
     std::uint32_t minor = 0;
   };
   DeviceNumber device_number() const { return device_number_; }
+  /// The source of the kernel's mount, or empty if its type is not fuseblk.
+  const std::string& block_device() const { return block_device_; }
 
   /// How far the kernel may read ahead of a sequential reader. Failing to set it is no error: it only costs speed.
   void set_read_ahead(std::uint64_t bytes) const;
@@ -98,6 +100,7 @@ class KernelMount {
   UtabEntry utab_;
   Result<> noted_;  ///< of the last note_netdev()
   DeviceNumber device_number_;
+  std::string block_device_;
   std::string backing_device_info_;  ///< folder of the mount's read-ahead setting
 };
 

@@ -182,7 +182,10 @@ void MappedFiles::keep_in_use() {
 Task<Result<json>> MappedFiles::map(BlockNo inode, Mapped mapped, bool shared) {
   if (const auto found = mapped_.find(inode); found != mapped_.end())
     co_return fail(EALREADY, "it is mapped already, as /dev/mapper/{}", found->second.device.name);
+  // Other nodes write their dirty pages back before the mark refuses that.
+  CO_TRY(GlockHolder data, co_await front_->own_data(inode));
   CO_TRY(mapped.claim, co_await filesystem_->maps().begin(inode, shared));
+  data.release();
   if (Result<> made = co_await make_device(inode, mapped); !made) {
     static_cast<void>(co_await filesystem_->maps().end(inode));
     co_return std::unexpected(made.error());

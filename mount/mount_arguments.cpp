@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <charconv>
 #include <functional>
 #include <optional>
 #include <tuple>
@@ -9,6 +10,7 @@
 
 #include <sys/mount.h>
 #include <sys/sysinfo.h>
+#include <sys/utsname.h>
 
 #include "base/memory_limit.h"
 #include "base/parse_number.h"
@@ -130,6 +132,22 @@ std::vector<std::string_view> MountArguments::split_options(std::string_view opt
   return split;
 }
 
+Duration default_commit_interval(std::string_view kernel_release) {
+  std::pair<unsigned, unsigned> version;
+  const char* end = kernel_release.data() + kernel_release.size();
+  const char* dot = std::from_chars(kernel_release.data(), end, version.first).ptr;
+  if (dot != end) std::from_chars(dot + 1, end, version.second);
+  return version >= std::pair(6U, 18U) ? MountOptions().commit_interval : std::chrono::seconds(5);
+}
+
+MountOptions default_mount_options() {
+  utsname kernel{};
+  uname(&kernel);
+  MountOptions options;
+  options.commit_interval = default_commit_interval(kernel.release);
+  return options;
+}
+
 Result<> MountArguments::add_options(std::string_view options) {
   for (const std::string_view option : split_options(options)) {
     std::size_t equals = option.find('=');
@@ -239,6 +257,7 @@ Result<> MountArguments::set_value(std::string_view name, std::string_view value
         {{"off", QuotaMode::off}, {"account", QuotaMode::account}, {"on", QuotaMode::on}, {"quiet", QuotaMode::on}});
   if (name == "errors")
     return choose(name, value, fs.errors, {{"withdraw", ErrorPolicy::withdraw}, {"panic", ErrorPolicy::panic}});
+  if (name == "coherence") return choose(name, value, strict_coherence, {{"cached", false}, {"strict", true}});
   if (name == "onloss") return choose(name, value, files_survive, {{"error", false}, {"wait", true}});
   if (name == "lockholders") return choose(name, value, end_lock_holders, {{"wait", false}, {"kill", true}});
   if (name == "lockproto" || name == "locktable") {
@@ -306,7 +325,8 @@ Result<> MountArguments::set_value(std::string_view name, std::string_view value
 Result<> MountArguments::check_remount(std::string_view options) const {
   const auto settings = [](const MountArguments& a) {
     return std::tie(a.filesystem, a.node, a.security_options, a.writeback_cache, a.local_locks, a.metrics,
-                    a.event_hooks, a.rejoin, a.services, a.spin, a.threads, a.files_survive, a.follows_client);
+                    a.event_hooks, a.rejoin, a.services, a.spin, a.threads, a.files_survive, a.follows_client,
+                    a.strict_coherence);
   };
   for (const std::string_view option : split_options(options)) {
     MountArguments changed = *this;

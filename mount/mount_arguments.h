@@ -15,12 +15,18 @@
 
 namespace corral {
 
+/// The commit interval without the option commit=, on the kernel with this release string. Before Linux 6.18 sync(2)
+/// and syncfs(2) do not reach a FUSE server (fuse_sync_fs() in fs/fuse/inode.c), so the interval is shorter there.
+Duration default_commit_interval(std::string_view kernel_release);
+/// The filesystem's options on the running kernel, before any are given.
+MountOptions default_mount_options();
+
 struct MountArguments {
   MountArguments();
 
   std::string device;
   std::string directory;
-  MountOptions filesystem;
+  MountOptions filesystem = default_mount_options();
   NodeSettings node;
   unsigned long kernel_flags = 0;  ///< MS_* for mount(2)
   std::string security_options;    ///< SELinux contexts, for mount(2)
@@ -33,6 +39,7 @@ struct MountArguments {
   std::string event_hooks = EventHooks::kFolder;  ///< folder
   bool rejoin = true;                             ///< a node that the cluster has lost comes back by itself
   bool end_lock_holders = false;                  ///< processes whose locks were lost are killed, not waited for
+  bool strict_coherence = false;                  ///< no handle uses the page cache
   bool files_survive = false;                     ///< requests for guests' disks wait for the next life
   bool follows_client = true;                     ///< see ClientFollower
   bool services = false;                          ///< this node runs services that are written down on the volume

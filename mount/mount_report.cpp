@@ -49,6 +49,8 @@ std::string_view type_name(std::uint64_t type) {
       return "quota";
     case GlockType::journal:
       return "journal";
+    case GlockType::data:
+      return "data";
   }
   return "unknown";
 }
@@ -101,6 +103,11 @@ std::optional<std::uint64_t> parse_hexadecimal(std::string_view digits) {
 /// Adds the type and the number that the resource's name contains: those of a glock, as glock_resource() writes them,
 /// or the number of the inode whose ranges are locked, as dlm::PosixLocks writes it.
 void add_name(const dlm::ResourceName& name, json& into) {
+  if (const std::optional<GlockName> data = data_glock_of(name)) {
+    into["type"] = type_name(std::to_underlying(data->type));
+    into["number"] = data->number;
+    return;
+  }
   const std::string_view text = name.bytes();
   const std::size_t slash = name.lockspace() == kGlocks ? text.find('/') : std::string_view::npos;
   if (name.lockspace() == kGlocks && slash == std::string_view::npos) return;

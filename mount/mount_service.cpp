@@ -40,6 +40,7 @@ FrontSettings front_settings(const MountArguments& arguments, bool clustered) {
   settings.selinux = access("/sys/fs/selinux", F_OK) == 0;
   settings.outlasts_request_timeout = is_set("/proc/sys/fs/fuse/default_request_timeout");
   settings.synchronous_names = (arguments.kernel_flags & (MS_SYNCHRONOUS | MS_DIRSYNC)) != 0;
+  settings.strict = arguments.strict_coherence;
   settings.follows_client = arguments.follows_client;
   settings.files_survive = arguments.files_survive && clustered;
   // Their buffers take a quarter of cache= at the most.
@@ -320,9 +321,14 @@ Task<Result<>> MountService::mount_in_kernel() {
   }
   guard_.watch(kernel_mount_.device_number());
   begin_lock_note();
-  front_->set_view(std::make_shared<MountView>(arguments_.directory));
   Result<> started = front_->start();
   if (started) started = co_await front_->ready();
+  if (started && clustered_) {
+    if (const Result<> reached = co_await front_->reach_mount(kernel_mount_.block_device()); !reached)
+      log_.warning(
+          "{}: this process cannot open its own mount by file handle: {}; files are opened as with coherence=strict",
+          arguments_.directory, reached.error().describe());
+  }
   if (started) started = check_still_wanted();
   usable_ = started.has_value();
   if (!started) {

@@ -79,6 +79,7 @@ Task<void> ClusterNode::end_vain_waits() {
       "another node is not recovered yet (corral status): unmounting does not wait for that, and leaves to the "
       "recovery what needs its locks");
   lock_space_->wait_no_more();
+  notices_->stop();
   // Nodes that live answer.
   for (std::optional<std::uint64_t> before; before != life_.lock_manager->operations_ended();) {
     before = life_.lock_manager->operations_ended();
@@ -91,6 +92,7 @@ Task<void> ClusterNode::end_vain_waits() {
 Link& ClusterNode::open(Member self) {
   // Before the first view a slot may be given up for another.
   CHECK_INVARIANT(!life_.joined);
+  notices_.reset();
   file_locks_.reset();
   lock_space_.reset();
   life_.lock_manager.reset();
@@ -100,11 +102,13 @@ Link& ClusterNode::open(Member self) {
       std::make_unique<dlm::LockManager>(environment_.executor, link, dlm::Limits{}, life_.log, glock_family);
   lock_space_ = std::make_unique<DlmLockSpace>(environment_.executor, *life_.lock_manager, lease_, life_.log);
   file_locks_ = std::make_unique<DlmFileLocks>(*life_.lock_manager, lease_);
+  notices_ = std::make_unique<FileNotices>(environment_.executor, link, *lock_space_, life_.log);
   return link;
 }
 
 void ClusterNode::close() {
   if (life_.lock_manager) life_.lock_manager->leave_cluster();
+  if (notices_) notices_->stop();
   environment_.links.close();
 }
 
@@ -115,6 +119,11 @@ void ClusterNode::view_installed(const cluster::ViewInstalled& event) {
   View view = event.view;
   view.unrecovered.assign(life_.unrecovered.begin(), life_.unrecovered.end());
   life_.lock_manager->enter_view(view);
+  NodeSet older = 0;
+  for (const Member& member : view.members)
+    if (life_.membership->core().node().version_with(member.node) < FileNotices::kFirstProtocol)
+      older |= NodeSet{1} << member.node.value;
+  notices_->enter_view(view, older);
   if (Filesystem* mounted = recovery_.filesystem()) mounted->upkeep().view_changed();
   if (!std::exchange(fencing_kept_, true)) work_->spawn(depend_on(fencing_.maintain()));
   if (event.first) {

@@ -41,6 +41,7 @@
 #include "node/dlm_file_locks.h"
 #include "node/dlm_lock_space.h"
 #include "node/fencing_upkeep.h"
+#include "node/file_notices.h"
 #include "node/journal_recovery.h"
 #include "node/node_events.h"
 #include "node/node_lease.h"
@@ -140,6 +141,7 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   std::vector<cluster::PoorLink> last_poor_links_;
   std::unique_ptr<DlmLockSpace> lock_space_;
   std::unique_ptr<DlmFileLocks> file_locks_;
+  std::unique_ptr<FileNotices> notices_;
   std::unique_ptr<Scope> work_;
 };
 

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <array>
+#include <charconv>
 #include <utility>
 
 #include "base/check.h"
@@ -15,8 +16,10 @@ constexpr std::uint64_t kFamilyBlocks = 256;
 constexpr Duration kLongestLyingDown = std::chrono::milliseconds(250);
 constexpr Duration kBetweenLooks = std::chrono::milliseconds(5);
 
+constexpr std::array kFamilyTypes{GlockType::inode, GlockType::iopen, GlockType::data};
+
 bool has_family(GlockName name) {
-  return name.type == GlockType::inode || name.type == GlockType::iopen;
+  return std::ranges::find(kFamilyTypes, name.type) != kFamilyTypes.end();
 }
 
 /// False where that would have to be waited for.
@@ -31,8 +34,27 @@ dlm::ResourceName family_resource(std::uint64_t family) {
 }
 }  // namespace
 
+/// A data glock is spelled as its inode glock, with the last two digits shifted to the letters g to v. Nodes of
+/// protocol version 4 then derive the same family from the name, and with it the same master.
 dlm::ResourceName glock_resource(GlockName name) {
+  if (name.type == GlockType::data) {
+    std::string text = fmt::format("2/{:02x}", name.number);
+    text[text.size() - 2] = static_cast<char>('g' + name.number / 16 % 16);
+    text.back() = static_cast<char>('g' + name.number % 16);
+    return dlm::ResourceName(kGlocks, text);
+  }
   return dlm::ResourceName(kGlocks, fmt::format("{}/{:x}", static_cast<unsigned>(name.type), name.number));
+}
+
+std::optional<GlockName> data_glock_of(const dlm::ResourceName& resource) {
+  const std::string_view text = resource.bytes();
+  const auto is_shifted = [](char digit) { return digit >= 'g' && digit <= 'v'; };
+  if (resource.lockspace() != kGlocks || !text.starts_with("2/") || text.size() < 2 + kDigitsOfBlock) return {};
+  const std::string_view low = text.substr(text.size() - kDigitsOfBlock);
+  if (!std::ranges::all_of(low, is_shifted)) return {};
+  std::uint64_t family = 0;
+  std::from_chars(text.data() + 2, low.data(), family, 16);
+  return GlockName{GlockType::data, family * kFamilyBlocks + (low[0] - 'g') * 16U + (low[1] - 'g')};
 }
 
 dlm::ResourceName glock_family(const dlm::ResourceName& resource) {
@@ -105,10 +127,11 @@ struct DlmLockSpace::Family final : dlm::LockListener {
     return changes == 0 && std::ranges::all_of(modes, [](GlockMode mode) { return mode == GlockMode::unlocked; });
   }
   GlockMode& mode_of(GlockName name) {
-    return modes[name.number % kFamilyBlocks * 2 + (name.type == GlockType::iopen ? 1 : 0)];
+    const auto type = std::ranges::find(kFamilyTypes, name.type) - kFamilyTypes.begin();
+    return modes[name.number % kFamilyBlocks * kFamilyTypes.size() + type];
   }
   GlockName name_at(std::size_t index) const {
-    return {index % 2 == 0 ? GlockType::inode : GlockType::iopen, number * kFamilyBlocks + index / 2};
+    return {kFamilyTypes[index % kFamilyTypes.size()], number * kFamilyBlocks + index / kFamilyTypes.size()};
   }
   std::vector<GlockName> names_where(bool (*condition)(GlockMode)) const {
     std::vector<GlockName> names;
@@ -121,10 +144,10 @@ struct DlmLockSpace::Family final : dlm::LockListener {
   DlmLockSpace& space;
   std::uint64_t number;
   dlm::Lock lock;
-  std::array<GlockMode, 2 * kFamilyBlocks> modes{};  ///< in which this node has its glocks
-  std::size_t changes = 0;                           ///< of its glocks, under way
-  std::size_t writers = 0;                           ///< of them, to more than shared
-  std::size_t guesses = 0;                           ///< of them, for which no other node is to give up anything
+  std::array<GlockMode, kFamilyTypes.size() * kFamilyBlocks> modes{};  ///< in which this node has its glocks
+  std::size_t changes = 0;                                             ///< of its glocks, under way
+  std::size_t writers = 0;                                             ///< of them, to more than shared
+  std::size_t guesses = 0;  ///< of them, for which no other node is to give up anything
   dlm::Mode others_want = dlm::Mode::null;
   bool tended = false;      ///< the lock is changing
   bool lying_down = false;  ///< not yet: its glocks come down to shared, if no request here wants more
@@ -309,6 +332,22 @@ bool DlmLockSpace::unshared(GlockName name) const {
   if (!has_family(name)) return false;
   const auto family = families_.find(name.number / kFamilyBlocks);
   return family != families_.end() && family->second->alone() && !family->second->tended;
+}
+
+Task<NodeSet> DlmLockSpace::holders(GlockName name, GlockMode mode) {
+  constexpr NodeSet kAll = ~NodeSet{0};
+  const auto found = families_.find(name.number / kFamilyBlocks);
+  if (found == families_.end()) co_return kAll;
+  // The caller's iopen glock keeps the family in the table.
+  Family& family = *found->second;
+  while (family.tended)
+    co_await family.changed.wait();
+  // A node that grants itself shared glocks has taken them after this node's last change.
+  if (family.alone() || family.all_read()) co_return 0;
+  dlm::Lock probe(manager_, glock_resource(name), nullptr);
+  const Result<> granted = co_await probe.acquire(dlm_mode(mode), {.no_queue = true});
+  if (granted) co_return 0;
+  co_return granted.error().code() == EAGAIN ? probe.value().named_nodes() : kAll;
 }
 
 void DlmLockSpace::cancel(GlockName name) {

@@ -4,8 +4,8 @@
 /// name glocks, type and hexadecimal number ("2/805c"), in the lockspace kGlocks. Value blocks go along with
 /// those that have one (LockValue).
 ///
-/// The inode and iopen glocks of 256 neighbouring blocks are a family, and it has a lock of its own ("2/805xx") that
-/// every node has which has one of its glocks:
+/// The inode, iopen and data glocks of 256 neighbouring blocks are a family, and it has a lock of its own ("2/805xx")
+/// that every node has which has one of its glocks:
 ///
 ///   EX  No other node has any of them. This node grants itself what it needs, and no glock costs the lock manager
 ///       anything.
@@ -20,11 +20,13 @@
 
 #include <map>
 #include <memory>
+#include <optional>
 #include <unordered_map>
 
 #include "base/sync.h"
 #include "dlm/lock_manager.h"
 #include "fs/locks/lock_space.h"
+#include "fs/locks/peers.h"
 
 namespace corral {
 
@@ -34,6 +36,8 @@ inline constexpr dlm::LockspaceId kPosixLocks{2};  ///< fcntl
 inline constexpr dlm::LockspaceId kFileLocks{3};   ///< flock
 
 dlm::ResourceName glock_resource(GlockName name);
+/// The inverse, for a resource that names a data glock.
+std::optional<GlockName> data_glock_of(const dlm::ResourceName& resource);
 /// Inodes that lie side by side, made one after the other mostly, are of one family; all other resources are alone.
 dlm::ResourceName glock_family(const dlm::ResourceName& resource);
 dlm::Mode dlm_mode(GlockMode mode);
@@ -68,6 +72,10 @@ class DlmLockSpace final : public LockSpace {
   Task<bool> wait_until_certain() override { return lease_.wait_until_certain(); }
   std::uint64_t memory_bytes() const override;
   Task<void> leave() override;
+  Peers* peers() override { return peers_; }
+  void set_peers(Peers* peers) { peers_ = peers; }
+  /// See Peers::holders().
+  Task<NodeSet> holders(GlockName name, GlockMode mode);
   /// Tells the client.
   void wait_no_more();
 
@@ -96,6 +104,7 @@ class DlmLockSpace final : public LockSpace {
   Lease& lease_;
   Logger log_;
   LockClient* client_ = nullptr;
+  Peers* peers_ = nullptr;
   std::unordered_map<std::uint64_t, std::unique_ptr<Family>> families_;  ///< by the first block's number / 256
   std::map<GlockName, std::unique_ptr<Held>> locks_;
   bool leaving_ = false;

@@ -19,6 +19,7 @@ std::optional<GlockName> glock_called(std::string_view words) {
   if (space == std::string_view::npos) return std::nullopt;
   const auto number = parse_number<std::uint64_t>(words.substr(space + 1));
   if (number && words.substr(0, space) == "inode") return GlockName{GlockType::inode, *number};
+  if (number && words.substr(0, space) == "the data of inode") return GlockName{GlockType::data, *number};
   if (number && words.substr(0, space) == "resource group") return GlockName{GlockType::resource_group, *number};
   return std::nullopt;
 }

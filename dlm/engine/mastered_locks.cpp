@@ -6,6 +6,16 @@
 
 namespace corral::dlm {
 
+namespace {
+LockValue holders_against(const LockQueue& queue, Mode mode) {
+  std::uint64_t nodes = 0;
+  for (const LockLists::List* list : {&queue.locks().granted(), &queue.locks().converting()})
+    for (const QueuedLock& lock : *list)
+      if (!compatible(lock.granted, mode)) nodes |= std::uint64_t{1} << lock.owner.node.node.value;
+  return LockValue::naming(nodes);
+}
+}  // namespace
+
 MasteredLocks::~MasteredLocks() {
   for (Resource& resource : resources_.in_order())
     abandon(resource);
@@ -91,9 +101,13 @@ void MasteredLocks::tell_owners(Resource& resource, const LockQueue::Events& eve
       node_.post(event.owner.node, Blocking{event.owner.lock, event.mode});
       continue;
     }
-    node_.post(event.owner.node, Reply{event.owner.lock, event.code, event.mode, false, resource.queue->value()});
     auto found = locks_.find(event.owner);
     CHECK_INVARIANT(found != locks_.end());
+    const QueuedLock& lock = found->second.lock;
+    const bool names_holders = event.code == ReplyCode::would_block && !lock.is_linked() && !lock.flags.value;
+    node_.post(event.owner.node,
+               Reply{event.owner.lock, event.code, event.mode, false,
+                     names_holders ? holders_against(*resource.queue, lock.requested) : resource.queue->value()});
     if (!found->second.lock.is_linked()) locks_.erase(found);
   }
   resources_.release_if_unused(resource);

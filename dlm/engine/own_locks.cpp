@@ -224,6 +224,7 @@ void OwnLocks::handle(Member from, const Reply& reply) {
     lock->granted = reply.mode;
   } else {
     lock->granted.reset();
+    if (reply.code == ReplyCode::would_block) lock->value = reply.value;
   }
   complete(*lock, error_of(reply.code));
 }

@@ -222,6 +222,9 @@ class GlockTable final : public LockClient {
   /// Another node wants to free the inode: the upper layer should let go of what it does not use. Must not wait.
   std::function<void(BlockNo inode)> on_free_wanted;
 
+  /// True if demoting the file's data glock would cost the kernel its pages of an open file.
+  std::function<bool(BlockNo inode)> has_dirtiable_pages;
+
   /// The node dies: what is under way ends where it stands. Before anything that a keeper uses is destroyed.
   void abandon();
   /// After a withdraw: every acquire from now on fails with EIO, those that wait too; no lock is given up any more.

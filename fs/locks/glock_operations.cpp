@@ -9,6 +9,9 @@ constexpr GlockOperations kInode{.noun = "inode",
                                  .known_to_kernel = true,
                                  .expects_changes = true,
                                  .deferred_is_local = true};
+/// It protects no blocks. The inode glock still orders every access to the disk.
+constexpr GlockOperations kData{
+    .noun = "the data of inode", .write = nullptr, .known_to_kernel = true, .deferred_is_local = true};
 constexpr GlockOperations kResourceGroup{.noun = "resource group", .forget = &GlockKeeper::forget_group};
 constexpr GlockOperations kIopen{.wanted = &GlockKeeper::iopen_wanted, .shared_holders_stay = true};
 constexpr GlockOperations kFreeze{.write = &GlockKeeper::write_everything, .changed_together = true};
@@ -21,6 +24,7 @@ constexpr GlockOperations kOther{};
 
 const GlockOperations& operations_of(GlockName name) {
   if (name.type == GlockType::inode) return kInode;
+  if (name.type == GlockType::data) return kData;
   if (name.type == GlockType::resource_group) return kResourceGroup;
   if (name.type == GlockType::iopen) return kIopen;
   if (name == kFreezeGlock) return kFreeze;

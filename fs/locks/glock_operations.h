@@ -34,7 +34,7 @@ class GlockKeeper {
 struct GlockOperations {
   const char* noun = nullptr;  ///< for people, before the glock's number
   /// Writes all that was changed under the glock to its place on the disk, stably, so that no replay of this node's
-  /// journal would touch it.
+  /// journal would touch it. Null if the glock protects no blocks.
   Task<Result<>> (GlockKeeper::*write)(Glock&) = &GlockKeeper::write_blocks;
   /// Forgets all that was derived from what the glock protects, except cached blocks.
   Task<void> (GlockKeeper::*forget)(GlockName) = nullptr;

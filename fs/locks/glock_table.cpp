@@ -67,6 +67,7 @@ void GlockTable::blocked(GlockName name, GlockMode wanted) {
 bool GlockTable::is_at_work(GlockName name) const {
   const auto found = glocks_.find(name);
   if (found == glocks_.end()) return false;
+  if (name.type == GlockType::data && has_dirtiable_pages && has_dirtiable_pages(BlockNo(name.number))) return true;
   const Glock& glock = *found->second;
   return glock.held_by_anyone() || glock.use_.is_changing(glock.now(), hand_over_);
 }

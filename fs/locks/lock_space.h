@@ -23,6 +23,8 @@ enum class GlockType : std::uint8_t {
   plock = 7,
   quota = 8,
   journal = 9,
+  /// Corral's own: the right to change a regular file's data, or to keep it in the kernel's page cache.
+  data = 16,
 };
 
 /// LM_ST_*. Shared and deferred exclude each other; exclusive excludes all. A holder never has `unlocked`, a node may.
@@ -99,6 +101,8 @@ class LockClient {
   virtual void wait_no_more() = 0;
 };
 
+class Peers;
+
 class LockSpace {
  public:
   virtual ~LockSpace() = default;
@@ -123,6 +127,8 @@ class LockSpace {
   virtual Time certain_until() const { return {}; }
   /// Returns when certain() again, or with false when the lock space is gone for this node.
   virtual Task<bool> wait_until_certain() = 0;
+  /// Null where no other node can have a file open.
+  virtual Peers* peers() { return nullptr; }
   /// What the node's locks take of this process's memory.
   virtual std::uint64_t memory_bytes() const { return 0; }
   /// The node lets go of all its locks at once, at unmount, after everything was written.

@@ -112,8 +112,9 @@ Task<void> ModeChange::demote(GlockMode to) {
   if (covers(to, glock_.node_mode_)) co_return note_demoted(glock_.node_mode_);
   glock_.changing_ = true;
   const Time begun = glock_.now();
-  const bool must_write =
+  const bool may_have_changed =
       operations_.changed_together ? to == GlockMode::unlocked : glock_.node_mode_ == GlockMode::exclusive;
+  const bool must_write = may_have_changed && operations_.write != nullptr;
   if (must_write) {
     Result<> written = co_await (table_.keeper_->*operations_.write)(glock_);
     if (!written && !table_.refusing_) table_.keeper_->glock_failed(written.error().within(glock_.describe()));

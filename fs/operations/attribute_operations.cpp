@@ -70,7 +70,6 @@ Task<Result<Attributes>> AttributeOperations::set(BlockNo inode, AttributeChange
   if ((flags & kDinodeAppendOnly) != 0 && more_than_touches) {
     co_return fail(EPERM);
   }
-  if (change.size_meant_for && *change.size_meant_for != locked.inode().told.sizes_lost) co_return fail(EINTR);
   if (change.size_bytes) {
     if (locked.is_directory()) co_return fail(EISDIR);
     if (!locked.is_regular()) co_return fail(EINVAL);

@@ -26,8 +26,6 @@ struct AttributeChange {
   std::optional<std::uint32_t> uid;
   std::optional<std::uint32_t> gid;
   std::optional<std::uint64_t> size_bytes;
-  /// The size was meant for a file that others had not changed since Inode::Told::sizes_lost was this: else EINTR.
-  std::optional<std::uint32_t> size_meant_for;
   std::optional<WallTime> atime;  ///< `now` is put in by the caller
   std::optional<WallTime> mtime;
   std::optional<WallTime> ctime;

@@ -19,8 +19,6 @@ namespace {
 /// Most that one copy_range() call moves; the caller asks again.
 constexpr std::size_t kCopyLimitBytes = 16u << 20;
 constexpr std::size_t kCopyStepBytes = 1u << 20;
-/// What was meant for a file before other nodes had it has come when this node has had it for so long again.
-constexpr Duration kLately = std::chrono::milliseconds(100);
 
 /// Nothing about the file needs a look under the exclusive glock. Mapped files are immutable.
 bool is_plain_file(const LockedInode& inode) {
@@ -45,7 +43,6 @@ Task<Result<FileOperations::OpenedFile>> FileOperations::open(BlockNo inode, int
   ++locked.inode().opens;
   if (writes) ++locked.inode().writers;
   co_return OpenedFile{.access_is_due = attributes_.access_is_due(locked),
-                       .others_write = locked.inode().writers > (writes ? 1U : 0U),
                        .size_bytes = locked.size_bytes(),
                        .changed_at = attributes_of(locked.dinode(), fs_.volume().geometry).ctime};
 }
@@ -146,24 +143,19 @@ struct FileOperations::Write {
   std::uint64_t offset;
   std::span<const std::byte> data;
   WriteHow how;
-  Time came_at;
 
   bool appends() const { return (how.flags & O_APPEND) != 0 && !how.write_back; }
   bool is_synchronous() const { return (how.flags & (O_SYNC | O_DSYNC)) != 0 && !how.write_back; }
   /// Adds the flags that show only when the file is locked.
-  Task<void> complete_flags(const LockedInode& locked) {
+  void complete_flags(const LockedInode& locked) {
     if ((locked.dinode().flags & kDinodeSync) != 0 && !how.from_pages) how.flags |= O_DSYNC;
     if (locked.inode().stamp != 0) how.flags |= O_DSYNC;
-    const bool others_had = locked.inode().told.sizes_lost != 0;
-    const bool just_had = others_had && came_at < locked.inode().glock().granted_at() + kLately;
-    const bool may_be_old_end = just_had || offset > locked.size_bytes();
-    if (how.writer != nullptr && may_be_old_end && co_await how.writer->appends()) how.flags |= O_APPEND;
   }
 };
 
 Task<Result<std::size_t>> FileOperations::write(BlockNo inode, std::uint64_t offset, std::span<const std::byte> data,
                                                 WriteHow how) {
-  Write write{.offset = offset, .data = data, .how = how, .came_at = fs_.volume().executor.recent()};
+  Write write{.offset = offset, .data = data, .how = how};
   std::optional<std::size_t> written;
   {
     CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
@@ -183,14 +175,13 @@ Task<Result<std::optional<std::size_t>>> FileOperations::write_beside_others(Blo
   CO_TRY(const LockedInode locked, co_await inodes_.lock(inode, GlockMode::deferred));
   if (!is_plain_file(locked) || write.offset >= locked.size_bytes()) co_return std::nullopt;
   if (!has_own_stamp(locked) || co_await attributes_.has_privileges(locked)) co_return std::nullopt;
-  co_await write.complete_flags(locked);
-  if (write.appends()) co_return std::nullopt;
+  write.complete_flags(locked);
   const Transfer transfer{.offset_bytes = write.offset,
                           .memory = {const_cast<std::byte*>(write.data.data()), write.data.size()},
                           .writes = true,
                           .sequel = write.is_synchronous() ? nullptr : write.how.sequel};
   CO_TRY(const std::optional<std::size_t> written, co_await fs_.data().transfer(locked, transfer));
-  if (written && write.how.writer != nullptr) write.how.writer->carried_out(*written);
+  if (written && write.how.writer != nullptr) write.how.writer->written(write.offset, *written, locked.size_bytes());
   co_return written;
 }
 
@@ -208,12 +199,16 @@ Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& writ
   CO_TRY_VOID(co_await put_own_stamp(fs_.volume(), locked));
   const Caller caller = how.caller && (locked.mode_bits() & S_ISGID) != 0 ? how.caller() : Caller{};
   if (!how.write_back) CO_TRY_VOID(co_await attributes_.drop_privileges(locked, how.kill_set_ids, caller));
-  co_await write.complete_flags(locked);
+  write.complete_flags(locked);
+  const std::uint64_t size_before = locked.size_bytes();
+  const bool append_only = (locked.dinode().flags & kDinodeAppendOnly) != 0;
+  if (write.appends() && !append_only && how.writer != nullptr && how.writer->keeps_offset(size_before))
+    write.how.flags &= ~O_APPEND;
   if (write.appends()) write.offset = locked.size_bytes();
   const FileData::WriteOptions options{.direct = (how.flags & O_DIRECT) != 0 && !how.write_back,
                                        .keep_times = how.write_back};
   CO_TRY(const std::size_t written, co_await fs_.data().write(locked, write.offset, data, options));
-  if (how.writer != nullptr) how.writer->carried_out(written);
+  if (how.writer != nullptr) how.writer->written(write.offset, written, size_before);
   co_return written == data.size() ? write.data.size() : written;
 }
 

@@ -1,8 +1,8 @@
 /// Operations on open files and their contents.
 ///
-/// The kernel writes to pages without asking first: a store to shared memory, and a write(2) that keeps its page locked
-/// until it is answered. So on a clustered mount a file that is open for writing here is read under the exclusive glock
-/// (opening it takes that too), and whenever the node has less than that, the kernel has no valid page of the file.
+/// On a cluster mount a file that is open for writing here is opened and read under the exclusive glock. An application
+/// can dirty a mapped page without a request, and a node of protocol version 4 learns of such pages only by requesting
+/// that glock (docs/COHERENCE.md).
 #pragma once
 
 #include <cstddef>
@@ -27,7 +27,6 @@ class FileOperations {
 
   struct OpenedFile {
     bool access_is_due = false;  ///< the first read will move the access time
-    bool others_write = false;   ///< it was open for writing on this node before
     std::uint64_t size_bytes = 0;
     WallTime changed_at{};
   };
@@ -51,11 +50,10 @@ class FileOperations {
   class Writer {
    public:
     virtual ~Writer() = default;
-    /// Asked when other nodes have just had the file, or the offset is behind its end: whether that only stands for an
-    /// end that the kernel knew.
-    virtual Task<bool> appends() = 0;
-    /// So many of the bytes are in the file now. They may not be stable yet.
-    virtual void carried_out(std::size_t bytes) = 0;
+    /// Asked of a write with O_APPEND to a file of this size. True: it goes to its offset (RWF_NOAPPEND).
+    virtual bool keeps_offset(std::uint64_t size) = 0;
+    /// The bytes are in the file now, though not yet stable.
+    virtual void written(std::uint64_t offset, std::size_t bytes, std::uint64_t size_before) = 0;
   };
   /// `flags`: O_APPEND (the offset is ignored), O_DIRECT, O_SYNC, O_DSYNC of the open file. `write_back`: the kernel's
   /// page cache writes (no times, no suid change). `kill_set_ids`: FUSE_WRITE_KILL_SUIDGID. `from_pages`: what was

@@ -452,11 +452,6 @@ class Read(Work):
             if before > 0:
                 raise Stale(f"there is no {name}, of which {before} was synced") from None
             return
-        # Of a file to which processes of this host append, too, a reader may be shown zeros behind the end, once: see
-        # docs/limits.md.
-        appended_here = what == "append-shared" or (what == "append" and other == self.node)
-        if appended_here and data.endswith(bytes(RECORD)):
-            data = self.read_file(name)
         count = (lambda found: len(records_of(name, found).get(other, []))) if what.startswith("append") else \
             (lambda found: min(versions_of(name, found), default=0))
         try:

@@ -49,7 +49,6 @@ struct Truth {
   std::atomic<bool> over = false;  ///< all writers have ended
   std::atomic<bool> failed = false;
   std::atomic<std::uint64_t> looks = 0;
-  std::atomic<std::uint64_t> zeros = 0;  ///< behind the end, for a moment (docs/limits.md)
 };
 
 struct Record {
@@ -130,7 +129,8 @@ void write_number(const Node& node, Truth& truth, std::size_t writer, Random& ra
   progress.done = number;
 }
 
-/// Which way a writer appends in.
+/// How each writer opens the file. O_APPEND is set on all of them afterwards, so the second one appends through the
+/// page cache. RWF_APPEND alone would not do (docs/consistency.md).
 constexpr std::array<int, kWriters> kAppenders{O_WRONLY | O_APPEND, O_RDWR, O_RDWR | O_APPEND | O_DIRECT};
 
 void append_record(const Node& node, int file, Truth& truth, std::size_t writer, Random& random) {
@@ -188,19 +188,11 @@ class Follower {
     expect(got % sizeof(Record) == 0, fmt::format("{}: {} bytes at {}", node_.path(), got, place_));
     const std::size_t count = static_cast<std::size_t>(got) / sizeof(Record);
     for (std::size_t i = 0; i < count; ++i)
-      if (!take(records_[i])) return true;
+      take(records_[i]);
     return count != 0;
   }
 
-  /// False for zeros, which the next look must not find.
-  bool take(const Record& record) {
-    const bool nothing = record.writer == 0 && record.again == 0;
-    if (nothing && zeros_at_ != place_) {
-      zeros_at_ = place_;
-      ++truth_.zeros;
-      std::this_thread::sleep_for(std::chrono::milliseconds(5));
-      return false;
-    }
+  void take(const Record& record) {
     expect(record.sound(), fmt::format("{}: no record at {}: {:x} {:x} {:x} {:x}", node_.path(), place_, record.writer,
                                        record.number, record.again, record.all));
     expect(record.number == last_[record.writer] + 1,
@@ -208,14 +200,12 @@ class Follower {
                        place_, last_[record.writer]));
     last_[record.writer] = record.number;
     place_ += sizeof(record);
-    return true;
   }
 
   const Node& node_;
   Truth& truth_;
   FileDescriptor file_;
   std::size_t place_ = kLogBegins;
-  std::size_t zeros_at_ = 0;
   std::array<Number, kEveryWriter> last_{};
   std::array<Record, 256> records_{};
 };
@@ -240,6 +230,7 @@ void start(std::vector<std::jthread>& threads, const Node& node, Truth& truth, s
     const std::size_t writer = node.first_writer() + i;
     run([&node, &truth, writer](Random& random) { write_number(node, truth, writer, random); });
     auto file = std::make_shared<FileDescriptor>(open_file(node.path(), kAppenders[i]));
+    must_call(::fcntl(file->get(), F_SETFL, kAppenders[i] | O_APPEND), "fcntl");
     run([&node, &truth, writer, file](Random& random) { append_record(node, file->get(), truth, writer, random); });
   }
   run([&node, &truth](Random& random) { check_number(node, truth, random); });
@@ -286,8 +277,7 @@ int run(std::chrono::seconds time, const std::vector<std::string>& directories) 
   Number records = 0;
   for (const Progress& progress : truth.records)
     records += progress.done;
-  fmt::print("{} records, {} looks, {} of them saw zeros for a moment\n", records, truth.looks.load(),
-             truth.zeros.load());
+  fmt::print("{} records, {} looks\n", records, truth.looks.load());
   return truth.failed ? 1 : 0;
 }
 

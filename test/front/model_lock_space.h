@@ -16,6 +16,7 @@
 #include "base/random.h"
 #include "base/sync.h"
 #include "fs/locks/lock_space.h"
+#include "fs/locks/peers.h"
 
 namespace corral::test {
 
@@ -27,7 +28,7 @@ class ModelLockSpace {
       : executor_(executor), random_(seed), longest_delay_(longest_delay), messages_(executor) {}
 
   /// One node's way to the lock space. Destroying it is the node's death: its requests are gone, its locks stay.
-  class Node final : public LockSpace {
+  class Node final : public LockSpace, public Peers {
    public:
     Node(ModelLockSpace& space, NodeNumber number) : space_(space), number_(number) {
       space_.nodes_[number_] = this;
@@ -54,6 +55,31 @@ class ModelLockSpace {
       space_.purge(number_);
     }
 
+    Peers* peers() override { return this; }
+    void set_listener(PeerListener* listener) override { listener_ = listener; }
+    bool any_older() const override { return false; }
+    Task<NodeSet> holders(GlockName name, GlockMode mode) override {
+      co_await space_.executor_.sleep_until(departs(to_master_));
+      NodeSet nodes = 0;
+      for (const Holder& holder : space_.resources_[name].holders)
+        if (holder.node != number_ && !compatible(holder.mode, mode)) nodes |= NodeSet{1} << holder.node;
+      co_return nodes;
+    }
+    Task<NodeSet> notify(NodeSet nodes, FileNotice notice) override {
+      NodeSet concerned = 0;
+      for (NodeNumber number = 0; nodes >> number != 0; ++number) {
+        if ((nodes >> number & 1) == 0) continue;
+        co_await space_.executor_.sleep_until(departs(to_peers_));
+        const auto peer = space_.nodes_.find(number);
+        if (peer == space_.nodes_.end() || peer->second->listener_ == nullptr) continue;
+        const auto acknowledged = std::make_shared<Completion<bool>>(space_.executor_);
+        peer->second->listener_->noticed(NodeSet{1} << number_, notice,
+                                         [acknowledged](bool yes) { acknowledged->set(yes); });
+        if (co_await acknowledged->wait()) concerned |= NodeSet{1} << number;
+      }
+      co_return concerned;
+    }
+
    private:
     friend class ModelLockSpace;
     /// When the next message of a direction arrives: never before the one sent before it.
@@ -64,6 +90,8 @@ class ModelLockSpace {
     ModelLockSpace& space_;
     NodeNumber number_;
     LockClient* client_ = nullptr;
+    PeerListener* listener_ = nullptr;
+    Time to_peers_{};
     Time to_master_{};
     Time from_master_{};
   };

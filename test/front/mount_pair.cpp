@@ -146,9 +146,9 @@ Task<Result<>> MountPair::mount(Node& node) {
   });
   if (error != 0) co_return fail(error, "mount {}", node.folder);
   node.mounted = true;
-  node.front->set_view(std::make_shared<MountView>(node.folder));
   CO_TRY_VOID(node.front->start());
-  co_return co_await node.front->ready();
+  CO_TRY_VOID(co_await node.front->ready());
+  co_return co_await node.front->reach_mount({});
 }
 
 Task<Result<>> MountPair::unmount(Node& node) {

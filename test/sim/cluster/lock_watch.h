@@ -41,6 +41,7 @@ class WatchedLockSpace final : public LockSpace {
   void set_client(LockClient* client) override { real_.set_client(client); }
   Task<LockAnswer> change(GlockName name, GlockMode held, GlockMode wanted, LockHow how, LockValue value) override;
   bool unshared(GlockName name) const override { return real_.unshared(name); }
+  Peers* peers() override { return real_.peers(); }
   void cancel(GlockName name) override { real_.cancel(name); }
   bool certain() const override { return real_.certain(); }
   Task<bool> wait_until_certain() override { return real_.wait_until_certain(); }

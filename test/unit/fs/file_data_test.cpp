@@ -778,23 +778,3 @@ TEST_CASE("journaled data that looks like metadata survives a crash", "[file_dat
   REQUIRE(equal(volume.read(volume.find("file"), 0, data.size()), data));
   volume.unmount();
 }
-
-TEST_CASE("a size that was meant for what the file was before others had it changes nothing, and says so",
-          "[file_data]") {
-  SimulatedDisk disk(formatted_volume(4096, 64));
-  MountedVolume volume(disk);
-  const BlockNo file = volume.create("f");
-  must(write(volume, file, 0, pattern(9'000, 1)));
-  AttributeChange change;
-  change.size_bytes = 100;
-  change.size_meant_for = 0;
-  ++volume.filesystem->inodes().find(file)->told.sizes_lost;
-  const auto cut = volume.run(volume.operations().attributes.set(file, change, {}));
-  REQUIRE_FALSE(cut);
-  CHECK(cut.error().code() == EINTR);
-  CHECK(volume.read(file, 0, 10'000).size() == 9'000);
-  change.size_meant_for = 1;
-  must(volume.run(volume.operations().attributes.set(file, change, {})));
-  CHECK(volume.read(file, 0, 10'000).size() == 100);
-  volume.unmount();
-}

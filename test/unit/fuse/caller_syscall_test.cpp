@@ -27,20 +27,3 @@ TEST_CASE("a process's memory is read where it has any") {
 TEST_CASE("a process that is not there waits for nothing") {
   CHECK_FALSE(waits_for_open_file_lock(0));
 }
-
-TEST_CASE("threads of this process are known") {
-  CHECK(is_of_this_process(static_cast<std::uint32_t>(gettid())));
-  CHECK_FALSE(is_of_this_process(0));
-  CHECK_FALSE(is_of_this_process(static_cast<std::uint32_t>(getppid())));
-}
-
-TEST_CASE("a process that appends by RWF_APPEND is told by its system call") {
-  const std::string call = std::to_string(SYS_pwritev2) + " 0x3 0x7ffe8c1ff0d0 0x1 0xffffffffffffffff 0x0 ";
-  CHECK(true == is_write_to_end(call + "0x10 0x7ffe8c1ff0c8 0x7f489ef34d1a"));
-  CHECK(true == is_write_to_end(call + "0x12 0x7ffe8c1ff0c8 0x7f489ef34d1a"));
-  CHECK(false == is_write_to_end(call + "0x2 0x7ffe8c1ff0c8 0x7f489ef34d1a"));
-  CHECK(false == is_write_to_end("1 0x3 0x7ffe8c1ff0d0 0x1 0x0 0x0 0x10 0x7ffe8c1ff0c8 0x7f489ef34d1a"));
-  for (const std::string& other : {std::string("-1 0x7ffe8c1ff0c8 0x7f489ef34d1a"), std::string(), call})
-    CHECK(false == is_write_to_end(other));
-  CHECK_FALSE(is_write_to_end("running").has_value());
-}

@@ -175,3 +175,17 @@ TEST_CASE("remount is told apart") {
 
 }  // namespace
 }  // namespace corral
+
+TEST_CASE("the default commit interval is short on kernels that do not pass sync(2) on") {
+  for (const char* release : {"5.10.0-32-amd64", "5.14.0-427.el9.x86_64", "6.1.0", "6.17.13-2-pve", "6.9", ""})
+    CHECK(default_commit_interval(release) == std::chrono::seconds(5));
+  for (const char* release : {"6.18.0", "6.19-rc1", "7.3.0"})
+    CHECK(default_commit_interval(release) == std::chrono::seconds(30));
+}
+
+TEST_CASE("coherence is cached or strict") {
+  CHECK_FALSE(parse("").strict_coherence);
+  CHECK(parse("coherence=strict").strict_coherence);
+  CHECK_FALSE(parse("coherence=strict,coherence=cached").strict_coherence);
+  CHECK_FALSE(MountArguments().add_options("coherence=loose"));
+}

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Names as kernels before Linux 6.18 remember them (fuse/promised_names.h), on whatever kernel runs here."""
+"""The dentries that the kernel caches on a cluster mount (fuse/cache/dentry_leases.h)."""
 
 import contextlib
 import json
@@ -10,7 +10,6 @@ import cluster
 import support
 from cluster import read, together, write
 
-os.environ["CORRAL_WITHOUT_NAME_EPOCH"] = "1"
 NAMES = ("a/x", "a/y", "b/x", "b/z")
 
 

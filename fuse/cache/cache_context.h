@@ -1,0 +1,84 @@
+/// What the parts of fuse/cache/ share: the kernel, the filesystem of the current incarnation, and background work.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <list>
+
+#include "base/errand.h"
+#include "fs/filesystem.h"
+#include "fs/locks/peers.h"
+#include "fuse/channel.h"
+#include "fuse/encode.h"
+#include "fuse/kernel_control.h"
+#include "fuse/kernel_references.h"
+
+namespace corral {
+
+struct CacheContext {
+  CacheContext(Executor& the_executor, Channel& the_channel, KernelControl& the_control,
+               const KernelReferences& the_references, Filesystem& the_filesystem)
+      : executor(the_executor),
+        channel(the_channel),
+        control(the_control),
+        references(the_references),
+        filesystem(&the_filesystem),
+        numbers(the_filesystem.root()),
+        shared(the_filesystem.glocks().clustered()),
+        page_bytes(the_control.page_bytes()),
+        work_(the_executor) {}
+
+  Peers* peers() const { return filesystem->glocks().lock_space().peers(); }
+  /// A member changes files without notices and without the data glock.
+  bool any_older_peer() const { return peers() != nullptr && peers()->any_older(); }
+  /// The whole pages that contain the bytes.
+  ByteRange pages_of(std::uint64_t offset, std::uint64_t length) const {
+    return {offset & ~(page_bytes - 1), (offset + length + page_bytes - 1) & ~(page_bytes - 1)};
+  }
+
+  /// Runs a task for which no request waits.
+  void spawn(Task<void> task) { work_.spawn(run(std::move(task))); }
+  /// Cancels the tasks' waits for other nodes.
+  void cancel_work() {
+    for (Errand& token : tokens_)
+      token.call_off();
+  }
+  auto join_work() { return work_.join(); }
+
+  Executor& executor;
+  Channel& channel;
+  KernelControl& control;
+  const KernelReferences& references;
+  Filesystem* filesystem;  ///< null between two incarnations
+  const NodeNumbers numbers;
+  const bool shared;  ///< a cluster mount
+  const std::uint64_t page_bytes;
+
+  /// The node has lost its locks, or the mount has ended. No wait for the kernel can succeed any more.
+  bool cut_off = false;
+  /// Linux 6.18 or later. Earlier kernels write back copies of pages, and apply the attributes in a reply to SETATTR or
+  /// CREATE even if they were invalidated meanwhile.
+  bool recent_kernel = false;
+  /// FUSE_DIRECT_IO_ALLOW_MMAP (Linux 6.6).
+  bool maps_direct_handles = false;
+  /// Dispatches every request that the kernel has queued.
+  std::function<void()> receive_requests;
+  /// READs and WRITEs without a reply, and the number at which the kernel holds further background requests back.
+  std::size_t transfers = 0;
+  std::size_t max_background = 0;
+
+ private:
+  Task<void> run(Task<void> task) {
+    const auto token = tokens_.emplace(tokens_.end(), executor);
+    {
+      const OnErrand on_token(*token);
+      co_await task;
+    }
+    tokens_.erase(token);
+  }
+
+  std::list<Errand> tokens_;
+  Scope work_;
+};
+
+}  // namespace corral

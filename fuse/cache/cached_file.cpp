@@ -1,0 +1,232 @@
+#include "fuse/cache/cached_file.h"
+
+#include <fcntl.h>
+
+namespace corral {
+
+namespace {
+/// For speed only: how long requests wait behind a demotion before they are served under the old mode.
+constexpr Duration kFirstPatience = std::chrono::milliseconds(1);
+constexpr Duration kBetweenRetries = std::chrono::milliseconds(100);
+constexpr Duration kBetweenSizeChecks = std::chrono::milliseconds(20);
+}  // namespace
+
+CachedFile::CachedFile(CacheContext& context, BlockNo inode, std::shared_ptr<KnownToKernel> known)
+    : context_(context),
+      inode_(inode),
+      known_(std::move(known)),
+      lock_(*this, context.executor),
+      pages_(*this, context.executor),
+      size_(*this, context.executor),
+      patience_(kFirstPatience) {}
+
+void CachedFile::count_handle(std::uint32_t flags, bool direct, int step) {
+  const std::uint32_t access = flags & O_ACCMODE;
+  if (access != O_WRONLY && !direct) handles_.buffered_reading += step;
+  if (access == O_RDONLY) return;
+  handles_.writing += step;
+  if (!direct) handles_.buffered_writing += step;
+  if (access == O_RDWR && (!direct || context_.maps_direct_handles)) handles_.dirtying += step;
+}
+
+Task<void> CachedFile::keep_alive(std::shared_ptr<CachedFile> file, Task<void> task) {
+  {
+    Task<void> work = std::move(task);  // its frame must go before the file
+    co_await work;
+  }
+  co_await file->release_mount_if_closing();
+}
+
+KernelControl::Target CachedFile::target() {
+  used_mount_ = true;
+  // A demotion may outlast the incarnation.
+  const InodeRef known = context_.cut_off ? nullptr : context_.filesystem->inodes().find(inode_);
+  const std::uint64_t generation = known ? context_.references.generation_of(inode_, known->formal_number()) : 0;
+  return {.node = node(), .generation = static_cast<std::uint32_t>(generation)};
+}
+
+Task<bool> CachedFile::should_retry(Error error) {
+  const int code = error.code();
+  if (code == ESTALE || code == EROFS || code == EIO || code == ENOTCONN || context_.cut_off) co_return false;
+  if (!std::exchange(failure_logged_, true))
+    context_.filesystem->volume().log.warning(
+        "inode {}: a system call on this mount failed: {}; requests for this file wait until it succeeds", inode_.value,
+        error.describe());
+  co_await context_.executor.sleep_for(kBetweenRetries);
+  co_return true;
+}
+
+Task<void> CachedFile::release_mount_if_closing() {
+  if (!must_release_mount()) co_return;
+  used_mount_ = false;
+  co_await context_.control.release_mount();
+}
+
+/// A mapping dirties a page without a request, so pages that could be dirtied exclude every other node's.
+bool CachedFile::must_exclude_readers() const {
+  return handles_.dirtying != 0 && context_.filesystem->volume().writable();
+}
+
+/// An older kernel hides the copies of dirty pages that it has queued during a truncate or an fsync.
+bool CachedFile::must_pin_to_evict() const {
+  return handles_.buffered_writing != 0 || (handles_.dirtying != 0 && !context_.recent_kernel);
+}
+
+GlockMode CachedFile::mode_to_read(const Glock& glock) const {
+  return must_exclude_readers() || glock.node_mode() == GlockMode::exclusive ? GlockMode::deferred : GlockMode::shared;
+}
+
+Task<Result<>> CachedFile::prepare_handle(std::uint64_t size) {
+  // An eviction that began without a writer has not pinned the inode lock.
+  while (handles_.buffered_writing != 0 && pages_.is_evicting()) {
+    if (Errand::is_called_off()) co_return fail(EINTR);
+    co_await pages_.wait();
+  }
+  if (must_exclude_readers() && known_->cached_end != 0) CO_TRY_VOID(co_await own_data());
+  const KernelSize& kernel = known_->size;
+  if (kernel.expected != size || kernel.high != size || kernel.unsure || kernel.changing)
+    CO_TRY_VOID(co_await size_.settle(SizeSync::Goal::exact));
+  if (handles_.all == 1) size_.forget_stale_eof();
+  co_return Result<>{};
+}
+
+/// Lowering i_size may wait for the inode lock or for an eviction, and either may wait for this READ's page.
+bool CachedFile::may_be_deadlocked(const PageCache::Span& fill) const {
+  return pages_.blocks_eviction(fill) || (handles_.writing != 0 && (lock_.is_awaited() || known_->size.changing));
+}
+
+Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std::uint64_t offset,
+                                                      std::span<std::byte> buffer) {
+  std::optional<Time> stuck_since;
+  while (!Errand::is_called_off()) {
+    if (!pages_.may_fill(fill)) {
+      co_await pages_.wait();
+      continue;
+    }
+    GlockHolder data;
+    if (context_.shared) {
+      const GlockRef glock = data_glock();
+      fill.awaits_data_glock = detail::errand;
+      Result<GlockHolder> acquired = co_await glock->acquire(mode_to_read(*glock));
+      fill.awaits_data_glock = nullptr;
+      if (fill.failed) co_return fail(EIO);
+      CO_TRY(data, std::move(acquired));
+    }
+    CO_TRY(const std::size_t length, co_await context_.filesystem->operations().files.read(inode_, offset, buffer));
+    const bool too_weak = data.held() && must_exclude_readers() && data.glock().node_mode() != GlockMode::exclusive;
+    if (too_weak || !pages_.may_fill(fill)) continue;
+    // The kernel pads a short reply with zeros, and may discard the EOF that it implies (fuse_read_update_size()).
+    const bool invents_zeros = context_.shared && length < buffer.size() && known_->size.high > offset + length;
+    if (!invents_zeros) {
+      pages_.note_cached(fill.range);
+      co_return length;
+    }
+    data.release();
+    const Time now = context_.executor.now();
+    stuck_since = may_be_deadlocked(fill) ? std::optional(stuck_since.value_or(now)) : std::nullopt;
+    if (stuck_since && now - *stuck_since > PageCache::kLongestDeadlock) co_return fail(EIO);
+    size_.settle_in_background();
+    if (known_->size.high > offset + length) co_await size_.changed().wait_until(now + kBetweenSizeChecks);
+  }
+  co_return fail(EINTR);
+}
+
+Task<bool> CachedFile::ask_for_writer() {
+  Peers* peers = context_.peers();
+  if (peers == nullptr) co_return false;
+  const FileNotice notice{.kind = FileNotice::Kind::write_back, .inode = inode_.value};
+  // Only the exclusive holder acknowledges with true, so its word is enough.
+  if (last_writer_ != 0) last_writer_ = co_await peers->notify(last_writer_, notice);
+  if (last_writer_ != 0) co_return true;
+  const NodeSet holders = co_await peers->holders({GlockType::data, inode_.value}, GlockMode::shared);
+  if (holders != 0) last_writer_ = co_await peers->notify(holders, notice);
+  co_return last_writer_ != 0;
+}
+
+Task<bool> CachedFile::write_back_for_reader() {
+  // A node that is asked to demote may already have given the glock up.
+  const GlockRef glock = data_glock();
+  if (handles_.writing == 0 || glock->node_mode() != GlockMode::exclusive || glock->wanted_elsewhere()) co_return false;
+  // After a failure the reader takes the data glock, which evicts the pages.
+  co_return (co_await write_back_own_stores()).has_value();
+}
+
+Task<Result<>> CachedFile::write_back_own_stores() {
+  if (handles_.dirtying == 0 || known_->cached_end == 0) co_return Result<>{};
+  if (!context_.control.reaches_mount()) co_return fail(EOPNOTSUPP);
+  co_return co_await pages_.write_back();
+}
+
+Task<Result<>> CachedFile::collect_stores() {
+  if (!context_.shared) co_return Result<>{};
+  const GlockRef glock = data_glock();
+  const auto mode = [&] {
+    return glock->node_mode() == GlockMode::exclusive ? GlockMode::deferred : GlockMode::shared;
+  };
+  if (glock->try_acquire(mode()) || co_await ask_for_writer()) co_return Result<>{};
+  CO_TRY_VOID(co_await glock->acquire(mode()));
+  co_return Result<>{};
+}
+
+Task<Result<GlockHolder>> CachedFile::own_data() {
+  const GlockRef glock = data_glock();
+  co_return co_await glock->acquire(GlockMode::deferred);
+}
+
+Task<void> CachedFile::announce(FileNotice::Kind kind, std::uint64_t size) {
+  Peers* peers = context_.peers();
+  if (peers == nullptr || audience_ == NodeSet{0}) co_return;
+  const GlockRef glock = context_.filesystem->glocks().get(GlockType::inode, inode_.value);
+  const auto is_exclusive = [&] { return glock->node_mode() == GlockMode::exclusive && !glock->wanted_elsewhere(); };
+  const bool was_exclusive = is_exclusive();
+  const std::uint32_t demotions = inode_demotions_;
+  NodeSet nodes =
+      audience_ ? *audience_ : co_await peers->holders({GlockType::iopen, inode_.value}, GlockMode::exclusive);
+  if (nodes != 0) nodes = co_await peers->notify(nodes, {.kind = kind, .inode = inode_.value, .size = size});
+  if (was_exclusive && is_exclusive() && demotions == inode_demotions_) audience_ = nodes;
+}
+
+void CachedFile::note_inode_glock_demoted() {
+  audience_.reset();
+  ++inode_demotions_;
+}
+
+Task<void> CachedFile::serve_later(Glock& glock, bool& served) {
+  co_await context_.executor.sleep_for(patience_);
+  served = true;
+  glock.serve_while_invalidating();
+}
+
+Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
+  ++revocations_;
+  const bool others_write = to == GlockMode::unlocked;
+  // A late truncate or hole punch would zero pages that hold the other node's data by then.
+  const bool truncates_pages = others_write && known_->size.truncates_pages;
+  if (truncates_pages && handles_.all == 0) known_->size.lose_track(known_->size.expected);
+  // During a freeze the rest of a write(2) waits for the thaw, and readers must not wait with it.
+  const bool within_write = handles_.buffered_writing != 0 && lock_.may_be_within_write() && !context_.cut_off &&
+                            context_.filesystem->volume().try_change();
+  const bool must_pass_lock = within_write || (truncates_pages && handles_.all != 0);
+  const bool must_drop = known_->cached_end != 0 && (others_write || handles_.dirtying != 0);
+  if (!must_drop && !must_pass_lock) co_return;
+  bool served = false;
+  Scope timer(context_.executor);
+  timer.spawn(serve_later(glock, served));
+  InodeLock::Pin pin;
+  if (must_pin_to_evict() || must_pass_lock)
+    pin = co_await lock_.pin(within_write ? InodeLock::Wanted::between_writes : InodeLock::Wanted::for_eviction);
+  co_await pages_.evict(ByteRange{}, pin);
+  glock.serve_while_invalidating(false);
+  // Serving repeats the demotion, so a busy file needs a longer round each time.
+  patience_ = served ? std::min(2 * patience_, kBetweenRetries) : kFirstPatience;
+  if (must_release_mount()) spawn(release_mount_if_closing());
+}
+
+Task<void> CachedFile::drop_pages() {
+  if (known_->cached_end == 0) co_return;
+  InodeLock::Pin pin;
+  if (must_pin_to_evict()) pin = co_await lock_.pin(InodeLock::Wanted::for_eviction);
+  co_await pages_.evict(ByteRange{}, pin);
+}
+
+}  // namespace corral

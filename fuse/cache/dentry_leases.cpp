@@ -1,0 +1,173 @@
+#include "fuse/cache/dentry_leases.h"
+
+#include <algorithm>
+
+namespace corral {
+
+namespace {
+constexpr std::chrono::seconds kLease{2};
+/// The kernel counts in jiffies and rounds up.
+constexpr Duration kLeaseWithRounding = kLease + std::chrono::milliseconds(50);
+/// For speed only: a directory that other nodes have just changed gets no leases for this long.
+constexpr Duration kContention = std::chrono::seconds(1);
+/// For speed only: a lease that has expired still gives the notification this long.
+constexpr Duration kLeastWait = std::chrono::milliseconds(10);
+/// At about 160 bytes each, leases take at most a twelfth of cache=.
+constexpr std::size_t kCacheBytesPerLease = 2048;
+/// No inode has this number.
+constexpr BlockNo kObsolete{~std::uint64_t{0}};
+}  // namespace
+
+DentryLeases::DentryLeases(CacheContext& context)
+    : context_(context), most_(context.filesystem->volume().options.cache_bytes / kCacheBytesPerLease) {}
+
+std::uint64_t DentryLeases::grant(BlockNo directory, std::string_view name, BlockNo inode, std::uint32_t thread) {
+  const Time now = context_.executor.recent();
+  forget_expired(now);
+  const auto contended = contended_until_.find(directory);
+  // A thread outside this process's PID namespace has the ID 0, so its lease could never be seen to start.
+  const bool refused = thread == 0 || count_ >= most_ || in_doubt(directory) || name == "." || name == ".." ||
+                       (contended != contended_until_.end() && now < contended->second);
+  // An earlier lease of the name stays on record, since the kernel may discard this reply.
+  if (refused) return 0;
+  Names& names = directories_[directory].names;
+  auto place = names.lower_bound(name);
+  if (place == names.end() || place->first != name) {
+    place = names.emplace_hint(place, name, Lease{});
+    ++count_;
+  }
+  Lease& lease = place->second;
+  start_applied(lease, now);
+  lease.inode = inode;
+  lease.number = applying_[thread] = ++numbers_;
+  lease.unapplied.push_back({thread, lease.number});
+  return kLease.count();
+}
+
+void DentryLeases::start_applied(Lease& lease, Time now) const {
+  const auto applied = std::ranges::remove_if(lease.unapplied, [this](const Reply& reply) {
+    const auto found = applying_.find(reply.thread);
+    return found == applying_.end() || found->second != reply.number;
+  });
+  if (applied.empty()) return;
+  lease.unapplied.erase(applied.begin(), applied.end());
+  lease.until = now + kLeaseWithRounding;
+}
+
+void DentryLeases::forget_exited_threads() {
+  std::erase_if(applying_, [this](const auto& entry) { return context_.control.has_exited(entry.first); });
+}
+
+void DentryLeases::forget_expired(Time now) {
+  if (now < next_sweep_) return;
+  now = context_.executor.now();
+  next_sweep_ = now + std::chrono::seconds(1);
+  forget_exited_threads();
+  count_ = 0;
+  for (auto& [address, directory] : directories_) {
+    for (auto entry = directory.names.begin(); entry != directory.names.end();) {
+      start_applied(entry->second, now);
+      const bool expired = entry->second.unapplied.empty() && entry->second.until < now;
+      entry = expired ? directory.names.erase(entry) : std::next(entry);
+    }
+    count_ += directory.names.size();
+  }
+  std::erase_if(directories_, [](const auto& entry) { return entry.second.names.empty(); });
+  std::erase_if(contended_until_, [now](const auto& entry) { return entry.second < now; });
+}
+
+DentryLeases::Names::node_type DentryLeases::take(BlockNo directory, std::string_view name) {
+  const auto known = directories_.find(directory);
+  if (known == directories_.end()) return {};
+  Names& names = known->second.names;
+  const auto found = names.find(name);
+  return found != names.end() ? names.extract(found) : Names::node_type();
+}
+
+void DentryLeases::moved(BlockNo from, const std::string& old_name, BlockNo to, const std::string& new_name,
+                         bool exchange) {
+  const Names::node_type source = take(from, old_name);
+  const Names::node_type target = take(to, new_name);
+  if (source) directories_[to].names.emplace(new_name, source.mapped());
+  if (target && exchange) directories_[from].names.emplace(old_name, target.mapped());
+  if (!in_doubt(from) && !in_doubt(to)) return;
+  doubt(from);
+  doubt(to);
+}
+
+void DentryLeases::revoke(const std::function<bool(BlockNo)>& is_obsolete) {
+  for (auto& [address, directory] : directories_)
+    for (auto& [name, lease] : directory.names)
+      if (is_obsolete(lease.inode)) lease.inode = kObsolete;
+}
+
+void DentryLeases::doubt(BlockNo directory) {
+  contended_until_[directory] = context_.executor.recent() + kContention;
+  if (const auto known = directories_.find(directory); known != directories_.end()) known->second.doubt = ++numbers_;
+}
+
+void DentryLeases::doubt_all() {
+  for (auto& [address, directory] : directories_)
+    directory.doubt = ++numbers_;
+}
+
+bool DentryLeases::in_doubt(BlockNo directory) const {
+  const auto known = directories_.find(directory);
+  return known != directories_.end() && known->second.doubt != 0;
+}
+
+Task<Result<>> DentryLeases::confirm(BlockNo directory) {
+  Executor& executor = context_.executor;
+  forget_expired(executor.recent());
+  if (!in_doubt(directory)) co_return Result<>{};
+  // umount(8) looks at the root, and must not wait for a dead node that holds its glock.
+  if (directory == context_.filesystem->root() && !co_await context_.filesystem->upkeep().root_is_to_be_had()) {
+    co_await executor.sleep_for(kLeaseWithRounding);
+    co_return Result<>{};
+  }
+  CO_TRY(Directory changed, co_await find_changed(directory));
+  if (!changed.names.empty()) forget_exited_threads();
+  const Time now = executor.now();
+  Time expired = now + kLeastWait;
+  bool all_started = true;
+  for (auto& [name, lease] : changed.names) {
+    start_applied(lease, now);
+    all_started &= lease.unapplied.empty();
+    expired = std::max(expired, lease.unapplied.empty() ? lease.until : now + kLeaseWithRounding);
+  }
+  const auto done = std::make_shared<Event>(executor);
+  context_.spawn(invalidate(directory, std::move(changed), done));
+  if (!co_await done->wait_until(expired) && !all_started) co_return fail(ESTALE);
+  co_return Result<>{};
+}
+
+Task<Result<DentryLeases::Directory>> DentryLeases::find_changed(BlockNo directory) {
+  Filesystem& filesystem = *context_.filesystem;
+  CO_TRY(const LockedInode locked, co_await filesystem.operations().inodes.lock(directory, GlockMode::shared));
+  Directory changed = directories_[directory];
+  if (!locked.is_directory() || locked.dinode().nlink == 0) co_return changed;
+  for (auto entry = changed.names.begin(); entry != changed.names.end();) {
+    const auto found = co_await filesystem.directories().lookup(locked, entry->first);
+    if (!found && found.error().code() != ENOENT) co_return std::unexpected(found.error());
+    const bool same = (found ? found->address : BlockNo(0)) == entry->second.inode;
+    entry = same ? changed.names.erase(entry) : std::next(entry);
+  }
+  co_return changed;
+}
+
+Task<void> DentryLeases::invalidate(BlockNo directory, Directory changed, std::shared_ptr<Event> done) {
+  std::vector<std::string> names;
+  names.reserve(changed.names.size());
+  for (const auto& [name, lease] : changed.names)
+    names.push_back(name);
+  if (!names.empty())
+    co_await context_.control.invalidate_entries(context_.numbers.to_node(directory), std::move(names));
+  Directory& known = directories_[directory];
+  for (const auto& [name, lease] : changed.names)
+    if (const auto found = known.names.find(name); found != known.names.end() && found->second.number == lease.number)
+      known.names.erase(found);
+  if (known.doubt == changed.doubt) known.doubt = 0;
+  done->set();
+}
+
+}  // namespace corral

@@ -1,0 +1,182 @@
+#include "fuse/cache/file_change.h"
+
+namespace corral {
+
+FileChange::FileChange(std::shared_ptr<CachedFile> file, std::optional<InodeLock::Holder> holder)
+    : file_(std::move(file)) {
+  if (holder && file_->context().shared) enter(*holder);
+}
+
+FileChange::~FileChange() {
+  if (holder_) file_->lock().leave(*holder_);
+}
+
+Task<Result<>> FileChange::begin() {
+  if (!file_->context().shared) co_return Result<>{};
+  Volume& volume = file_->context().filesystem->volume();
+  for (;;) {
+    if (!volume.try_change()) CO_TRY_VOID(co_await volume.change());
+    CO_TRY(data_, co_await file_->own_data());
+    if (volume.try_change()) break;
+    data_.release();
+  }
+  revocations_ = file_->revocations();
+  co_return Result<>{};
+}
+
+Task<Result<std::uint64_t>> FileChange::begin_with_size() {
+  CO_TRY_VOID(co_await begin());
+  CO_TRY(const Attributes attributes, co_await file_->attributes());
+  co_return attributes.size_bytes;
+}
+
+void FileChange::resized(std::uint64_t before, std::uint64_t after) {
+  if (!file_->context().shared) return;
+  KernelSize& kernel = file_->known().size;
+  file_->size().observe(before);
+  file_->size().set_own_size(after);
+  grown_elsewhere_ |= !new_size_ && before > kernel.expected;
+  if (after == before) return;
+  new_size_ = after;
+  file_->size().distrust_notices();
+  // Another node may truncate the file before the reply raises i_size.
+  kernel.high = std::max(kernel.high, after);
+}
+
+Task<void> FileChange::publish() {
+  const bool truncates = holder_ && holder_->kind == InodeLock::Kind::truncate;
+  if (const std::optional<std::uint64_t> size = std::exchange(new_size_, std::nullopt)) {
+    data_.release();
+    // The other nodes may need the data glock before they can acknowledge.
+    file_->lock().set_continuation(std::nullopt);
+    co_await file_->announce(truncates ? FileNotice::Kind::truncated : FileNotice::Kind::grown, *size);
+    // The kernel zeroes pages from the old i_size on, where another node may have written by now.
+    if (holder_ && holder_->kind != InodeLock::Kind::write) grown_elsewhere_ |= revocations_ != file_->revocations();
+  }
+  if (!holder_ || !std::exchange(grown_elsewhere_, false)) co_return;
+  data_.release();
+  // It fails only if the node has lost its locks, and then the reply fails too.
+  static_cast<void>(co_await file_->size().settle(SizeSync::Goal::at_least, pin_self()));
+}
+
+Task<void> FileChange::finish(std::uint64_t end, bool guarded, bool truncates_pages) {
+  if (!file_->context().shared) co_return;
+  if (new_size_ || grown_elsewhere_) co_await publish();
+  KernelSize& kernel = file_->known().size;
+  if (!holder_) {
+    // The kernel raises i_size after a synchronous write only, and the request does not say which kind it is.
+    if (end > kernel.expected) kernel.lose_track(end);
+    co_return;
+  }
+  if (holder_->pins != 0) co_await file_->lock().wait_until_unpinned(*holder_);
+  file_->lock().leave(*holder_);
+  kernel.will_raise(end, guarded);
+  kernel.truncates_pages |= truncates_pages;
+}
+
+Task<Result<Attributes>> FileChange::finish_with_attributes() {
+  const bool truncates = holder_->kind == InodeLock::Kind::truncate;
+  const std::optional<std::uint64_t> own_size = new_size_;
+  co_await publish();
+  // The mutex's holder may wait for a READ, and that READ for the data glock.
+  data_.release();
+  KernelSize& kernel = file_->known().size;
+  for (;;) {
+    co_await file_->lock().wait_until_unpinned(*holder_);
+    const Mutex::Guard guard = co_await file_->size().lock();
+    const Result<Attributes> attributes = co_await file_->attributes();
+    if (attributes) file_->size().observe(attributes->size_bytes);
+    // A reply that raises i_size makes the kernel zero the new range, which is right for a new hole only.
+    if (attributes && attributes->size_bytes > kernel.low && attributes->size_bytes != own_size)
+      co_await file_->size().raise(attributes->size_bytes, pin_self());
+    if (holder_->pins != 0) continue;
+    file_->lock().leave(*holder_);
+    if (attributes) kernel.will_overwrite(attributes->size_bytes, truncates);
+    file_->size().changed().notify_all();
+    co_return attributes;
+  }
+}
+
+FileWrite::FileWrite(std::shared_ptr<CachedFile> the_file, What what)
+    : FileChange(std::move(the_file), std::nullopt), what_(what) {
+  const CacheContext& context = file().context();
+  file().set_closing(false);
+  span_.range = context.pages_of(what.offset, what.bytes);
+  if (what.buffered) file().pages().add_buffered_write(span_);
+  // Direct AIO releases the inode lock before the reply, unless it extends i_size (fuse_direct_IO()).
+  const bool holds = what.buffered || what.appends || what.offset + what.bytes > file().known().size.high;
+  if (holds && context.shared) enter(as_holder());
+}
+
+FileWrite::~FileWrite() {
+  if (span_.is_linked()) file().pages().remove(span_);
+}
+
+InodeLock::Holder FileWrite::as_holder() const {
+  const std::uint64_t last_page = span_.range.end - file().context().page_bytes;
+  const bool fills_last_page = what_.offset <= last_page && what_.offset + what_.bytes == span_.range.end;
+  return {.unique = what_.unique,
+          .kind = InodeLock::Kind::write,
+          .locked_page = what_.buffered && !fills_last_page ? std::optional(last_page) : std::nullopt,
+          .offset = what_.buffered ? std::optional(what_.offset) : std::nullopt};
+}
+
+Task<Result<>> FileWrite::begin_write() {
+  if (!what_.buffered) {
+    // A stale page must neither be read nor be written back over the new bytes. Dropping all pages once spares the
+    // following O_DIRECT writes this step.
+    const bool is_only_writer = file().handles().writing == 1;
+    if (what_.o_direct && is_only_writer && file().pages().may_be_cached(span_.range)) span_.range = ByteRange{};
+    if (what_.appends) span_.range.end = ByteRange::kNoEnd;
+    if (Volume& volume = file().context().filesystem->volume(); !volume.try_change())
+      CO_TRY_VOID(co_await volume.change());
+    file().pages().add_gate(span_);
+    if (file().pages().may_be_cached(span_.range)) co_await file().pages().evict(span_, InodeLock::Pin());
+  }
+  co_return co_await begin();
+}
+
+bool FileWrite::may_reply_early() const {
+  const bool within_size = !file().context().shared || what_.offset + what_.bytes <= file().known().size.low;
+  return !holds_lock() && within_size;
+}
+
+bool FileWrite::keeps_offset(std::uint64_t size) {
+  if (!file().context().shared) return true;
+  SizeSync& sync = file().size();
+  sync.observe(size);
+  const KernelSize& kernel = file().known().size;
+  if (what_.offset == size && kernel.expected == size && !kernel.unsure) sync.forget_stale_eof();
+  return !sync.may_be_stale_eof(what_.offset);
+}
+
+void FileWrite::written(std::uint64_t offset, std::size_t bytes, std::uint64_t size_before) {
+  if (!placed_at_) placed_at_ = offset;
+  const std::uint64_t size = std::max(size_before, offset + bytes);
+  // Other nodes will be waited for. They may be waiting for a barrier here, so this write must count as the holder.
+  if (size != size_before && !holds_lock() && file().context().shared) enter(as_holder());
+  resized(size_before, size);
+  if (*placed_at_ > what_.offset) note_grown_elsewhere();
+  if (!what_.buffered || !holds_lock()) return;
+  const std::uint64_t end = what_.offset + what_.bytes;
+  file().lock().set_continuation(end == span_.range.end ? std::optional(end) : std::nullopt);
+}
+
+Task<void> FileWrite::finish_write(std::size_t replied) {
+  const CacheContext& context = file().context();
+  PageCache& pages = file().pages();
+  // A buffered write leaves up to date the pages that it covers completely.
+  if (what_.buffered && what_.bytes >= context.page_bytes) pages.note_cached(span_.range);
+  pages.remove(span_);
+  const bool misplaced = placed_at_.value_or(what_.offset) != what_.offset;
+  if (holds_lock() && (misplaced || (what_.buffered && replied < what_.bytes))) {
+    const std::uint64_t first = std::min(what_.offset, placed_at_.value_or(what_.offset));
+    co_await pages.evict({context.pages_of(first, 1).begin, misplaced ? ByteRange::kNoEnd : span_.range.end},
+                         pin_self());
+  }
+  co_await finish(replied != 0 ? what_.offset + replied : 0, what_.buffered, false);
+  // An append at an i_size past the EOF has raised i_size further.
+  if (misplaced && *placed_at_ < what_.offset) file().size().settle_in_background();
+}
+
+}  // namespace corral

@@ -1,0 +1,104 @@
+/// The kernel's inode lock (i_rwsem) of one file, as the server can use it.
+///
+/// The kernel holds that lock from before it sends a WRITE, SETATTR, FALLOCATE, COPY_FILE_RANGE or LINK until it has
+/// applied the reply. While the server withholds such a reply, no other write(2) is between copying its bytes into the
+/// page cache and sending them, and every earlier reply of these kinds has been applied. A Pin withholds the reply. If
+/// no application's request is pending, the server causes a SETATTR itself: the barrier.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+
+#include "base/sync.h"
+
+namespace corral {
+
+class CachedFile;
+
+class InodeLock {
+ public:
+  enum class Kind {
+    write,
+    change,  ///< FALLOCATE, COPY_FILE_RANGE
+    truncate,
+    attributes,  ///< LINK, and SETATTR without a size
+    passive,     ///< its reply has no effect on i_size: the barrier, LSEEK
+  };
+  /// A pending request that holds the lock.
+  struct Holder {
+    std::uint64_t unique = 0;
+    Kind kind = Kind::attributes;
+    /// The page that a buffered write keeps locked until its reply, unless it was up to date (fuse_fill_write_pages()).
+    std::optional<std::uint64_t> locked_page;
+    std::optional<std::uint64_t> offset{};  ///< of a buffered write
+    std::uint32_t pins = 0;
+  };
+
+  class Pin {
+   public:
+    Pin() = default;
+    Pin(InodeLock& lock, std::shared_ptr<Holder> holder) : lock_(&lock), holder_(std::move(holder)) { ++holder_->pins; }
+    Pin(Pin&& other) noexcept = default;
+    Pin& operator=(Pin&& other) noexcept {
+      std::swap(lock_, other.lock_);
+      std::swap(holder_, other.holder_);
+      return *this;
+    }
+    ~Pin() {
+      if (holder_ && --holder_->pins == 0) lock_->changed_.notify_all();
+    }
+    /// Null if the kernel's inode cannot have a holder: it is gone, or read-only.
+    Holder* holder() const { return holder_.get(); }
+
+   private:
+    InodeLock* lock_ = nullptr;
+    std::shared_ptr<Holder> holder_;
+  };
+
+  InodeLock(CachedFile& file, Executor& executor) : file_(file), changed_(executor) {}
+
+  /// A request has arrived that holds the lock.
+  std::shared_ptr<Holder> enter(Holder holder);
+  /// The request may be replied to when this returns, after leave().
+  Task<void> wait_until_unpinned(const Holder& holder);
+  void leave(const Holder& holder);
+  /// The thread of this request is being killed. Returns false if it must not get its reply yet.
+  bool let_go(std::uint64_t unique);
+  const Holder* holder() const { return holder_.get(); }
+
+  enum class Wanted {
+    any_holder,
+    /// A passive holder, or a truncate, whose reply sets i_size anyway. The other replies can raise i_size again.
+    for_lowering,
+    /// Not a truncate if pages may be dirty. The kernel holds all write-back until its reply (fuse_set_nowrite()).
+    for_eviction,
+    /// for_eviction, and no write(2) is half done.
+    between_writes,
+  };
+  bool suits(const Holder& holder, Wanted wanted) const;
+  /// The kernel splits a buffered write after each page that it has to keep locked, and no WRITE says that more follow.
+  /// This records the offset at which the system call of the present holder may continue.
+  void set_continuation(std::optional<std::uint64_t> offset);
+  bool may_be_within_write() const { return continuation_.has_value(); }
+  /// Waits for as long as the present holder stalls.
+  Task<Pin> pin(Wanted wanted);
+  bool is_awaited() const { return waiting_ != 0; }
+  /// The barrier's SETATTR has arrived. Returns when it may be replied to.
+  Task<void> hold_barrier(std::uint64_t unique);
+  /// The context was cut off.
+  void wake() { changed_.notify_all(); }
+
+ private:
+  Task<void> cause_barrier();
+
+  CachedFile& file_;
+  std::shared_ptr<Holder> holder_;
+  std::optional<std::uint64_t> continuation_;
+  std::uint32_t waiting_ = 0;
+  bool barrier_in_flight_ = false;
+  std::uint32_t impossible_ = 0;  ///< counts the barriers that showed that no holder can exist
+  Signal changed_;
+};
+
+}  // namespace corral

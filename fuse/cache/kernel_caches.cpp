@@ -1,0 +1,314 @@
+#include "fuse/cache/kernel_caches.h"
+
+#include <algorithm>
+
+#include <sys/stat.h>
+
+namespace corral {
+
+namespace {
+/// "For good", without coming near the kernel's limits.
+constexpr std::uint64_t kForeverSeconds = 10ull * 365 * 24 * 3600;
+/// For speed only: after this time a GETATTR is replied to without i_size being settled, and is not cached.
+constexpr Duration kLongestPreparation = std::chrono::milliseconds(50);
+/// Bounds the helper threads of drop_all().
+constexpr std::uint64_t kMostFilesDropping = 256;
+
+Task<void> drop_pages_in_turn(std::shared_ptr<CachedFile> file, Semaphore& turns) {
+  co_await turns.acquire();
+  co_await file->drop_pages();
+  turns.release();
+  co_await file->release_mount_if_closing();
+}
+}  // namespace
+
+KernelCaches::KernelCaches(Executor& executor, Channel& channel, KernelControl& control,
+                           const KernelReferences& references, Filesystem& filesystem)
+    : context_(executor, channel, control, references, filesystem), leases_(context_) {
+  listen(true);
+}
+
+KernelCaches::~KernelCaches() {
+  // A helper thread may wait for a reply that will not come. Closing the channel gives it an error.
+  context_.channel.close();
+}
+
+void KernelCaches::listen(bool listening) {
+  if (!context_.shared || context_.filesystem == nullptr) return;
+  GlockTable& glocks = context_.filesystem->glocks();
+  if (Peers* peers = context_.peers()) peers->set_listener(listening ? this : nullptr);
+  glocks.on_invalidate = nullptr;
+  glocks.on_free_wanted = nullptr;
+  glocks.has_dirtiable_pages = nullptr;
+  if (!listening) return;
+  glocks.on_invalidate = [this](Glock& glock, GlockMode to) { return before_demotion(glock, to); };
+  glocks.on_free_wanted = [this](BlockNo inode) { prune(inode); };
+  glocks.has_dirtiable_pages = [this](BlockNo inode) {
+    const auto open = open_.find(inode);
+    return open != open_.end() && open->second->handles().dirtying != 0;
+  };
+}
+
+void KernelCaches::cut_off() {
+  context_.cut_off = true;
+  context_.control.abandon_system_calls();
+  context_.cancel_work();
+  for (const auto& [inode, file] : open_)
+    file->lock().wake();
+}
+
+Task<void> KernelCaches::stop() {
+  listen(false);
+  co_await context_.join_work();
+}
+
+Task<void> KernelCaches::detach() {
+  co_await stop();
+  leases_.revoke([this](BlockNo inode) { return open_.contains(inode); });
+  for (const auto& [inode, file] : std::exchange(open_, {})) {
+    file->handles() = {};
+    file->note_inode_glock_demoted();
+    file->size().distrust_notices();
+    file->known().size.lose_track(file->known().size.expected);
+  }
+  context_.filesystem = nullptr;
+}
+
+void KernelCaches::attach(Filesystem& filesystem) {
+  CHECK_INVARIANT(context_.filesystem == nullptr && filesystem.glocks().clustered() == context_.shared);
+  context_.filesystem = &filesystem;
+  context_.cut_off = false;
+  listen(true);
+}
+
+Task<void> KernelCaches::drop_all() {
+  if (!context_.shared || context_.channel.closed()) co_return;
+  ++dropping_all_;
+  leases_.doubt_all();
+  std::vector<BlockNo> inodes;
+  for (const auto& [inode, known] : known_)
+    if (known->attributes || known->cached_end != 0) inodes.push_back(inode);
+  std::ranges::sort(inodes);
+  Semaphore turns(context_.executor, kMostFilesDropping);
+  Scope drops(context_.executor);
+  for (const BlockNo inode : inodes)
+    if (find(inode)->attributes) drops.spawn(invalidate_attributes(inode));
+  for (const BlockNo inode : inodes)
+    if (const KnownToKernel* known = find(inode); known != nullptr && known->cached_end != 0)
+      drops.spawn(drop_pages_in_turn(file(inode), turns));
+  co_await drops.join();
+  --dropping_all_;
+}
+
+KnownToKernel* KernelCaches::find(BlockNo inode) const {
+  const auto found = known_.find(inode);
+  return found != known_.end() ? found->second.get() : nullptr;
+}
+
+std::shared_ptr<CachedFile> KernelCaches::active_file(BlockNo inode) const {
+  const KnownToKernel* known = find(inode);
+  return known != nullptr ? known->file.lock() : nullptr;
+}
+
+std::shared_ptr<CachedFile> KernelCaches::file(BlockNo inode) {
+  std::shared_ptr<KnownToKernel>& known = known_[inode];
+  if (!known) known = std::make_shared<KnownToKernel>();
+  std::shared_ptr<CachedFile> file = known->file.lock();
+  // Not make_shared: the weak reference would keep the file's memory.
+  if (!file) known->file = file = std::shared_ptr<CachedFile>(new CachedFile(context_, inode, known));
+  return file;
+}
+
+std::shared_ptr<CachedFile> KernelCaches::shared_file(BlockNo inode) {
+  const KnownToKernel* known = context_.shared ? find(inode) : nullptr;
+  return known != nullptr && S_ISREG(known->permissions.mode) ? file(inode) : nullptr;
+}
+
+std::shared_ptr<CachedFile> KernelCaches::add_handle(BlockNo inode) {
+  std::shared_ptr<CachedFile> added = file(inode);
+  if (added->handles().all++ == 0) {
+    open_.emplace(inode, added);
+    added->size().distrust_notices();
+  }
+  added->set_closing(false);
+  return added;
+}
+
+void KernelCaches::remove_handle(CachedFile& file) {
+  if (--file.handles().all != 0) return;
+  // A system call holds its file open, so every write has raised i_size by now.
+  KernelSize& size = file.known().size;
+  if (size.is_quiet() && file.lock().holder() == nullptr) size.lock_was_taken(false);
+  if (!context_.shared && file.known().cached_end == 0) known_.erase(file.inode());
+  open_.erase(file.inode());
+}
+
+void KernelCaches::forget(BlockNo inode) {
+  const auto found = known_.find(inode);
+  if (found == known_.end()) return;
+  if (!found->second->file.expired()) {
+    // Work in flight may still reach the kernel's next object of this inode.
+    found->second->size.lose_track(0);
+    return;
+  }
+  known_.erase(found);
+  if (context_.shared && context_.filesystem != nullptr)
+    context_.filesystem->glocks().get(GlockType::data, inode.value)->set_unneeded();
+}
+
+void KernelCaches::prune(BlockNo inode) {
+  const InodeRef known = context_.filesystem->inodes().find(inode);
+  if (known == nullptr || known->opens != 0 || known->lookups == 0 || context_.cut_off) return;
+  context_.spawn(context_.control.prune(context_.numbers.to_node(inode)));
+}
+
+bool KernelCaches::let_go(std::uint64_t unique) {
+  // Truncate by path, chmod and link hold the lock of a file that is not open.
+  for (const auto& [inode, known] : known_) {
+    const std::shared_ptr<CachedFile> file = known->file.lock();
+    if (!file) continue;
+    if (!file->lock().let_go(unique)) return false;
+    file->pages().let_go(unique);
+  }
+  return true;
+}
+
+void KernelCaches::repair(BlockNo inode) {
+  if (!is_known(inode)) return;
+  const std::shared_ptr<CachedFile> changed = file(inode);
+  changed->spawn(changed->drop_pages());
+  if (!context_.shared || !S_ISREG(changed->known().permissions.mode)) return;
+  changed->known().size.lose_track(0);
+  if (changed->handles().all != 0) changed->size().settle_in_background();
+}
+
+bool KernelCaches::needs_preparing(const Attributes& attributes) const {
+  const KnownToKernel* known = context_.shared && S_ISREG(attributes.mode) ? find(attributes.inode) : nullptr;
+  return known != nullptr && !known->size.is_harmless(attributes.size_bytes);
+}
+
+Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_hold_inode_lock) {
+  const std::shared_ptr<CachedFile> stale = file(attributes.inode);
+  SizeSync& size = stale->size();
+  // A pending request of this node brings i_size along by itself.
+  const bool own_change = stale->lock().holder() != nullptr && size.is_own_size(attributes.size_bytes);
+  const bool may_block = may_hold_inode_lock && size.needs_inode_lock(attributes.size_bytes);
+  // Without a notice nothing else would settle it.
+  if (!own_change && (!may_block || context_.any_older_peer())) size.settle_in_background();
+  const Time give_up = context_.executor.now() + kLongestPreparation;
+  while (!own_change && !may_block && size.is_settling() && co_await size.changed().wait_until(give_up)) {
+  }
+  // The kernel discards this reply if i_size was changed since it sent the request.
+  if (permissions_of(attributes) != stale->known().permissions) {
+    co_await size.refresh_permissions();
+    co_await stale->release_mount_if_closing();
+  }
+  co_return co_await stale->attributes();
+}
+
+std::uint64_t KernelCaches::tell(Attributes& attributes) {
+  if (!context_.shared) return kForeverSeconds;
+  std::shared_ptr<KnownToKernel>& known = known_[attributes.inode];
+  if (!known) {
+    known = std::make_shared<KnownToKernel>();
+    known->size = KernelSize(attributes.size_bytes);
+    known->permissions = permissions_of(attributes);
+  }
+  known->attributes = true;
+  KernelSize& size = known->size;
+  if (!S_ISREG(attributes.mode) || size.is_harmless(attributes.size_bytes)) {
+    known->permissions = permissions_of(attributes);
+    return leases_.in_doubt(attributes.inode) ? 0 : kForeverSeconds;
+  }
+  const std::shared_ptr<CachedFile> file = known->file.lock();
+  const bool is_open = file && file->handles().all > file->handles().opening;
+  if (context_.any_older_peer() && is_open && !size.changing) {
+    // The change may have returned long ago, and lseek(2) goes by i_size.
+    size.lose_track(attributes.size_bytes);
+  } else if (is_open && attributes.size_bytes > size.expected && size.is_harmless(size.expected)) {
+    // The write has not returned yet. An application that is shown its size could not map the new bytes.
+    attributes.size_bytes = size.expected;
+  } else if (!context_.channel.invalidate_attributes(context_.numbers.to_node(attributes.inode)) && !size.changing) {
+    size = KernelSize(attributes.size_bytes);
+  }
+  // After that invalidation stat(2) shows the reply, and the kernel discards it (fuse_change_attributes()).
+  return 0;
+}
+
+void KernelCaches::note_created(const Attributes& attributes, BlockNo directory) {
+  if (!context_.shared) return;
+  std::shared_ptr<KnownToKernel>& known = known_[attributes.inode];
+  if (!known) known = std::make_shared<KnownToKernel>();
+  known->size = KernelSize(attributes.size_bytes);
+  known->permissions = permissions_of(attributes);
+  if (S_ISREG(attributes.mode)) known->created_in = directory;
+}
+
+std::uint64_t KernelCaches::tell_unconditionally(const Attributes& attributes, Stamp read_at) {
+  if (!context_.shared) return kForeverSeconds;
+  KnownToKernel* known = find(attributes.inode);
+  if (known == nullptr) return 0;
+  known->attributes = true;
+  known->permissions = permissions_of(attributes);
+  return context_.recent_kernel && read_at == now() && !leases_.in_doubt(attributes.inode) ? kForeverSeconds : 0;
+}
+
+std::uint64_t KernelCaches::tell_name(BlockNo directory, std::string_view name, BlockNo inode, std::uint32_t thread) {
+  return context_.shared ? leases_.grant(directory, name, inode, thread) : kForeverSeconds;
+}
+
+/// A reply that makes the kernel know the inode may not be applied yet. The kernel then either comes to know the inode,
+/// or sends FORGET.
+Task<void> KernelCaches::invalidate_attributes(BlockNo inode) {
+  find(inode)->attributes = false;
+  const InodeRef known = context_.filesystem->inodes().find(inode);
+  while (!context_.channel.invalidate_attributes(context_.numbers.to_node(inode)) && known != nullptr &&
+         known->lookups != 0 && !context_.cut_off)
+    co_await context_.executor.sleep_for(std::chrono::milliseconds(1));
+}
+
+Task<void> KernelCaches::before_demotion(Glock& glock, GlockMode to) {
+  const BlockNo inode(glock.name().number);
+  const KnownToKernel* known = find(inode);
+  if (known == nullptr) co_return;
+  const bool is_data = glock.name().type == GlockType::data;
+  const bool is_regular = S_ISREG(known->permissions.mode);
+  if (!is_data) {
+    if (const std::shared_ptr<CachedFile> active = known->file.lock()) active->note_inode_glock_demoted();
+    if (to == GlockMode::unlocked && S_ISDIR(known->permissions.mode)) leases_.doubt(inode);
+    if (to == GlockMode::unlocked && known->attributes) co_await invalidate_attributes(inode);
+  }
+  if (is_regular && is_known(inode) && (is_data || context_.any_older_peer())) {
+    const std::shared_ptr<CachedFile> demoted = file(inode);
+    co_await demoted->before_demotion(glock, to);
+  }
+}
+
+void KernelCaches::noticed(NodeSet sender, const FileNotice& notice, Acknowledge acknowledge) {
+  // A file that is not open gets its size at the next OPEN.
+  const auto open = open_.find(BlockNo(notice.inode));
+  if (open == open_.end() || context_.cut_off) return acknowledge(false);
+  open->second->spawn(act_on(open->second, sender, notice, std::move(acknowledge)));
+}
+
+Task<void> KernelCaches::act_on(std::shared_ptr<CachedFile> file, NodeSet sender, FileNotice notice,
+                                Acknowledge acknowledge) {
+  if (notice.kind == FileNotice::Kind::write_back) co_return acknowledge(co_await file->write_back_for_reader());
+  if (notice.kind == FileNotice::Kind::truncated)
+    co_await file->size().follow_truncate(notice.size);
+  else  // It fails only if this node's handles of the file have become useless.
+    static_cast<void>(co_await file->size().follow_growth(sender, notice.size));
+  acknowledge(true);
+}
+
+void KernelCaches::notices_missed() {
+  if (context_.cut_off) return;
+  for (const auto& [inode, file] : open_) {
+    file->size().distrust_notices();
+    file->size().settle_in_background();
+  }
+  // An older node does not revoke the data glock, and this node may have given up the inode glock long ago.
+  if (context_.any_older_peer()) context_.spawn(drop_all());
+}
+
+}  // namespace corral

@@ -1,0 +1,175 @@
+#include "fuse/cache/page_cache.h"
+
+#include <algorithm>
+
+#include "fuse/cache/cached_file.h"
+
+namespace corral {
+
+void PageCache::add(Spans& spans, Span& span) {
+  span.serial = ++serial_;
+  spans.push_back(span);
+}
+
+void PageCache::remove(Span& span) {
+  span.unlink();
+  changed_.notify_all();
+}
+
+void PageCache::let_go(std::uint64_t unique) {
+  const auto found = std::ranges::find(fills_, unique, &Span::unique);
+  if (found != fills_.end()) found->unlink();
+}
+
+void PageCache::fail_waiting_fills() {
+  for (Span& fill : fills_) {
+    if (fill.awaits_data_glock == nullptr) continue;
+    fill.failed = true;
+    fill.awaits_data_glock->call_off();
+  }
+}
+
+bool PageCache::may_fill(const Span& fill) const {
+  const auto overlaps = [&fill](const Span& other) { return other.range.overlaps(fill.range); };
+  const auto is_closed = [&](const Span& gate) { return overlaps(gate) && !(gate.open && fill.serial > gate.serial); };
+  return std::ranges::none_of(buffered_writes_, overlaps) && std::ranges::none_of(gates_, is_closed);
+}
+
+bool PageCache::may_write_back(const Span& write) const {
+  return std::ranges::none_of(buffered_writes_, [&write](const Span& other) {
+    return other.serial < write.serial && other.range.overlaps(write.range);
+  });
+}
+
+bool PageCache::blocks_eviction(const Span& fill) const {
+  return std::ranges::any_of(gates_, [&fill](const Span& gate) {
+    return gate.open && fill.serial > gate.serial && gate.range.overlaps(fill.range);
+  });
+}
+
+void PageCache::note_cached(ByteRange range) {
+  std::uint64_t& end = file_.known().cached_end;
+  end = std::max(end, range.end);
+  for (Span& gate : gates_)
+    gate.refilled |= gate.range.overlaps(range);
+}
+
+bool PageCache::may_be_cached(ByteRange range) const {
+  return range.begin < file_.known().cached_end;
+}
+
+/// The range without the pages that pending requests have locked. None of those is up to date.
+std::vector<ByteRange> PageCache::droppable(ByteRange range, const InodeLock::Pin& pin) const {
+  std::vector<ByteRange> locked;
+  for (const Span& fill : fills_)
+    locked.push_back(fill.range);
+  if (pin.holder() != nullptr && pin.holder()->locked_page)
+    locked.push_back(file_.context().pages_of(*pin.holder()->locked_page, 1));
+  std::ranges::sort(locked, {}, &ByteRange::begin);
+  std::vector<ByteRange> ranges;
+  for (const ByteRange& skipped : locked) {
+    if (!skipped.overlaps(range)) continue;
+    if (skipped.begin > range.begin) ranges.push_back({range.begin, skipped.begin});
+    range.begin = std::min(skipped.end, range.end);
+  }
+  if (range.begin < range.end) ranges.push_back(range);
+  return ranges;
+}
+
+/// The WRITE does not say whether its last page was up to date, and so unlocked. The page cache does.
+Task<void> PageCache::look_at_locked_page(ByteRange range, InodeLock::Holder& holder) {
+  const ByteRange page = file_.context().pages_of(*holder.locked_page, 1);
+  while (page.overlaps(range) && may_be_cached(page) && holder.locked_page) {
+    const Result<bool> uptodate = co_await file_.context().control.is_uptodate(file_.target(), page.begin);
+    if (uptodate && *uptodate) holder.locked_page.reset();
+    if (uptodate || !co_await file_.should_retry(uptodate.error())) break;
+  }
+}
+
+/// read(2) takes a reference to a page, then reads i_size, then copies (filemap_read()). If the page at the EOF were
+/// dropped and i_size raised in between, the reader would get that page's padding as data. Unlike the notification,
+/// POSIX_FADV_DONTNEED drops a page only if nobody refers to it. A page that is mapped or in a pipe cannot be told from
+/// one that is being read, so the wait has a limit, which is short once it has been reached.
+Task<void> PageCache::let_readers_leave_eof_page(ByteRange range, const InodeLock::Pin& pin) {
+  CacheContext& context = file_.context();
+  const std::uint64_t size = file_.known().size.expected;
+  const ByteRange page = context.pages_of(size, 1);
+  const bool held_by_writer = pin.holder() != nullptr && pin.holder()->offset;
+  if (size == page.begin || !page.overlaps(range) || !may_be_cached(page) || file_.handles().buffered_reading == 0 ||
+      held_by_writer || !context.control.reaches_mount())
+    co_return;
+  const Time limit = context.executor.now() + std::chrono::milliseconds(eof_page_stays_in_use_ ? 2 : 1000);
+  for (Duration pause = std::chrono::microseconds(100); !context.cut_off; pause += pause / 2) {
+    const Result<bool> dropped = co_await context.control.drop_if_unused(file_.target(), page.begin);
+    if (!dropped || *dropped) co_return;
+    if (context.executor.now() >= limit) break;
+    co_await context.executor.sleep_for(std::min<Duration>(pause, std::chrono::milliseconds(20)));
+  }
+  eof_page_stays_in_use_ = true;
+}
+
+Task<void> PageCache::evict(Span& gate, const InodeLock::Pin& pin) {
+  Executor& executor = file_.context().executor;
+  ++evictions_;
+  if (pin.holder() != nullptr && pin.holder()->locked_page) co_await look_at_locked_page(gate.range, *pin.holder());
+  // For speed only: a notification that takes longer may be blocked, so READs are served. Each round waits twice as
+  // long, so that a busy reader cannot repeat it for ever.
+  for (Duration patience = std::chrono::milliseconds(1); may_be_cached(gate.range); patience *= 2) {
+    co_await let_readers_leave_eof_page(gate.range, pin);
+    gate.serial = ++serial_;
+    gate.refilled = false;
+    Event done(executor);
+    Scope notification(executor);
+    notification.spawn(invalidate(droppable(gate.range, pin), done));
+    if (!co_await done.wait_until(executor.now() + patience)) {
+      gate.open = true;
+      changed_.notify_all();
+      co_await done.wait();
+      gate.open = false;
+    }
+    if (gate.refilled) continue;
+    std::uint64_t& end = file_.known().cached_end;
+    if (gate.range.end >= end) end = std::min(end, gate.range.begin);
+    break;
+  }
+  --evictions_;
+  changed_.notify_all();
+}
+
+Task<void> PageCache::evict(ByteRange range, const InodeLock::Pin& pin) {
+  if (!may_be_cached(range)) co_return;
+  Span gate;
+  gate.range = range;
+  add_gate(gate);
+  co_await evict(gate, pin);
+  remove(gate);
+}
+
+Task<void> PageCache::invalidate(std::vector<ByteRange> ranges, Event& done) {
+  if (!ranges.empty()) co_await file_.context().control.invalidate_pages(file_.node(), std::move(ranges));
+  co_await wait_for_copies();
+  done.set();
+}
+
+Task<Result<>> PageCache::write_back() {
+  const Result<> written = co_await file_.context().control.write_back(file_.target());
+  co_await wait_for_copies();
+  co_return written;
+}
+
+/// Before Linux 6.16 the kernel queues a copy of a dirty page and calls the page clean (fuse_writepage_locked()). It
+/// holds background requests back only while max_background of them are pending (flush_bg_queue()).
+Task<void> PageCache::wait_for_copies() {
+  CacheContext& context = file_.context();
+  if (context.recent_kernel || file_.handles().dirtying == 0 || context.cut_off) co_return;
+  context.receive_requests();
+  while (context.transfers >= context.max_background && !context.cut_off) {
+    co_await context.executor.sleep_for(std::chrono::milliseconds(1));
+    context.receive_requests();
+  }
+  const std::uint64_t last = serial_;
+  while (!write_backs_.empty() && write_backs_.front().serial <= last)
+    co_await changed_.wait();
+}
+
+}  // namespace corral

@@ -1,0 +1,90 @@
+/// The kernel's page cache of one file: the requests in flight that touch it, and how a range of it is emptied.
+///
+/// NOTIFY_INVAL_INODE waits for the lock of each page. A page is locked while its READ is pending, so the pages of
+/// known READs, which are empty, are left out. A READ that arrives later may block the notification. It is then served,
+/// and the notification is repeated.
+#pragma once
+
+#include <cstdint>
+#include <vector>
+
+#include <boost/intrusive/list.hpp>
+
+#include "base/sync.h"
+#include "fuse/cache/inode_lock.h"
+#include "fuse/kernel_control.h"
+
+namespace corral {
+
+class PageCache {
+ public:
+  /// A READ that may be deadlocked fails after this time. It never succeeds because of it.
+  static constexpr Duration kLongestDeadlock = std::chrono::seconds(1);
+
+  /// Whole pages that a request or an eviction works on. It counts until it is unlinked or destroyed.
+  struct Span : boost::intrusive::list_base_hook<boost::intrusive::link_mode<boost::intrusive::auto_unlink>> {
+    ByteRange range;
+    std::uint64_t unique = 0;             ///< of a READ
+    std::uint64_t serial = 0;             ///< the order of arrival
+    Errand* awaits_data_glock = nullptr;  ///< of a READ: its cancellation token, meanwhile
+    bool failed = false;                  ///< of a READ: see fail_waiting_fills()
+    bool open = false;                    ///< of a gate: its notification may be waiting for a READ
+    bool refilled = false;                ///< of a gate: a READ has passed
+  };
+
+  PageCache(CachedFile& file, Executor& executor) : file_(file), changed_(executor) {}
+
+  /// A READ that fills pages, until its reply.
+  void add_fill(Span& fill) { add(fills_, fill); }
+  /// A buffered WRITE, until its bytes are in the file. A page that is filled or written back before that lacks them.
+  void add_buffered_write(Span& write) { add(buffered_writes_, write); }
+  /// A WRITE of dirty pages, until its reply.
+  void add_write_back(Span& write) { add(write_backs_, write); }
+  /// Keeps READs from filling the range.
+  void add_gate(Span& gate) { add(gates_, gate); }
+  void remove(Span& span);
+  /// The thread of this READ has been killed, and its pages are no longer locked.
+  void let_go(std::uint64_t unique);
+
+  /// Makes the READs that wait for the data glock fail, which unlocks their pages.
+  void fail_waiting_fills();
+
+  bool may_fill(const Span& fill) const;
+  bool may_write_back(const Span& write) const;
+  /// True if an eviction may be blocked by this READ.
+  bool blocks_eviction(const Span& fill) const;
+  /// Returns when something has changed, or when the request is cancelled.
+  auto wait() { return changed_.wait_interruptibly(); }
+  /// The pages may be up to date from now on.
+  void note_cached(ByteRange range);
+
+  bool may_be_cached(ByteRange range) const;
+  /// Returns when the gate's range has no page that is up to date, and what was dirty is in the file. Without a pin, a
+  /// buffered write to the range must not be in flight: a page that is dropped and refilled under it lacks its bytes.
+  Task<void> evict(Span& gate, const InodeLock::Pin& pin);
+  Task<void> evict(ByteRange range, const InodeLock::Pin& pin);
+  bool is_evicting() const { return evictions_ != 0; }
+  /// Returns when what was dirty is in the file. The pages stay.
+  Task<Result<>> write_back();
+
+ private:
+  using Spans = boost::intrusive::list<Span, boost::intrusive::constant_time_size<false>>;
+  void add(Spans& spans, Span& span);
+  std::vector<ByteRange> droppable(ByteRange range, const InodeLock::Pin& pin) const;
+  Task<void> look_at_locked_page(ByteRange range, InodeLock::Holder& holder);
+  Task<void> let_readers_leave_eof_page(ByteRange range, const InodeLock::Pin& pin);
+  Task<void> invalidate(std::vector<ByteRange> ranges, Event& done);
+  Task<void> wait_for_copies();
+
+  CachedFile& file_;
+  Spans fills_;
+  Spans buffered_writes_;
+  Spans write_backs_;
+  Spans gates_;
+  std::uint64_t serial_ = 0;
+  std::uint32_t evictions_ = 0;
+  bool eof_page_stays_in_use_ = false;
+  Signal changed_;
+};
+
+}  // namespace corral

@@ -1,0 +1,257 @@
+#include "fuse/cache/size_sync.h"
+
+#include "fuse/cache/cached_file.h"
+
+namespace corral {
+
+namespace {
+/// Intervals between read-backs. Only speed depends on them.
+constexpr Duration kFirstPoll = std::chrono::microseconds(200);
+constexpr Duration kLongestPoll = std::chrono::milliseconds(20);
+
+Duration next_poll(Duration last) {
+  return std::min(2 * last, kLongestPoll);
+}
+}  // namespace
+
+void SizeSync::observe(std::uint64_t size) {
+  const KernelSize& kernel = file_.known().size;
+  if (size != last_size_.value_or(kernel.expected)) {
+    stale_eof_ = std::min({stale_eof_.value_or(size), size, kernel.low});
+    resized_elsewhere_ = true;
+  }
+  last_size_ = size;
+}
+
+bool SizeSync::needs_lowering(std::uint64_t size) const {
+  const KernelSize& kernel = file_.known().size;
+  return kernel.unsure || kernel.high > size;
+}
+
+bool SizeSync::needs_inode_lock(std::uint64_t size) const {
+  const KernelSize& kernel = file_.known().size;
+  if (needs_lowering(size)) return !kernel.is_quiet() || file_.handles().writing != 0;
+  return size > kernel.low && (!kernel.is_quiet() || file_.handles().buffered_writing != 0);
+}
+
+/// A notice spares this node the glock, which the sender would have to flush its journal to give up. Its size is
+/// current if nothing but this sender has changed the file since the size was last read here.
+Task<Result<>> SizeSync::follow_growth(NodeSet sender, std::uint64_t size) {
+  const Hint hint = sender == trusted_sender_ ? Hint{sender, size, trust_} : Hint{};
+  if (hint.sender == 0) ++trust_;
+  trusted_sender_ = sender;
+  return settle(Goal::at_least, hint, {});
+}
+
+/// The sender may be unable to give up the data glock before its truncate is replied to, because its kernel holds
+/// write-back until then. So this must not wait for anything here that waits for that glock.
+Task<void> SizeSync::follow_truncate(std::uint64_t size) {
+  CacheContext& context = file_.context();
+  const KernelSize& kernel = file_.known().size;
+  distrust_notices();
+  const auto settled = std::make_shared<Event>(context.executor);
+  file_.spawn(settle_and_set(settled));
+  const Time deadlocked = context.executor.now() + PageCache::kLongestDeadlock;
+  for (Duration interval = 5 * kFirstPoll; !co_await settled->wait_until(context.executor.now() + interval);
+       interval = next_poll(interval)) {
+    // A request that races with the truncate holds the lock. i_size is settled right after it.
+    const InodeLock::Holder* holder = file_.lock().holder();
+    if (holder != nullptr && (holder->kind == InodeLock::Kind::write || holder->kind == InodeLock::Kind::change)) break;
+    // The call has set i_size, and waits for a READ's page.
+    if (kernel.changing && kernel.high == size) {
+      const auto seen = co_await context.control.peek(file_.target());
+      if (seen && seen->size == size) break;
+    }
+    // A write that has sent no request yet may hold the lock and wait for a READ's page.
+    if (file_.handles().writing != 0 && file_.lock().is_awaited() && context.executor.now() > deadlocked)
+      file_.pages().fail_waiting_fills();
+  }
+}
+
+Task<void> SizeSync::settle_and_set(std::shared_ptr<Event> settled) {
+  static_cast<void>(co_await settle(Goal::exact));
+  settled->set();
+}
+
+Task<Result<std::uint64_t>> SizeSync::target_size(Hint hint) {
+  // Cached pages are newer than the notice, since the sender held the data glock.
+  const bool trusted = hint.sender != 0 && hint.sender == trusted_sender_ && hint.trust == trust_;
+  if (trusted && file_.known().cached_end == 0) co_return hint.size;
+  CO_TRY(const Attributes attributes, co_await file_.attributes());
+  co_return attributes.size_bytes;
+}
+
+Task<Result<>> SizeSync::settle(Goal goal, Hint hint, InodeLock::Pin pin) {
+  CacheContext& context = file_.context();
+  KernelSize& kernel = file_.known().size;
+  if (const BlockNo directory = file_.known().created_in; directory != BlockNo{}) {
+    // The creating thread holds the directory's lock until it has applied its reply.
+    co_await context.control.invalidate_entries(context.numbers.to_node(directory), {"."});
+    file_.known().created_in = {};
+  }
+  // An empty pin that pin() has returned shows that the lock can have no holder.
+  for (bool pinned = pin.holder() != nullptr; !context.cut_off;) {
+    Mutex::Guard guard = co_await mutex_.lock();
+    CO_TRY(std::uint64_t size, co_await target_size(hint));
+    if (!pinned && (kernel.lowering ? goal == Goal::exact : kernel.exposed && size == kernel.expected)) {
+      co_await read_back();
+      CO_TRY(size, co_await target_size(hint));
+    }
+    observe(size);
+    const bool lowers = goal == Goal::exact && needs_lowering(size);
+    if (!lowers && size <= kernel.low) co_return Result<>{};
+
+    const auto wanted = lowers ? InodeLock::Wanted::for_lowering : InodeLock::Wanted::any_holder;
+    const bool needs_pin =
+        !kernel.is_quiet() || (lowers ? file_.handles().writing : file_.handles().buffered_writing) != 0;
+    if (needs_pin && (!pinned || (pin.holder() != nullptr && !file_.lock().suits(*pin.holder(), wanted)))) {
+      // The present holder may need the mutex for its own reply.
+      guard.release();
+      pin = {};
+      pin = co_await file_.lock().pin(wanted);
+      pinned = true;
+      continue;
+    }
+    const bool truncate_pending = pin.holder() != nullptr && pin.holder()->kind == InodeLock::Kind::truncate;
+    if (lowers && !truncate_pending)
+      co_await lower(size);
+    else if (size > kernel.low)
+      co_await raise(size, pin);
+    co_return Result<>{};
+  }
+  co_return fail(EIO);
+}
+
+void SizeSync::settle_in_background() {
+  settle_again_ = true;
+  if (!std::exchange(settling_, true)) file_.spawn(settle_and_signal());
+}
+
+Task<void> SizeSync::settle_and_signal() {
+  while (std::exchange(settle_again_, false)) {
+    // A failure means that the node has lost its locks, or that the file is gone.
+    static_cast<void>(co_await settle(Goal::exact));
+    co_await file_.release_mount_if_closing();
+  }
+  settling_ = false;
+  changed_.notify_all();
+}
+
+/// A reply that lowers i_size may be applied while its thread keeps the inode lock and waits for a page. That page's
+/// READ waits until i_size is known to be low, so a barrier could not tell.
+Task<void> SizeSync::read_back() {
+  CacheContext& context = file_.context();
+  KernelSize& kernel = file_.known().size;
+  if (!context.control.reaches_mount()) co_return;
+  for (Duration interval = kFirstPoll;; interval = next_poll(interval)) {
+    const auto seen = co_await context.control.peek(file_.target());
+    if (seen) kernel.saw(seen->size);
+    if (!seen || !kernel.lowering || context.cut_off) break;
+    co_await context.executor.sleep_for(interval);
+  }
+  changed_.notify_all();
+}
+
+/// Returns when i_size is seen to be this size, or when the call that sets it has returned.
+Task<void> SizeSync::poll_until(std::uint64_t size, Event& returned) {
+  CacheContext& context = file_.context();
+  for (Duration interval = kFirstPoll; !co_await returned.wait_until(context.executor.now() + interval);
+       interval = next_poll(interval)) {
+    const auto seen = co_await context.control.peek(file_.target());
+    if (context.cut_off || (seen && seen->size == size)) co_return;
+  }
+}
+
+Task<void> SizeSync::raise(std::uint64_t size, const InodeLock::Pin& pin) {
+  CacheContext& context = file_.context();
+  KernelSize& kernel = file_.known().size;
+  kernel.high = std::max(kernel.high, size);
+  // The kernel zeroes the last page past i_size at various times. Those zeros must not come into view.
+  const bool can_evict = pin.holder() == nullptr || file_.lock().suits(*pin.holder(), InodeLock::Wanted::for_eviction);
+  if (size > kernel.expected && kernel.expected % context.page_bytes != 0 && can_evict)
+    co_await file_.pages().evict(context.pages_of(kernel.expected, 1), pin);
+  kernel.changing = true;
+  const auto returned = std::make_shared<Event>(context.executor);
+  const InodeLock::Holder* holder = pin.holder();
+  if (holder == nullptr || holder->locked_page != context.pages_of(size - 1, 1).begin) {
+    co_await store(size, returned);
+  } else if (const auto seen = co_await context.control.peek(file_.target()); !seen || seen->size < size) {
+    // The notification raises i_size and then waits for the last page, which the pinned write may keep locked.
+    file_.spawn(store(size, returned));
+    co_await poll_until(size, *returned);
+  }
+  kernel.changing = false;
+  kernel.low = std::max(kernel.low, size);
+  if (size >= kernel.expected) {
+    kernel.expected = size;
+    kernel.exposed = false;
+  }
+}
+
+Task<void> SizeSync::store(std::uint64_t size, std::shared_ptr<Event> returned) {
+  // If the kernel has evicted the inode, the next reply that names it gives it this size.
+  if (!co_await file_.context().control.raise_size(file_.node(), size)) file_.known().size = KernelSize(size);
+  returned->set();
+}
+
+Task<void> SizeSync::refresh(Result<>& outcome, Event& returned) {
+  outcome = co_await file_.context().control.refresh(file_.target());
+  returned.set();
+}
+
+Task<void> SizeSync::lower(std::uint64_t size) {
+  CacheContext& context = file_.context();
+  KernelSize& kernel = file_.known().size;
+  kernel.high = std::max(kernel.high, size);
+  kernel.changing = true;
+  refresh_size_ = size;
+  // Without the mount the next attribute reply lowers i_size.
+  for (bool done = !context.control.reaches_mount(); !done;) {
+    Result<> refreshed;
+    Event returned(context.executor);
+    Scope call(context.executor);
+    call.spawn(refresh(refreshed, returned));
+    // Having set i_size, the kernel waits for the pages past it, and their READs wait for `high`.
+    co_await poll_until(size, returned);
+    if (!returned.is_set()) {
+      kernel.low = kernel.high = size;
+      changed_.notify_all();
+    }
+    co_await returned.wait();
+    const auto seen = refreshed ? co_await context.control.peek(file_.target()) : std::unexpected(refreshed.error());
+    done = seen ? seen->size == size : !co_await file_.should_retry(seen.error());
+  }
+  refresh_size_.reset();
+  kernel = KernelSize(size);
+  changed_.notify_all();
+}
+
+Task<void> SizeSync::refresh_permissions() {
+  CacheContext& context = file_.context();
+  for (Duration interval = kFirstPoll; context.control.reaches_mount() && !Errand::is_called_off();
+       interval = next_poll(interval)) {
+    Mutex::Guard guard = co_await mutex_.lock();
+    if (!co_await context.control.refresh(file_.target())) break;
+    const auto seen = co_await context.control.peek(file_.target());
+    if (!seen) break;
+    file_.known().permissions = seen->permissions;
+    if (seen->permissions == refreshed_permissions_) break;
+    guard.release();
+    co_await context.executor.sleep_for(interval);
+  }
+}
+
+Task<Result<Attributes>> SizeSync::attributes_for_refresh() {
+  std::uint64_t size = refresh_size_.value_or(0);
+  if (!refresh_size_) {
+    // If i_size changes after this look, the kernel discards the reply.
+    CO_TRY(const KernelControl::Seen seen, co_await file_.context().control.peek(file_.target()));
+    size = seen.size;
+  }
+  CO_TRY(Attributes attributes, co_await file_.attributes());
+  attributes.size_bytes = size;
+  refreshed_permissions_ = permissions_of(attributes);
+  co_return attributes;
+}
+
+}  // namespace corral

@@ -1,0 +1,98 @@
+/// Brings the kernel's i_size of one file to the file's size, by means whose completion the server can see.
+///
+/// | change | how | under the inode lock if |
+/// |---|---|---|
+/// | up | NOTIFY_STORE | a reply in flight could undo it, or a buffered write could zero the bytes past the old i_size
+/// | | down | a GETATTR that the server causes, and then reads back | a reply in flight or a writer could undo it |
+///
+/// docs/COHERENCE.md has the reasoning.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+
+#include "base/sync.h"
+#include "fs/locks/peers.h"
+#include "fs/operations/types.h"
+#include "fuse/cache/inode_lock.h"
+
+namespace corral {
+
+class SizeSync {
+ public:
+  SizeSync(CachedFile& file, Executor& executor) : file_(file), mutex_(executor), changed_(executor) {}
+
+  enum class Goal {
+    /// i_size is not below the size. This never waits for a request that is itself waiting for other nodes.
+    at_least,
+    exact,
+  };
+  /// Returns when i_size has been at the goal, or a pending truncate will set it. A caller that holds the inode lock
+  /// passes a pin of itself, and the goal at_least.
+  Task<Result<>> settle(Goal goal, InodeLock::Pin pin = {}) { return settle(goal, {}, std::move(pin)); }
+  /// Starts settle(exact), unless it is running. changed() is signalled at its end.
+  void settle_in_background();
+  bool is_settling() const { return settling_; }
+  Signal& changed() { return changed_; }
+  /// True if settling to this size would wait for the inode lock.
+  bool needs_inode_lock(std::uint64_t size) const;
+  /// These return when the notice may be acknowledged.
+  Task<Result<>> follow_growth(NodeSet sender, std::uint64_t size);
+  Task<void> follow_truncate(std::uint64_t size);
+
+  /// The size may have changed in another way than by the last sender's growing it.
+  void distrust_notices() { trusted_sender_ = 0; }
+  /// The file had this size when a request of this node locked it.
+  void observe(std::uint64_t size);
+  /// A request of this node has left the file with this size.
+  void set_own_size(std::uint64_t size) { last_size_ = size; }
+  bool is_own_size(std::uint64_t size) const { return size == last_size_; }
+  bool was_resized_elsewhere() const { return resized_elsewhere_; }
+  /// Whether a WRITE with O_APPEND may have taken this offset from an outdated i_size. If not, the offset is the EOF or
+  /// the application has chosen it (RWF_NOAPPEND).
+  bool may_be_stale_eof(std::uint64_t offset) const { return stale_eof_ && offset >= *stale_eof_; }
+  /// An append has found i_size right.
+  void forget_stale_eof() { stale_eof_.reset(); }
+
+  /// Excludes every other change of i_size by the server. A reply that sets i_size is given under it.
+  Task<Mutex::Guard> lock() { return mutex_.lock(); }
+  /// Under lock(), with the pin that needs_inode_lock() asks for.
+  Task<void> raise(std::uint64_t size, const InodeLock::Pin& pin);
+
+  /// Makes the kernel take the file's mode and owner, which it does not from a reply that it discards.
+  Task<void> refresh_permissions();
+  /// The attributes for the GETATTR that KernelControl::refresh() causes.
+  Task<Result<Attributes>> attributes_for_refresh();
+
+ private:
+  struct Hint {
+    NodeSet sender = 0;
+    std::uint64_t size = 0;
+    std::uint32_t trust = 0;
+  };
+  Task<Result<>> settle(Goal goal, Hint hint, InodeLock::Pin pin);
+  Task<Result<std::uint64_t>> target_size(Hint hint);
+  bool needs_lowering(std::uint64_t size) const;
+  Task<void> read_back();
+  Task<void> lower(std::uint64_t size);
+  Task<void> poll_until(std::uint64_t size, Event& returned);
+  Task<void> store(std::uint64_t size, std::shared_ptr<Event> returned);
+  Task<void> refresh(Result<>& outcome, Event& returned);
+  Task<void> settle_and_signal();
+  Task<void> settle_and_set(std::shared_ptr<Event> settled);
+
+  CachedFile& file_;
+  Mutex mutex_;
+  Signal changed_;
+  bool settling_ = false;
+  bool settle_again_ = false;
+  NodeSet trusted_sender_ = 0;  ///< its notices of growth are the only changes since the size was last read
+  std::uint32_t trust_ = 0;     ///< counts the changes of trusted_sender_
+  std::optional<std::uint64_t> last_size_;
+  std::optional<std::uint64_t> stale_eof_;  ///< the least outdated i_size that an append in flight may have used
+  bool resized_elsewhere_ = false;
+  std::optional<std::uint64_t> refresh_size_;  ///< for the GETATTR of lower()
+  Permissions refreshed_permissions_;
+};
+
+}  // namespace corral

@@ -1,0 +1,92 @@
+/// The calls with which the FUSE server acts on its kernel's caches, and which may block in the kernel until the server
+/// replies to some request. They are coroutines here. linux_control.h runs them on helper threads, and the simulator's
+/// kernel runs them under virtual time.
+///
+/// The first group are FUSE notifications. The second group are system calls on the server's own mount, because FUSE
+/// has no notification that lowers i_size, takes the inode lock, writes back without invalidating, or reads i_size
+/// back.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "base/result.h"
+#include "base/task.h"
+
+namespace corral {
+
+/// The bytes [begin, end) of a file.
+struct ByteRange {
+  static constexpr std::uint64_t kNoEnd = ~std::uint64_t{0};
+  std::uint64_t begin = 0;
+  std::uint64_t end = kNoEnd;
+  bool overlaps(ByteRange other) const { return begin < other.end && other.begin < end; }
+};
+
+/// What the kernel's permission checks use.
+struct Permissions {
+  std::uint32_t mode = 0;
+  std::uint32_t uid = 0;
+  std::uint32_t gid = 0;
+  bool operator==(const Permissions&) const = default;
+};
+
+class KernelControl {
+ public:
+  virtual ~KernelControl() = default;
+  virtual std::uint64_t page_bytes() const = 0;
+
+  /// NOTIFY_INVAL_INODE for each range. The kernel locks each page in turn, writes it back if it is dirty, and drops
+  /// it.
+  virtual Task<void> invalidate_pages(std::uint64_t node, std::vector<ByteRange> ranges) = 0;
+  /// NOTIFY_STORE without data. The kernel raises i_size, discards older attribute replies, and then waits for the lock
+  /// of the last page. Returns false if the kernel does not know the node.
+  virtual Task<bool> raise_size(std::uint64_t node, std::uint64_t size) = 0;
+  /// NOTIFY_INVAL_ENTRY for each name. The kernel takes the directory's lock for each, whether or not it has a dentry.
+  virtual Task<void> invalidate_entries(std::uint64_t directory, std::vector<std::string> names) = 0;
+  /// NOTIFY_PRUNE (Linux 6.18): the kernel evicts the inode if it is unused.
+  virtual Task<void> prune(std::uint64_t node) = 0;
+
+  /// False if the calls below are not available.
+  virtual bool reaches_mount() const = 0;
+  /// Each call below fails with ESTALE if the kernel has no such inode.
+  struct Target {
+    std::uint64_t node = 0;
+    std::uint32_t generation = 0;
+  };
+  struct Seen {
+    std::uint64_t size = 0;
+    Permissions permissions;
+  };
+  /// Reads the kernel's inode back. It sends no request for that inode and takes none of its locks.
+  virtual Task<Result<Seen>> peek(Target target) = 0;
+  /// Makes the kernel send a GETATTR, and returns when the kernel has applied or discarded the reply.
+  virtual Task<Result<>> refresh(Target target) = 0;
+  /// Makes the kernel send a SETATTR under the inode lock. The server replies kBarrierReply, which changes nothing and
+  /// counts as success. Fails with EROFS if the superblock is read-only.
+  virtual Task<Result<>> lock_inode(Target target) = 0;
+  static constexpr int kBarrierReply = EDOM;
+  /// Starts and awaits the write-back of dirty pages, without the inode lock. The pages stay cached.
+  virtual Task<Result<>> write_back(Target target) = 0;
+  /// Whether the page at this offset is cached and up to date. It does not wait for the page's lock.
+  virtual Task<Result<bool>> is_uptodate(Target target, std::uint64_t offset) = 0;
+  /// POSIX_FADV_DONTNEED for one page, which spares a page that is dirty, locked, mapped or referred to. Returns true
+  /// if the page is not up to date afterwards.
+  virtual Task<Result<bool>> drop_if_unused(Target target, std::uint64_t offset) = 0;
+  /// The calls above keep the superblock alive for the next call, which would keep umount(2) from waiting for DESTROY.
+  virtual Task<void> release_mount() = 0;
+
+  /// Which of the calls above has caused a request with this thread ID.
+  enum class Origin { application, refresh, lock_inode, other_call };
+  virtual Origin origin(std::uint32_t thread) const = 0;
+  /// True if no thread with this ID exists.
+  virtual bool has_exited(std::uint32_t thread) const = 0;
+
+  /// The system calls in flight fail with ENOTCONN, without waiting for the kernel.
+  virtual void abandon_system_calls() = 0;
+  /// The server reads no more requests. All calls, now and later, return without waiting for the kernel.
+  virtual void stop() = 0;
+};
+
+}  // namespace corral

@@ -1,0 +1,349 @@
+#include "fuse/linux_control.h"
+
+#include <array>
+#include <atomic>
+#include <csignal>
+#include <cstring>
+#include <map>
+#include <mutex>
+
+#include <fcntl.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#include "fuse/protocol.h"
+
+namespace corral {
+
+namespace {
+/// A call may wait for a reply that needs another call, so calls must not queue for a thread. A busy file has a few.
+constexpr std::size_t kMostCallThreads = 4096;
+
+// From linux/mount.h, which conflicts with sys/mount.h before glibc 2.36.
+constexpr unsigned kMountCloseOnExec = 1;
+constexpr unsigned kConfigSetFlag = 0;
+constexpr unsigned kConfigSetString = 1;
+constexpr unsigned kConfigCreate = 6;
+
+/// The layout of fuse_encode_fh() in fs/fuse/inode.c.
+constexpr int kHandleType = 0x81;
+struct HandleBytes {
+  std::uint32_t node_high;
+  std::uint32_t node_low;
+  std::uint32_t generation;
+};
+
+int error_of(long result) {
+  return result < 0 ? errno : 0;
+}
+
+Result<> result_of(int error) {
+  return error == 0 ? Result<>{} : fail(error);
+}
+}  // namespace
+
+/// Shared with the helper threads.
+class LinuxControl::OwnMount {
+ public:
+  /// Tells the loop's thread what the calling thread is doing, for as long as it lives.
+  class Calling {
+   public:
+    Calling(OwnMount& mount, Origin origin) : mount_(mount), before_(mount.set_origin(origin)) {}
+    ~Calling() { mount_.set_origin(before_); }
+    Calling(const Calling&) = delete;
+    Calling& operator=(const Calling&) = delete;
+
+   private:
+    OwnMount& mount_;
+    Origin before_;
+  };
+
+  /// The kernel names threads by their IDs in the mounter's PID namespace, which is this process's (fuse_get_req()).
+  Origin origin(std::uint32_t thread) {
+    if (callers_ == 0) return Origin::application;
+    const std::lock_guard lock(origins_mutex_);
+    const auto found = origins_.find(thread);
+    return found != origins_.end() ? found->second : Origin::application;
+  }
+
+  /// The root directory of a detached mount. Null, with errno set, if there is none.
+  std::shared_ptr<const FileDescriptor> root() {
+    const std::lock_guard lock(root_mutex_);
+    if (root_) return root_;
+    FileDescriptor mount = detached_mount(false);
+    // The kernel refuses to change whether the superblock is read-only.
+    if (!mount && errno == EBUSY) mount = detached_mount(true);
+    if (!mount) return nullptr;
+    // open_by_handle_at(2) takes no O_PATH descriptor.
+    FileDescriptor directory(openat(mount.get(), ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+    if (!directory) return nullptr;
+    return root_ = std::make_shared<FileDescriptor>(std::move(directory));
+  }
+
+  void release() {
+    std::unique_lock lock(root_mutex_);
+    const std::shared_ptr<const FileDescriptor> last = std::move(root_);
+    lock.unlock();
+  }
+
+  std::string block_device;
+  int fuse_device = -1;
+
+ private:
+  Origin set_origin(Origin origin) {
+    const auto thread = static_cast<std::uint32_t>(gettid());
+    const std::lock_guard lock(origins_mutex_);
+    const auto before = origins_.extract(thread);
+    if (origin != Origin::application) origins_.emplace(thread, origin);
+    callers_ = origins_.size();
+    return before ? before.mapped() : Origin::application;
+  }
+
+  /// If the superblock is gone the kernel cannot make a new one, because the FUSE device is in use. Linux 5.10 checks
+  /// for the options before it looks for the superblock.
+  FileDescriptor detached_mount(bool read_only) const {
+    const char* type = block_device.empty() ? "fuse" : "fuseblk";
+    const FileDescriptor context(static_cast<int>(syscall(SYS_fsopen, type, kMountCloseOnExec)));
+    const auto set = [&context](const char* key, const std::string& value) {
+      return syscall(SYS_fsconfig, context.get(), kConfigSetString, key, value.c_str(), 0) == 0;
+    };
+    const bool created = context && set("source", block_device.empty() ? "corral" : block_device) &&
+                         set("fd", std::to_string(fuse_device)) && set("rootmode", "40000") && set("user_id", "0") &&
+                         set("group_id", "0") &&
+                         (!read_only || syscall(SYS_fsconfig, context.get(), kConfigSetFlag, "ro", nullptr, 0) == 0) &&
+                         syscall(SYS_fsconfig, context.get(), kConfigCreate, nullptr, nullptr, 0) == 0;
+    return FileDescriptor(created ? static_cast<int>(syscall(SYS_fsmount, context.get(), kMountCloseOnExec, 0)) : -1);
+  }
+
+  std::mutex origins_mutex_;
+  std::map<std::uint32_t, Origin> origins_;
+  std::atomic<std::size_t> callers_ = 0;
+  std::mutex root_mutex_;
+  std::shared_ptr<const FileDescriptor> root_;
+};
+
+struct LinuxControl::Call {
+  Call(Executor& executor, bool system_call) : is_system_call(system_call), outcome(executor) {}
+  void end(const Outcome& with) {
+    if (!outcome.is_set()) outcome.set(with);
+  }
+  const bool is_system_call;
+  Completion<Outcome> outcome;
+};
+
+LinuxControl::LinuxControl(EventLoop& loop, const std::shared_ptr<const FuseDevice>& device)
+    : loop_(loop),
+      page_bytes_(static_cast<std::uint64_t>(sysconf(_SC_PAGESIZE))),
+      device_(device),
+      mount_(std::make_shared<OwnMount>()),
+      threads_(loop, kMostCallThreads) {
+  mount_->fuse_device = device->descriptor();
+}
+
+LinuxControl::~LinuxControl() = default;
+
+Task<LinuxControl::Outcome> LinuxControl::run(std::function<Outcome()> function, bool is_system_call) {
+  if (stopped_) co_return Outcome{.error = ENOTCONN, .seen = {}};
+  const auto call = std::make_shared<Call>(loop_.executor(), is_system_call);
+  calls_.push_back(call);
+  threads_.start([&loop = loop_, call = call, function = std::move(function)]() mutable {
+    Outcome outcome = function();
+    function = nullptr;
+    const std::function<void()> clean_up = std::exchange(outcome.clean_up, nullptr);
+    loop.post([call = std::move(call), outcome] { call->end(outcome); });
+    if (clean_up) clean_up();
+  });
+  const Outcome outcome = co_await call->outcome.wait();
+  std::erase(calls_, call);
+  co_return outcome;
+}
+
+void LinuxControl::abandon_system_calls() {
+  for (const auto& call : calls_)
+    if (call->is_system_call) call->end({.error = ENOTCONN, .seen = {}});
+}
+
+void LinuxControl::stop() {
+  if (std::exchange(stopped_, true)) return;
+  for (const auto& call : calls_)
+    call->end({.error = ENOTCONN, .seen = {}});
+  if (reaches_mount_) threads_.start([mount = mount_] { mount->release(); });
+}
+
+Task<LinuxControl::Outcome> LinuxControl::notify(std::function<int(const KernelEnd&)> send) {
+  return run([device = device_.lock(),
+              send = std::move(send)] { return Outcome{.error = device ? send(*device) : ENODEV, .seen = {}}; },
+             false);
+}
+
+Task<void> LinuxControl::invalidate_pages(std::uint64_t node, std::vector<ByteRange> ranges) {
+  co_await notify([node, ranges = std::move(ranges)](const KernelEnd& kernel) {
+    for (const ByteRange& range : ranges) {
+      const std::uint64_t length = range.end > std::uint64_t{INT64_MAX} ? 0 : range.end - range.begin;
+      fuse_notify_inval_inode_out out{
+          .ino = node, .off = static_cast<std::int64_t>(range.begin), .len = static_cast<std::int64_t>(length)};
+      const iovec part{&out, sizeof(out)};
+      kernel.notify(FUSE_NOTIFY_INVAL_INODE, {&part, 1});
+    }
+    return 0;
+  });
+}
+
+/// fuse_notify_store() raises i_size first and copies the data afterwards (Linux 5.10 to 7.3). From Linux 5.16 it needs
+/// at least one byte. A real byte could land on a page that an application has changed meanwhile, so the byte is at an
+/// invalid address: the copy fails with EFAULT, and the page stays as it is.
+Task<bool> LinuxControl::raise_size(std::uint64_t node, std::uint64_t size) {
+  const Outcome outcome = co_await notify([node, size](const KernelEnd& kernel) {
+    fuse_notify_store_out out{.nodeid = node, .offset = size - 1, .size = 1, .padding = 0};
+    const std::array<iovec, 2> parts{{{&out, sizeof(out)}, {nullptr, 1}}};
+    return kernel.notify(FUSE_NOTIFY_STORE, parts);
+  });
+  co_return outcome.error != ENOENT;
+}
+
+Task<void> LinuxControl::invalidate_entries(std::uint64_t directory, std::vector<std::string> names) {
+  co_await notify([directory, names = std::move(names)](const KernelEnd& kernel) {
+    for (const std::string& name : names) {
+      fuse_notify_inval_entry_out out{};
+      out.parent = directory;
+      out.namelen = static_cast<std::uint32_t>(name.size());
+      const std::array<iovec, 2> parts{{{&out, sizeof(out)}, {const_cast<char*>(name.c_str()), name.size() + 1}}};
+      kernel.notify(FUSE_NOTIFY_INVAL_ENTRY, parts);
+    }
+    return 0;
+  });
+}
+
+Task<void> LinuxControl::prune(std::uint64_t node) {
+  co_await notify([node](const KernelEnd& kernel) {
+    protocol::NotifyPrune out{.count = 1, .padding = 0, .spare = 0};
+    std::uint64_t number = node;
+    const std::array<iovec, 2> parts{{{&out, sizeof(out)}, {&number, sizeof(number)}}};
+    return kernel.notify(protocol::kNotifyPrune, parts);
+  });
+}
+
+Task<Result<>> LinuxControl::reach_mount(std::string block_device) {
+  mount_->block_device = std::move(block_device);
+  // Opening the root by its handle also shows whether this process may use handles at all.
+  const Result<Seen> root = co_await peek({.node = FUSE_ROOT_ID, .generation = 0});
+  co_await release_mount();
+  reaches_mount_ = root.has_value();
+  co_return result_of(root ? 0 : root.error().code());
+}
+
+Task<LinuxControl::Outcome> LinuxControl::with_file(Target target, int open_flags,
+                                                    std::function<Outcome(int)> function) {
+  auto call = [mount = mount_, target, open_flags, function = std::move(function)] {
+    const OwnMount::Calling calling(*mount, Origin::other_call);
+    const std::shared_ptr<const FileDescriptor> root = mount->root();
+    if (!root) return Outcome{.error = errno, .seen = {}};
+    const HandleBytes bytes{.node_high = static_cast<std::uint32_t>(target.node >> 32),
+                            .node_low = static_cast<std::uint32_t>(target.node),
+                            .generation = target.generation};
+    alignas(file_handle) std::array<char, sizeof(file_handle) + sizeof(bytes)> memory{};
+    auto* handle = reinterpret_cast<file_handle*>(memory.data());
+    handle->handle_bytes = sizeof(bytes);
+    handle->handle_type = kHandleType;
+    std::memcpy(memory.data() + sizeof(file_handle), &bytes, sizeof(bytes));
+    const int file = open_by_handle_at(root->get(), handle, open_flags | O_CLOEXEC);
+    if (file < 0) return Outcome{.error = errno, .seen = {}};
+    Outcome outcome = function(file);
+    if (open_flags == O_PATH) {
+      close(file);
+      return outcome;
+    }
+    outcome.clean_up = [file, first = std::move(outcome.clean_up)] {
+      if (first) first();
+      close(file);
+    };
+    return outcome;
+  };
+  return run(std::move(call), true);
+}
+
+Task<Result<KernelControl::Seen>> LinuxControl::peek(Target target) {
+  const Outcome outcome = co_await with_file(target, O_PATH, [](int file) {
+    struct statx found{};
+    const int error = error_of(statx(file, "", AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_BASIC_STATS, &found));
+    return Outcome{.error = error, .seen = {found.stx_size, {found.stx_mode, found.stx_uid, found.stx_gid}}};
+  });
+  if (outcome.error != 0) co_return fail(outcome.error);
+  co_return outcome.seen;
+}
+
+Task<Result<>> LinuxControl::refresh(Target target) {
+  const Outcome outcome = co_await with_file(target, O_PATH, [mount = mount_](int file) {
+    const OwnMount::Calling calling(*mount, Origin::refresh);
+    struct statx found{};
+    return Outcome{.error = error_of(statx(file, "", AT_EMPTY_PATH | AT_STATX_FORCE_SYNC, STATX_SIZE, &found)),
+                   .seen = {}};
+  });
+  co_return result_of(outcome.error);
+}
+
+/// vfs_utimes() takes the inode lock. With explicit times it checks ownership only, which needs no GETATTR.
+Task<Result<>> LinuxControl::lock_inode(Target target) {
+  const Outcome outcome = co_await with_file(target, O_PATH, [mount = mount_](int file) {
+    const OwnMount::Calling calling(*mount, Origin::lock_inode);
+    const std::array<timespec, 2> times{{{.tv_sec = 0, .tv_nsec = 0}, {.tv_sec = 0, .tv_nsec = UTIME_OMIT}}};
+    return Outcome{.error = error_of(utimensat(file, "", times.data(), AT_EMPTY_PATH)), .seen = {}};
+  });
+  co_return result_of(outcome.error == kBarrierReply ? 0 : outcome.error);
+}
+
+/// O_NONBLOCK: the open does not wait for the holder of a file lease.
+Task<Result<>> LinuxControl::write_back(Target target) {
+  const Outcome outcome = co_await with_file(target, O_RDONLY | O_NONBLOCK, [](int file) {
+    constexpr unsigned kAndWait = SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER;
+    return Outcome{.error = error_of(sync_file_range(file, 0, 0, kAndWait)), .seen = {}};
+  });
+  co_return result_of(outcome.error);
+}
+
+/// mincore(2) reports a page as resident only if it is up to date (mincore_page() in mm/mincore.c).
+Task<Result<bool>> LinuxControl::look_at_page(Target target, std::uint64_t offset, bool drop_first) {
+  const auto look = [at = static_cast<off_t>(offset), bytes = page_bytes_, drop_first](int file) {
+    if (drop_first) posix_fadvise(file, at, static_cast<off_t>(bytes), POSIX_FADV_DONTNEED);
+    void* page = mmap(nullptr, bytes, PROT_NONE, MAP_PRIVATE, file, at);
+    if (page == MAP_FAILED) return Outcome{.error = errno, .seen = {}};
+    unsigned char resident = 0;
+    const int error = error_of(mincore(page, bytes, &resident));
+    return Outcome{.error = error, .seen = {}, .uptodate = (resident & 1) != 0, .clean_up = [page, bytes] {
+                     munmap(page, bytes);
+                   }};
+  };
+  const Outcome outcome = co_await with_file(target, O_RDONLY | O_NONBLOCK, look);
+  if (outcome.error != 0) co_return fail(outcome.error);
+  co_return outcome.uptodate;
+}
+
+Task<Result<bool>> LinuxControl::is_uptodate(Target target, std::uint64_t offset) {
+  return look_at_page(target, offset, false);
+}
+
+Task<Result<bool>> LinuxControl::drop_if_unused(Target target, std::uint64_t offset) {
+  CO_TRY(const bool stays, co_await look_at_page(target, offset, true));
+  co_return !stays;
+}
+
+Task<void> LinuxControl::release_mount() {
+  co_await run(
+      [mount = mount_] {
+        mount->release();
+        return Outcome{};
+      },
+      true);
+}
+
+KernelControl::Origin LinuxControl::origin(std::uint32_t thread) const {
+  return mount_->origin(thread);
+}
+
+bool LinuxControl::has_exited(std::uint32_t thread) const {
+  return kill(static_cast<pid_t>(thread), 0) != 0 && errno == ESRCH;
+}
+
+}  // namespace corral

@@ -1,0 +1,73 @@
+/// KernelControl for a real kernel. Each call runs on a helper thread.
+///
+/// The system calls do not use the mount point, which may be covered, moved or in another namespace. They use a
+/// detached mount of the same superblock: fsmount(2) finds the superblock by its block device (get_tree_bdev() in
+/// fs/super.c), or from Linux 5.15 by its /dev/fuse descriptor (fuse_get_tree() in fs/fuse/inode.c). Files are found by
+/// handle, so no name is looked up, and /proc is not needed.
+#pragma once
+
+#include <memory>
+#include <string>
+
+#include "base/helper_threads.h"
+#include "base/sync.h"
+#include "fuse/kernel_control.h"
+#include "fuse/kernel_end.h"
+
+namespace corral {
+
+class LinuxControl final : public KernelControl {
+ public:
+  LinuxControl(EventLoop& loop, const std::shared_ptr<const FuseDevice>& device);
+  ~LinuxControl() override;
+
+  /// Makes the system calls available, if the superblock can be reached. `block_device` is the source of a fuseblk
+  /// mount, or empty for a mount of type fuse. The server must be replying to requests.
+  Task<Result<>> reach_mount(std::string block_device);
+
+  std::uint64_t page_bytes() const override { return page_bytes_; }
+  Task<void> invalidate_pages(std::uint64_t node, std::vector<ByteRange> ranges) override;
+  Task<bool> raise_size(std::uint64_t node, std::uint64_t size) override;
+  Task<void> invalidate_entries(std::uint64_t directory, std::vector<std::string> names) override;
+  Task<void> prune(std::uint64_t node) override;
+  bool reaches_mount() const override { return reaches_mount_; }
+  Task<Result<Seen>> peek(Target target) override;
+  Task<Result<>> refresh(Target target) override;
+  Task<Result<>> lock_inode(Target target) override;
+  Task<Result<>> write_back(Target target) override;
+  Task<Result<bool>> is_uptodate(Target target, std::uint64_t offset) override;
+  Task<Result<bool>> drop_if_unused(Target target, std::uint64_t offset) override;
+  Task<void> release_mount() override;
+  Origin origin(std::uint32_t thread) const override;
+  bool has_exited(std::uint32_t thread) const override;
+  void abandon_system_calls() override;
+  void stop() override;
+
+ private:
+  class OwnMount;
+  struct Call;
+  /// What a call returns: an errno value, and what it has read.
+  struct Outcome {
+    int error = 0;
+    Seen seen;
+    bool uptodate = false;
+    /// Runs after the outcome is delivered. close(2) and munmap(2) may wait for the inode lock or for write-back.
+    std::function<void()> clean_up{};
+  };
+  Task<Outcome> run(std::function<Outcome()> function, bool is_system_call);
+  Task<Outcome> notify(std::function<int(const KernelEnd&)> send);
+  Task<Outcome> with_file(Target target, int open_flags, std::function<Outcome(int)> function);
+
+  Task<Result<bool>> look_at_page(Target target, std::uint64_t offset, bool drop_first);
+
+  EventLoop& loop_;
+  const std::uint64_t page_bytes_;
+  std::weak_ptr<const FuseDevice> device_;
+  std::shared_ptr<OwnMount> mount_;
+  std::vector<std::shared_ptr<Call>> calls_;
+  bool reaches_mount_ = false;
+  bool stopped_ = false;
+  HelperThreads threads_;
+};
+
+}  // namespace corral

@@ -1,0 +1,137 @@
+#include "node/file_notices.h"
+
+#include <algorithm>
+#include <cstring>
+
+#include "ondisk/endian.h"
+
+namespace corral {
+
+namespace {
+struct NoticeMessage {
+  static constexpr std::uint8_t kAcknowledgement = 0x80;
+  std::uint8_t type = 0;  ///< FileNotice::Kind, or kAcknowledgement
+  std::uint8_t concerned = 0;
+  std::array<std::uint8_t, 6> unused{};
+  ondisk::be64 number;
+  ondisk::be64 inode;
+  ondisk::be64 size;
+
+  bool is_well_formed() const {
+    const bool is_notice =
+        type >= std::to_underlying(FileNotice::Kind::grown) && type <= std::to_underlying(FileNotice::Kind::write_back);
+    return (is_notice || type == kAcknowledgement) && concerned <= 1 && size <= std::uint64_t{INT64_MAX};
+  }
+  std::vector<std::byte> bytes() const {
+    const auto all = std::as_bytes(std::span(this, 1));
+    return {all.begin(), all.end()};
+  }
+};
+static_assert(sizeof(NoticeMessage) == 32);
+
+NodeSet set_of(Member member) {
+  return NodeSet{1} << member.node.value;
+}
+}  // namespace
+
+FileNotices::FileNotices(Executor& executor, Link& link, DlmLockSpace& locks, Logger log)
+    : executor_(executor), link_(link), locks_(locks), log_(std::move(log)) {
+  link_.attach(LinkChannel::filesystem, this);
+  locks_.set_peers(this);
+}
+
+FileNotices::~FileNotices() {
+  locks_.set_peers(nullptr);
+  link_.attach(LinkChannel::filesystem, nullptr);
+}
+
+NodeSet FileNotices::reachable() const {
+  NodeSet members = 0;
+  for (const Member& member : view_.members)
+    members |= set_of(member);
+  return stopped_ ? 0 : members & ~older_ & ~set_of(link_.self());
+}
+
+void FileNotices::enter_view(const View& view, NodeSet older) {
+  NodeSet gone = 0;
+  for (const Member& member : view_.members)
+    if (!view.contains(member)) gone |= set_of(member);
+  const bool older_joined = (older & ~older_) != 0;
+  view_ = view;
+  older_ = older;
+  for (Outstanding& outstanding : outstanding_) {
+    outstanding.awaited &= ~gone;
+    send(outstanding);
+  }
+  if ((gone != 0 || older_joined) && listener_ != nullptr) listener_->notices_missed();
+}
+
+void FileNotices::stop() {
+  stopped_ = true;
+  for (Outstanding& outstanding : outstanding_)
+    send(outstanding);
+}
+
+void FileNotices::connected(Member peer) {
+  for (Outstanding& outstanding : outstanding_)
+    if ((outstanding.awaited & set_of(peer)) != 0) send(outstanding);
+}
+
+/// The new number keeps the sender waiting until the last copy is processed. A copy that outlived the operation could
+/// bring back a size that the file no longer has.
+void FileNotices::send(Outstanding& outstanding) {
+  outstanding.awaited &= reachable();
+  outstanding.number = ++last_number_;
+  const NoticeMessage message{.type = std::to_underlying(outstanding.notice.kind),
+                              .number = outstanding.number,
+                              .inode = outstanding.notice.inode,
+                              .size = outstanding.notice.size};
+  for (const Member& member : view_.members)
+    if ((outstanding.awaited & set_of(member)) != 0) link_.send(member, LinkChannel::filesystem, message.bytes());
+  outstanding.changed.notify_all();
+}
+
+Task<NodeSet> FileNotices::holders(GlockName name, GlockMode mode) {
+  if (reachable() == 0) co_return 0;
+  co_return co_await locks_.holders(name, mode);
+}
+
+Task<NodeSet> FileNotices::notify(NodeSet nodes, FileNotice notice) {
+  const auto place = outstanding_.emplace(outstanding_.end(), executor_);
+  place->notice = notice;
+  place->awaited = nodes;
+  send(*place);
+  while (place->awaited != 0)
+    co_await place->changed.wait();
+  const NodeSet concerned = place->concerned;
+  outstanding_.erase(place);
+  co_return concerned;
+}
+
+void FileNotices::acknowledged(NodeSet sender, std::uint64_t number, bool concerned) {
+  const auto found = std::ranges::find(outstanding_, number, &Outstanding::number);
+  if (found == outstanding_.end() || (found->awaited & sender) == 0) return;
+  found->awaited &= ~sender;
+  if (concerned) found->concerned |= sender;
+  found->changed.notify_all();
+}
+
+void FileNotices::received(Member from, std::span<const std::byte> message) {
+  NoticeMessage in;
+  if (message.size() == sizeof(in)) std::memcpy(&in, message.data(), sizeof(in));
+  if (!in.is_well_formed() || from.node.value >= kNodesMax) {
+    log_.error("{} sent a malformed file notice of {} bytes; it is ignored", from.describe(), message.size());
+    return;
+  }
+  if (in.type == NoticeMessage::kAcknowledgement) return acknowledged(set_of(from), in.number, in.concerned != 0);
+  auto acknowledge = [this, from, number = in.number](bool concerned) {
+    const NoticeMessage out{
+        .type = NoticeMessage::kAcknowledgement, .concerned = concerned, .number = number, .inode = {}, .size = {}};
+    if (!stopped_) link_.send(from, LinkChannel::filesystem, out.bytes());
+  };
+  if (listener_ == nullptr) return acknowledge(false);
+  const FileNotice notice{.kind = static_cast<FileNotice::Kind>(in.type), .inode = in.inode, .size = in.size};
+  listener_->noticed(set_of(from), notice, std::move(acknowledge));
+}
+
+}  // namespace corral
