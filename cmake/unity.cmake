@@ -9,7 +9,7 @@ set(CORRAL_UNITY_CUTS
   disk/iscsi disk/k disk/multipath disk/n
   fs/data/file_s fs/e fs/n fs/r
   fsck/i
-  fuse/cache/k fuse/cal fuse/h fuse/r
+  fuse/cache/k fuse/f fuse/requests fuse/requests/h
   mount/mount_c
   tools/corral/cluster/n tools/corral/co tools/corral/v
   test/front/model test/sim/cluster/s test/sim/g test/unit/fs/f)

@@ -5,8 +5,8 @@
 
 #include <nlohmann/json.hpp>
 
-#include "fuse/handshake.h"
-#include "fuse/linux_control.h"
+#include "fuse/kernel/handshake.h"
+#include "fuse/kernel/linux_control.h"
 
 namespace corral {
 

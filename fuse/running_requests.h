@@ -24,7 +24,7 @@
 
 #include "base/errand.h"
 #include "base/sync.h"
-#include "fuse/channel.h"
+#include "fuse/kernel/channel.h"
 
 namespace corral {
 

@@ -17,7 +17,7 @@
 #include <vector>
 
 #include "fs/filesystem.h"
-#include "fuse/lock_requests.h"
+#include "fuse/requests/lock_requests.h"
 
 namespace corral {
 

@@ -12,7 +12,7 @@
 #include <optional>
 #include <vector>
 
-#include "fuse/request_context.h"
+#include "fuse/requests/request_context.h"
 
 namespace corral {
 

@@ -17,7 +17,7 @@
 #include "base/file_descriptor.h"
 #include "base/log.h"
 #include "base/result.h"
-#include "fuse/held_file_locks.h"
+#include "fuse/requests/held_file_locks.h"
 #include "mount/kernel_mount.h"
 
 namespace corral {

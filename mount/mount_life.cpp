@@ -6,7 +6,7 @@
 #include "base/system_random.h"
 #include "cluster/access/vacancy_watch.h"
 #include "cluster/access/volume_gate.h"
-#include "fuse/caller_groups.h"
+#include "fuse/kernel/caller_groups.h"
 
 namespace corral {
 

@@ -8,10 +8,10 @@
 #include "base/errand.h"
 #include "fs/filesystem.h"
 #include "fs/locks/peers.h"
-#include "fuse/channel.h"
-#include "fuse/encode.h"
-#include "fuse/kernel_control.h"
-#include "fuse/kernel_references.h"
+#include "fuse/kernel/channel.h"
+#include "fuse/kernel/encode.h"
+#include "fuse/kernel/kernel_control.h"
+#include "fuse/kernel/kernel_references.h"
 
 namespace corral {
 

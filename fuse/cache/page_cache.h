@@ -12,7 +12,7 @@
 
 #include "base/sync.h"
 #include "fuse/cache/inode_lock.h"
-#include "fuse/kernel_control.h"
+#include "fuse/kernel/kernel_control.h"
 
 namespace corral {
 

@@ -1,4 +1,4 @@
-#include "fuse/channel.h"
+#include "fuse/kernel/channel.h"
 
 #include <cerrno>
 #include <cstring>

@@ -1,4 +1,4 @@
-#include "fuse/client_follower.h"
+#include "fuse/kernel/client_follower.h"
 
 #include <sched.h>
 

@@ -1,4 +1,4 @@
-#include "fuse/encode.h"
+#include "fuse/kernel/encode.h"
 
 #include <cerrno>
 #include <cstring>

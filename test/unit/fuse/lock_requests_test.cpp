@@ -1,5 +1,5 @@
 // Requests for locks as the kernel makes them, over a model of the FileLocks that grant them.
-#include "fuse/lock_requests.h"
+#include "fuse/requests/lock_requests.h"
 
 #include <cstring>
 #include <list>

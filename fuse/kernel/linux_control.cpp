@@ -1,4 +1,4 @@
-#include "fuse/linux_control.h"
+#include "fuse/kernel/linux_control.h"
 
 #include <array>
 #include <atomic>
@@ -13,7 +13,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-#include "fuse/protocol.h"
+#include "fuse/kernel/protocol.h"
 
 namespace corral {
 

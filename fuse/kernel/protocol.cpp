@@ -1,4 +1,4 @@
-#include "fuse/protocol.h"
+#include "fuse/kernel/protocol.h"
 
 #include <array>
 

@@ -1,4 +1,4 @@
-#include "fuse/early_answer.h"
+#include "fuse/requests/early_answer.h"
 
 #include <algorithm>
 

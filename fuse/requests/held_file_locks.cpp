@@ -1,4 +1,4 @@
-#include "fuse/held_file_locks.h"
+#include "fuse/requests/held_file_locks.h"
 
 namespace corral {
 

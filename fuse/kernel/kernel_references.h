@@ -7,7 +7,7 @@
 #include <map>
 
 #include "fs/filesystem.h"
-#include "fuse/channel.h"
+#include "fuse/kernel/channel.h"
 
 namespace corral {
 

@@ -12,12 +12,12 @@
 #include "base/log.h"
 #include "fs/filesystem.h"
 #include "fuse/cache/kernel_caches.h"
-#include "fuse/channel.h"
-#include "fuse/encode.h"
-#include "fuse/file_handles.h"
-#include "fuse/kernel_references.h"
-#include "fuse/lock_requests.h"
-#include "fuse/protocol.h"
+#include "fuse/kernel/channel.h"
+#include "fuse/kernel/encode.h"
+#include "fuse/kernel/kernel_references.h"
+#include "fuse/kernel/protocol.h"
+#include "fuse/requests/file_handles.h"
+#include "fuse/requests/lock_requests.h"
 #include "fuse/surviving_files.h"
 
 namespace corral {

@@ -1,4 +1,4 @@
-#include "fuse/name_requests.h"
+#include "fuse/requests/name_requests.h"
 
 #include <cstring>
 

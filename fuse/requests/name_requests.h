@@ -3,8 +3,8 @@
 
 #include <string>
 
-#include "fuse/file_requests.h"
-#include "fuse/request_context.h"
+#include "fuse/requests/file_requests.h"
+#include "fuse/requests/request_context.h"
 
 namespace corral {
 

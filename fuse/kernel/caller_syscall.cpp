@@ -1,4 +1,4 @@
-#include "fuse/caller_syscall.h"
+#include "fuse/kernel/caller_syscall.h"
 
 #include <array>
 #include <bit>

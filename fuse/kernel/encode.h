@@ -12,7 +12,7 @@
 #include "fs/locks/file_locks.h"
 #include "fs/names/directory.h"
 #include "fs/operations.h"
-#include "fuse/protocol.h"
+#include "fuse/kernel/protocol.h"
 
 struct fsxattr;  // linux/fs.h, which glibc before 2.36 does not take before sys/mount.h
 

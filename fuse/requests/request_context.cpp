@@ -1,6 +1,6 @@
-#include "fuse/request_context.h"
+#include "fuse/requests/request_context.h"
 
-#include "fuse/caller_groups.h"
+#include "fuse/kernel/caller_groups.h"
 
 namespace corral {
 

@@ -24,8 +24,8 @@
 #include <vector>
 
 #include "fs/locks/file_locks.h"
-#include "fuse/channel.h"
-#include "fuse/held_file_locks.h"
+#include "fuse/kernel/channel.h"
+#include "fuse/requests/held_file_locks.h"
 
 namespace corral {
 

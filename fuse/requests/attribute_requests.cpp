@@ -1,4 +1,4 @@
-#include "fuse/attribute_requests.h"
+#include "fuse/requests/attribute_requests.h"
 
 #include <cstring>
 
@@ -6,7 +6,7 @@
 #include <sys/ioctl.h>
 #include <sys/xattr.h>
 
-#include "fuse/caller_syscall.h"
+#include "fuse/kernel/caller_syscall.h"
 
 namespace corral {
 

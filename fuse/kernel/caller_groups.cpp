@@ -1,4 +1,4 @@
-#include "fuse/caller_groups.h"
+#include "fuse/kernel/caller_groups.h"
 
 #include <charconv>
 #include <cstring>

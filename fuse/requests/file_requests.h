@@ -6,8 +6,8 @@
 #include <optional>
 
 #include "fuse/cache/file_change.h"
-#include "fuse/client_follower.h"
-#include "fuse/request_context.h"
+#include "fuse/kernel/client_follower.h"
+#include "fuse/requests/request_context.h"
 
 namespace corral {
 

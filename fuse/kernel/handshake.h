@@ -6,8 +6,8 @@
 #include <span>
 
 #include "base/result.h"
-#include "fuse/protocol.h"
-#include "fuse/request_context.h"
+#include "fuse/kernel/protocol.h"
+#include "fuse/requests/request_context.h"
 
 namespace corral {
 

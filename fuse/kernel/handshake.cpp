@@ -1,4 +1,4 @@
-#include "fuse/handshake.h"
+#include "fuse/kernel/handshake.h"
 
 #include <algorithm>
 #include <cstring>

@@ -11,8 +11,8 @@
 
 #include "base/helper_threads.h"
 #include "base/sync.h"
-#include "fuse/kernel_control.h"
-#include "fuse/kernel_end.h"
+#include "fuse/kernel/kernel_control.h"
+#include "fuse/kernel/kernel_end.h"
 
 namespace corral {
 

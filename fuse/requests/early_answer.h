@@ -10,7 +10,7 @@
 
 #include "disk/sequel.h"
 #include "fuse/cache/file_change.h"
-#include "fuse/request_context.h"
+#include "fuse/requests/request_context.h"
 
 namespace corral {
 

@@ -5,8 +5,8 @@
 #include <vector>
 
 #include "fuse/cache/file_change.h"
-#include "fuse/file_requests.h"
-#include "fuse/request_context.h"
+#include "fuse/requests/file_requests.h"
+#include "fuse/requests/request_context.h"
 
 namespace corral {
 

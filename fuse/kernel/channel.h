@@ -27,8 +27,8 @@
 #include "base/data_buffers.h"
 #include "base/latency_histogram.h"
 #include "base/log.h"
-#include "fuse/kernel_end.h"
-#include "fuse/protocol.h"
+#include "fuse/kernel/kernel_end.h"
+#include "fuse/kernel/protocol.h"
 
 namespace corral {
 

@@ -1,4 +1,4 @@
-#include "fuse/file_requests.h"
+#include "fuse/requests/file_requests.h"
 
 #include <algorithm>
 
@@ -6,7 +6,7 @@
 #include <linux/falloc.h>
 #include <unistd.h>
 
-#include "fuse/early_answer.h"
+#include "fuse/requests/early_answer.h"
 
 namespace corral {
 

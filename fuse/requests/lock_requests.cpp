@@ -1,7 +1,7 @@
-#include "fuse/lock_requests.h"
+#include "fuse/requests/lock_requests.h"
 
-#include "fuse/caller_syscall.h"
-#include "fuse/encode.h"
+#include "fuse/kernel/caller_syscall.h"
+#include "fuse/kernel/encode.h"
 
 namespace corral {
 
