@@ -1,0 +1,146 @@
+#!/usr/bin/env python3
+"""The rules of docs/COHERENCE.md that the differential tester cannot see: which caches survive, what stays mounted, and
+that nothing depends on where the mount is."""
+
+import errno
+import fcntl
+import json
+import mmap
+import os
+import struct
+import subprocess
+import termios
+
+import cluster
+import support
+from cluster import read, write
+from support import run
+
+PAGE = mmap.PAGESIZE
+
+
+def requests(node, name):
+    return json.loads(os.getxattr(node.root, "corral.statistics"))["requests"].get(name, 0)
+
+
+def kernel_size(descriptor):
+    """FIONREAD reports i_size without a request. The position must be 0."""
+    return struct.unpack("i", fcntl.ioctl(descriptor, termios.FIONREAD, bytes(4)))[0]
+
+
+class Coherence(cluster.ClusterTest):
+    nodes_count = 2
+
+    def open(self, path, flags, **where):
+        descriptor = os.open(path, flags, 0o644, **where)
+        self.descriptors.append(descriptor)
+        return descriptor
+
+    def close_all(self):
+        while self.descriptors:
+            os.close(self.descriptors.pop())
+
+    def prepare(self):
+        self.descriptors = []
+        self.addCleanup(self.close_all)
+
+    def test_stories(self):
+        one, two = self.mount_all()
+        for story in (self.writer_keeps_its_pages, self.size_is_pushed, self.mount_is_covered, self.container_mounts,
+                      self.mode_and_size_change_together, self.noappend):
+            with self.subTest(story.__name__):
+                story(one, two)
+            self.close_all()
+        for node in (one, two):
+            self.assertNotIn("coherence=strict", node.said())
+        self.umount_all()
+
+    def writer_keeps_its_pages(self, one, two):
+        file = self.open(one.path("database"), os.O_RDWR | os.O_CREAT)
+        os.write(file, b"o" * 16 * PAGE)
+        with mmap.mmap(file, 16 * PAGE) as memory:
+            before = requests(one, "READ")
+            for number in range(10):
+                memory[number] = ord("n")
+                self.assertEqual(read(two.path("database"))[:number + 2], b"n" * (number + 1) + b"o")
+                os.chmod(two.path("database"), 0o600 + number % 2)
+                os.link(two.path("database"), two.path(f"database-{number}"))
+                self.assertEqual(len(os.pread(file, 16 * PAGE, 0)), 16 * PAGE)
+            self.assertEqual(requests(one, "READ"), before)
+
+    def follow_sizes(self, here, path):
+        there = self.open(path, os.O_RDWR)
+        for size in (100, 3 * PAGE, 10, 0, 5 * PAGE + 1):
+            os.ftruncate(there, size)
+            self.assertEqual(kernel_size(here), size)
+            os.pwrite(there, b"x", size)
+            self.assertEqual(kernel_size(here), size + 1)
+            self.assertEqual(os.pread(here, 8 * PAGE, size), b"x")
+
+    def size_is_pushed(self, one, two):
+        for name, flags in (("reader", os.O_RDONLY), ("writer", os.O_RDWR), ("appender", os.O_RDWR | os.O_APPEND)):
+            self.follow_sizes(self.open(one.path(name), flags | os.O_CREAT), two.path(name))
+
+    def mount_is_covered(self, one, two):
+        here = self.open(one.path("covered"), os.O_RDWR | os.O_CREAT)
+        run("mount", "-t", "tmpfs", "none", one.root)
+        try:
+            self.follow_sizes(here, two.path("covered"))
+        finally:
+            run("umount", one.root)
+
+    def container_mounts(self, one, two):
+        """The server cannot see these mounts: they are in another namespace."""
+        for name in ("cache", "config"):
+            os.makedirs(one.path("app", name))
+        script = f"""set -e; cd {one.path("app")}
+            mount -t tmpfs none cache; touch cache/inside; mount --bind -o ro config config
+            for round in 1 2 3; do
+              touch {two.path("app")}/new$round {two.root}/new$round; rm -f {two.path("app")}/new$((round - 1))
+              test -e {one.path("app")}/new$round; test ! -e {one.path("app")}/new$((round - 1))
+              test -e {one.path("app", "cache", "inside")}
+              if touch {one.path("app", "config", "written")} 2>/dev/null; then exit 1; fi
+              test "$(readlink /proc/self/cwd)" = {one.path("app")}
+            done"""
+        run("unshare", "--mount", "--propagation", "private", "bash", "-c", script)
+
+    def mode_and_size_change_together(self, one, two):
+        """The kernel discards the reply that follows a change of i_size, and must still learn the mode."""
+        write(one.path("secret"), b"public")
+        os.chmod(one.path("secret"), 0o644)
+        os.chmod(self.folder, 0o755)
+
+        def nobody_reads():
+            return subprocess.run(["cat", one.path("secret")], user=65534, capture_output=True, check=False).stdout
+
+        self.assertEqual(nobody_reads(), b"public")
+        os.chmod(two.path("secret"), 0o600)
+        write(two.path("secret"), b"for root alone")
+        self.assertEqual(nobody_reads(), b"")
+
+    def noappend(self, one, _):
+        file = self.open(one.path("header"), os.O_RDWR | os.O_CREAT | os.O_APPEND)
+        os.write(file, b"....body")
+        try:
+            os.pwritev(file, [b"HEAD"], 0, 0x20)  # RWF_NOAPPEND, Linux 6.9
+        except OSError as error:
+            if error.errno != errno.EOPNOTSUPP:
+                raise
+            self.skipTest("this kernel has no RWF_NOAPPEND")
+        self.assertEqual(read(one.path("header")), b"HEADbody")
+
+    def test_strict(self):
+        self.options = ("coherence=strict",)
+        one, two = self.mount_all()
+        file = self.open(one.path("file"), os.O_RDWR | os.O_CREAT)
+        os.write(file, b"x" * PAGE)
+        for _ in range(5):
+            os.pread(file, 10, 0)
+        self.assertEqual(requests(one, "READ"), 5)
+        self.follow_sizes(self.open(one.path("other"), os.O_RDWR | os.O_CREAT), two.path("other"))
+        self.close_all()
+        self.umount_all()
+
+
+if __name__ == "__main__":
+    support.main()
