@@ -33,7 +33,7 @@ class PeerListener {
   using Acknowledge = std::function<void(bool)>;
   /// Notices of one sender arrive in order, and the last one may arrive again. `acknowledge` is called at most once.
   virtual void noticed(NodeSet sender, const FileNotice& notice, Acknowledge acknowledge) = 0;
-  /// A node has died, or an older node has joined. Files may have changed without a notice.
+  /// A node has left or died, or an older node has joined. Files may have changed without a notice.
   virtual void notices_missed() = 0;
 };
 

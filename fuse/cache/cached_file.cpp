@@ -104,7 +104,7 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
       continue;
     }
     GlockHolder data;
-    if (context_.shared) {
+    if (context_.uses_data_glocks()) {
       const GlockRef glock = data_glock();
       fill.awaits_data_glock = detail::errand;
       Result<GlockHolder> acquired = co_await glock->acquire(mode_to_read(*glock));
@@ -133,7 +133,7 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
 
 Task<bool> CachedFile::ask_for_writer() {
   Peers* peers = context_.peers();
-  if (peers == nullptr) co_return false;
+  if (peers == nullptr || peers->any_older()) co_return false;
   const FileNotice notice{.kind = FileNotice::Kind::write_back, .inode = inode_.value};
   // Only the exclusive holder acknowledges with true, so its word is enough.
   if (last_writer_ != 0) last_writer_ = co_await peers->notify(last_writer_, notice);
@@ -158,7 +158,7 @@ Task<Result<>> CachedFile::write_back_own_stores() {
 }
 
 Task<Result<>> CachedFile::collect_stores() {
-  if (!context_.shared) co_return Result<>{};
+  if (!context_.uses_data_glocks()) co_return Result<>{};
   const GlockRef glock = data_glock();
   const auto mode = [&] {
     return glock->node_mode() == GlockMode::exclusive ? GlockMode::deferred : GlockMode::shared;
@@ -169,6 +169,7 @@ Task<Result<>> CachedFile::collect_stores() {
 }
 
 Task<Result<GlockHolder>> CachedFile::own_data() {
+  if (!context_.uses_data_glocks()) co_return GlockHolder();
   const GlockRef glock = data_glock();
   co_return co_await glock->acquire(GlockMode::deferred);
 }

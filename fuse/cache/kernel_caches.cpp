@@ -41,6 +41,7 @@ void KernelCaches::listen(bool listening) {
   glocks.on_free_wanted = nullptr;
   glocks.has_dirtiable_pages = nullptr;
   if (!listening) return;
+  had_older_peer_ = context_.any_older_peer();
   glocks.on_invalidate = [this](Glock& glock, GlockMode to) { return before_demotion(glock, to); };
   glocks.on_free_wanted = [this](BlockNo inode) { prune(inode); };
   glocks.has_dirtiable_pages = [this](BlockNo inode) {
@@ -278,7 +279,7 @@ Task<void> KernelCaches::before_demotion(Glock& glock, GlockMode to) {
     if (to == GlockMode::unlocked && S_ISDIR(known->permissions.mode)) leases_.doubt(inode);
     if (to == GlockMode::unlocked && known->attributes) co_await invalidate_attributes(inode);
   }
-  if (is_regular && is_known(inode) && (is_data || context_.any_older_peer())) {
+  if (is_regular && is_known(inode) && (is_data || had_older_peer_)) {
     const std::shared_ptr<CachedFile> demoted = file(inode);
     co_await demoted->before_demotion(glock, to);
   }
@@ -307,8 +308,14 @@ void KernelCaches::notices_missed() {
     file->size().distrust_notices();
     file->size().settle_in_background();
   }
-  // An older node does not revoke the data glock, and this node may have given up the inode glock long ago.
-  if (context_.any_older_peer()) context_.spawn(drop_all());
+  if (context_.any_older_peer() != had_older_peer_) context_.spawn(change_covering_glock());
+}
+
+/// The first older node has joined, or the last one has left. The cached pages were covered by the other glock.
+Task<void> KernelCaches::change_covering_glock() {
+  had_older_peer_ = true;
+  co_await drop_all();
+  had_older_peer_ = context_.any_older_peer();
 }
 
 }  // namespace corral

@@ -89,6 +89,7 @@ class KernelCaches final : public PeerListener {
   KnownToKernel* find(BlockNo inode) const;
   Task<void> before_demotion(Glock& glock, GlockMode to);
   Task<void> invalidate_attributes(BlockNo inode);
+  Task<void> change_covering_glock();
   static Task<void> act_on(std::shared_ptr<CachedFile> file, NodeSet sender, FileNotice notice,
                            Acknowledge acknowledge);
 
@@ -97,6 +98,7 @@ class KernelCaches final : public PeerListener {
   std::unordered_map<BlockNo, std::shared_ptr<KnownToKernel>> known_;
   std::map<BlockNo, std::shared_ptr<CachedFile>> open_;
   std::uint32_t dropping_all_ = 0;
+  bool had_older_peer_ = false;  ///< some pages may be covered by the inode glock alone
 };
 
 }  // namespace corral
