@@ -35,7 +35,7 @@ Result<Addresses> resolve(const MetricsAddress& address) {
   addrinfo* found = nullptr;
   const int code =
       getaddrinfo(address.host.empty() ? nullptr : address.host.c_str(), address.port.c_str(), &hints, &found);
-  if (code != 0) return fail(EINVAL, "{} is no IPv4 or IPv6 address", address.host);
+  if (code != 0) return fail(EINVAL, "{} is not an IPv4 or IPv6 address", address.host);
   return Addresses(found, freeaddrinfo);
 }
 
@@ -65,7 +65,7 @@ Result<MetricsAddress> MetricsAddress::parse(const std::string& text) {
     address.host = address.host.substr(1, address.host.size() - 2);
   const auto port = parse_number<std::uint16_t>(address.port);
   if (!port || *port == 0 || !resolve(address))
-    return fail(EINVAL, "'{}' is no address to listen on: there are 9101, 192.0.2.1:9101, [2001:db8::1]:9101", text);
+    return fail(EINVAL, "'{}' is not a listen address such as 9101, 192.0.2.1:9101 or [2001:db8::1]:9101", text);
   return address;
 }
 

@@ -190,7 +190,8 @@ Result<std::unique_ptr<KernelDevice>> KernelDevice::open(EventLoop& loop, const 
   } else if (S_ISREG(status.st_mode)) {
     TRY(opened, open_file(path, flags, options));
   } else if (S_ISDIR(status.st_mode)) {
-    return fail(EISDIR, "{} is a folder, not a device or image file; of a mounted volume findmnt {} tells it", path,
+    return fail(EISDIR,
+                "{} is a directory, not a device or image file; findmnt {} shows the device of a mounted volume", path,
                 path);
   } else {
     return fail(ENOTBLK, "{} is neither a block device nor a file", path);
@@ -280,8 +281,8 @@ Task<Result<>> KernelDevice::transfer(IoRequest::Kind kind, std::uint64_t offset
     // What is left over of a sector cannot be continued from; it is transferred again.
     std::uint64_t whole = static_cast<std::uint64_t>(moved) / geometry_.sector_bytes * geometry_.sector_bytes;
     if (whole == 0) {
-      co_return fail_device(EIO, "{}: {} of {} bytes at offset {} moved nothing: has the file been truncated?", name_,
-                            verb_of(kind), length_bytes - done, offset_bytes + done);
+      co_return fail_device(EIO, "{}: {} of {} bytes at offset {} transferred nothing: has the file been truncated?",
+                            name_, verb_of(kind), length_bytes - done, offset_bytes + done);
     }
     cursor.advance(whole);
     done += whole;

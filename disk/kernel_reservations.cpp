@@ -35,7 +35,7 @@ Result<SharedDisk> open_shared_disk(EventLoop& loop, const DiskBeneath& disk) {
                     .share = nullptr,
                     .host = host_name().value_or("")};
   if (!opened.reservations)
-    return fail(EOPNOTSUPP, "{} cannot be opened, or takes no commands for reservations", opened.name);
+    return fail(EOPNOTSUPP, "{} cannot be opened, or does not accept reservation commands", opened.name);
   std::string name = opened.name.substr(sizeof("/dev/") - 1);
   opened.share = std::make_unique<HostShareLocks>([name] { return open_in_devtmpfs(name); });
   return opened;

@@ -5,7 +5,7 @@
 namespace corral {
 
 Task<Result<>> PartReservations::refuse() {
-  co_return fail(EOPNOTSUPP, "the device lies on disks that have reservations of their own, each");
+  co_return fail(EOPNOTSUPP, "the device spans disks that each have their own reservation");
 }
 
 Result<std::vector<SharedDisk*>> PartReservations::find() {

@@ -21,10 +21,9 @@ Task<Result<ReservationKey>> JoinedDisk::key_of_host() {
   if (!others) co_return others;
   CO_TRY(const RegisteredKeys keys, co_await disk_.reservations->read_keys());
   if (keys.contains(others)) co_return others;
-  co_return fail_device(EAGAIN,
-                        "{}: this host was kept from writing to it, and other mounts that use the disk have not ended "
-                        "yet what they had begun",
-                        name());
+  co_return fail_device(
+      EAGAIN, "{}: this host was fenced from the disk, and other mounts that use it may still have I/O in flight",
+      name());
 }
 
 Task<Result<>> JoinedDisk::join(ReservationKey key, bool is_registered) {

@@ -14,8 +14,7 @@ Task<Result<>> LifeFencer::fence(Member victim, std::optional<Duration>) {
   if (!lives) co_return Result<>{};
   const LifeLocks::Holder holder = locks_.wake_holder(key_of(victim));
   if (holder.was_stopped)
-    co_return fail_device(EBUSY, "{} was stopped while others waited for it: told it to go on (SIGCONT)",
-                          holder.process);
+    co_return fail_device(EBUSY, "{} was stopped while others waited for it: resumed it (SIGCONT)", holder.process);
   co_return fail_device(EBUSY, "{} on this host still has the volume open: kill that process (SIGKILL)",
                         holder.process.empty() ? "its process" : holder.process);
 }

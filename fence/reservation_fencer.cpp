@@ -70,8 +70,8 @@ Task<Result<>> ReservationFencer::leave_in_force() {
   CO_TRY(RegisteredKeys keys, co_await disk_.reservations().read_keys());
   if (state.holder != disk_.own()) co_return co_await give_up_key(keys);
   disk_.log().warning(
-      "the disk's reservation stays, held by key {:016x}: a node that was fenced has not come back since, and "
-      "what it had sent may still arrive; when it is known to be off, \"corral fence clear --stale\" ends it",
+      "the disk's reservation stays, held by key {:016x}: a fenced node has not rejoined, and its commands may still "
+      "arrive; when you know that it is off, \"corral fence clear --stale\" releases the reservation",
       disk_.own().value);
   disk_.act_as({});
   co_return Result<>{};

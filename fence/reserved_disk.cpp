@@ -34,7 +34,7 @@ Task<Error> ReservedDisk::why_unregistered() {
   const Result<ReservationState> state = co_await reservations_.read_reservation();
   if (!state) co_return state.error();
   if (state->type != ReservationType::none) co_return own_key_lost().error();
-  co_return fail_device(ENOKEY, "the disk has lost the registrations of its nodes, and keeps no node from writing")
+  co_return fail_device(ENOKEY, "the disk has lost the registrations of its nodes, and no longer fences any node")
       .error();
 }
 
@@ -56,7 +56,7 @@ Task<Result<>> ReservedDisk::reserve_if_free() {
     if (state.type == ReservationType::write_exclusive_registrants_only) co_return Result<>{};
     if (state.type != ReservationType::none)
       co_return fail_device(EBUSY,
-                            "another program holds a reservation of type {} with key {:016x} on the disk; clear it "
+                            "other software holds a reservation of type {} with key {:016x} on the disk; clear it "
                             "(sg_persist --out --clear) if it is not in use",
                             static_cast<unsigned>(state.type), state.holder.value);
     done = co_await reservations_.reserve(own_);
@@ -112,10 +112,11 @@ Task<Result<>> ReservedDisk::remove_key(ReservationKey victim, bool& aborted) {
 /// their driver has no handler for it (scsi_driver in the kernel's drivers/scsi/storvsc_drv.c), for which SG_SCSI_RESET
 /// gives EIO (scsi_ioctl_reset() in scsi_error.c); and a container without CAP_SYS_RAWIO gets EACCES there.
 Task<Result<>> ReservedDisk::settle_in_flight() {
-  Result<> reset = fail(EOPNOTSUPP, "the disk can abort no commands");
+  Result<> reset = fail(EOPNOTSUPP, "the disk cannot abort commands");
   if (can_.logical_unit_reset) reset = co_await reservations_.reset_logical_unit();
   if (reset) co_return reset;
-  log_.warning("{}: waiting {} s for what the fenced node may have sent", reset.error().describe(), kCommandTime / 1s);
+  log_.warning("{}: waiting {} s for the fenced node's in-flight commands", reset.error().describe(),
+               kCommandTime / 1s);
   co_await executor_.sleep_for(kCommandTime);
   co_return Result<>{};
 }
@@ -126,7 +127,7 @@ Task<Result<RegisteredKeys>> ReservedDisk::check_fenced(ReservationKey victim) {
   if (keys.contains(victim)) co_return fail_device(EAGAIN, "key {:016x} came back", victim.value);
   CO_TRY(ReservationState state, co_await reservations_.read_reservation());
   if (state.type != ReservationType::write_exclusive_registrants_only)
-    co_return fail_device(EAGAIN, "the disk has no reservation any more, and keeps no node from writing");
+    co_return fail_device(EAGAIN, "the disk has lost its reservation, and no longer fences any node");
   co_return keys;
 }
 

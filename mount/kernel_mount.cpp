@@ -115,7 +115,7 @@ Result<int> KernelMount::detach_dead_mounts(const std::string& directory) {
     if (dead == table.rend()) return detached;
     const bool ours = dead->is_corral() && dead->directory == path;
     if (!ours || umount2(path.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH) != 0)
-      return fail(ENOTCONN, "{}: the process of the mount on {} has ended: unmount that first (umount -l {})",
+      return fail(ENOTCONN, "{}: the process of the mount on {} has exited: unmount that first (umount -l {})",
                   directory, dead->directory, dead->directory);
   }
 }

@@ -80,11 +80,11 @@ namespace {
 Result<dev_t> find_whole_disk(const std::string& disk) {
   struct stat status{};
   if (stat(disk.c_str(), &status) != 0 || !S_ISBLK(status.st_mode))
-    return fail(EOPNOTSUPP, "option map: {} is no block device of this host, so files of it cannot be mapped", disk);
+    return fail(EOPNOTSUPP, "option map: {} is not a block device of this host, so its files cannot be mapped", disk);
   if (is_part_of_disks(status.st_rdev))
     return fail(EOPNOTSUPP,
-                "option map: {} is a partition or a logical volume; files can be mapped on whole disks only, where a "
-                "fence concerns no other volume",
+                "option map: {} is a partition or a logical volume; files can be mapped on whole disks only, where "
+                "fencing affects no other volume",
                 disk);
   return status.st_rdev;
 }
@@ -158,8 +158,8 @@ Task<Result<json>> MappedFiles::run(json request) {
   }
   if (!claimed())
     co_return fail(EOPNOTSUPP,
-                   "mount the volume with -o map, so that its files can be mapped; that needs a whole disk of this "
-                   "host's kernel, and an iscsi:// name has no device there");
+                   "mount the volume with -o map, so that its files can be mapped; that needs a whole kernel block "
+                   "device, not an iscsi:// URL");
   const auto file = request.find("file");
   const auto shared = request.find("shared");
   const auto on_loss = request.find("on_loss");
@@ -302,7 +302,7 @@ Task<Result<>> MappedFiles::settle_one(BlockNo inode) {
   if (found == mapped_.end() || found->second.claim.number != number) co_return Result<>{};
   found->second.use = use;
   if (use != Use::failing) co_return Result<>{};
-  log_.warning("/dev/mapper/{} ({}) gives errors from now on", found->second.device.name, found->second.file);
+  log_.warning("/dev/mapper/{} ({}) fails all I/O from now on", found->second.device.name, found->second.file);
   mapped_.erase(found);
   co_return Result<>{};
 }
@@ -332,7 +332,7 @@ Task<void> MappedFiles::lose() {
   for (auto& [inode, mapped] : mapped_) {
     mapped.claimed = false;
     if (mapped.outlasts_loss)
-      log_.warning("/dev/mapper/{} ({}): requests wait until this node is back", mapped.device.name, mapped.file);
+      log_.warning("/dev/mapper/{} ({}): I/O is queued until this node rejoins", mapped.device.name, mapped.file);
   }
   co_await settle();
 }
@@ -361,9 +361,9 @@ Task<void> MappedFiles::go_on(BlockNo inode) {
   found->second.outlasts_loss = owned.has_value();
   if (owned) {
     found->second.table = std::move(again.table);
-    log_.info("/dev/mapper/{} ({}) goes on", again.device.name, again.file);
+    log_.info("/dev/mapper/{} ({}) has resumed", again.device.name, again.file);
   } else {
-    log_.warning("/dev/mapper/{} ({}) cannot go on: {}", again.device.name, again.file, owned.error().describe());
+    log_.warning("/dev/mapper/{} ({}) cannot resume: {}", again.device.name, again.file, owned.error().describe());
   }
 }
 

@@ -170,7 +170,7 @@ Result<bool> MountArguments::add_foreign_option(std::string_view name, std::stri
       TRY_VOID(add_options(foreign.text));
       return true;
     case ForeignOption::Fate::ignored:
-      remarks.push_back(fmt::format("option {} is for another filesystem, and without effect", text));
+      remarks.push_back(fmt::format("option {} is for another filesystem, and has no effect", text));
       return true;
     case ForeignOption::Fate::refused:
       break;
@@ -280,7 +280,7 @@ Result<> MountArguments::set_value(std::string_view name, std::string_view value
   }
   if (name == "events") {
     if (value.empty() || value.front() != '/')
-      return fail(EINVAL, "option {}={}: the value must be the absolute path of a folder", name, value);
+      return fail(EINVAL, "option {}={}: the value must be the absolute path of a directory", name, value);
     event_hooks = value;
     return {};
   }

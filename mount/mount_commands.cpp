@@ -91,7 +91,7 @@ Task<Result<json>> MountCommands::dispatch(const json& request, std::stop_token 
   if (command == "add-journals") co_return co_await add_journals(request, std::move(stop));
   if (command == "freeze") co_return co_await freeze(request, std::move(stop));
   if (command == "thaw") co_return co_await thaw();
-  co_return fail(EINVAL, "unknown command");
+  co_return fail(EINVAL, "invalid command operation code");
 }
 
 Task<void> MountCommands::end() {

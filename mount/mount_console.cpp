@@ -39,7 +39,7 @@ void MountConsole::open_control_socket(KernelMount::DeviceNumber mount) {
   if (socket) {
     control_ = *std::move(socket);
   } else {
-    parts_.log.warning("no control socket: {}; corral status, locks, top, trim, quota and grow cannot ask this mount",
+    parts_.log.warning("no control socket: {}; corral status, locks, top, trim, quota and grow cannot reach this mount",
                        socket.error().describe());
   }
 }
@@ -123,7 +123,7 @@ Task<void> MountConsole::tell_of_waits() {
                          one.value("for_ms", std::int64_t{0}) / 1000, describe_awaited(one));
     }
     if (news > MountReport::kMostWaiting)
-      parts_.log.warning("{}: {} more processes have waited for long", parts_.arguments.directory,
+      parts_.log.warning("{}: {} more processes have been blocked for a long time", parts_.arguments.directory,
                          news - MountReport::kMostWaiting);
     told = std::move(still);
     static_cast<void>(co_await closing_.wait_until(parts_.loop.executor().now() + kLookAtWaits));

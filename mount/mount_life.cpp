@@ -26,8 +26,8 @@ Task<std::unexpected<Error>> refuse_spectator(EventLoop& loop, std::string devic
   const auto unused = co_await cluster::open_volume(loop, device, cluster::Purpose::read);
   if (unused) co_await unused->device->close();
   co_return fail(EINVAL,
-                 "{}: option spectator: a volume of a cluster is looked at with -o lockproto=lock_nolock,"
-                 "spectator, and only while no node has it mounted{}",
+                 "{}: option spectator: a cluster volume needs -o lockproto=lock_nolock,spectator, and no node may "
+                 "have it mounted{}",
                  device, unused ? "" : "; " + unused.error().describe());
 }
 }  // namespace
@@ -62,7 +62,7 @@ Task<Result<bool>> MountLife::is_clustered(EventLoop& loop, const MountArguments
 
 Task<Result<>> MountLife::begin(bool clustered, bool device_claimed) {
   Result<> begun = co_await while_beginning(open_join_and_mount(clustered, device_claimed));
-  if (given_up_) co_return fail(ECANCELED, "the mount was ended");
+  if (given_up_) co_return fail(ECANCELED, "the mount was shut down");
   if (begun && loss_) co_return std::unexpected(loss_->reason);
   co_return begun;
 }
@@ -99,7 +99,7 @@ Task<Result<>> MountLife::open_join_and_mount(bool clustered, bool device_claime
     };
   if (const std::string remark = device_->remark(); !remark.empty()) Logger(log_).info("{}", remark);
   if (const Result<> begun = device_->carry_on_threads(loop_, arguments_.threads.value_or(suitable_threads())); !begun)
-    Logger(log_).warning("{}; one thread carries all direct reads and writes", begun.error().describe());
+    Logger(log_).warning("{}; the main thread handles all direct I/O", begun.error().describe());
   if (clustered && !given_up_) CO_TRY_VOID(co_await join());
   if (!given_up_) CO_TRY_VOID(co_await on_errand(mount()));
   co_return Result<>{};
@@ -163,7 +163,7 @@ Task<void> MountLife::stop_beginning() {
   const Time limit = loop_.executor().now() + kTimeToGiveUp;
   while (beginning_ && loop_.executor().now() < limit)
     static_cast<void>(co_await begun_.wait_until(limit));
-  if (beginning_) cluster_->node().fail(Error(ECANCELED, "the mount was ended"));
+  if (beginning_) cluster_->node().fail(Error(ECANCELED, "the mount was shut down"));
 }
 
 void MountLife::note_loss(const Error& reason, bool may_rejoin) {

@@ -21,41 +21,41 @@ struct Family {
 };
 
 constexpr Family kCounters[] = {
-    {"corral_errors", "/errors", "Requests that were answered with an error"},
-    {"corral_read_bytes", "/bytes_read", "Bytes of file data given to the kernel"},
-    {"corral_written_bytes", "/bytes_written", "Bytes of file data taken from the kernel"},
-    {"corral_glock_hits", "/glocks/hits", "Glocks that were held already when an operation wanted them"},
+    {"corral_errors", "/errors", "FUSE requests that failed"},
+    {"corral_read_bytes", "/bytes_read", "Bytes of file data read through FUSE"},
+    {"corral_written_bytes", "/bytes_written", "Bytes of file data written through FUSE"},
+    {"corral_glock_hits", "/glocks/hits", "Glock acquisitions served from the cache"},
     {"corral_glock_waits", "/glocks/waits", "Operations that had to wait for a glock"},
-    {"corral_glock_promotes", "/glocks/promotes", "Glocks asked of the lock manager"},
-    {"corral_glock_demotes", "/glocks/demotes", "Glocks given up or weakened"},
-    {"corral_glock_callbacks", "/glocks/callbacks", "Glocks that another node wanted"},
+    {"corral_glock_promotes", "/glocks/promotes", "Glock requests sent to the lock manager"},
+    {"corral_glock_demotes", "/glocks/demotes", "Glock demotes"},
+    {"corral_glock_callbacks", "/glocks/callbacks", "Blocking callbacks from other nodes"},
     {"corral_local_lock_operations", "/locks/local_operations", "Lock operations mastered on this node"},
-    {"corral_remote_lock_operations", "/locks/remote_operations", "Lock operations that took messages"},
+    {"corral_remote_lock_operations", "/locks/remote_operations", "Lock operations mastered on other nodes"},
     {"corral_journal_transactions", "/journal/transactions", "Transactions"},
-    {"corral_journal_commits", "/journal/flushes", "Log flushes, each of many transactions"},
+    {"corral_journal_commits", "/journal/flushes", "Log flushes, each of which commits a batch of transactions"},
     {"corral_device_flushes", "/journal/device_flushes", "Flushes of the device's cache"},
     {"corral_journal_logged_blocks", "/journal/logged_blocks", "Blocks written to the log"},
     {"corral_journal_revokes", "/journal/revokes", "Revokes written to the log"},
-    {"corral_journal_written_in_place", "/journal/written_in_place", "Metadata blocks written to their places"},
-    {"corral_journal_space_waits", "/journal/waits_for_space", "Transactions that waited for room in the log"},
+    {"corral_journal_written_in_place", "/journal/written_in_place", "Metadata blocks written in place"},
+    {"corral_journal_space_waits", "/journal/waits_for_space", "Transactions that waited for log space"},
 };
 
 constexpr Family kGauges[] = {
-    {"corral_requests_running", "/running", "Requests of the kernel that are under way"},
+    {"corral_requests_running", "/running", "FUSE requests in flight"},
     {"corral_glocks", "/glocks/held", "Glocks in memory"},
-    {"corral_locks", "/locks/held", "Locks held of the lock manager"},
+    {"corral_locks", "/locks/held", "Lock manager locks held"},
     {"corral_journal_free_blocks", "/journal/free_log_blocks", "Free blocks of the log"},
-    {"corral_cache_bytes", "/cache/bytes", "Metadata in memory"},
-    {"corral_cache_limit_bytes", "/cache/limit_bytes", "What metadata in memory is kept below"},
+    {"corral_cache_bytes", "/cache/bytes", "Size of the metadata cache"},
+    {"corral_cache_limit_bytes", "/cache/limit_bytes", "Limit of the metadata cache"},
     {"corral_inodes_awake", "/inodes/awake", "Inodes in memory"},
-    {"corral_inodes_resting", "/inodes/resting", "Inodes that only the kernel knows of"},
+    {"corral_inodes_resting", "/inodes/resting", "Inodes that only the kernel caches"},
 };
 
 constexpr Family kStates[] = {
-    {"corral_withdrawn", "/withdrawn", "1 if the mount has withdrawn: it serves nothing until it is mounted anew"},
+    {"corral_withdrawn", "/withdrawn", "1 if the mount has withdrawn and fails all requests"},
     {"corral_member", "/cluster/member", "1 while the node is a member of its cluster"},
-    {"corral_serving", "/cluster/serving", "1 while the node's lease holds"},
-    {"corral_leader", "/cluster/leader", "1 if the node leads the view"},
+    {"corral_serving", "/cluster/serving", "1 while the node's lease is valid"},
+    {"corral_leader", "/cluster/leader", "1 if the node is the leader"},
     {"corral_view", "/cluster/view", "Number of the view"},
     {"corral_slot", "/cluster/slot", "Number of the node's slot and journal"},
 };
@@ -93,7 +93,7 @@ void add_values(std::string& out, std::span<const Family> families, const char* 
 /// The report's buckets are powers of two of microseconds: bucket n counts what took less than 2^n us.
 void add_latencies(std::string& out, const json& requests) {
   constexpr const char* kName = "corral_request_seconds";
-  head(out, kName, "histogram", "How long requests of the kernel took, by kind");
+  head(out, kName, "histogram", "Latency of FUSE requests, by opcode");
   for (const auto& [kind, request] : requests.items()) {
     std::uint64_t sum = 0;
     int power = 0;

@@ -127,8 +127,8 @@ Task<Result<>> MountService::mount_volume() {
   CO_TRY(clustered_, co_await MountLife::is_clustered(loop_, arguments_));
   if (clustered_ && geteuid() != 0)
     co_return fail(EPERM,
-                   "{}: only root can mount a cluster's volume as a node; an ordinary user can have it alone, with -o "
-                   "lockproto=lock_nolock",
+                   "{}: only root can mount a cluster's volume as a node; an ordinary user can mount it on one host, "
+                   "with -o lockproto=lock_nolock",
                    arguments_.device);
   CO_TRY_VOID(co_await stop_left_over_maps());
   // Up to here a signal may end the process: the cluster does not know of it.
@@ -181,17 +181,18 @@ Task<void> MountService::replace_lost_lives() {
     if (ending_) co_return;
     const MountLife::Loss loss = *life_->loss();
     if (!loss.may_rejoin || !arguments_.rejoin) {
-      log_.error("{}: everything gives EIO until it is unmounted", arguments_.directory);
+      log_.error("{}: every request fails with EIO until it is unmounted", arguments_.directory);
       front_->give_up();
       co_await maps_.give_up();
       co_await services_.end();
       co_await life_->close_device();
       co_return;
     }
-    log_.warning("{}: {}; what was open gives EIO until it is closed; rejoining the cluster{}", arguments_.directory,
-                 loss.reason.describe(), arguments_.files_survive ? "; files that can go on wait for that" : "");
+    log_.warning("{}: {}; open files fail with EIO until they are closed; rejoining the cluster{}",
+                 arguments_.directory, loss.reason.describe(),
+                 arguments_.files_survive ? "; I/O on surviving files (onloss=wait) blocks until then" : "");
     const std::string why = fmt::format("{}; rejoining the cluster", loss.reason.describe());
-    console_.explain(services_.begun() ? why + " when its services have ended" : why);
+    console_.explain(services_.begun() ? why + " when its services have stopped" : why);
     co_await console_.detach();
     co_await services_.end();
     static_cast<void>(co_await life_->end());
@@ -218,13 +219,13 @@ Task<void> MountService::outlast_lock_holders(std::string lost) {
       processes.push_back(static_cast<std::uint32_t>(user.process));
     front_->waiting_requests().set_awaited(std::move(processes));
     const std::string names = describe_holders(*users);
-    const char* what = arguments_.end_lock_holders ? "killed" : "waiting until they have closed these files or ended";
+    const char* what = arguments_.end_lock_holders ? "killed" : "waiting until they have closed these files or exited";
     if (names != said)
-      log_.warning("{}: other nodes may have the locks that processes of this host had on files; {}: {}",
+      log_.warning("{}: other nodes may now hold the file locks that local processes held; {}: {}",
                    arguments_.directory, what, names);
     said = names;
     console_.explain(
-        fmt::format("{}, when the processes that had locks on files have closed these or ended: {}", lost, names));
+        fmt::format("{}, when the processes that held file locks have closed those files or exited: {}", lost, names));
     if (!front_->files_locked_in_lost_life().empty())
       static_cast<void>(co_await changed_.wait_until(loop_.executor().now() + kLookAtLockHolders));
   }
@@ -279,7 +280,7 @@ Result<> MountService::check_same_volume() const {
   if (found.uuid == volume_->uuid && found.root_dir.addr == volume_->root_dir.addr &&
       found.geometry.block_size() == volume_->geometry.block_size())
     return {};
-  return fail(ESTALE, "{} has another volume now; unmount {}, and mount it again to use that", arguments_.device,
+  return fail(ESTALE, "{} now holds another volume; unmount {}, and mount it again to use that", arguments_.device,
               arguments_.directory);
 }
 
@@ -297,8 +298,8 @@ Task<Result<>> MountService::mount_in_kernel() {
   const int descriptor = channel.get();
   if (is_set("/proc/sys/fs/fuse/max_request_timeout"))
     log_.warning(
-        "sysctl fs.fuse.max_request_timeout is set: the kernel ends this mount when any request, such as one "
-        "for a lock on a file, waits longer; set it to 0 and mount again");
+        "sysctl fs.fuse.max_request_timeout is set: the kernel aborts this mount when any request, even one for a file "
+        "lock, waits longer; set it to 0 and mount again");
   front_ = std::make_unique<Front>(loop_, std::move(channel), life_->filesystem(),
                                    front_settings(arguments_, clustered_), log_);
   front_->on_lost_locks_gone = [this] { changed_.notify_all(); };
@@ -371,7 +372,7 @@ void MountService::call_off(const char* signal) {
 }
 
 Result<> MountService::check_still_wanted() const {
-  if (called_off_) return fail(ECANCELED, "{}: mounting was called off by a signal", arguments_.directory);
+  if (called_off_) return fail(ECANCELED, "{}: mounting was cancelled by a signal", arguments_.directory);
   return {};
 }
 

@@ -38,7 +38,8 @@ Result<NodeOptions> options_of(const NodeSettings& settings, std::uint32_t journ
     options.name = *name;
   }
   if (!cluster::is_valid_node_name(options.name))
-    return fail(EINVAL, "\"{}\" is no name for a node: 1 to 64 printable ASCII characters without spaces (-o node=)",
+    return fail(EINVAL,
+                "\"{}\" is not a valid node name: use 1 to 64 printable ASCII characters without spaces (-o node=)",
                 options.name);
   if (settings.addresses.empty()) {
     TRY(options.addresses, addresses_of_host());
@@ -82,7 +83,7 @@ Result<std::vector<Address>> parse_addresses(const std::vector<std::string>& tex
     } else if (inet_pton(AF_INET6, text.c_str(), &six) == 1) {
       addresses.push_back(address_of(six));
     } else {
-      return fail(EINVAL, "\"{}\" is no IPv4 or IPv6 address", text);
+      return fail(EINVAL, "\"{}\" is not an IPv4 or IPv6 address", text);
     }
   }
   if (addresses.size() > cluster::kMostAddresses)
@@ -103,8 +104,7 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
   CO_TRY(VolumeReader volume, co_await VolumeReader::open(device));
   auto area = co_await ClusterArea::find(volume);
   if (!area && area.error().code() == ENOENT)
-    co_return fail(ENOENT,
-                   "{}: the volume has no cluster area; with no node having it mounted, run \"corral adopt {}\"",
+    co_return fail(ENOENT, "{}: the volume has no cluster area; unmount it everywhere, and run \"corral adopt {}\"",
                    device.name(), device.name());
   if (!area) co_return std::unexpected(area.error());
   CO_TRY(Header header, co_await area->read_header());

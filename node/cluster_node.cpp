@@ -35,7 +35,7 @@ ClusterNode::ClusterNode(Environment environment, cluster::ClusterArea area, clu
 
 ClusterNode::~ClusterNode() {
   life_.joined = false;  // so that end() reports nothing
-  end(Error(ESHUTDOWN, "the node was taken down"));
+  end(Error(ESHUTDOWN, "the node was shut down"));
   life_.membership.reset();
   work_.reset();
 }
@@ -76,8 +76,8 @@ Task<void> ClusterNode::end_vain_waits() {
     co_await life_.changed.wait();
   if (life_.ended) co_return;
   life_.log.warning(
-      "another node is not recovered yet (corral status): unmounting does not wait for that, and leaves to the "
-      "recovery what needs its locks");
+      "another node is not recovered yet (corral status): unmounting does not wait for that, and leaves work that "
+      "needs its locks to the recovery");
   lock_space_->wait_no_more();
   notices_->stop();
   // Nodes that live answer.
@@ -173,11 +173,10 @@ Task<Result<>> ClusterNode::wait_until_all_see(std::uint64_t bytes) {
       names.reserve(behind.size());
       for (const cluster::Slot* slot : behind)
         names.push_back(fmt::format("{} ({} bytes)", slot->name, slot->disk_bytes));
-      co_return corral::fail(
-          ENXIO,
-          "{}: has {} bytes, but not yet for {}: have the disk looked at again there (a logical volume by "
-          "lvchange --refresh, a multipath device by multipathd resize map), and repeat the command",
-          environment_.volume.name(), bytes, cluster::describe_nodes(names));
+      co_return corral::fail(ENXIO,
+                             "{}: has {} bytes, but not yet for {}: rescan the disk there (lvchange --refresh for a "
+                             "logical volume, multipathd resize map for a multipath device), and repeat the command",
+                             environment_.volume.name(), bytes, cluster::describe_nodes(names));
     }
     co_await life_.changed.wait_until(give_up);
   }
@@ -217,12 +216,11 @@ void ClusterNode::end(const Error& reason) {
   if (life_.ended) return;
   last_poor_links_ = poor_links();
   life_.ended = reason;
-  environment_.writes.shut(
-      fail_device(EBADE, "this node is a member of the cluster no more: {}", reason.message()).error());
+  environment_.writes.shut(fail_device(EBADE, "this node is no longer a cluster member: {}", reason.message()).error());
   close();
   if (life_.joined && left_) events_.tell_of_itself("leave", {});
   if (life_.joined && !left_) {
-    life_.log.error("this node is a member of the cluster no more: {}", reason.describe());
+    life_.log.error("this node is no longer a cluster member: {}", reason.describe());
     events_.tell_of_itself("withdrawn", reason.describe());
     work_->spawn(tell_lost(reason));
   }
@@ -254,7 +252,7 @@ Task<void> ClusterNode::leave() {
           life_.membership->core().misses_member() || environment_.executor.now() - begun >= timeout;
       if (life_.waits_in_vain() && no_view_comes) life_.membership->leave_alone();
     }
-    if (!life_.ended) life_.log.warning("no node answers this node's leaving: it leaves unannounced");
+    if (!life_.ended) life_.log.warning("no node acknowledged this node's departure: leaving unannounced");
   }
   left_ = true;
   end(Error(ESHUTDOWN, "left"));

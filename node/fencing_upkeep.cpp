@@ -18,8 +18,8 @@ std::optional<Error> FencingUpkeep::stranger_in_view() const {
                                "and run lvchange --refresh on every host",
                                slot->name));
     if (fencer_.reaches(member, slot->key)) continue;
-    return Error(EINVAL, fmt::format("node {} reaches the disk in another way, by which it could not be fenced from "
-                                     "here: use the same device, or the same iSCSI target, on every node",
+    return Error(EINVAL, fmt::format("node {} accesses the disk in a way that cannot be fenced from here: use the same "
+                                     "device, or the same iSCSI target, on every node",
                                      slot->name));
   }
   return std::nullopt;

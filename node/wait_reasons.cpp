@@ -48,14 +48,14 @@ std::string WaitReasons::find_trouble() const {
       --votes.nodes;
       missing.push_back(name_of(member.node) + " has died and is not recovered yet");
     } else if (!core.node().lives.hears(member)) {
-      missing.push_back(name_of(member.node) + " is not heard");
+      missing.push_back(name_of(member.node) + " is unreachable");
     }
   }
   for (const Member& member : node_.unrecovered())
     if (!core.view().contains(member)) missing.push_back(name_of(member.node) + " has died and is not recovered yet");
   if (!votes.quorate())
     missing.insert(missing.begin(), fmt::format("no quorum ({} of the {} votes needed)", votes.total(), votes.quorum));
-  if (!membership->may_serve()) missing.emplace_back("this node's lease has run out");
+  if (!membership->may_serve()) missing.emplace_back("this node's lease has expired");
   return fmt::format("{}", fmt::join(missing, ", "));
 }
 
@@ -76,8 +76,8 @@ std::string WaitReasons::of_lock(std::string_view awaited) const {
         in_the_way.insert(name_of(other.node.node));
     }
   }
-  if (!in_the_way.empty()) return fmt::format("behind {}", fmt::join(in_the_way, ", "));
-  return master ? name_of(master->node) + " manages the lock" : "";
+  if (!in_the_way.empty()) return fmt::format("blocked by {}", fmt::join(in_the_way, ", "));
+  return master ? name_of(master->node) + " masters the lock" : "";
 }
 
 }  // namespace corral

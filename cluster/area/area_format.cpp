@@ -145,7 +145,7 @@ Result<> check_record(std::span<const std::byte> checked, RecordType type, std::
   if (head.crc != crc_of(checked))
     return fail_corrupt("cluster area: {}: checksum {:#x}, expected {:#x}", what, head.crc.value(), crc_of(checked));
   if (head.version != kFormatVersion)
-    return fail(EPROTONOSUPPORT, "cluster area: {}: format version {}, this program knows {}: use a newer one", what,
+    return fail(EPROTONOSUPPORT, "cluster area: {}: format version {}, this release supports {}: use a newer one", what,
                 head.version.value(), kFormatVersion);
   if (head.type != static_cast<std::uint32_t>(type))
     return fail_corrupt("cluster area: {}: record type {}, expected {}", what, head.type.value(),
@@ -175,7 +175,7 @@ Result<std::vector<std::string>> unpacked(std::string_view text) {
   while (!text.empty()) {
     const std::size_t end = text.find('\0');
     if (end == std::string_view::npos || !is_valid_node_name(text.substr(0, end)))
-      return fail_corrupt("cluster area: header: the names of expelled nodes make no sense");
+      return fail_corrupt("cluster area: header: the list of expelled nodes is invalid");
     names.emplace_back(text.substr(0, end));
     text.remove_prefix(end + 1);
   }
@@ -207,10 +207,10 @@ Result<> check_settings(const Settings& settings) {
     return fail(EINVAL, "quorum policy {} is not known", static_cast<std::uint32_t>(settings.quorum));
   if (settings.port == 0) return fail(EINVAL, "port 0: must be 1 to 65535");
   if (settings.fence > FencePolicy::watchdog)
-    return fail(EINVAL, "way of fencing {} is not known", static_cast<unsigned>(settings.fence));
+    return fail(EINVAL, "unknown fencing method {}", static_cast<unsigned>(settings.fence));
   if ((settings.fence == FencePolicy::agent) != !settings.fence_agent.empty() ||
       (!settings.fence_agent.empty() && !is_valid_agent_name(settings.fence_agent)))
-    return fail(EINVAL, "'{}' is no name of a fence agent", settings.fence_agent);
+    return fail(EINVAL, "'{}' is not a valid fence agent name", settings.fence_agent);
   if (settings.fence_agent_options.size() > kMostAgentOptionsBytes || !is_printable(settings.fence_agent_options))
     return fail(EINVAL, "fence-agent-options: must be at most {} printable ASCII characters", kMostAgentOptionsBytes);
   const HealthSettings& health = settings.health;
@@ -230,7 +230,7 @@ bool is_valid_agent_name(std::string_view name) {
 
 Result<> check_expelled(const std::vector<std::string>& names) {
   if (packed(names).size() > kMostExpelledBytes)
-    return fail(ENOSPC, "there is no room to remember more expelled nodes: admit some of them again");
+    return fail(ENOSPC, "the list of expelled nodes is full: admit some of them");
   return {};
 }
 
@@ -417,7 +417,7 @@ Result<Slot> decode_slot(std::span<const std::byte> record, NodeId id) {
     return fail_corrupt("cluster area: {}: {} addresses, name of {} bytes", what, bytes.address_count,
                         bytes.name_bytes);
   if (bytes.fenced > static_cast<std::uint8_t>(FencedLife::earlier))
-    return fail_corrupt("cluster area: {}: fenced life {} is not known", what, bytes.fenced);
+    return fail_corrupt("cluster area: {}: unknown fenced-incarnation marker {}", what, bytes.fenced);
   slot.addresses.assign(bytes.addresses.begin(), bytes.addresses.begin() + bytes.address_count);
   slot.name.assign(bytes.name.begin(), bytes.name.begin() + bytes.name_bytes);
   for (std::uint32_t i = 0; i < kSlots; ++i)

@@ -57,10 +57,10 @@ std::optional<MembershipMessage> Joiners::objection_to(Member joiner, const Join
     // The joiner's former life may have ended just before it asked.
     const bool seen_since = node_.lives.monitor().last_scan() - *state.asked >= node_.timing.late_after;
     if (node_.view.contains(other->member()) && node_.lives.life(other->id) == Life::alive && seen_since)
-      return MembershipMessage{.type = MembershipMessage::Type::refuse,
-                               .text = fmt::format("the name {} is that of a living node (slot {}): give every node "
-                                                   "a name of its own",
-                                                   slot.name, other->id.value)};
+      return MembershipMessage{
+          .type = MembershipMessage::Type::refuse,
+          .text = fmt::format("the name {} belongs to a live node (slot {}): give every node a unique name", slot.name,
+                              other->id.value)};
   }
   return std::nullopt;
 }

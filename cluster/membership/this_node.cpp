@@ -11,16 +11,15 @@ constexpr unsigned kIncarnationRandomBits = 20;
 }
 
 Error expelled(const std::string& name) {
-  return Error(EPERM, fmt::format("an operator has expelled node {} from the cluster; \"corral node admit\" lets it in "
-                                  "again",
-                                  name));
+  return Error(
+      EPERM,
+      fmt::format("an operator has expelled node {} from the cluster; \"corral node admit\" lets it rejoin", name));
 }
 
 Error used_alone(const std::string& name) {
-  return Error(
-      EBUSY, fmt::format("a program on host {} uses the volume alone (fsck.corral, a mount with lockproto=lock_nolock "
-                         "or another one): try again when it has ended",
-                         name));
+  return Error(EBUSY, fmt::format("a tool on host {} has exclusive access to the volume (such as fsck.corral, or a "
+                                  "mount with lockproto=lock_nolock): try again when it has finished",
+                                  name));
 }
 
 Incarnation new_incarnation(WallTime now, Random& random) {

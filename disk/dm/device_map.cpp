@@ -29,7 +29,7 @@ Result<MapTable> decode(std::span<const std::byte> answer) {
   for (std::uint32_t i = 0; i < head.target_count; ++i) {
     dm_target_spec target{};
     if (head.data_start > answer.size() || answer.size() - head.data_start < next + sizeof(target))
-      return fail(EPROTO, "the device mapper's answer is cut off");
+      return fail(EPROTO, "the device-mapper reply is truncated");
     std::memcpy(&target, answer.data() + head.data_start + next, sizeof(target));
     table.push_back({target.length, {target.target_type, strnlen(target.target_type, sizeof(target.target_type))}});
     const auto rest = answer.subspan(head.data_start + next + sizeof(target));
@@ -83,7 +83,7 @@ Result<MapTable> MapTableReader::read() {
     ask.dev = device_;
     std::memcpy(buffer_.data(), &ask, sizeof(ask));
     if (ioctl(control_.get(), DM_TABLE_STATUS, buffer_.data()) != 0)
-      return fail(errno, "the device mapper does not tell of device {}:{}: {}", major(device_), minor(device_),
+      return fail(errno, "cannot query device-mapper device {}:{}: {}", major(device_), minor(device_),
                   std::strerror(errno));
     std::memcpy(&ask, buffer_.data(), sizeof(ask));
     if ((ask.flags & DM_BUFFER_FULL_FLAG) != 0) continue;

@@ -57,7 +57,7 @@ class KernelDeviceMapper final : public DeviceMapper {
       return fail(ENAMETOOLONG, "{}: the name is too long for the device-mapper", device.name);
     dm_ioctl made = request(device.name, 0);
     std::memcpy(made.uuid, device.identity.c_str(), device.identity.size() + 1);
-    TRY_VOID(call(DM_DEV_CREATE, "making the device", made));
+    TRY_VOID(call(DM_DEV_CREATE, "creating the device", made));
     Result<> set = load_and_resume(device.name, table, read_only);
     if (!set) {
       [[maybe_unused]] const Result<> undone = remove(device.name);
@@ -139,7 +139,7 @@ class KernelDeviceMapper final : public DeviceMapper {
 
   Result<> send(unsigned long command, const char* what, const std::string& name, void* data) {
     if (!control_) control_ = FileDescriptor(open(kControl, O_RDWR | O_CLOEXEC));
-    if (!control_) return fail(errno, "{}: {}; is the kernel module dm_mod there?", kControl, std::strerror(errno));
+    if (!control_) return fail(errno, "{}: {}; is the kernel module dm_mod loaded?", kControl, std::strerror(errno));
     if (ioctl(control_.get(), command, data) == 0) return {};
     return fail(errno, "device-mapper: {} {} failed: {}", what, name, std::strerror(errno));
   }
@@ -147,7 +147,7 @@ class KernelDeviceMapper final : public DeviceMapper {
   /// Empty where it has gone meanwhile.
   Result<std::optional<MapDevice>> look_at(const std::string& name) {
     dm_ioctl status = request(name, 0);
-    const Result<> asked = call(DM_DEV_STATUS, "looking at the device", status);
+    const Result<> asked = call(DM_DEV_STATUS, "querying the device", status);
     if (!asked && asked.error().code() == ENXIO) return std::nullopt;
     TRY_VOID(asked);
     MapDevice device{.name = name, .identity = status.uuid};

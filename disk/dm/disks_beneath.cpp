@@ -39,7 +39,8 @@ Result<std::vector<files::path>> slaves_of(const files::path& folder) {
     std::error_code gone;
     slaves.push_back(files::canonical(at->path(), gone));
     if (gone)
-      return fail(ENODEV, "{}, on which {} lies, is gone", at->path().filename().string(), folder.filename().string());
+      return fail(ENODEV, "{}, which underlies {}, is gone", at->path().filename().string(),
+                  folder.filename().string());
   }
   if (error && error != std::errc::no_such_file_or_directory)
     return fail(error.value(), "{}/slaves: {}", folder.string(), error.message());
@@ -78,10 +79,10 @@ class Walk {
     TRY(const std::vector<std::string> types, types_(number));
     for (const std::string& type : types)
       if (type != "linear" && type != "striped")
-        return fail(EOPNOTSUPP, "{} is mapped by \"{}\", where reservations are of use with \"linear\" and \"striped\"",
+        return fail(EOPNOTSUPP, "{} is mapped by \"{}\", but reservations work only with \"linear\" and \"striped\"",
                     name, type);
     TRY(const std::vector<files::path> slaves, slaves_of(folder));
-    if (slaves.empty()) return fail(EOPNOTSUPP, "{} lies on no disk", name);
+    if (slaves.empty()) return fail(EOPNOTSUPP, "{} has no underlying disk", name);
     for (const files::path& slave : slaves)
       TRY_VOID(visit(slave));
     return {};
@@ -95,7 +96,7 @@ class Walk {
         disk.paths.push_back(path.name);
     } else {
       TRY(const std::vector<files::path> slaves, slaves_of(folder));
-      if (!slaves.empty()) return fail(EOPNOTSUPP, "{} is made of other disks, and not by device mapper", disk.name);
+      if (!slaves.empty()) return fail(EOPNOTSUPP, "{} is stacked on other disks, but not by device-mapper", disk.name);
       disk.paths.push_back(disk.name);
     }
     if (std::ranges::find(disks_, disk.name, &DiskBeneath::name) == disks_.end()) disks_.push_back(std::move(disk));

@@ -196,7 +196,7 @@ Task<Result<>> IscsiDevice::send(scsi::Command command, IscsiData data, std::uin
                           command.length_bytes, offset_bytes, scsi::describe(*outcome));
   }
   if (moves_blocks(command) && outcome->transferred_bytes != command.length_bytes) {
-    co_return fail_device(EIO, "{}: {} of {} bytes at offset {} moved {} only", name_, command.name,
+    co_return fail_device(EIO, "{}: {} of {} bytes at offset {} transferred only {}", name_, command.name,
                           command.length_bytes, offset_bytes, outcome->transferred_bytes);
   }
   co_return Result<>{};

@@ -202,7 +202,7 @@ Task<Result<>> IscsiSession::identify(IscsiConnection& connection) {
               names == unit_names_;
   if (!first && !same) {
     wrong_disk_ = true;
-    co_return fail_device(EIO, "another disk is found there now ({} blocks of {} bytes)", capacity.blocks,
+    co_return fail_device(EIO, "the LUN is now a different disk ({} blocks of {} bytes)", capacity.blocks,
                           capacity.block_bytes);
   }
   if (first) {

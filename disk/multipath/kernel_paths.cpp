@@ -100,7 +100,7 @@ class KernelPathHost final : public PathHost {
     struct flock range = lock_on_bytes(kTypes.at(std::to_underlying(lock)), number.value_or(0));
     if (fcntl(control_.get(), F_OFD_SETLK, &range) == 0) return true;
     if (errno == EAGAIN || errno == EACCES) return false;
-    return fail_device(errno, "cannot lock the disk's file: {}", std::strerror(errno));
+    return fail_device(errno, "cannot lock the disk's device node: {}", std::strerror(errno));
   }
 
  private:

@@ -17,7 +17,8 @@ std::uint8_t byte_at(Bytes data, std::size_t offset) {
 /// The page behind a VPD header, as long as it says and as was received. The page code must be the one asked for.
 Result<Bytes> page_of(Bytes data, std::uint8_t page, std::size_t least_bytes) {
   constexpr std::size_t kHeaderBytes = 4;
-  if (data.size() < kHeaderBytes || byte_at(data, 1) != page) return fail(EPROTO, "no VPD page {:02X}h came", page);
+  if (data.size() < kHeaderBytes || byte_at(data, 1) != page)
+    return fail(EPROTO, "VPD page {:02X}h was not returned", page);
   std::size_t length = kHeaderBytes + get_big(data, 2, 2);
   Bytes whole = data.first(std::min(length, data.size()));
   if (whole.size() < least_bytes) return fail(EPROTO, "VPD page {:02X}h has {} bytes only", page, whole.size());
@@ -44,12 +45,12 @@ constexpr SenseText kSenseTexts[] = {
     {0x04, 0x0A, "the port's ALUA state is transitioning"},
     {0x04, 0x0B, "the port's ALUA state is standby"},
     {0x04, 0x0C, "the port's ALUA state is unavailable"},
-    {0x20, 0x00, "unknown command"},
-    {0x21, 0x00, "beyond the end"},
-    {0x24, 0x00, "unknown field in the command"},
+    {0x20, 0x00, "invalid command operation code"},
+    {0x21, 0x00, "LBA out of range"},
+    {0x24, 0x00, "invalid field in CDB"},
     {0x25, 0x00, "no such logical unit"},
-    {0x26, 0x00, "unknown field in the parameters"},
-    {0x26, 0x04, "the reservation is not as the command says"},
+    {0x26, 0x00, "invalid field in parameter list"},
+    {0x26, 0x04, "invalid release of persistent reservation"},
     {0x27, 0x00, "write protected"},
     {0x27, 0x07, "the disk's thin pool is full: enlarge it"},
     {0x29, 0x00, "power on or reset"},
@@ -58,7 +59,7 @@ constexpr SenseText kSenseTexts[] = {
     {0x2A, 0x03, "reservations preempted"},
     {0x2A, 0x04, "reservations released"},
     {0x2A, 0x05, "registrations preempted"},
-    {0x55, 0x04, "no room for registrations"},
+    {0x55, 0x04, "insufficient registration resources"},
 };
 }  // namespace
 
@@ -271,7 +272,7 @@ Result<Capacity> decode_capacity(Bytes data) {
     return fail(EPROTO, "logical blocks of {} bytes are not supported", capacity.block_bytes);
   // Offsets in bytes must fit a signed 64-bit number everywhere.
   if (last >= (std::uint64_t{1} << 62) / capacity.block_bytes)
-    return fail(EPROTO, "a last block of {} cannot be true", last);
+    return fail(EPROTO, "a last block of {} is implausible", last);
   capacity.blocks = last + 1;
   unsigned exponent = byte_at(data, 13) & 0x0F;
   constexpr std::uint64_t kMostPhysicalBytes = 1 << 30;

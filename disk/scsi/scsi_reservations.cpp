@@ -43,7 +43,7 @@ Task<Result<scsi::Outcome>> ScsiReservations::execute(scsi::Command command, std
     if (!attention) co_return outcome;
     // A command that met a unit attention was not executed (SAM-5 5.14).
     if (stop_at_changes && scsi::is_reservation_attention(outcome->sense)) {
-      co_return fail_device(EAGAIN, "{}: {} was not executed: {}; read the keys and decide anew", transport_.name(),
+      co_return fail_device(EAGAIN, "{}: {} was not executed: {}; read the keys and decide again", transport_.name(),
                             command.name, scsi::describe(*outcome));
     }
   }
@@ -107,8 +107,8 @@ Task<Result<RegisteredKeys>> ScsiReservations::read_keys() {
     if (list->registered.keys.size() == (list->needed_bytes - key_list_bytes(0)) / 8)
       co_return std::move(list->registered);
     if (list->needed_bytes <= room || list->needed_bytes > kMostListBytes) {
-      co_return fail_device(EPROTO, "{}: READ KEYS tells of {} bytes and gave {}", transport_.name(),
-                            list->needed_bytes, length);
+      co_return fail_device(EPROTO, "{}: READ KEYS reports {} bytes and gave {}", transport_.name(), list->needed_bytes,
+                            length);
     }
     room = list->needed_bytes;
   }

@@ -164,7 +164,7 @@ Task<void> Freezer::thaw_in_time() {
   while (thaw_at_ && volume_.executor.now() < *thaw_at_)
     static_cast<void>(co_await changed_.wait_until(*thaw_at_));
   if (!thaw_at_ || !thawing_) co_return;
-  volume_.log.info("the time is over for which the volume was frozen");
+  volume_.log.info("the freeze has timed out");
   thawing_->spawn(thaw_here_and_tell());
 }
 

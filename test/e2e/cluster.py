@@ -556,7 +556,7 @@ class OnFile(Sharing, Death, Locking, ClusterTest):
         writing = threading.Thread(target=write, args=(one.path("held"), b"overwritten"), daemon=True)
         writing.start()
         wait_until(lambda: not writing.is_alive(), "the write of another node", 60)
-        self.assertIn("told it to go on (SIGCONT)", "".join(node.said() for node in self.nodes))
+        self.assertIn("resumed it (SIGCONT)", "".join(node.said() for node in self.nodes))
         self.assertEqual(read(two.path("held")), b"overwritten")
         write(two.path("more"), b"here")
         self.assertEqual(read(one.path("more")), b"here")
@@ -673,7 +673,7 @@ os.mkdir("patient", dir_fd={quiet})"""], pass_fds=[quiet])
         one, two, _ = self.mount_all()
         run(tool("corral"), "freeze", "--for", "3s", one.root)
         write(two.path("file"), b"written when it was over")
-        self.assertIn("the time is over for which the volume was frozen", one.said())
+        self.assertIn("the freeze has timed out", one.said())
         self.assertEqual(run(tool("corral"), "thaw", one.root, check=False).returncode, 1)
         self.umount_all()
 
@@ -707,9 +707,9 @@ os.mkdir("patient", dir_fd={quiet})"""], pass_fds=[quiet])
         mount = [tool("mount.corral"), "-o"]
         self.assertIn("in use", self.refused(*mount, "lockproto=lock_nolock", self.image, beside))
         self.assertIn("in use", self.refused(tool("mkfs.corral"), "-q", "-O", "-t", "a:b", self.image))
-        self.assertIn("of a living node",
+        self.assertIn("belongs to a live node",
                       self.refused(*mount, f"node={one.name},addr=127.0.0.1,port={port}", self.image, beside))
-        self.assertIn("is no IPv4 or IPv6 address", self.refused(*mount, "addr=nowhere", self.image, beside))
+        self.assertIn("is not an IPv4 or IPv6 address", self.refused(*mount, "addr=nowhere", self.image, beside))
         two, three = self.new_node(), self.new_node()
         two.start()
         three.start()
@@ -835,7 +835,7 @@ class OnLun(Sharing, Death, LunTest):
         """A node comes back when no process there goes on as if it had its lock."""
         lost, gained = self.lose_a_lock()
         three = self.nodes[2]
-        wait_until(lambda: "waiting until they have closed these files or ended" in three.said(), "the process is named", 60)
+        wait_until(lambda: "waiting until they have closed these files or exited" in three.said(), "the process is named", 60)
         self.assertIn("(flock)", three.said())
         self.assertIn(f"{lost.pid} (flock)", run(tool("corral"), "status", three.root, check=False).stdout)
         time.sleep(3 * FAILURE_TIMEOUT_SECONDS)
@@ -911,7 +911,7 @@ class OnLun(Sharing, Death, LunTest):
         self.target.start()
         for node in self.nodes:
             wait_until(lambda: "cannot rejoin yet" in node.said(), f"{node.name} has lost its disk", 60)
-            self.assertIn("another disk is found there now", node.said())
+            self.assertIn("the LUN is now a different disk", node.said())
             done = run(tool("corral"), "status", node.root, check=False)
             self.assertNotEqual(done.returncode, 0)
             self.assertIn(TARGET, done.stdout + done.stderr)
@@ -946,7 +946,7 @@ class OnLun(Sharing, Death, LunTest):
         before = read(self.image)
         os.kill(three.process.pid, signal.SIGCONT)
         self.assertIn("Input/output error", writer.communicate(timeout=60)[1])
-        wait_until(lambda: "member of the cluster no more" in three.said(), "the fenced node notices", 30)
+        wait_until(lambda: "no longer a cluster member" in three.said(), "the fenced node notices", 30)
         three.umount()
         self.assertTrue(read(self.image) == before, "the disk has changed")
         run("fsck.gfs2", "-n", self.image)
@@ -988,7 +988,7 @@ class OnLun(Sharing, Death, LunTest):
             self.assertIn("removed, generation", one.said() + two.said())
             write(one.path("held"), b"y" * 4096)
             os.kill(three.process.pid, signal.SIGCONT)
-            wait_until(lambda: "member of the cluster no more" in three.said(), "the fenced node notices", 30)
+            wait_until(lambda: "no longer a cluster member" in three.said(), "the fenced node notices", 30)
             wait_until(lambda: "rejoined the cluster" in three.said(), "the fenced node comes back", 60)
             self.check_void(held[0], mapped[0])
 

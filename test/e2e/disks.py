@@ -96,7 +96,7 @@ class Survival(cluster.LunTest):
     def test_untouched_files_go_on(self):
         one, two = self.mount_all()
         refused = run(support.tool("corral"), "map", "--create", "1M", one.path("mapped"), check=False)
-        self.assertIn("an iscsi:// name has no device", refused.stderr)
+        self.assertIn("not an iscsi:// URL", refused.stderr)
         self.assertEqual(os.listdir(one.root), [])
         disk, changed, locked, removed = (self.open(two, name) for name in ("disk", "changed", "locked", "removed"))
         backing, paged = self.open(two, "backing", os.O_RDONLY), self.open(two, "paged", os.O_RDWR)

@@ -189,7 +189,7 @@ class Manual(FencingTest):
                 waits(process)
                 process.send_signal(sent)
                 # The daemon has the other end of the pipe until it ends.
-                self.assertIn("mounting was called off", process.communicate(timeout=20)[1])
+                self.assertIn("mounting was cancelled", process.communicate(timeout=20)[1])
                 self.assertNotEqual(process.returncode, 0)
             self.assertFalse(os.path.ismount(three.root))
             self.assertEqual(self.node_on_disk(three)["state"], "offline")
@@ -226,7 +226,7 @@ class Manual(FencingTest):
         self.assertEqual(read(one.path("held")), b"x" * 4096)
         self.goes_on(one, two, three)
         self.assertNotIn("recovered node", one.said() + two.said())
-        self.assertNotIn("member of the cluster no more", three.said())
+        self.assertNotIn("no longer a cluster member", three.said())
         self.umount_all()
 
     def test_killed_processes_need_no_operator(self):

@@ -224,14 +224,14 @@ class UsedAlone(GateTest):
         node = self.node_on(self.loops[0], "comer")
         node.start()
         node.process.wait(timeout=60)
-        self.assertIn("uses the volume alone", node.said())
+        self.assertIn("has exclusive access", node.said())
 
     def test_mounted(self):
         folder, process = self.start_alone()
         write(os.path.join(folder, "file"), b"synced", sync=True)
         self.refuses(self.bystander(), f"node {socket.gethostname()}", "alone")
         self.node_is_refused()
-        self.assertIn("uses the volume alone", run(tool("corral"), "status", self.bystander(), check=False).stdout)
+        self.assertIn("has exclusive access", run(tool("corral"), "status", self.bystander(), check=False).stdout)
         # While it stands still it may write any time.
         process.send_signal(signal.SIGSTOP)
         time.sleep(6)  # longer than the failure timeout: nothing would tell that no node acts on a silence

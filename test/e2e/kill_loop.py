@@ -149,7 +149,7 @@ class KillLoop(cluster.ClusterTest):
         """Tells the users which nodes have lost a life, and looks how long calls take."""
         while not self.watching.wait(0.2):
             for number, node in enumerate(self.nodes):
-                self.board.losses(number, node.said().count("member of the cluster no more"))
+                self.board.losses(number, node.said().count("no longer a cluster member"))
             now = time.monotonic()
             for number in range(NODES):
                 for kind in KINDS:
@@ -407,7 +407,7 @@ class KillLoop(cluster.ClusterTest):
         print(f"seed {self.seed}: {rounds} rounds in {time.monotonic() - self.began:.0f} s, {checks} checks of the volume")
         print("failures: " + ", ".join(f"{kind} {count}" for kind, count in sorted(self.injected.items())))
         print(f"recoveries: {sum(text.count('recovered node') for text in said)}, lives lost: "
-              f"{sum(text.count('member of the cluster no more') for text in said)}, rejoined: "
+              f"{sum(text.count('no longer a cluster member') for text in said)}, rejoined: "
               f"{sum(text.count('rejoined the cluster') for text in said)}, mounts refused and tried again: "
               f"{self.starts_refused}")
         for name, of_failed in (("a node that failed, or while the disk was away", True), ("another node", False)):

@@ -46,9 +46,9 @@ class Refusals(unittest.TestCase):
         self.assertFalse(volume.mounted())
 
     def test_mount_options(self):
-        self.mount_refuses("a volume of a cluster is looked at with -o lockproto=lock_nolock,spectator", self.shared,
+        self.mount_refuses("a cluster volume needs -o lockproto=lock_nolock,spectator", self.shared,
                            "spectator")
-        self.mount_refuses('"two words" is no name for a node', self.shared, "node=two words")
+        self.mount_refuses('"two words" is not a valid node name', self.shared, "node=two words")
         addresses = ",".join(f"addr=127.0.0.{last}" for last in range(1, 6))
         self.mount_refuses("a node has at most 4 addresses", self.shared, addresses)
 
@@ -298,7 +298,7 @@ class OnTarget(unittest.TestCase):
     def test_two_ways_to_one_disk(self):
         one = self.mounted(1, self.url)
         two = self.node(2, self.image)
-        self.says(two, f"node {one.name} reaches the disk in another way, by which it could not be fenced from here")
+        self.says(two, f"node {one.name} accesses the disk in a way that cannot be fenced from here")
         two.process.wait(timeout=60)
         one.umount()
         two = self.mounted(3, self.image)
@@ -311,7 +311,7 @@ class OnTarget(unittest.TestCase):
         self.target.stop()
         run(tool("mkfs.corral"), "-q", "-O", "-t", "test:messages", "-j", "2", "-J", "8", self.image)
         self.target.start()
-        self.says(node, f"{self.url} has another volume now")
+        self.says(node, f"{self.url} now holds another volume")
         node.umount()
 
     def test_a_part_that_cannot_be_read(self):

@@ -252,7 +252,7 @@ class Waits(cluster.ClusterTest):
         reader = self.start("cat", one.path("file"))
         said = self.shown(one, "(cat)")
         two.process.send_signal(signal.SIGCONT)
-        self.assertRegex(said, r"for inode \d+: (behind node node-2|node node-\d manages the lock)")
+        self.assertRegex(said, r"for inode \d+: (blocked by node node-2|node node-\d masters the lock)")
         reader.wait(timeout=30)
         self.umount_all()
 

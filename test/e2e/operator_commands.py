@@ -116,7 +116,7 @@ class Trim(OperatorTest):
         # What only looks takes the mount point for the device; what needs the volume for itself says what it wants.
         self.assertIn("failure-timeout = ", corral("config", "get", node.root))
         self.assertIn("locks on the image file", corral("fence", "status", node.root))
-        self.assertIn("is a folder, not a device", corral("replay", node.root, code=8))
+        self.assertIn("is a directory, not a device", corral("replay", node.root, code=8))
         self.umount_all()
 
     def test_a_device_that_cannot_discard(self):

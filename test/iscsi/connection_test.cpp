@@ -254,7 +254,7 @@ TEST_CASE("a disk that is another one after the connection was lost is not writt
   AlignedBuffer block(4096);
   auto written = loop.run_until_done(device->write(0, block.span(), WriteMode::cached));
   REQUIRE_FALSE(written.has_value());
-  REQUIRE(mentions(written.error(), "another disk"));
+  REQUIRE(mentions(written.error(), "a different disk"));
 }
 
 TEST_CASE("waiting operations may be given up at any moment") {

@@ -302,7 +302,7 @@ class Reservations(Machines):
         self.two.signal(signal.SIGCONT)
         self.wait(self.two, "grep -q 'rejoined the cluster' /tmp/log")
         self.wait(self.two, "grep -q ended /tmp/writer")
-        self.assertIn("member of the cluster no more", self.two.run("cat /tmp/log"))
+        self.assertIn("no longer a cluster member", self.two.run("cat /tmp/log"))
         self.assertIn("error", self.two.run("cat /tmp/writer"))
         self.assertEqual(self.two.run("md5sum /mnt/large"), written)
         self.assertEqual(self.keys(self.one), ["machine-2", "machine-3"])
@@ -440,7 +440,7 @@ class WaitingMaps(MappingMachines):
         self.pattern(one, device, "c", 16)
         self.cut(False)
         self.wait(two, "[ -e /tmp/failed ]")
-        self.assertIn("cannot go on", two.run("cat /tmp/log"))
+        self.assertIn("cannot resume", two.run("cat /tmp/log"))
         self.assertEqual(one.run(f"dd if={device} bs=1M iflag=direct 2>/dev/null | tr -d c | wc -c"), "0")
         one.run("corral unmap /mnt/disk")
 
@@ -555,7 +555,7 @@ class TwoVolumes(Machines):
 
         # One host loses one of the disks, and makes way.
         self.two.run("echo offline >/sys/block/sda/device/state")
-        self.wait(self.two, "grep -c 'member of the cluster no more' /tmp/second | grep -q 2")
+        self.wait(self.two, "grep -c 'no longer a cluster member' /tmp/second | grep -q 2")
         self.assertEqual(self.one.run("echo alone >/second/alone && sync /second/alone && cat /second/synced"), "synced")
         self.two.run("echo running >/sys/block/sda/device/state")
         self.rejoined(2)
@@ -585,7 +585,7 @@ class Ports(Machines):
         self.storage.run(self.disk_kind.fail_over)
         self.two.run("echo after >&5 && sync /mnt/open")
         self.assertEqual(self.one.run("cat /mnt/open"), "before\nafter")
-        self.assertNotIn("another disk", self.two.run("cat /tmp/log"))
+        self.assertNotIn("a different disk", self.two.run("cat /tmp/log"))
         self.two.run("exec 5>&-; umount /mnt && wait")
         self.end()
 

@@ -586,7 +586,7 @@ TEST_CASE("a node that reaches no other any more leaves all the same", "[coheren
     co_return Result<>{};
   };
   cluster.must(leave(leaver));
-  CHECK(leaver.log.says("no node answers this node's leaving: it leaves unannounced"));
+  CHECK(leaver.log.says("no node acknowledged this node's departure: leaving unannounced"));
   cluster.kill(1);
   cluster.wait_until_recovered();
   cluster.unmount_all();

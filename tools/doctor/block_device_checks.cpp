@@ -63,19 +63,19 @@ void check_paths(const files::path& folder, const std::string& name, Findings& f
 
 void tell_of_part(const Part& part, const std::string& what, bool needs_reservations, Findings& findings) {
   if (!needs_reservations)
-    return findings.good("whole disk", what + ", which will do: the volume's nodes are fenced without reservations");
+    return findings.good("whole disk", what + ", which is fine: this cluster does not fence by reservations");
   const auto disks = disks_beneath(part.device, part.sys, part.types);
   if (!disks)
-    return findings.problem("whole disk", fmt::format("{}: {}", what, disks.error().describe()),
-                            "use a linear or striped logical volume, or another way of fencing (corral config set "
-                            "DEVICE fence)");
+    return findings.problem(
+        "whole disk", fmt::format("{}: {}", what, disks.error().describe()),
+        "use a linear or striped logical volume, or another fencing method (corral config set DEVICE fence)");
   std::vector<std::string> names;
   for (const DiskBeneath& disk : *disks)
     names.push_back(disk.name);
   findings.note(
       "whole disk",
-      fmt::format("{}, and its nodes are fenced by all of {}: a host that is fenced can write to nothing there", what,
-                  fmt::join(names, ", ")));
+      fmt::format("{}, and its nodes are fenced by all of {}: a fenced host cannot write to any part of these disks",
+                  what, fmt::join(names, ", ")));
   for (const DiskBeneath& disk : *disks)
     if (disk.is_multipath())
       check_paths(part.sys / "block" / disk.name, disk.name, findings);
@@ -104,14 +104,15 @@ void check_same_disk(const files::path& sys, const files::path& folder, const st
   }
   if (find_paths_of(folder).size() > 1) return check_paths(folder, name, findings);
   const std::string own_id = wwid_of(folder);
-  if (own_id.empty()) return findings.note("paths", fmt::format("{} tells no WWID: other paths cannot be seen", name));
+  if (own_id.empty())
+    return findings.note("paths", fmt::format("{} reports no WWID: other paths cannot be detected", name));
   std::vector<std::string> same;
   for (const std::string& other : names_in(sys / "block")) {
     if (other != name && wwid_of(sys / "block" / other) == own_id) same.push_back(other);
   }
   if (same.empty()) return findings.good("paths", fmt::format("{} is reached over one path", name));
   findings.problem("paths", fmt::format("{} is the same disk as {} (WWID {})", name, fmt::join(same, ", "), own_id),
-                   "set up multipathd and use the /dev/mapper device: a key is registered on every path only there");
+                   "set up multipathd and use the /dev/mapper device, so that the key is registered on every path");
 }
 
 }  // namespace
@@ -123,17 +124,17 @@ void check_block_device(const std::string& sys, std::uint32_t device_major, std:
   const Part part{.sys = root, .device = makedev(device_major, device_minor), .types = types};
   const files::path folder =
       files::canonical(fmt::format("{}/dev/block/{}:{}", sys, device_major, device_minor), error);
-  if (error) return findings.note("whole disk", fmt::format("sysfs tells nothing of it: {}", error.message()));
+  if (error) return findings.note("whole disk", fmt::format("sysfs has no information about it: {}", error.message()));
   const std::string name = folder.filename();
   if (first_line(folder / "ro") == "1")
-    findings.problem("read only", fmt::format("{} takes no writes", name),
-                     "blockdev --setrw, or the storage's setting");
+    findings.problem("read only", fmt::format("{} is read-only", name), "blockdev --setrw, or the storage's setting");
   if (files::exists(folder / "partition", error))
     return tell_of_part(part, fmt::format("{} is a partition", name), needs_reservations, findings);
   if (files::exists(folder / "dm", error)) return check_mapped(part, folder, name, needs_reservations, findings);
   if (files::exists(folder / "loop", error))
-    return findings.note("whole disk", fmt::format("{} is a loop device: for nodes of this host only", name),
-                         "name the image file instead: nodes are then fenced by the end of their processes");
+    return findings.note("whole disk",
+                         fmt::format("{} is a loop device, which only nodes on this host can share", name),
+                         "use the image file directly: nodes are then fenced by process exit");
   findings.good("whole disk", fmt::format("{} is a whole disk", name));
   check_same_disk(sys, folder, name, findings);
 }

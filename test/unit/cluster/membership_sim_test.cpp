@@ -582,7 +582,7 @@ TEST_CASE("a node that cannot be let in is told why", "[sim]") {
   SECTION("a name twice") {
     cluster.node(1).name = cluster.node(0).name;
     cluster.start(1);
-    refused(cluster, 1, "the name node-0 is that of a living node");
+    refused(cluster, 1, "the name node-0 belongs to a live node");
   }
   SECTION("a newer protocol") {
     cluster.node(1).protocols = {.newest = kProtocolVersion + 2, .older = 1};

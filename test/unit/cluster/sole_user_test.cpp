@@ -74,7 +74,7 @@ TEST_CASE("a program that uses the volume alone and a node never work at the sam
     if (!program.uses) CHECK(program.begun->error().code() == EBUSY);
     if (program.uses) {
       REQUIRE(cluster.node(0).end);
-      CHECK(cluster.node(0).end->reason.message().find("host-1 uses the volume alone") != std::string::npos);
+      CHECK(cluster.node(0).end->reason.message().find("host-1 has exclusive access") != std::string::npos);
     }
     program.end();
     REQUIRE(cluster.run_until(5s, [&] { return program.ended; }));

@@ -200,10 +200,12 @@ TEST_CASE("a file that was truncated under the device gives EIO with the place, 
   auto beyond = bench.run(bench.device->read(2 * kMebibyte, buffer.span()));
   REQUIRE(beyond.error().code() == EIO);
   REQUIRE(beyond.error().message() ==
-          bench.file.path() + ": read of 8192 bytes at offset 2097152 moved nothing: has the file been truncated?");
+          bench.file.path() +
+              ": read of 8192 bytes at offset 2097152 transferred nothing: has the file been truncated?");
   auto across = bench.run(bench.device->read(kMebibyte - 4096, buffer.span()));
   REQUIRE(across.error().message() ==
-          bench.file.path() + ": read of 4096 bytes at offset 1048576 moved nothing: has the file been truncated?");
+          bench.file.path() +
+              ": read of 4096 bytes at offset 1048576 transferred nothing: has the file been truncated?");
 }
 
 TEST_CASE("an error of the system call is told with operation, place and length") {
@@ -243,7 +245,7 @@ TEST_CASE("what cannot be opened says why") {
   auto folder = KernelDevice::open(loop, "/tmp");
   REQUIRE(folder.error().code() == EISDIR);
   REQUIRE(folder.error().message() ==
-          "/tmp is a folder, not a device or image file; of a mounted volume findmnt /tmp tells it");
+          "/tmp is a directory, not a device or image file; findmnt /tmp shows the device of a mounted volume");
   REQUIRE(KernelDevice::open(loop, "/dev/null").error().code() == ENOTBLK);
 }
 

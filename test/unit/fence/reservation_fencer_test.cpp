@@ -146,7 +146,7 @@ TEST_CASE("a fenced node writes nothing, with and without PREEMPT AND ABORT") {
         REQUIRE(late.has_value());
         CHECK((!*late && late->error().code() == EBADE));
       }
-      CHECK(nodes.log.says("waiting 30 s for what the fenced node may have sent") == (!abort && !reset));
+      CHECK(nodes.log.says("waiting 30 s for the fenced node's in-flight commands") == (!abort && !reset));
       CHECK(nodes.write(0) == 0);
       CHECK(nodes.write(2) == 0);
       // Again: nothing is left to do.
@@ -375,7 +375,7 @@ TEST_CASE("a disk that a foreign host has reserved in another way is not taken f
   REQUIRE_FALSE(admitted);
   CHECK(admitted.error().code() == EBUSY);
   CHECK(admitted.error().message().contains(
-      "another program holds a reservation of type 3 with key 0000000000000077 on the disk"));
+      "other software holds a reservation of type 3 with key 0000000000000077 on the disk"));
 }
 
 TEST_CASE("a foreign host's reservation is left alone") {

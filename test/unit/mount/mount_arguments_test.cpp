@@ -120,8 +120,8 @@ TEST_CASE("fstab lines that were written for other filesystems") {
   REQUIRE(debian.remarks.size() == 1);
   CHECK(debian.remarks[0].starts_with("option errors=remount-ro: after an error"));
   CHECK(parse("allocsize=64m,stripe=16").remarks ==
-        std::vector<std::string>{"option allocsize=64m is for another filesystem, and without effect",
-                                 "option stripe=16 is for another filesystem, and without effect"});
+        std::vector<std::string>{"option allocsize=64m is for another filesystem, and has no effect",
+                                 "option stripe=16 is for another filesystem, and has no effect"});
   CHECK(refusal("prjquota") == "option prjquota: limits are for users and groups (quota=on), not for projects");
   CHECK(refusal("grpid").contains("chmod g+s"));
 }
@@ -163,7 +163,7 @@ TEST_CASE("wrong options are named with what would be right") {
   CHECK(refusal("ro=1") == "unknown mount option \"ro=1\"");
   CHECK(refusal("data") == "option data=: the value must be one of ordered, writeback");
   CHECK(refusal("port") == "option port=: the value must be a number from 1 to 65535");
-  CHECK(refusal("metrics").find("is no address to listen on") != std::string::npos);
+  CHECK(refusal("metrics").find("is not a listen address") != std::string::npos);
 }
 
 TEST_CASE("remount is told apart") {

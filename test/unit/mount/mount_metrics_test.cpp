@@ -12,7 +12,7 @@ TEST_CASE("a node that was lost is no member") {
 # HELP corral_member 1 while the node is a member of its cluster
 corral_member 0
 # TYPE corral_serving gauge
-# HELP corral_serving 1 while the node's lease holds
+# HELP corral_serving 1 while the node's lease is valid
 corral_serving 0
 # EOF
 )");
@@ -34,7 +34,7 @@ TEST_CASE("a report becomes metrics") {
 # HELP corral_mount The mount
 corral_mount_info{device="/dev/sdb",directory="/a \"b\"\\c",lock_table="my-cluster:storage",lock_protocol="lock_corral"} 1
 # TYPE corral_withdrawn gauge
-# HELP corral_withdrawn 1 if the mount has withdrawn: it serves nothing until it is mounted anew
+# HELP corral_withdrawn 1 if the mount has withdrawn and fails all requests
 corral_withdrawn 0
 # TYPE corral_member gauge
 # HELP corral_member 1 while the node is a member of its cluster
@@ -49,16 +49,16 @@ corral_slot 2
 # HELP corral_nodes_not_recovered Dead nodes whose journals are not replayed yet
 corral_nodes_not_recovered 2
 # TYPE corral_requests_running gauge
-# HELP corral_requests_running Requests of the kernel that are under way
+# HELP corral_requests_running FUSE requests in flight
 corral_requests_running 1
 # TYPE corral_errors counter
-# HELP corral_errors Requests that were answered with an error
+# HELP corral_errors FUSE requests that failed
 corral_errors_total 3
 # TYPE corral_glock_hits counter
-# HELP corral_glock_hits Glocks that were held already when an operation wanted them
+# HELP corral_glock_hits Glock acquisitions served from the cache
 corral_glock_hits_total 10
 # TYPE corral_request_seconds histogram
-# HELP corral_request_seconds How long requests of the kernel took, by kind
+# HELP corral_request_seconds Latency of FUSE requests, by opcode
 corral_request_seconds_bucket{kind="READ",le="1e-06"} 0
 corral_request_seconds_bucket{kind="READ",le="2e-06"} 2
 corral_request_seconds_bucket{kind="READ",le="4e-06"} 2

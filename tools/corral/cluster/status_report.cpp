@@ -167,7 +167,7 @@ std::string describe_cluster(const cluster::Observation& seen) {
     return node.alive() && cluster::way_of_key(node.slot.key) == cluster::FencingWay::life_locks;
   };
   if (std::ranges::any_of(seen.nodes, by_life_locks))
-    text += line("Fencing", "by locks on the image file; the setting fence is for disks");
+    text += line("Fencing", "by locks on the image file; the fence setting applies only to disks");
   text += line("Expected votes", fmt::format("{}", votes.expected));
   text += line("Disk votes", fmt::format("{}", votes.disk));
   text += line("Node votes", fmt::format("{}", votes.nodes));
@@ -191,7 +191,7 @@ std::string describe_freeze(const json& frozen) {
   std::string until;
   if (const auto end = frozen.find("until"); end != frozen.end() && end->is_number())
     until = fmt::format(", or until {:%H:%M:%S}", fmt::localtime(static_cast<std::time_t>(end->get<std::int64_t>())));
-  return fmt::format("by {}, since {:%Y-%m-%d %H:%M:%S}: changes wait for corral thaw{}", freezer,
+  return fmt::format("by {}, since {:%Y-%m-%d %H:%M:%S}: writes block until corral thaw{}", freezer,
                      fmt::localtime(since), until);
 }
 
@@ -203,8 +203,8 @@ std::string describe_waits(const json& mount) {
   if (const auto more = mount.value("waiting_left_out", 0u); more > 0)
     text += line("Waiting", fmt::format("{} more {}", more, more == 1 ? "process" : "processes"));
   if (!text.empty())
-    text += line("See also", fmt::format("corral locks -p {}, here and on the node that manages a lock",
-                                         mount.value("directory", "")));
+    text += line("See also",
+                 fmt::format("corral locks -p {}, here and on the lock's master", mount.value("directory", "")));
   return text;
 }
 
@@ -256,7 +256,7 @@ std::string describe_mount(const json& mount, const std::optional<cluster::Obser
   const std::string ended = member->value("ended", "");
   if (!ended.empty()) text += line("Membership", "ended: " + ended);
   if (member->value("member", false))
-    text += line("Lease", member->value("serving", false) ? "held" : "run out: requests wait");
+    text += line("Lease", member->value("serving", false) ? "held" : "expired: requests are blocked");
   text += line("Lock manager", member->value("lock_manager", "-"));
   const auto not_fenced = member->find("not_fenced");
   if (not_fenced != member->end())
@@ -283,7 +283,8 @@ std::string StatusReport::summary() const {
   if (lock_protocol.empty()) return "the disk was not read";
   if (!cluster) return "no cluster (" + lock_protocol + ")";
   const auto alone = std::ranges::find(cluster->nodes, NodeState::alone, &ObservedNode::state);
-  if (alone != cluster->nodes.end()) return fmt::format("A program on {} uses the volume alone", alone->slot.name);
+  if (alone != cluster->nodes.end())
+    return fmt::format("A tool on {} has exclusive access to the volume", alone->slot.name);
   if (!cluster->any_node_alive()) return "No node is alive";
   return cluster->votes.quorate() ? "Quorate" : "Not quorate";
 }
