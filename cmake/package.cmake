@@ -16,7 +16,7 @@ endif()
 install(FILES ${CORRAL_NOTICES} DESTINATION share/doc/corral RENAME copyright)
 install(FILES README.md CHANGELOG.md SECURITY.md DESTINATION share/doc/corral)
 install(DIRECTORY ${CMAKE_SOURCE_DIR}/docs/ DESTINATION share/doc/corral/docs
-  FILES_MATCHING PATTERN "*.md" PATTERN "*.json" PATTERN man EXCLUDE)
+  FILES_MATCHING PATTERN "*.md" PATTERN "*.json" PATTERN "*.png" PATTERN man EXCLUDE)
 install(FILES ${CMAKE_SOURCE_DIR}/tools/package/corral@.service ${CMAKE_SOURCE_DIR}/tools/package/corral-wait@.service
   DESTINATION lib/systemd/system)
 install(PROGRAMS ${CMAKE_SOURCE_DIR}/tools/package/corral-generator DESTINATION lib/systemd/system-generators)
