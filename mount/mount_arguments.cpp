@@ -233,6 +233,9 @@ bool MountArguments::set_switch(std::string_view name) {
       {"noservices", [](MountArguments& a) { a.services = false; }},
       {"map", [](MountArguments& a) { a.node.maps_files = true; }},
       {"nomap", [](MountArguments& a) { a.node.maps_files = false; }},
+      {"cpu_affinity", [](MountArguments& a) { a.follows_client = true; }},
+      {"nocpu_affinity", [](MountArguments& a) { a.follows_client = false; }},
+      // The released names of these two, which suggest symlinks.
       {"follow", [](MountArguments& a) { a.follows_client = true; }},
       {"nofollow", [](MountArguments& a) { a.follows_client = false; }},
       {"rejoin", [](MountArguments& a) { a.rejoin = true; }},

@@ -40,6 +40,14 @@ TEST_CASE("no options give GFS2's defaults") {
   CHECK(!arguments.for_filesystem);
 }
 
+TEST_CASE("cpu_affinity keeps its released name follow") {
+  CHECK(parse("").follows_client);
+  CHECK(!parse("nocpu_affinity").follows_client);
+  CHECK(!parse("nofollow").follows_client);
+  CHECK(parse("nofollow,cpu_affinity").follows_client);
+  CHECK(parse("nocpu_affinity,follow").follows_client);
+}
+
 TEST_CASE("generic flags go to the kernel, the later one wins") {
   CHECK(parse("ro,nosuid,nodev,noexec,sync,dirsync").kernel_flags ==
         (MS_RDONLY | MS_NOSUID | MS_NODEV | MS_NOEXEC | MS_SYNCHRONOUS | MS_DIRSYNC));
