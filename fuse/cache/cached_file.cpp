@@ -92,7 +92,8 @@ Task<Result<>> CachedFile::prepare_handle(std::uint64_t size) {
 
 /// Lowering i_size may wait for the inode lock or for an eviction, and either may wait for this READ's page.
 bool CachedFile::may_be_deadlocked(const PageCache::Span& fill) const {
-  return pages_.blocks_eviction(fill) || (handles_.writing != 0 && (lock_.is_awaited() || known_->size.changing));
+  const bool waits_for_unseen_holder = lock_.is_awaited() && lock_.holder() == nullptr && !known_->size.lowering;
+  return pages_.blocks_eviction(fill) || (handles_.writing != 0 && (waits_for_unseen_holder || known_->size.changing));
 }
 
 Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std::uint64_t offset,
@@ -122,11 +123,16 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
       co_return length;
     }
     data.release();
+    if (known_->size.lowering) co_await size_.look_for_lowering();
     const Time now = context_.executor.now();
     stuck_since = may_be_deadlocked(fill) ? std::optional(stuck_since.value_or(now)) : std::nullopt;
     if (stuck_since && now - *stuck_since > PageCache::kLongestDeadlock) co_return fail(EIO);
     size_.settle_in_background();
-    if (known_->size.high > offset + length) co_await size_.changed().wait_until(now + kBetweenSizeChecks);
+    // Two such READs must not keep waking each other.
+    const bool was_lowering = known_->size.lowering;
+    while (known_->size.high > offset + length && known_->size.lowering == was_lowering &&
+           co_await size_.changed().wait_until(now + (was_lowering ? kFirstPatience : kBetweenSizeChecks))) {
+    }
   }
   co_return fail(EINTR);
 }
@@ -154,7 +160,21 @@ Task<bool> CachedFile::write_back_for_reader() {
 Task<Result<>> CachedFile::write_back_own_stores() {
   if (handles_.dirtying == 0 || known_->cached_end == 0) co_return Result<>{};
   if (!context_.control.reaches_mount()) co_return fail(EOPNOTSUPP);
-  co_return co_await pages_.write_back();
+  // Write-back zeroes the page at the EOF from i_size on (iomap_writeback_handle_eof()), and with it the bytes of a
+  // buffered write that has yet to raise i_size. Without such a page the reader need not wait for a stalled write.
+  CO_TRY(const KernelControl::Seen seen, co_await context_.control.peek(target()));
+  const ByteRange eof_page = context_.pages_of(seen.size, 1);
+  const bool endangered =
+      handles_.buffered_writing != 0 && seen.size != eof_page.begin && pages_.may_be_cached(eof_page);
+  const bool held_back = lock_.holder() != nullptr && lock_.holder()->kind == InodeLock::Kind::truncate;
+  if (!endangered && !held_back)
+    co_return co_await pages_.write_back(seen.size == eof_page.begin ? seen.size : eof_page.end);
+  // Under a pin that write's bytes have arrived, and the page is dropped afterwards.
+  const InodeLock::Pin pin = co_await lock_.pin(InodeLock::Wanted::for_eviction);
+  const Result<> written = co_await pages_.write_back(ByteRange::kNoEnd);
+  if (pin.holder() != nullptr && pin.holder()->offset)
+    co_await pages_.evict({.begin = context_.pages_of(std::min(seen.size, known_->size.expected), 1).begin}, pin);
+  co_return written;
 }
 
 Task<Result<>> CachedFile::collect_stores() {

@@ -8,6 +8,7 @@ std::shared_ptr<InodeLock::Holder> InodeLock::enter(Holder holder) {
   file_.known().size.lock_was_taken(holder.kind == Kind::write);
   file_.known().created_in = {};
   if (holder.offset != continuation_) continuation_.reset();
+  ++holders_seen_;
   holder_ = std::make_shared<Holder>(holder);
   changed_.notify_all();
   return holder_;

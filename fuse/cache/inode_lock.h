@@ -66,6 +66,7 @@ class InodeLock {
   /// The thread of this request is being killed. Returns false if it must not get its reply yet.
   bool let_go(std::uint64_t unique);
   const Holder* holder() const { return holder_.get(); }
+  std::uint32_t holders_seen() const { return holders_seen_; }
 
   enum class Wanted {
     any_holder,
@@ -95,6 +96,7 @@ class InodeLock {
   CachedFile& file_;
   std::shared_ptr<Holder> holder_;
   std::optional<std::uint64_t> continuation_;
+  std::uint32_t holders_seen_ = 0;
   std::uint32_t waiting_ = 0;
   bool barrier_in_flight_ = false;
   std::uint32_t impossible_ = 0;  ///< counts the barriers that showed that no holder can exist

@@ -260,12 +260,15 @@ std::uint64_t KernelCaches::tell_name(BlockNo directory, std::string_view name, 
 
 /// A reply that makes the kernel know the inode may not be applied yet. The kernel then either comes to know the inode,
 /// or sends FORGET.
-Task<void> KernelCaches::invalidate_attributes(BlockNo inode) {
+Task<void> KernelCaches::invalidate_attributes(BlockNo inode, Glock* demoting) {
   find(inode)->attributes = false;
   const InodeRef known = context_.filesystem->inodes().find(inode);
   while (!context_.channel.invalidate_attributes(context_.numbers.to_node(inode)) && known != nullptr &&
-         known->lookups != 0 && !context_.cut_off)
+         known->lookups != 0 && !context_.cut_off) {
+    // That LOOKUP may still be waiting for the glock (prepare()).
+    if (demoting != nullptr) demoting->serve_while_invalidating();
     co_await context_.executor.sleep_for(std::chrono::milliseconds(1));
+  }
 }
 
 Task<void> KernelCaches::before_demotion(Glock& glock, GlockMode to) {
@@ -277,7 +280,7 @@ Task<void> KernelCaches::before_demotion(Glock& glock, GlockMode to) {
   if (!is_data) {
     if (const std::shared_ptr<CachedFile> active = known->file.lock()) active->note_inode_glock_demoted();
     if (to == GlockMode::unlocked && S_ISDIR(known->permissions.mode)) leases_.doubt(inode);
-    if (to == GlockMode::unlocked && known->attributes) co_await invalidate_attributes(inode);
+    if (to == GlockMode::unlocked && known->attributes) co_await invalidate_attributes(inode, &glock);
   }
   if (is_regular && is_known(inode) && (is_data || had_older_peer_)) {
     const std::shared_ptr<CachedFile> demoted = file(inode);

@@ -88,8 +88,8 @@ class KernelCaches final : public PeerListener {
   void listen(bool listening);
   KnownToKernel* find(BlockNo inode) const;
   Task<void> before_demotion(Glock& glock, GlockMode to);
-  Task<void> invalidate_attributes(BlockNo inode);
   Task<void> change_covering_glock();
+  Task<void> invalidate_attributes(BlockNo inode, Glock* demoting = nullptr);
   static Task<void> act_on(std::shared_ptr<CachedFile> file, NodeSet sender, FileNotice notice,
                            Acknowledge acknowledge);
 

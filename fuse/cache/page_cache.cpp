@@ -151,8 +151,9 @@ Task<void> PageCache::invalidate(std::vector<ByteRange> ranges, Event& done) {
   done.set();
 }
 
-Task<Result<>> PageCache::write_back() {
-  const Result<> written = co_await file_.context().control.write_back(file_.target());
+Task<Result<>> PageCache::write_back(std::uint64_t end) {
+  if (end == 0) co_return Result<>{};
+  const Result<> written = co_await file_.context().control.write_back(file_.target(), end);
   co_await wait_for_copies();
   co_return written;
 }

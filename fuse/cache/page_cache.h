@@ -64,8 +64,8 @@ class PageCache {
   Task<void> evict(Span& gate, const InodeLock::Pin& pin);
   Task<void> evict(ByteRange range, const InodeLock::Pin& pin);
   bool is_evicting() const { return evictions_ != 0; }
-  /// Returns when what was dirty is in the file. The pages stay.
-  Task<Result<>> write_back();
+  /// Returns when what was dirty before `end` is in the file. The pages stay.
+  Task<Result<>> write_back(std::uint64_t end);
 
  private:
   using Spans = boost::intrusive::list<Span, boost::intrusive::constant_time_size<false>>;

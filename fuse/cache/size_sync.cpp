@@ -50,6 +50,7 @@ Task<void> SizeSync::follow_truncate(std::uint64_t size) {
   const KernelSize& kernel = file_.known().size;
   distrust_notices();
   const auto settled = std::make_shared<Event>(context.executor);
+  const std::shared_ptr<Event> earlier = std::exchange(last_followed_, settled);
   file_.spawn(settle_and_set(settled));
   const Time deadlocked = context.executor.now() + PageCache::kLongestDeadlock;
   for (Duration interval = 5 * kFirstPoll; !co_await settled->wait_until(context.executor.now() + interval);
@@ -57,14 +58,17 @@ Task<void> SizeSync::follow_truncate(std::uint64_t size) {
     // A request that races with the truncate holds the lock. i_size is settled right after it.
     const InodeLock::Holder* holder = file_.lock().holder();
     if (holder != nullptr && (holder->kind == InodeLock::Kind::write || holder->kind == InodeLock::Kind::change)) break;
-    // The call has set i_size, and waits for a READ's page.
-    if (kernel.changing && kernel.high == size) {
+    // The server's call, or the reply to a chmod or link, has set i_size and waits for a READ's page.
+    if (kernel.changing ? kernel.high == size : kernel.overwritten && kernel.expected == size) {
       const auto seen = co_await context.control.peek(file_.target());
       if (seen && seen->size == size) break;
     }
-    // A write that has sent no request yet may hold the lock and wait for a READ's page.
-    if (file_.handles().writing != 0 && file_.lock().is_awaited() && context.executor.now() > deadlocked)
-      file_.pages().fail_waiting_fills();
+    // The call for an earlier truncate may wait for a READ's page. So may a write that holds the lock and has sent no
+    // request yet.
+    const bool unseen_holder =
+        (file_.handles().writing != 0 || kernel.truncates_pages) && file_.lock().is_awaited() && holder == nullptr;
+    const bool behind_earlier = earlier && !earlier->is_set() && kernel.changing && kernel.low == kernel.high;
+    if ((behind_earlier || unseen_holder) && context.executor.now() > deadlocked) file_.pages().fail_waiting_fills();
   }
 }
 
@@ -152,6 +156,14 @@ Task<void> SizeSync::read_back() {
   changed_.notify_all();
 }
 
+/// It runs outside the mutex, whose holder may be waiting for the READ that calls this.
+Task<void> SizeSync::look_for_lowering() {
+  const std::uint32_t holders = file_.lock().holders_seen();
+  const auto seen = co_await file_.context().control.peek(file_.target());
+  KernelSize& kernel = file_.known().size;
+  if (seen && kernel.lowering && holders == file_.lock().holders_seen()) kernel.saw(seen->size);
+}
+
 /// Returns when i_size is seen to be this size, or when the call that sets it has returned.
 Task<void> SizeSync::poll_until(std::uint64_t size, Event& returned) {
   CacheContext& context = file_.context();
@@ -165,6 +177,7 @@ Task<void> SizeSync::poll_until(std::uint64_t size, Event& returned) {
 Task<void> SizeSync::raise(std::uint64_t size, const InodeLock::Pin& pin) {
   CacheContext& context = file_.context();
   KernelSize& kernel = file_.known().size;
+  const bool may_be_raised = kernel.high >= size;
   kernel.high = std::max(kernel.high, size);
   // The kernel zeroes the last page past i_size at various times. Those zeros must not come into view.
   const bool can_evict = pin.holder() == nullptr || file_.lock().suits(*pin.holder(), InodeLock::Wanted::for_eviction);
@@ -172,11 +185,14 @@ Task<void> SizeSync::raise(std::uint64_t size, const InodeLock::Pin& pin) {
     co_await file_.pages().evict(context.pages_of(kernel.expected, 1), pin);
   kernel.changing = true;
   const auto returned = std::make_shared<Event>(context.executor);
-  const InodeLock::Holder* holder = pin.holder();
-  if (holder == nullptr || holder->locked_page != context.pages_of(size - 1, 1).begin) {
+  // The notification raises i_size and then waits for the last page, which the pinned write or a READ may keep locked.
+  // A peek proves that it has run, provided that nothing else can have raised i_size.
+  Result<KernelControl::Seen> seen = KernelControl::Seen{};
+  const bool can_poll = context.control.reaches_mount() && (pin.holder() != nullptr || file_.handles().writing == 0);
+  if (can_poll && may_be_raised) seen = co_await context.control.peek(file_.target());
+  if (!can_poll) {
     co_await store(size, returned);
-  } else if (const auto seen = co_await context.control.peek(file_.target()); !seen || seen->size < size) {
-    // The notification raises i_size and then waits for the last page, which the pinned write may keep locked.
+  } else if (!seen || seen->size < size) {
     file_.spawn(store(size, returned));
     co_await poll_until(size, *returned);
   }

@@ -36,6 +36,8 @@ class SizeSync {
   Signal& changed() { return changed_; }
   /// True if settling to this size would wait for the inode lock.
   bool needs_inode_lock(std::uint64_t size) const;
+  /// Reads i_size back once, to see whether the kernel has applied a reply that lowers it.
+  Task<void> look_for_lowering();
   /// These return when the notice may be acknowledged.
   Task<Result<>> follow_growth(NodeSet sender, std::uint64_t size);
   Task<void> follow_truncate(std::uint64_t size);
@@ -84,6 +86,7 @@ class SizeSync {
   CachedFile& file_;
   Mutex mutex_;
   Signal changed_;
+  std::shared_ptr<Event> last_followed_;  ///< set when the last truncate of another node is settled
   bool settling_ = false;
   bool settle_again_ = false;
   NodeSet trusted_sender_ = 0;  ///< its notices of growth are the only changes since the size was last read

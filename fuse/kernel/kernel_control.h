@@ -67,8 +67,8 @@ class KernelControl {
   /// counts as success. Fails with EROFS if the superblock is read-only.
   virtual Task<Result<>> lock_inode(Target target) = 0;
   static constexpr int kBarrierReply = EDOM;
-  /// Starts and awaits the write-back of dirty pages, without the inode lock. The pages stay cached.
-  virtual Task<Result<>> write_back(Target target) = 0;
+  /// Starts and awaits the write-back of the dirty pages before `end`, without the inode lock. The pages stay cached.
+  virtual Task<Result<>> write_back(Target target, std::uint64_t end) = 0;
   /// Whether the page at this offset is cached and up to date. It does not wait for the page's lock.
   virtual Task<Result<bool>> is_uptodate(Target target, std::uint64_t offset) = 0;
   /// POSIX_FADV_DONTNEED for one page, which spares a page that is dirty, locked, mapped or referred to. Returns true

@@ -255,10 +255,7 @@ Task<LinuxControl::Outcome> LinuxControl::with_file(Target target, int open_flag
       close(file);
       return outcome;
     }
-    outcome.clean_up = [file, first = std::move(outcome.clean_up)] {
-      if (first) first();
-      close(file);
-    };
+    outcome.clean_up = [file] { close(file); };
     return outcome;
   };
   return run(std::move(call), true);
@@ -295,10 +292,11 @@ Task<Result<>> LinuxControl::lock_inode(Target target) {
 }
 
 /// O_NONBLOCK: the open does not wait for the holder of a file lease.
-Task<Result<>> LinuxControl::write_back(Target target) {
-  const Outcome outcome = co_await with_file(target, O_RDONLY | O_NONBLOCK, [](int file) {
+Task<Result<>> LinuxControl::write_back(Target target, std::uint64_t end) {
+  const auto length = static_cast<off_t>(end > std::uint64_t{INT64_MAX} ? 0 : end);
+  const Outcome outcome = co_await with_file(target, O_RDONLY | O_NONBLOCK, [length](int file) {
     constexpr unsigned kAndWait = SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER;
-    return Outcome{.error = error_of(sync_file_range(file, 0, 0, kAndWait)), .seen = {}};
+    return Outcome{.error = error_of(sync_file_range(file, 0, length, kAndWait)), .seen = {}};
   });
   co_return result_of(outcome.error);
 }
@@ -311,9 +309,9 @@ Task<Result<bool>> LinuxControl::look_at_page(Target target, std::uint64_t offse
     if (page == MAP_FAILED) return Outcome{.error = errno, .seen = {}};
     unsigned char resident = 0;
     const int error = error_of(mincore(page, bytes, &resident));
-    return Outcome{.error = error, .seen = {}, .uptodate = (resident & 1) != 0, .clean_up = [page, bytes] {
-                     munmap(page, bytes);
-                   }};
+    // This writes back all dirty pages (fuse_vma_close()), which must happen under the caller's pin.
+    munmap(page, bytes);
+    return Outcome{.error = error, .seen = {}, .uptodate = (resident & 1) != 0};
   };
   const Outcome outcome = co_await with_file(target, O_RDONLY | O_NONBLOCK, look);
   if (outcome.error != 0) co_return fail(outcome.error);

@@ -34,7 +34,7 @@ class LinuxControl final : public KernelControl {
   Task<Result<Seen>> peek(Target target) override;
   Task<Result<>> refresh(Target target) override;
   Task<Result<>> lock_inode(Target target) override;
-  Task<Result<>> write_back(Target target) override;
+  Task<Result<>> write_back(Target target, std::uint64_t end) override;
   Task<Result<bool>> is_uptodate(Target target, std::uint64_t offset) override;
   Task<Result<bool>> drop_if_unused(Target target, std::uint64_t offset) override;
   Task<void> release_mount() override;
@@ -51,7 +51,7 @@ class LinuxControl final : public KernelControl {
     int error = 0;
     Seen seen;
     bool uptodate = false;
-    /// Runs after the outcome is delivered. close(2) and munmap(2) may wait for the inode lock or for write-back.
+    /// Runs after the outcome is delivered. Before Linux 5.16 close(2) takes the inode lock (fuse_flush()).
     std::function<void()> clean_up{};
   };
   Task<Outcome> run(std::function<Outcome()> function, bool is_system_call);
