@@ -126,7 +126,7 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
     if (known_->size.lowering) co_await size_.look_for_lowering();
     const Time now = context_.executor.now();
     stuck_since = may_be_deadlocked(fill) ? std::optional(stuck_since.value_or(now)) : std::nullopt;
-    if (stuck_since && now - *stuck_since > PageCache::kLongestDeadlock) co_return fail(EIO);
+    if (stuck_since && now - *stuck_since > pages_.longest_deadlock(fill)) co_return fail(EIO);
     size_.settle_in_background();
     // Two such READs must not keep waking each other.
     const bool was_lowering = known_->size.lowering;
@@ -222,7 +222,10 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   ++revocations_;
   const bool others_write = to == GlockMode::unlocked;
   // A late truncate or hole punch would zero pages that hold the other node's data by then.
-  const bool truncates_pages = others_write && known_->size.truncates_pages;
+  // A node that holds the data glock shared must not wait for the inode lock: its holder may wait for a READ that needs
+  // the glock exclusively.
+  const bool may_wait = glock.name().type == GlockType::data ? glock.node_mode() == GlockMode::exclusive : others_write;
+  const bool truncates_pages = may_wait && known_->size.truncates_pages;
   if (truncates_pages && handles_.all == 0) known_->size.lose_track(known_->size.expected);
   // During a freeze the rest of a write(2) waits for the thaw, and readers must not wait with it.
   const bool within_write = handles_.buffered_writing != 0 && lock_.may_be_within_write() && !context_.cut_off &&

@@ -38,6 +38,7 @@ struct HandleCounts {
   std::uint32_t buffered_reading = 0;  ///< readable, and not FOPEN_DIRECT_IO
   std::uint32_t writing = 0;
   std::uint32_t buffered_writing = 0;  ///< writable, and not FOPEN_DIRECT_IO
+  std::uint32_t pending_writes = 0;    ///< not handles, but their WRITEs without a reply
   std::uint32_t dirtying = 0;          ///< can be mapped shared and writable
 };
 

@@ -101,6 +101,7 @@ FileWrite::FileWrite(std::shared_ptr<CachedFile> the_file, What what)
     : FileChange(std::move(the_file), std::nullopt), what_(what) {
   const CacheContext& context = file().context();
   file().set_closing(false);
+  ++file().handles().pending_writes;
   span_.range = context.pages_of(what.offset, what.bytes);
   if (what.buffered) file().pages().add_buffered_write(span_);
   // Direct AIO releases the inode lock before the reply, unless it extends i_size (fuse_direct_IO()).
@@ -109,6 +110,7 @@ FileWrite::FileWrite(std::shared_ptr<CachedFile> the_file, What what)
 }
 
 FileWrite::~FileWrite() {
+  --file().handles().pending_writes;
   if (span_.is_linked()) file().pages().remove(span_);
 }
 

@@ -21,12 +21,20 @@ void PageCache::let_go(std::uint64_t unique) {
   if (found != fills_.end()) found->unlink();
 }
 
-void PageCache::fail_waiting_fills() {
+/// Only read-ahead asks for several pages, and the kernel hides its failure and reads each page again.
+Duration PageCache::longest_deadlock(const Span& fill) const {
+  const bool reads_ahead = fill.range.end - fill.range.begin > file_.context().page_bytes;
+  return std::chrono::milliseconds(reads_ahead ? 100 : 10'000);
+}
+
+bool PageCache::fail_waiting_fills(Duration stuck_for) {
+  bool any = false;
   for (Span& fill : fills_) {
-    if (fill.awaits_data_glock == nullptr) continue;
-    fill.failed = true;
+    if (fill.awaits_data_glock == nullptr || stuck_for <= longest_deadlock(fill)) continue;
+    any = fill.failed = true;
     fill.awaits_data_glock->call_off();
   }
+  return any;
 }
 
 bool PageCache::may_fill(const Span& fill) const {

@@ -18,9 +18,6 @@ namespace corral {
 
 class PageCache {
  public:
-  /// A READ that may be deadlocked fails after this time. It never succeeds because of it.
-  static constexpr Duration kLongestDeadlock = std::chrono::seconds(1);
-
   /// Whole pages that a request or an eviction works on. It counts until it is unlinked or destroyed.
   struct Span : boost::intrusive::list_base_hook<boost::intrusive::link_mode<boost::intrusive::auto_unlink>> {
     ByteRange range;
@@ -46,8 +43,11 @@ class PageCache {
   /// The thread of this READ has been killed, and its pages are no longer locked.
   void let_go(std::uint64_t unique);
 
-  /// Makes the READs that wait for the data glock fail, which unlocks their pages.
-  void fail_waiting_fills();
+  /// A READ that may be deadlocked fails after this time. It never succeeds because of it.
+  Duration longest_deadlock(const Span& fill) const;
+  /// Fails the READs that wait for the data glock, if they may have been deadlocked for too long. True if there was
+  /// one.
+  bool fail_waiting_fills(Duration stuck_for);
 
   bool may_fill(const Span& fill) const;
   bool may_write_back(const Span& write) const;

@@ -52,12 +52,14 @@ Task<void> SizeSync::follow_truncate(std::uint64_t size) {
   const auto settled = std::make_shared<Event>(context.executor);
   const std::shared_ptr<Event> earlier = std::exchange(last_followed_, settled);
   file_.spawn(settle_and_set(settled));
-  const Time deadlocked = context.executor.now() + PageCache::kLongestDeadlock;
+  Time stuck_since = context.executor.now();
   for (Duration interval = 5 * kFirstPoll; !co_await settled->wait_until(context.executor.now() + interval);
        interval = next_poll(interval)) {
     // A request that races with the truncate holds the lock. i_size is settled right after it.
     const InodeLock::Holder* holder = file_.lock().holder();
     if (holder != nullptr && (holder->kind == InodeLock::Kind::write || holder->kind == InodeLock::Kind::change)) break;
+    // A direct write within i_size may hold it too, and does not count as the holder.
+    if (holder == nullptr && file_.lock().is_awaited() && file_.handles().pending_writes != 0) break;
     // The server's call, or the reply to a chmod or link, has set i_size and waits for a READ's page.
     if (kernel.changing ? kernel.high == size : kernel.overwritten && kernel.expected == size) {
       const auto seen = co_await context.control.peek(file_.target());
@@ -68,7 +70,8 @@ Task<void> SizeSync::follow_truncate(std::uint64_t size) {
     const bool unseen_holder =
         (file_.handles().writing != 0 || kernel.truncates_pages) && file_.lock().is_awaited() && holder == nullptr;
     const bool behind_earlier = earlier && !earlier->is_set() && kernel.changing && kernel.low == kernel.high;
-    if ((behind_earlier || unseen_holder) && context.executor.now() > deadlocked) file_.pages().fail_waiting_fills();
+    const Time now = context.executor.now();
+    if (!(behind_earlier || unseen_holder) || file_.pages().fail_waiting_fills(now - stuck_since)) stuck_since = now;
   }
 }
 
@@ -230,7 +233,7 @@ Task<void> SizeSync::lower(std::uint64_t size) {
     // Having set i_size, the kernel waits for the pages past it, and their READs wait for `high`.
     co_await poll_until(size, returned);
     if (!returned.is_set()) {
-      kernel.low = kernel.high = size;
+      kernel.low = kernel.expected = kernel.high = size;
       changed_.notify_all();
     }
     co_await returned.wait();

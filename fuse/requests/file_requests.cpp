@@ -432,6 +432,9 @@ Task<void> FileRequests::copy_range(Request request) {
   std::size_t length = std::min<std::uint64_t>(in.len, kMaxCopyBytes);
   const BlockNo to = context_.numbers.to_inode(in.nodeid_out);
   if (context_.is_lost(to, in.fh_out)) co_return context_.refuse(request, Error(EIO));
+  // After the reply the kernel discards the range's pages even if they are dirty (__fuse_copy_file_range()). This error
+  // makes it copy by read and write instead, for this call only.
+  if (context_.caches.shared() && context_.caches.file(to)->handles().dirtying != 0) co_return request.fail(EOPNOTSUPP);
   FileChange change(context_.caches.file(to), holder_of(request, InodeLock::Kind::change));
   const std::shared_ptr<CachedFile> source = context_.caches.file(context_.inode_of(request));
   const Result<> collected = co_await source->collect_stores();
