@@ -213,7 +213,7 @@ bool MountArguments::set_kernel_flag(std::string_view name) {
 }
 
 bool MountArguments::set_switch(std::string_view name) {
-  static const std::array<std::pair<std::string_view, void (*)(MountArguments&)>, 24> kSwitches{{
+  static const std::array<std::pair<std::string_view, void (*)(MountArguments&)>, 26> kSwitches{{
       {"remount", [](MountArguments& a) { a.remount = true; }},
       {"acl", [](MountArguments& a) { a.filesystem.acl = true; }},
       {"noacl", [](MountArguments& a) { a.filesystem.acl = false; }},
