@@ -227,6 +227,10 @@ void Actor::write(Kind way, Handle& handle, Range range, int flags) {
       seek(handle, range.offset);
     }
   }
+  // fuse_perform_write() may send the first page of an unaligned buffered write in a request of its own.
+  if (role_ == Role::racer && !append && !handle.direct() && range.offset % kPage != 0 && !may(Kind::split_write)) {
+    range.length = std::min(range.length, kPage - range.offset % kPage);
+  }
   const uint64_t stamp = ++board_.stamps;
   const uint64_t end = (append ? log_.contents().size : range.offset) + range.length;
   Transfer transfer = prepare(way, handle, range, stamp);

@@ -20,13 +20,13 @@ constexpr uint64_t kSector = 512;
 
 // clang-format off
 enum class Kind {
-  read, pread, readv, write, pwrite, writev, append, rwf_append, rwf_noappend, direct, dsync, setfl,
+  read, pread, readv, write, pwrite, writev, append, rwf_append, rwf_noappend, direct, dsync, setfl, split_write,
   load, store, unsynced_store, private_map, aio, uring, sendfile, splice, copy,
   seek_end, seek_hole, fstat, stat, fionread, ftruncate, truncate, open_trunc, allocate, punch, zero_range,
   chmod, utimens, link, rename, fsync, fadvise, reopen, lock_file, bystanders, stop, slow_fault, pause, count
 };
 constexpr std::array<std::string_view, static_cast<size_t>(Kind::count)> kKindNames = {
-  "read", "pread", "readv", "write", "pwrite", "writev", "append", "rwf-append", "rwf-noappend", "direct", "dsync", "setfl",
+  "read", "pread", "readv", "write", "pwrite", "writev", "append", "rwf-append", "rwf-noappend", "direct", "dsync", "setfl", "split-write",
   "load", "store", "unsynced-store", "private-map", "aio", "uring", "sendfile", "splice", "copy",
   "seek-end", "seek-hole", "fstat", "stat", "fionread", "ftruncate", "truncate", "open-trunc", "allocate", "punch", "zero-range",
   "chmod", "utimens", "link", "rename", "fsync", "fadvise", "reopen", "lock-file", "bystanders", "stop", "slow-fault", "pause"
@@ -48,6 +48,7 @@ class Kinds {
  public:
   bool has(Kind kind) const { return !left_out_[static_cast<size_t>(kind)]; }
   void leave_out(Kind kind) { left_out_.set(static_cast<size_t>(kind)); }
+  void add(Kind kind) { left_out_.reset(static_cast<size_t>(kind)); }
 
  private:
   std::bitset<kKindNames.size()> left_out_;

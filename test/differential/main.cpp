@@ -29,6 +29,8 @@ Each DIRECTORY is the same directory of one volume, on another node.
   --patterns LIST    of {}; B and C stand for their variants
   --without LIST     leave out these of {}
   --only LIST        leave out all other kinds
+  --with LIST        add rwf-noappend or split-write (a racing buffered write that starts within a page and
+                     crosses its end). docs/consistency.md names both as exceptions, so they are left out by default
   --round N          run only this round
   --steps N          at most that many steps in a round (1000)
   --round-time N     milliseconds after which a round ends, plus four times the longest delay (1500)
@@ -88,6 +90,11 @@ void set_option(Options& options, std::string_view name, std::string_view value)
       if (selected[number]) options.patterns.push_back(static_cast<Pattern>(number));
     }
     if (options.patterns.empty()) throw std::invalid_argument("--patterns needs a pattern");
+  } else if (name == "--with") {
+    const std::vector<bool> selected = parse_names(value, kKindNames);
+    for (size_t number = 0; number < selected.size(); ++number) {
+      if (selected[number]) options.kinds.add(static_cast<Kind>(number));
+    }
   } else if (name == "--without" || name == "--only") {
     const std::vector<bool> selected = parse_names(value, kKindNames);
     for (size_t number = 0; number < selected.size(); ++number) {
@@ -103,6 +110,7 @@ Options parse_options(std::span<char*> words) {
   const char* run_seed = getenv("CORRAL_RUN_SEED");
   options.seed = run_seed != nullptr ? parse_number(run_seed) : std::random_device{}();
   set_option(options, "--patterns", "sequential,A,B,C");
+  set_option(options, "--without", "rwf-noappend,split-write");
   for (size_t number = 0; number < words.size(); ++number) {
     const std::string_view word = words[number];
     if (word == "--local") {
@@ -235,6 +243,7 @@ class Supervisor {
 int run_rounds(const Options& options) {
   struct Tally {
     uint64_t rounds, failures, calls;
+    Trace::Call slowest;
   };
   std::array<Tally, kPatternNames.size()> tallies = {};
   uint64_t failures = 0;
@@ -248,6 +257,7 @@ int run_rounds(const Options& options) {
     Tally& tally = tallies[static_cast<size_t>(round.pattern)];
     ++tally.rounds;
     tally.calls += round.board->trace.calls();
+    tally.slowest = std::ranges::max(tally.slowest, round.board->trace.slowest(), {}, &Trace::Call::took);
     if (passed) continue;
     ++tally.failures;
     ++failures;
@@ -257,8 +267,9 @@ int run_rounds(const Options& options) {
   }
   for (const Pattern pattern : options.patterns) {
     const Tally& tally = tallies[static_cast<size_t>(pattern)];
-    fmt::print("{:10} {:6} rounds {:9} calls {:4} failed\n", name_of(pattern), tally.rounds, tally.calls,
-               tally.failures);
+    fmt::print("{:10} {:6} rounds {:9} calls {:4} failed; slowest: {:.3f} s, {}\n", name_of(pattern), tally.rounds,
+               tally.calls, tally.failures, std::chrono::duration<double>(tally.slowest.took()).count(),
+               tally.slowest.text);
   }
   return failures == 0 ? 0 : 1;
 }

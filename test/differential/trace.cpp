@@ -50,7 +50,11 @@ Trace::Call& Trace::begin() {
 void Trace::end(Call& call, int64_t result) {
   call.result = result;
   call.ended = ticks();
-  own_trace->processes_[own_slot].in_call_since = 0;
+  Process& process = own_trace->processes_[own_slot];
+  process.in_call_since = 0;
+  const std::string_view text = call.text;
+  const bool locks = text.contains("LOCK_EX") || text.contains("F_WRLCK");
+  if (!process.quiet && !locks && call.took() > process.slowest.took()) process.slowest = call;
 }
 
 void Trace::record_failure(size_t slot, std::string_view text) {
@@ -73,6 +77,10 @@ uint64_t Trace::calls() const {
     sum += process.count;
   }
   return sum;
+}
+
+Trace::Call Trace::slowest() const {
+  return std::ranges::max_element(processes_, {}, [](const Process& one) { return one.slowest.took(); })->slowest;
 }
 
 std::string Trace::report(size_t calls_shown) const {

@@ -42,6 +42,8 @@ class Trace {
     int64_t result;
     size_t node;
     char text[120];
+
+    Clock::duration took() const { return Clock::duration(ended - began); }
   };
 
   /// Makes this process record its calls in `slot`. Of a quiet process a report shows only few calls.
@@ -57,6 +59,8 @@ class Trace {
   /// How long the process has been in its current call.
   Clock::duration waiting(size_t slot) const;
   uint64_t calls() const;
+  /// The slowest call of a writer that was not a wait for a file lock.
+  Call slowest() const;
   std::string report(size_t calls_shown) const;
 
  private:
@@ -66,7 +70,7 @@ class Trace {
     bool quiet;
     std::atomic<uint64_t> count;
     std::atomic<Clock::rep> in_call_since;
-    Call calls[kKept];
+    Call calls[kKept], slowest;
   };
 
   Process processes_[kMostProcesses];
