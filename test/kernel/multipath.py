@@ -81,7 +81,8 @@ class Multipath(Disk):
     modules = ("iscsi_target_mod", "target_core_iblock", "iscsi_tcp", "crc32c_generic", "crct10dif_generic", "loop",
                "scsi_dh_alua", "dm_mod", "dm_multipath", "dm_round_robin", "dm_service_time", "dm_mirror",
                "dm_snapshot")
-    programs = ("/sbin/iscsiadm", "/sbin/iscsid", "/sbin/multipathd", "/usr/bin/udevadm", *Lvm.programs)
+    programs = ("/sbin/iscsiadm", "/sbin/iscsid", "/sbin/multipathd", "/usr/bin/udevadm", "/sbin/dmsetup",
+                *Lvm.programs)
     files: tuple[str, ...] = (
         "/sbin/dmsetup", "/sbin/multipath", "/lib/udev/scsi_id", "/lib/x86_64-linux-gnu/libgcc_s.so.1",
         *glob.glob("/lib/multipath/*.so"),
