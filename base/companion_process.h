@@ -1,11 +1,11 @@
-/// A process that a program starts by fork() to stand by it: one that outlives it, or goes on while it stands still.
+/// A forked helper process that outlives its parent, or keeps running while the parent is stopped.
 #pragma once
 
 namespace corral {
 
-/// To be called first in the new process. It takes this name and closes what it has open, for other processes may wait
-/// for the end of a pipe. It goes on where a person at the terminal, or the end of a service, ends the program. Returns
-/// the number under which `descriptor` is kept; nothing else is.
+/// Call this first in the child. It sets the process name and closes inherited descriptors, because other processes may
+/// be waiting for EOF on a pipe. The child survives terminal signals and a service stop that kill the parent. Only
+/// `descriptor` stays open, and the function returns its new number.
 int become_companion(const char* name, int descriptor);
 
 }  // namespace corral

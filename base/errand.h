@@ -1,11 +1,11 @@
-/// What a coroutine and all that it awaits work on for a process, which may have no use for it any more: a request of
-/// the kernel's whose process was killed.
+/// An Errand is the cancellation token of one FUSE request. It is cancelled when the calling process is killed.
 ///
-/// An errand can be called off for as long as nothing was done for it. Then its waits for what others have
-/// (InterruptibleWait) end, the coroutines there return EINTR, and those above them give back what they hold, as with
-/// any error that comes before a change. From the first transaction on it runs to its end: there is no undo.
+/// A request can be cancelled until it starts its first transaction. Its interruptible waits (InterruptibleWait) then
+/// return EINTR, and the callers unwind as for any other early error. After that point the request runs to completion,
+/// because there is no rollback.
 ///
-/// It goes along with the coroutine through every wait, and not to what a Scope is given to run. One thread.
+/// The token follows the coroutine through every co_await, but is not inherited by tasks spawned on a Scope. It is not
+/// thread-safe.
 #pragma once
 
 #include <string>
@@ -15,7 +15,7 @@
 
 namespace corral {
 
-/// Something that is waited for, which can say in words for people what it is.
+/// The object of a wait, which can describe itself for status output.
 struct Awaited {
   const void* object = nullptr;
   std::string (*describe)(const void* object) = nullptr;
@@ -28,24 +28,24 @@ class Errand {
   Errand& operator=(const Errand&) = delete;
   ~Errand() { CHECK_INVARIANT(waiting_ == nullptr); }
 
-  /// The process has no use for it any more.
+  /// Cancels the request: its caller no longer needs the result.
   void call_off() {
     called_off_ = true;
     if (waiting_ != nullptr && !changes_) executor_.make_ready(*waiting_);
   }
-  /// While it waits for what others have: for what.
+  /// What the request is blocked on, during an interruptible wait.
   std::string waits_for() const { return awaited_.describe != nullptr ? awaited_.describe(awaited_.object) : ""; }
   bool waits() const { return waiting_ != nullptr; }
-  /// Something was done for it: it runs to its end.
+  /// The request has changed something, and must run to completion.
   bool changes() const { return changes_; }
 
-  /// Whether the running coroutine should give up instead of waiting for others.
+  /// Whether the current coroutine should fail with EINTR instead of blocking.
   static bool is_called_off() {
     return detail::errand != nullptr && detail::errand->called_off_ && !detail::errand->changes_;
   }
-  /// Whether no process waits for the running coroutine any more, for work that can stop halfway through a change.
+  /// Whether the caller has gone away. Long operations that can stop between two transactions check this.
   static bool is_abandoned() { return detail::errand != nullptr && detail::errand->called_off_; }
-  /// The running coroutine begins to change something.
+  /// Marks the current request as no longer cancellable.
   static void begin_to_change() {
     if (detail::errand != nullptr) detail::errand->changes_ = true;
   }
@@ -59,7 +59,7 @@ class Errand {
   bool changes_ = false;
 };
 
-/// While it lives the running coroutine is on this errand, until it waits: then it takes the errand along.
+/// Binds the current coroutine to this token for the lifetime of the object, including across suspensions.
 class OnErrand {
  public:
   explicit OnErrand(Errand& errand) { detail::errand = &errand; }
@@ -68,7 +68,7 @@ class OnErrand {
   OnErrand& operator=(const OnErrand&) = delete;
 };
 
-/// Part of an awaiter that can bear to be woken for nothing: wakes it when its errand is called off.
+/// Wakes an awaiter when its request is cancelled. The awaiter must tolerate spurious wake-ups.
 class InterruptibleWait {
  public:
   InterruptibleWait() = default;

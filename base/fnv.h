@@ -1,5 +1,5 @@
-/// FNV-1a: a hash that is the same in every build and on every host, for what stands on the disk or decides something
-/// on several nodes.
+/// FNV-1a. The hash is identical in every build and on every host, so it can be stored on disk and compared between
+/// nodes.
 #pragma once
 
 #include <cstdint>

@@ -29,7 +29,7 @@ constexpr bool kIsStatic = true;
 constexpr bool kIsStatic = false;
 #endif
 
-/// Before the first look-up. What is built in is loaded from no file: module_load_builtin() in glibc's
+/// Call this before the first lookup. Built-in NSS modules need no shared object: see module_load_builtin() in glibc's
 /// nss/nss_module.c.
 void keep_to_what_is_built_in() {
   if constexpr (kIsStatic) {
@@ -107,7 +107,7 @@ std::optional<std::uint32_t> id_of_account(Accounts kind, const std::string& nam
   } else if (const group* known = getgrnam(name.c_str())) {
     return known->gr_gid;
   }
-  // Digits getent takes for a number, and answers with the name that belongs to it.
+  // getent treats digits as a numeric ID, and replies with that ID's name.
   const std::vector<std::string> fields = ask_beyond_libc(database_of(kind), name, ':');
   if (fields.size() < 3 || fields.front() != name) return std::nullopt;
   return parse_number<std::uint32_t>(fields[2]);

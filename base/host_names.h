@@ -1,9 +1,8 @@
-/// What this host calls itself, other hosts, its users and its groups. All but the first may take long: a server may be
-/// asked for it.
+/// Lookups of the host name, other hosts, users and groups. All but the first may block on a name server.
 ///
-/// A static program must not load the libraries that /etc/nsswitch.conf names, for they are made for the host's libc.
-/// It knows files and DNS by itself (glibc 2.34 and later), and asks the host's program getent(1) for the rest: users
-/// from LDAP, hosts from mDNS.
+/// A static binary must not load the NSS modules in /etc/nsswitch.conf, because they are built for the host's libc. It
+/// uses the built-in files and DNS sources (glibc 2.34 and later), and runs getent(1) for the rest, such as LDAP and
+/// mDNS.
 #pragma once
 
 #include <cstdint>
@@ -19,15 +18,15 @@ Result<std::string> host_name();
 
 enum class Accounts { users, groups };
 
-/// Empty where the host knows none.
+/// Returns an empty string if the ID is unknown.
 std::string name_of_account(Accounts kind, std::uint32_t id);
 std::optional<std::uint32_t> id_of_account(Accounts kind, const std::string& name);
 
-/// The address of a host in digits; EHOSTUNREACH with the reason.
+/// Returns the host's numeric address, or EHOSTUNREACH with the reason.
 Result<std::string> address_of_host(const std::string& host);
 
-/// The fields of the first line that getent(1) answers, which are parted by `separator`. None where it knows nothing,
-/// or where there is no getent.
+/// Returns the fields of getent(1)'s first output line, split at `separator`. The result is empty if there is no match
+/// or no getent.
 std::vector<std::string> ask_getent(const std::string& database, const std::string& key, char separator);
 
 }  // namespace corral

@@ -13,7 +13,7 @@ namespace corral {
 
 namespace {
 std::string contents_of(const std::string& file) {
-  // Reading fails when the process has ended since the opening. An iterator over the stream would throw then.
+  // The read fails if the process has exited since the open. A stream iterator would throw in that case.
   std::ostringstream contents;
   contents << std::ifstream(file).rdbuf();
   return contents.str();
@@ -59,7 +59,7 @@ bool is_being_killed(const std::string& process) {
   return tells_of_killing(process_status(process));
 }
 
-/// Whatever ends a process becomes a SIGKILL of each of its threads (complete_signal() in kernel/signal.c).
+/// Any fatal signal is turned into a SIGKILL for each thread (complete_signal() in kernel/signal.c).
 bool tells_of_killing(const std::string& status) {
   constexpr std::string_view kPending = "\nSigPnd:\t";
   const std::size_t at = status.find(kPending);

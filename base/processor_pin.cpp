@@ -25,7 +25,7 @@ bool pin_thread(unsigned processor) {
 }
 
 void unpin_thread() {
-  // It fails only where all those processors were taken away, and then the kernel has chosen others.
+  // This fails only if all those CPUs were removed, and then the kernel has already chosen others.
   if (allowed_before) sched_setaffinity(0, sizeof(cpu_set_t), &*allowed_before);
   allowed_before.reset();
 }

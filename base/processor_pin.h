@@ -1,12 +1,12 @@
-/// Keeps the calling thread on one processor for a while. Threads and processes inherit that, so all code that starts
-/// one calls unpin_thread() first.
+/// Temporarily pins the calling thread to one CPU. Children inherit the affinity, so code that starts a thread or
+/// process calls unpin_thread() first.
 #pragma once
 
 namespace corral {
 
-/// False where the thread may not run there.
+/// Returns false if the thread is not allowed on that CPU.
 bool pin_thread(unsigned processor);
-/// The thread may run where it could before. Does nothing if it is not pinned.
+/// Restores the previous affinity. Does nothing if the thread is not pinned.
 void unpin_thread();
 
 }  // namespace corral

@@ -1,4 +1,4 @@
-/// The versions of the protocol between nodes, and which one two nodes take: section "Versions" of docs/SPEC.md.
+/// Cluster protocol versions and their negotiation. See "Versions" in docs/SPEC.md.
 #pragma once
 
 #include <cstdint>
@@ -7,12 +7,12 @@
 
 namespace corral::cluster {
 
-/// The newest that this program speaks; of all that nodes say to each other, on every channel.
+/// The newest version that this release supports. It covers all messages on all channels.
 constexpr std::uint32_t kProtocolVersion = 5;
 /// How many versions before it this program speaks, too. It is 1, so that a cluster can be upgraded node by node.
 constexpr std::uint8_t kOlderProtocols = 1;
 
-/// Those that a node speaks, without a gap.
+/// A contiguous range of supported versions.
 struct ProtocolVersions {
   std::uint32_t newest = kProtocolVersion;
   std::uint8_t older = kOlderProtocols;
@@ -24,19 +24,19 @@ struct ProtocolVersions {
   bool operator==(const ProtocolVersions&) const = default;
 };
 
-/// The newest that both speak: what they speak with each other. Either node finds the same.
+/// The newest version that both support. Both nodes compute the same result.
 constexpr std::optional<std::uint32_t> common_version(const ProtocolVersions& one, const ProtocolVersions& other) {
   const std::uint32_t newest = one.newest < other.newest ? one.newest : other.newest;
   if (!one.contain(newest) || !other.contain(newest)) return std::nullopt;
   return newest;
 }
 
-/// A node as far as its versions matter.
+/// A node's name and supported versions.
 struct Speaker {
   std::string name;
   ProtocolVersions versions;
 };
-/// Why the joiner cannot be in a cluster with the member: they have no version in common.
+/// The error for a joiner that has no version in common with a member.
 std::string no_common_version(const Speaker& joiner, const Speaker& member);
 
 }  // namespace corral::cluster

@@ -1,5 +1,4 @@
-/// Locks on bytes of a file, by which processes of one host learn of each other (file_life_locks.h,
-/// host_share_locks.h).
+/// Byte-range locks that processes on one host use to detect each other (file_life_locks.h, host_share_locks.h).
 #pragma once
 
 #include <cstdint>
@@ -8,8 +7,8 @@
 
 namespace corral {
 
-/// What fcntl(2) wants to be told of a lock on `count` bytes of a file, 0: all to its end. They may lie behind the end,
-/// and are locked for no read and no write.
+/// Builds the fcntl(2) argument for a lock on `count` bytes, or up to EOF for 0. The range may be past EOF. The lock is
+/// advisory and blocks no I/O.
 inline struct flock lock_on_bytes(short type, std::uint64_t first, std::uint64_t count = 1) {
   struct flock lock{};
   lock.l_type = type;

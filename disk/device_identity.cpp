@@ -25,9 +25,9 @@ namespace {
 
 namespace files = std::filesystem;
 
-/// The names that the kernel and multipath-tools give to one disk, brought to one form: "naa.6001" in sysfs
-/// (scsi_vpd_lun_id in drivers/scsi/scsi_lib.c) is "mpath-36001" as a device-mapper UUID (scsi_id of udev puts the type
-/// of the designator in front).
+/// Normalises the names that the kernel and multipath-tools give to one disk. "naa.6001" in sysfs (scsi_vpd_lun_id in
+/// drivers/scsi/scsi_lib.c) is "mpath-36001" as a device-mapper UUID, because udev's scsi_id prepends the designator
+/// type.
 std::string plain(std::string text) {
   constexpr std::string_view kMultipath = "mpath-";
   if (text.starts_with(kMultipath)) text.erase(0, kMultipath.size());
@@ -37,8 +37,8 @@ std::string plain(std::string text) {
   return text;
 }
 
-/// Numbers of files begin anew in each filesystem. Its own number is the same on every host that has it, and after a
-/// restart, where the filesystem can tell (statfs(2)).
+/// Inode numbers are unique only within a filesystem. Its fsid (statfs(2)), if it has one, is the same on every host
+/// and across reboots.
 std::string file_words(const std::string& path, ino_t inode) {
   struct stat status{};
   struct statfs system{};
@@ -47,14 +47,14 @@ std::string file_words(const std::string& path, ino_t inode) {
   return fmt::format("file {} on {:x} {:x}", inode, system.f_fsid.__val[0], system.f_fsid.__val[1]);
 }
 
-/// The file behind a loop device; empty where it is none. Others are not opened: that waits for as long as the kernel
-/// tries to bring an ailing disk back (sd_open() in drivers/scsi/sd.c), and with it the node's heartbeat would.
+/// The backing file of a loop device, or empty for other devices. Those are not opened, because open(2) blocks during
+/// the kernel's error recovery (sd_open() in drivers/scsi/sd.c) and would stall the heartbeat.
 std::string loop_words(const std::string& name, dev_t number) {
   if (major(number) != LOOP_MAJOR) return {};
   const FileDescriptor device(open(name.c_str(), O_RDONLY | O_CLOEXEC));
   loop_info64 status{};
   if (!device || ioctl(device.get(), LOOP_GET_STATUS64, &status) != 0) return {};
-  // The path leads to the file only from the mount namespace in which the device was set up.
+  // The path is valid only in the mount namespace that set up the device.
   const std::string path =
       first_line(fmt::format("/sys/dev/block/{}:{}/loop/backing_file", major(number), minor(number)));
   const std::string file = file_words(path, status.lo_inode);
@@ -72,7 +72,7 @@ std::string block_words(const std::string& name, dev_t number) {
   return disk.empty() ? disk : fmt::format("{} from sector {}", disk, first_line(folder / "start"));
 }
 
-/// None where the name is no device's or file's; empty where the device has no identity.
+/// Returns nothing if the name is not a device or file, and an empty string if the device has no identity.
 std::optional<std::string> words_for(const std::string& name) {
   if (!names_path(name)) {
     const Result<IscsiName> parsed = IscsiName::parse(name);
@@ -89,7 +89,7 @@ std::optional<std::string> words_for(const std::string& name) {
 }  // namespace
 
 std::string disk_identity(const files::path& folder) {
-  // Each of these files is there for one kind of device only.
+  // Each of these sysfs files exists for only one kind of device.
   for (const char* file : {"dm/uuid", "wwid", "device/wwid", "serial"}) {
     std::string found = plain(first_line(folder / file));
     if (!found.empty()) return found;

@@ -10,7 +10,7 @@ Task<Result<>> FlushSaver::read(std::uint64_t offset_bytes, std::span<const Read
 
 Task<Result<>> FlushSaver::write(std::uint64_t offset_bytes, std::span<const WriteSpan> spans, WriteMode mode) {
   Result<> result = co_await device_.write(offset_bytes, spans, mode);
-  // Of one that failed a part may have landed.
+  // Part of a failed write may have landed.
   if (mode != WriteMode::write_through || !result) ++ended_;
   co_return result;
 }

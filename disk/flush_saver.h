@@ -1,7 +1,7 @@
-/// A device that is flushed only where something may become stable by it. After a failure a database calls fsync(2) for
-/// each of its files, a thousand or more, of which it has changed none.
+/// A device wrapper that skips flushes which cannot make anything durable. After a crash, a database may call fsync(2)
+/// on a thousand unchanged files.
 ///
-/// A read may call for a flush as well as a write: what it found may be another node's, and in the device's cache only.
+/// A read also makes a flush necessary: it may have returned another node's data from the device's volatile cache.
 #pragma once
 
 #include <cstdint>
@@ -13,7 +13,7 @@ namespace corral {
 
 class FlushSaver final : public ForwardingDevice {
  public:
-  /// The device outlives it.
+  /// The device must outlive this object.
   FlushSaver(Executor& executor, Device& device) : ForwardingDevice(device), turn_(executor) {}
 
   using Device::read;
@@ -23,17 +23,17 @@ class FlushSaver final : public ForwardingDevice {
   Task<Result<>> carry(Transfer transfer) override;
   Task<Result<>> discard(std::uint64_t offset_bytes, std::uint64_t length_bytes) override;
   Task<Result<>> write_zeros(std::uint64_t offset_bytes, std::uint64_t length_bytes) override;
-  /// Callers that wait for their turn share one. Linux does the same below, one flush at a time (block/blk-flush.c).
+  /// Queued callers share one flush. Linux also issues one flush at a time (block/blk-flush.c).
   Task<Result<>> flush() override;
 
-  /// Those that the device was asked for.
+  /// The number of flushes sent to the device.
   std::uint64_t flushes() const { return flushes_; }
 
  private:
   Mutex turn_;
-  std::uint64_t ended_ = 1;    ///< transfers; the first stands for what happened before
-  std::uint64_t stable_ = 0;   ///< of these, what a flush has covered
-  std::uint64_t carried_ = 0;  ///< under way, whose sequels may have told a process that they have ended
+  std::uint64_t ended_ = 1;    ///< completed transfers; the first stands for all earlier I/O
+  std::uint64_t stable_ = 0;   ///< how many of those a flush has covered
+  std::uint64_t carried_ = 0;  ///< in flight, with a Sequel that may already have replied
   std::uint64_t flushes_ = 0;
 };
 

@@ -1,9 +1,8 @@
-/// What the processes of one host agree on about a disk on which several volumes lie. For the disk the host is one
-/// nexus: it has one key there, whichever process registers it. So mounts that use the disk at the same time do so
-/// under the same key; and where that key was removed, none of them may register another one before all have ended what
-/// they had begun, or a fenced one could write again.
+/// Coordinates the processes of one host that use several volumes on one disk. The disk sees the host as one I_T nexus
+/// with one key, whichever process registers it, so concurrent mounts share that key. After the key is removed, no
+/// mount may register a new one until all have drained their I/O. Otherwise a fenced mount could write again.
 ///
-/// The marks of a process are taken away by the kernel when the process has ended.
+/// The kernel clears a process's marks when the process exits.
 #pragma once
 
 #include "base/result.h"
@@ -15,13 +14,14 @@ class HostShare {
  public:
   virtual ~HostShare() = default;
 
-  /// Between enter() and leave() no other process of the host changes under which key it writes. False: one is inside.
+  /// Tries to take the host-wide mutex for key changes, which leave() releases. Returns false if another process holds
+  /// it.
   virtual Result<bool> enter() = 0;
   virtual void leave() = 0;
 
-  /// The key under which other processes of the host write to the disk, or did until it was removed; 0: there are none.
+  /// The key under which other local processes write, or wrote until it was removed. Returns 0 if there are none.
   virtual Result<ReservationKey> key_of_others() = 0;
-  /// Marks this process as one that writes under the key; 0: as one that writes no more.
+  /// Marks this process as a writer under the key. 0 clears the mark.
   virtual Result<> write_under(ReservationKey key) = 0;
 };
 

@@ -12,7 +12,7 @@
 namespace corral {
 
 namespace {
-/// Keys of reservations have their highest bit clear (fence/fencing.h), and are never 0.
+/// Reservation keys are never 0 and have their top bit clear (fence/fencing.h).
 constexpr std::uint64_t kEntrance = 0;
 }  // namespace
 

@@ -1,6 +1,5 @@
-/// HostShare by open file description locks (fcntl(2), F_OFD_SETLK) on the disk's file. The first byte is for the
-/// process that has entered, the byte with the key's number for those that write under it. They lock nothing for reads
-/// and writes.
+/// Implements HostShare with OFD locks (F_OFD_SETLK) on the disk's device node. Byte 0 is the mutex, and writers lock
+/// the byte whose offset is their key. The locks are advisory and block no I/O.
 #pragma once
 
 #include <functional>
@@ -14,8 +13,7 @@ namespace corral {
 class HostShareLocks final : public HostShare {
  public:
   using Open = std::function<Result<FileDescriptor>()>;
-  /// `open` gives the file, for reading and writing, and a description of its own each time; it is called at the first
-  /// use.
+  /// `open` must return a new read-write open file description on each call. It is first called on demand.
   explicit HostShareLocks(Open open) : open_(std::move(open)) {}
 
   Result<bool> enter() override;
@@ -31,8 +29,8 @@ class HostShareLocks final : public HostShare {
   ReservationKey key_{};
 };
 
-/// The disk's file in the kernel's own devtmpfs. In a container /dev may have another file for the same disk, and locks
-/// are the file's. `name` is the kernel's, such as "sda".
+/// Opens the disk's node in the kernel's own devtmpfs. Locks belong to the inode, and a container's /dev may have a
+/// different one for the same disk. `name` is the kernel name, such as "sda".
 Result<FileDescriptor> open_in_devtmpfs(const std::string& name);
 
 }  // namespace corral

@@ -1,5 +1,5 @@
-/// Persistent reservations of a device that is a part of one or several disks. What is asked of them is answered for
-/// all disks together; to change something each of them is to be addressed by itself (shared_disks()).
+/// Persistent reservations for a partition or logical volume. Queries combine all underlying disks. Changes must be
+/// made on each disk separately (shared_disks()).
 #pragma once
 
 #include <functional>
@@ -24,7 +24,7 @@ class PartReservations final : public Reservations, public SharedDisks {
   std::vector<MultipathReservations*> multipaths() override;
   Task<void> close() override;
 
-  /// EOPNOTSUPP, all of them.
+  /// All of these fail with EOPNOTSUPP.
   Task<Result<>> register_key(ReservationKey, ReservationKey, bool) override { return refuse(); }
   Task<Result<>> register_and_ignore(ReservationKey, bool) override { return refuse(); }
   Task<Result<>> reserve(ReservationKey) override { return refuse(); }
@@ -34,11 +34,11 @@ class PartReservations final : public Reservations, public SharedDisks {
   Task<Result<>> preempt_and_abort(ReservationKey, ReservationKey) override { return refuse(); }
   Task<Result<>> reset_logical_unit() override { return refuse(); }
 
-  /// The keys of every disk, one after the other: a host whose key is among them can write somewhere.
+  /// The concatenated keys of all disks. A host with a key in this list can write to at least one.
   Task<Result<RegisteredKeys>> read_keys() override;
-  /// That of the first disk that has one.
+  /// The reservation of the first disk that has one.
   Task<Result<ReservationState>> read_reservation() override;
-  /// What all can do.
+  /// The capabilities that all disks have.
   Task<Result<ReservationCapabilities>> report_capabilities() override;
 
  private:

@@ -1,7 +1,7 @@
-/// What follows a transfer at once, on the thread that has seen it complete: the answer to the kernel's request. The
-/// loop's thread would else have to make the system calls for every guest of a host.
+/// A completion callback that runs on the I/O thread and sends the FUSE reply. It saves the event loop those system
+/// calls for every guest on the host.
 ///
-/// A device need not run it. So its owner looks afterwards whether it has run, and does the same itself if not.
+/// A device need not run it. The owner therefore checks afterwards, and replies itself if necessary.
 #pragma once
 
 namespace corral {
@@ -9,9 +9,9 @@ namespace corral {
 class Sequel {
  public:
   virtual ~Sequel() = default;
-  /// On the loop's thread, right before the transfer sets out: takes note of all that run() has to know.
+  /// Called on the event loop thread just before submission, to capture everything that run() needs.
   virtual void prepare() = 0;
-  /// On another thread, when all bytes were moved. Touches nothing of the node's state.
+  /// Called on another thread after a complete transfer. It must not touch the node's state.
   virtual void run() = 0;
 };
 

@@ -1,5 +1,5 @@
-/// The disks that a partition or a logical volume lies on, where volumes of other clusters may lie, too. Reservations
-/// are whole disks', so each of them is registered with, reserved and fenced by itself.
+/// The disks under a partition or logical volume, which other clusters' volumes may share. Reservations cover whole
+/// disks, so each disk is registered, reserved and fenced separately.
 #pragma once
 
 #include <memory>
@@ -13,7 +13,7 @@
 namespace corral {
 
 struct SharedDisk {
-  std::string identity;  ///< disk_identity(), by which they are in order
+  std::string identity;  ///< disk_identity(), the sort key
   std::string name;      ///< for messages
   std::unique_ptr<Reservations> reservations;
   std::unique_ptr<HostShare> share;
@@ -23,9 +23,8 @@ struct SharedDisk {
 class SharedDisks {
  public:
   virtual ~SharedDisks() = default;
-  /// Those that the device lies on now, in an order that is the same on all hosts; a logical volume may have been
-  /// extended to further ones. They live as long as this object. EOPNOTSUPP, with the reason, where they are of no use
-  /// for fencing.
+  /// Returns the current underlying disks, in the same order on all hosts. Extending a logical volume can add some.
+  /// They stay valid as long as this object. Fails with EOPNOTSUPP if they cannot be used for fencing.
   virtual Result<std::vector<SharedDisk*>> find() = 0;
 };
 

@@ -1,5 +1,5 @@
-/// The locks on one resource at its master: granted, converting and waiting ones, each in the order in which they came
-/// to that state. Their modes are counted, so what is asked of all of them costs the same however many there are.
+/// The granted, converting and waiting queues of one resource at its master, each in FIFO order. Per-mode counters make
+/// compatibility checks O(1).
 #pragma once
 
 #include <array>
@@ -14,22 +14,22 @@
 
 namespace corral::dlm {
 
-/// A lock at its master. Owned by the engine, linked in one of the lists of one queue.
+/// The master's record of a lock. The engine owns it, and it is linked into exactly one queue.
 struct QueuedLock : boost::intrusive::list_base_hook<> {
   enum class State : std::uint8_t { granted, converting, waiting };
 
   explicit QueuedLock(LockOwner lock_owner) : owner(lock_owner) {}
   LockOwner owner;
   State state = State::waiting;
-  Mode granted = Mode::null;    ///< where state is not waiting
-  Mode requested = Mode::null;  ///< where state is not granted
+  Mode granted = Mode::null;    ///< valid unless the state is waiting
+  Mode requested = Mode::null;  ///< valid unless the state is granted
   LockFlags flags;              ///< of the request
-  Mode told = Mode::null;       ///< the strongest mode that its owner was told to be in the way of
-  bool confirmed = true;        ///< by its owner, in the present view
-  Time since{};                 ///< in this state
+  Mode told = Mode::null;       ///< the strongest mode named in a blocking callback so far
+  bool confirmed = true;        ///< reported by its owner in the current view
+  Time since{};                 ///< when it entered this state
 };
 
-/// Whether such a request does not keep to the order of those that wait.
+/// Whether such a request may bypass the FIFO order.
 inline bool may_pass_others(LockFlags flags) {
   return flags.during_recovery;
 }
@@ -45,17 +45,17 @@ class LockLists {
   const List& waiting() const { return waiting_; }
   List& in(QueuedLock::State state);
 
-  /// The lock is in no list; its modes and flags are those that it has in the new state.
+  /// Links an unlinked lock. Its modes and flags must already be those of the new state.
   void enter(QueuedLock& lock, QueuedLock::State state, Time now);
   void leave(QueuedLock& lock);
 
-  /// Does another lock have a mode that is incompatible with this one?
+  /// Whether another lock is granted in an incompatible mode.
   bool conflicts(const QueuedLock& lock, Mode mode) const;
-  /// Does another lock convert to the mode, or wait for it?
+  /// Whether another lock is converting to, or waiting for, this mode.
   bool others_want(const QueuedLock& lock, Mode mode) const;
-  /// Does one convert or wait that may_pass_others()?
+  /// Whether any converting or waiting lock may_pass_others().
   bool any_may_pass() const { return unordered_ > 0; }
-  /// True if every mode in which the dead may have written is excluded by what survivors hold.
+  /// True if the survivors' locks exclude every mode in which a dead node could have written.
   bool excludes_writers() const;
 
  private:
@@ -63,7 +63,7 @@ class LockLists {
   List converting_;
   List waiting_;
   std::array<std::uint32_t, kModes> granted_in_{};    ///< locks per granted mode, converting ones too
-  std::array<std::uint32_t, kModes> requested_in_{};  ///< locks per mode asked for, converting and waiting
+  std::array<std::uint32_t, kModes> requested_in_{};  ///< locks per requested mode, converting and waiting
   std::size_t unordered_ = 0;                         ///< converting and waiting ones that may pass others
 };
 

@@ -12,7 +12,7 @@
 namespace corral {
 
 namespace {
-/// What an agent may take beside the times that it has options for.
+/// The time allowed beyond the agent's own timeouts.
 constexpr Duration kOwnTime = std::chrono::seconds(60);
 constexpr std::uint64_t kLongestSeconds = 3600;
 /// In the order in which an agent spends them (fence-agents, lib/fencing.py.py).
@@ -27,7 +27,7 @@ std::optional<std::uint64_t> given(std::string_view options, std::string_view na
   return value;
 }
 
-/// Of <parameter name="power_timeout" ...> ... <content type="second" default="20" /> ... </parameter>.
+/// Parses <parameter name="power_timeout" ...> ... <content type="second" default="20" /> ... </parameter>.
 std::optional<std::uint64_t> described(std::string_view metadata, std::string_view name) {
   constexpr std::string_view kDefault = "default=\"";
   const std::size_t begin = metadata.find("name=\"" + std::string(name) + '"');

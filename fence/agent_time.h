@@ -1,4 +1,4 @@
-/// How long a fence agent may take, by its own word.
+/// Computes a fence agent's deadline from its own timeouts.
 #pragma once
 
 #include <string_view>
@@ -7,9 +7,9 @@
 
 namespace corral {
 
-/// For one run of an agent that is given these options ("key=value key=value") and describes itself so
-/// (action=metadata; empty where it does not). Agents wait for a host to go off for as long as their option
-/// power_timeout says: 20 s is usual, those of clouds have 150 s and more by default.
+/// Returns the deadline for one run, given the options ("key=value key=value") and the agent's action=metadata output,
+/// which may be empty. Agents wait power_timeout for a host to power off. That is usually 20 s, but 150 s or more for
+/// cloud agents.
 Duration agent_time(std::string_view options, std::string_view metadata);
 
 }  // namespace corral

@@ -27,7 +27,7 @@ Task<Result<ReservationKey>> JoinedDisk::key_of_host() {
 }
 
 Task<Result<>> JoinedDisk::join(ReservationKey key, bool is_registered) {
-  // First: a process that finds no mark may register another key.
+  // Do this first, because a process that finds no mark may register another key.
   CO_TRY_VOID(disk_.share->write_under(key));
   if (is_registered) {
     reserved_.act_as(key);
@@ -44,7 +44,7 @@ Task<Result<>> JoinedDisk::give_up() {
   const ReservationKey own = reserved_.own();
   if (!own) co_return Result<>{};
   CO_TRY(const RegisteredKeys keys, co_await disk_.reservations->read_keys());
-  // It was fenced, and what it had begun may not have ended: the mark stays until the disk is closed.
+  // This process was fenced and may still have I/O in flight, so the mark stays until the disk is closed.
   if (!keys.contains(own)) co_return Result<>{};
   CO_TRY(const ReservationKey others, disk_.share->key_of_others());
   Result<> left;
@@ -81,7 +81,7 @@ Task<Result<RegisteredKeys>> JoinedDisk::check_fenced(ReservationKey victim) {
   return reserved_.check_fenced(victim == reserved_.own() ? ReservationKey() : victim);
 }
 
-/// The other mounts of this host may have been fenced, and not have noticed it.
+/// The host's other mounts may have been fenced without noticing yet.
 Task<Result<>> JoinedDisk::register_again(std::function<bool()> certain) {
   CO_TRY(const std::unique_ptr<Entered> here, enter());
   if (!here) co_return fail_device(EAGAIN, "{}: another process of this host is registering", name());

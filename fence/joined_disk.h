@@ -1,11 +1,11 @@
-/// One of the disks that a volume is a part of, and this host's key on it.
+/// One of the disks under a partition or logical volume, with this host's key on it.
 ///
-/// A host is one nexus to a disk, whichever of its processes writes. So its mounts, of whatever volumes, write under
-/// one key (disk/host_share.h). Its removal keeps all of them from writing, and none of them gets a new one
-/// before all have ended what they had begun under the old one: nothing that was sent under it is ever written.
+/// A disk sees a host as one I_T nexus, so all its mounts write under one key (disk/host_share.h). Removing that key
+/// fences them all. None gets a new key until all have drained their I/O, so no command sent under the old key is ever
+/// executed.
 ///
-/// The reservation outlasts the last mount, for nodes cannot see whether volumes of other clusters still need it. A
-/// host that leaves stays registered, under a key that says so (left_key()).
+/// The reservation outlasts the last mount, because nodes cannot see whether other clusters still need it. A host that
+/// leaves stays registered with a special key (left_key()).
 #pragma once
 
 #include <functional>
@@ -21,14 +21,14 @@ namespace corral {
 
 class JoinedDisk {
  public:
-  /// The disk and `writes` outlive it.
+  /// The disk and `writes` must outlive this object.
   JoinedDisk(Executor& executor, SharedDisk& disk, ReservationCapabilities can, WriteGate* writes, const Logger& log);
 
   const SharedDisk& disk() const { return disk_; }
   const std::string& name() const { return disk_.name; }
   ReservedDisk& reserved() { return reserved_; }
 
-  /// While it lives this process alone changes under which key the host writes to the disk.
+  /// Holds the host-wide mutex for changes of the host's key.
   class Entered {
    public:
     explicit Entered(HostShare& share) : share_(share) {}
@@ -39,23 +39,23 @@ class JoinedDisk {
    private:
     HostShare& share_;
   };
-  /// Null where another process of the host is inside.
+  /// Returns null if another local process holds the mutex.
   Result<std::unique_ptr<Entered>> enter();
 
-  /// Entered: the key under which other mounts of this host write; 0: there are none. EAGAIN: it was removed, and they
-  /// have yet to end.
+  /// Requires Entered. Returns the key of this host's other mounts, or 0 if there are none. Fails with EAGAIN if it was
+  /// removed and they have not ended yet.
   Task<Result<ReservationKey>> key_of_host();
-  /// Entered: this process writes under the key from now on. It is registered unless the host is already.
+  /// Requires Entered. Starts writing under the key, and registers it unless the host is registered already.
   Task<Result<>> join(ReservationKey key, bool is_registered);
-  /// Entered: it writes no more.
+  /// Requires Entered. Stops writing under the key.
   Task<Result<>> give_up();
 
-  /// The same; before, it removes keys of no node's life, and adds them to `removed`. Where none of a life is left, the
-  /// reservation ends.
+  /// Like give_up(), but first removes the keys that belong to no node and appends them to `removed`. Releases the
+  /// reservation if no node's key is left.
   Task<Result<>> clear_stale(std::set<ReservationKey>& removed);
 
-  /// Keeps the host that writes under the key from doing so, with all that is on its way. 0: the key of a life that was
-  /// fenced before. This host's own: that of an earlier life of the same volume, which has ended.
+  /// Fences the host that writes under the key, including its in-flight commands. A key of 0 means an incarnation that
+  /// was fenced before. This host's own key means an earlier incarnation of the same volume, which has ended.
   Task<Result<RegisteredKeys>> fence(ReservationKey victim);
   Task<Result<RegisteredKeys>> check_fenced(ReservationKey victim);
   /// As Fencer::maintain().

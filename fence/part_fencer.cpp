@@ -10,13 +10,13 @@ namespace corral {
 using namespace std::chrono_literals;
 
 namespace {
-/// Longer than any two commands take that end with an error of the kernel's.
+/// Longer than any two commands take to fail in the kernel.
 constexpr Duration kOutOfReach = 60s;
-/// Others register, or are made to, in much less.
+/// Other processes register in much less time.
 constexpr int kEntryAttempts = 100;
 constexpr Duration kEntryPause = 100ms;
 
-/// Errors that say something about the registrations, and so come from the disk.
+/// True for errors about the registrations, which prove that the disk responded.
 bool is_answer(const Error& error) {
   return error.code() == EAGAIN || error.code() == EBUSY || error.code() == ENOKEY;
 }
@@ -50,7 +50,7 @@ Task<Result<>> PartFencer::add(SharedDisk& disk) {
   if (!can.write_exclusive_registrants_only)
     co_return fail(EOPNOTSUPP, "{} has no reservations of type \"write exclusive, registrants only\"", disk.name);
   auto added = std::make_unique<Disk>(JoinedDisk(executor_, disk, can, writes_, log_), executor_.now());
-  // To maintain() it is a disk that has lost its registrations.
+  // maintain() treats it like a disk that has lost its registrations.
   if (own_) {
     log_.info("the volume now also spans {}", disk.name);
     added->joined.reserved().act_as(own_);
@@ -76,7 +76,7 @@ Task<Result<PartFencer::Entered>> PartFencer::enter() {
   co_return fail_device(EAGAIN, "another process on this host is taking too long to register with the disk");
 }
 
-/// The key that this host has already on some of the disks, and on which; 0: on none.
+/// The key that this host already has, and on which disks. It is 0 if there is none.
 Task<Result<ReservationKey>> PartFencer::key_of_host(std::vector<bool>& registered) {
   ReservationKey key{};
   for (const auto& disk : disks_) {
@@ -97,7 +97,7 @@ Task<Result<>> PartFencer::check() {
   const auto here = co_await enter();
   std::vector<bool> registered;
   Result<ReservationKey> key = here ? co_await key_of_host(registered) : std::unexpected(here.error());
-  // admit() is called again until other mounts have ended.
+  // admit() is retried until the other mounts have ended.
   if (!key && key.error().code() != EAGAIN) co_return std::unexpected(key.error());
   co_return Result<>{};
 }
@@ -124,7 +124,7 @@ Task<Result<>> PartFencer::admit(Member self) {
   co_return Result<>{};
 }
 
-/// 0 where the slot is another life's: no node writes over that of a life before it is fenced.
+/// Returns 0 if another incarnation has the slot, since no node overwrites a slot before its owner is fenced.
 Task<Result<ReservationKey>> PartFencer::key_of_life(Member life) {
   if (const auto known = lives_.find(life); known != lives_.end()) co_return known->second;
   CO_TRY(const cluster::FoundSlot found, co_await area_.read_slot(life.node));
@@ -134,8 +134,8 @@ Task<Result<ReservationKey>> PartFencer::key_of_life(Member life) {
   co_return lives_[life] = ReservationKey(found.slot->key);
 }
 
-/// A program that had the volume for itself has no key of its own. Its host may have one all the same, for other
-/// volumes, and nothing tells which.
+/// A tool with exclusive access has no key of its own. Its host may still have one for other volumes, and there is no
+/// way to tell which.
 Task<Result<ReservationKey>> PartFencer::key_of_program(cluster::Slot slot) {
   CO_TRY(const cluster::Header header, co_await area_.read_header());
   if (cluster::is_acknowledged(header, slot)) co_return ReservationKey{};
@@ -175,7 +175,7 @@ Result<> PartFencer::judge(Disk& disk, Result<> done) const {
 Task<Result<>> PartFencer::maintain(Users users) {
   Mutex::Guard turn = co_await turn_.lock();
   if (!own_) co_return Result<>{};
-  // A map that is being changed may not be found for a moment.
+  // A table that is being reloaded may briefly be unavailable.
   Result<> trouble = co_await look();
   for (const auto& disk : disks_) {
     const Result<> done = judge(*disk, co_await disk->joined.maintain(users.members, users.certain));

@@ -1,13 +1,13 @@
-/// Fencing by the reservations of the disks that a volume is a part of: partitions, logical volumes.
+/// Fences a partition or logical volume through the reservations of its underlying disks.
 ///
-/// - A node is registered on every disk beneath, or it is no member.
-/// - A life is fenced when its key is gone from every disk, and nothing of it is on its way to any. Then, and not
-///   before, its journal is replayed.
-/// - Disks are gone through in one order on all hosts, and no node goes on to the next before it has done with the one
-///   before. So of nodes that fence each other one wins on all disks: the one that wins on the first.
-/// - A life whose key is gone from any disk has been fenced, and ends by itself.
-/// - A node that cannot reach one of the disks for some time ends its life, and the others go on. It looks at nothing
-///   but its own way to the disks, so no two nodes judge differently.
+/// - A member is registered on every underlying disk.
+/// - An incarnation is fenced when its key is gone from every disk and it has no command in flight. Only then is its
+///   journal replayed.
+/// - All hosts process the disks one at a time, in the same order. In a fence race, the winner on the first disk
+///   therefore wins on all.
+/// - An incarnation whose key is missing from any disk has been fenced, and ends itself.
+/// - A node that cannot reach one of the disks for some time ends its incarnation, and the others continue. Each node
+///   judges only its own access, so no two nodes can disagree.
 #pragma once
 
 #include <map>
@@ -22,12 +22,13 @@ namespace corral {
 
 class PartFencer final : public cluster::Fencer {
  public:
-  /// The disks and `writes` outlive it. `area` is the volume's: other lives' keys stand in their slots.
+  /// The disks and `writes` must outlive this object. `area` is the volume's cluster area, whose slots hold the other
+  /// nodes' keys.
   PartFencer(Executor& executor, SharedDisks& disks, cluster::ClusterArea area, WriteGate* writes,
              cluster::Uuid cluster, Logger log);
 
-  /// Whether the disks can fence, and this host's mounts are registered alike on all of them. EOPNOTSUPP and EBUSY,
-  /// with the reason.
+  /// Checks that the disks support fencing (EOPNOTSUPP), and that this host's mounts use the same key on all of them
+  /// (EBUSY).
   Task<Result<>> check();
 
   std::uint64_t key_of(Member member) const override;
@@ -35,28 +36,29 @@ class PartFencer final : public cluster::Fencer {
     return cluster::way_of_key(key) == FencingWay::reservations;
   }
   Task<Result<>> admit(Member self) override;
-  /// The registration alone: makes no reservation.
+  /// Only registers, and takes no reservation.
   Task<Result<>> join(Member self);
   Task<Result<>> fence(Member victim, std::optional<Duration> silence) override;
   Task<Result<>> verify(Member victim) override;
   Task<Result<>> maintain(Users users) override;
   Task<Result<>> leave(bool last) override;
 
-  /// Removes keys of hosts that have left, and of other programs. Where no life of any cluster is registered then, the
-  /// reservations end, too. Not while this process is a node.
+  /// Removes the keys of departed hosts and of other software. Also releases the reservations if no node of any cluster
+  /// is registered. Must not be called by a node.
   Task<Result<std::vector<ReservationKey>>> clear_stale(Member self);
 
  private:
   struct Disk {
     JoinedDisk joined;
-    Time reached;  ///< when it last answered
+    Time reached;  ///< when it last responded
   };
   using Entered = std::vector<std::unique_ptr<JoinedDisk::Entered>>;
 
-  /// Finds the disks. Those that the volume once lay on stay among them: other hosts may not know better.
+  /// Finds the disks. Disks that the volume no longer uses stay in the list, because other hosts may have a stale
+  /// table.
   Task<Result<>> look();
   Task<Result<>> add(SharedDisk& disk);
-  /// All disks, or none.
+  /// Takes the mutex of all disks, or of none.
   Task<Result<Entered>> enter();
   Task<Result<ReservationKey>> key_of_host(std::vector<bool>& registered);
   Task<Result<ReservationKey>> key_of_life(Member life);
@@ -69,11 +71,11 @@ class PartFencer final : public cluster::Fencer {
   WriteGate* writes_;
   cluster::Uuid cluster_;
   Logger log_;
-  std::vector<std::unique_ptr<Disk>> disks_;  ///< in order of their identities
+  std::vector<std::unique_ptr<Disk>> disks_;  ///< sorted by identity
   Member self_{};
   ReservationKey own_{};
-  std::map<Member, ReservationKey> lives_;  ///< keys that were read, for slots are written over
-  Mutex turn_;  ///< what one method read still holds when it acts on it, as far as this node is concerned
+  std::map<Member, ReservationKey> lives_;  ///< cached keys, because slots get overwritten
+  Mutex turn_;                              ///< serialises this node's read-then-act sequences
 };
 
 }  // namespace corral

@@ -10,12 +10,12 @@ namespace corral {
 using namespace std::chrono_literals;
 
 namespace {
-/// How often a command is tried while its outcome is not known, or other nodes' changes come before it.
+/// The retry limit for a command with an unknown outcome, or one that races with other nodes.
 constexpr int kAttempts = 16;
-/// How long a disk may take for a command that it has taken in, where nothing makes it give the command up.
+/// The longest that a disk may take for an accepted command that cannot be aborted.
 constexpr Duration kCommandTime = 30s;
 
-/// Errors after which the keys are read and the decision is made anew.
+/// True for errors after which the keys must be reread and the decision repeated.
 bool is_open(const Error& error) {
   return error.code() == EAGAIN || error.code() == ECONNABORTED || error.code() == EBADE;
 }
@@ -29,7 +29,7 @@ std::unexpected<Error> ReservedDisk::own_key_lost() const {
   return fail_device(EBADE, "this node's key {:016x} was removed from the disk", own_.value);
 }
 
-/// This node's key is not there: it was fenced, or the disk has lost all keys, which maintain() sees to.
+/// This node's key is missing. Either it was fenced, or the disk has lost all keys, which maintain() repairs.
 Task<Error> ReservedDisk::why_unregistered() {
   const Result<ReservationState> state = co_await reservations_.read_reservation();
   if (!state) co_return state.error();
@@ -38,7 +38,7 @@ Task<Error> ReservedDisk::why_unregistered() {
       .error();
 }
 
-/// No other node knows a new life's key yet, so none can have removed it, and to register it twice does no harm.
+/// No other node knows a new incarnation's key yet, so none can have removed it, and registering twice is harmless.
 Task<Result<>> ReservedDisk::register_own(ReservationKey key) {
   own_ = key;
   Result<> done = fail_device(EAGAIN, "the registrations change too fast");
@@ -88,7 +88,7 @@ Task<Result<ReservationState>> ReservedDisk::keep_in_force(const std::vector<std
   co_return state;
 }
 
-/// True for `aborted` if nothing of the victim's can be under way any more.
+/// `aborted` is true if the victim has no command in flight any more.
 Task<Result<>> ReservedDisk::remove_key(ReservationKey victim, bool& aborted) {
   aborted = false;
   for (int attempt = 0; attempt < kAttempts; ++attempt) {
@@ -108,9 +108,9 @@ Task<Result<>> ReservedDisk::remove_key(ReservationKey victim, bool& aborted) {
                         kAttempts);
 }
 
-/// That a disk takes LOGICAL UNIT RESET does not say that the way to it does. Hyper-V's disks (also Azure's) fail it:
-/// their driver has no handler for it (scsi_driver in the kernel's drivers/scsi/storvsc_drv.c), for which SG_SCSI_RESET
-/// gives EIO (scsi_ioctl_reset() in scsi_error.c); and a container without CAP_SYS_RAWIO gets EACCES there.
+/// A disk may support LOGICAL UNIT RESET while the path to it does not. Hyper-V and Azure disks fail it, because their
+/// driver has no handler (scsi_driver in drivers/scsi/storvsc_drv.c), so SG_SCSI_RESET gives EIO (scsi_ioctl_reset() in
+/// scsi_error.c). A container without CAP_SYS_RAWIO gets EACCES.
 Task<Result<>> ReservedDisk::settle_in_flight() {
   Result<> reset = fail(EOPNOTSUPP, "the disk cannot abort commands");
   if (can_.logical_unit_reset) reset = co_await reservations_.reset_logical_unit();
@@ -140,7 +140,7 @@ Task<Result<RegisteredKeys>> ReservedDisk::fence(ReservationKey victim) {
   co_return co_await check_fenced(victim);
 }
 
-/// The disk had neither reservation nor keys when it was last asked.
+/// The disk had neither a reservation nor keys at the last query.
 Task<Result<>> ReservedDisk::register_again(std::function<bool()> certain) {
   std::optional<WriteGate::Hold> hold;
   if (writes_ != nullptr) co_await hold.emplace(*writes_).drained();

@@ -13,7 +13,7 @@ namespace corral {
 using namespace ondisk;
 
 namespace {
-/// The mark with one more mapping.
+/// Returns the marker with one more mapping.
 FileMaps::Mark with(FileMaps::Mark mark, std::uint64_t number) {
   const auto room = std::ranges::find(mark, std::uint64_t{0}, &be64::value);
   if (room == mark.end())
@@ -24,7 +24,7 @@ FileMaps::Mark with(FileMaps::Mark mark, std::uint64_t number) {
 }
 }  // namespace
 
-/// Past Operations, which would refuse a marked file.
+/// Bypasses Operations, which would refuse a marked file.
 Task<Result<LockedInode>> FileMaps::lock(BlockNo inode, GlockMode mode) {
   CO_TRY_VOID(fs_.volume().check_writable());
   InodeRef known = fs_.inodes().find(inode);
@@ -84,8 +84,8 @@ Task<Result<std::vector<Extent>>> FileMaps::find_extents(const LockedInode& inod
   co_return extents;
 }
 
-/// A new attribute comes first: without the flag it means nothing. Stable before anything is written by way of the
-/// mapping.
+/// Writes a new xattr before the flag, because the xattr alone is harmless. Both are durable before any write through
+/// the mapping.
 Task<Result<>> FileMaps::set_mark(const LockedInode& inode, Mark mark, bool marked) {
   const auto value = std::as_bytes(std::span(mark));
   if (!marked) CO_TRY_VOID(co_await fs_.attributes().set(inode, kMark, value, SetMode::create_or_replace));
@@ -112,18 +112,19 @@ Task<Result<>> FileMaps::unmark(const LockedInode& inode) {
   co_return co_await fs_.attributes().remove(inode, kMark);
 }
 
-/// By a living node; this one must have let go. A dead node's recovery is waited for.
+/// Whether a live node has the file mapped. This node must have released its map lock. Waits for a dead node's
+/// recovery.
 Task<Result<bool>> FileMaps::is_mapped_elsewhere(const LockedInode& inode) {
   const GlockRef lock = fs_.glocks().get(GlockType::flock, inode.address().value);
   CO_TRY(std::optional<GlockHolder> alone, co_await lock->attempt(GlockMode::exclusive, LockHow::attempt_among_living));
   const bool elsewhere = !alone.has_value();
   alone.reset();
-  // The next node to map the file must not wait for what this one does not need.
+  // Release the lock now, so that the next node to map the file need not wait for a callback.
   if (!elsewhere && fs_.glocks().clustered()) co_await fs_.glocks().give_back(GlockType::flock);
   co_return elsewhere;
 }
 
-/// False where a living node has the file mapped. None can begin to while this node has the inode.
+/// Returns false if a live node has the file mapped. No node can map it while this one holds the inode's glock.
 Task<Result<bool>> FileMaps::unmark_if_unused(const LockedInode& inode) {
   CO_TRY(const bool elsewhere, co_await is_mapped_elsewhere(inode));
   if (!elsewhere) CO_TRY_VOID(co_await unmark(inode));
@@ -160,7 +161,7 @@ Task<Result<MapClaim>> FileMaps::begin(BlockNo address, bool shared) {
   co_return MapClaim{.inode = address, .formal_number = inode.inode().formal_number(), .number = number};
 }
 
-/// The kernel may have forgotten it.
+/// The kernel may have sent FORGET for it.
 Task<Result<InodeRef>> FileMaps::find_again(MapClaim claim) {
   CO_TRY(const Filesystem::FoundDinode found, co_await fs_.find_dinode(claim.inode, BlockState::dinode));
   if (found.dinode().num.formal_ino != claim.formal_number) co_return fail(ESTALE, "the file was removed");
@@ -189,7 +190,7 @@ Task<Result<std::vector<Extent>>> FileMaps::extents(BlockNo address) {
   CO_TRY(const LockedInode inode, co_await lock(address, GlockMode::exclusive));
   const auto own = own_.find(address);
   if (own == own_.end()) co_return fail(ENOENT, "inode {} is not mapped here", address.value);
-  own->second.pages_gone = true;  // before anything is awaited
+  own->second.pages_gone = true;  // before the first suspension
   CO_TRY(const bool marked, co_await is_marked(inode));
   if (!marked) co_return fail(EBUSY, "inode {}: another program has changed its flags (chattr)", address.value);
   CO_TRY_VOID(co_await fs_.data().write_back(inode.inode()));
@@ -197,7 +198,7 @@ Task<Result<std::vector<Extent>>> FileMaps::extents(BlockNo address) {
   co_return co_await find_extents(inode);
 }
 
-/// No other node can begin to map it while this node has the inode.
+/// No other node can map the file while this one holds the inode's glock.
 Task<Result<>> FileMaps::grow(BlockNo address, std::uint64_t size_bytes) {
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
   CO_TRY(const LockedInode inode, co_await lock(address, GlockMode::exclusive));
@@ -230,7 +231,7 @@ Task<Result<>> FileMaps::end(BlockNo address) {
   if (!mark) co_return Result<>{};
   CO_TRY(const bool unused, co_await unmark_if_unused(inode));
   if (unused) co_return Result<>{};
-  // The other node may go on with the file after a loss, as it has it for itself now.
+  // The other node is now the only user, so it may resume the mapping after a rejoin.
   for (be64& one : *mark)
     if (one == number) one = 0;
   co_return co_await set_mark(inode, *mark, true);
@@ -249,7 +250,7 @@ Task<Result<>> FileMaps::admit(const LockedInode& inode) {
   }
   CO_TRY(const bool marked, co_await is_marked(inode));
   if (!marked) co_return Result<>{};
-  // What only reads does not wait for the end of a freeze.
+  // A read-only operation must not wait for a thaw.
   const auto changing = fs_.volume().try_join_change();
   if (!fs_.volume().writable() || !changing) co_return fail(ETXTBSY);
   CO_TRY(const bool unused, co_await unmark_if_unused(inode));

@@ -1,22 +1,21 @@
-/// Files that the kernel's device-mapper reads and writes past this filesystem, on this node or on others (corral map).
+/// The filesystem's side of corral map: files whose blocks device-mapper accesses directly, on this or another node.
 ///
-/// While a file is mapped its blocks stay where they are, and nothing of its contents is read, written or kept here:
-/// requests for that, and for any change of the inode, give ETXTBSY. It has a mark: the flag "immutable" and an
-/// attribute. Nodes that know no maps go by the flag alone, and give EPERM.
+/// While a file is mapped, its blocks do not move and its contents are neither accessed nor cached here. Reads, writes
+/// and inode changes fail with ETXTBSY. The file carries a marker: the immutable flag and an xattr. Older releases see
+/// only the flag, and fail with EPERM.
 ///
-/// The mark means nothing when no node has the file mapped any more. Each that has holds the file's map lock (type
-/// flock, which is used for nothing else) deferred, for as long as its life lasts. What a dead node held in that mode
-/// is granted to no other before the node is fenced and its journal replayed. So a node that gets the lock exclusively
-/// knows that nothing written through a map can arrive any more, and takes the mark away. Each node tries that before
-/// it changes or reads the file: a node that died leaves nothing in the way.
+/// The marker is stale once no node has the file mapped. Each mapping node holds the file's map lock (the otherwise
+/// unused flock glock type) deferred, for the rest of its incarnation. A dead node's deferred locks stay blocked until
+/// it is fenced and its journal is replayed. A node that gets the lock in EX therefore knows that no mapped write can
+/// still arrive, and clears the marker. Every node tries this before it accesses the file, so a dead node leaves no
+/// obstacle behind.
 ///
-/// The mark also tells whether a node that was lost may go on with the file when it is back. It has a number for each
-/// mapping that was begun and not ended in order. A node that finds no other one with the map lock takes the mark away,
-/// or begins it anew. So where a node finds its own number, and no other, the file is what it was: no other node has
-/// read it, changed it or had it mapped since, or when the node was lost.
+/// The marker also tells a rejoining node whether it may resume its mapping. It holds one ID for each mapping that was
+/// not cleanly removed. A node that finds the map lock free clears the marker or starts a new one. So if a node finds
+/// only its own ID, no other node has read, changed or mapped the file since or at the time of the loss.
 ///
-/// Order of locks: the inode's glock, exclusive, then the map lock. No node waits for the map lock while another node
-/// holds it; it is only attempted, or comes at once.
+/// Lock order: the inode's glock in EX, then the map lock. The map lock is only taken as a try-lock, or when it is
+/// granted at once.
 #pragma once
 
 #include <array>
@@ -36,52 +35,52 @@ namespace corral {
 
 class Filesystem;
 
-/// A mapping, to one that has begun it: what its node needs to go on with the file in a later life.
+/// Identifies a mapping, so that a later incarnation of its node can resume it.
 struct MapClaim {
   BlockNo inode;
   std::uint64_t formal_number = 0;
-  std::uint64_t number = 0;  ///< of the mapping
+  std::uint64_t number = 0;  ///< the mapping's ID
 };
 
 class FileMaps {
  public:
-  /// Of no use to others, and hidden from them.
+  /// An internal xattr, hidden from applications.
   static constexpr AttributeName kMark{ondisk::EaType::security, "corral.mapped"};
-  /// Numbers of mappings. What does not fit is not told apart any more: kMany in every place.
+  /// The IDs of the mappings. On overflow, every entry is kMany.
   using Mark = std::array<ondisk::be64, 4>;
   static constexpr std::uint64_t kMany = ~std::uint64_t{0};
 
   explicit FileMaps(Filesystem& filesystem) : fs_(filesystem) {}
 
-  /// Marks a regular file without holes. From then on it cannot be opened for writing, read or changed; only what the
-  /// kernel still has in its pages of it is written. EPERM where it is immutable by itself, EALREADY where this life
-  /// has it mapped, EBUSY where another node has, unless it is `shared`. What a dead node had is waited for.
+  /// Marks a regular file without holes. It can then not be opened for writing, read or changed, except for the
+  /// write-back of the kernel's dirty pages. Fails with EPERM if the file is already immutable, EALREADY if this
+  /// incarnation has mapped it, and EBUSY if another node has and `shared` is false. Waits for a dead node's recovery.
   Task<Result<MapClaim>> begin(BlockNo inode, bool shared = false);
-  /// As begin(), for a mapping of an earlier life of this node, whose writes have all ended. EBUSY where another node
-  /// has used the file since, or had it mapped, too. What was mapped is as that life left it.
+  /// Like begin(), but resumes a mapping of this node's earlier incarnation, whose writes must all have ended. Fails
+  /// with EBUSY if another node has used or mapped the file since. On success the mapped contents are unchanged.
   Task<Result<>> go_on(MapClaim claim);
-  /// go_on() will follow: until then no request of this node takes the mark away.
+  /// Announces go_on(). Until then, no local request clears the marker.
   void expect(const MapClaim& claim) { own_[claim.inode].pages_gone = true; }
   void expect_no_more(BlockNo inode) { own_.erase(inode); }
-  /// The kernel's pages of the file are gone: where its blocks lie, in order. They stay there until end().
+  /// Invalidates the file's page cache and returns its extents in order. They stay valid until end().
   Task<Result<std::vector<Extent>>> extents(BlockNo inode);
-  /// Makes a file longer that no other node has mapped (EBUSY), with zeros; then extents() has its new blocks, too.
+  /// Extends the file with zeros, after which extents() includes the new blocks. Fails with EBUSY if another node has
+  /// it mapped.
   Task<Result<>> grow(BlockNo inode, std::uint64_t size_bytes);
-  /// Nothing reads or writes past the filesystem here any more. The mark goes with the last node that has the file
-  /// mapped.
+  /// Call this when the local device does no more I/O. The last node to unmap the file clears the marker.
   Task<Result<>> end(BlockNo inode);
-  /// Takes the mark of dead nodes away. ETXTBSY where a living one has the file mapped.
+  /// Clears a stale marker left by dead nodes. Fails with ETXTBSY if a live node has the file mapped.
   Task<Result<>> clear(BlockNo inode);
 
-  /// Whether a request may go on that has the inode exclusively; ETXTBSY. Takes a mark without meaning away.
+  /// Checks whether a request that holds the inode in EX may proceed, and clears a stale marker. Fails with ETXTBSY.
   Task<Result<>> admit(const LockedInode& inode);
   Task<Result<bool>> is_marked(const LockedInode& inode);
-  /// False for nearly all files, at once.
+  /// A fast check that is false for nearly all files.
   static bool may_be_marked(const LockedInode& inode) {
     return (inode.dinode().flags & ondisk::kDinodeImmutable) != 0 && inode.dinode().eattr != 0 && inode.is_regular();
   }
 
-  /// The mount ends, or its life is lost: its locks go. What it had marked is for others to find.
+  /// Drops the map locks at unmount or on loss of membership. Other nodes will find and clear the markers.
   void abandon() { own_.clear(); }
 
  private:
@@ -104,7 +103,7 @@ class FileMaps {
   Task<Result<bool>> is_mapped_elsewhere(const LockedInode& inode);
 
   Filesystem& fs_;
-  std::map<BlockNo, Own> own_;  ///< mapped by this life
+  std::map<BlockNo, Own> own_;  ///< mapped by this incarnation
 };
 
 }  // namespace corral

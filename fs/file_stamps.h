@@ -1,14 +1,14 @@
-/// Stamps, by which a node that was lost knows afterwards that no other node has used a file meanwhile.
+/// Stamps prove to a rejoining node that no other node has used a file in the meantime.
 ///
-/// Times cannot tell: a node that overwrites a file and dies may never have committed them. So a node that wants to go
-/// on with a file puts a random number into the dinode. Before any node changes the file's contents, or lets a process
-/// have a lock on it, it puts its own number there, or 0, and commits that. A file without a stamp costs nothing.
+/// Timestamps cannot, because a node that overwrites a file and dies may never have committed them. A node that wants a
+/// file to survive therefore stores a random number in the dinode. Before any node changes the file's contents or
+/// grants a file lock on it, it commits its own number there, or 0. Files without a stamp cost nothing.
 ///
-/// Programs that know no stamps leave them alone. But they change the ctime without its copy beside the stamp
-/// (ondisk/dinode_times.h), and that makes the stamp void.
+/// Software that does not know stamps changes the ctime but not its copy beside the stamp (ondisk/dinode_times.h),
+/// which invalidates the stamp.
 ///
-/// Every change of a file for which this node has a stamp (Inode::stamp) is stable before it is answered. So nothing of
-/// it is lost with the node's life.
+/// Every change to a file that this node has stamped (Inode::stamp) is durable before its reply, so a loss of
+/// membership loses none.
 #pragma once
 
 #include "base/result.h"
@@ -22,7 +22,7 @@ inline bool has_own_stamp(const LockedInode& inode) {
   return stamp_of(inode.dinode()) == inode.inode().stamp;
 }
 
-/// Makes has_own_stamp() true, stably. With the inode exclusive, and the right to change the volume.
+/// Durably makes has_own_stamp() true. The caller holds the inode in EX and the freeze glock.
 Task<Result<>> put_own_stamp(Volume& volume, const LockedInode& inode);
 
 }  // namespace corral

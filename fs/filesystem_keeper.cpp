@@ -5,7 +5,7 @@
 
 namespace corral {
 
-/// A read-only mount has changed nothing. One that has withdrawn cannot write what it has changed.
+/// A read-only mount has no changes, and a withdrawn one cannot write them.
 Result<> FilesystemKeeper::nothing_written() const {
   return fs_.volume().withdrawn ? Result<>(fail(EIO)) : Result<>{};
 }
@@ -17,7 +17,7 @@ Task<Result<>> FilesystemKeeper::write_blocks(Glock& glock) {
 
 Task<Result<>> FilesystemKeeper::write_inode(Glock& glock) {
   if (!fs_.volume().writable()) co_return nothing_written();
-  // The data first: the commit that points to it waits for it anyhow.
+  // Write the data first, because the commit would wait for it anyway.
   if (InodeRef inode = fs_.inodes().find(BlockNo(glock.name().number)))
     CO_TRY_VOID(co_await fs_.data().write_back(*inode));
   co_return co_await write_blocks(glock);

@@ -1,5 +1,5 @@
-/// What a mounted filesystem does when one of its glocks comes down, or another node wants it.
-/// fs/locks/glock_operations.h says which of these belongs to which glock.
+/// The filesystem's callbacks for glock demotes and remote requests. fs/locks/glock_operations.h assigns them to the
+/// glock types.
 #pragma once
 
 #include "fs/locks/glock_operations.h"

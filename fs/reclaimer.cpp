@@ -9,7 +9,7 @@ namespace corral {
 namespace {
 /// More would only queue for the same resource groups.
 constexpr std::uint64_t kReclaimsAtOnce = 16;
-/// A message that has not arrived by then has broken its connection, and so the view.
+/// A message that has not arrived by then has broken its connection, which forces a view change.
 constexpr Duration kTellingTakes = std::chrono::seconds(60);
 constexpr std::size_t kMostLeftToOthers = 10'000;
 }  // namespace
@@ -40,7 +40,7 @@ Task<void> Reclaimer::reclaim(InodeRef inode) {
   slots_.release();
   if (freed || is_left_to_others(freed.error())) co_return;
   if (freed.error().code() == ESTALE) {
-    // Freed and used anew by another node, which may rely on this one to free what is there now.
+    // Another node has freed and reused the block, and may rely on this node to free the new inode.
     if (inode->lookups != 0 || inode->opens != 0) co_return;
     inode->unlinked = inode->free_wanted = false;
     co_return co_await reclaim_left_over(inode->address());
@@ -53,8 +53,8 @@ Task<Result<>> Reclaimer::free_inode(InodeRef inode) {
   CO_TRY(const GlockHolder changing, co_await volume_.join_change());
   CO_TRY(GlockHolder holder, co_await inode->glock().acquire(GlockMode::exclusive));
   if (!inode->unlinked && !inode->free_wanted) co_return Result<>{};  // it was freed meanwhile
-  // Referred to again, or freed and another inode's by now: its iopen glock is what keeps other nodes from freeing it.
-  // The last reference to go tries again.
+  // The inode is referenced again, or its block was reused. Its iopen glock stops other nodes from freeing it, and the
+  // last reference tries again.
   if (inode->lookups != 0 || inode->opens != 0) co_return Result<>{};
   GlockHolder iopen;
   CO_TRY(const bool may, co_await may_free(*inode, iopen));
@@ -84,7 +84,7 @@ Task<Result<>> Reclaimer::free_contents(const LockedInode& inode) {
   if (inode.is_directory()) {
     CO_TRY_VOID(co_await fs_.directories().free_contents(inode));
   }
-  // A directory's table is left as a file's blocks are.
+  // A directory's hash table is freed like a file's blocks.
   CO_TRY_VOID(co_await fs_.data().free_contents(inode));
   co_return co_await fs_.attributes().free_all(inode);
 }
@@ -115,13 +115,13 @@ void Reclaimer::leave_to_others(BlockNo address) {
   left_to_others_.push_back({address, now});
 }
 
-/// False for one that is in memory by chance: it may be what was at that address before.
+/// False for an inode that is only incidentally cached, because it may be the block's previous inode.
 bool Reclaimer::is_looked_after(const InodeRef& known) {
   return known != nullptr && (known->unlinked || known->lookups != 0 || known->opens != 0);
 }
 
-/// An inode in memory was found in state unlinked. If this node knows that, its freeing is taken care of already; a
-/// second one would still hold the inode when its block is given out again.
+/// Handles a cached inode that the bitmap shows as unlinked. If this node already knows that, the inode is being freed.
+/// A second attempt would still hold it when its block is reused.
 void Reclaimer::another_node_left(const InodeRef& known) {
   if (!volume_.glocks.clustered() || known->unlinked) return;
   known->free_wanted = true;
@@ -129,7 +129,7 @@ void Reclaimer::another_node_left(const InodeRef& known) {
 }
 
 void Reclaimer::found(std::span<const BlockNo> unlinked) {
-  // Others free what they have open. What was met by chance is not worth waiting for the end of a freeze.
+  // Other nodes free the inodes that they have open. An incidental find is not worth waiting for a thaw.
   if (closed_ || !volume_.try_join_change()) return;
   for (const BlockNo address : unlinked)
     reclaims_.spawn(reclaim_left_over(address));
@@ -143,7 +143,8 @@ void Reclaimer::wanted_by_another(BlockNo address) {
     reclaims_.spawn(reclaim_left_over(address));
 }
 
-/// A dinode in state unlinked that a dead node, or an earlier life of this one, had open. Null if it is looked after.
+/// Returns an unlinked dinode that a dead node or an earlier incarnation had open, or null if it is already being
+/// handled.
 Task<Result<InodeRef>> Reclaimer::find_left_over(BlockNo address) {
   CO_TRY(const Filesystem::FoundDinode found, co_await fs_.find_dinode(address, ondisk::BlockState::unlinked));
   if (InodeRef known = fs_.inodes().find(address); is_looked_after(known)) {
@@ -155,7 +156,7 @@ Task<Result<InodeRef>> Reclaimer::find_left_over(BlockNo address) {
 }
 
 Task<void> Reclaimer::reclaim_left_over(BlockNo address) {
-  co_await volume_.executor.yield();  // the finder is in the middle of an operation
+  co_await volume_.executor.yield();  // do not re-enter the finder's operation
   if (InodeRef known = fs_.inodes().find(address); is_looked_after(known)) co_return another_node_left(known);
   Result<InodeRef> found = co_await find_left_over(address);
   if (found && *found != nullptr) {
@@ -163,7 +164,7 @@ Task<void> Reclaimer::reclaim_left_over(BlockNo address) {
     co_return co_await reclaim(*std::move(found));
   }
   if (found || found.error().code() == ESTALE || volume_.withdrawn || is_left_to_others(found.error())) co_return;
-  // No other node will look at it: this node was told to, as the last one to let go.
+  // No other node will retry, because this one was the last to release the inode.
   if (found.error().kind() != ErrorKind::corrupt) not_looked_at_.insert(address);
   volume_.log.warning("inode {}: it may have no links, but cannot be freed: {}", address.value,
                       found.error().describe());
@@ -194,8 +195,8 @@ bool Reclaimer::view_changed() {
   return !not_looked_at_.empty();
 }
 
-/// No inode has references. Other nodes that met this node's iopen glock when they tried to free an inode rely on this
-/// node. Once it has given those glocks back it may rely on others.
+/// No inode is referenced any more. Nodes whose try-lock failed on this node's iopen glocks rely on this node. Once it
+/// has released those glocks, it may rely on others.
 Task<void> Reclaimer::reclaim_everything() {
   co_await look_again();
   for (const InodeRef& inode : fs_.inodes().unlinked_inodes()) {

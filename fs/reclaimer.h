@@ -1,9 +1,9 @@
-/// Frees inodes that have no links and no references any more.
+/// Frees inodes that have neither links nor references.
 ///
-/// On several nodes the last one that lets go of an inode frees it. Each holds the inode's iopen glock, shared, for as
-/// long as it has the inode in memory. A node that wants to free an inode tries to get that glock exclusively: those
-/// that have it are told by that, and each tries again when it lets go. What a dead node had open is found by its state
-/// in the bitmaps (unlinked), either by a search of them all or when a resource group is used.
+/// In a cluster, the last node to release an inode frees it. Each node holds the inode's iopen glock shared while the
+/// inode is in memory. To free it, a node tries that glock in EX. The holders get a callback, and each tries in turn
+/// when it drops its reference. Inodes that a dead node had open are found by their unlinked state in the bitmaps,
+/// either by a full scan or when a resource group is used.
 #pragma once
 
 #include <cstdint>
@@ -20,8 +20,8 @@ namespace corral {
 
 class Filesystem;
 
-/// While the node unmounts and waits for no other one (GlockTable::wait_no_more()). What would have needed a lock is
-/// left as a death leaves it, and seen to after the next recovery or by the next mount.
+/// True while the node unmounts without waiting for others (GlockTable::wait_no_more()). Work that needs a lock is
+/// left, as after a crash, to the next recovery or mount.
 bool is_left_to_others(const Error& error);
 
 class Reclaimer {
@@ -30,24 +30,24 @@ class Reclaimer {
 
   /// If the unlinked inode has no references any more, frees its blocks in the background.
   void reclaim_if_unused(const InodeRef& inode);
-  /// Waits until no inode is being freed: before ENOSPC is reported, at sync points of tests, at unmount.
+  /// Waits until no inode is being freed. Used before reporting ENOSPC, at unmount, and in tests.
   Task<void> finished();
   bool busy() const { return reclaims_.running() != 0; }
 
-  /// Blocks in state unlinked were met by chance.
+  /// Reports unlinked dinodes that were found incidentally.
   void found(std::span<const BlockNo> unlinked);
   /// Another node wants to free the inode.
   void wanted_by_another(BlockNo address);
-  /// Looks at all bitmaps for what nodes that died had open.
+  /// Scans all bitmaps for unlinked inodes that dead nodes had open.
   Task<void> sweep();
-  /// There is a new view, and messages sent shortly before may be lost. So this node tries again to free the inodes
-  /// that it lately left to other nodes, which tells those nodes again. True if there are any: look_again().
+  /// Recent callbacks may have been lost in the view change. So this node retries the inodes that it recently left to
+  /// other nodes, which notifies them again. Returns true if there are any, and the caller then calls look_again().
   bool view_changed();
-  /// Tries again to free what could not be looked at.
+  /// Retries the inodes that could not be checked.
   Task<void> look_again();
 
-  /// At unmount, when the kernel has let go of the mount: frees all that this node has to free, and leaves what comes
-  /// later to others.
+  /// Call this at unmount, after the kernel has released the mount. Frees everything that this node is responsible for,
+  /// and leaves later inodes to others.
   Task<void> reclaim_everything();
 
  private:
@@ -69,8 +69,8 @@ class Reclaimer {
     BlockNo address;
     Time when;
   };
-  std::deque<LeftToOthers> left_to_others_;  ///< lately
-  bool closed_ = false;                      ///< others free what is unlinked, from now on
+  std::deque<LeftToOthers> left_to_others_;  ///< recently
+  bool closed_ = false;                      ///< other nodes free unlinked inodes from now on
   Semaphore slots_;
   Scope reclaims_;
 };

@@ -11,8 +11,7 @@
 namespace corral {
 
 namespace {
-/// What this node has counted is added to the volume's totals at this interval, even if no node asks (GFS2's
-/// statfs_quantum, quota_quantum).
+/// The interval at which this node merges its deltas, even if no node asks (GFS2's statfs_quantum and quota_quantum).
 constexpr Duration kTotalsInterval = std::chrono::seconds(30);
 }  // namespace
 
@@ -23,7 +22,7 @@ Upkeep::Upkeep(Filesystem& filesystem, JournalId own_journal)
       background_(filesystem.volume().executor) {}
 
 Task<void> Upkeep::begin(bool work_left) {
-  // What nodes that died had open must not wait until its resource group happens to be used.
+  // Free dead nodes' unlinked inodes now, instead of when their resource group is next used.
   if (work_left) {
     totals_left_ = true;
     co_await take_over_totals();
@@ -42,7 +41,7 @@ void Upkeep::journal_recovered(const ReplayReport& report) {
   if (fs_.volume().writable()) reclaim_orphans();
 }
 
-/// What the dead node had changed, it had locked: nothing of it can be cached here but leftovers.
+/// The dead node held EX on everything it changed, so only leftovers can be cached here.
 Result<> Upkeep::forget_replayed(const ReplayReport& report) {
   for (const LoggedBlock& block : report.plan.blocks) {
     if (block.fate != LoggedBlock::Fate::write || fs_.volume().cache.forget_clean(block.place)) continue;
@@ -57,7 +56,7 @@ Task<void> Upkeep::keep_totals() {
     if (!fs_.volume().writable()) co_return;
     const auto changing = fs_.volume().try_change();
     if (!changing) continue;
-    // A failure is the journal's, which has reported it, or lack of space, which passes.
+    // A failure is either a journal error, which is already reported, or a temporary lack of space.
     static_cast<void>(co_await fs_.allocator().quota().sync());
     static_cast<void>(co_await fs_.allocator().statfs().sync());
     co_await take_over_totals();
@@ -68,14 +67,13 @@ Task<void> Upkeep::keep_totals() {
 Task<void> Upkeep::take_over_totals() {
   if (!std::exchange(totals_left_, false)) co_return;
   Result<> done = co_await take_over_totals_of_others();
-  // The totals are only a figure for df. What is wrong with the journal or the device, these have reported.
+  // The statfs counters only serve df. The journal and the device report their own errors.
   if (!done && !fs_.volume().withdrawn && !is_left_to_others(done.error()))
     fs_.volume().log.warning("cannot merge other nodes' statfs changes: {}", done.error().describe());
 }
 
-/// A node holds its statfs_change file for as long as it is mounted, and when it is dead the file's glock is withheld
-/// until its journal was replayed. So a file whose glock can be had at once is in use by no node, and what stands in it
-/// was left by a node that died.
+/// A node holds its statfs_change file's glock while it is mounted, and after its death the glock is blocked until the
+/// replay. So if a try-lock succeeds, the file is unused, and its contents were left by a dead node.
 Task<Result<>> Upkeep::take_over_totals_of_others() {
   CO_TRY(InodeRef master,
          fs_.inodes().get(BlockNo(fs_.superblock().master_dir.addr), fs_.superblock().master_dir.formal_ino));
@@ -105,7 +103,7 @@ Task<bool> Upkeep::root_is_to_be_had() {
   co_return false;
 }
 
-/// When the root is to be had again the kernel is to forget what it was told, as if another node wanted the glock.
+/// When the root's glock is available again, invalidate the kernel's cached attributes as for a demote.
 Task<void> Upkeep::correct_root() {
   const InodeRef root = fs_.inodes().find(fs_.root());
   {

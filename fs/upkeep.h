@@ -1,5 +1,5 @@
-/// What a mount does beside requests because other nodes come and go. It clears away what dead nodes had open, moves
-/// what they and this node have counted to the volume's totals, and shows the root while a dead node has its glock.
+/// Background work that other nodes' failures cause. It frees dead nodes' unlinked inodes, merges statfs deltas, and
+/// serves the root's attributes while a dead node holds its glock.
 #pragma once
 
 #include "base/result.h"
@@ -15,25 +15,26 @@ class Upkeep {
  public:
   Upkeep(Filesystem& filesystem, JournalId own_journal);
 
-  /// On a mount that writes, with the right to change the volume. `work_left`: by nodes that died before the mount.
+  /// Call this on a read-write mount, with the freeze glock. `work_left` means that nodes died before this mount.
   Task<void> begin(bool work_left);
-  /// Returns when nothing goes on in the background any more.
+  /// Returns when all background work has stopped.
   Task<void> end();
 
-  /// The journal of a dead node was replayed on the disk, and the lock space still withholds that node's locks from all
-  /// others. Forgets cached copies of what was replayed, then frees in the background what the dead node had open.
+  /// Call this after a dead node's journal is replayed, while its locks are still blocked. Invalidates cached copies of
+  /// the replayed blocks, and then frees the node's unlinked inodes in the background.
   void journal_recovered(const ReplayReport& report);
-  /// Frees in the background the unlinked inodes that no node has open, and moves along what dead nodes had counted.
+  /// In the background, frees the unlinked inodes that no node has open, and merges dead nodes' statfs deltas.
   void reclaim_orphans();
-  /// There is a new view, and messages sent shortly before may be lost (Reclaimer::view_changed()).
+  /// Recent messages may have been lost in the view change (Reclaimer::view_changed()).
   void view_changed();
 
-  /// Dead nodes may have left counts in their statfs_change files.
+  /// Notes that dead nodes may have left deltas in their statfs_change files.
   bool totals_left() const { return totals_left_; }
-  /// Moves those to the volume's totals, if there are any.
+  /// Merges those deltas into the statfs file.
   Task<void> take_over_totals();
 
-  /// False if the root directory is still another node's after some seconds: one that died, and waits to be recovered.
+  /// Returns false if the root's glock is still unavailable after some seconds, because a dead node held it and is not
+  /// recovered yet.
   Task<bool> root_is_to_be_had();
 
  private:
@@ -45,7 +46,7 @@ class Upkeep {
   Filesystem& fs_;
   const JournalId own_journal_;
   bool totals_left_ = false;
-  bool root_shown_as_it_was_ = false;  ///< while a dead node has it
+  bool root_shown_as_it_was_ = false;  ///< while a dead node holds its glock
   Event ending_;
   Scope background_;
 };

@@ -1,5 +1,4 @@
-/// Names that can be read although a length beside them is wrong: their own, or that of the entry before them, which
-/// then reaches over them.
+/// Recovers directory entries whose name length is wrong, or that the previous entry's corrupt record length covers.
 #pragma once
 
 #include <map>
@@ -9,7 +8,7 @@
 
 namespace corral::fsck {
 
-/// How long the entry's name is by its hash, where it has up to `room` bytes; 0: of no length does it have that hash.
+/// Returns the name length, up to `room`, that matches the entry's hash. Returns 0 if none does.
 std::size_t name_length_by_hash(const ondisk::Dirent& dirent, std::size_t room);
 
 struct CoveredName {
@@ -17,9 +16,9 @@ struct CoveredName {
   NameEntry entry;
 };
 
-/// For inodes without a name: the one that is covered somewhere, tells the inode's number and formal number, and has
-/// the right hash. The kernel removes a name by covering it, so a deleted name looks the same: an inode for which there
-/// are several is left out, and a directory has only one where its ".." leads.
+/// For each unreferenced inode, finds a covered entry with its inode number, its formal number and a valid hash. The
+/// kernel deletes an entry by covering it, so deleted entries look the same. An inode with several candidates is
+/// therefore skipped, and a directory's candidate must be in the parent that its ".." names.
 Task<Result<std::map<BlockNo, CoveredName>>> find_covered_names(Volume& volume, const std::vector<BlockNo>& nameless);
 
 }  // namespace corral::fsck

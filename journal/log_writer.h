@@ -1,4 +1,5 @@
-/// The log on the disk, a ring of blocks: sets of changes are written at its head, a replay would begin at its tail.
+/// Writes the on-disk log, which is a ring of blocks. Commits are appended at the head, and a replay starts at the
+/// tail.
 #pragma once
 
 #include <cstdint>
@@ -14,7 +15,7 @@ namespace corral {
 
 class LogWriter {
  public:
-  /// Where the log goes on.
+  /// The position at which the log continues.
   struct Start {
     JournalId journal;
     BlockNo inode;           ///< block of the journal's dinode
@@ -28,16 +29,17 @@ class LogWriter {
   std::uint32_t head() const { return head_; }
 
   struct Tail {
-    std::uint32_t block = 0;  ///< journal block where a replay would begin, as the last header says
-    std::uint64_t set = 1;    ///< the earliest set of transactions that it would find
+    std::uint32_t block = 0;  ///< where a replay would start, according to the last header
+    std::uint64_t set = 1;    ///< the oldest transaction set that it would find
   };
   const Tail& tail() const { return tail_; }
 
-  /// A set's states and revokes, behind the head. Not flushed.
+  /// Writes a set's blocks and revokes at the head, without a flush.
   Task<Result<>> write_set(std::span<const LoggedState> states, std::span<const BlockNo> revokes);
-  /// The header that ends the set, which has taken so many blocks, written through. The log goes on behind it.
+  /// Writes the commit header, write-through, after a set of that many blocks, and advances the head.
   Task<Result<>> write_header(std::uint32_t log_blocks, Tail tail, std::uint32_t flags, const LogHeaderExtras& extras);
-  /// With everything in its place: a header that leaves a replay nothing to do. `next_set`: the first one after it.
+  /// Writes a header that leaves nothing to replay. All blocks must already be in place. `next_set` is the first set
+  /// after it.
   Task<Result<>> write_end(std::uint64_t next_set, std::uint32_t flags, const LogHeaderExtras& extras);
 
  private:

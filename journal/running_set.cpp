@@ -8,7 +8,7 @@
 namespace corral {
 
 std::uint32_t RunningSet::log_blocks(const ondisk::Geometry& geometry, TransactionSize more) const {
-  // Blocks not yet chosen count as journaled data, whose descriptors hold the fewest.
+  // Blocks that are not chosen yet count as journaled data, whose descriptors hold the fewest entries.
   return log_blocks_for(geometry, metadata_, journaled_data_ + open_size_.blocks + more.blocks,
                         revokes_.size() + open_size_.revokes + more.revokes) +
          1;
@@ -34,7 +34,7 @@ Task<void> RunningSet::wait_until_ended() {
 std::size_t RunningSet::add(Block& block, bool journaled_data) {
   --open_size_.blocks;
   ++(journaled_data ? journaled_data_ : metadata_);
-  // A revoke in the same flush would also undo this change.
+  // A revoke in the same commit would cancel this change too.
   revokes_.erase(block.number());
   blocks_.emplace_back(&block);
   return blocks_.size() - 1;

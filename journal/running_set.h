@@ -1,5 +1,5 @@
-/// The transactions since the last commit began: what they have changed, together, and what those that are open may
-/// change yet. They all commit with the next one, so this says how much of the log that will take.
+/// The running transaction set: all transactions since the last commit started, with their changes and their remaining
+/// reservations. They commit together, so this determines the log space that the next commit needs.
 #pragma once
 
 #include <cstddef>
@@ -18,12 +18,12 @@ namespace corral {
 class OrderedData {
  public:
   virtual ~OrderedData() = default;
-  /// Writes all data that transactions ended so far refer to; called once per commit it was named for.
+  /// Writes all data that completed transactions refer to. Called once for each commit in which it is listed.
   virtual Task<Result<>> write_ordered() = 0;
 
  private:
   friend class RunningSet;
-  std::uint64_t ordered_in_ = 0;  ///< set of transactions that names it already
+  std::uint64_t ordered_in_ = 0;  ///< the set in which it is already listed
 };
 
 /// Upper bounds of what a transaction will change; exceeding them is a bug (checked).
@@ -38,28 +38,28 @@ class RunningSet {
 
   /// Sets are numbered from 1 on.
   std::uint64_t number() const { return number_; }
-  /// Nothing is to be committed.
+  /// True if there is nothing to commit.
   bool empty() const { return metadata_ + journaled_data_ == 0 && revokes_.empty() && ordered_.empty(); }
   /// Log blocks of this set, with its header, if a transaction of that size is added.
   std::uint32_t log_blocks(const ondisk::Geometry& geometry, TransactionSize more = {}) const;
 
   void begin_transaction(TransactionSize size);
-  /// `unused`: what is left of its size.
+  /// `unused` is the rest of its reservation.
   void end_transaction(TransactionSize unused);
   bool any_open() const { return open_ != 0; }
-  /// Returns when none is open.
+  /// Returns when no transaction is open.
   Task<void> wait_until_ended();
 
-  // By an open transaction, out of its size
+  // Called by an open transaction, against its reservation
 
-  /// The block is changed for the first time in this set. Returns its place.
+  /// Adds a block on its first change in this set. Returns its index.
   std::size_t add(Block& block, bool journaled_data);
-  /// The block at that place was freed: none of its states is logged.
+  /// The block at that index was freed, so it is not logged.
   void drop(std::size_t place, bool journaled_data);
   void revoke(BlockNo number);
   void order(OrderedData& data);
 
-  /// Pinned ones; null where the block was freed again.
+  /// The pinned blocks, with null for those that were freed again.
   const std::vector<BlockRef>& blocks() const { return blocks_; }
 
   struct Changes {
@@ -68,7 +68,7 @@ class RunningSet {
     std::vector<BlockNo> revokes;
     std::vector<OrderedData*> ordered;
   };
-  /// Ends the set, with no transaction open; the next one begins, empty.
+  /// Closes the set and starts an empty one. No transaction may be open.
   Changes set_aside();
 
  private:
@@ -79,7 +79,7 @@ class RunningSet {
   std::set<BlockNo> revokes_;
   std::vector<OrderedData*> ordered_;
   std::uint32_t open_ = 0;     ///< transactions
-  TransactionSize open_size_;  ///< what they may still change
+  TransactionSize open_size_;  ///< their remaining reservations
   Signal all_ended_;
 };
 

@@ -1,5 +1,5 @@
-/// What has happened to a mount and its cluster, for programs that ask later: the events that hooks are told of
-/// (mount/event_hooks.h), and the nodes that came and went. The last kMost of them, over all lives of the mount.
+/// The last kMost events of a mount, across its incarnations, for corral events: those that hooks receive
+/// (mount/event_hooks.h), and other nodes' joins and departures.
 #pragma once
 
 #include <cstddef>
@@ -16,9 +16,10 @@ class EventHistory {
  public:
   static constexpr std::size_t kMost = 500;
 
-  /// A JSON object, as node/recovery_report.h makes them.
+  /// Adds a JSON object from node/recovery_report.h.
   void add(const std::string& event, WallTime when);
-  /// "events": the objects, oldest first, each with "time_ms" since 1970; "left_out": how many were older than these.
+  /// Returns "events", oldest first and each with "time_ms" since 1970, and "left_out", the number of dropped older
+  /// ones.
   nlohmann::json answer() const;
 
  private:

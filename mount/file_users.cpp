@@ -18,8 +18,8 @@ namespace corral {
 namespace {
 namespace files = std::filesystem;
 
-/// The places of other filesystems in the process's mount namespace, as "mnt_id" of /proc/PID/fdinfo names them. Their
-/// files are not looked at, for that may hang. The mount's own place is not listed after umount -l.
+/// The mount IDs ("mnt_id" in /proc/PID/fdinfo) of other filesystems in the process's namespace. Their files are
+/// skipped, because a stat could hang. This mount's own ID is not listed after umount -l.
 std::set<std::uint64_t> places_beside(KernelMount::DeviceNumber mount, const files::path& process) {
   std::set<std::uint64_t> places;
   for (const MountEntry& entry : read_mount_table(process / "mountinfo"))
@@ -34,7 +34,7 @@ std::uint64_t place_of_descriptor(const files::path& process, const std::string&
   return 0;
 }
 
-/// As the kernel knows it: with AT_STATX_DONT_SYNC it sends the mount no request (fuse_update_get_attr() in
+/// Uses the kernel's cached attributes: AT_STATX_DONT_SYNC sends no FUSE request (fuse_update_get_attr() in
 /// fs/fuse/dir.c).
 std::uint64_t inode_behind(const files::path& link, KernelMount::DeviceNumber mount) {
   struct statx status{};
@@ -52,13 +52,13 @@ bool has_open(const files::path& process, KernelMount::DeviceNumber mount, const
   return false;
 }
 
-/// A mapping keeps its file open, locks included, when the descriptor has been closed.
+/// A mapping keeps its file open, with its locks, after the descriptor is closed.
 bool has_mapped(const files::path& process, KernelMount::DeviceNumber mount, const std::vector<std::uint64_t>& inodes) {
   std::ifstream lines(process / "maps");
   for (std::string line; std::getline(lines, line);) {
     unsigned major = 0, minor = 0;
     unsigned long long inode = 0;
-    // Addresses, rights, offset, device and inode: proc(5).
+    // Address range, permissions, offset, device and inode; see proc(5).
     if (std::sscanf(line.c_str(), "%*s %*s %*s %x:%x %llu", &major, &minor, &inode) != 3) continue;
     if (major == mount.major && minor == mount.minor && std::ranges::find(inodes, inode) != inodes.end()) return true;
   }

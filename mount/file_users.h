@@ -1,4 +1,4 @@
-/// Which processes of this host have files of a mount open, without asking the mount, which may not answer.
+/// Finds the local processes that have files of a mount open, without touching the mount, which may be hung.
 #pragma once
 
 #include <cstdint>
@@ -13,12 +13,11 @@ namespace corral {
 
 struct FileUser {
   pid_t process = 0;
-  std::string name;  ///< of its program
+  std::string name;  ///< the command name
 };
 
-/// Those that have one of the files open or mapped that stat(2) gives these inode numbers, in whatever mount namespace,
-/// also of a mount that is dead or detached. Threads of the kernel (an NFS server) are not seen. Takes as long as it
-/// takes to go through /proc: for helper threads.
+/// Returns the processes that have one of these inodes open or mapped, in any mount namespace, even on a dead or
+/// detached mount. Kernel threads such as nfsd are not found. This scans /proc, so call it on a helper thread.
 std::vector<FileUser> users_of_files(KernelMount::DeviceNumber mount, const std::vector<std::uint64_t>& inodes);
 
 }  // namespace corral

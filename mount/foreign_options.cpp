@@ -21,14 +21,14 @@ constexpr std::array kKnown{
     Known{"errors=deactivate", {Fate::same, "errors=withdraw"}},
     Known{"errors=remount-ro", {Fate::same, "errors=withdraw", kWithdraws}},
     Known{"errors=continue", {Fate::same, "errors=withdraw", kWithdraws}},
-    // What there always is.
+    // Features that are always on.
     Known{"user_xattr", {Fate::same}},
     Known{"attr2", {Fate::same}},
     Known{"inode64", {Fate::same}},
     Known{"i_version", {Fate::same}},
     Known{"nogrpid", {Fate::same}},
     Known{"sysvgroups", {Fate::same}},
-    // As /proc/mounts shows a mount of ours, from where mount(8) takes them for a remount.
+    // Options that /proc/mounts shows for our mounts, which mount(8) passes back on a remount.
     Known{"allow_other", {Fate::same}},
     Known{"default_permissions", {Fate::same}},
     Known{"user_id", {Fate::same}},
@@ -73,7 +73,7 @@ constexpr std::array kIgnored{
     // OCFS2
     "heartbeat", "intr", "nointr", "datavolume", "atime_quantum", "preferred_slot", "localalloc", "resv_level",
     "dir_resv_level", "coherency", "cluster_stack",
-    // Any: mandatory locks are gone from the kernel.
+    // Any filesystem: the kernel no longer has mandatory locks.
     "mand"};
 }  // namespace
 

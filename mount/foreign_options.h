@@ -1,5 +1,5 @@
-/// Mount options that fstab lines have for ext4, XFS, OCFS2 and others, and what becomes of them here: a volume that
-/// takes the place of such a filesystem is not to stop a boot for a word.
+/// Translates the mount options of ext4, XFS, OCFS2 and others. A leftover option in fstab should not stop the boot
+/// after a migration to Corral.
 #pragma once
 
 #include <string_view>
@@ -9,13 +9,13 @@ namespace corral {
 struct ForeignOption {
   enum class Fate {
     unknown,
-    same,     ///< `text` is the option of ours that does it; empty: nothing is to be done
-    ignored,  ///< it tunes or describes the other filesystem
-    refused,  ///< it asks for what is not there; `text` says what to write instead
+    same,     ///< `text` is our equivalent option, or empty if none is needed
+    ignored,  ///< it only tunes or describes the other filesystem
+    refused,  ///< it needs a missing feature; `text` suggests an alternative
   };
   Fate fate = Fate::unknown;
   std::string_view text{};
-  /// Where it is `same` in the main: what is different.
+  /// For `same`, any difference in behaviour.
   std::string_view difference{};
 };
 

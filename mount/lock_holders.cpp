@@ -16,13 +16,13 @@ using namespace std::chrono_literals;
 
 namespace {
 constexpr std::size_t kMostNamed = 10;
-/// Most programs end at their first I/O error, and a service's guard ends the service.
+/// Most applications exit at their first I/O error, and a service's guard stops its service.
 constexpr auto kTimeToEnd = 2s;
 /// A large process takes a while to die.
 constexpr auto kTimeToDie = 20s;
 constexpr auto kBetweenLooks = 100ms;
 
-/// The device number of a mount that is gone may be another filesystem's by now.
+/// An unmounted filesystem's device number may have been reused.
 bool sees_other_filesystem(const FileUser& user, KernelMount::DeviceNumber number) {
   const std::vector<MountEntry> table = read_mount_table(fmt::format("/proc/{}/mountinfo", user.process));
   return std::ranges::any_of(table, [number](const MountEntry& mount) {
@@ -51,7 +51,7 @@ std::string describe_holders(const std::vector<FileUser>& holders) {
 
 void kill_holders(const std::vector<FileUser>& holders) {
   std::vector<pid_t> processes;
-  // Not the one that all others depend on.
+  // Never kill init.
   for (const FileUser& holder : holders)
     if (holder.process != 1) processes.push_back(holder.process);
   kill_with_descendants(std::move(processes));

@@ -1,7 +1,7 @@
-/// Processes of this host that go on as if they had locks on files, although the life or the mount that granted them is
-/// over. Another node may have these locks by now, so the volume is not served here before they have let go.
+/// Finds local processes that believe they hold file locks from an incarnation or mount that has ended. Another node
+/// may hold those locks now, so the volume is not served here until these processes have closed the files.
 ///
-/// All of it goes through /proc, and takes its time: not for the loop's thread.
+/// All functions scan /proc, so do not call them on the event loop thread.
 #pragma once
 
 #include <string>
@@ -14,15 +14,15 @@
 
 namespace corral {
 
-/// The first few, for a message.
+/// Lists the first few, for a message.
 std::string describe_holders(const std::vector<FileUser>& holders);
 
-/// With all that descends from them: a child may do the work that its parent has the lock for (flock -o).
+/// Also kills their descendants, because a child may do the work for which its parent holds the lock (flock -o).
 void kill_holders(const std::vector<FileUser>& holders);
 
 /// For a new mount: returns when no process has a file open that was locked through an earlier mount (lock_note.h) of
-/// the same device, or of the volume with this UUID where that is known by now. With lockholders=kill it kills them.
-/// EBUSY names those that are still there after a moment.
+/// the same device, or of this UUID if it is known. With lockholders=kill it kills them. Fails with EBUSY and their
+/// names if they remain after a short wait.
 Result<> outlast_earlier_holders(const MountArguments& arguments, const std::string& volume, const Logger& log);
 
 }  // namespace corral

@@ -18,7 +18,7 @@ namespace {
 namespace files = std::filesystem;
 
 constexpr const char* kFolder = "/run/corral/locks";
-/// The head is text, filled up with zeros: "MAJOR MINOR UUID DEVICE", and a line's end.
+/// The header is the line "MAJOR MINOR UUID DEVICE", padded with zeros.
 constexpr std::size_t kHeadBytes = 4096;
 constexpr std::size_t kHeadWords = kHeadBytes / sizeof(std::uint64_t);
 
@@ -54,7 +54,7 @@ std::optional<VoidLocks> read_note(const files::path& note) {
 
 LockNote::~LockNote() {
   if (!words_.empty()) munmap(words_.data(), words_.size_bytes());
-  // Without a link the name is a later mount's.
+  // If this file is unlinked, the name belongs to a later mount.
   struct stat status{};
   if (file_ && places_.empty() && fstat(file_.get(), &status) == 0 && status.st_nlink != 0) unlink(path_.c_str());
 }
@@ -69,7 +69,7 @@ void LockNote::begin(const NotedMount& mount) {
 
 Result<> LockNote::create(const NotedMount& mount) {
   path_ = path_of(mount.number);
-  std::error_code ignored;  // opening tells
+  std::error_code ignored;  // the open reports any error
   files::create_directories(kFolder, ignored);
   file_ = FileDescriptor(open(path_.c_str(), O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0600));
   if (!file_) return fail(errno, "{}: {}", path_, strerror(errno));
@@ -80,7 +80,7 @@ Result<> LockNote::create(const NotedMount& mount) {
   return {};
 }
 
-/// The room is allocated first: a store to a hole in a full filesystem would end the process with SIGBUS.
+/// Allocate the space first, because a store to a hole on a full filesystem raises SIGBUS.
 Result<> LockNote::grow() {
   const std::size_t before = std::max(words_.size(), kHeadWords);
   const std::size_t bytes = 2 * before * sizeof(std::uint64_t);

@@ -1,11 +1,11 @@
-/// A file in /run/corral/locks that lists the files on which processes have locks through a mount. It outlasts the
-/// mount's process, so that the next mount finds the processes that go on as if they had their locks (lock_holders.h).
+/// A file in /run/corral/locks that lists the inodes with file locks on one mount. It outlives the mount process, so
+/// that the next mount can find the stale lock holders (lock_holders.h).
 ///
-/// The note is mapped into memory: keeping it current costs a store and no system call, and SIGKILL loses nothing.
-/// While the locks hold, the mount has a lock on the note itself. A note without one is void.
+/// The file is mapped, so an update costs no system call and SIGKILL loses nothing. The mount holds a lock on the file
+/// while the listed locks are valid. If the file is unlocked, they are void.
 ///
-/// It is named after the device number of the mount's files. The kernel gives that number to another mount only when no
-/// file of this one is open any more, so a mount may remove the note that it finds under its number.
+/// The file is named after the mount's device number. The kernel reuses that number only when no file of the old mount
+/// is open, so a new mount may remove the file under its own number.
 #pragma once
 
 #include <cstdint>
@@ -28,20 +28,20 @@ struct NotedMount {
   std::string device;
 };
 
-/// A mount that cannot keep its note is better than none: that is only a line in the log. One thread.
+/// Errors are only logged, because a mount without this file is better than no mount. Not thread-safe.
 class LockNote final : public LockedFilesWatcher {
  public:
   explicit LockNote(Logger log) : log_(std::move(log)) {}
-  /// The note stays if it lists a file: the mount ends under the feet of its users.
+  /// Keeps the file if it lists an inode, because lock holders then outlive the mount.
   ~LockNote() override;
   LockNote(const LockNote&) = delete;
   LockNote& operator=(const LockNote&) = delete;
 
-  /// For every new mount, also one that keeps no note.
+  /// Every new mount calls this, even one that keeps no such file.
   static void remove_earlier(KernelMount::DeviceNumber number);
-  /// Before the first lock.
+  /// Call this before the first lock.
   void begin(const NotedMount& mount);
-  /// Whether a life serves, whose locks hold.
+  /// Sets whether an incarnation is serving, so that the locks are valid.
   void set_valid(bool valid);
 
   void locked(BlockNo inode) override;
@@ -55,8 +55,8 @@ class LockNote final : public LockedFilesWatcher {
   Logger log_;
   std::string path_;
   FileDescriptor file_;
-  std::span<std::uint64_t> words_;                         ///< the whole file: its head, then inode numbers and zeros
-  std::unordered_map<std::uint64_t, std::size_t> places_;  ///< in words_, by inode number
+  std::span<std::uint64_t> words_;                         ///< the whole file: the header, then inode numbers and zeros
+  std::unordered_map<std::uint64_t, std::size_t> places_;  ///< index in words_, by inode number
   std::vector<std::size_t> free_places_;
   bool complained_ = false;
 };
@@ -66,7 +66,7 @@ struct VoidLocks {
   std::vector<std::uint64_t> inodes;
 };
 
-/// Of this host's mounts that have ended, or have lost their life, with files locked.
+/// Reads the files of local mounts that ended, or lost their membership, with files locked.
 std::vector<VoidLocks> read_void_locks();
 
 }  // namespace corral

@@ -19,9 +19,9 @@ namespace corral {
 using nlohmann::json;
 
 namespace {
-constexpr std::uint32_t kSectorBytes = 512;  ///< the device-mapper's
+constexpr std::uint32_t kSectorBytes = 512;  ///< the device-mapper sector size
 
-/// When a program has closed a device that it wrote to, udev looks at it for a moment.
+/// udev briefly opens a device after a writer has closed it.
 Result<> remove_unused(DeviceMapper& mapper, const std::string& name) {
   constexpr int kAttempts = 10;
   constexpr std::chrono::milliseconds kPause{200};
@@ -33,7 +33,7 @@ Result<> remove_unused(DeviceMapper& mapper, const std::string& name) {
   return removed;
 }
 
-/// The kernel remembers what a file was like until its glock is given up.
+/// The kernel caches a file's attributes until its glock is demoted.
 void forget_attributes(Filesystem& filesystem, BlockNo inode) {
   if (filesystem.glocks().clustered())
     filesystem.glocks().blocked({GlockType::inode, inode.value}, GlockMode::exclusive);
@@ -75,8 +75,8 @@ Task<Result<>> MappedFiles::use_mapper(std::function<Result<>(DeviceMapper&)> ca
 }
 
 namespace {
-/// On a part of a disk this host writes under one key for all volumes there (fence/joined_disk.h). Another mount may
-/// register a new one as soon as a killed process has closed the disk, and its devices could write again.
+/// On a shared disk, all of a host's volumes write under one key (fence/joined_disk.h). Another mount may register a
+/// new key as soon as a killed process has closed the disk, and that process's devices could then write again.
 Result<dev_t> find_whole_disk(const std::string& disk) {
   struct stat status{};
   if (stat(disk.c_str(), &status) != 0 || !S_ISBLK(status.st_mode))
@@ -95,7 +95,7 @@ Result<> MappedFiles::check(const std::string& disk) {
   return {};
 }
 
-/// The least piece of the disk will do, which no program can take for a volume, nor write.
+/// A minimal read-only piece of the disk is enough, and no tool can mistake it for a volume.
 Task<Result<>> MappedFiles::claim(std::string disk, std::string volume) {
   CO_TRY(const dev_t found, find_whole_disk(disk));
   const std::string number = fmt::format("{}:{}", major(found), minor(found));
@@ -171,7 +171,7 @@ Task<Result<json>> MappedFiles::run(json request) {
                          shared != request.end() && *shared == true);
 }
 
-/// Asks nothing of the mount: the kernel knows its root.
+/// Sends no FUSE request, because the kernel always has the root inode.
 void MappedFiles::keep_in_use() {
   if (mapped_.empty())
     in_use_ = FileDescriptor();
@@ -191,7 +191,7 @@ Task<Result<json>> MappedFiles::map(BlockNo inode, Mapped mapped, bool shared) {
     co_return std::unexpected(made.error());
   }
   json answer{{"device", "/dev/mapper/" + mapped.device.name}, {"size_bytes", mapped.size_bytes}};
-  // The life may have been lost meanwhile.
+  // The node may have lost its membership meanwhile.
   mapped.claimed = serves();
   mapped_[inode] = std::move(mapped);
   keep_in_use();
@@ -227,7 +227,7 @@ Task<Result<json>> MappedFiles::grow(BlockNo inode, std::uint64_t size_bytes) {
   CO_TRY_VOID(co_await find_table(inode, grown));
   if (!serves()) co_return fail(EIO, "the cluster has lost this node");
   {
-    const Mutex::Guard alone = co_await settling_.lock();  // the device may be getting its old table
+    const Mutex::Guard alone = co_await settling_.lock();  // the old table may be being restored
     Mapped& mapped = mapped_.at(inode);
     mapped.size_bytes = grown.size_bytes;
     mapped.device = grown.device;
@@ -249,7 +249,7 @@ Task<Result<json>> MappedFiles::unmap(BlockNo inode) {
   }
   if (!serves()) co_return fail(EIO, "the cluster has lost this node: try again when it has rejoined");
   if (found == mapped_.end()) {
-    // What dead nodes have left goes all the same.
+    // Stale markers of dead nodes are cleared anyway.
     CO_TRY_VOID(co_await filesystem_->maps().clear(inode));
     co_return fail(ENOENT, "it is not mapped on this host");
   }
@@ -271,7 +271,7 @@ MappedFiles::Use MappedFiles::wanted_use(const Mapped& mapped) const {
   return doubt_ || held_ ? Use::held : Use::open;
 }
 
-/// Tries again for as long as it takes: nothing else of this host may reach the disk before.
+/// Retries indefinitely, because this host must not access the disk again before it succeeds.
 Task<void> MappedFiles::settle() {
   constexpr Duration kTryAgain = std::chrono::seconds(1);
   const Mutex::Guard alone = co_await settling_.lock();
@@ -295,10 +295,10 @@ Task<Result<>> MappedFiles::settle_one(BlockNo inode) {
     if (use == Use::failing) return fail_map(mapper, device);
     return use == Use::held ? mapper.hold(device) : mapper.replace(device.name, table);
   });
-  // ENXIO: another program has removed the device.
+  // ENXIO: another process has removed the device.
   if (!done && done.error().code() != ENXIO) co_return done;
   const auto found = mapped_.find(inode);
-  // It was unmapped meanwhile, and perhaps mapped anew.
+  // It was unmapped meanwhile, and perhaps mapped again.
   if (found == mapped_.end() || found->second.claim.number != number) co_return Result<>{};
   found->second.use = use;
   if (use != Use::failing) co_return Result<>{};
@@ -347,7 +347,7 @@ Task<void> MappedFiles::go_on_all() {
   co_await settle();
 }
 
-/// Where this life is lost, too, the next one tries again.
+/// If this incarnation is lost too, the next one retries.
 Task<void> MappedFiles::go_on(BlockNo inode) {
   Mapped again = mapped_.at(inode);
   Result<> owned = co_await filesystem_->maps().go_on(again.claim);

@@ -1,27 +1,26 @@
-/// Files of a mount as block devices of this host (corral map): the kernel's device-mapper reads and writes their
-/// blocks on the shared disk, past this process.
+/// The mount's side of corral map: device-mapper devices that access files' blocks on the shared disk directly. The
+/// control commands are:
 ///
-///     map           "inode", "file" (its path, for people), "shared": also where another node has it mapped,
+///     map           "inode", "file" (the path, for messages), "shared" (even if another node has it mapped),
 ///                   "on_loss": "error" or "wait"
 ///                   ->  "device", "size_bytes"
-///     grow-map      "inode", "size_bytes"; EBUSY where another node has it mapped, too
-///                   ->  as map
-///     unmap         "inode"; EBUSY where a program has the device open
+///     grow-map      "inode", "size_bytes"; EBUSY if another node has it mapped too
+///                   ->  as for map
+///     unmap         "inode"; EBUSY if the device is open
 ///                   ->  "device"
 ///     maps          ->  "maps": [{"inode", "file", "device", "size_bytes", "on_loss", "waits"}]
 ///
-/// The disk knows a device's writes as this host's, like those of the mount's process, so a fence keeps them out as
-/// well. But the host registers there anew when the mount's next life begins. By then no device writes any more: lose()
-/// sees to that; where the process was killed its guard does (abort_guard.h), or else the next mount on this host,
-/// before it opens the disk.
+/// The disk sees a device's writes as this host's, so a fence blocks them too. But the host registers again for its
+/// next incarnation, and by then all devices must be stopped. lose() does that. If the process was killed, its guard
+/// does (abort_guard.h), or else the host's next mount before it opens the disk.
 ///
-/// A guest takes a write that the fence has cut off for an error of its disk. So all devices hold requests back from
-/// when a fence may come (set_doubt()): what was on its way has then been answered. When the node is lost requests get
-/// errors, or wait for the next life, as the mapping says. That life claims the file anew; what waited goes on if
-/// no other node has used it (FileMaps::go_on), and gets errors otherwise.
+/// A guest treats a write that a fence rejects as a disk error. All devices are therefore suspended as soon as a fence
+/// is possible (set_doubt()), which drains their in-flight I/O. After a loss of membership, I/O fails or stays queued,
+/// as each mapping specifies. The next incarnation claims the file again. Queued I/O resumes if no other node has used
+/// the file (FileMaps::go_on), and fails otherwise.
 ///
-/// While there are devices the mount is in use, as by an open file. Before any other program can have the disk a device
-/// without use (claim()) holds it for the device-mapper, which shares what it has with none but itself.
+/// A device keeps the mount busy, like an open file. A placeholder device (claim()) holds the disk for device-mapper,
+/// so that no other process can claim it.
 #pragma once
 
 #include <cstdint>
@@ -46,22 +45,22 @@
 
 namespace corral {
 
-/// A file's blocks as a table for the device-mapper; `disk` is as "8:0".
+/// Converts a file's extents to a device-mapper table. `disk` has the form "8:0".
 std::vector<MapSegment> table_of_file(const std::vector<Extent>& extents, std::uint32_t block_bytes,
                                       std::uint64_t size_bytes, const std::string& disk);
 
 class MappedFiles {
  public:
-  /// `mapper` is used on a thread of its own.
+  /// `mapper` is called on a separate thread.
   MappedFiles(EventLoop& loop, std::unique_ptr<DeviceMapper> mapper, Logger log);
 
-  /// EOPNOTSUPP for what is no whole disk of the kernel's.
+  /// Fails with EOPNOTSUPP unless the device is a whole kernel disk.
   static Result<> check(const std::string& disk);
-  /// Takes the disk, which no program of this host has, for the device-mapper. EBUSY; EOPNOTSUPP as check().
+  /// Claims the disk for device-mapper. Fails with EBUSY if another process holds it, or like check().
   Task<Result<>> claim(std::string disk, std::string volume);
   bool claimed() const { return !disk_.empty(); }
 
-  /// The life that serves from now on. `directory` is the mount point.
+  /// Attaches the incarnation that serves from now on. `directory` is the mount point.
   void attach(Filesystem& filesystem, Front& front, std::string directory);
   static bool knows(const nlohmann::json& request);
   Task<Result<nlohmann::json>> run(nlohmann::json request);
@@ -71,29 +70,29 @@ class MappedFiles {
   /// While a path is registered (PathGate): returns when no device has a request in flight. Lasts until release().
   Task<void> hold();
   void release();
-  /// The life is lost: returns when nothing is on its way by any device, nor can set out.
+  /// Call this on a loss of membership. Returns when no device has I/O in flight or can start any.
   Task<void> lose();
-  /// Returns when no command uses the lost life any more either.
+  /// Returns when no command uses the lost incarnation either.
   Task<void> detach();
-  /// No life will come: what waits for one gets errors.
+  /// Fails the queued I/O, because the node will not rejoin.
   Task<void> give_up();
-  /// The mount ends in order: devices that no process has open are unmapped, the others fail. Then as detach().
+  /// For a clean unmount: unmaps the devices that are not open, fails the others, and then detaches.
   Task<void> close();
-  /// Gives the disk back. When nothing of the mount uses it any more.
+  /// Releases the disk. Call this when the mount no longer uses it.
   Task<void> release_claim();
 
  private:
-  /// What a device does with requests.
+  /// What a device does with I/O.
   enum class Use { open, held, failing };
   struct Mapped {
     MapDevice device;
     std::string file;
-    bool outlasts_loss;  ///< requests wait then
+    bool outlasts_loss;  ///< I/O is queued during a loss
     std::uint64_t size_bytes = 0;
     std::vector<MapSegment> table{};
     MapClaim claim{};
-    bool claimed = true;                 ///< by the life that serves
-    std::optional<Use> use = Use::open;  ///< none: it lacks its table
+    bool claimed = true;                 ///< by the current incarnation
+    std::optional<Use> use = Use::open;  ///< empty while the device has no table
   };
   bool serves() const;
   Use wanted_use(const Mapped& mapped) const;
@@ -114,10 +113,10 @@ class MappedFiles {
   std::shared_ptr<DeviceMapper> mapper_;
   Logger log_;
   std::string disk_;    ///< "8:0"
-  std::string volume_;  ///< what names of devices begin with
+  std::string volume_;  ///< the prefix of the device names
   std::map<BlockNo, Mapped> mapped_;
   FileDescriptor in_use_;
-  Filesystem* filesystem_ = nullptr;  ///< null between two lives
+  Filesystem* filesystem_ = nullptr;  ///< null between two incarnations
   Front* front_ = nullptr;
   std::string directory_;
   bool doubt_ = false;

@@ -12,7 +12,7 @@ namespace corral {
 using namespace std::chrono_literals;
 
 namespace {
-/// From when on the log tells of a process that waits, and how often that is looked at.
+/// A blocked process is logged after this time, which is also the polling interval.
 constexpr Duration kWaitWorthLogging = 30s;
 constexpr Duration kLookAtWaits = 10s;
 }  // namespace
@@ -44,7 +44,7 @@ void MountConsole::open_control_socket(KernelMount::DeviceNumber mount) {
   }
 }
 
-/// The operator's monitoring will notice where there is none.
+/// A failure is only logged, since the monitoring system will notice the missing endpoint.
 void MountConsole::open_metrics_endpoint() {
   if (!parts_.arguments.metrics) return;
   auto endpoint =
@@ -92,7 +92,7 @@ void MountConsole::note_sight(const std::string& json) {
 
 Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::stop_token stop) {
   if (MappedFiles::knows(request)) co_return co_await parts_.maps.run(std::move(request));
-  // Between two lives, too: that is when it is asked why.
+  // This also works between incarnations, which is when operators need it.
   if (command_of(request) == "events") co_return history_.answer();
   if (!report_ && command_of(request) == "absence")
     co_return nlohmann::json{
@@ -107,7 +107,7 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
   co_return answer;
 }
 
-/// Each process once, when it has waited for long.
+/// Logs each long-blocked process once.
 Task<void> MountConsole::tell_of_waits() {
   std::set<std::uint32_t> told;
   while (!closing_.is_set()) {

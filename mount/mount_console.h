@@ -1,12 +1,12 @@
-/// What an operator sees of a mount, and can ask of it, over all its lives:
+/// The operator's interface to a mount, across its incarnations:
 ///
-///     control socket    answers questions, and takes commands (mount_report.h, mount_commands.h)
-///     metrics endpoint  with -o metrics: the same figures for a monitoring
-///     hooks, history    what happens to the node and its cluster, when it happens and later
-///     log               names processes that have waited for long
+///     control socket    queries and commands (mount_report.h, mount_commands.h)
+///     metrics endpoint  the same figures for monitoring, with -o metrics
+///     hooks, history    node and cluster events, live and on request
+///     log               processes that have been blocked for a long time
 ///
-/// Between two lives it says why there is none, and the command "absence" gives that as data. A mount that cannot be
-/// asked is better than none, so a socket that cannot be opened is only a line in the log.
+/// Between incarnations, queries fail with the reason, and the command "absence" returns it as data. A failure to open
+/// the socket is only logged, because a mount without it is better than no mount.
 #pragma once
 
 #include <memory>
@@ -43,26 +43,26 @@ class MountConsole {
     MountServices& services;
     Logger log;
   };
-  /// All parts outlive it.
+  /// All parts must outlive this object.
   explicit MountConsole(Parts parts);
   ~MountConsole();
 
-  /// The mount is usable: it can be asked from now on.
+  /// Starts to accept queries, once the mount is usable.
   void open(KernelMount::DeviceNumber mount);
-  /// The life that serves from now on.
+  /// Attaches the incarnation that serves from now on.
   void attach(MountLife& life, Front& front);
-  /// That life is about to end: nothing is told of it any more. Returns when no command works on its volume.
+  /// Detaches that incarnation before it ends. Returns when no command uses its volume.
   Task<void> detach();
-  /// Why no life serves.
+  /// Sets the reason why no incarnation is serving.
   void explain(std::string why) { why_none_ = std::move(why); }
-  /// What a life that has ended knew of its links: it is told until the next one serves.
+  /// Keeps an ended incarnation's link problems for status output, until the next one serves.
   void note_poor_links(std::vector<cluster::PoorLink> links) { poor_links_ = std::move(links); }
 
-  /// What concerns operators: NodeEvents' on_event and on_sight, and the like.
+  /// Takes operator events, such as those of NodeEvents::on_event and on_sight.
   void tell_event(std::string event, std::string json);
   void note_sight(const std::string& json);
 
-  /// The mount is about to end. Commands that are under way are still answered.
+  /// The mount is about to end. Running commands still get their replies.
   void begin_to_close();
   void close();
   /// Returns when the hooks have run for every event.
@@ -80,8 +80,8 @@ class MountConsole {
   EventHistory history_;
   std::string why_none_;
   std::vector<cluster::PoorLink> poor_links_;
-  std::unique_ptr<MountReport> report_;      ///< of the life that serves
-  std::unique_ptr<MountCommands> commands_;  ///< of that life, until its last command has ended
+  std::unique_ptr<MountReport> report_;      ///< for the current incarnation
+  std::unique_ptr<MountCommands> commands_;  ///< for that incarnation, until its last command has finished
   std::unique_ptr<ControlSocket> control_;
   std::unique_ptr<MetricsEndpoint> metrics_;
   Event closing_;

@@ -11,17 +11,17 @@
 namespace corral {
 
 namespace {
-/// Lock protocol of volumes whose nodes are Corral mounts; any other one is that of other cluster software, or of none.
+/// The lock protocol of Corral cluster volumes. Any other belongs to different cluster software, or to a single node.
 constexpr const char* kClusterProtocol = "lock_corral";
-/// A beginning that was given up and lasts this long ends as by a death: the others recover the node.
+/// A cancelled start that takes longer than this ends like a crash, and the others recover the node.
 constexpr Duration kTimeToGiveUp = std::chrono::seconds(60);
 
-/// On a small host more threads would only take the processors from the processes that they serve.
+/// On a small host, more threads would only take CPU time from the applications.
 unsigned suitable_threads() {
   return std::min(std::thread::hardware_concurrency() / 8 * 2, 4u);
 }
 
-/// With the nodes that would be in the way of following the advice.
+/// The error names the nodes that would have to unmount.
 Task<std::unexpected<Error>> refuse_spectator(EventLoop& loop, std::string device) {
   const auto unused = co_await cluster::open_volume(loop, device, cluster::Purpose::read);
   if (unused) co_await unused->device->close();
@@ -85,7 +85,7 @@ Task<Result<>> MountLife::while_beginning(Task<Result<>> step) {
 }
 
 Task<Result<>> MountLife::open_join_and_mount(bool clustered, bool device_claimed) {
-  // A node of a cluster writes its heartbeats, also where the mount is read-only.
+  // A cluster node writes heartbeats even if the mount is read-only.
   cluster::Purpose purpose = cluster::Purpose::join;
   if (!clustered) purpose = arguments_.filesystem.read_only ? cluster::Purpose::read : cluster::Purpose::write;
   CO_TRY(cluster::OpenedVolume opened,
@@ -145,7 +145,7 @@ Task<Result<>> MountLife::mount() {
   CO_TRY(filesystem_, co_await Filesystem::mount(environment, arguments_.filesystem));
   if (!cluster_) co_return Result<>{};
   cluster_->node().set_filesystem(*filesystem_);
-  // The node may have been lost while there was no filesystem yet that could withdraw.
+  // The node may have lost its membership before there was a filesystem to withdraw.
   if (loss_) filesystem_->volume().withdraw(loss_->reason);
   co_return Result<>{};
 }
@@ -154,7 +154,7 @@ void MountLife::give_up() {
   if (!beginning_ || std::exchange(given_up_, true)) return;
   errand_.call_off();
   if (!cluster_) return;
-  // Leaving ends the joining. Later the filesystem has to let go of its locks first, and end() leaves.
+  // Leaving cancels the join. After the join, the filesystem must release its locks first, and end() leaves.
   giving_up_.spawn(joining_ ? cluster_->node().leave() : cluster_->node().take_filesystem_away());
   giving_up_.spawn(stop_beginning());
 }
@@ -172,9 +172,9 @@ void MountLife::note_loss(const Error& reason, bool may_rejoin) {
   if (on_loss) on_loss();
 }
 
-/// Damage that made the volume withdraw would be met again by the next life.
+/// The next incarnation would hit the same corruption.
 void MountLife::withdrew(const Error& reason) {
-  // The filesystem may notice first that its locks are gone.
+  // The filesystem may be the first to notice that its locks are void.
   if (cluster_ && cluster_->node().end_reason()) return node_lost(*cluster_->node().end_reason());
   note_loss(reason, cluster_ != nullptr && reason.kind() == ErrorKind::device);
   if (cluster_) cluster_->node().fail(reason);
@@ -190,7 +190,7 @@ Task<void> MountLife::close_device() {
   if (const Result<> stopped = watchdog_.stop(); !stopped) Logger(log_).error("{}", stopped.error().describe());
 }
 
-/// Leaves the cluster, if in order, after the filesystem has let go of everything.
+/// Leaves the cluster, on a clean shutdown, after the filesystem has released everything.
 Task<Result<>> MountLife::end() {
   co_await giving_up_.join();
   Result<> unmounted;

@@ -17,22 +17,22 @@ namespace corral {
 using namespace std::chrono_literals;
 
 namespace {
-/// Umount and mount block on requests that the loop serves; one of each at a time is enough.
+/// mount(2) and umount(2) block on requests that the event loop serves. One of each at a time is enough.
 constexpr std::size_t kHelperThreads = 2;
-/// A sequential reader keeps this much under way, in requests of Front::kMaxTransferBytes.
+/// The readahead of a sequential reader, in requests of Front::kMaxTransferBytes.
 constexpr std::uint64_t kReadAheadBytes = 4 << 20;
 
-/// A process that closes its file is noticed at once; the others are looked at so often.
+/// The polling interval for stale lock holders. A close is noticed at once.
 constexpr Duration kLookAtLockHolders = 5s;
 
-/// A lone CPU is the clients' while this process has nothing to do.
+/// With a single CPU, spinning would only delay the applications.
 Duration spin_time(const MountArguments& arguments) {
   return std::thread::hardware_concurrency() > 1 ? arguments.spin : Duration::zero();
 }
 
 FrontSettings front_settings(const MountArguments& arguments, bool clustered) {
   FrontSettings settings;
-  // Nodes cannot share a cache of sizes and times that only the kernel knows.
+  // The writeback cache keeps sizes and times in the kernel, where other nodes cannot see them.
   settings.writeback_cache = arguments.writeback_cache && !clustered;
   settings.drop_pages_at_open = arguments.filesystem.atime == AtimePolicy::strictatime;
   settings.directory_atime = (arguments.kernel_flags & MS_NODIRATIME) == 0;
@@ -43,7 +43,7 @@ FrontSettings front_settings(const MountArguments& arguments, bool clustered) {
   settings.strict = arguments.strict_coherence;
   settings.follows_client = arguments.follows_client;
   settings.files_survive = arguments.files_survive && clustered;
-  // Their buffers take a quarter of cache= at the most.
+  // Their buffers take at most a quarter of cache=.
   settings.background_requests = static_cast<std::uint16_t>(std::clamp<std::uint64_t>(
       arguments.filesystem.cache_bytes / 4 / Front::kMaxTransferBytes, settings.background_requests, 1024));
   return settings;
@@ -87,7 +87,7 @@ Task<Result<>> MountService::serve(std::function<void()> ready) {
     lives_.spawn(replace_lost_lives());
     co_await front_->ended();
   }
-  // A signal's unmounting waits in the kernel for what follows.
+  // An unmount triggered by a signal blocks in the kernel until the following steps are done.
   Result<> unmounted = co_await unmount_volume();
   co_await maps_.release_claim();
   if (front_) front_->finish();
@@ -131,7 +131,7 @@ Task<Result<>> MountService::mount_volume() {
                    "with -o lockproto=lock_nolock",
                    arguments_.device);
   CO_TRY_VOID(co_await stop_left_over_maps());
-  // Up to here a signal may end the process: the cluster does not know of it.
+  // Up to here a signal may simply kill the process, because the cluster does not know it yet.
   CO_TRY_VOID(watch_signals());
   life_ = new_life();
   Result<> begun = co_await life_->begin(clustered_, false);
@@ -148,8 +148,8 @@ Task<Result<>> MountService::mount_volume() {
   co_return begun;
 }
 
-/// mount.corral has asked by the device's name. The volume may have had another one, and an earlier mount may have died
-/// since.
+/// mount.corral has already checked by device name. But the volume may have been mounted under another name, and an
+/// earlier mount may have died since.
 Task<Result<>> MountService::outlast_earlier_mounts() {
   Result<> outlasted;
   co_await helpers_.run([&, volume = volume_uuid()] { outlasted = outlast_earlier_holders(arguments_, volume, log_); });
@@ -160,7 +160,7 @@ std::string MountService::volume_uuid() const {
   return ondisk::describe_uuid(std::as_bytes(std::span(volume_->uuid)));
 }
 
-/// An ordinary user can have made none.
+/// An ordinary user cannot have created any.
 Task<Result<>> MountService::stop_left_over_maps() {
   if (geteuid() != 0) co_return Result<>{};
   Result<> stopped;
@@ -168,7 +168,7 @@ Task<Result<>> MountService::stop_left_over_maps() {
   co_return stopped;
 }
 
-/// While the mount lasts. A mount of a single node keeps what it has, sound or not.
+/// Runs for as long as the mount exists. A single-node mount never replaces its incarnation, even after a withdraw.
 Task<void> MountService::replace_lost_lives() {
   while (clustered_ && !ending_) {
     while (!life_->loss() && !ending_)
@@ -202,7 +202,7 @@ Task<void> MountService::replace_lost_lives() {
   }
 }
 
-/// `lost` tells operators why the last life ended.
+/// `lost` is the reason why the last incarnation ended, for status output.
 Task<void> MountService::outlast_lock_holders(std::string lost) {
   std::string said;
   while (!ending_ && !front_->files_locked_in_lost_life().empty()) {
@@ -239,13 +239,13 @@ Task<void> MountService::pause(Duration time) {
     static_cast<void>(co_await changed_.wait_until(next));
 }
 
-/// Without it the kernel keeps locks on files by itself.
+/// If this is false, the kernel handles file locks locally.
 void MountService::share_file_locks() {
   ClusterNode* node = life_->node();
   if (node != nullptr && !arguments_.local_locks) front_->set_file_locks(node->file_locks(), &lock_note_);
 }
 
-/// Returns when the next life serves, or the mount ends.
+/// Returns when the next incarnation serves, or the mount ends.
 Task<void> MountService::rejoin(std::string lost) {
   std::string said;
   while (!ending_) {
@@ -274,7 +274,7 @@ Task<void> MountService::rejoin(std::string lost) {
   }
 }
 
-/// The kernel knows the inodes of the volume that was mounted first.
+/// The kernel's cached inodes belong to the volume that was mounted first.
 Result<> MountService::check_same_volume() const {
   const ondisk::SuperblockInfo& found = life_->filesystem().superblock();
   if (found.uuid == volume_->uuid && found.root_dir.addr == volume_->root_dir.addr &&
@@ -377,7 +377,7 @@ Result<> MountService::check_still_wanted() const {
 }
 
 Task<void> MountService::leave() {
-  // They may use the volume.
+  // Services may be using the volume.
   co_await services_.end();
   std::optional<Result<KernelMount::Unmounted>> unmounted;
   co_await helpers_.run([&] { unmounted = kernel_mount_.unmount(); });
@@ -389,7 +389,7 @@ Task<void> MountService::leave() {
   }
   if (**unmounted == KernelMount::Unmounted::detached)
     log_.warning("{}: files are still open; their users get errors from now on", arguments_.directory);
-  // After a complete unmounting the kernel has said so itself.
+  // After a complete unmount, the kernel has already disconnected.
   if (**unmounted != KernelMount::Unmounted::completely) front_->disconnect();
 }
 
@@ -399,7 +399,7 @@ void MountService::attach_life() {
   maps_.attach(life_->filesystem(), *front_, arguments_.directory);
 }
 
-/// Also while the next life is on its way.
+/// This also works during a rejoin.
 Task<Result<>> MountService::unmount_volume() {
   console_.begin_to_close();
   services_.begin_no_more();
@@ -407,7 +407,7 @@ Task<Result<>> MountService::unmount_volume() {
   changed_.notify_all();
   life_->give_up();
   co_await lives_.join();
-  // Commands that were under way are answered before the socket goes.
+  // Running commands get their replies before the socket closes.
   co_await console_.detach();
   co_await services_.end();
   co_await maps_.close();

@@ -9,7 +9,7 @@ namespace corral {
 using namespace std::chrono_literals;
 
 namespace {
-/// An administrator who wants to unmount has services end first; they come back if that comes to nothing.
+/// Services are stopped before an unmount, and restart if it has not happened within this time.
 constexpr Duration kLongestUnmounting = 60s;
 }  // namespace
 
@@ -72,7 +72,7 @@ Task<Result<nlohmann::json>> MountServices::answer(nlohmann::json request) {
   co_return keeper_->report();
 }
 
-/// No process may be left to say that it was refused.
+/// The command may have died without reporting a refused unmount.
 Task<void> MountServices::begin_unless_unmounted(std::uint64_t unmounting) {
   static_cast<void>(co_await mount_ends_.wait_until(parts_.loop.executor().now() + kLongestUnmounting));
   if (unmounting == unmountings_) begin();

@@ -1,7 +1,7 @@
-/// The services of a mount, over all its lives: ServiceKeeper looks after them within one.
+/// A mount's services across its incarnations. ServiceKeeper manages them within one.
 ///
-/// They begin when a life serves, and have ended before it does. An administrator's unmounting has them end first, for
-/// they may use the volume; where it comes to nothing they begin again.
+/// Services start when an incarnation serves, and stop before it ends. They are also stopped before an administrator's
+/// unmount, because they may be using the volume, and restart if the unmount fails.
 #pragma once
 
 #include <cstdint>
@@ -29,37 +29,38 @@ class MountServices {
     /// For the operator's hooks.
     std::function<void(std::string event, std::string json)> on_event;
   };
-  /// All parts outlive it.
+  /// All parts must outlive this object.
   explicit MountServices(Parts parts);
   ~MountServices();
 
-  /// From now on this life serves, until it is lost.
+  /// Attaches the incarnation that serves from now on.
   void attach(MountLife& life);
-  /// The life was lost: services are killed, and none begins before another life serves.
+  /// Kills the services after a loss of membership. None starts before the next incarnation serves.
   void lost();
-  /// They run, unless no life serves.
+  /// Starts the services if an incarnation is serving.
   void begin();
   /// The mount is about to end.
   void begin_no_more();
-  /// Returns when no process of theirs is left on this node.
+  /// Returns when no service process is left on this node.
   Task<void> end();
-  /// False where there is nothing that end() would wait for.
+  /// False if end() would have nothing to wait for.
   bool begun() const { return keeper_ != nullptr; }
 
-  /// With "leave", before an unmounting, returns when they have ended; with "stay", when that was refused, has them
-  /// begin again. Then ServiceKeeper::report(). EOPNOTSUPP without -o services, EAGAIN while none run.
+  /// "leave" stops the services before an unmount, and waits for them. "stay" restarts them after a refused unmount.
+  /// Both return ServiceKeeper::report(). Fails with EOPNOTSUPP without -o services, and with EAGAIN while services are
+  /// stopped.
   Task<Result<nlohmann::json>> answer(nlohmann::json request);
-  /// "services" of the mount's status.
+  /// Adds "services" to the mount's status.
   void add_to(nlohmann::json& status) const;
 
  private:
   Task<void> begin_unless_unmounted(std::uint64_t unmounting);
 
   Parts parts_;
-  MountLife* life_ = nullptr;  ///< that serves, where its services can run
+  MountLife* life_ = nullptr;  ///< the current incarnation, if it can run services
   std::unique_ptr<ServiceKeeper> keeper_;
   Mutex ending_;
-  std::uint64_t unmountings_ = 0;  ///< how often they have ended for one
+  std::uint64_t unmountings_ = 0;  ///< how often they were stopped for an unmount
   Event mount_ends_;
   Scope unmounting_;
 };

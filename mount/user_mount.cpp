@@ -17,7 +17,7 @@ struct Flag {
   unsigned long flag;
   const char* name;
 };
-/// Those of mount(2) that fusermount3 takes.
+/// The mount(2) flags that fusermount3 accepts.
 constexpr std::array kFlags{
     Flag{MS_RDONLY, "ro"},       Flag{MS_NOEXEC, "noexec"},         Flag{MS_SYNCHRONOUS, "sync"},
     Flag{MS_DIRSYNC, "dirsync"}, Flag{MS_NODIRATIME, "nodiratime"}, Flag{MS_NOATIME, "noatime"}};
@@ -36,7 +36,7 @@ class Arguments {
   fuse_args arguments_{};
 };
 
-/// A comma ends an option, but for one behind a backslash.
+/// Escapes commas, which would otherwise end the option.
 std::string with_backslashes(const std::string& value) {
   std::string text;
   for (const char c : value) {

@@ -1,6 +1,5 @@
-/// A mount of an ordinary user. This process may not call mount(2) then: fusermount3(1), which may, does it by way of
-/// libfuse, and hands over the channel from which the kernel's requests come. That is all that libfuse is used for; see
-/// protocol.h.
+/// An unprivileged mount. The process may not call mount(2), so libfuse runs the setuid fusermount3(1), which returns
+/// the /dev/fuse descriptor. This is the only use of libfuse; see protocol.h.
 #pragma once
 
 #include <memory>
@@ -15,17 +14,16 @@ namespace corral {
 
 class UserMount {
  public:
-  /// `flags`: MS_* of mount(2). What an ordinary user may not have (suid, dev) is left out by fusermount3, which tells
-  /// on standard error what is wrong.
+  /// `flags` are the MS_* flags of mount(2). fusermount3 drops suid and dev, and prints its errors on standard error.
   static Result<std::unique_ptr<UserMount>> mount(const std::string& source, const std::string& directory,
                                                   unsigned long flags);
   ~UserMount();
   UserMount(const UserMount&) = delete;
   UserMount& operator=(const UserMount&) = delete;
 
-  /// As an opened /dev/fuse that was given to mount(2).
+  /// The /dev/fuse descriptor of the mount.
   Result<FileDescriptor> channel() const;
-  /// Takes the mount out of sight, also with files still open.
+  /// Detaches the mount, even with open files.
   void unmount() const;
 
  private:

@@ -4,7 +4,7 @@
 
 namespace corral {
 
-/// Nodes that fence in different ways could not fence each other.
+/// Nodes with different fencing methods could not fence each other.
 std::optional<Error> FencingUpkeep::stranger_in_view() const {
   const auto& core = life_.membership->core();
   for (const Member& member : core.view().members) {
@@ -36,7 +36,7 @@ std::vector<std::uint64_t> FencingUpkeep::keys_of_slots(bool members) const {
 }
 
 Task<Result<>> FencingUpkeep::maintain() {
-  // A disk that has lost its reservation keeps no node from writing: it must not stay so for long.
+  // A disk that has lost its reservation fences nobody, so this must be repaired quickly.
   const Duration interval = life_.membership->core().timing().scan_interval;
   std::string said;
   while (life_.membership && !life_.ended) {
@@ -45,7 +45,7 @@ Task<Result<>> FencingUpkeep::maintain() {
                                      return lease_.certain();
                                    }});
     const int code = done ? 0 : done.error().code();
-    // Of a disk that is gone for good only a new life opens another way.
+    // If the disk is gone for good, only a new incarnation can reopen it.
     if (code == EBADE || code == ENODEV) co_return done;
     const std::string trouble = done ? "" : done.error().describe();
     if (trouble != said && !done) life_.log.warning("fencing: {}", trouble);

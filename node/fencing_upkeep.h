@@ -1,5 +1,5 @@
-/// Sees to it that every member can be kept from writing to the disk, should it die: that all reach the disk in a way
-/// by which this node can fence them, and that the disk goes on refusing those that were fenced.
+/// Keeps fencing ready. It checks that this node could fence every member, and that the disk keeps rejecting the fenced
+/// ones.
 #pragma once
 
 #include <cstdint>
@@ -17,10 +17,10 @@ class FencingUpkeep {
   FencingUpkeep(NodeLife& life, const NodeLease& lease, cluster::Fencer& fencer)
       : life_(life), lease_(lease), fencer_(fencer) {}
 
-  /// Why this node cannot be a member beside those of the view.
+  /// Returns an error if this node cannot share the view with its members.
   std::optional<Error> stranger_in_view() const;
-  /// Goes on until the node has ended. Errors: it cannot go on, because it was fenced (EBADE), or because the disk will
-  /// not come back on this way (ENODEV).
+  /// Runs until the node ends. Fails with EBADE if the node was fenced, or with ENODEV if this path to the disk is gone
+  /// for good.
   Task<Result<>> maintain();
 
  private:

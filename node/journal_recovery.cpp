@@ -26,8 +26,8 @@ Task<void> JournalRecovery::take_filesystem_away() {
   filesystem_ = nullptr;
 }
 
-/// No other node is in the cluster or holds a lock. This node's journal says from now on that there may be inodes to
-/// free and totals to add up, until a mount has seen to that.
+/// No other node is a member or holds a lock. This node's journal now records that inodes may need freeing and statfs
+/// deltas merging, until a mount has done both.
 Task<Result<>> JournalRecovery::replay_all() {
   CO_TRY(const VolumeReader reader, co_await VolumeReader::open(volume_));
   OfflineReplayOptions how;
@@ -40,14 +40,14 @@ Task<Result<>> JournalRecovery::replay_all() {
   co_return Result<>{};
 }
 
-/// For the first member: returns when no earlier life can write to the journal any more.
+/// For the first member: returns when no earlier incarnation can still write to the journal.
 Task<Result<>> JournalRecovery::wait_until_unwritten(JournalId journal) {
   std::set<Member> writers = life_.unrecovered;
   if (const auto& displaced = life_.membership->core().node().displaced) writers.insert(*displaced);
   std::erase_if(writers, [journal](const Member& member) { return member.node.value != journal.value; });
   for (const Member& writer : writers) {
-    // It may have been a member for a moment, or have begun to mount at the same time as this node: its next heartbeats
-    // tell, or their absence.
+    // It may have been a member briefly, or be joining at the same time as this node. Its next heartbeats, or their
+    // absence, will tell.
     while (!life_.ended && life_.unrecovered.contains(writer) && life_.membership->core().node().lives.may_join(writer))
       co_await life_.changed.wait();
     if (life_.ended) co_return std::unexpected(*life_.ended);
@@ -97,13 +97,13 @@ Task<Result<>> JournalRecovery::recover(Member dead) {
   }
   life_.log.info("recovered {}", life_.describe(dead));
   if (life_.membership) life_.membership->recovered(dead);
-  // For a life that was in no view the membership tells nothing more.
+  // Membership sends no further event for an incarnation that was in no view.
   if (!life_.unrecovered.contains(dead)) events_.forget(dead);
   co_return Result<>{};
 }
 
-/// The filesystem frees the inodes that the dead node was to free. Where none is mounted, and perhaps none will be, the
-/// journal tells the next mount that there is something to look for.
+/// The filesystem frees the dead node's unlinked inodes. If none is mounted, the journal is flagged so that the next
+/// mount scans for them.
 Task<Result<ReplayReport>> JournalRecovery::replay_for_filesystem(Member dead) {
   const std::optional<Gate::Pass> pass = filesystem_stays_.enter();
   const bool mounted = pass && filesystem_ != nullptr;

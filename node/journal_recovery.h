@@ -1,9 +1,9 @@
-/// Replays the journals of nodes that died, on the disk, beside the mounted filesystem.
+/// Replays dead nodes' journals on the disk, while the filesystem stays mounted.
 ///
-/// The first member replays every dirty journal before it asks for any lock and before others are let in. Later the
-/// leader's node replays that of each node that dies, under the journal's lock, so that no other node does it at the
-/// same time. What the journal holds is under locks that the dead node still has. No journal is read before the disk
-/// refuses its node's writes; replaying is idempotent, so another node may begin again at any point.
+/// The first member replays every dirty journal before it requests a lock or admits a node. Later, the leader replays
+/// each dead node's journal under that journal's lock, which excludes other replayers. The logged blocks are still
+/// covered by the dead node's locks. A journal is read only after its node is fenced. Replay is idempotent, so another
+/// node can restart it at any point.
 #pragma once
 
 #include "cluster/fencer.h"
@@ -15,24 +15,24 @@ namespace corral {
 
 class JournalRecovery {
  public:
-  /// All outlive it. Journals are replayed on `volume`.
+  /// All arguments must outlive this object. Journals are replayed on `volume`.
   JournalRecovery(NodeLife& life, NodeEvents& events, Device& volume, cluster::Fencer& fencer);
 
-  /// As the first member of the cluster. Errors: without this the node cannot go on.
+  /// Call this on the first member. An error is fatal for the node.
   Task<Result<>> replay_all();
-  /// Another node was the first one, and has done that.
+  /// Call this if another node was the first member.
   void all_were_replayed() { all_replayed_.set(); }
   bool all_replayed() const { return all_replayed_.is_set(); }
 
-  /// Returns when the dead node's journal is replayed and the membership knows, or when this node leaves that to
-  /// others. Errors: it has ended, or was fenced.
+  /// Returns when the dead node's journal is replayed and membership knows it, or when this node leaves the work to
+  /// others. Fails if this node has ended or was fenced.
   Task<Result<>> recover(Member dead);
-  /// As the last member: adds to the volume's totals what dead nodes had counted.
+  /// Call this on the last member. Merges dead nodes' statfs deltas.
   Task<void> settle_volume();
 
-  /// It is told of journals that were replayed.
+  /// Sets the filesystem to notify of replayed journals.
   void set_filesystem(Filesystem& filesystem);
-  /// Returns when no replay that is under way counts on the filesystem.
+  /// Returns when no running replay uses the filesystem.
   Task<void> take_filesystem_away();
   /// Null while none is mounted.
   Filesystem* filesystem() const { return filesystem_; }
@@ -49,7 +49,7 @@ class JournalRecovery {
   cluster::Fencer& fencer_;
   Event all_replayed_;
   Filesystem* filesystem_ = nullptr;
-  Gate filesystem_stays_;      ///< closed from before the unmounting on
+  Gate filesystem_stays_;      ///< closed before the unmount starts
   bool orphans_left_ = false;  ///< a journal was replayed while no filesystem was mounted
 };
 

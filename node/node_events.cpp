@@ -16,7 +16,7 @@ void NodeEvents::tell_of_itself(const std::string& event, const std::string& det
   tell(event, life_.self, detail);
 }
 
-/// The members of the first view were there before this node, and those that it lacks had gone before.
+/// In the first view, all joins and departures predate this node.
 void NodeEvents::view_installed(const cluster::ViewInstalled& event) {
   if (!event.first) {
     const bool leads = event.view.members.front() == life_.self;
@@ -28,8 +28,7 @@ void NodeEvents::view_installed(const cluster::ViewInstalled& event) {
   members_ = {event.view.members.begin(), event.view.members.end()};
 }
 
-/// A node that fell silent has failed, and so has one that was fenced, even if its heart beat a moment ago. Any other
-/// node is leaving in order.
+/// A node has failed if it is silent or was fenced, even with a recent heartbeat. Any other node is leaving cleanly.
 void NodeEvents::left_out(Member gone, bool this_node_recovers) {
   life_.log.info("closing connection to node {}", life_.name_of(gone));
   if (life_.membership->core().monitor().life(gone.node) == cluster::Life::alive && !recoveries_.contains(gone))
@@ -41,7 +40,7 @@ void NodeEvents::left_out(Member gone, bool this_node_recovers) {
   if (!this_node_recovers) life_.log.info("jid={}: Busy, waiting for its replay by another node...", gone.node.value);
 }
 
-/// Notes the dead node's name at once: its slot may be another node's when the recovery is over.
+/// Records the dead node's name now, because its slot may be reused by the end of the recovery.
 RecoveryReport& NodeEvents::recovery_of(Member dead) {
   auto [place, is_new] = recoveries_.try_emplace(dead);
   if (is_new) place->second.name = life_.name_of(dead);

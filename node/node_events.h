@@ -1,7 +1,7 @@
-/// Tells operators what becomes of the cluster's nodes, as one of them sees it: its log, their hooks, and the mount's
-/// history.
+/// Reports node events, as this node sees them, to the log, the hooks and the mount's history.
 ///
-/// What a node's failure led to is gathered until it is recovered, and told in one event then (recovery_report.h).
+/// The details of a failure are collected until its recovery is complete, and then reported as one event
+/// (recovery_report.h).
 #pragma once
 
 #include <functional>
@@ -18,24 +18,23 @@ class NodeEvents {
  public:
   explicit NodeEvents(const NodeLife& life) : life_(life) {}
 
-  /// Told of what concerns operators, for their hooks: its name, and a JSON object (recovery_report.h). Must not wait.
+  /// Called with the name and JSON object (recovery_report.h) of each event for the hooks. Must not block.
   std::function<void(std::string event, std::string json)> on_event;
-  /// Told in the same way of other nodes that join ("node-joined"), leave in order ("node-left"), are put out as dead
-  /// ("node-lost") or were recovered by another node ("node-recovered"): for the mount's history. Every node sees
-  /// these, so hooks are not run for them.
+  /// Called in the same way for the history only, with "node-joined", "node-left", "node-lost" and "node-recovered".
+  /// Every node sees these events, so they run no hooks.
   std::function<void(std::string json)> on_sight;
 
-  /// Of this node: "join", "leave", "withdrawn". `detail` may be empty.
+  /// Reports this node's own "join", "leave" or "withdrawn". `detail` may be empty.
   void tell_of_itself(const std::string& event, const std::string& detail);
   void view_installed(const cluster::ViewInstalled& event);
-  /// By this node.
+  /// This node has fenced the member.
   void fenced(Member victim, const cluster::FencingTimes& times);
   /// This node is about to replay the dead one's journal.
   void replay_begins(Member dead) { recovery_of(dead).locks_running = life_.executor.now(); }
   void replayed(Member dead, const ReplayReport& report) { recovery_of(dead).note(report, life_.executor.now()); }
-  /// By whichever node.
+  /// Any node has recovered the member.
   void recovered(Member gone);
-  /// The same of a life that was in no view: there is nothing to tell.
+  /// Like recovered(), but silent, for an incarnation that was in no view.
   void forget(Member gone) { recoveries_.erase(gone); }
 
  private:
@@ -46,7 +45,7 @@ class NodeEvents {
 
   const NodeLife& life_;
   std::set<Member> members_;                     ///< of the view
-  std::map<Member, RecoveryReport> recoveries_;  ///< under way, of nodes that failed
+  std::map<Member, RecoveryReport> recoveries_;  ///< recoveries in progress
 };
 
 }  // namespace corral

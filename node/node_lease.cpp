@@ -4,8 +4,8 @@
 
 namespace corral {
 
-/// A node that unmounts serves no process any more. What it has locked is its own for as long as its lease lasts, also
-/// where only other nodes may go on.
+/// An unmounting node serves no more requests. Its locks stay valid for as long as its lease, even if it has lost a
+/// partition.
 bool NodeLease::certain() const {
   if (!life_.membership || life_.ended) return false;
   return life_.unmounting ? life_.executor.now() < life_.membership->lease_end() : life_.membership->may_serve();

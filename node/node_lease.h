@@ -1,7 +1,6 @@
-/// How long what this node was granted is to be relied on: as long as its membership's lease lasts.
+/// Tracks the lease, which bounds how long this node may rely on its granted locks.
 ///
-/// When that has run out nothing goes to a request. What the membership learns next decides: the node has its lease
-/// again, or it has ended.
+/// After the lease expires, no request gets a lock. The next membership scan either renews the lease or ends the node.
 #pragma once
 
 #include <functional>
@@ -16,11 +15,11 @@ class NodeLease final : public Lease {
  public:
   explicit NodeLease(NodeLife& life) : life_(life) {}
 
-  /// The lease has run out, and it is not known yet whether the node is lost: what was granted may be others' by now.
+  /// Called when the lease has expired but the node's fate is still unknown. Other nodes may hold its locks by now.
   std::function<void()> on_uncertain;
-  /// Called when it changes whether this node may soon be fenced, or is already: it has no lease, or members that do
-  /// not hear it will go on without it. What its host does at the disk by itself had better wait meanwhile. Not called
-  /// for the end, see ClusterNode::on_lost.
+  /// Called when the node starts or stops being at risk of a fence: its lease has expired, or it is about to lose a
+  /// partition. The host's own I/O to the disk should be suspended meanwhile. For the final loss, see
+  /// ClusterNode::on_lost.
   std::function<void(bool doubt)> on_doubt;
 
   bool certain() const override;
@@ -28,14 +27,14 @@ class NodeLease final : public Lease {
   Time certain_until() const override { return was_certain() ? life_.membership->lease_end() : Time{}; }
   Task<bool> wait_until_certain() override;
 
-  /// Goes on until the node has ended.
+  /// Runs until the node ends.
   Task<void> watch();
-  /// To be called when the membership has looked at the others.
+  /// Call this after each membership scan.
   void look_for_doubt();
 
  private:
   NodeLife& life_;
-  std::optional<bool> in_doubt_;  ///< as on_doubt was told last
+  std::optional<bool> in_doubt_;  ///< the last value passed to on_doubt
 };
 
 }  // namespace corral

@@ -1,5 +1,5 @@
-/// What all parts of a ClusterNode go by: the slot that it has, its membership and its lock manager, and how far its
-/// life has come. The rules are with the parts.
+/// The state that all components of a ClusterNode share: its slot, its membership, its lock manager, and the progress
+/// of its incarnation. The components hold the logic.
 #pragma once
 
 #include <memory>
@@ -16,14 +16,14 @@ namespace corral {
 
 struct NodeLife {
   NodeLife(Executor& its_executor, LogSink& its_log, std::string its_name);
-  NodeLife(const NodeLife&) = delete;  // the parts refer to it
+  NodeLife(const NodeLife&) = delete;  // the components refer to it
   NodeLife& operator=(const NodeLife&) = delete;
 
-  /// Of any member, as its slot says; its numbers where that is another life's by now.
+  /// A member's name from its slot, or its numbers if the slot has been reused.
   std::string name_of(Member member) const;
   /// Member::describe(), with the name if it is known.
   std::string describe(Member member) const;
-  /// Another node has been out of reach for so long that it may stay so until an operator acts.
+  /// True if another node has been missing for so long that an operator may have to act.
   bool waits_in_vain() const;
 
   Executor& executor;
@@ -31,14 +31,14 @@ struct NodeLife {
   const Logger log;
 
   Member self{};
-  std::unique_ptr<dlm::LockManager> lock_manager;   ///< of the life in that slot
-  std::unique_ptr<cluster::Membership> membership;  ///< null while the node is not (or no more) in the cluster
-  bool joined = false;                              ///< the users of the node know of it
+  std::unique_ptr<dlm::LockManager> lock_manager;   ///< for the incarnation in that slot
+  std::unique_ptr<cluster::Membership> membership;  ///< null while the node is not in the cluster
+  bool joined = false;                              ///< the node's users have been told
   bool unmounting = false;
-  std::optional<Error> ended{};         ///< why it is no member any more
-  std::set<Member> unrecovered{};       ///< lives that are gone, and that may have had locks
-  std::optional<Time> missing_since{};  ///< another node is not heard, or not recovered
-  Signal changed;                       ///< any of this
+  std::optional<Error> ended{};         ///< why it is no longer a member
+  std::set<Member> unrecovered{};       ///< dead incarnations that may have held locks
+  std::optional<Time> missing_since{};  ///< another node is unreachable or unrecovered
+  Signal changed;                       ///< signalled on any change
 };
 
 }  // namespace corral

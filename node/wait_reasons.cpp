@@ -13,7 +13,7 @@ namespace corral {
 
 namespace {
 
-/// Of the glocks for which processes wait by name.
+/// Parses the description of a glock that a process waits for.
 std::optional<GlockName> glock_called(std::string_view words) {
   const std::size_t space = words.rfind(' ');
   if (space == std::string_view::npos) return std::nullopt;
@@ -68,7 +68,7 @@ std::string WaitReasons::of_lock(std::string_view awaited) const {
   for (const dlm::DumpedResource& resource : waited_for_.resources) {
     if (glock_family(resource.name) != glock_family(name)) continue;
     master = resource.master;
-    // The lock of the whole family ("2/805xx") comes before that of the inode.
+    // The family lock ("2/805xx") is acquired before the inode's.
     if (resource.name != name && !resource.name.bytes().ends_with('x')) continue;
     for (const dlm::DumpedLock& lock : resource.locks) {
       if (lock.owner.node != node_.self()) continue;

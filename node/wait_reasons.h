@@ -1,5 +1,4 @@
-/// Why requests of a node wait, in words for people, from what the node has in memory: no lock is asked for, and no
-/// other node.
+/// Explains why requests are blocked, using only this node's memory. It takes no lock and contacts no other node.
 #pragma once
 
 #include <string>
@@ -12,13 +11,12 @@ namespace corral {
 
 class WaitReasons {
  public:
-  /// Looks at the node as it is now. The node outlives it.
+  /// Captures the node's current state. The node must outlive this object.
   explicit WaitReasons(const ClusterNode& node);
 
-  /// What keeps the whole node waiting: no quorum, nodes that are not recovered, no lease. Empty where nothing does.
+  /// Why the whole node is blocked: no quorum, unrecovered nodes or an expired lease. Empty if it is not.
   const std::string& of_node() const { return of_node_; }
-  /// Which nodes have the lock, or else which one manages it and so knows. `awaited` is Glock::describe(). Empty where
-  /// that is not known.
+  /// Names the lock's holders, or else its master. `awaited` is Glock::describe(). Empty if neither is known.
   std::string of_lock(std::string_view awaited) const;
 
  private:

@@ -15,10 +15,10 @@ static_assert(std::endian::native == std::endian::little, "eight bytes are read 
 namespace {
 
 constexpr std::size_t kStep = sizeof(std::uint64_t);
-/// tables[n][b]: what byte b adds to the register when n more bytes have passed behind it.
+/// tables[n][b] is the contribution of byte b when n more bytes follow it.
 using Tables = std::array<std::array<std::uint32_t, 256>, kStep>;
 
-/// `polynomial` with its bits in reverse.
+/// `polynomial` is bit-reversed.
 consteval Tables tables_for(std::uint32_t polynomial) {
   Tables tables{};
   for (std::uint32_t byte = 0; byte < 256; ++byte) {
@@ -59,7 +59,7 @@ std::uint32_t add(const Tables& tables, std::uint32_t crc, std::span<const std::
 }
 
 #ifdef __x86_64__
-/// With the processor's own instruction for CRC-32C.
+/// Uses the CPU's CRC-32C instruction.
 [[gnu::target("sse4.2")]] std::uint32_t add_by_instruction(std::uint32_t crc, std::span<const std::byte> bytes) {
   std::uint64_t wide = crc;
   while (bytes.size() >= kStep)

@@ -1,4 +1,4 @@
-/// Cyclic redundancy checks of 32 bits, as GFS2 uses them.
+/// The 32-bit CRCs that GFS2 uses.
 #pragma once
 
 #include <cstddef>
@@ -7,9 +7,9 @@
 
 namespace corral::ondisk {
 
-/// CRC-32 as zlib and gzip have it. `before`: the sum of what stands in front of these bytes.
+/// CRC-32 as in zlib and gzip. `before` is the CRC of the preceding bytes.
 std::uint32_t crc32(std::span<const std::byte> bytes, std::uint32_t before = 0);
-/// CRC-32C (Castagnoli) in its usual form: register all ones at first, inverted at last.
+/// Standard CRC-32C (Castagnoli), with an all-ones initial value and a final inversion.
 std::uint32_t crc32c(std::span<const std::byte> bytes);
 
 }  // namespace corral::ondisk

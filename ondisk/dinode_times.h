@@ -1,4 +1,4 @@
-/// Sets the times of a dinode, each of which stands in two fields.
+/// Sets a dinode's timestamps, each of which has a seconds and a nanoseconds field.
 #pragma once
 
 #include <cstdint>
@@ -18,7 +18,8 @@ inline void set_mtime(Dinode& dinode, WallTime time) {
   dinode.mtime_nanoseconds = time.nanoseconds;
 }
 
-/// 0 if the dinode has no stamp, or a void one: a program that knows none has changed the ctime without its copy.
+/// Returns 0 if the dinode has no stamp, or if other software has invalidated it by changing the ctime without its
+/// copy.
 inline std::uint64_t stamp_of(const Dinode& dinode) {
   const bool valid = dinode.stamped_ctime.value() == dinode.ctime.value() &&
                      dinode.stamped_ctime_nanoseconds.value() == dinode.ctime_nanoseconds.value();
@@ -34,7 +35,7 @@ inline void set_ctime(Dinode& dinode, WallTime time) {
   dinode.ctime_nanoseconds = time.nanoseconds;
 }
 
-/// Of a new inode.
+/// Initialises the timestamps of a new inode.
 inline void set_all_times(Dinode& dinode, WallTime time) {
   set_atime(dinode, time);
   set_mtime(dinode, time);

@@ -12,7 +12,7 @@ namespace {
 
 constexpr std::uint32_t kHashBits = 32;
 
-/// How many of the first entries fit into so many bytes.
+/// How many leading entries fit into that many bytes.
 std::size_t count_fitting(std::span<const NameEntry> entries, std::size_t room) {
   std::size_t bytes = 0;
   for (std::size_t i = 0; i < entries.size(); ++i) {
@@ -22,7 +22,7 @@ std::size_t count_fitting(std::span<const NameEntry> entries, std::size_t room) 
   return entries.size();
 }
 
-/// `room` holds zeros. The last dirent reaches to its end; without entries a place holder does.
+/// `room` must be zeroed. The last dirent extends to its end, and an empty block gets a sentinel dirent.
 void write_dirents(std::span<const NameEntry> entries, std::span<std::byte> room) {
   if (entries.empty()) view<Dirent>(room).record_length = static_cast<std::uint16_t>(room.size());
   for (const NameEntry& entry : entries) {
@@ -58,7 +58,7 @@ void DirectoryPlan::split(std::span<NameEntry> entries, std::uint32_t depth) {
   split({upper, entries.end()}, depth + 1);
 }
 
-/// One leaf, and behind it as many more as the entries need.
+/// Adds one leaf, and as many chained leaves as the entries need.
 void DirectoryPlan::add_chain(std::span<const NameEntry> entries, std::uint32_t depth) {
   depth_ = std::max(depth_, depth);
   bool chained = false;

@@ -1,8 +1,8 @@
-/// The layout of a directory whose names are all known: within its dinode if they fit, else hashed.
+/// Lays out a directory whose entries are all known: stuffed if they fit, and otherwise hashed (exhash).
 ///
-/// A hashed directory has leaves, and a table that finds a name's leaf by the first bits of its hash. The table lies in
-/// the dinode, or in data blocks where it is too large for that. The plan says how many blocks are needed and makes
-/// their bytes. The caller chooses their addresses, and makes the tree of pointers above the table's blocks.
+/// A hashed directory has leaves, and a table that maps the top bits of a name's hash to its leaf. The table is
+/// stuffed, or stored in data blocks if it is too large. The plan counts the blocks and produces their contents. The
+/// caller allocates them, and builds the indirect blocks above the table.
 #pragma once
 
 #include <cstddef>
@@ -26,18 +26,18 @@ struct NameEntry {
 
 class DirectoryPlan {
  public:
-  /// "." and ".." are among the entries. The same entries in the same order lead to the same bytes.
+  /// The entries must include "." and "..". The same entries in the same order give the same bytes.
   DirectoryPlan(const Geometry& geometry, std::vector<NameEntry> entries);
 
-  /// 0 where the names lie in the dinode.
+  /// The number of leaves, which is 0 for a stuffed directory.
   std::size_t leaves() const { return leaves_.size(); }
-  /// Data blocks of the table; 0 where it lies in the dinode, or there is none.
+  /// The number of hash table blocks, which is 0 if the table is stuffed or absent.
   std::uint64_t table_blocks() const;
 
   // `leaf_addresses` has an address for each leaf.
 
-  /// Sets size, depth, entries, payload format and the hashed flag, and the height to 0. Behind the header come the
-  /// names, or the table, or zeros where the table has blocks of its own.
+  /// Sets the size, depth, entry count, payload format and exhash flag, and the height to 0. The body gets the entries,
+  /// or the stuffed table, or zeros if the table has its own blocks.
   void fill_dinode(std::span<std::byte> block, std::span<const BlockNo> leaf_addresses) const;
   std::vector<std::byte> make_leaf(std::size_t index, std::span<const BlockNo> leaf_addresses, BlockNo directory,
                                    WallTime changed) const;
@@ -47,7 +47,7 @@ class DirectoryPlan {
   /// A leaf holds entries whose hashes begin with the same `depth` bits.
   struct PlannedLeaf {
     std::uint32_t depth;
-    bool chained;       ///< the leaf before it points to it, and the table does not
+    bool chained;       ///< linked from the previous leaf, not from the table
     std::size_t first;  ///< in entries_
     std::size_t count;
   };

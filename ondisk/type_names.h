@@ -1,4 +1,4 @@
-/// What the types of metadata blocks are called.
+/// The names of the metadata block types.
 #pragma once
 
 #include <string>

@@ -14,7 +14,7 @@
 namespace corral {
 
 namespace {
-/// Of this process; empty where the host has no cgroup v2. In /proc/self/cgroup its line begins with "0::".
+/// This process's cgroup directory, from the "0::" line of /proc/self/cgroup. Empty without cgroup v2.
 std::string own_folder() {
   const std::vector<MountEntry> mounts = read_mount_table();
   const auto hierarchy = std::ranges::find(mounts, "cgroup2", &MountEntry::type);

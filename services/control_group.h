@@ -1,5 +1,5 @@
-/// A control group (cgroup v2) for the processes of one service: the kernel ends all of them at once, and tells whether
-/// any is left even when the process that started them has ended. Hosts need not have it.
+/// A cgroup (v2) for the processes of one service. The kernel can kill them all at once, and reports whether any remain
+/// even after their parent has exited. Not every host has cgroup v2.
 #pragma once
 
 #include <string>
@@ -8,20 +8,21 @@ namespace corral {
 
 class ControlGroup {
  public:
-  /// Of none.
+  /// No cgroup.
   ControlGroup() = default;
-  /// One that another process made.
+  /// A cgroup that another process created.
   explicit ControlGroup(std::string folder) : folder_(std::move(folder)) {}
-  /// A new one beneath that of this process; none where the host does not let it.
+  /// Creates a child of this process's cgroup. Returns no cgroup if the host does not allow that.
   static ControlGroup make(const std::string& name);
 
-  /// Empty for none.
+  /// Empty if there is no cgroup.
   const std::string& folder() const { return folder_; }
-  /// This process, and those that it starts from now on.
+  /// Moves this process, and so its future children, into the cgroup.
   void enter() const;
-  /// Linux 5.14 and later (cgroup.kill in Documentation/admin-guide/cgroup-v2.rst); before, one by one.
+  /// Uses cgroup.kill on Linux 5.14 and later (Documentation/admin-guide/cgroup-v2.rst), and otherwise kills them one
+  /// by one.
   void kill_all() const;
-  /// Whether no process is left, as the kernel says; false for none.
+  /// Whether the kernel reports that no process is left. False if there is no cgroup.
   bool is_empty() const;
   void remove() const;
 

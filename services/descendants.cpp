@@ -19,7 +19,7 @@ namespace corral {
 namespace {
 struct Process {
   pid_t parent = 0;
-  std::string started;  ///< tells two processes apart that had one number after the other
+  std::string started;  ///< start time, which detects PID reuse
 };
 
 std::optional<Process> look_at(pid_t pid) {
@@ -44,7 +44,7 @@ std::map<pid_t, Process> all_processes() {
   return found;
 }
 
-/// The roots and their descendants, in the order of their generations.
+/// The roots and their descendants, in breadth-first order.
 std::vector<pid_t> families_among(const std::map<pid_t, Process>& all, std::vector<pid_t> found, pid_t spared) {
   std::multimap<pid_t, pid_t> children;
   for (const auto& [pid, process] : all)
@@ -58,7 +58,7 @@ std::vector<pid_t> families_among(const std::map<pid_t, Process>& all, std::vect
   return found;
 }
 
-/// Not to a later process that has the number.
+/// Does not signal a later process that has reused the PID.
 void send_signal(pid_t pid, const Process& process, int signal) {
   const FileDescriptor handle(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
   const auto now = look_at(pid);
@@ -73,7 +73,7 @@ void signal_descendants(int signal, pid_t spared) {
     if (pid != getpid()) send_signal(pid, all.at(pid), signal);
 }
 
-/// All are stopped first: a child that is born after the look at /proc could not be found once its parent is dead.
+/// Stop them all first. A child forked after the /proc scan could not be found once its parent is dead.
 void kill_with_descendants(std::vector<pid_t> roots) {
   constexpr int kMostLooks = 100;
   std::erase(roots, getpid());

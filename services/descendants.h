@@ -1,5 +1,5 @@
-/// The processes that descend from this one. With PR_SET_CHILD_SUBREAPER also those whose parents have ended, so that
-/// none can get away by going into the background: when this process has no child any more, all have ended.
+/// Signals process trees. With PR_SET_CHILD_SUBREAPER, orphans are reparented to this process, so none can escape by
+/// daemonising. When this process has no child left, all have exited.
 #pragma once
 
 #include <vector>
@@ -8,11 +8,11 @@
 
 namespace corral {
 
-/// Sends the signal to each but that child and what descends from it; to parents before their children.
+/// Signals every descendant, parents first, except that child's subtree.
 void signal_descendants(int signal, pid_t spared = 0);
 
-/// Kills these other processes and what descends from them, but for this process and its own descendants. A process
-/// whose parent has ended before is no descendant any more.
+/// Kills these processes and their descendants, except this process and its own. A process that was orphaned earlier is
+/// not found.
 void kill_with_descendants(std::vector<pid_t> roots);
 
 }  // namespace corral

@@ -36,11 +36,11 @@ namespace {
 using nlohmann::json;
 using namespace std::chrono_literals;
 
-/// Told by the kernel when the mount's process has ended.
+/// The parent-death signal.
 constexpr int kDeath = SIGUSR1;
-/// How often what nothing tells of is looked at.
+/// The polling interval for conditions that send no notification.
 constexpr Duration kLook = 1s;
-/// The same for processes that were killed and are still there: often at first, then as for one that the kernel keeps.
+/// The polling interval for killed processes that still exist. Polling starts faster and slows to this.
 constexpr Duration kLookAtKilled = 10ms;
 constexpr Duration kSoonKilled = 1s;
 constexpr Duration kLookAtKept = 250ms;
@@ -57,16 +57,16 @@ Time now() {
   return Time(read_clock(CLOCK_MONOTONIC));
 }
 
-/// How long the host has slept since it was started: CLOCK_MONOTONIC stands still meanwhile.
+/// The total time that the host has been suspended, which CLOCK_MONOTONIC does not count.
 Duration slept() {
   return read_clock(CLOCK_BOOTTIME) - read_clock(CLOCK_MONOTONIC);
 }
 
-/// In a new process: becomes the command. It gets none of the guard's privileges and descriptors.
+/// Execs the command in a new process, without the guard's privileges and descriptors.
 [[noreturn]] void become(const std::string& command, const ControlGroup& group) {
   group.enter();
   setsid();
-  // Where the guard itself is killed, at least the first process ends with it.
+  // If the guard itself is killed, at least this first process dies with it.
   prctl(PR_SET_PDEATHSIG, SIGKILL);
   drop_memory_privileges();
   sigset_t none;
@@ -116,20 +116,20 @@ class Guard {
 
   FileDescriptor mount_;
   FileDescriptor signals_;
-  FileDescriptor listener_;  ///< kept open, no more
+  FileDescriptor listener_;  ///< only kept open
   Service service_;
   std::optional<ServiceAddresses> addresses_;
   ControlGroup group_;
   Phase phase_ = Phase::starting;
   Time until_{};
-  Duration slept_{};  ///< when `until_` was said
+  Duration slept_{};  ///< at the time `until_` was received
   bool mount_ended_ = false;
   pid_t main_ = -1;
   bool childless_ = false;
-  pid_t unit_ender_ = 0;     ///< a command that has systemd end the unit
-  bool unit_ended_ = false;  ///< systemd has said so
+  pid_t unit_ender_ = 0;     ///< the command that stops the unit
+  bool unit_ended_ = false;  ///< confirmed by systemd
   pid_t checking_ = -1;
-  Time check_due_{};  ///< the next check, or the end of the one that runs
+  Time check_due_{};  ///< the next check, or the running check's deadline
   Time started_{};
   std::uint32_t failed_checks_ = 0;
   Time kill_due_{};  ///< when stopping takes too long
@@ -138,7 +138,7 @@ class Guard {
   bool failed_ = false;
 };
 
-/// The guard must get its turn when the host is busy or short of memory: others count on it.
+/// The guard must get CPU time even under load or memory pressure, because other nodes rely on its deadline.
 void hold_on_to_time() {
   mlockall(MCL_CURRENT | MCL_FUTURE | MCL_ONFAULT);
   const sched_param priority{.sched_priority = 1};
@@ -167,7 +167,7 @@ bool Guard::take_first_message() {
   if (!service) return false;
   service_ = *service;
   take(message);
-  // It may have ended before the kernel was asked to tell.
+  // The parent may have died before the prctl.
   mount_ended_ = getppid() != message.value("parent", 0);
   return true;
 }
@@ -188,7 +188,7 @@ void Guard::take_messages() {
 void Guard::take(const json& message) {
   if (!message.is_object()) return;
   if (const auto until = message.find("until_ns"); until != message.end() && until->is_number()) {
-    // A time that is over does not come back: others may have begun.
+    // An expired deadline is final, because another node may have started the service.
     if (until_ != Time{} && !may_run()) return;
     until_ = Time(std::chrono::nanoseconds(until->get<std::int64_t>()));
     slept_ = slept();
@@ -221,7 +221,7 @@ void Guard::start() {
   group_ = ControlGroup::make(fmt::format("corral-{}-{}", service_.name, getpid()));
   say_state("starting");
   addresses_.emplace(service_);
-  // It is only here to end something.
+  // This guard exists only to stop a leftover unit.
   if (phase_ == Phase::killing) return;
   if (const Result<> put = addresses_->put(); !put) return kill_all(put.error().describe(), true);
   main_ = start_command(service_.unit.empty() ? service_.command : command_to_run_unit(service_.unit));
@@ -240,7 +240,7 @@ Time Guard::next_look() const {
 
 void Guard::wait() {
   std::array<pollfd, 2> events{{{signals_.get(), POLLIN, 0}, {mount_.get(), POLLIN, 0}}};
-  // A connection that has ended would be readable for ever.
+  // A closed connection would poll as readable forever.
   const nfds_t count = mount_ended_ ? 1 : 2;
   const Duration left = std::max<Duration>(next_look() - now(), Duration::zero());
   poll(events.data(), count, static_cast<int>(std::chrono::ceil<std::chrono::milliseconds>(left).count()));
@@ -259,7 +259,7 @@ void Guard::reap() {
   }
 }
 
-/// A command that ends well may have gone into the background: the service runs while any of its processes does.
+/// A command that exits with 0 may have daemonised. The service runs while any of its processes does.
 void Guard::note_end(pid_t process, int status) {
   if (process == checking_) {
     checking_ = -1;
@@ -269,7 +269,7 @@ void Guard::note_end(pid_t process, int status) {
     unit_ended_ = status == 0;
   } else if (process == main_) {
     main_ = -1;
-    // What this guard has not started is not its to stop.
+    // A guard does not stop a unit that it has not started.
     if (WIFEXITED(status) && unit_was_not_started(WEXITSTATUS(status))) unit_ended_ = true;
     if (phase_ != Phase::starting && phase_ != Phase::running) return;
     reason_ = describe_end(status);
@@ -277,7 +277,7 @@ void Guard::note_end(pid_t process, int status) {
   }
 }
 
-/// What tells whether the service is well; of a unit at least whether it has started. Empty: nothing does.
+/// The service's health check. For a unit, the default checks that it is active. Empty if there is none.
 std::string Guard::check_command() const {
   const bool asks_systemd = !service_.unit.empty() && phase_ == Phase::starting;
   return service_.check.empty() && asks_systemd ? command_to_check_unit(service_.unit) : service_.check;
@@ -285,7 +285,7 @@ std::string Guard::check_command() const {
 
 void Guard::check() {
   if (phase_ == Phase::stopping || now() < check_due_) return;
-  // A command that cannot even start ends within that time.
+  // A command that fails at startup exits within this time.
   if (check_command().empty()) return note_check(true);
   if (checking_ > 0) {
     kill(-checking_, SIGKILL);
@@ -295,7 +295,7 @@ void Guard::check() {
   check_due_ = now() + kLongestCheck;
 }
 
-/// Often at first: others are told when the service is well.
+/// Check often at first, because others are notified when the service becomes healthy.
 Time Guard::next_check() const {
   const Duration interval = service_.check_interval;
   return now() + (phase_ == Phase::starting ? std::min<Duration>(interval, kLook) : interval);
@@ -330,17 +330,16 @@ void Guard::end_unit(const std::string& command) {
   unit_ender_ = start_command(command);
 }
 
-/// Neighbours must not reach a process that has not ended yet, because a system call of its own goes on: the address
-/// goes at once.
+/// Remove the address at once. A killed process can linger in a system call, and clients must not reach it.
 void Guard::kill_all(const std::string& reason, bool failed) {
   if (phase_ != Phase::killing) {
     phase_ = Phase::killing;
     killed_ = now();
-    unit_ender_ = 0;  // one that stops it in order is not waited for
+    unit_ender_ = 0;  // do not wait for a clean stop
     reason_ = reason;
     failed_ = failed;
   }
-  // What has systemd end the unit has a control group that is not the service's.
+  // The command that stops the unit runs outside the service's cgroup.
   if (!service_.unit.empty() && !unit_ended_ && unit_ender_ <= 0) end_unit(command_to_kill_unit(service_.unit));
   if (service_.unit.empty()) group_.kill_all();
   signal_descendants(SIGKILL, unit_ender_);
@@ -358,7 +357,7 @@ int Guard::run() {
   prctl(PR_SET_CHILD_SUBREAPER, 1);
   hold_on_to_time();
   if (!take_first_message() || mount_ended_) return 1;
-  // A process may be long in starting.
+  // Starting a process can take a long time.
   if (phase_ != Phase::killing && !may_run()) return 1;
   start();
   for (;;) {
@@ -373,7 +372,7 @@ int Guard::run() {
       check();
     }
     wait();
-    // Before the messages: what they allow now may have been over for a while.
+    // Check before reading messages, because the old deadline may have passed before an extension arrived.
     if (!may_run()) kill_all("the node's lease has expired", true);
     if (!mount_ended_) take_messages();
   }

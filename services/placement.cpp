@@ -5,7 +5,7 @@
 namespace corral {
 
 namespace {
-/// A wait as long as that was for a service that ran elsewhere: the line is a new one.
+/// After a wait this long, the service has been running elsewhere, so a new round starts.
 constexpr Duration kNewLine = std::chrono::seconds(1);
 }  // namespace
 

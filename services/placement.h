@@ -1,5 +1,5 @@
-/// On which node a service should run, and how the nodes come to it without a word: each waits for the service's lock,
-/// and the first that gets it may have to let better ones go first. Pure.
+/// Service placement without messages. Every node queues for the service's lock, and the first to get it may have to
+/// yield to preferred nodes. No I/O.
 #pragma once
 
 #include <set>
@@ -10,23 +10,23 @@
 
 namespace corral {
 
-/// How many of the living nodes the service prefers to this one.
+/// The number of live nodes that the service prefers to this one.
 std::size_t nodes_before(const Service& service, const std::string& own, const std::set<std::string>& living);
 
-/// Whether a node that got the lock keeps it.
+/// Decides whether a node keeps the lock that it was granted.
 ///
-/// Nodes wait for the lock in line. One with n better ones gives it up n times and goes to the end of the line: so it
-/// comes to the best of those that wait, however many of the better ones do not run services, or hold back.
+/// Nodes queue for the lock in FIFO order. A node with n preferred nodes ahead of it yields n times and requeues. The
+/// lock therefore reaches the best waiting node, even if some preferred nodes run no services or are backing off.
 class Courtesy {
  public:
-  /// The lock was granted after so long a wait.
+  /// Call this when the lock was granted after that wait.
   bool keeps(std::size_t better_nodes, Duration waited);
 
  private:
   std::size_t given_up_ = 0;
 };
 
-/// Whether a running service is to leave this node, which started it as `started` says.
+/// Whether a running service must leave this node. `started` is its definition at the time it started.
 bool has_to_move(const Service& started, const Service& now, const std::string& own,
                  const std::set<std::string>& living);
 

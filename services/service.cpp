@@ -22,7 +22,7 @@ bool is_word_character(char c) {
   return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '-' || c == '_' || c == '.';
 }
 
-/// As systemd names units: also template instances and escaped characters, never an option.
+/// Accepts systemd unit names, including template instances and escapes, but nothing that looks like an option.
 bool is_unit_name(std::string_view name) {
   const bool characters =
       std::ranges::all_of(name, [](char c) { return is_word_character(c) || c == '@' || c == ':' || c == '\\'; });
@@ -33,7 +33,7 @@ bool is_text(std::string_view text) {
   return text.find('\0') == std::string_view::npos;
 }
 
-/// Takes the fields of a definition one by one; what is left over at the end is of a newer version.
+/// Consumes a definition's fields one by one. Leftover fields come from a newer release.
 class Fields {
  public:
   explicit Fields(const json& object) : object_(object) {}

@@ -1,5 +1,5 @@
-/// A service as it is written down on the volume: a program that runs on exactly one node of the cluster. Its text is
-/// the file /.corral/services/NAME.json, made by `corral service`; docs/services.md tells what the fields mean.
+/// The definition of a failover service. `corral service` stores it in /.corral/services/NAME.json on the volume, and
+/// docs/services.md explains the fields.
 #pragma once
 
 #include <cstdint>
@@ -14,25 +14,25 @@ namespace corral {
 
 struct Service {
   std::string name;
-  std::string command;                 ///< for sh -c; or:
-  std::string unit;                    ///< of systemd
-  std::vector<std::string> addresses;  ///< "10.0.0.100/24": on the node's interface while the service runs
-  std::string interface;               ///< for these; empty: the one that has an address of the same network
-  std::vector<std::string> prefer;     ///< names of nodes, the best first
-  std::string check;                   ///< for sh -c, exit status 0 if the service is well; empty: none
+  std::string command;                 ///< run by sh -c
+  std::string unit;                    ///< a systemd unit, instead of a command
+  std::vector<std::string> addresses;  ///< floating addresses, such as "10.0.0.100/24"
+  std::string interface;               ///< for the addresses; if empty, chosen by subnet
+  std::vector<std::string> prefer;     ///< node names in order of preference
+  std::string check;                   ///< optional; run by sh -c, exits with 0 if healthy
   std::chrono::seconds check_interval{5};
-  std::uint32_t check_failures = 3;      ///< so many in a row, and the service has failed
-  std::chrono::seconds start_limit{60};  ///< the check may fail for so long until it first succeeds
+  std::uint32_t check_failures = 3;      ///< consecutive failures before failover
+  std::chrono::seconds start_limit{60};  ///< time allowed for the first successful check
   std::chrono::seconds stop_limit{10};   ///< from SIGTERM to SIGKILL
-  bool enabled = true;                   ///< false: it is to run nowhere
-  std::string move_to;                   ///< the node that it was last told to move to
-  std::uint64_t moves = 0;               ///< raised with each order to move; empty `move_to`: anywhere else
-  std::uint64_t starts = 0;              ///< raised with each order to start: what had failed is forgotten
+  bool enabled = true;                   ///< false if the service is stopped
+  std::string move_to;                   ///< target of the last move; empty for any other node
+  std::uint64_t moves = 0;               ///< incremented by each move command
+  std::uint64_t starts = 0;              ///< incremented by each start command, which clears failures
 
-  /// The file's text. EINVAL says what is wrong with it.
+  /// Parses the file's text. Fails with EINVAL and the reason.
   static Result<Service> parse(std::string name, std::string_view text);
   std::string text() const;
-  /// EINVAL says what makes no sense.
+  /// Validates the fields. Fails with EINVAL and the reason.
   Result<> check_sense() const;
   bool operator==(const Service&) const = default;
 };
@@ -40,10 +40,10 @@ struct Service {
 /// Letters, digits, "-", "_" and ".", at most 64, not beginning with a dot.
 bool is_service_name(std::string_view name);
 
-inline constexpr const char* kCorralFolder = ".corral";     ///< in the volume's top folder
-inline constexpr const char* kServicesFolder = "services";  ///< in that one
+inline constexpr const char* kCorralFolder = ".corral";     ///< in the volume's root directory
+inline constexpr const char* kServicesFolder = "services";  ///< in kCorralFolder
 inline constexpr const char* kDefinitionEnding = ".json";
-inline constexpr const char* kLockEnding = ".lock";  ///< the node that has an flock on it runs the service
+inline constexpr const char* kLockEnding = ".lock";  ///< the node that holds its flock runs the service
 inline constexpr std::size_t kMostDefinitionBytes = 65536;
 inline constexpr std::size_t kMostServices = 256;
 

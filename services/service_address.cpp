@@ -39,7 +39,7 @@ Result<FileDescriptor> open_socket(int family, int type, int protocol) {
   return socket;
 }
 
-/// A request of rtnetlink(7) about one address of an interface.
+/// An rtnetlink(7) request for one address of an interface.
 struct AddressRequest {
   nlmsghdr head{};
   ifaddrmsg message{};
@@ -70,7 +70,7 @@ struct AddressRequest {
   }
 };
 
-/// The kernel's answer: 0 or an errno.
+/// Returns the kernel's reply: 0 or an errno.
 Result<int> ask_kernel(const AddressRequest& request) {
   TRY(const FileDescriptor socket, open_socket(AF_NETLINK, SOCK_RAW, NETLINK_ROUTE));
   if (send(socket.get(), &request, request.head.nlmsg_len, 0) < 0)
@@ -132,7 +132,7 @@ Result<> announce_by_advertisement(const ServiceAddress& address, const std::str
   struct {
     nd_neighbor_advert head{};
     std::uint8_t option = ND_OPT_TARGET_LINKADDR;
-    std::uint8_t option_length = 1;  // of eight bytes
+    std::uint8_t option_length = 1;  // in units of eight bytes
     HardwareAddress own{};
   } packet;
   packet.head.nd_na_type = ND_NEIGHBOR_ADVERT;

@@ -18,11 +18,11 @@ namespace files = std::filesystem;
 using namespace std::chrono_literals;
 
 constexpr const char* kFolder = "/run/corral/addresses";
-/// Neighbours that miss one announcement hear the next.
+/// Announcements are repeated in case one is lost.
 constexpr int kAnnouncements = 5;
 constexpr Duration kAddressPollInterval = 1s;
 
-/// Addresses belong to a network namespace, whose number its file has.
+/// Addresses belong to a network namespace, so the file name includes the namespace's ID.
 std::string own_prefix() {
   struct stat status{};
   const int failed = stat("/proc/self/ns/net", &status);
@@ -38,7 +38,7 @@ void remove_if_there(const ServiceAddress& address, const std::string& interface
   [[maybe_unused]] const Result<> removed = remove_address(address, interface);
 }
 
-/// The file has a line for each address: itself, and its interface.
+/// Each line of the file has an address and its interface.
 void take_off(const files::path& file) {
   std::ifstream lines(file);
   for (std::string text, interface; lines >> text >> interface;)

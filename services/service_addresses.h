@@ -1,7 +1,7 @@
-/// All addresses of one service on this node, from before it starts to its end.
+/// Manages the floating addresses of one service on this node.
 ///
-/// What is put on an interface is noted in a file of the host first. So the addresses that a guard has left behind,
-/// because it was killed itself, can be taken off by another process.
+/// Each address is recorded in a local file before it is added. If the guard is killed, another process can therefore
+/// remove what it left behind.
 #pragma once
 
 #include <string>
@@ -17,13 +17,14 @@ class ServiceAddresses {
  public:
   explicit ServiceAddresses(const Service& service);
 
-  /// Puts them on and tells the network. EADDRINUSE: the host has one of them otherwise. Errors leave none.
+  /// Adds and announces the addresses. Fails with EADDRINUSE if the host already has one. On failure, none is left.
   Result<> put();
-  /// To be called now and then: puts on again what something has taken off, and tells the network some more times.
+  /// Call this periodically. It restores addresses that something has removed, and repeats the announcement a few
+  /// times.
   void look_after();
   void remove();
 
-  /// Takes off what guards of this host, in this network namespace, have left behind.
+  /// Removes the addresses that dead guards left in this network namespace.
   static void remove_left_behind();
 
  private:

@@ -9,7 +9,7 @@
 namespace corral {
 
 namespace {
-/// An inode that was looked up, until it is forgotten.
+/// Holds a lookup reference on an inode.
 class Found {
  public:
   static Task<Result<Found>> look_up(Filesystem& filesystem, BlockNo directory, std::string name) {
@@ -31,7 +31,7 @@ class Found {
   Attributes attributes_;
 };
 
-/// Where others may write, too, names can be put in place of root's.
+/// Anyone who can write to the directory could replace root's entries.
 Result<> check_roots_own(const Attributes& attributes, bool directory, const std::string& name) {
   if (S_ISDIR(attributes.mode) != directory || (!directory && !S_ISREG(attributes.mode)))
     return fail(EINVAL, "{} is no {}", name, directory ? "folder" : "file");
@@ -40,7 +40,7 @@ Result<> check_roots_own(const Attributes& attributes, bool directory, const std
   return fail(EPERM, "{} is writable by users other than root: its services are ignored", name);
 }
 
-/// ENOENT where the volume has no services.
+/// Fails with ENOENT if the volume has no services.
 Task<Result<Found>> find_folder(Filesystem& filesystem) {
   CO_TRY(const Attributes top, co_await filesystem.operations().attributes.get(filesystem.root()));
   CO_TRY(Found own, co_await Found::look_up(filesystem, filesystem.root(), kCorralFolder));

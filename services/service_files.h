@@ -1,5 +1,5 @@
-/// The services that are written down on a mounted volume. Commands are run as root on every node, so nothing is
-/// believed that anybody but root could have written.
+/// Reads the service definitions of a mounted volume. Their commands run as root on every node, so a definition that
+/// anyone but root could have written is rejected.
 #pragma once
 
 #include <map>
@@ -11,13 +11,13 @@
 namespace corral {
 
 struct ServiceFile {
-  Result<Service> service;  ///< or why it cannot be used
-  BlockNo lock{0};          ///< the file whose flock the node has that runs the service; 0: there is none
+  Result<Service> service;  ///< or the reason why it is unusable
+  BlockNo lock{0};          ///< the inode whose flock decides which node runs the service, or 0
 };
 
-/// By their names. Errors: why none can be read; a volume without any is no error.
+/// Returns the definitions by name. Fails if none can be read. A volume without services is not an error.
 Task<Result<std::map<std::string, ServiceFile>>> read_service_files(Filesystem& filesystem);
-/// One of them, as it is now.
+/// Rereads one definition.
 Task<Result<ServiceFile>> read_service_file(Filesystem& filesystem, std::string name);
 
 }  // namespace corral

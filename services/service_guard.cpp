@@ -62,7 +62,7 @@ Result<std::unique_ptr<ServiceGuard>> ServiceGuard::start(EventLoop& loop, const
                                                             .own_group = true,
                                                             .privileged = true}));
   std::unique_ptr<ServiceGuard> guard(new ServiceGuard(std::move(own), process, std::move(changed)));
-  // It does nothing before it is told what.
+  // The guard does nothing before its first message.
   TRY_VOID(guard->watch(loop));
   json first = {{"name", how.service.name},
                 {"definition", how.service.text()},
@@ -87,7 +87,7 @@ Result<> ServiceGuard::watch(EventLoop& loop) {
   return {};
 }
 
-/// Closing the connection tells the guard to end the service.
+/// Closing the connection makes the guard stop the service.
 ServiceGuard::~ServiceGuard() {
   messages_.reset();
   process_end_.reset();

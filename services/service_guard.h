@@ -1,5 +1,5 @@
-/// The mount's end of a guard (guard_process.h): starts it, says until when the service may run, and hears what becomes
-/// of it.
+/// The mount's handle to a guard (guard_process.h). It starts the guard, extends its deadline, and receives the
+/// service's state.
 #pragma once
 
 #include <functional>
@@ -20,32 +20,32 @@ class ServiceGuard {
  public:
   struct Start {
     const Service& service;
-    std::string directory;  ///< where the volume is mounted: what the service finds in CORRAL_MOUNT
-    int listener;           ///< guard_process.h tells what for
+    std::string directory;  ///< the mount point, passed as CORRAL_MOUNT
+    int listener;           ///< see guard_process.h
     Time until;
-    bool only_to_end = false;  ///< ends what another guard has left of a unit
+    bool only_to_end = false;  ///< only stop a unit that another guard has left behind
   };
-  /// `changed` is called from the loop, which outlives the guard.
+  /// `changed` is called from the event loop, which must outlive the guard.
   static Result<std::unique_ptr<ServiceGuard>> start(EventLoop& loop, const Start& how, std::function<void()> changed);
-  /// Of a guard that has not ended: it ends the service at once.
+  /// If the guard is still running, it kills the service at once.
   ~ServiceGuard();
   ServiceGuard(const ServiceGuard&) = delete;
   ServiceGuard& operator=(const ServiceGuard&) = delete;
 
   void allow_until(Time until);
-  void stop();  ///< in order
+  void stop();  ///< cleanly
   void kill();
 
   /// "starting", "running", "stopping".
   const std::string& state() const { return state_; }
   struct End {
     std::string reason;
-    bool failed = false;  ///< it was not told to
-    bool certain = true;  ///< no process of the service is left; false where the guard itself was killed
+    bool failed = false;  ///< the exit was not requested
+    bool certain = true;  ///< no service process is left; false if the guard itself was killed
   };
   const std::optional<End>& end() const { return end_; }
-  /// After an end that is not certain: kills what is left of a command, and takes its addresses off. True if nothing is
-  /// left, which can be seen only with a control group.
+  /// After an uncertain end, kills a command's remaining processes and removes its addresses. Returns true if nothing
+  /// is left, which only a cgroup can confirm.
   bool clean_up() const;
   bool has_group() const { return !group_.empty(); }
 

@@ -12,12 +12,12 @@ using nlohmann::json;
 namespace {
 constexpr Duration kReadAgain = 1s;
 constexpr Duration kAllHaveRead = kReadAgain + 200ms;
-/// Processes of a service whose guard was killed.
+/// The polling interval for the processes of a service whose guard was killed.
 constexpr Duration kKilledPollInterval = 20ms;
 constexpr Duration kShortestPause = 1s;
-/// Others must have the time to take a service that has failed here, also if they have just read of it.
+/// Other nodes need time to take over a service that failed here, even if they have only just read its definition.
 constexpr Duration kShortestPauseForOthers = 3s;
-/// Any number that the kernel gives to no open file of its own; each lock has a file of its own.
+/// Any owner ID that the kernel never uses. One is enough, because each lock has its own file.
 constexpr std::uint64_t kLockOwner = 0x636f7272616c;
 
 FileLock lock_of(FileLockMode mode) {
@@ -25,7 +25,7 @@ FileLock lock_of(FileLockMode mode) {
       .kind = FileLockKind::flock, .mode = mode, .owner = kLockOwner, .process = static_cast<std::uint32_t>(getpid())};
 }
 
-/// An ordinary wait, which ends when the service is not wanted here any more.
+/// A normal lock wait, which is cancelled when the service is no longer wanted here.
 class Wait final : public LockWaiter {
  public:
   bool of_process() const override { return false; }
@@ -110,13 +110,13 @@ Task<void> ServiceKeeper::find_where_they_run() {
     if (service->guard || service->file.lock.value == 0) continue;
     const auto holder = co_await parts_.node.file_locks().flock_holder(service->file.lock);
     if (!holder || service->guard) continue;
-    // A node that has the lock for a moment, and gives it up, runs nothing; neither does a program of this host.
+    // A node that holds the lock briefly and yields is not running the service, and neither is a local tool.
     const bool elsewhere = *holder && **holder != parts_.node.self();
     service->runs_on = elsewhere ? name_of(**holder) : "";
   }
 }
 
-/// Says to every guard how long its service may run.
+/// Extends every guard's deadline.
 Task<void> ServiceKeeper::renew() {
   while (!ending_ || keepers_.running() != 0) {
     const cluster::Membership* membership = parts_.node.membership();
@@ -168,7 +168,7 @@ Task<void> ServiceKeeper::look_after(KeptService service) {
   if (!ending_) services_.erase(service->name);
 }
 
-/// Better nodes may not have read yet that it is to run.
+/// Preferred nodes may not have read the definition yet.
 bool ServiceKeeper::better_nodes_may_come(const Kept& service) const {
   return is_wanted(service) && now() < service.wanted_since + kAllHaveRead &&
          nodes_before(*service.file.service, own_name_, living()) > 0;
@@ -192,14 +192,14 @@ Task<bool> ServiceKeeper::take_lock(KeptService service) {
   const Result<> locked =
       co_await parts_.node.file_locks().set(service->file.lock, lock_of(FileLockMode::write), &wait);
   service->waiting = nullptr;
-  // The node may have been lost, or the lock manager be at a limit.
+  // The node may have lost its membership, or the lock manager may be at a limit.
   if (!locked && locked.error().code() != EINTR && !ending_)
     static_cast<void>(co_await changed_.wait_until(now() + kReadAgain));
   co_return locked.has_value();
 }
 
 Task<void> ServiceKeeper::release_lock(BlockNo lock) {
-  // An error: the node is lost, and its locks with it.
+  // An error means that the node has lost its membership, and its locks with it.
   static_cast<void>(co_await parts_.node.file_locks().set(lock, lock_of(FileLockMode::unlocked), nullptr));
 }
 
@@ -238,17 +238,17 @@ Task<void> ServiceKeeper::run(KeptService service) {
   tell(end.failed ? "service-failed" : "service-stopped", service->name, end.reason);
 }
 
-/// Returns when the guard has ended. Has it end the service when that is not wanted here any more.
+/// Returns when the guard has exited. Tells it to stop the service when that is no longer wanted here.
 Task<void> ServiceKeeper::outlast(KeptService service, Service started) {
   bool stopping = false;
   while (!service->guard->end()) {
-    // A definition that cannot be read any more is no order to stop.
+    // An unreadable definition is not a reason to stop.
     const bool unwanted = ending_ || !service->there || (service->file.service && !service->file.service->enabled);
     const bool moves = service->file.service && has_to_move(started, *service->file.service, own_name_, living());
     if (!stopping && (unwanted || moves)) {
       stopping = true;
       service->guard->stop();
-      // Others are to have it first.
+      // Give other nodes the first chance.
       if (moves && !unwanted) {
         service->again = now() + service->file.service->stop_limit + kShortestPauseForOthers;
         service->starts = service->file.service->starts;
@@ -258,8 +258,8 @@ Task<void> ServiceKeeper::outlast(KeptService service, Service started) {
   }
 }
 
-/// The guard was killed. The lock is kept until nothing of the service is left. Where that cannot be seen, until a
-/// person says so.
+/// The guard was killed. Keep the lock until no service process is left, or until an operator confirms that if it
+/// cannot be checked.
 Task<void> ServiceKeeper::clean_up(KeptService service, Service started) {
   const std::uint64_t starts = service->file.service ? service->file.service->starts : 0;
   const bool can_be_seen = !started.unit.empty() || service->guard->has_group();
@@ -278,7 +278,7 @@ Task<void> ServiceKeeper::clean_up(KeptService service, Service started) {
   }
 }
 
-/// True if it is certain that nothing is left. A unit is ended by another guard.
+/// Returns true if nothing is left for certain. A unit is stopped by a new guard.
 Task<bool> ServiceKeeper::end_left_over(KeptService service, Service started) {
   const bool gone = service->guard->clean_up();
   if (started.unit.empty() || (!gone && service->guard->has_group())) co_return gone;

@@ -1,11 +1,11 @@
-/// Looks after the services of a volume on one node, for one life of it in the cluster.
+/// Manages a volume's services on one node, for one incarnation.
 ///
-/// Every node that runs services waits for the lock of each that is enabled. The one that gets it, and has no better
-/// node before it (placement.h), starts the service under a guard (guard_process.h), and keeps the lock until no
-/// process of the service is left. When the node dies its lock goes to the next in line; the guard sees to it that the
-/// service has ended by then.
+/// Every node that runs services waits for the lock of each enabled service. The node that gets it and need not yield
+/// (placement.h) starts the service under a guard (guard_process.h), and keeps the lock until no service process is
+/// left. If the node dies, the lock goes to the next waiter, and the guard ensures that the service has stopped by
+/// then.
 ///
-/// What is written down is read again every second, and when look_now() asks for it.
+/// The definitions are reread every second, and on look_now().
 #pragma once
 
 #include <functional>
@@ -40,32 +40,32 @@ class ServiceKeeper {
     /// For the operator's hooks.
     std::function<void(std::string event, std::string json)> on_event;
   };
-  /// All parts outlive it. It begins at once.
+  /// Starts at once. All parts must outlive this object.
   explicit ServiceKeeper(Parts parts);
   ~ServiceKeeper();
 
-  /// The node is no member any more: every service is killed.
+  /// Kills every service, because the node is no longer a member.
   void lost();
-  /// Stops every service in order, unless the node is lost, and returns when all have ended here. Once.
+  /// Stops every service, cleanly unless the node is lost, and returns when all have stopped. Call it only once.
   Task<void> end();
   void look_now() { look_.notify_all(); }
-  /// "services": for each its name, the node that runs it ("" for none), whether that is here, state, why it does not
-  /// run here, and whether it is enabled. "living": names of the cluster's nodes. "trouble": why what is written down
-  /// cannot be read.
+  /// "services" has each service's name, its node ("" for none), whether that is this node, its state, why it cannot
+  /// run here, and whether it is enabled. "living" lists the cluster's nodes. "trouble" says why the definitions are
+  /// unreadable.
   nlohmann::json report() const;
 
  private:
   struct Kept {
     std::string name;
     ServiceFile file{.service = fail(ENOENT)};
-    bool there = true;  ///< it is written down
+    bool there = true;  ///< its definition exists
     std::unique_ptr<ServiceGuard> guard{};
     LockWaiter* waiting = nullptr;
     std::string runs_on{};        ///< name of the node
-    std::string trouble{};        ///< why it does not run here
-    Time wanted_since{};          ///< or moved to a certain node
-    std::uint64_t starts = 0;     ///< Service::starts, when it last failed here
-    std::optional<Time> again{};  ///< it has failed here: when this node may try again
+    std::string trouble{};        ///< why it cannot run here
+    Time wanted_since{};          ///< or since its last move to a named node
+    std::uint64_t starts = 0;     ///< Service::starts at its last failure here
+    std::optional<Time> again{};  ///< when this node may retry after a failure
     RejoinPace pace{};
     Courtesy courtesy{};
   };
@@ -98,7 +98,7 @@ class ServiceKeeper {
   Parts parts_;
   std::string own_name_;
   std::map<std::string, KeptService> services_;
-  std::string trouble_;  ///< why what is written down cannot be read
+  std::string trouble_;  ///< why the definitions are unreadable
   bool ending_ = false;
   Signal look_;
   Signal changed_;

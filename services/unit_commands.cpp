@@ -5,13 +5,13 @@
 namespace corral {
 
 namespace {
-/// Where systemd does not answer it says nothing, and the unit may run.
+/// If systemd does not respond, it prints nothing, and the unit may still be running.
 std::string succeed_if_ended(const std::string& unit) {
   return fmt::format("case $(systemctl is-active '{}') in inactive|failed) exit 0;; esac; exit 1", unit);
 }
 }  // namespace
 
-// Names of units have no quotes (Service::check_sense()).
+// Unit names contain no quotes (Service::check_sense()).
 
 std::string command_to_run_unit(const std::string& unit) {
   return fmt::format(
@@ -34,7 +34,7 @@ std::string command_to_stop_unit(const std::string& unit) {
   return fmt::format("systemctl stop '{0}'; {1}", unit, succeed_if_ended(unit));
 }
 
-/// The stop is asked for first, or systemd might start the unit again.
+/// Request the stop first, or systemd might restart the unit.
 std::string command_to_kill_unit(const std::string& unit) {
   return fmt::format("systemctl --no-block stop '{0}'; systemctl kill --signal=SIGKILL '{0}'; {1}", unit,
                      command_to_stop_unit(unit));

@@ -1,24 +1,24 @@
-/// What a guard runs, by sh -c, to have systemd run a service's unit on this node and end it.
+/// The shell commands with which a guard starts and stops a systemd unit.
 ///
-/// By systemctl(1) "start" and "stop" return when the unit has started or ended, with 0 if it has; "is-active" prints
-/// the unit's state; a unit whose stop was asked for is not started again by its Restart=.
+/// They rely on systemctl(1): "start" and "stop" wait for the job and exit with 0 on success, "is-active" prints the
+/// state, and Restart= does not apply after a requested stop.
 #pragma once
 
 #include <string>
 
 namespace corral {
 
-/// Starts the unit and goes on while it is active. Ends with kUnitIsEnabled where systemd itself would start it with
-/// the host: then it would run on every node.
+/// Starts the unit and runs while it is active. Exits with kUnitIsEnabled for an enabled unit, which would run on every
+/// node.
 std::string command_to_run_unit(const std::string& unit);
 inline constexpr int kUnitIsEnabled = 78;
-/// By the exit status of that command: systemd was not asked to start the unit, or is not there.
+/// Whether that command's exit status means that systemd is missing, or was never asked to start the unit.
 bool unit_was_not_started(int exit_status);
 /// Succeeds when it is active.
 std::string command_to_check_unit(const std::string& unit);
-/// In order.
+/// Stops the unit cleanly.
 std::string command_to_stop_unit(const std::string& unit);
-/// At once.
+/// Kills the unit at once.
 std::string command_to_kill_unit(const std::string& unit);
 
 }  // namespace corral

@@ -10,10 +10,10 @@ namespace corral::cluster {
 
 namespace {
 
-/// A living node writes its slot more than once in this time, as a rule.
+/// A live node normally writes several heartbeats in this time.
 constexpr Duration kSomeHeartbeats = std::chrono::milliseconds(150);
 
-/// A life ends with its slot being free; a later life has a higher incarnation (WayIn::claim).
+/// A free slot comes after its incarnation, and a later incarnation has a higher number (WayIn::claim).
 auto age_of(const Slot& slot) {
   return std::tuple(slot.incarnation, slot.state == SlotState::free, slot.heartbeat);
 }
@@ -41,7 +41,7 @@ Task<Result<std::vector<std::string>>> find_nodes_elsewhere(Executor& executor, 
   CO_TRY(std::vector<FoundSlot> slots, co_await area.read_slots(kSlots));
   Scope asked(executor);
   for (std::size_t i = 0; i < slots.size(); ++i) {
-    // A node that writes to this disk has it, and need not be asked.
+    // A node whose heartbeat shows here uses this disk, so there is no need to query it.
     const bool beats = before[i].slot && slots[i].slot && age_of(*before[i].slot) != age_of(*slots[i].slot);
     if (in_use(slots[i]) && !beats) asked.spawn(ask_into(witness, area, *std::move(slots[i].slot), elsewhere));
   }

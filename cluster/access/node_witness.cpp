@@ -19,7 +19,7 @@ using ondisk::view;
 
 namespace {
 
-/// For a connection, a handshake and one reading of the node's disk.
+/// Enough for a connect, a handshake and one disk read on the peer.
 constexpr Duration kAnswerTime = std::chrono::seconds(2);
 constexpr std::size_t kQuestionsAtATime = 16;
 
@@ -36,7 +36,7 @@ std::vector<std::byte> question_about(NodeId slot) {
   return frame;
 }
 
-/// True once the frame is whole, whatever it says.
+/// Returns true once the frame is complete, whatever it contains.
 bool take_answer(std::span<const std::byte> plain, NodeId about, std::optional<Slot>& slot) {
   if (plain.size() < sizeof(FrameHead)) return false;
   const auto& head = view<FrameHead>(plain);
@@ -48,7 +48,7 @@ bool take_answer(std::span<const std::byte> plain, NodeId about, std::optional<S
   return true;
 }
 
-/// A connection that is served by one thread until a deadline.
+/// A connection that one thread drives until a deadline.
 class Conversation {
  public:
   Conversation(const TlsKey& key, FileDescriptor socket, Time deadline)
@@ -56,7 +56,7 @@ class Conversation {
     tls_.take_output(output_);
   }
 
-  /// Sends what waits and takes what has come; false at the end of the connection, or of the time.
+  /// Sends and receives pending data. Returns false when the connection closes or the deadline passes.
   bool go_on() {
     const auto left = (deadline_ - clock_.now()) / std::chrono::milliseconds(1);
     pollfd ready{.fd = socket_.get(), .events = POLLIN, .revents = 0};

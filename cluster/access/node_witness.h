@@ -1,4 +1,4 @@
-/// Asks nodes over the network, as section "Links" of docs/SPEC.md has it.
+/// Sends clone detection queries over TLS. See "Links" in docs/SPEC.md.
 #pragma once
 
 #include <memory>
@@ -10,12 +10,12 @@
 
 namespace corral::cluster {
 
-/// Kind of the frames that ask about a slot and answer.
+/// The frame kind of a slot query and of its reply.
 inline constexpr std::uint8_t kSlotQuestion = 0xFE;
 
 class NodeWitness final : public SlotWitness {
  public:
-  /// Only holders of the cluster's secret are asked, and believed.
+  /// Both sides must know the cluster secret.
   NodeWitness(EventLoop& loop, const Header& header);
 
  private:
@@ -24,7 +24,7 @@ class NodeWitness final : public SlotWitness {
   Task<void> ask_into(Address address, std::uint16_t port, NodeId about, Answer& best);
 
   EventLoop& loop_;
-  std::shared_ptr<const TlsKey> key_;  ///< shared with threads, which go on when their coroutine has ended
+  std::shared_ptr<const TlsKey> key_;  ///< shared with threads that may outlive their coroutine
   HelperThreads threads_;
 };
 

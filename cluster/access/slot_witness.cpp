@@ -3,7 +3,7 @@
 namespace corral::cluster {
 
 namespace {
-/// Between two answers that must agree before a disk is taken for a copy.
+/// The delay between the two replies that must agree before a disk counts as a copy.
 constexpr Duration kSecondLook = std::chrono::milliseconds(250);
 }  // namespace
 
@@ -16,8 +16,7 @@ Task<SameDisk> SlotWitness::ask_once(const ClusterArea& area, const Slot& node, 
   co_return lies_between(*before->slot, *answer.slot, *after->slot) ? SameDisk::yes : SameDisk::no;
 }
 
-/// A slot that is freed late, over a later life's, goes back for a moment (Membership::free_slot): so another disk must
-/// show twice.
+/// A delayed write that frees a slot can briefly roll it back (Membership::free_slot), so the mismatch must show twice.
 Task<SameDisk> SlotWitness::ask(ClusterArea area, Slot node, NodeId about) {
   const SameDisk first = co_await ask_once(area, node, about);
   if (first != SameDisk::no) co_return first;

@@ -1,4 +1,4 @@
-/// Tells which disk a node has by what it says of a slot (disk_witness.h). How the question travels is left open.
+/// Decides which disk a node uses from its reply about a slot (disk_witness.h). Subclasses provide the transport.
 #pragma once
 
 #include <optional>
@@ -15,7 +15,7 @@ class SlotWitness : public DiskWitness {
   explicit SlotWitness(Executor& executor) : executor_(executor) {}
 
   struct Answer {
-    bool is_member = false;  ///< the program there knows the cluster's secret
+    bool is_member = false;  ///< the peer knows the cluster secret
     std::optional<Slot> slot;
   };
   /// What the node's disk shows in slot `about` now.

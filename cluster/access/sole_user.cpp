@@ -18,8 +18,8 @@ bool SoleUser::is_silent(const Slot& slot) const {
   });
 }
 
-/// A free slot; where there is none, that of a dead node, whose record comes back afterwards. Any of them, so that two
-/// programs that begin at the same time seldom meet in one.
+/// Picks a free slot, or else a dead node's, which is restored afterwards. The choice is random, so that two tools that
+/// start together rarely collide.
 Result<Slot> SoleUser::choose(const std::vector<FoundSlot>& slots) {
   std::vector<const Slot*> free;
   std::vector<const Slot*> silent;
@@ -33,7 +33,7 @@ Result<Slot> SoleUser::choose(const std::vector<FoundSlot>& slots) {
   return *usable[random_.below(usable.size())];
 }
 
-/// A slot that was written since `silent` was read is that of a living node or program.
+/// A slot that has changed since `silent` was read belongs to a live node or tool.
 Result<> SoleUser::check_no_node_came(const std::vector<FoundSlot>& slots) const {
   for (const FoundSlot& found : slots) {
     if (!found.slot || is_own(found) || is_silent(*found.slot)) continue;
@@ -65,12 +65,12 @@ Task<Result<>> SoleUser::begin() {
   co_return claimed;
 }
 
-/// A node writes its claim before it looks at the others', as this program does. So of the two one at least sees the
-/// other. First it is a joiner, which no node minds: a member that is gone at once would have to be recovered.
+/// Nodes and tools both write their claim before they read the other slots, so at least one side sees the other. The
+/// claim starts in the joining state, because a member that backs off would need a recovery.
 Task<Result<>> SoleUser::claim() {
   own_.state = SlotState::joining;
   CO_TRY_VOID(co_await area_.write_slot(own_));
-  // Another node or program that claims the same slot at the same time has written to it by now.
+  // By now, any node or tool that races for the same slot has written to it.
   co_await executor_.sleep_for(interval_);
   CO_TRY(const std::vector<FoundSlot> slots, co_await area_.read_slots(kSlots));
   CO_TRY_VOID(check_no_node_came(slots));
@@ -79,7 +79,7 @@ Task<Result<>> SoleUser::claim() {
   co_return co_await area_.write_slot(own_);
 }
 
-/// False where the slot is another's by now, or no slot any more.
+/// Returns false if the slot was taken over or is no longer valid.
 Task<Result<bool>> SoleUser::beat() {
   CO_TRY(const FoundSlot found, co_await area_.read_slot(own_.id));
   if (!is_own(found)) co_return false;
@@ -91,7 +91,7 @@ Task<Result<bool>> SoleUser::beat() {
 
 Task<void> SoleUser::stay(Event& over) {
   for (;;) {
-    // A disk that does not answer for a while is asked again.
+    // Retry while the disk does not respond.
     const Result<bool> beaten = co_await beat();
     if (beaten && !*beaten) co_return;
     if (co_await over.wait_until(executor_.now() + interval_)) break;
@@ -102,7 +102,7 @@ Task<void> SoleUser::stay(Event& over) {
 Task<void> SoleUser::leave() {
   const Result<FoundSlot> found = co_await area_.read_slot(own_.id);
   if (!found || !is_own(*found)) co_return;
-  // If this fails, the slot falls silent, and the next node recovers it.
+  // If this fails, the heartbeat just stops, and the next node recovers the slot.
   [[maybe_unused]] const Result<> restored = co_await area_.write_slot(before_);
 }
 

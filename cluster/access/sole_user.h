@@ -1,10 +1,9 @@
-/// A program that changes a volume by itself: fsck.corral, a mount with lockproto=lock_nolock, corral tune and others.
-/// To the nodes of the cluster, and to programs of other hosts, it shows itself as a node does: by a slot of the
-/// cluster area and a heartbeat in it. Nodes of every version take it for a member that they cannot reach, and do not
-/// begin beside it; those that know Slot::alone say what it is.
+/// Multi-mount protection for a tool that modifies a volume alone, such as fsck.corral, corral tune or a lock_nolock
+/// mount. The tool claims a slot of the cluster area and writes heartbeats like a node. Nodes of every release take it
+/// for an unreachable member and do not form a cluster. Those that know Slot::alone also report what it is.
 ///
-/// It never has a key at the disk. If its host dies, the next node fences it as it fences a node, and replays its
-/// journal: under that node's reservation no host without a key writes.
+/// The tool registers no reservation key. If its host dies, the next node fences it like a node and replays its
+/// journal. That node's reservation blocks every host without a key.
 #pragma once
 
 #include <cstdint>
@@ -19,21 +18,21 @@
 namespace corral::cluster {
 
 struct SoleUserOptions {
-  std::string name;            ///< of its host, as a node there has it
+  std::string name;            ///< the host's node name
   std::uint32_t journals = 1;  ///< slots below this number can be taken
-  std::vector<Slot> silent{};  ///< slots in use that no living node writes to, as they were last read
+  std::vector<Slot> silent{};  ///< occupied slots without a heartbeat, as last read
 };
 
 class SoleUser {
  public:
-  /// The area's device outlives it.
+  /// The area's device must outlive this object.
   SoleUser(Executor& executor, ClusterArea area, SoleUserOptions options, Random random);
 
-  /// Takes a slot. EBUSY, with names, where a node or program has come in since `silent` was read; this one has no slot
-  /// then. On success no other comes in as long as stay() goes on.
+  /// Claims a slot. Fails with EBUSY, and holds no slot, if a node or tool has appeared since `silent` was read. After
+  /// success, nobody else can join while stay() runs.
   Task<Result<>> begin();
-  /// Keeps the heart beating until `over` is set, then puts the slot back as it was. Returns early where another node
-  /// has taken the slot over.
+  /// Writes heartbeats until `over` is set, and then restores the slot. Returns early if another node has taken the
+  /// slot over.
   Task<void> stay(Event& over);
 
  private:
@@ -51,8 +50,8 @@ class SoleUser {
   ClusterArea area_;
   SoleUserOptions options_;
   Random random_;
-  Duration interval_{};  ///< of the heartbeat
-  Slot before_;          ///< the slot as it was
+  Duration interval_{};  ///< between heartbeats
+  Slot before_;          ///< the slot's previous contents
   Slot own_;
 };
 

@@ -23,7 +23,7 @@ namespace {
 constexpr int kMostWaitMs = 10'000;
 constexpr std::size_t kMostTextBytes = 4096;
 
-/// What the process says once: how begin() went.
+/// The helper's only message: the result of begin().
 struct Answer {
   std::int32_t code = 0;
   std::array<char, kMostTextBytes> text{};
@@ -39,7 +39,7 @@ void tell(int line, const Result<>& begun) {
   [[maybe_unused]] const ssize_t sent = send(line, &answer, sizeof(answer), MSG_NOSIGNAL);
 }
 
-/// A node's name has no room for all that hosts may be called.
+/// A host name can be longer than a node name.
 std::string name_here() {
   const std::string name = host_name().value_or("");
   return is_valid_node_name(name) ? name : "unnamed-host";
@@ -51,7 +51,7 @@ Task<Result<>> use_alone(EventLoop& loop, StorageDevice& device, std::vector<Slo
   bool all = false;
   CO_TRY(const std::vector<OfflineJournal> journals, co_await find_sound_journals(volume, all));
   SoleUserOptions options{.name = name_here(), .silent = std::move(silent)};
-  // The first slot is there even where no journal can be found, as before a repair.
+  // Slot 0 is usable even if no journal can be found, as before a repair.
   for (const OfflineJournal& journal : journals)
     options.journals = std::max(options.journals, journal.id.value + 1);
   SoleUser user(loop.executor(), area, std::move(options), Random(random_seed()));
@@ -61,7 +61,7 @@ Task<Result<>> use_alone(EventLoop& loop, StorageDevice& device, std::vector<Slo
   co_return Result<>{};
 }
 
-/// `line` is readable when the program has closed its end, or is no more.
+/// `line` becomes readable when the parent closes its end or dies.
 Task<void> accompany(EventLoop& loop, std::string name, std::vector<Slot> silent, int line) {
   Event over(loop.executor());
   std::unique_ptr<EventLoop::Watch> watch;
@@ -72,7 +72,7 @@ Task<void> accompany(EventLoop& loop, std::string name, std::vector<Slot> silent
   });
   if (!watched) co_return tell(line, std::unexpected(watched.error()));
   watch = *std::move(watched);
-  // Beside the program, which has it for itself.
+  // Opened without exclusion, because the parent holds the device exclusively.
   const auto volume = co_await open_volume(loop, std::move(name), Purpose::manage);
   if (!volume) co_return tell(line, std::unexpected(volume.error()));
   StorageDevice& device = *volume->device;

@@ -1,7 +1,7 @@
-/// A process that shows a program as the volume's sole user (sole_user.h) for as long as the program lives.
+/// A helper process that holds a tool's exclusive claim (sole_user.h) for as long as the tool runs.
 ///
-/// It is a process of its own so that the heart beats on while the program computes, asks a question or was stopped,
-/// and so that the slot is put back however the program ends. Only the end of the host leaves the slot behind.
+/// A separate process keeps the heartbeat going while the tool computes, prompts or is stopped. It also restores the
+/// slot however the tool exits. Only a host failure leaves the claim behind.
 #pragma once
 
 #include <memory>
@@ -20,11 +20,11 @@ namespace corral::cluster {
 
 class SoleUserProcess {
  public:
-  /// Returns when no other node or program can come in any more. `silent`: SoleUserOptions. Errors: those of
-  /// SoleUser::begin() and of opening the device.
+  /// Returns when other nodes and tools are locked out. See SoleUserOptions for `silent`. Fails like SoleUser::begin(),
+  /// or if the device cannot be opened.
   static Task<Result<std::unique_ptr<SoleUserProcess>>> start(EventLoop& loop, std::string device,
                                                               std::vector<Slot> silent);
-  /// Returns (blocking) when the slot is as it was; after some seconds although the disk has not answered.
+  /// Blocks until the slot is restored, or for a few seconds if the disk does not respond.
   ~SoleUserProcess();
   SoleUserProcess(const SoleUserProcess&) = delete;
   SoleUserProcess& operator=(const SoleUserProcess&) = delete;
@@ -33,7 +33,7 @@ class SoleUserProcess {
   SoleUserProcess(pid_t process, FileDescriptor line) : process_(process), line_(std::move(line)) {}
 
   pid_t process_;
-  FileDescriptor line_;  ///< the process ends when it is closed
+  FileDescriptor line_;  ///< closing it stops the helper
 };
 
 }  // namespace corral::cluster

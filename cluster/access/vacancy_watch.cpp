@@ -9,12 +9,12 @@ namespace corral::cluster {
 
 namespace {
 
-/// From a claim to the first change, whatever the cluster's settings are.
+/// The minimum time from a claim to the first write, with any cluster settings.
 Duration least_warning() {
   return Timing::of({.failure_timeout_ms = kLeastFailureTimeoutMs}).heartbeat_interval;
 }
 
-/// Operators' commands change other fields of slots, and nothing of the volume.
+/// Operator commands change other slot fields, but not the filesystem.
 bool is_unchanged(const FoundSlot& before, const FoundSlot& now) {
   if (!before.slot || !now.slot) return !before.slot && !now.slot;
   return before.slot->cluster == now.slot->cluster && before.slot->incarnation == now.slot->incarnation &&
@@ -35,7 +35,7 @@ VacancyWatch::VacancyWatch(Executor& executor, std::unique_ptr<StorageDevice> de
 Task<Result<>> VacancyWatch::begin() {
   looked_at_ = executor_.now();
   CO_TRY(first_, co_await area_.read_slots(vacancy_.slots));
-  // A node may have come since the gate has looked.
+  // A node may have joined since the access check.
   for (const FoundSlot& found : first_) {
     const bool in_use = found.slot && found.slot->state != SlotState::free;
     if (in_use && std::ranges::find(vacancy_.silent, *found.slot) == vacancy_.silent.end())
@@ -88,7 +88,7 @@ Task<Result<>> VacancyWatch::check() {
 
 Task<Result<>> VacancyWatch::read(std::uint64_t offset_bytes, std::span<const ReadSpan> spans) {
   CO_TRY_VOID(co_await device_->read(offset_bytes, spans));
-  // A tenth is for clocks that do not run alike.
+  // A tenth is the margin for clock drift.
   Result<> vacant = co_await wait_for_look(executor_.now() - least_warning() / 10 * 9);
   if (arrival_) co_return fail_device(EIO, "{}", arrival_->message());
   co_return vacant;

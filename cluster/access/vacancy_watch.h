@@ -1,13 +1,13 @@
-/// The device of a cluster's volume, for a program that reads what must stand still and may write nothing. Such a
-/// program can leave no sign that would keep nodes out (sole_user.h), so it is the one that gives way: it reads the
-/// slots again and again, and once a node or a program that writes has come, every read fails.
+/// A device wrapper for tools that need a quiescent cluster volume but must not write to it. Such a tool cannot claim a
+/// slot to lock nodes out (sole_user.h), so it yields instead: it polls the slots, and every read fails once a node or
+/// a writing tool has appeared.
 ///
-/// Nodes and such programs claim a slot, and then wait for a heartbeat interval at least before they change anything
-/// else. So what was read within that time from the begin of a look that found no claim is as it was. A read that ends
-/// later, because the disk is slow or this process stood still, waits for the next look.
+/// Writers claim a slot and then wait at least one heartbeat interval before they change anything else. A read is
+/// therefore valid if it completes within that time of the start of a poll that found no claim. A later read, delayed
+/// by a slow disk or a pause, waits for the next poll.
 ///
-/// A node leaves its trace in its slot for good. A program puts its slot back as it was, so one that comes and goes
-/// between two looks is missed; it takes a process that stands still for as long.
+/// A node changes its slot permanently, but a tool restores it. A tool that starts and finishes between two polls is
+/// therefore missed. That requires this process to be paused for the whole time.
 #pragma once
 
 #include <functional>
@@ -23,20 +23,20 @@ namespace corral::cluster {
 
 class VacancyWatch final : public StorageDevice {
  public:
-  /// What the gate has found on the volume.
+  /// What the access check found on the volume.
   struct Vacancy {
     std::uint64_t area_offset_bytes = 0;
-    std::uint32_t slots = kSlots;  ///< those below this number can be taken
-    std::vector<Slot> silent{};    ///< slots in use that no living node writes to, as they were last read
+    std::uint32_t slots = kSlots;  ///< slots below this number can be claimed
+    std::vector<Slot> silent{};    ///< occupied slots without a heartbeat, as last read
   };
   VacancyWatch(Executor& executor, std::unique_ptr<StorageDevice> device, Vacancy vacancy);
 
-  /// Before anything is read. Errors as of check().
+  /// Call this before the first read. Fails like check().
   Task<Result<>> begin();
-  /// Waits for a look that begins after this call. EBUSY, with its name, where a node or program has come; the
-  /// device's error where the slots could not be read.
+  /// Waits for a poll that starts after this call. Fails with EBUSY and a name if a node or tool has appeared, or with
+  /// the device's error if the slots are unreadable.
   Task<Result<>> check();
-  /// Told once, when a node or program has come.
+  /// Called once, when a node or tool appears.
   std::function<void(const Error& reason)> on_arrival;
 
   const std::string& name() const override { return device_->name(); }
@@ -64,9 +64,9 @@ class VacancyWatch final : public StorageDevice {
   std::unique_ptr<StorageDevice> device_;
   Vacancy vacancy_;
   ClusterArea area_;
-  std::vector<FoundSlot> first_;  ///< the slots at the beginning
-  Time looked_at_{};              ///< begin of the last look
-  Result<> outcome_;              ///< of that look
+  std::vector<FoundSlot> first_;  ///< the slots at the start
+  Time looked_at_{};              ///< start of the last poll
+  Result<> outcome_;              ///< result of that poll
   std::optional<Error> arrival_;
   Signal looked_;
   Event closing_;

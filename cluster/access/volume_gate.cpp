@@ -33,12 +33,12 @@ StorageOptions options_for(Purpose purpose, bool claimed) {
   return {};
 }
 
-/// What check_use() finds where nothing is in the way.
+/// The result of check_use() for a volume that may be opened.
 struct Opening {
   NoLivingNode vacancy{};
-  /// Nodes of other hosts could mount the volume meanwhile. An image file is one host's, and no other can use it.
+  /// Nodes on other hosts could mount the volume meanwhile. This is false for a local image file.
   bool others_may_come = false;
-  /// Where a program that only reads must look out for nodes; also on an image file, which it shares with them.
+  /// Set if a read-only tool must watch for nodes. That includes an image file, which it shares with them.
   std::optional<VacancyWatch::Vacancy> to_watch{};
 };
 
@@ -64,12 +64,12 @@ Task<Result<NoLivingNode>> check_use(EventLoop& loop, Device& device, ClusterAre
   const Result<Header> header = co_await area.read_header();
   if (!header && header.error().code() == EPROTONOSUPPORT)
     co_return std::unexpected(header.error().within(device.name()));
-  // Without the cluster's secret no node answers.
+  // No node replies without the cluster secret.
   NodeWitness witness(loop, header.value_or(Header()));
   co_return co_await check_no_node_lives(loop.executor(), area, use, witness);
 }
 
-/// A node takes no slot that has no journal.
+/// A node never claims a slot that has no journal.
 Task<std::uint32_t> count_usable_slots(const VolumeReader& volume) {
   const auto journals = co_await find_journals(volume);
   co_return journals && !journals->empty() ? std::min<std::size_t>(journals->size(), kSlots) : kSlots;
@@ -91,8 +91,8 @@ Task<Result<Opening>> check_use(EventLoop& loop, Device& device, Purpose purpose
     }
     if (area.error().code() == ENOENT) co_return opening;
   }
-  // Living nodes may use a damaged volume, and no other node can mount it. Dead ones are not in the way: the volume may
-  // be no more.
+  // Live nodes may still be using a corrupt volume, which no further node can mount. Dead nodes are ignored, because
+  // the area may belong to an erased volume.
   const auto lost = co_await find_lost_area(loop.executor(), device);
   if (lost) {
     CO_TRY(opening.vacancy, co_await check_use(loop, device, *lost, SoleUse::reading));

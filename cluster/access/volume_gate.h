@@ -1,6 +1,6 @@
-/// The one way in which programs open the device of a volume: they say what for, and are refused where that would harm
-/// nodes that use the volume, or where the volume is of a newer version. (test/programs: no program calls open_device()
-/// itself.)
+/// The only way for a tool to open a volume's device. The tool states its purpose, and is refused if that would
+/// endanger the volume's nodes or if the volume has a newer format. test/programs checks that nothing calls
+/// open_device() directly.
 #pragma once
 
 #include <cstdint>
@@ -16,21 +16,21 @@ namespace corral::cluster {
 class VacancyWatch;
 
 enum class Purpose : std::uint8_t {
-  look,    ///< to read beside the nodes that use the volume, and to live with what changes meanwhile
-  manage,  ///< to change what stands in the cluster area for operators, beside the nodes
-  join,    ///< to become a node of the volume's cluster
-  read,    ///< to read what must stand still, and write nothing; reads fail once a node has come
-  write,   ///< to change a volume that no other program uses
+  look,    ///< read while nodes run, tolerating concurrent changes
+  manage,  ///< change operator fields of the cluster area while nodes run
+  join,    ///< become a cluster node
+  read,    ///< read a quiescent volume; reads fail once a node appears
+  write,   ///< modify the volume with exclusive access
   repair,  ///< the same as write, but the caller checks the size of the device itself
-  format,  ///< to put something else in its place
-  fill,    ///< to write a volume into a new file, which this program has made and holds
+  format,  ///< overwrite the volume
+  fill,    ///< write a volume into a new file that this tool has created and holds
 };
 
 struct OpenedVolume {
   std::unique_ptr<StorageDevice> device;
-  /// Nodes whose disk this one is a copy of; none for look, manage and join, which do not ask.
+  /// The nodes of whose disk this one is a copy. Empty for look, manage and join, which do not check.
   std::vector<std::string> copied_from{};
-  /// For read, where the volume is a cluster's: `device` as what it is (vacancy_watch.h). Else null.
+  /// For Purpose::read on a cluster volume, `device` as a VacancyWatch (vacancy_watch.h). Otherwise null.
   VacancyWatch* watch = nullptr;
 };
 
@@ -40,15 +40,15 @@ struct OpenedVolume {
 /// StorageOptions::claimed.
 Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpose purpose, bool claimed = false);
 
-/// For a device that was opened to be formatted, after a person has thought about it: EBUSY where nodes have begun to
-/// use the volume meanwhile.
+/// Repeats the check for a device opened for formatting, after a confirmation prompt. Fails with EBUSY if nodes have
+/// started to use the volume meanwhile.
 Task<Result<>> check_still_unused(EventLoop& loop, const OpenedVolume& volume);
 
-/// For programs that write the cluster area anew: takes away what keeps others from the volume (sole_user.h), which
-/// stands in the area. A node that begins to join in between finds another cluster there, and ends.
+/// Releases the exclusive claim (sole_user.h), for tools that rewrite the cluster area in which it is stored. A node
+/// that starts to join in between finds a different cluster and gives up.
 void give_up_sign(const OpenedVolume& volume);
 
-/// For people: what to do with the copy before it is mounted; empty where it is none.
+/// Advice on how to prepare the copy for mounting. Empty if the volume is not a copy.
 std::string next_step_for_copy(const OpenedVolume& volume);
 
 }  // namespace corral::cluster

@@ -6,12 +6,12 @@
 namespace corral::cluster {
 
 namespace {
-/// Scans are a tenth of the failure timeout apart; a node in the slot of a new journal waits for three timeouts.
+/// Scans are a tenth of the failure timeout apart, and a node in a new journal's slot waits for three timeouts.
 constexpr std::uint32_t kScansPerLookAtAll = 5;
 }  // namespace
 
-/// The slots of the journals that are known. Others may have been added since: whether nodes have their slots is looked
-/// at now and then, and at once where a view names one.
+/// Reads the slots of the known journals. Journals may have been added since, so the other slots are checked
+/// periodically, and at once if a view names one.
 Task<Result<std::vector<FoundSlot>>> AreaScanner::read_slots(const View& recorded) {
   const std::uint32_t known = core_.node().options.journals;
   const bool named =
@@ -25,7 +25,7 @@ Task<Result<std::vector<FoundSlot>>> AreaScanner::read_slots(const View& recorde
 
 Task<Result<Scan>> AreaScanner::scan() {
   Scan scan{.began = executor_.now(), .ended = {}, .record = {}, .slots = {}};
-  // The view first: a slot that a view contains was written before it.
+  // Read the view first: every slot that it lists was written before it.
   CO_TRY(ClusterArea::HeaderAndView read, co_await area_.read_header_and_view());
   CO_TRY(scan.record, std::move(read.view));
   if (read.header) scan.expelled = std::move(read.header->expelled);

@@ -1,5 +1,4 @@
-/// Reads the cluster area again and again, for a node that is in the cluster or on its way in: no more of it each time
-/// than there is to see.
+/// Polls the cluster area for a member or a joining node, and reads only the slots that can be in use.
 #pragma once
 
 #include <cstdint>
@@ -12,11 +11,11 @@ namespace corral::cluster {
 
 class AreaScanner {
  public:
-  /// All outlive it.
+  /// All arguments must outlive this object.
   AreaScanner(const MembershipCore& core, ClusterArea area, Executor& executor)
       : core_(core), area_(area), executor_(executor) {}
 
-  /// EPROTONOSUPPORT: a node in the cluster is newer than this program can know, and this one is no member yet.
+  /// Fails with EPROTONOSUPPORT if this node is not a member yet and the cluster has a node that is too new for it.
   Task<Result<Scan>> scan();
 
  private:

@@ -1,5 +1,5 @@
-/// Whether the hosts of a cluster see the same end of their disk, as their slots tell. After a disk has grown some do
-/// not yet: those that must look at it again, or be told to by an operator. A volume grows when all see the new end.
+/// Compares the disk size that each host reports in its slot. After a LUN has grown, some hosts still need a rescan. A
+/// volume may grow only when all of them see the new size.
 #pragma once
 
 #include <cstdint>
@@ -9,11 +9,11 @@
 
 namespace corral::cluster {
 
-/// The nodes that have not fallen silent and whose hosts see less than that. Nodes of versions that do not tell are
-/// taken to see it.
+/// Returns the live nodes whose hosts see a smaller disk. Older releases, which report no size, are assumed to see all
+/// of it.
 std::vector<const Slot*> nodes_that_see_less(const SlotMonitor& monitor, std::uint64_t bytes);
 
-/// True where another host sees more of the disk than `bytes`, which this one sees.
+/// True if another host sees a larger disk than `bytes`, the local size.
 bool is_smaller_here(const SlotMonitor& monitor, std::uint64_t bytes);
 
 }  // namespace corral::cluster

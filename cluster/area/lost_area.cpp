@@ -8,7 +8,7 @@ namespace {
 
 constexpr Duration kSearchTime = std::chrono::milliseconds(500);
 constexpr std::uint64_t kSearchBytes = std::uint64_t{8} << 30;
-/// An area is longer than this, so one of its records stands at one of these places.
+/// An area is longer than this stride, so the search hits one of its records.
 constexpr std::uint64_t kStrideBytes = 256 << 10;
 static_assert(kStrideBytes <= kAreaBytes && kStrideBytes % kRecordBytes == 0);
 constexpr std::uint64_t kReadsAtATime = 32;
@@ -19,7 +19,7 @@ Task<void> look_at(Device& device, std::uint64_t offset, std::optional<std::uint
   found = std::min(found.value_or(offset), offset);
 }
 
-/// Records follow each other from the area's begin on.
+/// Records are contiguous from the start of the area.
 Task<std::uint64_t> begin_of(Device& device, std::uint64_t record_bytes) {
   std::uint64_t begin = record_bytes;
   AlignedBuffer record(kRecordBytes, false);

@@ -1,5 +1,5 @@
-/// Finds the cluster area of a volume whose superblock or system directories are damaged: nodes that have them in
-/// memory go on working, and must be seen all the same.
+/// Finds the cluster area of a volume whose superblock or system directories are corrupt. Nodes that have them cached
+/// keep running, and must still be detected.
 #pragma once
 
 #include <optional>
@@ -10,9 +10,8 @@
 
 namespace corral::cluster {
 
-/// Looks for records of an area in the device's first gigabytes, for half a second at most: mkfs.corral puts the area
-/// behind the journals. It may be the area of a volume that is no more. Damage and places that cannot be read are
-/// passed over.
+/// Searches the device's first gigabytes, where mkfs.corral puts the area after the journals, for at most half a
+/// second. It skips corrupt and unreadable blocks. The result may belong to an erased volume.
 Task<std::optional<ClusterArea>> find_lost_area(Executor& executor, Device& device);
 
 }  // namespace corral::cluster

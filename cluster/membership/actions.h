@@ -1,5 +1,5 @@
-/// What MembershipCore asks for, and the reading of the disk that it goes by. Membership (cluster/membership.h) carries
-/// the actions out.
+/// The actions that MembershipCore emits, and the disk scan that it consumes. Membership (cluster/membership.h)
+/// executes the actions.
 #pragma once
 
 #include <optional>
@@ -14,14 +14,14 @@
 
 namespace corral::cluster {
 
-// What to do.
+// Commands.
 
-/// Admit this life's key, fence `victim` if there is one, and write the slot; then call claimed().
+/// Register this incarnation's key, fence `victim` if there is one, and write the slot. Then call claimed().
 struct ClaimSlot {
   Slot slot;
-  std::optional<Member> victim;  ///< the dead node whose slot it is
+  std::optional<Member> victim;  ///< the slot's dead previous owner
 };
-/// Be ready for connections as this member.
+/// Accept connections as this member.
 struct OpenLink {
   Member self;
 };
@@ -29,46 +29,46 @@ struct SendMessage {
   Member to;
   MembershipMessage message;
 };
-/// Fence and verify; then call fenced(). EBADE: this node has lost its own key.
+/// Fence and verify, then call fenced(). EBADE means that this node has lost its own key.
 struct FenceNode {
   Member victim;
 };
-/// Write the record after the one with this generation; then call recorded().
+/// Write the view record that follows this generation, then call recorded().
 struct RecordView {
   ViewRecord record;
 };
-/// Write the slot as free if this life still holds it; then call slot_freed().
+/// Mark the slot free if this incarnation still holds it, then call slot_freed().
 struct FreeSlot {
   Member member;
-  bool may_write = false;  ///< it was fenced, and nothing tells that it has ended (FencedLife)
+  bool may_write = false;  ///< it was fenced, but is not known to have exited (FencedLife)
 };
-/// Read the area now, not only when the interval has passed: there is something to go on with.
+/// Scan the area now instead of at the next interval, because progress depends on it.
 struct LookAgain {};
 
-// What the layers above must know.
+// Events for the layers above.
 
-/// A new view is in force. `gone`: members of the view before it that are not in this one and, for this node's first
-/// view, lives that were members earlier and whose journals are not known to be replayed; NodeRecovered follows for
-/// each. `first`: no member lived before; every dirty journal must be replayed before anything is served, and no other
-/// node is let in before journals_replayed().
+/// A new view is installed. `gone` lists the members of the previous view that are not in this one. In this node's
+/// first view, it also lists former members whose journals are not known to be replayed. NodeRecovered follows for
+/// each. `first` means that no member was alive: every dirty journal must be replayed before anything is served, and no
+/// node is admitted before journals_replayed().
 struct ViewInstalled {
   View view;
   std::vector<Member> gone;
   bool first = false;
 };
-/// To the leader: that node is fenced, verified, and can serve nothing more; its journal may be replayed. Answer with
-/// recovered().
+/// Sent to the leader: the node's fence is verified and it can no longer serve, so its journal may be replayed. Reply
+/// with recovered().
 struct RecoverNode {
   Member member;
 };
-/// The node's journal has been replayed, or it had left orderly.
+/// The node's journal has been replayed, or the node left cleanly.
 struct NodeRecovered {
   Member member;
 };
-/// This node wants to leave, and so does every other living member: no node uses the volume. Work that needs it unused
-/// may be done now, for no node comes in or leaves before volume_settled().
+/// This node and all other live members are leaving, so the volume is idle. Work that needs an idle volume can run now,
+/// because no node joins or leaves before volume_settled().
 struct LastToLeave {};
-/// This node is no member any more, whatever it was before: it must drop all it holds. The reason is for people.
+/// This node is no longer a member, and must drop everything it holds. The reason is for the log.
 struct MembershipEnded {
   enum class Why { refused, lost, left };
   Why why;
@@ -79,13 +79,13 @@ using Action = std::variant<ClaimSlot, OpenLink, SendMessage, FenceNode, RecordV
                             RecoverNode, NodeRecovered, LastToLeave, MembershipEnded>;
 using Actions = std::vector<Action>;
 
-/// One look at the area: the view, then the slots, read one after the other.
+/// One scan of the area: first the view, then the slots.
 struct Scan {
   Time began;
   Time ended;
   ViewRecord record;
   std::vector<FoundSlot> slots;
-  /// Names of nodes that an operator has expelled; none where the header could not be read.
+  /// The names of expelled nodes. Absent if the header could not be read.
   std::optional<std::vector<std::string>> expelled{};
 };
 

@@ -7,7 +7,8 @@
 namespace corral::cluster {
 
 namespace {
-/// With watchdogs the survivors can only wait until the node is silent, and on an image file until it has closed that.
+/// The survivors cannot evict such a node. With watchdogs they must wait for its silence, and on an image file for it
+/// to close the file.
 bool must_end_by_itself(const ThisNode& node) {
   const Slot* own = node.lives.slot(node.self.node);
   return node.header.settings.fence == FencePolicy::watchdog ||
@@ -38,7 +39,7 @@ void Arbiter::judge(const Scan& scan) {
         Error(ESTALE, "this node is on the losing side of a network partition, and the others continue without it"));
 }
 
-/// All that live, or of a split that lasts one side.
+/// All live members, or one side of a lasting partition.
 std::vector<NodeId> Arbiter::remaining(Time now) {
   const std::vector<Voter> voters = living_voters();
   std::vector<NodeId> nodes;
@@ -54,12 +55,12 @@ std::vector<NodeId> Arbiter::remaining(Time now) {
   const bool lasts = split_since_ && apart >= node_.timing.link_grace / 2;
   const std::vector<NodeId> staying = lasts ? cluster::survivors(voters, node_.header.settings.quorum) : nodes;
   endangered_ = std::ranges::find(staying, node_.self.node) == staying.end();
-  // What a late node hears is not known: it will be back, or dead.
+  // The connectivity of a node with a late heartbeat is unknown. It will resume or be declared dead.
   const bool split = split_since_ && apart >= node_.timing.link_grace && !any_late();
   return split ? staying : nodes;
 }
 
-/// Members whose heartbeats go on, with what they hear; this node from its own knowledge.
+/// The members that still write heartbeats, with the peers they reach. This node's own entry comes from memory.
 std::vector<Voter> Arbiter::living_voters() const {
   std::vector<Voter> voters;
   for (const Member& member : node_.view.members) {
@@ -70,7 +71,7 @@ std::vector<Voter> Arbiter::living_voters() const {
                         .health = node_.options.health,
                         .hears = node_.lives.heard()});
     } else if (!node_.lives.is_dead(member) && !node_.lives.is_expelled(member) && !node_.lives.has_left(member)) {
-      // Where another node wrote over its slot, it is not known until its next heartbeat what it hears.
+      // If another node overwrote its slot, its connectivity is unknown until its next heartbeat.
       voters.push_back(node_.lives.holds(member)
                            ? Voter{member.node, slot->name, slot->health, slot->hears, slot->rules}
                            : Voter{member.node});
@@ -86,14 +87,14 @@ bool Arbiter::any_late() const {
   });
 }
 
-/// True where a majority has to go on, and members were lost without one being left.
+/// True if the policy requires a majority, and the surviving members are not one.
 bool Arbiter::too_few() const {
   return survivors_.size() < node_.view.members.size() && node_.header.settings.quorum == QuorumPolicy::majority &&
          (survivors_.size() + returned_nodes()) * 2 <= expected_.count();
 }
 
-/// Nodes that were lost and ask to be let in again, as another life: they are there, and have their votes. Where all
-/// but a few members died, these could never let them in otherwise.
+/// Failed nodes that are asking to rejoin as a new incarnation. Their votes count as present. Otherwise a cluster that
+/// had lost its majority could never admit them.
 std::size_t Arbiter::returned_nodes() const {
   const std::set<NameDigest> names = joiners_.names();
   return static_cast<std::size_t>(std::ranges::count_if(names, [this](NameDigest name) {

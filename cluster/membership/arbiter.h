@@ -1,6 +1,6 @@
-/// Which members of the view go on. Each decides it for itself after every reading, from what the slots say that the
-/// others hear; all that see the same slots decide the same (cluster/membership/arbitration.h). The first of those that
-/// go on leads them, and has the others fenced.
+/// Decides which members of the view survive. Each member decides after every scan, from the connectivity that the
+/// slots report, so members that see the same slots agree (cluster/membership/arbitration.h). The first survivor leads,
+/// and fences the other members.
 #pragma once
 
 #include <optional>
@@ -21,16 +21,16 @@ class Arbiter {
   void judge(const Scan& scan);
   void view_installed();
 
-  /// The members that go on, in order, with or without this node. Those that want to leave are among them.
+  /// The surviving members in order, which may exclude this node. Members that are leaving are included.
   const std::vector<Member>& survivors() const { return survivors_; }
   bool goes_on(Member member) const;
   bool leads() const { return leads_; }
-  /// Others may go on, this node must not: they do not hear it, or too few are left.
+  /// True if this node must not continue, because the others cannot reach it or too few are left.
   bool is_outvoted() const { return outvoted_; }
-  /// True while members do not hear each other, as their slots say: some may be taken out for it.
+  /// True while the slots show a network partition, which may lead to evictions.
   bool sees_split() const { return split_since_.has_value(); }
-  /// True while members do not hear each other and, if it stays so, this one will be taken out: soon enough before that
-  /// to stop what the fence would cut off.
+  /// True during a partition that this node will lose if it lasts. It turns true early enough to stop I/O before the
+  /// fence.
   bool is_endangered() const { return endangered_; }
 
  private:

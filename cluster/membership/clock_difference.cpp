@@ -10,7 +10,7 @@ namespace corral::cluster {
 
 namespace {
 constexpr std::int64_t kMs = 1000;
-/// Clocks that are further apart than this are not kept right. A heartbeat is read within a fraction of it.
+/// A larger difference means unsynchronised clocks. A heartbeat is read within a fraction of this time.
 constexpr std::int64_t kToleranceMs = 3 * kMs;
 }  // namespace
 
@@ -20,7 +20,7 @@ std::int64_t milliseconds_of(WallTime time) {
 
 std::optional<std::int64_t> clock_difference(const Slot& slot, Duration silence, WallTime now) {
   if (slot.wall_ms == 0) return std::nullopt;
-  // Unsigned: what stands on the disk may be any number.
+  // Unsigned arithmetic, because the value on the disk is untrusted.
   const auto ahead = static_cast<std::int64_t>(static_cast<std::uint64_t>(slot.wall_ms) +
                                                static_cast<std::uint64_t>(silence / std::chrono::milliseconds(1)) -
                                                static_cast<std::uint64_t>(milliseconds_of(now)));
@@ -34,7 +34,7 @@ std::string describe_clock_difference(std::int64_t seconds) {
   const char* direction = seconds < 0 ? "behind" : "ahead of";
   const std::int64_t length_of_it = std::abs(seconds);
   for (const auto& [length, name] : kUnits) {
-    // One of them is said as many of the next smaller.
+    // A count of one is expressed in the next smaller unit.
     const std::int64_t rounded = (length_of_it + length / 2) / length;
     if (rounded > 1) return fmt::format("{} {} {}", rounded, name, direction);
   }

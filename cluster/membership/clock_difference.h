@@ -1,5 +1,5 @@
-/// Whether the clock of another node's host is kept right. Nothing in the cluster relies on it, but what people see
-/// does: times of files, snapshots by age, logs side by side.
+/// Detects hosts with unsynchronised clocks. The cluster does not depend on clocks, but file timestamps, snapshot ages
+/// and logs do.
 #pragma once
 
 #include <cstdint>
@@ -14,8 +14,9 @@ namespace corral::cluster {
 /// Since 1970.
 std::int64_t milliseconds_of(WallTime time);
 
-/// Seconds by which the clock of the node's host is ahead of this one's (negative: behind), where that cannot be put
-/// down to the heartbeat's age. `silence`: how long the slot has stood still for certain; `now`: when it was read.
+/// Returns the seconds by which the node's clock is ahead of this host's (negative if behind), unless the heartbeat's
+/// age explains the difference. `silence` is how long the slot has certainly been unchanged, and `now` is when it was
+/// read.
 std::optional<std::int64_t> clock_difference(const Slot& slot, Duration silence, WallTime now);
 
 /// "3 days behind", "40 seconds ahead of".

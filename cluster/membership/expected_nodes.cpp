@@ -42,7 +42,7 @@ ViewRecord ExpectedNodes::with_absent(ViewRecord record) const {
   }
   for (const std::string& name : node_.lives.expelled())
     std::erase(absent, digest_of(name));
-  // There are never more nodes at a time than journals: the one that was lost first has been replaced.
+  // There are never more nodes than journals, so the node that failed first must have been replaced.
   const std::uint32_t room = node_.options.journals - std::min(node_.options.journals, members);
   if (absent.size() > room) absent.erase(absent.begin(), absent.end() - room);
   unnamed = std::min(unnamed, room - static_cast<std::uint32_t>(absent.size()));

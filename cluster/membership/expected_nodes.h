@@ -1,6 +1,6 @@
-/// The nodes of which more than half must go on where the cluster is set so: the members, and those that were lost. A
-/// lost node stays expected until it comes back, leaves in order or is expelled. It is known by its name, and so has
-/// one vote however many lives it had.
+/// The voters for majority quorum: the members, plus the nodes that have failed. A failed node stays a voter until it
+/// rejoins, leaves cleanly or is expelled. Voters are identified by name, so a node has one vote however many
+/// incarnations it has had.
 #pragma once
 
 #include <vector>
@@ -14,21 +14,21 @@ class ExpectedNodes {
  public:
   explicit ExpectedNodes(const ThisNode& node) : node_(node) {}
 
-  /// Goes by what that record says.
+  /// Loads the voters from a view record.
   void take(const ViewRecord& record);
 
-  /// How many there are, without members that have left and nodes that were expelled since the view was recorded.
+  /// The number of voters, without those that have left or been expelled since the view was recorded.
   std::size_t count() const;
-  /// True for a node that was lost before this view.
+  /// True for a node that failed before this view.
   bool is_absent(NameDigest name) const;
-  /// The record of the next view, with the nodes that are expected beside its members.
+  /// Returns the record of the next view, with the absent voters added.
   ViewRecord with_absent(ViewRecord record) const;
   Votes votes() const;
 
  private:
   const ThisNode& node_;
   std::uint32_t count_ = 0;         ///< as recorded with the view
-  std::vector<NameDigest> absent_;  ///< the same
+  std::vector<NameDigest> absent_;  ///< as recorded with the view
 };
 
 }  // namespace corral::cluster

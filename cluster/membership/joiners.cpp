@@ -18,10 +18,10 @@ void Joiners::admit(const Scan& scan) {
   }
 }
 
-/// False: it is not asking any more, or was refused.
+/// Returns false if the joiner has stopped asking, or was refused.
 bool Joiners::look_at(Member joiner, Joiner& state, const Scan& scan) {
   if (!node_.lives.hears(joiner)) return false;
-  // Its claim was stable before it asked, so a reading begun since shows it.
+  // Its claim was durable before it asked, so any scan started since then shows it.
   if (!state.asked) {
     state.asked = scan.ended;
     node_.act(LookAgain{});
@@ -35,7 +35,7 @@ bool Joiners::look_at(Member joiner, Joiner& state, const Scan& scan) {
   return true;
 }
 
-/// Why the joiner cannot be let in, if it never can.
+/// The reason why the joiner can never be admitted, if there is one.
 std::optional<MembershipMessage> Joiners::objection_to(Member joiner, const Joiner& state) const {
   if (!node_.lives.holds(joiner)) {
     const Slot* slot = node_.lives.slot(joiner.node);
@@ -54,7 +54,7 @@ std::optional<MembershipMessage> Joiners::objection_to(Member joiner, const Join
     return MembershipMessage{.type = MembershipMessage::Type::refuse, .text = expelled(slot.name).message()};
   for (const Slot* other : node_.lives.occupied()) {
     if (other->id == joiner.node || other->name != slot.name) continue;
-    // The joiner's former life may have ended just before it asked.
+    // The joiner's previous incarnation may have ended just before it asked.
     const bool seen_since = node_.lives.monitor().last_scan() - *state.asked >= node_.timing.late_after;
     if (node_.view.contains(other->member()) && node_.lives.life(other->id) == Life::alive && seen_since)
       return MembershipMessage{
@@ -65,8 +65,8 @@ std::optional<MembershipMessage> Joiners::objection_to(Member joiner, const Join
   return std::nullopt;
 }
 
-/// A slot of the same node that is not known to be dead yet comes first, and so do all that wait for recovery: the
-/// joiner does not know of them, and what they had locked would be free for it.
+/// The joiner waits for an earlier slot of the same node that is not known to be dead, and for all pending recoveries.
+/// It would not know about them, and would treat their locks as free.
 bool Joiners::has_to_wait(Member joiner) const {
   if (!recoveries_.all_done() || node_.view.find(joiner.node)) return true;
   if (!heard_by_all(joiner)) return true;
@@ -77,7 +77,7 @@ bool Joiners::has_to_wait(Member joiner) const {
   });
 }
 
-/// A member may have reason not to count on the connection yet (HeardPeers): it would be a split at once.
+/// A member may not count the connection yet (HeardPeers). Admitting the joiner would then create a partition.
 bool Joiners::heard_by_all(Member joiner) const {
   return std::ranges::all_of(node_.view.members, [&](const Member& member) {
     if (member == node_.self) return node_.lives.hears(joiner);

@@ -1,5 +1,5 @@
-/// Lives that ask to be let in. Every member hears them, for it may come to lead; the leader admits those against which
-/// nothing speaks, and the next view has them.
+/// The incarnations that are asking to join. Every member tracks them, because it may become the leader. The leader
+/// admits the eligible ones into the next view.
 #pragma once
 
 #include <map>
@@ -16,21 +16,21 @@ class Joiners {
  public:
   Joiners(ThisNode& node, const Recoveries& recoveries) : node_(node), recoveries_(recoveries) {}
 
-  /// False if it has asked already.
+  /// Returns false if it has asked already.
   bool add(Member joiner) { return joiners_.try_emplace(joiner).second; }
   void view_installed();
-  /// The leader's work: admits those that can come in by what the reading shows, and tells others why they cannot.
+  /// Called on the leader. Admits the joiners that the scan shows to be eligible, and sends the others a refusal.
   void admit(const Scan& scan);
 
-  /// Those that the next view can have.
+  /// The joiners that can be in the next view.
   std::vector<Member> admitted() const;
-  /// The nodes of all that are there, admitted or not.
+  /// The names of all joiners, admitted or not.
   std::set<NameDigest> names() const;
 
  private:
   struct Joiner {
-    std::optional<Time> asked;  ///< end of the first reading that this node led since
-    bool admitted = false;      ///< nothing speaks against it
+    std::optional<Time> asked;  ///< end of the first scan as leader after its request
+    bool admitted = false;      ///< it is eligible
   };
 
   bool look_at(Member joiner, Joiner& state, const Scan& scan);

@@ -17,9 +17,9 @@ void KnownLives::forget_outdated(const Scan& scan) {
   notice_writing_again(scan);
 }
 
-/// Where an operator or an agent was wrong, or a registration was long under way, a life that was fenced writes again,
-/// and is to be fenced once more, should it come to that. Between the reading before the fencing and the first one
-/// after it a last heartbeat may have landed.
+/// A fenced incarnation can write again if an operator or agent was wrong, or if a delayed registration lands. It must
+/// then be fenced again. One last heartbeat may legitimately land between the scan before the fence and the first scan
+/// after it.
 void KnownLives::notice_writing_again(const Scan& scan) {
   for (auto one = fenced_.begin(); one != fenced_.end();) {
     auto& [member, fenced] = *one;
@@ -80,7 +80,7 @@ bool KnownLives::is_gone(Member member) const {
   if (has_left(member)) return true;
   auto fenced = fenced_.find(member);
   if (fenced == fenced_.end() || monitor_.last_scan() <= fenced->second.since) return false;
-  // Where another node wrote over its slot nothing tells when it was last heard.
+  // If another node overwrote its slot, the time of its last heartbeat is unknown.
   const Duration silence =
       monitor_.holds(member) ? monitor_.silence(member.node) : monitor_.last_scan() - fenced->second.since;
   return silence >= timing_.failure_timeout || process_ended(member);

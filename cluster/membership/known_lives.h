@@ -1,13 +1,13 @@
-/// What a node knows of the lives on the volume, and what follows from it. Pure.
+/// This node's knowledge of the incarnations on the volume, and the conclusions from it. No I/O.
 ///
-/// Their slots tell most of it (SlotMonitor), then the connections to them (HeardPeers) and the hosts at the other end,
-/// and members say when they want to leave. A life is
+/// The inputs are the slots (SlotMonitor), the connections (HeardPeers), refused connects, and members' leave messages.
+/// An incarnation is:
 ///
-///     dead      silent for the failure timeout, or its process has ended, as its host says: it is to be fenced
-///     gone      fenced, and its lease has run out: it writes and serves nothing more, and its journal may be replayed
-///     back      dead, and its node has a later life
-///     leaving   a member that has unmounted, and waits for a view without it
-///     left      has freed its slot by itself, and left nothing to replay
+///     dead      silent for the failure timeout, or its host reports that its process has exited; it must be fenced
+///     gone      fenced with an expired lease; it neither writes nor serves, and its journal may be replayed
+///     back      dead, and its node has a newer incarnation
+///     leaving   a member that has unmounted and waits for a view without it
+///     left      has freed its own slot, and left nothing to replay
 #pragma once
 
 #include <bitset>
@@ -27,30 +27,30 @@ class KnownLives {
  public:
   explicit KnownLives(const Timing& timing) : timing_(timing), monitor_(timing), peers_(timing) {}
 
-  // What happened.
+  // Inputs.
 
   void scanned(const Scan& scan);
-  /// Drops what the reading shows to hold no more: what was to be fenced, and which lives had ended or were fenced.
+  /// Drops the pending fences, exits and fence records that the scan has made obsolete.
   void forget_outdated(const Scan& scan);
-  /// No silence from before `now` counts.
+  /// Restarts the silence timers at `now`.
   void judge_anew(Time now) { monitor_.judge_anew(now); }
   void connected(Member peer);
-  /// The proof of the connection has arrived (HeardPeers).
+  /// The connection's MTU probe has arrived (HeardPeers).
   void proven(Member peer) { peers_.proven(peer); }
   void disconnected(Member peer) { peers_.disconnected(peer); }
   void forget_connections() { peers_.forget_connections(); }
-  /// Its host says that no process listens any more. False where that is known, or there is a connection all the same.
+  /// The member's host refused a connection. Returns false if that was already known, or if a connection exists anyway.
   bool refused(Member peer);
   void begins_to_leave(Member member) { leavers_.insert(member); }
-  /// Whether a leaver has freed its slot is yet to be seen, and by then the slot may be its next life's. So it is
-  /// remembered as long as it is in the view or not known to be recovered.
+  /// A leaving member may not have freed its slot yet, and by the next scan its next incarnation may hold it. So it is
+  /// remembered while it is in the view or not known to be recovered.
   void forget_leavers(const View& view, const std::set<Member>& unrecovered);
-  /// The victim is to be fenced. True if the fencer does not know yet.
+  /// Marks the victim for fencing. Returns true if the fencer has not been asked yet.
   bool begin_fencing(Member victim);
-  /// The fencer has done it, or could not.
+  /// Records the fencer's result.
   void end_fencing(Time now, Member victim, bool fenced);
 
-  // What follows.
+  // Conclusions.
 
   const SlotMonitor& monitor() const { return monitor_; }
   const HeardPeers& peers() const { return peers_; }
@@ -59,41 +59,41 @@ class KnownLives {
   Life life(NodeId node) const { return monitor_.life(node); }
   bool holds(Member member) const { return monitor_.holds(member); }
   bool hears(Member peer) const { return peers_.hears(peer); }
-  /// The slots of all that this node hears.
+  /// The slots of all nodes that this node can reach.
   std::bitset<kSlots> heard() const;
   /// Its host has refused a connection since the last one broke.
   bool is_refused(Member member) const { return refused_.contains(member); }
-  /// True when the node's process has ended: its host refuses connections, and a living one, which something on the way
-  /// may keep from being reached, would have written another heartbeat. Of a node whose host can write without it that
-  /// would say too little.
+  /// True if the node's process has exited: its host refuses connections, and it has missed a heartbeat. The heartbeat
+  /// rules out a firewall that rejects connections to a live node. Never true for a host that can write without the
+  /// process.
   bool process_ended(Member member) const;
   bool is_dead(Member member) const;
-  /// True when the node can write nothing more and, as it has ended or its lease has run out, serves nothing more.
+  /// True if the node can no longer write, and no longer serves because it has exited or its lease has expired.
   bool is_gone(Member member) const;
-  /// True when its node has another slot by now: its next life does not begin before the last has ended.
+  /// True if the same node now holds another slot. A new incarnation starts only after the previous one has ended.
   bool is_back(Member member) const;
   bool is_leaving(Member member) const { return leavers_.contains(member); }
-  /// True for a member that has freed its slot by itself: it had unmounted before, but no view could be made without
-  /// it. By now the slot may be another node's.
+  /// True for a member that freed its own slot, because it unmounted while no view could be installed. The slot may
+  /// have been reused since.
   bool has_left(Member member) const;
-  /// True for a life that this node has to keep from writing, as far as it knows by now.
+  /// True if, by current knowledge, this node has to fence the incarnation.
   bool is_to_be_fenced(Member member) const;
-  /// True if the slot's node seems to be on its way into the cluster. A member's slot says so only from its first
-  /// heartbeat as such on, so one that is not seen to live may have been a member.
+  /// True if the slot's node appears to be joining. A member's slot shows the member state only from its next heartbeat
+  /// on, so a node that is not seen alive may have been a member.
   bool joins(NodeId node) const;
-  /// True for a life whose slot says that it is on its way in, and that is not dead.
+  /// True for an incarnation whose slot is in the joining state and that is not dead.
   bool may_join(Member member) const;
   bool is_expelled(Member member) const;
-  /// Names of nodes that are to be neither members nor let in.
+  /// The names of nodes that may neither be members nor join.
   const std::set<std::string>& expelled() const { return expelled_; }
-  /// A program that has the volume for itself, and lives.
+  /// A live tool that has exclusive access to the volume.
   const Slot* sole_user() const;
 
  private:
-  /// A life that can write no more. If its heartbeat goes on all the same, it has to be fenced again.
+  /// A fenced incarnation. If its heartbeat continues anyway, it must be fenced again.
   struct Fenced {
     Time since;
-    std::optional<std::uint64_t> heartbeat{};  ///< that stood in its slot afterwards
+    std::optional<std::uint64_t> heartbeat{};  ///< the slot's counter after the fence
   };
   void notice_writing_again(const Scan& scan);
 
@@ -101,10 +101,10 @@ class KnownLives {
   SlotMonitor monitor_;
   HeardPeers peers_;
   std::set<std::string> expelled_;
-  std::set<Member> refused_;         ///< lives that have ended, as their hosts say
-  std::set<Member> leavers_;         ///< this node's own life, too
-  std::set<Member> being_fenced_;    ///< the fencer has not answered yet
-  std::set<Member> to_be_fenced_;    ///< by what the last reading showed
+  std::set<Member> refused_;         ///< incarnations whose hosts refuse connections
+  std::set<Member> leavers_;         ///< may include this node
+  std::set<Member> being_fenced_;    ///< awaiting the fencer's result
+  std::set<Member> to_be_fenced_;    ///< according to the last scan
   std::map<Member, Fenced> fenced_;  ///< verified
 };
 

@@ -7,8 +7,8 @@
 namespace corral::cluster {
 
 namespace {
-/// A change that was not answered for so many scan intervals was promised to another leader, or lost: a new number is
-/// tried.
+/// A view change without a reply for this many scans was lost, or promised to another leader. It is retried with a new
+/// number.
 constexpr int kIntervalsPerChange = 4;
 
 bool contains(const std::vector<Member>& members, Member member) {
@@ -39,8 +39,8 @@ void Leader::lead(const Scan& scan) {
   drive_change(wanted);
 }
 
-/// The members of the view that should be. This leader stays while recoveries of its own are under way. No node comes
-/// in along with a loss (Joiners::has_to_wait()).
+/// The members that the next view should have. This leader stays in it until its own recoveries finish. A view that
+/// drops a failed node admits no joiner (Joiners::has_to_wait()).
 std::vector<Member> Leader::wanted_members() const {
   std::vector<Member> wanted;
   for (const Member& member : arbiter_.survivors()) {
@@ -55,14 +55,14 @@ std::vector<Member> Leader::wanted_members() const {
   return wanted;
 }
 
-/// No other member can write any more, by its own will or because it was fenced.
+/// True if no other member can still write, because each has left or is fenced.
 bool Leader::all_gone_but(const std::vector<Member>& staying) const {
   return std::ranges::all_of(node_.view.members, [&](const Member& member) {
     return contains(staying, member) || node_.lives.is_leaving(member) || node_.lives.is_gone(member);
   });
 }
 
-/// Brings the change of view one step on: the nodes left out are gone, the members have answered, it is recorded.
+/// Advances the view change: wait until the excluded nodes are gone, collect the promises, and record the view.
 void Leader::drive_change(const std::vector<Member>& wanted) {
   if (change_ && change_->recording) return;
   const Time patience_from = node_.lives.monitor().last_scan() - kIntervalsPerChange * node_.timing.scan_interval;
@@ -81,7 +81,7 @@ void Leader::drive_change(const std::vector<Member>& wanted) {
 bool Leader::can_change_to(const std::vector<Member>& wanted) const {
   const bool same = wanted == node_.view.members;
   if (same && !node_.broken) return false;
-  // Without a split behind it, a change waits until members hear each other again.
+  // Unless there is a partition to resolve, the change waits until the members are connected again.
   if (same && arbiter_.sees_split()) return false;
   const bool complete = std::ranges::all_of(
       wanted, [this](const Member& member) { return member == node_.self || node_.lives.hears(member); });
@@ -113,7 +113,8 @@ std::optional<View> Leader::recorded(const Result<ViewRecord>& result) {
     change_.reset();
     return std::nullopt;
   }
-  // This node may have found an earlier record on the disk before it was told that it was written, and gone on.
+  // This node may already have found an earlier record on the disk and moved on, before that write's completion
+  // arrived.
   if (result->view.number != change_->number) return std::nullopt;
   View view{.number = change_->number, .members = change_->members};
   for (const Member& member : view.members) {
@@ -129,13 +130,14 @@ bool Leader::is_busy() const {
   return recording_again_ || (change_ && change_->recording) || settling_ == Settling::under_way;
 }
 
-/// True when an older view stands on the disk in place of the installed one, which was read while it was being written
-/// and never came to be; or the older one landed over it. It stays so until the installed one is written again.
+/// True if the disk holds an older view than the installed one. Either the installed view was read during a write that
+/// never became durable, or a delayed write overwrote it. This lasts until the view is recorded again.
 bool Leader::is_unrecorded(const Scan& scan) const {
   return recording_again_ || (scan.began >= node_.installed && scan.record.view.number < node_.view.number);
 }
 
-/// True when every survivor before this node is only on its way in. None of them leads yet: they wait for the view.
+/// True if all survivors before this node are still joining. None of them leads yet, because they are waiting for the
+/// view.
 bool Leader::only_joiners_precede() const {
   const auto own = std::ranges::find(arbiter_.survivors(), node_.self);
   return !arbiter_.is_outvoted() && own != arbiter_.survivors().end() &&
@@ -143,7 +145,7 @@ bool Leader::only_joiners_precede() const {
                      [this](const Member& member) { return node_.lives.joins(member.node); });
 }
 
-/// Records the installed view once more: joiners that it lets in may not have read it, and wait for it.
+/// Records the installed view again, because the joiners that it admits may have missed it.
 void Leader::record_again() {
   if (change_ && change_->recording) return;
   change_.reset();

@@ -1,10 +1,9 @@
-/// The leader's work: it lets nodes in, takes out those that have left or were lost, and has the journals of the lost
-/// ones replayed. Every member has one of these, for it may come to lead; where it does not lead, it hardly does
-/// anything.
+/// The leader role: it admits nodes, removes those that have left or failed, and starts the replay of failed nodes'
+/// journals. Every member has a Leader object, which is mostly idle until that member leads.
 ///
-/// A view changes in two phases. The members of the next one promise its number to the leader (prepare, prepared). Then
-/// it is recorded on the disk, and announced (commit); a member that misses that finds the record. No change begins
-/// before every node that it leaves out is gone or has left. So no two views can serve at the same time.
+/// A view change has two phases. The new view's members promise its number to the leader (prepare, prepared). The
+/// leader then records the view on the disk and announces it (commit), and a member that misses the message finds the
+/// record. A change starts only when every excluded node is gone or has left, so two views never serve at once.
 #pragma once
 
 #include <optional>
@@ -25,23 +24,23 @@ class Leader {
          Recoveries& recoveries)
       : node_(node), expected_(expected), arbiter_(arbiter), joiners_(joiners), recoveries_(recoveries) {}
 
-  /// The arbiter has judged a reading of the area.
+  /// Called after the arbiter has evaluated a scan.
   void scanned(const Scan& scan);
-  /// A member has promised to be in the view of that number.
+  /// A member has promised to join the view with that number.
   void prepared(Member from, ViewNumber number);
   void disconnected(Member peer);
-  /// Another view comes first.
+  /// Abandons the pending change in favour of another view.
   void drop_change() { change_.reset(); }
-  /// A view was recorded (or why not). Returns the view that is in force now, if that is a new one with this node.
+  /// Takes the result of a view write. Returns the current view if it is new and includes this node.
   [[nodiscard]] std::optional<View> recorded(const Result<ViewRecord>& result);
-  /// The answer to LastToLeave.
+  /// The reply to LastToLeave.
   void volume_settled() { settling_ = Settling::done; }
 
-  /// True while a record is being written, or the volume settled.
+  /// True while a view is being written, or LastToLeave is outstanding.
   bool is_busy() const;
 
  private:
-  /// A view that is about to come.
+  /// A pending view change.
   struct Change {
     ViewNumber number;
     std::vector<Member> members;
@@ -68,7 +67,7 @@ class Leader {
   Recoveries& recoveries_;
   std::optional<Change> change_;
   bool recording_again_ = false;
-  Settling settling_ = Settling::not_yet;  ///< the volume, as the last to leave
+  Settling settling_ = Settling::not_yet;  ///< LastToLeave is outstanding
 };
 
 }  // namespace corral::cluster

@@ -1,6 +1,6 @@
-/// Until when a member may serve: for the length of a lease after the begin of its last heartbeat, and of its last
-/// reading that showed it as a member. No node can have seen that heartbeat before, and the lease is shorter than the
-/// failure timeout: so it has run out before another node takes this one for dead.
+/// A member may serve for one lease period after the start of its last heartbeat write, and after the start of its last
+/// scan that showed it as a member. No node can have seen that heartbeat earlier, and the lease is shorter than the
+/// failure timeout. The lease therefore expires before another node can declare this one dead.
 #pragma once
 
 #include <optional>
@@ -15,15 +15,15 @@ class Lease {
 
   void slot_claimed(Time now) { claimed_ = now; }
   void heartbeat_written(Time began) { heartbeat_ = began; }
-  /// A reading begun then showed this node as a member of its view.
+  /// A scan that started at that time showed this node as a member of its view.
   void confirmed(Time began) { confirmed_ = began; }
 
   bool is_confirmed() const { return confirmed_.has_value(); }
-  /// In the past where there was none yet.
+  /// The expiry time. It is in the past if there has been no lease yet.
   Time end() const;
-  /// Begin of the last heartbeat that was written.
+  /// The start of the last successful heartbeat write.
   std::optional<Time> last_heartbeat() const { return heartbeat_; }
-  /// When the own slot was last written, by claim or heartbeat.
+  /// When this node's slot was last written, by a claim or a heartbeat.
   std::optional<Time> slot_written() const { return std::max(heartbeat_, claimed_); }
 
  private:

@@ -7,7 +7,7 @@
 namespace corral::cluster {
 
 namespace {
-/// From one warning of a failure to the next of the same one.
+/// The interval at which a warning is repeated.
 constexpr Duration kWarningInterval = std::chrono::minutes(1);
 }  // namespace
 
@@ -31,7 +31,7 @@ void MembershipWarnings::scanned() {
   look_at_links();
 }
 
-/// A node that comes finds no slot free, and dead ones that the others have yet to recover: it waits for that.
+/// A new node has to wait if no slot is free and dead nodes are not recovered yet.
 void MembershipWarnings::look_for_slots() {
   if (core_.phase() != MembershipCore::Phase::starting) return;
   const SlotMonitor& monitor = core_.monitor();
@@ -60,7 +60,7 @@ void MembershipWarnings::look_at_clocks() {
 void MembershipWarnings::look_at_links() {
   for (const auto& [peer, link] : core_.node().lives.peers().links())
     if (const std::uint32_t bytes = links_.packet_bytes(peer); bytes != 0) packet_bytes_[link.name] = bytes;
-  // A node that is not let in for it hears so when it is refused.
+  // A joiner with this problem learns of it from its refusal.
   if (core_.phase() != MembershipCore::Phase::member) return;
   for (const PoorLink& link : poor_links())
     warn("link to " + link.describe());
@@ -75,7 +75,7 @@ std::vector<PoorLink> MembershipWarnings::poor_links() const {
   return links;
 }
 
-/// A program from before version 5 does not tell its own administrator.
+/// Releases before protocol version 5 do not log this on their own side.
 void MembershipWarnings::note_foreigner(const Slot& slot) {
   if (core_.phase() != MembershipCore::Phase::member || core_.monitor().life(slot.id) != Life::alive) return;
   warn(no_common_version({slot.name, slot.protocols()}, core_.node().speaker()));

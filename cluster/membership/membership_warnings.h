@@ -1,7 +1,7 @@
-/// Warns operators, in the log of one node, of what is wrong in the cluster as its membership sees it: a lack of slots,
-/// hosts whose clocks are wrong, links that lose large packets, programs that nodes cannot talk to.
+/// Logs warnings about cluster problems that membership can see: no free slot, unsynchronised clocks, MTU mismatches
+/// and incompatible releases.
 ///
-/// What stays wrong is said again every minute, and a clock once for each life.
+/// A persistent problem is logged once a minute, and a wrong clock once per incarnation.
 #pragma once
 
 #include <cstdint>
@@ -17,25 +17,25 @@
 
 namespace corral::cluster {
 
-/// A link on which small packets arrive and large ones do not.
+/// A link that drops large packets.
 struct PoorLink {
-  std::string name;            ///< the node's
-  std::uint32_t packet_bytes;  ///< length of those that do not; 0: not known
+  std::string name;            ///< the peer's name
+  std::uint32_t packet_bytes;  ///< size of the dropped packets; 0 if unknown
 
-  /// With what to do about it.
+  /// The warning, including advice.
   std::string describe() const;
 };
 
 class MembershipWarnings {
  public:
-  /// All outlive it.
+  /// All arguments must outlive this object.
   MembershipWarnings(const MembershipCore& core, const LinkProvider& links, Executor& executor, Logger log)
       : core_(core), links_(links), executor_(executor), log_(std::move(log)) {}
 
   void warn(const std::string& text);
-  /// The area was read.
+  /// Called after each scan of the area.
   void scanned();
-  /// The two nodes have no version of the protocol in common.
+  /// Reports two nodes that have no protocol version in common.
   void note_foreigner(const Slot& slot);
 
   std::vector<PoorLink> poor_links() const;
@@ -49,9 +49,9 @@ class MembershipWarnings {
   const LinkProvider& links_;
   Executor& executor_;
   Logger log_;
-  std::map<std::string, Time> warned_;                 ///< what was said lately, and when
-  std::set<Member> clocks_told_;                       ///< lives whose hosts' clocks the log has told of
-  std::map<std::string, std::uint32_t> packet_bytes_;  ///< of links, by the node's name
+  std::map<std::string, Time> warned_;                 ///< recent warnings and their times
+  std::set<Member> clocks_told_;                       ///< incarnations whose clocks were reported
+  std::map<std::string, std::uint32_t> packet_bytes_;  ///< link warnings, by node name
 };
 
 }  // namespace corral::cluster

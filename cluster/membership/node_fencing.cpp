@@ -7,7 +7,7 @@ std::optional<Duration> silence_of(const SlotMonitor& monitor, Member member) {
 }
 
 void NodeFencing::scanned() {
-  // A life whose heart beats again need not be fenced any more.
+  // An incarnation whose heartbeat has resumed no longer needs fencing.
   std::erase_if(not_fenced_, [this](const auto& one) { return !core_.wants_fenced(one.first); });
   for (const Member& member : core_.view().members) {
     if (!core_.monitor().holds(member) || core_.monitor().life(member.node) == Life::alive)

@@ -1,4 +1,4 @@
-/// Has nodes that failed fenced, and remembers of each how it was found out, and why it is not fenced yet.
+/// Fences failed nodes, and records for each the timing of its detection and why it is not fenced yet.
 #pragma once
 
 #include <map>
@@ -12,29 +12,29 @@
 
 namespace corral::cluster {
 
-/// How a node that failed was found out and fenced.
+/// When a failed node was detected and fenced.
 struct FencingTimes {
-  Time last_heard{};  ///< when its slot was last not seen to be silent
-  Time suspected{};   ///< its heartbeat was found to be late, or at the decision
-  Time decided{};     ///< first command to fence it
+  Time last_heard{};  ///< last time its slot was seen to change
+  Time suspected{};   ///< its heartbeat was found late, or else the decision
+  Time decided{};     ///< first fencing attempt
   Time fenced{};      ///< verified
 };
 
-/// How long the life has been silent for certain; none where the slot is another's by now.
+/// How long the incarnation has certainly been silent. Empty if its slot has been reused.
 std::optional<Duration> silence_of(const SlotMonitor& monitor, Member member);
 
 class NodeFencing {
  public:
-  /// All outlive it.
+  /// All arguments must outlive this object.
   NodeFencing(const MembershipCore& core, Fencer& fencer, Executor& executor, Logger log)
       : core_(core), fencer_(fencer), executor_(executor), log_(std::move(log)) {}
 
-  /// The area was read.
+  /// Called after each scan of the area.
   void scanned();
-  /// One attempt. Returns nothing where another one, made at the same time, has told how it went.
+  /// Makes one attempt. Returns nothing if a concurrent attempt has already reported the result.
   Task<Result<std::optional<FencingTimes>>> fence(Member victim);
 
-  /// The lives that are to be fenced and were not yet, and why not, in words for people.
+  /// The incarnations that still need fencing, each with a readable reason.
   const std::map<Member, std::string>& not_fenced() const { return not_fenced_; }
 
  private:
@@ -42,8 +42,8 @@ class NodeFencing {
   Fencer& fencer_;
   Executor& executor_;
   Logger log_;
-  std::map<Member, Time> suspected_;        ///< members whose heartbeats are late, since when
-  std::map<Member, FencingTimes> fencing_;  ///< under way
+  std::map<Member, Time> suspected_;        ///< members with late heartbeats, and since when
+  std::map<Member, FencingTimes> fencing_;  ///< in progress
   std::map<Member, std::string> not_fenced_;
 };
 

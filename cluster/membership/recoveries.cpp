@@ -19,8 +19,8 @@ std::vector<Member> Recoveries::gone_by(const View& next) const {
 
 void Recoveries::view_installed(const ViewInstalled& event) {
   unrecovered_.insert(event.gone.begin(), event.gone.end());
-  // A joiner that was taken for dead is reported as recovered before the new view is: that names it as a living member,
-  // and its death is yet to come.
+  // A joiner that was wrongly taken for dead is reported as recovered before the new view, which lists it as a live
+  // member.
   for (const Member& member : event.view.members)
     tell_recovered(member);
   replaying_all_ = event.first;
@@ -31,7 +31,7 @@ void Recoveries::excuse_left(const std::vector<Member>& gone) {
     if (node_.lives.has_left(member)) tell_recovered(member);
 }
 
-/// Each member is told once.
+/// Reports each member only once.
 void Recoveries::tell_recovered(Member member) {
   if (unrecovered_.erase(member) > 0) node_.act(NodeRecovered{member});
 }
@@ -52,7 +52,7 @@ void Recoveries::recovered_by_leader(const std::vector<Member>& members) {
 }
 
 void Recoveries::notice_done() {
-  // By this node. The slot may be another's already, without ever having been seen free.
+  // Recoveries by this node. The slot may have been reused without ever being seen free.
   std::erase_if(freeing_, [this](const Member& member) {
     if (node_.lives.holds(member)) return false;
     announce_recovered(member);
@@ -67,12 +67,12 @@ void Recoveries::notice_done() {
 
 bool Recoveries::is_recovered(Member gone) const {
   const Slot* slot = node_.lives.slot(gone.node);
-  // A free slot tells of the life that had it last: one that was freed for an earlier life was freed too late.
+  // A free slot names its last occupant. If that is an earlier incarnation, the write that freed it was a delayed one.
   const bool freed = slot != nullptr && node_.lives.monitor().last_scan() >= node_.installed &&
                      slot->state == SlotState::free && slot->incarnation >= gone.incarnation;
-  // Or the life turns out to be on its way into the cluster (see gone_by()): its heart beats on, as that of a member
-  // left out does not. Another life in the slot does not count: it may have taken the slot from a node that it took for
-  // dead, whose journal is not replayed yet.
+  // Or the incarnation turns out to be joining (see gone_by()): its heartbeat continues, unlike an evicted member's.
+  // Another incarnation in the slot does not count, because it may have taken the slot from a dead node whose journal
+  // is not replayed yet.
   const bool joiner = node_.lives.joins(gone.node) && slot->member() == gone &&
                       node_.lives.monitor().has_beaten_since(gone.node, node_.installed);
   return freed || node_.lives.has_left(gone) || node_.view.find(gone.node).has_value() || joiner;
@@ -84,7 +84,7 @@ void Recoveries::drive() {
   }
   for (const Member& member : unrecovered_) {
     const Slot* slot = node_.lives.slot(member.node);
-    // Where another node wrote over its slot, or freed it late for an earlier life, only this node still knows of it.
+    // If its slot was overwritten, or freed by a delayed write, only this node still knows about it.
     if (slot != nullptr && slot->incarnation != member.incarnation) recover_when_gone(member, true);
   }
 }
@@ -101,14 +101,14 @@ void Recoveries::recover_when_gone(Member member, bool dead) {
 
 void Recoveries::replayed(Member member) {
   if (replaying_.erase(member) == 0) return;
-  // A reading that still shows the slot in use must not begin the recovery again: the journal may soon be another
-  // node's.
+  // A scan that still shows the slot in use must not restart the recovery, because another node may soon own the
+  // journal.
   freeing_.insert(member);
   node_.act(FreeSlot{member, !node_.lives.process_ended(member) && !node_.lives.is_back(member)});
   if (!node_.lives.holds(member)) announce_recovered(member);
 }
 
-/// Where the slot could not be freed the next scan begins the recovery anew.
+/// If the slot could not be freed, the next scan restarts the recovery.
 void Recoveries::slot_freed(Member member, const Result<>& result) {
   if (!result) freeing_.erase(member);
 }

@@ -22,32 +22,32 @@ class Recoveries {
  public:
   explicit Recoveries(ThisNode& node) : node_(node) {}
 
-  /// The lives that are in no view any more from the next one on. For this node's first view those that were members,
-  /// or may have been, as their slots show.
+  /// The incarnations that the next view drops. For this node's first view, these are all that the slots show as
+  /// possible former members.
   std::vector<Member> gone_by(const View& next) const;
-  /// The event is about to be told.
+  /// Called just before the event is emitted.
   void view_installed(const ViewInstalled& event);
-  /// It was told: those that had left by themselves need no recovery.
+  /// Called after the event. Members that left cleanly need no recovery.
   void excuse_left(const std::vector<Member>& gone);
-  /// Tells the layer above which lives are recovered, as the last reading shows.
+  /// Emits NodeRecovered for the incarnations that the last scan shows as recovered.
   void notice_done();
   /// The leader has announced that these are recovered.
   void recovered_by_leader(const std::vector<Member>& members);
 
-  /// The leader's work: what is dead, and in no view, is fenced, then handed to the layer above.
+  /// Called on the leader. Fences each dead incarnation outside the view, and then requests its replay.
   void drive();
   /// The layer above has replayed the journal.
   void replayed(Member member);
-  /// What FreeSlot asked for was done (or why not).
+  /// Takes the result of FreeSlot.
   void slot_freed(Member member, const Result<>& result);
   /// After a first view: the layer above has replayed every dirty journal.
   void journals_replayed() { replaying_all_ = false; }
-  /// The layer above has stopped trying to replay the journal, because this node leaves: another one is to do it.
+  /// The layer above has abandoned the replay because this node is leaving. Another node must do it.
   void give_up(Member member);
 
-  /// True while the layer above replays a dead life's journal.
+  /// True while the layer above replays a dead node's journal.
   bool is_replaying() const { return !replaying_.empty(); }
-  /// True when no life waits for anything of this.
+  /// True if no recovery is pending.
   bool all_done() const { return !replaying_all_ && replaying_.empty() && unrecovered_.empty(); }
   const std::set<Member>& unrecovered() const { return unrecovered_; }
 

@@ -56,15 +56,15 @@ void ThisNode::free_slot_and_end(MembershipEnded::Why why, Error reason) {
   end(why, std::move(reason));
 }
 
-/// Where the disk has lost all keys, members register anew, and a node that is no member yet ends.
+/// If the disk has lost all keys, members register again, but a joining node gives up.
 void ThisNode::end_if_fenced(const Error& error) {
   if (error.code() == EBADE) end(MembershipEnded::Why::lost, error.within("this node was fenced"));
   if (error.code() == ENOKEY && !is_member()) end(MembershipEnded::Why::lost, error);
 }
 
-/// While one copy of the record is being written, a reader gets the other one, which is older. Where that lasts, a
-/// write that was long under way has landed over newer ones. A node that is no member then goes by what there is.
-/// Members have the view written anew (Leader::is_unrecorded()).
+/// While one copy of the record is being written, a reader gets the other, older copy. If that persists, a delayed
+/// write has overwritten newer records. A non-member then accepts the older record, and members rewrite the view
+/// (Leader::is_unrecorded()).
 void ThisNode::take_record(const Scan& scan) {
   const bool older = scan.record.generation < record.generation;
   if (!older) {

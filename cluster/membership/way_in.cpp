@@ -19,13 +19,13 @@ std::optional<WayIn::FirstView> WayIn::scanned(const Scan& scan) {
   return std::nullopt;
 }
 
-/// Gives up what was claimed, and looks for another slot.
+/// Abandons the claim and looks for another slot.
 void WayIn::begin_anew() {
   phase_ = Starting{};
   node_.lives.forget_connections();
 }
 
-/// Claims a free slot; where there is none and all nodes are dead, a dead node's.
+/// Claims a free slot, or a dead node's if none is free and all nodes are dead.
 void WayIn::look_for_slot(const Scan& scan) {
   std::vector<NodeId> free;
   std::vector<NodeId> dead;
@@ -54,8 +54,8 @@ void WayIn::look_for_slot(const Scan& scan) {
                                         node_.options.journals)));
 }
 
-/// The lower the better. This node's former slot is best: its last life has ended, so the slot need not remember it any
-/// more. Of other slots those are better that remember no fenced life.
+/// Lower is better. This node's previous slot is best, because its last incarnation has ended and the slot can forget
+/// it. Next come slots that record no fenced incarnation.
 int WayIn::cost_of(const Slot& free) const {
   const bool own = free.name == node_.options.name;
   const bool fenced = free.fenced != FencedLife::none;
@@ -73,7 +73,7 @@ void WayIn::claim(NodeId node, std::optional<Member> victim) {
   ++claims_;
   const Slot* found = node_.lives.slot(node);
   node_.self = {node, std::max(node_.options.incarnation + claims_, found->incarnation + 1)};
-  // If this node had the slot before, that life has ended. Another node's life is remembered without its name.
+  // If this node held the slot before, that incarnation has ended. Another node's is remembered anonymously.
   const bool another = found->name != node_.options.name && (victim || found->fenced == FencedLife::last);
   node_.fenced_before = another || found->fenced == FencedLife::earlier ? FencedLife::earlier : FencedLife::none;
   node_.displaced = victim;
@@ -89,7 +89,7 @@ void WayIn::claimed(Time now, const Result<>& result) {
     return;
   }
   phase_ = Starting{};
-  // Another node was quicker: there may be other slots.
+  // Another node won the race, but other slots may be free.
   if (result.error().code() == EAGAIN) node_.act(LookAgain{});
 }
 
@@ -109,11 +109,11 @@ void WayIn::check_claim(const Scan& scan) {
 
 std::optional<WayIn::FirstView> WayIn::ask(const Scan& scan) {
   if (node_.lives.slot(node_.self.node) != nullptr && !node_.lives.holds(node_.self)) {
-    // Another node claims the same slot, or took this one for dead.
+    // Another node is claiming the same slot, or has declared this one dead.
     begin_anew();
     return std::nullopt;
   }
-  // Let in; the message that said so was lost.
+  // This node was admitted, but the commit message was lost.
   const View& recorded = node_.record.view;
   if (recorded.number && recorded.contains(node_.self)) return FirstView{.record = node_.record, .founded = false};
   if (a_member_may_live()) {
@@ -128,7 +128,7 @@ std::optional<WayIn::FirstView> WayIn::ask(const Scan& scan) {
 
 void WayIn::ask_members(const Scan& scan) {
   if (const std::optional<Member> unheard = unheard_member()) {
-    // It is not let in without hearing all: that would be a split, and one of them would be fenced.
+    // A node must reach all members to join. Otherwise it would create a partition, and one side would be fenced.
     if (is_in_vain(scan, *unheard)) node_.free_slot_and_end(MembershipEnded::Why::refused, unreachable(*unheard));
     return;
   }
@@ -142,7 +142,7 @@ void WayIn::refused(const MembershipMessage& answer) {
   node_.free_slot_and_end(MembershipEnded::Why::refused, Error(EPERM, answer.text));
 }
 
-/// Whether a member may live, be it of the recorded view or of one whose record was lost.
+/// Whether any member may be alive, in the recorded view or in one whose record was lost.
 bool WayIn::a_member_may_live() const {
   const auto is_living_member = [this](const Slot* slot) {
     return slot->state == SlotState::member && slot->member() != node_.self && node_.lives.life(slot->id) != Life::dead;
@@ -151,13 +151,13 @@ bool WayIn::a_member_may_live() const {
          std::ranges::any_of(node_.lives.occupied(), is_living_member);
 }
 
-/// Whether a member of the recorded view may be alive, as far as the disk tells.
+/// Whether the disk shows that a member of the recorded view may be alive.
 bool WayIn::may_live(Member member) const {
   const Life life = node_.lives.life(member.node);
   const Slot* slot = node_.lives.slot(member.node);
   if (slot == nullptr || node_.lives.holds(member)) return life != Life::dead;
   if (slot->state == SlotState::free || slot->member() == node_.self) return false;
-  // Another node claimed its slot. A living member would write over that at its next heartbeat.
+  // Another node has claimed its slot. A live member would overwrite that claim with its next heartbeat.
   return life == Life::unknown || life == Life::late;
 }
 
@@ -167,7 +167,7 @@ bool WayIn::a_lower_joiner_may_live() const {
   });
 }
 
-/// A member of the recorded view that may live, and that this node does not hear.
+/// A member of the recorded view that may be alive and that this node cannot reach.
 std::optional<Member> WayIn::unheard_member() const {
   for (const Member& member : node_.record.view.members) {
     if (may_live(member) && !node_.lives.hears(member)) return member;
@@ -175,13 +175,13 @@ std::optional<Member> WayIn::unheard_member() const {
   return std::nullopt;
 }
 
-/// True when a connection to a member that lives cannot be waited for any longer.
+/// True when the wait for a connection to a live member has timed out.
 bool WayIn::is_in_vain(const Scan& scan, Member unheard) const {
   const bool is_foreign = !node_.version_with(unheard.node) && node_.lives.life(unheard.node) == Life::alive;
   return is_foreign || scan.ended - std::get<Asking>(phase_).unheard_since > 3 * node_.timing.failure_timeout;
 }
 
-/// Why there is no use in waiting for a connection to it.
+/// The error for that timeout.
 Error WayIn::unreachable(Member member) const {
   const Slot* slot = node_.lives.slot(member.node);
   const std::string name = slot != nullptr ? slot->name : "?";
@@ -204,10 +204,9 @@ Error WayIn::unreachable(Member member) const {
                   name, connects ? slot->port : node_.options.port, connects ? name : node_.options.name, addresses));
 }
 
-/// No member lives: writes a view of its own and sees whether it stays. Two nodes that do so at the same time write to
-/// the same copy within the election window; after the longer wait both see the later one's. A node that was unopposed
-/// when it looked needs no such wait. Another node that has claimed a slot since looks at the view only after
-/// claim_wait, and finds it written.
+/// No member is alive, so this node writes a view of itself and checks that it persists. Two racing nodes write the
+/// same copy within the election window, and after the longer wait both see the later write. An unopposed node skips
+/// the wait: a node that claims a slot later reads the view only after claim_wait, and finds it written.
 std::optional<WayIn::FirstView> WayIn::elect(const Scan& scan) {
   Electing& election = std::get<Electing>(phase_);
   if (election.is_recording()) return std::nullopt;
@@ -240,21 +239,21 @@ void WayIn::recorded(Time now, bool written) {
     if (unopposed) node_.act(LookAgain{});
     return;
   }
-  // This view may stand on the disk, or come to, over that of another node that was first. No node may take this life
-  // for a member by it, not even this node itself: it begins anew as another life.
+  // This view may overwrite, now or later, that of a node that was first. Nobody, including this node, may take it as
+  // proof of membership, so the node restarts as a new incarnation.
   node_.act(FreeSlot{node_.self});
   first_scan_.reset();
   begin_anew();
 }
 
-/// True when every dead node is fenced, and has been silent for so long that it serves nothing.
+/// Returns true when every dead node is fenced and its lease has expired.
 bool WayIn::fence_all_dead() {
   std::set<Member> dead;
   for (const Slot* slot : node_.lives.occupied()) {
     if (slot->member() != node_.self && node_.lives.life(slot->id) == Life::dead) dead.insert(slot->member());
   }
   for (const Member& member : node_.record.view.members) {
-    // What its slot said cannot be read any more.
+    // Its slot is no longer readable.
     if (node_.lives.slot(member.node) == nullptr) dead.insert(member);
   }
   bool all = true;
@@ -266,9 +265,9 @@ bool WayIn::fence_all_dead() {
   return all;
 }
 
-/// No other node can be writing a view of its own. Either none has begun to come in. Or all were still waiting for
-/// their claims when this node's was written: then they see it before they would elect, and leave that to the lower
-/// slot, until they may take this node for dead.
+/// True if no other node can be writing a founding view. Either no other node is joining, or all were still in their
+/// claim wait when this node's claim was written. They then see it before they elect, and defer to the lower slot until
+/// they may declare this node dead.
 bool WayIn::is_unopposed(Time now) const {
   const bool seen_by_all = all_free_at_ && now - *all_free_at_ < node_.timing.lease;
   for (std::uint32_t i = 0; i < node_.options.journals; ++i) {
@@ -280,7 +279,7 @@ bool WayIn::is_unopposed(Time now) const {
   return true;
 }
 
-/// It may be a node's that relies on being seen. One that stays so is damaged.
+/// A torn slot may belong to a node that relies on being seen. One that stays torn is corrupt.
 bool WayIn::a_lower_slot_is_torn(const Scan& scan) {
   std::optional<Time>& since = std::get<Electing>(phase_).torn_since;
   const auto lower = std::span(scan.slots).first(std::min<std::size_t>(node_.self.node.value, scan.slots.size()));

@@ -1,11 +1,12 @@
-/// A node's way into the cluster, from the first look at the area to the first view. It exists as long as that takes.
+/// The join protocol, from the first scan of the area to the first view. The object exists only that long. Its phases
+/// are:
 ///
-///     starting   looks for a slot that it can have
-///     claiming   has asked to write its claim, and waits whether it holds
-///     asking     has the slot, and asks the members to let it in
-///     electing   no member lives: fences the dead, records a view of its own, waits whether that holds
+///     starting   looks for a usable slot
+///     claiming   has written its claim, and waits to see whether it holds
+///     asking     has the slot, and asks the members for admission
+///     electing   no member is alive: fences the dead, records its own view, and waits to see whether that holds
 ///
-/// Where the slot turns out to be another node's, or the record came too late, it begins anew, as another life.
+/// If it loses the slot to another node, or its record lands too late, the node restarts as a new incarnation.
 #pragma once
 
 #include <optional>
@@ -17,28 +18,28 @@
 
 namespace corral::cluster {
 
-/// Of a membership: those of the way in, then the others (cluster/membership/membership_core.h).
+/// The join phases, followed by those of a member (cluster/membership/membership_core.h).
 enum class MembershipPhase { starting, claiming, asking, electing, member, ended };
 
 class WayIn {
  public:
   WayIn(ThisNode& node, Random random) : node_(node), random_(random) {}
 
-  /// Where the way ends.
+  /// The result of joining.
   struct FirstView {
     ViewRecord record;
-    bool founded;  ///< by this node, for no member lived
+    bool founded;  ///< this node formed the cluster
   };
 
   MembershipPhase phase() const { return static_cast<MembershipPhase>(phase_.index()); }
 
-  /// A reading of the area. Returns the view that this node is in now, if it is in one.
+  /// Takes a scan of the area. Returns this node's view if it is now a member.
   [[nodiscard]] std::optional<FirstView> scanned(const Scan& scan);
-  /// The claim was written (or why not).
+  /// Takes the result of the claim write.
   void claimed(Time now, const Result<>& result);
-  /// While electing: the view of its own was recorded, or could not be.
+  /// While electing: takes the result of the view write.
   void recorded(Time now, bool written);
-  /// While asking: a member does not let this node in, at least not with this slot.
+  /// While asking: a member has refused this node, at least with this slot.
   void refused(const MembershipMessage& answer);
 
  private:
@@ -48,12 +49,12 @@ class WayIn {
     std::optional<Time> written{};
   };
   struct Asking {
-    Time unheard_since;  ///< when it last heard all members that may live, or began to ask
+    Time unheard_since;  ///< when it last reached all possibly live members, or began to ask
   };
   struct Electing {
-    Time unheard_since;                ///< of the asking before it
-    std::optional<Time> looked{};      ///< begin of the reading on which the record stands
-    std::optional<Time> holds_from{};  ///< a reading begun then or later tells whether the record holds
+    Time unheard_since;                ///< carried over from the asking phase
+    std::optional<Time> looked{};      ///< start of the scan on which the record is based
+    std::optional<Time> holds_from{};  ///< a scan from this time on shows whether the record holds
     std::optional<Time> torn_since{};  ///< a lower slot could not be read
     bool is_recording() const { return looked && !holds_from; }
   };
@@ -80,8 +81,8 @@ class WayIn {
   ThisNode& node_;
   Random random_;
   std::variant<Starting, Claiming, Asking, Electing> phase_;
-  std::optional<Time> first_scan_;   ///< since this node looks for a slot
-  std::optional<Time> all_free_at_;  ///< a reading found no slot taken, and this node's claim followed at once
+  std::optional<Time> first_scan_;   ///< start of the search for a slot
+  std::optional<Time> all_free_at_;  ///< when a scan found all slots free, just before this node's claim
   std::uint32_t claims_ = 0;         ///< made so far
 };
 

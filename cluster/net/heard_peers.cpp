@@ -5,10 +5,10 @@
 namespace corral::cluster {
 
 namespace {
-/// So many returns within so many failure timeouts are no accident any more.
+/// This many reconnects within this many failure timeouts count as flapping.
 constexpr std::size_t kReturnsOfTheUnsteady = 3;
 constexpr int kTimeoutsRemembered = 6;
-/// Longer than a node that is refused waits before it tries again.
+/// Longer than the retry delay of a refused node.
 constexpr Duration kSmallPacketsRemembered = std::chrono::minutes(2);
 }  // namespace
 
@@ -47,7 +47,7 @@ void HeardPeers::look(Time now) {
   }
 }
 
-/// A peer sends its proof at once, unless its process ends just then.
+/// A peer sends its probe at once, unless it exits at that moment.
 bool HeardPeers::lacks_proof(const Link& link) const {
   return !link.proven && now_ - link.since >= timing_.failure_timeout / 5;
 }

@@ -1,19 +1,17 @@
-/// The peers that a node hears: those whose connection carries whatever is sent, and goes on doing so. What a node
-/// hears it says in its slot, and members that do not hear each other are a split; so a connection that is of no use
-/// must not count as one. Pure.
+/// Tracks which peers this node can reach, meaning that their connection reliably carries messages of any size. Each
+/// node publishes this set in its slot, and members that cannot reach each other are partitioned. A useless connection
+/// must therefore not count. No I/O.
 ///
-/// Two kinds of trouble look well for a moment, again and again:
+/// Two faults repeatedly look healthy for a moment:
 ///
-///   small packets only   Somewhere on the way a smaller packet size (MTU) is set, and what is larger vanishes. A
-///                        connection comes to stand, and hangs with the first long message. So each end begins with a
-///                        proof (proof_of_link()), longer than any packet, and hears its peer when it has arrived
-///                        whole.
-///   breaks and returns   Each time all members begin their locks anew. When a connection to the same life of a peer
-///                        has come back for the third time within a few failure timeouts, the peer is heard again when
-///                        it has held for a whole one. Members wait less long for each other, so that is a split.
-///                        Where all of a node's connections break together none is worse than the others: the network
-///                        or the node itself is to blame. Members that hear each other all the while put such a node
-///                        out; where there are none, all go on as soon as the network does.
+/// - An MTU mismatch. The connection opens, and then hangs on the first long message. Each side therefore starts with a
+///   probe (proof_of_link()) that is larger than any packet, and counts its peer only when the whole probe has arrived.
+/// - Flapping. Each reconnect forces a lock recovery on all members. After the third reconnect to the same incarnation
+///   within a few failure timeouts, the connection must stay up for a whole one before it counts. Members do not wait
+///   that long, so this becomes a partition.
+///
+/// If all of a node's connections break together, no single link is to blame. Members that stayed connected evict such
+/// a node. If there are none, all continue as soon as the network recovers.
 #pragma once
 
 #include <deque>
@@ -31,24 +29,24 @@ class HeardPeers {
  public:
   explicit HeardPeers(const Timing& timing) : timing_(timing) {}
 
-  /// There is a connection to this life of the node of that name. `proves`: it will send a proof.
+  /// A connection to this incarnation of the named node is up. `proves` says whether it will send a probe.
   void connected(Member peer, const std::string& name, bool proves);
-  /// Its proof has arrived.
+  /// The peer's probe has arrived.
   void proven(Member peer);
   void disconnected(Member peer);
-  /// The node has another slot now, and so no connections; what it knows of the peers' hosts stays.
+  /// This node has changed slots and lost its connections. Its knowledge of the peers' hosts is kept.
   void forget_connections() { links_.clear(); }
-  /// Time has passed: connections that have held may count again.
+  /// Called periodically. Connections that have stayed up may count again.
   void look(Time now);
 
   bool connected_to(Member peer) const { return links_.contains(peer); }
   bool hears(Member peer) const;
   std::vector<Member> heard() const;
   const auto& links() const { return links_; }
-  /// True from when a connection to that node broke before its proof had arrived, or has waited for it for long, until
-  /// a proof arrives, or nothing was heard of the node for minutes.
+  /// True once a connection to that node has broken or timed out before its probe arrived. It resets when a probe
+  /// arrives, or after some minutes without contact.
   bool only_small_packets(const std::string& name) const;
-  /// The names of all those.
+  /// The names of all such nodes.
   std::vector<std::string> with_small_packets_only() const;
 
  private:
@@ -58,12 +56,12 @@ class HeardPeers {
     bool proven = false;
     bool steady = false;
   };
-  /// What is known of the way to a node, whichever life it has.
+  /// The state of the network path to a node, across its incarnations.
   struct Way {
-    Member lost{};  ///< the life to which the last connection broke
+    Member lost{};  ///< the incarnation whose connection broke last
     Time lost_at{};
-    std::deque<Time> returns{};                ///< when a connection to the same life came back
-    std::optional<Time> only_small_packets{};  ///< seen last
+    std::deque<Time> returns{};                ///< times of reconnects to the same incarnation
+    std::optional<Time> only_small_packets{};  ///< when last observed
   };
 
   bool broke_alone(const Way& way) const;

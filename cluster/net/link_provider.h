@@ -1,4 +1,4 @@
-/// How a node gets its end of the links, once membership knows which member it is.
+/// Creates a node's link endpoint, once membership knows the node's slot and incarnation.
 #pragma once
 
 #include <cstdint>
@@ -15,7 +15,7 @@ struct Peer {
   Member member;
   std::vector<Address> addresses;
   std::uint16_t port = 0;
-  std::uint32_t protocol = kProtocolVersion;  ///< the version that the two nodes speak
+  std::uint32_t protocol = kProtocolVersion;  ///< the negotiated version
   std::string name{};                         ///< for the log
 
   bool operator==(const Peer&) const = default;
@@ -24,12 +24,12 @@ struct Peer {
 class LinkProvider {
  public:
   virtual ~LinkProvider() = default;
-  /// The end lives until close().
+  /// The endpoint is valid until close().
   virtual Link& open(Member self) = 0;
-  /// Names the peers that there should be connections to, without this node. Called when they change.
+  /// Sets the peers to connect to, excluding this node. Called whenever they change.
   virtual void set_peers(std::vector<Peer> peers) = 0;
   virtual void close() = 0;
-  /// Length of the longest packets that go to and come from the peer, as its last connection had it; 0: not known.
+  /// The path MTU of the last connection to the peer, or 0 if unknown.
   virtual std::uint32_t packet_bytes(Member peer) const = 0;
 };
 

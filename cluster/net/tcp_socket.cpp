@@ -36,7 +36,7 @@ std::uint16_t port_of(int socket) {
   sockaddr_in6 address{};
   socklen_t length = sizeof(address);
   CHECK_INVARIANT(getsockname(socket, reinterpret_cast<sockaddr*>(&address), &length) == 0);
-  return ntohs(address.sin6_port);  // at the same place in both families
+  return ntohs(address.sin6_port);  // same offset in both address families
 }
 
 std::optional<Address> peer_address_of(int socket) {

@@ -1,4 +1,4 @@
-/// What the links ask of the kernel's TCP sockets.
+/// TCP socket helpers for the links.
 #pragma once
 
 #include <cstdint>
@@ -10,19 +10,18 @@
 
 namespace corral::cluster {
 
-/// setsockopt(2). An option that the system lacks makes the link slower to notice things, no more.
+/// setsockopt(2), ignoring errors. A missing option only delays failure detection.
 void set_option(int socket, int level, int name, int value);
 
-/// A listening socket for both families; for IPv4 alone where the host has no IPv6.
+/// Returns a dual-stack listening socket, or an IPv4 one if the host has no IPv6.
 Result<FileDescriptor> listen_on(std::uint16_t port);
 
 std::uint16_t port_of(int socket);
 
-/// Where the other end of a connection is; none if it has broken.
+/// The peer's address. Empty if the connection has broken.
 std::optional<Address> peer_address_of(int socket);
 
-/// Length of the longest packets on a connection: what the kernel holds for the MTU of the way. 0 where it does not
-/// tell.
+/// The connection's path MTU as the kernel knows it, or 0 if unknown.
 std::uint32_t packet_bytes_of(int socket);
 
 }  // namespace corral::cluster

@@ -19,8 +19,7 @@ constexpr const char* kMapperControl = "/dev/mapper/control";
 constexpr std::size_t kFirstBytes = 1 << 10;
 constexpr std::size_t kMostBytes = 16 << 20;
 
-/// Where the description of the next target begins is told from the first one's beginning (retrieve_status() in
-/// drivers/md/dm-ioctl.c).
+/// The offset of the next target is relative to the first one (retrieve_status() in drivers/md/dm-ioctl.c).
 Result<MapTable> decode(std::span<const std::byte> answer) {
   dm_ioctl head{};
   std::memcpy(&head, answer.data(), sizeof(head));
@@ -75,7 +74,7 @@ Result<MapTable> MapTableReader::read() {
   for (std::size_t room = std::max(kFirstBytes, buffer_.size()); room <= kMostBytes; room *= 4) {
     buffer_.resize(room);
     dm_ioctl ask{};
-    // The kernel takes what programs of the same major version ask for (check_version()).
+    // The kernel accepts any request with the same major version (check_version()).
     ask.version[0] = DM_VERSION_MAJOR;
     ask.data_size = static_cast<__u32>(room);
     ask.data_start = sizeof(ask);

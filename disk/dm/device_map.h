@@ -1,4 +1,4 @@
-/// What a device-mapper device does with its blocks.
+/// Queries the table of a device-mapper device.
 #pragma once
 
 #include <cstdint>

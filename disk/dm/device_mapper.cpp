@@ -32,20 +32,20 @@ std::string path_of(const std::string& name) {
   return "/dev/mapper/" + name;
 }
 
-/// When the process began. Empty where it has ended, or is about to, also if its parent has yet to take note of that.
+/// The process's start time. Empty if it has exited or is exiting, including as a zombie.
 std::string start_of(pid_t process) {
   const std::vector<std::string> fields = process_stat(std::to_string(process));
   if (fields.size() <= process_field::kStarted || fields[process_field::kState] == "Z") return {};
   return fields[process_field::kStarted];
 }
 
-/// Process numbers count within it.
+/// The PID namespace.
 std::uint64_t process_namespace() {
   struct stat status{};
   return stat("/proc/self/ns/pid", &status) == 0 ? status.st_ino : 0;
 }
 
-/// The table of a device that gives errors.
+/// An error table of the same size.
 MapSegment nothing_of(const MapDevice& device) {
   return {.first_sector = 0, .sectors = std::max<std::uint64_t>(device.sectors, 1), .type = "error"};
 }
@@ -63,7 +63,7 @@ class KernelDeviceMapper final : public DeviceMapper {
       [[maybe_unused]] const Result<> undone = remove(device.name);
       return set;
     }
-    // Where udev runs it makes the same link. What is there is of an earlier device that had the name.
+    // udev, if it runs, creates the same link. An existing link belongs to an earlier device of that name.
     unlink(path_of(device.name).c_str());
     const std::string target = fmt::format("../dm-{}", minor(static_cast<dev_t>(made.dev)));
     if (symlink(target.c_str(), path_of(device.name).c_str()) == 0 || errno == EEXIST) return {};
@@ -76,9 +76,9 @@ class KernelDeviceMapper final : public DeviceMapper {
     return load_and_resume(name, table, false);
   }
 
-  /// The second table of the device comes into force when any program resumes it (do_resume() in dm-ioctl.c). Requests
-  /// that come while it is suspended wait in the kernel (dm_submit_bio() in dm.c), those under way are waited for; they
-  /// end as the disk answers them (__dm_suspend() there; read in Linux 5.15, 6.1 and 6.12).
+  /// The inactive table goes live when any process resumes the device (do_resume() in dm-ioctl.c). While it is
+  /// suspended, new bios are queued (dm_submit_bio() in dm.c), and the suspend waits for in-flight ones to complete
+  /// (__dm_suspend()). Checked in Linux 5.15, 6.1 and 6.12.
   Result<> hold(const MapDevice& device) override {
     const MapSegment nothing = nothing_of(device);
     TRY_VOID(load(device.name, std::span(&nothing, 1), false));
@@ -124,7 +124,7 @@ class KernelDeviceMapper final : public DeviceMapper {
  private:
   static dm_ioctl request(const std::string& name, std::uint32_t flags) {
     dm_ioctl made{};
-    // The kernel takes what programs of the same major version ask for (check_version()).
+    // The kernel accepts any request with the same major version (check_version()).
     made.version[0] = DM_VERSION_MAJOR;
     made.data_size = sizeof(made);
     made.data_start = sizeof(made);
@@ -144,7 +144,7 @@ class KernelDeviceMapper final : public DeviceMapper {
     return fail(errno, "device-mapper: {} {} failed: {}", what, name, std::strerror(errno));
   }
 
-  /// Empty where it has gone meanwhile.
+  /// Empty if the device has been removed meanwhile.
   Result<std::optional<MapDevice>> look_at(const std::string& name) {
     dm_ioctl status = request(name, 0);
     const Result<> asked = call(DM_DEV_STATUS, "querying the device", status);
@@ -157,14 +157,14 @@ class KernelDeviceMapper final : public DeviceMapper {
     return device;
   }
 
-  /// Resuming with a new table suspends the device first, which waits for what is on its way (do_resume() in
-  /// drivers/md/dm-ioctl.c, __dm_suspend() in dm.c; read in the same versions).
+  /// A resume with a new table first suspends the device, which drains in-flight I/O (do_resume() in
+  /// drivers/md/dm-ioctl.c, __dm_suspend() in dm.c; same kernel versions).
   Result<> load_and_resume(const std::string& name, std::span<const MapSegment> table, bool read_only) {
     TRY_VOID(load(name, table, read_only));
     return suspend_or_resume(name, 0, "resuming the device");
   }
 
-  /// Sets the table that comes into force when the device is resumed.
+  /// Loads the inactive table, which goes live at the next resume.
   Result<> load(const std::string& name, std::span<const MapSegment> table, bool read_only) {
     std::vector<std::byte> data(sizeof(dm_ioctl));
     for (const MapSegment& segment : table) {
@@ -187,7 +187,7 @@ class KernelDeviceMapper final : public DeviceMapper {
     return send(DM_TABLE_LOAD, "setting the table of", name, data.data());
   }
 
-  /// No filesystem is to be frozen for that, nor what waits written: it may be done because the disk takes no more.
+  /// Neither freeze a filesystem nor flush queued I/O, because the disk may no longer accept writes.
   Result<> suspend_or_resume(const std::string& name, std::uint32_t suspend, const char* what) {
     dm_ioctl command = request(name, suspend | DM_SKIP_LOCKFS_FLAG | DM_NOFLUSH_FLAG);
     command.event_nr = kHiddenFromUdev;
@@ -207,7 +207,7 @@ std::string map_identity(pid_t process) {
 }
 
 namespace {
-/// Processes of other containers are not seen from here, and count as alive.
+/// Processes in other PID namespaces are invisible here, and count as alive.
 bool maker_has_ended(const MapDevice& device) {
   const std::string here = fmt::format("{}{}-", kIdentity, process_namespace());
   if (!device.identity.starts_with(here)) return false;
@@ -219,7 +219,7 @@ bool maker_has_ended(const MapDevice& device) {
 Result<> fail_map(DeviceMapper& mapper, const MapDevice& device) {
   const MapSegment nothing = nothing_of(device);
   const Result<> failing = mapper.replace(device.name, std::span(&nothing, 1));
-  if (!failing && failing.error().code() != ENXIO) return failing;  // ENXIO: it is no more
+  if (!failing && failing.error().code() != ENXIO) return failing;  // ENXIO: already removed
   const Result<> removed = mapper.remove(device.name);
   if (!removed && removed.error().code() == EBUSY) return mapper.remove_later(device.name);
   return removed || removed.error().code() == ENXIO ? Result<>{} : removed;

@@ -1,9 +1,9 @@
-/// Block devices of the kernel's device-mapper that this program makes: the few calls that it takes, without a library
-/// (linux/dm-ioctl.h). All of them may wait for the disk: for helper threads.
+/// Creates and manages device-mapper devices with raw ioctls (linux/dm-ioctl.h). Every call may block on the disk, so
+/// use them from helper threads.
 ///
-/// Each device carries the process that made it in its identity, so that others can tell when that has ended. What a
-/// dead process leaves behind still writes to the disk, and must not be let do so once this host is registered there
-/// anew: see fail_left_over_maps().
+/// Each device's UUID names the process that created it, so that others can tell when that process has died. A dead
+/// process's devices can still write, and must be stopped before this host registers with the disk again. See
+/// fail_left_over_maps().
 #pragma once
 
 #include <cstdint>
@@ -18,9 +18,9 @@
 
 namespace corral {
 
-/// Part of a device: `type` and `parameters` as in a table of dmsetup(8).
+/// One table line. `type` and `parameters` are as in dmsetup(8).
 struct MapSegment {
-  std::uint64_t first_sector = 0;  ///< of 512 bytes, as all here
+  std::uint64_t first_sector = 0;  ///< all sectors here are 512 bytes
   std::uint64_t sectors = 0;
   std::string type;
   std::string parameters{};
@@ -28,7 +28,7 @@ struct MapSegment {
 };
 
 struct MapDevice {
-  std::string name;  ///< "/dev/mapper/" and this
+  std::string name;  ///< the name below /dev/mapper
   std::string identity;
   std::uint64_t sectors = 0;
 };
@@ -36,34 +36,34 @@ struct MapDevice {
 class DeviceMapper {
  public:
   virtual ~DeviceMapper() = default;
-  /// Takes a name that no device has. The disks beneath are the device-mapper's from then on: no other program of this
-  /// host gets them for itself. EBUSY where one has them.
+  /// Creates a device with an unused name. Device-mapper then holds the underlying disks, so no other process can claim
+  /// them exclusively. Fails with EBUSY if one already has.
   virtual Result<> create(const MapDevice& device, std::span<const MapSegment> table, bool read_only) = 0;
-  /// Another table, for what comes from now on. Returns when nothing is on its way by the old one any more.
+  /// Switches to a new table. Returns when no I/O is in flight through the old one.
   virtual Result<> replace(const std::string& name, std::span<const MapSegment> table) = 0;
-  /// Requests wait until replace(). Returns when nothing is on its way any more. Should another program have the device
-  /// go on meanwhile, what waited gets errors.
+  /// Suspends the device until replace(), and returns when no I/O is in flight. If another process resumes it
+  /// meanwhile, the queued I/O fails.
   virtual Result<> hold(const MapDevice& device) = 0;
-  /// EBUSY where a program has it open.
+  /// Fails with EBUSY if the device is open.
   virtual Result<> remove(const std::string& name) = 0;
-  /// It goes when the last program closes it.
+  /// Deferred removal, at the last close.
   virtual Result<> remove_later(const std::string& name) = 0;
-  /// Those of which the identity begins like this.
+  /// Lists the devices whose UUID has this prefix.
   virtual Result<std::vector<MapDevice>> list(const std::string& identity) = 0;
 };
 
-/// The kernel's. Where it has no device-mapper, or has it not loaded, list() finds nothing and loads nothing.
+/// The kernel's implementation. If dm_mod is not loaded, list() returns nothing and does not load it.
 std::unique_ptr<DeviceMapper> kernel_device_mapper();
 
-/// What the identities of this process's devices begin with, or of another one of this host.
+/// The UUID prefix of the devices of this process, or of another local one.
 std::string map_identity(pid_t process);
 
-/// Every request to the device gives an error from now on; it is removed now, or when it is closed.
+/// Makes all further I/O to the device fail, and removes it now or at its last close.
 Result<> fail_map(DeviceMapper& mapper, const MapDevice& device);
-/// The same for all that a process has made.
+/// The same for all devices that a process has created.
 Result<> fail_maps(DeviceMapper& mapper, const std::string& identity);
-/// The same for those of every process of this host that has ended. To be called before this host registers its key at
-/// a disk: the reservation has kept their writes from it until then. Errors: what could not be stopped.
+/// The same for the devices of all dead processes on this host. Call this before the host registers its key, because
+/// until then the reservation blocks their writes. Fails if a device could not be stopped.
 Result<> fail_left_over_maps(DeviceMapper& mapper);
 
 }  // namespace corral

@@ -31,7 +31,7 @@ bool is_multipath(const files::path& folder) {
   return first_line(folder / "dm" / "uuid").starts_with("mpath-");
 }
 
-/// ENODEV where one of them is gone: to leave it out would be to forget that nodes may write to it.
+/// Fails with ENODEV if one has disappeared. Skipping it would forget a disk that nodes may write to.
 Result<std::vector<files::path>> slaves_of(const files::path& folder) {
   std::vector<files::path> slaves;
   std::error_code error;
@@ -48,7 +48,7 @@ Result<std::vector<files::path>> slaves_of(const files::path& folder) {
   return slaves;
 }
 
-/// "253:1", as the file "dev" has it.
+/// Parses the sysfs file "dev", such as "253:1".
 Result<dev_t> number_of(const files::path& folder) {
   const std::string text = first_line(folder / "dev");
   const std::size_t colon = text.find(':');

@@ -1,9 +1,9 @@
-/// Reads, writes and syncs of open files without blocking the loop's thread: the seam between a device and the ways to
-/// have the kernel do that (ring.h, ring_threads.h, io_threads.h).
+/// Asynchronous reads, writes and syncs for the event loop. This is the interface between a device and the I/O backends
+/// (ring.h, ring_threads.h, io_threads.h).
 ///
-/// Memory named by a request stays valid until the request has completed, even where the waiting frame is destroyed;
-/// the list of vectors itself may go as soon as the coroutine is suspended. Destroying the queue waits (blocking) until
-/// the kernel touches no such memory any more; no coroutine may wait on it then.
+/// A request's buffers must stay valid until it completes, even if the waiting coroutine is destroyed. The iovec array
+/// itself may be freed once the coroutine has suspended. The destructor blocks until the kernel no longer uses any
+/// buffer, and no coroutine may be waiting then.
 #pragma once
 
 #include <cstdint>
@@ -20,7 +20,7 @@
 
 namespace corral {
 
-/// What the kernel is to do.
+/// One I/O operation.
 struct IoRequest {
   enum class Kind {
     read,
@@ -33,27 +33,27 @@ struct IoRequest {
   int descriptor = -1;
   std::uint64_t offset_bytes = 0;
   std::span<const iovec> vectors{};  ///< at most IOV_MAX
-  std::uint64_t length_bytes = 0;    ///< of allocate
-  int mode = 0;                      ///< of allocate
-  Sequel* sequel = nullptr;          ///< prepared; of a transfer with one vector
+  std::uint64_t length_bytes = 0;    ///< for allocate
+  int mode = 0;                      ///< for allocate
+  Sequel* sequel = nullptr;          ///< already prepared; only with a single vector
 };
 
-/// Everything is for the loop's thread, unless it says otherwise.
+/// All methods are for the event loop thread unless noted.
 class IoQueue : protected EventLoop::TurnHook {
  public:
   ~IoQueue() override;
   IoQueue(const IoQueue&) = delete;
   IoQueue& operator=(const IoQueue&) = delete;
 
-  /// The bytes moved, or a negative errno, as the system call would give it.
+  /// Returns the bytes transferred or a negative errno, like the system call.
   Task<int> perform(IoRequest request);
   /// Returns when nothing is in flight any more.
   Task<void> drain();
 
   std::uint64_t in_flight() const { return in_flight_; }
-  /// How many there have been.
+  /// The total number of requests so far.
   std::uint64_t requests() const { return requests_; }
-  /// Requests complete on other threads, which run their sequels.
+  /// True if requests complete on other threads, which run their Sequels.
   virtual bool runs_sequels() const { return false; }
   /// See StorageDevice::remark().
   virtual std::string remark() const { return {}; }
@@ -62,18 +62,18 @@ class IoQueue : protected EventLoop::TurnHook {
   /// At most `depth` requests are in flight at a time, the rest wait in order.
   IoQueue(EventLoop& loop, unsigned depth);
 
-  /// Takes the request in the slot on its way; complete() follows, later. Does not block.
+  /// Submits the request in the slot without blocking. complete() is called later.
   virtual void start(std::uint32_t slot) = 0;
   void complete(std::uint32_t slot, int result);
-  /// Stays as it is from start() to complete(). Safe from any thread that start() has told of the slot.
+  /// The request is immutable from start() to complete(), so any thread that start() handed the slot to may read it.
   const IoRequest& request_in(std::uint32_t slot) const { return slots_[slot].request; }
 
  private:
   struct Operation;
   struct Slot {
-    Operation* operation = nullptr;  ///< null where the waiting frame was destroyed
+    Operation* operation = nullptr;  ///< null if the waiting coroutine was destroyed
     IoRequest request;
-    std::vector<iovec> vectors;  ///< those of the request
+    std::vector<iovec> vectors;  ///< copied from the request
   };
 
   void take_slot(Operation& operation);

@@ -10,7 +10,7 @@
 namespace corral {
 
 namespace {
-/// So many requests are with the disk at a time. Twice as many gained nothing on a local disk.
+/// The queue depth. Doubling it gained nothing on a local disk.
 constexpr std::size_t kMostThreads = 16;
 
 ssize_t call_kernel(const IoRequest& request) {

@@ -10,7 +10,7 @@ NativeRing::~NativeRing() {
 }
 
 int NativeRing::create(unsigned depth, bool for_this_thread) {
-  // A kernel that does not know a flag refuses it; each one only saves work.
+  // A kernel rejects flags that it does not know. All of them are optimisations.
   const unsigned alone = for_this_thread ? IORING_SETUP_SINGLE_ISSUER : 0;
   int error = -EINVAL;
   for (unsigned flags : {alone | IORING_SETUP_COOP_TASKRUN, IORING_SETUP_COOP_TASKRUN, 0u}) {
@@ -18,7 +18,7 @@ int NativeRing::create(unsigned depth, bool for_this_thread) {
   }
   if (error < 0) return error;
   created = true;
-  // A seccomp profile may allow to make a ring, and not to use it.
+  // A seccomp profile may allow io_uring_setup but not io_uring_enter.
   return syscall(__NR_io_uring_enter, ring.ring_fd, 0, 0, 0, nullptr, 0) < 0 ? -errno : 0;
 }
 

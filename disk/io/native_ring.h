@@ -1,4 +1,4 @@
-/// One io_uring of the kernel's, as ring.h and ring_threads.h use it. For one thread at a time.
+/// One kernel io_uring, for ring.h and ring_threads.h. Only one thread may use it at a time.
 #pragma once
 
 #include <cstdint>
@@ -15,9 +15,9 @@ struct NativeRing {
   NativeRing& operator=(const NativeRing&) = delete;
   ~NativeRing();
 
-  /// 0, or a negative errno. `for_this_thread`: no other one will submit to it.
+  /// Returns 0 or a negative errno. `for_this_thread` promises that no other thread will submit.
   int create(unsigned depth, bool for_this_thread);
-  /// For the next submission. There must be room.
+  /// Queues a request for the next submission. The submission queue must have a free entry.
   void queue(const IoRequest& request, std::uint32_t slot);
   /// Calls `take(slot, result)` for each request that has completed.
   template <class Take>

@@ -11,16 +11,16 @@
 namespace corral {
 
 namespace {
-/// Of all lanes together. Each ring has room for all, and for its bell.
+/// The total over all lanes. Each ring can hold all of them, plus its wake-up request.
 constexpr unsigned kDepth = 511;
 constexpr std::uint32_t kBellSlot = kDepth;
-/// Requests for which one thread is woken.
+/// The batch size per woken thread.
 constexpr std::size_t kMostAtOnce = 8;
 }  // namespace
 
 struct RingThreads::Lane {
   void ring_bell() const { CHECK_INVARIANT(eventfd_write(bell.get(), 1) == 0); }
-  /// From now on the bell completes a request.
+  /// From now on, a wake-up completes a request.
   void listen() {
     eventfd_t rung = 0;
     static_cast<void>(eventfd_read(bell.get(), &rung));
@@ -32,7 +32,7 @@ struct RingThreads::Lane {
 
   NativeRing native;
   FileDescriptor bell{eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)};
-  std::mutex mutex;  ///< for what follows
+  std::mutex mutex;  ///< guards the members below
   std::vector<std::uint32_t> waiting;
   bool closing = false;
 };
@@ -96,7 +96,7 @@ void RingThreads::serve(Lane& lane) {
       under_way += lane.waiting.size();
       lane.waiting.clear();
     }
-    // What the kernel does not take for lack of memory stays queued, and then it does not wait either.
+    // If the kernel is short of memory, it leaves requests queued and returns without waiting.
     const int taken = io_uring_submit_and_wait(&lane.native.ring, 1);
     CHECK_INVARIANT(taken >= 0 || taken == -EAGAIN || taken == -EBUSY || taken == -EINTR);
     lane.native.reap([&](std::uint32_t slot, int result) {

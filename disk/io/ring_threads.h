@@ -1,6 +1,6 @@
-/// An I/O queue on several threads, each with an io_uring of its own. For the direct reads and writes of a host full of
-/// guests: most of what such a request costs is the kernel's work of submitting it, and of taking its answer
-/// (sequel.h). These threads do both. What may be read or written, and where, the loop's thread has decided.
+/// An I/O queue with several threads, each with its own io_uring, for the direct I/O of many guests. Most of such a
+/// request's cost is kernel work to submit it and to deliver the FUSE reply (sequel.h), and these threads do both. The
+/// event loop still decides what may be read or written, and where.
 #pragma once
 
 #include <memory>
@@ -14,7 +14,7 @@ namespace corral {
 
 class RingThreads final : public ThreadedQueue {
  public:
-  /// Fails where io_uring is refused.
+  /// Fails if io_uring is not permitted.
   static Result<std::unique_ptr<RingThreads>> open(EventLoop& loop, unsigned threads);
   ~RingThreads() override;
 
@@ -25,13 +25,13 @@ class RingThreads final : public ThreadedQueue {
   void start(std::uint32_t slot) override;
   bool end_turn() override;
   void hand_out();
-  /// On the lane's thread, until the queue is destroyed.
+  /// Runs on the lane's thread until the queue is destroyed.
   void serve(Lane& lane);
 
   std::vector<std::unique_ptr<Lane>> lanes_;
   std::size_t next_lane_ = 0;
-  std::vector<std::uint32_t> started_;  ///< slots that no lane has yet
-  HelperThreads threads_;               ///< ends before the lanes
+  std::vector<std::uint32_t> started_;  ///< slots not yet assigned to a lane
+  HelperThreads threads_;               ///< destroyed before the lanes
 };
 
 }  // namespace corral

@@ -16,7 +16,7 @@ void ThreadedQueue::hand_back(std::span<const Completion> completions) {
     first = completed_.empty();
     completed_.insert(completed_.end(), completions.begin(), completions.end());
   }
-  // Wakes the loop, whose next turn takes all that has completed.
+  // Wakes the event loop, which then collects all completions.
   if (first) loop_.post([] {});
 }
 

@@ -1,4 +1,4 @@
-/// An I/O queue whose requests complete on other threads: their way back to the loop's thread.
+/// The base of I/O queues whose requests complete on other threads. It passes the completions back to the event loop.
 #pragma once
 
 #include <mutex>
@@ -21,7 +21,7 @@ class ThreadedQueue : public IoQueue {
 
   ThreadedQueue(EventLoop& loop, unsigned depth) : IoQueue(loop, depth), loop_(loop) {}
 
-  /// On any thread. Runs the requests' sequels first.
+  /// May be called on any thread. Runs the requests' Sequels first.
   void hand_back(std::span<const Completion> completions);
   bool end_turn() override;
 
@@ -29,7 +29,7 @@ class ThreadedQueue : public IoQueue {
   EventLoop& loop_;
   std::mutex mutex_;
   std::vector<Completion> completed_;
-  std::vector<Completion> taken_;  ///< the loop's thread's
+  std::vector<Completion> taken_;  ///< used only by the event loop thread
 };
 
 }  // namespace corral

@@ -32,7 +32,7 @@ const char* text_of(Status status) {
   }
 }
 
-/// What became of the command is not known: it was aborted, or it is the path's fault and not the namespace's.
+/// True if the command's outcome is unknown: it was aborted, or failed with a path error.
 bool is_open(Status status) {
   constexpr Status kAbortRequested = 0x007, kQueueDeleted = 0x008;
   constexpr unsigned kPathRelated = 3;

@@ -1,4 +1,4 @@
-/// NVMe commands about reservations as bytes, their statuses, and the way to a namespace that takes them. No I/O.
+/// Encodes NVMe reservation commands, decodes their status, and defines the transport interface. No I/O.
 ///
 /// Sources: NVMe Base Specification 2.0: status field 3.3.3.2.1, Identify Namespace (NVM Command Set 4.1.5.1),
 /// Reservation Register 7.3, Report 7.4, Acquire 7.2, Release 7.5. All integers are little-endian.
@@ -34,42 +34,42 @@ inline constexpr Status kHostIdInconsistent = 0x018;
 inline constexpr Status kReservationConflict = 0x083;
 inline constexpr Status kHostPathError = 0x370;
 
-/// EBADE for a reservation conflict, EOPNOTSUPP for a command or a field that the controller does not know,
-/// ECONNABORTED where the command may not have come to its end because of the way to the controller, else EIO.
+/// EBADE for a reservation conflict, EOPNOTSUPP for an invalid opcode or field, ECONNABORTED if a path error leaves the
+/// outcome unknown, and otherwise EIO.
 int error_code(Status status);
 std::string describe(Status status);
 
-/// A way to one namespace.
+/// A path to one namespace.
 class Transport {
  public:
   virtual ~Transport() = default;
   virtual const std::string& name() const = 0;
-  /// Sends once and never again. `data` holds what is sent, or takes what comes, and must live until the task ends.
-  /// ECONNABORTED means that the outcome is not known: the command may have been executed.
+  /// Sends the command once, without retries. `data` is the transfer buffer, and must stay valid until the task ends.
+  /// ECONNABORTED means that the command may or may not have been executed.
   virtual Task<Result<Status>> execute(Command command, std::span<std::byte> data) = 0;
 };
 
-/// What a command about reservations does. Their numbers are RREGA, RACQA and RRELA.
+/// Reservation actions, numbered as in RREGA, RACQA and RRELA.
 enum class Registration : std::uint8_t { add = 0, remove = 1, replace = 2 };
 enum class Acquisition : std::uint8_t { acquire = 0, preempt = 1, preempt_and_abort = 2 };
 enum class Release : std::uint8_t { release = 0, clear = 1 };
 
-/// `ignore_key`: whatever key the host has now (IEKEY). `persist`: registrations survive a power loss from now on;
-/// false leaves that as it is (CPTPL).
+/// `ignore_key` replaces the host's current key, whatever it is (IEKEY). `persist` enables persistence through power
+/// loss, and false leaves that setting unchanged (CPTPL).
 Command register_key(Registration action, bool ignore_key, bool persist);
-/// Both of the type "write exclusive, registrants only".
+/// Both use the type "write exclusive, registrants only".
 Command acquire(Acquisition action);
 Command release(Release action);
-/// The host's own key, then the new one or the one that goes. RELEASE has the first only.
+/// The host's current key, and then the new or preempted key. RELEASE has only the first.
 using Keys = std::array<std::byte, 16>;
 Keys encode_keys(ReservationKey own, ReservationKey other);
 
-/// `extended`: with identifiers of hosts of 128 bits.
+/// `extended` selects 128-bit host identifiers.
 Command report(std::size_t length_bytes, bool extended);
 
 inline constexpr std::size_t kIdentifyBytes = 4096;
 Command identify_namespace();
-/// EOPNOTSUPP where the namespace has no reservations.
+/// Fails with EOPNOTSUPP if the namespace does not support reservations.
 Result<ReservationCapabilities> decode_identification(std::span<const std::byte> data);
 
 }  // namespace corral::nvme

@@ -10,7 +10,7 @@
 namespace corral {
 
 namespace {
-/// One ioctl, with all that it touches. `result` is a negative errno, or the completion's status field.
+/// One ioctl with all its buffers. `result` is a negative errno, or the completion's status field.
 struct NvmeCall {
   nvme::Command command;
   std::vector<std::byte> data;
@@ -31,8 +31,8 @@ int perform(int descriptor, NvmeCall& call) {
   return result < 0 ? -errno : result;
 }
 
-/// EINTR: the controller was reset while the command was under way (nvme_execute_rq() in drivers/nvme/host/core.c).
-/// EAGAIN: no path is there just now (nvme_ns_head_ioctl() in ioctl.c).
+/// EINTR: the controller was reset while the command was in flight (nvme_execute_rq() in drivers/nvme/host/core.c).
+/// EAGAIN: no path is available (nvme_ns_head_ioctl() in ioctl.c).
 int code_of(int error) {
   if (error == EINTR || error == EAGAIN) return ECONNABORTED;
   return error == ENOTTY ? EOPNOTSUPP : error;
@@ -55,7 +55,7 @@ Task<Result<nvme::Status>> NvmePassthrough::execute(nvme::Command command, std::
     co_return fail_device(code_of(-call->result), "{}: {} could not be sent: {}", name_, command.name,
                           std::strerror(-call->result));
   std::ranges::copy(call->data, data.begin());
-  // The other bits tell of more information and of retries.
+  // The other bits are More, Do Not Retry and the retry delay.
   constexpr int kStatusBits = 0x7FF;
   co_return static_cast<nvme::Status>(call->result & kStatusBits);
 }

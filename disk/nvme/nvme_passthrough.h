@@ -1,10 +1,10 @@
-/// NVMe commands to a namespace of the kernel's: NVME_IOCTL_IO_CMD and NVME_IOCTL_ADMIN_CMD on its block device.
+/// Sends NVMe commands to a kernel block device with NVME_IOCTL_IO_CMD and NVME_IOCTL_ADMIN_CMD.
 ///
-/// Not the kernel's IOC_PR ioctls: by nvme_pr_register() (drivers/nvme/host/pr.c) of most versions, 7.3.4 among them, a
-/// new key of 0 does not unregister but registers 0; all versions ask for persistence through power loss, which
-/// namespaces without it refuse; and from 6.3 on (nvme_status_to_pr_err()) statuses come translated, so that an I/O
-/// error has the number of an unknown field. What is passed through comes back as the controller said it in all
-/// versions from 5.10 to 7.3 (nvme_user_cmd() in core.c, from 5.18 in ioctl.c).
+/// The IOC_PR ioctls are unsuitable. In most kernels, including 7.3.4, nvme_pr_register() (drivers/nvme/host/pr.c)
+/// registers a new key of 0 instead of unregistering. All versions request persistence through power loss, which some
+/// namespaces refuse. From 6.3 on, nvme_status_to_pr_err() maps an I/O error to the same number as an invalid field.
+/// Passthrough returns the controller's status unchanged in all versions from 5.10 to 7.3 (nvme_user_cmd() in core.c,
+/// or in ioctl.c from 5.18).
 #pragma once
 
 #include <memory>
@@ -29,7 +29,7 @@ class NvmePassthrough final : public nvme::Transport {
 
  private:
   std::string name_;
-  std::shared_ptr<FileDescriptor> device_;  ///< shared with calls whose frames were destroyed
+  std::shared_ptr<FileDescriptor> device_;  ///< shared with calls whose coroutines were destroyed
   HelperThreads helper_;
 };
 

@@ -1,4 +1,4 @@
-/// What the Engine wants done. LockManager (dlm/lock_manager.h) carries it out.
+/// The actions that the Engine emits. LockManager (dlm/lock_manager.h) executes them.
 #pragma once
 
 #include <cstdint>
@@ -13,13 +13,14 @@
 
 namespace corral::dlm {
 
-/// How an operation ended.
+/// The result of an operation.
 struct Outcome {
   /// 0, EAGAIN (no_queue), EDEADLK, ECANCELED, ENOLCK (a limit), ESHUTDOWN (this node is out of the cluster).
   int error = 0;
-  /// What is granted now; empty: the lock is gone.
+  /// The granted mode, or empty if the lock no longer exists.
   std::optional<Mode> granted;
-  /// The owner's copy: up to date if the operation raised the mode, or if the mode is PR or higher.
+  /// The owner's copy of the value block. It is current if the operation raised the mode, or if the mode is PR or
+  /// higher.
   LockValue value;
 };
 
@@ -31,24 +32,24 @@ struct CompleteAction {
   LockId lock;
   Outcome outcome;
 };
-/// Another node waits for `requested`, and the lock is in the way.
+/// A blocking callback: this lock blocks another node's request for `requested`.
 struct BlockingAction {
   LockId lock;
   Mode requested;
 };
-/// How an operation on ranges ended.
+/// The result of a byte-range operation.
 struct RangeOutcome {
   /// 0, EAGAIN (RangeAction::set and a conflict), EDEADLK, EINTR (cancelled), ENOLCK (a limit), ESHUTDOWN.
   int error = 0;
-  /// RangeAction::test: the first lock in the way, if any.
+  /// For RangeAction::test, the first conflicting lock, if any.
   std::optional<HeldRange> conflict;
 };
 struct RangeCompleteAction {
   std::uint64_t operation;
   RangeOutcome outcome;
 };
-/// An operation would wait for ever if all the operations of this node that it has to wait for are of processes; they
-/// and it itself are in `passed`. To be answered with RangeLocks::end_deadlock().
+/// A possible local deadlock. It is real if all operations in `passed`, which includes this one, belong to processes
+/// and not to open file descriptions. Reply with RangeLocks::end_deadlock().
 struct RangeDeadlockAction {
   std::uint64_t operation;
   std::set<std::uint64_t> passed;
@@ -58,7 +59,7 @@ struct RangeDeadlockAction {
 struct RunningAction {
   ViewNumber view;
 };
-/// A peer broke the protocol: what it sent was not used. The peer, or this node, has a bug.
+/// A peer violated the protocol, and its message was ignored. The peer or this node has a bug.
 struct FaultAction {
   std::string what;
 };

@@ -10,7 +10,7 @@ Member directory_node(const View& view, const ResourceName& family) {
   return view.members[static_cast<std::size_t>((upper_half * view.members.size()) >> 32)];
 }
 
-/// The master; `candidate`, from now on, if there was none.
+/// Returns the master, and appoints `candidate` if there was none.
 Member Directory::find_or_appoint(const ResourceName& family, Member candidate) {
   return masters_.try_emplace(family, candidate).first->second;
 }

@@ -1,4 +1,4 @@
-/// Which node masters what: each family's name hashes to one member of the view, which remembers the family's master.
+/// The resource directory. Each family's name hashes to one member, which records the family's master.
 #pragma once
 
 #include <unordered_map>
@@ -7,7 +7,7 @@
 
 namespace corral::dlm {
 
-/// The member of the view that keeps the family's entry. The view is not empty.
+/// The member that holds the family's entry. The view must not be empty.
 Member directory_node(const View& view, const ResourceName& family);
 
 /// This node's part of the directory.
@@ -15,13 +15,13 @@ class Directory {
  public:
   explicit Directory(ThisNode& node) : node_(node) {}
 
-  /// Forgets everything: a new view spreads the names anew.
+  /// Drops all entries, because a new view rehashes the names.
   void clear() { masters_.clear(); }
-  /// Sends a request for what this node does not master to the directory node, or from there to the master. Where there
-  /// is none, the node that wants the lock becomes it.
+  /// Forwards a request for a resource that is not mastered here to the directory node, or from there to the master. If
+  /// there is no master, the requester becomes it.
   void pass_on(Member from, Request request);
 
-  // To this node's part.
+  // Messages for this node's part of the directory.
 
   void handle(Member from, const Register& entry);
   void handle(Member from, const FindMaster& question);

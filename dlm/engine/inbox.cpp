@@ -9,7 +9,7 @@ bool is_one_of(const Message& message) {
   return (std::holds_alternative<Bodies>(message) || ...);
 }
 
-/// From which step on a message can be used.
+/// The first recovery phase in which a message can be handled.
 Step usable_from(const Message& message) {
   if (is_one_of<Hello, Register, PhaseDone>(message)) return Step::hello;
   if (is_one_of<FindMaster, MasterIs>(message)) return Step::finding;
@@ -37,7 +37,7 @@ void Inbox::handle_own() {
       node_.own_messages.pop_front();
       deliver(node_.self, message);
     }
-    // Only here, where no caller is in the middle of a walk over the resources.
+    // This is safe only here, where no caller is iterating over the resources.
     if (!node_.running() || !resources_.has_too_many_unused()) return;
     resources_.trim_unused();
   }

@@ -1,8 +1,7 @@
-/// Messages on their way to the part of the engine that they are for. Those of this node to itself (ThisNode::post)
-/// take the same way as those of peers, and arrive before control returns to the caller.
+/// Dispatches messages to the engine's components. A node's messages to itself (ThisNode::post) take the same path as
+/// those of peers, and are delivered before control returns to the caller.
 ///
-/// In a recovery a peer may be a step ahead of this node. What it says then is held until this node has come to the
-/// step in which it can use that.
+/// During recovery a peer may be one phase ahead. Its messages are then deferred until this node reaches that phase.
 #pragma once
 
 #include <deque>
@@ -20,13 +19,13 @@ class Inbox {
   Inbox(ThisNode& node, Resources& resources, Handler handler)
       : node_(node), resources_(resources), handler_(std::move(handler)) {}
 
-  /// Of a peer, in this node's view.
+  /// Takes a message from a peer in the current view.
   void received(Member from, Message& message);
-  /// Hands over what this node has said to itself, and what comes of that.
+  /// Delivers this node's messages to itself, including any that they cause.
   void handle_own();
-  /// This node has got a step further: looks again at all that came too early.
+  /// Retries the deferred messages after a phase change.
   void release_early();
-  /// The view is new: what was said in the last one does not count.
+  /// Discards the deferred messages of the previous view.
   void forget_early() { early_.clear(); }
 
  private:

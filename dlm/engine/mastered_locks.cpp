@@ -34,12 +34,12 @@ void MasteredLocks::handle(Member from, const Request& request) {
     if (!hands_over(*family, request)) return request_here(resources_.use(request.name), request);
     resources_.erase(*family);
   }
-  // What was forgotten here the directory knows by now: messages keep their order.
+  // Messages are ordered, so the directory already knows that this node dropped the family.
   directory_.pass_on(from, request);
 }
 
-/// A node that asks for CW, or for one resource of several, is likely to ask again: it had better be the master. This
-/// one gives the family up if it keeps no locks and no values there.
+/// A node that requests CW, or one resource of a larger family, will probably request more, so it should be the master.
+/// This node hands the family over if it has no locks or value blocks in it.
 bool MasteredLocks::hands_over(const Family& family, const Request& request) const {
   const bool comes_back = request.mode == Mode::concurrent_write || node_.family_of(request.name) != request.name;
   return request.owner != node_.self && comes_back &&
@@ -76,7 +76,7 @@ void MasteredLocks::handle(Member from, const Convert& convert) {
 
 void MasteredLocks::handle(Member from, const Unlock& unlock) {
   Queued* queued = find({from, unlock.lock});
-  // Done in an earlier view, the answer to which was lost.
+  // The operation completed in an earlier view, and the reply was lost.
   if (queued == nullptr) return node_.post(from, Reply{unlock.lock, ReplyCode::unlocked, Mode::null, false, {}});
   Resource& resource = *queued->resource;
   if (unlock.value_written) resource.queue->write_value(unlock.value);
@@ -86,7 +86,7 @@ void MasteredLocks::handle(Member from, const Unlock& unlock) {
 }
 
 void MasteredLocks::handle(Member from, const Cancel& cancel) {
-  // Not there, or not waiting: it was answered before.
+  // If the lock is missing or not waiting, it has had its reply.
   Queued* queued = find({from, cancel.lock});
   if (queued == nullptr) return;
   LockQueue::Events events;
@@ -94,7 +94,7 @@ void MasteredLocks::handle(Member from, const Cancel& cancel) {
   tell_owners(*queued->resource, events);
 }
 
-/// Sends what the queue has to say, and drops the locks that left it.
+/// Sends the queue's grants and callbacks, and drops the locks that have left the queue.
 void MasteredLocks::tell_owners(Resource& resource, const LockQueue::Events& events) {
   for (const QueueEvent& event : events) {
     if (event.kind == QueueEvent::Kind::blocking) {
@@ -113,7 +113,7 @@ void MasteredLocks::tell_owners(Resource& resource, const LockQueue::Events& eve
   resources_.release_if_unused(resource);
 }
 
-/// Of a resource mastered here: locks under which the dead may have written block it; the living report theirs anew.
+/// For a resource mastered here: write locks of dead nodes block it, and live owners will report their locks again.
 void MasteredLocks::stop(Resource& resource) {
   if (resource.family->lost) resources_.suspect_the_dead(resource);
   LockQueue& queue = *resource.queue;
@@ -124,7 +124,7 @@ void MasteredLocks::stop(Resource& resource) {
     if (node_.view.contains(lock.owner.node)) continue;
     dead.push_back(lock.owner);
     if (value_transfer(lock.granted, std::nullopt) == ValueTransfer::write) queue.invalidate_value();
-    // Its journal may have been replayed before this node came to the view.
+    // Its journal may have been replayed before this node entered the view.
     const NodeId node = lock.owner.node.node;
     if (writes(lock.granted) && node_.deaths.unrecovered(node)) queue.block_for(node);
   }
@@ -132,7 +132,7 @@ void MasteredLocks::stop(Resource& resource) {
     drop_granted(queue, owner);
 }
 
-/// What waits leaves the queue, without a word; a conversion goes back to what is granted.
+/// Silently drops waiting requests, and reverts conversions to their granted mode.
 void MasteredLocks::drop_waiting(LockQueue& queue) {
   queue.drop_waiting([this](QueuedLock& gone) { locks_.erase(gone.owner); });
 }
@@ -162,14 +162,15 @@ void MasteredLocks::handle(Member from, const Report& report) {
   Resource* resource = resources_.find(report.name);
   const LockOwner owner{from, report.lock};
   if (report.leaving) {
-    // A master that has done the unlock knows the value, or a later one. A new master relies on holders' reports only.
+    // A master that has processed the unlock has this value or a later one. A new master relies only on the holders'
+    // reports.
     if (const Queued* queued = find(owner)) queued->resource->queue->write_value(report.value);
     return;
   }
   const Family* family = resources_.find_family(node_.family_of(report.name));
   if (family == nullptr || family->master != node_.self)
     return node_.fault(from, "reports a lock to a node that is not the master");
-  // Where the family's last master died this may be the first that this one hears of it.
+  // If the family's previous master died, this may be the first that this node learns of the resource.
   if (resource == nullptr) resource = &resources_.use(report.name);
   auto [found, added] = locks_.try_emplace(owner, Queued{QueuedLock(owner), resource});
   if (!added && found->second.resource != resource) return node_.fault(from, "reports a lock under another name");

@@ -1,8 +1,8 @@
-/// The locks on resources that this node masters, whichever nodes own them. What owners ask for goes into the
-/// resource's LockQueue, which decides, and what the queue has to say goes to the owners.
+/// The master side: all locks on the resources that this node masters. Owners' requests go to the resource's LockQueue,
+/// whose grants and callbacks are sent back to the owners.
 ///
-/// After a change of view the living report anew what they have, and what no owner claims is dropped. What the dead had
-/// blocks the resource until their journals are replayed, if they may have written under it.
+/// After a view change, live owners report their locks again, and unreported locks are dropped. A dead node's write
+/// locks block the resource until its journal is replayed.
 #pragma once
 
 #include <cstddef>
@@ -26,7 +26,7 @@ class MasteredLocks {
   MasteredLocks(const MasteredLocks&) = delete;
   MasteredLocks& operator=(const MasteredLocks&) = delete;
 
-  // What owners ask for.
+  // Requests from owners.
 
   void handle(Member from, const Request& request);
   void handle(Member from, const Convert& convert);
@@ -35,16 +35,16 @@ class MasteredLocks {
 
   // Recovery.
 
-  /// Stops a resource mastered here: what waits is forgotten, and what the dead had.
+  /// Stops a resource mastered here, and drops its waiting requests and the dead nodes' locks.
   void stop(Resource& resource);
-  /// This node is not the family's master any more.
+  /// Gives up the mastership of the family.
   void abandon(Family& family);
-  /// An owner says that it has the lock.
+  /// An owner reports a granted lock.
   void handle(Member from, const Report& report);
   /// All owners have reported.
   void resume(Resource& resource);
-  /// Grants what only waited for the recovery of dead nodes. True if that was the last one that the resource waited
-  /// for.
+  /// Grants the requests that waited only for the recovery of dead nodes. Returns true if the resource is no longer
+  /// blocked.
   bool unblock_recovered(Resource& resource);
 
   bool contains(const LockOwner& owner) const { return locks_.contains(owner); }

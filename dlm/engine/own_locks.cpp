@@ -78,12 +78,12 @@ Result<> OwnLocks::cancel(LockId id) {
   OwnLock* lock = find(id);
   if (lock == nullptr) return fail(EINVAL);
   Pending& pending = lock->pending;
-  // A down-conversion waits for no other lock, and its value is written already.
+  // A down-conversion never waits for another lock, and has already written its value.
   const bool cancellable =
       pending.operation == Operation::request ||
       (pending.operation == Operation::convert && !is_down_conversion(*lock->granted, pending.mode));
   if (!cancellable || pending.cancel) return {};
-  // What no master has seen ends here; the rest is the master's to say.
+  // An operation that no master has seen is cancelled here. Otherwise the master decides.
   if (!pending.ever_sent && pending.progress == Progress::unsent) {
     complete(*lock, ECANCELED);
     return {};
@@ -104,8 +104,8 @@ void OwnLocks::begin(OwnLock& lock, Operation operation, Mode mode, LockFlags fl
   submit(lock);
 }
 
-/// The owner's copy becomes the newer one at once; the operation takes it to the master. False: this one writes
-/// nothing.
+/// Updates the owner's copy at once, and the operation carries it to the master. Returns false if the operation writes
+/// no value.
 bool OwnLocks::write_value(OwnLock& lock, std::optional<Mode> to, LockFlags flags,
                            const std::array<std::byte, kLockValueBytes>& value) {
   if (!flags.value || value_transfer(lock.granted, to) != ValueTransfer::write) return false;
@@ -115,7 +115,7 @@ bool OwnLocks::write_value(OwnLock& lock, std::optional<Mode> to, LockFlags flag
   return true;
 }
 
-/// Sends the operation on its way, or leaves it unsent: during a recovery, and while the master is being asked for.
+/// Sends the operation, or defers it during a recovery or a master lookup.
 void OwnLocks::submit(OwnLock& lock) {
   CHECK_INVARIANT(lock.pending.operation != Operation::none && lock.pending.progress == Progress::unsent);
   if (!node_.running()) return;
@@ -179,7 +179,7 @@ void OwnLocks::transmit(OwnLock& lock, Member to) {
   }
 }
 
-/// The first answer to what was sent: there is room for another operation.
+/// Called on the first reply to an operation, which frees one in-flight credit.
 void OwnLocks::answered(OwnLock& lock) {
   if (lock.pending.progress != Progress::sent) return;
   lock.pending.progress = Progress::queued;
@@ -229,7 +229,7 @@ void OwnLocks::handle(Member from, const Reply& reply) {
   complete(*lock, error_of(reply.code));
 }
 
-/// By which rule the node must not have given this answer; empty if it may.
+/// Returns the protocol rule that this reply violates, or an empty string.
 std::string_view OwnLocks::objection_to(const Reply& reply, Member from, const OwnLock& lock) const {
   const Operation operation = lock.pending.operation;
   if (operation != Operation::request && lock.pending.sent_to != from) return "answers in place of the master";
@@ -241,7 +241,7 @@ std::string_view OwnLocks::objection_to(const Reply& reply, Member from, const O
 }
 
 void OwnLocks::learn_master(Family& family, Member master) {
-  // An answer, a refusal then, may have been on its way for so long that another node is the master now.
+  // A refusal can be delayed for so long that another node has become the master.
   const bool known = family.master == master || family.master == node_.self || family.holds_certainly();
   if (!known) family.master = master;
   if (std::exchange(family.asking, false)) submit_unsent(family);
@@ -321,8 +321,8 @@ void OwnLocks::report(OwnLock& lock) {
   node_.post(*lock.resource->family->master, Report{lock.id, held, lock.leaving(), lock.value, lock.resource->name});
 }
 
-/// An operation under way may have been done by the master, and others been told so: no more than what it leaves may be
-/// claimed, and a conversion goes on from there.
+/// The master may have executed an in-flight operation and granted other locks on that basis. So the owner reports no
+/// more than the operation would leave, and a conversion restarts from there.
 Mode OwnLocks::surely_held(OwnLock& lock) {
   CHECK_INVARIANT(lock.granted.has_value());
   Pending& pending = lock.pending;
@@ -365,7 +365,7 @@ void OwnLocks::end_unanswered(LockId id) {
   complete(lock, lowers || unlocks ? 0 : ECANCELED);
 }
 
-/// What this node was asked itself is answered at once, or after a cancellation.
+/// Operations that this node masters itself complete at once, or after a cancel.
 bool OwnLocks::waits_for_others(const OwnLock& lock) const {
   const Pending& pending = lock.pending;
   const bool asked_here = pending.progress != Progress::unsent && pending.sent_to == node_.self;

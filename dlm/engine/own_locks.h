@@ -1,9 +1,9 @@
-/// This node's own locks, from the side of their owner: what its users ask for goes to the masters, whose answers end
-/// it. A master in this process is asked in the same way (ThisNode::post).
+/// The owner side: this node's own locks. Each operation is sent to the master, whose reply completes it. A local
+/// master is addressed in the same way (ThisNode::post).
 ///
-/// A request goes where the master of its family is, as far as this node knows. If it knows none, the first request
-/// asks through the directory, and the others of the family wait until that is answered. During a recovery all wait. A
-/// master gets so many operations at a time (Limits::operations_in_flight); more wait in a backlog.
+/// A request goes to the family's last known master. If none is known, the first request goes through the directory,
+/// and the family's other requests wait for its reply. During recovery all requests wait. Each master gets at most
+/// Limits::operations_in_flight operations at a time, and the rest wait in a backlog.
 #pragma once
 
 #include <array>
@@ -21,7 +21,7 @@ namespace corral::dlm {
 
 struct EngineCounters {
   std::uint64_t local_operations = 0;   ///< handled by this node as owner and master
-  std::uint64_t remote_operations = 0;  ///< of this node, sent to another
+  std::uint64_t remote_operations = 0;  ///< sent to a master on another node
 };
 
 class OwnLocks {
@@ -31,14 +31,14 @@ class OwnLocks {
   OwnLocks(const OwnLocks&) = delete;
   OwnLocks& operator=(const OwnLocks&) = delete;
 
-  // What the node's users ask for: see Engine.
+  // Requests from local users. See Engine.
 
   Result<LockId> lock(const ResourceName& name, Mode mode, LockFlags flags);
   Result<> convert(LockId id, Mode mode, LockFlags flags, const std::array<std::byte, kLockValueBytes>& value);
   Result<> unlock(LockId id, LockFlags flags, const std::array<std::byte, kLockValueBytes>& value);
   Result<> cancel(LockId id);
 
-  // What masters and the directory say.
+  // Messages from masters and the directory.
 
   void handle(Member from, const Reply& reply);
   void handle(Member from, const Blocking& blocking);
@@ -46,16 +46,16 @@ class OwnLocks {
 
   // Recovery.
 
-  /// The view is new: nothing that was asked for is on its way any more.
+  /// Called on a view change, which discards all in-flight operations.
   void stop();
-  /// Tells the master of a lock that is granted.
+  /// Reports a granted lock to its master.
   void report(OwnLock& lock);
-  /// Sends again what was not answered.
+  /// Resends the unanswered operations.
   void resume();
-  /// Every operation ends with this error.
+  /// Fails every operation with this error.
   void fail_all(int error);
 
-  // This node leaves: see Engine::expect_no_answers().
+  // Shutdown. See Engine::expect_no_answers().
 
   bool expects_no_answers() const { return expects_no_answers_; }
   /// Returns the locks for which end_unanswered() is to be called.
@@ -71,7 +71,7 @@ class OwnLocks {
   using Progress = OwnLock::Progress;
   using Pending = OwnLock::Pending;
 
-  /// What one other node was asked.
+  /// The operations sent to one peer.
   struct Asked {
     std::size_t in_flight = 0;
     std::deque<LockId> backlog{};

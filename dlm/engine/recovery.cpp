@@ -23,14 +23,14 @@ void Recovery::enter_view(const View& view) {
   step_on();
 }
 
-/// This node is no longer a member: whatever waits fails.
+/// This node is no longer a member, so all waiting operations fail.
 void Recovery::go_out() {
   node_.step = Step::out;
   own_.fail_all(ESHUTDOWN);
   ranges_.fail_all(ESHUTDOWN);
 }
 
-/// Leaves the old view: the dead are noted, nothing is in flight any more.
+/// Leaves the old view: records the dead nodes, and discards everything in flight.
 void Recovery::stop_for(const View& view) {
   CHECK_INVARIANT(node_.own_messages.empty());
   for (const Member& member : view.members)
@@ -58,10 +58,11 @@ void Recovery::stop_for(const View& view) {
 void Recovery::stop_family(Family& family) {
   family.asking = false;
   if (family.master == node_.self && family.agreed) {
-    // Not every node has reported what it had from the last master.
+    // Not every node has reported the locks that it held from the previous master.
     if (family.lost) resources_.doubt_the_dead(family);
   } else if (family.master == node_.self) {
-    // The nodes had not agreed on this master yet: the next recovery looks for one anew, and doubts the dead again.
+    // The nodes had not agreed on this master yet. The next recovery elects one again, and again assumes that the dead
+    // held locks.
     mastered_.abandon(family);
     family.master.reset();
   } else if (family.lost || !family.holds_granted()) {
@@ -74,17 +75,17 @@ void Recovery::stop_family(Family& family) {
 }
 
 void Recovery::connected(Member peer) {
-  // What was said while there was no connection is lost; to say it twice does no harm.
+  // Messages sent without a connection were lost, and resending is harmless.
   if (node_.step == Step::hello && peer != node_.self && node_.view.contains(peer)) node_.post(peer, Hello{});
 }
 
-/// No peer can be further than hello in a view that this node has not entered.
+/// No peer can be past the hello phase of a view that this node has not entered.
 void Recovery::received_early(const FrameHeader& header, const std::vector<Message>& messages) {
   for (const Message& message : messages) {
     if (!std::holds_alternative<Hello>(message))
       return node_.fault(header.from, "does not wait for this node to enter the view");
   }
-  // One entry per node: an earlier life of it says no more.
+  // Keep one entry per node, since an earlier incarnation sends nothing more.
   std::erase_if(early_hellos_, [&](const auto& early) { return early.first.node == header.from.node; });
   early_hellos_[header.from] = header.view;
 }
@@ -115,10 +116,10 @@ void Recovery::handle(Member from, const MasterIs& answer) {
   if (from != node_.self) step_on();
 }
 
-/// Goes through the steps as far as the peers allow.
+/// Advances through the phases as far as the peers allow.
 void Recovery::step_on() {
   for (;;) {
-    // What this node tells itself counts before what others are told to be done.
+    // Process this node's own messages before telling the others that the phase is done.
     inbox_.handle_own();
     if (node_.step == Step::hello && all_peers(&Peer::hello)) {
       start_registering();

@@ -1,13 +1,13 @@
-/// Changes of view. Everything stops, then
+/// Lock recovery after a view change. All locking stops, and these phases run:
 ///
-///     hello         every member has dropped the dead and everything that was in flight
-///     registering   masters enter their families in the new directory
-///     finding       nodes with locks of which the master died agree on a new one through the directory
-///     reporting     owners tell masters of every lock they have; what no owner claims is dropped
-///     running       operations that were not answered are sent again
+///     hello         every member has dropped the dead nodes and all in-flight messages
+///     registering   masters register their families in the new directory
+///     finding       holders whose master died agree on a new one through the directory
+///     reporting     owners report all their locks to the masters, which drop the unreported ones
+///     running       unanswered operations are resent
 ///
-/// and each step ends when every member says so. A view that comes meanwhile starts over; whatever is then known is
-/// kept by the owners of the locks, and what the dead may have held by the marks that block resources.
+/// Each phase ends with a barrier over all members. A further view change restarts the recovery. No state is lost:
+/// owners keep their locks, and resources keep the marks that block them for dead nodes.
 #pragma once
 
 #include <cstddef>
@@ -39,7 +39,7 @@ class Recovery {
   void connected(Member peer);
   /// The journal of a dead node was replayed.
   void recovered(Member member);
-  /// Messages of a view that this node has not entered yet.
+  /// Takes messages for a view that this node has not entered yet.
   void received_early(const FrameHeader& header, const std::vector<Message>& messages);
 
   void handle(Member from, const Hello& hello);
@@ -50,7 +50,7 @@ class Recovery {
   std::string describe_state() const;
 
  private:
-  /// What another member has said in this view.
+  /// Another member's progress in this view.
   struct Peer {
     bool hello = false;
     bool registered = false;
@@ -79,8 +79,8 @@ class Recovery {
   RangeLocks& ranges_;
   Inbox& inbox_;
   std::map<NodeId, Peer> peers_;
-  std::size_t finding_ = 0;  ///< families whose new master this node has asked for
-  /// The newest view, later than this node's, in which a peer said hello.
+  std::size_t finding_ = 0;  ///< families with a master lookup in flight
+  /// The newest future view in which a peer has sent hello.
   std::map<Member, ViewNumber> early_hellos_;
 };
 

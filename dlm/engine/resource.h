@@ -1,5 +1,4 @@
-/// What the parts of the engine share: a resource with the locks on it that this node knows, and the family of
-/// resources that has one master.
+/// The engine's shared data structures: a resource with its known locks, and a family of resources with one master.
 #pragma once
 
 #include <memory>
@@ -18,12 +17,12 @@ namespace corral::dlm {
 struct Family;
 struct Resource;
 
-/// A lock of this node's own, as this node knows it. There is another record of it at its master: a QueuedLock.
+/// The owner's record of a lock. The master's record is a QueuedLock.
 struct OwnLock : boost::intrusive::list_base_hook<> {
   enum class Operation : std::uint8_t { none, request, convert, unlock };
   enum class Progress : std::uint8_t { unsent, backlogged, sent, queued };
 
-  /// What the node's user asked for last, until it is answered.
+  /// The outstanding operation on the lock.
   struct Pending {
     Operation operation = Operation::none;
     Progress progress = Progress::unsent;
@@ -32,7 +31,7 @@ struct OwnLock : boost::intrusive::list_base_hook<> {
     bool value_written = false;
     bool ever_sent = false;  ///< a master may have acted on it
     bool cancel = false;
-    Member sent_to;           ///< and, once queued, the master that has it
+    Member sent_to;           ///< once queued, this is the master that has it
     std::uint64_t order = 0;  ///< among all operations of this node
     Time since{};
   };
@@ -42,7 +41,7 @@ struct OwnLock : boost::intrusive::list_base_hook<> {
   std::optional<Mode> granted;
   Pending pending;
   LockValue value;
-  /// An unlock was sent: the master may have done it, and not be the master any more.
+  /// An unlock was sent. The master may have executed it, and given up the mastership since.
   bool leaving() const { return pending.operation == Operation::unlock && pending.ever_sent; }
 };
 
@@ -54,9 +53,9 @@ struct Resource : boost::intrusive::list_base_hook<boost::intrusive::tag<InOrder
                   boost::intrusive::list_base_hook<boost::intrusive::tag<InFamily>> {
   ResourceName name;
   Family* family = nullptr;
-  std::unique_ptr<LockQueue> queue;  ///< exactly if this node masters the family
+  std::unique_ptr<LockQueue> queue;  ///< set if and only if this node masters the family
   boost::intrusive::list<OwnLock> owned;
-  bool value_certain = false;  ///< of a lost family: a mode was reported that kept all others from writing it
+  bool value_certain = false;  ///< for a lost family: a reported mode excluded all other writers
   bool is_unused() const { return boost::intrusive::list_base_hook<boost::intrusive::tag<InUnused>>::is_linked(); }
   bool holds_granted() const;
 };
@@ -66,19 +65,19 @@ using ResourcesBy =
     boost::intrusive::list<Resource,
                            boost::intrusive::base_hook<boost::intrusive::list_base_hook<boost::intrusive::tag<Tag>>>>;
 
-/// There for as long as one of its resources is.
+/// A family exists as long as one of its resources does.
 struct Family {
-  std::optional<Member> master;     ///< as far as known; certainly the one where this node has locks
+  std::optional<Member> master;     ///< a hint, but certain if this node holds locks
   ResourcesBy<InFamily> resources;  ///< those known here
-  /// One question for the master is on its way through the directory; the other requests wait for its answer.
+  /// A master lookup is in flight through the directory, and the other requests wait for it.
   bool asking = false;
-  bool lost = false;  ///< this node has locks but the master died, and the recovery from that is not complete
-  /// Mastered here: others may rely on that. Not yet in the middle of a recovery that found this node.
+  bool lost = false;  ///< this node has locks whose master died, and recovery is incomplete
+  /// For a local master: other nodes may rely on this mastership. False during the recovery that elected this node.
   bool agreed = false;
-  /// Mastered here: the dead nodes that may have had locks of which this node does not know.
+  /// For a local master: the dead nodes that may have held locks unknown to this node.
   std::set<NodeId> doubted;
   bool holds_granted() const;
-  /// The master, whichever node that is, has locks of this one.
+  /// True if the master, wherever it is, has locks of this node.
   bool holds_certainly() const;
 };
 

@@ -65,9 +65,9 @@ void Resources::erase(Resource& resource) {
   in_order_.erase(in_order_.iterator_to(resource));
   Family& family = *resource.family;
   family.resources.erase(family.resources.iterator_to(resource));
-  // What the dead had of it is forgotten, but not that they may have had something.
+  // The dead nodes' individual locks are forgotten, but not the fact that they may have held some.
   if (resource.queue) family.doubted.merge(std::set(resource.queue->blocked_by()));
-  // The name is the key that is erased.
+  // Copy the name, because it is the key being erased.
   const ResourceName name = resource.name;
   resources_.erase(name);
   if (!family.resources.empty()) return;
@@ -118,7 +118,8 @@ void Resources::make_queue(Resource& resource) {
   suspect_the_dead(resource);
 }
 
-/// No living node knows what they had of the resource. A node that died later had to ask this one for its locks.
+/// No live node knows which locks they held on the resource. A node that died later had to request its locks from this
+/// one.
 void Resources::suspect_the_dead(Resource& resource) {
   for (NodeId dead : resource.family->doubted) {
     if (!node_.deaths.unrecovered(dead)) continue;

@@ -1,5 +1,5 @@
-/// What all parts of a node's lock manager go by: what this node is, the view that it is in, how far it has got there,
-/// which nodes have died, and what it wants done next. The rules are with the parts.
+/// The state that all lock manager components share: this node's identity, its view and recovery phase, the dead nodes,
+/// and the pending actions. The components hold the logic.
 #pragma once
 
 #include <deque>
@@ -13,20 +13,20 @@
 
 namespace corral::dlm {
 
-/// The steps of a recovery in their order (dlm/engine/recovery.h), and what comes before and after it.
+/// The recovery phases in order (dlm/engine/recovery.h), and the states before and after them.
 enum class Step : std::uint8_t { no_view, hello, registering, finding, reporting, running, out };
 
 struct ThisNode {
   ThisNode(Member member, const Clock& its_clock, Limits its_limits, FamilyOf its_families)
       : self(member), clock(its_clock), limits(its_limits), family_of(its_families) {}
-  ThisNode(const ThisNode&) = delete;  // the parts refer to it
+  ThisNode(const ThisNode&) = delete;  // the components refer to it
   ThisNode& operator=(const ThisNode&) = delete;
 
   void act(Action action) { actions.push_back(std::move(action)); }
-  /// The way of every message: to a peer as an action, to this node itself through a queue of its own that is emptied
+  /// Sends a message. One for a peer becomes an action. One for this node goes to a local queue, which is drained
   /// before control returns to the caller.
   void post(Member to, Message message);
-  /// A peer broke the protocol.
+  /// Reports a protocol violation by a peer.
   void fault(Member from, std::string_view what);
 
   bool running() const { return step == Step::running; }

@@ -15,14 +15,14 @@ namespace corral {
 
 namespace {
 
-/// What one transaction zeroes in memory.
+/// The most that one transaction zeroes in memory.
 constexpr std::uint64_t kZeroBytes = 1u << 20;
-/// One transaction allocates at least, and at most, so much. A commit waits for the zeroing of what it points to: the
-/// steps grow while each takes little time.
+/// Bounds on the allocation per transaction. A commit waits for the zeroing of its blocks, so the step size grows only
+/// while steps are fast.
 constexpr std::uint64_t kLeastStepBytes = 8u << 20;
 constexpr std::uint64_t kMostStepBytes = WriteOut::kZeroedBytes;
 constexpr Duration kShortStep = std::chrono::milliseconds(50);
-/// Requests that want the inode wait at most so long, and one step.
+/// Other requests for the inode wait at most this long, plus one step.
 constexpr Duration kTurn = std::chrono::milliseconds(200);
 
 /// Bytes [begin, end).
@@ -31,7 +31,7 @@ struct ByteRange {
   std::uint64_t end;
 };
 
-/// The end of an operation: times, and the size if the range lies beyond it.
+/// Updates the times, and the size if the range extends past EOF.
 Task<Result<>> finish(FileParts& parts, const LockedInode& inode, std::uint64_t least_size) {
   CO_TRY(Transaction transaction, co_await parts.volume.journal->begin({.blocks = 1, .revokes = 0}));
   auto& dinode = inode.modify(transaction);
@@ -40,7 +40,7 @@ Task<Result<>> finish(FileParts& parts, const LockedInode& inode, std::uint64_t 
   co_return Result<>{};
 }
 
-/// Begins to zero blocks that exist on the disk, past memory.
+/// Starts to zero allocated blocks directly on the disk, bypassing the cache.
 Task<Result<>> zero_on_disk(FileParts& parts, const LockedInode& inode, MappedRun run,
                             std::shared_ptr<PendingWrites> pending) {
   if (DirtyData* dirty = inode.inode().dirty.get())
@@ -84,7 +84,7 @@ Task<Result<>> begin_to_zero(FileParts& parts, const LockedInode& inode, ByteRan
   co_return Result<>{};
 }
 
-/// Zeroes those bytes of the range that lie in blocks that exist; the others are holes and read as zeros.
+/// Zeroes the allocated parts of the range. Holes already read as zeros.
 Task<Result<>> zero_existing(FileParts& parts, const LockedInode& inode, ByteRange range) {
   auto pending = std::make_shared<PendingWrites>(parts.volume.executor);
   const Result<> begun = co_await begin_to_zero(parts, inode, range, pending);
@@ -106,8 +106,8 @@ Task<Result<>> punch(FileParts& parts, const LockedInode& inode, ByteRange range
     CO_TRY_VOID(co_await zero_stuffed(parts, inode, range));
     co_return co_await finish(parts, inode, 0);
   }
-  // Data that was never written must not be forgotten while its blocks are still the file's: a crash in between would
-  // bring to light what the disk held before.
+  // Dirty data must not be dropped while the file still owns its blocks, because a crash would then expose their old
+  // contents.
   const FileRange touched = parts.blocks_of(range.begin, range.end - range.begin);
   if (DirtyData* dirty = inode.inode().dirty.get()) CO_TRY_VOID(co_await dirty->write_back(touched));
   const FileRange whole{parts.volume.geometry.blocks_for(range.begin), parts.block_of(range.end)};
@@ -118,7 +118,7 @@ Task<Result<>> punch(FileParts& parts, const LockedInode& inode, ByteRange range
   co_return co_await finish(parts, inode, 0);
 }
 
-/// The first of the blocks whose tree fits into a transaction along with all that may be open beside it.
+/// Trims the range so that its metadata fits into one transaction, beside all others that may be open.
 Task<Result<MetadataTree::Cost>> shorten_to_fit(FileParts& parts, const LockedInode& inode, FileRange& blocks) {
   for (;;) {
     const std::uint64_t count = blocks.end - blocks.first;
@@ -129,8 +129,7 @@ Task<Result<MetadataTree::Cost>> shorten_to_fit(FileParts& parts, const LockedIn
   }
 }
 
-/// Makes blocks exist at [blocks.first, ...) with zeros on the disk, as many as go into one transaction; gives the
-/// block behind them.
+/// Allocates zeroed blocks from blocks.first on, as many as fit into one transaction. Returns the next block.
 Task<Result<std::uint64_t>> allocate_step(FileParts& parts, const LockedInode& inode, FileRange blocks) {
   CO_TRY(MetadataTree::Cost cost, co_await shorten_to_fit(parts, inode, blocks));
   if (cost.new_blocks == 0 && !inode.is_stuffed()) co_return blocks.end;
@@ -155,7 +154,7 @@ Task<Result<std::uint64_t>> allocate_step(FileParts& parts, const LockedInode& i
   co_return blocks.first + room.count;
 }
 
-/// One step; gives the byte behind it.
+/// Runs one step, and returns the next offset.
 Task<Result<std::uint64_t>> preallocate(FileParts& parts, const LockedInode& inode, ByteRange range, bool zeroes) {
   if (Errand::is_abandoned()) co_return fail(EINTR);
   if (zeroes && !inode.is_stuffed()) CO_TRY_VOID(co_await zero_existing(parts, inode, range));
@@ -164,7 +163,7 @@ Task<Result<std::uint64_t>> preallocate(FileParts& parts, const LockedInode& ino
   co_return std::min(range.end, parts.bytes_of(next));
 }
 
-/// No process would see there what an unfinished call has made.
+/// Blocks that an unfinished call allocated past EOF would be invisible to applications.
 Task<Result<>> free_behind_end(FileParts& parts, const LockedInode& inode, ByteRange made) {
   const std::uint64_t end = parts.volume.geometry.blocks_for(inode.size_bytes());
   if (parts.volume.withdrawn || made.begin == made.end) co_return Result<>{};
@@ -172,12 +171,12 @@ Task<Result<>> free_behind_end(FileParts& parts, const LockedInode& inode, ByteR
   co_return co_await free_file_blocks(parts, inode, {std::max(blocks.first, end), blocks.end});
 }
 
-/// Steps, until all is done or it is the turn of others.
+/// Runs steps until the range is done or other requests are due.
 Task<Result<>> preallocate_for_a_while(FileParts& parts, const LockedInode& inode, FileData::Allocation& allocation) {
   const Time began = parts.volume.executor.now();
   for (Time now = began; allocation.done_bytes < allocation.length && now - began < kTurn;) {
     const std::uint64_t begin = allocation.offset + allocation.done_bytes;
-    // Steps end where blocks do.
+    // Steps end on block boundaries.
     const std::uint64_t end =
         std::min(allocation.offset + allocation.length, begin - parts.offset_in_block(begin) + allocation.step_bytes);
     const auto next = co_await preallocate(parts, inode, {begin, end}, (allocation.mode & FALLOC_FL_ZERO_RANGE) != 0);
@@ -211,7 +210,7 @@ Task<Result<>> allocate_file(FileParts& parts, const LockedInode& inode, FileDat
     co_return co_await punch(parts, inode, range);
   }
   if (inode.is_stuffed() && zeroes) CO_TRY_VOID(co_await zero_stuffed(parts, inode, range));
-  // There may be room behind the dinode: nothing to allocate.
+  // A stuffed file may have enough space in its dinode.
   if (!inode.is_stuffed() || range.end > parts.volume.geometry.stuffed_bytes()) {
     CO_TRY_VOID(co_await preallocate_for_a_while(parts, inode, allocation));
     if (allocation.done_bytes < length) co_return Result<>{};

@@ -1,4 +1,4 @@
-/// FileData: fallocate(2). For fs/data/file_*.cpp only.
+/// FileData's implementation of fallocate(2). Private to fs/data/file_*.cpp.
 #pragma once
 
 #include "fs/data/file_data.h"

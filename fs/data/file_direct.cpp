@@ -7,7 +7,7 @@
 namespace corral {
 
 namespace {
-/// Parts of a transfer, by their places on the device.
+/// The extents of a transfer on the device.
 using Pieces = boost::container::small_vector<Transfer, 2>;
 
 bool is_claimed(const Inode& inode, const Inode::Claim& wanted) {
@@ -16,7 +16,7 @@ bool is_claimed(const Inode& inode, const Inode::Claim& wanted) {
   });
 }
 
-/// Whole sectors within the file, of which nothing newer waits in memory.
+/// True for whole sectors below EOF that have no dirty data in memory.
 bool is_on_device(const FileParts& parts, const LockedInode& inode, const Transfer& transfer) {
   const std::uint64_t offset = transfer.offset_bytes;
   const std::size_t length = transfer.memory.size();
@@ -31,7 +31,7 @@ bool is_on_device(const FileParts& parts, const LockedInode& inode, const Transf
   return piece.bytes == nullptr && piece.blocks == blocks.end - blocks.first;
 }
 
-/// None where the device alone cannot serve it.
+/// Returns nothing if the device alone cannot serve the transfer.
 Task<Result<Pieces>> find_pieces(FileParts& parts, const LockedInode& inode, Transfer rest) {
   Pieces pieces;
   if (!is_on_device(parts, inode, rest)) co_return pieces;

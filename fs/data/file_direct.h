@@ -1,9 +1,9 @@
-/// O_DIRECT reads and writes of one file, many at a time: what a guest does to its disk.
+/// Concurrent O_DIRECT reads and writes of one file, as a VM issues them.
 ///
-/// They hold the inode's glock deferred, beside each other. So no request moves the file's blocks, changes its size or
-/// fills the kernel's pages while one of them is under way. Each claims its bytes, and one that meets another's write
-/// is left to the usual way, which waits for all: no process sees half a write. A write that needs new blocks or a new
-/// size is left to the usual way, too.
+/// The requests share the inode's glock in the deferred state, so nothing can move the file's blocks, change its size
+/// or fill the page cache while one is in flight. Each request locks its byte range. One that overlaps a write falls
+/// back to the normal path, which waits for all of them, so no reader sees a partial write. Allocating and extending
+/// writes also fall back.
 #pragma once
 
 #include <optional>

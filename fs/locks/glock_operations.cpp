@@ -15,7 +15,7 @@ constexpr GlockOperations kData{
 constexpr GlockOperations kResourceGroup{.noun = "resource group", .forget = &GlockKeeper::forget_group};
 constexpr GlockOperations kIopen{.wanted = &GlockKeeper::iopen_wanted, .shared_holders_stay = true};
 constexpr GlockOperations kFreeze{.write = &GlockKeeper::write_everything, .changed_together = true};
-/// The grant itself answers the node that asked, so there is nothing to hold it for.
+/// The grant itself is what the requesting node needs, so a hold time would be useless.
 constexpr GlockOperations kTotals{
     .write = &GlockKeeper::write_totals, .changed_together = true, .has_hold_time = false};
 constexpr GlockOperations kThaw{.wanted = &GlockKeeper::thaw_wanted};

@@ -1,5 +1,5 @@
-/// What differs from one kind of glock to another, as one table (GFS2 has it in glops.c). The glock itself knows no
-/// kinds: it looks its row up. docs/LOCKING.md has the table in words.
+/// The table of type-specific glock behaviour, like GFS2's glops.c. The glock code itself only looks up its row.
+/// docs/LOCKING.md describes the table.
 #pragma once
 
 #include "base/result.h"
@@ -10,45 +10,45 @@ namespace corral {
 
 class Glock;
 
-/// What hangs on glocks beyond the cached blocks (fs/filesystem_keeper.h). The table says for which glock each of these
-/// is called.
+/// The callbacks for state other than cached blocks (fs/filesystem_keeper.h). The table says which glock type uses
+/// which.
 class GlockKeeper {
  public:
   virtual ~GlockKeeper() = default;
   virtual Task<Result<>> write_blocks(Glock& glock) = 0;
-  /// The file's data, then its blocks.
+  /// Writes the file's data, and then its metadata.
   virtual Task<Result<>> write_inode(Glock& glock) = 0;
-  /// The journal ends as that of a frozen volume.
+  /// Quiesces the node, and closes the journal as for a freeze.
   virtual Task<Result<>> write_everything(Glock& glock) = 0;
-  /// What this node has counted goes to the file statfs.
+  /// Merges this node's deltas into the statfs file.
   virtual Task<Result<>> write_totals(Glock& glock) = 0;
   virtual Task<void> forget_inode(GlockName name) = 0;
   virtual Task<void> forget_group(GlockName name) = 0;
-  /// Another node wants to free an inode and asks whether this one still has it in memory.
+  /// Another node wants to free an inode, and asks whether this one still has it in memory.
   virtual void iopen_wanted(GlockName name) = 0;
   virtual void thaw_wanted(GlockName name) = 0;
-  /// A glock cannot be brought down, or the lock space is lost: nothing may be written any more.
+  /// A demote has failed, or the lockspace is lost. Nothing more may be written.
   virtual void glock_failed(const Error& error) = 0;
 };
 
 struct GlockOperations {
-  const char* noun = nullptr;  ///< for people, before the glock's number
+  const char* noun = nullptr;  ///< the type's name in messages
   /// Writes all that was changed under the glock to its place on the disk, stably, so that no replay of this node's
   /// journal would touch it. Null if the glock protects no blocks.
   Task<Result<>> (GlockKeeper::*write)(Glock&) = &GlockKeeper::write_blocks;
-  /// Forgets all that was derived from what the glock protects, except cached blocks.
+  /// Invalidates all state derived from the protected data, except cached blocks.
   Task<void> (GlockKeeper::*forget)(GlockName) = nullptr;
-  /// Another node wants the glock exclusively, whether this one has it or not.
+  /// Called when another node requests EX, whether or not this node holds the glock.
   void (GlockKeeper::*wanted)(GlockName) = nullptr;
-  /// The kernel remembers what was read under it (GlockTable::on_invalidate).
+  /// The kernel caches data that was read under it (GlockTable::on_invalidate).
   bool known_to_kernel = false;
-  /// A read is often followed by a change, so a node that changed it last time asks for exclusive at once.
+  /// A write often follows a read, so a node that wrote last time requests EX at once.
   bool expects_changes = false;
-  /// Deferred holders share it with each other only: the node has it exclusively for them (fs/data/file_direct.h).
+  /// Deferred holders share it only within the node, which holds it in EX (fs/data/file_direct.h).
   bool deferred_is_local = false;
-  /// Shared holders stay for long, so the node comes down to shared beside them.
+  /// Shared holders are long-lived, so the node demotes to shared without waiting for them.
   bool shared_holders_stay = false;
-  /// Many nodes change what it protects at a time. It is written when a node unlocks, from whatever mode.
+  /// Many nodes change the protected state concurrently. It is written on every unlock, from any mode.
   bool changed_together = false;
   bool has_hold_time = true;
 };

@@ -1,4 +1,4 @@
-// All glocks of a mount: finding them, other nodes' calls for them, and how many are kept.
+// The table of a mount's glocks: lookup, blocking callbacks and LRU eviction.
 #include <algorithm>
 #include <utility>
 #include <vector>
@@ -8,7 +8,7 @@
 namespace corral {
 
 namespace {
-/// A glock and its place in the table.
+/// One glock plus its table entry.
 constexpr std::size_t kGlockBytes = sizeof(Glock) + 64;
 }  // namespace
 
@@ -99,7 +99,7 @@ void GlockTable::note_idle(Glock& glock) {
   if (!can_be_given_back || glock.is_linked()) return;
   idle_like(glock).push_back(glock);
   while (too_many_idle()) {
-    GlockRef oldest(&(unneeded_.empty() ? idle_ : unneeded_).front());  // which takes it out
+    GlockRef oldest(&(unneeded_.empty() ? idle_ : unneeded_).front());  // this removes it from the list
     oldest->other_wants(GlockMode::exclusive);
   }
 }
@@ -107,7 +107,7 @@ void GlockTable::note_idle(Glock& glock) {
 void GlockTable::give_back_unneeded() {
   std::vector<GlockRef> unneeded;
   while (!unneeded_.empty())
-    unneeded.emplace_back(&unneeded_.front());  // which takes it out
+    unneeded.emplace_back(&unneeded_.front());  // this removes it from the list
   for (const GlockRef& glock : unneeded)
     glock->other_wants(GlockMode::exclusive);
 }

@@ -47,8 +47,8 @@ bool GlockUse::is_held_beyond(GlockMode mode) const {
   return shared_may_stay ? exclusive_ + deferred_ != 0 : is_held();
 }
 
-/// A node holds an iopen glock shared for as long as the inode is in memory, even if another node wants it exclusively.
-/// Nodes that want it shared must not wait for that.
+/// A node holds an iopen glock shared for as long as the inode is in memory, even if another node wants EX. Shared
+/// requests must not wait behind that.
 std::optional<GlockMode> GlockUse::next_demotion(GlockMode from, GlockMode to) const {
   if (!is_held_beyond(to)) return to;
   if (from == GlockMode::exclusive && !is_held_beyond(GlockMode::shared)) return GlockMode::shared;

@@ -1,5 +1,5 @@
-/// How this node's requests use one glock: how many hold it, and when they last did. From that follows how long other
-/// nodes wait for it, its hold time. Pure: the caller tells the time.
+/// Tracks the local holders of one glock, and derives its minimum hold time from their activity. No I/O: the caller
+/// supplies the time.
 #pragma once
 
 #include <cstdint>
@@ -11,15 +11,15 @@
 
 namespace corral {
 
-/// What it has lately taken this node to write what was changed under a glock, and to tell the others.
+/// The recent latency of this node's hand-overs: writing the changes and telling the other nodes.
 class HandOverTime {
  public:
   void add(Duration taken) { lately_ = (3 * lately_ + taken) / 4; }
-  /// A node that changes what a glock protects keeps it for so long that handing it over costs little beside. Where
-  /// disk and network are equally fast for all nodes, each gets as much of it.
+  /// The minimum hold time for a writer, which is long enough to amortise the hand-over. Nodes with equally fast disks
+  /// and networks get equal shares.
   Duration hold_to_change() const;
-  /// A node that pauses no longer than this between two changes counts as still changing. To wait for much longer than
-  /// the handing over takes would not pay.
+  /// A writer that pauses no longer than this still counts as active. Waiting much longer than a hand-over takes would
+  /// not pay.
   Duration between_changes() const;
 
  private:
@@ -28,12 +28,12 @@ class HandOverTime {
 
 class GlockUse {
  public:
-  /// A reader that pauses no longer than this between two holds counts as still reading.
+  /// A reader that pauses no longer than this between two holds still counts as active.
   static constexpr Duration kBetweenReads = std::chrono::microseconds(300);
 
   explicit GlockUse(const GlockOperations& operations) : operations_(operations) {}
 
-  /// The mode that the node must have for such a holder.
+  /// The mode that the node needs for such a holder.
   GlockMode node_mode_for(GlockMode mode) const {
     return mode == GlockMode::deferred && operations_.deferred_is_local ? GlockMode::exclusive : mode;
   }
@@ -42,22 +42,22 @@ class GlockUse {
   void leave(GlockMode mode, Time now);
   bool is_held() const { return shared_ + deferred_ + exclusive_ != 0; }
   bool is_held_exclusively() const { return exclusive_ != 0; }
-  /// Counts holders that came, so that the caller notices them.
+  /// Counts acquisitions, so that the caller can detect new holders.
   std::uint32_t entries() const { return entries_; }
-  /// True if holders keep the node from coming down to `mode`.
+  /// True if current holders prevent a demote to `mode`.
   bool is_held_beyond(GlockMode mode) const;
-  /// How far the node can come down now on its way between two modes.
+  /// The lowest mode to which the node can demote now, between the current and the target mode.
   std::optional<GlockMode> next_demotion(GlockMode from, GlockMode to) const;
   /// "1 shared 0 deferred 0 exclusive"
   std::string describe() const;
 
-  /// The node has got more of the glock.
+  /// The node was granted a higher mode.
   void granted(Time now) { granted_at_ = now; }
   Time granted_at() const { return granted_at_; }
-  /// The change that it was granted for may take as long to come as the next one would.
+  /// Treats the grant like a change, so that the write it was requested for has time to arrive.
   void expect_change() { changed_before_ = granted_at_; }
   bool is_changing(Time now, const HandOverTime& hand_over) const;
-  /// How long other nodes wait for the glock, as it is used now. `awaited`: requests of this node are in its queue.
+  /// Returns the end of the hold time, given the current use. `awaited` means that local requests are queued.
   Time kept_until(Time now, const HandOverTime& hand_over, bool awaited) const;
 
  private:
@@ -69,8 +69,8 @@ class GlockUse {
   std::uint32_t exclusive_ = 0;
   std::uint32_t entries_ = 0;
   Time granted_at_{};
-  Time idle_since_{};      ///< when the last holder went
-  Time changed_before_{};  ///< when the last holder went that may have changed something
+  Time idle_since_{};      ///< when the last holder left
+  Time changed_before_{};  ///< when the last possible writer left
 };
 
 }  // namespace corral

@@ -1,5 +1,5 @@
-/// The node's own mode of a glock on its way to another one: asking the lock space for more, and giving up what other
-/// nodes want. It exists for as long as that takes, and keeps the glock alive. docs/LOCKING.md tells the steps.
+/// A glock's state transition: it promotes through the lockspace, and demotes for other nodes. The object exists for
+/// the duration of the transition and keeps the glock alive. docs/LOCKING.md lists the steps.
 #pragma once
 
 #include <memory>
@@ -11,10 +11,10 @@ namespace corral {
 
 class ModeChange {
  public:
-  /// Makes one change after the other, until none is due.
+  /// Runs mode changes until none is due.
   static Task<void> run(GlockRef glock);
 
-  /// Shared with the request that attempts, which may stop waiting for it.
+  /// Shared with the request that made the try-lock, which may stop waiting.
   struct Attempt {
     std::optional<LockOutcome> outcome;
     GlockHolder holder;

@@ -9,16 +9,16 @@
 namespace corral {
 
 namespace {
-/// Inodes that other nodes are asked for together. What they have to do for them holds up their own users.
+/// The batch size for glocks that other nodes must demote. That work delays their own applications.
 constexpr std::size_t kWantedTogether = 512;
 
-/// What is read while another node may change it must not be cached. A glock that is waited for, here or elsewhere, may
-/// be on its way down, with what is cached already forgotten.
+/// Data that another node may change must not be cached. A glock with waiters, local or remote, may be in a demote that
+/// has already invalidated its cache.
 bool may_read_under(const Glock& glock) {
   return !glock.wanted_elsewhere() && !glock.contended() && covers(glock.node_mode(), GlockMode::shared);
 }
 
-/// No request of this node has asked for it.
+/// True if no local request has asked for the glock.
 bool is_to_be_had(const Glock& glock) {
   return glock.node_mode() == GlockMode::unlocked && !glock.wanted_elsewhere() && !glock.contended();
 }
@@ -66,7 +66,7 @@ Task<InodesAhead::Fetched> InodesAhead::fetch_some(const LockedInode& directory,
   co_return fetched;
 }
 
-/// The inode, and what it owns, stays as long as it is locked.
+/// The lock keeps the inode and its members alive.
 Task<void> InodesAhead::fetch_next(const LockedInode& directory, std::size_t entries) {
   LookupAhead& ahead = *directory.inode().lookup_ahead;
   if (volume_.glocks.clustered()) entries = std::min(entries, kWantedTogether);
@@ -74,7 +74,7 @@ Task<void> InodesAhead::fetch_next(const LockedInode& directory, std::size_t ent
   ahead.advance(fetched.reached, fetched.listed);
 }
 
-/// In memory, or asked for already.
+/// True if the inode is in memory or already requested.
 bool InodesAhead::is_coming(BlockNo inode) const {
   return volume_.cache.contains(inode) ||
          (volume_.glocks.clustered() && volume_.glocks.get(GlockType::inode, inode.value)->contended());
@@ -90,7 +90,7 @@ Task<void> InodesAhead::listed(const LockedInode& directory) {
 Task<void> InodesAhead::looked_up(const LockedInode& directory, std::string_view name, BlockNo inode) {
   const bool coming = is_coming(inode);
   const GlockName iopen{GlockType::iopen, inode.value};
-  // What costs no message is had soon enough when it is needed.
+  // Without a cluster, a glock costs no message and needs no prefetch.
   const bool costs = volume_.glocks.clustered() && !volume_.glocks.lock_space().unshared(iopen);
   if (!coming && costs && asking_ != nullptr) asking_->spawn(ask(volume_.glocks.get(iopen.type, iopen.number)));
   std::unique_ptr<LookupAhead>& ahead = directory.inode().lookup_ahead;
@@ -112,13 +112,13 @@ Task<void> InodesAhead::close() {
 void InodesAhead::read(const std::vector<GlockRef>& inodes) {
   std::vector<BlockCache::Wanted> wanted;
   for (const GlockRef& glock : inodes) {
-    // It may have gone down since it was had.
+    // It may have been demoted since the grant.
     if (may_read_under(*glock)) wanted.push_back({&glock->blocks(), BlockNo(glock->name().number)});
   }
   volume_.cache.read_ahead(std::move(wanted), ondisk::check_dinode);
 }
 
-/// Leaves it to the node, if no other one has to give up anything.
+/// Caches the glock on this node, unless that would force another node to demote.
 Task<void> InodesAhead::ask(GlockRef glock) {
   if (!is_to_be_had(*glock)) co_return;
   [[maybe_unused]] const auto holder = co_await glock->attempt(GlockMode::shared, LockHow::attempt_unnoticed);
@@ -129,7 +129,7 @@ Task<void> InodesAhead::ask_and_read(GlockRef inode) {
   read_soon(std::move(inode));
 }
 
-/// Nothing is held meanwhile, so no other node waits for this one.
+/// Holds nothing while it waits, so it blocks no other node.
 Task<void> InodesAhead::want_and_read(GlockRef inode) {
   {
     [[maybe_unused]] const auto holder = co_await inode->acquire(GlockMode::shared);
@@ -142,7 +142,7 @@ void InodesAhead::read_soon(GlockRef inode) {
   if (came_.size() == 1 && asking_ != nullptr) asking_->spawn(read_what_came());
 }
 
-/// After all that came with the same message.
+/// Runs after all grants of the same message have been processed.
 Task<void> InodesAhead::read_what_came() {
   co_await volume_.executor.yield();
   read(std::exchange(came_, {}));

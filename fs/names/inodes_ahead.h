@@ -1,9 +1,7 @@
-/// Inodes that will be asked for soon: their dinodes are read, and on a clustered mount their glocks had, while others
-/// are still being answered.
+/// Inode readahead: it reads dinodes, and on a cluster mount acquires their glocks, before they are looked up.
 ///
-/// Each inode costs two glocks there (inode and iopen), and each of those a message to another node and its answer. A
-/// process that goes through a directory would wait for them one by one. Asked for together they share messages, and
-/// the node that made the files writes all of them with one commit.
+/// Each inode needs two glocks (inode and iopen), and each glock costs a round trip. A directory scan would wait for
+/// them one by one. Batched requests share messages, and the node that created the files flushes them in one commit.
 #pragma once
 
 #include <cstddef>
@@ -24,16 +22,17 @@ class InodesAhead {
  public:
   InodesAhead(Volume& volume, Directories& directories);
 
-  /// Starts with the inodes of so many entries from `cookie` on that are not in memory. Returns the cookie behind them,
-  /// 0 at the end. It may be a wrong guess: other nodes give up no more for it than earlier guesses have earned
-  /// (WalkCredit). What cannot be read shows when it is asked for.
+  /// Prefetches the uncached inodes of that many entries from `cookie` on. Returns the next cookie, or 0 at the end.
+  /// The guess may be wrong, so it forces only as many remote demotes as earlier hits have earned (WalkCredit). Read
+  /// errors are reported at the real lookup.
   Task<DirectoryCookie> fetch(const LockedInode& directory, DirectoryCookie cookie, std::size_t entries);
-  /// A process has begun to list the directory. Where processes went through others before, it will look at the inodes.
+  /// A process has started to list the directory. If earlier listings were followed by lookups, this one probably will
+  /// be too.
   Task<void> listed(const LockedInode& directory);
-  /// Before a name's inode is looked at: its dinode is waited for next, and its iopen glock after that. Where one name
-  /// after the other is looked up, starts with the inodes of the names beside it (LookupAhead).
+  /// Call this before a looked-up inode is read, which waits for its dinode and then its iopen glock. If the lookups
+  /// look like a scan, it prefetches the neighbouring entries (LookupAhead).
   Task<void> looked_up(const LockedInode& directory, std::string_view name, BlockNo inode);
-  /// Asks for nothing any more, and returns when what was asked for is decided, which is soon.
+  /// Stops prefetching, and returns when the outstanding requests have completed, which is soon.
   Task<void> close();
 
  private:
@@ -54,9 +53,9 @@ class InodesAhead {
   Volume& volume_;
   Directories& directories_;
   WalkCredit credit_;
-  std::vector<GlockRef> came_;      ///< glocks of dinodes that are read in a moment, together
-  std::unique_ptr<Scope> asking_;   ///< for what can be had at once; null after close()
-  std::unique_ptr<Scope> wanting_;  ///< waits for other nodes
+  std::vector<GlockRef> came_;      ///< granted glocks whose dinodes will be read in one batch
+  std::unique_ptr<Scope> asking_;   ///< try-locks; null after close()
+  std::unique_ptr<Scope> wanting_;  ///< requests that wait for other nodes
 };
 
 }  // namespace corral

@@ -1,5 +1,4 @@
-/// Operations on what an inode says of itself: stat, chmod, chown, utimensat, truncate, chattr, extended attributes,
-/// ACLs.
+/// Operations on inode attributes: stat, chmod, chown, utimensat, truncate, chattr, xattrs and ACLs.
 #pragma once
 
 #include <cstddef>
@@ -26,12 +25,11 @@ struct AttributeChange {
   std::optional<std::uint32_t> uid;
   std::optional<std::uint32_t> gid;
   std::optional<std::uint64_t> size_bytes;
-  std::optional<WallTime> atime;  ///< `now` is put in by the caller
+  std::optional<WallTime> atime;  ///< the caller resolves UTIME_NOW
   std::optional<WallTime> mtime;
   std::optional<WallTime> ctime;
-  bool chosen_times = false;  ///< atime or mtime is not simply now: not allowed for append-only inodes
-  /// FATTR_KILL_SUIDGID: clear setuid, and setgid where it means execution (the group may execute) or where the caller
-  /// is not in the group.
+  bool chosen_times = false;  ///< explicit atime or mtime, which append-only inodes refuse
+  /// FATTR_KILL_SUIDGID: clear setuid, and clear setgid if the group may execute or the caller is not in the group.
   bool kill_set_ids = false;
 };
 
@@ -41,8 +39,7 @@ class AttributeOperations {
 
   Task<Result<Attributes>> get(BlockNo inode);
   Task<Result<Attributes>> set(BlockNo inode, AttributeChange change, Caller caller);
-  /// A read of the inode's contents (also of a directory or symlink) was answered: sets its atime where the mount's
-  /// atime option says so. Only a hint: errors are passed over.
+  /// Updates the atime after a read of a file, directory or symlink, as the mount option requires. Errors are ignored.
   Task<void> accessed(BlockNo inode);
   /// FS_IOC_GETFLAGS / FS_IOC_SETFLAGS (FS_*_FL bits) and FS_IOC_FSGETXATTR's xflags through them.
   Task<Result<std::uint32_t>> get_flags(BlockNo inode);
@@ -50,21 +47,21 @@ class AttributeOperations {
 
   Task<Result<std::vector<std::byte>>> get_xattr(BlockNo inode, std::string name);
   Task<Result<std::vector<std::string>>> list_xattr(BlockNo inode);
-  /// Also system.posix_acl_access / _default: checked, the mode follows the access ACL. `kill_setgid`: FUSE's
-  /// SETXATTR_ACL_KILL_SGID.
+  /// Also validates system.posix_acl_access and _default, and updates the mode from the access ACL. `kill_setgid` is
+  /// FUSE's SETXATTR_ACL_KILL_SGID.
   Task<Result<>> set_xattr(BlockNo inode, std::string name, std::vector<std::byte> value, SetMode mode,
                            bool kill_setgid);
   Task<Result<>> remove_xattr(BlockNo inode, std::string name);
 
-  // For operations on an inode's contents, while it is locked
+  // Helpers for data operations that hold the inode's glock
 
-  /// Whether a read moves the access time.
+  /// Whether a read must update the atime.
   bool access_is_due(const LockedInode& inode) const;
-  /// accessed() for a caller that has the inode deferred or exclusive.
+  /// accessed() for a caller that holds the inode deferred or exclusive.
   Task<void> set_access_time(const LockedInode& inode);
   /// Whether drop_privileges() has anything to do.
   Task<bool> has_privileges(const LockedInode& inode);
-  /// What a change of contents takes away: file capabilities always, set-id bits where the kernel says so.
+  /// Removes what a write must remove: file capabilities, and the set-id bits if the kernel asks.
   Task<Result<>> drop_privileges(const LockedInode& inode, bool kill_set_ids, Caller caller);
 
  private:
@@ -77,7 +74,7 @@ class AttributeOperations {
 
   Filesystem& fs_;
   KernelInodes& inodes_;
-  std::optional<Attributes> root_seen_;  ///< by the kernel, last
+  std::optional<Attributes> root_seen_;  ///< last reported to the kernel
 };
 
 }  // namespace corral

@@ -9,7 +9,7 @@
 namespace corral {
 
 Task<Result<Entry>> KernelInodes::enter(const LockedInode& inode) {
-  // An inode without links or references here may have been freed already; its dinode still looks the same.
+  // An inode without links or local references may have been freed, and its dinode would still look the same.
   const Inode& known = inode.inode();
   if (inode.dinode().nlink == 0 && known.lookups == 0 && known.opens == 0) co_return fail(ESTALE);
   CO_TRY_VOID(co_await fs_.inodes().pin(inode.reference()));
@@ -24,7 +24,7 @@ Entry KernelInodes::entered(const LockedInode& inode) {
 Task<Result<LockedInode>> KernelInodes::lock(InodeRef inode, GlockMode mode) {
   CO_TRY(LockedInode locked, co_await fs_.inodes().lock(std::move(inode), mode));
   if (mode == GlockMode::exclusive && (locked.dinode().flags & ondisk::kDinodeTruncateInProgress) != 0) {
-    // An operation that only reads does not wait for the end of a freeze.
+    // A read-only operation must not wait for a thaw.
     if (const auto changing = fs_.volume().try_join_change()) CO_TRY_VOID(co_await fs_.data().resume_truncate(locked));
   }
   if (mode == GlockMode::exclusive && FileMaps::may_be_marked(locked)) CO_TRY_VOID(co_await fs_.maps().admit(locked));
@@ -43,7 +43,7 @@ Task<Result<InodeRef>> KernelInodes::find(BlockNo inode) {
   co_return known;
 }
 
-/// The kernel knows the inode from an earlier life of this mount: other nodes may have freed it since, so look at it.
+/// The kernel knows this inode from an earlier incarnation. Other nodes may have freed it since, so verify it.
 Task<Result<InodeRef>> KernelInodes::find_again(InodeRef known) {
   CO_TRY(const Filesystem::FoundDinode found, co_await fs_.find_dinode(known->address(), ondisk::BlockState::dinode));
   if (found.dinode().num.formal_ino != known->formal_number()) co_return fail(ESTALE);

@@ -1,5 +1,5 @@
-/// The inodes that the kernel refers to: from the number that it has of one to the inode itself, and locked. Counts the
-/// kernel's references, without which another node could free an inode that this one uses.
+/// Maps FUSE node IDs to inodes and locks them. It keeps the kernel's lookup counts, without which another node could
+/// free an inode that is in use here.
 #pragma once
 
 #include <cstdint>
@@ -18,20 +18,21 @@ class KernelInodes {
  public:
   explicit KernelInodes(Filesystem& filesystem) : fs_(filesystem) {}
 
-  /// ESTALE for one that the kernel should not know, and for one from an earlier life of the mount that is no more.
+  /// Fails with ESTALE for an unknown node ID, or for an inode of an earlier incarnation that no longer exists.
   Task<Result<InodeRef>> find(BlockNo inode);
-  /// The same, locked. An interrupted truncation is completed where the lock is exclusive.
+  /// Like find(), and locks the inode. An exclusive lock also completes an interrupted truncate.
   Task<Result<LockedInode>> lock(BlockNo inode, GlockMode mode);
   Task<Result<LockedInode>> lock(InodeRef inode, GlockMode mode);
-  /// The same for changing: EROFS, EIO after a withdraw.
+  /// Locks the inode for a change. Fails with EROFS, or with EIO after a withdraw.
   Task<Result<LockedInode>> lock_to_change(BlockNo inode);
-  /// A directory in which a name is to be changed: EPERM where its flags forbid it, ENOENT if it was removed itself.
+  /// Locks a directory to change an entry. Fails with EPERM if its flags forbid that, and with ENOENT if it was
+  /// removed.
   Task<Result<LockedInode>> lock_to_change_names(BlockNo directory, bool removes);
-  /// An inode that something has named which does not keep it from being freed, shared. ESTALE if it is no more, or
-  /// another one by now.
+  /// Locks an inode shared, from a reference that does not pin it. Fails with ESTALE if it was freed or its block was
+  /// reused.
   Task<Result<LockedInode>> lock_if_there(BlockNo inode, std::optional<std::uint64_t> formal_number);
 
-  /// The answer of a lookup-like operation: counts a reference of the kernel.
+  /// Builds the reply of a lookup-like operation, and increments the lookup count.
   Task<Result<Entry>> enter(const LockedInode& inode);
   /// The same for an inode that no other node can have freed.
   Entry entered(const LockedInode& inode);

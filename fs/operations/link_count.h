@@ -1,4 +1,4 @@
-/// What losing a name does to an inode.
+/// Link count updates for unlink and rename.
 #pragma once
 
 #include "base/clock.h"
@@ -6,13 +6,13 @@
 
 namespace corral {
 
-/// An inode that must keep its names.
+/// True if the inode's flags forbid unlinking it.
 bool is_protected(const LockedInode& inode);
 
-/// A directory has just one name, and its own ".".
+/// A directory has only one name, besides its own ".".
 bool has_one_name(const LockedInode& inode);
 
-/// Takes one link away; true if it was the last.
+/// Drops one link, and returns true if it was the last.
 bool drop_link(Transaction& transaction, const LockedInode& inode, WallTime time);
 
 }  // namespace corral

@@ -35,7 +35,7 @@ Task<Result<Entry>> NameOperations::lookup_parent(BlockNo directory) {
   if (!locked.is_directory()) co_return fail(ENOTDIR);
   CO_TRY(DirectoryEntry found, co_await fs_.directories().lookup(locked, ".."));
   if (found.address == locked.address()) co_return co_await inodes_.enter(locked);
-  // The parent comes before its child in the order of locks.
+  // Lock order: the parent comes before its child.
   locked.release();
   CO_TRY(LockedInode parent, co_await inodes_.lock_if_there(found.address, found.formal_number));
   co_return co_await inodes_.enter(parent);
@@ -73,7 +73,7 @@ Task<Result<>> NameOperations::list(BlockNo directory, DirectoryCookie cookie, D
 }
 
 namespace {
-/// Entries that are listed before their dinodes are taken.
+/// The number of entries that are listed before their dinodes are locked.
 constexpr std::size_t kEntriesPerStep = 128;
 
 struct ListedName {
@@ -90,7 +90,7 @@ bool is_dot(std::string_view name) {
 Task<Result<>> NameOperations::list_plus(BlockNo directory, DirectoryCookie cookie, EntrySink sink) {
   CO_TRY(LockedInode locked, co_await inodes_.lock(directory, GlockMode::shared));
   if (!locked.is_directory()) co_return fail(ENOTDIR);
-  // The kernel begins every listing with attributes, and goes on with them only where they are used.
+  // The kernel starts every listing with READDIRPLUS, and continues with it only if the attributes are used.
   const std::size_t entries_ahead = cookie == 0 ? kEntriesPerStep : LookupAhead::kMostEntries;
   for (;;) {
     std::vector<ListedName> names;
@@ -105,7 +105,7 @@ Task<Result<>> NameOperations::list_plus(BlockNo directory, DirectoryCookie cook
     });
     if (!all_in_memory) co_await fs_.ahead().fetch(locked, cookie, entries_ahead);
     for (const ListedName& listed : names) {
-      // Only the name is answered for "." and "..": their inodes are above this one in the order of locks.
+      // Return "." and ".." without attributes, because locking them here would violate the lock order.
       InodeRef inode;
       if (!is_dot(listed.name))
         inode = fs_.inodes().get(listed.entry.address, listed.entry.formal_number).value_or(nullptr);
@@ -113,7 +113,7 @@ Task<Result<>> NameOperations::list_plus(BlockNo directory, DirectoryCookie cook
       entry.attributes.inode = listed.entry.address;
       entry.attributes.mode = static_cast<std::uint32_t>(DTTOIF(listed.entry.type));
       if (inode != nullptr) {
-        // A damaged inode must not hide the names beside it.
+        // A corrupt inode must not hide the other entries.
         auto child = co_await inodes_.lock(inode, GlockMode::shared);
         if (child && co_await fs_.inodes().pin(inode)) {
           entry.attributes = attributes_of(child->dinode(), fs_.volume().geometry);
@@ -174,7 +174,7 @@ Task<Result<>> NameOperations::rename(BlockNo old_directory, std::string old_nam
                                       std::string new_name, RenameMode mode, std::optional<Whiteout> whiteout) {
   Rename::Names names{old_directory, std::move(old_name), new_directory, std::move(new_name), mode};
   if (!whiteout) co_return co_await rename(std::move(names), nullptr);
-  // Made without a name first. Where it gets none it goes with the last reference.
+  // Create it unlinked first. If it is never linked, the last reference frees it.
   NewNode device;
   device.mode = S_IFCHR;
   CO_TRY(const Entry made, co_await make(old_directory, {}, std::move(device), whiteout->owner, false));

@@ -1,6 +1,6 @@
-/// Operations on the names in directories: looking up, making, linking, removing, moving and listing them.
+/// Directory operations: lookup, create, link, unlink, rename and readdir.
 ///
-/// A successful operation that returns an Entry counts one kernel reference on the inode (KernelInodes::forget()).
+/// An operation that returns an Entry increments the inode's lookup count (see KernelInodes::forget()).
 #pragma once
 
 #include <cstdint>
@@ -27,8 +27,8 @@ struct NewNode {
   std::string symlink_target;  ///< at most kSymlinkTargetMaxBytes
 };
 
-/// RENAME_WHITEOUT: under the old name stands a character device 0:0 of this owner afterwards, by which overlayfs knows
-/// that a lower layer's name is gone.
+/// RENAME_WHITEOUT leaves a 0:0 character device with this owner under the old name. overlayfs uses it to hide a lower
+/// layer's entry.
 struct Whiteout {
   Caller owner;
 };
@@ -38,8 +38,8 @@ class NameOperations {
   NameOperations(Filesystem& filesystem, KernelInodes& inodes) : fs_(filesystem), inodes_(inodes) {}
 
   Task<Result<Entry>> lookup(BlockNo directory, std::string name);
-  /// By address alone, for file handles (NFS): FUSE does not pass the handle's generation on, the kernel compares it
-  /// with the answer's. ESTALE unless an inode (not a system file) is in use there.
+  /// Looks an inode up by address, for NFS file handles. FUSE does not pass the handle's generation, and the kernel
+  /// compares it with the reply's. Fails with ESTALE unless the block is an allocated dinode that is not a system file.
   Task<Result<Entry>> lookup_handle(BlockNo inode, std::optional<std::uint64_t> generation);
   /// ".." of a directory, for NFS.
   Task<Result<Entry>> lookup_parent(BlockNo directory);
@@ -47,11 +47,11 @@ class NameOperations {
 
   /// mknod, mkdir, symlink and O_CREAT in one: the type is in node.mode. EEXIST.
   Task<Result<Entry>> create(BlockNo directory, std::string name, NewNode node, Caller caller);
-  /// O_TMPFILE: an inode without a name; freed at the last reference unless linked.
+  /// O_TMPFILE: creates an unlinked inode, which the last reference frees unless it is linked.
   Task<Result<Entry>> create_unnamed(BlockNo directory, std::uint32_t mode, Caller caller);
-  /// The same for a file or directory of the volume's own, in nobody's quota, of so many zeros (which fit behind the
-  /// dinode), with `flags` (di_flags); `parent` is what ".." of a directory will be. Counted as open: the caller takes
-  /// that back. Called with the right to change the volume.
+  /// Creates an unlinked system file or directory outside all quotas, stuffed with that many zeros. `flags` are its
+  /// di_flags, and `parent` becomes a directory's "..". The caller must hold the freeze glock, and drop the open
+  /// reference afterwards.
   Task<Result<InodeRef>> create_system_inode(const LockedInode& parent, std::uint32_t mode, std::uint32_t flags,
                                              std::uint64_t size_bytes);
   Task<Result<Entry>> link(BlockNo inode, BlockNo directory, std::string name);
@@ -63,9 +63,8 @@ class NameOperations {
 
   /// See Directories::list.
   Task<Result<>> list(BlockNo directory, DirectoryCookie cookie, Directories::Sink sink);
-  /// The same with attributes; each accepted entry counts a kernel reference. Of "." and "..", and of damaged inodes,
-  /// only name, address and type are given: their generation is 0, and nothing is counted. Inodes are fetched ahead,
-  /// many at a time.
+  /// READDIRPLUS: each accepted entry increments a lookup count. ".", ".." and corrupt inodes get only a name, address
+  /// and type, with generation 0 and no count. Inodes are prefetched in batches.
   using EntrySink = std::function<bool(std::string_view name, const Entry& entry, DirectoryCookie next)>;
   Task<Result<>> list_plus(BlockNo directory, DirectoryCookie cookie, EntrySink sink);
 

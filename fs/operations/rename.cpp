@@ -13,8 +13,7 @@ namespace corral {
 
 using namespace ondisk;
 
-/// The directories above `directory`, nearest first, up to the root. The tree's shape must be kept still
-/// (rename_glock).
+/// The ancestors of `directory`, from its parent up to the root. The caller must hold rename_glock.
 Task<Result<std::vector<BlockNo>>> Rename::path_above(BlockNo directory) {
   std::vector<BlockNo> path;
   DirectoryEntry at{.address = directory};
@@ -65,7 +64,8 @@ Task<Result<>> Rename::lock_directories() {
   co_return Result<>{};
 }
 
-/// Locates both names and locks their inodes. True if they stand for the same inode: then there is nothing to do.
+/// Finds both entries and locks their inodes. Returns true if they refer to the same inode, which makes the rename a
+/// no-op.
 Task<Result<bool>> Rename::find_names() {
   Directories& directories = fs_.directories();
   const LockedInode& to = target_directory();
@@ -76,7 +76,7 @@ Task<Result<bool>> Rename::find_names() {
   if (target && names_.mode == RenameMode::no_replace) co_return fail(EEXIST);
 
   const BlockNo source = source_.entry.address;
-  // One of the names stands for a directory that is locked already: it holds the other name.
+  // One entry refers to an already locked directory, namely the other entry's parent.
   if (source == old_directory_.address() || source == to.address()) co_return fail(EINVAL);
   if (std::ranges::find(above_target_, source) != above_target_.end()) co_return fail(EINVAL);
   if (target) {
@@ -129,7 +129,7 @@ Result<> Rename::check() const {
   return {};
 }
 
-/// Finds room for the new name, reads what will change, locks resource groups.
+/// Reserves space for the new entry, reads the affected blocks, and locks the resource groups.
 Task<Result<>> Rename::prepare() {
   Directories& directories = fs_.directories();
   const bool exchanges = names_.mode == RenameMode::exchange;
@@ -160,7 +160,7 @@ Task<Result<>> Rename::prepare() {
   co_return Result<>{};
 }
 
-/// The old name goes, or stands for the whiteout. The new name may have moved it to another leaf.
+/// Removes the old entry, or points it at the whiteout. Inserting the new entry may have moved it to another leaf.
 Task<Result<>> Rename::vacate(Transaction& transaction, WallTime time) {
   Directories& directories = fs_.directories();
   if (!whiteout_.held()) co_return co_await directories.remove(transaction, old_directory_, names_.old_name);
@@ -178,7 +178,7 @@ Task<Result<>> Rename::carry_out() {
   Directories& directories = fs_.directories();
   const LockedInode& to = target_directory();
   TransactionSize size;
-  // Old name, new name, and ".." of both inodes; the inodes themselves.
+  // The old entry, the new entry, ".." of both inodes, and the inodes themselves.
   size.blocks = 4 * Directories::kRemoveLogBlocks + 2 + (whiteout_.held() ? 1 : 0) +
                 (insertion_ ? insertion_->log_blocks() : 0) + (allotment_ ? allotment_->log_blocks() : 0) +
                 (release_ ? release_->log_blocks() : 0);

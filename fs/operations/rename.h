@@ -1,8 +1,7 @@
-/// One rename(2), in four steps: it locks the directories, finds and locks what the two names stand for, makes room and
-/// reads what will change, and then changes everything in one transaction. Only the last step changes anything.
+/// One rename(2), in four steps: lock the directories, find and lock the two inodes, reserve space and read the
+/// affected blocks, and apply everything in one transaction. Only the last step changes anything.
 ///
-/// Directories are locked before what is in them, one that lies above another one before that, and other inodes of the
-/// same kind in the order of their numbers.
+/// Lock order: directories before their entries, ancestors before descendants, and otherwise ascending inode number.
 #pragma once
 
 #include <optional>
@@ -30,13 +29,12 @@ class Rename {
     std::string new_name;
     RenameMode mode;
   };
-  /// `whiteout`, if any, is to stand under the old name.
+  /// `whiteout`, if given, replaces the old entry.
   Rename(Filesystem& filesystem, KernelInodes& inodes, Names names, InodeRef whiteout)
       : fs_(filesystem), inodes_(inodes), names_(std::move(names)), whiteout_inode_(std::move(whiteout)) {}
 
-  /// Called with the right to change the volume, and with Filesystem::rename_glock() where the directories differ;
-  /// once. Returns the inode that has lost its last name by it, if one has. What is locked stays so until the rename is
-  /// destroyed.
+  /// Call this once, with the freeze glock, and with Filesystem::rename_glock() if the directories differ. Returns the
+  /// inode that lost its last link, if any. The locks are held until this object is destroyed.
   Task<Result<InodeRef>> run();
 
  private:
@@ -56,8 +54,8 @@ class Rename {
   const Names names_;
   LockedInode old_directory_;
   LockedInode new_directory_;          ///< not held where both are the same
-  std::vector<BlockNo> above_source_;  ///< directories above the old one, where they differ
-  std::vector<BlockNo> above_target_;  ///< directories above the new one, where they differ
+  std::vector<BlockNo> above_source_;  ///< ancestors of the old directory, if they differ
+  std::vector<BlockNo> above_target_;  ///< ancestors of the new directory, if they differ
   Directories::Location source_;
   std::optional<Directories::Location> target_;
   LockedInode moved_;
@@ -65,7 +63,7 @@ class Rename {
   std::optional<Directories::Insertion> insertion_;
   std::optional<Allotment> allotment_;
   std::optional<Release> release_;
-  /// Where ".." of a directory that changes its parent stands.
+  /// The location of ".." in a directory that changes its parent.
   std::optional<Directories::Location> moved_parent_;
   std::optional<Directories::Location> replaced_parent_;
   InodeRef whiteout_inode_;

@@ -1,4 +1,4 @@
-/// What callers of a filesystem's operations give and get.
+/// The argument and result types of filesystem operations.
 #pragma once
 
 #include <cstdint>
@@ -10,7 +10,7 @@
 
 namespace corral {
 
-/// The process that asks.
+/// The calling process.
 struct Caller {
   std::uint32_t uid = 0;
   std::uint32_t gid = 0;
@@ -21,7 +21,7 @@ struct Caller {
 /// stat(2), from the dinode.
 struct Attributes {
   BlockNo inode;
-  std::uint64_t generation = 0;  ///< the formal number: tells inodes at one address apart (NFS handles)
+  std::uint64_t generation = 0;  ///< the formal inode number, which detects block reuse (NFS handles)
   std::uint32_t mode = 0;
   std::uint32_t nlink = 0;
   std::uint32_t uid = 0;
@@ -37,7 +37,7 @@ struct Attributes {
 };
 Attributes attributes_of(const ondisk::Dinode& dinode, const ondisk::Geometry& geometry);
 
-/// Answer of lookup-like operations.
+/// The result of a lookup-like operation.
 struct Entry {
   Attributes attributes;
 };

@@ -7,11 +7,11 @@
 namespace corral {
 
 namespace {
-/// A window is never larger, nor more than this share of its group's room.
+/// The limits of an allocation window: this size, and this share of its group's free space.
 constexpr std::uint64_t kWindowBytes = 32u << 20;
 constexpr std::uint32_t kWindowShare = 4;
 constexpr std::uint32_t kLeastWindow = 8;
-/// A run at the goal is good enough if it holds this share of what is wanted.
+/// An extent at the goal is good enough if it holds this share of the request.
 constexpr std::uint32_t kGoalShare = 4;
 }  // namespace
 
@@ -59,7 +59,7 @@ Result<BlockNo> Allotment::set_dinode_aside() {
   return group.block_at(run.first);
 }
 
-/// The block that was set aside can be taken again, by the allotment's owner.
+/// The reservation's owner may allocate the block that was set aside.
 void Allotment::State::take_from_aside() {
   use->unhold(*std::exchange(aside, std::nullopt));
   use->reserve(1);
@@ -99,7 +99,7 @@ BlockRun Allotment::State::choose(std::uint32_t wanted, const AllocationWindow* 
   }
   std::uint32_t from = group.rotor();
   if (group.contains(request.goal)) {
-    // The goal may be the last block that the inode has: the one behind it is as good.
+    // The goal may be the inode's last block, and then the next one is just as good.
     from = group.index_of(request.goal);
     if (from + 1 < group.blocks() && group.bitmap().state_of(from) != ondisk::BlockState::free) ++from;
     const std::uint32_t length = group.bitmap().run_length(from, wanted, window, through_windows);
@@ -120,7 +120,7 @@ void Allotment::State::move_window(AllocationWindow& window, BlockRun taken) {
   const bool grows_on = window.next.value != 0;
   window.grown += std::min(taken.length, std::numeric_limits<std::uint32_t>::max() - window.grown);
   if (window.next == group.block_at(taken.first) && window.length > taken.length) {
-    window.next += taken.length;  // stays in front of the windows behind it
+    window.next += taken.length;  // keeps the windows in order
     window.length -= taken.length;
     return;
   }

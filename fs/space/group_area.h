@@ -1,5 +1,4 @@
-/// Where a resource group lies on the volume: its header and bitmaps, then its data area. The blocks of that are named
-/// by their index in it.
+/// The location of a resource group: its header and bitmaps, followed by its data blocks, which are addressed by index.
 #pragma once
 
 #include <cstdint>

@@ -6,7 +6,7 @@
 namespace corral {
 
 namespace {
-/// Of the bitmap, in the group's block of that number.
+/// The bitmap bytes in that block of the group.
 std::uint32_t segment_bytes(const GroupArea& area, std::uint32_t segment, const ondisk::Geometry& geometry) {
   const std::uint32_t all = area.blocks() / ondisk::kBlocksPerBitmapByte;
   const std::uint32_t first = geometry.rgrp_first_bitmap_bytes();
@@ -110,8 +110,8 @@ std::uint32_t GroupBitmap::run_length(std::uint32_t index, std::uint32_t limit, 
   return at - index;
 }
 
-/// A run of `wanted` blocks in the segment at or after `from`, or else the longest. `cut` is set if windows were in the
-/// way.
+/// Returns a free extent of `wanted` blocks at or after `from` in the segment, or else the longest. Sets `cut` if
+/// windows limited the search.
 BlockRun GroupBitmap::search_segment(std::uint32_t number, std::uint32_t from, std::uint32_t wanted,
                                      const AllocationWindow* mine, bool through_windows, bool& cut) const {
   const Segment& segment = segments_[number];
@@ -142,9 +142,9 @@ BlockRun GroupBitmap::find_run(std::uint32_t from, std::uint32_t wanted, const A
   for (std::uint32_t i = 0; i < count && best.length < wanted; ++i) {
     const std::uint32_t number = (start + i) % count;
     Segment& segment = segments_[number];
-    const std::uint32_t target = std::min(wanted, segment.longest);  // no need to look for more
+    const std::uint32_t target = std::min(wanted, segment.longest);  // no need to look further
     if (target <= best.length) continue;
-    // So that allocations with one goal do not pass over the same blocks again and again.
+    // This stops allocations with the same goal from rescanning the same blocks.
     segment.first_free = segment.first + view(number).find_free(segment.first_free - segment.first, segment.held);
     from = i == 0 ? std::max(from, segment.first_free) : segment.first_free;
     bool cut = false;
@@ -168,7 +168,7 @@ void GroupBitmap::put_states(Transaction& transaction, BlockRun run, ondisk::Blo
   });
 }
 
-/// The blocks are no longer among those that can be taken.
+/// Removes the blocks from the allocatable count.
 void GroupBitmap::subtract_free(BlockRun run) {
   for_segments(run, [](std::uint32_t, Segment& segment, std::uint32_t, std::uint32_t count) {
     CHECK_INVARIANT(segment.free >= count);

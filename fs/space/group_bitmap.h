@@ -1,9 +1,8 @@
-/// The bitmap of a resource group while the group is loaded: the state of each block, and where blocks lie together
-/// that can be taken.
+/// The in-memory bitmap of a resource group: the state of each block, and a summary of the allocatable extents.
 ///
-/// A block can be taken if its state is free and it is not held. Windows keep blocks for one file's growth; they are a
-/// hint, which a search may pass over, and taking a block ends the window that it lay in. The bitmap takes several
-/// blocks on the disk; what searches learn of each is kept, so that full ones are not looked through again.
+/// A block is allocatable if it is free and not held. A window reserves blocks for one file's growth. It is only a
+/// hint: a search may ignore it, and allocating one of its blocks drops it. The bitmap spans several disk blocks, and
+/// each has a cached summary so that full ones are skipped.
 #pragma once
 
 #include <cstdint>
@@ -21,13 +20,13 @@ namespace corral {
 
 class GroupBitmap {
  public:
-  /// `blocks`: the group's header, behind which the bitmap begins, and the other blocks of the bitmap.
+  /// `blocks` are the group's header block, in which the bitmap starts, and the further bitmap blocks.
   GroupBitmap(const GroupArea& area, std::vector<BlockRef> blocks, const ondisk::Geometry& geometry);
   ~GroupBitmap();
   GroupBitmap(const GroupBitmap&) = delete;
   GroupBitmap& operator=(const GroupBitmap&) = delete;
 
-  /// How many blocks were in each state when it was read.
+  /// The number of blocks in each state when the bitmap was read.
   const StateCounts& counts_as_read() const { return counts_as_read_; }
   ondisk::BlockState state_of(std::uint32_t index) const;
   bool all_in(ondisk::BlockState state, BlockRun run) const;
@@ -36,32 +35,32 @@ class GroupBitmap {
   /// Which of the group's blocks holds the state of that block.
   std::uint32_t block_with(std::uint32_t index) const;
 
-  /// Blocks that can be taken.
+  /// The number of allocatable blocks.
   std::uint32_t free() const { return free_; }
-  /// No run is longer, but for such as lie in two blocks of the bitmap.
+  /// An upper bound on the length of a free extent within one bitmap block.
   std::uint32_t longest_run() const;
-  /// False if it is known that there is no run of that many blocks.
+  /// False if there is certainly no free extent of that length.
   bool may_have_run(std::uint32_t length) const;
-  /// Blocks from `index` on that can be taken, at most `limit`. `mine` may be null; other windows end the run unless
-  /// `through_windows`.
+  /// The number of allocatable blocks from `index` on, up to `limit`. `mine` may be null. Other windows end the extent
+  /// unless `through_windows` is set.
   std::uint32_t run_length(std::uint32_t index, std::uint32_t limit, const AllocationWindow* mine,
                            bool through_windows) const;
-  /// A run of `wanted` blocks at or after `from`, going on at the group's start; if there is none, the longest run that
-  /// was seen. Empty only if no block at all can be taken.
+  /// Finds an extent of `wanted` blocks at or after `from`, wrapping around, or else the longest that it saw. Empty
+  /// only if no block is allocatable.
   BlockRun find_run(std::uint32_t from, std::uint32_t wanted, const AllocationWindow* mine, bool through_windows) const;
-  /// First run of blocks that can be taken at or after `from` (unlimited in length, not across bitmap blocks).
+  /// The first allocatable extent at or after `from`, up to the end of its bitmap block.
   BlockRun next_free_run(std::uint32_t from) const;
 
-  /// Blocks that can be taken get another state; windows in their way other than `mine` are given up.
+  /// Allocates the blocks, and drops any overlapping window other than `mine`.
   void take(Transaction& transaction, BlockRun run, ondisk::BlockState state, const AllocationWindow* mine);
-  /// The blocks become free, and are held.
+  /// Frees the blocks and holds them.
   void give_back(Transaction& transaction, BlockRun run);
-  /// From one state to another, neither of them free.
+  /// Changes between two allocated states.
   void change(Transaction& transaction, std::uint32_t index, ondisk::BlockState state);
-  /// Blocks that can be taken are out of play until they are let go.
+  /// Excludes free blocks from allocation until they are released.
   void hold(BlockRun run);
   void unhold(BlockRun run);
-  /// Keeps blocks that can be taken for the window, whose `next` lies at the run's start.
+  /// Reserves allocatable blocks for the window, whose `next` is the start of the extent.
   void set_aside(AllocationWindow& window, std::uint32_t length);
   /// True if there is neither a window nor a held block.
   bool idle() const;
@@ -71,9 +70,9 @@ class GroupBitmap {
   struct Segment {
     std::uint32_t first = 0;
     std::uint32_t blocks = 0;
-    std::uint32_t free = 0;        ///< can be taken
-    std::uint32_t longest = 0;     ///< no run within this segment is longer
-    std::uint32_t first_free = 0;  ///< no block of this segment in front of it can be taken
+    std::uint32_t free = 0;        ///< allocatable blocks
+    std::uint32_t longest = 0;     ///< upper bound on the longest extent
+    std::uint32_t first_free = 0;  ///< no earlier block of the segment is allocatable
     HeldBlocks held;
     std::uint32_t end() const { return first + blocks; }
   };
@@ -86,7 +85,7 @@ class GroupBitmap {
   BitmapView view(std::uint32_t segment) const;
   template <class Change>
   void for_segments(BlockRun run, Change change) const;
-  /// The window that holds the block, or the next one behind it; null if there is none.
+  /// The window that contains the block, or else the next one. Null if there is none.
   const AllocationWindow* window_from(std::uint32_t index, const AllocationWindow* mine) const;
   BlockRun search_segment(std::uint32_t segment, std::uint32_t from, std::uint32_t wanted, const AllocationWindow* mine,
                           bool through_windows, bool& cut) const;
@@ -95,7 +94,7 @@ class GroupBitmap {
 
   GroupArea area_;
   std::vector<BlockRef> blocks_;
-  mutable std::vector<Segment> segments_;  ///< searches note what they have learned
+  mutable std::vector<Segment> segments_;  ///< updated by searches
   StateCounts counts_as_read_;
   std::uint32_t free_ = 0;
   Windows windows_;

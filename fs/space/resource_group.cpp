@@ -139,7 +139,7 @@ const ondisk::ResourceGroup& ResourceGroup::header() const {
   return loaded_->header->as<ondisk::ResourceGroup>();
 }
 
-/// The kernel fills in what older ones left 0, whenever it writes a header; rg_skip stays.
+/// Like the kernel, fill in the fields that older versions left 0 whenever a header is written. rg_skip is unchanged.
 template <class Change>
 void ResourceGroup::change_header(Transaction& transaction, Change change) {
   auto& disk = transaction.modify_as<ondisk::ResourceGroup>(*loaded_->header);

@@ -1,14 +1,15 @@
-/// mixed-writers SECONDS DIRECTORY...: writes to one file in every way at once, from many threads on each of several
-/// mounts of one volume. DIRECTORY is one directory as each of the nodes shows it.
+/// mixed-writers SECONDS DIRECTORY...: writes to one file in every possible way, from many threads on several mounts of
+/// one volume. Each DIRECTORY is the same directory on one node.
 ///
-/// The file begins with pages of numbers: each writer has one in every page, which only grows. Writers store them
-/// through a mapping, and write them whole, in parts, or past the kernel's cache. Behind them all append records.
-/// Readers hold every number and the log against what was there before they looked: nothing old may be read, and no
-/// record may be missing, torn or doubled.
+/// The file starts with pages of counters, one per writer and page. Writers increase them through a mapping, with
+/// whole-page and partial writes, and with O_DIRECT. After those pages, all writers append records. Readers compare the
+/// counters and the log with what was written before they started: no value may be stale, and no record may be missing,
+/// torn or duplicated.
 ///
-/// One node writes one page either past its kernel's cache or through it: no filesystem of Linux promises more.
+/// A node writes a given page either buffered or direct, because no Linux filesystem promises coherence between the
+/// two.
 ///
-/// Exit status 0: all was there; 1: something was not, or a call failed; 2: wrong usage.
+/// Exit status: 0 for success, 1 for a violation or a failed call, 2 for a usage error.
 #include <array>
 #include <atomic>
 #include <chrono>
@@ -33,20 +34,20 @@ constexpr std::size_t kPageBytes = 4096;
 constexpr std::size_t kPages = 6;
 constexpr std::size_t kLogBegins = kPages * kPageBytes;
 constexpr std::size_t kMostNodes = 8;
-constexpr std::size_t kWriters = 3;  ///< of numbers, and as many of records, on each node
+constexpr std::size_t kWriters = 3;  ///< counter writers per node, and as many appenders
 constexpr std::size_t kEveryWriter = kMostNodes * kWriters;
 
-/// What one writer has begun to write, and what it has written.
+/// One writer's started and completed writes.
 struct Progress {
   std::atomic<Number> begun = 0;
   std::atomic<Number> done = 0;
 };
 
-/// What must be in the file.
+/// The expected contents of the file.
 struct Truth {
   std::array<std::array<Progress, kEveryWriter>, kPages> numbers;
   std::array<Progress, kEveryWriter> records;
-  std::atomic<bool> over = false;  ///< all writers have ended
+  std::atomic<bool> over = false;  ///< all writers have finished
   std::atomic<bool> failed = false;
   std::atomic<std::uint64_t> looks = 0;
 };
@@ -173,7 +174,7 @@ class Follower {
                          last_[writer], writer, least[writer]));
   }
 
-  /// That nothing is missing, and nothing follows.
+  /// Checks that no record is missing and that nothing follows.
   void finish() {
     while (read_more()) {
     }
@@ -210,7 +211,7 @@ class Follower {
   std::array<Record, 256> records_{};
 };
 
-/// Calls until the writers are to end.
+/// Repeats the call until the writers are told to stop.
 void repeat(Truth& truth, std::uint64_t seed, const std::function<void(Random&)>& act) {
   try {
     Random random(seed);
@@ -242,7 +243,7 @@ void start(std::vector<std::jthread>& threads, const Node& node, Truth& truth, s
   });
 }
 
-/// On each node, by new descriptors.
+/// Checks on each node, through new descriptors.
 void check_all(const std::vector<std::string>& directories, Truth& truth) {
   Random random(1);
   for (std::size_t place = 0; place < directories.size(); ++place) {

@@ -1,4 +1,4 @@
-// A mount as a layer of overlayfs, as container programs use it, while another node works in the same folders.
+// A mount as an overlayfs layer, as container runtimes use it, while another node works in the same directories.
 #include <sys/mount.h>
 #include <sys/stat.h>
 
@@ -34,7 +34,7 @@ void make_folders(const std::string& below, const std::vector<std::string>& name
     must_call(::mkdir((below + name).c_str(), 0755), "mkdir " + below + name);
 }
 
-/// What both see again and again while the second mount changes the folders that the first one has layers in.
+/// Checks repeatedly what both mounts see, while the second changes the directories that hold the first one's layers.
 void look_while_others_change(const std::string& merged, const std::string& other) {
   for (int round = 0; round < 20; ++round) {
     const std::string number = std::to_string(round);

@@ -1,5 +1,5 @@
-// What a node does with a file whose end another node has just moved, without having asked for anything since: every
-// way in which its kernel may act by itself. And what writers were promised to be stable.
+// Tests every way in which a kernel can act on a stale i_size after another node has moved EOF. Also tests the
+// durability of synchronous writes.
 #include <csetjmp>
 #include <csignal>
 
@@ -23,7 +23,7 @@ namespace {
 constexpr std::size_t kKnownBytes = 300;
 constexpr std::size_t kAppendedBytes = 777;
 
-/// One file, open on two nodes. Here its first bytes are known; then the other node appends, and makes it stable.
+/// One file that is open on two nodes. This node has cached its first bytes, and then the other appends and syncs.
 class GrownElsewhere {
  public:
   explicit GrownElsewhere(const Mounts& mounts, int flags = 0, std::size_t appended = kAppendedBytes)
@@ -48,7 +48,7 @@ class GrownElsewhere {
     expect(memory != MAP_FAILED, "mmap");
     return static_cast<char*>(memory);
   }
-  /// That both nodes have what must be there.
+  /// Checks that both nodes see the expected contents.
   void check(const std::string& after) const {
     for (const std::string& path : {there_, here_}) {
       const std::string found = contents(path);
@@ -104,7 +104,7 @@ TEST_CASE("appending by RWF_APPEND goes behind what another node has appended", 
 
 namespace {
 
-/// Takes all the room there is.
+/// Uses up all free space.
 void fill_up(const std::string& path) {
   const FileDescriptor filler = open_file(path, O_RDWR | O_CREAT);
   off_t end = 0;
@@ -126,7 +126,7 @@ Aligned aligned(std::size_t bytes) {
   return memory;
 }
 
-/// An asynchronous write, waited for; its result as of write(2), or minus the errno value.
+/// Runs an asynchronous write to completion. Returns its result, or a negative errno.
 long write_asynchronously(int file, off_t offset, char* from, std::size_t bytes) {
   aio_context_t context = 0;
   must_call(::syscall(SYS_io_setup, 1, &context), "io_setup");

@@ -1,15 +1,15 @@
-/// Bugs on purpose, to prove that the simulator's judges find such.
+/// Deliberate bugs, which prove that the simulator's checkers find such bugs.
 ///
-/// Each is a patch in this folder. `plant` puts all of them into copies of the sources, which are compiled in place of
-/// the sources where CMake's CORRAL_PLANT_BUGS is on; this header is included there by the compiler's command line. At
-/// run time one of them at most is there (corral-sim --plant).
+/// Each is a patch in this directory. `plant` applies all of them to copies of the sources, which replace the originals
+/// when CMake's CORRAL_PLANT_BUGS is on. The compiler's command line includes this header there. At most one bug is
+/// active at run time (corral-sim --plant).
 #pragma once
 
 #include <string_view>
 
 namespace corral {
 
-/// The name of the bug that is there in this process: that of its patch.
+/// The name of the active bug, which is that of its patch.
 inline std::string_view planted_bug;
 
 inline bool planted(std::string_view bug) {

@@ -1,4 +1,4 @@
-// Whatever opens a device for a user goes through the one place that knows which nodes and programs use the volume.
+// Every tool must open devices through the access check, which knows which nodes and tools use the volume.
 #include <filesystem>
 #include <fstream>
 #include <regex>

@@ -1,4 +1,4 @@
-// Direct transfers side by side, and the stamps by which a file survives a node's life.
+// Concurrent direct I/O, and the stamps with which a file survives a rejoin.
 #include "fs/file_maps.h"
 #include "fs/file_stamps.h"
 #include "test/support/mounted_cluster.h"
@@ -40,7 +40,7 @@ struct GuestDisk : MountedCluster {
   std::string ended;
 };
 
-/// Tells its process at once, and the loop late, as another thread may.
+/// Replies to the process at once and notifies the event loop late, as an I/O thread may.
 struct LateDevice final : ForwardingDevice {
   LateDevice(Executor& executor, Device& device) : ForwardingDevice(device), returned(executor) {}
   Task<Result<>> carry(Transfer) override {

@@ -1,4 +1,4 @@
-// Files that device-mapper has: no node frees, moves or reads their blocks, and a dead node's are free again.
+// Mapped files: no node frees, moves or reads their blocks, and a dead node's mappings are released.
 
 #include "fs/file_maps.h"
 
@@ -106,7 +106,7 @@ TEST_CASE("what a dead node had mapped is in no node's way once the node is reco
   cluster.check_volume();
 }
 
-/// The node is lost while it has the file mapped, and comes back.
+/// The node is fenced while it has the file mapped, and rejoins.
 struct ReturningNode : TwoNodes {
   MapClaim claim = must(maps(0).begin(file));
 

@@ -1,4 +1,4 @@
-/// Nodes that answer as told when they are asked which disk they have.
+/// Nodes with scripted replies to clone detection queries.
 #pragma once
 
 #include <map>
@@ -24,9 +24,9 @@ class ScriptedWitness final : public cluster::DiskWitness {
     std::string node;
     NodeId about;
   };
-  std::map<std::string, cluster::SameDisk> answers;  ///< of nodes by name; others are not heard
+  std::map<std::string, cluster::SameDisk> answers;  ///< by node name; other nodes do not reply
   std::vector<Question> asked;
-  std::optional<cluster::Slot> written_meanwhile;  ///< to the disk, while a node is asked
+  std::optional<cluster::Slot> written_meanwhile;  ///< written to the disk during a query
 };
 
 }  // namespace corral::test

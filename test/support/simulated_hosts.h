@@ -1,4 +1,4 @@
-/// Hosts that use the same simulated disks, each by one nexus, for several volumes that lie on them.
+/// Hosts that share simulated disks, each through one I_T nexus, for several volumes.
 #pragma once
 
 #include <map>
@@ -13,7 +13,7 @@
 
 namespace corral::test {
 
-/// What a host's kernel knows of its processes' marks on one disk.
+/// A host kernel's record of its processes' marks on one disk.
 struct HostMarks {
   const void* entered = nullptr;
   std::map<const void*, ReservationKey> keys;
@@ -48,12 +48,12 @@ class SimulatedHostShare final : public HostShare {
   HostMarks& marks_;
 };
 
-/// A cluster's volume; what its nodes say of themselves stands in an area of its own, which is always there.
+/// A cluster volume. Its slots are stored in a separate area that never fails.
 struct PartVolume {
   PartVolume(Executor& executor, std::uint8_t number, std::vector<std::size_t> on)
       : cluster{0, 0, 0, 0, 0, 0, 0, number}, disks(std::move(on)), device(executor, disk, number) {}
   cluster::Uuid cluster;
-  std::vector<std::size_t> disks;  ///< those that it lies on
+  std::vector<std::size_t> disks;  ///< its underlying disks
   SimulatedDisk disk{DiskImage(1 << 20)};
   SimulatedDevice device;
   cluster::ClusterArea area{device, 0};
@@ -95,7 +95,7 @@ struct SimulatedHosts {
   std::vector<Host> hosts;
 };
 
-/// One life of a host's node of a volume: a process that has the device open until it is destroyed.
+/// One incarnation of a node: a process that has the device open until it is destroyed.
 struct PartLife {
   PartLife(SimulatedHosts& all, PartVolume& on, std::size_t at, std::uint64_t incarnation)
       : world(all),
@@ -127,12 +127,12 @@ struct PartLife {
             .key = fencer.key_of(self),
             .name = fmt::format("node-{}", host)};
   }
-  /// As a node that joins.
+  /// Registers like a joining node.
   Task<Result<>> start() {
     CO_TRY_VOID(co_await fencer.admit(self));
     co_return co_await volume.area.write_slot(slot());
   }
-  /// 0, or the error, of a write to one of its disks.
+  /// Writes to one of its disks. Returns 0 or the error.
   Task<int> write(std::size_t disk) {
     const Result<> done = co_await world.hosts[host].devices[disk]->write(0, block.span(), WriteMode::cached);
     co_return done ? 0 : done.error().code();

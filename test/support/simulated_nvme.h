@@ -1,5 +1,5 @@
-/// Controllers of an NVMe namespace with reservations, which answer as the kernel's target does
-/// (drivers/nvme/target/pr.c) or as SPDK's (lib/nvmf/subsystem.c); what those differ in can be chosen.
+/// Simulated NVMe controllers with reservations. They behave like the kernel's target (drivers/nvme/target/pr.c) or
+/// SPDK's (lib/nvmf/subsystem.c), and the differences are configurable.
 #pragma once
 
 #include <algorithm>
@@ -34,9 +34,9 @@ struct NvmeNamespace {
   }
   bool may_write(int host) { return holder < 0 || find(host) != nullptr; }
 
-  // nvmf_ns_reservation_register() refuses to persist where it has no file for that; the kernel's target does not look.
+  // nvmf_ns_reservation_register() refuses persistence without a state file. The kernel's target does not check.
   bool persists = true;
-  /// An unknown field to earlier versions of SPDK (nvmf_ns_reservation_acquire()).
+  /// Earlier SPDK versions reject this as an invalid field (nvmf_ns_reservation_acquire()).
   bool preempt_and_abort = true;
   /// Whether REPLACE with IEKEY registers a host that has no key: since revision 1.3 of the specification.
   bool replace_registers = true;
@@ -47,7 +47,7 @@ struct NvmeNamespace {
   std::uint32_t generation = 0;
 };
 
-/// One host's way to it.
+/// One host's path to the namespace.
 class NvmeController final : public nvme::Transport {
  public:
   NvmeController(NvmeNamespace& space, int host, std::vector<nvme::Status>& ahead)

@@ -11,8 +11,8 @@ using cluster::SlotState;
 
 namespace {
 
-/// What is to be remembered of the life that had the slot: a later life needs a higher number, and what a fenced one
-/// has sent may still be on its way to its disk.
+/// Keeps what matters about the slot's last occupant: the next incarnation needs a higher number, and a fenced one may
+/// still have commands in flight.
 Slot freed(const Slot& old, const cluster::Uuid& cluster, bool is_copy) {
   Slot slot{.id = old.id, .cluster = cluster, .incarnation = old.incarnation, .name = old.name};
   if (!is_copy) slot.fenced = old.state == SlotState::free ? old.fenced : FencedLife::last;
@@ -22,7 +22,7 @@ Slot freed(const Slot& old, const cluster::Uuid& cluster, bool is_copy) {
 }  // namespace
 
 Task<Result<>> renew_cluster(cluster::ClusterArea area, cluster::Header fresh, bool is_copy) {
-  // A damaged header leaves the usual settings.
+  // If the header is corrupt, use the default settings.
   if (const auto old = co_await area.read_header()) {
     fresh.settings = old->settings;
     fresh.expelled = old->expelled;
@@ -34,7 +34,7 @@ Task<Result<>> renew_cluster(cluster::ClusterArea area, cluster::Header fresh, b
     if (found.slot)
       cluster::encode_slot(freed(*found.slot, fresh.cluster, is_copy),
                            record(cluster::kFirstSlotRecord + found.slot->id.value));
-  // The header last: until then it is the old cluster, without nodes.
+  // Write the header last. Until then this is the old cluster, without nodes.
   const std::uint64_t header_bytes = cluster::kViewRecord * kRecordBytes;
   Device& device = area.device();
   CO_TRY_VOID(co_await device.write(area.offset_bytes() + header_bytes, contents.span().subspan(header_bytes),

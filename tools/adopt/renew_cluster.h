@@ -1,4 +1,4 @@
-/// Another cluster on the same volume: what a copy needs before it is mounted beside its original.
+/// Gives a volume a new cluster identity, which a clone needs before it is mounted beside its original.
 #pragma once
 
 #include "base/result.h"
@@ -7,9 +7,9 @@
 
 namespace corral {
 
-/// Gives the cluster UUID and secret of `fresh`, and frees all slots; the settings stay. Journals that are dirty stay
-/// so: the first node that mounts the volume replays them. The volume is not in use, and `is_copy` says that the nodes
-/// that have slots never wrote to this disk. Cut off half-way, the same command completes it.
+/// Sets the cluster UUID and secret from `fresh`, and frees all slots. The settings are kept, and dirty journals are
+/// left for the first mount. The volume must not be in use. `is_copy` means that the nodes in the slots never wrote to
+/// this disk. An interrupted run can be repeated.
 Task<Result<>> renew_cluster(cluster::ClusterArea area, cluster::Header fresh, bool is_copy);
 
 }  // namespace corral

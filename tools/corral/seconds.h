@@ -1,4 +1,4 @@
-/// Times as options of the command line give them.
+/// Converts command-line seconds to a duration.
 #pragma once
 
 #include <chrono>

@@ -15,7 +15,7 @@ bool answers(Host& host) {
   return host.has_mount() && !host.processor().paused;
 }
 
-/// Each host that runs says what the cluster's own disk shows.
+/// Each running host replies with what the cluster's own disk shows.
 class HostsAsWitness final : public cluster::SlotWitness {
  public:
   HostsAsWitness(Simulation& simulation, cluster::ClusterArea original, Random random)
@@ -47,7 +47,7 @@ Task<Result<cluster::ClusterArea>> area_on(Device& device) {
   co_return co_await cluster::ClusterArea::find(volume);
 }
 
-/// Lives that serve now, by the names of their hosts.
+/// The incarnations that are serving now, by host name.
 std::map<std::string, LifeId> serving_lives(Simulation& simulation) {
   std::map<std::string, LifeId> lives;
   for (const auto& host : simulation.hosts) {

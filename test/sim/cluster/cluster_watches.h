@@ -1,4 +1,4 @@
-/// Judges that look at a running cluster from outside, again and again, for as long as the run lasts.
+/// Checkers that periodically inspect a running cluster from outside.
 #pragma once
 
 #include "base/random.h"
@@ -8,11 +8,11 @@ namespace corral::sim {
 
 class Simulation;
 
-/// No member expects more votes than there are hosts, however many lives these have had.
+/// Checks that no member expects more votes than there are hosts, however many incarnations those have had.
 Task<void> watch_votes(Simulation& simulation);
 
-/// Copies the disk, and asks the nodes as a mount does before it writes. A copy is recognised by every node that has
-/// lived on and answers. The disk itself is never taken for a copy.
+/// Copies the disk, and queries the nodes as a mount does before it writes. Every surviving node that replies must
+/// expose the copy, and the original must never be taken for one.
 Task<void> watch_copies(Simulation& simulation, Random random);
 
 }  // namespace corral::sim

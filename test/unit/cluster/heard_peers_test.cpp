@@ -24,7 +24,7 @@ TEST_CASE("a peer is heard when its proof has arrived") {
   CHECK(peers.heard() == std::vector{kPeer});
   CHECK(peers.with_small_packets_only().empty());
 
-  // One that sends none is of an older version.
+  // A peer that sends no probe is an older release.
   peers.disconnected(kPeer);
   CHECK_FALSE(peers.hears(kPeer));
   peers.connected(kPeer, "b", false);
@@ -43,7 +43,7 @@ TEST_CASE("a connection that came back again and again has to hold before it cou
     peers.connected(kPeer, "b", false);
   }
   CHECK_FALSE(peers.hears(kPeer));
-  // Its next life is behind the same cable.
+  // Its next incarnation uses the same network path.
   constexpr Member kNext{NodeId(2), Incarnation(8)};
   peers.disconnected(kPeer);
   peers.connected(kNext, "b", false);
@@ -71,7 +71,7 @@ TEST_CASE("connections that break together count again as soon as they are back"
   for (int i = 0; i < 5; ++i)
     break_all();
   CHECK(peers.heard() == std::vector{kPeer, kThird});
-  // One alone is worse than the other.
+  // A link that breaks alone counts as flapping.
   for (int i = 0; i < 3; ++i) {
     peers.disconnected(kPeer);
     peers.look(now += 1s);

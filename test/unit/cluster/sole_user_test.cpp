@@ -11,7 +11,7 @@ using cluster::SoleUser;
 
 namespace {
 
-/// A program of another host than the nodes'.
+/// A tool on a host other than the nodes'.
 struct Program {
   Program(SimulatedCluster& of, std::uint32_t number)
       : cluster(of),
@@ -29,7 +29,7 @@ struct Program {
     if (uses) co_await user.stay(over);
     ended = true;
   }
-  /// Its last write is answered before the slot is free.
+  /// Its last write completes before the slot is freed.
   void end() {
     uses = false;
     over.set();
@@ -78,7 +78,7 @@ TEST_CASE("a program that uses the volume alone and a node never work at the sam
     }
     program.end();
     REQUIRE(cluster.run_until(5s, [&] { return program.ended; }));
-    // Nothing of it is left that a node would have to wait for.
+    // It leaves nothing that a node would have to wait for.
     if (!cluster.node(0).serves()) cluster.start(1);
     REQUIRE(cluster.run_until(10s, [&] { return cluster.node(0).serves() || cluster.node(1).serves(); }));
   }

@@ -1,4 +1,4 @@
-// Which disks a device lies on, in a sysfs made of files.
+// Finds a device's underlying disks in a fake sysfs.
 #include "disk/dm/disks_beneath.h"
 
 #include <filesystem>
@@ -18,7 +18,7 @@ namespace files = std::filesystem;
 
 namespace {
 
-/// As the kernel shows block devices, in a folder that is gone at the end of the test.
+/// A fake sysfs block device tree in a temporary directory.
 class Devices {
  public:
   Devices() {

@@ -32,7 +32,7 @@ struct Hosts {
   ManualClock clock;
   Executor executor{clock};
   NvmeNamespace space;
-  std::vector<nvme::Status> ahead;  ///< what the next commands are answered with, whatever they are
+  std::vector<nvme::Status> ahead;  ///< scripted statuses for the next commands
   std::vector<std::unique_ptr<NvmeReservations>> hosts;
 };
 }  // namespace
@@ -44,7 +44,7 @@ TEST_CASE("NVMe: a host's new key takes the place of its old one, and none stays
     NvmeReservations& one = *all.hosts[0];
     REQUIRE(all.code(one.register_and_ignore(kFirstHost, false)) == 0);
     REQUIRE(all.code(one.reserve(kFirstHost)) == 0);
-    // The next life of a host that crashed.
+    // The next incarnation of a host that crashed.
     REQUIRE(all.code(one.register_and_ignore(kSecondHost, false)) == 0);
     REQUIRE(all.keys() == std::vector{kSecondHost});
     REQUIRE(must(run_to_end(all.clock, all.executor, one.read_reservation())).holder == kSecondHost);

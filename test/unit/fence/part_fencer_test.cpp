@@ -1,5 +1,5 @@
-// Volumes that are parts of disks: a node is fenced on all of them or not at all, and volumes that share a disk live
-// beside each other.
+// Volumes on partitions and logical volumes: a node is fenced on all disks or on none, and volumes that share a disk
+// coexist.
 #include "fence/part_fencer.h"
 
 #include <algorithm>
@@ -70,7 +70,7 @@ TEST_CASE("a node is fenced when it can write to none of the disks any more") {
   CHECK(code_of(parts.run(one->fencer.fence(two->self, {}))) == ETIMEDOUT);
   CHECK_FALSE(parts.run(one->fencer.verify(two->self)));
   CHECK(parts.run(two->write(2)) == 0);
-  // It has lost the first disk, and ends by itself.
+  // It has lost the first disk, and ends itself.
   CHECK(code_of(parts.maintain(*two, {})) == EBADE);
   lost.remove_fault(fault);
   must(parts.run(one->fencer.fence(two->self, {})));
@@ -104,7 +104,7 @@ TEST_CASE("of two nodes that fence each other one wins on all disks") {
   for (std::uint64_t seed = 1; seed <= 50; ++seed) {
     INFO("seed " << seed);
     Parts parts;
-    // The order in which a host finds them says nothing.
+    // The order in which a host finds the disks must not matter.
     PartVolume& volume =
         parts.volume(seed % 2 == 0 ? std::vector<std::size_t>{2, 0, 1} : std::vector<std::size_t>{0, 1, 2});
     const auto one = parts.start(volume, 0), two = parts.start(volume, 1);
@@ -144,7 +144,7 @@ TEST_CASE("volumes of one host share its key; a host that is fenced for one is f
   CHECK(parts.run(right_here->write(0)) == EBADE);
   CHECK(code_of(parts.maintain(*right_here, {})) == EBADE);
 
-  // What the other one had begun would be written if the host had a key again.
+  // The other mount's in-flight writes would land if the host had a key again.
   left_here = parts.open(left, 0);
   const Result<> early = parts.run(left_here->start());
   CHECK(code_of(early) == EAGAIN);
@@ -267,8 +267,8 @@ TEST_CASE("where a disk has lost its registrations, a host with several volumes 
 
 namespace {
 
-/// Nodes of two volumes on three hosts die, stand still and come back; the living fence the silent ones. A life that
-/// stood still writes when it goes on.
+/// Nodes of two volumes on three hosts die, pause and rejoin, and the live ones fence the silent ones. A paused
+/// incarnation writes when it resumes.
 class Story {
  public:
   explicit Story(std::uint64_t seed)
@@ -294,7 +294,7 @@ class Story {
  private:
   static constexpr Duration kSilence = 5s;
   static constexpr Duration kEnd = 600s;
-  /// What others see of a node's present life.
+  /// What others see of a node's current incarnation.
   struct Shown {
     std::optional<Member> life;
     Time beat;

@@ -1,4 +1,4 @@
-// Files as block devices: their tables, and what becomes of devices whose process has ended.
+// Mapped files: their tables, and the cleanup of devices whose process has died.
 #include "mount/mapped_files.h"
 
 #include <csignal>

@@ -57,7 +57,7 @@ TEST_CASE("services are read where only root can have written them") {
   CHECK(must(bench.volume.run(read_service_file(*bench.volume.filesystem, "web"))).lock == lock);
   CHECK(bench.volume.run(read_service_file(*bench.volume.filesystem, "none")).error().code() == ENOENT);
 
-  // A file that another user has, or may write, is one bad service; a folder is the end of all.
+  // A file that another user owns or can write disables one service. Such a directory disables all.
   for (const auto& [spoilt, mended] : {std::pair(owner(7), owner(0)), std::pair(mode(0620), mode(0600))}) {
     bench.change(web, spoilt);
     CHECK(must(bench.read()).at("web").service.error().code() == EPERM);
@@ -68,7 +68,7 @@ TEST_CASE("services are read where only root can have written them") {
       bench.change(folder, folder == bench.volume.filesystem->root() && mended.mode ? mode(0755) : mended);
     }
   }
-  // In a folder such as /tmp others can make names, but not take root's away.
+  // In a sticky directory, others can create entries but cannot remove root's.
   bench.change(bench.volume.filesystem->root(), mode(01777));
   CHECK(must(bench.read()).at("web").service);
 

@@ -18,7 +18,7 @@ Service web() {
   return service;
 }
 
-/// The node that keeps the lock when these wait for it in line.
+/// The node that keeps the lock when these nodes queue for it.
 std::string winner(const Service& service, std::vector<std::string> line, const std::set<std::string>& living) {
   std::map<std::string, Courtesy> courtesies;
   for (int grant = 0; grant < 10000; ++grant) {
@@ -37,7 +37,7 @@ TEST_CASE("a service runs on the best of the nodes that wait for it, in whatever
   do {
     CHECK(winner(web(), line, living) == "a");
   } while (std::next_permutation(line.begin(), line.end()));
-  // The best one lives and runs no services.
+  // The preferred node is alive but runs no services.
   line = {"b", "c", "d"};
   do {
     CHECK(winner(web(), line, living) == "b");

@@ -1,4 +1,4 @@
-/// corral events [--json] [MOUNTPOINT]: what has happened to a mount and its cluster.
+/// corral events [--json] [MOUNTPOINT]: shows recent cluster events.
 #pragma once
 
 #include <string>
@@ -7,7 +7,7 @@
 
 namespace corral {
 
-/// Adds itself to the program; sets `status` when it has run: 0 shown, 8 a mount could not be asked.
+/// Registers the subcommand. When it runs, it sets `status` to 0 for success, or 8 if the mount could not be queried.
 class EventsCommand {
  public:
   EventsCommand(CLI::App& app, int& status);

@@ -19,7 +19,7 @@ namespace {
 using nlohmann::json;
 constexpr int kNotDoneYet = 1;
 constexpr Duration kLookAgain = std::chrono::milliseconds(100);
-/// Another node does not tell how its service is. One that cannot even start is not there for so long.
+/// Other nodes do not report their services' health. A service that fails at startup does not last this long.
 constexpr Duration kSettled = std::chrono::milliseconds(1500);
 
 int status_of(const Result<>& result) {
@@ -82,7 +82,7 @@ Result<CorralMount> ServiceCommand::mount() const {
   return mount_at_or_only(mount_point_, "specify one with --mount");
 }
 
-/// The mount's word on all services. It reads what is written down at once.
+/// Queries the mount about all services, which makes it reread the definitions.
 Result<json> ServiceCommand::ask() const {
   TRY(const CorralMount where, mount());
   return where.ask({{"command", "services"}});
@@ -120,7 +120,7 @@ Result<> ServiceCommand::change(const std::function<void(Service&)>& change) con
   return store.change(service_.name, change);
 }
 
-/// The node's name.
+/// Returns the name of the node that runs it.
 Result<std::string> ServiceCommand::wait_until_runs(const std::string& not_on) const {
   const SystemClock clock;
   const Time end = clock.now() + seconds(timeout_seconds_);
@@ -209,7 +209,7 @@ Result<> ServiceCommand::forget_and_end() const {
   TRY_VOID(forget());
   TRY_VOID(ask());
   const auto kept = wait_until_free(where.directory, service_.name, seconds(timeout_seconds_));
-  // One that was written by hand may have no lock, and has never run then.
+  // A hand-written definition may have no lock file, and has then never run.
   if (!kept && kept.error().code() == ENOENT) return {};
   if (!kept) return std::unexpected(kept.error());
   TRY(const ServiceStore store, ServiceStore::open(where.directory));

@@ -1,4 +1,4 @@
-/// corral service add|list|start|stop|move|remove: programs that run on exactly one node of the cluster.
+/// corral service add|list|start|stop|move|remove: manages failover services.
 #pragma once
 
 #include <functional>
@@ -11,8 +11,8 @@
 
 namespace corral {
 
-/// Adds itself to the program; sets `status` when it has run: 0 done; 1 written down, but the nodes have not done it
-/// yet; 8 it could not be done.
+/// Registers the subcommand. When it runs, it sets `status` to 0 for success, 1 if the change is recorded but not
+/// applied yet, or 8 for failure.
 class ServiceCommand {
  public:
   ServiceCommand(CLI::App& app, int& status);

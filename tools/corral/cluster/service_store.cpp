@@ -27,7 +27,7 @@ Result<FileDescriptor> open_at(int folder, const std::string& name, int flags) {
   return file;
 }
 
-/// One that only root can change, made if need be.
+/// Opens a directory that only root can modify, and creates it if necessary.
 Result<FileDescriptor> own_folder(int above, const char* name) {
   if (mkdirat(above, name, 0700) != 0 && errno != EEXIST) return failed(name);
   FileDescriptor folder(openat(above, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW));
@@ -106,7 +106,7 @@ Result<> ServiceStore::forget(const std::string& name) const {
 }
 
 Result<> ServiceStore::remove_lock(const std::string& name) const {
-  // It may have been added anew.
+  // It may have been added again.
   if (faccessat(folder_.get(), (name + kDefinitionEnding).c_str(), F_OK, AT_SYMLINK_NOFOLLOW) == 0) return {};
   if (unlinkat(folder_.get(), (name + kLockEnding).c_str(), 0) != 0 && errno != ENOENT) return failed(name);
   return {};

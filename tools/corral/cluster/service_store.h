@@ -1,5 +1,4 @@
-/// What is written down of services on a mounted volume (services/service.h), as the administrator's commands
-/// change it: through the mount, like any other program.
+/// Edits the service definitions (services/service.h) through the mount, like any other application.
 #pragma once
 
 #include <functional>
@@ -13,7 +12,7 @@ namespace corral {
 
 class ServiceStore {
  public:
-  /// Makes the folder where it is missing. While this lives no other command of any node changes anything there.
+  /// Creates the directory if necessary. While this object exists, commands on all nodes are locked out.
   static Result<ServiceStore> open(const std::string& mount_point);
 
   /// EEXIST.
@@ -21,9 +20,9 @@ class ServiceStore {
   /// ENOENT.
   Result<Service> read(const std::string& name) const;
   Result<> change(const std::string& name, const std::function<void(Service&)>& change) const;
-  /// Also of a damaged one: nodes that run it end it. ENOENT.
+  /// Deletes a definition, even a corrupt one, which makes its node stop the service. Fails with ENOENT.
   Result<> forget(const std::string& name) const;
-  /// Of a service that was forgotten. To be called with the lock of wait_until_free().
+  /// Removes a deleted service's lock file. The caller must hold the lock from wait_until_free().
   Result<> remove_lock(const std::string& name) const;
 
  private:
@@ -35,7 +34,7 @@ class ServiceStore {
   FileDescriptor changes_;
 };
 
-/// Waits until no node runs the service, and keeps all from starting it while the descriptor is open. ETIMEDOUT.
+/// Waits until no node runs the service, and blocks its start while the descriptor is open. Fails with ETIMEDOUT.
 Result<FileDescriptor> wait_until_free(const std::string& mount_point, const std::string& name, Duration limit);
 
 }  // namespace corral

@@ -25,7 +25,7 @@ using nlohmann::json;
 
 namespace {
 
-/// A file on a Corral mount, kept known to the kernel and so to the mount.
+/// A file on a Corral mount. The descriptor keeps its inode known to the kernel and the mount.
 struct MountedFile {
   FileDescriptor reference;
   CorralMount mount;
@@ -46,7 +46,7 @@ Result<MountedFile> find_file(const std::string& path) {
   return fail(EINVAL, "not on a Corral mount of this host");
 }
 
-/// By its device. That asks nothing of the volume, which may wait for the node's return.
+/// Finds the mapping by its device. This does not touch the volume, which may be blocked until the node rejoins.
 Result<MountedFile> find_mapped(const std::string& device) {
   TRY(const std::vector<CorralMount> mounts, corral_mounts());
   for (const CorralMount& mount : mounts) {
@@ -58,7 +58,7 @@ Result<MountedFile> find_mapped(const std::string& device) {
   return fail(ENOENT, "not the device of a file that is mapped on this host");
 }
 
-/// A new file of zeros. One that cannot be had whole is not left there.
+/// Creates a preallocated file, and removes it again if that fails.
 Result<> create_file(const std::string& path, std::uint64_t bytes) {
   const FileDescriptor file(open(path.c_str(), O_CREAT | O_EXCL | O_RDWR | O_CLOEXEC, 0600));
   if (!file) return fail(errno, "{}", std::strerror(errno));

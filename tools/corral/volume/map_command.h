@@ -1,4 +1,4 @@
-/// corral map and corral unmap: files as block devices of this host.
+/// corral map and corral unmap: expose files as block devices.
 #pragma once
 
 #include <cstdint>
