@@ -31,8 +31,9 @@ if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
   endif()
   # GCC's -Wshadow also rejects a constructor parameter named like its member, and its -Wextra a designated
   # initializer that leaves members at their defaults. It takes the sources of a unity unit for headers, where types of
-  # an anonymous namespace would be a mistake.
-  target_compile_options(corral_options INTERFACE -Wno-shadow -Wno-missing-field-initializers -Wno-subobject-linkage)
+  # an anonymous namespace would be a mistake. It does not know `#pragma clang`.
+  target_compile_options(corral_options INTERFACE -Wno-shadow -Wno-missing-field-initializers -Wno-subobject-linkage
+    -Wno-unknown-pragmas)
   # The presets name clang's option for line tables.
   string(REPLACE -gline-tables-only -g1 CMAKE_CXX_FLAGS_RELWITHDEBINFO "${CMAKE_CXX_FLAGS_RELWITHDEBINFO}")
 endif()

@@ -91,8 +91,8 @@ Task<Result<BlockNo>> make_inode(Volume& volume, BlockNo directory, std::string 
   const std::uint8_t type = S_ISDIR(mode) ? DT_DIR : DT_REG;
   if (type == DT_DIR) {
     const InodeRecord* parent = volume.inodes.find(directory);
-    CO_TRY_VOID(co_await lay_out_directory(
-        volume, address, {{".", self, DT_DIR}, {"..", {parent->formal_ino, parent->address}, DT_DIR}}, {}));
+    std::vector<NameEntry> dots = {{".", self, DT_DIR}, {"..", {parent->formal_ino, parent->address}, DT_DIR}};
+    CO_TRY_VOID(co_await lay_out_directory(volume, address, std::move(dots), {}));
   }
   CO_TRY_VOID(co_await take_inode(volume, address));
   if (type == DT_DIR) volume.inodes.find(address)->names = 1;

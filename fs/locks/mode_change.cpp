@@ -1,6 +1,7 @@
 #include "fs/locks/mode_change.h"
 
 #include <algorithm>
+#include <functional>
 
 namespace corral {
 
@@ -116,11 +117,11 @@ Task<void> ModeChange::demote(GlockMode to) {
       operations_.changed_together ? to == GlockMode::unlocked : glock_.node_mode_ == GlockMode::exclusive;
   const bool must_write = may_have_changed && operations_.write != nullptr;
   if (must_write) {
-    Result<> written = co_await (table_.keeper_->*operations_.write)(glock_);
+    Result<> written = co_await std::invoke(operations_.write, table_.keeper_, glock_);
     if (!written && !table_.refusing_) table_.keeper_->glock_failed(written.error().within(glock_.describe()));
   }
   if (to == GlockMode::unlocked && !table_.refusing_) {
-    if (operations_.forget != nullptr) co_await (table_.keeper_->*operations_.forget)(glock_.name_);
+    if (operations_.forget != nullptr) co_await std::invoke(operations_.forget, table_.keeper_, glock_.name_);
     co_await table_.cache_->release(glock_.blocks_);
   }
   if (table_.refusing_) {
