@@ -25,8 +25,7 @@ set_source_files_properties(cluster/program_version.cpp PROPERTIES
 set_source_files_properties(base/format_library.cpp ondisk/linux_layout_check.cpp PROPERTIES
   SKIP_UNITY_BUILD_INCLUSION ON)
 # These define constants of one name.
-set_source_files_properties(fuse/kernel_pages.cpp fuse/promised_names.cpp fuse/running_requests.cpp
-  fuse/waiting_requests.cpp fuse/writes_under_way.cpp PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+set_source_files_properties(fuse/running_requests.cpp fuse/waiting_requests.cpp PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 if(CORRAL_PACKAGE)
   set_source_files_properties(base/host_names.cpp PROPERTIES COMPILE_DEFINITIONS CORRAL_STATIC)
 endif()
