@@ -208,6 +208,8 @@ void Actor::write(Kind way) {
     const uint64_t size = log_.contents().size;
     // An append cannot be aligned for direct I/O unless the size is known and aligned.
     if (handle.direct() && (role_ == Role::racer || size % kSector != 0)) return;
+    // O_APPEND from F_SETFL leaves a cached handle cached, and this append may start anywhere within a page.
+    if (role_ == Role::racer && (handle.opened_with & O_APPEND) == 0 && !may(Kind::split_write)) return;
     if (role_ == Role::owner && size + range.length > round_.capacity) return;
   }
   // ext4 lets direct overwrites run side by side and beside direct reads (ext4_dio_write_checks).
@@ -242,8 +244,9 @@ void Actor::write(Kind way, Handle& handle, Range range, int flags) {
     if (append) transfer.parts = 1;
     if (role_ == Role::owner && sometimes(Kind::seek_end, 2)) transfer.meanwhile = [&] { seek_end(handle); };
   }
-  begin_change({Change::Fill::data, Change::Size::grow, append, is_asynchronous(way) && transfer.parts > 1,
-                end - range.length, range.length, stamp});
+  // ext4 raises i_size after a direct write before it drops the cached page at the old EOF (iomap_dio_complete).
+  const bool unordered = (is_asynchronous(way) && transfer.parts > 1) || (handle.direct() && round_.options.local);
+  begin_change({Change::Fill::data, Change::Size::grow, append, unordered, end - range.length, range.length, stamp});
   const uint64_t count = transfers_.write(transfer);
   if (count != range.length) fail("{} of {} bytes were written", count, range.length);
   judge_->end_change();

@@ -84,6 +84,8 @@ class OrderSearch {
     const Observation observation{one.type, one.offset, one.asked, Bytes(one.found, one.count)};
     auto [first, last] = visible_states(one.span);
     if (one.type != Type::atomic_read) {
+      // Sizes and cached reads need not be linearizable in a race. They must be exact once the burst is over.
+      if (number + 1 < observed_.size()) first = 0;
       return contradiction(observation, states_[first], std::span(changes_).subspan(first, last - first), log_.folio(),
                            changes_);
     }
