@@ -26,7 +26,11 @@ void CachedFile::count_handle(std::uint32_t flags, bool direct, int step) {
   if (access == O_RDONLY) return;
   handles_.writing += step;
   if (!direct) handles_.buffered_writing += step;
-  if (access == O_RDWR && (!direct || context_.maps_direct_handles)) handles_.dirtying += step;
+  if (can_dirty(flags, direct)) handles_.dirtying += step;
+}
+
+bool CachedFile::can_dirty(std::uint32_t flags, bool direct) const {
+  return (flags & O_ACCMODE) == O_RDWR && (!direct || context_.maps_direct_handles);
 }
 
 Task<void> CachedFile::keep_alive(std::shared_ptr<CachedFile> file, Task<void> task) {
@@ -64,7 +68,7 @@ Task<void> CachedFile::release_mount_if_closing() {
 
 /// A mapping dirties a page without a request, so pages that could be dirtied exclude every other node's.
 bool CachedFile::must_exclude_readers() const {
-  return handles_.dirtying != 0 && context_.filesystem->volume().writable();
+  return handles_.dirtying > handles_.upgrading && context_.filesystem->volume().writable();
 }
 
 /// An older kernel hides the copies of dirty pages that it has queued during a truncate or an fsync.
@@ -76,13 +80,23 @@ GlockMode CachedFile::mode_to_read(const Glock& glock) const {
   return must_exclude_readers() || glock.node_mode() == GlockMode::exclusive ? GlockMode::deferred : GlockMode::shared;
 }
 
-Task<Result<>> CachedFile::prepare_handle(std::uint64_t size) {
+/// The pages that a new handle could dirty must be covered by the exclusive data glock.
+Task<Result<>> CachedFile::prepare_pages(bool dirties) {
   // An eviction that began without a writer has not pinned the inode lock.
   while (handles_.buffered_writing != 0 && pages_.is_evicting()) {
     if (Errand::is_called_off()) co_return fail(EINTR);
     co_await pages_.wait();
   }
-  if (must_exclude_readers() && known_->cached_end != 0) CO_TRY_VOID(co_await own_data());
+  if (dirties && known_->cached_end != 0 && context_.filesystem->volume().writable()) CO_TRY_VOID(co_await own_data());
+  co_return Result<>{};
+}
+
+Task<Result<>> CachedFile::prepare_handle(std::uint64_t size, bool dirties) {
+  // This may wait for an eviction, and that for a READ, which must therefore not need the exclusive glock yet.
+  handles_.upgrading += dirties ? 1 : 0;
+  const Result<> prepared = co_await prepare_pages(dirties);
+  handles_.upgrading -= dirties ? 1 : 0;
+  if (!prepared) co_return prepared;
   const KernelSize& kernel = known_->size;
   if (kernel.expected != size || kernel.high != size || kernel.unsure || kernel.changing)
     CO_TRY_VOID(co_await size_.settle(SizeSync::Goal::exact));
@@ -93,13 +107,21 @@ Task<Result<>> CachedFile::prepare_handle(std::uint64_t size) {
 /// Lowering i_size may wait for the inode lock or for an eviction, and either may wait for this READ's page.
 bool CachedFile::may_be_deadlocked(const PageCache::Span& fill) const {
   const bool waits_for_unseen_holder = lock_.is_awaited() && lock_.holder() == nullptr && !known_->size.lowering;
-  return pages_.blocks_eviction(fill) || (handles_.writing != 0 && (waits_for_unseen_holder || known_->size.changing));
+  return pages_.blocks_eviction(fill) || known_->size.changing || (handles_.writing != 0 && waits_for_unseen_holder);
 }
 
 Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std::uint64_t offset,
                                                       std::span<std::byte> buffer) {
   std::optional<Time> stuck_since;
   while (!Errand::is_called_off()) {
+    if (!pages_.may_fill(fill) && pages_.blocks_eviction(fill)) {
+      // The buffered write in its way may be waiting for the demotion that this eviction belongs to.
+      const Time now = context_.executor.now();
+      stuck_since = stuck_since.value_or(now);
+      if (now - *stuck_since > pages_.longest_deadlock(fill)) co_return fail(EIO);
+      co_await context_.executor.sleep_for(kFirstPatience);
+      continue;
+    }
     if (!pages_.may_fill(fill)) {
       co_await pages_.wait();
       continue;
@@ -108,6 +130,7 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
     if (context_.uses_data_glocks()) {
       const GlockRef glock = data_glock();
       fill.awaits_data_glock = detail::errand;
+      fill.awaits_since = context_.executor.now();
       Result<GlockHolder> acquired = co_await glock->acquire(mode_to_read(*glock));
       fill.awaits_data_glock = nullptr;
       if (fill.failed) co_return fail(EIO);
@@ -166,7 +189,9 @@ Task<Result<>> CachedFile::write_back_own_stores() {
   const ByteRange eof_page = context_.pages_of(seen.size, 1);
   const bool endangered =
       handles_.buffered_writing != 0 && seen.size != eof_page.begin && pages_.may_be_cached(eof_page);
-  const bool held_back = lock_.holder() != nullptr && lock_.holder()->kind == InodeLock::Kind::truncate;
+  // An older kernel does not wait for what it holds back, and may do so before the truncate's request has arrived.
+  const bool held_back =
+      !context_.recent_kernel || (lock_.holder() != nullptr && lock_.holder()->kind == InodeLock::Kind::truncate);
   if (!endangered && !held_back)
     co_return co_await pages_.write_back(seen.size == eof_page.begin ? seen.size : eof_page.end);
   // Under a pin that write's bytes have arrived, and the page is dropped afterwards.

@@ -26,6 +26,7 @@ inline Permissions permissions_of(const Attributes& attributes) {
 struct KnownToKernel {
   KernelSize size;
   std::uint64_t cached_end = 0;  ///< no page from this offset on is up to date
+  bool drops_all_pages = false;  ///< a truncate's reply does that, and no page has been filled since
   BlockNo created_in{};          ///< the directory, until the reply that created the inode is known to be applied
   Permissions permissions;       ///< as last told
   bool attributes = false;       ///< the kernel may have been told attributes since the last invalidation
@@ -40,6 +41,7 @@ struct HandleCounts {
   std::uint32_t buffered_writing = 0;  ///< writable, and not FOPEN_DIRECT_IO
   std::uint32_t pending_writes = 0;    ///< not handles, but their WRITEs without a reply
   std::uint32_t dirtying = 0;          ///< can be mapped shared and writable
+  std::uint32_t upgrading = 0;         ///< of `dirtying`, those whose OPEN has yet to take the data glock
 };
 
 class CachedFile : public std::enable_shared_from_this<CachedFile> {
@@ -56,10 +58,11 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   HandleCounts& handles() { return handles_; }
   /// Counts a handle with these open flags in (`step` 1) or out (-1), except in `all` and `opening`.
   void count_handle(std::uint32_t flags, bool direct, int step);
+  bool can_dirty(std::uint32_t flags, bool direct) const;
   Task<Result<Attributes>> attributes() const { return context_.filesystem->operations().attributes.get(inode_); }
 
   /// Before the reply to an OPEN whose handle is counted. `size` was read under the inode glock.
-  Task<Result<>> prepare_handle(std::uint64_t size);
+  Task<Result<>> prepare_handle(std::uint64_t size, bool dirties);
   /// Reads for a READ that fills pages. The caller replies without suspending.
   Task<Result<std::size_t>> read_into_pages(PageCache::Span& fill, std::uint64_t offset, std::span<std::byte> buffer);
   /// Before a read that bypasses the page cache: what was stored through mappings on any node is in the file.
@@ -99,6 +102,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
 
  private:
   static Task<void> keep_alive(std::shared_ptr<CachedFile> file, Task<void> task);
+  Task<Result<>> prepare_pages(bool dirties);
   GlockMode mode_to_read(const Glock& glock) const;
   bool must_exclude_readers() const;
   bool must_pin_to_evict() const;

@@ -15,10 +15,11 @@ Task<Result<>> FileChange::begin() {
   if (!file_->context().shared) co_return Result<>{};
   Volume& volume = file_->context().filesystem->volume();
   for (;;) {
+    // A request of two steps would wait for itself if another node wants the glock.
+    data_.release();
     if (!volume.try_change()) CO_TRY_VOID(co_await volume.change());
     CO_TRY(data_, co_await file_->own_data());
     if (volume.try_change()) break;
-    data_.release();
   }
   revocations_ = file_->revocations();
   co_return Result<>{};
@@ -91,6 +92,9 @@ Task<Result<Attributes>> FileChange::finish_with_attributes() {
       co_await file_->size().raise(attributes->size_bytes, pin_self());
     if (holder_->pins != 0) continue;
     file_->lock().leave(*holder_);
+    // Having changed i_size, the kernel writes back and drops all pages (fuse_do_setattr()).
+    file_->known().drops_all_pages =
+        attributes && truncates && (attributes->size_bytes < kernel.low || attributes->size_bytes > kernel.high);
     if (attributes) kernel.will_overwrite(attributes->size_bytes, truncates);
     file_->size().changed().notify_all();
     co_return attributes;
@@ -124,18 +128,24 @@ InodeLock::Holder FileWrite::as_holder() const {
 }
 
 Task<Result<>> FileWrite::begin_write() {
-  if (!what_.buffered) {
-    // A stale page must neither be read nor be written back over the new bytes. Dropping all pages once spares the
-    // following O_DIRECT writes this step.
-    const bool is_only_writer = file().handles().writing == 1;
-    if (what_.o_direct && is_only_writer && file().pages().may_be_cached(span_.range)) span_.range = ByteRange{};
-    if (what_.appends) span_.range.end = ByteRange::kNoEnd;
-    if (Volume& volume = file().context().filesystem->volume(); !volume.try_change())
-      CO_TRY_VOID(co_await volume.change());
-    file().pages().add_gate(span_);
-    if (file().pages().may_be_cached(span_.range)) co_await file().pages().evict(span_, InodeLock::Pin());
+  if (what_.buffered) co_return co_await begin();
+  PageCache& pages = file().pages();
+  // A stale page must neither be read nor be written back over the new bytes. Dropping all pages once spares the
+  // following O_DIRECT writes this step.
+  const bool is_only_writer = file().handles().writing == 1;
+  if (what_.o_direct && is_only_writer && pages.may_be_cached(span_.range)) span_.range = ByteRange{};
+  if (what_.appends) span_.range.end = ByteRange::kNoEnd;
+  if (Volume& volume = file().context().filesystem->volume(); !volume.try_change())
+    CO_TRY_VOID(co_await volume.change());
+  pages.add_gate(span_);
+  for (;;) {
+    if (pages.may_be_cached(span_.range)) co_await pages.evict(span_, InodeLock::Pin());
+    pages.set_yielding(span_, true);
+    const Result<> begun = co_await begin();
+    pages.set_yielding(span_, false);
+    if (!begun || !span_.refilled) co_return begun;
+    release_data();
   }
-  co_return co_await begin();
 }
 
 bool FileWrite::may_reply_early() const {
@@ -156,7 +166,11 @@ void FileWrite::written(std::uint64_t offset, std::size_t bytes, std::uint64_t s
   if (!placed_at_) placed_at_ = offset;
   const std::uint64_t size = std::max(size_before, offset + bytes);
   // Other nodes will be waited for. They may be waiting for a barrier here, so this write must count as the holder.
-  if (size != size_before && !holds_lock() && file().context().shared) enter(as_holder());
+  if (size != size_before && !holds_lock() && file().context().shared) {
+    enter(as_holder());
+    // It lay within i_size, so it may be AIO, whose reply does not raise i_size.
+    note_grown_elsewhere();
+  }
   resized(size_before, size);
   if (*placed_at_ > what_.offset) note_grown_elsewhere();
   if (!what_.buffered || !holds_lock()) return;

@@ -41,6 +41,7 @@ class FileChange {
   void enter(InodeLock::Holder holder) { holder_ = file_->lock().enter(holder); }
   /// The reply will leave i_size below the file's size.
   void note_grown_elsewhere() { grown_elsewhere_ = true; }
+  void release_data() { data_.release(); }
   bool holds_lock() const { return holder_ != nullptr; }
 
  private:

@@ -177,6 +177,7 @@ bool KernelCaches::let_go(std::uint64_t unique) {
 void KernelCaches::repair(BlockNo inode) {
   if (!is_known(inode)) return;
   const std::shared_ptr<CachedFile> changed = file(inode);
+  changed->known().drops_all_pages = false;
   changed->spawn(changed->drop_pages());
   if (!context_.shared || !S_ISREG(changed->known().permissions.mode)) return;
   changed->known().size.lose_track(0);

@@ -16,6 +16,12 @@ void PageCache::remove(Span& span) {
   changed_.notify_all();
 }
 
+void PageCache::set_yielding(Span& gate, bool yields) {
+  gate.yields = yields;
+  if (yields) gate.refilled = false;
+  changed_.notify_all();
+}
+
 void PageCache::let_go(std::uint64_t unique) {
   const auto found = std::ranges::find(fills_, unique, &Span::unique);
   if (found != fills_.end()) found->unlink();
@@ -27,10 +33,15 @@ Duration PageCache::longest_deadlock(const Span& fill) const {
   return std::chrono::milliseconds(reads_ahead ? 100 : 10'000);
 }
 
+bool PageCache::has_waiting_fills() const {
+  return std::ranges::any_of(fills_, [](const Span& fill) { return fill.awaits_data_glock != nullptr; });
+}
+
 bool PageCache::fail_waiting_fills(Duration stuck_for) {
   bool any = false;
   for (Span& fill : fills_) {
-    if (fill.awaits_data_glock == nullptr || stuck_for <= longest_deadlock(fill)) continue;
+    const Duration waited = std::min(stuck_for, file_.context().executor.now() - fill.awaits_since);
+    if (fill.awaits_data_glock == nullptr || waited <= longest_deadlock(fill)) continue;
     any = fill.failed = true;
     fill.awaits_data_glock->call_off();
   }
@@ -39,7 +50,9 @@ bool PageCache::fail_waiting_fills(Duration stuck_for) {
 
 bool PageCache::may_fill(const Span& fill) const {
   const auto overlaps = [&fill](const Span& other) { return other.range.overlaps(fill.range); };
-  const auto is_closed = [&](const Span& gate) { return overlaps(gate) && !(gate.open && fill.serial > gate.serial); };
+  const auto is_closed = [&](const Span& gate) {
+    return overlaps(gate) && !(gate.open && fill.serial > gate.serial) && !(gate.yields && blocks_eviction(fill));
+  };
   return std::ranges::none_of(buffered_writes_, overlaps) && std::ranges::none_of(gates_, is_closed);
 }
 
@@ -58,6 +71,7 @@ bool PageCache::blocks_eviction(const Span& fill) const {
 void PageCache::note_cached(ByteRange range) {
   std::uint64_t& end = file_.known().cached_end;
   end = std::max(end, range.end);
+  file_.known().drops_all_pages = false;
   for (Span& gate : gates_)
     gate.refilled |= gate.range.overlaps(range);
 }

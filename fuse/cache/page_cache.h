@@ -24,9 +24,11 @@ class PageCache {
     std::uint64_t unique = 0;             ///< of a READ
     std::uint64_t serial = 0;             ///< the order of arrival
     Errand* awaits_data_glock = nullptr;  ///< of a READ: its cancellation token, meanwhile
-    bool failed = false;                  ///< of a READ: see fail_waiting_fills()
-    bool open = false;                    ///< of a gate: its notification may be waiting for a READ
-    bool refilled = false;                ///< of a gate: a READ has passed
+    Time awaits_since{};
+    bool failed = false;    ///< of a READ: see fail_waiting_fills()
+    bool open = false;      ///< of a gate: its notification may be waiting for a READ
+    bool yields = false;    ///< of a gate: its write waits for the data glock, and so perhaps for another eviction
+    bool refilled = false;  ///< of a gate: a READ has passed
   };
 
   PageCache(CachedFile& file, Executor& executor) : file_(file), changed_(executor) {}
@@ -40,13 +42,16 @@ class PageCache {
   /// Keeps READs from filling the range.
   void add_gate(Span& gate) { add(gates_, gate); }
   void remove(Span& span);
+  /// The gate lets READs pass that block an eviction, or no longer does.
+  void set_yielding(Span& gate, bool yields);
   /// The thread of this READ has been killed, and its pages are no longer locked.
   void let_go(std::uint64_t unique);
 
   /// A READ that may be deadlocked fails after this time. It never succeeds because of it.
   Duration longest_deadlock(const Span& fill) const;
-  /// Fails the READs that wait for the data glock, if they may have been deadlocked for too long. True if there was
-  /// one.
+  /// Whether a READ waits for the data glock.
+  bool has_waiting_fills() const;
+  /// Fails such READs if they may have been deadlocked for too long. Returns true if there was one.
   bool fail_waiting_fills(Duration stuck_for);
 
   bool may_fill(const Span& fill) const;

@@ -61,7 +61,8 @@ Task<void> SizeSync::follow_truncate(std::uint64_t size) {
     // A direct write within i_size may hold it too, and does not count as the holder.
     if (holder == nullptr && file_.lock().is_awaited() && file_.handles().pending_writes != 0) break;
     // The server's call, or the reply to a chmod or link, has set i_size and waits for a READ's page.
-    if (kernel.changing ? kernel.high == size : kernel.overwritten && kernel.expected == size) {
+    const bool is_setting = kernel.changing ? kernel.high == size : kernel.overwritten && kernel.expected == size;
+    if (is_setting && (file_.pages().has_waiting_fills() || file_.handles().pending_writes != 0)) {
       const auto seen = co_await context.control.peek(file_.target());
       if (seen && seen->size == size) break;
     }

@@ -59,12 +59,12 @@ Task<bool> FileRequests::bypasses_page_cache(CachedFile& file, std::uint32_t fla
   co_return co_await file.ask_for_writer();
 }
 
-Task<Result<>> FileRequests::prepare_handle(CachedFile& file, std::uint32_t flags, std::uint64_t size,
+Task<Result<>> FileRequests::prepare_handle(CachedFile& file, std::uint32_t flags, bool direct, std::uint64_t size,
                                             Opening opening) {
   if (context_.settings.files_survive && SurvivingFiles::needs_stamp(flags))
     CO_TRY_VOID(co_await context_.operations().files.stamp(file.inode()));
   if (!context_.caches.shared()) co_return Result<>{};
-  if (opening == Opening::known) co_return co_await file.prepare_handle(size);
+  if (opening == Opening::known) co_return co_await file.prepare_handle(size, file.can_dirty(flags, direct));
   // Another node has resized the file before it counted as open here. The size cannot be settled before this reply.
   if (size != file.known().size.expected) file.size().settle_in_background();
   co_return Result<>{};
@@ -92,7 +92,7 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
   out.fh = context_.handles.make({.direct = direct, .synchronous = (flags & O_DSYNC) != 0});
   out.open_flags = (context_.locks.served() ? 0 : FOPEN_NOFLUSH) | (direct ? FOPEN_DIRECT_IO : 0) |
                    (keeps_pages || context_.caches.shared() ? FOPEN_KEEP_CACHE : 0);
-  const Result<> prepared = co_await prepare_handle(*file, flags, opened->size_bytes, opening);
+  const Result<> prepared = co_await prepare_handle(*file, flags, direct, opened->size_bytes, opening);
   --file->handles().opening;
   if (!prepared) {
     close_file(inode, flags, out.fh);

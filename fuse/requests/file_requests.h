@@ -45,7 +45,8 @@ class FileRequests {
  private:
   bool may_keep_pages(const FileOperations::OpenedFile& opened, std::uint32_t flags) const;
   Task<bool> bypasses_page_cache(CachedFile& file, std::uint32_t flags, Opening opening) const;
-  Task<Result<>> prepare_handle(CachedFile& file, std::uint32_t flags, std::uint64_t size, Opening opening);
+  Task<Result<>> prepare_handle(CachedFile& file, std::uint32_t flags, bool direct, std::uint64_t size,
+                                Opening opening);
   Task<void> read_past_pages(Request request);
   Task<void> read_into_pages(Request request);
   FileOperations::WriteHow how_to_write(const Request& request) const;
