@@ -53,7 +53,8 @@ corral_add_test(test_sim_crash test_sim "[crash]")
 set_tests_properties(test_sim test_sim_crash PROPERTIES LABELS sim TIMEOUT 1800 COST 1000)
 
 # Whole clusters as a program; see docs/TESTING.md.
-file(GLOB simulation_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/sim/cluster/*.cpp)
+file(GLOB simulation_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/sim/cluster/*.cpp
+  ${CMAKE_CURRENT_SOURCE_DIR}/sim/kernel/*.cpp)
 list(FILTER simulation_sources EXCLUDE REGEX "(corral_sim|_test)\\.cpp$")
 file(GLOB planted_bugs CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/planted/*.patch)
 list(LENGTH planted_bugs planted_bugs)
@@ -63,7 +64,7 @@ if(CORRAL_PLANT_BUGS)
 endif()
 set_source_files_properties(sim/cluster/planted_bugs.cpp PROPERTIES COMPILE_DEFINITIONS "${planted_bugs}")
 corral_module(simulation SOURCES ${simulation_sources} sim/workload.cpp sim/workload_special.cpp
-  USES simulated mkfs fsck node)
+  USES simulated mkfs fsck node fuse)
 add_test(NAME planted_bugs_fit COMMAND planted/plant ${CMAKE_CURRENT_BINARY_DIR}/planted
   WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR})
 corral_tool(corral-sim SOURCES sim/cluster/corral_sim.cpp USES simulation LINKS CLI11::CLI11)
@@ -73,6 +74,8 @@ if(CORRAL_SANITIZE)
 endif()
 corral_test(test_simulation sim/cluster ONLY "_test\\.cpp$" ${found_seeds} USES simulation)
 set_tests_properties(test_simulation PROPERTIES LABELS sim TIMEOUT 1800 COST 500)
+corral_test(test_kernel_model sim/kernel ONLY "_test\\.cpp$" USES simulation)
+set_tests_properties(test_kernel_model PROPERTIES LABELS sim TIMEOUT 300)
 if(NOT CORRAL_SANITIZE)
   corral_add_test(fresh_seeds corral-sim --fresh 60 --quiet)
   set_tests_properties(fresh_seeds PROPERTIES LABELS sim TIMEOUT 900)
@@ -160,4 +163,4 @@ endforeach()
 # What test/run builds without sanitizers: the programs, and the tests that use them or many seeds.
 add_custom_target(release_suites DEPENDS mkfs.corral fsck.corral mount.corral corral
   test_programs test_interop test_iscsi test_front kernel_reservations test_cluster test_sim test_dlm_sim
-  test_simulation corral-sim mount-history mixed-writers failing-calls differential)
+  test_simulation test_kernel_model corral-sim mount-history mixed-writers failing-calls differential)

@@ -11,6 +11,7 @@
 #include "test/sim/cluster/judge.h"
 #include "test/sim/cluster/path_simulation.h"
 #include "test/sim/cluster/user.h"
+#include "test/sim/kernel/kernel_simulation.h"
 #include "test/support/format_image.h"
 
 namespace corral::sim {
@@ -76,11 +77,16 @@ SimulatedNetworkOptions network_options(const Swarm& swarm) {
 Result<SimulationReport> simulate(const SimulationOptions& options) {
   if (options.scenario == "paths") return SimulationReport{.wrong = simulate_paths(options.seed).wrong};
   Random random(options.seed);
-  TRY(Swarm swarm, draw_swarm(options.scenario, random));
+  const bool has_kernels = std::ranges::count(kKernelScenarios, options.scenario) != 0;
+  TRY(Swarm swarm, draw_swarm(has_kernels ? "calm" : options.scenario, random));
   const std::uint32_t nodes =
-      options.nodes != 0 ? options.nodes : static_cast<std::uint32_t>(random.split().between(2, 5));
+      options.nodes != 0 ? options.nodes : static_cast<std::uint32_t>(random.split().between(2, has_kernels ? 3 : 5));
   if (nodes > kNodesMost) return fail(EINVAL, "{} nodes: at most {} are simulated", nodes, kNodesMost);
   if (options.time <= Duration{}) return fail(EINVAL, "the time to simulate must be more than nothing");
+  if (has_kernels) {
+    TRY(DiskImage plain, volume_with(nodes, kDiskMebibytes));
+    return simulate_kernels(options, nodes, std::move(plain));
+  }
   TRY(DiskImage volume, volume_for(nodes, swarm));
   Simulation simulation(options, std::move(swarm), random, std::move(volume), nodes);
   return simulation.run();

@@ -6,6 +6,8 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include "test/sim/kernel/kernel_simulation.h"
+
 namespace corral::sim {
 
 using namespace std::chrono_literals;
@@ -129,7 +131,7 @@ void draw_more(Swarm& swarm, Random random) {
 }  // namespace
 
 std::string scenario_names() {
-  return fmt::format("{}, paths", fmt::join(kScenarios, ", "));
+  return fmt::format("{}, paths, {}", fmt::join(kScenarios, ", "), fmt::join(kKernelScenarios, ", "));
 }
 
 Result<Swarm> draw_swarm(std::string_view scenario, Random& random) {

@@ -1,0 +1,81 @@
+/// The modelled /dev/fuse (fs/fuse/dev.c): the queue of requests, the limit on background requests, and the replies.
+#pragma once
+
+#include <algorithm>
+#include <cstdint>
+#include <cstring>
+#include <deque>
+#include <functional>
+#include <map>
+#include <memory>
+#include <string>
+
+#include "base/sync.h"
+#include "fuse/kernel/kernel_end.h"
+#include "fuse/kernel/protocol.h"
+#include "test/sim/kernel/threads.h"
+
+namespace corral::sim {
+
+template <class T>
+std::string wire(const T& value) {
+  return {reinterpret_cast<const char*>(&value), sizeof(value)};
+}
+
+class Connection {
+ public:
+  struct Reply {
+    int error = 0;
+    std::string bytes;
+    template <class T>
+    T as() const {
+      T value{};
+      std::memcpy(&value, bytes.data(), std::min(sizeof(value), bytes.size()));
+      return value;
+    }
+  };
+  struct Call {
+    std::uint32_t opcode = 0;
+    std::uint64_t node = 0;
+    std::string arguments{};
+    /// A WRITE's data is copied from its pages only when the server reads the request.
+    std::function<std::string()> payload{};
+    bool background = false;
+    /// Runs within the server's write(2) of the reply, as a request's `end` function does.
+    std::function<void(const Reply&)> end{};
+    std::uint32_t thread = 0;
+  };
+
+  explicit Connection(Threads& threads);
+  /// The server's end. This object outlives it.
+  std::shared_ptr<const KernelEnd> end();
+
+  void submit(Call call);
+  /// Sends the request and returns when the thread runs again after the reply.
+  Task<Reply> call(Thread& thread, Call call);
+  bool is_idle() const { return pending_.empty() && queued_.empty() && held_back_.empty(); }
+  std::string describe() const;
+
+  std::size_t max_background = 1;
+  /// NOTIFY_INVAL_INODE without pages. Returns false if the kernel has no such inode.
+  std::function<bool(std::uint64_t node)> on_invalidate;
+
+ private:
+  class End;
+  Task<void> wake_server();
+  void flush_background();
+  ssize_t receive(std::span<const iovec> parts);
+  int send(std::span<const iovec> parts);
+
+  Threads& threads_;
+  std::deque<Call> held_back_;
+  std::deque<Call> queued_;
+  std::map<std::uint64_t, Call> pending_;
+  std::size_t active_background_ = 0;
+  std::uint64_t last_unique_ = 0;
+  std::function<EventLoop::Drained()> drain_;
+  Signal readable_;
+  Scope reader_;
+};
+
+}  // namespace corral::sim

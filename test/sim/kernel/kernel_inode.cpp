@@ -1,0 +1,51 @@
+#include "test/sim/kernel/kernel_inode.h"
+
+namespace corral::sim {
+
+Task<Mutex::Guard> KernelInode::lock(Thread& thread) {
+  co_await thread.step("take the inode lock");
+  Mutex::Guard guard = co_await rwsem.lock();
+  co_await thread.step("use the inode lock");
+  co_return guard;
+}
+
+void KernelInode::set_size(std::uint64_t to, std::string_view why) {
+  if (to != size) threads.trace.line(threads.host, "inode", "i_size {} -> {} by {}", size, to, why);
+  size = to;
+}
+
+void KernelInode::take_attributes(const fuse_attr& attributes, std::uint64_t valid_seconds) {
+  version = ++last_version;
+  stale = 0;
+  valid_until = threads.executor.now() + std::chrono::seconds(valid_seconds);
+  mode = attributes.mode;
+}
+
+void KernelInode::note_write(std::uint64_t end) {
+  version = ++last_version;
+  set_size(std::max(size, end), "a write");
+  stale |= kTimes | kSize;
+}
+
+void KernelInode::note_short_read(std::uint64_t end, std::uint64_t version_at_request) {
+  if (version_at_request < version || end >= size || size_unstable) return;
+  version = ++last_version;
+  set_size(end, "a short READ");
+}
+
+void KernelInode::invalidate_attributes() {
+  version = ++last_version;
+  stale = kAll;
+}
+
+void KernelInode::put(const FileRef& file) {
+  if (--file->references != 0) return;
+  const fuse_release_in in{.fh = file->handle, .flags = file->flags, .release_flags = 0, .lock_owner = 0};
+  connection.submit({.opcode = FUSE_RELEASE,
+                     .node = node,
+                     .arguments = wire(in),
+                     .background = true,
+                     .end = [this](const Connection::Reply&) { --users; }});
+}
+
+}  // namespace corral::sim

@@ -1,0 +1,26 @@
+/// The scenarios of corral-sim in which whole nodes serve modelled kernels, and processes on all of them use one file.
+///
+/// | scenario | who writes (docs/consistency.md) |
+/// |---|---|
+/// | kernel-a | several processes of one node |
+/// | kernel-b | one process at a time on any node, by a file lock or by close and open |
+/// | kernel-c | processes of all nodes at once |
+/// | kernel | the seed decides |
+///
+/// Bystanders on every node read, map, stat, chmod and link the file all the time, and some of them are starved. A
+/// wrong result, an error and a call that never returns each fail the run. No node fails.
+#pragma once
+
+#include <array>
+#include <string_view>
+
+#include "test/sim/cluster/simulation.h"
+
+namespace corral::sim {
+
+inline constexpr std::array<std::string_view, 4> kKernelScenarios{"kernel", "kernel-a", "kernel-b", "kernel-c"};
+
+/// The writers play one round for each second of `options.time`, however long their stalls make it.
+SimulationReport simulate_kernels(const SimulationOptions& options, std::uint32_t nodes, DiskImage volume);
+
+}  // namespace corral::sim

@@ -1,0 +1,78 @@
+// Modelled kernels on whole nodes, and the oracle that judges them.
+#include "test/sim/kernel/file_oracle.h"
+#include "test/sim/kernel/kernel_simulation.h"
+#include "test/support/catch.h"
+#include "test/support/environment.h"
+
+using namespace corral;
+using namespace corral::sim;
+
+namespace {
+SimulationReport run_kernels(std::uint64_t seed, std::string_view scenario) {
+  SimulationOptions options;
+  options.seed = seed;
+  options.time = std::chrono::seconds(30);
+  options.scenario = scenario;
+  Result<SimulationReport> report = simulate(options);
+  REQUIRE(report.has_value());
+  return *std::move(report);
+}
+
+void apply(FileOracle& oracle, CellChange change) {
+  oracle.end(oracle.begin(change));
+}
+}  // namespace
+
+TEST_CASE("applications get only right results, however threads stall", "[simulation][kernel]") {
+  const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
+  const std::uint64_t runs = test::number_from_environment("CORRAL_SEEDS", 12);
+  for (const std::string_view scenario : {"kernel-a", "kernel-b", "kernel-c"}) {
+    for (std::uint64_t seed = first; seed < first + runs; ++seed) {
+      INFO("replay with: corral-sim --seed " << seed << " --time 30 --scenario " << scenario);
+      const SimulationReport report = run_kernels(seed, scenario);
+      if (report.wrong) FAIL(*report.wrong);
+      CHECK(report.deeds > 30);
+    }
+  }
+}
+
+TEST_CASE("a seed replays a run with modelled kernels", "[simulation][kernel]") {
+  const SimulationReport once = run_kernels(1, "kernel");
+  CHECK(once.trace_lines > 100);
+  CHECK(run_kernels(1, "kernel").trace_hash == once.trace_hash);
+  CHECK(run_kernels(2, "kernel").trace_hash != once.trace_hash);
+}
+
+TEST_CASE("the oracle accepts no zeros in place of an append in flight", "[kernel]") {
+  FileOracle oracle;
+  apply(oracle, {.cells = 1, .value = 'a'});
+  oracle.begin({.kind = CellChange::Kind::append, .cells = 2, .value = 'b'});
+  FileOracle::Observation observation(oracle);
+  CHECK(observation.read(0, 8, "a", false));
+  CHECK(observation.read(0, 8, "abb", false));
+  CHECK_FALSE(observation.read(0, 8, "a..", false));
+  CHECK_FALSE(observation.read(0, 8, "abb.", false));
+  CHECK_FALSE(observation.read(0, 8, "", false));
+  CHECK_FALSE(observation.read(0, 8, "ab", true));
+  CHECK_FALSE(observation.size(2));
+}
+
+TEST_CASE("the oracle accepts either order of racing appends, but only one", "[kernel]") {
+  FileOracle oracle;
+  const FileOracle::ChangeId first = oracle.begin({.kind = CellChange::Kind::append, .cells = 1, .value = 'a'});
+  apply(oracle, {.kind = CellChange::Kind::append, .cells = 1, .value = 'b'});
+  oracle.end(first);
+  CHECK_FALSE(FileOracle::Observation(oracle).read(0, 8, "b", false));
+  CHECK(FileOracle::Observation(oracle).read(0, 8, "ba", false));
+  CHECK_FALSE(FileOracle::Observation(oracle).read(0, 8, "ab", false));
+}
+
+TEST_CASE("the oracle wants SIGBUS past the last page, and nowhere else", "[kernel]") {
+  FileOracle oracle;
+  apply(oracle, {.cells = 1, .value = 'a'});
+  const FileOracle::Observation observation(oracle);
+  CHECK(observation.load(1, '.'));
+  CHECK_FALSE(observation.load(0, std::nullopt));
+  CHECK(observation.load(kCellsPerPage, std::nullopt));
+  CHECK_FALSE(observation.load(kCellsPerPage, '.'));
+}

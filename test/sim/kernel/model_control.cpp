@@ -1,0 +1,150 @@
+#include "test/sim/kernel/model_control.h"
+
+#include <fcntl.h>
+
+namespace corral::sim {
+
+namespace {
+Task<Result<>> notify_invalidate(ModelKernel& kernel, Thread& thread, std::vector<ByteRange> ranges) {
+  for (const ByteRange range : ranges) {
+    thread.note("invalidates {}..{}", range.begin, static_cast<std::int64_t>(range.end));
+    kernel.inode.invalidate_attributes();
+    co_await thread.step("invalidate pages");
+    co_await kernel.pages.invalidate(thread, range);
+  }
+  co_return Result<>{};
+}
+
+/// fuse_notify_store()
+Task<Result<>> notify_store(ModelKernel& kernel, Thread& thread, std::uint64_t size) {
+  if (size > kernel.inode.size) {
+    co_await thread.step("raise i_size");
+    kernel.inode.note_write(size);
+  }
+  co_await kernel.pages.touch_page(thread, size - 1);
+  co_return Result<>{};
+}
+
+Task<Result<KernelControl::Seen>> statx_cached(ModelKernel& kernel) {
+  co_return KernelControl::Seen{.size = kernel.inode.size, .permissions = {.mode = kernel.inode.mode}};
+}
+
+Task<Result<>> statx_forced(ModelKernel& kernel, Thread& thread) {
+  CO_TRY_VOID(co_await kernel.get_attributes(thread, nullptr));
+  co_return Result<>{};
+}
+
+Task<Result<>> utimensat_own(ModelKernel& kernel, Thread& thread) {
+  fuse_setattr_in in{};
+  in.valid = FATTR_ATIME;
+  const Result<> set = co_await kernel.set_attributes(thread, in);
+  co_return !set && set.error().code() == KernelControl::kBarrierReply ? Result<>{} : set;
+}
+
+Task<Result<>> sync_file_range_own(ModelKernel& kernel, Thread& thread, FileRef& file, std::uint64_t end) {
+  CO_TRY(file, co_await kernel.open_inode(thread, O_RDONLY));
+  co_await kernel.pages.write_and_wait(thread, {.end = end});
+  co_return Result<>{};
+}
+
+Task<Result<bool>> mincore_own(ModelKernel& kernel, Thread& thread, FileRef& file, std::uint64_t offset,
+                               bool drop_first) {
+  CO_TRY(file, co_await kernel.open_inode(thread, O_RDONLY));
+  if (drop_first) co_await kernel.pages.advise_dont_need(thread, offset);
+  co_await thread.step("look at the page");
+  const bool uptodate = kernel.pages.is_uptodate(offset);
+  co_await kernel.pages.write_and_wait(thread, {});  // munmap(2), in fuse_vma_close()
+  co_return uptodate;
+}
+}  // namespace
+
+template <class T>
+Task<Result<T>> ModelControl::run(std::string name, Origin origin, Body<T> body) {
+  const auto outcome = std::make_shared<Completion<Result<T>>>(kernel_.threads.executor);
+  helpers_.spawn(help<T>(std::move(name), origin, std::move(body), outcome));
+  co_return co_await outcome->wait();
+}
+
+template <class T>
+Task<void> ModelControl::help(std::string name, Origin origin, Body<T> body,
+                              std::shared_ptr<Completion<Result<T>>> outcome) {
+  Thread thread(kernel_.threads, pace_, origin);
+  thread.call = "the server's " + name;
+  thread.note("{}", thread.call);
+  co_await kernel_.threads.executor.yield();
+  co_await thread.step("find the inode");
+  Result<T> result = fail(ESTALE);
+  FileRef opened;
+  if (kernel_.inode.present) {
+    const InodeUse use(kernel_.inode);
+    result = co_await body(thread, opened);
+  }
+  co_await thread.step("return");
+  thread.note("{} returns {}", name, result ? 0 : result.error().code());
+  outcome->set(std::move(result));
+  // A write-back's error is also reported to the applications' close(2).
+  if (opened) static_cast<void>(co_await kernel_.close(thread, opened));
+}
+
+Task<void> ModelControl::invalidate_pages(std::uint64_t, std::vector<ByteRange> ranges) {
+  static_cast<void>(co_await run<void>("eviction", Origin::other_call, [this, ranges](Thread& thread, FileRef&) {
+    return notify_invalidate(kernel_, thread, ranges);
+  }));
+}
+
+Task<bool> ModelControl::raise_size(std::uint64_t, std::uint64_t size) {
+  co_return (co_await run<void>(fmt::format("raise to {}", size), Origin::other_call,
+                                [this, size](Thread& thread, FileRef&) { return notify_store(kernel_, thread, size); }))
+      .has_value();
+}
+
+/// The file's name never changes, so the wait for the directory's lock is all that matters.
+Task<void> ModelControl::invalidate_entries(std::uint64_t, std::vector<std::string>) {
+  const Mutex::Guard directory = co_await kernel_.directory_lock.lock();
+}
+
+Task<void> ModelControl::prune(std::uint64_t) {
+  kernel_.evict_inode();
+  co_return;
+}
+
+Task<Result<KernelControl::Seen>> ModelControl::peek(Target) {
+  return run<Seen>("peek", Origin::other_call, [this](Thread&, FileRef&) { return statx_cached(kernel_); });
+}
+
+Task<Result<>> ModelControl::refresh(Target) {
+  return run<void>("refresh", Origin::refresh,
+                   [this](Thread& thread, FileRef&) { return statx_forced(kernel_, thread); });
+}
+
+Task<Result<>> ModelControl::lock_inode(Target) {
+  return run<void>("barrier", Origin::lock_inode,
+                   [this](Thread& thread, FileRef&) { return utimensat_own(kernel_, thread); });
+}
+
+Task<Result<>> ModelControl::write_back(Target, std::uint64_t end) {
+  return run<void>("write-back", Origin::other_call, [this, end](Thread& thread, FileRef& file) {
+    return sync_file_range_own(kernel_, thread, file, end);
+  });
+}
+
+Task<Result<bool>> ModelControl::is_uptodate(Target, std::uint64_t offset) {
+  return run<bool>("mincore", Origin::other_call, [this, offset](Thread& thread, FileRef& file) {
+    return mincore_own(kernel_, thread, file, offset, false);
+  });
+}
+
+Task<Result<bool>> ModelControl::drop_if_unused(Target, std::uint64_t offset) {
+  CO_TRY(const bool stays,
+         co_await run<bool>("fadvise", Origin::other_call, [this, offset](Thread& thread, FileRef& file) {
+           return mincore_own(kernel_, thread, file, offset, true);
+         }));
+  co_return !stays;
+}
+
+KernelControl::Origin ModelControl::origin(std::uint32_t thread) const {
+  const auto found = kernel_.threads.living.find(thread);
+  return found != kernel_.threads.living.end() ? found->second->origin : Origin::application;
+}
+
+}  // namespace corral::sim

@@ -1,0 +1,96 @@
+/// A model of what Linux does between the system calls on one regular file and the FUSE server (fs/fuse/file.c,
+/// fs/fuse/dir.c), as it was read in the versions of kernel_rules.h. Each function names the one that it follows.
+///
+/// It leaves out directories (the file has one dentry, which only expires), extended attributes, signals, large folios,
+/// transfers above max_write, and what follows a failed write.
+#pragma once
+
+#include <cstdint>
+#include <string>
+
+#include "test/sim/kernel/address_space.h"
+
+namespace corral::sim {
+
+class ModelKernel {
+ public:
+  static constexpr std::string_view kFileName = "file";
+
+  ModelKernel(Executor& executor, Trace& trace, std::string host, Random random, const KernelRules& rules);
+
+  Task<Result<>> mount(Thread& thread);
+  /// Sends DESTROY once nothing uses the inode.
+  Task<void> unmount();
+
+  Task<Result<FileRef>> open(Thread& thread, std::uint32_t flags);
+  /// OPEN without a path walk.
+  Task<Result<FileRef>> open_inode(Thread& thread, std::uint32_t flags);
+  /// munmap(2) and close(2)
+  Task<Result<>> close(Thread& thread, FileRef file);
+
+  struct Transfer {
+    std::uint64_t offset = 0;
+    bool asynchronous = false;  ///< io_submit(2), and the wait for its event
+    bool appends = false;       ///< RWF_APPEND
+  };
+  Task<Result<std::string>> read(Thread& thread, FileRef file, Transfer how, std::size_t length);
+  Task<Result<std::string>> splice(Thread& thread, FileRef file, std::uint64_t offset, std::size_t length);
+  /// Returns the file position afterwards.
+  Task<Result<std::uint64_t>> write(Thread& thread, FileRef file, Transfer how, std::string bytes);
+  /// By path if there is no file.
+  Task<Result<>> truncate(Thread& thread, FileRef file, std::uint64_t size);
+  Task<Result<>> fallocate(Thread& thread, FileRef file, std::uint32_t mode, ByteRange range);
+  Task<Result<>> fsync(Thread& thread, FileRef file);
+  Task<Result<>> chmod(Thread& thread, std::uint32_t mode);
+  Task<Result<>> link(Thread& thread, std::string name);
+  /// F_SETLKW on the whole file, with F_WRLCK or F_UNLCK.
+  Task<Result<>> set_lock(Thread& thread, FileRef file, std::uint32_t type);
+
+  /// These return the size.
+  Task<Result<std::uint64_t>> stat(Thread& thread);
+  Task<Result<std::uint64_t>> fstat(Thread& thread);
+  Task<Result<std::uint64_t>> seek_end(Thread& thread, FileRef file);
+  Task<Result<std::uint64_t>> seek_data(Thread& thread, FileRef file, std::uint64_t offset);
+
+  bool can_map_shared(const OpenFile& file) const { return !file.direct || rules.maps_direct_handles; }
+  /// mmap(2), shared if it can be. The mapping lasts until close().
+  Task<void> map(Thread& thread, FileRef file);
+  /// The inode leaves the cache if nothing uses it.
+  void evict_inode();
+
+  /// fuse_do_getattr(). Returns the size in the reply.
+  Task<Result<std::uint64_t>> get_attributes(Thread& thread, FileRef file);
+  /// notify_change() and fuse_do_setattr()
+  Task<Result<>> set_attributes(Thread& thread, fuse_setattr_in in);
+  std::string describe() const;
+
+  const KernelRules rules;
+  Threads threads;
+  Connection connection;
+  KernelInode inode;
+  AddressSpace pages;
+  Mutex directory_lock;
+
+ private:
+  /// A direct transfer that has been submitted.
+  using Pending = std::shared_ptr<Completion<Connection::Reply>>;
+
+  template <class Arguments>
+  Task<Result<Connection::Reply>> ask(Thread& thread, std::uint32_t opcode, Arguments in);
+  Task<Result<>> walk_path(Thread& thread);
+  Task<void> take_entry(Thread& thread, fuse_entry_out entry, std::uint64_t version);
+  Task<void> change_attributes(Thread& thread, fuse_attr attributes, std::uint64_t valid_seconds,
+                               std::uint64_t version);
+  Task<Result<std::uint64_t>> update_attributes(Thread& thread, FileRef file, unsigned wanted);
+
+  bool goes_through_direct_io(const OpenFile& file, Transfer how) const;
+  Task<Pending> submit_direct(Thread& thread, FileRef file, ByteRange range, std::string bytes, bool background);
+  Task<Result<Connection::Reply>> await_direct(Thread& thread, Pending pending);
+  Task<Result<std::string>> read_directly(Thread& thread, FileRef file, Transfer how, std::size_t length);
+  Task<Result<>> write_directly(Thread& thread, FileRef file, Transfer how, std::string bytes, Mutex::Guard lock);
+  Task<Result<>> write_through_pages(Thread& thread, FileRef file, std::uint64_t offset, std::string bytes);
+
+  Time dentry_valid_until_{};
+};
+
+}  // namespace corral::sim
