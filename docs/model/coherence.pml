@@ -1,0 +1,401 @@
+/* The cache coherence protocol of docs/COHERENCE.md: two nodes, and one file of up to two pages that both have open.
+ *
+ * A process is a kernel thread together with the server's handler of its request. A notice and a demotion run in the
+ * process that waits for them. Any other process may run between two steps, for any time. README.md has the rest.
+ *
+ * The environment chooses the roles and the planted mistake, so that one verifier serves all searches.
+ */
+#define ABSENT 2 /* in place of a role's node */
+#define BOTH 3   /* for the reader */
+byte writer_on, truncator_on, stat_on, chmod_on, reader_on, writes;
+bit turns; /* the writer and the truncator take turns */
+byte mistake;
+#define NO_NOTICE 1
+#define NO_PIN 2
+#define SHORT_READ 3
+#define RESIZING_REPLY 4
+#define NO_BARRIER 5
+#define NO_EVICTION 6
+#define PINNED_TRUNCATE 7
+
+/* A page of the file is 0 for a hole, or the number of the call that wrote it. */
+byte size = 1, file[2];
+/* What only the checks know. */
+byte truth[2], changing_calls;
+bit was_hole[2], storing, truncating;
+
+#define FREE 0
+#define LOCKED 1
+#define FILLING 2 /* locked, and the server has its READ */
+#define NOBODY 0
+#define WRITE 1
+#define TRUNCATE 2
+#define CHMOD 3
+#define BARRIER 4
+#define UNLOCKED 0
+#define SHARED 1
+#define EXCLUSIVE 2
+typedef Node {
+  /* The kernel. */
+  byte i_size = 1, lock[2], value[2];
+  bit uptodate[2], dirty[2];
+  bit inode_lock, unstable, no_write;
+  bit stat_fresh, refresh_fresh; /* attr_version has not moved since that GETATTR was sent */
+  /* The server. The bounds are those of KernelSize. */
+  byte low = 1, expected = 1, high = 1;
+  bit unapplied, lowering, exposed, changing, mutex;
+  byte holder, pins; /* the pending request that holds the inode lock */
+  bit unwritten[2];  /* a WRITE has arrived and is not carried out */
+  byte glock, users;
+  bit idle; /* no request has entered the data glock since its demotion began */
+}
+Node node[2];
+bit following;  /* a node acts on the notice of a truncate */
+bit converting; /* the lock manager serves one conversion at a time */
+
+#define min(a, b) ((a) < (b) -> (a) : (b))
+#define max(a, b) ((a) > (b) -> (a) : (b))
+#define N node[n]
+#define O node[1 - n]
+
+/* The kernel's steps. */
+
+inline move_version(x) { x.stat_fresh = 0; x.refresh_fresh = 0 }
+inline drop(x, p) { x.uptodate[p] = 0; x.dirty[p] = 0; x.value[p] = 0 }
+#define can_launder(x, p) (x.lock[p] == FREE && !(x.dirty[p] && (x.no_write || x.unwritten[p])))
+inline launder(x, p) {
+  if
+  :: x.dirty[p] && p < x.i_size -> file[p] = x.value[p]
+  :: else
+  fi;
+  drop(x, p)
+}
+inline truncate_page(x, p, from) {
+  if
+  :: atomic { p >= from && x.lock[p] == FREE -> drop(x, p) }
+  :: p < from
+  fi
+}
+inline truncate_pagecache(x, from) { truncate_page(x, 0, from); truncate_page(x, 1, from) }
+
+/* The server's tools. */
+
+inline enter(x, kind) {
+  x.high = (x.lowering -> x.expected : x.high);
+  x.low = x.expected;
+  x.unapplied = 0; x.lowering = 0; x.exposed = 0;
+  x.holder = kind
+}
+inline pin(x, suits) {
+  atomic {
+    if
+    :: x.holder != NOBODY && suits
+    :: !x.inode_lock -> x.inode_lock = 1; enter(x, BARRIER)
+    fi;
+    x.pins++; pinned = 1
+  }
+}
+inline unpin(x) {
+  x.pins = x.pins - pinned; pinned = 0;
+  if
+  :: x.holder == BARRIER && x.pins == 0 -> x.holder = NOBODY; x.inode_lock = 0
+  :: else
+  fi
+}
+inline evict_page(x, p) {
+  if
+  :: atomic { can_launder(x, p) -> move_version(x); launder(x, p) }
+  :: x.lock[p] == FILLING
+  fi
+}
+inline raise(x, to) {
+  atomic { x.high = max(x.high, to); x.changing = 1 }
+  atomic {
+    if
+    :: to > x.i_size -> x.i_size = to; move_version(x)
+    :: else
+    fi
+  }
+  atomic {
+    x.changing = 0; x.low = max(x.low, to);
+    x.exposed = x.exposed && to < x.expected; x.expected = max(x.expected, to)
+  }
+}
+/* Refreshes until a peek shows the size. */
+inline lower(x, to) {
+  do
+  :: atomic { x.changing = 1; x.high = max(x.high, to); x.refresh_fresh = 1 }
+     if
+     :: atomic { x.refresh_fresh && !x.unstable && x.i_size != to -> x.i_size = to; move_version(x) }
+        x.high = to;
+        truncate_pagecache(x, to)
+     :: else -> x.refresh_fresh = 0
+     fi;
+     if
+     :: atomic { x.i_size == to -> x.low = to; x.expected = to; x.high = to; x.changing = 0; x.exposed = 0 }
+        break
+     :: else
+     fi
+  od
+}
+
+/* The other node acts on a notice (SizeSync::settle). */
+#define LOWERS (exact && O.high > target)
+#define NEEDS_PIN ((O.unapplied && mistake != NO_BARRIER) || writer_on == 1 - n || (LOWERS && truncator_on == 1 - n))
+#define SUITS_SETTLING (!LOWERS || O.holder == TRUNCATE || O.holder == BARRIER)
+#define IS_PINNED (pinned && SUITS_SETTLING)
+inline settle() {
+  do
+  :: mistake == NO_NOTICE -> break
+  :: atomic { mistake != NO_NOTICE && !O.mutex -> O.mutex = 1; target = size }
+     if
+     :: !LOWERS && target <= O.low -> break
+     :: atomic { (LOWERS || target > O.low) && NEEDS_PIN && !IS_PINNED -> O.mutex = 0; unpin(O) }
+        pin(O, SUITS_SETTLING)
+     :: (LOWERS || target > O.low) && (!NEEDS_PIN || IS_PINNED) ->
+        if
+        :: LOWERS && !(pinned && O.holder == TRUNCATE) -> lower(O, target)
+        :: (!LOWERS || (pinned && O.holder == TRUNCATE)) && target > O.low -> raise(O, target)
+        :: else
+        fi;
+        break
+     fi
+  od;
+  atomic { O.mutex = 0; unpin(O); target = 0 }
+}
+
+proctype follow_truncate(bit n) {
+  byte target;
+  bit pinned, exact = 1;
+  settle();
+  following = 0
+}
+/* SizeSync::follow_truncate() */
+#define IS_SETTING (O.changing -> O.high == to : O.unapplied && O.expected == to)
+#define IS_READING (O.lock[0] == FILLING || O.lock[1] == FILLING)
+#define ACKNOWLEDGES (!following || O.holder == WRITE || (IS_SETTING && O.i_size == to && IS_READING))
+
+/* EIO ends the one deadlock that remains, and only racing writers can cause it. */
+#define MAY_FAIL (!turns && writer_on == n && truncator_on == 1 - n)
+
+/* The data glock. A request that the node's mode covers is served during a demotion, which is then repeated. */
+#define SUITS_EVICTION (O.holder != TRUNCATE || writer_on != 1 - n || mistake == PINNED_TRUNCATE)
+inline take_glock(mode, is_read) {
+  do
+  :: failed -> break
+  :: atomic { !failed && N.glock >= mode -> N.users++; N.idle = 0 }
+     break
+  :: atomic { !failed && N.glock < mode && !converting -> converting = 1 }
+     do
+     :: atomic { O.glock + mode <= EXCLUSIVE -> N.glock = mode; converting = 0 }
+        break
+     :: atomic { O.glock + mode > EXCLUSIVE && O.users == 0 -> O.idle = 1 }
+        if
+        :: (writer_on == 1 - n && mistake != NO_PIN) || (O.unapplied && mode == EXCLUSIVE) ->
+           if
+           :: pin(O, SUITS_EVICTION)
+           :: atomic { is_read && timeout && MAY_FAIL -> converting = 0; O.idle = 0; failed = 1 }
+              break
+           fi
+        :: else
+        fi;
+        if
+        :: mistake != NO_EVICTION && (mode == EXCLUSIVE || writer_on == 1 - n) -> evict_page(O, 0); evict_page(O, 1)
+        :: else
+        fi;
+        atomic { O.glock = (O.idle -> EXCLUSIVE - mode : O.glock); O.idle = 0; unpin(O) }
+     od
+  od
+}
+
+inline resize(to) {
+  was_hole[0] = was_hole[0] || (size == 0 && to > 0);
+  was_hole[1] = was_hole[1] || (size <= 1 && to > 1);
+  file[0] = (to > 0 -> file[0] : 0); truth[0] = (to > 0 -> truth[0] : 0);
+  file[1] = (to > 1 -> file[1] : 0); truth[1] = (to > 1 -> truth[1] : 0);
+  size = to
+}
+
+/* FileChange::finish_with_attributes(), and the rest of fuse_do_setattr(). `own` is the size that a truncate has set. */
+inline end_setattr(own) {
+  do
+  :: atomic { N.pins == 0 && !N.mutex -> N.mutex = 1; target = size }
+     if
+     :: target > N.low && target != own -> raise(N, target)
+     :: else
+     fi;
+     if
+     :: atomic {
+          N.pins == 0 ->
+          N.lowering = N.high > target; N.exposed = (N.low != target || N.high != target) && !N.unstable;
+          N.low = min(N.low, target); N.high = max(N.high, target); N.expected = target;
+          N.unapplied = 1; N.holder = NOBODY; N.mutex = 0
+        }
+        break
+     :: atomic { N.pins != 0 -> N.mutex = 0 }
+     fi
+  od;
+  if
+  :: atomic { N.i_size == target -> move_version(N); N.no_write = 0 }
+  :: atomic { N.i_size != target -> N.i_size = target; move_version(N); N.no_write = 0 }
+     truncate_pagecache(N, target);
+     atomic { can_launder(N, 0) -> launder(N, 0) }
+     atomic { can_launder(N, 1) -> launder(N, 1) }
+  fi;
+  atomic { N.unstable = 0; N.inode_lock = 0; target = 0 }
+}
+
+/* Locks the page and makes it up to date, unless its READ fails (CachedFile::read_into_pages). */
+#define IS_FALSE_EOF (page >= size && N.high > page && mistake != SHORT_READ)
+#define READ_MODE (writer_on == n -> EXCLUSIVE : SHARED)
+inline get_page() {
+  atomic { N.lock[page] == FREE -> N.lock[page] = LOCKED }
+  if
+  :: N.uptodate[page]
+  :: else ->
+     N.lock[page] = FILLING;
+     do
+     :: !N.unwritten[page] ->
+        take_glock(READ_MODE, 1);
+        if
+        :: failed -> break
+        :: atomic {
+             !failed && !N.unwritten[page] && !IS_FALSE_EOF ->
+             N.value[page] = file[page]; N.uptodate[page] = 1; N.lock[page] = LOCKED; N.users--
+           }
+           break
+        :: atomic { !failed && (N.unwritten[page] || IS_FALSE_EOF) -> N.users-- }
+        fi;
+        if
+        :: !IS_FALSE_EOF
+        :: atomic { N.lowering && N.i_size == N.expected -> N.high = N.expected; N.lowering = 0 } /* a peek */
+        :: timeout && MAY_FAIL -> break
+        fi
+     od
+  fi
+}
+
+proctype writer(bit n) {
+  byte page, target, left = writes;
+  bit pinned, failed, exact;
+  do
+  :: left == 0 -> break
+  :: atomic { left != 0 && !(turns && truncating) -> changing_calls++; storing = turns; select(page : 0 .. 1) }
+     if
+     :: atomic { !N.inode_lock -> N.inode_lock = 1; N.unstable = page >= N.i_size } /* write(2) */
+        atomic { N.lock[page] == FREE -> N.value[page] = 1 + left; N.uptodate[page] = 1 }
+        atomic { enter(N, WRITE); N.unwritten[page] = 1 }
+        take_glock(EXCLUSIVE, 0);
+        atomic {
+          target = size; was_hole[0] = was_hole[0] || size < page; size = max(size, page + 1);
+          file[page] = 1 + left; truth[page] = 1 + left; N.unwritten[page] = 0;
+          N.high = (size != target -> max(N.high, size) : N.high); N.users--
+        }
+        if
+        :: target <= page -> settle()
+        :: else
+        fi;
+        atomic {
+          N.pins == 0 ->
+          N.holder = NOBODY; N.high = max(N.high, page + 1); N.expected = max(N.expected, page + 1); target = 0
+        }
+        atomic { N.i_size = max(N.i_size, page + 1); move_version(N); N.unstable = 0; N.inode_lock = 0 }
+     :: atomic { !truncating && page < size -> storing = 1; assert(page < N.i_size) } /* a store through a mapping */
+        get_page();
+        atomic { assert(N.uptodate[page]); N.value[page] = 1 + left; truth[page] = 1 + left; N.dirty[page] = 1; N.lock[page] = FREE }
+     fi;
+     atomic { changing_calls--; storing = 0; left--; page = 0 }
+  od
+}
+
+proctype truncator(bit n) {
+  byte to, target;
+  bit pinned, failed;
+  atomic { !storing -> truncating = 1; changing_calls++; select(to : 0 .. 2) }
+  atomic { !N.inode_lock -> N.inode_lock = 1; N.no_write = 1; N.unstable = 1 }
+  atomic { enter(N, TRUNCATE) }
+  take_glock(EXCLUSIVE, 0);
+  atomic { target = size; resize(to); N.high = (to != target -> max(N.high, to) : N.high); N.users-- }
+  if
+  :: atomic { to != target -> following = 1; run follow_truncate(n) }
+     ACKNOWLEDGES
+  :: else -> to = 3
+  fi;
+  end_setattr(to);
+  atomic { truncating = 0; changing_calls--; to = 0 }
+}
+
+proctype chmod(bit n) {
+  byte target;
+  atomic { !N.inode_lock -> N.inode_lock = 1 }
+  atomic { enter(N, CHMOD) }
+  end_setattr(3)
+}
+
+/* KernelCaches::tell() and fuse_change_attributes() */
+proctype stat(bit n) {
+  byte told;
+  N.stat_fresh = 1;
+  atomic {
+    told = size;
+    if
+    :: mistake == RESIZING_REPLY
+    :: mistake != RESIZING_REPLY && !N.exposed && !N.changing && size >= N.expected -> told = N.expected
+    :: else -> move_version(N)
+    fi
+  }
+  if
+  :: atomic { N.stat_fresh && !N.unstable && N.i_size != told -> N.i_size = told; move_version(N) }
+     truncate_pagecache(N, told)
+  :: else -> N.stat_fresh = 0
+  fi
+}
+
+/* A read that asks for no attributes, as splice(2) and a page fault do. */
+proctype reader(bit n) {
+  byte page;
+  bit pinned, failed;
+  atomic { select(page : 0 .. 1) }
+  if
+  :: page < N.i_size ->
+     get_page();
+     atomic {
+       assert(!N.uptodate[page] || page >= N.i_size || N.value[page] != 0 || was_hole[page]); /* no invented zeros */
+       N.lock[page] = FREE
+     }
+  :: else
+  fi
+}
+
+#define is_stored(p) (node[0].dirty[p] || node[1].dirty[p] || file[p] == truth[p])
+#define is_current(x, p) (!x.uptodate[p] || x.value[p] == truth[p])
+#define is_right(p) (p >= size || (is_stored(p) && is_current(node[0], p) && is_current(node[1], p)))
+/* A write that races with a truncate may return before its node has followed that. */
+#define SIZES_ARE_RIGHT ((node[0].i_size == size && node[1].i_size == size) || (following && !turns))
+
+#define start(role, on) if :: on != ABSENT -> run role(on) :: else fi
+
+init {
+  atomic {
+    c_code {
+      int roles[8] = {0};
+      sscanf(getenv("ROLES"), "%d %d %d %d %d %d %d %d", roles, roles + 1, roles + 2, roles + 3, roles + 4, roles + 5,
+             roles + 6, roles + 7);
+      now.writer_on = roles[0]; now.truncator_on = roles[1]; now.stat_on = roles[2]; now.chmod_on = roles[3];
+      now.reader_on = roles[4]; now.writes = roles[5]; now.turns = roles[6]; now.mistake = roles[7];
+    };
+    file[0] = 1; truth[0] = 1;
+    start(writer, writer_on); start(truncator, truncator_on); start(stat, stat_on); start(chmod, chmod_on);
+    if
+    :: reader_on == BOTH -> run reader(0); run reader(1)
+    :: else -> start(reader, reader_on)
+    fi
+  }
+  /* While no call changes the file, both kernels have its size, no write is lost, and no page is stale. */
+end:
+  atomic {
+    changing_calls == 0 && !(SIZES_ARE_RIGHT && is_right(0) && is_right(1)) ->
+    assert(SIZES_ARE_RIGHT);
+    assert(is_right(0) && is_right(1))
+  }
+}
