@@ -134,9 +134,10 @@ Task<void> PageCache::evict(Span& gate, const InodeLock::Pin& pin) {
   Executor& executor = file_.context().executor;
   ++evictions_;
   if (pin.holder() != nullptr && pin.holder()->locked_page) co_await look_at_locked_page(gate.range, *pin.holder());
-  // For speed only: a notification that takes longer may be blocked, so READs are served. Each round waits twice as
-  // long, so that a busy reader cannot repeat it for ever.
-  for (Duration patience = std::chrono::milliseconds(1); may_be_cached(gate.range); patience *= 2) {
+  // For speed only: a notification that takes longer may be blocked, so READs are served. The next round waits longer
+  // by what this one still took, so that a busy reader cannot repeat a slow one for ever. Doubling would stall for
+  // seconds where the notification is blocked several times in a row.
+  for (Duration patience = std::chrono::milliseconds(1); may_be_cached(gate.range);) {
     co_await let_readers_leave_eof_page(gate.range, pin);
     gate.serial = ++serial_;
     gate.refilled = false;
@@ -144,10 +145,12 @@ Task<void> PageCache::evict(Span& gate, const InodeLock::Pin& pin) {
     Scope notification(executor);
     notification.spawn(invalidate(droppable(gate.range, pin), done));
     if (!co_await done.wait_until(executor.now() + patience)) {
+      const Time opened = executor.now();
       gate.open = true;
       changed_.notify_all();
       co_await done.wait();
       gate.open = false;
+      patience += 2 * (executor.now() - opened);
     }
     if (gate.refilled) continue;
     std::uint64_t& end = file_.known().cached_end;
