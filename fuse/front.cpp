@@ -340,6 +340,8 @@ void Front::serve(Request request) {
     request.regardless();
     return request.succeed();
   }
+  // A look at a page through this process's own mapping must not fill it.
+  if (handle == FileHandles::kOwn && opcode == FUSE_READ) return request.fail(EIO);
   if (handle && context_.is_lost(context_.inode_of(request), *handle)) return refuse_to_serve(std::move(request));
   if (waiting_.may_wait(request)) return requests_.spawn(run_or_wait(handler, std::move(request).take_message()));
   const bool goes_on = opcode == FUSE_INIT || opcode == FUSE_DESTROY || opcode == FUSE_INTERRUPT;

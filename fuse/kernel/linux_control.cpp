@@ -39,6 +39,21 @@ int error_of(long result) {
   return result < 0 ? errno : 0;
 }
 
+/// Whether another mapping has the file page at this address too. False if /proc cannot tell. Bits 63 and 56 of a
+/// pagemap entry mean present and mapped exclusively (Documentation/admin-guide/mm/pagemap.rst).
+bool is_mapped_elsewhere(void* page, std::uint64_t page_bytes) {
+  const FileDescriptor pagemap(open("/proc/self/pagemap", O_RDONLY | O_CLOEXEC));
+  // This faults the page in without read-ahead, and gives an error in place of SIGBUS.
+  char byte = 0;
+  const iovec here{&byte, 1};
+  const iovec there{page, 1};
+  if (!pagemap || madvise(page, page_bytes, MADV_RANDOM) != 0 || process_vm_readv(getpid(), &here, 1, &there, 1, 0) != 1)
+    return false;
+  std::uint64_t entry = 0;
+  const auto at = static_cast<off_t>(reinterpret_cast<std::uintptr_t>(page) / page_bytes * sizeof(entry));
+  return pread(pagemap.get(), &entry, sizeof(entry), at) == sizeof(entry) && entry >> 63 != 0 && (entry >> 56 & 1) == 0;
+}
+
 Result<> result_of(int error) {
   return error == 0 ? Result<>{} : fail(error);
 }
@@ -305,10 +320,11 @@ Task<Result<>> LinuxControl::write_back(Target target, std::uint64_t end) {
 Task<Result<bool>> LinuxControl::look_at_page(Target target, std::uint64_t offset, bool drop_first) {
   const auto look = [at = static_cast<off_t>(offset), bytes = page_bytes_, drop_first](int file) {
     if (drop_first) posix_fadvise(file, at, static_cast<off_t>(bytes), POSIX_FADV_DONTNEED);
-    void* page = mmap(nullptr, bytes, PROT_NONE, MAP_PRIVATE, file, at);
+    void* page = mmap(nullptr, bytes, PROT_READ, MAP_PRIVATE, file, at);
     if (page == MAP_FAILED) return Outcome{.error = errno, .seen = {}};
     unsigned char resident = 0;
     const int error = error_of(mincore(page, bytes, &resident));
+    if (drop_first && (resident & 1) != 0 && is_mapped_elsewhere(page, bytes)) resident = 0;
     // This writes back all dirty pages (fuse_vma_close()), which must happen under the caller's pin.
     munmap(page, bytes);
     return Outcome{.error = error, .seen = {}, .uptodate = (resident & 1) != 0};
