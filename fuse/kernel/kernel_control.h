@@ -71,8 +71,8 @@ class KernelControl {
   virtual Task<Result<>> write_back(Target target, std::uint64_t end) = 0;
   /// Whether the page at this offset is cached and up to date. It does not wait for the page's lock.
   virtual Task<Result<bool>> is_uptodate(Target target, std::uint64_t offset) = 0;
-  /// POSIX_FADV_DONTNEED for one page, which spares a page that is dirty, locked, mapped or referred to. Returns true if
-  /// trying again is pointless: the page is not up to date afterwards, or it is known to be mapped.
+  /// POSIX_FADV_DONTNEED for one page, which spares a page that is dirty, locked, mapped or referred to. Returns true
+  /// if trying again is pointless: the page is not up to date afterwards, or it is known to be mapped.
   virtual Task<Result<bool>> drop_if_unused(Target target, std::uint64_t offset) = 0;
   /// The calls above keep the superblock alive for the next call, which would keep umount(2) from waiting for DESTROY.
   virtual Task<void> release_mount() = 0;

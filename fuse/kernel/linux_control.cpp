@@ -47,7 +47,8 @@ bool is_mapped_elsewhere(void* page, std::uint64_t page_bytes) {
   char byte = 0;
   const iovec here{&byte, 1};
   const iovec there{page, 1};
-  if (!pagemap || madvise(page, page_bytes, MADV_RANDOM) != 0 || process_vm_readv(getpid(), &here, 1, &there, 1, 0) != 1)
+  if (!pagemap || madvise(page, page_bytes, MADV_RANDOM) != 0 ||
+      process_vm_readv(getpid(), &here, 1, &there, 1, 0) != 1)
     return false;
   std::uint64_t entry = 0;
   const auto at = static_cast<off_t>(reinterpret_cast<std::uintptr_t>(page) / page_bytes * sizeof(entry));
