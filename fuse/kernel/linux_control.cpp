@@ -8,11 +8,11 @@
 #include <mutex>
 
 #include <fcntl.h>
-#include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
+#include "fuse/kernel/page_probe.h"
 #include "fuse/kernel/protocol.h"
 
 namespace corral {
@@ -37,22 +37,6 @@ struct HandleBytes {
 
 int error_of(long result) {
   return result < 0 ? errno : 0;
-}
-
-/// Whether another mapping has the file page at this address too. False if /proc cannot tell. Bits 63 and 56 of a
-/// pagemap entry mean present and mapped exclusively (Documentation/admin-guide/mm/pagemap.rst).
-bool is_mapped_elsewhere(void* page, std::uint64_t page_bytes) {
-  const FileDescriptor pagemap(open("/proc/self/pagemap", O_RDONLY | O_CLOEXEC));
-  // This faults the page in without read-ahead, and gives an error in place of SIGBUS.
-  char byte = 0;
-  const iovec here{&byte, 1};
-  const iovec there{page, 1};
-  if (!pagemap || madvise(page, page_bytes, MADV_RANDOM) != 0 ||
-      process_vm_readv(getpid(), &here, 1, &there, 1, 0) != 1)
-    return false;
-  std::uint64_t entry = 0;
-  const auto at = static_cast<off_t>(reinterpret_cast<std::uintptr_t>(page) / page_bytes * sizeof(entry));
-  return pread(pagemap.get(), &entry, sizeof(entry), at) == sizeof(entry) && entry >> 63 != 0 && (entry >> 56 & 1) == 0;
 }
 
 Result<> result_of(int error) {
@@ -106,6 +90,7 @@ class LinuxControl::OwnMount {
 
   std::string block_device;
   int fuse_device = -1;
+  PageProbe probe;
 
  private:
   Origin set_origin(Origin origin) {
@@ -243,6 +228,7 @@ Task<void> LinuxControl::prune(std::uint64_t node) {
 
 Task<Result<>> LinuxControl::reach_mount(std::string block_device) {
   mount_->block_device = std::move(block_device);
+  CO_TRY_VOID(mount_->probe.start());
   // Opening the root by its handle also shows whether this process may use handles at all.
   const Result<Seen> root = co_await peek({.node = FUSE_ROOT_ID, .generation = 0});
   co_await release_mount();
@@ -317,18 +303,10 @@ Task<Result<>> LinuxControl::write_back(Target target, std::uint64_t end) {
   co_return result_of(outcome.error);
 }
 
-/// mincore(2) reports a page as resident only if it is up to date (mincore_page() in mm/mincore.c).
 Task<Result<bool>> LinuxControl::look_at_page(Target target, std::uint64_t offset, bool drop_first) {
-  const auto look = [at = static_cast<off_t>(offset), bytes = page_bytes_, drop_first](int file) {
-    if (drop_first) posix_fadvise(file, at, static_cast<off_t>(bytes), POSIX_FADV_DONTNEED);
-    void* page = mmap(nullptr, bytes, PROT_READ, MAP_PRIVATE, file, at);
-    if (page == MAP_FAILED) return Outcome{.error = errno, .seen = {}};
-    unsigned char resident = 0;
-    const int error = error_of(mincore(page, bytes, &resident));
-    if (drop_first && (resident & 1) != 0 && is_mapped_elsewhere(page, bytes)) resident = 0;
-    // This writes back all dirty pages (fuse_vma_close()), which must happen under the caller's pin.
-    munmap(page, bytes);
-    return Outcome{.error = error, .seen = {}, .uptodate = (resident & 1) != 0};
+  const auto look = [mount = mount_, offset, drop_first](int file) {
+    const Result<bool> uptodate = mount->probe.look(file, offset, drop_first);
+    return Outcome{.error = uptodate ? 0 : uptodate.error().code(), .seen = {}, .uptodate = uptodate.value_or(false)};
   };
   const Outcome outcome = co_await with_file(target, O_RDONLY | O_NONBLOCK, look);
   if (outcome.error != 0) co_return fail(outcome.error);

@@ -130,8 +130,10 @@ class Coherence(cluster.ClusterTest):
         self.assertEqual(read(one.path("header")), b"HEADbody")
 
     def test_strict(self):
-        self.options = ("coherence=strict",)
-        one, two = self.mount_all()
+        for _ in range(self.nodes_count):
+            self.new_node("coherence=strict").start()
+        one, two = self.nodes
+        support.wait_until(lambda: one.ready() and two.ready(), "the nodes mount", 90)
         file = self.open(one.path("file"), os.O_RDWR | os.O_CREAT)
         os.write(file, b"x" * PAGE)
         for _ in range(5):

@@ -1,0 +1,128 @@
+#include "fuse/kernel/page_probe.h"
+
+#include <array>
+#include <csignal>
+#include <cstring>
+
+#include <fcntl.h>
+#include <sys/mman.h>
+#include <sys/socket.h>
+#include <sys/uio.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include "base/companion_process.h"
+
+namespace corral {
+
+namespace {
+/// A request to the companion. The file and the pipe for the result go along as descriptors.
+struct ProbeMessage {
+  ProbeMessage() {
+    header.msg_iov = &part;
+    header.msg_iovlen = 1;
+    header.msg_control = control.data();
+    header.msg_controllen = control.size();
+  }
+  ProbeMessage(const ProbeMessage&) = delete;
+  ProbeMessage& operator=(const ProbeMessage&) = delete;
+  ~ProbeMessage() = default;
+
+  using Descriptors = std::array<int, 2>;
+  struct {
+    std::uint64_t offset;
+    std::uint64_t drop_first;
+  } what{};
+  iovec part{&what, sizeof(what)};
+  alignas(cmsghdr) std::array<char, CMSG_SPACE(sizeof(Descriptors))> control{};
+  msghdr header{};
+};
+
+/// Whether another mapping has the file page at this address too. False if /proc cannot tell. Bits 63 and 56 of a
+/// pagemap entry mean present and mapped exclusively (Documentation/admin-guide/mm/pagemap.rst).
+bool is_mapped_elsewhere(void* page, std::size_t bytes) {
+  const FileDescriptor pagemap(open("/proc/self/pagemap", O_RDONLY | O_CLOEXEC));
+  // This faults the page in without read-ahead, and gives an error in place of SIGBUS.
+  char byte = 0;
+  const iovec here{&byte, 1};
+  const iovec there{page, 1};
+  if (!pagemap || madvise(page, bytes, MADV_RANDOM) != 0 || process_vm_readv(getpid(), &here, 1, &there, 1, 0) != 1)
+    return false;
+  std::uint64_t entry = 0;
+  const auto at = static_cast<off_t>(reinterpret_cast<std::uintptr_t>(page) / bytes * sizeof(entry));
+  return pread(pagemap.get(), &entry, sizeof(entry), at) > 0 && entry >> 63 != 0 && (entry >> 56 & 1) == 0;
+}
+
+/// Returns 1 or 0, or minus an errno value. mincore(2) reports a page as resident only if it is up to date
+/// (mincore_page() in mm/mincore.c).
+int probe_page(int file, off_t offset, bool drop_first) {
+  const auto bytes = static_cast<std::size_t>(sysconf(_SC_PAGESIZE));
+  if (drop_first) posix_fadvise(file, offset, static_cast<off_t>(bytes), POSIX_FADV_DONTNEED);
+  void* page = mmap(nullptr, bytes, PROT_READ, MAP_PRIVATE, file, offset);
+  if (page == MAP_FAILED) return -errno;
+  unsigned char resident = 0;
+  int result = mincore(page, bytes, &resident) == 0 ? resident & 1 : -errno;
+  if (drop_first && result == 1 && is_mapped_elsewhere(page, bytes)) result = 0;
+  munmap(page, bytes);
+  return result;
+}
+
+[[noreturn]] void serve_probes(int socket) {
+  static_cast<void>(std::signal(SIGCHLD, SIG_IGN));
+  for (;;) {
+    ProbeMessage message;
+    const ssize_t length = recvmsg(socket, &message.header, 0);
+    if (length < 0 && errno == EINTR) continue;
+    if (length <= 0) _exit(0);
+    const cmsghdr* rights = CMSG_FIRSTHDR(&message.header);
+    if (rights == nullptr || rights->cmsg_len != CMSG_LEN(sizeof(ProbeMessage::Descriptors))) continue;
+    ProbeMessage::Descriptors descriptors{};
+    std::memcpy(descriptors.data(), CMSG_DATA(rights), sizeof(descriptors));
+    const FileDescriptor file(descriptors[0]);
+    const FileDescriptor reply(descriptors[1]);
+    if (fork() != 0) continue;
+    const int result = probe_page(file.get(), static_cast<off_t>(message.what.offset), message.what.drop_first != 0);
+    _exit(write(reply.get(), &result, sizeof(result)) > 0 ? 0 : 1);
+  }
+}
+}  // namespace
+
+PageProbe::~PageProbe() {
+  if (companion_ <= 0) return;
+  shutdown(socket_.get(), SHUT_RDWR);
+  waitpid(companion_, nullptr, 0);
+}
+
+Result<> PageProbe::start() {
+  std::array<int, 2> ends{};
+  if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends.data()) != 0) return fail(errno);
+  socket_ = FileDescriptor(ends[0]);
+  const FileDescriptor other(ends[1]);
+  companion_ = fork();
+  if (companion_ == 0) serve_probes(become_companion("corral-probe", other.get()));
+  return companion_ > 0 ? Result<>{} : fail(errno);
+}
+
+Result<bool> PageProbe::look(int file, std::uint64_t offset, bool drop_first) const {
+  std::array<int, 2> ends{};
+  if (pipe2(ends.data(), O_CLOEXEC) != 0) return fail(errno);
+  const FileDescriptor reply(ends[0]);
+  {
+    const FileDescriptor sent(ends[1]);
+    ProbeMessage message;
+    message.what = {.offset = offset, .drop_first = drop_first ? 1U : 0U};
+    const ProbeMessage::Descriptors descriptors{file, sent.get()};
+    auto* rights = reinterpret_cast<cmsghdr*>(message.control.data());
+    rights->cmsg_level = SOL_SOCKET;
+    rights->cmsg_type = SCM_RIGHTS;
+    rights->cmsg_len = CMSG_LEN(sizeof(descriptors));
+    std::memcpy(CMSG_DATA(rights), descriptors.data(), sizeof(descriptors));
+    if (sendmsg(socket_.get(), &message.header, MSG_NOSIGNAL) < 0) return fail(errno);
+  }
+  int result = 0;
+  if (read(reply.get(), &result, sizeof(result)) <= 0) return fail(ECHILD);
+  if (result < 0) return fail(-result);
+  return result != 0;
+}
+
+}  // namespace corral
