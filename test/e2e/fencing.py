@@ -116,7 +116,7 @@ class Manual(FencingTest):
         write(three.path("left behind"), b"synced", sync=True)
         done = self.ack(three, "-y")
         self.assertEqual(done.returncode, 8)
-        self.assertIn(f"node {three.name} lives", done.stderr)
+        self.assertIn(f"node {three.name} is alive", done.stderr)
         three.kill()
         self.waits_for_operator(three, one, two)
         wait_until(lambda: self.node_on_disk(three)["waits_for_operator"], "the wait shows", 60)
