@@ -51,7 +51,7 @@ bool move_descriptor(int from, int to) {
 /// posix_spawn() cannot change oom_score_adj before the program runs, and fork() would copy the page tables of a whole
 /// cache. The child of vfork() has a value of its own (copy_oom_score_adj() in the kernel's kernel/fork.c).
 [[gnu::noinline]] pid_t spawn(char* const* arguments, char* const* environment, const ProcessStart& how, int failure) {
-  const pid_t child = vfork();                                    // NOLINT(clang-analyzer-security.insecureAPI.vfork)
+  const pid_t child = vfork();                                    // NOLINT(*vfork,bugprone-unsafe-functions)
   if (child == 0) execute(arguments, environment, how, failure);  // NOLINT(clang-analyzer-unix.Vfork)
   return child;
 }

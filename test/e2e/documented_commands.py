@@ -32,7 +32,8 @@ ELSEWHERE = {
     r"sg_persist|nvme|iscsiadm|fsck\.gfs2": "for disks of the kernel's",
     r"nft": "the hosts have no firewall",
     r"pcs": "of the cluster that Corral takes the place of",
-    r"pvcreate|vgcreate|lvcreate|pvscan|vgchange|modprobe|.*/dev/my-vg": "this machine has no device-mapper",
+    r"pvcreate|vgcreate|lvcreate|pvscan|vgchange|modprobe|.*/dev/(my-vg|mapper)": "this machine has no device-mapper",
+    r"overrides \{|no_path_retry|\}": "lines of multipath.conf",
     r".*/dev/vdb": "a disk without reservations, with a watchdog in place of them",
     r"fenced node|jid=|recovered node": "lines of a log",
 }
