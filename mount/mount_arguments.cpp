@@ -135,6 +135,7 @@ std::vector<std::string_view> MountArguments::split_options(std::string_view opt
 Duration default_commit_interval(std::string_view kernel_release) {
   std::pair<unsigned, unsigned> version;
   const char* end = kernel_release.data() + kernel_release.size();
+  // NOLINTNEXTLINE(bugprone-suspicious-stringview-data-usage): from_chars() gets both ends.
   const char* dot = std::from_chars(kernel_release.data(), end, version.first).ptr;
   if (dot != end) std::from_chars(dot + 1, end, version.second);
   return version >= std::pair(6U, 18U) ? MountOptions().commit_interval : std::chrono::seconds(5);

@@ -60,6 +60,7 @@ Result<> UtabEntry::write(const std::string& source, const std::string& target, 
 
 void UtabEntry::remove() {
   // libmount ignores a line that matches no mount, so a failure does no harm.
+  // NOLINTNEXTLINE(bugprone-unused-return-value): the volume is unmounted whether or not utab can be written.
   if (!written_.empty()) static_cast<void>(rewrite_utab(std::exchange(written_, {}), {}));
 }
 

@@ -53,8 +53,9 @@ std::optional<GlockName> data_glock_of(const dlm::ResourceName& resource) {
   const std::string_view low = text.substr(text.size() - kDigitsOfBlock);
   if (!std::ranges::all_of(low, is_shifted)) return {};
   std::uint64_t family = 0;
+  // NOLINTNEXTLINE(bugprone-suspicious-stringview-data-usage): from_chars() gets both ends.
   std::from_chars(text.data() + 2, low.data(), family, 16);
-  return GlockName{GlockType::data, family * kFamilyBlocks + (low[0] - 'g') * 16U + (low[1] - 'g')};
+  return GlockName{GlockType::data, family * kFamilyBlocks + (low[0] - 'g') * 16UL + (low[1] - 'g')};
 }
 
 dlm::ResourceName glock_family(const dlm::ResourceName& resource) {
