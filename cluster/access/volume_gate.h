@@ -34,7 +34,7 @@ struct OpenedVolume {
   VacancyWatch* watch = nullptr;
 };
 
-/// Opens the device. For read, write and format no other program of this host has it, and no node of any host lives on
+/// Opens the device. For read, write and format no other local program has it open, and no live node has mounted
 /// it: else EBUSY with their names. EPROTONOSUPPORT where the volume or its cluster area is of a newer version; nothing
 /// was written then. For join and write, ENXIO if the device is shorter than the volume. `claimed`:
 /// StorageOptions::claimed.

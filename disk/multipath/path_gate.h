@@ -24,7 +24,7 @@ class PathGate final : public ForwardingDevice, private HostWrites {
 
   /// From now on the paths are probed periodically, and changes are logged.
   void watch(Logger log);
-  /// For writes that the kernel makes by itself (corral map): returns when they are held back, or lets them go on.
+  /// Suspends and resumes the I/O that the kernel issues for `corral map`. The first returns once it is suspended.
   std::function<Task<void>()> hold_kernel_writes;
   std::function<void()> release_kernel_writes;
   std::vector<PathReport> report();
