@@ -20,6 +20,11 @@ CachedFile::CachedFile(CacheContext& context, BlockNo inode, std::shared_ptr<Kno
       size_(*this, context.executor),
       patience_(kFirstPatience) {}
 
+CachedFile::~CachedFile() {
+  // KernelCaches::detach() and KernelControl::stop() release it otherwise.
+  if (used_mount_ && !context_.cut_off) context_.spawn(context_.control.release_mount());
+}
+
 void CachedFile::count_handle(std::uint32_t flags, bool direct, int step) {
   const std::uint32_t access = flags & O_ACCMODE;
   if (access != O_WRONLY && !direct) handles_.buffered_reading += step;

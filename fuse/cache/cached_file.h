@@ -47,6 +47,9 @@ struct HandleCounts {
 class CachedFile : public std::enable_shared_from_this<CachedFile> {
  public:
   CachedFile(CacheContext& context, BlockNo inode, std::shared_ptr<KnownToKernel> known);
+  ~CachedFile();
+  CachedFile(const CachedFile&) = delete;
+  CachedFile& operator=(const CachedFile&) = delete;
 
   CacheContext& context() const { return context_; }
   BlockNo inode() const { return inode_; }

@@ -29,6 +29,7 @@ KernelCaches::KernelCaches(Executor& executor, Channel& channel, KernelControl& 
 }
 
 KernelCaches::~KernelCaches() {
+  context_.cut_off = true;
   // A helper thread may wait for a reply that will not come. Closing the channel gives it an error.
   context_.channel.close();
 }
@@ -65,6 +66,8 @@ Task<void> KernelCaches::stop() {
 
 Task<void> KernelCaches::detach() {
   co_await stop();
+  // No close(2) will do that for the files of this incarnation.
+  co_await context_.control.release_mount();
   leases_.revoke([this](BlockNo inode) { return open_.contains(inode); });
   for (const auto& [inode, file] : std::exchange(open_, {})) {
     file->handles() = {};

@@ -91,6 +91,7 @@ class LinuxControl::OwnMount {
   std::string block_device;
   int fuse_device = -1;
   PageProbe probe;
+  std::atomic<std::uint32_t> abandonments = 0;
 
  private:
   Origin set_origin(Origin origin) {
@@ -162,12 +163,14 @@ Task<LinuxControl::Outcome> LinuxControl::run(std::function<Outcome()> function,
 }
 
 void LinuxControl::abandon_system_calls() {
+  ++mount_->abandonments;
   for (const auto& call : calls_)
     if (call->is_system_call) call->end({.error = ENOTCONN, .seen = {}});
 }
 
 void LinuxControl::stop() {
   if (std::exchange(stopped_, true)) return;
+  ++mount_->abandonments;
   for (const auto& call : calls_)
     call->end({.error = ENOTCONN, .seen = {}});
   if (reaches_mount_) threads_.start([mount = mount_] { mount->release(); });
@@ -238,9 +241,12 @@ Task<Result<>> LinuxControl::reach_mount(std::string block_device) {
 
 Task<LinuxControl::Outcome> LinuxControl::with_file(Target target, int open_flags,
                                                     std::function<Outcome(int)> function) {
-  auto call = [mount = mount_, target, open_flags, function = std::move(function)] {
+  const std::uint32_t abandonments = mount_->abandonments;
+  auto call = [mount = mount_, target, open_flags, abandonments, function = std::move(function)] {
     const OwnMount::Calling calling(*mount, Origin::other_call);
     const std::shared_ptr<const FileDescriptor> root = mount->root();
+    // Nobody waits for this call any more, so the last release may have come before it.
+    if (root && mount->abandonments != abandonments) mount->release();
     if (!root) return Outcome{.error = errno, .seen = {}};
     const HandleBytes bytes{.node_high = static_cast<std::uint32_t>(target.node >> 32),
                             .node_low = static_cast<std::uint32_t>(target.node),
