@@ -16,6 +16,7 @@
 #include <functional>
 #include <memory>
 #include <mutex>
+#include <shared_mutex>
 #include <thread>
 
 #include <sys/uio.h>
@@ -135,13 +136,16 @@ class Log {
     const std::uint64_t choice = random.below(20);
     if (choice < 7) return read(direct);
     if (choice < 9) return static_cast<void>(look());
+    if (choice == 12) return sync();
+    std::shared_lock racing(changes_);
     if (choice < 11) return write(direct, random);
     if (choice == 11) return truncate(static_cast<std::uint32_t>(random.below(kMost)));
-    if (choice == 12) return sync();
     // Others may append in the meantime: there is room for that.
     if (look() >= kMost) return truncate(0);
-    if (random.chance(1, 3)) return append_to_end();
-    append(direct);
+    if (random.chance(2, 3)) return append(direct);
+    racing.unlock();
+    const std::scoped_lock alone(changes_);
+    append_to_end();
   }
 
  private:
@@ -189,7 +193,7 @@ class Log {
       expect(must_call(::write(file.get(), slot.data(), slot.size()), "write " + path_) == kSlotBytes, "short write");
     });
   }
-  /// By a file that is held open, whose end the kernel is not told when others move it; in two parts.
+  /// Through a handle that stays open while other nodes move the EOF; in two parts.
   void append_to_end() {
     history_.record({.kind = Kind::append, .life = node_, .value = fresh_value()}, [&](Operation& told) {
       std::string slot = filled(told.value, 1);
@@ -209,6 +213,8 @@ class Log {
                     [&](Operation&) { must_call(::fsync(file.get()), "fsync " + path_); });
   }
 
+  /// RWF_APPEND races with readers but not with changes: no WRITE carries the flag (docs/consistency.md).
+  static inline std::shared_mutex changes_;
   LifeId node_;
   std::string path_;
   History& history_;
