@@ -382,7 +382,7 @@ Task<void> AddressSpace::truncate(Thread& thread, ByteRange range) {
   if (range.begin != whole.begin) co_await zero_part(thread, range.begin / kPageBytes, range);
   if (ends_within && whole.begin <= whole.end) co_await zero_part(thread, range.end / kPageBytes, range);
   for (std::vector<PageRef> left; !(left = whole_pages()).empty();) {
-    const PageRef page = left.front();
+    const PageRef& page = left.front();
     co_await lock(thread, page);
     if (page->attached) co_await wait_for_flag(thread, page->index);
     if (page->attached) remove(*page, "truncated");

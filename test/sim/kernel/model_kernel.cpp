@@ -263,8 +263,8 @@ Task<Result<std::string>> ModelKernel::read(Thread& thread, FileRef file, Transf
 /// fuse_splice_read(). copy_splice_read() serves O_DIRECT.
 Task<Result<std::string>> ModelKernel::splice(Thread& thread, FileRef file, std::uint64_t offset, std::size_t length) {
   if ((file->direct && rules.splices_directly) || (file->flags & O_DIRECT) != 0)
-    return read(thread, file, {.offset = offset}, length);
-  return pages.read(thread, file, offset, length);
+    return read(thread, std::move(file), {.offset = offset}, length);
+  return pages.read(thread, std::move(file), offset, length);
 }
 
 /// fuse_cache_write_iter() and fuse_direct_write_iter()

@@ -78,7 +78,7 @@ TEST_CASE("what takes too long is killed, with all that it started") {
   // The grandchild is reaped by another process; it is gone or about to be.
   const std::string pid = contents_of(pid_file);
   REQUIRE_FALSE(pid.empty());
-  for (int looks = 0; looks < 500 && is_running(pid) && contents_of("/proc/" + pid + "/cmdline") != ""; ++looks)
+  for (int looks = 0; looks < 500 && is_running(pid) && !contents_of("/proc/" + pid + "/cmdline").empty(); ++looks)
     loop.run_until_done([](Executor& executor) -> Task<void> { co_await executor.sleep_for(10ms); }(loop.executor()));
   CHECK(contents_of("/proc/" + pid + "/cmdline") == "");
 }

@@ -215,7 +215,8 @@ TEST_CASE("no write lands after a fence, whatever the paths do") {
   for (std::uint64_t seed = 1; seed <= count; ++seed) {
     const sim::PathSimulationReport report = sim::simulate_paths(seed);
     INFO("replay with: corral-sim --scenario paths --seed " << seed);
-    REQUIRE(report.wrong.value_or("") == "");
+    INFO(report.wrong.value_or(""));
+    REQUIRE_FALSE(report.wrong);
     all.writes += report.writes;
     all.registrations += report.registrations;
     all.late_registrations += report.late_registrations;

@@ -24,9 +24,10 @@ struct Pair {
     for (int end : ends)
       REQUIRE(setsockopt(end, SOL_SOCKET, SO_SNDBUFFORCE, &bytes, sizeof(bytes)) == 0);
     kernel = FileDescriptor(ends[0]);
-    channel.emplace(std::make_shared<FuseDevice>(FileDescriptor(ends[1])), kMaxWrite, Logger(log));
+    channel.emplace(std::make_shared<FuseDevice>(loop, FileDescriptor(ends[1])), kMaxWrite, Logger(log));
   }
 
+  EventLoop loop;
   SystemClock clock;
   RequestLatencies latencies{clock};
 
