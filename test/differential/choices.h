@@ -68,6 +68,7 @@ struct Options {
   uint64_t calls_shown = 40;
   uint64_t longest_delay_ms = 50;
   uint64_t hang_seconds = 30;
+  std::string at_hang;
   /// All directories are one directory of ext4, which promises less than Corral where calls race.
   bool local = false;
   /// Linux before 6.6 refuses MAP_SHARED on a FOPEN_DIRECT_IO handle (fuse_file_mmap).

@@ -36,6 +36,7 @@ Each DIRECTORY is the same directory of one volume, on another node.
   --round-time N     milliseconds after which a round ends, plus four times the longest delay (1500)
   --longest-delay N  milliseconds of the longest stop, page fault or pause (50)
   --hang N           seconds after which a call counts as hanging (30)
+  --at-hang COMMAND  run this shell command then, before the processes are killed
   --failures N       stop after that many failed rounds (1)
   --calls N          show that many calls before a failure (40)
   --local            all directories are one directory of ext4
@@ -80,6 +81,8 @@ void set_option(Options& options, std::string_view name, std::string_view value)
   }
   if (name == "--seed") {
     options.seed = parse_number(value);
+  } else if (name == "--at-hang") {
+    options.at_hang = value;
   } else if (name == "--round") {
     options.first_round = parse_number(value);
     options.rounds = 1;
@@ -166,6 +169,8 @@ class Supervisor {
     watch();
     if (!trace_.failed()) start({"verifier", true, [&] { verify_and_remove(round_); }});
     watch();
+    // NOLINTNEXTLINE(cert-env33-c): the user has asked for a shell command.
+    if (hung_ && std::system(round_.options.at_hang.c_str()) != 0) fmt::print("the command of --at-hang failed\n");
     for (const Child& child : children_) {
       if (child.pid != 0) kill(child.pid, SIGKILL);
     }
