@@ -64,12 +64,15 @@ Task<void> FileChange::finish(std::uint64_t end, bool guarded, bool truncates_pa
   if (!file_->context().shared) co_return;
   if (new_size_ || grown_elsewhere_) co_await publish();
   KernelSize& kernel = file_->known().size;
+  while (file_->size().is_raising() || (holder_ && holder_->pins != 0)) {
+    if (holder_) co_await file_->lock().wait_until_unpinned(*holder_);
+    if (file_->size().is_raising()) co_await file_->size().changed().wait();
+  }
   if (!holder_) {
     // The kernel raises i_size after a synchronous write only, and the request does not say which kind it is.
     if (end > kernel.expected) kernel.lose_track(end);
     co_return;
   }
-  if (holder_->pins != 0) co_await file_->lock().wait_until_unpinned(*holder_);
   file_->lock().leave(*holder_);
   kernel.will_raise(end, guarded);
   kernel.truncates_pages |= truncates_pages;

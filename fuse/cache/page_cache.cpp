@@ -112,18 +112,18 @@ Task<void> PageCache::look_at_locked_page(ByteRange range, InodeLock::Holder& ho
 /// dropped and i_size raised in between, the reader would get that page's padding as data. Unlike the notification,
 /// POSIX_FADV_DONTNEED drops a page only if nobody refers to it. A page that is mapped or in a pipe cannot be told from
 /// one that is being read, so the wait has a limit, which is short once it has been reached.
-Task<void> PageCache::let_readers_leave_eof_page(ByteRange range, const InodeLock::Pin& pin) {
+Task<void> PageCache::let_readers_leave_eof_page(const Span& gate, const InodeLock::Pin& pin) {
   CacheContext& context = file_.context();
   const std::uint64_t size = file_.known().size.expected;
   const ByteRange page = context.pages_of(size, 1);
   const bool held_by_writer = pin.holder() != nullptr && pin.holder()->offset;
-  if (size == page.begin || !page.overlaps(range) || !may_be_cached(page) || file_.handles().buffered_reading == 0 ||
-      held_by_writer || !context.control.reaches_mount())
+  if (size == page.begin || !page.overlaps(gate.range) || !may_be_cached(page) ||
+      file_.handles().buffered_reading == 0 || held_by_writer || !context.control.reaches_mount())
     co_return;
   const Time limit = context.executor.now() + std::chrono::milliseconds(eof_page_stays_in_use_ ? 2 : 1000);
   for (Duration pause = std::chrono::microseconds(100); !context.cut_off; pause += pause / 2) {
     const Result<bool> dropped = co_await context.control.drop_if_unused(file_.target(), page.begin);
-    if (!dropped || *dropped) co_return;
+    if (!dropped || *dropped || gate.refilled) co_return;
     if (context.executor.now() >= limit) break;
     co_await context.executor.sleep_for(std::min<Duration>(pause, std::chrono::milliseconds(20)));
   }
@@ -138,12 +138,11 @@ Task<void> PageCache::evict(Span& gate, const InodeLock::Pin& pin) {
   // by what this one still took, so that a busy reader cannot repeat a slow one for ever. Doubling would stall for
   // seconds where the notification is blocked several times in a row.
   for (Duration patience = std::chrono::milliseconds(1); may_be_cached(gate.range);) {
-    co_await let_readers_leave_eof_page(gate.range, pin);
     gate.serial = ++serial_;
     gate.refilled = false;
     Event done(executor);
     Scope notification(executor);
-    notification.spawn(invalidate(droppable(gate.range, pin), done));
+    notification.spawn(invalidate(gate, pin, done));
     if (!co_await done.wait_until(executor.now() + patience)) {
       const Time opened = executor.now();
       gate.open = true;
@@ -170,7 +169,11 @@ Task<void> PageCache::evict(ByteRange range, const InodeLock::Pin& pin) {
   remove(gate);
 }
 
-Task<void> PageCache::invalidate(std::vector<ByteRange> ranges, Event& done) {
+/// Each step may wait for the lock of a page.
+Task<void> PageCache::invalidate(const Span& gate, const InodeLock::Pin& pin, Event& done) {
+  co_await let_readers_leave_eof_page(gate, pin);
+  // After a refill the round is repeated, and the EOF page must not be dropped from under its new readers.
+  std::vector<ByteRange> ranges = gate.refilled ? std::vector<ByteRange>() : droppable(gate.range, pin);
   if (!ranges.empty()) co_await file_.context().control.invalidate_pages(file_.node(), std::move(ranges));
   co_await wait_for_copies();
   done.set();

@@ -77,8 +77,8 @@ class PageCache {
   void add(Spans& spans, Span& span);
   std::vector<ByteRange> droppable(ByteRange range, const InodeLock::Pin& pin) const;
   Task<void> look_at_locked_page(ByteRange range, InodeLock::Holder& holder);
-  Task<void> let_readers_leave_eof_page(ByteRange range, const InodeLock::Pin& pin);
-  Task<void> invalidate(std::vector<ByteRange> ranges, Event& done);
+  Task<void> let_readers_leave_eof_page(const Span& gate, const InodeLock::Pin& pin);
+  Task<void> invalidate(const Span& gate, const InodeLock::Pin& pin, Event& done);
   Task<void> wait_for_copies();
 
   CachedFile& file_;

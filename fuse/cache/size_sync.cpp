@@ -28,10 +28,19 @@ bool SizeSync::needs_lowering(std::uint64_t size) const {
   return kernel.unsure || kernel.high > size;
 }
 
-bool SizeSync::needs_inode_lock(std::uint64_t size) const {
+bool SizeSync::needs_pin(std::uint64_t size, bool lowers) const {
   const KernelSize& kernel = file_.known().size;
-  if (needs_lowering(size)) return !kernel.is_quiet() || file_.handles().writing != 0;
-  return size > kernel.low && (!kernel.is_quiet() || file_.handles().buffered_writing != 0);
+  const bool reply_may_reach_size = kernel.unsure || size <= kernel.expected;
+  const HandleCounts& handles = file_.handles();
+  // truncate(2) needs no handle. The kernel discards every attribute reply until it has applied the truncate's.
+  const InodeLock::Holder* holder = file_.lock().holder();
+  if (lowers && holder != nullptr && holder->kind == InodeLock::Kind::truncate) return true;
+  return !kernel.is_quiet() || (lowers || reply_may_reach_size ? handles.writing : handles.buffered_writing) != 0;
+}
+
+bool SizeSync::needs_inode_lock(std::uint64_t size) const {
+  const bool lowers = needs_lowering(size);
+  return (lowers || size > file_.known().size.low) && needs_pin(size, lowers);
 }
 
 /// A notice spares this node the glock, which the sender would have to flush its journal to give up. Its size is
@@ -110,9 +119,8 @@ Task<Result<>> SizeSync::settle(Goal goal, Hint hint, InodeLock::Pin pin) {
     if (!lowers && size <= kernel.low) co_return Result<>{};
 
     const auto wanted = lowers ? InodeLock::Wanted::for_lowering : InodeLock::Wanted::any_holder;
-    const bool needs_pin =
-        !kernel.is_quiet() || (lowers ? file_.handles().writing : file_.handles().buffered_writing) != 0;
-    if (needs_pin && (!pinned || (pin.holder() != nullptr && !file_.lock().suits(*pin.holder(), wanted)))) {
+    if (needs_pin(size, lowers) &&
+        (!pinned || (pin.holder() != nullptr && !file_.lock().suits(*pin.holder(), wanted)))) {
       // The present holder may need the mutex for its own reply.
       guard.release();
       pin = {};
@@ -121,10 +129,11 @@ Task<Result<>> SizeSync::settle(Goal goal, Hint hint, InodeLock::Pin pin) {
       continue;
     }
     const bool truncate_pending = pin.holder() != nullptr && pin.holder()->kind == InodeLock::Kind::truncate;
-    if (lowers && !truncate_pending)
-      co_await lower(size);
-    else if (size > kernel.low)
+    if (lowers && !truncate_pending) {
+      if (!co_await lower(size)) continue;
+    } else if (size > kernel.low) {
       co_await raise(size, pin);
+    }
     co_return Result<>{};
   }
   co_return fail(EIO);
@@ -183,6 +192,7 @@ Task<void> SizeSync::raise(std::uint64_t size, const InodeLock::Pin& pin) {
   KernelSize& kernel = file_.known().size;
   const bool may_be_raised = kernel.high >= size;
   kernel.high = std::max(kernel.high, size);
+  raising_ = true;
   // The kernel zeroes the last page past i_size at various times. Those zeros must not come into view.
   const bool can_evict = pin.holder() == nullptr || file_.lock().suits(*pin.holder(), InodeLock::Wanted::for_eviction);
   if (size > kernel.expected && kernel.expected % context.page_bytes != 0 && can_evict)
@@ -190,9 +200,9 @@ Task<void> SizeSync::raise(std::uint64_t size, const InodeLock::Pin& pin) {
   kernel.changing = true;
   const auto returned = std::make_shared<Event>(context.executor);
   // The notification raises i_size and then waits for the last page, which the pinned write or a READ may keep locked.
-  // A peek proves that it has run, provided that nothing else can have raised i_size.
+  // A peek proves that it has run: no reply in flight reaches this size, and further replies are withheld.
   Result<KernelControl::Seen> seen = KernelControl::Seen{};
-  const bool can_poll = context.control.reaches_mount() && (pin.holder() != nullptr || file_.handles().writing == 0);
+  const bool can_poll = context.control.reaches_mount();
   if (can_poll && may_be_raised) seen = co_await context.control.peek(file_.target());
   if (!can_poll) {
     co_await store(size, returned);
@@ -206,6 +216,8 @@ Task<void> SizeSync::raise(std::uint64_t size, const InodeLock::Pin& pin) {
     kernel.expected = size;
     kernel.exposed = false;
   }
+  raising_ = false;
+  changed_.notify_all();
 }
 
 Task<void> SizeSync::store(std::uint64_t size, std::shared_ptr<Event> returned) {
@@ -219,14 +231,16 @@ Task<void> SizeSync::refresh(Result<>& outcome, Event& returned) {
   returned.set();
 }
 
-Task<void> SizeSync::lower(std::uint64_t size) {
+/// Returns false if the kernel has discarded the reply. The cause may be a request that waits for the mutex.
+Task<bool> SizeSync::lower(std::uint64_t size) {
   CacheContext& context = file_.context();
   KernelSize& kernel = file_.known().size;
   kernel.high = std::max(kernel.high, size);
   kernel.changing = true;
   refresh_size_ = size;
   // Without the mount the next attribute reply lowers i_size.
-  for (bool done = !context.control.reaches_mount(); !done;) {
+  bool done = !context.control.reaches_mount();
+  if (!done) {
     Result<> refreshed;
     Event returned(context.executor);
     Scope call(context.executor);
@@ -242,8 +256,14 @@ Task<void> SizeSync::lower(std::uint64_t size) {
     done = seen ? seen->size == size : !co_await file_.should_retry(seen.error());
   }
   refresh_size_.reset();
-  kernel = KernelSize(size);
+  if (done) {
+    kernel = KernelSize(size);
+  } else {
+    kernel.changing = false;
+    kernel.lose_track(size);
+  }
   changed_.notify_all();
+  co_return done;
 }
 
 Task<void> SizeSync::refresh_permissions() {

@@ -1,11 +1,7 @@
 /// Brings the kernel's i_size of one file to the file's size, by means whose completion the server can see.
 ///
-/// | change | how | under the inode lock if |
-/// |---|---|---|
-/// | up | NOTIFY_STORE | a reply in flight could undo it, or a buffered write could zero the bytes past the old i_size
-/// | | down | a GETATTR that the server causes, and then reads back | a reply in flight or a writer could undo it |
-///
-/// docs/COHERENCE.md has the reasoning.
+/// NOTIFY_STORE raises i_size. A GETATTR that the server causes lowers it. Both are read back, and run under a pin of
+/// the inode lock if a write or a reply in flight could interfere. docs/COHERENCE.md has the reasoning.
 #pragma once
 
 #include <cstdint>
@@ -33,6 +29,8 @@ class SizeSync {
   /// Starts settle(exact), unless it is running. changed() is signalled at its end.
   void settle_in_background();
   bool is_settling() const { return settling_; }
+  /// No reply may raise i_size meanwhile. changed() is signalled at its end.
+  bool is_raising() const { return raising_; }
   Signal& changed() { return changed_; }
   /// True if settling to this size would wait for the inode lock.
   bool needs_inode_lock(std::uint64_t size) const;
@@ -75,8 +73,9 @@ class SizeSync {
   Task<Result<>> settle(Goal goal, Hint hint, InodeLock::Pin pin);
   Task<Result<std::uint64_t>> target_size(Hint hint);
   bool needs_lowering(std::uint64_t size) const;
+  bool needs_pin(std::uint64_t size, bool lowers) const;
   Task<void> read_back();
-  Task<void> lower(std::uint64_t size);
+  Task<bool> lower(std::uint64_t size);
   Task<void> poll_until(std::uint64_t size, Event& returned);
   Task<void> store(std::uint64_t size, std::shared_ptr<Event> returned);
   Task<void> refresh(Result<>& outcome, Event& returned);
@@ -87,6 +86,7 @@ class SizeSync {
   Mutex mutex_;
   Signal changed_;
   std::shared_ptr<Event> last_followed_;  ///< set when the last truncate of another node is settled
+  bool raising_ = false;
   bool settling_ = false;
   bool settle_again_ = false;
   NodeSet trusted_sender_ = 0;  ///< its notices of growth are the only changes since the size was last read
