@@ -4,7 +4,7 @@
 #include <memory>
 #include <utility>
 
-#include "base/processor_pin.h"
+#include "base/cpu_affinity.h"
 #include "base/sync.h"
 
 namespace corral {

@@ -9,8 +9,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "base/cpu_affinity.h"
 #include "base/file_descriptor.h"
-#include "base/processor_pin.h"
 
 namespace corral {
 

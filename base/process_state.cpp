@@ -52,15 +52,15 @@ bool is_alive(const std::string& process) {
   const std::vector<std::string> fields = process_stat(process);
   if (fields.empty() || has_exiting_flag(fields)) return false;
   const std::string status = process_status(process);
-  return !status.empty() && !tells_of_killing(status);
+  return !status.empty() && !shows_fatal_signal(status);
 }
 
 bool is_being_killed(const std::string& process) {
-  return tells_of_killing(process_status(process));
+  return shows_fatal_signal(process_status(process));
 }
 
 /// Any fatal signal is turned into a SIGKILL for each thread (complete_signal() in kernel/signal.c).
-bool tells_of_killing(const std::string& status) {
+bool shows_fatal_signal(const std::string& status) {
   constexpr std::string_view kPending = "\nSigPnd:\t";
   const std::size_t at = status.find(kPending);
   if (at == std::string::npos) return false;
@@ -69,10 +69,10 @@ bool tells_of_killing(const std::string& status) {
 }
 
 bool is_ending(const std::string& process) {
-  return tells_of_ending(contents_of("/proc/" + process + "/stat"));
+  return shows_exiting(contents_of("/proc/" + process + "/stat"));
 }
 
-bool tells_of_ending(const std::string& stat) {
+bool shows_exiting(const std::string& stat) {
   return has_exiting_flag(fields_of_stat(stat));
 }
 

@@ -20,8 +20,8 @@ namespace process_field {
 constexpr std::size_t kState = 0;
 constexpr std::size_t kParent = 1;
 constexpr std::size_t kFlags = 6;
-constexpr std::size_t kStarted = 19;    ///< start time, which detects PID reuse
-constexpr std::size_t kProcessor = 36;  ///< the CPU it last ran on
+constexpr std::size_t kStarted = 19;  ///< start time, which detects PID reuse
+constexpr std::size_t kLastCpu = 36;  ///< the CPU it last ran on
 constexpr std::size_t kRealTimePriority = 37;
 }  // namespace process_field
 
@@ -35,11 +35,11 @@ bool is_alive(const std::string& process);
 /// True if the process has a fatal signal pending.
 bool is_being_killed(const std::string& process);
 /// The same test on the text of /proc/ID/status.
-bool tells_of_killing(const std::string& status);
+bool shows_fatal_signal(const std::string& status);
 
 /// True if the process is exiting (PF_EXITING).
 bool is_ending(const std::string& process);
 /// The same test on the text of /proc/ID/stat.
-bool tells_of_ending(const std::string& stat);
+bool shows_exiting(const std::string& stat);
 
 }  // namespace corral

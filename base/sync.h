@@ -7,7 +7,7 @@
 #include <optional>
 #include <utility>
 
-#include "base/errand.h"
+#include "base/cancellation_token.h"
 #include "base/task.h"
 
 namespace corral {
@@ -50,7 +50,7 @@ class Signal {
   }
   bool has_waiters() const { return !waiters_.empty(); }
   auto wait() { return detail::ListAwaiter{waiters_}; }
-  /// Returns also when the coroutine's errand is called off: Errand::is_called_off().
+  /// Returns also when the coroutine's errand is called off: CancellationToken::is_cancelled().
   auto wait_interruptibly() { return detail::InterruptibleAwaiter(waiters_); }
   /// Waits until notified (true) or until `due` (false).
   auto wait_until(Time due) { return TimedAwaiter{*this, due, {}, {}}; }
@@ -245,7 +245,7 @@ class Completion {
   auto wait() { return Awaiter{*this, {}}; }
   /// Returns when it is set, or the coroutine's errand is called off. The value is still to be had.
   Task<void> wait_until_set_or_called_off() {
-    while (!is_set() && !Errand::is_called_off())
+    while (!is_set() && !CancellationToken::is_cancelled())
       co_await detail::InterruptibleAwaiter(waiters_);
   }
 

@@ -94,10 +94,10 @@ std::size_t Executor::run_ready(std::size_t limit) {
     Waiter* waiter = ready_.first();
     waiter->unlink();
     ++count;
-    detail::errand = waiter->errand_;
+    detail::current_token = waiter->token_;
     waiter->handle.resume();
   }
-  detail::errand = nullptr;
+  detail::current_token = nullptr;
   return count;
 }
 
@@ -212,9 +212,9 @@ void Scope::spawn(Task<void> task) {
   if (first_ != nullptr) first_->previous = node;
   first_ = node;
   ++running_;
-  Errand* const spawning = std::exchange(detail::errand, nullptr);
+  CancellationToken* const spawning = std::exchange(detail::current_token, nullptr);
   node->frame.resume();
-  detail::errand = spawning;
+  detail::current_token = spawning;
 }
 
 Scope::~Scope() {

@@ -98,11 +98,11 @@ class [[nodiscard]] Task {
 };
 
 class WaitList;
-class Errand;
+class CancellationToken;
 
 namespace detail {
-/// On which errand the coroutine is that runs, if it is on any (errand.h).
-inline constinit thread_local Errand* errand = nullptr;
+/// On which errand the coroutine is that runs, if it is on any (cancellation_token.h).
+inline constinit thread_local CancellationToken* current_token = nullptr;
 }  // namespace detail
 
 /// One suspended coroutine in at most one WaitList. Lives in an awaiter; leaves its list when destroyed.
@@ -120,7 +120,7 @@ class Waiter {
  private:
   friend class WaitList;
   friend class Executor;
-  Errand* errand_ = detail::errand;  ///< of the coroutine that waits; goes on with it
+  CancellationToken* token_ = detail::current_token;  ///< of the coroutine that waits; goes on with it
   WaitList* list_ = nullptr;
   Waiter* previous_ = nullptr;
   Waiter* next_ = nullptr;

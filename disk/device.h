@@ -49,14 +49,14 @@ enum class WriteMode {
 
 class LifeLocks;
 class Reservations;
-class Sequel;
+class CompletionHook;
 
 /// A read or a cached write that a process waits for.
 struct Transfer {
   std::uint64_t offset_bytes = 0;
   std::span<std::byte> memory;  ///< a write does not change it
   bool writes = false;
-  Sequel* sequel = nullptr;  ///< disk/sequel.h; stays valid as the memory does
+  CompletionHook* completion_hook = nullptr;  ///< disk/completion_hook.h; stays valid as the memory does
 };
 
 class Device {

@@ -65,11 +65,12 @@ std::string block_words(const std::string& name, dev_t number) {
   std::string found = loop_words(name, number);
   if (!found.empty()) return found;
   std::error_code error;
-  const files::path folder = files::canonical(fmt::format("/sys/dev/block/{}:{}", major(number), minor(number)), error);
+  const files::path directory =
+      files::canonical(fmt::format("/sys/dev/block/{}:{}", major(number), minor(number)), error);
   if (error) return {};
-  if (!files::exists(folder / "partition", error)) return disk_identity(folder);
-  const std::string disk = disk_identity(folder.parent_path());
-  return disk.empty() ? disk : fmt::format("{} from sector {}", disk, first_line(folder / "start"));
+  if (!files::exists(directory / "partition", error)) return disk_identity(directory);
+  const std::string disk = disk_identity(directory.parent_path());
+  return disk.empty() ? disk : fmt::format("{} from sector {}", disk, first_line(directory / "start"));
 }
 
 /// Returns nothing if the name is not a device or file, and an empty string if the device has no identity.
@@ -88,10 +89,10 @@ std::optional<std::string> words_for(const std::string& name) {
 
 }  // namespace
 
-std::string disk_identity(const files::path& folder) {
+std::string disk_identity(const files::path& directory) {
   // Each of these sysfs files exists for only one kind of device.
   for (const char* file : {"dm/uuid", "wwid", "device/wwid", "serial"}) {
-    std::string found = plain(first_line(folder / file));
+    std::string found = plain(first_line(directory / file));
     if (!found.empty()) return found;
   }
   return {};

@@ -18,7 +18,7 @@ inline constexpr std::uint64_t kNoDeviceIdentity = 1;
 
 /// The identifier of a whole disk or multipath device, from its sysfs directory. It is the same on every host and path,
 /// and empty if there is none.
-std::string disk_identity(const std::filesystem::path& folder);
+std::string disk_identity(const std::filesystem::path& directory);
 
 /// Whether two identities prove that the devices are the same, and not copies.
 constexpr bool is_same_device(std::uint64_t one, std::uint64_t other) {

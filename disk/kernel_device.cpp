@@ -240,36 +240,37 @@ Task<Result<>> KernelDevice::carry(Transfer what) {
   CO_TRY(const std::uint64_t length, what.writes ? check_write(*this, what.offset_bytes, std::span(&from, 1))
                                                  : check_read(*this, what.offset_bytes, std::span(&what.memory, 1)));
   co_return co_await transfer(what.writes ? IoRequest::Kind::write : IoRequest::Kind::read, what.offset_bytes,
-                              std::span(&from, 1), length, length <= kMostTransferBytes ? what.sequel : nullptr);
+                              std::span(&from, 1), length,
+                              length <= kMostTransferBytes ? what.completion_hook : nullptr);
 }
 
 Result<> KernelDevice::carry_on_threads(EventLoop& loop, unsigned threads) {
-  if (threads == 0 || queue_->runs_sequels()) return {};
+  if (threads == 0 || queue_->runs_completion_hooks()) return {};
   TRY(threads_, RingThreads::open(loop, threads));
   return {};
 }
 
-IoQueue& KernelDevice::queue_for(const Sequel* sequel) {
-  if (sequel == nullptr || threads_ == nullptr) return *queue_;
+IoQueue& KernelDevice::queue_for(const CompletionHook* completion_hook) {
+  if (completion_hook == nullptr || threads_ == nullptr) return *queue_;
   return queue_->in_flight() + threads_->in_flight() < kLeastForThreads ? *queue_ : *threads_;
 }
 
 template <class Span>
 Task<Result<>> KernelDevice::transfer(IoRequest::Kind kind, std::uint64_t offset_bytes, std::span<const Span> spans,
-                                      std::uint64_t length_bytes, Sequel* sequel) {
+                                      std::uint64_t length_bytes, CompletionHook* completion_hook) {
   std::optional<Gate::Pass> pass = gate_.enter();
   if (!pass) co_return closed();
   SpanCursor<Span> cursor(spans);
   std::vector<iovec> vectors;
   for (std::uint64_t done = 0; done < length_bytes;) {
     cursor.fill(vectors);
-    IoQueue& queue = queue_for(sequel);
-    if (sequel != nullptr && queue.runs_sequels()) sequel->prepare();
+    IoQueue& queue = queue_for(completion_hook);
+    if (completion_hook != nullptr && queue.runs_completion_hooks()) completion_hook->prepare();
     int moved = co_await queue.perform({.kind = kind,
                                         .descriptor = file_.get(),
                                         .offset_bytes = offset_bytes + done,
                                         .vectors = vectors,
-                                        .sequel = sequel});
+                                        .completion_hook = completion_hook});
     if (moved == -EINTR || moved == -EAGAIN) {
       co_await executor_.yield();
       continue;

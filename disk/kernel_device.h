@@ -58,8 +58,8 @@ class KernelDevice final : public StorageDevice {
                bool is_block_device, DeviceGeometry geometry, std::unique_ptr<IoQueue> queue);
   template <class Span>
   Task<Result<>> transfer(IoRequest::Kind kind, std::uint64_t offset_bytes, std::span<const Span> spans,
-                          std::uint64_t length_bytes, Sequel* sequel = nullptr);
-  IoQueue& queue_for(const Sequel* sequel);
+                          std::uint64_t length_bytes, CompletionHook* completion_hook = nullptr);
+  IoQueue& queue_for(const CompletionHook* completion_hook);
   std::unexpected<Error> closed() const;
 
   Executor& executor_;

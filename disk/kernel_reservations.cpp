@@ -6,7 +6,7 @@
 
 #include "base/first_line.h"
 #include "base/host_names.h"
-#include "disk/dm/disks_beneath.h"
+#include "disk/dm/underlying_disks.h"
 #include "disk/host_share_locks.h"
 #include "disk/multipath/kernel_paths.h"
 #include "disk/multipath/multipath_reservations.h"
@@ -21,13 +21,13 @@ std::string path_of(std::string name) {
   return "/dev/" + name;
 }
 
-std::unique_ptr<Reservations> open_multipath(EventLoop& loop, const DiskBeneath& disk, bool shared) {
+std::unique_ptr<Reservations> open_multipath(EventLoop& loop, const UnderlyingDisk& disk, bool shared) {
   const std::string alias = first_line("/sys/block/" + disk.name + "/dm/name");
   return std::make_unique<MultipathReservations>(loop.executor(), kernel_path_host(loop, disk.name, shared),
                                                  "/dev/mapper/" + alias);
 }
 
-Result<SharedDisk> open_shared_disk(EventLoop& loop, const DiskBeneath& disk) {
+Result<SharedDisk> open_shared_disk(EventLoop& loop, const UnderlyingDisk& disk) {
   SharedDisk opened{.identity = disk.identity,
                     .name = path_of(disk.name),
                     .reservations = disk.is_multipath() ? open_multipath(loop, disk, true)
@@ -50,9 +50,9 @@ std::unique_ptr<Reservations> open_kernel_reservations(EventLoop& loop, int desc
   // (dm_blk_ioctl() in drivers/md/dm.c).
   if (is_part_of_disks(device))
     return std::make_unique<PartReservations>(
-        [device] { return disks_beneath(device); },
-        [&loop](const DiskBeneath& disk) { return open_shared_disk(loop, disk); });
-  const auto disks = disks_beneath(device);
+        [device] { return underlying_disks(device); },
+        [&loop](const UnderlyingDisk& disk) { return open_shared_disk(loop, disk); });
+  const auto disks = underlying_disks(device);
   if (disks && disks->front().is_multipath()) return open_multipath(loop, disks->front(), false);
   return open_single_path(loop, name);
 }

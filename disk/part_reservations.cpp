@@ -9,9 +9,9 @@ Task<Result<>> PartReservations::refuse() {
 }
 
 Result<std::vector<SharedDisk*>> PartReservations::find() {
-  TRY(const std::vector<DiskBeneath> beneath, find_());
+  TRY(const std::vector<UnderlyingDisk> beneath, find_());
   std::vector<SharedDisk*> disks;
-  for (const DiskBeneath& one : beneath) {
+  for (const UnderlyingDisk& one : beneath) {
     auto known = std::ranges::find_if(opened_, [&one](const auto& disk) {
       return disk.first.identity == one.identity && disk.first.name == one.name;
     });

@@ -7,7 +7,7 @@
 #include <utility>
 #include <vector>
 
-#include "disk/dm/disks_beneath.h"
+#include "disk/dm/underlying_disks.h"
 #include "disk/reservation.h"
 #include "disk/shared_disks.h"
 
@@ -15,8 +15,8 @@ namespace corral {
 
 class PartReservations final : public Reservations, public SharedDisks {
  public:
-  using Find = std::function<Result<std::vector<DiskBeneath>>()>;
-  using Open = std::function<Result<SharedDisk>(const DiskBeneath&)>;
+  using Find = std::function<Result<std::vector<UnderlyingDisk>>()>;
+  using Open = std::function<Result<SharedDisk>(const UnderlyingDisk&)>;
   PartReservations(Find find, Open open) : find_(std::move(find)), open_(std::move(open)) {}
 
   Result<std::vector<SharedDisk*>> find() override;
@@ -46,7 +46,7 @@ class PartReservations final : public Reservations, public SharedDisks {
 
   Find find_;
   Open open_;
-  std::vector<std::pair<DiskBeneath, std::unique_ptr<SharedDisk>>> opened_;
+  std::vector<std::pair<UnderlyingDisk, std::unique_ptr<SharedDisk>>> opened_;
 };
 
 }  // namespace corral

@@ -58,15 +58,15 @@ Result<> Engine::cancel(LockId id) {
 /// After an operation was begun: carries out what this node can do itself, and all where no answers are expected.
 void Engine::get_on_with(LockId id) {
   inbox_.handle_own();
-  if (!own_.expects_no_answers()) return;
+  if (!own_.expects_no_replies()) return;
   // A master that lives is not to grant it later.
   [[maybe_unused]] const auto cancelled = cancel(id);
   own_.end_unanswered(id);
 }
 
-void Engine::expect_no_answers() {
-  if (node_.out_of_cluster() || own_.expects_no_answers()) return;
-  for (LockId id : own_.expect_no_answers())
+void Engine::expect_no_replies() {
+  if (node_.out_of_cluster() || own_.expects_no_replies()) return;
+  for (LockId id : own_.expect_no_replies())
     get_on_with(id);
 }
 

@@ -70,7 +70,7 @@ class Engine {
   void received(const FrameHeader& header, std::vector<Message> messages);
   /// This node leaves although others may never answer. What they were asked is done for this node, from now on at
   /// once: a lock that it gives up is gone, one that it does not have is not granted. Masters are told all the same.
-  void expect_no_answers();
+  void expect_no_replies();
 
   std::vector<Action> take_actions() { return std::exchange(node_.actions, {}); }
   bool has_actions() const { return !node_.actions.empty(); }

@@ -45,8 +45,8 @@ void LockManager::recovered(Member member) {
   act();
 }
 
-void LockManager::expect_no_answers() {
-  engine_.expect_no_answers();
+void LockManager::expect_no_replies() {
+  engine_.expect_no_replies();
   act();
 }
 

@@ -47,8 +47,8 @@ class LockManager final : public LinkUser {
   void recovered(Member member);
   /// This node is a member no more: what waits fails with ESHUTDOWN, what it had is void.
   void leave_cluster();
-  /// See Engine::expect_no_answers().
-  void expect_no_answers();
+  /// See Engine::expect_no_replies().
+  void expect_no_replies();
   /// Operations of this node's own locks that have ended.
   std::uint64_t operations_ended() const { return operations_ended_; }
   /// Returns when the recovery of the present view is complete, or with ESHUTDOWN when this node is out.

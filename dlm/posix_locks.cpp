@@ -98,7 +98,7 @@ Task<Result<>> PosixLocks::wait_for_pin(Pin& pin, RangeWait* wait) {
   Signal* none = nullptr;
   const Registered registered(wait != nullptr ? wait->waits_for_pin_ : none, pin.changed);
   while (!pin.lock.granted()) {
-    if ((wait != nullptr && wait->cancelled_) || Errand::is_called_off()) co_return fail(EINTR);
+    if ((wait != nullptr && wait->cancelled_) || CancellationToken::is_cancelled()) co_return fail(EINTR);
     if (!pin.acquiring)
       scope_.spawn(acquire(pin));
     else

@@ -74,7 +74,8 @@ Task<Result<>> AgentFencer::check_same_disk(Member victim, cluster::Slot slot) {
   // This node's own slot changes on this disk and on no copy; the victim's does so on its own disk alone.
   const bool has_own_slot = self_.incarnation && self_.node != victim.node;
   const std::uint64_t recorded = slot.device;
-  const SameDisk said = co_await parts_.witness.ask(parts_.area, std::move(slot), (has_own_slot ? self_ : victim).node);
+  const SameDisk said =
+      co_await parts_.clone_detector.ask(parts_.area, std::move(slot), (has_own_slot ? self_ : victim).node);
   if (said == SameDisk::no)
     co_return fail(EINPROGRESS, "node {} is alive and uses another disk: this one is a copy; unmount it and {}", name,
                    cluster::advice_for_copy(device));
@@ -83,7 +84,7 @@ Task<Result<>> AgentFencer::check_same_disk(Member victim, cluster::Slot slot) {
   co_return fail(EINPROGRESS,
                  "node {0} {2}, and this disk may be a copy of the one it uses, so it is not powered off; if {1} is a "
                  "copy, unmount it and {3}; if the host of node {0} is off, confirm that: corral fence ack {1} {0}",
-                 name, device, said == SameDisk::unheard ? "does not answer" : "does not report which disk it uses",
+                 name, device, said == SameDisk::no_reply ? "does not answer" : "does not report which disk it uses",
                  cluster::advice_for_copy(device));
 }
 

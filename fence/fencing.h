@@ -14,7 +14,7 @@
 #include "base/result.h"
 #include "base/task.h"
 #include "base/watchdog.h"
-#include "cluster/access/disk_witness.h"
+#include "cluster/access/clone_detector.h"
 #include "cluster/area/area.h"
 #include "cluster/fencer.h"
 #include "disk/device.h"
@@ -54,7 +54,7 @@ struct FencingParts {
   WriteGate& writes;          ///< through which this node's filesystem writes to it
   ProgramRunner& programs;    ///< for fence agents
   Watchdog& watchdog;         ///< of this host; started here where it is wanted, stopped by its owner
-  cluster::DiskWitness& witness;
+  cluster::CloneDetector& clone_detector;
   std::string node_name;  ///< of this node
   Logger log;
 };

@@ -17,7 +17,7 @@ constexpr int kEntryAttempts = 100;
 constexpr Duration kEntryPause = 100ms;
 
 /// True for errors about the registrations, which prove that the disk responded.
-bool is_answer(const Error& error) {
+bool is_disk_reply(const Error& error) {
   return error.code() == EAGAIN || error.code() == EBUSY || error.code() == ENOKEY;
 }
 }  // namespace
@@ -125,13 +125,14 @@ Task<Result<>> PartFencer::admit(Member self) {
 }
 
 /// Returns 0 if another incarnation has the slot, since no node overwrites a slot before its owner is fenced.
-Task<Result<ReservationKey>> PartFencer::key_of_life(Member life) {
-  if (const auto known = lives_.find(life); known != lives_.end()) co_return known->second;
-  CO_TRY(const cluster::FoundSlot found, co_await area_.read_slot(life.node));
-  if (!found.slot) co_return fail_device(EIO, "the key of {} cannot be read: {}", life.describe(), found.problem);
-  if (found.slot->member() != life) co_return ReservationKey{};
+Task<Result<ReservationKey>> PartFencer::key_of_incarnation(Member incarnation) {
+  if (const auto known = incarnation_keys_.find(incarnation); known != incarnation_keys_.end()) co_return known->second;
+  CO_TRY(const cluster::FoundSlot found, co_await area_.read_slot(incarnation.node));
+  if (!found.slot)
+    co_return fail_device(EIO, "the key of {} cannot be read: {}", incarnation.describe(), found.problem);
+  if (found.slot->member() != incarnation) co_return ReservationKey{};
   if (found.slot->key == 0) co_return co_await key_of_program(*found.slot);
-  co_return lives_[life] = ReservationKey(found.slot->key);
+  co_return incarnation_keys_[incarnation] = ReservationKey(found.slot->key);
 }
 
 /// A tool with exclusive access has no key of its own. Its host may still have one for other volumes, and there is no
@@ -148,7 +149,7 @@ Task<Result<ReservationKey>> PartFencer::key_of_program(cluster::Slot slot) {
 Task<Result<>> PartFencer::fence(Member victim, std::optional<Duration>) {
   Mutex::Guard turn = co_await turn_.lock();
   CO_TRY_VOID(co_await look());
-  CO_TRY(const ReservationKey key, co_await key_of_life(victim));
+  CO_TRY(const ReservationKey key, co_await key_of_incarnation(victim));
   for (const auto& disk : disks_)
     if (Result<RegisteredKeys> done = co_await disk->joined.fence(key); !done)
       co_return std::unexpected(done.error().within(disk->joined.name()));
@@ -158,7 +159,7 @@ Task<Result<>> PartFencer::fence(Member victim, std::optional<Duration>) {
 
 Task<Result<>> PartFencer::verify(Member victim) {
   Mutex::Guard turn = co_await turn_.lock();
-  CO_TRY(const ReservationKey key, co_await key_of_life(victim));
+  CO_TRY(const ReservationKey key, co_await key_of_incarnation(victim));
   for (const auto& disk : disks_)
     if (Result<RegisteredKeys> done = co_await disk->joined.check_fenced(key); !done)
       co_return std::unexpected(done.error().within(disk->joined.name()));
@@ -166,7 +167,7 @@ Task<Result<>> PartFencer::verify(Member victim) {
 }
 
 Result<> PartFencer::judge(Disk& disk, Result<> done) const {
-  if (done || is_answer(done.error())) disk.reached = executor_.now();
+  if (done || is_disk_reply(done.error())) disk.reached = executor_.now();
   if (done || executor_.now() - disk.reached < kOutOfReach) return done;
   return fail_device(ENODEV, "{}, which underlies the volume, has been unreachable from this host for {} s: {}",
                      disk.joined.name(), kOutOfReach / 1s, done.error().describe());

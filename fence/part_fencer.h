@@ -61,7 +61,7 @@ class PartFencer final : public cluster::Fencer {
   /// Takes the mutex of all disks, or of none.
   Task<Result<Entered>> enter();
   Task<Result<ReservationKey>> key_of_host(std::vector<bool>& registered);
-  Task<Result<ReservationKey>> key_of_life(Member life);
+  Task<Result<ReservationKey>> key_of_incarnation(Member incarnation);
   Task<Result<ReservationKey>> key_of_program(cluster::Slot slot);
   Result<> judge(Disk& disk, Result<> done) const;
 
@@ -74,8 +74,8 @@ class PartFencer final : public cluster::Fencer {
   std::vector<std::unique_ptr<Disk>> disks_;  ///< sorted by identity
   Member self_{};
   ReservationKey own_{};
-  std::map<Member, ReservationKey> lives_;  ///< cached keys, because slots get overwritten
-  Mutex turn_;                              ///< serialises this node's read-then-act sequences
+  std::map<Member, ReservationKey> incarnation_keys_;  ///< cached keys, because slots get overwritten
+  Mutex turn_;                                         ///< serialises this node's read-then-act sequences
 };
 
 }  // namespace corral

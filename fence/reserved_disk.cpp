@@ -66,13 +66,13 @@ Task<Result<>> ReservedDisk::reserve_if_free() {
 }
 
 Task<Result<ReservationState>> ReservedDisk::keep_in_force(const std::vector<std::uint64_t>& members,
-                                                           std::function<Task<Result<>>()> register_anew) {
+                                                           std::function<Task<Result<>>()> reregister) {
   CO_TRY(const ReservationState state, co_await reservations_.read_reservation());
   CO_TRY(RegisteredKeys keys, co_await reservations_.read_keys());
   const bool reserved = state.type != ReservationType::none;
   if (!keys.contains(own_)) {
     if (reserved) co_return own_key_lost();
-    CO_TRY_VOID(co_await register_anew());
+    CO_TRY_VOID(co_await reregister());
     CO_TRY(keys, co_await reservations_.read_keys());
   }
   CO_TRY_VOID(co_await reservations_.adopt(own_, persist()));

@@ -36,7 +36,7 @@ class ReservedDisk {
   /// Call this periodically. If the disk has lost its registrations, it registers this nexus again, and reserves the
   /// disk once all members have. Returns the reservation that it found, or EBADE if this nexus was fenced.
   Task<Result<ReservationState>> keep_in_force(const std::vector<std::uint64_t>& members,
-                                               std::function<Task<Result<>>()> register_anew);
+                                               std::function<Task<Result<>>()> reregister);
   /// On success the key is gone. `aborted` is true if the victim has no command in flight any more.
   Task<Result<>> remove_key(ReservationKey victim, bool& aborted);
   /// Returns when all commands that any node has sent so far are complete or aborted, as far as the disk can confirm.

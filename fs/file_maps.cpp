@@ -170,7 +170,7 @@ Task<Result<InodeRef>> FileMaps::find_again(MapClaim claim) {
   co_return inode;
 }
 
-Task<Result<>> FileMaps::go_on(MapClaim claim) {
+Task<Result<>> FileMaps::resume(MapClaim claim) {
   const Result<> owned = co_await take_back(claim);
   if (!owned) own_.erase(claim.inode);
   co_return owned;

@@ -58,8 +58,8 @@ class FileMaps {
   Task<Result<MapClaim>> begin(BlockNo inode, bool shared = false);
   /// Like begin(), but resumes a mapping of this node's earlier incarnation, whose writes must all have ended. Fails
   /// with EBUSY if another node has used or mapped the file since. On success the mapped contents are unchanged.
-  Task<Result<>> go_on(MapClaim claim);
-  /// Announces go_on(). Until then, no local request clears the marker.
+  Task<Result<>> resume(MapClaim claim);
+  /// Announces resume(). Until then, no local request clears the marker.
   void expect(const MapClaim& claim) { own_[claim.inode].pages_gone = true; }
   void expect_no_more(BlockNo inode) { own_.erase(inode); }
   /// Invalidates the file's page cache and returns its extents in order. They stay valid until end().

@@ -3,7 +3,7 @@
 #include <cstdlib>
 
 #include "fs/file_maps.h"
-#include "fs/filesystem_keeper.h"
+#include "fs/filesystem_callbacks.h"
 #include "fs/space/quota_table.h"
 #include "fs/space/shared_totals.h"
 #include "fs/space/statfs_counters.h"
@@ -42,7 +42,7 @@ Filesystem::Filesystem(Environment environment, MountOptions options, ondisk::Su
               .on_withdraw = {}},
       operations_(*this),
       maps_(std::make_unique<FileMaps>(*this)),
-      upkeep_(std::make_unique<Upkeep>(*this, environment_.journal)) {
+      recovery_work_(std::make_unique<RecoveryWork>(*this, environment_.journal)) {
   glocks_.set_idle_limit_bytes(options_.metadata_bytes() / 2);
   rename_glock_ = glocks_.get(GlockType::nondisk, kRenameGlock);
   volume_.on_withdraw = [this](const Error& reason) { withdrawn(reason); };
@@ -67,7 +67,7 @@ Filesystem::~Filesystem() {
   maps_->abandon();
   freezer_.reset();
   ahead_.reset();
-  upkeep_.reset();
+  recovery_work_.reset();
   reclaimer_.reset();
   data_.reset();
   journal_.reset();
@@ -115,13 +115,13 @@ Task<Result<>> Filesystem::open() {
     allocator_->on_unlinked_found = [this](std::span<const BlockNo> found) { reclaimer_->found(found); };
     CO_TRY(const GlockHolder changing, co_await freezer_->enter());
     CO_TRY_VOID(co_await journal_->show_use());
-    co_await upkeep_->begin(replayed.work_left);
+    co_await recovery_work_->begin(replayed.work_left);
   }
   co_return Result<>{};
 }
 
 Task<Result<>> Filesystem::join_cluster() {
-  keeper_ = std::make_unique<FilesystemKeeper>(*this);
+  keeper_ = std::make_unique<FilesystemCallbacks>(*this);
   glocks_.set_keeper(keeper_.get(), &cache_);
   cache_.set_shared(glocks_.clustered());
   if (!glocks_.clustered() || options_.spectator) co_return Result<>{};
@@ -222,9 +222,10 @@ Task<Result<Filesystem::FoundDinode>> Filesystem::find_dinode(BlockNo address, o
 }
 
 Task<void> Filesystem::reclaim_everything() {
-  if (freezer_->frozen() && (reclaimer_->busy() || !inodes_->unlinked_inodes().empty() || upkeep_->totals_left()))
+  if (freezer_->frozen() &&
+      (reclaimer_->busy() || !inodes_->unlinked_inodes().empty() || recovery_work_->has_statfs_deltas()))
     volume_.log.warning("unlinked inodes must be freed, but the volume is frozen: unmounting waits until it is thawed");
-  co_await upkeep_->end();
+  co_await recovery_work_->end();
   co_await reclaimer_->reclaim_everything();
 }
 
@@ -251,7 +252,7 @@ Task<Result<>> Filesystem::write_everything() {
     CO_TRY_VOID(co_await data_->write_back_all());
     CO_TRY_VOID(unless_unreachable(co_await allocator_->quota().sync()));
     CO_TRY_VOID(unless_unreachable(co_await allocator_->statfs().sync()));
-    co_await upkeep_->take_over_totals();
+    co_await recovery_work_->merge_statfs_deltas();
   }
   co_await reclaimer_->finished();
   co_await glocks_.settle();
@@ -262,7 +263,7 @@ Task<Result<>> Filesystem::write_everything() {
 Task<Result<>> Filesystem::come_to_rest() {
   if (journal_->frozen()) co_return Result<>{};
   CO_TRY_VOID(co_await write_what_is_waiting());
-  co_await upkeep_->take_over_totals();
+  co_await recovery_work_->merge_statfs_deltas();
   co_return co_await journal_->freeze();
 }
 
@@ -293,7 +294,7 @@ Task<void> Filesystem::abandon_mount() {
   glocks_.refuse();
   glocks_.abandon();
   freezer_->abandon();
-  co_await upkeep_->end();
+  co_await recovery_work_->end();
   co_await reclaimer_->finished();
   for (const InodeRef& inode : inodes_->dirty_inodes())
     co_await data_->discard(*inode);

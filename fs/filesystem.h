@@ -23,8 +23,8 @@
 #include "fs/names/inodes_ahead.h"
 #include "fs/operations.h"
 #include "fs/reclaimer.h"
+#include "fs/recovery_work.h"
 #include "fs/space/allocator.h"
-#include "fs/upkeep.h"
 #include "fs/volume.h"
 #include "offline/journals.h"
 #include "ondisk/validate.h"
@@ -88,7 +88,7 @@ class Filesystem {
   InodesAhead& ahead() { return *ahead_; }
   FileMaps& maps() { return *maps_; }
   Reclaimer& reclaimer() { return *reclaimer_; }
-  Upkeep& upkeep() { return *upkeep_; }
+  RecoveryWork& recovery_work() { return *recovery_work_; }
   GlockTable& glocks() { return glocks_; }
   /// One of the volume's own files or directories; a corrupt error if it is missing.
   Task<Result<InodeRef>> system_inode(InodeRef directory, std::string name);
@@ -141,7 +141,7 @@ class Filesystem {
   Operations operations_;
   std::unique_ptr<FileMaps> maps_;
   InodeRef root_;
-  std::unique_ptr<Upkeep> upkeep_;
+  std::unique_ptr<RecoveryWork> recovery_work_;
 };
 
 }  // namespace corral

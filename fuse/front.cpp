@@ -279,8 +279,8 @@ Task<Result<>> Front::attach(Filesystem& filesystem) {
   context_.references.hand_over(filesystem);
   context_.caches.attach(filesystem);
   ++life_;
-  context_.handles.begin_life();
-  for (const BlockNo inode : context_.survivors.go_on(filesystem)) {
+  context_.handles.begin_incarnation();
+  for (const BlockNo inode : context_.survivors.resume(filesystem)) {
     context_.references.survives(inode);
     for (const auto& [handle, flags] : context_.survivors.handles(inode))
       context_.caches.add_handle(inode)->count_handle(flags, FileHandles::is_direct(handle), 1);
@@ -373,8 +373,8 @@ Task<void> Front::run(const Handler& handler, Request request) {
 }
 
 bool Front::let_process_go(std::uint64_t unique) {
-  if (!context_.caches.let_go(unique)) return false;
-  context_.channel.let_go(unique);
+  if (!context_.caches.release_caller(unique)) return false;
+  context_.channel.release_caller(unique);
   held_settled_.notify_all();
   return true;
 }
@@ -480,7 +480,7 @@ void Front::answer_statistics(Request request) {
   const std::uint32_t size = request.fixed<fuse_getxattr_in>().size;
   if (size != 0 && size < text.size()) return request.fail(ERANGE);
   request.regardless();
-  context_.answer_bytes(request, size, std::as_bytes(std::span(text)));
+  context_.reply_bytes(request, size, std::as_bytes(std::span(text)));
 }
 
 std::string Front::statistics() const {

@@ -30,7 +30,7 @@ bool may_die_untold(const Message& request) {
 }
 }  // namespace
 
-bool can_be_called_off(const Message& request) {
+bool is_cancellable(const Message& request) {
   switch (request.header().opcode) {
     case FUSE_INIT:
     case FUSE_DESTROY:
@@ -51,7 +51,7 @@ bool can_be_called_off(const Message& request) {
 
 bool can_be_left_alone(const Message& request) {
   const std::uint32_t opcode = request.header().opcode;
-  const bool locks = (opcode == FUSE_SETLK || opcode == FUSE_SETLKW) && can_be_called_off(request);
+  const bool locks = (opcode == FUSE_SETLK || opcode == FUSE_SETLKW) && is_cancellable(request);
   // What a listing with attributes tells of would all have to be taken back.
   return !locks && opcode != FUSE_READDIRPLUS;
 }
@@ -65,12 +65,12 @@ RunningRequests::Running::Running(RunningRequests& all, const Message& request)
       since_(all.executor_.recent()),
       looked_at_(since_),
       may_die_untold_(may_die_untold(request)),
-      can_be_called_off_(corral::can_be_called_off(request)),
+      is_cancellable_(corral::is_cancellable(request)),
       can_be_left_alone_(corral::can_be_left_alone(request)),
-      errand_(all.executor_) {
+      token_(all.executor_) {
   if (next_ != nullptr) next_->previous_ = this;
   all.first_ = this;
-  if (may_die_untold_ || !can_be_called_off_) all.begin_to_watch();
+  if (may_die_untold_ || !is_cancellable_) all.begin_to_watch();
 }
 
 RunningRequests::Running::~Running() {
@@ -89,7 +89,7 @@ void RunningRequests::signalled(std::uint64_t unique) {
 /// Most requests are done before the first look.
 bool RunningRequests::Running::is_dying(Time now) {
   if (signalled_ && is_being_killed(std::to_string(thread_))) return true;
-  if (!can_be_called_off_) return now - since_ >= kBetweenLooks && is_ending(std::to_string(thread_));
+  if (!is_cancellable_) return now - since_ >= kBetweenLooks && is_ending(std::to_string(thread_));
   if (signalled_ || !may_die_untold_ || now - looked_at_ < kBetweenUnaskedLooks) return false;
   looked_at_ = now;
   return is_being_killed(std::to_string(thread_));
@@ -97,14 +97,14 @@ bool RunningRequests::Running::is_dying(Time now) {
 
 /// True if it is to be looked at again.
 bool RunningRequests::Running::look(Time now) {
-  if (let_go_) return false;
+  if (caller_released_) return false;
   if (killed_) {
-    let_go_ = can_be_left_alone_ && all_.let_go_(unique_);
-    return !let_go_;
+    caller_released_ = can_be_left_alone_ && all_.release_caller_(unique_);
+    return !caller_released_;
   }
   killed_ = is_dying(now);
-  if (killed_ && can_be_called_off_) errand_.call_off();
-  return killed_ || signalled_ || may_die_untold_ || !can_be_called_off_;
+  if (killed_ && is_cancellable_) token_.cancel();
+  return killed_ || signalled_ || may_die_untold_ || !is_cancellable_;
 }
 
 bool RunningRequests::look_at_all() {
@@ -129,8 +129,8 @@ std::vector<RunningRequests::Waiting> RunningRequests::waiting(Duration longer_t
   std::vector<Waiting> found;
   const Time now = executor_.now();
   for (const Running* one = first_; one != nullptr; one = one->next_)
-    if (one->errand_.waits() && now - one->since_ >= longer_than)
-      found.push_back({one->thread_, one->opcode_, now - one->since_, one->errand_.waits_for()});
+    if (one->token_.waits() && now - one->since_ >= longer_than)
+      found.push_back({one->thread_, one->opcode_, now - one->since_, one->token_.waits_for()});
   std::ranges::sort(found, std::ranges::greater(), &Waiting::since);
   return found;
 }

@@ -22,7 +22,7 @@
 #include <string>
 #include <vector>
 
-#include "base/errand.h"
+#include "base/cancellation_token.h"
 #include "base/sync.h"
 #include "fuse/kernel/channel.h"
 
@@ -30,16 +30,16 @@ namespace corral {
 
 /// Not those that end something: they come when a process lets go, perhaps as it dies, and have to be done. `request`
 /// is well-formed.
-bool can_be_called_off(const Message& request);
+bool is_cancellable(const Message& request);
 /// Whether its process may go on before the request is done. Not one that asks for a lock, for what a dead process has
 /// locked would stay locked.
 bool can_be_left_alone(const Message& request);
 
 class RunningRequests {
  public:
-  /// `let_go` replies to the request's thread, or returns false if that must wait.
-  RunningRequests(Executor& executor, std::function<bool(std::uint64_t unique)> let_go)
-      : executor_(executor), let_go_(std::move(let_go)), watch_(executor) {}
+  /// `release_caller` replies to the request's thread, or returns false if that must wait.
+  RunningRequests(Executor& executor, std::function<bool(std::uint64_t unique)> release_caller)
+      : executor_(executor), release_caller_(std::move(release_caller)), watch_(executor) {}
   ~RunningRequests() { CHECK_INVARIANT(first_ == nullptr); }
 
   /// One request that a process waits for; its coroutine is on this errand.
@@ -65,13 +65,13 @@ class RunningRequests {
     Time since_;
     Time looked_at_;  ///< without an INTERRUPT
     bool may_die_untold_;
-    bool can_be_called_off_;
+    bool is_cancellable_;
     bool can_be_left_alone_;
     bool signalled_ = false;
     bool killed_ = false;
-    bool let_go_ = false;
-    Errand errand_;
-    OnErrand on_errand_{errand_};
+    bool caller_released_ = false;
+    CancellationToken token_;
+    CancellationScope cancellation_scope_{token_};
   };
 
   /// INTERRUPT of the request with this number.
@@ -92,7 +92,7 @@ class RunningRequests {
   bool look_at_all();
 
   Executor& executor_;
-  std::function<bool(std::uint64_t unique)> let_go_;
+  std::function<bool(std::uint64_t unique)> release_caller_;
   Running* first_ = nullptr;
   bool watching_ = false;
   Scope watch_;

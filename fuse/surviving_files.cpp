@@ -103,9 +103,9 @@ Task<Result<std::vector<InodeRef>>> SurvivingFiles::take_back(Filesystem& next) 
 
 /// The locks first: with them no other node's process begins to use the file after the look at it.
 Task<Result<InodeRef>> SurvivingFiles::take_back(Filesystem& next, BlockNo inode, Identity identity) {
-  const Result<> locked_anew = co_await locks_.take_anew(inode);
-  if (!locked_anew && locked_anew.error().code() == EAGAIN) co_return fail(EBUSY, "another node has a lock on it");
-  CO_TRY_VOID(locked_anew);
+  const Result<> relocked = co_await locks_.take_anew(inode);
+  if (!relocked && relocked.error().code() == EAGAIN) co_return fail(EBUSY, "another node has a lock on it");
+  CO_TRY_VOID(relocked);
   const auto locked = co_await next.operations().inodes.lock_if_there(inode, identity.formal_number);
   if (!locked && locked.error().code() == ESTALE) co_return fail(ESTALE, "it was removed");
   if (!locked) co_return std::unexpected(locked.error());
@@ -117,7 +117,7 @@ Task<Result<InodeRef>> SurvivingFiles::take_back(Filesystem& next, BlockNo inode
   co_return locked->reference();
 }
 
-std::vector<BlockNo> SurvivingFiles::go_on(Filesystem& next) {
+std::vector<BlockNo> SurvivingFiles::resume(Filesystem& next) {
   for (const auto& [address, file] : files_) {
     const InodeRef inode = next.inodes().find(address);
     inode->stamp = file.identity.stamp;

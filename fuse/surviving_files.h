@@ -9,7 +9,7 @@
 /// A file written through the kernel's pages does not survive, even if it was synced. Its process may have written to
 /// other files, and closed them, as PostgreSQL does. EIO on the open ones is all that tells it that these are lost.
 ///
-/// The order is lose(), take_back(), go_on(). Requests for these files wait meanwhile: waiting_requests.h.
+/// The order is lose(), take_back(), resume(). Requests for these files wait meanwhile: waiting_requests.h.
 #pragma once
 
 #include <cstdint>
@@ -51,10 +51,10 @@ class SurvivingFiles {
   std::vector<BlockNo> with_lost_locks() const;
 
   /// Takes the locks anew and looks at each file; gives up those that others have used. The references keep the rest
-  /// from being freed until go_on(). After an error this life may hold locks for no process, and must end.
+  /// from being freed until resume(). After an error this life may hold locks for no process, and must end.
   Task<Result<std::vector<InodeRef>>> take_back(Filesystem& next);
   /// Counts the files as open, and returns them. Nothing may have been awaited since take_back().
-  std::vector<BlockNo> go_on(Filesystem& next);
+  std::vector<BlockNo> resume(Filesystem& next);
 
  private:
   struct Identity {

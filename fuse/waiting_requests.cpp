@@ -81,7 +81,7 @@ bool WaitingRequests::is_in_vain(const Waiting& waiting) const {
 /// The lost life ends when the kernel has dropped its pages, and a killed process when its asynchronous requests are
 /// answered. For that the kernel may need a lock that a waiting request has, or its place among the requests in the
 /// background.
-bool WaitingRequests::may_hold_up_next_life() const {
+bool WaitingRequests::may_block_next_incarnation() const {
   if (context_.filesystem == nullptr)
     return waiting_.size() >= context_.settings.background_requests && !context_.survivors.with_lost_locks().empty() &&
            (awaited_.empty() ||
@@ -89,8 +89,8 @@ bool WaitingRequests::may_hold_up_next_life() const {
   return context_.filesystem->volume().withdrawn && context_.caches.is_dropping_all();
 }
 
-bool WaitingRequests::holds_up_next_life() {
-  if (!may_hold_up_next_life()) {
+bool WaitingRequests::blocks_next_incarnation() {
+  if (!may_block_next_incarnation()) {
     kernel_busy_since_.reset();
     return false;
   }
@@ -103,7 +103,7 @@ Task<void> WaitingRequests::watch() {
   while (!waiting_.empty()) {
     co_await context_.executor.sleep_for(kBetweenLooks);
     if (waiting_.empty()) break;
-    const bool all = holds_up_next_life();
+    const bool all = blocks_next_incarnation();
     waiting_.remove_if([this, all](const Waiting& waiting) {
       if (!all && !is_in_vain(waiting)) return false;
       context_.channel.answer(waiting.request, EIO, {}, true);

@@ -37,8 +37,8 @@ class WaitingRequests {
     PageCache::Span fill{};  ///< of a READ that keeps pages locked
   };
   bool is_in_vain(const Waiting& waiting) const;
-  bool may_hold_up_next_life() const;
-  bool holds_up_next_life();
+  bool may_block_next_incarnation() const;
+  bool blocks_next_incarnation();
   Task<void> watch();
 
   RequestContext& context_;

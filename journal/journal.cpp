@@ -67,7 +67,7 @@ Task<Result<Transaction>> Journal::begin(TransactionSize size) {
   Mutex::Guard turn = co_await begin_turn_.lock();
   for (;;) {
     if (failed_ || stopped_) co_return fail(EIO);
-    if (Errand::is_called_off()) co_return fail(EINTR);
+    if (CancellationToken::is_cancelled()) co_return fail(EINTR);
     if (!setting_aside_) {
       if (fits(size)) break;
       ++counters_.waits_for_space;
@@ -76,7 +76,7 @@ Task<Result<Transaction>> Journal::begin(TransactionSize size) {
     co_await may_begin_.wait_interruptibly();
   }
   CHECK_INVARIANT(!frozen_);
-  Errand::begin_to_change();
+  CancellationToken::begin_to_change();
   ++counters_.transactions;
   running_.begin_transaction(size);
   co_return Transaction(*this, size);

@@ -6,7 +6,7 @@
 /// volume, and so do the replays of several journals in any order, for no block stands in two of them.
 ///
 /// What the node had counted and not moved to the file statfs stays in its statfs_changeN. The next node that uses the
-/// journal goes on from there; Upkeep::take_over_totals() and settle_totals() move it to the file statfs.
+/// journal goes on from there; RecoveryWork::merge_statfs_deltas() and settle_totals() move it to the file statfs.
 ///
 /// The caller makes sure that no other node writes to the journal or to the blocks in it: the node whose journal it is
 /// has been fenced, or it is this node's own before it is used, or the volume is offline. Nothing of the volume may be

@@ -12,7 +12,7 @@
 #include <unistd.h>
 
 #include "control/control_socket.h"
-#include "disk/dm/disks_beneath.h"
+#include "disk/dm/underlying_disks.h"
 
 namespace corral {
 
@@ -128,7 +128,7 @@ void MappedFiles::attach(Filesystem& filesystem, Front& front, std::string direc
   directory_ = std::move(directory);
   for (const auto& [inode, mapped] : mapped_)
     filesystem_->maps().expect(mapped.claim);
-  if (!mapped_.empty()) work_.spawn(go_on_all());
+  if (!mapped_.empty()) work_.spawn(resume_all());
 }
 
 json MappedFiles::list() const {
@@ -190,13 +190,13 @@ Task<Result<json>> MappedFiles::map(BlockNo inode, Mapped mapped, bool shared) {
     static_cast<void>(co_await filesystem_->maps().end(inode));
     co_return std::unexpected(made.error());
   }
-  json answer{{"device", "/dev/mapper/" + mapped.device.name}, {"size_bytes", mapped.size_bytes}};
+  json reply{{"device", "/dev/mapper/" + mapped.device.name}, {"size_bytes", mapped.size_bytes}};
   // The node may have lost its membership meanwhile.
   mapped.claimed = serves();
   mapped_[inode] = std::move(mapped);
   keep_in_use();
   co_await settle();
-  co_return answer;
+  co_return reply;
 }
 
 Task<Result<>> MappedFiles::find_table(BlockNo inode, Mapped& mapped) {
@@ -337,20 +337,20 @@ Task<void> MappedFiles::lose() {
   co_await settle();
 }
 
-Task<void> MappedFiles::go_on_all() {
+Task<void> MappedFiles::resume_all() {
   const Mutex::Guard turn = co_await commands_.lock();
   std::vector<BlockNo> inodes;
   for (const auto& [inode, mapped] : mapped_)
     if (!mapped.claimed) inodes.push_back(inode);
   for (const BlockNo inode : inodes)
-    if (serves()) co_await go_on(inode);
+    if (serves()) co_await resume(inode);
   co_await settle();
 }
 
 /// If this incarnation is lost too, the next one retries.
-Task<void> MappedFiles::go_on(BlockNo inode) {
+Task<void> MappedFiles::resume(BlockNo inode) {
   Mapped again = mapped_.at(inode);
-  Result<> owned = co_await filesystem_->maps().go_on(again.claim);
+  Result<> owned = co_await filesystem_->maps().resume(again.claim);
   if (owned) {
     owned = co_await find_table(inode, again);
     if (!owned) static_cast<void>(co_await filesystem_->maps().end(inode));

@@ -17,7 +17,7 @@
 /// A guest treats a write that a fence rejects as a disk error. All devices are therefore suspended as soon as a fence
 /// is possible (set_doubt()), which drains their in-flight I/O. After a loss of membership, I/O fails or stays queued,
 /// as each mapping specifies. The next incarnation claims the file again. Queued I/O resumes if no other node has used
-/// the file (FileMaps::go_on), and fails otherwise.
+/// the file (FileMaps::resume), and fails otherwise.
 ///
 /// A device keeps the mount busy, like an open file. A placeholder device (claim()) holds the disk for device-mapper,
 /// so that no other process can claim it.
@@ -98,8 +98,8 @@ class MappedFiles {
   Use wanted_use(const Mapped& mapped) const;
   Task<void> settle();
   Task<Result<>> settle_one(BlockNo inode);
-  Task<void> go_on_all();
-  Task<void> go_on(BlockNo inode);
+  Task<void> resume_all();
+  Task<void> resume(BlockNo inode);
   Task<Result<nlohmann::json>> map(BlockNo inode, Mapped mapped, bool shared);
   Task<Result<nlohmann::json>> grow(BlockNo inode, std::uint64_t size_bytes);
   Task<Result<nlohmann::json>> unmap(BlockNo inode);

@@ -28,7 +28,7 @@ MountConsole::~MountConsole() = default;
 void MountConsole::open(KernelMount::DeviceNumber mount) {
   open_control_socket(mount);
   open_metrics_endpoint();
-  watching_.spawn(tell_of_waits());
+  watching_.spawn(report_waits());
 }
 
 void MountConsole::open_control_socket(KernelMount::DeviceNumber mount) {
@@ -108,7 +108,7 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
 }
 
 /// Logs each long-blocked process once.
-Task<void> MountConsole::tell_of_waits() {
+Task<void> MountConsole::report_waits() {
   std::set<std::uint32_t> told;
   while (!closing_.is_set()) {
     const nlohmann::json waiting = report_ ? report_->waiting(kWaitWorthLogging) : nlohmann::json::array();

@@ -73,7 +73,7 @@ class MountConsole {
   void open_metrics_endpoint();
   std::string metrics() const;
   Task<Result<nlohmann::json>> answer(nlohmann::json request, std::stop_token stop);
-  Task<void> tell_of_waits();
+  Task<void> report_waits();
 
   Parts parts_;
   EventHooks hooks_;

@@ -36,7 +36,7 @@ MountLife::MountLife(EventLoop& loop, const MountArguments& arguments, LogSink& 
     : loop_(loop),
       arguments_(arguments),
       log_(log),
-      errand_(loop.executor()),
+      token_(loop.executor()),
       begun_(loop.executor()),
       giving_up_(loop.executor()) {}
 
@@ -68,11 +68,11 @@ Task<Result<>> MountLife::begin(bool clustered, bool device_claimed) {
 }
 
 Task<Result<>> MountLife::go_on_beginning(Task<Result<>> step) {
-  return while_beginning(on_errand(std::move(step)));
+  return while_beginning(cancellation_scope(std::move(step)));
 }
 
-Task<Result<>> MountLife::on_errand(Task<Result<>> step) {
-  const OnErrand on(errand_);
+Task<Result<>> MountLife::cancellation_scope(Task<Result<>> step) {
+  const CancellationScope on(token_);
   co_return co_await step;
 }
 
@@ -101,7 +101,7 @@ Task<Result<>> MountLife::open_join_and_mount(bool clustered, bool device_claime
   if (const Result<> begun = device_->carry_on_threads(loop_, arguments_.threads.value_or(suitable_threads())); !begun)
     Logger(log_).warning("{}; the main thread handles all direct I/O", begun.error().describe());
   if (clustered && !given_up_) CO_TRY_VOID(co_await join());
-  if (!given_up_) CO_TRY_VOID(co_await on_errand(mount()));
+  if (!given_up_) CO_TRY_VOID(co_await cancellation_scope(mount()));
   co_return Result<>{};
 }
 
@@ -152,7 +152,7 @@ Task<Result<>> MountLife::mount() {
 
 void MountLife::give_up() {
   if (!beginning_ || std::exchange(given_up_, true)) return;
-  errand_.call_off();
+  token_.cancel();
   if (!cluster_) return;
   // Leaving cancels the join. After the join, the filesystem must release its locks first, and end() leaves.
   giving_up_.spawn(joining_ ? cluster_->node().leave() : cluster_->node().take_filesystem_away());

@@ -11,7 +11,7 @@
 #include <string>
 #include <vector>
 
-#include "base/errand.h"
+#include "base/cancellation_token.h"
 #include "base/event_loop.h"
 #include "base/host_watchdog.h"
 #include "base/log.h"
@@ -80,7 +80,7 @@ class MountLife {
  private:
   Task<Result<>> open_join_and_mount(bool clustered, bool device_claimed);
   Task<Result<>> while_beginning(Task<Result<>> step);
-  Task<Result<>> on_errand(Task<Result<>> step);
+  Task<Result<>> cancellation_scope(Task<Result<>> step);
   Task<void> stop_beginning();
   Task<Result<>> join();
   Task<Result<>> mount();
@@ -103,8 +103,8 @@ class MountLife {
   bool beginning_ = false;
   bool joining_ = false;
   bool given_up_ = false;
-  Errand errand_;  ///< of the steps that wait for glocks
-  Signal begun_;   ///< beginning_ is over
+  CancellationToken token_;  ///< of the steps that wait for glocks
+  Signal begun_;             ///< beginning_ is over
   Scope giving_up_;
 };
 

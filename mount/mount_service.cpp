@@ -140,7 +140,7 @@ Task<Result<>> MountService::mount_volume() {
     volume_.emplace(life_->filesystem().superblock());
     begun = co_await outlast_earlier_mounts();
   }
-  if (called_off_) begun = check_still_wanted();
+  if (cancelled_) begun = check_still_wanted();
   if (!begun) {
     static_cast<void>(co_await life_->end());
     life_.reset();
@@ -357,7 +357,7 @@ Result<> MountService::watch_signals() {
       return;
     }
     const char* name = signal == SIGTERM ? "SIGTERM" : "SIGINT";
-    if (!usable_) return call_off(name);
+    if (!usable_) return cancel(name);
     if (std::exchange(leaving_, true)) return;
     log_.info("{}: unmounting {}", name, arguments_.directory);
     leave_.spawn(leave());
@@ -365,14 +365,14 @@ Result<> MountService::watch_signals() {
   return {};
 }
 
-void MountService::call_off(const char* signal) {
-  if (std::exchange(called_off_, true)) return;
+void MountService::cancel(const char* signal) {
+  if (std::exchange(cancelled_, true)) return;
   log_.info("{}: not mounting {}", signal, arguments_.directory);
   if (life_) life_->give_up();
 }
 
 Result<> MountService::check_still_wanted() const {
-  if (called_off_) return fail(ECANCELED, "{}: mounting was cancelled by a signal", arguments_.directory);
+  if (cancelled_) return fail(ECANCELED, "{}: mounting was cancelled by a signal", arguments_.directory);
   return {};
 }
 

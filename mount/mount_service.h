@@ -66,7 +66,7 @@ class MountService {
   Task<void> rejoin(std::string lost);
   Result<> check_same_volume() const;
   Result<> watch_signals();
-  void call_off(const char* signal);
+  void cancel(const char* signal);
   Result<> check_still_wanted() const;
   Task<void> leave();
 
@@ -86,8 +86,8 @@ class MountService {
   MountServices services_;
   MountConsole console_;
   std::unique_ptr<EventLoop::Watch> signals_;
-  bool usable_ = false;      ///< the kernel's requests are served
-  bool called_off_ = false;  ///< by a signal that came before that
+  bool usable_ = false;     ///< the kernel's requests are served
+  bool cancelled_ = false;  ///< by a signal that came before that
   bool leaving_ = false;
   Scope leave_;
   bool ending_ = false;  ///< the kernel has let go: no life comes any more

@@ -21,30 +21,30 @@ MountServices::MountServices(Parts parts)
 
 MountServices::~MountServices() = default;
 
-void MountServices::attach(MountLife& life) {
-  if (!parts_.arguments.services || life.loss()) return;
-  if (life.node() == nullptr || parts_.arguments.local_locks)
+void MountServices::attach(MountLife& incarnation) {
+  if (!parts_.arguments.services || incarnation.loss()) return;
+  if (incarnation.node() == nullptr || parts_.arguments.local_locks)
     return parts_.log.error(
         "{}: option services has no effect: it needs a cluster volume and cluster-wide locks (no localflocks)",
         parts_.arguments.directory);
-  life_ = &life;
+  incarnation_ = &incarnation;
   begin();
 }
 
 void MountServices::lost() {
-  life_ = nullptr;
-  if (keeper_) keeper_->lost();
+  incarnation_ = nullptr;
+  if (manager_) manager_->lost();
 }
 
 void MountServices::begin() {
-  if (life_ == nullptr || keeper_ || mount_ends_.is_set()) return;
-  keeper_ = std::make_unique<ServiceKeeper>(ServiceKeeper::Parts{.loop = parts_.loop,
-                                                                 .filesystem = life_->filesystem(),
-                                                                 .node = *life_->node(),
-                                                                 .listener = life_->listener(),
-                                                                 .directory = parts_.arguments.directory,
-                                                                 .log = parts_.log,
-                                                                 .on_event = parts_.on_event});
+  if (incarnation_ == nullptr || manager_ || mount_ends_.is_set()) return;
+  manager_ = std::make_unique<ServiceManager>(ServiceManager::Parts{.loop = parts_.loop,
+                                                                    .filesystem = incarnation_->filesystem(),
+                                                                    .node = *incarnation_->node(),
+                                                                    .listener = incarnation_->listener(),
+                                                                    .directory = parts_.arguments.directory,
+                                                                    .log = parts_.log,
+                                                                    .on_event = parts_.on_event});
 }
 
 void MountServices::begin_no_more() {
@@ -53,8 +53,8 @@ void MountServices::begin_no_more() {
 
 Task<void> MountServices::end() {
   const Mutex::Guard alone = co_await ending_.lock();
-  if (keeper_) co_await keeper_->end();
-  keeper_.reset();
+  if (manager_) co_await manager_->end();
+  manager_.reset();
 }
 
 Task<Result<nlohmann::json>> MountServices::answer(nlohmann::json request) {
@@ -66,10 +66,10 @@ Task<Result<nlohmann::json>> MountServices::answer(nlohmann::json request) {
     co_return nlohmann::json::object();
   }
   if (request.contains("stay")) begin();
-  if (!keeper_)
+  if (!manager_)
     co_return fail(EAGAIN, "{}: runs no services now: it is being unmounted, or its volume has no cluster", directory);
-  keeper_->look_now();
-  co_return keeper_->report();
+  manager_->look_now();
+  co_return manager_->report();
 }
 
 /// The command may have died without reporting a refused unmount.
@@ -79,7 +79,7 @@ Task<void> MountServices::begin_unless_unmounted(std::uint64_t unmounting) {
 }
 
 void MountServices::add_to(nlohmann::json& status) const {
-  if (keeper_) status["services"] = keeper_->report()["services"];
+  if (manager_) status["services"] = manager_->report()["services"];
 }
 
 }  // namespace corral

@@ -1,4 +1,4 @@
-/// A mount's services across its incarnations. ServiceKeeper manages them within one.
+/// A mount's services across its incarnations. ServiceManager manages them within one.
 ///
 /// Services start when an incarnation serves, and stop before it ends. They are also stopped before an administrator's
 /// unmount, because they may be using the volume, and restart if the unmount fails.
@@ -16,7 +16,7 @@
 #include "base/sync.h"
 #include "mount/mount_arguments.h"
 #include "mount/mount_life.h"
-#include "services/service_keeper.h"
+#include "services/service_manager.h"
 
 namespace corral {
 
@@ -34,7 +34,7 @@ class MountServices {
   ~MountServices();
 
   /// Attaches the incarnation that serves from now on.
-  void attach(MountLife& life);
+  void attach(MountLife& incarnation);
   /// Kills the services after a loss of membership. None starts before the next incarnation serves.
   void lost();
   /// Starts the services if an incarnation is serving.
@@ -44,11 +44,11 @@ class MountServices {
   /// Returns when no service process is left on this node.
   Task<void> end();
   /// False if end() would have nothing to wait for.
-  bool begun() const { return keeper_ != nullptr; }
+  bool begun() const { return manager_ != nullptr; }
 
   /// "leave" stops the services before an unmount, and waits for them. "stay" restarts them after a refused unmount.
-  /// Both return ServiceKeeper::report(). Fails with EOPNOTSUPP without -o services, and with EAGAIN while services are
-  /// stopped.
+  /// Both return ServiceManager::report(). Fails with EOPNOTSUPP without -o services, and with EAGAIN while services
+  /// are stopped.
   Task<Result<nlohmann::json>> answer(nlohmann::json request);
   /// Adds "services" to the mount's status.
   void add_to(nlohmann::json& status) const;
@@ -57,8 +57,8 @@ class MountServices {
   Task<void> begin_unless_unmounted(std::uint64_t unmounting);
 
   Parts parts_;
-  MountLife* life_ = nullptr;  ///< the current incarnation, if it can run services
-  std::unique_ptr<ServiceKeeper> keeper_;
+  MountLife* incarnation_ = nullptr;  ///< the current incarnation, if it can run services
+  std::unique_ptr<ServiceManager> manager_;
   Mutex ending_;
   std::uint64_t unmountings_ = 0;  ///< how often they were stopped for an unmount
   Event mount_ends_;

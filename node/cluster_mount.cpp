@@ -50,8 +50,9 @@ Result<NodeOptions> options_of(const NodeSettings& settings, std::uint32_t journ
 }
 
 /// Whether this disk is the one that the nodes in its slots use, and no copy of it.
-Task<Result<>> check_is_original(Executor& executor, cluster::DiskWitness& witness, ClusterArea area) {
-  CO_TRY(const std::vector<std::string> elsewhere, co_await cluster::find_nodes_elsewhere(executor, witness, area));
+Task<Result<>> check_is_original(Executor& executor, cluster::CloneDetector& clone_detector, ClusterArea area) {
+  CO_TRY(const std::vector<std::string> elsewhere,
+         co_await cluster::find_nodes_elsewhere(executor, clone_detector, area));
   if (elsewhere.empty()) co_return Result<>{};
   const std::string& device = area.device().name();
   co_return fail(EBUSY, "{}: a copy of the disk on which {} work{}: {}", device, cluster::describe_nodes(elsewhere),
@@ -117,7 +118,7 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
     co_return std::unexpected(cluster::expelled(options.name).within(device.name()));
   options.device = device_identity(device.name());
   CO_TRY(options.mapping, co_await watch_mapping(loop, devices.mapping, volume, *area, options.device, logger));
-  mount->witness_ = std::make_unique<cluster::NodeWitness>(loop, header);
+  mount->witness_ = std::make_unique<cluster::TlsCloneDetector>(loop, header);
   // Before anything is written: what a node leaves behind on a disk, a reservation for instance, would be in the way
   // when the copy is made a volume of its own.
   CO_TRY_VOID(co_await check_is_original(loop.executor(), *mount->witness_, *area));

@@ -9,7 +9,7 @@
 
 #include "base/event_loop.h"
 #include "base/spawned_programs.h"
-#include "cluster/access/node_witness.h"
+#include "cluster/access/tls_clone_detector.h"
 #include "cluster/net/tls_links.h"
 #include "fence/fencing.h"
 #include "node/cluster_node.h"
@@ -33,7 +33,7 @@ class ClusterMount {
 
  private:
   ClusterMount() = default;
-  std::unique_ptr<cluster::NodeWitness> witness_;
+  std::unique_ptr<cluster::TlsCloneDetector> witness_;
   std::unique_ptr<SpawnedPrograms> programs_;
   std::unique_ptr<cluster::Fencer> fencer_;
   std::unique_ptr<cluster::TlsLinks> links_;

@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "cluster/access/disk_witness.h"
+#include "cluster/access/clone_detector.h"
 #include "cluster/area/disk_size.h"
 
 namespace corral {
@@ -26,38 +26,38 @@ ClusterNode::ClusterNode(Environment environment, cluster::ClusterArea area, clu
       header_(std::move(header)),
       options_(std::move(options)),
       random_(random),
-      life_(environment.executor, environment.log, options_.name),
-      events_(life_),
-      lease_(life_),
-      fencing_(life_, lease_, environment.fencer),
-      recovery_(life_, events_, environment.volume, environment.fencer),
+      incarnation_(environment.executor, environment.log, options_.name),
+      events_(incarnation_),
+      lease_(incarnation_),
+      fencing_(incarnation_, lease_, environment.fencer),
+      recovery_(incarnation_, events_, environment.volume, environment.fencer),
       work_(std::make_unique<Scope>(environment.executor)) {}
 
 ClusterNode::~ClusterNode() {
-  life_.joined = false;  // so that end() reports nothing
+  incarnation_.joined = false;  // so that end() reports nothing
   end(Error(ESHUTDOWN, "the node was shut down"));
-  life_.membership.reset();
+  incarnation_.membership.reset();
   work_.reset();
 }
 
 Task<Result<>> ClusterNode::join() {
-  CHECK_INVARIANT(!life_.membership);
-  life_.membership = std::make_unique<Membership>(
-      Membership::Environment{environment_.executor, area_, environment_.fencer, *this, *this, life_.log}, header_,
-      options_, random_.split());
+  CHECK_INVARIANT(!incarnation_.membership);
+  incarnation_.membership = std::make_unique<Membership>(
+      Membership::Environment{environment_.executor, area_, environment_.fencer, *this, *this, incarnation_.log},
+      header_, options_, random_.split());
   environment_.writes.begin_only_if(
-      [this] { return life_.membership && environment_.executor.now() < life_.membership->lease_end(); });
-  while (!life_.ended && !recovery_.all_replayed())
-    co_await life_.changed.wait();
-  if (!life_.ended) static_cast<void>(co_await life_.lock_manager->wait_until_running());
-  if (life_.ended) co_return std::unexpected(*life_.ended);
-  life_.joined = true;
+      [this] { return incarnation_.membership && environment_.executor.now() < incarnation_.membership->lease_end(); });
+  while (!incarnation_.ended && !recovery_.all_replayed())
+    co_await incarnation_.changed.wait();
+  if (!incarnation_.ended) static_cast<void>(co_await incarnation_.lock_manager->wait_until_running());
+  if (incarnation_.ended) co_return std::unexpected(*incarnation_.ended);
+  incarnation_.joined = true;
   if (std::optional<Error> stranger = fencing_.stranger_in_view()) {
     co_await leave();
     co_return std::unexpected(*std::move(stranger));
   }
   work_->spawn(lease_.watch());
-  events_.tell_of_itself("join", {});
+  events_.report_own_event("join", {});
   co_return Result<>{};
 }
 
@@ -66,72 +66,73 @@ void ClusterNode::set_filesystem(Filesystem& filesystem) {
 }
 
 Task<void> ClusterNode::take_filesystem_away() {
-  life_.unmounting = true;
+  incarnation_.unmounting = true;
   work_->spawn(end_vain_waits());
   co_await recovery_.take_filesystem_away();
 }
 
 Task<void> ClusterNode::end_vain_waits() {
-  while (!life_.ended && !life_.waits_in_vain())
-    co_await life_.changed.wait();
-  if (life_.ended) co_return;
-  life_.log.warning(
+  while (!incarnation_.ended && !incarnation_.waits_in_vain())
+    co_await incarnation_.changed.wait();
+  if (incarnation_.ended) co_return;
+  incarnation_.log.warning(
       "another node is not recovered yet (corral status): unmounting does not wait for that, and leaves work that "
       "needs its locks to the recovery");
   lock_space_->wait_no_more();
   notices_->stop();
   // Nodes that live answer.
-  for (std::optional<std::uint64_t> before; before != life_.lock_manager->operations_ended();) {
-    before = life_.lock_manager->operations_ended();
-    co_await environment_.executor.sleep_for(life_.membership->core().timing().late_after);
-    if (life_.ended) co_return;
+  for (std::optional<std::uint64_t> before; before != incarnation_.lock_manager->operations_ended();) {
+    before = incarnation_.lock_manager->operations_ended();
+    co_await environment_.executor.sleep_for(incarnation_.membership->core().timing().late_after);
+    if (incarnation_.ended) co_return;
   }
-  life_.lock_manager->expect_no_answers();
+  incarnation_.lock_manager->expect_no_replies();
 }
 
 Link& ClusterNode::open(Member self) {
   // Before the first view a slot may be given up for another.
-  CHECK_INVARIANT(!life_.joined);
+  CHECK_INVARIANT(!incarnation_.joined);
   notices_.reset();
   file_locks_.reset();
   lock_space_.reset();
-  life_.lock_manager.reset();
-  life_.self = self;
+  incarnation_.lock_manager.reset();
+  incarnation_.self = self;
   Link& link = environment_.links.open(self);
-  life_.lock_manager =
-      std::make_unique<dlm::LockManager>(environment_.executor, link, dlm::Limits{}, life_.log, glock_family);
-  lock_space_ = std::make_unique<DlmLockSpace>(environment_.executor, *life_.lock_manager, lease_, life_.log);
-  file_locks_ = std::make_unique<DlmFileLocks>(*life_.lock_manager, lease_);
-  notices_ = std::make_unique<FileNotices>(environment_.executor, link, *lock_space_, life_.log);
+  incarnation_.lock_manager =
+      std::make_unique<dlm::LockManager>(environment_.executor, link, dlm::Limits{}, incarnation_.log, glock_family);
+  lock_space_ =
+      std::make_unique<DlmLockSpace>(environment_.executor, *incarnation_.lock_manager, lease_, incarnation_.log);
+  file_locks_ = std::make_unique<DlmFileLocks>(*incarnation_.lock_manager, lease_);
+  notices_ = std::make_unique<FileNotices>(environment_.executor, link, *lock_space_, incarnation_.log);
   return link;
 }
 
 void ClusterNode::close() {
-  if (life_.lock_manager) life_.lock_manager->leave_cluster();
+  if (incarnation_.lock_manager) incarnation_.lock_manager->leave_cluster();
   if (notices_) notices_->stop();
   environment_.links.close();
 }
 
 void ClusterNode::view_installed(const cluster::ViewInstalled& event) {
-  if (life_.ended) return;
-  life_.unrecovered.insert(event.gone.begin(), event.gone.end());
+  if (incarnation_.ended) return;
+  incarnation_.unrecovered.insert(event.gone.begin(), event.gone.end());
   events_.view_installed(event);
   View view = event.view;
-  view.unrecovered.assign(life_.unrecovered.begin(), life_.unrecovered.end());
-  life_.lock_manager->enter_view(view);
+  view.unrecovered.assign(incarnation_.unrecovered.begin(), incarnation_.unrecovered.end());
+  incarnation_.lock_manager->enter_view(view);
   NodeSet older = 0;
   for (const Member& member : view.members)
-    if (life_.membership->core().node().version_with(member.node) < FileNotices::kFirstProtocol)
+    if (incarnation_.membership->core().node().version_with(member.node) < FileNotices::kFirstProtocol)
       older |= NodeSet{1} << member.node.value;
   notices_->enter_view(view, older);
-  if (Filesystem* mounted = recovery_.filesystem()) mounted->upkeep().view_changed();
+  if (Filesystem* mounted = recovery_.filesystem()) mounted->recovery_work().view_changed();
   if (!std::exchange(fencing_kept_, true)) work_->spawn(depend_on(fencing_.maintain()));
   if (event.first) {
     work_->spawn(depend_on(recovery_.replay_all()));
   } else {
     recovery_.all_were_replayed();
   }
-  life_.changed.notify_all();
+  incarnation_.changed.notify_all();
 }
 
 /// What the node cannot go on without.
@@ -148,12 +149,12 @@ void ClusterNode::fenced(Member victim, const cluster::FencingTimes& times) {
 }
 
 void ClusterNode::recover(Member dead) {
-  if (!life_.ended) work_->spawn(depend_on(recovery_.recover(dead)));
+  if (!incarnation_.ended) work_->spawn(depend_on(recovery_.recover(dead)));
 }
 
 void ClusterNode::node_recovered(Member gone) {
-  life_.unrecovered.erase(gone);
-  if (life_.lock_manager) life_.lock_manager->recovered(gone);
+  incarnation_.unrecovered.erase(gone);
+  if (incarnation_.lock_manager) incarnation_.lock_manager->recovered(gone);
   events_.recovered(gone);
 }
 
@@ -162,11 +163,11 @@ void ClusterNode::last_to_leave() {
 }
 
 Task<Result<>> ClusterNode::wait_until_all_see(std::uint64_t bytes) {
-  const Time give_up = environment_.executor.now() + life_.membership->core().timing().failure_timeout;
+  const Time give_up = environment_.executor.now() + incarnation_.membership->core().timing().failure_timeout;
   for (;;) {
-    if (life_.ended) co_return std::unexpected(*life_.ended);
+    if (incarnation_.ended) co_return std::unexpected(*incarnation_.ended);
     const std::vector<const cluster::Slot*> behind =
-        cluster::nodes_that_see_less(life_.membership->core().monitor(), bytes);
+        cluster::nodes_that_see_less(incarnation_.membership->core().monitor(), bytes);
     if (behind.empty()) co_return Result<>{};
     if (environment_.executor.now() >= give_up) {
       std::vector<std::string> names;
@@ -178,18 +179,19 @@ Task<Result<>> ClusterNode::wait_until_all_see(std::uint64_t bytes) {
                              "logical volume, multipathd resize map for a multipath device), and repeat the command",
                              environment_.volume.name(), bytes, cluster::describe_nodes(names));
     }
-    co_await life_.changed.wait_until(give_up);
+    co_await incarnation_.changed.wait_until(give_up);
   }
 }
 
 void ClusterNode::lease_renewed() {
-  const bool missing = life_.membership && (life_.membership->core().misses_member() || !life_.unrecovered.empty());
+  const bool missing =
+      incarnation_.membership && (incarnation_.membership->core().misses_member() || !incarnation_.unrecovered.empty());
   if (!missing)
-    life_.missing_since.reset();
-  else if (!life_.missing_since)
-    life_.missing_since = environment_.executor.now();
+    incarnation_.missing_since.reset();
+  else if (!incarnation_.missing_since)
+    incarnation_.missing_since = environment_.executor.now();
   lease_.look_for_doubt();
-  life_.changed.notify_all();
+  incarnation_.changed.notify_all();
   environment_.writes.look_again();
 }
 
@@ -200,11 +202,12 @@ void ClusterNode::ended(const MembershipEnded& event) {
 
 void ClusterNode::set_health(std::uint8_t health) {
   options_.health = health;
-  if (life_.membership) life_.membership->set_health(health);
+  if (incarnation_.membership) incarnation_.membership->set_health(health);
 }
 
 std::vector<cluster::PoorLink> ClusterNode::poor_links() const {
-  return life_.membership && !life_.ended ? life_.membership->warnings().poor_links() : last_poor_links_;
+  return incarnation_.membership && !incarnation_.ended ? incarnation_.membership->warnings().poor_links()
+                                                        : last_poor_links_;
 }
 
 void ClusterNode::fail(const Error& reason) {
@@ -213,50 +216,52 @@ void ClusterNode::fail(const Error& reason) {
 
 /// The locks are void from here on, and nothing is sent. Membership is not destroyed here: it may be the caller.
 void ClusterNode::end(const Error& reason) {
-  if (life_.ended) return;
+  if (incarnation_.ended) return;
   last_poor_links_ = poor_links();
-  life_.ended = reason;
+  incarnation_.ended = reason;
   environment_.writes.shut(fail_device(EBADE, "this node is no longer a cluster member: {}", reason.message()).error());
   close();
-  if (life_.joined && left_) events_.tell_of_itself("leave", {});
-  if (life_.joined && !left_) {
-    life_.log.error("this node is no longer a cluster member: {}", reason.describe());
-    events_.tell_of_itself("withdrawn", reason.describe());
+  if (incarnation_.joined && left_) events_.report_own_event("leave", {});
+  if (incarnation_.joined && !left_) {
+    incarnation_.log.error("this node is no longer a cluster member: {}", reason.describe());
+    events_.report_own_event("withdrawn", reason.describe());
     work_->spawn(tell_lost(reason));
   }
-  life_.changed.notify_all();
+  incarnation_.changed.notify_all();
 }
 
 Task<void> ClusterNode::tell_lost(Error reason) {
   co_await environment_.executor.yield();
   // Heartbeats end here at the latest.
-  life_.membership.reset();
+  incarnation_.membership.reset();
   if (on_lost) on_lost(reason);
 }
 
 Task<void> ClusterNode::leave() {
   // The first member may be asked to leave within join(). Cut off halfway, its replay would have to be fenced.
-  while (!life_.ended && life_.membership && life_.membership->core().node().is_member() && !recovery_.all_replayed())
-    co_await life_.changed.wait();
-  if (!life_.ended && life_.membership) {
-    const Duration timeout = life_.membership->core().timing().failure_timeout;
+  while (!incarnation_.ended && incarnation_.membership && incarnation_.membership->core().node().is_member() &&
+         !recovery_.all_replayed())
+    co_await incarnation_.changed.wait();
+  if (!incarnation_.ended && incarnation_.membership) {
+    const Duration timeout = incarnation_.membership->core().timing().failure_timeout;
     const Time begun = environment_.executor.now();
     Time give_up = begun + 3 * timeout;
-    life_.membership->leave();
-    while (!life_.ended && environment_.executor.now() < give_up) {
-      co_await life_.changed.wait_until(give_up);
-      if (life_.ended) break;
+    incarnation_.membership->leave();
+    while (!incarnation_.ended && environment_.executor.now() < give_up) {
+      co_await incarnation_.changed.wait_until(give_up);
+      if (incarnation_.ended) break;
       // Cut off halfway, a replay would have to be fenced.
-      if (life_.membership->core().recoveries().is_replaying()) give_up = environment_.executor.now() + timeout;
+      if (incarnation_.membership->core().recoveries().is_replaying()) give_up = environment_.executor.now() + timeout;
       const bool no_view_comes =
-          life_.membership->core().misses_member() || environment_.executor.now() - begun >= timeout;
-      if (life_.waits_in_vain() && no_view_comes) life_.membership->leave_alone();
+          incarnation_.membership->core().misses_member() || environment_.executor.now() - begun >= timeout;
+      if (incarnation_.waits_in_vain() && no_view_comes) incarnation_.membership->leave_alone();
     }
-    if (!life_.ended) life_.log.warning("no node acknowledged this node's departure: leaving unannounced");
+    if (!incarnation_.ended)
+      incarnation_.log.warning("no node acknowledged this node's departure: leaving unannounced");
   }
   left_ = true;
   end(Error(ESHUTDOWN, "left"));
-  life_.membership.reset();
+  incarnation_.membership.reset();
 }
 
 }  // namespace corral

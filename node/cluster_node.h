@@ -40,12 +40,12 @@
 #include "fs/filesystem.h"
 #include "node/dlm_file_locks.h"
 #include "node/dlm_lock_space.h"
-#include "node/fencing_upkeep.h"
+#include "node/fencing_monitor.h"
 #include "node/file_notices.h"
 #include "node/journal_recovery.h"
 #include "node/node_events.h"
+#include "node/node_incarnation.h"
 #include "node/node_lease.h"
-#include "node/node_life.h"
 
 namespace corral {
 
@@ -71,15 +71,15 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   /// After join().
   LockSpace& lock_space() { return *lock_space_; }
   DlmFileLocks& file_locks() { return *file_locks_; }
-  dlm::LockManager& lock_manager() { return *life_.lock_manager; }
-  const dlm::LockManager& lock_manager() const { return *life_.lock_manager; }
-  JournalId journal() const { return JournalId(life_.self.node.value); }
+  dlm::LockManager& lock_manager() { return *incarnation_.lock_manager; }
+  const dlm::LockManager& lock_manager() const { return *incarnation_.lock_manager; }
+  JournalId journal() const { return JournalId(incarnation_.self.node.value); }
   /// Why it is no member any more.
-  const std::optional<Error>& end_reason() const { return life_.ended; }
-  Member self() const { return life_.self; }
+  const std::optional<Error>& end_reason() const { return incarnation_.ended; }
+  Member self() const { return incarnation_.self; }
   /// Null while the node is not (or no more) in the cluster.
-  const cluster::Membership* membership() const { return life_.membership.get(); }
-  const std::set<Member>& unrecovered() const { return life_.unrecovered; }
+  const cluster::Membership* membership() const { return incarnation_.membership.get(); }
+  const std::set<Member>& unrecovered() const { return incarnation_.unrecovered; }
   /// Links that lose large packets; after the membership's end, as it knew them last.
   std::vector<cluster::PoorLink> poor_links() const;
   /// To be told of what they see.
@@ -131,10 +131,10 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   cluster::Header header_;
   cluster::NodeOptions options_;
   Random random_;
-  NodeLife life_;
+  NodeIncarnation incarnation_;
   NodeEvents events_;
   NodeLease lease_;
-  FencingUpkeep fencing_;
+  FencingMonitor fencing_;
   JournalRecovery recovery_;
   bool fencing_kept_ = false;  ///< fencing_.maintain() runs
   bool left_ = false;

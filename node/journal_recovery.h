@@ -9,14 +9,14 @@
 #include "cluster/fencer.h"
 #include "fs/filesystem.h"
 #include "node/node_events.h"
-#include "node/node_life.h"
+#include "node/node_incarnation.h"
 
 namespace corral {
 
 class JournalRecovery {
  public:
   /// All arguments must outlive this object. Journals are replayed on `volume`.
-  JournalRecovery(NodeLife& life, NodeEvents& events, Device& volume, cluster::Fencer& fencer);
+  JournalRecovery(NodeIncarnation& incarnation, NodeEvents& events, Device& volume, cluster::Fencer& fencer);
 
   /// Call this on the first member. An error is fatal for the node.
   Task<Result<>> replay_all();
@@ -43,7 +43,7 @@ class JournalRecovery {
   Task<Result<ReplayReport>> replay_for_filesystem(Member dead);
   Task<Result<ReplayReport>> replay(Member dead, bool leave_work);
 
-  NodeLife& life_;
+  NodeIncarnation& incarnation_;
   NodeEvents& events_;
   Device& volume_;
   cluster::Fencer& fencer_;

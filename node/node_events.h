@@ -9,14 +9,14 @@
 #include <set>
 #include <string>
 
-#include "node/node_life.h"
+#include "node/node_incarnation.h"
 #include "node/recovery_report.h"
 
 namespace corral {
 
 class NodeEvents {
  public:
-  explicit NodeEvents(const NodeLife& life) : life_(life) {}
+  explicit NodeEvents(const NodeIncarnation& incarnation) : incarnation_(incarnation) {}
 
   /// Called with the name and JSON object (recovery_report.h) of each event for the hooks. Must not block.
   std::function<void(std::string event, std::string json)> on_event;
@@ -25,13 +25,15 @@ class NodeEvents {
   std::function<void(std::string json)> on_sight;
 
   /// Reports this node's own "join", "leave" or "withdrawn". `detail` may be empty.
-  void tell_of_itself(const std::string& event, const std::string& detail);
+  void report_own_event(const std::string& event, const std::string& detail);
   void view_installed(const cluster::ViewInstalled& event);
   /// This node has fenced the member.
   void fenced(Member victim, const cluster::FencingTimes& times);
   /// This node is about to replay the dead one's journal.
-  void replay_begins(Member dead) { recovery_of(dead).locks_running = life_.executor.now(); }
-  void replayed(Member dead, const ReplayReport& report) { recovery_of(dead).note(report, life_.executor.now()); }
+  void replay_begins(Member dead) { recovery_of(dead).locks_running = incarnation_.executor.now(); }
+  void replayed(Member dead, const ReplayReport& report) {
+    recovery_of(dead).note(report, incarnation_.executor.now());
+  }
   /// Any node has recovered the member.
   void recovered(Member gone);
   /// Like recovered(), but silent, for an incarnation that was in no view.
@@ -39,11 +41,11 @@ class NodeEvents {
 
  private:
   void tell(const std::string& event, Member about, const std::string& detail);
-  void tell_sight(const std::string& event, Member about, const std::string& name);
+  void report_observation(const std::string& event, Member about, const std::string& name);
   void left_out(Member gone, bool this_node_recovers);
   RecoveryReport& recovery_of(Member dead);
 
-  const NodeLife& life_;
+  const NodeIncarnation& incarnation_;
   std::set<Member> members_;                     ///< of the view
   std::map<Member, RecoveryReport> recoveries_;  ///< recoveries in progress
 };

@@ -7,13 +7,13 @@
 #include <optional>
 
 #include "node/dlm_lock_space.h"
-#include "node/node_life.h"
+#include "node/node_incarnation.h"
 
 namespace corral {
 
 class NodeLease final : public Lease {
  public:
-  explicit NodeLease(NodeLife& life) : life_(life) {}
+  explicit NodeLease(NodeIncarnation& incarnation) : incarnation_(incarnation) {}
 
   /// Called when the lease has expired but the node's fate is still unknown. Other nodes may hold its locks by now.
   std::function<void()> on_uncertain;
@@ -24,7 +24,7 @@ class NodeLease final : public Lease {
 
   bool certain() const override;
   bool was_certain() const override;
-  Time certain_until() const override { return was_certain() ? life_.membership->lease_end() : Time{}; }
+  Time certain_until() const override { return was_certain() ? incarnation_.membership->lease_end() : Time{}; }
   Task<bool> wait_until_certain() override;
 
   /// Runs until the node ends.
@@ -33,7 +33,7 @@ class NodeLease final : public Lease {
   void look_for_doubt();
 
  private:
-  NodeLife& life_;
+  NodeIncarnation& incarnation_;
   std::optional<bool> in_doubt_;  ///< the last value passed to on_doubt
 };
 

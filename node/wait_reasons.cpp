@@ -47,7 +47,7 @@ std::string WaitReasons::find_trouble() const {
     if (!core.monitor().holds(member) || core.monitor().life(member.node) == cluster::Life::dead) {
       --votes.nodes;
       missing.push_back(name_of(member.node) + " has died and is not recovered yet");
-    } else if (!core.node().lives.hears(member)) {
+    } else if (!core.node().incarnations.hears(member)) {
       missing.push_back(name_of(member.node) + " is unreachable");
     }
   }

@@ -15,7 +15,7 @@ namespace corral {
 
 namespace {
 /// This process's cgroup directory, from the "0::" line of /proc/self/cgroup. Empty without cgroup v2.
-std::string own_folder() {
+std::string own_directory() {
   const std::vector<MountEntry> mounts = read_mount_table();
   const auto hierarchy = std::ranges::find(mounts, "cgroup2", &MountEntry::type);
   std::ifstream lines("/proc/self/cgroup");
@@ -33,25 +33,25 @@ bool write_to(const std::string& file, std::string_view text) {
 }  // namespace
 
 ControlGroup ControlGroup::make(const std::string& name) {
-  const std::string parent = own_folder();
-  const std::string folder = parent + "/" + name;
-  if (parent.empty() || mkdir(folder.c_str(), 0755) != 0) return {};
-  return ControlGroup(folder);
+  const std::string parent = own_directory();
+  const std::string directory = parent + "/" + name;
+  if (parent.empty() || mkdir(directory.c_str(), 0755) != 0) return {};
+  return ControlGroup(directory);
 }
 
 void ControlGroup::enter() const {
-  if (!folder_.empty()) write_to(folder_ + "/cgroup.procs", "0");
+  if (!directory_.empty()) write_to(directory_ + "/cgroup.procs", "0");
 }
 
 void ControlGroup::kill_all() const {
-  if (folder_.empty() || write_to(folder_ + "/cgroup.kill", "1")) return;
-  std::ifstream processes(folder_ + "/cgroup.procs");
+  if (directory_.empty() || write_to(directory_ + "/cgroup.kill", "1")) return;
+  std::ifstream processes(directory_ + "/cgroup.procs");
   for (pid_t pid = 0; processes >> pid;)
     if (pid > 0) kill(pid, SIGKILL);
 }
 
 bool ControlGroup::is_empty() const {
-  std::ifstream events(folder_ + "/cgroup.events");
+  std::ifstream events(directory_ + "/cgroup.events");
   std::string name;
   for (int value = 0; events >> name >> value;)
     if (name == "populated") return value == 0;
@@ -59,7 +59,7 @@ bool ControlGroup::is_empty() const {
 }
 
 void ControlGroup::remove() const {
-  if (!folder_.empty()) rmdir(folder_.c_str());
+  if (!directory_.empty()) rmdir(directory_.c_str());
 }
 
 }  // namespace corral

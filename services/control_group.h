@@ -11,12 +11,12 @@ class ControlGroup {
   /// No cgroup.
   ControlGroup() = default;
   /// A cgroup that another process created.
-  explicit ControlGroup(std::string folder) : folder_(std::move(folder)) {}
+  explicit ControlGroup(std::string directory) : directory_(std::move(directory)) {}
   /// Creates a child of this process's cgroup. Returns no cgroup if the host does not allow that.
   static ControlGroup make(const std::string& name);
 
   /// Empty if there is no cgroup.
-  const std::string& folder() const { return folder_; }
+  const std::string& directory() const { return directory_; }
   /// Moves this process, and so its future children, into the cgroup.
   void enter() const;
   /// Uses cgroup.kill on Linux 5.14 and later (Documentation/admin-guide/cgroup-v2.rst), and otherwise kills them one
@@ -27,7 +27,7 @@ class ControlGroup {
   void remove() const;
 
  private:
-  std::string folder_;
+  std::string directory_;
 };
 
 }  // namespace corral

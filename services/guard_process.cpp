@@ -207,7 +207,7 @@ void Guard::say(const json& message) const {
 }
 
 void Guard::say_state(const char* state) const {
-  say({{"state", state}, {"group", group_.folder()}});
+  say({{"state", state}, {"group", group_.directory()}});
 }
 
 pid_t Guard::start_command(const std::string& command) {

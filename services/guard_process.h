@@ -6,9 +6,9 @@
 /// service processes descend from the guard, which exits only when none is left.
 ///
 /// The guard also keeps the node's listening socket open. Other nodes assume that a process has exited when its host
-/// refuses connections (KnownLives::process_ended()), and release its locks at once. While the socket is open, they
-/// wait for the lease to expire instead. The service's lock therefore moves only after the service has stopped or its
-/// deadline has passed.
+/// refuses connections (KnownIncarnations::process_ended()), and release its locks at once. While the socket is open,
+/// they wait for the lease to expire instead. The service's lock therefore moves only after the service has stopped or
+/// its deadline has passed.
 ///
 /// Messages are JSON objects, one per packet, on the guard's standard input. Times are CLOCK_MONOTONIC.
 ///

@@ -20,7 +20,7 @@ std::size_t nodes_before(const Service& service, const std::string& own, const s
   return before.size();
 }
 
-bool Courtesy::keeps(std::size_t better_nodes, Duration waited) {
+bool YieldPolicy::keeps(std::size_t better_nodes, Duration waited) {
   if (waited >= kNewLine) given_up_ = 0;
   if (given_up_ < better_nodes) {
     ++given_up_;

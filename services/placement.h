@@ -17,7 +17,7 @@ std::size_t nodes_before(const Service& service, const std::string& own, const s
 ///
 /// Nodes queue for the lock in FIFO order. A node with n preferred nodes ahead of it yields n times and requeues. The
 /// lock therefore reaches the best waiting node, even if some preferred nodes run no services or are backing off.
-class Courtesy {
+class YieldPolicy {
  public:
   /// Call this when the lock was granted after that wait.
   bool keeps(std::size_t better_nodes, Duration waited);

@@ -40,8 +40,8 @@ struct Service {
 /// Letters, digits, "-", "_" and ".", at most 64, not beginning with a dot.
 bool is_service_name(std::string_view name);
 
-inline constexpr const char* kCorralFolder = ".corral";     ///< in the volume's root directory
-inline constexpr const char* kServicesFolder = "services";  ///< in kCorralFolder
+inline constexpr const char* kCorralDirectory = ".corral";     ///< in the volume's root directory
+inline constexpr const char* kServicesDirectory = "services";  ///< in kCorralDirectory
 inline constexpr const char* kDefinitionEnding = ".json";
 inline constexpr const char* kLockEnding = ".lock";  ///< the node that holds its flock runs the service
 inline constexpr std::size_t kMostDefinitionBytes = 65536;

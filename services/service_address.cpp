@@ -79,10 +79,10 @@ Result<int> ask_kernel(const AddressRequest& request) {
     nlmsghdr head;
     nlmsgerr error;
     std::array<std::byte, 512> rest;
-  } answer{};
-  if (recv(socket.get(), &answer, sizeof(answer), 0) < 0 || answer.head.nlmsg_type != NLMSG_ERROR)
+  } reply{};
+  if (recv(socket.get(), &reply, sizeof(reply), 0) < 0 || reply.head.nlmsg_type != NLMSG_ERROR)
     return fail(EIO, "the netlink reply to an address request is invalid");
-  return -answer.error.error;
+  return -reply.error.error;
 }
 
 Result<HardwareAddress> hardware_address(int socket, const std::string& interface) {

@@ -41,19 +41,20 @@ Result<> check_roots_own(const Attributes& attributes, bool directory, const std
 }
 
 /// Fails with ENOENT if the volume has no services.
-Task<Result<Found>> find_folder(Filesystem& filesystem) {
+Task<Result<Found>> find_services_directory(Filesystem& filesystem) {
   CO_TRY(const Attributes top, co_await filesystem.operations().attributes.get(filesystem.root()));
-  CO_TRY(Found own, co_await Found::look_up(filesystem, filesystem.root(), kCorralFolder));
-  CO_TRY(Found services, co_await Found::look_up(filesystem, own.inode(), kServicesFolder));
+  CO_TRY(Found own, co_await Found::look_up(filesystem, filesystem.root(), kCorralDirectory));
+  CO_TRY(Found services, co_await Found::look_up(filesystem, own.inode(), kServicesDirectory));
   CO_TRY_VOID(check_roots_own(top, true, "the volume's root directory"));
-  CO_TRY_VOID(check_roots_own(own.attributes(), true, fmt::format("/{}", kCorralFolder)));
-  CO_TRY_VOID(check_roots_own(services.attributes(), true, fmt::format("/{}/{}", kCorralFolder, kServicesFolder)));
+  CO_TRY_VOID(check_roots_own(own.attributes(), true, fmt::format("/{}", kCorralDirectory)));
+  CO_TRY_VOID(
+      check_roots_own(services.attributes(), true, fmt::format("/{}/{}", kCorralDirectory, kServicesDirectory)));
   co_return services;
 }
 
-Task<Result<Service>> read_definition(Filesystem& filesystem, BlockNo folder, std::string name) {
+Task<Result<Service>> read_definition(Filesystem& filesystem, BlockNo directory, std::string name) {
   const std::string file = name + kDefinitionEnding;
-  CO_TRY(const Found found, co_await Found::look_up(filesystem, folder, file));
+  CO_TRY(const Found found, co_await Found::look_up(filesystem, directory, file));
   CO_TRY_VOID(check_roots_own(found.attributes(), false, file));
   if (found.attributes().size_bytes > kMostDefinitionBytes) co_return fail(EFBIG, "{} is too long", file);
   AlignedBuffer text(kMostDefinitionBytes);
@@ -63,10 +64,10 @@ Task<Result<Service>> read_definition(Filesystem& filesystem, BlockNo folder, st
   co_return service;
 }
 
-Task<Result<ServiceFile>> read_file(Filesystem& filesystem, BlockNo folder, std::string name) {
-  ServiceFile file{.service = co_await read_definition(filesystem, folder, name)};
+Task<Result<ServiceFile>> read_file(Filesystem& filesystem, BlockNo directory, std::string name) {
+  ServiceFile file{.service = co_await read_definition(filesystem, directory, name)};
   if (!file.service && file.service.error().code() == ENOENT) co_return fail(ENOENT);
-  const auto lock = co_await Found::look_up(filesystem, folder, name + kLockEnding);
+  const auto lock = co_await Found::look_up(filesystem, directory, name + kLockEnding);
   if (!lock && lock.error().code() != ENOENT) co_return std::unexpected(lock.error());
   if (lock) file.lock = lock->inode();
   if (!lock && file.service) file.service = fail(ENOENT, "{}{} is missing", name, kLockEnding);
@@ -75,24 +76,24 @@ Task<Result<ServiceFile>> read_file(Filesystem& filesystem, BlockNo folder, std:
 }  // namespace
 
 Task<Result<ServiceFile>> read_service_file(Filesystem& filesystem, std::string name) {
-  CO_TRY(const Found folder, co_await find_folder(filesystem));
-  co_return co_await read_file(filesystem, folder.inode(), std::move(name));
+  CO_TRY(const Found directory, co_await find_services_directory(filesystem));
+  co_return co_await read_file(filesystem, directory.inode(), std::move(name));
 }
 
 Task<Result<std::map<std::string, ServiceFile>>> read_service_files(Filesystem& filesystem) {
   std::map<std::string, ServiceFile> files;
-  const auto folder = co_await find_folder(filesystem);
-  if (!folder && folder.error().code() == ENOENT) co_return files;
-  if (!folder) co_return std::unexpected(folder.error());
+  const auto directory = co_await find_services_directory(filesystem);
+  if (!directory && directory.error().code() == ENOENT) co_return files;
+  if (!directory) co_return std::unexpected(directory.error());
   std::vector<std::string> names;
   CO_TRY_VOID(co_await filesystem.operations().names.list(
-      folder->inode(), 0, [&names](std::string_view name, const DirectoryEntry&, DirectoryCookie) {
+      directory->inode(), 0, [&names](std::string_view name, const DirectoryEntry&, DirectoryCookie) {
         const std::string_view service = name.substr(0, name.rfind('.'));
         if (name.ends_with(kDefinitionEnding) && is_service_name(service)) names.emplace_back(service);
         return names.size() < kMostServices;
       }));
   for (const std::string& name : names) {
-    auto file = co_await read_file(filesystem, folder->inode(), name);
+    auto file = co_await read_file(filesystem, directory->inode(), name);
     if (file) {
       files.emplace(name, *std::move(file));
     } else if (file.error().code() != ENOENT) {  // it may just have been removed

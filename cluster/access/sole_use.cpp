@@ -47,7 +47,7 @@ std::string advice_for(const std::vector<const ObservedNode*>& hanging, const st
 }  // namespace
 
 Task<Result<NoLivingNode>> check_no_node_lives(Executor& executor, ClusterArea area, SoleUse use,
-                                               DiskWitness& witness) {
+                                               CloneDetector& clone_detector) {
   Observer observer(executor, area);
   CO_TRY(const Observation seen, co_await observer.look());
   const std::string& device = area.device().name();
@@ -61,7 +61,7 @@ Task<Result<NoLivingNode>> check_no_node_lives(Executor& executor, ClusterArea a
   }
   std::vector<std::string> elsewhere;
   if (in_the_way.empty() && !silent.empty()) {
-    CO_TRY(elsewhere, co_await find_nodes_elsewhere(executor, witness, area));
+    CO_TRY(elsewhere, co_await find_nodes_elsewhere(executor, clone_detector, area));
   }
   const std::uint64_t identity = device_identity(device);
   std::vector<const ObservedNode*> hanging;

@@ -5,7 +5,7 @@
 #include <string>
 #include <vector>
 
-#include "cluster/access/disk_witness.h"
+#include "cluster/access/clone_detector.h"
 #include "cluster/area/observation.h"
 
 namespace corral::cluster {
@@ -24,6 +24,7 @@ struct NoLivingNode {
 
 /// EBUSY with the names of nodes, and of hosts whose programs use the volume alone, if one is in the way. Returns at
 /// once where no slot is in use. Errors: those of Observer::look().
-Task<Result<NoLivingNode>> check_no_node_lives(Executor& executor, ClusterArea area, SoleUse use, DiskWitness& witness);
+Task<Result<NoLivingNode>> check_no_node_lives(Executor& executor, ClusterArea area, SoleUse use,
+                                               CloneDetector& clone_detector);
 
 }  // namespace corral::cluster

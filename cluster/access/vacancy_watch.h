@@ -1,6 +1,6 @@
 /// A device wrapper for tools that need a quiescent cluster volume but must not write to it. Such a tool cannot claim a
-/// slot to lock nodes out (sole_user.h), so it yields instead: it polls the slots, and every read fails once a node or
-/// a writing tool has appeared.
+/// slot to lock nodes out (exclusive_claim.h), so it yields instead: it polls the slots, and every read fails once a
+/// node or a writing tool has appeared.
 ///
 /// Writers claim a slot and then wait at least one heartbeat interval before they change anything else. A read is
 /// therefore valid if it completes within that time of the start of a poll that found no claim. A later read, delayed

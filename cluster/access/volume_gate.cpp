@@ -1,8 +1,8 @@
 #include "cluster/access/volume_gate.h"
 
-#include "cluster/access/node_witness.h"
+#include "cluster/access/exclusive_claim_process.h"
 #include "cluster/access/sole_use.h"
-#include "cluster/access/sole_user_process.h"
+#include "cluster/access/tls_clone_detector.h"
 #include "cluster/access/vacancy_watch.h"
 #include "cluster/area/lost_area.h"
 #include "disk/open_device.h"
@@ -65,8 +65,8 @@ Task<Result<NoLivingNode>> check_use(EventLoop& loop, Device& device, ClusterAre
   if (!header && header.error().code() == EPROTONOSUPPORT)
     co_return std::unexpected(header.error().within(device.name()));
   // No node replies without the cluster secret.
-  NodeWitness witness(loop, header.value_or(Header()));
-  co_return co_await check_no_node_lives(loop.executor(), area, use, witness);
+  TlsCloneDetector clone_detector(loop, header.value_or(Header()));
+  co_return co_await check_no_node_lives(loop.executor(), area, use, clone_detector);
 }
 
 /// A node never claims a slot that has no journal.
@@ -104,7 +104,7 @@ Task<Result<Opening>> check_use(EventLoop& loop, Device& device, Purpose purpose
 
 Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpose purpose, bool claimed) {
   OpenedVolume opened;
-  std::shared_ptr<SoleUserProcess> sign;
+  std::shared_ptr<ExclusiveClaimProcess> sign;
   std::optional<VacancyWatch::Vacancy> to_watch;
   if (wants_it_alone(purpose)) {
     CO_TRY(auto looked_at, co_await open_device(loop, name, options_for(Purpose::look, false)));
@@ -115,7 +115,7 @@ Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpos
     opened.copied_from = std::move(alone->vacancy.copied_from);
     to_watch = std::move(alone->to_watch);
     if (changes_it_alone(purpose) && alone->others_may_come) {
-      CO_TRY(sign, co_await SoleUserProcess::start(loop, name, std::move(alone->vacancy.silent)));
+      CO_TRY(sign, co_await ExclusiveClaimProcess::start(loop, name, std::move(alone->vacancy.silent)));
     }
   }
   CO_TRY(opened.device, co_await open_device(loop, std::move(name), options_for(purpose, claimed)));
@@ -142,7 +142,7 @@ Task<Result<>> check_still_unused(EventLoop& loop, const OpenedVolume& volume) {
   co_return Result<>{};
 }
 
-void give_up_sign(const OpenedVolume& volume) {
+void release_exclusive_claim(const OpenedVolume& volume) {
   volume.device->accompany(nullptr);
 }
 

@@ -44,9 +44,9 @@ Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpos
 /// started to use the volume meanwhile.
 Task<Result<>> check_still_unused(EventLoop& loop, const OpenedVolume& volume);
 
-/// Releases the exclusive claim (sole_user.h), for tools that rewrite the cluster area in which it is stored. A node
-/// that starts to join in between finds a different cluster and gives up.
-void give_up_sign(const OpenedVolume& volume);
+/// Releases the exclusive claim (exclusive_claim.h), for tools that rewrite the cluster area in which it is stored. A
+/// node that starts to join in between finds a different cluster and gives up.
+void release_exclusive_claim(const OpenedVolume& volume);
 
 /// Advice on how to prepare the copy for mounting. Empty if the volume is not a copy.
 std::string next_step_for_copy(const OpenedVolume& volume);

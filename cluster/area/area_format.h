@@ -40,7 +40,7 @@ constexpr std::uint64_t kAreaBytes = (kFirstSlotRecord + kSlots) * kRecordBytes;
 
 constexpr std::size_t kNameMostBytes = 64;
 /// Of the rules that nodes of this version go by, as their slots say. Nodes of version 0 (their slots have nothing
-/// there) give ties to the lowest slot and prove no link; see Voter and HeardPeers.
+/// there) give ties to the lowest slot and prove no link; see Voter and ReachablePeers.
 constexpr std::uint8_t kRulesOfProofs = 1;
 /// From this version on, nodes understand the message `recovered`.
 constexpr std::uint8_t kRulesOfRecovered = 2;
@@ -170,7 +170,7 @@ struct Slot {
   FencedLife fenced = FencedLife::none;
   std::uint8_t rules = 0;            ///< see kRules
   std::uint8_t older_protocols = 0;  ///< how many versions of the protocol before protocol_version it speaks, too
-  bool alone = false;                ///< no node, but a program that has the volume for itself (sole_user.h)
+  bool alone = false;                ///< no node, but a program that has the volume for itself (exclusive_claim.h)
   bool outlasted = false;            ///< its host may write to the disk when its process has ended (corral map)
   std::uint16_t port = 0;
   std::vector<Address> addresses{};

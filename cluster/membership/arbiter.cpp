@@ -10,7 +10,7 @@ namespace {
 /// The survivors cannot evict such a node. With watchdogs they must wait for its silence, and on an image file for it
 /// to close the file.
 bool must_end_by_itself(const ThisNode& node) {
-  const Slot* own = node.lives.slot(node.self.node);
+  const Slot* own = node.incarnations.slot(node.self.node);
   return node.header.settings.fence == FencePolicy::watchdog ||
          (own != nullptr && way_of_key(own->key) == FencingWay::life_locks);
 }
@@ -64,15 +64,16 @@ std::vector<NodeId> Arbiter::remaining(Time now) {
 std::vector<Voter> Arbiter::living_voters() const {
   std::vector<Voter> voters;
   for (const Member& member : node_.view.members) {
-    const Slot* slot = node_.lives.slot(member.node);
+    const Slot* slot = node_.incarnations.slot(member.node);
     if (member == node_.self) {
       voters.push_back({.node = node_.self.node,
                         .name = node_.options.name,
                         .health = node_.options.health,
-                        .hears = node_.lives.heard()});
-    } else if (!node_.lives.is_dead(member) && !node_.lives.is_expelled(member) && !node_.lives.has_left(member)) {
+                        .hears = node_.incarnations.heard()});
+    } else if (!node_.incarnations.is_dead(member) && !node_.incarnations.is_expelled(member) &&
+               !node_.incarnations.has_left(member)) {
       // If another node overwrote its slot, its connectivity is unknown until its next heartbeat.
-      voters.push_back(node_.lives.holds(member)
+      voters.push_back(node_.incarnations.holds(member)
                            ? Voter{member.node, slot->name, slot->health, slot->hears, slot->rules}
                            : Voter{member.node});
     }
@@ -82,8 +83,9 @@ std::vector<Voter> Arbiter::living_voters() const {
 
 bool Arbiter::any_late() const {
   return std::ranges::any_of(node_.view.members, [this](const Member& member) {
-    return member != node_.self && node_.lives.life(member.node) == Life::late && !node_.lives.process_ended(member) &&
-           !node_.lives.is_expelled(member) && !node_.lives.has_left(member);
+    return member != node_.self && node_.incarnations.life(member.node) == Life::late &&
+           !node_.incarnations.process_ended(member) && !node_.incarnations.is_expelled(member) &&
+           !node_.incarnations.has_left(member);
   });
 }
 

@@ -11,10 +11,10 @@ void ExpectedNodes::take(const ViewRecord& record) {
 
 std::size_t ExpectedNodes::count() const {
   const auto out = std::ranges::count_if(node_.view.members, [this](const Member& member) {
-    return node_.lives.has_left(member) || node_.lives.is_expelled(member);
+    return node_.incarnations.has_left(member) || node_.incarnations.is_expelled(member);
   });
   return std::max<std::size_t>(count_, node_.view.members.size()) - static_cast<std::size_t>(out) -
-         expelled_absent(absent_, node_.lives.expelled());
+         expelled_absent(absent_, node_.incarnations.expelled());
 }
 
 bool ExpectedNodes::is_absent(NameDigest name) const {
@@ -27,8 +27,8 @@ ViewRecord ExpectedNodes::with_absent(ViewRecord record) const {
   const auto named = static_cast<std::uint32_t>(node_.view.members.size() + absent_.size());
   std::uint32_t unnamed = count_ - std::min(count_, named);
   for (const Member& member : node_.view.members) {
-    if (record.view.contains(member) || node_.lives.is_leaving(member) || node_.lives.has_left(member) ||
-        node_.lives.is_expelled(member))
+    if (record.view.contains(member) || node_.incarnations.is_leaving(member) || node_.incarnations.has_left(member) ||
+        node_.incarnations.is_expelled(member))
       continue;
     const std::optional<NameDigest> name = node_.name_of(member);
     if (name)
@@ -40,7 +40,7 @@ ViewRecord ExpectedNodes::with_absent(ViewRecord record) const {
     const bool was_named = std::erase(absent, node_.name_of(member)) > 0;
     if (!was_named && !node_.view.contains(member) && unnamed > 0) --unnamed;
   }
-  for (const std::string& name : node_.lives.expelled())
+  for (const std::string& name : node_.incarnations.expelled())
     std::erase(absent, digest_of(name));
   // There are never more nodes than journals, so the node that failed first must have been replaced.
   const std::uint32_t room = node_.options.journals - std::min(node_.options.journals, members);

@@ -20,7 +20,7 @@ void Joiners::admit(const Scan& scan) {
 
 /// Returns false if the joiner has stopped asking, or was refused.
 bool Joiners::look_at(Member joiner, Joiner& state, const Scan& scan) {
-  if (!node_.lives.hears(joiner)) return false;
+  if (!node_.incarnations.hears(joiner)) return false;
   // Its claim was durable before it asked, so any scan started since then shows it.
   if (!state.asked) {
     state.asked = scan.ended;
@@ -37,8 +37,8 @@ bool Joiners::look_at(Member joiner, Joiner& state, const Scan& scan) {
 
 /// The reason why the joiner can never be admitted, if there is one.
 std::optional<MembershipMessage> Joiners::objection_to(Member joiner, const Joiner& state) const {
-  if (!node_.lives.holds(joiner)) {
-    const Slot* slot = node_.lives.slot(joiner.node);
+  if (!node_.incarnations.holds(joiner)) {
+    const Slot* slot = node_.incarnations.slot(joiner.node);
     const bool taken = slot != nullptr && slot->state != SlotState::free;
     return MembershipMessage{.type = MembershipMessage::Type::refuse,
                              .number = taken ? 1u : 0u,
@@ -46,17 +46,17 @@ std::optional<MembershipMessage> Joiners::objection_to(Member joiner, const Join
                                  "its slot does not show on the cluster's disk: this volume is a copy of the "
                                  "cluster's; give the copy its own cluster identity (corral tune -U random)"};
   }
-  const Slot& slot = *node_.lives.slot(joiner.node);
+  const Slot& slot = *node_.incarnations.slot(joiner.node);
   if (!node_.version_with(joiner.node))
     return MembershipMessage{.type = MembershipMessage::Type::refuse,
                              .text = no_common_version({slot.name, slot.protocols()}, node_.speaker())};
-  if (node_.lives.expelled().contains(slot.name))
+  if (node_.incarnations.expelled().contains(slot.name))
     return MembershipMessage{.type = MembershipMessage::Type::refuse, .text = expelled(slot.name).message()};
-  for (const Slot* other : node_.lives.occupied()) {
+  for (const Slot* other : node_.incarnations.occupied()) {
     if (other->id == joiner.node || other->name != slot.name) continue;
     // The joiner's previous incarnation may have ended just before it asked.
-    const bool seen_since = node_.lives.monitor().last_scan() - *state.asked >= node_.timing.late_after;
-    if (node_.view.contains(other->member()) && node_.lives.life(other->id) == Life::alive && seen_since)
+    const bool seen_since = node_.incarnations.monitor().last_scan() - *state.asked >= node_.timing.late_after;
+    if (node_.view.contains(other->member()) && node_.incarnations.life(other->id) == Life::alive && seen_since)
       return MembershipMessage{
           .type = MembershipMessage::Type::refuse,
           .text = fmt::format("the name {} belongs to a live node (slot {}): give every node a unique name", slot.name,
@@ -69,27 +69,28 @@ std::optional<MembershipMessage> Joiners::objection_to(Member joiner, const Join
 /// It would not know about them, and would treat their locks as free.
 bool Joiners::has_to_wait(Member joiner) const {
   if (!recoveries_.all_done() || node_.view.find(joiner.node)) return true;
-  if (!heard_by_all(joiner)) return true;
-  const std::string& name = node_.lives.slot(joiner.node)->name;
-  return std::ranges::any_of(node_.lives.occupied(), [&](const Slot* other) {
+  if (!is_reached_by_all(joiner)) return true;
+  const std::string& name = node_.incarnations.slot(joiner.node)->name;
+  return std::ranges::any_of(node_.incarnations.occupied(), [&](const Slot* other) {
     if (other->id == joiner.node) return false;
-    return other->name == name || (!node_.view.contains(other->member()) && node_.lives.life(other->id) == Life::dead);
+    return other->name == name ||
+           (!node_.view.contains(other->member()) && node_.incarnations.life(other->id) == Life::dead);
   });
 }
 
-/// A member may not count the connection yet (HeardPeers). Admitting the joiner would then create a partition.
-bool Joiners::heard_by_all(Member joiner) const {
+/// A member may not count the connection yet (ReachablePeers). Admitting the joiner would then create a partition.
+bool Joiners::is_reached_by_all(Member joiner) const {
   return std::ranges::all_of(node_.view.members, [&](const Member& member) {
-    if (member == node_.self) return node_.lives.hears(joiner);
-    return !node_.lives.holds(member) || node_.lives.slot(member.node)->hears[joiner.node.value];
+    if (member == node_.self) return node_.incarnations.hears(joiner);
+    return !node_.incarnations.holds(member) || node_.incarnations.slot(member.node)->hears[joiner.node.value];
   });
 }
 
 std::vector<Member> Joiners::admitted() const {
   std::vector<Member> members;
   for (const auto& [member, joiner] : joiners_) {
-    const Life life = node_.lives.life(member.node);
-    if (joiner.admitted && node_.lives.holds(member) && node_.lives.hears(member) && life != Life::late &&
+    const Life life = node_.incarnations.life(member.node);
+    if (joiner.admitted && node_.incarnations.holds(member) && node_.incarnations.hears(member) && life != Life::late &&
         life != Life::dead)
       members.push_back(member);
   }
@@ -99,8 +100,9 @@ std::vector<Member> Joiners::admitted() const {
 std::set<NameDigest> Joiners::names() const {
   std::set<NameDigest> found;
   for (const auto& [member, joiner] : joiners_) {
-    if (node_.lives.hears(member) && node_.lives.holds(member) && node_.lives.life(member.node) != Life::dead)
-      found.insert(digest_of(node_.lives.slot(member.node)->name));
+    if (node_.incarnations.hears(member) && node_.incarnations.holds(member) &&
+        node_.incarnations.life(member.node) != Life::dead)
+      found.insert(digest_of(node_.incarnations.slot(member.node)->name));
   }
   return found;
 }

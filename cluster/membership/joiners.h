@@ -36,7 +36,7 @@ class Joiners {
   bool look_at(Member joiner, Joiner& state, const Scan& scan);
   std::optional<MembershipMessage> objection_to(Member joiner, const Joiner& state) const;
   bool has_to_wait(Member joiner) const;
-  bool heard_by_all(Member joiner) const;
+  bool is_reached_by_all(Member joiner) const;
 
   ThisNode& node_;
   const Recoveries& recoveries_;

@@ -26,7 +26,7 @@ void Leader::lead(const Scan& scan) {
   recoveries_.drive();
   joiners_.admit(scan);
   for (const Member& member : node_.view.members) {
-    if (!arbiter_.goes_on(member) && !node_.lives.is_gone(member)) node_.fence(member);
+    if (!arbiter_.goes_on(member) && !node_.incarnations.is_gone(member)) node_.fence(member);
   }
   if (is_unrecorded(scan)) return record_again();
   if (settling_ == Settling::under_way) return;
@@ -44,11 +44,11 @@ void Leader::lead(const Scan& scan) {
 std::vector<Member> Leader::wanted_members() const {
   std::vector<Member> wanted;
   for (const Member& member : arbiter_.survivors()) {
-    const bool leaves = node_.lives.is_leaving(member) && (member != node_.self || !recoveries_.is_replaying());
+    const bool leaves = node_.incarnations.is_leaving(member) && (member != node_.self || !recoveries_.is_replaying());
     if (!leaves) wanted.push_back(member);
   }
   const bool none_lost = std::ranges::all_of(node_.view.members, [this](const Member& member) {
-    return arbiter_.goes_on(member) || node_.lives.is_leaving(member) || node_.lives.has_left(member);
+    return arbiter_.goes_on(member) || node_.incarnations.is_leaving(member) || node_.incarnations.has_left(member);
   });
   if (none_lost) std::ranges::copy(joiners_.admitted(), std::back_inserter(wanted));
   std::ranges::sort(wanted);
@@ -58,14 +58,15 @@ std::vector<Member> Leader::wanted_members() const {
 /// True if no other member can still write, because each has left or is fenced.
 bool Leader::all_gone_but(const std::vector<Member>& staying) const {
   return std::ranges::all_of(node_.view.members, [&](const Member& member) {
-    return contains(staying, member) || node_.lives.is_leaving(member) || node_.lives.is_gone(member);
+    return contains(staying, member) || node_.incarnations.is_leaving(member) || node_.incarnations.is_gone(member);
   });
 }
 
 /// Advances the view change: wait until the excluded nodes are gone, collect the promises, and record the view.
 void Leader::drive_change(const std::vector<Member>& wanted) {
   if (change_ && change_->recording) return;
-  const Time patience_from = node_.lives.monitor().last_scan() - kIntervalsPerChange * node_.timing.scan_interval;
+  const Time patience_from =
+      node_.incarnations.monitor().last_scan() - kIntervalsPerChange * node_.timing.scan_interval;
   if (change_ && (change_->members != wanted || change_->asked_since <= patience_from)) change_.reset();
   if (!change_ && can_change_to(wanted)) begin_change(wanted);
   if (!change_) return;
@@ -84,7 +85,7 @@ bool Leader::can_change_to(const std::vector<Member>& wanted) const {
   // Unless there is a partition to resolve, the change waits until the members are connected again.
   if (same && arbiter_.sees_split()) return false;
   const bool complete = std::ranges::all_of(
-      wanted, [this](const Member& member) { return member == node_.self || node_.lives.hears(member); });
+      wanted, [this](const Member& member) { return member == node_.self || node_.incarnations.hears(member); });
   return complete && all_gone_but(wanted);
 }
 
@@ -92,7 +93,7 @@ void Leader::begin_change(const std::vector<Member>& wanted) {
   change_ = Change{.number = node_.next_number(),
                    .members = wanted,
                    .unanswered = {wanted.begin(), wanted.end()},
-                   .asked_since = node_.lives.monitor().last_scan()};
+                   .asked_since = node_.incarnations.monitor().last_scan()};
   change_->unanswered.erase(node_.self);
   node_.promised.number = change_->number;
   node_.promised_to = node_.self;
@@ -142,7 +143,7 @@ bool Leader::only_joiners_precede() const {
   const auto own = std::ranges::find(arbiter_.survivors(), node_.self);
   return !arbiter_.is_outvoted() && own != arbiter_.survivors().end() &&
          std::all_of(arbiter_.survivors().begin(), own,
-                     [this](const Member& member) { return node_.lives.joins(member.node); });
+                     [this](const Member& member) { return node_.incarnations.joins(member.node); });
 }
 
 /// Records the installed view again, because the joiners that it admits may have missed it.

@@ -15,11 +15,11 @@ MembershipCore::MembershipCore(Header header, NodeOptions options, Random random
       joiners_(node_, recoveries_),
       arbiter_(node_, expected_, joiners_),
       leader_(node_, expected_, arbiter_, joiners_, recoveries_),
-      way_in_(std::in_place, node_, random) {}
+      join_protocol_(std::in_place, node_, random) {}
 
 MembershipCore::Phase MembershipCore::phase() const {
   if (node_.ended) return Phase::ended;
-  return way_in_ ? way_in_->phase() : Phase::member;
+  return join_protocol_ ? join_protocol_->phase() : Phase::member;
 }
 
 Actions MembershipCore::scanned(const Scan& scan) {
@@ -30,26 +30,26 @@ Actions MembershipCore::scanned(const Scan& scan) {
   }
   // Some journals may have been added since this node looked.
   node_.options.journals = std::max(node_.options.journals, static_cast<std::uint32_t>(scan.slots.size()));
-  node_.lives.scanned(scan);
+  node_.incarnations.scanned(scan);
   if (has_heartbeat()) node_.excuse_silence(scan.began, scan.ended);
   node_.take_record(scan);
-  if (node_.lives.expelled().contains(node_.options.name)) {
+  if (node_.incarnations.expelled().contains(node_.options.name)) {
     const bool was_member = node_.is_member();
     if (!was_member && node_.self.incarnation) node_.act(FreeSlot{node_.self});
     node_.end(was_member ? MembershipEnded::Why::lost : MembershipEnded::Why::refused, expelled(node_.options.name));
     return node_.take_actions();
   }
-  if (const Slot* user = node_.lives.sole_user(); user != nullptr && !node_.is_member()) {
+  if (const Slot* user = node_.incarnations.sole_user(); user != nullptr && !node_.is_member()) {
     if (node_.self.incarnation) node_.act(FreeSlot{node_.self});
     node_.end(MembershipEnded::Why::refused, used_alone(user->name));
     return node_.take_actions();
   }
-  node_.lives.forget_outdated(scan);
-  for (const auto& [peer, link] : node_.lives.peers().links())
+  node_.incarnations.forget_outdated(scan);
+  for (const auto& [peer, link] : node_.incarnations.peers().links())
     node_.send(peer, {.type = MembershipMessage::Type::ping});
-  if (!way_in_) {
-    go_on_as_member(scan);
-  } else if (const std::optional<WayIn::FirstView> in = way_in_->scanned(scan)) {
+  if (!join_protocol_) {
+    continue_as_member(scan);
+  } else if (const std::optional<JoinProtocol::FirstView> in = join_protocol_->scanned(scan)) {
     node_.lease.confirmed(scan.began);
     expected_.take(in->record);
     install(scan.ended, in->record.view, in->founded);
@@ -57,13 +57,13 @@ Actions MembershipCore::scanned(const Scan& scan) {
   return node_.take_actions();
 }
 
-void MembershipCore::go_on_as_member(const Scan& scan) {
+void MembershipCore::continue_as_member(const Scan& scan) {
   check_record(scan);
   if (node_.ended) return;
   recoveries_.notice_done();
   arbiter_.judge(scan);
   if (node_.ended) return;
-  tell_members();
+  notify_members();
   leader_.scanned(scan);
 }
 
@@ -91,7 +91,7 @@ void MembershipCore::check_record(const Scan& scan) {
 }
 
 /// What the leader has to know, whichever member that is.
-void MembershipCore::tell_members() {
+void MembershipCore::notify_members() {
   using Type = MembershipMessage::Type;
   if (node_.is_leaving()) {
     for (const Member& member : node_.view.members)
@@ -109,17 +109,17 @@ void MembershipCore::install(Time now, View view, bool first) {
   ViewInstalled event{.view = view, .gone = gone, .first = first};
   recoveries_.view_installed(event);
   node_.view = std::move(view);
-  way_in_.reset();
+  join_protocol_.reset();
   node_.installed = now;
   node_.promised.number = std::max(node_.promised.number, node_.view.number);
   node_.broken = false;
   arbiter_.view_installed();
   leader_.drop_change();
   joiners_.view_installed();
-  node_.lives.forget_leavers(node_.view, recoveries_.unrecovered());
+  node_.incarnations.forget_leavers(node_.view, recoveries_.unrecovered());
   // A connection that is missing between members of the new view broke before it, and is reported once more.
   for (const Member& member : node_.view.members) {
-    if (member != node_.self && !node_.lives.hears(member)) node_.broken = true;
+    if (member != node_.self && !node_.incarnations.hears(member)) node_.broken = true;
   }
   node_.act(std::move(event));
   recoveries_.excuse_left(gone);
@@ -128,7 +128,7 @@ void MembershipCore::install(Time now, View view, bool first) {
 }
 
 Actions MembershipCore::claimed(Time now, const Result<>& result) {
-  if (phase() == Phase::claiming) way_in_->claimed(now, result);
+  if (phase() == Phase::claiming) join_protocol_->claimed(now, result);
   return node_.take_actions();
 }
 
@@ -149,7 +149,7 @@ Actions MembershipCore::heartbeat_written(Time began, Time ended, const Result<>
 }
 
 Actions MembershipCore::fenced(Time now, Member victim, const Result<>& result) {
-  node_.lives.end_fencing(now, victim, result.has_value());
+  node_.incarnations.end_fencing(now, victim, result.has_value());
   if (node_.ended) return {};
   if (result) {
     node_.act(LookAgain{});
@@ -170,7 +170,7 @@ Actions MembershipCore::recorded(Time now, const Result<ViewRecord>& result) {
     if (node_.ended) return node_.take_actions();
   }
   if (phase() == Phase::electing) {
-    way_in_->recorded(now, result.has_value());
+    join_protocol_->recorded(now, result.has_value());
   } else if (std::optional<View> next = leader_.recorded(result)) {
     install(now, *std::move(next), false);
   }
@@ -178,21 +178,21 @@ Actions MembershipCore::recorded(Time now, const Result<ViewRecord>& result) {
 }
 
 Actions MembershipCore::connected(Member peer) {
-  node_.lives.connected(peer);
+  node_.incarnations.connected(peer);
   for (MembershipMessage& message : proof_of_link())
     node_.send(peer, std::move(message));
   return node_.take_actions();
 }
 
 Actions MembershipCore::disconnected(Member peer) {
-  node_.lives.disconnected(peer);
+  node_.incarnations.disconnected(peer);
   if (node_.view.contains(peer)) node_.broken = true;
   leader_.disconnected(peer);
   return node_.take_actions();
 }
 
 Actions MembershipCore::refused(Member peer) {
-  if (!node_.is_member() || !node_.lives.refused(peer)) return {};
+  if (!node_.is_member() || !node_.incarnations.refused(peer)) return {};
   node_.act(LookAgain{});
   return node_.take_actions();
 }
@@ -200,7 +200,7 @@ Actions MembershipCore::refused(Member peer) {
 Actions MembershipCore::received(Time now, Member from, const MembershipMessage& message) {
   using Type = MembershipMessage::Type;
   const bool proven = message.type == Type::ping && message.number == 1;
-  if (proven) node_.lives.proven(from);
+  if (proven) node_.incarnations.proven(from);
   // Without a slot it is no node that others mean.
   if (!has_heartbeat()) return {};
   // With that it can ask to be let in.
@@ -211,10 +211,10 @@ Actions MembershipCore::received(Time now, Member from, const MembershipMessage&
       if (joiners_.add(from)) node_.act(LookAgain{});
       break;
     case Type::refuse:
-      if (phase() == Phase::asking && node_.record.view.contains(from)) way_in_->refused(message);
+      if (phase() == Phase::asking && node_.record.view.contains(from)) join_protocol_->refused(message);
       break;
     case Type::leave:
-      if (node_.view.contains(from)) node_.lives.begins_to_leave(from);
+      if (node_.view.contains(from)) node_.incarnations.begins_to_leave(from);
       break;
     case Type::reform:
       if (node_.view.contains(from) && number == node_.view.number) node_.broken = true;
@@ -252,7 +252,7 @@ Actions MembershipCore::volume_settled() {
 Actions MembershipCore::leave() {
   if (node_.ended) return {};
   if (node_.is_member()) {
-    node_.lives.begins_to_leave(node_.self);
+    node_.incarnations.begins_to_leave(node_.self);
     return {};
   }
   if (phase() != Phase::starting) node_.act(FreeSlot{node_.self});
@@ -276,18 +276,18 @@ Actions MembershipCore::leave_alone() {
 
 bool MembershipCore::misses_member() const {
   return node_.is_member() && std::ranges::any_of(node_.view.members, [this](const Member& member) {
-           return member != node_.self && !node_.lives.has_left(member) &&
-                  (node_.lives.is_dead(member) || !node_.lives.hears(member));
+           return member != node_.self && !node_.incarnations.has_left(member) &&
+                  (node_.incarnations.is_dead(member) || !node_.incarnations.hears(member));
          });
 }
 
 Duration MembershipCore::scan_interval() const {
-  const auto refused = [this](const Member& member) { return node_.lives.is_refused(member); };
+  const auto refused = [this](const Member& member) { return node_.incarnations.is_refused(member); };
   const bool hurry = node_.is_member() && (std::ranges::any_of(node_.view.members, refused) ||
                                            std::ranges::any_of(recoveries_.unrecovered(), refused));
   // What a node waits for on its way in, others say in their heartbeats.
-  const bool on_its_way = phase() == Phase::claiming || phase() == Phase::asking;
-  if (on_its_way) return node_.timing.heartbeat_interval;
+  const bool is_joining = phase() == Phase::claiming || phase() == Phase::asking;
+  if (is_joining) return node_.timing.heartbeat_interval;
   return hurry ? node_.timing.hurried_scan : node_.timing.scan_interval;
 }
 

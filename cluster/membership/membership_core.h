@@ -1,24 +1,24 @@
 /// Membership of one node in the cluster, as a state machine without I/O: what happened goes in, what to do comes out.
 /// Membership (membership.h) carries the actions out; docs/DESIGN.md, section "Membership", tells why it is so.
 ///
-/// On its way in a node goes through the phases of WayIn. Then it is a member, until it has ended: refused, lost or
-/// left. A node that comes back is another object. Its parts are in cluster/membership/. A member's death goes through
-/// them so:
+/// On its way in a node goes through the phases of JoinProtocol. Then it is a member, until it has ended: refused, lost
+/// or left. A node that comes back is another object. Its parts are in cluster/membership/. A member's death goes
+/// through them so:
 ///
-///     KnownLives   it is silent, or its host refuses connections: it is dead
+///     KnownIncarnations   it is silent, or its host refuses connections: it is dead
 ///     Arbiter      the others go on without it, and one of them leads
 ///     Leader       has it fenced, waits until it is gone, and makes a view without it
 ///     Recoveries   has its journal replayed and its slot freed, and tells all when that is done
 ///
 /// Only a member whose lease has not run out may serve, see may_serve(). A view without a failed node is installed only
 /// after that node was fenced, and then was silent for the failure timeout, which is longer than its lease, or has
-/// ended, as its host says (KnownLives::process_ended()). So no two views can serve at the same time.
+/// ended, as its host says (KnownIncarnations::process_ended()). So no two views can serve at the same time.
 #pragma once
 
 #include <optional>
 
+#include "cluster/membership/join_protocol.h"
 #include "cluster/membership/leader.h"
-#include "cluster/membership/way_in.h"
 
 namespace corral::cluster {
 
@@ -73,7 +73,7 @@ class MembershipCore {
   Member self() const { return node_.self; }
   const View& view() const { return node_.view; }
   const Timing& timing() const { return node_.timing; }
-  const SlotMonitor& monitor() const { return node_.lives.monitor(); }
+  const SlotMonitor& monitor() const { return node_.incarnations.monitor(); }
   const ThisNode& node() const { return node_; }
   bool is_leader() const { return node_.is_member() && arbiter_.leads(); }
   /// True while members do not hear each other, as their slots say: some may be taken out for it.
@@ -82,7 +82,7 @@ class MembershipCore {
   /// to stop what the fence would cut off.
   bool may_be_taken_out() const { return arbiter_.is_endangered(); }
   /// True for a life that this node has to keep from writing, as far as it knows by now.
-  bool wants_fenced(Member member) const { return node_.lives.is_to_be_fenced(member); }
+  bool wants_fenced(Member member) const { return node_.incarnations.is_to_be_fenced(member); }
   /// True while this node may answer from what it holds. Ask anew after every wait.
   bool may_serve(Time now) const;
   /// True if, with the heartbeat that was begun at `began` and written by now, the others can take this node for alive,
@@ -93,9 +93,9 @@ class MembershipCore {
   Votes votes() const { return expected_.votes(); }
 
  private:
-  void go_on_as_member(const Scan& scan);
+  void continue_as_member(const Scan& scan);
   void check_record(const Scan& scan);
-  void tell_members();
+  void notify_members();
   void install(Time now, View view, bool first);
 
   ThisNode node_;
@@ -104,7 +104,7 @@ class MembershipCore {
   Joiners joiners_;
   Arbiter arbiter_;
   Leader leader_;
-  std::optional<WayIn> way_in_;  ///< until this node is in a view
+  std::optional<JoinProtocol> join_protocol_;  ///< until this node is in a view
 };
 
 }  // namespace corral::cluster

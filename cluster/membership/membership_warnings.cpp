@@ -58,7 +58,7 @@ void MembershipWarnings::look_at_clocks() {
 }
 
 void MembershipWarnings::look_at_links() {
-  for (const auto& [peer, link] : core_.node().lives.peers().links())
+  for (const auto& [peer, link] : core_.node().incarnations.peers().links())
     if (const std::uint32_t bytes = links_.packet_bytes(peer); bytes != 0) packet_bytes_[link.name] = bytes;
   // A joiner with this problem learns of it from its refusal.
   if (core_.phase() != MembershipCore::Phase::member) return;
@@ -68,7 +68,7 @@ void MembershipWarnings::look_at_links() {
 
 std::vector<PoorLink> MembershipWarnings::poor_links() const {
   std::vector<PoorLink> links;
-  for (std::string& name : core_.node().lives.peers().with_small_packets_only()) {
+  for (std::string& name : core_.node().incarnations.peers().with_small_packets_only()) {
     const auto known = packet_bytes_.find(name);
     links.push_back({std::move(name), known != packet_bytes_.end() ? known->second : 0});
   }

@@ -53,7 +53,7 @@ class Recoveries {
 
  private:
   void recover_when_gone(Member member, bool dead);
-  void tell_recovered(Member member);
+  void report_recovered(Member member);
   void announce_recovered(Member member);
   bool is_recovered(Member gone) const;
 

@@ -32,19 +32,19 @@ ThisNode::ThisNode(Header header_in_force, NodeOptions chosen)
     : header(std::move(header_in_force)),
       options(std::move(chosen)),
       timing(Timing::of(header.settings)),
-      lives(timing),
+      incarnations(timing),
       lease(timing) {
   CHECK_INVARIANT(is_valid_node_name(options.name) && options.journals > 0 && options.incarnation);
   options.journals = std::min(options.journals, kSlots);
 }
 
 void ThisNode::send(Member to, MembershipMessage message) {
-  if (lives.peers().connected_to(to)) act(SendMessage{to, std::move(message)});
+  if (incarnations.peers().connected_to(to)) act(SendMessage{to, std::move(message)});
 }
 
 void ThisNode::fence(Member victim) {
   CHECK_INVARIANT(victim != self);
-  if (lives.begin_fencing(victim)) act(FenceNode{victim});
+  if (incarnations.begin_fencing(victim)) act(FenceNode{victim});
 }
 
 void ThisNode::end(MembershipEnded::Why why, Error reason) {
@@ -78,7 +78,7 @@ void ThisNode::take_record(const Scan& scan) {
 
 void ThisNode::excuse_silence(Time looked, Time now) {
   const std::optional<Time> written = lease.slot_written();
-  if (written && looked - *written >= timing.lease) lives.judge_anew(now);
+  if (written && looked - *written >= timing.lease) incarnations.judge_anew(now);
 }
 
 bool ThisNode::promise(Member leader, const View& proposed) {
@@ -109,21 +109,21 @@ Slot ThisNode::next_slot(SlotState state) {
             .port = options.port,
             .addresses = options.addresses,
             .name = options.name,
-            .hears = lives.heard(),
+            .hears = incarnations.heard(),
             .device = options.device,
             .mapping = options.mapping};
   return slot;
 }
 
 std::optional<std::uint32_t> ThisNode::version_with(NodeId node) const {
-  const Slot* slot = lives.slot(node);
+  const Slot* slot = incarnations.slot(node);
   return slot != nullptr ? common_version(options.protocols, slot->protocols()) : options.protocols.newest;
 }
 
 std::optional<NameDigest> ThisNode::name_of(Member member) const {
   if (member == self) return digest_of(options.name);
-  if (!lives.holds(member)) return std::nullopt;
-  return digest_of(lives.slot(member.node)->name);
+  if (!incarnations.holds(member)) return std::nullopt;
+  return digest_of(incarnations.slot(member.node)->name);
 }
 
 ViewNumber ThisNode::next_number() const {

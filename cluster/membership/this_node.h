@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "base/random.h"
-#include "cluster/membership/known_lives.h"
+#include "cluster/membership/known_incarnations.h"
 #include "cluster/membership/lease.h"
 
 namespace corral::cluster {
@@ -70,7 +70,7 @@ struct ThisNode {
 
   bool is_member() const { return view.number && !ended; }
   /// True for a member that has unmounted.
-  bool is_leaving() const { return lives.is_leaving(self); }
+  bool is_leaving() const { return incarnations.is_leaving(self); }
   /// The contents of the next heartbeat or claim.
   Slot next_slot(SlotState state);
   /// The protocol version to use with the slot's node. Empty if they have none in common.
@@ -87,7 +87,7 @@ struct ThisNode {
   Header header;
   NodeOptions options;
   Timing timing;
-  KnownLives lives;
+  KnownIncarnations incarnations;
   Lease lease;
   Actions actions;
   bool ended = false;

@@ -9,7 +9,7 @@
 #include <sys/epoll.h>
 #include <sys/socket.h>
 
-#include "cluster/access/node_witness.h"
+#include "cluster/access/tls_clone_detector.h"
 #include "cluster/net/address.h"
 #include "cluster/net/tcp_socket.h"
 #include "ondisk/endian.h"
@@ -278,7 +278,7 @@ void TlsLinks::take_frames(Connection& connection) {
     if (left < sizeof(FrameHead) + head.length) break;
     const auto payload = std::span<const std::byte>(received).subspan(at + sizeof(FrameHead), head.length);
     at += sizeof(FrameHead) + head.length;
-    if (!connection.established && head.kind == kSlotQuestion) return take_question(connection, payload);
+    if (!connection.established && head.kind == kSlotQuery) return take_question(connection, payload);
     if (!connection.established) {
       if (head.kind != kGreeting || !take_greeting(connection, payload)) return;
       continue;
@@ -334,7 +334,7 @@ Task<void> TlsLinks::answer(std::uint64_t connection, NodeId slot) {
     encode_slot(*found->slot, record);
     record.resize(kSlotRecordBytes);
   }
-  send_frame(*asked_by->second, kSlotQuestion, record);
+  send_frame(*asked_by->second, kSlotQuery, record);
   work_.notify_all();
 }
 

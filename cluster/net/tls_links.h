@@ -60,7 +60,7 @@ class TlsLinks final : public LinkProvider, private Link {
   void close() override;
   std::uint32_t packet_bytes(Member peer) const override;
 
-  /// Reads a slot from this node's disk, for programs that ask what it sees there (disk_witness.h).
+  /// Reads a slot from this node's disk, for programs that ask what it sees there (clone_detector.h).
   std::function<Task<Result<FoundSlot>>(NodeId slot)> read_slot;
 
   /// Connections of strangers at this moment.

@@ -20,18 +20,18 @@ constexpr std::size_t kFirstBytes = 1 << 10;
 constexpr std::size_t kMostBytes = 16 << 20;
 
 /// The offset of the next target is relative to the first one (retrieve_status() in drivers/md/dm-ioctl.c).
-Result<MapTable> decode(std::span<const std::byte> answer) {
+Result<MapTable> decode(std::span<const std::byte> reply) {
   dm_ioctl head{};
-  std::memcpy(&head, answer.data(), sizeof(head));
+  std::memcpy(&head, reply.data(), sizeof(head));
   MapTable table;
   std::size_t next = 0;
   for (std::uint32_t i = 0; i < head.target_count; ++i) {
     dm_target_spec target{};
-    if (head.data_start > answer.size() || answer.size() - head.data_start < next + sizeof(target))
+    if (head.data_start > reply.size() || reply.size() - head.data_start < next + sizeof(target))
       return fail(EPROTO, "the device-mapper reply is truncated");
-    std::memcpy(&target, answer.data() + head.data_start + next, sizeof(target));
+    std::memcpy(&target, reply.data() + head.data_start + next, sizeof(target));
     table.push_back({target.length, {target.target_type, strnlen(target.target_type, sizeof(target.target_type))}});
-    const auto rest = answer.subspan(head.data_start + next + sizeof(target));
+    const auto rest = reply.subspan(head.data_start + next + sizeof(target));
     const auto* text = reinterpret_cast<const char*>(rest.data());
     if (table.back().type == "linear" || table.back().type == "striped")
       table.back().parameters.assign(text, strnlen(text, rest.size()));

@@ -16,7 +16,7 @@
 #include "base/event_loop.h"
 #include "base/sync.h"
 #include "base/task.h"
-#include "disk/sequel.h"
+#include "disk/completion_hook.h"
 
 namespace corral {
 
@@ -32,10 +32,10 @@ struct IoRequest {
   Kind kind = Kind::read;
   int descriptor = -1;
   std::uint64_t offset_bytes = 0;
-  std::span<const iovec> vectors{};  ///< at most IOV_MAX
-  std::uint64_t length_bytes = 0;    ///< for allocate
-  int mode = 0;                      ///< for allocate
-  Sequel* sequel = nullptr;          ///< already prepared; only with a single vector
+  std::span<const iovec> vectors{};           ///< at most IOV_MAX
+  std::uint64_t length_bytes = 0;             ///< for allocate
+  int mode = 0;                               ///< for allocate
+  CompletionHook* completion_hook = nullptr;  ///< already prepared; only with a single vector
 };
 
 /// All methods are for the event loop thread unless noted.
@@ -54,7 +54,7 @@ class IoQueue : protected EventLoop::TurnHook {
   /// The total number of requests so far.
   std::uint64_t requests() const { return requests_; }
   /// True if requests complete on other threads, which run their Sequels.
-  virtual bool runs_sequels() const { return false; }
+  virtual bool runs_completion_hooks() const { return false; }
   /// See StorageDevice::remark().
   virtual std::string remark() const { return {}; }
 

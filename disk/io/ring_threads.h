@@ -1,6 +1,6 @@
 /// An I/O queue with several threads, each with its own io_uring, for the direct I/O of many guests. Most of such a
-/// request's cost is kernel work to submit it and to deliver the FUSE reply (sequel.h), and these threads do both. The
-/// event loop still decides what may be read or written, and where.
+/// request's cost is kernel work to submit it and to deliver the FUSE reply (completion_hook.h), and these threads do
+/// both. The event loop still decides what may be read or written, and where.
 #pragma once
 
 #include <memory>

@@ -7,8 +7,8 @@ namespace corral {
 void ThreadedQueue::hand_back(std::span<const Completion> completions) {
   for (const Completion& completion : completions) {
     const IoRequest& request = request_in(completion.slot);
-    if (request.sequel != nullptr && std::cmp_equal(completion.result, request.vectors.front().iov_len))
-      request.sequel->run();
+    if (request.completion_hook != nullptr && std::cmp_equal(completion.result, request.vectors.front().iov_len))
+      request.completion_hook->run();
   }
   bool first = false;
   {

@@ -11,7 +11,7 @@ namespace corral {
 
 class ThreadedQueue : public IoQueue {
  public:
-  bool runs_sequels() const override { return true; }
+  bool runs_completion_hooks() const override { return true; }
 
  protected:
   struct Completion {

@@ -154,7 +154,7 @@ void OwnLocks::transmit(OwnLock& lock, Member to) {
     ++counters_.local_operations;
   } else {
     Asked& asked = asked_.at(to.node);
-    if (asked.in_flight >= node_.limits.operations_in_flight && !expects_no_answers_) {
+    if (asked.in_flight >= node_.limits.operations_in_flight && !expects_no_replies_) {
       pending.progress = Progress::backlogged;
       asked.backlog.push_back(lock.id);
       return;
@@ -202,7 +202,7 @@ void OwnLocks::handle(Member from, const Reply& reply) {
   OwnLock* lock = find(reply.lock);
   const bool expected = lock != nullptr && lock->pending.operation != Operation::none &&
                         (lock->pending.progress == Progress::sent || lock->pending.progress == Progress::queued);
-  if (!expected && expects_no_answers_) {
+  if (!expected && expects_no_replies_) {
     if (lock == nullptr && reply.code == ReplyCode::granted) node_.post(from, Unlock{reply.lock, false, {}});
     if (lock == nullptr && reply.code == ReplyCode::queued) node_.post(from, Cancel{reply.lock});
     return;
@@ -279,7 +279,7 @@ void OwnLocks::handle(Member from, const YouAreMaster& appointment) {
   OwnLock* lock = find(appointment.lock);
   const bool expected = lock != nullptr && lock->resource->name == appointment.name &&
                         lock->pending.operation == Operation::request && lock->pending.progress == Progress::sent;
-  if (!expected && expects_no_answers_) return node_.post(from, Forget{node_.family_of(appointment.name)});
+  if (!expected && expects_no_replies_) return node_.post(from, Forget{node_.family_of(appointment.name)});
   if (!expected) return node_.fault(from, "appoints this node master of what it did not ask for");
   Family& family = *lock->resource->family;
   if (family.master != node_.self) {
@@ -342,8 +342,8 @@ void OwnLocks::fail_all(int error) {
     complete(*lock, error);
 }
 
-std::vector<LockId> OwnLocks::expect_no_answers() {
-  expects_no_answers_ = true;
+std::vector<LockId> OwnLocks::expect_no_replies() {
+  expects_no_replies_ = true;
   for (auto& [node, asked] : asked_)
     for (LockId waiting : std::exchange(asked.backlog, {}))
       transmit(*find(waiting), *node_.view.find(node));

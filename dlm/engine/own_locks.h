@@ -55,11 +55,11 @@ class OwnLocks {
   /// Fails every operation with this error.
   void fail_all(int error);
 
-  // Shutdown. See Engine::expect_no_answers().
+  // Shutdown. See Engine::expect_no_replies().
 
-  bool expects_no_answers() const { return expects_no_answers_; }
+  bool expects_no_replies() const { return expects_no_replies_; }
   /// Returns the locks for which end_unanswered() is to be called.
-  [[nodiscard]] std::vector<LockId> expect_no_answers();
+  [[nodiscard]] std::vector<LockId> expect_no_replies();
   /// Ends the lock's operation if it waits for another node.
   void end_unanswered(LockId id);
 
@@ -102,7 +102,7 @@ class OwnLocks {
   std::uint64_t next_lock_ = 1;
   std::uint64_t next_order_ = 1;
   std::map<NodeId, Asked> asked_;  ///< the other members of the view
-  bool expects_no_answers_ = false;
+  bool expects_no_replies_ = false;
   EngineCounters counters_;
 };
 

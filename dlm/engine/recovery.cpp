@@ -101,16 +101,16 @@ void Recovery::handle(Member from, const PhaseDone& done) {
   step_on();
 }
 
-void Recovery::handle(Member from, const MasterIs& answer) {
-  Family* family = resources_.find_family(answer.family);
+void Recovery::handle(Member from, const MasterIs& reply) {
+  Family* family = resources_.find_family(reply.family);
   const bool expected = node_.step == Step::finding && family != nullptr && family->asking;
-  if (!expected || !node_.view.contains(answer.master))
+  if (!expected || !node_.view.contains(reply.master))
     return node_.fault(from, "names a master that was not asked for");
   family->asking = false;
-  if (answer.master == node_.self) {
+  if (reply.master == node_.self) {
     resources_.become_master(*family, false);
   } else {
-    family->master = answer.master;
+    family->master = reply.master;
   }
   --finding_;
   if (from != node_.self) step_on();
@@ -151,7 +151,7 @@ void Recovery::start_registering() {
     const ResourceName family = node_.family_of(resource.name);
     node_.post(directory_node(node_.view, family), Register{family});
   }
-  tell_peers(Phase::registered);
+  notify_peers(Phase::registered);
   enter(Step::registering);
 }
 
@@ -176,7 +176,7 @@ void Recovery::start_reporting() {
   }
   ranges_.report();
   inbox_.handle_own();
-  tell_peers(Phase::reported);
+  notify_peers(Phase::reported);
 }
 
 void Recovery::start_running() {
@@ -194,7 +194,7 @@ void Recovery::start_running() {
   inbox_.release_early();
 }
 
-void Recovery::tell_peers(Phase done) {
+void Recovery::notify_peers(Phase done) {
   for (const auto& [node, peer] : peers_)
     node_.post(*node_.view.find(node), PhaseDone{done});
 }

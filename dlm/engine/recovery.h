@@ -43,7 +43,7 @@ class Recovery {
   void received_early(const FrameHeader& header, const std::vector<Message>& messages);
 
   void handle(Member from, const Hello& hello);
-  void handle(Member from, const MasterIs& answer);
+  void handle(Member from, const MasterIs& reply);
   void handle(Member from, const PhaseDone& done);
 
   /// Dump::state.
@@ -67,7 +67,7 @@ class Recovery {
   void start_finding();
   void start_reporting();
   void start_running();
-  void tell_peers(Phase done);
+  void notify_peers(Phase done);
   void unblock_recovered();
   std::string waiting_for(bool Peer::* flag, std::string_view what) const;
 

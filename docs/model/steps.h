@@ -485,7 +485,7 @@ static void commit(int o) {
   install(o, now.number[from], now.view[from], 0);
 }
 
-/* ---- joining: membership/way_in.cpp ---- */
+/* ---- joining: membership/join_protocol.cpp ---- */
 static int all_slots_dead(int h) {
   EACH(s, SLOTS) if (!occupied(s) || !slot_dead(h, s)) return 0;
   return 1;

@@ -6,7 +6,7 @@
 
 #include <linux/falloc.h>
 
-#include "base/errand.h"
+#include "base/cancellation_token.h"
 #include "fs/data/file_patch.h"
 #include "fs/data/file_size.h"
 #include "fs/data/file_write.h"
@@ -156,7 +156,7 @@ Task<Result<std::uint64_t>> allocate_step(FileParts& parts, const LockedInode& i
 
 /// Runs one step, and returns the next offset.
 Task<Result<std::uint64_t>> preallocate(FileParts& parts, const LockedInode& inode, ByteRange range, bool zeroes) {
-  if (Errand::is_abandoned()) co_return fail(EINTR);
+  if (CancellationToken::is_abandoned()) co_return fail(EINTR);
   if (zeroes && !inode.is_stuffed()) CO_TRY_VOID(co_await zero_existing(parts, inode, range));
   CO_TRY(const std::uint64_t next,
          co_await allocate_step(parts, inode, parts.blocks_of(range.begin, range.end - range.begin)));

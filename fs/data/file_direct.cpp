@@ -45,7 +45,7 @@ Task<Result<Pieces>> find_pieces(FileParts& parts, const LockedInode& inode, Tra
     rest.offset_bytes += length;
     rest.memory = rest.memory.subspan(length);
   }
-  if (pieces.size() == 1) pieces.front().sequel = rest.sequel;
+  if (pieces.size() == 1) pieces.front().completion_hook = rest.completion_hook;
   co_return pieces;
 }
 

@@ -60,7 +60,7 @@ Time Glock::now() const {
 }
 
 bool Glock::admit_now(GlockMode mode) {
-  if ((!queue_.empty() && !serving_) || !admits(mode) || !use_.has_room_for(mode)) return false;
+  if ((!queue_.empty() && !serving_) || !admits(mode) || !use_.is_compatible_with(mode)) return false;
   use_.enter(mode);
   return true;
 }
@@ -80,7 +80,7 @@ void Glock::grant_in_order() {
   for (Waiter* next = queue_.first(); next != nullptr;) {
     auto& request = static_cast<Request&>(*next);
     next = WaitList::after(request);
-    if (admits(request.mode) && use_.has_room_for(request.mode))
+    if (admits(request.mode) && use_.is_compatible_with(request.mode))
       grant(request);
     else if (!serving_)
       return;
@@ -159,12 +159,12 @@ void Glock::request_gone() {
 Task<Result<GlockHolder>> Glock::acquire(GlockMode mode) {
   GlockRef self(this);
   if (table_.refusing_) co_return fail(EIO);
-  if (Errand::is_called_off()) co_return fail(EINTR);
+  if (CancellationToken::is_cancelled()) co_return fail(EINTR);
   const bool granted = co_await Request(*this, mode);
   if (!granted) co_return fail(table_.refusing_ ? EIO : EINTR);
   GlockHolder holder(std::move(self), mode);
   if (!table_.lock_space_.was_certain() && !co_await table_.lock_space_.wait_until_certain())
-    co_return fail(Errand::is_called_off() ? EINTR : EIO);
+    co_return fail(CancellationToken::is_cancelled() ? EINTR : EIO);
   if (table_.refusing_) co_return fail(EIO);
   co_return holder;
 }
@@ -177,7 +177,7 @@ std::optional<GlockHolder> Glock::try_acquire(GlockMode mode) {
 std::optional<GlockHolder> Glock::try_join(GlockMode mode) {
   if (!held_by_anyone()) return try_acquire(mode);
   if (table_.refusing_ || !table_.lock_space_.was_certain() || changing_) return std::nullopt;
-  if (!covers(node_mode_, mode) || !use_.has_room_for(mode)) return std::nullopt;
+  if (!covers(node_mode_, mode) || !use_.is_compatible_with(mode)) return std::nullopt;
   use_.enter(mode);
   return GlockHolder(GlockRef(this), mode);
 }
@@ -197,13 +197,13 @@ Task<Result<std::optional<GlockHolder>>> Glock::attempt(GlockMode mode, LockHow 
     const bool can_ask = node_mode_ == GlockMode::unlocked || covers(node_mode_, mode) || raised_for_sure;
     if (!can_ask && !changing_ && !running_) other_wants(GlockMode::exclusive);
     if (!changing_ && !running_) break;
-    if (Errand::is_called_off()) co_return fail(EINTR);
+    if (CancellationToken::is_cancelled()) co_return fail(EINTR);
     co_await change_ended_.wait_interruptibly();
   }
   if (table_.refusing_) co_return fail(EIO);
   if (admit_now(mode)) co_return GlockHolder(std::move(self), mode);
   const bool others_first =
-      !queue_.empty() || changing_ || demote_to_ || !use_.has_room_for(mode) || out_of_reach(mode);
+      !queue_.empty() || changing_ || demote_to_ || !use_.is_compatible_with(mode) || out_of_reach(mode);
   const bool by_way_of_unlocked = node_mode_ != GlockMode::unlocked && mode != GlockMode::exclusive;
   if (others_first || by_way_of_unlocked) co_return std::nullopt;
   // Aside, because the answer may take as long as the recovery of a dead node, and the process that asks may be killed
@@ -212,7 +212,7 @@ Task<Result<std::optional<GlockHolder>>> Glock::attempt(GlockMode mode, LockHow 
   table_.changes_->spawn(ModeChange::attempt(self, attempted, mode, how));
   while (!attempted->outcome) {
     if (table_.refusing_) co_return fail(EIO);
-    if (Errand::is_called_off()) co_return fail(EINTR);
+    if (CancellationToken::is_cancelled()) co_return fail(EINTR);
     if (table_.waits_no_more_) co_return std::nullopt;
     co_await change_ended_.wait_interruptibly();
   }
@@ -240,7 +240,7 @@ void Glock::other_wants(GlockMode wanted) {
 bool Glock::must_change() const {
   if (changing_ || table_.refusing_) return false;
   if (demote_to_) return !table_.settled_ && use_.next_demotion(node_mode_, *demote_to_).has_value();
-  return stuck() && use_.has_room_for(first_waiting().mode);
+  return stuck() && use_.is_compatible_with(first_waiting().mode);
 }
 
 bool Glock::stuck() const {

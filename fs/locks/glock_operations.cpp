@@ -17,7 +17,7 @@ constexpr GlockOperations kIopen{.wanted = &GlockKeeper::iopen_wanted, .shared_h
 constexpr GlockOperations kFreeze{.write = &GlockKeeper::write_everything, .changed_together = true};
 /// The grant itself is what the requesting node needs, so a hold time would be useless.
 constexpr GlockOperations kTotals{
-    .write = &GlockKeeper::write_totals, .changed_together = true, .has_hold_time = false};
+    .write = &GlockKeeper::write_statfs, .changed_together = true, .has_hold_time = false};
 constexpr GlockOperations kThaw{.wanted = &GlockKeeper::thaw_wanted};
 constexpr GlockOperations kOther{};
 }  // namespace

@@ -10,7 +10,7 @@ namespace corral {
 
 class Glock;
 
-/// The callbacks for state other than cached blocks (fs/filesystem_keeper.h). The table says which glock type uses
+/// The callbacks for state other than cached blocks (fs/filesystem_callbacks.h). The table says which glock type uses
 /// which.
 class GlockKeeper {
  public:
@@ -21,7 +21,7 @@ class GlockKeeper {
   /// Quiesces the node, and closes the journal as for a freeze.
   virtual Task<Result<>> write_everything(Glock& glock) = 0;
   /// Merges this node's deltas into the statfs file.
-  virtual Task<Result<>> write_totals(Glock& glock) = 0;
+  virtual Task<Result<>> write_statfs(Glock& glock) = 0;
   virtual Task<void> forget_inode(GlockName name) = 0;
   virtual Task<void> forget_group(GlockName name) = 0;
   /// Another node wants to free an inode, and asks whether this one still has it in memory.

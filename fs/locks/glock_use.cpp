@@ -20,7 +20,7 @@ Duration HandOverTime::between_changes() const {
   return std::clamp(2 * lately_, kLeastBetweenChanges, kMostBetweenChanges);
 }
 
-bool GlockUse::has_room_for(GlockMode mode) const {
+bool GlockUse::is_compatible_with(GlockMode mode) const {
   CHECK_INVARIANT(mode != GlockMode::unlocked);
   return exclusive_ == 0 && (shared_ == 0 || mode == GlockMode::shared) &&
          (deferred_ == 0 || mode == GlockMode::deferred);

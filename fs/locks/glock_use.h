@@ -37,7 +37,7 @@ class GlockUse {
   GlockMode node_mode_for(GlockMode mode) const {
     return mode == GlockMode::deferred && operations_.deferred_is_local ? GlockMode::exclusive : mode;
   }
-  bool has_room_for(GlockMode mode) const;
+  bool is_compatible_with(GlockMode mode) const;
   void enter(GlockMode mode);
   void leave(GlockMode mode, Time now);
   bool is_held() const { return shared_ + deferred_ + exclusive_ != 0; }

@@ -20,18 +20,18 @@ Task<void> ModeChange::run(GlockRef glock) {
 
 Task<void> ModeChange::attempt(GlockRef glock, std::shared_ptr<Attempt> attempt, GlockMode mode, LockHow how) {
   ModeChange change(*glock);
-  const LockAnswer answer = co_await change.ask_for(mode, how);
-  if (answer.outcome == LockOutcome::granted && !change.table_.refusing_) {
-    change.note_granted(mode, answer.value);
+  const LockAnswer reply = co_await change.ask_for(mode, how);
+  if (reply.outcome == LockOutcome::granted && !change.table_.refusing_) {
+    change.note_granted(mode, reply.value);
     const bool still_wanted = attempt.use_count() > 1;
     if (still_wanted) {
       glock->use_.enter(mode);
       attempt->holder = GlockHolder(glock, mode);
     }
-  } else if (answer.outcome == LockOutcome::withdrawn && !change.table_.refusing_) {
+  } else if (reply.outcome == LockOutcome::withdrawn && !change.table_.refusing_) {
     change.lock_space_lost();
   }
-  attempt->outcome = answer.outcome;
+  attempt->outcome = reply.outcome;
   glock->change_ended_.notify_all();
   glock->advance();
 }
@@ -48,12 +48,12 @@ Task<void> ModeChange::change_once() {
   }
   // The wait may have changed what is held.
   if (const std::optional<GlockMode> to = glock_.use_.next_demotion(glock_.node_mode_, *glock_.demote_to_))
-    co_await come_down(*to);
+    co_await invalidate_and_demote(*to);
 }
 
 /// Has the upper layer forget, then comes down; or does nothing, to be tried again, if requests were let in meanwhile:
 /// what they were answered may be remembered.
-Task<void> ModeChange::come_down(GlockMode to) {
+Task<void> ModeChange::invalidate_and_demote(GlockMode to) {
   if (table_.on_invalidate && operations_.known_to_kernel && !covers(to, glock_.node_mode_)) {
     const std::uint32_t entries_before = glock_.use_.entries();
     ++table_.invalidations_;
@@ -71,31 +71,31 @@ Task<LockAnswer> ModeChange::ask_for(GlockMode mode, LockHow how) {
   // Nothing should be there. It would be of a time when others had the lock.
   if (glock_.node_mode_ == GlockMode::unlocked && !glock_.blocks_.empty())
     co_await table_.cache_->release(glock_.blocks_);
-  LockAnswer answer = co_await table_.lock_space_.change(glock_.name_, glock_.node_mode_, mode, how, {});
+  LockAnswer reply = co_await table_.lock_space_.change(glock_.name_, glock_.node_mode_, mode, how, {});
   glock_.changing_ = false;
-  co_return answer;
+  co_return reply;
 }
 
 Task<void> ModeChange::promote(GlockMode wanted) {
   const GlockMode mode = glock_.use_.node_mode_for(wanted);
   // Nothing but exclusive can be had on top of another mode.
   if (glock_.node_mode_ != GlockMode::unlocked && mode != GlockMode::exclusive) {
-    co_return co_await come_down(GlockMode::unlocked);
+    co_return co_await invalidate_and_demote(GlockMode::unlocked);
   }
   ++table_.counters_.promotes;
   // A process that looks for a name before it creates it would else wait for the other nodes twice.
   const bool more_expected = glock_.exclusive_expected_ && mode == GlockMode::shared && operations_.expects_changes;
   const GlockMode asked = more_expected ? GlockMode::exclusive : mode;
   glock_.asked_for_ = wanted;
-  const LockAnswer answer = co_await ask_for(asked, LockHow::wait);
+  const LockAnswer reply = co_await ask_for(asked, LockHow::wait);
   glock_.asked_for_.reset();
-  switch (answer.outcome) {
+  switch (reply.outcome) {
     case LockOutcome::granted:
-      note_granted(asked, answer.value);
+      note_granted(asked, reply.value);
       if (more_expected) glock_.use_.expect_change();
       co_return;
     case LockOutcome::denied:
-      co_return co_await come_down(GlockMode::unlocked);
+      co_return co_await invalidate_and_demote(GlockMode::unlocked);
     case LockOutcome::withdrawn:
       lock_space_lost();
   }
@@ -129,10 +129,10 @@ Task<void> ModeChange::demote(GlockMode to) {
     co_return;
   }
   ++table_.counters_.demotes;
-  const LockAnswer answer =
+  const LockAnswer reply =
       co_await table_.lock_space_.change(glock_.name_, glock_.node_mode_, to, LockHow::wait, glock_.value_);
   glock_.changing_ = false;
-  if (answer.outcome == LockOutcome::withdrawn) {
+  if (reply.outcome == LockOutcome::withdrawn) {
     lock_space_lost();
     co_return;
   }

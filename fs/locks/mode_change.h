@@ -27,7 +27,7 @@ class ModeChange {
   Task<void> change_once();
   Task<LockAnswer> ask_for(GlockMode mode, LockHow how);
   Task<void> promote(GlockMode wanted);
-  Task<void> come_down(GlockMode to);
+  Task<void> invalidate_and_demote(GlockMode to);
   Task<void> demote(GlockMode to);
   void note_granted(GlockMode mode, const LockValue& value);
   void note_demoted(GlockMode mode);

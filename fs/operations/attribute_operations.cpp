@@ -54,7 +54,7 @@ std::uint32_t user_flags(const LockedInode& inode) {
 /// a dead node is recovered, which an operator may have to see to: they are shown the root as this node saw it last.
 Task<Result<Attributes>> AttributeOperations::get(BlockNo inode) {
   const bool is_root = inode == fs_.root();
-  if (is_root && root_seen_ && !co_await fs_.upkeep().root_is_to_be_had()) co_return *root_seen_;
+  if (is_root && root_seen_ && !co_await fs_.recovery_work().is_root_available()) co_return *root_seen_;
   CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::shared));
   const Attributes attributes = attributes_of(locked.dinode(), fs_.volume().geometry);
   if (is_root) root_seen_ = attributes;

@@ -179,7 +179,7 @@ Task<Result<std::optional<std::size_t>>> FileOperations::write_beside_others(Blo
   const Transfer transfer{.offset_bytes = write.offset,
                           .memory = {const_cast<std::byte*>(write.data.data()), write.data.size()},
                           .writes = true,
-                          .sequel = write.is_synchronous() ? nullptr : write.how.sequel};
+                          .completion_hook = write.is_synchronous() ? nullptr : write.how.completion_hook};
   CO_TRY(const std::optional<std::size_t> written, co_await fs_.data().transfer(locked, transfer));
   if (written && write.how.writer != nullptr) write.how.writer->written(write.offset, *written, locked.size_bytes());
   co_return written;

@@ -66,7 +66,7 @@ class FileOperations {
     bool kill_set_ids = false;
     std::function<Caller()> caller = {};  ///< whose groups decide about setgid; asked only of a file with that bit
     Writer* writer = nullptr;
-    Sequel* sequel = nullptr;  ///< may run when all is written, and nothing is left to do
+    CompletionHook* completion_hook = nullptr;  ///< may run when all is written, and nothing is left to do
   };
   Task<Result<std::size_t>> write(BlockNo inode, std::uint64_t offset, std::span<const std::byte> data, WriteHow how);
   Task<Result<>> fsync(BlockNo inode, bool data_only);

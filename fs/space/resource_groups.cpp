@@ -141,7 +141,7 @@ std::size_t ResourceGroups::find(BlockNo block) const {
 Task<Result<GroupUse>> ResourceGroups::use(std::size_t index, std::uint32_t least_free, bool again) {
   Slot& slot = slots_[index];
   while (!again && slot.active != nullptr && slot.active->holder.held() && slot.active->glock->overdue()) {
-    if (Errand::is_called_off()) co_return fail(EINTR);
+    if (CancellationToken::is_cancelled()) co_return fail(EINTR);
     co_await changed_.wait_interruptibly();
   }
   if (slot.active == nullptr) {
@@ -161,7 +161,7 @@ Task<Result<GroupUse>> ResourceGroups::use(std::size_t index, std::uint32_t leas
 Task<Result<>> ResourceGroups::bring_up(std::size_t index, std::uint32_t least_free) {
   Slot& slot = slots_[index];
   while (slot.active->busy) {
-    if (Errand::is_called_off()) co_return fail(EINTR);
+    if (CancellationToken::is_cancelled()) co_return fail(EINTR);
     co_await changed_.wait_interruptibly();
   }
   if (slot.active->holder.held() && slot.group.loaded()) co_return Result<>{};

@@ -3,7 +3,7 @@
 /// Each node counts what it allocates and frees in a file of its own (StatfsCounters), and others would hear of it only
 /// now and then. So a node that counts something has the totals glock deferred, together with others that do; a node
 /// that wants to know the sum asks for it exclusively. Giving it up, in whatever mode, a node adds what it has counted
-/// to the file statfs (GlockKeeper::write_totals). Where no other node counts the glock stays, and asking costs
+/// to the file statfs (GlockKeeper::write_statfs). Where no other node counts the glock stays, and asking costs
 /// nothing.
 #pragma once
 

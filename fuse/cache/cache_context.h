@@ -5,7 +5,7 @@
 #include <functional>
 #include <list>
 
-#include "base/errand.h"
+#include "base/cancellation_token.h"
 #include "fs/filesystem.h"
 #include "fs/locks/peers.h"
 #include "fuse/kernel/channel.h"
@@ -43,8 +43,8 @@ struct CacheContext {
   void spawn(Task<void> task) { work_.spawn(run(std::move(task))); }
   /// Cancels the tasks' waits for other nodes.
   void cancel_work() {
-    for (Errand& token : tokens_)
-      token.call_off();
+    for (CancellationToken& token : tokens_)
+      token.cancel();
   }
   auto join_work() { return work_.join(); }
 
@@ -74,13 +74,13 @@ struct CacheContext {
   Task<void> run(Task<void> task) {
     const auto token = tokens_.emplace(tokens_.end(), executor);
     {
-      const OnErrand on_token(*token);
+      const CancellationScope on_token(*token);
       co_await task;
     }
     tokens_.erase(token);
   }
 
-  std::list<Errand> tokens_;
+  std::list<CancellationToken> tokens_;
   Scope work_;
 };
 

@@ -89,7 +89,7 @@ GlockMode CachedFile::mode_to_read(const Glock& glock) const {
 Task<Result<>> CachedFile::prepare_pages(bool dirties) {
   // An eviction that began without a writer has not pinned the inode lock.
   while (handles_.buffered_writing != 0 && pages_.is_evicting()) {
-    if (Errand::is_called_off()) co_return fail(EINTR);
+    if (CancellationToken::is_cancelled()) co_return fail(EINTR);
     co_await pages_.wait();
   }
   if (dirties && known_->cached_end != 0 && context_.filesystem->volume().writable()) CO_TRY_VOID(co_await own_data());
@@ -118,7 +118,7 @@ bool CachedFile::may_be_deadlocked(const PageCache::Span& fill) const {
 Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std::uint64_t offset,
                                                       std::span<std::byte> buffer) {
   std::optional<Time> stuck_since;
-  while (!Errand::is_called_off()) {
+  while (!CancellationToken::is_cancelled()) {
     if (!pages_.may_fill(fill) && pages_.blocks_eviction(fill)) {
       // The buffered write in its way may be waiting for the demotion that this eviction belongs to.
       const Time now = context_.executor.now();
@@ -134,7 +134,7 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
     GlockHolder data;
     if (context_.uses_data_glocks()) {
       const GlockRef glock = data_glock();
-      fill.awaits_data_glock = detail::errand;
+      fill.awaits_data_glock = detail::current_token;
       fill.awaits_since = context_.executor.now();
       Result<GlockHolder> acquired = co_await glock->acquire(mode_to_read(*glock));
       fill.awaits_data_glock = nullptr;

@@ -121,7 +121,7 @@ Task<Result<>> DentryLeases::confirm(BlockNo directory) {
   forget_expired(executor.recent());
   if (!in_doubt(directory)) co_return Result<>{};
   // umount(8) looks at the root, and must not wait for a dead node that holds its glock.
-  if (directory == context_.filesystem->root() && !co_await context_.filesystem->upkeep().root_is_to_be_had()) {
+  if (directory == context_.filesystem->root() && !co_await context_.filesystem->recovery_work().is_root_available()) {
     co_await executor.sleep_for(kLeaseWithRounding);
     co_return Result<>{};
   }

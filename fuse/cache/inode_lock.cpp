@@ -26,7 +26,7 @@ void InodeLock::leave(const Holder& holder) {
   if (holder_.get() == &holder) holder_.reset();
 }
 
-bool InodeLock::let_go(std::uint64_t unique) {
+bool InodeLock::release_caller(std::uint64_t unique) {
   if (!holder_ || holder_->unique != unique) return true;
   if (holder_->pins != 0) return false;
   holder_.reset();

@@ -64,7 +64,7 @@ class InodeLock {
   Task<void> wait_until_unpinned(const Holder& holder);
   void leave(const Holder& holder);
   /// The thread of this request is being killed. Returns false if it must not get its reply yet.
-  bool let_go(std::uint64_t unique);
+  bool release_caller(std::uint64_t unique);
   const Holder* holder() const { return holder_.get(); }
   std::uint32_t holders_seen() const { return holders_seen_; }
 

@@ -166,13 +166,13 @@ void KernelCaches::prune(BlockNo inode) {
   context_.spawn(context_.control.prune(context_.numbers.to_node(inode)));
 }
 
-bool KernelCaches::let_go(std::uint64_t unique) {
+bool KernelCaches::release_caller(std::uint64_t unique) {
   // Truncate by path, chmod and link hold the lock of a file that is not open.
   for (const auto& [inode, known] : known_) {
     const std::shared_ptr<CachedFile> file = known->file.lock();
     if (!file) continue;
-    if (!file->lock().let_go(unique)) return false;
-    file->pages().let_go(unique);
+    if (!file->lock().release_caller(unique)) return false;
+    file->pages().release_caller(unique);
   }
   return true;
 }

@@ -58,7 +58,7 @@ class KernelCaches final : public PeerListener {
   /// Has the kernel evict the inode if it is unused, because another node wants to free it.
   void prune(BlockNo inode);
   /// The request's thread is being killed. Returns false if it must not get its reply yet.
-  bool let_go(std::uint64_t unique);
+  bool release_caller(std::uint64_t unique);
   /// The kernel has not seen the reply to a request that may have changed the file.
   void repair(BlockNo inode);
 

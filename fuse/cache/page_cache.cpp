@@ -22,7 +22,7 @@ void PageCache::set_yielding(Span& gate, bool yields) {
   changed_.notify_all();
 }
 
-void PageCache::let_go(std::uint64_t unique) {
+void PageCache::release_caller(std::uint64_t unique) {
   const auto found = std::ranges::find(fills_, unique, &Span::unique);
   if (found != fills_.end()) found->unlink();
 }
@@ -43,7 +43,7 @@ bool PageCache::fail_waiting_fills(Duration stuck_for) {
     const Duration waited = std::min(stuck_for, file_.context().executor.now() - fill.awaits_since);
     if (fill.awaits_data_glock == nullptr || waited <= longest_deadlock(fill)) continue;
     any = fill.failed = true;
-    fill.awaits_data_glock->call_off();
+    fill.awaits_data_glock->cancel();
   }
   return any;
 }

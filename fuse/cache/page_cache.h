@@ -21,9 +21,9 @@ class PageCache {
   /// Whole pages that a request or an eviction works on. It counts until it is unlinked or destroyed.
   struct Span : boost::intrusive::list_base_hook<boost::intrusive::link_mode<boost::intrusive::auto_unlink>> {
     ByteRange range;
-    std::uint64_t unique = 0;             ///< of a READ
-    std::uint64_t serial = 0;             ///< the order of arrival
-    Errand* awaits_data_glock = nullptr;  ///< of a READ: its cancellation token, meanwhile
+    std::uint64_t unique = 0;                        ///< of a READ
+    std::uint64_t serial = 0;                        ///< the order of arrival
+    CancellationToken* awaits_data_glock = nullptr;  ///< of a READ: its cancellation token, meanwhile
     Time awaits_since{};
     bool failed = false;    ///< of a READ: see fail_waiting_fills()
     bool open = false;      ///< of a gate: its notification may be waiting for a READ
@@ -45,7 +45,7 @@ class PageCache {
   /// The gate lets READs pass that block an eviction, or no longer does.
   void set_yielding(Span& gate, bool yields);
   /// The thread of this READ has been killed, and its pages are no longer locked.
-  void let_go(std::uint64_t unique);
+  void release_caller(std::uint64_t unique);
 
   /// A READ that may be deadlocked fails after this time. It never succeeds because of it.
   Duration longest_deadlock(const Span& fill) const;

@@ -248,7 +248,7 @@ Task<void> SizeSync::lower(std::uint64_t size) {
 
 Task<void> SizeSync::refresh_permissions() {
   CacheContext& context = file_.context();
-  for (Duration interval = kFirstPoll; context.control.reaches_mount() && !Errand::is_called_off();
+  for (Duration interval = kFirstPoll; context.control.reaches_mount() && !CancellationToken::is_cancelled();
        interval = next_poll(interval)) {
     Mutex::Guard guard = co_await mutex_.lock();
     if (!co_await context.control.refresh(file_.target())) break;

@@ -110,7 +110,7 @@ Channel::Unwanted Channel::remember(const Message& request, int error, std::span
 
 void Channel::answer(const Message& request, int error, std::span<const iovec> parts, bool regardless) {
   const std::uint64_t unique = request.header().unique;
-  if (!let_go_.empty() && let_go_.erase(unique) != 0) {
+  if (!released_callers_.empty() && released_callers_.erase(unique) != 0) {
     if (on_unwanted) on_unwanted(remember(request, error, parts));
     return;
   }
@@ -122,16 +122,16 @@ void Channel::answer(const Message& request, int error, std::span<const iovec> p
 }
 
 bool Channel::answer_now(const Message& request, std::span<const iovec> parts) {
-  if (judge && judge() == Verdict::hold && !let_go_.contains(request.header().unique)) return false;
+  if (judge && judge() == Verdict::hold && !released_callers_.contains(request.header().unique)) return false;
   answer(request, 0, parts, false);
   return true;
 }
 
-void Channel::let_go(std::uint64_t unique) {
+void Channel::release_caller(std::uint64_t unique) {
   send_answer(unique, EINTR, {});
   const auto held = std::ranges::find(held_, unique, [](const Unwanted& one) { return one.request.unique; });
   if (held == held_.end()) {
-    let_go_.insert(unique);
+    released_callers_.insert(unique);
     return;
   }
   const Unwanted answer = std::move(*held);

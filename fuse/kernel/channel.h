@@ -88,11 +88,11 @@ class Channel {
   /// The same for success, unless the judge wants it to be held: then it returns false, and nothing was answered.
   bool answer_now(const Message& request, std::span<const iovec> parts);
   /// Notifier::answer() has answered it.
-  void was_answered(std::uint64_t unique) { let_go_.erase(unique); }
+  void was_answered(std::uint64_t unique) { released_callers_.erase(unique); }
 
   /// The process that waits for the request is being killed, and waits no longer: the kernel gets EINTR now, and what
   /// is answered later goes to on_unwanted.
-  void let_go(std::uint64_t unique);
+  void release_caller(std::uint64_t unique);
   struct Unwanted {
     fuse_in_header request;
     std::array<std::byte, 64> arguments;  ///< as many as there are of the first ones
@@ -138,7 +138,7 @@ class Channel {
   class Notifier {
    public:
     explicit Notifier(std::shared_ptr<const KernelEnd> kernel) : kernel_(std::move(kernel)) {}
-    /// An answer of success that no judge sees (early_answer.h). False if the kernel has not taken it.
+    /// An answer of success that no judge sees (early_reply.h). False if the kernel has not taken it.
     bool answer(std::uint64_t unique, std::span<const std::byte> bytes) const;
 
    private:
@@ -164,7 +164,7 @@ class Channel {
   alignas(fuse_in_header) std::array<std::byte, sizeof(fuse_in_header) + sizeof(fuse_write_in)> receiving_head_;
   DataBuffers::Buffer receiving_;
   std::vector<Unwanted> held_;
-  std::set<std::uint64_t> let_go_;  ///< requests that are still at work
+  std::set<std::uint64_t> released_callers_;  ///< requests that are still at work
   std::map<std::uint64_t, bool> withheld_;
 };
 

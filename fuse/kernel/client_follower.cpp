@@ -2,9 +2,9 @@
 
 #include <utility>
 
+#include "base/cpu_affinity.h"
 #include "base/parse_number.h"
 #include "base/process_state.h"
-#include "base/processor_pin.h"
 
 namespace corral {
 
@@ -19,8 +19,8 @@ bool follow(std::uint32_t thread) {
   const std::vector<std::string> stat = process_stat(std::to_string(thread));
   // A client with a real-time policy could keep this thread, and so the heartbeats, from running.
   if (stat.size() <= process_field::kRealTimePriority || stat[process_field::kRealTimePriority] != "0") return false;
-  const auto processor = parse_number<unsigned>(stat[process_field::kProcessor]);
-  return processor && pin_thread(*processor);
+  const auto cpu = parse_number<unsigned>(stat[process_field::kLastCpu]);
+  return cpu && pin_thread(*cpu);
 }
 }  // namespace
 

@@ -121,7 +121,7 @@ Task<void> AttributeRequests::get_xattr(Request request) {
       co_await context_.operations().attributes.get_xattr(context_.inode_of(request), std::move(name));
   if (!value && value.error().code() == ENODATA && idle_label) co_return context_.refuse(request, Error(EOPNOTSUPP));
   if (!value) co_return context_.refuse(request, value.error());
-  context_.answer_bytes(request, in.size, *value);
+  context_.reply_bytes(request, in.size, *value);
 }
 
 Task<void> AttributeRequests::list_xattr(Request request) {
@@ -135,7 +135,7 @@ Task<void> AttributeRequests::list_xattr(Request request) {
     if (name.starts_with("trusted.") && caller_of(request, 0).uid != 0) continue;
     all.append(name).push_back('\0');
   }
-  context_.answer_bytes(request, in.size, std::as_bytes(std::span(all)));
+  context_.reply_bytes(request, in.size, std::as_bytes(std::span(all)));
 }
 
 Task<void> AttributeRequests::set_xattr(Request request) {
@@ -151,13 +151,13 @@ Task<void> AttributeRequests::set_xattr(Request request) {
   bool kill_setgid = (in.setxattr_flags & FUSE_SETXATTR_ACL_KILL_SGID) != 0;
   Result<> done = co_await context_.operations().attributes.set_xattr(context_.inode_of(request), std::move(name),
                                                                       {value.begin(), value.end()}, mode, kill_setgid);
-  co_await context_.answer_changed(std::move(request), std::move(done));
+  co_await context_.reply_changed(std::move(request), std::move(done));
 }
 
 Task<void> AttributeRequests::remove_xattr(Request request) {
   Result<> done =
       co_await context_.operations().attributes.remove_xattr(context_.inode_of(request), std::string(request.name(0)));
-  co_await context_.answer_changed(std::move(request), std::move(done));
+  co_await context_.reply_changed(std::move(request), std::move(done));
 }
 
 namespace {

@@ -19,12 +19,12 @@ class FileHandles {
   static bool is_synchronous(std::uint64_t handle) { return (handle & 2) != 0; }
 
   /// What was opened before is of a life that was lost.
-  void begin_life() { first_of_life_ = opened_ + 1; }
-  bool is_of_this_life(std::uint64_t handle) const { return handle >> 2 >= first_of_life_; }
+  void begin_incarnation() { first_of_incarnation_ = opened_ + 1; }
+  bool is_of_this_incarnation(std::uint64_t handle) const { return handle >> 2 >= first_of_incarnation_; }
 
  private:
   std::uint64_t opened_ = 0;  ///< so far
-  std::uint64_t first_of_life_ = 0;
+  std::uint64_t first_of_incarnation_ = 0;
 };
 
 }  // namespace corral

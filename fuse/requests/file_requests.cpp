@@ -6,7 +6,7 @@
 #include <linux/falloc.h>
 #include <unistd.h>
 
-#include "fuse/requests/early_answer.h"
+#include "fuse/requests/early_reply.h"
 
 namespace corral {
 
@@ -191,11 +191,11 @@ Task<void> FileRequests::read_past_pages(Request request) {
   const std::size_t size = std::min(in.size, RequestContext::kMaxTransferBytes);
   DataBuffers::Buffer buffer = context_.channel.buffers().take(size);
   const std::span<std::byte> bytes = buffer.span().first(size);
-  EarlyAnswer early(context_, request, bytes);
+  EarlyReply early(context_, request, bytes);
   FileOperations& files = context_.operations().files;
   const Result<std::size_t> length =
-      o_direct ? co_await files.read_directly(inode, {.offset_bytes = in.offset, .memory = bytes, .sequel = &early},
-                                              leaves_a_time)
+      o_direct ? co_await files.read_directly(
+                     inode, {.offset_bytes = in.offset, .memory = bytes, .completion_hook = &early}, leaves_a_time)
                : co_await files.read(inode, in.offset, bytes);
   if (!length) co_return context_.refuse(request, length.error());
   context_.counters.bytes_read += *length;
@@ -232,7 +232,7 @@ Task<void> FileRequests::read_into_pages(Request request) {
         break;
       }
       if (!co_await context_.filesystem->glocks().lock_space().wait_until_certain())
-        co_return context_.refuse(request, Error(Errand::is_called_off() ? EINTR : EIO));
+        co_return context_.refuse(request, Error(CancellationToken::is_cancelled() ? EINTR : EIO));
     }
   }
   if (leaves_a_time) co_await context_.operations().attributes.accessed(inode);
@@ -313,10 +313,10 @@ Task<void> FileRequests::write(Request request) {
                           .o_direct = (in.flags & O_DIRECT) != 0,
                           .appends = (in.flags & O_APPEND) != 0});
   const fuse_write_out all{.size = in.size, .padding = 0};
-  EarlyAnswer early(context_, request, std::as_bytes(std::span(&all, 1)), &change);
+  EarlyReply early(context_, request, std::as_bytes(std::span(&all, 1)), &change);
   FileOperations::WriteHow how = how_to_write(request);
   how.writer = &change;
-  how.sequel = &early;
+  how.completion_hook = &early;
   const Result<> begun = co_await change.begin_write();
   const Result<std::size_t> written = begun ? co_await write_bytes(request, how) : std::unexpected(begun.error());
   // An append cannot be repeated by the next incarnation.

@@ -48,7 +48,7 @@ Task<void> NameRequests::lookup(Request request) {
   request.succeed_with(context_.encode(*entry, validity));
 }
 
-Task<void> NameRequests::answer_new_entry(Request request, std::string name, Result<Entry> entry) {
+Task<void> NameRequests::reply_new_entry(Request request, std::string name, Result<Entry> entry) {
   if (!entry) co_return context_.refuse(request, entry.error());
   const BlockNo directory = context_.inode_of(request);
   const std::uint64_t names_seconds = lease(request, name, entry->attributes.inode);
@@ -70,7 +70,7 @@ Task<void> NameRequests::make_node(Request request) {
   std::string name(request.name(sizeof(in)));
   Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), name, std::move(node),
                                                                     caller_of(request, in.umask));
-  co_await answer_new_entry(std::move(request), std::move(name), std::move(entry));
+  co_await reply_new_entry(std::move(request), std::move(name), std::move(entry));
 }
 
 Task<void> NameRequests::make_directory(Request request) {
@@ -80,7 +80,7 @@ Task<void> NameRequests::make_directory(Request request) {
   std::string name(request.name(sizeof(in)));
   Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), name, std::move(node),
                                                                     caller_of(request, in.umask));
-  co_await answer_new_entry(std::move(request), std::move(name), std::move(entry));
+  co_await reply_new_entry(std::move(request), std::move(name), std::move(entry));
 }
 
 Task<void> NameRequests::make_symlink(Request request) {
@@ -90,7 +90,7 @@ Task<void> NameRequests::make_symlink(Request request) {
   node.symlink_target = request.name(name.size() + 1);
   Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), name, std::move(node),
                                                                     caller_of(request, 0));
-  co_await answer_new_entry(std::move(request), std::move(name), std::move(entry));
+  co_await reply_new_entry(std::move(request), std::move(name), std::move(entry));
 }
 
 /// The kernel holds the inode lock, and applies the attributes in the reply unconditionally (fuse_link()).
@@ -121,8 +121,8 @@ Task<void> NameRequests::make_link(Request request) {
   request.succeed_with(context_.encode(*entry, {names_seconds, context_.caches.shared() ? 0 : seconds}));
 }
 
-Task<void> NameRequests::answer_created(Request request, std::string_view name, Result<Entry> entry, fuse_create_in how,
-                                        bool is_new) {
+Task<void> NameRequests::reply_created(Request request, std::string_view name, Result<Entry> entry, fuse_create_in how,
+                                       bool is_new) {
   if (!entry) co_return context_.refuse(request, entry.error());
   const BlockNo inode = entry->attributes.inode;
   const BlockNo directory = context_.inode_of(request);
@@ -173,7 +173,7 @@ Task<void> NameRequests::create(Request request) {
   if (!is_new && entry.error().code() == EEXIST && (in.flags & O_EXCL) == 0)
     entry = co_await find_created_elsewhere(request, name);
   in.flags &= ~static_cast<std::uint32_t>(O_TRUNC);
-  co_await answer_created(std::move(request), name, std::move(entry), in, is_new);
+  co_await reply_created(std::move(request), name, std::move(entry), in, is_new);
 }
 
 Task<void> NameRequests::create_unnamed(Request request) {
@@ -181,20 +181,20 @@ Task<void> NameRequests::create_unnamed(Request request) {
   Result<Entry> entry = co_await context_.operations().names.create_unnamed(context_.inode_of(request), in.mode,
                                                                             caller_of(request, in.umask));
   in.flags &= ~static_cast<std::uint32_t>(O_TRUNC);
-  co_await answer_created(std::move(request), {}, std::move(entry), in, true);
+  co_await reply_created(std::move(request), {}, std::move(entry), in, true);
 }
 
 Task<void> NameRequests::unlink(Request request) {
   Result<> done = co_await context_.operations().names.unlink(context_.inode_of(request), std::string(request.name(0)));
   if (done) context_.caches.leases().removed(context_.inode_of(request), request.name(0));
-  co_await context_.answer_changed(std::move(request), std::move(done));
+  co_await context_.reply_changed(std::move(request), std::move(done));
 }
 
 Task<void> NameRequests::remove_directory(Request request) {
   Result<> done =
       co_await context_.operations().names.remove_directory(context_.inode_of(request), std::string(request.name(0)));
   if (done) context_.caches.leases().removed(context_.inode_of(request), request.name(0));
-  co_await context_.answer_changed(std::move(request), std::move(done));
+  co_await context_.reply_changed(std::move(request), std::move(done));
 }
 
 Task<void> NameRequests::rename(Request request) {
@@ -228,7 +228,7 @@ Task<void> NameRequests::rename_to(Request request, std::uint64_t new_node, std:
     context_.caches.leases().moved(context_.inode_of(request), old_name, new_directory, new_name,
                                    mode == RenameMode::exchange);
   // One commit makes both directories stable: a rename is one transaction.
-  co_await context_.answer_changed(std::move(request), std::move(done));
+  co_await context_.reply_changed(std::move(request), std::move(done));
 }
 
 Task<void> NameRequests::read_link(Request request) {
@@ -239,7 +239,7 @@ Task<void> NameRequests::read_link(Request request) {
   co_await context_.operations().attributes.accessed(inode);
 }
 
-Task<void> NameRequests::answer_listing(Request request, const DirectoryListing& listing) {
+Task<void> NameRequests::reply_listing(Request request, const DirectoryListing& listing) {
   const BlockNo directory = context_.inode_of(request);
   const bool leaves_a_time =
       context_.settings.directory_atime && (request.fixed<fuse_read_in>().flags & O_NOATIME) == 0;
@@ -255,7 +255,7 @@ Task<void> NameRequests::list(Request request) {
   };
   Result<> listed = co_await context_.operations().names.list(context_.inode_of(request), in.offset, add);
   if (!listed) co_return context_.refuse(request, listed.error());
-  co_await answer_listing(std::move(request), listing);
+  co_await reply_listing(std::move(request), listing);
 }
 
 Task<void> NameRequests::list_plus(Request request) {
@@ -272,7 +272,7 @@ Task<void> NameRequests::list_plus(Request request) {
   };
   Result<> listed = co_await context_.operations().names.list_plus(context_.inode_of(request), in.offset, add);
   if (!listed) co_return context_.refuse(request, listed.error());
-  co_await answer_listing(std::move(request), listing);
+  co_await reply_listing(std::move(request), listing);
 }
 
 }  // namespace corral

@@ -30,14 +30,14 @@ class NameRequests {
  private:
   using Opening = FileRequests::Opening;
   Task<Result<Entry>> look_up(BlockNo directory, std::string name);
-  Task<void> answer_new_entry(Request request, std::string name, Result<Entry> entry);
-  Task<void> answer_created(Request request, std::string_view name, Result<Entry> entry, fuse_create_in how,
-                            bool is_new);
+  Task<void> reply_new_entry(Request request, std::string name, Result<Entry> entry);
+  Task<void> reply_created(Request request, std::string_view name, Result<Entry> entry, fuse_create_in how,
+                           bool is_new);
   Task<Result<Entry>> find_created_elsewhere(const Request& request, const std::string& name);
   std::uint64_t lease(const Request& request, std::string_view name, BlockNo inode);
   /// The kernel is not told of the entry after all.
   void take_back(const Entry& entry);
-  Task<void> answer_listing(Request request, const DirectoryListing& listing);
+  Task<void> reply_listing(Request request, const DirectoryListing& listing);
   Task<void> rename_to(Request request, std::uint64_t new_node, std::uint32_t flags, std::size_t names_at);
 
   RequestContext& context_;

@@ -40,7 +40,7 @@ void RequestContext::refuse(Request& request, const Error& error) {
   request.fail(encode_error(error));
 }
 
-void RequestContext::answer_bytes(Request& request, std::uint32_t limit, std::span<const std::byte> bytes) {
+void RequestContext::reply_bytes(Request& request, std::uint32_t limit, std::span<const std::byte> bytes) {
   if (limit == 0) {
     request.succeed_with(fuse_getxattr_out{.size = static_cast<std::uint32_t>(bytes.size()), .padding = 0});
   } else if (bytes.size() > limit) {
@@ -50,7 +50,7 @@ void RequestContext::answer_bytes(Request& request, std::uint32_t limit, std::sp
   }
 }
 
-Task<void> RequestContext::answer_changed(Request request, Result<> changed) {
+Task<void> RequestContext::reply_changed(Request request, Result<> changed) {
   if (changed) changed = co_await stable_names(inode_of(request));
   if (!changed) co_return refuse(request, changed.error());
   request.succeed();

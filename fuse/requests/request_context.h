@@ -52,7 +52,7 @@ struct FrontCounters {
   std::uint64_t errors = 0;                                  ///< answered with an error
   std::uint64_t bytes_read = 0;
   std::uint64_t bytes_written = 0;
-  std::uint64_t answered_by_threads = 0;  ///< early_answer.h
+  std::uint64_t answered_by_threads = 0;  ///< early_reply.h
 };
 
 struct RequestContext {
@@ -65,7 +65,7 @@ struct RequestContext {
   BlockNo inode_of(const Request& request) const { return numbers.to_inode(request.header().nodeid); }
   /// The file was opened in an earlier life, whose promises are void.
   bool is_lost(BlockNo inode, std::uint64_t handle) const {
-    return !handles.is_of_this_life(handle) && !survivors.is_open(inode, handle);
+    return !handles.is_of_this_incarnation(handle) && !survivors.is_open(inode, handle);
   }
   Operations& operations() const { return filesystem->operations(); }
 
@@ -79,9 +79,9 @@ struct RequestContext {
   /// An answer of an errno value; errors of device and volume are also logged, each message once.
   void refuse(Request& request, const Error& error);
   /// Of an extended attribute: the value, or where `limit` is 0 its length.
-  void answer_bytes(Request& request, std::uint32_t limit, std::span<const std::byte> bytes);
+  void reply_bytes(Request& request, std::uint32_t limit, std::span<const std::byte> bytes);
   /// The answer to a change of names or attributes, when it is as stable as the mount options want it.
-  Task<void> answer_changed(Request request, Result<> changed);
+  Task<void> reply_changed(Request request, Result<> changed);
   /// For mount options sync and dirsync: the change that the request made is on the disk.
   Task<Result<>> stable_names(BlockNo directory);
 

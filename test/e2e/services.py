@@ -16,7 +16,7 @@ from cluster import FAILURE_TIMEOUT_SECONDS
 from stand_in_systemd import StandIn
 from support import run, tool, wait_until
 
-SERVER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "service_witness.py")
+SERVER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "service_recorder.py")
 # What clients may miss: after the end of a process, and where a node has to be given up first.
 GAP_AFTER_END = 2
 GAP_AFTER_SILENCE = FAILURE_TIMEOUT_SECONDS + 2
@@ -58,10 +58,10 @@ class Services(cluster.OnLun):
 
     def prepare(self):
         super().prepare()
-        self.witness = os.path.join(self.folder, "witness")
+        self.record = os.path.join(self.folder, "record")
         self.address = f"{self.network.subnet}.100"
         self.systemd = StandIn(os.path.join(self.folder, "systemd"),
-                               ["python3", SERVER, "unit", self.address, self.witness])
+                               ["python3", SERVER, "unit", self.address, self.record])
         self.addCleanup(self.systemd.end)
         self.enterContext(unittest.mock.patch.dict(os.environ, PATH=f"{self.systemd.folder}:{os.environ['PATH']}"))
 
@@ -74,7 +74,7 @@ class Services(cluster.OnLun):
     def lives(self):
         """First and last sign of each process that ran."""
         found = {}
-        with open(self.witness) as lines:
+        with open(self.record) as lines:
             for line in lines:
                 name, process, when = line.split()
                 first, _ = found.get((name, process), (float(when), None))
@@ -88,7 +88,7 @@ class Services(cluster.OnLun):
         return lives
 
     def add_web(self, *more):
-        command = f'exec python3 {SERVER} $(basename $CORRAL_MOUNT) {self.address} {self.witness}'
+        command = f'exec python3 {SERVER} $(basename $CORRAL_MOUNT) {self.address} {self.record}'
         prefer = ",".join(node.name for node in self.nodes)
         return self.service("add", "web", "--command", command, "--address", f"{self.address}/24", "--prefer", prefer, *more)
 

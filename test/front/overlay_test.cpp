@@ -29,7 +29,7 @@ class Overlay {
   std::string place_;
 };
 
-void make_folders(const std::string& below, const std::vector<std::string>& names) {
+void make_directories(const std::string& below, const std::vector<std::string>& names) {
   for (const std::string& name : names)
     must_call(::mkdir((below + name).c_str(), 0755), "mkdir " + below + name);
 }
@@ -53,7 +53,7 @@ void look_while_others_change(const std::string& merged, const std::string& othe
 TEST_CASE("overlayfs finds its layers' files while another node changes the folders", "[front]") {
   NEED_MOUNTS();
   const MountUser user = [](const Mounts& mounts) {
-    make_folders(mounts[0], {"/lower", "/lower/sub", "/upper", "/work"});
+    make_directories(mounts[0], {"/lower", "/lower/sub", "/upper", "/work"});
     write_at(open_file(mounts[0] + "/lower/sub/old", O_WRONLY | O_CREAT).get(), 0, "old", "a file");
     const std::string own = mounts[0];
     const Overlay both(mounts[0] + "-merged",

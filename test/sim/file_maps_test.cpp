@@ -125,7 +125,7 @@ TEST_CASE("a node that was lost goes on with a file that no other node has used"
   cluster.lose();
   SECTION("no node has") {
     cluster.come_back();
-    cluster.must(cluster.maps(0).go_on(cluster.claim));
+    cluster.must(cluster.maps(0).resume(cluster.claim));
     CHECK(blocks_in(cluster.must(cluster.maps(0).extents(cluster.file))) == kBytes / 4096);
     cluster.check_refused(0);
     cluster.check_refused(1);
@@ -134,18 +134,18 @@ TEST_CASE("a node that was lost goes on with a file that no other node has used"
   SECTION("the other has read it") {
     cluster.must(read_all(cluster[1], cluster.file));
     cluster.come_back();
-    CHECK(cluster.code(cluster.maps(0).go_on(cluster.claim)) == EBUSY);
+    CHECK(cluster.code(cluster.maps(0).resume(cluster.claim)) == EBUSY);
   }
   SECTION("the other has it mapped") {
     cluster.map(1);
     cluster.come_back();
-    CHECK(cluster.code(cluster.maps(0).go_on(cluster.claim)) == EBUSY);
+    CHECK(cluster.code(cluster.maps(0).resume(cluster.claim)) == EBUSY);
     cluster.must(cluster.maps(1).end(cluster.file));
   }
   SECTION("the other has removed it") {
     cluster.must(cluster[1].names.unlink(cluster.root(), "disk"));
     cluster.come_back();
-    const int code = cluster.code(cluster.maps(0).go_on(cluster.claim));
+    const int code = cluster.code(cluster.maps(0).resume(cluster.claim));
     CHECK((code == ESTALE || code == EBUSY));
     cluster.file = cluster.must(create(cluster[0], cluster.root(), "disk", regular()));
     CHECK(cluster.must(find(cluster[1], cluster.root(), "disk")) == cluster.file);
@@ -161,14 +161,14 @@ TEST_CASE("after a live migration the node that has the file alone may go on wit
   SECTION("the other one still has it") {
     cluster.lose();
     cluster.come_back();
-    CHECK(cluster.code(cluster.maps(0).go_on(cluster.claim)) == EBUSY);
+    CHECK(cluster.code(cluster.maps(0).resume(cluster.claim)) == EBUSY);
     cluster.must(cluster.maps(1).end(cluster.file));
   }
   SECTION("the other one has ended it") {
     cluster.must(cluster.maps(1).end(cluster.file));
     cluster.lose();
     cluster.come_back();
-    cluster.must(cluster.maps(0).go_on(cluster.claim));
+    cluster.must(cluster.maps(0).resume(cluster.claim));
     cluster.must(cluster.maps(0).end(cluster.file));
   }
   CHECK(there.number != cluster.claim.number);

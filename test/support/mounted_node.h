@@ -14,7 +14,7 @@
 #include "node/node_devices.h"
 #include "offline/volume_reader.h"
 #include "test/support/no_programs.h"
-#include "test/support/scripted_witness.h"
+#include "test/support/scripted_clone_detector.h"
 #include "test/support/simulated_device.h"
 #include "test/support/simulated_links.h"
 #include "test/support/simulated_volume.h"
@@ -62,8 +62,9 @@ class MountedNode {
     CO_TRY(VolumeReader volume, co_await VolumeReader::open(devices.area));
     CO_TRY(cluster::ClusterArea area, co_await cluster::ClusterArea::find(volume));
     CO_TRY(cluster::Header header, co_await area.read_header());
-    CO_TRY(fencer, co_await choose_fencer(
-                       {world_.node, area, devices.writes, programs, watchdog, witness, name, Logger(sink_)}, header));
+    CO_TRY(fencer,
+           co_await choose_fencer(
+               {world_.node, area, devices.writes, programs, watchdog, clone_detector, name, Logger(sink_)}, header));
     cluster::NodeOptions about{.name = std::move(name),
                                .journals = journals,
                                .incarnation = cluster::new_incarnation(world_.node.clock().wall(), random)};
@@ -110,7 +111,7 @@ class MountedNode {
   SimulatedWatchdog watchdog;
   LineSink log;
   NoPrograms programs;
-  ScriptedWitness witness;
+  ScriptedCloneDetector clone_detector;
   std::unique_ptr<cluster::Fencer> fencer;
   std::unique_ptr<ClusterNode> node;
   std::unique_ptr<LockSpace> lock_space;

@@ -96,22 +96,22 @@ struct SimulatedHosts {
 };
 
 /// One incarnation of a node: a process that has the device open until it is destroyed.
-struct PartLife {
-  PartLife(SimulatedHosts& all, PartVolume& on, std::size_t at, std::uint64_t incarnation)
+struct PartIncarnation {
+  PartIncarnation(SimulatedHosts& all, PartVolume& on, std::size_t at, std::uint64_t incarnation)
       : world(all),
         volume(on),
         host(at),
         self{NodeId(static_cast<std::uint32_t>(at)), Incarnation(incarnation)},
-        reservations([this] { return beneath(); }, [this](const DiskBeneath& disk) { return open(disk); }),
+        reservations([this] { return beneath(); }, [this](const UnderlyingDisk& disk) { return open(disk); }),
         fencer(all.executor, reservations, on.area, nullptr, on.cluster, Logger(all.log)) {}
 
-  Result<std::vector<DiskBeneath>> beneath() const {
-    std::vector<DiskBeneath> found;
+  Result<std::vector<UnderlyingDisk>> beneath() const {
+    std::vector<UnderlyingDisk> found;
     for (const std::size_t disk : volume.disks)
       found.push_back({.identity = fmt::format("{}", disk), .name = fmt::format("disk-{}", disk), .paths = {}});
     return found;
   }
-  Result<SharedDisk> open(const DiskBeneath& disk) {
+  Result<SharedDisk> open(const UnderlyingDisk& disk) {
     const std::size_t number = std::stoul(disk.identity);
     SimulatedDevice& device = *world.hosts[host].devices[number];
     return SharedDisk{.identity = disk.identity,

@@ -64,19 +64,19 @@ void check_paths(const files::path& folder, const std::string& name, Findings& f
 void tell_of_part(const Part& part, const std::string& what, bool needs_reservations, Findings& findings) {
   if (!needs_reservations)
     return findings.good("whole disk", what + ", which is fine: this cluster does not fence by reservations");
-  const auto disks = disks_beneath(part.device, part.sys, part.types);
+  const auto disks = underlying_disks(part.device, part.sys, part.types);
   if (!disks)
     return findings.problem(
         "whole disk", fmt::format("{}: {}", what, disks.error().describe()),
         "use a linear or striped logical volume, or another fencing method (corral config set DEVICE fence)");
   std::vector<std::string> names;
-  for (const DiskBeneath& disk : *disks)
+  for (const UnderlyingDisk& disk : *disks)
     names.push_back(disk.name);
   findings.note(
       "whole disk",
       fmt::format("{}, and its nodes are fenced by all of {}: a fenced host cannot write to any part of these disks",
                   what, fmt::join(names, ", ")));
-  for (const DiskBeneath& disk : *disks)
+  for (const UnderlyingDisk& disk : *disks)
     if (disk.is_multipath())
       check_paths(part.sys / "block" / disk.name, disk.name, findings);
     else

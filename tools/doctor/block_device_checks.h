@@ -4,7 +4,7 @@
 #include <cstdint>
 #include <string>
 
-#include "disk/dm/disks_beneath.h"
+#include "disk/dm/underlying_disks.h"
 #include "tools/doctor/finding.h"
 
 namespace corral::doctor {

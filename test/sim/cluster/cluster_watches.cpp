@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "cluster/access/slot_witness.h"
+#include "cluster/access/slot_clone_detector.h"
 #include "test/sim/cluster/simulation.h"
 
 namespace corral::sim {
@@ -16,25 +16,25 @@ bool answers(Host& host) {
 }
 
 /// Each running host replies with what the cluster's own disk shows.
-class HostsAsWitness final : public cluster::SlotWitness {
+class SimulatedCloneDetector final : public cluster::SlotCloneDetector {
  public:
-  HostsAsWitness(Simulation& simulation, cluster::ClusterArea original, Random random)
-      : SlotWitness(simulation.time.executor), simulation_(simulation), original_(original), random_(random) {}
+  SimulatedCloneDetector(Simulation& simulation, cluster::ClusterArea original, Random random)
+      : SlotCloneDetector(simulation.time.executor), simulation_(simulation), original_(original), random_(random) {}
 
   std::set<std::string> unheard;
 
  private:
-  Task<Answer> question(const cluster::Slot& node, NodeId about) override {
+  Task<SlotReply> query(const cluster::Slot& node, NodeId about) override {
     co_await simulation_.time.executor.sleep_for(random_.below(300) * 1ms);
     const auto host = std::ranges::find(simulation_.hosts, node.name, [](const auto& one) { return one->name(); });
     if (host == simulation_.hosts.end() || !answers(**host)) {
       unheard.insert(node.name);
-      co_return Answer{};
+      co_return SlotReply{};
     }
     Result<cluster::FoundSlot> found = co_await original_.read_slot(about);
     if (!found || !found->slot) unheard.insert(node.name);
     co_await simulation_.time.executor.sleep_for(random_.below(300) * 1ms);
-    co_return Answer{.is_member = true, .slot = found ? std::move(found->slot) : std::nullopt};
+    co_return SlotReply{.is_member = true, .slot = found ? std::move(found->slot) : std::nullopt};
   }
 
   Simulation& simulation_;
@@ -48,7 +48,7 @@ Task<Result<cluster::ClusterArea>> area_on(Device& device) {
 }
 
 /// The incarnations that are serving now, by host name.
-std::map<std::string, LifeId> serving_lives(Simulation& simulation) {
+std::map<std::string, LifeId> serving_incarnations(Simulation& simulation) {
   std::map<std::string, LifeId> lives;
   for (const auto& host : simulation.hosts) {
     const bool serves = host->state() == Host::State::up && host->filesystem().glocks().lock_space().certain();
@@ -59,22 +59,22 @@ std::map<std::string, LifeId> serving_lives(Simulation& simulation) {
 
 Task<Result<>> try_a_copy(Simulation& simulation, cluster::ClusterArea original, Random& random) {
   Executor& executor = simulation.time.executor;
-  const std::map<std::string, LifeId> before = serving_lives(simulation);
+  const std::map<std::string, LifeId> before = serving_incarnations(simulation);
   SimulatedDisk copy(simulation.disk.after_cut_now(PowerCut::Unstable::landed, random.next()));
   SimulatedDevice device(executor, copy, random.next());
   CO_TRY(const cluster::ClusterArea area, co_await area_on(device));
   simulation.trace.line("-", "judge", "the disk is copied");
   // A node that still serves after this has written a heartbeat since.
   co_await executor.sleep_for(simulation.swarm.failure_timeout_ms * 1ms);
-  const std::map<std::string, LifeId> after = serving_lives(simulation);
-  HostsAsWitness witness(simulation, original, random.split());
-  CO_TRY(const auto of_copy, co_await cluster::find_nodes_elsewhere(executor, witness, area));
+  const std::map<std::string, LifeId> after = serving_incarnations(simulation);
+  SimulatedCloneDetector clone_detector(simulation, original, random.split());
+  CO_TRY(const auto of_copy, co_await cluster::find_nodes_elsewhere(executor, clone_detector, area));
   for (const auto& [name, life] : before) {
-    const bool lived_on = after.contains(name) && after.at(name) == life && !witness.unheard.contains(name);
+    const bool lived_on = after.contains(name) && after.at(name) == life && !clone_detector.unheard.contains(name);
     if (lived_on && !std::ranges::binary_search(of_copy, name))
       co_return fail(EINVAL, "a copy of the disk is taken for the disk of node {}", name);
   }
-  CO_TRY(const auto of_original, co_await cluster::find_nodes_elsewhere(executor, witness, original));
+  CO_TRY(const auto of_original, co_await cluster::find_nodes_elsewhere(executor, clone_detector, original));
   if (!of_original.empty()) co_return fail(EINVAL, "the disk of node {} is taken for a copy", of_original.front());
   co_return Result<>{};
 }

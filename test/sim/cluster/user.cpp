@@ -116,11 +116,11 @@ bool is_one_call(Deed deed) {
 }
 
 /// As the front does it for a killed process (fuse/running_requests.h), at any moment.
-Task<void> call_off_later(Simulation& simulation, Executor& executor, Errand& errand, Duration delay) {
+Task<void> cancel_later(Simulation& simulation, Executor& executor, CancellationToken& token, Duration delay) {
   co_await executor.sleep_for(delay);
-  errand.call_off();
+  token.cancel();
   co_await executor.sleep_for(3s);
-  if (!errand.changes()) simulation.fail_run("a process was killed 3 s ago, and its call goes on");
+  if (!token.changes()) simulation.fail_run("a process was killed 3 s ago, and its call goes on");
 }
 }  // namespace
 
@@ -128,13 +128,12 @@ Task<void> call_off_later(Simulation& simulation, Executor& executor, Errand& er
 Task<void> User::act_until_killed(Deed deed) {
   if (!simulation_.swarm.kills_clients || !is_one_call(deed) || random_.chance(1, 2)) co_return co_await act(deed);
   Executor& executor = host_.processor().executor;
-  Errand errand(executor);
+  CancellationToken token(executor);
   Scope signals(executor);
-  signals.spawn(
-      call_off_later(simulation_, executor, errand, random_.below(std::uint64_t{1} << random_.below(23)) * 1us));
+  signals.spawn(cancel_later(simulation_, executor, token, random_.below(std::uint64_t{1} << random_.below(23)) * 1us));
   may_be_killed_ = true;
   {
-    const OnErrand on_errand(errand);
+    const CancellationScope cancellation_scope(token);
     co_await act(deed);
   }
   may_be_killed_ = false;

@@ -6,19 +6,19 @@ using namespace corral;
 
 TEST_CASE("a thread is being killed when the kernel has marked it so, and not for any other signal") {
   const std::string text = "Name:\tcat\nState:\tD (disk sleep)\nSigQ:\t1/31432\nSigPnd:\t";
-  CHECK(tells_of_killing(text + "0000000000000100\nShdPnd:\t0000000000000000\n"));
-  CHECK(tells_of_killing(text + "0000000000004100\nShdPnd:\t0000000000000000\n"));
-  CHECK_FALSE(tells_of_killing(text + "0000000000002000\nShdPnd:\t0000000000000100\n"));
-  CHECK_FALSE(tells_of_killing(""));
+  CHECK(shows_fatal_signal(text + "0000000000000100\nShdPnd:\t0000000000000000\n"));
+  CHECK(shows_fatal_signal(text + "0000000000004100\nShdPnd:\t0000000000000000\n"));
+  CHECK_FALSE(shows_fatal_signal(text + "0000000000002000\nShdPnd:\t0000000000000100\n"));
+  CHECK_FALSE(shows_fatal_signal(""));
 }
 
 TEST_CASE("a process that closes its files at its end is told from others") {
   const std::string rest = " 1 2 2 0 -1 ";
-  CHECK(tells_of_ending("77 (sh) D" + rest + "4194564 99 0"));  // PF_EXITING beside others
-  CHECK(tells_of_ending("77 (a (b) 1 2) R 3) D" + rest + "4 99 0"));
-  CHECK_FALSE(tells_of_ending("77 (sh) D" + rest + "4194560 99 0"));
-  CHECK_FALSE(tells_of_ending("77 (sh) D"));
-  CHECK_FALSE(tells_of_ending(""));
+  CHECK(shows_exiting("77 (sh) D" + rest + "4194564 99 0"));  // PF_EXITING beside others
+  CHECK(shows_exiting("77 (a (b) 1 2) R 3) D" + rest + "4 99 0"));
+  CHECK_FALSE(shows_exiting("77 (sh) D" + rest + "4194560 99 0"));
+  CHECK_FALSE(shows_exiting("77 (sh) D"));
+  CHECK_FALSE(shows_exiting(""));
 }
 
 TEST_CASE("a process' fields are told from its name, whatever that is") {

@@ -8,7 +8,7 @@
 #include "ondisk/layout.h"
 #include "test/support/catch.h"
 #include "test/support/must.h"
-#include "test/support/scripted_witness.h"
+#include "test/support/scripted_clone_detector.h"
 #include "test/support/simulated_cluster.h"
 
 using namespace corral;
@@ -40,12 +40,12 @@ struct Bystander {
     return must(finish(observer.look()));
   }
   Result<cluster::NoLivingNode> sole_use(SoleUse use) {
-    return finish(cluster::check_no_node_lives(cluster.world, cluster::ClusterArea(device, 0), use, witness));
+    return finish(cluster::check_no_node_lives(cluster.world, cluster::ClusterArea(device, 0), use, clone_detector));
   }
 
   SimulatedCluster& cluster;
   SimulatedDevice device;
-  ScriptedWitness witness;
+  ScriptedCloneDetector clone_detector;
   Duration took{};
   Scope scope;
 };
@@ -168,7 +168,7 @@ TEST_CASE("a silent node that the disk still lets write is in the way of writers
   const cluster::Header header{.cluster = {7}};
   const AlignedBuffer contents = cluster::ClusterArea::new_contents(header);
   must(run_to_end(clock, executor, device.write(0, contents.span(), WriteMode::cached)));
-  ScriptedWitness witness;
+  ScriptedCloneDetector clone_detector;
   const ReservationKey key(0x77);
   must(run_to_end(clock, executor,
                   area.write_slot({.id = NodeId(1),
@@ -179,14 +179,14 @@ TEST_CASE("a silent node that the disk still lets write is in the way of writers
                                    .name = "beta",
                                    .device = 4711})));  // its host knows the disk by another name
   must(run_to_end(clock, executor, hung.reservations()->register_key(ReservationKey(), key, false)));
-  must(run_to_end(clock, executor, cluster::check_no_node_lives(executor, area, SoleUse::reading, witness)));
+  must(run_to_end(clock, executor, cluster::check_no_node_lives(executor, area, SoleUse::reading, clone_detector)));
   const auto refused =
-      run_to_end(clock, executor, cluster::check_no_node_lives(executor, area, SoleUse::writing, witness));
+      run_to_end(clock, executor, cluster::check_no_node_lives(executor, area, SoleUse::writing, clone_detector));
   REQUIRE_FALSE(refused);
   CHECK(refused.error().message().find("node beta (slot 1, not recovered, but the disk still lets it write)") !=
         std::string::npos);
   must(run_to_end(clock, executor, hung.reservations()->register_key(key, ReservationKey(), false)));
-  must(run_to_end(clock, executor, cluster::check_no_node_lives(executor, area, SoleUse::writing, witness)));
+  must(run_to_end(clock, executor, cluster::check_no_node_lives(executor, area, SoleUse::writing, clone_detector)));
 }
 
 TEST_CASE("a node that has another disk, or had one, is not in the way on a copy of it") {
@@ -205,20 +205,20 @@ TEST_CASE("a node that has another disk, or had one, is not in the way on a copy
                      .key = cluster::kWayHighBit | cluster::kWayLowBit | 2,
                      .name = "beta"};
   must(run_to_end(clock, executor, area.write_slot(slot)));
-  ScriptedWitness witness;
+  ScriptedCloneDetector clone_detector;
   const auto look = [&] {
-    return run_to_end(clock, executor, cluster::check_no_node_lives(executor, area, SoleUse::writing, witness));
+    return run_to_end(clock, executor, cluster::check_no_node_lives(executor, area, SoleUse::writing, clone_detector));
   };
   // Nothing tells that it cannot write here.
   const auto refused = look();
   REQUIRE_FALSE(refused);
   CHECK(refused.error().message().contains("corral fence ack"));
-  witness.answers["beta"] = cluster::SameDisk::yes;
+  clone_detector.answers["beta"] = cluster::SameDisk::yes;
   CHECK_FALSE(look());
-  witness.answers["beta"] = cluster::SameDisk::no;
+  clone_detector.answers["beta"] = cluster::SameDisk::no;
   CHECK(must(look()).copied_from == std::vector<std::string>{"beta"});
   // Its slot says which device it wrote to.
-  witness.answers.clear();
+  clone_detector.answers.clear();
   slot.device = 4711;
   must(run_to_end(clock, executor, area.write_slot(slot)));
   CHECK(must(look()).copied_from == std::vector<std::string>{"beta"});

@@ -7,7 +7,7 @@
 #include <netinet/in.h>
 #include <sys/socket.h>
 
-#include "cluster/access/node_witness.h"
+#include "cluster/access/tls_clone_detector.h"
 #include "test/support/catch.h"
 #include "test/support/memory_device.h"
 
@@ -357,12 +357,12 @@ TEST_CASE("a node is asked what its disk shows, and a copy of it is recognised")
   REQUIRE(loop.run_until_done(area.write_slot(slot)));
   MemoryDevice copy(loop.executor(), kAreaBytes);
   copy.bytes() = disk.bytes();
-  NodeWitness witness(loop, header);
+  TlsCloneDetector clone_detector(loop, header);
   const auto ask = [&](MemoryDevice& device, std::uint32_t about) {
-    return loop.run_until_done(witness.ask(ClusterArea(device, 0), slot, NodeId(about)));
+    return loop.run_until_done(clone_detector.ask(ClusterArea(device, 0), slot, NodeId(about)));
   };
   // As a node of an older program, which does not know the question.
-  CHECK(ask(disk, 1) == SameDisk::untold);
+  CHECK(ask(disk, 1) == SameDisk::undisclosed);
   node.links->read_slot = [&area](NodeId id) { return area.read_slot(id); };
   CHECK(ask(disk, 1) == SameDisk::yes);
   CHECK(ask(copy, 1) == SameDisk::yes);  // nothing was written since
@@ -377,8 +377,8 @@ TEST_CASE("a node is asked what its disk shows, and a copy of it is recognised")
   // A program that does not know the secret learns nothing.
   Header stranger = header;
   stranger.secret[0] ^= 1;
-  NodeWitness other(loop, stranger);
-  CHECK(loop.run_until_done(other.ask(area, slot, NodeId(1))) == SameDisk::unheard);
+  TlsCloneDetector other(loop, stranger);
+  CHECK(loop.run_until_done(other.ask(area, slot, NodeId(1))) == SameDisk::no_reply);
   node.links->close();
-  CHECK(ask(disk, 1) == SameDisk::unheard);
+  CHECK(ask(disk, 1) == SameDisk::no_reply);
 }

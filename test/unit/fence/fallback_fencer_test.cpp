@@ -11,7 +11,7 @@
 #include "test/support/manual_clock.h"
 #include "test/support/memory_device.h"
 #include "test/support/must.h"
-#include "test/support/scripted_witness.h"
+#include "test/support/scripted_clone_detector.h"
 #include "test/support/simulated_watchdog.h"
 
 using namespace corral;
@@ -76,8 +76,8 @@ struct Disk {
                               .device = on_device})));
   }
   Result<std::unique_ptr<cluster::Fencer>> choose(std::string node_name = "self") {
-    return run(choose_fencer({executor, area, writes, programs, watchdog, witness, std::move(node_name), Logger(log)},
-                             header));
+    return run(choose_fencer(
+        {executor, area, writes, programs, watchdog, clone_detector, std::move(node_name), Logger(log)}, header));
   }
   /// Of a node that was in a view with the dead one, and so knows that it has this disk.
   std::unique_ptr<cluster::Fencer> choose_fellow() {
@@ -101,7 +101,7 @@ struct Disk {
   NullLogSink log;
   ScriptedPrograms programs;
   SimulatedWatchdog watchdog{executor};
-  ScriptedWitness witness;
+  ScriptedCloneDetector clone_detector;
   MemoryDevice device{executor, 1 << 20};
   WriteGate writes{executor, device};
   cluster::ClusterArea area{device, 0};
@@ -204,9 +204,9 @@ TEST_CASE("an agent turns off no host that may have another disk") {
       {SameDisk::no, 0, false, "corral tune -U random"},
       {SameDisk::no, kOtherDevice, true, "corral tune -U random"},
       {SameDisk::yes, kOtherDevice, false, ""},
-      {SameDisk::untold, 0, false, "does not report which disk it uses"},
-      {SameDisk::untold, kOtherDevice, false, "corral fence ack"},
-      {SameDisk::untold, 0, true, ""},
+      {SameDisk::undisclosed, 0, false, "does not report which disk it uses"},
+      {SameDisk::undisclosed, kOtherDevice, false, "corral fence ack"},
+      {SameDisk::undisclosed, 0, true, ""},
       {std::nullopt, 0, false, "does not answer"},
       {std::nullopt, kOtherDevice, false, "does not answer"},
       {std::nullopt, kOtherDevice, true, ""},
@@ -217,7 +217,7 @@ TEST_CASE("an agent turns off no host that may have another disk") {
     const auto fencer = must(disk.choose());
     must(disk.run(fencer->admit(kSelf)));
     disk.write_slot(kDead, "dead", kHeartbeat, one.recorded);
-    if (one.answer) disk.witness.answers["dead"] = *one.answer;
+    if (one.answer) disk.clone_detector.answers["dead"] = *one.answer;
     if (one.was_fellow)
       must(disk.run(fencer->maintain({.members = {fencer->key_of(kDead)}, .others = {}, .certain = {}})));
     const bool turned_off = std::string_view(one.said).empty();
@@ -226,8 +226,8 @@ TEST_CASE("an agent turns off no host that may have another disk") {
     CHECK(disk.said.contains(one.said));
     CHECK(disk.programs.inputs.size() == (turned_off ? 2 : 0));
     // About the slot that changes on this disk.
-    REQUIRE(disk.witness.asked.size() == 1);
-    CHECK(disk.witness.asked.front().about == kSelf.node);
+    REQUIRE(disk.clone_detector.asked.size() == 1);
+    CHECK(disk.clone_detector.asked.front().about == kSelf.node);
     // A person's word counts in every case.
     disk.acknowledge(kDead, kHeartbeat);
     CHECK(disk.fence(*fencer) == 0);
@@ -238,11 +238,11 @@ TEST_CASE("an agent does not turn off a node that has come back while it was ask
   Disk disk(FencePolicy::agent);
   const auto fencer = disk.choose_fellow();
   must(disk.run(fencer->admit({NodeId(0), Incarnation(900)})));
-  disk.witness.written_meanwhile = cluster::Slot{.id = NodeId(6),
-                                                 .cluster = disk.header.cluster,
-                                                 .state = SlotState::member,
-                                                 .incarnation = kDead.incarnation + 1,
-                                                 .name = "dead"};
+  disk.clone_detector.written_meanwhile = cluster::Slot{.id = NodeId(6),
+                                                        .cluster = disk.header.cluster,
+                                                        .state = SlotState::member,
+                                                        .incarnation = kDead.incarnation + 1,
+                                                        .name = "dead"};
   CHECK(disk.fence(*fencer) == 0);
   CHECK(disk.programs.inputs.empty());
 }

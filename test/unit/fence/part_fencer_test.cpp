@@ -33,18 +33,18 @@ struct Parts : SimulatedHosts {
     const auto number = static_cast<std::uint8_t>(volumes.size() + 1);
     return *volumes.emplace_back(std::make_unique<PartVolume>(executor, number, std::move(on)));
   }
-  std::unique_ptr<PartLife> open(PartVolume& on, std::size_t host) {
-    return std::make_unique<PartLife>(*this, on, host, ++lives);
+  std::unique_ptr<PartIncarnation> open(PartVolume& on, std::size_t host) {
+    return std::make_unique<PartIncarnation>(*this, on, host, ++lives);
   }
-  std::unique_ptr<PartLife> start(PartVolume& on, std::size_t host) {
+  std::unique_ptr<PartIncarnation> start(PartVolume& on, std::size_t host) {
     auto life = open(on, host);
     must(run(life->start()));
     return life;
   }
-  Result<> maintain(PartLife& life, std::vector<std::uint64_t> members) {
+  Result<> maintain(PartIncarnation& life, std::vector<std::uint64_t> members) {
     return run(life.fencer.maintain({std::move(members), {}, [] { return true; }}));
   }
-  bool is_registered(const PartLife& life, std::size_t disk) {
+  bool is_registered(const PartIncarnation& life, std::size_t disk) {
     return disks[disk]->reservations().keys().contains(life.key());
   }
   bool is_reserved(std::size_t disk) {
@@ -110,7 +110,7 @@ TEST_CASE("of two nodes that fence each other one wins on all disks") {
     const auto one = parts.start(volume, 0), two = parts.start(volume, 1);
     std::optional<int> first, second;
     Random random(seed);
-    auto fence = [&parts](PartLife& by, Member victim, Duration after, std::optional<int>& out) -> Task<void> {
+    auto fence = [&parts](PartIncarnation& by, Member victim, Duration after, std::optional<int>& out) -> Task<void> {
       co_await parts.executor.sleep_for(after);
       out = code_of(co_await by.fencer.fence(victim, {}));
     };
@@ -120,8 +120,8 @@ TEST_CASE("of two nodes that fence each other one wins on all disks") {
     parts.clock.run_until_idle(parts.executor);
     REQUIRE((first && second));
     CHECK((*first == 0) != (*second == 0));
-    const PartLife& winner = *first == 0 ? *one : *two;
-    const PartLife& loser = *first == 0 ? *two : *one;
+    const PartIncarnation& winner = *first == 0 ? *one : *two;
+    const PartIncarnation& loser = *first == 0 ? *two : *one;
     for (std::size_t disk = 0; disk < 3; ++disk) {
       CHECK(parts.is_registered(winner, disk));
       CHECK_FALSE(parts.is_registered(loser, disk));
@@ -306,7 +306,7 @@ class Story {
 
   Task<void> node(std::size_t volume, std::size_t host) {
     while (!over()) {
-      PartLife life(hosts_, *volumes_[volume], host, ++lives_);
+      PartIncarnation life(hosts_, *volumes_[volume], host, ++lives_);
       while (!co_await join(life, shown_[volume][host])) {
         // At the end nothing may keep a node out.
         if (now() > Time{} + kEnd + 600s) {
@@ -321,7 +321,7 @@ class Story {
   }
 
   /// As Membership::write_claim().
-  Task<bool> join(PartLife& life, Shown& slot) {
+  Task<bool> join(PartIncarnation& life, Shown& slot) {
     if (!co_await life.fencer.admit(life.self)) co_return false;
     if (slot.life && !slot.fenced && !co_await life.fencer.fence(*slot.life, {})) co_return false;
     if (!co_await life.volume.area.write_slot(life.slot())) co_return false;
@@ -329,7 +329,7 @@ class Story {
     co_return true;
   }
 
-  Task<void> live(PartLife& life, std::size_t volume) {
+  Task<void> live(PartIncarnation& life, std::size_t volume) {
     Shown& slot = shown_[volume][life.host];
     while (!over()) {
       co_await hosts_.executor.sleep_for(1s);
@@ -347,7 +347,7 @@ class Story {
     }
   }
 
-  Task<void> write_late(PartLife& life, const Shown& slot) {
+  Task<void> write_late(PartIncarnation& life, const Shown& slot) {
     const bool fenced = slot.life != life.self || slot.fenced;
     for (const std::size_t disk : life.volume.disks) {
       const int code = co_await life.write(disk);
@@ -357,7 +357,7 @@ class Story {
     }
   }
 
-  Task<void> fence_silent(PartLife& life, std::size_t volume) {
+  Task<void> fence_silent(PartIncarnation& life, std::size_t volume) {
     for (Shown& other : shown_[volume]) {
       const std::optional<Member> victim = other.life;
       if (!victim || victim == life.self || other.fenced || now() - other.beat < kSilence) continue;

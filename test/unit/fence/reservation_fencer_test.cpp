@@ -13,7 +13,7 @@
 #include "test/support/manual_clock.h"
 #include "test/support/must.h"
 #include "test/support/no_programs.h"
-#include "test/support/scripted_witness.h"
+#include "test/support/scripted_clone_detector.h"
 #include "test/support/simulated_device.h"
 #include "test/support/simulated_nvme.h"
 #include "test/support/simulated_volume.h"
@@ -41,7 +41,7 @@ struct Nodes {
       cluster::Header header;
       header.cluster = kCluster;
       fencers.push_back(must(run(choose_fencer({executor, cluster::ClusterArea(*devices[i], 0), *gates[i], programs,
-                                                watchdog, witness, fmt::format("node-{}", i), Logger(log)},
+                                                watchdog, clone_detector, fmt::format("node-{}", i), Logger(log)},
                                                header))));
     }
   }
@@ -70,7 +70,7 @@ struct Nodes {
   LineSink log;
   NoPrograms programs;
   SimulatedWatchdog watchdog{executor};
-  test::ScriptedWitness witness;
+  test::ScriptedCloneDetector clone_detector;
   SimulatedDisk disk{DiskImage(1 << 20)};
   std::vector<std::unique_ptr<SimulatedDevice>> devices;
   std::vector<std::unique_ptr<WriteGate>> gates;

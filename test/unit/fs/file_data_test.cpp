@@ -6,7 +6,7 @@
 #include <linux/falloc.h>
 #include <linux/fs.h>
 
-#include "base/errand.h"
+#include "base/cancellation_token.h"
 #include "base/random.h"
 #include "test/support/fsck_gfs2.h"
 #include "test/support/mounted_volume.h"
@@ -424,16 +424,16 @@ TEST_CASE("a preallocation ends when its process is killed, and leaves nothing b
   MountedVolume volume(disk, {}, options);
   const BlockNo file = volume.create("file");
   const std::uint64_t free_before = volume.free_blocks();
-  Errand errand(volume.executor);
+  CancellationToken token(volume.executor);
   std::optional<Result<>> ended;
   Scope scope(volume.executor);
   auto call = [&]() -> Task<void> {
-    const OnErrand on_errand(errand);
+    const CancellationScope cancellation_scope(token);
     ended = co_await volume.operations().files.fallocate(file, 0, 0, 40 * kMebibyte);
   };
   scope.spawn(call());
   volume.clock.run_until(volume.executor, [&] { return volume.device.counters().zeroings > 0; });
-  errand.call_off();
+  token.cancel();
   volume.clock.run_until(volume.executor, [&] { return ended.has_value(); });
   REQUIRE(ended->error().code() == EINTR);
   CHECK(volume.free_blocks() == free_before);

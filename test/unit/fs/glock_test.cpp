@@ -44,7 +44,7 @@ class IdleKeeper final : public GlockKeeper {
   Task<Result<>> write_blocks(Glock&) override { co_return Result<>{}; }
   Task<Result<>> write_inode(Glock&) override { co_return Result<>{}; }
   Task<Result<>> write_everything(Glock&) override { co_return Result<>{}; }
-  Task<Result<>> write_totals(Glock&) override { co_return Result<>{}; }
+  Task<Result<>> write_statfs(Glock&) override { co_return Result<>{}; }
   Task<void> forget_inode(GlockName) override { co_return; }
   Task<void> forget_group(GlockName) override { co_return; }
   void iopen_wanted(GlockName) override {}
@@ -157,8 +157,8 @@ TEST_CASE("a node that looks at something before changing it is given it once, a
 }
 
 namespace {
-Task<void> hold_on_errand(GlockRef glock, GlockMode mode, Errand& errand, int& error, bool attempts) {
-  const OnErrand on_errand(errand);
+Task<void> hold_cancellably(GlockRef glock, GlockMode mode, CancellationToken& token, int& error, bool attempts) {
+  const CancellationScope cancellation_scope(token);
   if (attempts) {
     const auto holder = co_await glock->attempt(mode);
     error = holder ? 0 : holder.error().code();
@@ -172,17 +172,17 @@ Task<void> hold_on_errand(GlockRef glock, GlockMode mode, Errand& errand, int& e
 TEST_CASE("an errand that is called off waits for a glock no more, and is in no holder's way") {
   const bool attempts = GENERATE(false, true);
   Node node;
-  Errand unwanted(node.executor), wanted(node.executor);
+  CancellationToken unwanted(node.executor), wanted(node.executor);
   int first = -1, second = -1;
   GlockRef glock = node.table.get(kName.type, kName.number);
-  node.tasks.spawn(hold_on_errand(glock, GlockMode::exclusive, unwanted, first, attempts));
+  node.tasks.spawn(hold_cancellably(glock, GlockMode::exclusive, unwanted, first, attempts));
   node.settle();
-  node.tasks.spawn(hold_on_errand(glock, GlockMode::shared, wanted, second, false));
+  node.tasks.spawn(hold_cancellably(glock, GlockMode::shared, wanted, second, false));
   node.settle();
   REQUIRE((first == -1 && second == -1));
   CHECK(unwanted.waits());
 
-  unwanted.call_off();
+  unwanted.cancel();
   node.settle();
   CHECK(first == EINTR);
   CHECK(second == -1);
@@ -199,16 +199,16 @@ TEST_CASE("an errand that is called off waits for a glock no more, and is in no 
 
 TEST_CASE("an errand that has changed something is not called off any more") {
   Node node;
-  Errand errand(node.executor);
+  CancellationToken token(node.executor);
   int error = -1;
   GlockRef glock = node.table.get(kName.type, kName.number);
   {
-    const OnErrand on_errand(errand);
-    Errand::begin_to_change();
+    const CancellationScope cancellation_scope(token);
+    CancellationToken::begin_to_change();
   }
-  node.tasks.spawn(hold_on_errand(glock, GlockMode::exclusive, errand, error, false));
+  node.tasks.spawn(hold_cancellably(glock, GlockMode::exclusive, token, error, false));
   node.settle();
-  errand.call_off();
+  token.cancel();
   node.settle();
   CHECK(error == -1);
   node.locks.allow(GlockMode::exclusive);

@@ -129,13 +129,13 @@ TEST_CASE("a process that is let go has its answer at once, and what comes later
   Request request(*pair.channel, pair.receive(), pair.latencies);
   const std::uint64_t result = 7;
   SECTION("before it is done") {
-    pair.channel->let_go(request.header().unique);
+    pair.channel->release_caller(request.header().unique);
     CHECK(pair.answer().header.error == -EINTR);
     request.succeed_with(result);
     CHECK(unwanted == std::vector{0});
   }
   SECTION("before it fails") {
-    pair.channel->let_go(request.header().unique);
+    pair.channel->release_caller(request.header().unique);
     CHECK(pair.answer().header.error == -EINTR);
     request.fail(ENOSPC);
     CHECK(unwanted == std::vector{ENOSPC});
@@ -145,7 +145,7 @@ TEST_CASE("a process that is let go has its answer at once, and what comes later
     const std::uint64_t unique = request.header().unique;
     request.succeed_with(result);
     CHECK(pair.channel->holds(unique));
-    pair.channel->let_go(unique);
+    pair.channel->release_caller(unique);
     CHECK_FALSE(pair.channel->holds(unique));
     CHECK(pair.answer().header.error == -EINTR);
     CHECK(unwanted == std::vector{0});

@@ -2,8 +2,8 @@
 
 #include <sched.h>
 
+#include "base/cpu_affinity.h"
 #include "base/helper_threads.h"
-#include "base/processor_pin.h"
 #include "test/support/catch.h"
 
 using namespace corral;
@@ -19,7 +19,7 @@ int periods_followed(FollowChoice& choice, double following, double free) {
   return followed;
 }
 
-int allowed_processors() {
+int allowed_cpus() {
   cpu_set_t allowed{};
   sched_getaffinity(0, sizeof(allowed), &allowed);
   return CPU_COUNT(&allowed);
@@ -34,12 +34,12 @@ TEST_CASE("the loop follows its client for as long as that is clearly faster") {
 }
 
 TEST_CASE("a helper thread does not inherit the loop's processor") {
-  const int all = allowed_processors();
+  const int all = allowed_cpus();
   EventLoop loop;
   HelperThreads threads(loop, 1);
   REQUIRE(pin_thread(static_cast<unsigned>(sched_getcpu())));
-  CHECK(allowed_processors() == 1);
+  CHECK(allowed_cpus() == 1);
   int inherited = 0;
-  loop.run_until_done(threads.run([&inherited] { inherited = allowed_processors(); }));
+  loop.run_until_done(threads.run([&inherited] { inherited = allowed_cpus(); }));
   CHECK(inherited == all);
 }

@@ -25,11 +25,11 @@ Message request_of(fuse_opcode opcode, std::uint32_t lock_type) {
 }  // namespace
 
 TEST_CASE("a killed process waits for no lock, and gives back those that it has") {
-  CHECK(can_be_called_off(request_of(FUSE_SETLKW, F_WRLCK)));
-  CHECK(can_be_called_off(request_of(FUSE_SETLK, F_RDLCK)));
-  CHECK_FALSE(can_be_called_off(request_of(FUSE_SETLK, F_UNLCK)));
-  CHECK_FALSE(can_be_called_off(request_of(FUSE_SETLKW, F_UNLCK)));
-  CHECK_FALSE(can_be_called_off(request_of(FUSE_FLUSH, F_WRLCK)));
+  CHECK(is_cancellable(request_of(FUSE_SETLKW, F_WRLCK)));
+  CHECK(is_cancellable(request_of(FUSE_SETLK, F_RDLCK)));
+  CHECK_FALSE(is_cancellable(request_of(FUSE_SETLK, F_UNLCK)));
+  CHECK_FALSE(is_cancellable(request_of(FUSE_SETLKW, F_UNLCK)));
+  CHECK_FALSE(is_cancellable(request_of(FUSE_FLUSH, F_WRLCK)));
   // A lock granted to a process that has ended would never be unlocked.
   CHECK_FALSE(can_be_left_alone(request_of(FUSE_SETLKW, F_WRLCK)));
   CHECK(can_be_left_alone(request_of(FUSE_SETLK, F_UNLCK)));

@@ -202,22 +202,22 @@ TEST_CASE("a device error fails the journal once and for all") {
 namespace {
 constexpr std::uint32_t kLargeTransaction = 60;
 
-Task<void> begin_on_errand(Fixture& fixture, Errand& errand, int& error) {
-  const OnErrand on_errand(errand);
+Task<void> begin_cancellably(Fixture& fixture, CancellationToken& token, int& error) {
+  const CancellationScope cancellation_scope(token);
   error = co_await fixture.begin_error(kLargeTransaction);
 }
 
-Task<Result<>> kill_one_that_waits_for_room(Fixture& fixture, Errand& errand, int& error) {
+Task<Result<>> kill_one_that_waits_for_room(Fixture& fixture, CancellationToken& token, int& error) {
   std::vector<Transaction> open;
   while (fixture.journal->free_log_blocks() > kLargeTransaction) {
     CO_TRY(Transaction one, co_await fixture.journal->begin({.blocks = 20, .revokes = 0}));
     open.push_back(std::move(one));
   }
   Scope scope(fixture.executor);
-  scope.spawn(begin_on_errand(fixture, errand, error));
+  scope.spawn(begin_cancellably(fixture, token, error));
   co_await fixture.executor.yield();
   CHECK(error == -1);
-  errand.call_off();
+  token.cancel();
   co_await scope.join();
   co_return Result<>{};
 }
@@ -225,11 +225,11 @@ Task<Result<>> kill_one_that_waits_for_room(Fixture& fixture, Errand& errand, in
 
 TEST_CASE("a process that is killed does not wait for room in the log, and changes nothing") {
   Fixture f;
-  Errand errand(f.executor);
+  CancellationToken token(f.executor);
   int error = -1;
-  REQUIRE(f.run(kill_one_that_waits_for_room(f, errand, error)));
+  REQUIRE(f.run(kill_one_that_waits_for_room(f, token, error)));
   CHECK(error == EINTR);
-  CHECK_FALSE(errand.changes());
+  CHECK_FALSE(token.changes());
   CHECK(f.run(f.begin_error(kLargeTransaction)) == 0);
 }
 

@@ -9,10 +9,10 @@ using test::must;
 
 namespace {
 struct Bench {
-  BlockNo make(BlockNo folder, const std::string& name, std::uint32_t mode) {
+  BlockNo make(BlockNo directory, const std::string& name, std::uint32_t mode) {
     NewNode node;
     node.mode = mode;
-    return must(volume.run(volume.operations().names.create(folder, name, node, {}))).attributes.inode;
+    return must(volume.run(volume.operations().names.create(directory, name, node, {}))).attributes.inode;
   }
   void write(BlockNo file, const std::string& text) {
     must(volume.run(volume.operations().files.write(file, 0, std::as_bytes(std::span(text)), {})));
@@ -62,10 +62,10 @@ TEST_CASE("services are read where only root can have written them") {
     bench.change(web, spoilt);
     CHECK(must(bench.read()).at("web").service.error().code() == EPERM);
     bench.change(web, mended);
-    for (const BlockNo folder : {services, own, bench.volume.filesystem->root()}) {
-      bench.change(folder, spoilt);
+    for (const BlockNo directory : {services, own, bench.volume.filesystem->root()}) {
+      bench.change(directory, spoilt);
       CHECK(bench.read().error().code() == EPERM);
-      bench.change(folder, folder == bench.volume.filesystem->root() && mended.mode ? mode(0755) : mended);
+      bench.change(directory, directory == bench.volume.filesystem->root() && mended.mode ? mode(0755) : mended);
     }
   }
   // In a sticky directory, others can create entries but cannot remove root's.

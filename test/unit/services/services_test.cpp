@@ -20,10 +20,10 @@ Service web() {
 
 /// The node that keeps the lock when these nodes queue for it.
 std::string winner(const Service& service, std::vector<std::string> line, const std::set<std::string>& living) {
-  std::map<std::string, Courtesy> courtesies;
+  std::map<std::string, YieldPolicy> yield_policies;
   for (int grant = 0; grant < 10000; ++grant) {
     const std::string first = line.front();
-    if (courtesies[first].keeps(nodes_before(service, first, living), 1ms)) return first;
+    if (yield_policies[first].keeps(nodes_before(service, first, living), 1ms)) return first;
     line.erase(line.begin());
     line.push_back(first);
   }
@@ -50,10 +50,10 @@ TEST_CASE("a service runs on the best of the nodes that wait for it, in whatever
 }
 
 TEST_CASE("a node that waited long for a service begins anew to let better nodes go first") {
-  Courtesy courtesy;
-  CHECK_FALSE(courtesy.keeps(1, 1ms));
-  CHECK_FALSE(courtesy.keeps(1, 1h));
-  CHECK(courtesy.keeps(1, 1ms));
+  YieldPolicy yield_policy;
+  CHECK_FALSE(yield_policy.keeps(1, 1ms));
+  CHECK_FALSE(yield_policy.keeps(1, 1h));
+  CHECK(yield_policy.keeps(1, 1ms));
 }
 
 TEST_CASE("a running service moves once for each order, and only to where it can") {

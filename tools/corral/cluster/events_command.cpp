@@ -22,9 +22,9 @@ std::string local_time(std::int64_t time_ms) {
                      time_ms % 1000);
 }
 
-void print_events(const json& answer) {
+void print_events(const json& reply) {
   std::vector<std::vector<std::string>> rows{{"Time", "Event", "About", "Reported by", ""}};
-  for (const json& event : answer.value("events", json::array()))
+  for (const json& event : reply.value("events", json::array()))
     rows.push_back({local_time(event.value("time_ms", std::int64_t{0})), event.value("event", ""),
                     event.value("node", event.value("service", "")), event.value("by", ""), event.value("detail", "")});
   fmt::print("{}", text_table(rows));
@@ -41,8 +41,8 @@ EventsCommand::EventsCommand(CLI::App& app, int& status) {
 
 int EventsCommand::run() const {
   const auto mount = mount_at_or_only(directory_, "specify one");
-  const Result<json> answer = mount ? mount->ask({{"command", "events"}}) : std::unexpected(mount.error());
-  return report_answer(answer, json_, print_events);
+  const Result<json> reply = mount ? mount->ask({{"command", "events"}}) : std::unexpected(mount.error());
+  return report_answer(reply, json_, print_events);
 }
 
 }  // namespace corral

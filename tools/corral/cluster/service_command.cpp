@@ -28,8 +28,8 @@ int status_of(const Result<>& result) {
   return result.error().code() == ETIMEDOUT ? kNotDoneYet : kFailed;
 }
 
-json find_service(const json& answer, const std::string& name) {
-  for (const json& one : answer.value("services", json::array()))
+json find_service(const json& reply, const std::string& name) {
+  for (const json& one : reply.value("services", json::array()))
     if (one.value("name", "") == name) return one;
   return json::object();
 }
@@ -99,7 +99,7 @@ int ServiceCommand::add() {
     return store.add(service_);
   };
   if (const Result<> added = add(); !added) return status_of(added);
-  return tell_where_it_runs("");
+  return print_location("");
 }
 
 int ServiceCommand::list() {
@@ -128,8 +128,8 @@ Result<std::string> ServiceCommand::wait_until_runs(const std::string& not_on) c
   std::string node;
   Time since = clock.now();
   while (clock.now() < end) {
-    TRY(const json answer, ask());
-    const json service = find_service(answer, service_.name);
+    TRY(const json reply, ask());
+    const json service = find_service(reply, service_.name);
     if (service.value("node", "") != node) since = clock.now();
     node = service.value("node", "");
     const bool settled = service.value("here", false) || clock.now() - since >= kSettled;
@@ -141,7 +141,7 @@ Result<std::string> ServiceCommand::wait_until_runs(const std::string& not_on) c
               trouble.empty() ? "" : "; here: ", trouble);
 }
 
-int ServiceCommand::tell_where_it_runs(const std::string& not_on) const {
+int ServiceCommand::print_location(const std::string& not_on) const {
   const auto runs = wait_until_runs(not_on);
   if (!runs) return status_of(std::unexpected(runs.error()));
   fmt::print("{} runs on {}\n", service_.name, *runs);
@@ -154,7 +154,7 @@ int ServiceCommand::start() {
     ++service.starts;
   });
   if (!started) return status_of(started);
-  return tell_where_it_runs("");
+  return print_location("");
 }
 
 Result<> ServiceCommand::wait_until_stopped() const {
@@ -174,9 +174,9 @@ int ServiceCommand::stop() {
 int ServiceCommand::move() {
   std::string before;
   const auto order = [&]() -> Result<> {
-    TRY(const json answer, ask());
-    before = find_service(answer, service_.name).value("node", "");
-    const auto living = answer.value("living", std::vector<std::string>());
+    TRY(const json reply, ask());
+    before = find_service(reply, service_.name).value("node", "");
+    const auto living = reply.value("living", std::vector<std::string>());
     if (before.empty()) return fail(EINVAL, "service {} is not running", service_.name);
     if (node_ == before) return fail(EALREADY, "service {} runs on {} already", service_.name, node_);
     if (!node_.empty() && std::ranges::find(living, node_) == living.end())
@@ -188,7 +188,7 @@ int ServiceCommand::move() {
     });
   };
   if (const Result<> ordered = order(); !ordered) return status_of(ordered);
-  return tell_where_it_runs(before);
+  return print_location(before);
 }
 
 int ServiceCommand::remove() {

@@ -32,7 +32,7 @@ class ServiceCommand {
   Result<nlohmann::json> ask() const;
   Result<> change(const std::function<void(Service&)>& change) const;
   Result<std::string> wait_until_runs(const std::string& not_on) const;
-  int tell_where_it_runs(const std::string& not_on) const;
+  int print_location(const std::string& not_on) const;
   Result<> wait_until_stopped() const;
   Result<> forget() const;
   Result<> forget_and_end() const;

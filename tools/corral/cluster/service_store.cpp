@@ -20,33 +20,33 @@ std::unexpected<Error> failed(const std::string& what) {
   return fail(errno, "{}: {}", what, std::strerror(errno));
 }
 
-Result<FileDescriptor> open_at(int folder, const std::string& name, int flags) {
-  FileDescriptor file(openat(folder, name.c_str(), flags | O_CLOEXEC | O_NOFOLLOW, 0600));
+Result<FileDescriptor> open_at(int directory, const std::string& name, int flags) {
+  FileDescriptor file(openat(directory, name.c_str(), flags | O_CLOEXEC | O_NOFOLLOW, 0600));
   if (!file && errno == ENOENT) return fail(ENOENT, "there is no service {}", name.substr(0, name.rfind('.')));
   if (!file) return failed(name);
   return file;
 }
 
 /// Opens a directory that only root can modify, and creates it if necessary.
-Result<FileDescriptor> own_folder(int above, const char* name) {
+Result<FileDescriptor> own_directory(int above, const char* name) {
   if (mkdirat(above, name, 0700) != 0 && errno != EEXIST) return failed(name);
-  FileDescriptor folder(openat(above, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW));
+  FileDescriptor directory(openat(above, name, O_RDONLY | O_DIRECTORY | O_CLOEXEC | O_NOFOLLOW));
   struct stat status{};
-  if (!folder || fstat(folder.get(), &status) != 0) return failed(name);
+  if (!directory || fstat(directory.get(), &status) != 0) return failed(name);
   if (status.st_uid != 0 || (status.st_mode & (S_IWGRP | S_IWOTH)) != 0)
     return fail(EPERM, "{} is writable by users other than root", name);
-  return folder;
+  return directory;
 }
 
-Result<FileDescriptor> services_folder(const std::string& mount_point) {
+Result<FileDescriptor> services_directory(const std::string& mount_point) {
   const FileDescriptor top(::open(mount_point.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
   if (!top) return failed(mount_point);
-  TRY(const FileDescriptor own, own_folder(top.get(), kCorralFolder));
-  return own_folder(own.get(), kServicesFolder);
+  TRY(const FileDescriptor own, own_directory(top.get(), kCorralDirectory));
+  return own_directory(own.get(), kServicesDirectory);
 }
 
-Result<> write_whole(int folder, const std::string& name, const std::string& text) {
-  TRY(const FileDescriptor file, open_at(folder, name, O_WRONLY | O_CREAT | O_TRUNC));
+Result<> write_whole(int directory, const std::string& name, const std::string& text) {
+  TRY(const FileDescriptor file, open_at(directory, name, O_WRONLY | O_CREAT | O_TRUNC));
   if (::write(file.get(), text.data(), text.size()) != static_cast<ssize_t>(text.size()) || fsync(file.get()) != 0)
     return failed(name);
   return {};
@@ -54,10 +54,10 @@ Result<> write_whole(int folder, const std::string& name, const std::string& tex
 }  // namespace
 
 Result<ServiceStore> ServiceStore::open(const std::string& mount_point) {
-  TRY(FileDescriptor folder, services_folder(mount_point));
-  TRY(FileDescriptor changes, open_at(folder.get(), kChanges, O_RDWR | O_CREAT));
+  TRY(FileDescriptor directory, services_directory(mount_point));
+  TRY(FileDescriptor changes, open_at(directory.get(), kChanges, O_RDWR | O_CREAT));
   if (flock(changes.get(), LOCK_EX) != 0) return failed("waiting for another command");
-  return ServiceStore(std::move(folder), std::move(changes));
+  return ServiceStore(std::move(directory), std::move(changes));
 }
 
 Result<> ServiceStore::write(const Service& service) const {
@@ -65,23 +65,24 @@ Result<> ServiceStore::write(const Service& service) const {
   const std::string name = service.name + kDefinitionEnding;
   // A name that no service can have.
   const std::string temporary = ".new";
-  TRY_VOID(write_whole(folder_.get(), temporary, service.text()));
-  if (renameat(folder_.get(), temporary.c_str(), folder_.get(), name.c_str()) != 0 || fsync(folder_.get()) != 0)
+  TRY_VOID(write_whole(directory_.get(), temporary, service.text()));
+  if (renameat(directory_.get(), temporary.c_str(), directory_.get(), name.c_str()) != 0 ||
+      fsync(directory_.get()) != 0)
     return failed(name);
   return {};
 }
 
 Result<> ServiceStore::add(const Service& service) const {
   TRY_VOID(service.check_sense());
-  if (faccessat(folder_.get(), (service.name + kDefinitionEnding).c_str(), F_OK, AT_SYMLINK_NOFOLLOW) == 0)
+  if (faccessat(directory_.get(), (service.name + kDefinitionEnding).c_str(), F_OK, AT_SYMLINK_NOFOLLOW) == 0)
     return fail(EEXIST, "service {} already exists", service.name);
-  TRY_VOID(open_at(folder_.get(), service.name + kLockEnding, O_RDWR | O_CREAT));
+  TRY_VOID(open_at(directory_.get(), service.name + kLockEnding, O_RDWR | O_CREAT));
   return write(service);
 }
 
 Result<Service> ServiceStore::read(const std::string& name) const {
   if (!is_service_name(name)) return fail(ENOENT, "there is no service \"{}\"", name);
-  TRY(const FileDescriptor file, open_at(folder_.get(), name + kDefinitionEnding, O_RDONLY));
+  TRY(const FileDescriptor file, open_at(directory_.get(), name + kDefinitionEnding, O_RDONLY));
   std::string text(kMostDefinitionBytes, '\0');
   const ssize_t got = ::read(file.get(), text.data(), text.size());
   if (got < 0) return failed(name);
@@ -99,22 +100,22 @@ Result<> ServiceStore::change(const std::string& name, const std::function<void(
 
 Result<> ServiceStore::forget(const std::string& name) const {
   if (!is_service_name(name)) return fail(ENOENT, "there is no service \"{}\"", name);
-  if (unlinkat(folder_.get(), (name + kDefinitionEnding).c_str(), 0) != 0)
+  if (unlinkat(directory_.get(), (name + kDefinitionEnding).c_str(), 0) != 0)
     return errno == ENOENT ? fail(ENOENT, "there is no service {}", name) : failed(name);
-  if (fsync(folder_.get()) != 0) return failed(name);
+  if (fsync(directory_.get()) != 0) return failed(name);
   return {};
 }
 
 Result<> ServiceStore::remove_lock(const std::string& name) const {
   // It may have been added again.
-  if (faccessat(folder_.get(), (name + kDefinitionEnding).c_str(), F_OK, AT_SYMLINK_NOFOLLOW) == 0) return {};
-  if (unlinkat(folder_.get(), (name + kLockEnding).c_str(), 0) != 0 && errno != ENOENT) return failed(name);
+  if (faccessat(directory_.get(), (name + kDefinitionEnding).c_str(), F_OK, AT_SYMLINK_NOFOLLOW) == 0) return {};
+  if (unlinkat(directory_.get(), (name + kLockEnding).c_str(), 0) != 0 && errno != ENOENT) return failed(name);
   return {};
 }
 
 Result<FileDescriptor> wait_until_free(const std::string& mount_point, const std::string& name, Duration limit) {
-  TRY(const FileDescriptor folder, services_folder(mount_point));
-  TRY(FileDescriptor lock, open_at(folder.get(), name + kLockEnding, O_RDWR));
+  TRY(const FileDescriptor directory, services_directory(mount_point));
+  TRY(FileDescriptor lock, open_at(directory.get(), name + kLockEnding, O_RDWR));
   const SystemClock clock;
   const Time end = clock.now() + limit;
   while (flock(lock.get(), LOCK_EX | LOCK_NB) != 0) {

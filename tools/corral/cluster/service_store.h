@@ -26,11 +26,11 @@ class ServiceStore {
   Result<> remove_lock(const std::string& name) const;
 
  private:
-  ServiceStore(FileDescriptor folder, FileDescriptor changes)
-      : folder_(std::move(folder)), changes_(std::move(changes)) {}
+  ServiceStore(FileDescriptor directory, FileDescriptor changes)
+      : directory_(std::move(directory)), changes_(std::move(changes)) {}
   Result<> write(const Service& service) const;
 
-  FileDescriptor folder_;
+  FileDescriptor directory_;
   FileDescriptor changes_;
 };
 

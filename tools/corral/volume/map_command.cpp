@@ -50,8 +50,8 @@ Result<MountedFile> find_file(const std::string& path) {
 Result<MountedFile> find_mapped(const std::string& device) {
   TRY(const std::vector<CorralMount> mounts, corral_mounts());
   for (const CorralMount& mount : mounts) {
-    TRY(const json answer, mount.ask({{"command", "maps"}}));
-    for (const json& map : answer.value("maps", json::array()))
+    TRY(const json reply, mount.ask({{"command", "maps"}}));
+    for (const json& map : reply.value("maps", json::array()))
       if (map.value("device", "") == device)
         return MountedFile{FileDescriptor(), mount, map.value("inode", std::uint64_t{0}), map.value("file", "")};
   }
@@ -103,10 +103,10 @@ int MapCommand::run() const {
     if (const Result<> created = create_file(file_, create_bytes_); !created) return report(file_, created);
   json request{{"command", "map"}, {"shared", shared_}, {"on_loss", on_loss_}};
   if (grow_bytes_ != 0) request = {{"command", "grow-map"}, {"size_bytes", grow_bytes_}};
-  const Result<json> answer = command_file(file_, request);
-  if (!answer && create_bytes_ != 0) unlink(file_.c_str());
-  if (!answer) return report(file_, std::unexpected(answer.error()));
-  return report_answer(answer, json_, [](const json& mapped) { fmt::print("{}\n", mapped.value("device", "")); });
+  const Result<json> reply = command_file(file_, request);
+  if (!reply && create_bytes_ != 0) unlink(file_.c_str());
+  if (!reply) return report(file_, std::unexpected(reply.error()));
+  return report_answer(reply, json_, [](const json& mapped) { fmt::print("{}\n", mapped.value("device", "")); });
 }
 
 int MapCommand::list() const {
@@ -115,12 +115,12 @@ int MapCommand::list() const {
   json all = json::array();
   int status = 0;
   for (const CorralMount& mount : *mounts) {
-    const Result<json> answer = mount.ask({{"command", "maps"}});
-    if (!answer) {
-      status = report(mount.directory, std::unexpected(answer.error()));
+    const Result<json> reply = mount.ask({{"command", "maps"}});
+    if (!reply) {
+      status = report(mount.directory, std::unexpected(reply.error()));
       continue;
     }
-    for (const json& map : answer->value("maps", json::array()))
+    for (const json& map : reply->value("maps", json::array()))
       all.push_back(map);
   }
   const int listed = report_answer(json{{"maps", all}}, json_, [&all](const json&) {
@@ -139,9 +139,9 @@ UnmapCommand::UnmapCommand(CLI::App& app, int& status) {
 }
 
 int UnmapCommand::run() const {
-  const Result<json> answer = command_file(file_, {{"command", "unmap"}});
-  if (!answer) return report(file_, std::unexpected(answer.error()));
-  return report_answer(answer, json_, [this](const json&) { fmt::print("{}: unmapped\n", escaped(file_)); });
+  const Result<json> reply = command_file(file_, {{"command", "unmap"}});
+  if (!reply) return report(file_, std::unexpected(reply.error()));
+  return report_answer(reply, json_, [this](const json&) { fmt::print("{}: unmapped\n", escaped(file_)); });
 }
 
 }  // namespace corral

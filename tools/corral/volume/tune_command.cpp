@@ -79,7 +79,7 @@ int TuneCommand::run() const {
   const auto opened = loop.run_until_done(cluster::open_volume(loop, device_, cluster::Purpose::write));
   if (!opened) return report(device_, std::unexpected(opened.error()));
   const bool is_copy = !opened->copied_from.empty();
-  if (renews) cluster::give_up_sign(*opened);
+  if (renews) cluster::release_exclusive_claim(*opened);
   const Result<> done = loop.run_until_done(tune(*opened->device, *std::move(change), is_copy));
   const std::string next_step = cluster::next_step_for_copy(*opened);
   loop.run_until_done(opened->device->close());

@@ -101,7 +101,7 @@ int AdoptCommand::run() const {
   return report(device_,
                 with_device(device_, cluster::Purpose::write, [&](EventLoop& loop, const OpenedVolume& volume) {
                   // The cluster area of the original is written anew.
-                  if (!volume.copied_from.empty()) cluster::give_up_sign(volume);
+                  if (!volume.copied_from.empty()) cluster::release_exclusive_claim(volume);
                   return adopt_volume(context_of(loop, volume, sink), mkfs::new_cluster(), lock_table_);
                 }));
 }

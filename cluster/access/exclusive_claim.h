@@ -1,0 +1,58 @@
+/// Multi-mount protection for a tool that modifies a volume alone, such as fsck.corral, corral tune or a lock_nolock
+/// mount. The tool claims a slot of the cluster area and writes heartbeats like a node. Nodes of every release take it
+/// for an unreachable member and do not form a cluster. Those that know Slot::alone also report what it is.
+///
+/// The tool registers no reservation key. If its host dies, the next node fences it like a node and replays its
+/// journal. That node's reservation blocks every host without a key.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/random.h"
+#include "base/sync.h"
+#include "cluster/area/area.h"
+
+namespace corral::cluster {
+
+struct ExclusiveClaimOptions {
+  std::string name;            ///< the host's node name
+  std::uint32_t journals = 1;  ///< slots below this number can be taken
+  std::vector<Slot> silent{};  ///< occupied slots without a heartbeat, as last read
+};
+
+class ExclusiveClaim {
+ public:
+  /// The area's device must outlive this object.
+  ExclusiveClaim(Executor& executor, ClusterArea area, ExclusiveClaimOptions options, Random random);
+
+  /// Claims a slot. Fails with EBUSY, and holds no slot, if a node or tool has appeared since `silent` was read. After
+  /// success, nobody else can join while stay() runs.
+  Task<Result<>> begin();
+  /// Writes heartbeats until `over` is set, and then restores the slot. Returns early if another node has taken the
+  /// slot over.
+  Task<void> stay(Event& over);
+
+ private:
+  Result<Slot> choose(const std::vector<FoundSlot>& slots);
+  bool is_silent(const Slot& slot) const;
+  bool is_own(const FoundSlot& found) const {
+    return found.slot && found.slot->state != SlotState::free && found.slot->member() == own_.member();
+  }
+  Result<> check_no_node_came(const std::vector<FoundSlot>& slots) const;
+  Task<Result<>> claim();
+  Task<Result<bool>> beat();
+  Task<void> leave();
+
+  Executor& executor_;
+  ClusterArea area_;
+  ExclusiveClaimOptions options_;
+  Random random_;
+  Duration interval_{};  ///< between heartbeats
+  Slot before_;          ///< the slot's previous contents
+  Slot own_;
+};
+
+}  // namespace corral::cluster

@@ -1,0 +1,30 @@
+#include "fuse/requests/early_reply.h"
+
+#include <algorithm>
+
+namespace corral {
+
+namespace {
+/// A node may end by itself before its lease does. Others go on no sooner than one heartbeat after that.
+constexpr Duration kLongest = std::chrono::milliseconds(20);
+}  // namespace
+
+void EarlyReply::prepare() {
+  if ((write_ != nullptr && !write_->may_reply_early()) || context_.channel.closed()) return;
+  kernel_ = context_.channel.notifier();
+  until_ = std::min(context_.filesystem->glocks().lock_space().certain_until(), context_.executor.recent() + kLongest);
+}
+
+void EarlyReply::run() {
+  // A clock remembers its last reading, so this thread has its own.
+  given_ = SystemClock().now() < until_ && kernel_->answer(request_.header().unique, bytes_);
+}
+
+bool EarlyReply::settle() {
+  if (!given_) return false;
+  request_.was_answered();
+  ++context_.counters.answered_by_threads;
+  return true;
+}
+
+}  // namespace corral
