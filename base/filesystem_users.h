@@ -1,5 +1,5 @@
-/// Which processes keep a filesystem alive. After umount -l it is in no mount table of theirs, but it still holds its
-/// block device.
+/// Finds the processes that keep a filesystem busy. After umount -l it is in none of their mount tables, but it still
+/// holds its block device.
 #pragma once
 
 #include <string>

@@ -1,5 +1,5 @@
-// CLI11 for the precompiled header of the programs. It is all inline functions, which run once in a process: optimizing
-// them takes longer than compiling the programs' own code. The standard headers come first, so they stay optimized.
+// CLI11 for the tools' precompiled header. Its inline functions run once per process, and optimizing them takes longer
+// than compiling the tools' own code. The standard headers come first, so they stay optimized.
 #pragma once
 
 #include <fstream>

@@ -1,6 +1,6 @@
-# CORRAL_VERSION, as --version and packages have it. A package also carries the time of its commit, so that a later one
-# takes its place: 0.1.0+20261224.021130 (UTC). With changes that are not committed it is the time of now.
-# CORRAL_SOURCE_TIME: the same in seconds since 1970, for all times in packages.
+# CORRAL_VERSION is the version of --version and of the packages. A package also carries its commit time, so that a later
+# build upgrades it: 0.1.0+20261224.021130 (UTC). With uncommitted changes, the current time is used.
+# CORRAL_SOURCE_TIME is the same time in seconds since the epoch, for all timestamps in packages.
 set(CORRAL_VERSION ${PROJECT_VERSION})
 if(CORRAL_PACKAGE)
   # git archive writes the time into this file.

@@ -1,5 +1,5 @@
-# The package corral-cockpit, of the page that `npm run build` has made: a .deb and an .rpm for every architecture.
-# tools/make-cockpit-package runs both. The core's build does not come here, and needs no node.
+# Packages the output of `npm run build` as corral-cockpit, in an architecture-independent .deb and .rpm.
+# tools/make-cockpit-package runs both steps. The main build does not include this directory, and needs no Node.js.
 cmake_minimum_required(VERSION 3.25)
 file(STRINGS ../CMakeLists.txt core REGEX "^project\\(corral VERSION ")
 string(REGEX REPLACE ".*VERSION ([0-9.]+).*" "\\1" version "${core}")

@@ -1,12 +1,12 @@
 #!/usr/bin/env node
-/** Builds the page into dist/: what Cockpit serves, and `notices`, the terms of all that is in it. */
+/** Builds the plugin into dist/: the files that Cockpit serves, and `notices`, the licences of all bundled code. */
 import { cpSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { build } from "esbuild";
 
 const OUT = "dist";
-/** What a package without a file of its own says of its terms: it comes from the same source as the other. */
+/** Packages without a licence file, each with a package from the same repository that has one. */
 const SAME_TERMS = { "victory-vendor": "victory-core" };
 
 /** Cockpit serves the fonts (src/page.css). */
@@ -54,7 +54,7 @@ function noticesOf(inputs) {
   return [readFileSync("../LICENSE", "utf8"), ...[...folders].sort().map(termsOf)].join(line);
 }
 
-/** Cockpit finds index.js.gz where index.js is wanted, and sends a tenth of the bytes. */
+/** Cockpit serves index.js.gz in place of index.js, at a tenth of the size. */
 function compress() {
   for (const name of readdirSync(OUT).filter((one) => /\.(js|css|svg)$/.test(one))) {
     const path = join(OUT, name);

@@ -4,8 +4,8 @@ import { defineConfig } from "vitest/config";
 const WIDGETS = /^@patternfly\/react-(core|table)$/;
 
 /**
- * One module for each library of widgets, and without its style sheets, which node cannot load. One by one vitest would
- * take half a minute for their thousands of modules.
+ * Bundles each widget library into one module, without the style sheets that Node.js cannot load. Loading their thousands
+ * of modules separately would take vitest half a minute.
  */
 const widgets = {
   name: "widgets",

@@ -89,8 +89,8 @@ Task<Result<>> Reclaimer::free_contents(const LockedInode& inode) {
   co_return co_await fs_.attributes().free_all(inode);
 }
 
-/// True if no other node has the inode in memory and it was not freed yet; its glock is held exclusively. `iopen` then
-/// keeps it so. If others have it, they were told, and the last of them to let go tries again.
+/// True if no other node has the inode in memory and it was not freed yet. The caller holds its glock exclusively, and
+/// `iopen` then keeps other nodes out. Otherwise those nodes were notified, and the last to release the inode retries.
 Task<Result<bool>> Reclaimer::may_free(Inode& inode, GlockHolder& iopen) {
   if (!volume_.glocks.clustered()) co_return inode.unlinked;
   inode.iopen.release();

@@ -10,7 +10,7 @@
 
 namespace corral {
 
-/// What programs recognize a volume by.
+/// The identifiers by which tools recognize a volume.
 struct VolumeIdentity {
   std::array<std::uint8_t, 16> uuid{};
   std::string label{};  ///< the lock table
@@ -18,7 +18,7 @@ struct VolumeIdentity {
 
 struct LoopDevice {
   std::string path;
-  /// Keeps it attached; it detaches by itself when neither this nor a mount holds it any more.
+  /// Keeps the device attached. It detaches automatically once neither this descriptor nor a mount holds it.
   FileDescriptor descriptor;
 
   static Result<LoopDevice> attach(const std::string& file, bool read_only);

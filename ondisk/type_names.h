@@ -8,9 +8,9 @@
 
 namespace corral::ondisk {
 
-/// For listings of blocks: such as "leaf", or "type 77".
+/// For block listings, such as "leaf" or "type 77".
 std::string describe_type(MetaType type);
-/// For errors, which give the number beside it: such as "directory leaf", or "unknown".
+/// For error messages, which also give the number. For example "directory leaf" or "unknown".
 std::string_view type_name(MetaType type);
 
 }  // namespace corral::ondisk

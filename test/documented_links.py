@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Every link between the pages leads to a page and a heading that are there, and so does every page of docs/ that a source
+"""Checks that every link in the docs leads to an existing page and heading, as does every page of docs/ that a source file
 names."""
 
 import pathlib
@@ -13,7 +13,7 @@ NAMED = re.compile(r"\bdocs/[\w/.-]+\.(?:md|json|pml|h)\b")
 
 
 def anchors(page):
-    """Of the headings, as GitHub makes them: lower case, hyphens for spaces, no punctuation."""
+    """The anchors of the headings, as GitHub forms them: lower case, hyphens for spaces, no punctuation."""
     headings = re.findall(r"^#+ (.*)$", page.read_text(), re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 

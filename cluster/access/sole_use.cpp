@@ -19,20 +19,20 @@ std::string describe(const ObservedNode& node, const char* more) {
   return fmt::format("node {} (slot {}, {}{})", node.slot.name, node.slot.id.value, name_of(node.state), more);
 }
 
-/// Whether it is known to write to this very device, whatever that is called on its host: neither registrations nor
-/// locks come along with a copy.
+/// True if the node is known to write to this very device, under whatever name. A clone of the disk inherits neither
+/// registrations nor locks.
 bool is_admitted_here(const ObservedNode& node) {
   if (node.slot.alone) return false;
   const FencingWay way = way_of_key(node.slot.key);
   return node.admitted.value_or(false) && (way == FencingWay::reservations || way == FencingWay::life_locks);
 }
 
-/// True for a program of this host that had the device alone: it has ended, or the kernel will keep this one out.
+/// True for a local tool that had exclusive access. Either it has exited, or the kernel will refuse this open.
 bool is_over(const ObservedNode& silent) {
   return silent.slot.alone && silent.slot.name == host_name().value_or("");
 }
 
-/// Where the disk cannot keep a node from writing, an operator may know that it has ended.
+/// If the disk cannot fence a node, an operator may confirm that the node is down.
 std::string advice_for(const std::vector<const ObservedNode*>& hanging, const std::string& device) {
   for (const ObservedNode* node : hanging) {
     const FencingWay way = way_of_key(node->slot.key);

@@ -1,5 +1,4 @@
-/// Which nodes are in the way of a program that wants a volume for itself, in a whole cluster and not just on this
-/// host.
+/// Finds the nodes, on any host, that prevent a tool from having exclusive access to a volume.
 #pragma once
 
 #include <string>
@@ -11,19 +10,19 @@
 namespace corral::cluster {
 
 enum class SoleUse : std::uint8_t {
-  reading,  ///< a node that is silent does not mind
-  writing,  ///< a node that is silent, but could still write, is in the way too
+  reading,  ///< silent nodes are ignored
+  writing,  ///< a silent node that could still write also prevents access
 };
 
-/// What is known where no node is in the way.
+/// The result if no node prevents access.
 struct NoLivingNode {
-  /// Names of the nodes whose disk this one is a copy of, if it is one: they live on theirs, or have died on it.
+  /// If this disk is a clone, the names of the original's nodes. They are alive there, or have died there.
   std::vector<std::string> copied_from{};
-  std::vector<Slot> silent{};  ///< slots that are in use all the same, as they were read
+  std::vector<Slot> silent{};  ///< slots that are still occupied, as they were read
 };
 
-/// EBUSY with the names of nodes, and of hosts whose programs use the volume alone, if one is in the way. Returns at
-/// once where no slot is in use. Errors: those of Observer::look().
+/// Fails with EBUSY if nodes, or tools with exclusive access, use the volume. The message names them. Returns at once
+/// if no slot is occupied. Other errors are those of Observer::look().
 Task<Result<NoLivingNode>> check_no_node_lives(Executor& executor, ClusterArea area, SoleUse use,
                                                CloneDetector& clone_detector);
 

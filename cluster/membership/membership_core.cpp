@@ -28,7 +28,7 @@ Actions MembershipCore::scanned(const Scan& scan) {
     node_.end(MembershipEnded::Why::lost, Error(ESTALE, "the disk holds the volume of another cluster now"));
     return node_.take_actions();
   }
-  // Some journals may have been added since this node looked.
+  // Journals may have been added since this node counted them.
   node_.options.journals = std::max(node_.options.journals, static_cast<std::uint32_t>(scan.slots.size()));
   node_.incarnations.scanned(scan);
   if (has_heartbeat()) node_.excuse_silence(scan.began, scan.ended);
@@ -67,10 +67,10 @@ void MembershipCore::continue_as_member(const Scan& scan) {
   leader_.scanned(scan);
 }
 
-/// What the recorded view says about this member.
+/// Checks this member against the view that is recorded on the disk.
 void MembershipCore::check_record(const Scan& scan) {
   const View& recorded = scan.record.view;
-  // A reading from before the installation may still give the view before it.
+  // A scan that started before the installation may still show the previous view.
   if (scan.began < node_.installed) return;
   if (recorded.number > node_.view.number) {
     expected_.take(scan.record);
@@ -81,7 +81,7 @@ void MembershipCore::check_record(const Scan& scan) {
                                                node_.self.describe(node_.options.name), recorded.number.value)));
   }
   if (recorded.number < node_.view.number) return;  // see Leader::is_unrecorded()
-  // A foreign record in place of ours is a claim that came late: no node installs it. The leader makes another view.
+  // A foreign record in place of ours is a late claim, which no node installs. The leader records a new view.
   if (recorded.number != node_.view.number || recorded.members != node_.view.members) {
     node_.broken = true;
     return;
@@ -90,7 +90,7 @@ void MembershipCore::check_record(const Scan& scan) {
   expected_.take(scan.record);
 }
 
-/// What the leader has to know, whichever member that is.
+/// Sends every member what the leader needs to know, because any of them may be the leader.
 void MembershipCore::notify_members() {
   using Type = MembershipMessage::Type;
   if (node_.is_leaving()) {
@@ -117,13 +117,13 @@ void MembershipCore::install(Time now, View view, bool first) {
   leader_.drop_change();
   joiners_.view_installed();
   node_.incarnations.forget_leavers(node_.view, recoveries_.unrecovered());
-  // A connection that is missing between members of the new view broke before it, and is reported once more.
+  // If a connection to a member of the new view is missing, it broke before the view. Report it again.
   for (const Member& member : node_.view.members) {
     if (member != node_.self && !node_.incarnations.hears(member)) node_.broken = true;
   }
   node_.act(std::move(event));
   recoveries_.excuse_left(gone);
-  // Recovery begins with a scan, and others wait for it. So do the first answers of a node that has just come in.
+  // Scan at once: recovery starts with a scan, and so does the first lease of a node that has just joined.
   if (!recoveries_.unrecovered().empty() || !node_.lease.is_confirmed()) node_.act(LookAgain{});
 }
 
@@ -132,8 +132,8 @@ Actions MembershipCore::claimed(Time now, const Result<>& result) {
   return node_.take_actions();
 }
 
-/// A heartbeat whose write fails may land all the same. Then the others see a living node, and would wait for ever for
-/// what it has locked, while it may serve nothing: such a node ends.
+/// A failed heartbeat write may still reach the disk. The other nodes would then see a live node and wait forever for
+/// its locks, although it cannot serve. Such a node therefore ends its incarnation.
 Actions MembershipCore::heartbeat_written(Time began, Time ended, const Result<>& result) {
   if (node_.ended) return {};
   if (result) {
@@ -156,7 +156,7 @@ Actions MembershipCore::fenced(Time now, Member victim, const Result<>& result) 
   } else {
     node_.end_if_fenced(result.error());
   }
-  // Other failures: the next scan asks again.
+  // After any other failure, the next scan retries.
   return node_.take_actions();
 }
 
@@ -201,9 +201,9 @@ Actions MembershipCore::received(Time now, Member from, const MembershipMessage&
   using Type = MembershipMessage::Type;
   const bool proven = message.type == Type::ping && message.number == 1;
   if (proven) node_.incarnations.proven(from);
-  // Without a slot it is no node that others mean.
+  // A node without a slot cannot be the one that the peer wanted to reach.
   if (!has_heartbeat()) return {};
-  // With that it can ask to be let in.
+  // With a working connection, the node can ask for admission.
   if (proven && phase() == Phase::asking) node_.act(LookAgain{});
   const ViewNumber number(message.number);
   switch (message.type) {
@@ -285,7 +285,7 @@ Duration MembershipCore::scan_interval() const {
   const auto refused = [this](const Member& member) { return node_.incarnations.is_refused(member); };
   const bool hurry = node_.is_member() && (std::ranges::any_of(node_.view.members, refused) ||
                                            std::ranges::any_of(recoveries_.unrecovered(), refused));
-  // What a node waits for on its way in, others say in their heartbeats.
+  // A joining node waits for information that the other nodes publish in their heartbeats.
   const bool is_joining = phase() == Phase::claiming || phase() == Phase::asking;
   if (is_joining) return node_.timing.heartbeat_interval;
   return hurry ? node_.timing.hurried_scan : node_.timing.scan_interval;

@@ -1,18 +1,17 @@
-/// Membership of one node in the cluster, as a state machine without I/O: what happened goes in, what to do comes out.
-/// Membership (membership.h) carries the actions out; docs/DESIGN.md, section "Membership", tells why it is so.
+/// One node's cluster membership, as a state machine without I/O: events go in, and actions come out. Membership
+/// (membership.h) executes the actions. See "Membership" in docs/DESIGN.md for the rationale.
 ///
-/// On its way in a node goes through the phases of JoinProtocol. Then it is a member, until it has ended: refused, lost
-/// or left. A node that comes back is another object. Its parts are in cluster/membership/. A member's death goes
-/// through them so:
+/// A node first goes through the phases of JoinProtocol. It is then a member until it is refused, is evicted or leaves.
+/// A rejoining node gets a new object. A member's failure passes through the components in this order:
 ///
-///     KnownIncarnations   it is silent, or its host refuses connections: it is dead
-///     Arbiter      the others go on without it, and one of them leads
-///     Leader       has it fenced, waits until it is gone, and makes a view without it
-///     Recoveries   has its journal replayed and its slot freed, and tells all when that is done
+///     KnownIncarnations   declares it dead, because it is silent or its host refuses connections
+///     Arbiter             decides which members survive, and which of them leads
+///     Leader              has it fenced, waits until it is gone, and installs a view without it
+///     Recoveries          has its journal replayed and its slot freed, and announces the recovery
 ///
-/// Only a member whose lease has not run out may serve, see may_serve(). A view without a failed node is installed only
-/// after that node was fenced, and then was silent for the failure timeout, which is longer than its lease, or has
-/// ended, as its host says (KnownIncarnations::process_ended()). So no two views can serve at the same time.
+/// Only a member with a valid lease may serve (may_serve()). A view without a failed node is installed only after that
+/// node was fenced, and has either been silent for the failure timeout, which is longer than its lease, or has exited
+/// (KnownIncarnations::process_ended()). Two views therefore never serve at the same time: there is no split brain.
 #pragma once
 
 #include <optional>
@@ -28,12 +27,12 @@ class MembershipCore {
 
   MembershipCore(Header header, NodeOptions options, Random random);
 
-  // What happened. Each returns what to do, in this order.
+  // Events. Each returns the actions to execute, in order.
 
   Actions scanned(const Scan& scan);
-  /// The claim was written (or why not).
+  /// The result of the claim write.
   Actions claimed(Time now, const Result<>& result);
-  /// A heartbeat was written (or why not).
+  /// The result of a heartbeat write.
   Actions heartbeat_written(Time began, Time ended, const Result<>& result);
   Actions fenced(Time now, Member victim, const Result<>& result);
   Actions recorded(Time now, const Result<ViewRecord>& result);
@@ -44,29 +43,29 @@ class MembershipCore {
   Actions received(Time now, Member from, const MembershipMessage& message);
   /// The layer above has replayed the journal.
   Actions recovered(Member member);
-  /// The answer to LastToLeave.
+  /// The reply to LastToLeave.
   Actions volume_settled();
-  /// The layer above uses its journal no more, which is clean: leave the cluster.
+  /// Leaves the cluster. The layer above has stopped using its journal, which is clean.
   Actions leave();
-  /// The area cannot be used by this program: a node that is no member yet does not come in.
+  /// This release cannot use the cluster area. A node that is not a member yet does not join.
   Actions refuse(Error reason);
-  /// While a member is neither heard nor gone no view can be made without this node. Then it leaves on its own: frees
-  /// its slot, by which the others know. Does nothing while work of its own as the leader is under way.
+  /// Leaves without a view change, which is impossible while a member is unreachable but not yet gone. The node frees
+  /// its slot, which shows the others that it has left. Does nothing while its own work as leader is in flight.
   Actions leave_alone();
-  /// True while a member is not heard that has not left: what it is asked may stay unanswered until it is recovered.
+  /// True while a member is unreachable and has not left. Requests to it may get no reply until it is recovered.
   bool misses_member() const;
-  /// What is to be told of recoveries beside recovered().
+  /// For the recovery events other than recovered().
   Recoveries& recoveries() { return recoveries_; }
   const Recoveries& recoveries() const { return recoveries_; }
 
-  /// What the next heartbeat says of this node.
+  /// Sets the health that the next heartbeat reports.
   void set_health(std::uint8_t health) { node_.options.health = health; }
 
-  /// From the begin of one reading of the area to the next.
+  /// The time from the start of one scan of the area to the start of the next.
   Duration scan_interval() const;
   /// True while this node has a slot, and so a heartbeat.
   bool has_heartbeat() const;
-  /// What the next heartbeat writes; none where nothing is to be written.
+  /// The contents of the next heartbeat, or nullopt if none is to be written.
   std::optional<Slot> next_heartbeat();
 
   Phase phase() const;
@@ -76,19 +75,19 @@ class MembershipCore {
   const SlotMonitor& monitor() const { return node_.incarnations.monitor(); }
   const ThisNode& node() const { return node_; }
   bool is_leader() const { return node_.is_member() && arbiter_.leads(); }
-  /// True while members do not hear each other, as their slots say: some may be taken out for it.
+  /// True while the slots show a network partition among the members. Some of them may be evicted.
   bool sees_split() const { return arbiter_.sees_split(); }
-  /// True while members do not hear each other and, if it stays so, this one will be taken out: soon enough before that
-  /// to stop what the fence would cut off.
+  /// True if this node will be evicted unless the partition heals. It turns true early enough to stop the work that
+  /// fencing would cut off.
   bool may_be_taken_out() const { return arbiter_.is_endangered(); }
-  /// True for a life that this node has to keep from writing, as far as it knows by now.
+  /// True if, by current knowledge, this node has to fence the incarnation.
   bool wants_fenced(Member member) const { return node_.incarnations.is_to_be_fenced(member); }
-  /// True while this node may answer from what it holds. Ask anew after every wait.
+  /// True while the lease is valid, so that the node may serve from its caches. Check it again after every wait.
   bool may_serve(Time now) const;
-  /// True if, with the heartbeat that was begun at `began` and written by now, the others can take this node for alive,
-  /// and it holds its lease.
+  /// True if the node holds its lease and looks alive to the others, given a completed heartbeat write that started at
+  /// `began`.
   bool is_well(Time began, Time now) const;
-  /// Begin of the last heartbeat that was written.
+  /// The start time of the last successful heartbeat write.
   std::optional<Time> last_heartbeat() const { return node_.lease.last_heartbeat(); }
   Votes votes() const { return expected_.votes(); }
 

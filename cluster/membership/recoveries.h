@@ -1,9 +1,8 @@
-/// Lives that ended without leaving in order. What such a life had locked stays locked until its journal is replayed:
+/// Tracks incarnations that ended without leaving cleanly. Their locks stay blocked until their journals are replayed:
 ///
-///     unrecovered   gone from the view. Every member waits for its recovery
-///     replaying     fenced, verified, and silent for so long that it serves nothing more: the leader has handed its
-///                   journal to the layer above, to be replayed
-///     freeing       replayed. Its slot is on the way to be free, which tells the others that it is recovered
+///     unrecovered   removed from the view. Every member waits for its recovery
+///     replaying     fenced, and its lease has expired. The leader has handed its journal to the layer above
+///     freeing       replayed. Its slot is being freed, which shows the other nodes that it is recovered
 ///
 /// The leader also announces it. A member reads the slots only once per scan interval, and a fenced node that rejoins
 /// at once takes its slot again in between.

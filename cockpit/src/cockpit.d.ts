@@ -1,4 +1,4 @@
-/** What the page uses of Cockpit's own script, base1/cockpit.js. */
+/** The parts of Cockpit's API (base1/cockpit.js) that the plugin uses. */
 interface CockpitProcess extends PromiseLike<string> {
   stream(taken: (part: string) => void): CockpitProcess;
   close(problem?: string): void;

@@ -1,7 +1,7 @@
-/** A program with its arguments, each a word of its own: no shell ever reads them. */
+/** An argument vector. It is never passed through a shell. */
 export type Command = string[];
 
-/** As it can be typed into a shell. Only for people to read and copy. */
+/** Quotes a command for a shell. The result is only displayed, for the user to copy. */
 export function shellWords(command: Command): string {
   return command.map(quoted).join(" ");
 }
@@ -17,7 +17,7 @@ export interface NewVolume {
   journals: number;
   fence: string;
   erase: boolean;
-  /** Where it is mounted at once; empty: nowhere. */
+  /** Where to mount the new volume. If empty, it is not mounted. */
   directory: string;
 }
 
@@ -41,8 +41,8 @@ function journalsAndName({ cluster, name, journals }: NewVolume): string[] {
 }
 
 /**
- * What does each thing. A name from the volume stands behind "--", so that it is never taken for an option; devices and
- * folders begin with "/" or "iscsi://" (isTarget()).
+ * The commands for each action. A name read from the volume follows "--", so that it is never parsed as an option. Devices
+ * and directories start with "/" or "iscsi://" (isTarget()).
  */
 export const does = {
   create(volume: NewVolume): Command[] {
@@ -58,7 +58,7 @@ export const does = {
       ["mount.corral", ...chosen, device, directory],
     ];
   },
-  /** As /etc/fstab says. */
+  /** Mounts a volume that is listed in /etc/fstab. */
   mountKnown: (directory: string): Command[] => [["mount", directory]],
   unmount: (directory: string): Command[] => [["corral", "node", "leave", directory]],
   freeze: (directory: string, minutes: number): Command[] => [
@@ -93,7 +93,7 @@ export const does = {
   ],
 };
 
-/** A device or mount point as the programs take it, which cannot be mistaken for an option. */
+/** True for a device or mount point that the tools accept and cannot parse as an option. */
 export function isTarget(word: string): boolean {
   return (word.startsWith("/") && word.length > 1) || /^iscsi:\/\/./.test(word);
 }

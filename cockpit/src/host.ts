@@ -1,10 +1,10 @@
-/** Running programs on the host that the page is about, through Cockpit. */
+/** Runs commands on the managed host, through Cockpit. */
 import type { Command } from "./command";
 
 export class CommandError extends Error {
-  /** Standard output, as far as it came. */
+  /** The standard output up to the failure. */
   readonly output: string;
-  /** Null where the program could not be run. */
+  /** Null if the command could not be started. */
   readonly status: number | null;
   readonly missing: boolean;
 
@@ -38,8 +38,7 @@ export function run(command: Command): Running {
 }
 
 /**
- * The answer of a program that reports as JSON. Its exit status may say that something is not well; the answer counts
- * all the same.
+ * Parses a command's JSON output. A non-zero exit status may only report an unhealthy volume, so the output is still used.
  */
 export async function answerOf(running: Running): Promise<unknown> {
   try {

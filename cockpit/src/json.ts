@@ -1,6 +1,6 @@
 /**
- * Reading the answers of `corral ... --json`. Older and newer programs leave fields out or add some: what is missing,
- * or of another kind than expected, becomes an empty value of the wanted kind.
+ * Reads the output of `corral ... --json`. Other releases omit or add fields, so a field that is missing or has an
+ * unexpected type becomes an empty value of the expected type.
  */
 export type Path = (string | number)[];
 

@@ -2,7 +2,7 @@ import "@patternfly/react-core/dist/styles/base.css";
 import { createRoot } from "react-dom/client";
 import { App } from "./views/App";
 import { followTheme } from "./theme";
-// After the style sheets of the widgets, which it changes.
+// Imported after the widgets' style sheets, which it overrides.
 import "./page.css";
 
 followTheme();

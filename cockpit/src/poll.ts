@@ -1,10 +1,10 @@
-/** Asking a program again and again, while the page is seen. */
+/** Polls a command while the plugin is visible. */
 import { useEffect, useState } from "react";
 import type { Command } from "./command";
 import { type CommandError, type Running, answerOf, run } from "./host";
 
 export interface Polled {
-  /** The last answer; undefined until the first one. It stays while later ones fail. */
+  /** The last successful reply, or undefined before the first one. */
   answer: unknown;
   /** Why the last attempt failed. */
   error: CommandError | null;
@@ -12,7 +12,7 @@ export interface Polled {
 
 const changes = new EventTarget();
 
-/** After something was done: everything is asked at once. */
+/** Refreshes all polls at once. Called after an action. */
 export function askAgain(): void {
   changes.dispatchEvent(new Event("change"));
 }
@@ -29,7 +29,7 @@ class Poll {
     private readonly tell: (polled: Partial<Polled>) => void,
   ) {}
 
-  /** One program at a time; asked meanwhile, it is run once more. */
+  /** Runs one command at a time. A request that arrives meanwhile causes one more run. */
   readonly ask = (): void => {
     if (this.running) this.again = true;
     else if (!this.ended && !window.cockpit.hidden) void this.askNow();
@@ -56,7 +56,7 @@ class Poll {
   }
 }
 
-/** Null: nothing is asked. */
+/** A null command disables polling. */
 export function usePoll(command: Command | null, pauseMs: number): Polled {
   const key = command && JSON.stringify(command);
   const [polled, setPolled] = useState<Polled & { key: string | null }>({ answer: undefined, error: null, key });

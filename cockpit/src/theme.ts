@@ -1,6 +1,6 @@
 /**
- * Follows Cockpit's choice of light or dark. Its shell keeps the choice in localStorage["shell:style"] ("auto", "light" or
- * "dark") and tells pages in their own window by the event "cockpit-style" (pkg/lib/cockpit-dark-theme.ts in Cockpit).
+ * Follows Cockpit's light or dark theme. The shell stores the choice in localStorage["shell:style"] ("auto", "light" or
+ * "dark"), and notifies pages in its window with the event "cockpit-style" (pkg/lib/cockpit-dark-theme.ts in Cockpit).
  */
 const systemIsDark = window.matchMedia("(prefers-color-scheme: dark)");
 

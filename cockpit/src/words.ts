@@ -1,4 +1,4 @@
-/** Figures as people read them. */
+/** Formats numbers for display. */
 const UNITS = ["bytes", "KiB", "MiB", "GiB", "TiB", "PiB"];
 
 export function bytes(count: number): string {

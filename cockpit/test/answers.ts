@@ -1,11 +1,11 @@
-/** What the programs answer about a large cluster: every command that the page asks, by its words. */
+/** Canned output of every command that the plugin runs, for a large cluster. */
 import { NASTY, cluster } from "./samples";
 
 const range = <T>(count: number, make: (index: number) => T) => Array.from({ length: count }, (_, index) => make(index));
 
 const WAITS = { slot: 1, requested: "EX", for_ms: 12_345, waits_for: [{ slot: 0 }, { slot: 2 }] };
 
-/** The words that tell the commands apart, joined by "-". */
+/** The keys are the distinguishing arguments, joined by "-". */
 export function answersOf(nodes: number): Record<string, unknown> {
   const status = cluster(nodes, 3);
   const names = status.cluster.nodes.map((node) => node.name);

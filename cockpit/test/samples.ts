@@ -1,7 +1,7 @@
-/** Answers of the programs, made up from a seed. */
+/** Command output, generated from a seed. */
 const STATES = ["online", "silent", "not recovered", "offline", "joining", "leaving"];
 
-/** Names that other hosts chose, and that mean something in HTML, to shells or as options. */
+/** Names from other hosts that have a meaning in HTML, in a shell or as an option. */
 export const NASTY = ["<img src=x onerror=alert(1)>", "$(reboot)", "a'; rm -rf / #", "--yes", "\u202Etxt.exe", "&amp;"];
 
 function randomFrom(seed: number) {

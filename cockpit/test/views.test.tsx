@@ -6,7 +6,7 @@ import { NodesTab } from "../src/views/NodesTab";
 import { Commands } from "../src/views/parts";
 import { NASTY, cluster, withoutSome } from "./samples";
 
-/** The page's text, with its markup taken away. */
+/** The rendered text, without markup. */
 const textOf = (view: ReactElement) => renderToStaticMarkup(view).replaceAll(/<[^>]*>/g, " ");
 
 describe("the nodes", () => {

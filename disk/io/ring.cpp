@@ -8,8 +8,8 @@
 namespace corral {
 
 namespace {
-/// Requests handed over in one go. All of a turn's at once would wait for the last to be prepared, and on a busy device
-/// they would then complete together and leave it idle meanwhile; one by one, each costs a system call.
+/// The batch size of a submission. In one large batch, all requests would wait for the last to be prepared, then
+/// complete together and leave a busy device idle. Without batching, each request costs a system call.
 constexpr std::uint64_t kMostPerSubmission = 8;
 }  // namespace
 
@@ -18,8 +18,8 @@ Result<std::unique_ptr<Ring>> Ring::open(EventLoop& loop, unsigned depth) {
   if (const int error = native->create(depth, true); error < 0)
     return fail(-error, "io_uring is refused: {}", std::strerror(-error));
   std::unique_ptr<Ring> ring(new Ring(loop, std::move(native), depth));
-  // The ring's own descriptor is readable while completions wait: no eventfd to read, and none to be told of
-  // completions that a turn's end has taken already.
+  // The ring's descriptor is readable while completions are pending. Unlike an eventfd, it needs no read, and does not
+  // signal completions that were already reaped.
   TRY(ring->watch_, loop.watch_readable(ring->native_->ring.ring_fd, [self = ring.get()] {
     self->reap();
     return EventLoop::Drained::all;
@@ -41,7 +41,7 @@ Ring::~Ring() {
 }
 
 void Ring::start(std::uint32_t slot) {
-  // There is an entry for every slot.
+  // The submission queue has an entry for every slot.
   native_->queue(request_in(slot), slot);
   if (++unsubmitted_ >= kMostPerSubmission) submit();
 }
@@ -55,7 +55,7 @@ bool Ring::end_turn() {
 void Ring::submit() {
   int taken = io_uring_submit(&native_->ring);
   ++submissions_;
-  // The kernel takes fewer, or none, when it is short of memory; the rest stays queued for the next turn.
+  // Under memory pressure the kernel accepts fewer entries, or none. The rest stay queued for the next iteration.
   CHECK_INVARIANT(taken >= 0 || taken == -EAGAIN || taken == -EBUSY || taken == -EINTR);
   if (taken > 0) unsubmitted_ -= static_cast<std::uint64_t>(taken);
 }

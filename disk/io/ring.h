@@ -1,5 +1,5 @@
-/// An I/O queue on one io_uring: takes the requests of a turn, submits them together at the turn's end, and takes what
-/// the kernel has completed.
+/// An I/O queue on one io_uring. It collects the requests of one event loop iteration, submits them together at its
+/// end, and reaps the completions.
 #pragma once
 
 #include <memory>
@@ -13,7 +13,7 @@ struct NativeRing;
 
 class Ring final : public IoQueue {
  public:
-  /// Fails where the kernel, or what keeps this process, refuses io_uring. Must be called on the loop's thread.
+  /// Fails if the kernel or a seccomp filter refuses io_uring. Must be called on the event loop thread.
   static Result<std::unique_ptr<Ring>> open(EventLoop& loop, unsigned depth);
   ~Ring() override;
 

@@ -340,8 +340,8 @@ Task<Result<>> MultipathReservations::add(std::shared_ptr<Path> path, std::size_
                                  .error());
 }
 
-/// `unproven` paths may have been registered since the last proof; `registered`: they were for certain. Where no
-/// confirmed path has the key, the key list decides: it has the key once for each registered nexus (SPC-4 6.15.2).
+/// `unproven` paths may have been registered since the last proof, and `registered` says that they definitely were. If
+/// no confirmed path has the key, the key list decides: it has the key once for each registered nexus (SPC-4 6.15.2).
 Task<Result<>> MultipathReservations::prove(std::size_t unproven, bool registered) {
   const Time limit = executor_.now() + kProofLimit;
   for (;;) {

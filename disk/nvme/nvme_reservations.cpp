@@ -10,7 +10,7 @@ using reservation_format::NvmeReport;
 namespace {
 constexpr std::size_t kFirstBytes = 4096;
 constexpr std::size_t kMostBytes = 1 << 20;
-/// A controller that is reset, or a path that is changed, is away for that long.
+/// Enough retries to outlast a controller reset or a path failover.
 constexpr int kNvmeAttempts = 50;
 constexpr Duration kPause = 100ms;
 }  // namespace
@@ -78,8 +78,8 @@ Task<Result<nvme::Status>> NvmeReservations::ask(nvme::Command command, std::spa
   }
 }
 
-/// Which form a controller gives depends on the length of its hosts' identifiers. Only where it says that it is the
-/// other one the other is asked for: what is read in the wrong form has no keys.
+/// The report's format depends on the length of the controller's host identifiers. The other format is requested only
+/// if the controller rejects this one, because a report parsed in the wrong format shows no keys.
 Task<Result<NvmeReport>> NvmeReservations::report() {
   Mutex::Guard turn = co_await turn_.lock();
   bool other_form_tried = false;

@@ -7,11 +7,11 @@ namespace corral {
 
 Task<void> ModeChange::run(GlockRef glock) {
   ModeChange change(*glock);
-  co_await change.table_.executor_.yield();  // the caller of Glock::advance() is in the middle of something
+  co_await change.table_.executor_.yield();  // the caller of Glock::advance() must not be re-entered
   while (glock->must_change()) {
     co_await change.change_once();
     glock->serve_queue();
-    // The next change may have to wait for other nodes, and those for what an attempt's caller holds.
+    // The next change may wait for other nodes, and they may wait for a glock that an attempt's caller holds.
     glock->change_ended_.notify_all();
   }
   glock->running_ = false;
@@ -40,9 +40,9 @@ Task<void> ModeChange::change_once() {
   if (!glock_.demote_to_) {
     co_return co_await promote(glock_.first_waiting().mode);
   }
-  // The hold time is for requests that the present mode serves. Where the queue is stuck there are none.
+  // The minimum hold time benefits requests that the current mode can serve. A stuck queue has none.
   if (!glock_.stuck() && !glock_.overdue()) {
-    // Looks again before its end: a user that has paused since counts as done.
+    // Check again before the hold time ends: a holder that has been idle since then counts as done.
     co_await glock_.change_ended_.wait_until(std::min(glock_.kept_until(), glock_.now() + GlockUse::kBetweenReads));
     co_return;
   }
@@ -51,8 +51,8 @@ Task<void> ModeChange::change_once() {
     co_await invalidate_and_demote(*to);
 }
 
-/// Has the upper layer forget, then comes down; or does nothing, to be tried again, if requests were let in meanwhile:
-/// what they were answered may be remembered.
+/// Invalidates the upper layer's caches, and then demotes. If requests were admitted meanwhile, their replies may be
+/// cached again, so the demote is skipped and the caller retries.
 Task<void> ModeChange::invalidate_and_demote(GlockMode to) {
   if (table_.on_invalidate && operations_.known_to_kernel && !covers(to, glock_.node_mode_)) {
     const std::uint32_t entries_before = glock_.use_.entries();
@@ -65,10 +65,10 @@ Task<void> ModeChange::invalidate_and_demote(GlockMode to) {
   co_await demote(to);
 }
 
-/// For more than the node has.
+/// Requests a stronger mode than the node holds.
 Task<LockAnswer> ModeChange::ask_for(GlockMode mode, LockHow how) {
   glock_.changing_ = true;
-  // Nothing should be there. It would be of a time when others had the lock.
+  // No blocks should be cached here. They would date from when other nodes held the lock.
   if (glock_.node_mode_ == GlockMode::unlocked && !glock_.blocks_.empty())
     co_await table_.cache_->release(glock_.blocks_);
   LockAnswer reply = co_await table_.lock_space_.change(glock_.name_, glock_.node_mode_, mode, how, {});
@@ -78,12 +78,12 @@ Task<LockAnswer> ModeChange::ask_for(GlockMode mode, LockHow how) {
 
 Task<void> ModeChange::promote(GlockMode wanted) {
   const GlockMode mode = glock_.use_.node_mode_for(wanted);
-  // Nothing but exclusive can be had on top of another mode.
+  // A held lock can only be converted up to exclusive.
   if (glock_.node_mode_ != GlockMode::unlocked && mode != GlockMode::exclusive) {
     co_return co_await invalidate_and_demote(GlockMode::unlocked);
   }
   ++table_.counters_.promotes;
-  // A process that looks for a name before it creates it would else wait for the other nodes twice.
+  // Otherwise a lookup followed by a create would wait for the other nodes twice.
   const bool more_expected = glock_.exclusive_expected_ && mode == GlockMode::shared && operations_.expects_changes;
   const GlockMode asked = more_expected ? GlockMode::exclusive : mode;
   glock_.asked_for_ = wanted;
@@ -107,7 +107,7 @@ void ModeChange::note_granted(GlockMode mode, const LockValue& value) {
   glock_.use_.granted(glock_.now());
 }
 
-/// Comes down, whether others want it or not.
+/// Demotes, whether or not another node has asked for it.
 Task<void> ModeChange::demote(GlockMode to) {
   CHECK_INVARIANT(!glock_.use_.is_held_beyond(to));
   if (covers(to, glock_.node_mode_)) co_return note_demoted(glock_.node_mode_);
@@ -125,7 +125,7 @@ Task<void> ModeChange::demote(GlockMode to) {
     co_await table_.cache_->release(glock_.blocks_);
   }
   if (table_.refusing_) {
-    glock_.changing_ = false;  // what could not be written must not be seen by others: the lock stays
+    glock_.changing_ = false;  // write-back failed: keep the lock, so that other nodes do not see a partial state
     co_return;
   }
   ++table_.counters_.demotes;
@@ -142,7 +142,7 @@ Task<void> ModeChange::demote(GlockMode to) {
 
 void ModeChange::note_demoted(GlockMode mode) {
   glock_.node_mode_ = mode;
-  // What is kept says nothing about what it will be asked for next.
+  // A demote to a mode that is still held does not predict the next request.
   if (mode == GlockMode::unlocked) {
     glock_.exclusive_expected_ = glock_.exclusive_wanted_;
     glock_.exclusive_wanted_ = glock_.contended() && glock_.first_waiting().mode == GlockMode::exclusive;

@@ -16,11 +16,11 @@ namespace corral {
 using namespace ondisk;
 
 namespace {
-/// Most that one copy_range() call moves; the caller asks again.
+/// The most bytes that one copy_range() call copies. The caller repeats the call.
 constexpr std::size_t kCopyLimitBytes = 16u << 20;
 constexpr std::size_t kCopyStepBytes = 1u << 20;
 
-/// Nothing about the file needs a look under the exclusive glock. Mapped files are immutable.
+/// True if the file needs no check under the exclusive glock. Mapped files are immutable.
 bool is_plain_file(const LockedInode& inode) {
   return inode.is_regular() && (inode.dinode().flags & (kDinodeImmutable | kDinodeTruncateInProgress)) == 0;
 }
@@ -51,7 +51,7 @@ void FileOperations::release(BlockNo inode, int flags) {
   InodeRef known = fs_.inodes().find(inode);
   if (known == nullptr || known->opens == 0) return;
   if (wants_to_write(flags) && known->writers != 0) --known->writers;
-  // What was set aside for the file to grow is of use to others now.
+  // Release the file's reservation window for other files.
   if (--known->opens == 0) known->window.reset();
   if (known->opens == 0) known->stamp = 0;
   fs_.reclaimer().reclaim_if_unused(known);
@@ -104,7 +104,7 @@ Task<Result<LockedInode>> FileOperations::lock_to_read_data(BlockNo inode) {
       if (!marked) co_return locked;
     }
   }
-  // That takes a mark of dead nodes away.
+  // Locking in EX clears a stale `corral map` marker left by a dead node.
   CO_TRY(LockedInode locked, co_await inodes_.lock(known, GlockMode::exclusive));
   if (!FileMaps::may_be_marked(locked)) co_return locked;
   CO_TRY(const bool marked, co_await fs_.maps().is_marked(locked));
@@ -138,7 +138,7 @@ Task<Result<std::size_t>> FileOperations::read_directly(BlockNo inode, Transfer 
   co_return *length;
 }
 
-/// One call of write().
+/// The state of one write() call.
 struct FileOperations::Write {
   std::uint64_t offset;
   std::span<const std::byte> data;
@@ -146,7 +146,7 @@ struct FileOperations::Write {
 
   bool appends() const { return (how.flags & O_APPEND) != 0 && !how.write_back; }
   bool is_synchronous() const { return (how.flags & (O_SYNC | O_DSYNC)) != 0 && !how.write_back; }
-  /// Adds the flags that show only when the file is locked.
+  /// Adds the flags that are known only once the file is locked.
   void complete_flags(const LockedInode& locked) {
     if ((locked.dinode().flags & kDinodeSync) != 0 && !how.from_pages) how.flags |= O_DSYNC;
     if (locked.inode().stamp != 0) how.flags |= O_DSYNC;
@@ -170,7 +170,7 @@ Task<Result<std::size_t>> FileOperations::write(BlockNo inode, std::uint64_t off
   co_return *written;
 }
 
-/// Nothing where more would change than the file's bytes and times.
+/// Returns nullopt if the write would change more than the file's data and timestamps.
 Task<Result<std::optional<std::size_t>>> FileOperations::write_beside_others(BlockNo inode, Write& write) {
   CO_TRY(const LockedInode locked, co_await inodes_.lock(inode, GlockMode::deferred));
   if (!is_plain_file(locked) || write.offset >= locked.size_bytes()) co_return std::nullopt;
@@ -192,7 +192,7 @@ Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& writ
   if (!how.from_pages && (locked.dinode().flags & kDinodeImmutable) != 0) co_return fail(EPERM);
   std::span<const std::byte> data = write.data;
   if (how.from_pages && !how.write_back) {
-    // Stores to shared memory never make a file longer; the kernel may take it for longer than it is.
+    // Stores through a mapping never extend a file. The kernel's i_size may be stale and too large.
     if (write.offset >= locked.size_bytes()) co_return data.size();
     data = data.first(std::min<std::uint64_t>(data.size(), locked.size_bytes() - write.offset));
   }

@@ -1,8 +1,8 @@
 /// Operations on open files and their contents.
 ///
-/// On a cluster mount a file that is open for writing here is opened and read under the exclusive glock. An application
-/// can dirty a mapped page without a request, and a node of protocol version 4 learns of such pages only by requesting
-/// that glock (docs/COHERENCE.md).
+/// On a cluster mount, a file that is open for writing on this node is opened and read under the exclusive glock. An
+/// application can dirty a mapped page without a request, and a node of protocol version 4 learns of such pages only by
+/// requesting that glock (docs/COHERENCE.md).
 #pragma once
 
 #include <cstddef>
@@ -26,55 +26,56 @@ class FileOperations {
       : fs_(filesystem), inodes_(inodes), attributes_(attributes) {}
 
   struct OpenedFile {
-    bool access_is_due = false;  ///< the first read will move the access time
+    bool access_is_due = false;  ///< the first read will update the atime
     std::uint64_t size_bytes = 0;
     WallTime changed_at{};
   };
-  /// Counts an open file; release() gives it back. EROFS and EPERM (immutable, append-only) as open(2) says; `flags`
-  /// are O_*.
+  /// Increments the file's open count, which release() decrements. Fails with EROFS or EPERM (immutable, append-only)
+  /// like open(2). `flags` are O_*.
   Task<Result<OpenedFile>> open(BlockNo inode, int flags);
   /// `flags` as given to open().
   void release(BlockNo inode, int flags);
-  /// Gives an open file a stamp until its last release(), and makes it stable (fs/file_stamps.h).
+  /// Stamps an open file until its last release(), and makes the stamp durable (fs/file_stamps.h).
   Task<Result<>> stamp(BlockNo inode);
-  /// Before release(). If that is the last one the stamp goes, where no other node must be waited for. One that stays
-  /// costs the file's next user a commit.
+  /// Call this before release(). The last one removes the stamp, unless that would wait for another node. A leftover
+  /// stamp costs the file's next user a commit.
   Task<void> unstamp(BlockNo inode);
-  /// Before a process is told that it has a lock on the file: takes another node's stamp away.
+  /// Removes another node's stamp. Call this before a process learns that its file lock was granted.
   Task<void> note_lock(BlockNo inode);
 
   Task<Result<std::size_t>> read(BlockNo inode, std::uint64_t offset, std::span<std::byte> out);
-  /// The same for O_DIRECT, beside other direct reads and writes. `leaves_a_time`: it sets the access time if due.
+  /// The same for O_DIRECT, concurrently with other direct I/O. With `leaves_a_time` it updates the atime if due.
   Task<Result<std::size_t>> read_directly(BlockNo inode, Transfer transfer, bool leaves_a_time);
-  /// What write() is to know of its caller, and tells it, while the file is locked.
+  /// Callbacks that write() makes while the file is locked.
   class Writer {
    public:
     virtual ~Writer() = default;
-    /// Asked of a write with O_APPEND to a file of this size. True: it goes to its offset (RWF_NOAPPEND).
+    /// Called for an O_APPEND write to a file of this size. Returns true to write at its offset (RWF_NOAPPEND).
     virtual bool keeps_offset(std::uint64_t size) = 0;
-    /// The bytes are in the file now, though not yet stable.
+    /// The data is in the file now, but not yet durable.
     virtual void written(std::uint64_t offset, std::size_t bytes, std::uint64_t size_before) = 0;
   };
-  /// `flags`: O_APPEND (the offset is ignored), O_DIRECT, O_SYNC, O_DSYNC of the open file. `write_back`: the kernel's
-  /// page cache writes (no times, no suid change). `kill_set_ids`: FUSE_WRITE_KILL_SUIDGID. `from_pages`: what was
-  /// stored to pages before, which nothing that came since makes wrong; all else is refused where the file has become
-  /// immutable. It does not make the file longer: what lies behind the end is passed over.
+  /// `flags`: the open file's O_APPEND (the offset is ignored), O_DIRECT, O_SYNC and O_DSYNC.
+  /// `write_back`: the write comes from the page cache, and changes neither timestamps nor set-ID bits.
+  /// `kill_set_ids`: FUSE_WRITE_KILL_SUIDGID.
+  /// `from_pages`: the data was stored to pages earlier, so it is accepted even if the file has since become immutable.
+  /// Such a write never extends the file: data past EOF is dropped.
   struct WriteHow {
     int flags = 0;
     bool from_pages = false;
     bool write_back = false;
     bool kill_set_ids = false;
-    std::function<Caller()> caller = {};  ///< whose groups decide about setgid; asked only of a file with that bit
+    std::function<Caller()> caller = {};  ///< its groups decide about setgid; called only if that bit is set
     Writer* writer = nullptr;
-    CompletionHook* completion_hook = nullptr;  ///< may run when all is written, and nothing is left to do
+    CompletionHook* completion_hook = nullptr;  ///< may run once the data is written, if no other work remains
   };
   Task<Result<std::size_t>> write(BlockNo inode, std::uint64_t offset, std::span<const std::byte> data, WriteHow how);
   Task<Result<>> fsync(BlockNo inode, bool data_only);
-  /// Of a directory: with its names all that was changed before becomes stable, so that what was written to files in it
-  /// is not missing where their names are there.
+  /// Makes all earlier changes durable along with the directory's entries. A file whose entry survives a crash
+  /// therefore also has its data.
   Task<Result<>> fsync_directory(BlockNo inode);
-  /// Set-id bits stay: the kernel asks for their removal by itself (AttributeOperations::set), here and for
-  /// copy_range().
+  /// Keeps the set-ID bits, as does copy_range(). The kernel requests their removal separately
+  /// (AttributeOperations::set).
   Task<Result<>> fallocate(BlockNo inode, int mode, std::uint64_t offset, std::uint64_t length);
   Task<Result<std::uint64_t>> seek(BlockNo inode, std::uint64_t offset, int whence);
   Task<Result<std::size_t>> copy_range(BlockNo from, std::uint64_t from_offset, BlockNo to, std::uint64_t to_offset,

@@ -33,7 +33,7 @@ class Names(cluster.ClusterTest):
 
     def remembered(self, one, two):
         os.makedirs(one.path("deep", "below"))
-        # The root was just wanted, and promises nothing.
+        # Another node has just asked for the root's glock, so the root grants no leases.
         deep = os.open(two.path("deep"), os.O_RDONLY)
         before = lookups(two)
         for _ in range(200):
@@ -42,7 +42,7 @@ class Names(cluster.ClusterTest):
         self.assertLess(lookups(two) - before, 20)
 
     def never_old(self, one, two):
-        """Each round has new folders, for those that were just wanted promise nothing."""
+        """Each round uses new directories, because recently contended ones grant no leases."""
         for number in range(60):
             chance, folder, files = random.Random(number), f"round-{number}", {}
             for below in "ab":
@@ -61,7 +61,7 @@ class Names(cluster.ClusterTest):
                 self.assertEqual(seen(two, folder), files, f"round {number}, step {step}")
 
     def changed_beside_a_creator(self, one, two):
-        """The process that makes names has the directory's lock nearly all the time."""
+        """The process that creates files holds the directory's lock nearly all the time."""
         os.mkdir(two.path("busy"))
         done = []
 

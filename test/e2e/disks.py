@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Files as guests use their disks: direct reads and writes, many at a time, which go on when the node was lost."""
+"""Files used as VM disks: concurrent direct I/O that continues after the node was fenced."""
 
 import contextlib
 import errno
@@ -26,7 +26,7 @@ def statistics(node):
 
 
 def guest(path, *options):
-    """Writes at random, and reads what it wrote a moment ago."""
+    """Writes random blocks, and reads recent ones back."""
     return ["fio", "--name=guest", "--thread", f"--filename={path}", "--direct=1", "--ioengine=libaio", "--iodepth=16",
             "--rw=randwrite", "--bsrange=512-64k", "--verify=crc32c", "--verify_backlog=64", "--verify_fatal=1",
             "--verify_state_save=0", *options]
@@ -39,12 +39,12 @@ def block(byte):
 
 
 def lock(file, kind):
-    """As qemu does: one byte, for the open file."""
+    """Takes an OFD lock on one byte, as qemu does."""
     fcntl.fcntl(file, fcntl.F_OFD_SETLK, struct.pack("hhqqi", kind, os.SEEK_SET, 100, 1, 0))
 
 
 def close(file):
-    with contextlib.suppress(OSError):  # a lost file says EIO, and is closed all the same
+    with contextlib.suppress(OSError):  # a lost file returns EIO, but is still closed
         file.close()
 
 
@@ -118,7 +118,7 @@ class Survival(cluster.LunTest):
         self.assertEqual(statistics(two)["life"], 1)
         for file in (changed, locked, removed, paged):
             self.check_lost(file)
-        # A new look at its name leaves the open file as it is.
+        # A new lookup of its name does not affect the open file.
         self.assertEqual(os.stat(two.path("disk")).st_size, 3 * BLOCK)
         with self.fenced(two, one):
             pass
@@ -135,7 +135,7 @@ class Survival(cluster.LunTest):
         self.umount_all()
 
     def test_guest_started_elsewhere(self):
-        """Its old self writes nothing more, and other guests wait until it has ended. They can be killed meanwhile."""
+        """The old incarnation writes nothing more. Other guests block until it has ended, and can be killed meanwhile."""
         one, two = self.mount_all()
         moved, stayed = self.open(two, "moved"), self.open(two, "stayed")
         lock(moved, fcntl.F_RDLCK)

@@ -1,9 +1,8 @@
 #!/usr/bin/env python3
-"""Every program and every way to mount, on a disk that nodes of another host use: a row of a table each.
+"""Runs every tool and every kind of mount against a disk that another host's nodes use. Each has a table row.
 
-The programs are found, not listed: one that is in the folder of the tools, or a command that `corral --help` shows, and
-that has no row here makes the test fail. Loop devices on one file are the views that hosts have of one disk; a copy of the
-file is a copy of the disk.
+The tools are discovered, not listed: the test fails if a binary in the tools directory or a command in `corral --help` has
+no row. Loop devices on one file stand for the hosts' views of one disk, and a copy of the file stands for a clone.
 """
 
 import hashlib
@@ -26,8 +25,8 @@ from fencing import FencingTest
 from iscsi import Target, free_port
 from support import run, tool, wait_until
 
-# How a program is started on DEVICE, for each thing that it does. What reads beside the nodes, or changes what is there for
-# operators to change, is "beside"; what asks a mount is "mount". All else is "alone", and must be refused.
+# How each mode of a tool is invoked on DEVICE. "beside" may run beside live nodes: it only reads, or changes operator
+# settings. "mount" queries a mount. Everything else is "alone": it needs exclusive access, and must be refused.
 ROWS = {
     "mkfs.corral": [("alone", "-q", "-O", "-t", "other:two", "-j", "2", "DEVICE"),
                     ("alone", "-q", "-O", "-p", "lock_nolock", "-j", "1", "DEVICE")],
@@ -61,7 +60,7 @@ ROWS = {
     "corral locks": [("mount",)],
     "corral map": [("mount",)],
     "corral node admit": [("beside", "DEVICE", "nobody")],
-    "corral node expel": [("mount",)],  # of a node that is there
+    "corral node expel": [("mount",)],  # of an existing node
     "corral node leave": [("mount",)],
     "corral node list": [("beside", "DEVICE")],
     "corral quota check": [("alone", "DEVICE")],
@@ -80,14 +79,14 @@ ROWS = {
 
 
 def commands_of(words):
-    """The commands below that one, down to those that have none."""
+    """The leaf subcommands below that command."""
     shown = run(tool(words[0]), *words[1:], "--help").stdout.partition("Subcommands:")[2]
     names = re.findall(r"^  ([a-z]+)\b", shown, re.MULTILINE)
     return [command for name in names for command in commands_of([*words, name])] or [" ".join(words)]
 
 
 def programs():
-    """All that users have: the programs in the folder, and the commands of corral."""
+    """Everything that a user can run: the binaries in the directory, and the commands of corral."""
     found = [name for name in os.listdir(support.TOOLS)
              if re.fullmatch(r"([a-z]+\.)?corral", name) and os.path.isfile(tool(name))]
     return sorted(command for name in found for command in (commands_of([name]) if name == "corral" else [name]))
@@ -97,7 +96,7 @@ def first_line(path):
     try:
         with open(path, encoding="ascii") as file:
             return file.readline().strip()
-    except OSError:  # it has ended
+    except OSError:  # it has exited
         return ""
 
 
@@ -111,7 +110,7 @@ def digest(path):
 
 
 class GateTest(FencingTest):
-    """Two nodes on loop devices, fenced by hand, and more views of their disk."""
+    """Two nodes on loop devices with manual fencing, and further views of their disk."""
 
     nodes_count = 2
     numbers = itertools.count(10)
@@ -139,7 +138,7 @@ class GateTest(FencingTest):
         return node
 
     def refuses(self, device, *wanted):
-        """Each program that wants the volume for itself says these words and does nothing."""
+        """Every tool that needs exclusive access prints this message and changes nothing."""
         for command in self.commands(device, "alone"):
             with self.subTest(" ".join(command[:-1])):
                 done = run(*command, check=False)
@@ -168,7 +167,7 @@ class InUse(GateTest):
         self.umount_all()
 
     def test_as_output(self):
-        """No file that a command makes takes the place of the disk."""
+        """No command overwrites the disk with an output file."""
         one, two = self.mount_all()
         other = os.path.join(self.folder, "other.img")
         run(tool("corral"), "image", "restore", self.saved, other)
@@ -186,7 +185,7 @@ class InUse(GateTest):
         self.umount_all()
 
     def test_damaged(self):
-        """Nodes that live are seen although superblock or system directories are garbage."""
+        """Live nodes are detected even if the superblock or the system directories are corrupt."""
         one, two = self.mount_all()
         with open(self.image, "r+b") as file:
             file.seek(65536)
@@ -207,10 +206,10 @@ class InUse(GateTest):
 
 
 class UsedAlone(GateTest):
-    """A program that has the volume for itself is seen by those of other hosts, nodes of the cluster among them."""
+    """A tool with exclusive access is detected by the tools and nodes of other hosts."""
 
     def start_alone(self):
-        """A mount without the cluster; returns its folder and its process."""
+        """A lock_nolock mount. Returns its directory and its process."""
         folder = os.path.join(self.folder, "alone")
         os.mkdir(folder)
         process = subprocess.Popen([tool("mount.corral"), "-f", "-o", "lockproto=lock_nolock", self.loops[2], folder])
@@ -232,12 +231,12 @@ class UsedAlone(GateTest):
         self.refuses(self.bystander(), f"node {socket.gethostname()}", "alone")
         self.node_is_refused()
         self.assertIn("has exclusive access", run(tool("corral"), "status", self.bystander(), check=False).stdout)
-        # While it stands still it may write any time.
+        # While it is paused, it may resume and write at any time.
         process.send_signal(signal.SIGSTOP)
-        time.sleep(6)  # longer than the failure timeout: nothing would tell that no node acts on a silence
+        time.sleep(6)  # longer than the failure timeout, to show that no node acts on its silence
         self.node_is_refused()
         process.send_signal(signal.SIGCONT)
-        # Killed, it leaves nothing that others would have to wait for.
+        # Once killed, it leaves nothing that blocks others.
         process.kill()
         run("umount", "--lazy", folder)
         one, two = self.mount_all()
@@ -246,7 +245,7 @@ class UsedAlone(GateTest):
         self.umount_all()
 
     def test_host_died(self):
-        """Both its processes are gone at once: nothing tells that it cannot write any more."""
+        """Both of its processes are killed at once, so nothing proves that it can no longer write."""
         _, process = self.start_alone()
         companion = next(int(pid) for pid in os.listdir("/proc") if pid.isdigit() and is_child(pid, process.pid)
                          and first_line(f"/proc/{pid}/comm") == "corral-alone")
@@ -261,7 +260,7 @@ class UsedAlone(GateTest):
 
 
 class OnlyRead(GateTest):
-    """A program that only reads writes nothing, not even a sign: it gives way to a node that comes."""
+    """A read-only tool writes nothing, not even a claim. It yields to a node that joins."""
 
     def test_dirty(self):
         node = self.new_node()
@@ -302,14 +301,14 @@ class OnlyRead(GateTest):
             reader.umount()
 
     def test_findings_are_void(self):
-        """The check stands still at its first finding, as its output goes to a pipe that is full."""
+        """The check blocks at its first finding, because its output goes to a full pipe."""
         ends = os.pipe()
         os.set_blocking(ends[1], False)
         while os.write(ends[1], bytes(4096)) and select.select([], [ends[1]], [], 0)[1]:
             pass
         os.set_blocking(ends[1], True)
         with open(self.image, "r+b") as file:
-            # A damage that no node minds: in a slot without a journal.
+            # Corruption that affects no node, in a slot without a journal.
             file.seek(AreaHeader(self.image).offset + 60 * AreaHeader.RECORD)
             file.write(b"garbage")
         check = subprocess.Popen(["stdbuf", "-o0", tool("fsck.corral"), "-n", self.bystander()], stdout=ends[1],
@@ -328,7 +327,7 @@ class OnlyRead(GateTest):
 
 
 class Newer(GateTest):
-    """What a newer program has made no command changes."""
+    """No command changes a volume of a newer release."""
 
     def unchanged(self, *wanted):
         before = digest(self.image)
@@ -375,7 +374,7 @@ class Copy(GateTest):
         one, two = self.mount_all()
         write(one.path("file"), b"synced", sync=True)
         copy = self.copy_disk()
-        # They work, and say what is left to do.
+        # They succeed, and print the remaining steps.
         self.assertIn(f"corral tune -U random {copy}", run(tool("corral"), "replay", copy).stderr)
         self.assertIn("its own cluster identity", run(tool("corral"), "tune", "-U", "random", copy).stderr)
         self.beside(copy, one, two)
@@ -383,7 +382,7 @@ class Copy(GateTest):
         run(tool("corral"), "replay", released)
         self.assertIn(f"corral adopt {released}", run(tool("corral"), "release", released).stderr)
         run(tool("corral"), "adopt", released)
-        # The new cluster has the usual settings.
+        # The new cluster has the default settings.
         run(tool("corral"), "config", "set", released, "fence", "manual")
         self.beside(released, one, two)
         adopted = self.copy_disk()
@@ -393,7 +392,7 @@ class Copy(GateTest):
         self.umount_all()
 
     def beside(self, copy, *nodes):
-        """The copy is mounted while the nodes go on with the original."""
+        """The copy is mounted while the nodes keep using the original."""
         other = self.node_on(copy, nodes[0].name)
         other.start()
         wait_until(other.ready, "the copy is mounted", 60)
@@ -404,7 +403,7 @@ class Copy(GateTest):
         other.umount()
 
     def use_agent(self):
-        """Returns the path of a file that is there when the agent was told to do something."""
+        """Returns the path of a file that exists once the agent has been invoked."""
         path = os.path.join("/usr/sbin", self.AGENT)
         called = os.path.join(self.folder, "called")
         self.addCleanup(os.unlink, path)
@@ -415,7 +414,7 @@ class Copy(GateTest):
         return called
 
     def test_mounted(self):
-        """It is refused under any name, and the agent turns no host off."""
+        """The copy is refused under any node name, and the agent powers off no host."""
         called = self.use_agent()
         one, two = self.mount_all()
         copy = self.copy_disk()
@@ -432,7 +431,7 @@ class Copy(GateTest):
         self.umount_all()
 
     def test_without_an_answer(self):
-        """A copy whose original's nodes cannot be asked: a person must say that they are off."""
+        """If the original's nodes are unreachable, an operator must confirm that they are off."""
         called = self.use_agent()
         one, two = self.mount_all()
         copy = self.copy_disk()
@@ -447,7 +446,7 @@ class Copy(GateTest):
         wait_until(other.ready, "the copy is mounted", 60)
         self.assertFalse(os.path.exists(called))
         other.umount()
-        # On the disk itself no operator's word is needed.
+        # The original disk needs no confirmation.
         run(tool("corral"), "fence", "ack", "-y", self.bystander(), two.name)
         one.start()
         wait_until(one.ready, "mounting again", 60)

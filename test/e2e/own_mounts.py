@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Runs a program in a mount namespace of its own, without the FUSE mounts that other tests have made.
+"""Runs a program in a private mount namespace, without the FUSE mounts of other tests.
 
-    own_mounts.py [--keep FOLDER] PROGRAM [ARGUMENT ...]
+    own_mounts.py [--keep DIRECTORY] PROGRAM [ARGUMENT ...]
 
-A new namespace has a copy of every mount. A copy keeps the mount's process from ending after umount, so that a program
-that only runs beside another test would make that test wait."""
+A new namespace has a copy of every mount, and a copy keeps the mount process alive after umount. Without this script, a
+program that merely runs beside another test would block that test."""
 
 import os
 import re
@@ -18,7 +18,7 @@ MNT_DETACH = 2
 
 
 def fuse_mounts():
-    """Their folders, as the kernel's mountinfo names them."""
+    """Their mount points, from the kernel's mountinfo."""
     with open("/proc/self/mountinfo", "rb") as mounts:
         for line in mounts:
             place, filesystem = line.split(b" - ", 1)
@@ -32,7 +32,7 @@ def main():
         keep, program = os.fsencode(os.path.realpath(program[1])), program[2:]
     support.system_call("unshare", CLONE_NEWNS)
     support.system_call("mount", None, b"/", None, MS_REC | MS_PRIVATE, None)
-    # What is mounted on another mount goes first.
+    # Nested mounts are unmounted first.
     for folder in reversed(list(fuse_mounts())):
         if folder != keep:
             support.system_call("umount2", folder, MNT_DETACH)

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""The resource agent for Pacemaker, called as Pacemaker does: whatever has become of a mount, the agent never mounts a
-second one over it, and never says of one that is there that it has stopped."""
+"""Calls the resource agent as Pacemaker does. In any state of a mount, the agent never mounts a second one over it, and
+never reports an existing mount as stopped."""
 
 import fcntl
 import os
@@ -41,7 +41,7 @@ class Agent(unittest.TestCase):
         wait_until(lambda: self.volume.server() is None, "it has ended")
 
     def withdraw_mount(self):
-        """As when the cluster has lost the node."""
+        """As if the node had been fenced."""
         top = os.open(self.volume.root, os.O_RDONLY)
         fcntl.ioctl(top, SHUT_DOWN, struct.pack("I", 1))
         os.close(top)
@@ -69,7 +69,7 @@ class Agent(unittest.TestCase):
                 self.assertEqual(self.call("stop"), SUCCESS)
 
     def test_mounts_beside_it(self):
-        """One in it, and one in a container. What was written must be on the disk all the same."""
+        """One user is in the mount, and one is in a container. Written data must still reach the disk."""
         self.assertEqual(self.call("start"), SUCCESS, self.said)
         os.mkdir(os.path.join(self.volume.root, "folder"))
         run("mount", "-t", "tmpfs", "tmpfs", os.path.join(self.volume.root, "folder"))
@@ -117,7 +117,7 @@ class Agent(unittest.TestCase):
         self.assertEqual(self.call("monitor"), MISCONFIGURED)
 
     def test_host_without_corral(self):
-        """Pacemaker ends what it could not start, and turns the host off if that fails."""
+        """Pacemaker stops a resource that failed to start, and fences the host if the stop fails."""
         self.path = os.environ["PATH"]
         if shutil.which("corral", path=self.path):
             self.skipTest("Corral is installed here")

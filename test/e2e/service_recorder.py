@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""A small web server that tells when it was at work, for the test of services.
+"""A small web server that records when it ran, for the service tests.
 
     service_recorder.py NAME ADDRESS RECORD
 
-Replies with NAME. Writes a line to RECORD, a file outside the volume, when it starts and then every 10 ms: its process and
-the time. All nodes are on one machine, so the times compare."""
+Replies with NAME. Appends its PID and the time to RECORD, a file outside the volume, at startup and then every 10 ms. All
+nodes run on one machine, so the times are comparable."""
 
 import http.server
 import os

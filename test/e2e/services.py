@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A web server that runs on one of three nodes, and at an address of its own, whatever becomes of the nodes."""
+"""A web server with a floating address runs on exactly one of three nodes, through any node failure."""
 
 import http.client
 import json
@@ -17,13 +17,13 @@ from stand_in_systemd import StandIn
 from support import run, tool, wait_until
 
 SERVER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "service_recorder.py")
-# What clients may miss: after the end of a process, and where a node has to be given up first.
+# The outage that clients may see after a process exits, and after a node has to be declared dead.
 GAP_AFTER_END = 2
 GAP_AFTER_SILENCE = FAILURE_TIMEOUT_SECONDS + 2
 
 
 class Client(threading.Thread):
-    """Asks the server again and again, and notes which node answered when."""
+    """Polls the server, and records which node replied when."""
 
     def __init__(self, address):
         super().__init__(daemon=True)
@@ -44,7 +44,7 @@ class Client(threading.Thread):
             time.sleep(0.02)
 
     def node(self):
-        """That answered last, if that was a moment ago."""
+        """The node that replied last, if the reply is recent."""
         when, node = self.answers[-1] if self.answers else (0, None)
         return node if time.monotonic() - when < 0.3 else None
 
@@ -72,7 +72,7 @@ class Services(cluster.OnLun):
         return json.loads(self.service("list", "--json", node=node).stdout)["services"]
 
     def lives(self):
-        """First and last sign of each process that ran."""
+        """The first and last timestamp of each server process."""
         found = {}
         with open(self.record) as lines:
             for line in lines:
@@ -98,7 +98,8 @@ class Services(cluster.OnLun):
         return next(node for node in self.nodes if node.root.endswith(self.client.node()))
 
     def strike(self, what, most):
-        """Does that to the node that serves; another one must, before so many seconds are over. The struck one."""
+        """Applies the fault to the serving node, and returns that node. Another node must take over within the time
+        limit."""
         struck = self.serving()
         others = {os.path.basename(node.root) for node in self.nodes if node is not struck}
         begin = time.monotonic()
@@ -114,7 +115,7 @@ class Services(cluster.OnLun):
         return int(run("pgrep", "-P", str(node.process.pid), "-x", "corral-service").stdout)
 
     def kill_while_guard_is_slow(self, node):
-        """Others must not take the service over before the guard has had its turn."""
+        """No other node may take the service over before the guard has stopped it."""
         with open("/proc/mounts") as mounts:
             tops = [line.split()[1] for line in mounts if line.split()[2] == "cgroup2"]
         if not tops:
@@ -127,7 +128,7 @@ class Services(cluster.OnLun):
         try:
             wait_until(lambda: b"frozen 1" in cluster.read(os.path.join(group, "cgroup.events")), "the guard stands still")
             node.process.kill()
-            time.sleep(1)  # an ordinary death is dealt with in half of that
+            time.sleep(1)  # an ordinary failover takes half as long
             self.check_one_at_a_time()
             self.assertEqual(self.client.node(), os.path.basename(node.root))
         finally:
@@ -143,7 +144,7 @@ class Services(cluster.OnLun):
         wait_until(node.ready, f"{node.name} mounts again", 60)
 
     def illness(self, node):
-        """The file that makes checks fail there."""
+        """The file that makes the health check fail on that node."""
         return os.path.join(self.folder, f"ill-{os.path.basename(node.root)}")
 
     def make_ill(self, node):
@@ -152,7 +153,7 @@ class Services(cluster.OnLun):
         cluster.write(self.illness(node), b"")
 
     def has_address(self):
-        """Nodes on which the service's address is."""
+        """The nodes that have the service's address."""
         return [node.name for node, space in zip(self.nodes, self.network.names)
                 if f" {self.address}/" in run("ip", "-n", space, "-4", "addr").stdout]
 
@@ -160,7 +161,7 @@ class Services(cluster.OnLun):
         run("ip", "-n", self.network.names[self.nodes.index(node)], "link", "set", "eth0", state)
 
     def left_behind(self):
-        """Control groups of services on this machine."""
+        """The cgroups of services on this machine."""
         with open("/proc/mounts") as mounts:
             tops = [line.split()[1] for line in mounts if line.split()[2] == "cgroup2"]
         return [name for top in tops for name in os.listdir(top) if name.startswith(("corral-web-", "corral-unit-"))]
@@ -177,7 +178,7 @@ class Services(cluster.OnLun):
         self.strike(self.kill_server, GAP_AFTER_END)
         ill = self.strike(self.make_ill, GAP_AFTER_END)
         os.unlink(self.illness(ill))
-        # Only the guard is left to end the server.
+        # Only the guard is left to stop the server.
         self.mount_again(self.strike(lambda node: node.process.kill(), GAP_AFTER_END))
         self.mount_again(self.strike(self.kill_while_guard_is_slow, GAP_AFTER_END))
         paused = self.strike(lambda node: os.kill(node.process.pid, signal.SIGSTOP), GAP_AFTER_SILENCE)
@@ -196,7 +197,7 @@ class Services(cluster.OnLun):
         self.umount_all()
 
     def orders(self):
-        """What an administrator does, from any node."""
+        """The administrator's commands work from any node."""
         other = next(node for node in self.nodes if node is not self.serving())
         self.assertIn(f"web runs on {other.name}", self.service("move", "web", other.name).stdout)
         wait_until(lambda: self.serving() is other, "clients reach it there")
@@ -215,7 +216,7 @@ class Services(cluster.OnLun):
         wait_until(lambda: not self.listed(0), "it is forgotten")
 
     def unit(self):
-        """A systemd unit, which would start again by itself."""
+        """A systemd unit that restarts automatically."""
         unit = ("add", "unit", "--unit", "web.service", "--address", f"{self.address}/24", "--prefer", "node-1")
         self.systemd.enabled = True
         self.assertEqual(self.service(*unit, "--timeout", "2", check=False).returncode, 1)
@@ -226,9 +227,9 @@ class Services(cluster.OnLun):
         self.runs_anew(killed.process.kill)
         killed.process.wait()
         run("umount", "-l", killed.root)
-        # Its guard alone is killed: the mount has another one end the unit.
+        # Only its guard is killed. The mount starts another guard to stop the unit.
         self.runs_anew(lambda: os.kill(self.guard_of(self.holder()), signal.SIGKILL))
-        # Leaving ends what runs here first. Where it is refused services may run here again at once.
+        # Leaving stops the local services first. If the leave is refused, they may run here again at once.
         left = self.holder()
         with open(left.path("in use"), "w"):
             self.runs_anew(lambda: self.assertIn("in use", run(tool("corral"), "node", "leave", left.root, check=False).stderr))
@@ -241,7 +242,7 @@ class Services(cluster.OnLun):
         self.assertEqual(self.has_address(), [])
 
     def runs_anew(self, what):
-        """After that, in another process."""
+        """The service restarts afterwards, in another process."""
         before = len(self.lives())
         what()
         wait_until(lambda: len(self.lives()) > before, "it runs again")
@@ -250,7 +251,7 @@ class Services(cluster.OnLun):
         return next(node for node in self.nodes if node.name in self.has_address())
 
 
-# Only what is tested here: not again what all clusters do.
+# Run only the tests defined here, not the inherited cluster tests.
 for name in dir(Services):
     if name.startswith("test_") and name not in vars(Services):
         setattr(Services, name, None)

@@ -1,8 +1,7 @@
 #!/usr/bin/env python3
-"""What services need of systemd, for hosts without it: units that run beside the program that asked for them, and start
-again when they end and were not told to stop.
+"""A fake systemd for the service tests. Its units outlive the process that started them, and restart unless they were stopped.
 
-StandIn makes a folder with a `systemctl` in it, to be put into PATH. Hosts are told apart by their network namespaces."""
+StandIn creates a directory with a `systemctl`, to be put into PATH. Each network namespace counts as one host."""
 
 import json
 import os

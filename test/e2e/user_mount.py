@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""An ordinary user makes a volume in a file and mounts it, without root."""
+"""An unprivileged user creates a volume in a file and mounts it."""
 
 import os
 import shutil
@@ -20,7 +20,7 @@ class OrdinaryUser(unittest.TestCase):
         self.addCleanup(shutil.rmtree, self.folder)
         self.addCleanup(run, "umount", "--lazy", self.path("mnt"), check=False)
         os.mkdir(self.path("mnt"))
-        # A user may not look into every folder in which these programs are built.
+        # The user may not be able to search the build directory.
         for name in ("mkfs.corral", "mount.corral"):
             shutil.copy(tool(name), self.path(name))
         with open(self.path("own.img"), "wb") as image:
@@ -36,7 +36,7 @@ class OrdinaryUser(unittest.TestCase):
                    env={"PATH": "/usr/bin:/bin", "XDG_RUNTIME_DIR": self.folder}, **how)
 
     def process_has_ended(self):
-        """It writes what is left after fusermount3 has returned, and keeps the file locked meanwhile."""
+        """The mount process finishes writing after fusermount3 has returned, and keeps the file locked until then."""
         return run("flock", "--nonblock", self.path("own.img"), "true", check=False).returncode == 0
 
     def test_own_image(self):
@@ -56,7 +56,7 @@ class OrdinaryUser(unittest.TestCase):
         wait_until(self.process_has_ended, "the process ends")
 
     def test_refused(self):
-        """What is not the user's, and what only root can do."""
+        """Other users' files, and operations that need root."""
         self.as_user(self.path("mkfs.corral"), "-q", "-O", "-t", "own:cluster", "-j", "1", "-J", "8", self.path("own.img"))
         mount = (self.path("mount.corral"), self.path("own.img"))
         refused = self.as_user(*mount, self.path("mnt"), check=False)

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """A guest of libvirt on two hosts that mount one LUN, set up as docs/virtual-machines.md says. The guest is emulated, and
-writes to and verifies its disk all the time (guest-init). CORRAL_TOOLS is the folder of the programs.
+writes to and verifies its disk all the time (guest-init). CORRAL_TOOLS is the directory of the binaries.
 
     test/e2e/own_mounts.py test/guests/guests.py [Debian12 | Debian13 | LostHost]"""
 
@@ -58,7 +58,7 @@ DOMAIN = f"""<domain type='qemu'>
 
 
 class TwoHosts(unittest.TestCase):
-    """Both have the pool and know the guest, which does not run yet."""
+    """Both hosts have the pool and the guest's definition. The guest is not running yet."""
 
     release = "bookworm"
     settings = "dynamic_ownership = 0\n"  # of qemu.conf
@@ -86,7 +86,7 @@ class TwoHosts(unittest.TestCase):
             shutil.copy(initramfs, host.inside("/boot/guest-root"))
             # Without max_core libvirt raises a limit, which containers may forbid.
             host.write("/etc/libvirt/qemu.conf", self.settings + "max_core = 0\n")
-            # libvirtd ignores a folder in shared_filesystems that is not there when it starts.
+            # libvirtd ignores a directory in shared_filesystems that does not exist when it starts.
             os.mkdir(host.inside("/mydata"))
             host.start()
             self.mount(host)
@@ -121,7 +121,7 @@ class TwoHosts(unittest.TestCase):
         host.run("sh", "-c", f"kill -{name} $(cat /run/mount.pid)")
 
     def wait(self, condition, what, seconds=RECOVERY_SECONDS):
-        """A failure shows the last words of the mounts and the guest."""
+        """On failure, shows the last output of the mounts and the guest."""
         try:
             wait_until(condition, what, seconds)
         except AssertionError as failure:
@@ -131,7 +131,7 @@ class TwoHosts(unittest.TestCase):
             raise
 
     def numbers(self, host, word):
-        """Those that the guest has printed after the word, on this host. It must have met no error."""
+        """The numbers that the guest has printed after the word on this host. The guest must not have seen an error."""
         said = host.read(CONSOLE)
         self.assertEqual(re.findall(r".*(?:FAILED|I/O error).*", said), [])
         return [int(number) for number in re.findall(rf"{word} (\d+)\.", said)]
@@ -141,7 +141,7 @@ class TwoHosts(unittest.TestCase):
         self.wait(lambda: len(self.numbers(host, "wrote")) >= enough, f"the guest writes on {host.name}", GUEST_SECONDS)
 
     def start_guest(self, host):
-        """It must find every record that it was ever told is safe."""
+        """The guest must find every record that was acknowledged as durable."""
         safe = max((number for other in self.hosts for number in self.numbers(other, "wrote")), default=0)
         began = time.monotonic()
         host.virsh("start", "web")
@@ -188,7 +188,7 @@ class Debian12(TwoHosts):
     def test_death_of_host(self):
         one, two = self.hosts
         self.start_guest(one)
-        # The other host hears nothing of the death, not even that connections end.
+        # The other host gets no sign of the failure, not even a connection reset.
         run("ip", "link", "set", one.network.wire(one.number), "down")
         one.kill()
         self.start_guest(two)
@@ -214,7 +214,7 @@ class Debian13(Debian12):
 
 
 class LostHost(TwoHosts):
-    """The mount's process stands still until its node is fenced and recovered. The guest only waits."""
+    """The mount process is paused until its node is fenced and recovered. The guest's I/O only blocks."""
 
     mount_options = "onloss=wait"
 

@@ -1,7 +1,7 @@
 """Hosts with Debian's libvirtd and sshd, each in namespaces of its own. They see no control groups, so libvirt leaves
 those of this machine alone.
 
-  CORRAL_GUESTS_CACHE   where the roots stay that hosts begin with (/var/cache/corral-test-guests)"""
+  CORRAL_GUESTS_CACHE   the cache of the hosts' root filesystems (/var/cache/corral-test-guests)"""
 
 import os
 import re
@@ -18,7 +18,7 @@ CACHE = os.environ.get("CORRAL_GUESTS_CACHE", "/var/cache/corral-test-guests")
 PACKAGES = ("libvirt-daemon-system", "libvirt-clients", "qemu-system-x86", "qemu-utils", "openssh-server", "procps", "tini")
 PROGRAMS = ("mount.corral", "corral")
 
-# Runs in the host's root folder, as the first process of its namespaces.
+# Runs in the host's root directory, as the first process of its namespaces.
 BOOT = """
 hostname -F etc/hostname
 mount -t proc proc proc
@@ -40,7 +40,7 @@ exec tini libvirtd
 
 
 def common_root(release):
-    """Of that release of Debian, made once for these packages."""
+    """The root filesystem of that Debian release, built once for these packages."""
     root = os.path.join(CACHE, f"{release}-{zlib.crc32(' '.join(PACKAGES).encode()):x}")
     if not os.path.isdir(root):
         os.makedirs(CACHE, exist_ok=True)
@@ -62,7 +62,7 @@ def common_root(release):
 
 
 class Host:
-    """Number `number` on the network. Its files are a layer in `folder` on the common root."""
+    """Host `number` on the network. Its files are an overlay in `folder` on the shared root."""
 
     def __init__(self, release, network, number, folder):
         self.name = f"host{number}"
@@ -77,7 +77,7 @@ class Host:
         run("mount", "-t", "overlay", "-o", layers, "overlay", self.root)
 
     def install(self, key):
-        """Corral's programs, the hosts' names, and a key of ssh that all hosts have and accept."""
+        """Installs Corral's binaries, the host names, and an ssh key that all hosts share."""
         for program in PROGRAMS:
             shutil.copy(tool(program), self.inside("/usr/sbin"))
             for library in re.findall(r"=> (/\S+)", run("ldd", tool(program)).stdout):
@@ -113,7 +113,7 @@ class Host:
         return self.root + path
 
     def read(self, path):
-        """Empty where there is no such file yet."""
+        """Empty if the file does not exist yet."""
         try:
             with open(self.inside(path), errors="replace") as file:
                 return file.read()
@@ -131,7 +131,7 @@ class Host:
         return self.run("virsh", "--connect", "qemu:///system", *arguments, **how)
 
     def kill(self):
-        """As if its power failed: the first process takes all others along."""
+        """Simulates a power failure. Killing the first process kills all others."""
         if self.process is not None and self.process.poll() is None:
             os.kill(int(self.leader or self.process.pid), signal.SIGKILL)
             self.process.wait()

@@ -2,7 +2,7 @@
 """The packages of tools/make-packages in roots that hold nothing of this machine's: the archive and the .rpm in an empty
 one, without any library, the .deb in Debian's releases as debootstrap makes them. In each, two nodes share a volume.
 
-    roots.py FOLDER [TEST...]    the folder that the packages are in"""
+    roots.py DIRECTORY [TEST...]    the directory of the packages"""
 
 import glob
 import os
@@ -51,13 +51,13 @@ class Root:
     def remove(self):
         for name in ("dev", "proc", "sys"):
             run("umount", "-R", "-l", self.inside(name), check=False)
-        # A mount that is still there holds other files than the root's.
+        # A remaining mount holds files that do not belong to the root.
         if run("findmnt", "-rno", "TARGET", "-R", "-M", self.path, check=False).stdout == "":
             shutil.rmtree(self.path)
 
 
 class Node:
-    """A mount by a process that sees its root alone."""
+    """A mount by a process that sees only this root."""
 
     def __init__(self, root, name):
         self.root = root
@@ -127,7 +127,7 @@ class RootsTest(unittest.TestCase):
             with open(program, "rb") as file:
                 contents = file.read()
             self.assertIn(b"base/task.h", contents)
-            # Neither from the top nor, as ccache has it, from the build folder.
+            # Relative neither to the source directory nor, as with ccache, to the build directory.
             self.assertNotIn(b"/base/task.h", contents, program)
 
     def test_rpm_replaces_the_first_release(self):
@@ -140,7 +140,7 @@ class RootsTest(unittest.TestCase):
         self.share_a_volume()
 
     def know_a_user_from_elsewhere(self):
-        """A user that no file of the root names, but its getent does, as with users in a directory server."""
+        """A user that only the root's getent knows, as with users in a directory server."""
         getent = self.root.inside("usr/bin/getent")
         with open(getent, "w") as script:
             script.write("""#!/bin/sh

@@ -1,7 +1,7 @@
 """Hosts with a systemd of their own: containers of Debian by systemd-nspawn, each on a network namespace that the caller
 has made.
 
-  CORRAL_SYSTEMD_CACHE   where the root stays that all begin with (/var/cache/corral-test-systemd)"""
+  CORRAL_SYSTEMD_CACHE   the cache of the hosts' root filesystem (/var/cache/corral-test-systemd)"""
 
 import os
 import shutil
@@ -20,7 +20,7 @@ PACKAGES = ("systemd", "systemd-sysv", "dbus", "iproute2", "procps", "curl", "km
             "libfuse3-3", "liburing2", "libssl3", "fuse3")
 # They depend on too much for debootstrap.
 MORE_PACKAGES = ("pacemaker", "corosync", "pacemaker-cli-utils", "pcs")
-# What systemd would start by itself; corral service refuses units that are enabled.
+# Units that systemd would start automatically. corral service refuses enabled units.
 NOT_BY_ITSELF = ("nginx", "postgresql", "corosync", "pacemaker", "pcsd")
 PROGRAMS = ("mount.corral", "mkfs.corral", "corral")
 PACKAGE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../tools/package")
@@ -30,13 +30,13 @@ LOOP_DEVICES = 64
 
 
 def release():
-    """This host's, for whose libraries the programs were built."""
+    """This host's release, against whose libraries the binaries were built."""
     with open("/etc/os-release") as file:
         return dict(line.strip().split("=", 1) for line in file if "=" in line)["VERSION_CODENAME"]
 
 
 def common_root():
-    """Made once for these packages. They come from where apt has them from."""
+    """Built once for these packages, from apt's configured mirror."""
     root = os.path.join(CACHE, f"{release()}-{zlib.crc32(' '.join(PACKAGES + MORE_PACKAGES).encode()):x}")
     if not os.path.isdir(root):
         os.makedirs(CACHE, exist_ok=True)
@@ -52,7 +52,7 @@ def common_root():
 
 
 class Host:
-    """Its files are a layer on the common root, and vanish with it."""
+    """Its files are an overlay on the shared root, and are removed with the host."""
 
     def __init__(self, name, namespace):
         self.name = name
@@ -95,7 +95,7 @@ class Host:
             file.write(text)
 
     def find_leader(self):
-        """The first process of the container, which all namespaces can be entered by."""
+        """The container's init process, through which its namespaces can be entered."""
         if self.process.poll() is not None:
             with open(self.console) as said:
                 raise AssertionError(f"{self.name} ended: {said.read()}")
@@ -110,8 +110,8 @@ class Host:
         return run(*self.enter(*command), **how)
 
     def kill(self):
-        """As if its power failed."""
-        # Its first process takes all others along; they would outlive systemd-nspawn.
+        """Simulates a power failure."""
+        # Killing its init kills all other processes. They would outlive systemd-nspawn.
         if self.leader is not None:
             os.kill(int(self.leader), signal.SIGKILL)
         else:

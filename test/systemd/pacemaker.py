@@ -45,7 +45,7 @@ class Pacemaker(units.OnHosts):
         for host in self.hosts:
             host.run("systemctl", "start", "corosync", "pacemaker")
         wait_until(lambda: "Online: [ vm1 vm2 vm3 ]" in self.state(), "all nodes are online", 90)
-        # There is nothing that could turn these hosts off.
+        # These hosts have no fence device.
         self.hosts[0].run("pcs", "property", "set", "stonith-enabled=false")
 
     def administer(self, command):

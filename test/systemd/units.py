@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""What people run as services, on three hosts with a real systemd each: Debian's nginx as a unit, and its PostgreSQL.
-Clients ask all the time, and lose nothing that they were promised."""
+"""Runs real services on three hosts with systemd: Debian's nginx as a unit, and its PostgreSQL. Clients send requests
+continuously, and lose no acknowledged commit."""
 
 import contextlib
 import itertools
@@ -34,7 +34,7 @@ NGINX = """server {
 
 
 def read(process, name):
-    """Of /proc; empty where it has ended."""
+    """Reads from /proc. Empty if the process has exited."""
     try:
         with open(f"/proc/{process}/{name}", "rb") as file:
             return file.read().replace(b"\0", b" ").decode(errors="replace")
@@ -43,7 +43,7 @@ def read(process, name):
 
 
 def processes(command):
-    """Of all hosts: those whose command line begins so, without their children, which do not yet have one of their own."""
+    """The processes on all hosts whose command line starts with this, without children that have not yet set their own."""
     found = {process for process in filter(str.isdigit, os.listdir("/proc")) if read(process, "cmdline").startswith(command)}
     return [int(process) for process in found if not found & set(read(process, "stat").rpartition(")")[2].split()[1:2])]
 
@@ -54,7 +54,7 @@ def is_in(process, host):
 
 
 class Watch(threading.Thread):
-    """Looks all the time whether more than one server is at work."""
+    """Checks continuously that at most one server is running."""
 
     def __init__(self, command):
         super().__init__(daemon=True)
@@ -66,7 +66,7 @@ class Watch(threading.Thread):
 
     def run(self):
         while not self.ended:
-            # While it looks one may end and the next begin: those that were found must still be there.
+            # One server may exit and the next start during the scan, so those that were found must still exist.
             found = [process for process in processes(self.command) if read(process, "cmdline").startswith(self.command)]
             if len(found) > len(self.most):
                 self.most = [f"{process}: {read(process, 'cmdline')} {read(process, 'status')}" for process in found]
@@ -75,7 +75,7 @@ class Watch(threading.Thread):
 
 
 class Writer(Client):
-    """Inserts rows one after the other; its answers are those whose commit was acknowledged."""
+    """Inserts rows sequentially, and records those whose commit was acknowledged."""
 
     def run(self):
         numbers = itertools.count()
@@ -87,7 +87,7 @@ class Writer(Client):
                 session.kill()
 
     def insert(self, session, number):
-        """False where the server says nothing for a second, or has ended."""
+        """False if the server is silent for a second, or has exited."""
         with contextlib.suppress(BrokenPipeError):
             session.stdin.write(f"INSERT INTO rows VALUES ({number}) RETURNING number;\n")
             session.stdin.flush()
@@ -106,7 +106,7 @@ def ask(address, words):
 
 
 class OnHosts(unittest.TestCase):
-    """Three of them, and a LUN with a volume that no host has mounted."""
+    """Three hosts, and a LUN with a volume that none of them has mounted."""
 
     def setUp(self):
         self.network = Network(3)
@@ -129,7 +129,7 @@ class OnHosts(unittest.TestCase):
         self.address = f"{self.network.subnet}.100"
 
     def mount_process(self, host):
-        """As this machine numbers it."""
+        """The PID in this machine's namespace."""
         return next(one for one in processes("mount.corral") if is_in(one, host))
 
     def kill_mount(self, host):
@@ -139,7 +139,7 @@ class OnHosts(unittest.TestCase):
         return [host for host in self.hosts if f" {self.address}/" in host.run("ip", "-4", "addr").stdout]
 
     def make_web_site(self):
-        """On the volume, which the first host has mounted. It tells the host's name."""
+        """A web page on the volume, which the first host has mounted. It shows the host's name."""
         for host in self.hosts:
             host.write("etc/nginx/sites-available/default", NGINX)
         page = "/mydata/www/index.html"
@@ -171,7 +171,7 @@ class Units(OnHosts):
         wait_until(serves, f"{host.name} comes back", 60)
 
     def strike(self, what, most):
-        """Does that to the host that serves; another one must, before clients have missed it for so many seconds."""
+        """Applies the fault to the serving host. Another host must take over before the outage exceeds the limit."""
         answered = len(self.client.answers)
         wait_until(lambda: len(self.client.answers) > answered + ANSWERS_BETWEEN, "clients are served for a while")
         [struck] = self.has_address()
@@ -197,7 +197,7 @@ class Units(OnHosts):
         host.run("ip", "link", "set", "eth0", "down")
 
     def signal_all(self, host, number):
-        """Twice, for some may just begin."""
+        """Twice, because some processes may just be starting."""
         for _ in range(2):
             for process in filter(str.isdigit, os.listdir("/proc")):
                 with contextlib.suppress(ProcessLookupError):
@@ -226,7 +226,7 @@ class Units(OnHosts):
         self.assertEqual(len(watch.most), 1, "".join(watch.most))
 
     def active(self):
-        """Hosts on which the unit runs."""
+        """The hosts on which the unit runs."""
         return [host for host in self.hosts if host.run("systemctl", "is-active", "-q", "nginx", check=False).returncode == 0]
 
     def test_web_server(self):
@@ -237,10 +237,10 @@ class Units(OnHosts):
                      "--check", "curl -fs http://127.0.0.1:8080/")
         self.client = Client(self.address)
         self.strike_in_every_way()
-        # Clients never reach one server again after another one.
+        # Clients never reach the old server after they have reached the new one.
         reached = [name for name, _ in itertools.groupby(self.client.answers, lambda answer: answer[1])]
         self.assertEqual(len(reached), 5, reached)
-        # A host that wakes up ends its server, which it may have for a moment.
+        # A host that resumes stops its server, which may run for a moment.
         paused = self.strike(self.pause, GAP_AFTER_SILENCE)
         self.signal_all(paused, signal.SIGCONT)
         self.wait_until_back(paused)

@@ -1,5 +1,4 @@
-/// What all programs do to their command lines, so that a number, a size, a time or the name of a device means the
-/// same to each of them.
+/// Command-line parsing shared by all tools, so that they read numbers, sizes, times and device names alike.
 #pragma once
 
 #include <CLI/CLI.hpp>

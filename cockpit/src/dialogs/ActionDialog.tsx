@@ -1,4 +1,4 @@
-/** Everything that changes something goes through this dialog: it shows the commands, runs them, and tells what came. */
+/** The dialog for every action that changes something. It shows the commands, runs them, and reports the result. */
 import {
   Alert,
   Button,
@@ -19,15 +19,15 @@ import { useDialogs } from "./place";
 
 interface Props {
   title: string;
-  /** What it does, in the order of running; null while something is missing. */
+  /** The commands to run, in order. Null while the input is incomplete. */
   commands: Command[] | null;
-  /** On the button. */
+  /** The button's label. */
   verb: string;
   done: string;
-  /** Must be ticked before it can be done. */
+  /** The text of a checkbox that the user must tick first. */
   agreement?: string;
   danger?: boolean;
-  /** Where the page goes when it is done; else it stays. */
+  /** The location to navigate to on success, if any. */
   next?: string[];
   children?: ReactNode;
 }
@@ -59,7 +59,7 @@ function useCommands(done: string, next?: string[]) {
     running.current = null;
     askAgain();
   };
-  /** What was refused is no longer what is wanted. */
+  /** Clears the error, which no longer applies once the input has changed. */
   const forget = useCallback(() => setProgress((now) => ({ ...now, failure: "" })), []);
   return { ...progress, begin, forget, cancel: close };
 }

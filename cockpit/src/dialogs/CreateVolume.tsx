@@ -50,7 +50,7 @@ function isFit(doctor: Polled, withReservations: boolean): boolean {
   return !findingsForNewVolume(doctor.answer, withReservations).some((finding) => finding.severity === "problem");
 }
 
-/** Which disk, and what doctor says of it. */
+/** The selected disk, and the findings of `corral doctor` for it. */
 function useDisk(fence: string) {
   const [choice, setChoice] = useState("");
   const [typed, setTyped] = useState("");

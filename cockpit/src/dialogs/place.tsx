@@ -1,4 +1,4 @@
-/** The one dialog that is open, and the word that something was done. */
+/** Holds the open dialog and the success notification. */
 import { Alert, AlertActionCloseButton, AlertGroup } from "@patternfly/react-core";
 import { type ReactElement, type ReactNode, createContext, useContext, useMemo, useState } from "react";
 

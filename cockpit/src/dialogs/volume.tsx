@@ -12,7 +12,7 @@ import { TextField } from "./fields";
 
 const SELDOM = 3_600_000;
 
-/** `volume` where it is known which one. */
+/** `volume` is given if the user has already selected one. */
 export function MountVolume({ volume }: { volume?: Volume }) {
   const [device, setDevice] = useState(volume?.device ?? "");
   const [directory, setDirectory] = useState(volume?.wanted ?? "");

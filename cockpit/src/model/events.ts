@@ -1,4 +1,4 @@
-/** The timeline, out of `corral events --json`. */
+/** The event timeline, from `corral events --json`. */
 import { entries, list, number, text } from "../json";
 import { count, duration } from "../words";
 import type { Mood } from "./status";
@@ -54,7 +54,7 @@ export function readEvents(answer: unknown): Event[] {
 
 const REPLAYS = ["recovered", "node-recovered"];
 
-/** How many journals were replayed in each of the equal parts of a time, the last of which ends at `endMs`. */
+/** Counts the journal replays in each of several equal intervals, the last of which ends at `endMs`. */
 export function countReplays(events: Event[], endMs: number, lengthMs: number, parts: number): number[] {
   const counts = new Array<number>(parts).fill(0);
   for (const event of events) {

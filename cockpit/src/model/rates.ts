@@ -3,12 +3,12 @@ import { at, entries, list, number } from "../json";
 
 export interface Sample {
   timeMs: number;
-  /** Requests of the kernel a second. */
+  /** FUSE requests per second. */
   operations: number;
   meanMs: number;
-  /** 99 of 100 requests took less; the next power of two. */
+  /** The 99th percentile of the latency, rounded up to a power of two. */
   mostMs: number;
-  /** Glocks a second that other nodes wanted and got. */
+  /** Glock hand-overs to other nodes per second. */
   handedOver: number;
   readBytes: number;
   writtenBytes: number;
@@ -32,7 +32,7 @@ function sumOf(counters: unknown): Requests {
   return sum;
 }
 
-/** Upper end, in microseconds, of the bucket in which that part of the requests lies. */
+/** The upper bound, in microseconds, of the histogram bucket that contains the percentile. */
 function percentile(before: Requests, after: Requests, part: number): number {
   const wanted = (after.count - before.count) * part;
   let seen = 0;
@@ -43,7 +43,7 @@ function percentile(before: Requests, after: Requests, part: number): number {
   return 0;
 }
 
-/** Null where the two answers are not of one life of the mount, which began to count anew. */
+/** Returns null if the two reports come from different incarnations, because the counters were reset. */
 export function sampleBetween(before: unknown, after: unknown, timeMs: number): Sample | null {
   const seconds = (number(after, "time_us") - number(before, "time_us")) / 1e6;
   const [earlier, later] = [sumOf(before), sumOf(after)];

@@ -1,4 +1,4 @@
-/** How the space is used, out of `corral df --groups --json`. */
+/** Space usage, from `corral df --groups --json`. */
 import { list, number } from "../json";
 
 export interface Group {
@@ -40,7 +40,7 @@ export interface Cell {
   used: number;
 }
 
-/** Neighbouring groups put together until there are at most so many cells. */
+/** Merges neighbouring resource groups into at most `most` cells. */
 export function cellsOf(groups: Group[], most: number): Cell[] {
   const each = Math.max(1, Math.ceil(groups.length / most));
   const cells: Cell[] = [];

@@ -1,4 +1,4 @@
-/** What `corral status --json` says of a volume. */
+/** A volume's status, from `corral status --json`. */
 import { at, entries, isTrue, list, number, text, texts } from "../json";
 import { duration } from "../words";
 
@@ -13,7 +13,7 @@ export interface Node {
   silentMs: number;
   address: string;
   key: string;
-  /** Undefined where the disk was not asked. */
+  /** Undefined if the disk's reservations were not queried. */
   mayWrite: boolean | undefined;
   waitsForOperator: boolean;
   health: number;
@@ -38,19 +38,19 @@ export interface WaitingProcess {
 export interface Status {
   name: string;
   device: string;
-  /** Empty where it is not mounted here. */
+  /** Empty if the volume is not mounted on this host. */
   directory: string;
   uuid: string;
-  /** Null where the volume is one node's alone. */
+  /** Null for a single-node volume. */
   votes: Votes | null;
   nodes: Node[];
   journals: string[];
   expelled: string[];
-  /** Why the mount does not serve; empty: it does. */
+  /** Why the mount does not serve requests. Empty if it does. */
   lost: string;
   frozen: string;
   waiting: WaitingProcess[];
-  /** In words, for people to act on. */
+  /** Messages that an administrator should act on. */
   problems: string[];
 }
 
@@ -115,7 +115,7 @@ function problemsOf(status: unknown, nodes: Node[]): string[] {
     ...texts(status, "cluster", "problems"),
     ...list(own, "not_fenced")
       .map((one) => ({ slot: number(one, "slot"), reason: text(one, "reason") }))
-      // Of these more is said elsewhere.
+      // These nodes are reported in more detail elsewhere.
       .filter(({ slot }) => !nodes.some((node) => node.slot === slot && node.waitsForOperator))
       .map(({ slot, reason }) => `Node ${nameOf(slot)} cannot be fenced: ${reason}`),
     ...list(own, "poor_links").map((one) => text(one, "trouble")),
@@ -165,7 +165,7 @@ export function moodOf(node: Node): Mood {
   return node.state === "silent" || node.state === "alone" ? "warning" : "info";
 }
 
-/** How often each word is there, in order of appearance. */
+/** Counts each word, in order of first appearance. */
 export function countEach(words: string[]): [string, number][] {
   const counts = new Map<string, number>();
   for (const word of words) counts.set(word, (counts.get(word) ?? 0) + 1);

@@ -1,12 +1,12 @@
-/** The volumes and disks of a host: what is mounted, what /etc/fstab names, and what lies on the disks. */
+/** A host's volumes and disks, from its mounts, /etc/fstab and the disks' signatures. */
 import { at, list, number, text } from "../json";
 
 export interface Volume {
-  /** What commands are told: the mount point, or the device where it is not mounted. */
+  /** The argument for commands: the mount point, or the device if the volume is not mounted. */
   target: string;
   device: string;
   mounted: boolean;
-  /** Where /etc/fstab wants it; empty: it does not name it. */
+  /** The mount point in /etc/fstab. Empty if the volume has no entry. */
   wanted: string;
 }
 
@@ -14,7 +14,7 @@ export interface Disk {
   device: string;
   bytes: number;
   model: string;
-  /** What is on it, such as ext4; empty: nothing that is known. */
+  /** The disk's signature, such as ext4. Empty if none is recognized. */
   holds: string;
 }
 
@@ -23,7 +23,7 @@ interface Block extends Disk {
   inUse: boolean;
 }
 
-/** `lsblk --json` nests partitions into disks, and shows those with several paths several times. */
+/** `lsblk --json` nests partitions in disks, and lists a multipath device once per path. */
 function blocksOf(lsblk: unknown): Block[] {
   const found = new Map<string, Block>();
   const add = (device: unknown) => {
@@ -45,7 +45,7 @@ function blocksOf(lsblk: unknown): Block[] {
   return [...found.values()];
 }
 
-/** `mounts` is what `corral top --json` says, `fstab` what `findmnt --fstab --json` does. */
+/** `mounts` is the output of `corral top --json`, and `fstab` that of `findmnt --fstab --json`. */
 export function findVolumes(mounts: unknown, fstab: unknown, lsblk: unknown): Volume[] {
   const volumes: Volume[] = list(mounts).map((mount) => ({
     target: text(mount, "directory"),
@@ -67,14 +67,14 @@ export function findVolumes(mounts: unknown, fstab: unknown, lsblk: unknown): Vo
 
 const TYPES = ["disk", "part", "lvm", "mpath", "loop"];
 
-/** Disks on which a volume could be made: nothing uses them. */
+/** Unused disks, on which a volume could be created. */
 export function freeDisks(lsblk: unknown): Disk[] {
   return blocksOf(lsblk)
     .filter((block) => TYPES.includes(block.type) && !block.inUse && block.bytes > 0 && !isMember(block.holds))
     .map(({ device, bytes, model, holds }) => ({ device, bytes, model, holds }));
 }
 
-/** A part of something larger, such as a path of a multipath device. */
+/** True for a member of another device, such as a path of a multipath device. */
 function isMember(holds: string): boolean {
   return /_member$/i.test(holds) || holds === "swap";
 }
@@ -86,10 +86,10 @@ export interface Finding {
   advice: string;
 }
 
-/** What doctor says of a volume that is there already is of no interest to one that takes its place. */
+/** The doctor's findings about an existing volume do not matter to a volume that replaces it. */
 const OF_OLD_VOLUME = ["volume", "volume size", "journals", "cluster area", "protocol", "members", "clocks", "peers"];
 
-/** What speaks against a new volume on the disk, the worst first. With other fencing no reservations are needed. */
+/** Problems for a new volume on the disk, the worst first. Other fencing methods need no reservations. */
 export function findingsForNewVolume(doctor: unknown, withReservations: boolean): Finding[] {
   const order = ["problem", "warning"];
   return list(doctor, "findings")
@@ -104,7 +104,7 @@ export function findingsForNewVolume(doctor: unknown, withReservations: boolean)
     .sort((one, other) => order.indexOf(one.severity) - order.indexOf(other.severity));
 }
 
-/** True where doctor has found a volume on the disk. */
+/** True if `corral doctor` found a volume on the disk. */
 export function holdsVolume(doctor: unknown): boolean {
   const findings = list(doctor, "findings");
   return findings.length > 0 && !findings.some((one) => at(one, "check") === "volume" && text(one, "severity") === "problem");

@@ -1,13 +1,13 @@
-/** Which node or process waits for which, out of `corral locks --json`. */
+/** Lock waiters and their blockers, from `corral locks --json`. */
 import { at, isTrue, list, number, text } from "../json";
 
 export interface Wait {
   waiter: string;
-  /** A file or something else; its name stands alone, for its characters may turn what is beside them. */
+  /** The locked object. Its name is rendered separately, because it may contain bidirectional control characters. */
   wants: string;
   how: string;
   forMs: number;
-  /** Nodes, or what else is in the way. */
+  /** The nodes or other causes that block the request. */
   behind: string[];
 }
 
@@ -28,7 +28,7 @@ function waitOfLock(lock: unknown, resource: unknown, nameOf: (slot: number) => 
   };
 }
 
-/** The last byte that a file can have, as near as a number here comes to it. */
+/** The largest file offset, as closely as a double can represent it. */
 const LAST_BYTE = 2 ** 63 - 1;
 
 function extent(first: number, last: number): string {

@@ -12,7 +12,7 @@ const HEIGHT = 180;
 const MINUTES = KEPT_MS / 60_000;
 
 interface Point {
-  /** Minutes since the left end. */
+  /** Minutes from the left edge of the chart. */
   x: number;
   y: number;
 }
@@ -20,16 +20,16 @@ interface Point {
 interface Figure {
   title: string;
   now: string;
-  /** Of one or several lines. */
+  /** The points of each line. */
   lines: Point[][];
-  /** Of the lines, where there are several. */
+  /** The legend, if there are several lines. */
   names?: string[];
   bars?: boolean;
-  /** Zero stays at the bottom, also while nothing happens. */
+  /** The smallest maximum of the y axis. It keeps zero at the bottom while the volume is idle. */
   least: number;
 }
 
-/** Charts are drawn for a width in pixels. */
+/** Charts need their width in pixels. */
 function useWidth() {
   const place = useRef<HTMLDivElement>(null);
   const [width, setWidth] = useState(0);
@@ -46,7 +46,7 @@ function ago(minute: number): string {
   return minute === MINUTES ? "now" : `${minute - MINUTES} min`;
 }
 
-/** A journal is replayed or it is not. */
+/** Replays are counted in whole numbers. */
 function wholeNumbers(value: number): string {
   return Number.isInteger(value) ? value.toLocaleString("en") : "";
 }

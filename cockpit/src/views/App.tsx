@@ -12,7 +12,7 @@ const ACTIVITY_MS = 2000;
 const DISKS_MS = 15_000;
 const LSBLK = ["lsblk", "--json", "--bytes", "-o", "PATH,SIZE,TYPE,FSTYPE,MODEL,MOUNTPOINT"];
 
-/** Where Cockpit's address stands: [] is the list, [target, tab] a volume. */
+/** Cockpit's current location: [] for the list, or [target, tab] for a volume. */
 function usePath(): string[] {
   const [path, setPath] = useState(window.cockpit.location.path);
   useEffect(() => {
@@ -36,7 +36,7 @@ function useAdministrator(): boolean | null {
   return allowed;
 }
 
-/** Counts on while the views change. */
+/** Keeps collecting samples when the view changes. */
 function useActivity(mounts: Polled): Activity {
   const activity = useRef(new Activity());
   const last = useRef<unknown>(undefined);
@@ -45,7 +45,7 @@ function useActivity(mounts: Polled): Activity {
   return activity.current;
 }
 
-/** Whether there is an answer newer than the wish to see that volume, which may just have been mounted. */
+/** True once a reply has arrived after the navigation to that volume, which may just have been mounted. */
 function useLooked(answer: unknown, target: string | undefined): boolean {
   const before = useRef({ answer, target });
   if (before.current.target !== target) before.current = { answer, target };
@@ -55,7 +55,7 @@ function useLooked(answer: unknown, target: string | undefined): boolean {
 function Volumes() {
   const path = usePath();
   const mounts = usePoll(["corral", "top", "--json", "--once"], ACTIVITY_MS);
-  // findmnt ends with 1 where /etc/fstab names no such volume.
+  // findmnt exits with 1 if /etc/fstab lists no such volume.
   const fstab = usePoll(["findmnt", "--fstab", "--json", "-t", "corral"], DISKS_MS);
   const disks = usePoll(LSBLK, DISKS_MS);
   const activity = useActivity(mounts);

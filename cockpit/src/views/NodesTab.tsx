@@ -18,7 +18,7 @@ import { usePoll } from "../poll";
 import { count, duration } from "../words";
 import { Answered, Facts, Heads, Mark, Name, Nothing, RowActions } from "./parts";
 
-/** So many are seen at a glance. */
+/** The number of nodes that can be read at a glance. */
 const FEW = 12;
 const KEYS_MS = 10_000;
 
@@ -118,7 +118,7 @@ function Filter(props: { wanted: string; want: (name: string) => void; unwell: b
   );
 }
 
-/** Expelled nodes that have no slot any more can only be admitted. */
+/** Expelled nodes that no longer have a slot. Their only action is to admit them. */
 function Away({ target, names }: { target: string; names: string[] }) {
   const { open } = useDialogs();
   return names.map((name) => (

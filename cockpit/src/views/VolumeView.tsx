@@ -34,7 +34,7 @@ import { Answered, Mark, Name } from "./parts";
 
 const STATUS_MS = 2000;
 
-/** Some things can only be done through the mount, and some need the volume unmounted. */
+/** Some actions need the volume mounted, and others need it unmounted. */
 function actionsFor(volume: Volume, status: Status): [string, ReactElement][] {
   const { target } = volume;
   const both: [string, ReactElement][] = [
@@ -76,7 +76,7 @@ function Actions({ volume, status }: { volume: Volume; status: Status }) {
   );
 }
 
-/** So many are offered at once; the others, in the table of nodes. */
+/** The alert links to at most this many nodes. The node table has the action for all. */
 const MOST_OFFERED = 6;
 
 function WaitForOperator({ target, dead }: { target: string; dead: Node[] }) {
@@ -164,7 +164,7 @@ function tabsOf(volume: Volume, status: Status, activity: Sample[]): [string, st
   ];
 }
 
-/** On a phone not all tabs have room. */
+/** On a phone, not all tabs fit on the screen. */
 function showSelectedTab(): void {
   document.querySelector("[role=tab][aria-selected=true]")?.scrollIntoView({ block: "nearest", inline: "center" });
 }

@@ -9,7 +9,7 @@ import { duration } from "../words";
 import { Answered, Heads, Name } from "./parts";
 
 const LOCKS_MS = 3000;
-/** More are of no help to people. */
+/** A longer list is of no use to a reader. */
 const MOST = 200;
 
 function Processes({ waiting }: { waiting: WaitingProcess[] }) {

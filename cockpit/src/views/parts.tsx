@@ -22,7 +22,7 @@ import { type Command, shellWords } from "../command";
 import type { Polled } from "../poll";
 import type { Mood } from "../model/status";
 
-/** A name from the volume or another host. Its characters cannot turn the words around it. */
+/** A name from the volume or another host. It is isolated, so bidirectional control characters cannot affect other text. */
 export function Name({ children }: { children: string }) {
   return <bdi className="name">{children}</bdi>;
 }
@@ -59,7 +59,7 @@ export function Commands({ commands }: { commands: Command[] }) {
   );
 }
 
-/** Shows the answer when there is one; what is wrong stands above it. */
+/** Shows the reply once there is one, with any error above it. */
 export function Answered({ polled, children }: { polled: Polled; children: (answer: unknown) => ReactNode }) {
   const { answer, error } = polled;
   return (
@@ -83,7 +83,7 @@ export function Nothing({ title, children }: { title: string; children?: ReactNo
   );
 }
 
-/** Terms, and what they are. The rest is about the layout. */
+/** A description list. The remaining props control its layout. */
 export function Facts({ facts, ...layout }: { facts: [string, string][] } & Omit<DescriptionListProps, "children">) {
   return (
     <DescriptionList isCompact {...layout}>
@@ -99,7 +99,7 @@ export function Facts({ facts, ...layout }: { facts: [string, string][] } & Omit
   );
 }
 
-/** The head of a table; `actions`: its rows end with buttons. */
+/** A table header. With `actions`, the rows end in buttons. */
 export function Heads({ titles, actions, ...look }: { titles: string[]; actions?: boolean } & Pick<ThProps, "modifier">) {
   return (
     <Thead>
@@ -115,7 +115,7 @@ export function Heads({ titles, actions, ...look }: { titles: string[]; actions?
   );
 }
 
-/** The menu at the end of a row; the widget's own toggle does not say whose it is. */
+/** The menu at the end of a row. The widget's default toggle has no label that names the row. */
 export function RowActions({ of, items }: { of: string; items: IAction[] }) {
   return (
     <ActionsColumn

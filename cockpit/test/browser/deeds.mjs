@@ -1,4 +1,4 @@
-/** What an administrator does on the page, each in its dialog. `view` is the frame that the page is in. */
+/** An administrator's actions in the plugin, each through its dialog. `view` is the plugin's frame. */
 import assert from "node:assert/strict";
 import { picture } from "./stage.mjs";
 
@@ -9,7 +9,7 @@ export const row = (view, name) => view.getByRole("row").filter({ has: view.getB
 
 export const press = (view, button) => dialog(view).getByRole("button", { name: button, exact: true }).click();
 
-/** Agrees where that is asked, and waits until it is done. */
+/** Ticks the confirmation if there is one, and waits for the action to finish. */
 export async function confirm(view, button) {
   const agreement = dialog(view).locator("#agreement");
   if (await agreement.count()) await agreement.check();
@@ -21,14 +21,14 @@ export async function confirm(view, button) {
     });
 }
 
-/** The program refuses, and the dialog stays and tells its words. */
+/** Expects the command to fail, and the dialog to stay open with its message. */
 export async function isRefused(view, button, words) {
   await press(view, button);
   await dialog(view).getByText("The command failed").waitFor();
   assert.match(await dialog(view).innerText(), words);
 }
 
-/** The dialog says how to do the same in a terminal. */
+/** Expects the dialog to show the equivalent shell command. */
 export async function shows(view, command) {
   const shown = (await dialog(view).innerText()).split("Equivalent command")[1];
   assert.ok(shown?.includes(command), `${command} is not in: ${shown}`);
@@ -87,7 +87,7 @@ export async function expelAndAdmit(view, node) {
   await waitForState(view, node, "online");
 }
 
-/** By the keyboard alone. */
+/** Uses only the keyboard. */
 export async function freezeAndThaw(view) {
   await view.getByRole("button", { name: "Actions", exact: true }).press("Enter");
   await view.getByRole("menuitem", { name: "Freeze" }).press("Enter");
@@ -110,7 +110,7 @@ export async function addJournals(view) {
   await view.getByText(/^3 in use, 1 /).waitFor();
 }
 
-/** The disk has become larger. */
+/** Grows the volume after its disk was enlarged. */
 export async function grow(view) {
   await choose(view, "Actions", "Grow");
   await view.getByText(/256 MiB would be added/).waitFor();

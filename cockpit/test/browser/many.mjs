@@ -1,4 +1,4 @@
-/** The page before a large cluster, which answers made up by test/answers.ts stand for. */
+/** Tests the plugin with a large cluster, simulated by the canned output of test/answers.ts. */
 import assert from "node:assert/strict";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -13,7 +13,7 @@ case $1 in fence | quota | service | config) name=$1-$2 ;; *) name=$1 ;; esac
 exec cat "$(dirname "$0")/$name.json"
 `;
 
-/** A folder with a program `corral` that knows these answers. */
+/** Creates a directory with a fake `corral` that prints the canned output. */
 async function makeStandIn() {
   const programs = join(folder, "made-up");
   mkdirSync(programs);

@@ -1,4 +1,4 @@
-/** Where the story is played: Cockpit with the built page in its menu, headless Chromium, and nodes of this host. */
+/** The browser tests' fixture: Cockpit with the built plugin, headless Chromium, and nodes on this host. */
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
@@ -47,7 +47,7 @@ function freePort() {
   });
 }
 
-/** `programs`: a folder whose programs go before all others. The address to log in at, which needs no password. */
+/** Starts Cockpit with the directory `programs` first in PATH. Returns a URL that needs no password. */
 export async function startCockpit(programs = tools) {
   const packages = join(folder, "data/cockpit");
   if (mkdirSync(packages, { recursive: true }))
@@ -59,7 +59,7 @@ export async function startCockpit(programs = tools) {
     PATH: [programs, environment.PATH].join(delimiter),
   });
   const end = Date.now() + PATIENCE_MS;
-  // It does not say when it listens.
+  // Cockpit does not report when it is listening.
   while (!(await fetch(address).catch(() => null))) {
     assert.ok(Date.now() < end, "cockpit-ws does not answer");
     await new Promise((done) => setTimeout(done, 50));
@@ -67,7 +67,7 @@ export async function startCockpit(programs = tools) {
   return address;
 }
 
-/** What the browser finds wrong goes to `complaints`: also what Cockpit's content security policy forbids. */
+/** Browser errors go to `complaints`, including violations of Cockpit's content security policy. */
 export async function startBrowser(complaints) {
   const executablePath = run("sh", "-c", "command -v chromium || command -v chromium-browser").trim();
   const args = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking"];
@@ -83,20 +83,20 @@ export async function startBrowser(complaints) {
   return { browser, page };
 }
 
-/** By Cockpit's menu. What is in the frame that it opens. */
+/** Opens the plugin from Cockpit's menu, and returns its frame. */
 export async function openPage(page, address) {
   await page.goto(address);
   await page.locator("#host-apps").getByText("Corral", { exact: true }).click();
   return page.frameLocator('iframe[name^="cockpit1:localhost/corral"]');
 }
 
-/** Three looks of what is shown: light, dark, and on a phone, where nothing may stick out. */
+/** Takes three screenshots: light, dark, and at phone width, where nothing may overflow. */
 export async function picture(view, name) {
   const top = view.locator("html");
   const page = top.page();
   const take = async (look) => {
     if (!pictures) return;
-    // Colours fade into each other.
+    // Colour changes are animated.
     await top.evaluate(() => {
       const fading = document.getAnimations().filter((one) => one instanceof CSSTransition);
       return Promise.allSettled(fading.map((one) => one.finished));
@@ -117,7 +117,7 @@ export async function picture(view, name) {
 }
 
 export class Node {
-  /** `place`: the last part of its mount point. */
+  /** `place` is the last component of its mount point. */
   constructor(name, place = name) {
     this.name = name;
     this.root = join(folder, place);

@@ -1,8 +1,8 @@
 #!/usr/bin/env node
 /**
- * The built page in Cockpit's own frame, before a real cluster: three nodes of this host on one volume, some of whose names
- * would be scripts if they were not text. Whatever the page can do is done once. Run as root.
- *   test/browser/story.mjs TOOLS [PICTURES]   TOOLS: the folder of corral; PICTURES: where to put a picture of each view
+ * Tests the built plugin inside Cockpit, against a real cluster of three local nodes. Some names contain HTML that would
+ * run if it were not escaped. Every action is performed once. Run it as root.
+ *   test/browser/story.mjs TOOLS [PICTURES]   TOOLS: the directory of corral; PICTURES: where to put screenshots
  */
 import assert from "node:assert/strict";
 import { closeSync, openSync, rmSync, truncateSync, writeFileSync } from "node:fs";
@@ -52,7 +52,7 @@ async function waitForLock(view, one, two) {
   await deeds.choose(view, "Actions", "Unmount");
   await deeds.isRefused(view, "Unmount", /in use by process/);
   await deeds.press(view, "Cancel");
-  // Services, which were to end before that, may run here again at once.
+  // Services had to stop for that, and may run here again at once.
   await deeds.tab(view, "Services");
   await view.getByText("There are no services").waitFor();
   holder.kill();
@@ -68,7 +68,7 @@ async function lookAtAll(view) {
   }
 }
 
-/** Cockpit's own choice of style, whatever the system prefers. */
+/** Cockpit's theme setting overrides the system's. */
 async function followStyle(page, view) {
   const choose = async (style) => {
     await page.locator("#toggle-menu").click();
@@ -107,7 +107,7 @@ async function onImageFile(page, view, [one, two, three]) {
   await deeds.confirm(view, "Unmount");
 }
 
-/** Two hosts' views of one disk that has no reservations: a person must say that a dead node is off. */
+/** Two hosts share a disk without reservations, so an operator must confirm that a dead node is off. */
 async function onDisks(view, [one, two]) {
   for (const _ of [one, two]) devices.push(run("losetup", "--find", "--show", image).trim());
   writeFileSync(fstab, `${devices[0]} ${one.root} corral noauto 0 0\n`);

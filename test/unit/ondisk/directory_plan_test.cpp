@@ -14,13 +14,13 @@ using namespace corral::ondisk;
 
 TEST_CASE("names that the largest table cannot tell apart lie in a chain of leaves") {
   const Geometry geometry(512);
-  std::vector<NameEntry> entries;  // all for the table's first slot, and so long that a leaf holds one
+  std::vector<NameEntry> entries;  // all hash to the table's first slot, and each fills a leaf
   for (std::uint64_t i = 1; entries.size() < 3; ++i) {
     const std::string name = fmt::format("{:x<200}", i);
     if (name_hash(name) >> (32 - kDirMaxDepth) == 0) entries.push_back({name, {.formal_ino = i, .addr = i}, DT_REG});
   }
   const DirectoryPlan plan(geometry, entries);
-  REQUIRE(plan.leaves() == entries.size() + kDirMaxDepth);  // each split has left an empty one
+  REQUIRE(plan.leaves() == entries.size() + kDirMaxDepth);  // each split left an empty leaf
   constexpr std::uint64_t kFirstLeaf = 1000;
   std::vector<BlockNo> leaves(plan.leaves());
   for (std::size_t i = 0; i < leaves.size(); ++i)
