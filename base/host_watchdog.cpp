@@ -86,7 +86,7 @@ Result<> HostWatchdog::start(std::chrono::seconds timeout) {
     }
     FileDescriptor device(open(path.c_str(), O_WRONLY | O_CLOEXEC));
     if (!device) {
-      note(errno == EBUSY ? path + ": in use by another program or mount" : path + ": " + std::strerror(errno));
+      note(errno == EBUSY ? path + ": in use by another process or mount" : path + ": " + std::strerror(errno));
       continue;
     }
     const Result<> ready = set_up(path, device, timeout);

@@ -24,7 +24,7 @@ void set_limits(int socket, std::chrono::milliseconds limit) {
 
 std::unexpected<Error> failed(const std::string& path, int code) {
   if (code == EAGAIN || code == EINPROGRESS)
-    return fail(ETIMEDOUT, "{}: the mount's process does not answer: it hangs, or is stopped", path);
+    return fail(ETIMEDOUT, "{}: the mount process does not respond: it is hung or stopped", path);
   if (code == ENOENT || code == ECONNREFUSED) return fail(code, "{}: no process serves the mount", path);
   return fail(code, "{}: {}", path, std::strerror(code));
 }
@@ -43,7 +43,7 @@ Result<std::string> receive_line(int socket, const std::string& path, const Pati
       continue;
     }
     if (got < 0) return failed(path, errno);
-    if (got == 0) return fail(EPROTO, "{}: the mount's process has closed the connection", path);
+    if (got == 0) return fail(EPROTO, "{}: the mount process has closed the connection", path);
     line.append(bytes.data(), static_cast<std::size_t>(got));
     if (line.back() == '\n') return line;
     if (line.size() > kMostAnswerBytes) return fail(EPROTO, "{}: the reply is too long", path);

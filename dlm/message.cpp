@@ -134,7 +134,7 @@ class Decoder {
   void get(HeldRange& held) {
     (*this)(held.owner.node, held.owner.kind, held.owner.id, held.process, held.mode, held.range.first,
             held.range.last);
-    if (held.range.first > held.range.last || held.range.last > kRangeEnd) fail("has a range that is none");
+    if (held.range.first > held.range.last || held.range.last > kRangeEnd) fail("has an invalid range");
   }
 
   std::span<const std::byte> bytes_;

@@ -84,7 +84,7 @@ Task<Result<>> AgentFencer::check_same_disk(Member victim, cluster::Slot slot) {
   co_return fail(EINPROGRESS,
                  "node {0} {2}, and this disk may be a copy of the one it uses, so it is not powered off; if {1} is a "
                  "copy, unmount it and {3}; if the host of node {0} is off, confirm that: corral fence ack {1} {0}",
-                 name, device, said == SameDisk::no_reply ? "does not answer" : "does not report which disk it uses",
+                 name, device, said == SameDisk::no_reply ? "does not respond" : "does not report which disk it uses",
                  cluster::advice_for_copy(device));
 }
 

@@ -192,7 +192,7 @@ Task<Result<std::vector<Extent>>> FileMaps::extents(BlockNo address) {
   if (own == own_.end()) co_return fail(ENOENT, "inode {} is not mapped here", address.value);
   own->second.pages_gone = true;  // before the first suspension
   CO_TRY(const bool marked, co_await is_marked(inode));
-  if (!marked) co_return fail(EBUSY, "inode {}: another program has changed its flags (chattr)", address.value);
+  if (!marked) co_return fail(EBUSY, "inode {}: another process has changed its flags (chattr)", address.value);
   CO_TRY_VOID(co_await fs_.data().write_back(inode.inode()));
   CO_TRY_VOID(co_await fs_.volume().journal->flush_with_device());
   co_return co_await find_extents(inode);

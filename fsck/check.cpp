@@ -110,7 +110,8 @@ Task<Result<>> Check::check_size() {
   if (options_.truncate) co_return Result<>{};
   const Result<> holds = co_await check_device_holds_volume(disk_);
   if (holds || holds.error().kind() == ErrorKind::device) co_return holds;
-  co_return fail(ENXIO, "{}. Nothing was repaired. If the end of the device is lost for good, --truncate discards it",
+  co_return fail(ENXIO,
+                 "{}. Nothing was repaired. If the end of the device is permanently lost, --truncate discards it",
                  holds.error().describe());
 }
 

@@ -96,8 +96,8 @@ Task<Result<std::vector<InodeRef>>> SurvivingFiles::take_back(Filesystem& next) 
       give_up(inode);
     }
   }
-  if (!with_lost_locks().empty()) co_return fail(EBUSY, "processes have locks on files that cannot go on");
-  if (locks_.held().changes() != changes_before) co_return fail(EAGAIN, "a process has just given up a lock");
+  if (!with_lost_locks().empty()) co_return fail(EBUSY, "processes hold locks on files that cannot survive the rejoin");
+  if (locks_.held().changes() != changes_before) co_return fail(EAGAIN, "a process has just released a lock");
   co_return taken;
 }
 

@@ -59,7 +59,7 @@ Task<void> MountServices::end() {
 
 Task<Result<nlohmann::json>> MountServices::answer(nlohmann::json request) {
   const std::string& directory = parts_.arguments.directory;
-  if (!parts_.arguments.services) co_return fail(EOPNOTSUPP, "{}: is mounted without the option services", directory);
+  if (!parts_.arguments.services) co_return fail(EOPNOTSUPP, "{}: is mounted without -o services", directory);
   if (request.contains("leave")) {
     co_await end();
     unmounting_.spawn(begin_unless_unmounted(++unmountings_));
@@ -67,7 +67,8 @@ Task<Result<nlohmann::json>> MountServices::answer(nlohmann::json request) {
   }
   if (request.contains("stay")) begin();
   if (!manager_)
-    co_return fail(EAGAIN, "{}: runs no services now: it is being unmounted, or its volume has no cluster", directory);
+    co_return fail(EAGAIN, "{}: services are unavailable: it is being unmounted, or its volume has no cluster",
+                   directory);
   manager_->look_now();
   co_return manager_->report();
 }

@@ -57,7 +57,7 @@ Result<std::unique_ptr<UserMount>> UserMount::mount(const std::string& source, c
     arguments.add(text);
   const fuse_lowlevel_ops none{};
   std::unique_ptr<UserMount> mount(new UserMount(fuse_session_new(arguments.get(), &none, sizeof(none), nullptr)));
-  if (mount->session_ == nullptr) return fail(EINVAL, "{}: libfuse takes no mount with {}", directory, options);
+  if (mount->session_ == nullptr) return fail(EINVAL, "{}: libfuse rejects the mount options {}", directory, options);
   if (fuse_session_mount(mount->session_, directory.c_str()) != 0)
     return fail(
         EPERM,

@@ -85,7 +85,7 @@ Result<> check_version(const Superblock& superblock) {
   const bool higher = format > kFilesystemFormatMax || multihost > kMultihostFormat;
   if (!other_format && !other_multihost && !(plausible && higher)) return {};
   return fail(EPROTONOSUPPORT,
-              "superblock: format {} (multihost {}), only {} to {} (multihost {}) are known: use a newer program; "
+              "superblock: format {} (multihost {}), only {} to {} (multihost {}) are known: use a newer release; "
               "nothing was changed",
               format, multihost, kFilesystemFormatMin, kFilesystemFormatMax, kMultihostFormat);
 }

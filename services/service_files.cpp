@@ -34,7 +34,7 @@ class Found {
 /// Anyone who can write to the directory could replace root's entries.
 Result<> check_roots_own(const Attributes& attributes, bool directory, const std::string& name) {
   if (S_ISDIR(attributes.mode) != directory || (!directory && !S_ISREG(attributes.mode)))
-    return fail(EINVAL, "{} is no {}", name, directory ? "folder" : "file");
+    return fail(EINVAL, "{} is not a {}", name, directory ? "directory" : "regular file");
   const bool sticky = directory && (attributes.mode & S_ISVTX) != 0;
   if (attributes.uid == 0 && ((attributes.mode & (S_IWGRP | S_IWOTH)) == 0 || sticky)) return {};
   return fail(EPERM, "{} is writable by users other than root: its services are ignored", name);

@@ -150,7 +150,7 @@ int main(int argc, char** argv) {
   if (const int* code = std::get_if<int>(&parsed)) return *code;
   auto& command = std::get<FsckCommand>(parsed);
   if (command.mode == Mode::ask && (command.json || isatty(STDIN_FILENO) == 0 || isatty(STDOUT_FILENO) == 0)) {
-    fmt::print(stderr, "fsck.corral: there is no terminal to ask on: -n only checks, -y repairs\n");
+    fmt::print(stderr, "fsck.corral: there is no terminal for prompts: -n only checks, -y repairs\n");
     return fsck_exit::kUsage;
   }
   // Large buffers go back to the system when they are done with: by default malloc() keeps them after the first.

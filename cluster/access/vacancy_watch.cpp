@@ -46,9 +46,9 @@ Task<Result<>> VacancyWatch::begin() {
 }
 
 Error VacancyWatch::arrival_of(const FoundSlot& found) {
-  std::string comer = "another program";
+  std::string comer = "another tool";
   if (found.slot && !found.slot->name.empty())
-    comer = fmt::format("{} {}", found.slot->alone ? "a program on" : "node", found.slot->name);
+    comer = fmt::format("{} {}", found.slot->alone ? "a tool on" : "node", found.slot->name);
   return Error(
       EBUSY,
       fmt::format("{} has started to use the volume during this offline read: try again when no node has it mounted",

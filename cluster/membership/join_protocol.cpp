@@ -199,9 +199,8 @@ Error JoinProtocol::unreachable(Member member) const {
     addresses += (addresses.empty() ? "" : ", ") + describe_address(address);
   return Error(
       EHOSTUNREACH,
-      fmt::format("node {} lives, as its heartbeat on the disk shows, but there is no connection "
-                  "to it: check network, firewall and port {}; node {} is tried at {}, and -o addr= there "
-                  "names other addresses",
+      fmt::format("node {} is alive (it writes heartbeats) but unreachable: check network, firewall and port {}; "
+                  "node {} is tried at {}, and -o addr= on that node sets other addresses",
                   name, connects ? slot->port : node_.options.port, connects ? name : node_.options.name, addresses));
 }
 

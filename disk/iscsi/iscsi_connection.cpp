@@ -219,7 +219,7 @@ Task<Result<>> IscsiConnection::log_in(std::string portal) {
     co_return fail_device(ECONNREFUSED, "{}: {}", portal, iscsi_get_error(context_));
   watch_events();
   bool in_time = co_await login_ended_.wait_until(loop_.executor().now() + timeout_);
-  if (!in_time) co_return fail_device(ETIMEDOUT, "{} does not answer the login", portal);
+  if (!in_time) co_return fail_device(ETIMEDOUT, "{} does not respond to the login", portal);
   if (!logged_in_) co_return login_error();
   // Only an established session is watched over; a login has its own time limit.
   timekeeper_.spawn(watch_time());
@@ -325,7 +325,7 @@ Task<void> IscsiConnection::watch_time() {
     if (in_flight_.empty()) {
       co_await work_.wait();
     } else if (InFlight& oldest = *in_flight_.front(); executor.now() - oldest.sent > timeout_) {
-      give_up(fmt::format("{} was not answered within {} s", oldest.command.name,
+      give_up(fmt::format("{} got no response within {} s", oldest.command.name,
                           std::chrono::duration_cast<std::chrono::seconds>(timeout_).count()));
     }
     co_await executor.sleep_for(std::min(kTick, timeout_));

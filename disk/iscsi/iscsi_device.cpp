@@ -37,7 +37,7 @@ Result<FileDescriptor> claim_name(const IscsiName& name, const std::string& show
   std::memcpy(address.sun_path + 1, text.data(), text.size());
   auto length = static_cast<socklen_t>(offsetof(sockaddr_un, sun_path) + 1 + text.size());
   if (bind(claim.get(), reinterpret_cast<const sockaddr*>(&address), length) == 0) return claim;
-  if (errno == EADDRINUSE) return fail(EBUSY, "{} is in use by another program on this host", shown);
+  if (errno == EADDRINUSE) return fail(EBUSY, "{} is in use by another process on this host", shown);
   return fail(errno, "{}: bind: {}", shown, std::strerror(errno));
 }
 

@@ -70,7 +70,7 @@ Result<OpenedPath> open_path_of(const std::string& path, const std::string& hold
       !std::filesystem::exists(
           fmt::format("/sys/dev/block/{}:{}/holders/{}", major(status.st_rdev), minor(status.st_rdev), holder),
           ignored))
-    return fail_device(ENODEV, "/dev/{} is no path of {} any more", path, holder);
+    return fail_device(ENODEV, "/dev/{} is no longer a path of {}", path, holder);
   return opened;
 }
 

@@ -207,7 +207,7 @@ void OwnLocks::handle(Member from, const Reply& reply) {
     if (lock == nullptr && reply.code == ReplyCode::queued) node_.post(from, Cancel{reply.lock});
     return;
   }
-  if (!expected) return node_.fault(from, "answers an operation that was not sent");
+  if (!expected) return node_.fault(from, "replies to an operation that was not sent");
   const std::string_view wrong = objection_to(reply, from, *lock);
   if (!wrong.empty()) return node_.fault(from, wrong);
   const Operation operation = lock->pending.operation;
@@ -232,12 +232,12 @@ void OwnLocks::handle(Member from, const Reply& reply) {
 /// Returns the protocol rule that this reply violates, or an empty string.
 std::string_view OwnLocks::objection_to(const Reply& reply, Member from, const OwnLock& lock) const {
   const Operation operation = lock.pending.operation;
-  if (operation != Operation::request && lock.pending.sent_to != from) return "answers in place of the master";
+  if (operation != Operation::request && lock.pending.sent_to != from) return "replies in place of the master";
   const bool refused = reply.code != ReplyCode::granted && reply.code != ReplyCode::queued;
   if (operation == Operation::request && lock.resource->queue && from != node_.self && !refused)
-    return "answers as the master, which is this node";
+    return "replies as the master, which is this node";
   const bool unlocks = operation == Operation::unlock;
-  return unlocks == (reply.code == ReplyCode::unlocked) ? "" : "gives an answer of another operation";
+  return unlocks == (reply.code == ReplyCode::unlocked) ? "" : "sends the reply of another operation";
 }
 
 void OwnLocks::learn_master(Family& family, Member master) {
@@ -280,10 +280,11 @@ void OwnLocks::handle(Member from, const YouAreMaster& appointment) {
   const bool expected = lock != nullptr && lock->resource->name == appointment.name &&
                         lock->pending.operation == Operation::request && lock->pending.progress == Progress::sent;
   if (!expected && expects_no_replies_) return node_.post(from, Forget{node_.family_of(appointment.name)});
-  if (!expected) return node_.fault(from, "appoints this node master of what it did not ask for");
+  if (!expected) return node_.fault(from, "makes this node master of a resource that it did not request");
   Family& family = *lock->resource->family;
   if (family.master != node_.self) {
-    if (family.holds_certainly()) return node_.fault(from, "appoints this node master of what another masters");
+    if (family.holds_certainly())
+      return node_.fault(from, "makes this node master of a resource that has another master");
     resources_.become_master(family, true);
   }
   answered(*lock);

@@ -72,7 +72,7 @@ void RangeLocks::finish(std::uint64_t number, RangeOutcome outcome) {
 void RangeLocks::handle(Member from, const RangeReply& reply) {
   auto found = operations_.find(reply.operation);
   if (found == operations_.end() || !found->second.sent)
-    return node_.fault(from, "answers about a range that was not asked for");
+    return node_.fault(from, "replies about a range that was not requested");
   Operation& operation = found->second;
   switch (reply.code) {
     case RangeCode::queued:

@@ -164,7 +164,7 @@ void Channel::send_answer(std::uint64_t unique, int error, std::span<const iovec
   }
   const int failed = kernel_->reply(unique, error, parts);
   if (failed == 0 || failed == ENOENT || failed == ENODEV) return;
-  log_.error("answering the kernel: {}", strerror(failed));
+  log_.error("cannot send a FUSE reply: {}", strerror(failed));
 }
 
 bool Channel::invalidate_attributes(std::uint64_t node) {
@@ -173,7 +173,7 @@ bool Channel::invalidate_attributes(std::uint64_t node) {
   const iovec part{&notification, sizeof(notification)};
   const int error = kernel_->notify(FUSE_NOTIFY_INVAL_INODE, {&part, 1});
   if (error != 0 && error != ENOENT && error != ENODEV)
-    log_.error("telling the kernel of changed attributes: {}", strerror(error));
+    log_.error("cannot invalidate the kernel's attributes: {}", strerror(error));
   return error != ENOENT;
 }
 

@@ -729,8 +729,8 @@ os.mkdir("patient", dir_fd={quiet})"""], pass_fds=[quiet])
         header.change(AreaHeader.SECRET, b"another secret")
         two.start()
         two.process.wait(timeout=60)
-        self.assertIn(f"node {one.name} lives", two.said())
-        self.assertIn("there is no connection to it", two.said())
+        self.assertIn(f"node {one.name} is alive", two.said())
+        self.assertIn("but unreachable", two.said())
         header.change(AreaHeader.VERSION, struct.pack(">I", 77))
         two.start()
         two.process.wait(timeout=60)
@@ -883,7 +883,7 @@ class OnLun(Sharing, Death, LunTest):
         finally:
             os.kill(self.target.process.pid, signal.SIGCONT)
         self.assertEqual(done.returncode, 5)
-        self.assertIn("no answer within 1 s", done.stderr)
+        self.assertIn("no response within 1 s", done.stderr)
 
     def test_write_protection(self):
         self.mount_all()

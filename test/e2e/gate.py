@@ -341,7 +341,7 @@ class Newer(GateTest):
                 old = file.read(4)
                 file.seek(65536 + place)
                 file.write(struct.pack(">I", number))
-            self.unchanged(str(number), "newer program")
+            self.unchanged(str(number), "newer release")
             with open(self.image, "r+b") as file:
                 file.seek(65536 + place)
                 file.write(old)

@@ -172,7 +172,7 @@ class Refusals(unittest.TestCase):
         with contextlib.closing(socket.create_server(("127.0.0.1", 0))) as server:
             port = server.getsockname()[1]
             device = f"iscsi://127.0.0.1:{port}/iqn.2026-01.test:none/1"
-            self.refuses("does not answer the login", *self.alone.mount_command(device=device))
+            self.refuses("does not respond to the login", *self.alone.mount_command(device=device))
 
     def failing(self, call):
         """A host on which a call of a library fails."""

@@ -9,7 +9,7 @@ namespace corral {
 
 Task<void> AnswerDeadline::expire(std::string what) {
   co_await executor_.sleep_for(limit_);
-  fmt::print(stderr, "corral: no answer within {} s: {}\n", limit_ / std::chrono::seconds(1), what);
+  fmt::print(stderr, "corral: no response within {} s: {}\n", limit_ / std::chrono::seconds(1), what);
   std::fflush(nullptr);
   _exit(kNoAnswer);
 }

@@ -170,7 +170,7 @@ Result<> unmount_by_force(const FileDescriptor& process, const CorralMount& moun
   if (unmounted && wait_for_end(process, mount, limit)) return {};
   syscall(SYS_pidfd_send_signal, process.get(), SIGTERM, nullptr, 0);
   if (ends_within(process, limit)) return {};
-  return fail(ETIMEDOUT, "{}: the mount's process has not left the cluster {} s after SIGTERM", mount.directory,
+  return fail(ETIMEDOUT, "{}: the mount process has not left the cluster {} s after SIGTERM", mount.directory,
               limit / std::chrono::seconds(1));
 }
 

@@ -71,7 +71,7 @@ void tell(const Peer& peer, std::size_t index, const std::vector<Attempt>& attem
     const std::string where = fmt::format("{} port {}", cluster::describe_address(attempt.address), peer.port);
     if (attempt.error == 0)
       return findings.good("peers",
-                           fmt::format("node {} answers at {}; large packets were not tried", peer.name, where));
+                           fmt::format("node {} responds at {}; large packets were not tried", peer.name, where));
     failures.push_back(fmt::format("{}: {}", where, std::strerror(attempt.error)));
   }
   findings.problem("peers", fmt::format("node {} cannot be reached: {}", peer.name, fmt::join(failures, "; ")),

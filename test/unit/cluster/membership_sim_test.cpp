@@ -299,7 +299,7 @@ TEST_CASE("a node that does not hear every member is not let in, is told which, 
     INFO(cluster.describe());
     REQUIRE(refused);
     CHECK(cluster.node(3).end->why == MembershipEnded::Why::refused);
-    CHECK(cluster.node(3).end->reason.describe().find("node " + cluster.node(unheard).name + " lives") !=
+    CHECK(cluster.node(3).end->reason.describe().find("node " + cluster.node(unheard).name + " is alive") !=
           std::string::npos);
     CHECK(cluster.agreed({0, 1, 2}));
     CHECK(cluster.node(0).membership->core().view().number == before);
@@ -606,7 +606,7 @@ TEST_CASE("a node that cannot be let in is told why", "[sim]") {
       cluster.network.cut(NodeId(i), NodeId(0));
     }
     cluster.start(1);
-    refused(cluster, 1, "node node-0 lives");
+    refused(cluster, 1, "node node-0 is alive");
   }
   expect(cluster, 60s, cluster.node(1).is_member() ? std::vector<std::uint32_t>{0, 1} : std::vector<std::uint32_t>{0});
 }

@@ -207,8 +207,8 @@ TEST_CASE("an agent turns off no host that may have another disk") {
       {SameDisk::undisclosed, 0, false, "does not report which disk it uses"},
       {SameDisk::undisclosed, kOtherDevice, false, "corral fence ack"},
       {SameDisk::undisclosed, 0, true, ""},
-      {std::nullopt, 0, false, "does not answer"},
-      {std::nullopt, kOtherDevice, false, "does not answer"},
+      {std::nullopt, 0, false, "does not respond"},
+      {std::nullopt, kOtherDevice, false, "does not respond"},
       {std::nullopt, kOtherDevice, true, ""},
   };
   for (const Case& one : cases) {

@@ -45,7 +45,7 @@ json bounded(const std::string& what, Duration limit, Findings& findings, Work w
     return json{{"findings", found.all()}, {"rest", std::move(rest)}};
   });
   if (!answer) {
-    findings.problem(what, fmt::format("no answer within {} s", limit / std::chrono::seconds(1)),
+    findings.problem(what, fmt::format("no response within {} s", limit / std::chrono::seconds(1)),
                      "check the kernel log, the storage and the network");
     return {};
   }

@@ -191,7 +191,8 @@ int QuotaCommand::check() const {
                     {"used_blocks", difference.used}});
     if (!json_)
       fmt::print("{} {}{}: {} blocks are recorded, {} are used{}\n", kind_of(difference.id), difference.id.id,
-                 name.empty() ? "" : " (" + name + ")", difference.recorded, difference.used, mend_ ? "; mended" : "");
+                 name.empty() ? "" : " (" + name + ")", difference.recorded, difference.used,
+                 mend_ ? "; repaired" : "");
   }
   const bool any = !list.empty();
   if (json_)
