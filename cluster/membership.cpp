@@ -54,8 +54,8 @@ void Membership::leave() {
   perform(core_.leave());
 }
 
-void Membership::leave_alone() {
-  perform(core_.leave_alone());
+void Membership::leave_without_view() {
+  perform(core_.leave_without_view());
 }
 
 void Membership::received(Member from, std::span<const std::byte> bytes) {

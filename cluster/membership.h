@@ -61,7 +61,7 @@ class Membership final : private LinkUser {
   void set_health(std::uint8_t health) { core_.set_health(health); }
   /// See MembershipCore::leave(); ended() tells when it is done.
   void leave();
-  void leave_alone();
+  void leave_without_view();
   void give_recovery_up(Member dead) { core_.recoveries().give_up(dead); }
   bool may_serve() const { return core_.may_serve(environment_.executor.now()); }
   bool might_serve() const { return core_.may_serve(environment_.executor.recent()); }  ///< at Clock::recent()

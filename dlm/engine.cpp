@@ -61,7 +61,7 @@ void Engine::get_on_with(LockId id) {
   if (!own_.expects_no_replies()) return;
   // A master that lives is not to grant it later.
   [[maybe_unused]] const auto cancelled = cancel(id);
-  own_.end_unanswered(id);
+  own_.end_without_reply(id);
 }
 
 void Engine::expect_no_replies() {

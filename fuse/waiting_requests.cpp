@@ -10,7 +10,7 @@ namespace corral {
 
 namespace {
 constexpr Duration kBetweenLooks = std::chrono::milliseconds(100);
-constexpr Duration kLongestHoldingUp = std::chrono::seconds(10);
+constexpr Duration kLongestBlocking = std::chrono::seconds(10);
 
 /// A thread that has submitted an asynchronous request may end before the answer, and its process live on.
 bool is_dying(std::uint32_t thread, std::uint32_t process) {
@@ -96,7 +96,7 @@ bool WaitingRequests::blocks_next_incarnation() {
   }
   const Time now = context_.executor.now();
   if (!kernel_busy_since_) kernel_busy_since_ = now;
-  return now - *kernel_busy_since_ > kLongestHoldingUp;
+  return now - *kernel_busy_since_ > kLongestBlocking;
 }
 
 Task<void> WaitingRequests::watch() {

@@ -72,7 +72,7 @@ Task<void> ClusterNode::take_filesystem_away() {
 }
 
 Task<void> ClusterNode::end_vain_waits() {
-  while (!incarnation_.ended && !incarnation_.waits_in_vain())
+  while (!incarnation_.ended && !incarnation_.is_waiting_too_long())
     co_await incarnation_.changed.wait();
   if (incarnation_.ended) co_return;
   incarnation_.log.warning(
@@ -254,7 +254,7 @@ Task<void> ClusterNode::leave() {
       if (incarnation_.membership->core().recoveries().is_replaying()) give_up = environment_.executor.now() + timeout;
       const bool no_view_comes =
           incarnation_.membership->core().misses_member() || environment_.executor.now() - begun >= timeout;
-      if (incarnation_.waits_in_vain() && no_view_comes) incarnation_.membership->leave_alone();
+      if (incarnation_.is_waiting_too_long() && no_view_comes) incarnation_.membership->leave_without_view();
     }
     if (!incarnation_.ended)
       incarnation_.log.warning("no node acknowledged this node's departure: leaving unannounced");

@@ -66,7 +66,7 @@ Task<Result<>> JournalRecovery::wait_until_fenced(Member dead) {
   Result<> fenced = co_await fencer_.verify(dead);
   while (!fenced && fenced.error().code() != EBADE) {
     if (incarnation_.ended) co_return std::unexpected(*incarnation_.ended);
-    if (incarnation_.unmounting && incarnation_.waits_in_vain()) co_return fenced;
+    if (incarnation_.unmounting && incarnation_.is_waiting_too_long()) co_return fenced;
     incarnation_.log.warning("{} can write again, its journal is not replayed yet: {}", incarnation_.describe(dead),
                              fenced.error().describe());
     co_await incarnation_.executor.sleep_for(incarnation_.membership->core().timing().heartbeat_interval);
@@ -87,7 +87,7 @@ Task<Result<>> JournalRecovery::recover(Member dead) {
       break;
     }
     if (incarnation_.ended || report.error().code() == EBADE) co_return std::unexpected(report.error());
-    if (incarnation_.unmounting && incarnation_.waits_in_vain()) {
+    if (incarnation_.unmounting && incarnation_.is_waiting_too_long()) {
       incarnation_.log.error(
           "cannot replay the journal of {}: {}; this node is unmounting, so another node or the next mount must do it",
           incarnation_.describe(dead), report.error().describe());

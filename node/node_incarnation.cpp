@@ -17,7 +17,7 @@ std::string NodeIncarnation::describe(Member member) const {
   return membership ? membership->core().monitor().describe(member) : member.describe();
 }
 
-bool NodeIncarnation::waits_in_vain() const {
+bool NodeIncarnation::is_waiting_too_long() const {
   return membership && missing_since && executor.now() - *missing_since >= membership->core().timing().failure_timeout;
 }
 

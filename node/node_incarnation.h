@@ -24,7 +24,7 @@ struct NodeIncarnation {
   /// Member::describe(), with the name if it is known.
   std::string describe(Member member) const;
   /// True if another node has been missing for so long that an operator may have to act.
-  bool waits_in_vain() const;
+  bool is_waiting_too_long() const;
 
   Executor& executor;
   const std::string name;

@@ -40,7 +40,7 @@ Task<void> NodeLease::watch() {
 
 void NodeLease::look_for_doubt() {
   if (!incarnation_.joined || incarnation_.ended || !incarnation_.membership || !on_doubt) return;
-  const bool doubt = !certain() || incarnation_.membership->core().may_be_taken_out();
+  const bool doubt = !certain() || incarnation_.membership->core().may_be_evicted();
   if (std::exchange(in_doubt_, doubt) != doubt) on_doubt(doubt);
 }
 

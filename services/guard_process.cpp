@@ -368,7 +368,7 @@ int Guard::run() {
     if (!may_run()) kill_all("the node's lease has expired", true);
     if (phase_ == Phase::stopping && now() >= kill_due_) kill_all("killed: it did not stop in time", false);
     if (phase_ != Phase::killing) {
-      addresses_->look_after();
+      addresses_->maintain();
       check();
     }
     wait();

@@ -106,7 +106,7 @@ Result<Service> Service::parse(std::string name, std::string_view text) {
   fields.take("starts", service.starts);
   if (format != kFormat) return fail(EINVAL, "it is of format {}; this version of Corral knows {}", format, kFormat);
   TRY_VOID(fields.finish());
-  TRY_VOID(service.check_sense());
+  TRY_VOID(service.validate_fields());
   return service;
 }
 
@@ -130,7 +130,7 @@ std::string Service::text() const {
          "\n";
 }
 
-Result<> Service::check_sense() const {
+Result<> Service::validate_fields() const {
   if (!is_service_name(name))
     return fail(EINVAL, "\"{}\" is not a valid service name: use up to {} letters, digits, \"-\", \"_\" and \".\"",
                 name, kLongestName);

@@ -33,7 +33,7 @@ struct Service {
   static Result<Service> parse(std::string name, std::string_view text);
   std::string text() const;
   /// Validates the fields. Fails with EINVAL and the reason.
-  Result<> check_sense() const;
+  Result<> validate_fields() const;
   bool operator==(const Service&) const = default;
 };
 

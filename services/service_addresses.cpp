@@ -61,7 +61,7 @@ Result<> ServiceAddresses::put() {
       return placed;
     }
   }
-  look_after();
+  maintain();
   return {};
 }
 
@@ -92,7 +92,7 @@ Result<> ServiceAddresses::note() const {
   return {};
 }
 
-void ServiceAddresses::look_after() {
+void ServiceAddresses::maintain() {
   const Time now = SystemClock().now();
   if (placed_.empty() || now - looked_ < kAddressPollInterval) return;
   looked_ = now;

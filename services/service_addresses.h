@@ -21,7 +21,7 @@ class ServiceAddresses {
   Result<> put();
   /// Call this periodically. It restores addresses that something has removed, and repeats the announcement a few
   /// times.
-  void look_after();
+  void maintain();
   void remove();
 
   /// Removes the addresses that dead guards left in this network namespace.

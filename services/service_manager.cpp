@@ -39,7 +39,7 @@ ServiceManager::ServiceManager(Parts parts)
       changed_(parts_.loop.executor()),
       readers_(parts_.loop.executor()),
       supervisors_(parts_.loop.executor()) {
-  readers_.spawn(read_again_and_again());
+  readers_.spawn(poll_definitions());
   readers_.spawn(renew());
 }
 
@@ -63,7 +63,7 @@ Task<void> ServiceManager::end() {
   co_await readers_.join();
 }
 
-Task<void> ServiceManager::read_again_and_again() {
+Task<void> ServiceManager::poll_definitions() {
   while (!ending_) {
     auto files = co_await read_service_files(parts_.filesystem);
     const std::string trouble = files ? "" : files.error().describe();
@@ -86,7 +86,7 @@ void ServiceManager::take_in(std::map<std::string, ServiceFile> files) {
     if (is_new) service = std::make_shared<Kept>(Kept{.name = name});
     take_in(*service, std::move(file));
     if (service->waiting != nullptr && !is_wanted(*service)) service->waiting->interrupt();
-    if (is_new) supervisors_.spawn(look_after(service));
+    if (is_new) supervisors_.spawn(supervise(service));
   }
   changed_.notify_all();
 }
@@ -142,13 +142,13 @@ bool ServiceManager::may_wait(const Kept& service) const {
          (!service.again || now() >= *service.again || service.file.service->starts != service.starts);
 }
 
-Task<void> ServiceManager::look_after(KeptService service) {
+Task<void> ServiceManager::supervise(KeptService service) {
   while (!ending_ && service->there) {
     if (!may_wait(*service)) {
       co_await wait_until_wanted(service);
       continue;
     }
-    co_await wait_for_better_nodes(service);
+    co_await wait_for_preferred_nodes(service);
     if (!is_wanted(*service)) continue;
     const Time asked = now();
     const BlockNo lock = service->file.lock;
@@ -158,7 +158,7 @@ Task<void> ServiceManager::look_after(KeptService service) {
     const bool read = file.has_value();
     if (read) take_in(*service, *std::move(file));
     const bool still = read && service->file.lock == lock && is_wanted(*service);
-    if (still && !better_nodes_may_come(*service) &&
+    if (still && !preferred_nodes_may_join(*service) &&
         service->yield_policy.keeps(nodes_before(*service->file.service, own_name_, living()), now() - asked))
       co_await run(service);
     co_await release_lock(lock);
@@ -169,13 +169,13 @@ Task<void> ServiceManager::look_after(KeptService service) {
 }
 
 /// Preferred nodes may not have read the definition yet.
-bool ServiceManager::better_nodes_may_come(const Kept& service) const {
+bool ServiceManager::preferred_nodes_may_join(const Kept& service) const {
   return is_wanted(service) && now() < service.wanted_since + kAllHaveRead &&
          nodes_before(*service.file.service, own_name_, living()) > 0;
 }
 
-Task<void> ServiceManager::wait_for_better_nodes(KeptService service) {
-  while (better_nodes_may_come(*service))
+Task<void> ServiceManager::wait_for_preferred_nodes(KeptService service) {
+  while (preferred_nodes_may_join(*service))
     static_cast<void>(co_await changed_.wait_until(service->wanted_since + kAllHaveRead));
 }
 

@@ -71,14 +71,14 @@ class ServiceManager {
   };
   using KeptService = std::shared_ptr<Kept>;
 
-  Task<void> read_again_and_again();
+  Task<void> poll_definitions();
   void take_in(std::map<std::string, ServiceFile> files);
   void take_in(Kept& service, ServiceFile file);
   Task<void> find_where_they_run();
   Task<void> renew();
-  Task<void> look_after(KeptService service);
-  bool better_nodes_may_come(const Kept& service) const;
-  Task<void> wait_for_better_nodes(KeptService service);
+  Task<void> supervise(KeptService service);
+  bool preferred_nodes_may_join(const Kept& service) const;
+  Task<void> wait_for_preferred_nodes(KeptService service);
   Task<void> wait_until_wanted(KeptService service);
   Task<bool> take_lock(KeptService service);
   Task<void> release_lock(BlockNo lock);

@@ -11,7 +11,7 @@ std::string succeed_if_ended(const std::string& unit) {
 }
 }  // namespace
 
-// Unit names contain no quotes (Service::check_sense()).
+// Unit names contain no quotes (Service::validate_fields()).
 
 std::string command_to_run_unit(const std::string& unit) {
   return fmt::format(

@@ -27,7 +27,7 @@ Task<void> ask_into(CloneDetector& clone_detector, ClusterArea area, Slot node, 
 
 }  // namespace
 
-bool lies_between(const Slot& before, const Slot& said, const Slot& after) {
+bool is_between_reads(const Slot& before, const Slot& said, const Slot& after) {
   return age_of(before) <= age_of(said) && age_of(said) <= age_of(after);
 }
 

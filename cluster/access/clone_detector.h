@@ -31,7 +31,7 @@ class CloneDetector {
 };
 
 /// Whether a slot that showed `before` and later `after` could have shown `said` in between.
-bool lies_between(const Slot& before, const Slot& said, const Slot& after);
+bool is_between_reads(const Slot& before, const Slot& said, const Slot& after);
 
 /// Returns the names of the nodes that certainly use another disk, of which this one is then a copy. Nodes whose
 /// heartbeat shows here are not queried.

@@ -13,7 +13,7 @@ Task<SameDisk> SlotCloneDetector::ask_once(const ClusterArea& area, const Slot& 
   if (!reply.is_member) co_return SameDisk::no_reply;
   const Result<FoundSlot> after = co_await area.read_slot(about);
   if (!reply.slot || !before || !before->slot || !after || !after->slot) co_return SameDisk::undisclosed;
-  co_return lies_between(*before->slot, *reply.slot, *after->slot) ? SameDisk::yes : SameDisk::no;
+  co_return is_between_reads(*before->slot, *reply.slot, *after->slot) ? SameDisk::yes : SameDisk::no;
 }
 
 /// A delayed write that frees a slot can briefly roll it back (Membership::free_slot), so the mismatch must show twice.

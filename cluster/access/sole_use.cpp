@@ -46,14 +46,14 @@ std::string advice_for(const std::vector<const ObservedNode*>& hanging, const st
 
 }  // namespace
 
-Task<Result<NoLivingNode>> check_no_node_lives(Executor& executor, ClusterArea area, SoleUse use,
-                                               CloneDetector& clone_detector) {
+Task<Result<NoLiveNode>> check_no_node_lives(Executor& executor, ClusterArea area, SoleUse use,
+                                             CloneDetector& clone_detector) {
   Observer observer(executor, area);
   CO_TRY(const Observation seen, co_await observer.look());
   const std::string& device = area.device().name();
   std::vector<std::string> in_the_way;
   std::vector<const ObservedNode*> silent;
-  NoLivingNode vacancy;
+  NoLiveNode vacancy;
   for (const ObservedNode& node : seen.nodes) {
     if (node.alive()) in_the_way.push_back(describe(node, ""));
     if (node.state == NodeState::not_recovered) silent.push_back(&node);

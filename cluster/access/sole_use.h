@@ -15,7 +15,7 @@ enum class SoleUse : std::uint8_t {
 };
 
 /// The result if no node prevents access.
-struct NoLivingNode {
+struct NoLiveNode {
   /// If this disk is a clone, the names of the original's nodes. They are alive there, or have died there.
   std::vector<std::string> copied_from{};
   std::vector<Slot> silent{};  ///< slots that are still occupied, as they were read
@@ -23,7 +23,7 @@ struct NoLivingNode {
 
 /// Fails with EBUSY if nodes, or tools with exclusive access, use the volume. The message names them. Returns at once
 /// if no slot is occupied. Other errors are those of Observer::look().
-Task<Result<NoLivingNode>> check_no_node_lives(Executor& executor, ClusterArea area, SoleUse use,
-                                               CloneDetector& clone_detector);
+Task<Result<NoLiveNode>> check_no_node_lives(Executor& executor, ClusterArea area, SoleUse use,
+                                             CloneDetector& clone_detector);
 
 }  // namespace corral::cluster

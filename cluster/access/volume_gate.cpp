@@ -35,7 +35,7 @@ StorageOptions options_for(Purpose purpose, bool claimed) {
 
 /// The result of check_use() for a volume that may be opened.
 struct Opening {
-  NoLivingNode vacancy{};
+  NoLiveNode vacancy{};
   /// Nodes on other hosts could mount the volume meanwhile. This is false for a local image file.
   bool others_may_come = false;
   /// Set if a read-only tool must watch for nodes. That includes an image file, which it shares with them.
@@ -60,7 +60,7 @@ Task<Result<>> check_size_after_refresh(Device& device) {
   co_return holds;
 }
 
-Task<Result<NoLivingNode>> check_use(EventLoop& loop, Device& device, ClusterArea area, SoleUse use) {
+Task<Result<NoLiveNode>> check_use(EventLoop& loop, Device& device, ClusterArea area, SoleUse use) {
   const Result<Header> header = co_await area.read_header();
   if (!header && header.error().code() == EPROTONOSUPPORT)
     co_return std::unexpected(header.error().within(device.name()));

@@ -267,7 +267,7 @@ Actions MembershipCore::refuse(Error reason) {
   return node_.take_actions();
 }
 
-Actions MembershipCore::leave_alone() {
+Actions MembershipCore::leave_without_view() {
   if (!node_.is_member() || !node_.is_leaving() || leader_.is_busy() || recoveries_.is_replaying()) return {};
   node_.free_slot_and_end(MembershipEnded::Why::left,
                           Error(0, "left the cluster, in which another node is not recovered yet"));

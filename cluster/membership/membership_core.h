@@ -51,7 +51,7 @@ class MembershipCore {
   Actions refuse(Error reason);
   /// Leaves without a view change, which is impossible while a member is unreachable but not yet gone. The node frees
   /// its slot, which shows the others that it has left. Does nothing while its own work as leader is in flight.
-  Actions leave_alone();
+  Actions leave_without_view();
   /// True while a member is unreachable and has not left. Requests to it may get no reply until it is recovered.
   bool misses_member() const;
   /// For the recovery events other than recovered().
@@ -79,7 +79,7 @@ class MembershipCore {
   bool sees_split() const { return arbiter_.sees_split(); }
   /// True if this node will be evicted unless the partition heals. It turns true early enough to stop the work that
   /// fencing would cut off.
-  bool may_be_taken_out() const { return arbiter_.is_endangered(); }
+  bool may_be_evicted() const { return arbiter_.is_endangered(); }
   /// True if, by current knowledge, this node has to fence the incarnation.
   bool wants_fenced(Member member) const { return node_.incarnations.is_to_be_fenced(member); }
   /// True while the lease is valid, so that the node may serve from its caches. Check it again after every wait.

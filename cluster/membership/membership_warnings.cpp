@@ -68,7 +68,7 @@ void MembershipWarnings::look_at_links() {
 
 std::vector<PoorLink> MembershipWarnings::poor_links() const {
   std::vector<PoorLink> links;
-  for (std::string& name : core_.node().incarnations.peers().with_small_packets_only()) {
+  for (std::string& name : core_.node().incarnations.peers().peers_dropping_large_packets()) {
     const auto known = packet_bytes_.find(name);
     links.push_back({std::move(name), known != packet_bytes_.end() ? known->second : 0});
   }

@@ -88,7 +88,7 @@ bool ReachablePeers::only_small_packets(const std::string& name) const {
          now_ - *route->second.only_small_packets <= kSmallPacketsRemembered;
 }
 
-std::vector<std::string> ReachablePeers::with_small_packets_only() const {
+std::vector<std::string> ReachablePeers::peers_dropping_large_packets() const {
   std::vector<std::string> names;
   for (const auto& [name, route] : routes_)
     if (only_small_packets(name)) names.push_back(name);

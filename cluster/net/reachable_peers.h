@@ -47,7 +47,7 @@ class ReachablePeers {
   /// arrives, or after some minutes without contact.
   bool only_small_packets(const std::string& name) const;
   /// The names of all such nodes.
-  std::vector<std::string> with_small_packets_only() const;
+  std::vector<std::string> peers_dropping_large_packets() const;
 
  private:
   struct Link {

@@ -354,7 +354,7 @@ std::vector<LockId> OwnLocks::expect_no_replies() {
   return unanswered;
 }
 
-void OwnLocks::end_unanswered(LockId id) {
+void OwnLocks::end_without_reply(LockId id) {
   OwnLock* found = find(id);
   if (found == nullptr || !waits_for_others(*found)) return;
   OwnLock& lock = *found;

@@ -58,10 +58,10 @@ class OwnLocks {
   // Shutdown. See Engine::expect_no_replies().
 
   bool expects_no_replies() const { return expects_no_replies_; }
-  /// Returns the locks for which end_unanswered() is to be called.
+  /// Returns the locks for which end_without_reply() is to be called.
   [[nodiscard]] std::vector<LockId> expect_no_replies();
   /// Ends the lock's operation if it waits for another node.
-  void end_unanswered(LockId id);
+  void end_without_reply(LockId id);
 
   std::size_t size() const { return locks_.size(); }
   const EngineCounters& counters() const { return counters_; }

@@ -160,7 +160,7 @@ Task<Result<std::size_t>> FileOperations::write(BlockNo inode, std::uint64_t off
   {
     CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
     if ((how.flags & (O_DIRECT | O_APPEND)) == O_DIRECT && !how.from_pages && !how.write_back) {
-      CO_TRY(written, co_await write_beside_others(inode, write));
+      CO_TRY(written, co_await write_concurrently(inode, write));
     }
     if (!written) {
       CO_TRY(written, co_await write_alone(inode, write));
@@ -171,7 +171,7 @@ Task<Result<std::size_t>> FileOperations::write(BlockNo inode, std::uint64_t off
 }
 
 /// Returns nullopt if the write would change more than the file's data and timestamps.
-Task<Result<std::optional<std::size_t>>> FileOperations::write_beside_others(BlockNo inode, Write& write) {
+Task<Result<std::optional<std::size_t>>> FileOperations::write_concurrently(BlockNo inode, Write& write) {
   CO_TRY(const LockedInode locked, co_await inodes_.lock(inode, GlockMode::deferred));
   if (!is_plain_file(locked) || write.offset >= locked.size_bytes()) co_return std::nullopt;
   if (!has_own_stamp(locked) || co_await attributes_.has_privileges(locked)) co_return std::nullopt;

@@ -85,7 +85,7 @@ class FileOperations {
   Task<Result<LockedInode>> lock_to_read_data(BlockNo inode);
   Task<Result<>> lock_and_stamp(BlockNo inode);
   struct Write;
-  Task<Result<std::optional<std::size_t>>> write_beside_others(BlockNo inode, Write& write);
+  Task<Result<std::optional<std::size_t>>> write_concurrently(BlockNo inode, Write& write);
   Task<Result<std::size_t>> write_alone(BlockNo inode, Write& write);
 
   Filesystem& fs_;

@@ -169,10 +169,10 @@ TEST_CASE("while a dead node cannot be fenced a member leaves by freeing its own
   for (int scans = 0; scans < 40; ++scans)
     alone.scan();
   CHECK(alone.core.misses_member());
-  CHECK(alone.core.leave_alone().empty());  // it has to have unmounted
+  CHECK(alone.core.leave_without_view().empty());  // it has to have unmounted
   alone.core.leave();
   alone.scan();
-  const Actions actions = alone.core.leave_alone();
+  const Actions actions = alone.core.leave_without_view();
   REQUIRE(find<FreeSlot>(actions) != nullptr);
   CHECK(find<FreeSlot>(actions)->member == alone.self);
   REQUIRE(find<MembershipEnded>(actions) != nullptr);

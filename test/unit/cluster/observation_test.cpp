@@ -39,7 +39,7 @@ struct Bystander {
     cluster::Observer observer(cluster.world, cluster::ClusterArea(device, 0));
     return must(finish(observer.look()));
   }
-  Result<cluster::NoLivingNode> sole_use(SoleUse use) {
+  Result<cluster::NoLiveNode> sole_use(SoleUse use) {
     return finish(cluster::check_no_node_lives(cluster.world, cluster::ClusterArea(device, 0), use, clone_detector));
   }
 
@@ -225,20 +225,20 @@ TEST_CASE("a node that has another disk, or had one, is not in the way on a copy
 }
 
 TEST_CASE("a slot goes forward only, so that another disk shows") {
-  using cluster::lies_between;
+  using cluster::is_between_reads;
   const auto slot = [](std::uint64_t life, std::uint64_t heartbeat, cluster::SlotState state) {
     return cluster::Slot{.state = state, .incarnation = Incarnation(life), .heartbeat = heartbeat};
   };
   const auto member = cluster::SlotState::member;
   const auto free = cluster::SlotState::free;
-  CHECK(lies_between(slot(5, 10, member), slot(5, 11, member), slot(5, 11, member)));
-  CHECK(lies_between(slot(5, 10, member), slot(5, 0, free), slot(6, 1, member)));
+  CHECK(is_between_reads(slot(5, 10, member), slot(5, 11, member), slot(5, 11, member)));
+  CHECK(is_between_reads(slot(5, 10, member), slot(5, 0, free), slot(6, 1, member)));
   // The node has written since the copy was made; has left; has come back.
-  CHECK_FALSE(lies_between(slot(5, 10, member), slot(5, 11, member), slot(5, 10, member)));
-  CHECK_FALSE(lies_between(slot(5, 10, member), slot(5, 0, free), slot(5, 10, member)));
-  CHECK_FALSE(lies_between(slot(5, 10, member), slot(6, 1, member), slot(5, 10, member)));
+  CHECK_FALSE(is_between_reads(slot(5, 10, member), slot(5, 11, member), slot(5, 10, member)));
+  CHECK_FALSE(is_between_reads(slot(5, 10, member), slot(5, 0, free), slot(5, 10, member)));
+  CHECK_FALSE(is_between_reads(slot(5, 10, member), slot(6, 1, member), slot(5, 10, member)));
   // This disk has gone on, and the node does not see it.
-  CHECK_FALSE(lies_between(slot(9, 10, member), slot(5, 10, member), slot(9, 12, member)));
+  CHECK_FALSE(is_between_reads(slot(9, 10, member), slot(5, 10, member), slot(9, 12, member)));
 }
 
 TEST_CASE("a cluster area of a newer version is told, whichever record it is") {

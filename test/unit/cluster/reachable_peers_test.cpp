@@ -22,7 +22,7 @@ TEST_CASE("a peer is heard when its proof has arrived") {
   peers.proven(kPeer);
   CHECK((peers.hears(kPeer) && !peers.only_small_packets("b")));
   CHECK(peers.heard() == std::vector{kPeer});
-  CHECK(peers.with_small_packets_only().empty());
+  CHECK(peers.peers_dropping_large_packets().empty());
 
   // A peer that sends no probe is an older release.
   peers.disconnected(kPeer);

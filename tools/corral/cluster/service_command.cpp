@@ -192,7 +192,7 @@ int ServiceCommand::move() {
 }
 
 int ServiceCommand::remove() {
-  const Result<> removed = forget_and_end();
+  const Result<> removed = remove_and_stop();
   if (removed) fmt::print("{} is removed\n", service_.name);
   return status_of(removed);
 }
@@ -203,7 +203,7 @@ Result<> ServiceCommand::forget() const {
   return store.forget(service_.name);
 }
 
-Result<> ServiceCommand::forget_and_end() const {
+Result<> ServiceCommand::remove_and_stop() const {
   TRY(const CorralMount where, mount());
   TRY_VOID(ask());
   TRY_VOID(forget());

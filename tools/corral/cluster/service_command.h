@@ -35,7 +35,7 @@ class ServiceCommand {
   int print_location(const std::string& not_on) const;
   Result<> wait_until_stopped() const;
   Result<> forget() const;
-  Result<> forget_and_end() const;
+  Result<> remove_and_stop() const;
 
   std::string mount_point_;
   std::string node_;

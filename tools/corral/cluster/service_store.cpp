@@ -61,7 +61,7 @@ Result<ServiceStore> ServiceStore::open(const std::string& mount_point) {
 }
 
 Result<> ServiceStore::write(const Service& service) const {
-  TRY_VOID(service.check_sense());
+  TRY_VOID(service.validate_fields());
   const std::string name = service.name + kDefinitionEnding;
   // A name that no service can have.
   const std::string temporary = ".new";
@@ -73,7 +73,7 @@ Result<> ServiceStore::write(const Service& service) const {
 }
 
 Result<> ServiceStore::add(const Service& service) const {
-  TRY_VOID(service.check_sense());
+  TRY_VOID(service.validate_fields());
   if (faccessat(directory_.get(), (service.name + kDefinitionEnding).c_str(), F_OK, AT_SYMLINK_NOFOLLOW) == 0)
     return fail(EEXIST, "service {} already exists", service.name);
   TRY_VOID(open_at(directory_.get(), service.name + kLockEnding, O_RDWR | O_CREAT));
