@@ -9,7 +9,7 @@ namespace corral::cluster {
 
 /// The newest version that this release supports. It covers all messages on all channels.
 constexpr std::uint32_t kProtocolVersion = 5;
-/// How many versions before it this program speaks, too. It is 1, so that a cluster can be upgraded node by node.
+/// How many earlier versions this release also supports. It is 1, so that a cluster can be upgraded node by node.
 constexpr std::uint8_t kOlderProtocols = 1;
 
 /// A contiguous range of supported versions.
