@@ -40,7 +40,7 @@ export function run(command: Command): Running {
 /**
  * Parses a command's JSON output. A non-zero exit status may only report an unhealthy volume, so the output is still used.
  */
-export async function answerOf(running: Running): Promise<unknown> {
+export async function replyOf(running: Running): Promise<unknown> {
   try {
     return JSON.parse(await running.ended);
   } catch (why) {

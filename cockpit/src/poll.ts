@@ -1,11 +1,11 @@
 /** Polls a command while the plugin is visible. */
 import { useEffect, useState } from "react";
 import type { Command } from "./command";
-import { type CommandError, type Running, answerOf, run } from "./host";
+import { type CommandError, type Running, replyOf, run } from "./host";
 
 export interface Polled {
   /** The last successful reply, or undefined before the first one. */
-  answer: unknown;
+  reply: unknown;
   /** Why the last attempt failed. */
   error: CommandError | null;
 }
@@ -45,8 +45,8 @@ class Poll {
     window.clearTimeout(this.timer);
     this.again = false;
     this.running = run(this.command);
-    const told = await answerOf(this.running).then(
-      (answer) => ({ answer, error: null }),
+    const told = await replyOf(this.running).then(
+      (reply) => ({ reply, error: null }),
       (error) => ({ error }),
     );
     this.running = null;
@@ -59,11 +59,11 @@ class Poll {
 /** A null command disables polling. */
 export function usePoll(command: Command | null, pauseMs: number): Polled {
   const key = command && JSON.stringify(command);
-  const [polled, setPolled] = useState<Polled & { key: string | null }>({ answer: undefined, error: null, key });
+  const [polled, setPolled] = useState<Polled & { key: string | null }>({ reply: undefined, error: null, key });
   useEffect(() => {
     if (!key) return;
     const poll = new Poll(JSON.parse(key) as Command, pauseMs, (told) =>
-      setPolled((before) => ({ ...(before.key === key ? before : { answer: undefined }), error: null, ...told, key })),
+      setPolled((before) => ({ ...(before.key === key ? before : { reply: undefined }), error: null, ...told, key })),
     );
     poll.ask();
     changes.addEventListener("change", poll.ask);
@@ -74,5 +74,5 @@ export function usePoll(command: Command | null, pauseMs: number): Polled {
       poll.end();
     };
   }, [key, pauseMs]);
-  return polled.key === key ? polled : { answer: undefined, error: null };
+  return polled.key === key ? polled : { reply: undefined, error: null };
 }

@@ -97,12 +97,12 @@ function counters(timeUs: number, count: number, callbacks: number) {
 }
 
 describe("the activity", () => {
-  it("is what changed between two answers", () => {
+  it("is what changed between two replies", () => {
     const sample = sampleBetween(counters(0, 100, 5), counters(2e6, 300, 25), 7);
     expect(sample).toMatchObject({ timeMs: 7, operations: 100, meanMs: 0.5, mostMs: 0.002, handedOver: 10 });
   });
 
-  it("begins anew with each mount, and forgets what is old", () => {
+  it("restarts with each mount, and drops old samples", () => {
     const activity = new Activity();
     activity.add([counters(1e6, 100, 0)], 1000);
     activity.add([counters(2e6, 200, 0)], 2000);

@@ -3,7 +3,7 @@ import { useState } from "react";
 import { DEFAULT_FENCING, type NewVolume, does, isTarget } from "../command";
 import { type Disk, findingsForNewVolume, freeDisks, holdsVolume } from "../model/volumes";
 import { type Polled, usePoll } from "../poll";
-import { bytes } from "../words";
+import { bytes } from "../format";
 import { ActionDialog } from "./ActionDialog";
 import { ChoiceField, TextField } from "./fields";
 
@@ -23,8 +23,8 @@ function describeDisk(disk: Disk): string {
 
 function Verdict({ doctor, withReservations }: { doctor: Polled; withReservations: boolean }) {
   if (doctor.error) return <Alert isInline variant="danger" title="The disk cannot be checked: " children={doctor.error.message} />;
-  if (doctor.answer === undefined) return <Spinner size="md" aria-label="Checking the disk" />;
-  const findings = findingsForNewVolume(doctor.answer, withReservations);
+  if (doctor.reply === undefined) return <Spinner size="md" aria-label="Checking the disk" />;
+  const findings = findingsForNewVolume(doctor.reply, withReservations);
   const problem = findings.some((finding) => finding.severity === "problem");
   if (findings.length === 0) return <Alert isInline isPlain variant="success" title="The disk is suitable." />;
   return (
@@ -46,8 +46,8 @@ function Verdict({ doctor, withReservations }: { doctor: Polled; withReservation
 }
 
 function isFit(doctor: Polled, withReservations: boolean): boolean {
-  if (doctor.answer === undefined || doctor.error) return false;
-  return !findingsForNewVolume(doctor.answer, withReservations).some((finding) => finding.severity === "problem");
+  if (doctor.reply === undefined || doctor.error) return false;
+  return !findingsForNewVolume(doctor.reply, withReservations).some((finding) => finding.severity === "problem");
 }
 
 /** The selected disk, and the findings of `corral doctor` for it. */
@@ -73,8 +73,8 @@ export function CreateVolume() {
   });
   const change = (part: Partial<NewVolume>) => setVolume({ ...volume, ...part });
   const disk = useDisk(volume.fence);
-  const known = freeDisks(blocks.answer).find((one) => one.device === disk.device);
-  const overwrites = !!known?.holds || holdsVolume(disk.doctor.answer);
+  const known = freeDisks(blocks.reply).find((one) => one.device === disk.device);
+  const overwrites = !!known?.holds || holdsVolume(disk.doctor.reply);
   const complete =
     disk.fit &&
     (volume.erase || !overwrites) &&
@@ -97,7 +97,7 @@ export function CreateVolume() {
         onChange={disk.setChoice}
         choices={[
           ["", "Choose a shared disk"],
-          ...freeDisks(blocks.answer).map((one): [string, string] => [one.device, describeDisk(one)]),
+          ...freeDisks(blocks.reply).map((one): [string, string] => [one.device, describeDisk(one)]),
           [OTHER, "Another device, image file or iSCSI URL"],
         ]}
       />

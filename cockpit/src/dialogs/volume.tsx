@@ -5,7 +5,7 @@ import { does, isTarget } from "../command";
 import { number } from "../json";
 import type { Volume } from "../model/volumes";
 import { usePoll } from "../poll";
-import { bytes } from "../words";
+import { bytes } from "../format";
 import { Name } from "../views/parts";
 import { ActionDialog } from "./ActionDialog";
 import { TextField } from "./fields";
@@ -102,9 +102,9 @@ export function ThawVolume({ directory }: { directory: string }) {
   );
 }
 
-function Growth({ answer }: { answer: unknown }) {
-  const size = (field: string) => bytes(number(answer, field) * number(answer, "block_size"));
-  if (number(answer, "groups") === 0) return <Content>There is nothing to add: the volume already fills its disk.</Content>;
+function Growth({ reply }: { reply: unknown }) {
+  const size = (field: string) => bytes(number(reply, field) * number(reply, "block_size"));
+  if (number(reply, "groups") === 0) return <Content>There is nothing to add: the volume already fills its disk.</Content>;
   return (
     <Content>
       {size("blocks")} would be added, for a total of {size("total_blocks")}. Every node must see the new disk size first.
@@ -113,17 +113,17 @@ function Growth({ answer }: { answer: unknown }) {
 }
 
 export function GrowVolume({ target }: { target: string }) {
-  const { answer, error } = usePoll(["corral", "grow", "--test", "--json", target], SELDOM);
+  const { reply, error } = usePoll(["corral", "grow", "--test", "--json", target], SELDOM);
   return (
     <ActionDialog
       title="Grow the volume"
       verb="Grow"
       done="The volume now fills its disk."
-      commands={number(answer, "groups") > 0 ? does.grow(target) : null}
+      commands={number(reply, "groups") > 0 ? does.grow(target) : null}
     >
-      {answer === undefined && !error && <Spinner size="md" aria-label="Checking the disk size" />}
+      {reply === undefined && !error && <Spinner size="md" aria-label="Checking the disk size" />}
       {error && <Content>{error.message}</Content>}
-      {answer !== undefined && <Growth answer={answer} />}
+      {reply !== undefined && <Growth reply={reply} />}
     </ActionDialog>
   );
 }

@@ -1,6 +1,6 @@
 /** The event timeline, from `corral events --json`. */
 import { entries, list, number, text } from "../json";
-import { count, duration } from "../words";
+import { count, duration } from "../format";
 import type { Mood } from "./status";
 
 export interface Event {
@@ -48,8 +48,8 @@ function readEvent(event: unknown): Event {
 }
 
 /** The newest first. */
-export function readEvents(answer: unknown): Event[] {
-  return list(answer, "events").map(readEvent).reverse();
+export function readEvents(reply: unknown): Event[] {
+  return list(reply, "events").map(readEvent).reverse();
 }
 
 const REPLAYS = ["recovered", "node-recovered"];

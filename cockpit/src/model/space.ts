@@ -17,13 +17,13 @@ export interface Space {
   groups: Group[];
 }
 
-export function readSpace(answer: unknown): Space {
+export function readSpace(reply: unknown): Space {
   return {
-    blockSize: number(answer, "block_size"),
-    blocks: number(answer, "blocks"),
-    free: number(answer, "free"),
-    files: number(answer, "dinodes"),
-    groups: list(answer, "groups").map((group, index) => ({
+    blockSize: number(reply, "block_size"),
+    blocks: number(reply, "blocks"),
+    free: number(reply, "free"),
+    files: number(reply, "dinodes"),
+    groups: list(reply, "groups").map((group, index) => ({
       number: index,
       block: number(group, "ri_addr"),
       blocks: number(group, "blocks"),

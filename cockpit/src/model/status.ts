@@ -1,6 +1,6 @@
 /** A volume's status, from `corral status --json`. */
 import { at, entries, isTrue, list, number, text, texts } from "../json";
-import { duration } from "../words";
+import { duration } from "../format";
 
 export interface Node {
   slot: number;
@@ -181,6 +181,6 @@ export function inWords(counts: [string, number][]): string {
   return counts.map(([word, count]) => `${count} ${word}`).join(", ");
 }
 
-export function readSettings(answer: unknown): [string, string][] {
-  return entries(answer).map(([name, value]) => [name, typeof value === "string" ? value : ""]);
+export function readSettings(reply: unknown): [string, string][] {
+  return entries(reply).map(([name, value]) => [name, typeof value === "string" ? value : ""]);
 }

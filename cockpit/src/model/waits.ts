@@ -49,10 +49,10 @@ function waitOfRange(range: unknown, resource: unknown, nameOf: (slot: number) =
 const MODES: Record<string, string> = { PR: "shared (PR)", CW: "deferred (CW)", EX: "exclusive (EX)" };
 
 /** The longest wait first. */
-export function readWaits(answer: unknown): Wait[] {
-  const nameOf = (slot: number) => text(answer, "names", String(slot)) || `node ${slot}`;
+export function readWaits(reply: unknown): Wait[] {
+  const nameOf = (slot: number) => text(reply, "names", String(slot)) || `node ${slot}`;
   const waits: Wait[] = [];
-  for (const resource of list(answer, "resources")) {
+  for (const resource of list(reply, "resources")) {
     const blocked = list(resource, "blocked_by").map((slot) => `the replay of ${nameOf(number(slot))}'s journal`);
     for (const lock of list(resource, "locks"))
       if (typeof at(lock, "requested") === "string") waits.push(waitOfLock(lock, resource, nameOf, blocked));

@@ -4,7 +4,7 @@ import { type ReactNode, useEffect, useRef, useState } from "react";
 import { countReplays, readEvents } from "../model/events";
 import { KEPT_MS, type Sample } from "../model/rates";
 import { usePoll } from "../poll";
-import { bytes, count } from "../words";
+import { bytes, count } from "../format";
 
 const EVENTS_MS = 3000;
 const REPLAY_PARTS = 30;
@@ -131,9 +131,9 @@ function figuresOf(samples: Sample[], replays: number[], nowMs: number): Figure[
 }
 
 export function ActivityTab({ directory, samples }: { directory: string; samples: Sample[] }) {
-  const { answer } = usePoll(["corral", "events", "--json", directory], EVENTS_MS);
+  const { reply } = usePoll(["corral", "events", "--json", directory], EVENTS_MS);
   const now = samples.at(-1)?.timeMs ?? Date.now();
-  const replays = countReplays(readEvents(answer), now, KEPT_MS, REPLAY_PARTS);
+  const replays = countReplays(readEvents(reply), now, KEPT_MS, REPLAY_PARTS);
   return (
     <div className="figures">
       {figuresOf(samples, replays, now).map((figure) => (

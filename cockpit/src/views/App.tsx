@@ -40,16 +40,16 @@ function useAdministrator(): boolean | null {
 function useActivity(mounts: Polled): Activity {
   const activity = useRef(new Activity());
   const last = useRef<unknown>(undefined);
-  if (mounts.answer !== last.current) activity.current.add(mounts.answer, Date.now());
-  last.current = mounts.answer;
+  if (mounts.reply !== last.current) activity.current.add(mounts.reply, Date.now());
+  last.current = mounts.reply;
   return activity.current;
 }
 
 /** True once a reply has arrived after the navigation to that volume, which may just have been mounted. */
-function useLooked(answer: unknown, target: string | undefined): boolean {
-  const before = useRef({ answer, target });
-  if (before.current.target !== target) before.current = { answer, target };
-  return answer !== before.current.answer;
+function useLooked(reply: unknown, target: string | undefined): boolean {
+  const before = useRef({ reply, target });
+  if (before.current.target !== target) before.current = { reply, target };
+  return reply !== before.current.reply;
 }
 
 function Volumes() {
@@ -59,9 +59,9 @@ function Volumes() {
   const fstab = usePoll(["findmnt", "--fstab", "--json", "-t", "corral"], DISKS_MS);
   const disks = usePoll(LSBLK, DISKS_MS);
   const activity = useActivity(mounts);
-  const looked = useLooked(mounts.answer, path[0]);
+  const looked = useLooked(mounts.reply, path[0]);
   if (mounts.error?.missing) return <Nothing title="The corral package is not installed on this host" />;
-  const volumes = findVolumes(mounts.answer, fstab.answer, disks.answer);
+  const volumes = findVolumes(mounts.reply, fstab.reply, disks.reply);
   const [target, tab] = path;
   if (target === undefined) return <VolumesView volumes={volumes} mounts={mounts} />;
   const volume = volumes.find((one) => one.target === target);

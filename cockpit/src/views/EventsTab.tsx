@@ -2,8 +2,8 @@ import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table";
 import { number } from "../json";
 import { type Event, readEvents } from "../model/events";
 import { usePoll } from "../poll";
-import { count } from "../words";
-import { Answered, Mark, Name, Nothing } from "./parts";
+import { count } from "../format";
+import { WithReply, Mark, Name, Nothing } from "./parts";
 
 const EVENTS_MS = 3000;
 
@@ -41,10 +41,10 @@ function Timeline({ events }: { events: Event[] }) {
 export function EventsTab({ directory }: { directory: string }) {
   const polled = usePoll(["corral", "events", "--json", directory], EVENTS_MS);
   return (
-    <Answered polled={polled}>
-      {(answer) => {
-        const events = readEvents(answer);
-        const leftOut = number(answer, "left_out");
+    <WithReply polled={polled}>
+      {(reply) => {
+        const events = readEvents(reply);
+        const leftOut = number(reply, "left_out");
         return (
           <>
             {events.length === 0 ? <Nothing title="No events yet" /> : <Timeline events={events} />}
@@ -52,6 +52,6 @@ export function EventsTab({ directory }: { directory: string }) {
           </>
         );
       }}
-    </Answered>
+    </WithReply>
   );
 }

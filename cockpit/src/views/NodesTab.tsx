@@ -15,8 +15,8 @@ import { useDialogs } from "../dialogs/place";
 import { isTrue, list, number, text, texts } from "../json";
 import { type Node, type Status, GONE, countEach, countStates, inWords, moodOf } from "../model/status";
 import { usePoll } from "../poll";
-import { count, duration } from "../words";
-import { Answered, Facts, Heads, Mark, Name, Nothing, RowActions } from "./parts";
+import { count, duration } from "../format";
+import { WithReply, Facts, Heads, Mark, Name, Nothing, RowActions } from "./parts";
 
 /** The number of nodes that can be read at a glance. */
 const FEW = 12;
@@ -131,13 +131,13 @@ function Away({ target, names }: { target: string; names: string[] }) {
   ));
 }
 
-function KeyRows({ answer }: { answer: unknown }) {
-  const keys = list(answer, "keys");
-  const unregistered = texts(answer, "unregistered");
+function KeyRows({ reply }: { reply: unknown }) {
+  const keys = list(reply, "keys");
+  const unregistered = texts(reply, "unregistered");
   return (
     <>
       <p>
-        Fencing method: {text(answer, "way") || "none"}.
+        Fencing method: {text(reply, "way") || "none"}.
         {unregistered.length > 0 && ` Fenced (no registered key): ${unregistered.join(", ")}.`}
       </p>
       {keys.length > 0 && (
@@ -169,7 +169,7 @@ function Keys({ target }: { target: string }) {
       <Title headingLevel="h2" size="lg">
         Fencing
       </Title>
-      <Answered polled={polled}>{(answer) => <KeyRows answer={answer} />}</Answered>
+      <WithReply polled={polled}>{(reply) => <KeyRows reply={reply} />}</WithReply>
     </>
   );
 }

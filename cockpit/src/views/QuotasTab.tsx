@@ -4,8 +4,8 @@ import { useDialogs } from "../dialogs/place";
 import { SetQuota } from "../dialogs/volume";
 import { list, number, text } from "../json";
 import { usePoll } from "../poll";
-import { bytes } from "../words";
-import { Answered, Heads, Name, Nothing } from "./parts";
+import { bytes } from "../format";
+import { WithReply, Heads, Name, Nothing } from "./parts";
 
 const QUOTAS_MS = 10_000;
 
@@ -35,8 +35,8 @@ function Record({ target, record, blockSize }: { target: string; record: unknown
   );
 }
 
-function Records({ target, answer }: { target: string; answer: unknown }) {
-  const records = list(answer, "records");
+function Records({ target, reply }: { target: string; reply: unknown }) {
+  const records = list(reply, "records");
   if (records.length === 0) return <Nothing title="No quota records" />;
   return (
     <Table aria-label="Quotas" variant="compact">
@@ -47,7 +47,7 @@ function Records({ target, answer }: { target: string; answer: unknown }) {
             key={`${text(record, "kind")} ${text(record, "id")}`}
             target={target}
             record={record}
-            blockSize={number(answer, "block_size")}
+            blockSize={number(reply, "block_size")}
           />
         ))}
       </Tbody>
@@ -64,20 +64,20 @@ export function QuotasTab({ target }: { target: string }) {
         <Title headingLevel="h2" size="lg">
           Usage by user and group
         </Title>
-        <Button variant="secondary" isDisabled={!polled.answer} onClick={() => open(<SetQuota target={target} />)}>
+        <Button variant="secondary" isDisabled={!polled.reply} onClick={() => open(<SetQuota target={target} />)}>
           Set quota
         </Button>
       </div>
-      <Answered polled={polled}>
-        {(answer) => (
+      <WithReply polled={polled}>
+        {(reply) => (
           <>
-            {text(answer, "quota") === "off" && (
+            {text(reply, "quota") === "off" && (
               <Alert isInline variant="info" title="Quotas are off on this mount. It neither tracks usage nor enforces limits." />
             )}
-            <Records target={target} answer={answer} />
+            <Records target={target} reply={reply} />
           </>
         )}
-      </Answered>
+      </WithReply>
     </>
   );
 }

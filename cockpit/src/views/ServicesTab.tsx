@@ -4,7 +4,7 @@ import { useDialogs } from "../dialogs/place";
 import { AddService, ChangeService, MoveService } from "../dialogs/services";
 import { isTrue, list, text, texts } from "../json";
 import { usePoll } from "../poll";
-import { Answered, Heads, Mark, Name, Nothing, RowActions } from "./parts";
+import { WithReply, Heads, Mark, Name, Nothing, RowActions } from "./parts";
 
 const SERVICES_MS = 3000;
 
@@ -28,9 +28,9 @@ function moodOf(state: string) {
   return state === "damaged" || state === "waiting" ? "warning" : "info";
 }
 
-function Services({ directory, answer }: { directory: string; answer: unknown }) {
-  const services = list(answer, "services");
-  const living = texts(answer, "living");
+function Services({ directory, reply }: { directory: string; reply: unknown }) {
+  const services = list(reply, "services");
+  const living = texts(reply, "living");
   if (services.length === 0)
     return (
       <Nothing title="There are no services">
@@ -74,18 +74,18 @@ export function ServicesTab({ directory }: { directory: string }) {
         <Title headingLevel="h2" size="lg">
           Failover services
         </Title>
-        <Button variant="secondary" isDisabled={!polled.answer} onClick={() => open(<AddService directory={directory} />)}>
+        <Button variant="secondary" isDisabled={!polled.reply} onClick={() => open(<AddService directory={directory} />)}>
           Add service
         </Button>
       </div>
-      <Answered polled={polled}>
-        {(answer) => (
+      <WithReply polled={polled}>
+        {(reply) => (
           <>
-            {text(answer, "trouble") && <p>{text(answer, "trouble")}</p>}
-            <Services directory={directory} answer={answer} />
+            {text(reply, "trouble") && <p>{text(reply, "trouble")}</p>}
+            <Services directory={directory} reply={reply} />
           </>
         )}
-      </Answered>
+      </WithReply>
     </>
   );
 }

@@ -4,7 +4,7 @@ import { useDialogs } from "../dialogs/place";
 import { ChangeSetting } from "../dialogs/volume";
 import { type Status, GONE, readSettings } from "../model/status";
 import { usePoll } from "../poll";
-import { Answered, Heads, Name } from "./parts";
+import { WithReply, Heads, Name } from "./parts";
 
 const SETTINGS_MS = 10_000;
 
@@ -24,8 +24,8 @@ export function SettingsTab({ target, status }: { target: string; status: Status
   const polled = usePoll(["corral", "config", "get", "--json", target], SETTINGS_MS);
   const inUse = !!status.directory || status.nodes.some((node) => !GONE.includes(node.state));
   return (
-    <Answered polled={polled}>
-      {(answer) => (
+    <WithReply polled={polled}>
+      {(reply) => (
         <>
           {inUse && (
             <Alert isInline isPlain variant="info" title="To change settings, unmount the volume on all nodes." />
@@ -33,7 +33,7 @@ export function SettingsTab({ target, status }: { target: string; status: Status
           <Table aria-label="Settings" variant="compact">
             <Heads titles={["Setting", "Value", "Meaning"]} actions />
             <Tbody>
-              {readSettings(answer).map(([name, value]) => (
+              {readSettings(reply).map(([name, value]) => (
                 <Tr key={name}>
                   <Td dataLabel="Setting">{name}</Td>
                   <Td dataLabel="Value">
@@ -58,6 +58,6 @@ export function SettingsTab({ target, status }: { target: string; status: Status
           </Table>
         </>
       )}
-    </Answered>
+    </WithReply>
   );
 }

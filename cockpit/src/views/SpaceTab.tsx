@@ -3,8 +3,8 @@ import { Table, Tbody, Td, Tr } from "@patternfly/react-table";
 import { type CSSProperties, useState } from "react";
 import { type Group, type Space, cellsOf, readSpace } from "../model/space";
 import { usePoll } from "../poll";
-import { bytes, count, percent } from "../words";
-import { Answered, Heads } from "./parts";
+import { bytes, count, percent } from "../format";
+import { WithReply, Heads } from "./parts";
 
 const SPACE_MS = 10_000;
 const MOST_CELLS = 512;
@@ -65,9 +65,9 @@ function GroupTable({ space }: { space: Space }) {
 export function SpaceTab({ target }: { target: string }) {
   const polled = usePoll(["corral", "df", "--groups", "--json", target], SPACE_MS);
   return (
-    <Answered polled={polled}>
-      {(answer) => {
-        const space = readSpace(answer);
+    <WithReply polled={polled}>
+      {(reply) => {
+        const space = readSpace(reply);
         const size = (blocks: number) => bytes(blocks * space.blockSize);
         const used = percent(space.blocks - space.free, space.blocks);
         return (
@@ -86,6 +86,6 @@ export function SpaceTab({ target }: { target: string }) {
           </>
         );
       }}
-    </Answered>
+    </WithReply>
   );
 }

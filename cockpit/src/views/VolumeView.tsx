@@ -30,7 +30,7 @@ import { ServicesTab } from "./ServicesTab";
 import { SettingsTab } from "./SettingsTab";
 import { SpaceTab } from "./SpaceTab";
 import { WaitingTab } from "./WaitingTab";
-import { Answered, Mark, Name } from "./parts";
+import { WithReply, Mark, Name } from "./parts";
 
 const STATUS_MS = 2000;
 
@@ -171,7 +171,7 @@ function showSelectedTab(): void {
 
 export function VolumeView({ volume, tab, activity }: { volume: Volume; tab: string; activity: Sample[] }) {
   const polled = usePoll(["corral", "status", "--json", volume.target], STATUS_MS);
-  const isShown = polled.answer !== undefined;
+  const isShown = polled.reply !== undefined;
   useEffect(showSelectedTab, [tab, isShown]);
   return (
     <>
@@ -185,9 +185,9 @@ export function VolumeView({ volume, tab, activity }: { volume: Volume; tab: str
           <Name>{volume.target}</Name>
         </BreadcrumbItem>
       </Breadcrumb>
-      <Answered polled={polled}>
-        {(answer) => {
-          const status = readStatus(answer);
+      <WithReply polled={polled}>
+        {(reply) => {
+          const status = readStatus(reply);
           return (
             <>
               <Head volume={volume} status={status} />
@@ -208,7 +208,7 @@ export function VolumeView({ volume, tab, activity }: { volume: Volume; tab: str
             </>
           );
         }}
-      </Answered>
+      </WithReply>
     </>
   );
 }

@@ -16,7 +16,7 @@ import { MountVolume } from "../dialogs/volume";
 import { type Status, countStates, inWords, readStatus, verdict } from "../model/status";
 import type { Volume } from "../model/volumes";
 import { type Polled, usePoll } from "../poll";
-import { Answered, Facts, Mark, Name, Nothing } from "./parts";
+import { WithReply, Facts, Mark, Name, Nothing } from "./parts";
 
 const MOUNTED_MS = 3000;
 const UNMOUNTED_MS = 15_000;
@@ -34,7 +34,7 @@ function VolumeFacts({ volume, status }: { volume: Volume; status: Status | null
 function VolumeCard({ volume }: { volume: Volume }) {
   const { open } = useDialogs();
   const polled = usePoll(["corral", "status", "--json", volume.target], volume.mounted ? MOUNTED_MS : UNMOUNTED_MS);
-  const status = polled.answer === undefined ? null : readStatus(polled.answer);
+  const status = polled.reply === undefined ? null : readStatus(polled.reply);
   const { word, mood } = status ? verdict(status) : { word: polled.error ? "No response" : "Loading", mood: "info" as const };
   return (
     <Card isFullHeight component="article">
@@ -74,7 +74,7 @@ export function VolumesView({ volumes, mounts }: { volumes: Volume[]; mounts: Po
           </Button>
         </FlexItem>
       </Flex>
-      <Answered polled={mounts}>
+      <WithReply polled={mounts}>
         {() =>
           volumes.length === 0 ? (
             <Nothing title="This host has no Corral volume">
@@ -88,7 +88,7 @@ export function VolumesView({ volumes, mounts }: { volumes: Volume[]; mounts: Po
             </Gallery>
           )
         }
-      </Answered>
+      </WithReply>
     </>
   );
 }

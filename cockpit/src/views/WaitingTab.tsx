@@ -5,8 +5,8 @@ import { number } from "../json";
 import type { Status, WaitingProcess } from "../model/status";
 import { type Wait, readWaits } from "../model/waits";
 import { usePoll } from "../poll";
-import { duration } from "../words";
-import { Answered, Heads, Name } from "./parts";
+import { duration } from "../format";
+import { WithReply, Heads, Name } from "./parts";
 
 const LOCKS_MS = 3000;
 /** A longer list is of no use to a reader. */
@@ -73,10 +73,10 @@ export function WaitingTab({ directory, status }: { directory: string; status: S
       <Title headingLevel="h2" size="lg">
         Locks
       </Title>
-      <Answered polled={polled}>
-        {(answer) => {
-          const waits = readWaits(answer);
-          const leftOut = number(answer, "resources_left_out") + Math.max(0, waits.length - MOST);
+      <WithReply polled={polled}>
+        {(reply) => {
+          const waits = readWaits(reply);
+          const leftOut = number(reply, "resources_left_out") + Math.max(0, waits.length - MOST);
           return (
             <>
               <Locks waits={waits} />
@@ -84,7 +84,7 @@ export function WaitingTab({ directory, status }: { directory: string; status: S
             </>
           );
         }}
-      </Answered>
+      </WithReply>
       <Checkbox
         id="paths"
         label="Resolve file paths (slow on large volumes)"

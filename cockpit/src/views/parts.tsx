@@ -60,8 +60,8 @@ export function Commands({ commands }: { commands: Command[] }) {
 }
 
 /** Shows the reply once there is one, with any error above it. */
-export function Answered({ polled, children }: { polled: Polled; children: (answer: unknown) => ReactNode }) {
-  const { answer, error } = polled;
+export function WithReply({ polled, children }: { polled: Polled; children: (reply: unknown) => ReactNode }) {
+  const { reply, error } = polled;
   return (
     <>
       {error && (
@@ -69,8 +69,8 @@ export function Answered({ polled, children }: { polled: Polled; children: (answ
           {error.message}
         </Alert>
       )}
-      {answer === undefined && !error && <Spinner aria-label="Loading" />}
-      {answer !== undefined && children(answer)}
+      {reply === undefined && !error && <Spinner aria-label="Loading" />}
+      {reply !== undefined && children(reply)}
     </>
   );
 }

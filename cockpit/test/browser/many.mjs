@@ -1,11 +1,11 @@
-/** Tests the plugin with a large cluster, simulated by the canned output of test/answers.ts. */
+/** Tests the plugin with a large cluster, simulated by the canned output of test/replies.ts. */
 import assert from "node:assert/strict";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { build } from "esbuild";
-import { tab } from "./deeds.mjs";
-import { folder, openPage, picture, startCockpit } from "./stage.mjs";
+import { tab } from "./actions.mjs";
+import { folder, openPage, picture, startCockpit } from "./fixture.mjs";
 
 const NODES = 64;
 const STAND_IN = `#!/bin/sh
@@ -18,12 +18,12 @@ async function makeStandIn() {
   const programs = join(folder, "made-up");
   mkdirSync(programs);
   writeFileSync(join(programs, "corral"), STAND_IN, { mode: 0o755 });
-  const made = join(programs, "answers.mjs");
-  const source = fileURLToPath(new URL("../answers.ts", import.meta.url));
+  const made = join(programs, "replies.mjs");
+  const source = fileURLToPath(new URL("../replies.ts", import.meta.url));
   await build({ entryPoints: [source], outfile: made, bundle: true, format: "esm", logLevel: "warning" });
-  const { answersOf } = await import(pathToFileURL(made));
-  for (const [name, answer] of Object.entries(answersOf(NODES)))
-    writeFileSync(join(programs, `${name}.json`), JSON.stringify(answer));
+  const { repliesOf } = await import(pathToFileURL(made));
+  for (const [name, reply] of Object.entries(repliesOf(NODES)))
+    writeFileSync(join(programs, `${name}.json`), JSON.stringify(reply));
   return programs;
 }
 

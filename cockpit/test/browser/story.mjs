@@ -8,7 +8,7 @@ import assert from "node:assert/strict";
 import { closeSync, openSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import * as deeds from "./deeds.mjs";
+import * as actions from "./actions.mjs";
 import { lookAtMany } from "./many.mjs";
 import {
   Node,
@@ -23,7 +23,7 @@ import {
   start,
   startBrowser,
   startCockpit,
-} from "./stage.mjs";
+} from "./fixture.mjs";
 
 const NASTY = "<img src=x onerror=alert(1)>";
 const image = join(folder, "volume.img");
@@ -31,29 +31,29 @@ const devices = [];
 
 async function dieAndComeBack(view, node) {
   await node.kill();
-  await deeds.tab(view, "Events");
+  await actions.tab(view, "Events");
   for (const happened of ["was declared dead", "was fenced by one", "was recovered by one"])
     await view.getByText(`${node.name} ${happened}`).first().waitFor();
   await picture(view, "events");
-  await deeds.waitForState(view, node, "offline");
+  await actions.waitForState(view, node, "offline");
   await node.start(image, "services");
-  await deeds.waitForState(view, node, "online");
+  await actions.waitForState(view, node, "online");
 }
 
 /** One node has a lock on a file, and a process of another one waits for it. */
 async function waitForLock(view, one, two) {
   writeFileSync(join(one.root, NASTY), "");
   const holder = start(["flock", "--no-fork", join(one.root, NASTY), "sleep", "infinity"]);
-  await deeds.tab(view, "Locks");
+  await actions.tab(view, "Locks");
   const waiter = start(["flock", join(two.root, NASTY), "true"]);
   await view.getByLabel("Resolve file paths").check();
   await view.getByText(NASTY).first().waitFor();
   await picture(view, "waiting");
-  await deeds.choose(view, "Actions", "Unmount");
-  await deeds.isRefused(view, "Unmount", /in use by process/);
-  await deeds.press(view, "Cancel");
+  await actions.choose(view, "Actions", "Unmount");
+  await actions.isRefused(view, "Unmount", /in use by process/);
+  await actions.press(view, "Cancel");
   // Services had to stop for that, and may run here again at once.
-  await deeds.tab(view, "Services");
+  await actions.tab(view, "Services");
   await view.getByText("There are no services").waitFor();
   holder.kill();
   waiter.kill();
@@ -62,7 +62,7 @@ async function waitForLock(view, one, two) {
 
 async function lookAtAll(view) {
   for (const name of ["Nodes", "Activity", "Space", "Quotas", "Services", "Settings"]) {
-    await deeds.tab(view, name);
+    await actions.tab(view, name);
     await view.getByLabel("Loading").first().waitFor({ state: "detached" });
     await picture(view, name.toLowerCase());
   }
@@ -82,29 +82,29 @@ async function followStyle(page, view) {
 }
 
 async function onImageFile(page, view, [one, two, three]) {
-  await deeds.createVolume(view, image);
+  await actions.createVolume(view, image);
   run("corral", "config", "set", image, "failure-timeout", "2s");
-  await deeds.mountVolume(view, image, one);
+  await actions.mountVolume(view, image, one);
   await two.start(image, "services");
   await three.start(image, "services");
   await view.getByText(three.root, { exact: true }).first().waitFor();
   await picture(view, "volumes");
   await followStyle(page, view);
   await view.getByRole("article").filter({ hasText: one.root }).getByRole("button", { name: "test:page" }).click();
-  for (const node of [one, two, three]) await deeds.waitForState(view, node, "online");
+  for (const node of [one, two, three]) await actions.waitForState(view, node, "online");
   await dieAndComeBack(view, two);
-  await deeds.expelAndAdmit(view, three);
-  await deeds.freezeAndThaw(view);
-  await deeds.addJournals(view);
+  await actions.expelAndAdmit(view, three);
+  await actions.freezeAndThaw(view);
+  await actions.addJournals(view);
   truncateSync(image, 768 << 20);
-  await deeds.grow(view);
-  await deeds.setQuota(view, NASTY);
-  await deeds.runService(view, [one, three], NASTY);
+  await actions.grow(view);
+  await actions.setQuota(view, NASTY);
+  await actions.runService(view, [one, three], NASTY);
   await waitForLock(view, one, two);
   await lookAtAll(view);
   for (const node of [two, three]) await node.unmount();
-  await deeds.choose(view, "Actions", "Unmount");
-  await deeds.confirm(view, "Unmount");
+  await actions.choose(view, "Actions", "Unmount");
+  await actions.confirm(view, "Unmount");
 }
 
 /** Two hosts share a disk without reservations, so an operator must confirm that a dead node is off. */
@@ -112,21 +112,21 @@ async function onDisks(view, [one, two]) {
   for (const _ of [one, two]) devices.push(run("losetup", "--find", "--show", image).trim());
   writeFileSync(fstab, `${devices[0]} ${one.root} corral noauto 0 0\n`);
   await view.getByRole("article").filter({ hasText: devices[0] }).getByRole("button", { name: "test:page" }).click();
-  await deeds.changeSetting(view, "failure-timeout", "soon", /soon/, "1s");
-  await deeds.changeSetting(view, "fence", "magic", /magic/, "manual");
-  await deeds.choose(view, "Actions", "Mount");
-  await deeds.fillMount(view, one);
-  await deeds.confirm(view, "Mount");
+  await actions.changeSetting(view, "failure-timeout", "soon", /soon/, "1s");
+  await actions.changeSetting(view, "fence", "magic", /magic/, "manual");
+  await actions.choose(view, "Actions", "Mount");
+  await actions.fillMount(view, one);
+  await actions.confirm(view, "Mount");
   await two.start(devices[1]);
-  await deeds.waitForState(view, two, "online");
+  await actions.waitForState(view, two, "online");
   await two.kill();
   await view.getByRole("button", { name: "Confirm fencing" }).click();
   await picture(view, "acknowledge");
-  await deeds.shows(view, "corral fence ack -y");
-  await deeds.confirm(view, "Confirm");
-  await deeds.waitForState(view, two, "offline");
-  await deeds.choose(view, "Actions", "Unmount");
-  await deeds.confirm(view, "Unmount");
+  await actions.shows(view, "corral fence ack -y");
+  await actions.confirm(view, "Confirm");
+  await actions.waitForState(view, two, "offline");
+  await actions.choose(view, "Actions", "Unmount");
+  await actions.confirm(view, "Unmount");
   rmSync(fstab);
 }
 

@@ -6,7 +6,7 @@ const range = <T>(count: number, make: (index: number) => T) => Array.from({ len
 const WAITS = { slot: 1, requested: "EX", for_ms: 12_345, waits_for: [{ slot: 0 }, { slot: 2 }] };
 
 /** The keys are the distinguishing arguments, joined by "-". */
-export function answersOf(nodes: number): Record<string, unknown> {
+export function repliesOf(nodes: number): Record<string, unknown> {
   const status = cluster(nodes, 3);
   const names = status.cluster.nodes.map((node) => node.name);
   const nameOf = (index: number) => names[index % nodes] ?? "";

@@ -1,6 +1,6 @@
 /** An administrator's actions in the plugin, each through its dialog. `view` is the plugin's frame. */
 import assert from "node:assert/strict";
-import { picture } from "./stage.mjs";
+import { picture } from "./fixture.mjs";
 
 export const dialog = (view) => view.getByRole("dialog");
 export const field = (view, name) => dialog(view).getByLabel(name, { exact: true });
