@@ -24,7 +24,7 @@ struct ListAwaiter {
   }
   void await_resume() const noexcept {}
 };
-/// The same, and returns when the errand of the coroutine that waits is called off.
+/// The same, and returns when the waiting coroutine's request is cancelled.
 struct InterruptibleAwaiter : ListAwaiter {
   explicit InterruptibleAwaiter(WaitList& waiters) : ListAwaiter{waiters} {}
   InterruptibleWait interruptible;
@@ -50,7 +50,7 @@ class Signal {
   }
   bool has_waiters() const { return !waiters_.empty(); }
   auto wait() { return detail::ListAwaiter{waiters_}; }
-  /// Returns also when the coroutine's errand is called off: CancellationToken::is_cancelled().
+  /// Returns also when the coroutine's request is cancelled: CancellationToken::is_cancelled().
   auto wait_interruptibly() { return detail::InterruptibleAwaiter(waiters_); }
   /// Waits until notified (true) or until `due` (false).
   auto wait_until(Time due) { return TimedAwaiter{*this, due, {}, {}}; }
@@ -243,7 +243,7 @@ class Completion {
     if (Waiter* waiter = waiters_.first()) executor_.make_ready(*waiter);
   }
   auto wait() { return Awaiter{*this, {}}; }
-  /// Returns when it is set, or the coroutine's errand is called off. The value is still to be had.
+  /// Returns when it is set, or the coroutine's request is cancelled. The value is still to be had.
   Task<void> wait_until_set_or_called_off() {
     while (!is_set() && !CancellationToken::is_cancelled())
       co_await detail::InterruptibleAwaiter(waiters_);

@@ -101,7 +101,7 @@ class WaitList;
 class CancellationToken;
 
 namespace detail {
-/// On which errand the coroutine is that runs, if it is on any (cancellation_token.h).
+/// The cancellation token of the running coroutine, if it has one (cancellation_token.h).
 inline constinit thread_local CancellationToken* current_token = nullptr;
 }  // namespace detail
 
@@ -242,7 +242,7 @@ class Scope {
   Scope& operator=(const Scope&) = delete;
   ~Scope();
 
-  /// Runs the task in place until it waits for the first time, then keeps it until it ends. It is on no errand, even
+  /// Runs the task in place until it waits for the first time, then keeps it until it ends. It has no token, even
   /// if the coroutine that spawns it is.
   void spawn(Task<void> task);
   /// Number of tasks that have not ended.

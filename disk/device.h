@@ -71,7 +71,7 @@ class Device {
   virtual Task<Result<>> read(std::uint64_t offset_bytes, std::span<const ReadSpan> spans) = 0;
   /// Writes the spans, in order, from `offset_bytes` on. ENOSPC past the end of the device, EROFS on a read-only one.
   virtual Task<Result<>> write(std::uint64_t offset_bytes, std::span<const WriteSpan> spans, WriteMode mode) = 0;
-  /// read() or write(), where the device may run a sequel. For flush() the write has completed when that runs.
+  /// read() or write(), where the device may run a completion hook. For flush() the write has completed when that runs.
   virtual Task<Result<>> carry(Transfer transfer);
   /// Makes every write that completed before the call stable.
   virtual Task<Result<>> flush() = 0;

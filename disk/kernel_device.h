@@ -71,7 +71,7 @@ class KernelDevice final : public StorageDevice {
   DeviceGeometry geometry_;
   Gate gate_;
   std::unique_ptr<IoQueue> queue_;
-  std::unique_ptr<IoQueue> threads_;  ///< for transfers with sequels; may be null
+  std::unique_ptr<IoQueue> threads_;  ///< for transfers with completion hooks; may be null
   HelperThreads helper_;
   std::unique_ptr<Reservations> reservations_;
   std::optional<FileLifeLocks> life_locks_;

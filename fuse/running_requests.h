@@ -5,7 +5,7 @@
 /// it sends one INTERRUPT. A later one that kills the process is not told; and once the request has been read by this
 /// process the killed one waits for its answer, whatever comes. A signal that does not kill must not end anything: no
 /// program expects EINTR from open(2) or mkdir(2). So from the INTERRUPT on it is looked up now and then whether the
-/// kernel has marked the thread to be killed (fatal_signal_pending()), and then the request's errand is called off.
+/// kernel has marked the thread to be killed (fatal_signal_pending()), and then the request is cancelled.
 ///
 /// For a direct read or write no INTERRUPT comes at all: the kernel sends it in the background, and the thread waits
 /// where no signal reaches it (fuse_direct_IO() in fs/fuse/file.c). So the thread of a request that has lasted for a
@@ -42,7 +42,7 @@ class RunningRequests {
       : executor_(executor), release_caller_(std::move(release_caller)), watch_(executor) {}
   ~RunningRequests() { CHECK_INVARIANT(first_ == nullptr); }
 
-  /// One request that a process waits for; its coroutine is on this errand.
+  /// One request that a process waits for; its coroutine carries this cancellation token.
   class Running {
    public:
     Running(RunningRequests& all, const Message& request);

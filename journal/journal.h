@@ -113,7 +113,7 @@ class Journal {
   Task<Result<>> show_use();
 
   /// Waits for log space (and for a flush that is just setting states aside). EIO after failure; ENOSPC if `size` can
-  /// never fit (callers split large jobs by max_transaction_blocks()); EINTR if the errand was called off, of which
+  /// never fit (callers split large jobs by max_transaction_blocks()); EINTR if the request was cancelled, of which
   /// this would be the first change.
   Task<Result<Transaction>> begin(TransactionSize size);
   std::uint32_t max_transaction_blocks() const;

@@ -118,13 +118,13 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
     co_return std::unexpected(cluster::expelled(options.name).within(device.name()));
   options.device = device_identity(device.name());
   CO_TRY(options.mapping, co_await watch_mapping(loop, devices.mapping, volume, *area, options.device, logger));
-  mount->witness_ = std::make_unique<cluster::TlsCloneDetector>(loop, header);
+  mount->clone_detector_ = std::make_unique<cluster::TlsCloneDetector>(loop, header);
   // Before anything is written: what a node leaves behind on a disk, a reservation for instance, would be in the way
   // when the copy is made a volume of its own.
-  CO_TRY_VOID(co_await check_is_original(loop.executor(), *mount->witness_, *area));
+  CO_TRY_VOID(co_await check_is_original(loop.executor(), *mount->clone_detector_, *area));
   mount->programs_ = std::make_unique<SpawnedPrograms>(loop);
   CO_TRY(mount->fencer_, co_await choose_fencer({loop.executor(), *area, devices.writes, *mount->programs_, watchdog,
-                                                 *mount->witness_, options.name, logger},
+                                                 *mount->clone_detector_, options.name, logger},
                                                 header));
   devices.paths.watch(logger);
   CO_TRY(mount->links_, listen_for_peers(loop, header, settings.port, logger));

@@ -33,7 +33,7 @@ class ClusterMount {
 
  private:
   ClusterMount() = default;
-  std::unique_ptr<cluster::TlsCloneDetector> witness_;
+  std::unique_ptr<cluster::TlsCloneDetector> clone_detector_;
   std::unique_ptr<SpawnedPrograms> programs_;
   std::unique_ptr<cluster::Fencer> fencer_;
   std::unique_ptr<cluster::TlsLinks> links_;

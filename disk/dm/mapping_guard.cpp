@@ -49,7 +49,7 @@ Task<Result<>> MappingGuard::write(std::uint64_t offset_bytes, std::span<const W
 
 Task<Result<>> MappingGuard::carry(Transfer transfer) {
   if (!read_table_) return device_.carry(transfer);
-  // A sequel would reply to the kernel before the check.
+  // A completion hook would reply to the kernel before the check.
   transfer.completion_hook = nullptr;
   return guarded(device_.carry(transfer), transfer.writes);
 }

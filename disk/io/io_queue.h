@@ -53,7 +53,7 @@ class IoQueue : protected EventLoop::TurnHook {
   std::uint64_t in_flight() const { return in_flight_; }
   /// The total number of requests so far.
   std::uint64_t requests() const { return requests_; }
-  /// True if requests complete on other threads, which run their Sequels.
+  /// True if requests complete on other threads, which run their completion hooks.
   virtual bool runs_completion_hooks() const { return false; }
   /// See StorageDevice::remark().
   virtual std::string remark() const { return {}; }

@@ -21,7 +21,7 @@ class ThreadedQueue : public IoQueue {
 
   ThreadedQueue(EventLoop& loop, unsigned depth) : IoQueue(loop, depth), loop_(loop) {}
 
-  /// May be called on any thread. Runs the requests' Sequels first.
+  /// May be called on any thread. Runs the requests' completion hooks first.
   void hand_back(std::span<const Completion> completions);
   bool end_turn() override;
 

@@ -345,9 +345,9 @@ Task<Result<>> MultipathReservations::add(std::shared_ptr<Path> path, std::size_
 Task<Result<>> MultipathReservations::prove(std::size_t unproven, bool registered) {
   const Time limit = executor_.now() + kProofLimit;
   for (;;) {
-    const PathSet::Calls witnesses =
+    const PathSet::Calls probes =
         co_await paths_.on_each(register_command(key_, key_, persist_), is_confirmed, kQueryPatience);
-    if (std::ranges::any_of(witnesses, &PathSet::Call::succeeded)) break;
+    if (std::ranges::any_of(probes, &PathSet::Call::succeeded)) break;
     const Result<std::size_t> listed = co_await count(key_);
     if (listed && *listed > unproven) break;
     if (listed && (registered || *listed == 0)) co_return co_await give_up(key_removed().error());

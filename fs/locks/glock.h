@@ -75,7 +75,7 @@ class Glock : public boost::intrusive::list_base_hook<> {
   BlockOwner& blocks() { return blocks_; }
 
   /// Waits for its turn, and until the node is certain of its locks. EIO when the mount has withdrawn, EINTR when the
-  /// errand is called off (base/cancellation_token.h).
+  /// request is cancelled (base/cancellation_token.h).
   Task<Result<GlockHolder>> acquire(GlockMode mode);
   /// Empty if it cannot be had at once; never asks other nodes.
   std::optional<GlockHolder> try_acquire(GlockMode mode);

@@ -169,7 +169,7 @@ Task<void> hold_cancellably(GlockRef glock, GlockMode mode, CancellationToken& t
 }
 }  // namespace
 
-TEST_CASE("an errand that is called off waits for a glock no more, and is in no holder's way") {
+TEST_CASE("a cancelled request stops waiting for a glock, and blocks no holder") {
   const bool attempts = GENERATE(false, true);
   Node node;
   CancellationToken unwanted(node.executor), wanted(node.executor);
@@ -197,7 +197,7 @@ TEST_CASE("an errand that is called off waits for a glock no more, and is in no 
   CHECK(glock->node_mode() == GlockMode::unlocked);
 }
 
-TEST_CASE("an errand that has changed something is not called off any more") {
+TEST_CASE("a request that has changed something can no longer be cancelled") {
   Node node;
   CancellationToken token(node.executor);
   int error = -1;
