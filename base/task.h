@@ -243,7 +243,7 @@ class Scope {
   ~Scope();
 
   /// Runs the task in place until it waits for the first time, then keeps it until it ends. It has no token, even
-  /// if the coroutine that spawns it is.
+  /// if the coroutine that spawns it has one.
   void spawn(Task<void> task);
   /// Number of tasks that have not ended.
   std::size_t running() const { return running_; }
