@@ -58,15 +58,15 @@ Result<> Engine::cancel(LockId id) {
 /// After an operation was begun: carries out what this node can do itself, and all where no answers are expected.
 void Engine::get_on_with(LockId id) {
   inbox_.handle_own();
-  if (!own_.expects_no_answers()) return;
+  if (!own_.expects_no_replies()) return;
   // A master that lives is not to grant it later.
   [[maybe_unused]] const auto cancelled = cancel(id);
-  own_.end_unanswered(id);
+  own_.end_without_reply(id);
 }
 
-void Engine::expect_no_answers() {
-  if (node_.out_of_cluster() || own_.expects_no_answers()) return;
-  for (LockId id : own_.expect_no_answers())
+void Engine::expect_no_replies() {
+  if (node_.out_of_cluster() || own_.expects_no_replies()) return;
+  for (LockId id : own_.expect_no_replies())
     get_on_with(id);
 }
 
@@ -100,7 +100,7 @@ void Engine::received(const FrameHeader& header, std::vector<Message> messages) 
   if (header.to != node_.self || header.view < node_.view.number)
     return;  // meant for an earlier life, or said in an earlier view
   if (header.view > node_.view.number) return recovery_.received_early(header, messages);
-  if (!node_.view.contains(header.from)) return node_.fault(header.from, "speaks in a view that it is not a member of");
+  if (!node_.view.contains(header.from)) return node_.fault(header.from, "sends in a view that it is not a member of");
   for (Message& message : messages)
     inbox_.received(header.from, message);
 }

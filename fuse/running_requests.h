@@ -5,7 +5,7 @@
 /// it sends one INTERRUPT. A later one that kills the process is not told; and once the request has been read by this
 /// process the killed one waits for its answer, whatever comes. A signal that does not kill must not end anything: no
 /// program expects EINTR from open(2) or mkdir(2). So from the INTERRUPT on it is looked up now and then whether the
-/// kernel has marked the thread to be killed (fatal_signal_pending()), and then the request's errand is called off.
+/// kernel has marked the thread to be killed (fatal_signal_pending()), and then the request is cancelled.
 ///
 /// For a direct read or write no INTERRUPT comes at all: the kernel sends it in the background, and the thread waits
 /// where no signal reaches it (fuse_direct_IO() in fs/fuse/file.c). So the thread of a request that has lasted for a
@@ -22,7 +22,7 @@
 #include <string>
 #include <vector>
 
-#include "base/errand.h"
+#include "base/cancellation_token.h"
 #include "base/sync.h"
 #include "fuse/kernel/channel.h"
 
@@ -30,19 +30,19 @@ namespace corral {
 
 /// Not those that end something: they come when a process lets go, perhaps as it dies, and have to be done. `request`
 /// is well-formed.
-bool can_be_called_off(const Message& request);
+bool is_cancellable(const Message& request);
 /// Whether its process may go on before the request is done. Not one that asks for a lock, for what a dead process has
 /// locked would stay locked.
 bool can_be_left_alone(const Message& request);
 
 class RunningRequests {
  public:
-  /// `let_go` replies to the request's thread, or returns false if that must wait.
-  RunningRequests(Executor& executor, std::function<bool(std::uint64_t unique)> let_go)
-      : executor_(executor), let_go_(std::move(let_go)), watch_(executor) {}
+  /// `release_caller` replies to the request's thread, or returns false if that must wait.
+  RunningRequests(Executor& executor, std::function<bool(std::uint64_t unique)> release_caller)
+      : executor_(executor), release_caller_(std::move(release_caller)), watch_(executor) {}
   ~RunningRequests() { CHECK_INVARIANT(first_ == nullptr); }
 
-  /// One request that a process waits for; its coroutine is on this errand.
+  /// One request that a process waits for; its coroutine carries this cancellation token.
   class Running {
    public:
     Running(RunningRequests& all, const Message& request);
@@ -65,13 +65,13 @@ class RunningRequests {
     Time since_;
     Time looked_at_;  ///< without an INTERRUPT
     bool may_die_untold_;
-    bool can_be_called_off_;
+    bool is_cancellable_;
     bool can_be_left_alone_;
     bool signalled_ = false;
     bool killed_ = false;
-    bool let_go_ = false;
-    Errand errand_;
-    OnErrand on_errand_{errand_};
+    bool caller_released_ = false;
+    CancellationToken token_;
+    CancellationScope cancellation_scope_{token_};
   };
 
   /// INTERRUPT of the request with this number.
@@ -92,7 +92,7 @@ class RunningRequests {
   bool look_at_all();
 
   Executor& executor_;
-  std::function<bool(std::uint64_t unique)> let_go_;
+  std::function<bool(std::uint64_t unique)> release_caller_;
   Running* first_ = nullptr;
   bool watching_ = false;
   Scope watch_;

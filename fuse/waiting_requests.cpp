@@ -10,7 +10,7 @@ namespace corral {
 
 namespace {
 constexpr Duration kBetweenLooks = std::chrono::milliseconds(100);
-constexpr Duration kLongestHoldingUp = std::chrono::seconds(10);
+constexpr Duration kLongestBlocking = std::chrono::seconds(10);
 
 /// A thread that has submitted an asynchronous request may end before the answer, and its process live on.
 bool is_dying(std::uint32_t thread, std::uint32_t process) {
@@ -81,7 +81,7 @@ bool WaitingRequests::is_in_vain(const Waiting& waiting) const {
 /// The lost life ends when the kernel has dropped its pages, and a killed process when its asynchronous requests are
 /// answered. For that the kernel may need a lock that a waiting request has, or its place among the requests in the
 /// background.
-bool WaitingRequests::may_hold_up_next_life() const {
+bool WaitingRequests::may_block_next_incarnation() const {
   if (context_.filesystem == nullptr)
     return waiting_.size() >= context_.settings.background_requests && !context_.survivors.with_lost_locks().empty() &&
            (awaited_.empty() ||
@@ -89,21 +89,21 @@ bool WaitingRequests::may_hold_up_next_life() const {
   return context_.filesystem->volume().withdrawn && context_.caches.is_dropping_all();
 }
 
-bool WaitingRequests::holds_up_next_life() {
-  if (!may_hold_up_next_life()) {
+bool WaitingRequests::blocks_next_incarnation() {
+  if (!may_block_next_incarnation()) {
     kernel_busy_since_.reset();
     return false;
   }
   const Time now = context_.executor.now();
   if (!kernel_busy_since_) kernel_busy_since_ = now;
-  return now - *kernel_busy_since_ > kLongestHoldingUp;
+  return now - *kernel_busy_since_ > kLongestBlocking;
 }
 
 Task<void> WaitingRequests::watch() {
   while (!waiting_.empty()) {
     co_await context_.executor.sleep_for(kBetweenLooks);
     if (waiting_.empty()) break;
-    const bool all = holds_up_next_life();
+    const bool all = blocks_next_incarnation();
     waiting_.remove_if([this, all](const Waiting& waiting) {
       if (!all && !is_in_vain(waiting)) return false;
       context_.channel.answer(waiting.request, EIO, {}, true);

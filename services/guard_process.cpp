@@ -207,7 +207,7 @@ void Guard::say(const json& message) const {
 }
 
 void Guard::say_state(const char* state) const {
-  say({{"state", state}, {"group", group_.folder()}});
+  say({{"state", state}, {"group", group_.directory()}});
 }
 
 pid_t Guard::start_command(const std::string& command) {
@@ -368,7 +368,7 @@ int Guard::run() {
     if (!may_run()) kill_all("the node's lease has expired", true);
     if (phase_ == Phase::stopping && now() >= kill_due_) kill_all("killed: it did not stop in time", false);
     if (phase_ != Phase::killing) {
-      addresses_->look_after();
+      addresses_->maintain();
       check();
     }
     wait();

@@ -33,15 +33,15 @@ struct Service {
   static Result<Service> parse(std::string name, std::string_view text);
   std::string text() const;
   /// Validates the fields. Fails with EINVAL and the reason.
-  Result<> check_sense() const;
+  Result<> validate_fields() const;
   bool operator==(const Service&) const = default;
 };
 
 /// Letters, digits, "-", "_" and ".", at most 64, not beginning with a dot.
 bool is_service_name(std::string_view name);
 
-inline constexpr const char* kCorralFolder = ".corral";     ///< in the volume's root directory
-inline constexpr const char* kServicesFolder = "services";  ///< in kCorralFolder
+inline constexpr const char* kCorralDirectory = ".corral";     ///< in the volume's root directory
+inline constexpr const char* kServicesDirectory = "services";  ///< in kCorralDirectory
 inline constexpr const char* kDefinitionEnding = ".json";
 inline constexpr const char* kLockEnding = ".lock";  ///< the node that holds its flock runs the service
 inline constexpr std::size_t kMostDefinitionBytes = 65536;

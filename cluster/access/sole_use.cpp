@@ -19,20 +19,20 @@ std::string describe(const ObservedNode& node, const char* more) {
   return fmt::format("node {} (slot {}, {}{})", node.slot.name, node.slot.id.value, name_of(node.state), more);
 }
 
-/// Whether it is known to write to this very device, whatever that is called on its host: neither registrations nor
-/// locks come along with a copy.
+/// True if the node is known to write to this very device, under whatever name. A clone of the disk inherits neither
+/// registrations nor locks.
 bool is_admitted_here(const ObservedNode& node) {
   if (node.slot.alone) return false;
   const FencingWay way = way_of_key(node.slot.key);
   return node.admitted.value_or(false) && (way == FencingWay::reservations || way == FencingWay::life_locks);
 }
 
-/// True for a program of this host that had the device alone: it has ended, or the kernel will keep this one out.
+/// True for a local tool that had exclusive access. Either it has exited, or the kernel will refuse this open.
 bool is_over(const ObservedNode& silent) {
   return silent.slot.alone && silent.slot.name == host_name().value_or("");
 }
 
-/// Where the disk cannot keep a node from writing, an operator may know that it has ended.
+/// If the disk cannot fence a node, an operator may confirm that the node is down.
 std::string advice_for(const std::vector<const ObservedNode*>& hanging, const std::string& device) {
   for (const ObservedNode* node : hanging) {
     const FencingWay way = way_of_key(node->slot.key);
@@ -46,14 +46,14 @@ std::string advice_for(const std::vector<const ObservedNode*>& hanging, const st
 
 }  // namespace
 
-Task<Result<NoLivingNode>> check_no_node_lives(Executor& executor, ClusterArea area, SoleUse use,
-                                               DiskWitness& witness) {
+Task<Result<NoLiveNode>> check_no_node_lives(Executor& executor, ClusterArea area, SoleUse use,
+                                             CloneDetector& clone_detector) {
   Observer observer(executor, area);
   CO_TRY(const Observation seen, co_await observer.look());
   const std::string& device = area.device().name();
   std::vector<std::string> in_the_way;
   std::vector<const ObservedNode*> silent;
-  NoLivingNode vacancy;
+  NoLiveNode vacancy;
   for (const ObservedNode& node : seen.nodes) {
     if (node.alive()) in_the_way.push_back(describe(node, ""));
     if (node.state == NodeState::not_recovered) silent.push_back(&node);
@@ -61,7 +61,7 @@ Task<Result<NoLivingNode>> check_no_node_lives(Executor& executor, ClusterArea a
   }
   std::vector<std::string> elsewhere;
   if (in_the_way.empty() && !silent.empty()) {
-    CO_TRY(elsewhere, co_await find_nodes_elsewhere(executor, witness, area));
+    CO_TRY(elsewhere, co_await find_nodes_elsewhere(executor, clone_detector, area));
   }
   const std::uint64_t identity = device_identity(device);
   std::vector<const ObservedNode*> hanging;

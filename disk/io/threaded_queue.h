@@ -11,7 +11,7 @@ namespace corral {
 
 class ThreadedQueue : public IoQueue {
  public:
-  bool runs_sequels() const override { return true; }
+  bool runs_completion_hooks() const override { return true; }
 
  protected:
   struct Completion {
@@ -21,7 +21,7 @@ class ThreadedQueue : public IoQueue {
 
   ThreadedQueue(EventLoop& loop, unsigned depth) : IoQueue(loop, depth), loop_(loop) {}
 
-  /// May be called on any thread. Runs the requests' Sequels first.
+  /// May be called on any thread. Runs the requests' completion hooks first.
   void hand_back(std::span<const Completion> completions);
   bool end_turn() override;
 

@@ -154,7 +154,7 @@ void OwnLocks::transmit(OwnLock& lock, Member to) {
     ++counters_.local_operations;
   } else {
     Asked& asked = asked_.at(to.node);
-    if (asked.in_flight >= node_.limits.operations_in_flight && !expects_no_answers_) {
+    if (asked.in_flight >= node_.limits.operations_in_flight && !expects_no_replies_) {
       pending.progress = Progress::backlogged;
       asked.backlog.push_back(lock.id);
       return;
@@ -202,12 +202,12 @@ void OwnLocks::handle(Member from, const Reply& reply) {
   OwnLock* lock = find(reply.lock);
   const bool expected = lock != nullptr && lock->pending.operation != Operation::none &&
                         (lock->pending.progress == Progress::sent || lock->pending.progress == Progress::queued);
-  if (!expected && expects_no_answers_) {
+  if (!expected && expects_no_replies_) {
     if (lock == nullptr && reply.code == ReplyCode::granted) node_.post(from, Unlock{reply.lock, false, {}});
     if (lock == nullptr && reply.code == ReplyCode::queued) node_.post(from, Cancel{reply.lock});
     return;
   }
-  if (!expected) return node_.fault(from, "answers an operation that was not sent");
+  if (!expected) return node_.fault(from, "replies to an operation that was not sent");
   const std::string_view wrong = objection_to(reply, from, *lock);
   if (!wrong.empty()) return node_.fault(from, wrong);
   const Operation operation = lock->pending.operation;
@@ -232,12 +232,12 @@ void OwnLocks::handle(Member from, const Reply& reply) {
 /// Returns the protocol rule that this reply violates, or an empty string.
 std::string_view OwnLocks::objection_to(const Reply& reply, Member from, const OwnLock& lock) const {
   const Operation operation = lock.pending.operation;
-  if (operation != Operation::request && lock.pending.sent_to != from) return "answers in place of the master";
+  if (operation != Operation::request && lock.pending.sent_to != from) return "replies in place of the master";
   const bool refused = reply.code != ReplyCode::granted && reply.code != ReplyCode::queued;
   if (operation == Operation::request && lock.resource->queue && from != node_.self && !refused)
-    return "answers as the master, which is this node";
+    return "replies as the master, which is this node";
   const bool unlocks = operation == Operation::unlock;
-  return unlocks == (reply.code == ReplyCode::unlocked) ? "" : "gives an answer of another operation";
+  return unlocks == (reply.code == ReplyCode::unlocked) ? "" : "sends the reply of another operation";
 }
 
 void OwnLocks::learn_master(Family& family, Member master) {
@@ -279,11 +279,12 @@ void OwnLocks::handle(Member from, const YouAreMaster& appointment) {
   OwnLock* lock = find(appointment.lock);
   const bool expected = lock != nullptr && lock->resource->name == appointment.name &&
                         lock->pending.operation == Operation::request && lock->pending.progress == Progress::sent;
-  if (!expected && expects_no_answers_) return node_.post(from, Forget{node_.family_of(appointment.name)});
-  if (!expected) return node_.fault(from, "appoints this node master of what it did not ask for");
+  if (!expected && expects_no_replies_) return node_.post(from, Forget{node_.family_of(appointment.name)});
+  if (!expected) return node_.fault(from, "makes this node master of a resource that it did not request");
   Family& family = *lock->resource->family;
   if (family.master != node_.self) {
-    if (family.holds_certainly()) return node_.fault(from, "appoints this node master of what another masters");
+    if (family.holds_certainly())
+      return node_.fault(from, "makes this node master of a resource that has another master");
     resources_.become_master(family, true);
   }
   answered(*lock);
@@ -342,8 +343,8 @@ void OwnLocks::fail_all(int error) {
     complete(*lock, error);
 }
 
-std::vector<LockId> OwnLocks::expect_no_answers() {
-  expects_no_answers_ = true;
+std::vector<LockId> OwnLocks::expect_no_replies() {
+  expects_no_replies_ = true;
   for (auto& [node, asked] : asked_)
     for (LockId waiting : std::exchange(asked.backlog, {}))
       transmit(*find(waiting), *node_.view.find(node));
@@ -353,7 +354,7 @@ std::vector<LockId> OwnLocks::expect_no_answers() {
   return unanswered;
 }
 
-void OwnLocks::end_unanswered(LockId id) {
+void OwnLocks::end_without_reply(LockId id) {
   OwnLock* found = find(id);
   if (found == nullptr || !waits_for_others(*found)) return;
   OwnLock& lock = *found;

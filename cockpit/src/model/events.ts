@@ -1,6 +1,6 @@
-/** The timeline, out of `corral events --json`. */
+/** The event timeline, from `corral events --json`. */
 import { entries, list, number, text } from "../json";
-import { count, duration } from "../words";
+import { count, duration } from "../format";
 import type { Mood } from "./status";
 
 export interface Event {
@@ -48,13 +48,13 @@ function readEvent(event: unknown): Event {
 }
 
 /** The newest first. */
-export function readEvents(answer: unknown): Event[] {
-  return list(answer, "events").map(readEvent).reverse();
+export function readEvents(reply: unknown): Event[] {
+  return list(reply, "events").map(readEvent).reverse();
 }
 
 const REPLAYS = ["recovered", "node-recovered"];
 
-/** How many journals were replayed in each of the equal parts of a time, the last of which ends at `endMs`. */
+/** Counts the journal replays in each of several equal intervals, the last of which ends at `endMs`. */
 export function countReplays(events: Event[], endMs: number, lengthMs: number, parts: number): number[] {
   const counts = new Array<number>(parts).fill(0);
   for (const event of events) {

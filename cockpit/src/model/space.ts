@@ -1,4 +1,4 @@
-/** How the space is used, out of `corral df --groups --json`. */
+/** Space usage, from `corral df --groups --json`. */
 import { list, number } from "../json";
 
 export interface Group {
@@ -17,13 +17,13 @@ export interface Space {
   groups: Group[];
 }
 
-export function readSpace(answer: unknown): Space {
+export function readSpace(reply: unknown): Space {
   return {
-    blockSize: number(answer, "block_size"),
-    blocks: number(answer, "blocks"),
-    free: number(answer, "free"),
-    files: number(answer, "dinodes"),
-    groups: list(answer, "groups").map((group, index) => ({
+    blockSize: number(reply, "block_size"),
+    blocks: number(reply, "blocks"),
+    free: number(reply, "free"),
+    files: number(reply, "dinodes"),
+    groups: list(reply, "groups").map((group, index) => ({
       number: index,
       block: number(group, "ri_addr"),
       blocks: number(group, "blocks"),
@@ -40,7 +40,7 @@ export interface Cell {
   used: number;
 }
 
-/** Neighbouring groups put together until there are at most so many cells. */
+/** Merges neighbouring resource groups into at most `most` cells. */
 export function cellsOf(groups: Group[], most: number): Cell[] {
   const each = Math.max(1, Math.ceil(groups.length / most));
   const cells: Cell[] = [];

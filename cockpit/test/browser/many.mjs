@@ -1,11 +1,11 @@
-/** The page before a large cluster, which answers made up by test/answers.ts stand for. */
+/** Tests the plugin with a large cluster, simulated by the canned output of test/replies.ts. */
 import assert from "node:assert/strict";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { build } from "esbuild";
-import { tab } from "./deeds.mjs";
-import { folder, openPage, picture, startCockpit } from "./stage.mjs";
+import { tab } from "./actions.mjs";
+import { folder, openPage, picture, startCockpit } from "./fixture.mjs";
 
 const NODES = 64;
 const STAND_IN = `#!/bin/sh
@@ -13,17 +13,17 @@ case $1 in fence | quota | service | config) name=$1-$2 ;; *) name=$1 ;; esac
 exec cat "$(dirname "$0")/$name.json"
 `;
 
-/** A folder with a program `corral` that knows these answers. */
+/** Creates a directory with a fake `corral` that prints the canned output. */
 async function makeStandIn() {
   const programs = join(folder, "made-up");
   mkdirSync(programs);
   writeFileSync(join(programs, "corral"), STAND_IN, { mode: 0o755 });
-  const made = join(programs, "answers.mjs");
-  const source = fileURLToPath(new URL("../answers.ts", import.meta.url));
+  const made = join(programs, "replies.mjs");
+  const source = fileURLToPath(new URL("../replies.ts", import.meta.url));
   await build({ entryPoints: [source], outfile: made, bundle: true, format: "esm", logLevel: "warning" });
-  const { answersOf } = await import(pathToFileURL(made));
-  for (const [name, answer] of Object.entries(answersOf(NODES)))
-    writeFileSync(join(programs, `${name}.json`), JSON.stringify(answer));
+  const { repliesOf } = await import(pathToFileURL(made));
+  for (const [name, reply] of Object.entries(repliesOf(NODES)))
+    writeFileSync(join(programs, `${name}.json`), JSON.stringify(reply));
   return programs;
 }
 
