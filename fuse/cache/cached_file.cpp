@@ -28,10 +28,16 @@ CachedFile::~CachedFile() {
 void CachedFile::count_handle(std::uint32_t flags, bool direct, int step) {
   const std::uint32_t access = flags & O_ACCMODE;
   if (access != O_WRONLY && !direct) handles_.buffered_reading += step;
+  if (access != O_WRONLY && direct) pages_.expect_silent_drops();
   if (access == O_RDONLY) return;
   handles_.writing += step;
   if (!direct) handles_.buffered_writing += step;
   if (can_dirty(flags, direct)) handles_.dirtying += step;
+  if (can_write_pages(flags, direct)) handles_.page_writing += step;
+}
+
+bool CachedFile::can_write_pages(std::uint32_t flags, bool direct) const {
+  return can_dirty(flags, direct) || ((flags & O_ACCMODE) != O_RDONLY && !direct);
 }
 
 bool CachedFile::can_dirty(std::uint32_t flags, bool direct) const {
@@ -71,36 +77,38 @@ Task<void> CachedFile::release_mount_if_closing() {
   co_await context_.control.release_mount();
 }
 
-/// A mapping dirties a page without a request, so pages that could be dirtied exclude every other node's.
+/// A mapping dirties a page without a request, so pages that could be dirtied exclude every other node's. Pages beside
+/// a buffered writer do too: their eviction needs a pin, and the inode lock's holder may need the exclusive glock.
 bool CachedFile::must_exclude_readers() const {
-  return handles_.dirtying > handles_.upgrading && context_.filesystem->volume().writable();
+  return handles_.page_writing > handles_.upgrading && context_.filesystem->volume().writable();
 }
 
 /// An older kernel hides the copies of dirty pages that it has queued during a truncate or an fsync.
 bool CachedFile::must_pin_to_evict() const {
-  return handles_.buffered_writing != 0 || (handles_.dirtying != 0 && !context_.recent_kernel);
+  return handles_.page_writing > handles_.upgrading && (handles_.buffered_writing != 0 || !context_.recent_kernel);
 }
 
 GlockMode CachedFile::mode_to_read(const Glock& glock) const {
   return must_exclude_readers() || glock.node_mode() == GlockMode::exclusive ? GlockMode::deferred : GlockMode::shared;
 }
 
-/// The pages that a new handle could dirty must be covered by the exclusive data glock.
-Task<Result<>> CachedFile::prepare_pages(bool dirties) {
+/// The pages that a new handle could write must be covered by the exclusive data glock.
+Task<Result<>> CachedFile::prepare_pages(bool writes_pages) {
   // An eviction that began without a writer has not pinned the inode lock.
   while (handles_.buffered_writing != 0 && pages_.is_evicting()) {
     if (CancellationToken::is_cancelled()) co_return fail(EINTR);
     co_await pages_.wait();
   }
-  if (dirties && known_->cached_end != 0 && context_.filesystem->volume().writable()) CO_TRY_VOID(co_await own_data());
+  if (writes_pages && known_->cached_end != 0 && context_.filesystem->volume().writable())
+    CO_TRY_VOID(co_await own_data());
   co_return Result<>{};
 }
 
-Task<Result<>> CachedFile::prepare_handle(std::uint64_t size, bool dirties) {
+Task<Result<>> CachedFile::prepare_handle(std::uint64_t size, bool writes_pages) {
   // This may wait for an eviction, and that for a READ, which must therefore not need the exclusive glock yet.
-  handles_.upgrading += dirties ? 1 : 0;
-  const Result<> prepared = co_await prepare_pages(dirties);
-  handles_.upgrading -= dirties ? 1 : 0;
+  handles_.upgrading += writes_pages ? 1 : 0;
+  const Result<> prepared = co_await prepare_pages(writes_pages);
+  handles_.upgrading -= writes_pages ? 1 : 0;
   if (!prepared) co_return prepared;
   const KernelSize& kernel = known_->size;
   if (kernel.expected != size || kernel.high != size || kernel.unsure || kernel.changing)
@@ -115,15 +123,36 @@ bool CachedFile::may_be_deadlocked(const PageCache::Span& fill) const {
   return pages_.blocks_eviction(fill) || known_->size.changing || (handles_.writing != 0 && waits_for_unseen_holder);
 }
 
+/// A direct write of this node has grown the file, and i_size may not show that yet. Write-back zeroes a dirty page
+/// from i_size on (iomap_writeback_handle_eof()), and the next write-back would store those zeros. An eviction that
+/// waits for the page drops it before that. A buffered write cannot be waited for, because it may need the page first.
+/// Older kernels do not zero the page.
+bool CachedFile::passes_own_growth(const PageCache::Span& fill, std::uint64_t end) const {
+  const KernelSize& kernel = known_->size;
+  const InodeLock::Holder* holder = lock_.holder();
+  const bool is_direct = holder != nullptr ? holder->kind == InodeLock::Kind::write && !holder->offset : kernel.exposed;
+  return context_.recent_kernel && is_direct && handles_.dirtying != 0 && std::min(end, kernel.high) > kernel.low &&
+         !kernel.unsure && !pages_.blocks_eviction(fill) && context_.control.reaches_mount();
+}
+
+/// For speed only. After a truncate the node has no pages, so a second truncate cannot hold a demotion up, and with it
+/// the READs on other nodes that the first truncate waits for. A fill would end that state.
+Task<void> CachedFile::let_demotion_pass() {
+  const Time limit = context_.executor.now() + kBetweenRetries;
+  while (known_->drops_all_pages && lock_.is_awaited() && context_.executor.now() < limit)
+    co_await context_.executor.sleep_for(kFirstPatience);
+}
+
 Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std::uint64_t offset,
                                                       std::span<std::byte> buffer) {
   std::optional<Time> stuck_since;
+  if (known_->drops_all_pages) co_await let_demotion_pass();
   while (!CancellationToken::is_cancelled()) {
     if (!pages_.may_fill(fill) && pages_.blocks_eviction(fill)) {
       // The buffered write in its way may be waiting for the demotion that this eviction belongs to.
       const Time now = context_.executor.now();
       stuck_since = stuck_since.value_or(now);
-      if (now - *stuck_since > pages_.longest_deadlock(fill)) co_return fail(EIO);
+      if (pages_.ends_deadlock(fill, now - *stuck_since)) co_return fail(EIO);
       co_await context_.executor.sleep_for(kFirstPatience);
       continue;
     }
@@ -146,19 +175,22 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
     if (too_weak || !pages_.may_fill(fill)) continue;
     // The kernel pads a short reply with zeros, and may discard the EOF that it implies (fuse_read_update_size()).
     const bool invents_zeros = context_.shared && length < buffer.size() && known_->size.high > offset + length;
-    if (!invents_zeros) {
-      pages_.note_cached(fill.range);
+    const bool passes_size = length != 0 && passes_own_growth(fill, offset + length);
+    if (!invents_zeros && !passes_size) {
+      pages_.note_filled(fill.range);
       co_return length;
     }
     data.release();
-    if (known_->size.lowering) co_await size_.look_for_lowering();
+    if (known_->size.lowering || passes_size) co_await size_.look();
+    if (passes_size && !passes_own_growth(fill, offset + length)) continue;
     const Time now = context_.executor.now();
     stuck_since = may_be_deadlocked(fill) ? std::optional(stuck_since.value_or(now)) : std::nullopt;
-    if (stuck_since && now - *stuck_since > pages_.longest_deadlock(fill)) co_return fail(EIO);
+    if (stuck_since && pages_.ends_deadlock(fill, now - *stuck_since)) co_return fail(EIO);
     size_.settle_in_background();
     // Two such READs must not keep waking each other.
     const bool was_lowering = known_->size.lowering;
-    while (known_->size.high > offset + length && known_->size.lowering == was_lowering &&
+    if (!invents_zeros) co_await context_.executor.sleep_for(kFirstPatience);
+    while (invents_zeros && known_->size.high > offset + length && known_->size.lowering == was_lowering &&
            co_await size_.changed().wait_until(now + (was_lowering ? kFirstPatience : kBetweenSizeChecks))) {
     }
   }
@@ -261,7 +293,7 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   const bool within_write = handles_.buffered_writing != 0 && lock_.may_be_within_write() && !context_.cut_off &&
                             context_.filesystem->volume().try_change();
   const bool must_pass_lock = within_write || (truncates_pages && handles_.all != 0);
-  const bool must_drop = known_->cached_end != 0 && (others_write || handles_.dirtying != 0);
+  const bool must_drop = known_->cached_end != 0 && (others_write || handles_.page_writing != 0);
   if (!must_drop && !must_pass_lock) co_return;
   bool served = false;
   Scope timer(context_.executor);

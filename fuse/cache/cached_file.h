@@ -1,7 +1,7 @@
 /// One regular file while it is open or being worked on: its handles, and its pages and i_size in the kernel.
 ///
 /// The file's data glock covers the pages. A node holds it shared to cache clean pages, and exclusively to change the
-/// data or to cache pages that a mapping could dirty. It is taken before the inode glock, and attribute changes do not
+/// data or to cache pages that a handle could write. It is taken before the inode glock, and attribute changes do not
 /// take it.
 #pragma once
 
@@ -41,7 +41,8 @@ struct HandleCounts {
   std::uint32_t buffered_writing = 0;  ///< writable, and not FOPEN_DIRECT_IO
   std::uint32_t pending_writes = 0;    ///< not handles, but their WRITEs without a reply
   std::uint32_t dirtying = 0;          ///< can be mapped shared and writable
-  std::uint32_t upgrading = 0;         ///< of `dirtying`, those whose OPEN has yet to take the data glock
+  std::uint32_t page_writing = 0;      ///< `buffered_writing` or `dirtying`: they can put new bytes into pages
+  std::uint32_t upgrading = 0;         ///< of `page_writing`, those whose OPEN has yet to take the data glock
 };
 
 class CachedFile : public std::enable_shared_from_this<CachedFile> {
@@ -61,11 +62,11 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   HandleCounts& handles() { return handles_; }
   /// Counts a handle with these open flags in (`step` 1) or out (-1), except in `all` and `opening`.
   void count_handle(std::uint32_t flags, bool direct, int step);
-  bool can_dirty(std::uint32_t flags, bool direct) const;
+  bool can_write_pages(std::uint32_t flags, bool direct) const;
   Task<Result<Attributes>> attributes() const { return context_.filesystem->operations().attributes.get(inode_); }
 
   /// Before the reply to an OPEN whose handle is counted. `size` was read under the inode glock.
-  Task<Result<>> prepare_handle(std::uint64_t size, bool dirties);
+  Task<Result<>> prepare_handle(std::uint64_t size, bool writes_pages);
   /// Reads for a READ that fills pages. The caller replies without suspending.
   Task<Result<std::size_t>> read_into_pages(PageCache::Span& fill, std::uint64_t offset, std::span<std::byte> buffer);
   /// Before a read that bypasses the page cache: what was stored through mappings on any node is in the file.
@@ -105,11 +106,14 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
 
  private:
   static Task<void> keep_alive(std::shared_ptr<CachedFile> file, Task<void> task);
-  Task<Result<>> prepare_pages(bool dirties);
+  Task<Result<>> prepare_pages(bool writes_pages);
+  bool can_dirty(std::uint32_t flags, bool direct) const;
   GlockMode mode_to_read(const Glock& glock) const;
   bool must_exclude_readers() const;
   bool must_pin_to_evict() const;
   bool may_be_deadlocked(const PageCache::Span& fill) const;
+  bool passes_own_growth(const PageCache::Span& fill, std::uint64_t end) const;
+  Task<void> let_demotion_pass();
   Task<void> serve_later(Glock& glock, bool& served);
 
   CacheContext& context_;

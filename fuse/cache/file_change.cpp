@@ -173,6 +173,7 @@ void FileWrite::written(std::uint64_t offset, std::size_t bytes, std::uint64_t s
     enter(as_holder());
     // It lay within i_size, so it may be AIO, whose reply does not raise i_size.
     note_grown_elsewhere();
+    file().size().note_stale_eof(size_before);
   }
   resized(size_before, size);
   if (*placed_at_ > what_.offset) note_grown_elsewhere();
@@ -188,10 +189,19 @@ Task<void> FileWrite::finish_write(std::size_t replied) {
   if (what_.buffered && what_.bytes >= context.page_bytes) pages.note_cached(span_.range);
   pages.remove(span_);
   const bool misplaced = placed_at_.value_or(what_.offset) != what_.offset;
-  if (holds_lock() && (misplaced || (what_.buffered && replied < what_.bytes))) {
+  if (holds_lock() && (misplaced || (what_.buffered && (replied < what_.bytes || span_.refilled)))) {
     const std::uint64_t first = std::min(what_.offset, placed_at_.value_or(what_.offset));
+    // The eviction may wait for a READ, and that READ for the data glock.
+    release_data();
     co_await pages.evict({context.pages_of(first, 1).begin, misplaced ? ByteRange::kNoEnd : span_.range.end},
                          pin_self());
+  }
+  if (misplaced && *placed_at_ < what_.offset && replied != 0) {
+    // The reply raises i_size past the EOF. The padding of a page that was filled meanwhile must not come into view.
+    co_await publish();
+    co_await pages.evict({.begin = context.pages_of(*placed_at_, 1).begin}, pin_self());
+    KernelSize& kernel = file().known().size;
+    kernel.high = std::max(kernel.high, what_.offset + replied);
   }
   co_await finish(replied != 0 ? what_.offset + replied : 0, what_.buffered, false);
   // An append at an i_size past the EOF has raised i_size further.

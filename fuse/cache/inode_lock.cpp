@@ -8,8 +8,7 @@ std::shared_ptr<InodeLock::Holder> InodeLock::enter(Holder holder) {
   file_.known().size.lock_was_taken(holder.kind == Kind::write);
   file_.known().created_in = {};
   // This spares a second truncate from keeping other nodes waiting for the data glock.
-  if (std::exchange(file_.known().drops_all_pages, false) && holder.kind == Kind::truncate)
-    file_.known().cached_end = 0;
+  if (std::exchange(file_.known().drops_all_pages, false) && holder.kind != Kind::write) file_.known().cached_end = 0;
   if (holder.offset != continuation_) continuation_.reset();
   ++holders_seen_;
   holder_ = std::make_shared<Holder>(holder);

@@ -6,9 +6,21 @@
 
 namespace corral {
 
+namespace {
+/// These timers end a wait with an error. Nothing succeeds because of them.
+constexpr Duration kShortDeadlock = std::chrono::milliseconds(100);
+constexpr Duration kLongestDeadlock = std::chrono::seconds(10);
+}  // namespace
+
 void PageCache::add(Spans& spans, Span& span) {
   span.serial = ++serial_;
   spans.push_back(span);
+}
+
+void PageCache::add_buffered_write(Span& write) {
+  write.refilled = filled_ && filled_->overlaps(write.range);
+  filled_.reset();
+  add(buffered_writes_, write);
 }
 
 void PageCache::remove(Span& span) {
@@ -27,10 +39,15 @@ void PageCache::release_caller(std::uint64_t unique) {
   if (found != fills_.end()) found->unlink();
 }
 
-/// Only read-ahead asks for several pages, and the kernel hides its failure and reads each page again.
-Duration PageCache::longest_deadlock(const Span& fill) const {
-  const bool reads_ahead = fill.range.end - fill.range.begin > file_.context().page_bytes;
-  return std::chrono::milliseconds(reads_ahead ? 100 : 10'000);
+bool PageCache::ends_deadlock(const Span& fill, Duration stuck_for) {
+  const Time now = file_.context().executor.now();
+  // Only read-ahead asks for several pages, and the kernel hides its failure and reads each page again.
+  if (fill.range.end - fill.range.begin > file_.context().page_bytes) return stuck_for > kShortDeadlock;
+  // Page locks are not fair, so the next READ may get the page first and continue the deadlock.
+  const bool continues = last_deadlock_ && now - stuck_for < *last_deadlock_ + kShortDeadlock;
+  if (stuck_for <= (continues ? kShortDeadlock : kLongestDeadlock)) return false;
+  last_deadlock_ = now;
+  return true;
 }
 
 bool PageCache::has_waiting_fills() const {
@@ -41,7 +58,7 @@ bool PageCache::fail_waiting_fills(Duration stuck_for) {
   bool any = false;
   for (Span& fill : fills_) {
     const Duration waited = std::min(stuck_for, file_.context().executor.now() - fill.awaits_since);
-    if (fill.awaits_data_glock == nullptr || waited <= longest_deadlock(fill)) continue;
+    if (fill.awaits_data_glock == nullptr || !ends_deadlock(fill, waited)) continue;
     any = fill.failed = true;
     fill.awaits_data_glock->cancel();
   }
@@ -66,6 +83,13 @@ bool PageCache::blocks_eviction(const Span& fill) const {
   return std::ranges::any_of(gates_, [&fill](const Span& gate) {
     return gate.open && fill.serial > gate.serial && gate.range.overlaps(fill.range);
   });
+}
+
+void PageCache::note_filled(ByteRange range) {
+  note_cached(range);
+  if (!has_silent_drops_) return;
+  const ByteRange before = filled_.value_or(range);
+  filled_ = {std::min(before.begin, range.begin), std::max(before.end, range.end)};
 }
 
 void PageCache::note_cached(ByteRange range) {

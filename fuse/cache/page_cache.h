@@ -6,6 +6,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <vector>
 
 #include <boost/intrusive/list.hpp>
@@ -28,7 +29,7 @@ class PageCache {
     bool failed = false;    ///< of a READ: see fail_waiting_fills()
     bool open = false;      ///< of a gate: its notification may be waiting for a READ
     bool yields = false;    ///< of a gate: its write waits for the data glock, and so perhaps for another eviction
-    bool refilled = false;  ///< of a gate: a READ has passed
+    bool refilled = false;  ///< of a gate or a buffered write: a READ has passed
   };
 
   PageCache(CachedFile& file, Executor& executor) : file_(file), changed_(executor) {}
@@ -36,7 +37,10 @@ class PageCache {
   /// A READ that fills pages, until its reply.
   void add_fill(Span& fill) { add(fills_, fill); }
   /// A buffered WRITE, until its bytes are in the file. A page that is filled or written back before that lacks them.
-  void add_buffered_write(Span& write) { add(buffered_writes_, write); }
+  /// Sets `refilled` if that may have happened since the kernel copied the bytes.
+  void add_buffered_write(Span& write);
+  /// mmap(2) of a direct handle drops all pages, without the inode lock or a request (fuse_file_mmap()).
+  void expect_silent_drops() { has_silent_drops_ = true; }
   /// A WRITE of dirty pages, until its reply.
   void add_write_back(Span& write) { add(write_backs_, write); }
   /// Keeps READs from filling the range.
@@ -47,8 +51,8 @@ class PageCache {
   /// The thread of this READ has been killed, and its pages are no longer locked.
   void release_caller(std::uint64_t unique);
 
-  /// A READ that may be deadlocked fails after this time. It never succeeds because of it.
-  Duration longest_deadlock(const Span& fill) const;
+  /// Whether a READ that may have been deadlocked for so long must fail now.
+  bool ends_deadlock(const Span& fill, Duration stuck_for);
   /// Whether a READ waits for the data glock.
   bool has_waiting_fills() const;
   /// Fails such READs if they may have been deadlocked for too long. Returns true if there was one.
@@ -60,6 +64,8 @@ class PageCache {
   bool blocks_eviction(const Span& fill) const;
   /// Returns when something has changed, or when the request is cancelled.
   auto wait() { return changed_.wait_interruptibly(); }
+  /// A READ is being replied to.
+  void note_filled(ByteRange range);
   /// The pages may be up to date from now on.
   void note_cached(ByteRange range);
 
@@ -88,6 +94,9 @@ class PageCache {
   Spans gates_;
   std::uint64_t serial_ = 0;
   std::uint32_t evictions_ = 0;
+  std::optional<Time> last_deadlock_;
+  bool has_silent_drops_ = false;
+  std::optional<ByteRange> filled_;  ///< since the last buffered WRITE, if pages may be dropped silently
   bool eof_page_stays_in_use_ = false;
   Signal changed_;
 };

@@ -17,7 +17,7 @@ Duration next_poll(Duration last) {
 void SizeSync::observe(std::uint64_t size) {
   const KernelSize& kernel = file_.known().size;
   if (size != last_size_.value_or(kernel.expected)) {
-    stale_eof_ = std::min({stale_eof_.value_or(size), size, kernel.low});
+    note_stale_eof(std::min(size, kernel.low));
     resized_elsewhere_ = true;
   }
   last_size_ = size;
@@ -170,11 +170,11 @@ Task<void> SizeSync::read_back() {
 }
 
 /// It runs outside the mutex, whose holder may be waiting for the READ that calls this.
-Task<void> SizeSync::look_for_lowering() {
+Task<void> SizeSync::look() {
   const std::uint32_t holders = file_.lock().holders_seen();
   const auto seen = co_await file_.context().control.peek(file_.target());
   KernelSize& kernel = file_.known().size;
-  if (seen && kernel.lowering && holders == file_.lock().holders_seen()) kernel.saw(seen->size);
+  if (seen && !kernel.changing && holders == file_.lock().holders_seen()) kernel.saw(seen->size);
 }
 
 /// Returns when i_size is seen to be this size, or when the call that sets it has returned.

@@ -4,6 +4,7 @@
 /// the inode lock if a write or a reply in flight could interfere. docs/COHERENCE.md has the reasoning.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 #include <optional>
 
@@ -34,8 +35,8 @@ class SizeSync {
   Signal& changed() { return changed_; }
   /// True if settling to this size would wait for the inode lock.
   bool needs_inode_lock(std::uint64_t size) const;
-  /// Reads i_size back once, to see whether the kernel has applied a reply that lowers it.
-  Task<void> look_for_lowering();
+  /// Reads i_size back once, to see whether the kernel has applied the last reply.
+  Task<void> look();
   /// These return when the notice may be acknowledged.
   Task<Result<>> follow_growth(NodeSet sender, std::uint64_t size);
   Task<void> follow_truncate(std::uint64_t size);
@@ -51,6 +52,7 @@ class SizeSync {
   /// Whether a WRITE with O_APPEND may have taken this offset from an outdated i_size. If not, the offset is the EOF or
   /// the application has chosen it (RWF_NOAPPEND).
   bool may_be_stale_eof(std::uint64_t offset) const { return stale_eof_ && offset >= *stale_eof_; }
+  void note_stale_eof(std::uint64_t size) { stale_eof_ = std::min(stale_eof_.value_or(size), size); }
   /// An append has found i_size right.
   void forget_stale_eof() { stale_eof_.reset(); }
 

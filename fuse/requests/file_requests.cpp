@@ -64,7 +64,7 @@ Task<Result<>> FileRequests::prepare_handle(CachedFile& file, std::uint32_t flag
   if (context_.settings.files_survive && SurvivingFiles::needs_stamp(flags))
     CO_TRY_VOID(co_await context_.operations().files.stamp(file.inode()));
   if (!context_.caches.shared()) co_return Result<>{};
-  if (opening == Opening::known) co_return co_await file.prepare_handle(size, file.can_dirty(flags, direct));
+  if (opening == Opening::known) co_return co_await file.prepare_handle(size, file.can_write_pages(flags, direct));
   // Another node has resized the file before it counted as open here. The size cannot be settled before this reply.
   if (size != file.known().size.expected) file.size().settle_in_background();
   co_return Result<>{};

@@ -9,6 +9,7 @@ namespace {
 
 /// A little more than the largest FUSE request.
 constexpr uint64_t kLongestTransfer = 1300 << 10;
+constexpr std::chrono::seconds kLongestDeadlock(10);
 
 bool is_asynchronous(Kind way) {
   return way == Kind::aio || way == Kind::uring;
@@ -184,8 +185,17 @@ void Actor::read(Kind way, Handle& handle, Range range) {
   const bool atomic =
       role_ == Role::racer && handle.direct() && !is_spliced(way) && !(is_asynchronous(way) && round_.options.local);
   judge_->begin_observation();
-  const uint64_t count = transfers_.read(transfer);
+  if (round_.pattern == Pattern::race && !handle.direct()) eio_is_deadlock_from = round_.began + kLongestDeadlock;
+  std::optional<uint64_t> moved;
+  try {
+    moved = transfers_.read(transfer);
+  } catch (const DeadlockedRead&) {
+    ++board_.deadlocked_reads;
+  }
+  eio_is_deadlock_from = Clock::time_point::max();
   buffer_.restore();
+  if (!moved) return;
+  const uint64_t count = *moved;
   judge_->end_observation({atomic ? Observation::Type::atomic_read : Observation::Type::read, range.offset,
                            range.length, transfer.bytes.first(count)});
   if (way == Kind::read) check_position(handle, range.offset + count);

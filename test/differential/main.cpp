@@ -263,6 +263,8 @@ int run_rounds(const Options& options) {
     ++tally.rounds;
     tally.calls += round.board->trace.calls();
     tally.slowest = std::ranges::max(tally.slowest, round.board->trace.slowest(), {}, &Trace::Call::took);
+    if (const uint64_t reads = round.board->deadlocked_reads; reads != 0)
+      fmt::print("round {}: {} cached reads ended a deadlock with EIO, as documented\n", round.number, reads);
     if (passed) continue;
     ++tally.failures;
     ++failures;

@@ -30,6 +30,7 @@ struct Board {
   Logs logs;
   Burst burst;
   std::atomic<uint64_t> stamps;
+  std::atomic<uint64_t> deadlocked_reads;
   std::atomic<bool> created, finished, last_burst;
   pthread_barrier_t barrier;
   SharedMutex turn;
@@ -64,6 +65,7 @@ struct Round {
   size_t writers;
   /// Bystanders call fchmod without telling the board.
   bool mode_is_known;
+  Clock::time_point began = Clock::now();
   Clock::time_point deadline;
   SharedMemory<Board> board;
 

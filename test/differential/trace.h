@@ -90,6 +90,13 @@ template <class... Arguments>
 
 std::string describe_result(int64_t result);
 
+/// A cached read that races with a truncate elsewhere and with a local write can deadlock, and the server then fails it
+/// after ten seconds (docs/consistency.md). From this time on EIO throws DeadlockedRead and is no failure.
+inline Clock::time_point eio_is_deadlock_from = Clock::time_point::max();
+struct DeadlockedRead : std::exception {};
+/// Fails the process if the result is a negated errno.
+void expect_success(int64_t result);
+
 /// Makes a system call and records it. Returns its result, or the negated errno.
 template <class Function, class... Arguments>
 int64_t attempt(Function function, fmt::format_string<Arguments...> format, Arguments&&... arguments) {
@@ -105,7 +112,7 @@ int64_t attempt(Function function, fmt::format_string<Arguments...> format, Argu
 template <class Function, class... Arguments>
 uint64_t call(Function function, fmt::format_string<Arguments...> format, Arguments&&... arguments) {
   const int64_t result = attempt(function, format, std::forward<Arguments>(arguments)...);
-  if (result < 0) fail("the last call failed with {}", describe_result(result));
+  expect_success(result);
   return result;
 }
 

@@ -39,9 +39,7 @@ uint64_t offset_of(const Transfer& transfer, const iovec& vector) {
 
 /// The bytes that adjacent requests have moved without a gap.
 uint64_t total_of(const std::vector<iovec>& vectors, const std::vector<int64_t>& results) {
-  for (const int64_t result : results) {
-    if (result < 0) fail("an asynchronous request failed with {}", describe_result(result));
-  }
+  std::ranges::for_each(results, expect_success);
   uint64_t total = 0;
   for (size_t part = 0; part < vectors.size(); ++part) {
     total += results[part];

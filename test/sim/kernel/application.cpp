@@ -38,9 +38,12 @@ Task<Result<T>> Application::run(std::string call, Task<Result<T>> task) {
                         has_flag(O_DIRECT) ? ", O_DIRECT" : "", has_flag(O_APPEND) ? ", O_APPEND" : "");
   thread_.note("CALL {}", call);
   thread_.call = std::move(call);
-  const Time begun = kernel_.threads.executor.now();
+  last_begun_ = kernel_.threads.executor.now();
+  const auto begun = shared_.calls_begun.insert(last_begun_);
   Result<T> result = co_await task;
-  last_duration_ = kernel_.threads.executor.now() - begun;
+  const Time now = kernel_.threads.executor.now();
+  if (now - *shared_.calls_begun.begin() > std::chrono::seconds(10)) shared_.last_deadlock = now;
+  shared_.calls_begun.erase(begun);
   last_call_ = std::exchange(thread_.call, "");
   thread_.note("DONE {}: {}", last_call_, result ? 0 : result.error().code());
   ++shared_.finished_calls;
@@ -213,9 +216,10 @@ Task<void> Application::look() {
 }
 
 /// docs/consistency.md: a READ fails after ten seconds if it is deadlocked with another node's truncate. Without racing
-/// writers, that takes two truncates in a row.
+/// writers, that takes two truncates in a row. The READs that take its place fail sooner.
 bool Application::may_have_ended_deadlock() const {
-  return shared_.recent_truncates >= (shared_.writers_race ? 1 : 2) && last_duration_ > std::chrono::seconds(10);
+  return shared_.recent_truncates >= (shared_.writers_race ? 1 : 2) && shared_.last_deadlock &&
+         last_begun_ < *shared_.last_deadlock + std::chrono::milliseconds(100);
 }
 
 Task<void> Application::read_all() {

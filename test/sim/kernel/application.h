@@ -4,6 +4,8 @@
 #include <cstdint>
 #include <functional>
 #include <initializer_list>
+#include <optional>
+#include <set>
 #include <string>
 
 #include "test/sim/kernel/file_oracle.h"
@@ -42,6 +44,8 @@ struct ContendedFile {
   std::uint64_t last_value = 0;
   std::uint64_t last_link = 0;
   std::uint32_t recent_truncates = 0;  ///< in this round of writes, and the last one before it
+  std::multiset<Time> calls_begun;     ///< of the calls in flight
+  std::optional<Time> last_deadlock;   ///< when a call was last seen to have lasted for ten seconds
   /// The calls in flight that no store may race with, and the stores in flight.
   std::uint32_t excluding_stores = 0;
   std::uint32_t storing = 0;
@@ -96,7 +100,7 @@ class Application {
   Random random_;
   FileRef file_;
   std::string last_call_;
-  Duration last_duration_{};
+  Time last_begun_{};
 };
 
 }  // namespace corral::sim
