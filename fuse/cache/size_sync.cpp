@@ -59,7 +59,6 @@ Task<void> SizeSync::follow_truncate(std::uint64_t size) {
   const KernelSize& kernel = file_.known().size;
   distrust_notices();
   const auto settled = std::make_shared<Event>(context.executor);
-  const std::shared_ptr<Event> earlier = std::exchange(last_followed_, settled);
   file_.spawn(settle_and_set(settled));
   Time stuck_since = context.executor.now();
   for (Duration interval = 5 * kFirstPoll; !co_await settled->wait_until(context.executor.now() + interval);
@@ -75,11 +74,11 @@ Task<void> SizeSync::follow_truncate(std::uint64_t size) {
       const auto seen = co_await context.control.peek(file_.target());
       if (seen && seen->size == size) break;
     }
-    // The call for an earlier truncate may wait for a READ's page. So may a write that holds the lock and has sent no
+    // The call for an earlier size may wait for a READ's page. So may a write that holds the lock and has sent no
     // request yet.
     const bool unseen_holder =
         (file_.handles().writing != 0 || kernel.truncates_pages) && file_.lock().is_awaited() && holder == nullptr;
-    const bool behind_earlier = earlier && !earlier->is_set() && kernel.changing && kernel.low == kernel.high;
+    const bool behind_earlier = kernel.changing && kernel.low == kernel.high && kernel.high != size;
     const Time now = context.executor.now();
     if (!(behind_earlier || unseen_holder) || file_.pages().fail_waiting_fills(now - stuck_since)) stuck_since = now;
   }

@@ -87,7 +87,6 @@ class SizeSync {
   CachedFile& file_;
   Mutex mutex_;
   Signal changed_;
-  std::shared_ptr<Event> last_followed_;  ///< set when the last truncate of another node is settled
   bool raising_ = false;
   bool settling_ = false;
   bool settle_again_ = false;
