@@ -57,7 +57,7 @@ bool asks_for_statistics(const Request& request) {
   return request.header().nodeid == FUSE_ROOT_ID && request.name(sizeof(fuse_getxattr_in)) == Front::kStatisticsName;
 }
 
-/// One function of the front's, or of a part of it.
+/// Calls a member function of Front or of one of its request handlers.
 template <auto kFunction>
 Task<void> call(Front& front, Request request) {
   return (front.*kFunction)(std::move(request));
@@ -340,7 +340,7 @@ void Front::serve(Request request) {
     request.regardless();
     return request.succeed();
   }
-  // A look at a page through this process's own mapping must not fill it.
+  // Probing a page through this process's own mapping must not fill the page.
   if (handle == FileHandles::kOwn && opcode == FUSE_READ) return request.fail(EIO);
   if (handle && context_.is_lost(context_.inode_of(request), *handle)) return refuse_to_serve(std::move(request));
   if (waiting_.may_wait(request)) return requests_.spawn(run_or_wait(handler, std::move(request).take_message()));
@@ -379,9 +379,9 @@ bool Front::let_process_go(std::uint64_t unique) {
   return true;
 }
 
-/// The kernel refers to nothing that it was not told of. After EINTR it asks for attributes and names anew, for it
-/// cannot know what was done (fuse_do_setattr(), fuse_unlink(), fuse_rename_common() in fs/fuse/dir.c), but keeps
-/// pages.
+/// The kernel holds no reference from a reply that it never received. After EINTR it revalidates attributes and
+/// dentries, because it cannot know what was done (fuse_do_setattr(), fuse_unlink(), fuse_rename_common() in
+/// fs/fuse/dir.c). It keeps its cached pages.
 void Front::take_back(const Channel::Unwanted& answer) {
   if (context_.filesystem == nullptr) return;
   const BlockNo inode = context_.numbers.to_inode(answer.request.nodeid);
@@ -431,7 +431,7 @@ void Front::refuse_to_serve(Request request) {
   }
   if (opcode == FUSE_RELEASE)
     context_.survivors.closed(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
-  // What was stored to a mapping of the file is lost.
+  // Stores to a mapping of the file are lost.
   if (opcode == FUSE_WRITE && !serving_) context_.survivors.give_up(context_.inode_of(request));
   if (opcode == FUSE_RELEASE || opcode == FUSE_RELEASEDIR) {
     request.regardless();
@@ -474,7 +474,7 @@ Task<void> Front::interrupt(Request request) {
 }
 
 void Front::answer_statistics(Request request) {
-  // Looking at the counters does not count.
+  // Reading the counters is not counted as a request.
   --context_.counters.requests[FUSE_GETXATTR];
   const std::string text = statistics();
   const std::uint32_t size = request.fixed<fuse_getxattr_in>().size;

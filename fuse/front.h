@@ -1,14 +1,14 @@
 /// The FUSE front of a mounted filesystem: takes the kernel's requests, runs each as a coroutine over Operations, and
 /// answers from the loop's thread.
 ///
-/// On a single-node mount the kernel caches dentries, attributes, pages, symlinks and directory listings for good. On a
-/// cluster mount cache/kernel_caches.h keeps its caches true, and there are no cached listings, no READDIRPLUS and no
-/// writeback cache. Every open of a file comes here, because immutable and append-only files must be refused. The
-/// kernel checks all permissions (default_permissions), including ACLs. File locks (fcntl, flock), and with them FLUSH,
-/// come here on a cluster mount only (lock_requests.h).
+/// On a single-node mount the kernel caches dentries, attributes, pages, symlinks and directory listings indefinitely.
+/// On a cluster mount cache/kernel_caches.h keeps the caches coherent, and there are no cached listings, no READDIRPLUS
+/// and no writeback cache. Every open of a file reaches the server, because immutable and append-only files must be
+/// refused. The kernel checks all permissions (default_permissions), including ACLs. File locks (fcntl, flock) and
+/// FLUSH reach the server only on a cluster mount (lock_requests.h).
 ///
-/// Requests run to their end, as on any local disk filesystem. But a process that is killed does not wait for other
-/// nodes (running_requests.h), and any signal ends the waiting for a lock on a file.
+/// Requests run to completion, as on a local filesystem. But a killed process does not wait for other nodes
+/// (running_requests.h), and any signal interrupts a wait for a file lock.
 ///
 /// atime: the kernel does not tell of reads that it answers from its page cache. So that reading what was just written
 /// counts, opening a file whose access time is due drops its pages, if one READ brings them all back.
@@ -17,8 +17,8 @@
 /// The filesystem may be replaced under the kernel's mount: when the node has been fenced or has lost its disk, and
 /// comes back as another one. From withdraw() on everything is answered with EIO, what waits for an answer included;
 /// from attach() on the next life serves. Inodes keep their numbers, with the kernel's references to them: those that
-/// are no more are answered with ESTALE. What was opened in an earlier life gives EIO until it is closed, unless
-/// it survives (surviving_files.h).
+/// no longer exist return ESTALE. A file opened in an earlier incarnation returns EIO until it is closed, unless it
+/// survives (surviving_files.h).
 ///
 /// Where other nodes share the volume, an answer is given only while the node is certain of its locks. It waits
 /// otherwise, and becomes EIO if they prove to be lost. corral.statistics is answered in any case.
@@ -59,16 +59,16 @@ class Front {
   /// Largest WRITE payload and READ answer.
   static constexpr std::uint32_t kMaxTransferBytes = RequestContext::kMaxTransferBytes;
 
-  /// `device` is /dev/fuse as given to mount(2). The arguments outlive the server, the filesystem until withdraw()
-  /// returns.
+  /// `device` is /dev/fuse as passed to mount(2). The arguments must outlive the server, except that the filesystem is
+  /// needed only until withdraw() returns.
   Front(EventLoop& loop, FileDescriptor device, Filesystem& filesystem, FrontSettings settings, Logger log);
   /// For a modelled kernel.
   Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::unique_ptr<KernelControl> control,
         Filesystem& filesystem, FrontSettings settings, Logger log);
   ~Front();
 
-  /// `locks` grants locks on files from now on. Not called where such locks are the kernel's affair. Before start(),
-  /// and again before each attach().
+  /// `locks` grants file locks from now on. Call this before start() and again before each attach(). It is not called
+  /// if the kernel handles file locks locally.
   void set_file_locks(FileLocks& locks, LockedFilesWatcher* watcher = nullptr) {
     context_.locks.set_locks(locks, watcher);
   }
@@ -84,24 +84,24 @@ class Front {
   /// The filesystem has withdrawn and is a member of the cluster no more, or must be treated so. Returns when the
   /// kernel remembers nothing of it and no request uses it.
   Task<void> withdraw();
-  /// After withdraw(): files on which processes take themselves to have locks of the life that was lost.
+  /// After withdraw(): the files on which processes believe that they still hold locks of the lost incarnation.
   std::vector<BlockNo> files_locked_in_lost_life() const { return context_.survivors.with_lost_locks(); }
-  /// Called when there are none any more.
+  /// Called when no such file remains.
   std::function<void()> on_lost_locks_gone;
-  /// The next life of the same volume. After an error it does not serve, and must end; files_locked_in_lost_life() may
-  /// have more then.
+  /// Attaches the next incarnation of the same volume. After an error that incarnation does not serve and must end, and
+  /// files_locked_in_lost_life() may return more files.
   Task<Result<>> attach(Filesystem& filesystem);
   WaitingRequests& waiting_requests() { return waiting_; }
-  /// There will be no next life: no request waits for it.
+  /// There will be no next incarnation, so requests stop waiting for it.
   void give_up() { context_.survivors.give_up_all(); }
   /// The node is not certain of its locks any more: the kernel is made to ask for everything anew.
   void drop_kernel_caches();
-  /// For a file that is about to be changed without the filesystem. No other node has pages of it while the holder
-  /// lasts.
+  /// Call this before a file's data is changed outside the filesystem. No other node caches pages of the file while the
+  /// holder exists.
   Task<Result<GlockHolder>> own_data(BlockNo inode);
-  /// This node's kernel writes its dirty pages of the file back, and drops all of them.
+  /// Makes this node's kernel write back the file's dirty pages and invalidate all of its pages.
   Task<void> drop_pages(BlockNo inode);
-  /// Ends the service although the mount still exists (files are open that stay so): takes no more requests.
+  /// Stops taking requests although the mount still exists, because files remain open.
   void disconnect();
   /// After ended(): lets go of the kernel; umount(2) returns now.
   void finish();
@@ -163,7 +163,7 @@ class Front {
   std::optional<Result<>> agreed_;
   Signal agreed_changed_;
   bool settling_ = false;         ///< settle_held_answers() is at work
-  Signal held_settled_;           ///< answers that were held have been given
+  Signal held_settled_;           ///< held replies have been sent
   bool dropping_caches_ = false;  ///< drop_caches_once() is at work
   bool ended_ = false;
   Signal ended_changed_;

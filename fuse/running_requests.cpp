@@ -10,11 +10,12 @@ namespace corral {
 
 namespace {
 constexpr Duration kBetweenLooks = std::chrono::milliseconds(100);
-/// Each look reads /proc, and a slow disk may have a thousand requests under way.
+/// Each poll reads /proc, and a slow disk may have a thousand requests in flight.
 constexpr Duration kBetweenUnaskedLooks = std::chrono::milliseconds(500);
 
-/// Pages are the host's, whichever thread has set them on their way: other processes may wait for the same READ, and
-/// the WRITE carries what they have stored. Of a wait for a lock, which may last for days, the kernel always tells.
+/// Whether the caller can be killed without an INTERRUPT. Page cache I/O belongs to the host, whichever thread started
+/// it: other processes may wait for the same READ, and the WRITE carries their stores. The kernel always sends an
+/// INTERRUPT for a lock wait, which may last for days.
 bool may_die_untold(const Message& request) {
   const std::byte* arguments = request.arguments().data();
   switch (request.header().opcode) {
@@ -46,13 +47,13 @@ bool is_cancellable(const Message& request) {
     default:
       break;
   }
-  return request.header().pid != 0;  // else no process waits
+  return request.header().pid != 0;  // with pid 0, no process waits
 }
 
 bool can_be_left_alone(const Message& request) {
   const std::uint32_t opcode = request.header().opcode;
   const bool locks = (opcode == FUSE_SETLK || opcode == FUSE_SETLKW) && is_cancellable(request);
-  // What a listing with attributes tells of would all have to be taken back.
+  // Every lookup count in a READDIRPLUS reply would have to be rolled back.
   return !locks && opcode != FUSE_READDIRPLUS;
 }
 
@@ -86,7 +87,7 @@ void RunningRequests::signalled(std::uint64_t unique) {
   }
 }
 
-/// Most requests are done before the first look.
+/// Most requests complete before the first poll.
 bool RunningRequests::Running::is_dying(Time now) {
   if (signalled_ && is_being_killed(std::to_string(thread_))) return true;
   if (!is_cancellable_) return now - since_ >= kBetweenLooks && is_ending(std::to_string(thread_));
@@ -95,7 +96,7 @@ bool RunningRequests::Running::is_dying(Time now) {
   return is_being_killed(std::to_string(thread_));
 }
 
-/// True if it is to be looked at again.
+/// Returns true if the request must be polled again.
 bool RunningRequests::Running::look(Time now) {
   if (caller_released_) return false;
   if (killed_) {

@@ -1,20 +1,20 @@
-/// The kernel's requests on which processes wait, from their arrival to their answer: so that a killed one does not
-/// have to wait for other nodes, and so that people can be told which wait.
+/// Tracks the FUSE requests that processes wait for, from arrival to reply. A killed process then need not wait for
+/// other nodes, and operators can see which requests are blocked.
 ///
-/// How the kernel does it (request_wait_answer() in fs/fuse/dev.c, Linux 5.10 to 6.18): at the first signal of any kind
-/// it sends one INTERRUPT. A later one that kills the process is not told; and once the request has been read by this
-/// process the killed one waits for its answer, whatever comes. A signal that does not kill must not end anything: no
-/// program expects EINTR from open(2) or mkdir(2). So from the INTERRUPT on it is looked up now and then whether the
-/// kernel has marked the thread to be killed (fatal_signal_pending()), and then the request is cancelled.
+/// The kernel sends one INTERRUPT at the first signal of any kind (request_wait_answer() in fs/fuse/dev.c, Linux 5.10
+/// to 6.18). It does not report a later fatal signal. Once the server has read the request, even a killed process waits
+/// for the reply. A non-fatal signal must not abort a request, because no application expects EINTR from open(2) or
+/// mkdir(2). So after the INTERRUPT the server polls the thread for a fatal signal (fatal_signal_pending()), and
+/// cancels the request if one is pending.
 ///
-/// For a direct read or write no INTERRUPT comes at all: the kernel sends it in the background, and the thread waits
-/// where no signal reaches it (fuse_direct_IO() in fs/fuse/file.c). So the thread of a request that has lasted for a
-/// while is looked at without one, too.
+/// A direct read or write gets no INTERRUPT at all. The kernel sends it as a background request, and the thread sleeps
+/// uninterruptibly (fuse_direct_IO() in fs/fuse/file.c). So the server also polls the thread of a long-running request
+/// without an INTERRUPT.
 ///
-/// That ends those for which nothing was done yet. What goes on all the same (there is no undo) holds all that it
-/// changes locked until it is done, so it does not matter whether the process waits: it is let go. So are processes
-/// that wait at their end, as they close their files, for locks to be given back: of those the kernel says nothing
-/// (exit_signals() in kernel/signal.c: no signal reaches them any more).
+/// Cancellation ends only requests that have not changed anything yet. Any other request continues, because there is no
+/// undo. It keeps everything that it changes locked until it completes, so its process need not wait and is released.
+/// An exiting process that waits for an unlock while it closes its files is released too. The kernel sends no INTERRUPT
+/// for such a process, because signals no longer reach it (exit_signals() in kernel/signal.c).
 #pragma once
 
 #include <cstdint>
@@ -28,11 +28,11 @@
 
 namespace corral {
 
-/// Not those that end something: they come when a process lets go, perhaps as it dies, and have to be done. `request`
-/// is well-formed.
+/// A request that releases something cannot be cancelled. It comes from a close or unlock, perhaps by a dying process,
+/// and must complete. `request` must be well-formed.
 bool is_cancellable(const Message& request);
-/// Whether its process may go on before the request is done. Not one that asks for a lock, for what a dead process has
-/// locked would stay locked.
+/// Whether the caller may be released before the request completes. This is false for a lock request, because a lock
+/// granted to a dead process would never be released.
 bool can_be_left_alone(const Message& request);
 
 class RunningRequests {
@@ -48,7 +48,7 @@ class RunningRequests {
     Running(RunningRequests& all, const Message& request);
     ~Running();
     Running(const Running&) = delete;
-    /// Its answer is there, and is held: the process may go on, whatever it asked for.
+    /// The reply is ready but held. The caller may now be released, whatever the request was.
     void done() { can_be_left_alone_ = true; }
     Running& operator=(const Running&) = delete;
 
@@ -63,7 +63,7 @@ class RunningRequests {
     std::uint32_t thread_;
     std::uint32_t opcode_;
     Time since_;
-    Time looked_at_;  ///< without an INTERRUPT
+    Time looked_at_;  ///< time of the last poll without an INTERRUPT
     bool may_die_untold_;
     bool is_cancellable_;
     bool can_be_left_alone_;
@@ -74,16 +74,16 @@ class RunningRequests {
     CancellationScope cancellation_scope_{token_};
   };
 
-  /// INTERRUPT of the request with this number.
+  /// Handles an INTERRUPT for the request with this ID.
   void signalled(std::uint64_t unique);
 
   struct Waiting {
     std::uint32_t thread;
     std::uint32_t opcode;
     Duration since;
-    std::string what;  ///< it waits for; empty where it is not known
+    std::string what;  ///< what the request waits for; empty if unknown
   };
-  /// Those that wait for what others have, for longer than that. The longest first.
+  /// Returns the requests older than `longer_than` that are blocked on a resource held by others, oldest first.
   std::vector<Waiting> waiting(Duration longer_than) const;
 
  private:

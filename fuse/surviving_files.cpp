@@ -18,7 +18,7 @@ bool spoils(std::uint32_t flags) {
   return writes(flags) && !SurvivingFiles::needs_stamp(flags);
 }
 
-/// Any other lock may stand for more than the file's own bytes, and another node may have had it meanwhile.
+/// Any other lock may protect more than the file's own data, and another node may have held it in the meantime.
 bool guards_reading(const FileLock& lock) {
   return lock.kind == FileLockKind::record && lock.mode == FileLockMode::read;
 }
@@ -101,7 +101,7 @@ Task<Result<std::vector<InodeRef>>> SurvivingFiles::take_back(Filesystem& next) 
   co_return taken;
 }
 
-/// The locks first: with them no other node's process begins to use the file after the look at it.
+/// Reacquires the locks first, so that no process on another node starts to use the file after the check.
 Task<Result<InodeRef>> SurvivingFiles::take_back(Filesystem& next, BlockNo inode, Identity identity) {
   const Result<> relocked = co_await locks_.take_anew(inode);
   if (!relocked && relocked.error().code() == EAGAIN) co_return fail(EBUSY, "another node has a lock on it");

@@ -1,15 +1,15 @@
-/// Open files that go on in the mount's next life (mount option onloss=wait): the disks of guests.
+/// Open files that stay usable in the mount's next incarnation (mount option onloss=wait), such as VM disk images.
 ///
-/// A file survives if nothing of it was lost, no other node has changed or locked it meanwhile, and the next life gets
-/// all locks that processes had on it. That is known of two kinds:
+/// A file survives if none of its data was lost, no other node has changed or locked it in the meantime, and the next
+/// incarnation reacquires all locks that processes held on it. This can be verified for two kinds of file:
 ///
-/// - Written with O_DIRECT alone. Such a file has a stamp, and all its changes are stable (fs/file_stamps.h).
-/// - Only read, as backing files are, with fcntl locks for reading at most. Its ctime must be that of its opening.
+/// - Files written only with O_DIRECT. Such a file has a stamp, and all its changes are durable (fs/file_stamps.h).
+/// - Files only read, such as backing files, with at most fcntl read locks. The ctime must be unchanged since the open.
 ///
-/// A file written through the kernel's pages does not survive, even if it was synced. Its process may have written to
-/// other files, and closed them, as PostgreSQL does. EIO on the open ones is all that tells it that these are lost.
+/// A file written through the page cache does not survive, even if it was synced. Its process may have written to other
+/// files and closed them, as PostgreSQL does. EIO on the open files is its only sign that those writes are lost.
 ///
-/// The order is lose(), take_back(), resume(). Requests for these files wait meanwhile: waiting_requests.h.
+/// The call order is lose(), take_back(), resume(). Requests for these files wait in the meantime (waiting_requests.h).
 #pragma once
 
 #include <cstdint>
@@ -38,34 +38,35 @@ class SurvivingFiles {
   bool is_open(BlockNo inode, std::uint64_t handle) const;
   /// The open flags of a file that survives, by handle.
   const std::map<std::uint64_t, std::uint32_t>& handles(BlockNo inode) const { return files_.at(inode).flags; }
-  /// As far as is known now.
+  /// Whether the file can survive, as far as is known now.
   bool may_survive(BlockNo inode) const;
   /// The process that opened the file for O_DIRECT last; 0 if there is none.
   std::uint32_t opener(BlockNo inode) const;
 
-  /// The life is lost: forgets the files that cannot survive.
+  /// Called when the incarnation is lost. Drops the files that cannot survive.
   void lose();
   void give_up(BlockNo inode) { files_.erase(inode); }
   void give_up_all() { files_.clear(); }
-  /// Files that do not survive, and on which processes still take themselves to have locks.
+  /// Files that do not survive, and on which processes still believe that they hold locks.
   std::vector<BlockNo> with_lost_locks() const;
 
-  /// Takes the locks anew and looks at each file; gives up those that others have used. The references keep the rest
-  /// from being freed until resume(). After an error this life may hold locks for no process, and must end.
+  /// Reacquires the locks, checks each file, and drops the files that other nodes have used. The returned references
+  /// keep the rest from being freed until resume(). After an error this incarnation may hold locks that no process
+  /// owns, so it must end.
   Task<Result<std::vector<InodeRef>>> take_back(Filesystem& next);
-  /// Counts the files as open, and returns them. Nothing may have been awaited since take_back().
+  /// Counts the files as open, and returns them. The caller must not suspend between take_back() and this call.
   std::vector<BlockNo> resume(Filesystem& next);
 
  private:
   struct Identity {
     std::uint64_t formal_number = 0;
     std::uint64_t stamp = 0;
-    WallTime changed_at;  ///< counts where there is no stamp
+    WallTime changed_at;  ///< compared if there is no stamp
   };
   struct File {
     Identity identity;
     std::map<std::uint64_t, std::uint32_t> flags;  ///< by handle
-    std::uint32_t page_writers = 0;                ///< of these, those that keep it from surviving
+    std::uint32_t page_writers = 0;                ///< handles that prevent survival
     std::uint32_t opener = 0;
   };
   Task<Result<InodeRef>> take_back(Filesystem& next, BlockNo inode, Identity identity);

@@ -12,7 +12,7 @@ namespace {
 constexpr Duration kBetweenLooks = std::chrono::milliseconds(100);
 constexpr Duration kLongestBlocking = std::chrono::seconds(10);
 
-/// A thread that has submitted an asynchronous request may end before the answer, and its process live on.
+/// A thread that has submitted an asynchronous request may exit before the reply, while its process continues.
 bool is_dying(std::uint32_t thread, std::uint32_t process) {
   const std::string asking = std::to_string(process_stat(std::to_string(thread)).empty() ? process : thread);
   return is_being_killed(asking) || is_ending(asking);
@@ -33,7 +33,7 @@ bool WaitingRequests::may_wait(const Request& request) const {
     }
     case FUSE_GETATTR:
     case FUSE_SETATTR:
-    case FUSE_GETXATTR:  // the kernel asks for capabilities and ACLs on its way to a write
+    case FUSE_GETXATTR:  // the kernel reads capabilities and ACLs before a write
       return !context_.is_own(request);
     default:
       return false;
@@ -46,7 +46,7 @@ void WaitingRequests::add(Message request) {
       context_.filesystem != nullptr ? context_.filesystem->glocks().lock_space().certain_until() : Time{};
   waiting_.push_back({std::move(request), inode, lease_end});
   if (const Message& added = waiting_.back().request; added.header().opcode == FUSE_READ) {
-    // Its pages are locked, and empty: they need not be dropped.
+    // The READ's pages are locked and empty, so they need no invalidation.
     const auto& in = *reinterpret_cast<const fuse_read_in*>(added.arguments().data());
     if ((in.read_flags & FUSE_READ_LOCKOWNER) == 0) {
       Waiting& read = waiting_.back();
@@ -78,9 +78,9 @@ bool WaitingRequests::is_in_vain(const Waiting& waiting) const {
   return is_dying(thread, context_.survivors.opener(waiting.inode));
 }
 
-/// The lost life ends when the kernel has dropped its pages, and a killed process when its asynchronous requests are
-/// answered. For that the kernel may need a lock that a waiting request has, or its place among the requests in the
-/// background.
+/// The lost incarnation ends only after the kernel has invalidated its pages. A killed process exits only after the
+/// replies to its asynchronous requests. For either, the kernel may need a lock or a background request slot that a
+/// waiting request holds.
 bool WaitingRequests::may_block_next_incarnation() const {
   if (context_.filesystem == nullptr)
     return waiting_.size() >= context_.settings.background_requests && !context_.survivors.with_lost_locks().empty() &&

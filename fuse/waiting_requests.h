@@ -1,11 +1,11 @@
-/// Requests for surviving files (surviving_files.h) that wait for the mount's next life, and are carried out there.
+/// Requests for surviving files (surviving_files.h) that wait for the mount's next incarnation, which executes them.
 ///
-/// A fenced node learns of it by a write that fails, before it knows that its life is lost. So a request that has
-/// failed with EIO waits here, too. If the node outlives the lease that it had then, the failure was the disk's own,
-/// and the process is told. Only requests that can be carried out twice wait.
+/// A fenced node sees a write fail before it knows that its incarnation is lost. So a request that has failed with EIO
+/// also waits here. If the node outlives the lease that it held at that time, the failure was a real disk error, and
+/// the process gets EIO. Only idempotent requests wait.
 ///
-/// A request gets EIO when its file turns out not to survive, and when its process is killed or is one that the
-/// next life waits for.
+/// A request also gets EIO if its file does not survive, if its process is killed, or if the next incarnation is
+/// waiting for its process.
 #pragma once
 
 #include <list>
@@ -20,21 +20,21 @@ class WaitingRequests {
  public:
   explicit WaitingRequests(RequestContext& context) : context_(context), watch_(context.executor) {}
 
-  /// Of a well-formed request.
+  /// `request` must be well-formed.
   bool may_wait(const Request& request) const;
   void add(Message request);
-  /// The next life waits until these processes have let go of lost locks, so they must not wait for it.
+  /// The next incarnation waits until these processes have released their lost locks, so they must not wait for it.
   void set_awaited(std::vector<std::uint32_t> processes) { awaited_ = std::move(processes); }
-  /// For the next life, in order of arrival.
+  /// Hands the requests to the next incarnation, in order of arrival.
   std::vector<Message> take_all();
 
  private:
   struct Waiting {
     Message request;
     BlockNo inode;
-    Time lease_end;  ///< when it came here
+    Time lease_end;  ///< the lease's expiry time when the request was queued
     std::shared_ptr<CachedFile> file{};
-    PageCache::Span fill{};  ///< of a READ that keeps pages locked
+    PageCache::Span fill{};  ///< set for a READ that keeps pages locked
   };
   bool is_in_vain(const Waiting& waiting) const;
   bool may_block_next_incarnation() const;

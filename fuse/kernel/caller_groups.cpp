@@ -10,7 +10,7 @@
 namespace corral {
 
 namespace {
-/// Real, effective and saved id come first.
+/// The real, effective and saved IDs come first.
 void find_id(std::string_view status, const char* title, std::uint32_t& id) {
   const std::size_t begin = status.find(title);
   if (begin == std::string_view::npos) return;

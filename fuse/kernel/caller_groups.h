@@ -1,4 +1,4 @@
-/// The groups of a process that made a request, and its ids, where the kernel does not tell them with the request.
+/// Looks up the calling process's groups and IDs when the FUSE request omits them.
 #pragma once
 
 #include <cstdint>
@@ -12,7 +12,7 @@ namespace corral {
 /// (another namespace of processes, a signal that ended it).
 bool in_additional_groups(const Caller& caller, std::uint32_t gid);
 
-/// The ids by which the process uses filesystems, from the same file. What cannot be seen is left as it is.
+/// Reads the process's fsuid and fsgid from the same file. An ID that cannot be read is left unchanged.
 void find_ids(Caller& caller);
 void find_ids(std::string_view status, Caller& caller);
 

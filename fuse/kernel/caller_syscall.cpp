@@ -21,7 +21,7 @@ struct Syscall {
   std::array<unsigned long, 6> arguments{};
 };
 
-/// None where the thread waits in none.
+/// Returns nullopt if the thread is not blocked in a system call.
 std::optional<Syscall> parse(std::string_view line) {
   std::istringstream words{std::string(line)};
   Syscall call;
@@ -41,7 +41,8 @@ bool waits_for_open_file_lock(std::uint32_t thread) {
 }
 
 bool is_wait_for_open_file_lock(std::string_view line) {
-  // fcntl(descriptor, command, lock), by whatever number: the thread has a request of that call under way.
+  // The call is fcntl(descriptor, command, lock). Its number is not checked, because the thread has a lock request in
+  // flight.
   const std::optional<Syscall> call = parse(line);
   return call && call->arguments[1] == F_OFD_SETLKW;
 }

@@ -1,4 +1,4 @@
-/// What the thread that made a request does in the kernel, where the request does not tell.
+/// Inspects the calling thread's system call for details that the FUSE request omits.
 #pragma once
 
 #include <cstdint>
@@ -7,14 +7,14 @@
 
 namespace corral {
 
-/// Whether the thread waits in fcntl(2) for an open file description lock (F_OFD_SETLKW). Looks at
-/// /proc/THREAD/syscall. False also if it cannot be seen (another namespace of processes, a kernel without that file).
+/// Whether the thread waits in fcntl(2) for an open file description lock (F_OFD_SETLKW). Reads /proc/THREAD/syscall.
+/// Also returns false if that file is unavailable (another PID namespace, or a kernel without it).
 bool waits_for_open_file_lock(std::uint32_t thread);
 
-/// The same of the line in that file: a number, then the arguments in hexadecimal (proc(5)).
+/// The same check on a line of that file: the system call number, then the arguments in hexadecimal (proc(5)).
 bool is_wait_for_open_file_lock(std::string_view line);
 
-/// Four bytes of the memory of the thread's process. None where there are none, or they cannot be seen.
+/// Reads four bytes of the process's memory. Returns nullopt if the address is unmapped or inaccessible.
 std::optional<std::uint32_t> read_memory(std::uint32_t thread, std::uint64_t address);
 
 }  // namespace corral

@@ -45,9 +45,9 @@ class Message {
         length_(length),
         buffer_(std::move(payload)),
         payload_(buffer_.data(), payload_length) {}
-  /// A copy for one attempt at the request. Its payload stays this one's, which outlives it.
+  /// Returns a copy for one attempt at the request. The copy borrows the payload, so this message must outlive it.
   Message lend();
-  /// There was an attempt before this one.
+  /// Whether the request has been attempted before.
   bool is_repeated() const { return attempts_ > 1; }
 
   const fuse_in_header& header() const { return *reinterpret_cast<const fuse_in_header*>(memory_.get()); }
@@ -82,20 +82,19 @@ class Channel {
   };
   Received receive(std::optional<Message>& message);
 
-  /// Answers a request: an errno value (0: success) and, with success, the parts in order. What the kernel gave up
-  /// waiting for is dropped silently. `regardless`: whatever the judge says.
+  /// Replies with an errno value (0 for success) and, on success, the parts in order. A reply that the kernel no longer
+  /// waits for is dropped silently. `regardless` bypasses the judge.
   void answer(const Message& request, int error, std::span<const iovec> parts, bool regardless);
-  /// The same for success, unless the judge wants it to be held: then it returns false, and nothing was answered.
+  /// Sends a success reply. If the judge would hold the reply, this sends nothing and returns false.
   bool answer_now(const Message& request, std::span<const iovec> parts);
-  /// Notifier::answer() has answered it.
+  /// Records that Notifier::answer() has sent the reply.
   void was_answered(std::uint64_t unique) { released_callers_.erase(unique); }
 
-  /// The process that waits for the request is being killed, and waits no longer: the kernel gets EINTR now, and what
-  /// is answered later goes to on_unwanted.
+  /// Releases a caller that is being killed. The kernel gets EINTR now, and the later reply goes to on_unwanted.
   void release_caller(std::uint64_t unique);
   struct Unwanted {
     fuse_in_header request;
-    std::array<std::byte, 64> arguments;  ///< as many as there are of the first ones
+    std::array<std::byte, 64> arguments;  ///< the first bytes of the arguments, as many as fit
     int error;
     std::vector<std::byte> answer;
     template <class T>
@@ -105,7 +104,7 @@ class Channel {
       return part;
     }
   };
-  /// The kernel knows nothing of what that answer tells it of, nor that anything was changed.
+  /// The kernel never sees this reply, so it knows neither its contents nor that anything has changed.
   std::function<void(const Unwanted& answer)> on_unwanted;
 
   /// What is to be done with an answer of success.
@@ -114,7 +113,7 @@ class Channel {
     hold,    ///< it waits for settle_held()
     refuse,  ///< EIO takes its place
   };
-  /// Asked before each answer of success but those given regardless; none: all are given.
+  /// Consulted before each success reply, except those sent `regardless`. Without a judge, all replies are sent.
   std::function<Verdict()> judge;
   /// An answer has been held; told after that.
   std::function<void()> on_held;
@@ -124,7 +123,7 @@ class Channel {
 
   /// Until stop_withholding() the kernel is not given EIO for this request.
   void withhold_failure(std::uint64_t unique) { withheld_.emplace(unique, false); }
-  /// True if it has failed so, and is still to be answered.
+  /// Returns true if the request has failed with EIO and still needs a reply.
   bool stop_withholding(std::uint64_t unique) {
     const auto found = withheld_.extract(unique);
     return found && found.mapped();
@@ -138,7 +137,7 @@ class Channel {
   class Notifier {
    public:
     explicit Notifier(std::shared_ptr<const KernelEnd> kernel) : kernel_(std::move(kernel)) {}
-    /// An answer of success that no judge sees (early_reply.h). False if the kernel has not taken it.
+    /// Sends a success reply that bypasses the judge (early_reply.h). Returns false if the kernel rejects it.
     bool answer(std::uint64_t unique, std::span<const std::byte> bytes) const;
 
    private:
@@ -164,7 +163,7 @@ class Channel {
   alignas(fuse_in_header) std::array<std::byte, sizeof(fuse_in_header) + sizeof(fuse_write_in)> receiving_head_;
   DataBuffers::Buffer receiving_;
   std::vector<Unwanted> held_;
-  std::set<std::uint64_t> released_callers_;  ///< requests that are still at work
+  std::set<std::uint64_t> released_callers_;  ///< requests that are still running
   std::map<std::uint64_t, bool> withheld_;
 };
 
@@ -198,7 +197,7 @@ class Request {
   }
 
   const Message& message() const { return message_; }
-  /// The caller sees to the answer from now on.
+  /// The caller becomes responsible for the reply.
   Message take_message() && {
     channel_ = nullptr;
     return std::move(message_);
@@ -228,7 +227,7 @@ class Request {
     iovec part{const_cast<std::byte*>(bytes.data()), bytes.size()};
     answer(0, {&part, 1});
   }
-  /// False if such an answer would be held, which may be out of date by then: nothing was answered.
+  /// Sends nothing and returns false if the reply would be held, because a held reply may become stale.
   bool succeed_now_with_bytes(std::span<const std::byte> bytes) {
     iovec part{const_cast<std::byte*>(bytes.data()), bytes.size()};
     const Time now = latencies_->clock.now();
@@ -237,7 +236,7 @@ class Request {
     channel_ = nullptr;
     return true;
   }
-  /// Another thread has answered it.
+  /// Records that another thread has sent the reply.
   void was_answered() {
     latencies_->add(header().opcode, begun_, latencies_->clock.recent());
     std::exchange(channel_, nullptr)->was_answered(header().unique);

@@ -10,14 +10,14 @@ namespace corral {
 
 namespace {
 constexpr Duration kPeriod = std::chrono::milliseconds(10);
-/// With fewer requests in a period, wake-ups are not what the client waits for.
+/// With fewer requests per period, wake-up latency is not the client's bottleneck.
 constexpr std::uint32_t kLeastRequests = 20;
-/// A pinned thread cannot step aside for other work, so following must clearly win.
+/// A pinned thread cannot migrate away from other work, so following must be clearly faster.
 constexpr double kLeastGain = 1.1;
 
 bool follow(std::uint32_t thread) {
   const std::vector<std::string> stat = process_stat(std::to_string(thread));
-  // A client with a real-time policy could keep this thread, and so the heartbeats, from running.
+  // A client with a real-time policy could starve this thread, and with it the heartbeats.
   if (stat.size() <= process_field::kRealTimePriority || stat[process_field::kRealTimePriority] != "0") return false;
   const auto cpu = parse_number<unsigned>(stat[process_field::kLastCpu]);
   return cpu && pin_thread(*cpu);

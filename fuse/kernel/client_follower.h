@@ -1,8 +1,8 @@
-/// Moves the loop's thread to the processor of its only client, where that makes direct reads and writes faster.
+/// Pins the event loop thread to the CPU of its only client, if that makes direct I/O faster.
 ///
-/// A client that waits for each answer takes turns with this thread. To wake a thread on the same processor costs a
-/// fraction of waking an idle one. But the scheduler may move the client away at each turn, and a client with a deep
-/// queue needs a processor of its own. So both ways are tried, again and again, and the faster one is kept.
+/// A synchronous client alternates with this thread. Waking a thread on the same CPU costs a fraction of waking an idle
+/// CPU. But the scheduler may migrate the client at each wake-up, and a client with a deep queue needs its own CPU. So
+/// both placements are measured periodically, and the faster one is kept.
 #pragma once
 
 #include <cstdint>
@@ -11,31 +11,31 @@
 
 namespace corral {
 
-/// Which way the next period goes. Pure.
+/// Decides whether to follow the client in the next period. This class does no I/O.
 class FollowChoice {
  public:
   bool follows() const { return best_is_following_ != (periods_ == kPeriodsBetweenTrials); }
-  /// So many requests a second came in the period that has ended.
+  /// `rate` is the number of requests per second in the period that has just ended.
   void period_ended(double rate);
 
  private:
   static constexpr int kPeriodsBetweenTrials = 16;
   bool best_is_following_ = false;
   int periods_ = 0;  ///< since the last trial
-  double sum_ = 0;   ///< of their rates
+  double sum_ = 0;   ///< sum of those periods' rates
 };
 
 class ClientFollower {
  public:
   explicit ClientFollower(Executor& executor) : watch_(executor) {}
 
-  /// A direct READ or WRITE has come from that thread.
+  /// Records a direct READ or WRITE from `thread`.
   void note(std::uint32_t thread);
 
  private:
   Task<void> watch();
 
-  std::uint32_t client_ = 0;    ///< 0: there are several
+  std::uint32_t client_ = 0;    ///< 0 if there are several clients
   std::uint32_t requests_ = 0;  ///< in this period
   Scope watch_;
 };

@@ -9,7 +9,7 @@
 namespace corral {
 
 namespace {
-/// Linux 5.10: what comes before lacks parts of the protocol that this front does not emulate.
+/// The protocol of Linux 5.10. Older versions lack features that this server does not emulate.
 constexpr std::uint32_t kLeastMinor = 32;
 
 fuse_init_out answer_to(const fuse_init_in& in, std::uint64_t agreed, std::uint16_t background) {
@@ -23,8 +23,8 @@ fuse_init_out answer_to(const fuse_init_in& in, std::uint64_t agreed, std::uint1
   out.max_background = background;
   out.congestion_threshold = static_cast<std::uint16_t>(background / 4 * 3);
   out.max_write = kMost;
-  // In pages of the kernel's size, which may be 64 KiB: what is asked for beyond kMost would be answered short, which
-  // the kernel takes for the end of the file.
+  // The unit is the kernel's page size, which may be 64 KiB. A READ larger than kMost would get a short reply, which
+  // the kernel treats as EOF.
   out.max_pages = static_cast<std::uint16_t>(kMost / static_cast<std::uint32_t>(sysconf(_SC_PAGESIZE)));
   out.time_gran = 1;
   if ((agreed & protocol::kRequestTimeout) != 0) {
@@ -36,8 +36,8 @@ fuse_init_out answer_to(const fuse_init_in& in, std::uint64_t agreed, std::uint1
 }
 }  // namespace
 
-/// Not FUSE_ATOMIC_O_TRUNC: with it the kernel hands an opening with O_RDONLY|O_TRUNC over before it sees that the file
-/// is a running program, and then refuses (ETXTBSY) what has already been done.
+/// FUSE_ATOMIC_O_TRUNC is left out. With it the kernel sends an O_RDONLY|O_TRUNC open before it checks whether the file
+/// is being executed. The open then fails with ETXTBSY after the file has been truncated.
 std::uint64_t wanted_flags(const FrontSettings& settings, bool shared, bool serves_locks) {
   std::uint64_t flags = FUSE_ASYNC_READ | FUSE_EXPORT_SUPPORT | FUSE_BIG_WRITES | FUSE_DONT_MASK | FUSE_HAS_IOCTL_DIR |
                         FUSE_ASYNC_DIO | FUSE_PARALLEL_DIROPS | FUSE_HANDLE_KILLPRIV_V2 | FUSE_ABORT_ERROR |
@@ -46,8 +46,8 @@ std::uint64_t wanted_flags(const FrontSettings& settings, bool shared, bool serv
   if (settings.acl) flags |= FUSE_POSIX_ACL;
   if (serves_locks) flags |= FUSE_POSIX_LOCKS | FUSE_FLOCK_LOCKS;
   if (settings.outlasts_request_timeout) flags |= protocol::kRequestTimeout;
-  // With the writeback cache the kernel owns sizes and times and never sees another node's. What a listing with
-  // attributes told, the kernel takes in without regard to a change of names in between.
+  // With the writeback cache the kernel owns i_size and the timestamps, and never sees another node's changes. The
+  // kernel also caches the dentries of a READDIRPLUS reply even if the directory has changed in the meantime.
   if (shared) return flags;
   flags |= FUSE_DO_READDIRPLUS | FUSE_READDIRPLUS_AUTO;
   if (settings.writeback_cache) flags |= FUSE_WRITEBACK_CACHE;

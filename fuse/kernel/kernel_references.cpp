@@ -36,7 +36,7 @@ void KernelReferences::forget(Filesystem* filesystem, const Message& message) {
 }
 
 void KernelReferences::forget(Filesystem* filesystem, std::uint64_t node, std::uint64_t count) {
-  // The root belongs to the mount, not to lookups.
+  // The mount holds the root inode, which has no lookup count.
   if (node == FUSE_ROOT_ID) return;
   const BlockNo inode(node);
   if (filesystem != nullptr) {

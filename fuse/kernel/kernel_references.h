@@ -1,5 +1,5 @@
-/// The inodes that the kernel refers to, through all lives of a mount. Each life's filesystem counts the references
-/// while it is there (Inode::lookups); between two lives they are counted here.
+/// Tracks the kernel's inode references (lookup counts) across all incarnations of a mount. Each incarnation's
+/// filesystem keeps the counts while it exists (Inode::lookups). Between incarnations this class keeps them.
 #pragma once
 
 #include <cstdint>
@@ -15,30 +15,30 @@ class KernelReferences {
  public:
   explicit KernelReferences(BlockNo root) : root_(root) {}
 
-  /// The filesystem is about to go.
+  /// Takes over the counts from a filesystem that is about to be destroyed.
   void take_over(Filesystem& filesystem);
-  /// The next life's filesystem counts from now on.
+  /// Hands the counts to the next incarnation's filesystem.
   void hand_over(Filesystem& filesystem);
-  /// The file was open when the life was lost, and goes on: the kernel keeps its object.
+  /// The file was open when the incarnation was lost, and survives. The kernel keeps its inode.
   void survives(BlockNo inode) {
     if (const auto found = voided_.find(inode); found != voided_.end()) --found->second;
   }
 
-  /// What the kernel is told as the inode's generation. It knows 32 bits of it, and no object has the same nodeid and
-  /// generation as one before it.
+  /// The inode generation reported to the kernel, which keeps 32 bits of it. No kernel inode has the same nodeid and
+  /// generation as an earlier one.
   std::uint64_t generation_of(BlockNo inode, std::uint64_t formal_number) const;
 
-  /// Called when the kernel's last reference to an inode has gone.
+  /// Called when the kernel has dropped its last reference to an inode.
   std::function<void(BlockNo inode)> on_forgotten;
-  /// FORGET and BATCH_FORGET. `filesystem` is null between two lives.
+  /// Handles FORGET and BATCH_FORGET. `filesystem` is null between incarnations.
   void forget(Filesystem* filesystem, const Message& message);
   void forget(Filesystem* filesystem, std::uint64_t node, std::uint64_t count);
 
  private:
   const BlockNo root_;
-  KnownInodes known_;  ///< between two lives
-  /// Inodes that were open when a life was lost, and how often that happened, for as long as the kernel refers to them:
-  /// it is told of another generation, so that its object of then, with what is open and mapped, is of no use any more.
+  KnownInodes known_;  ///< used between incarnations
+  /// Counts how often each inode was open when an incarnation was lost. An entry lasts while the kernel references the
+  /// inode. The kernel is given a new generation, which makes its old inode stale, with its open files and mappings.
   std::map<BlockNo, std::uint32_t> voided_;
 };
 

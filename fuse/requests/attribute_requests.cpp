@@ -72,7 +72,7 @@ Task<Result<Attributes>> AttributeRequests::change_file(const Request& request, 
   if (files_.undoes_failed_write(request) && *change.size_bytes < before && file.size().was_resized_elsewhere())
     co_return fail(EINTR);
   Result<Attributes> changed = co_await change_inode(file.inode(), change, caller);
-  // A truncate that fails halfway has set the size all the same.
+  // A truncate that fails halfway has still set the size.
   const Result<Attributes> after = changed ? changed : co_await file.attributes();
   if (after) file_change.resized(before, after->size_bytes);
   co_return changed;
@@ -87,7 +87,7 @@ Task<void> AttributeRequests::set_attributes(Request request) {
     co_return request.fail(KernelControl::kBarrierReply);
   }
   AttributeChange change = decode_change(in, context_.executor.clock().wall());
-  // The kernel asks for nothing when it only wants setuid and setgid cleared (a write, a chown to the same owner).
+  // The kernel sends an empty SETATTR just to clear setuid and setgid (on a write, or a chown to the same owner).
   if (in.valid == 0) change.kill_set_ids = true;
   const bool depends_on_caller = change.uid || change.gid || change.kill_set_ids;
   const Caller caller = depends_on_caller ? caller_of(request, 0) : Caller{};
@@ -131,7 +131,7 @@ Task<void> AttributeRequests::list_xattr(Request request) {
   if (!names) co_return context_.refuse(request, names.error());
   std::string all;
   for (const std::string& name : *names) {
-    // Trusted attributes are the administrator's; reading them the kernel refuses by itself, naming them it does not.
+    // Only root may see trusted xattrs. The kernel denies reading them, but does not filter them from a listing.
     if (name.starts_with("trusted.") && caller_of(request, 0).uid != 0) continue;
     all.append(name).push_back('\0');
   }
@@ -212,8 +212,8 @@ Task<Result<std::vector<std::byte>>> AttributeRequests::run_control(BlockNo inod
   }
 }
 
-/// As at a power cut, but that some of what is in memory may be written first. The process' number for how stands in
-/// its own memory: the command says that it is written there (_IOR), so the kernel does not send it (fuse_do_ioctl()).
+/// Acts like a power failure, except that some cached data may be written first. The flags are read from the caller's
+/// memory: the ioctl is declared as output (_IOR), so the kernel does not send its argument (fuse_do_ioctl()).
 Task<void> AttributeRequests::shut_down(Request request, std::uint64_t how_at) {
   if (caller_of(request, 0).uid != 0) co_return context_.refuse(request, Error(EPERM));
   const std::optional<std::uint32_t> how = read_memory(request.header().pid, how_at);
@@ -233,13 +233,14 @@ Task<void> AttributeRequests::control(Request request) {
   std::span<const std::byte> argument = request.rest(sizeof(in));
   if (argument.size() < in.in_size) co_return context_.refuse(request, Error(EIO));
   Caller caller = caller_of(request, 0);
-  // A kernel that maps ids has looked whether the process may change flags (vfs_fileattr_set()), and knows better.
+  // A kernel with idmapped mounts has already checked the permission (vfs_fileattr_set()), and its check is
+  // authoritative.
   const bool changes_flags = in.cmd == FS_IOC_SETFLAGS || in.cmd == FS_IOC_FSSETXATTR;
   if (changes_flags && request.header().uid == protocol::kUnknownId) caller.uid = 0;
   Result<std::vector<std::byte>> out =
       co_await run_control(context_.inode_of(request), in.cmd, argument.first(in.in_size), caller);
   if (!out) co_return context_.refuse(request, out.error());
-  // The kernel insists on the size that it named.
+  // The kernel requires exactly the size that it requested.
   out->resize(in.out_size);
   request.succeed_with_head(fuse_ioctl_out{}, *out);
 }

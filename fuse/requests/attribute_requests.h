@@ -23,8 +23,8 @@ class AttributeRequests {
   Task<void> control(Request request);
   Task<void> get_volume_figures(Request request);
 
-  /// Of the structure that SETXATTR begins with. Kernels before Linux 5.12 send the short one (fs/fuse/xattr.c,
-  /// fuse_setxattr).
+  /// The size of the fixed part of SETXATTR. Kernels before Linux 5.12 send the short form (fuse_setxattr() in
+  /// fs/fuse/xattr.c).
   static std::size_t set_xattr_bytes(std::uint64_t agreed) {
     return (agreed & FUSE_SETXATTR_EXT) != 0 ? sizeof(fuse_setxattr_in) : FUSE_COMPAT_SETXATTR_IN_SIZE;
   }

@@ -5,7 +5,7 @@
 namespace corral {
 
 namespace {
-/// A node may end by itself before its lease does. Others go on no sooner than one heartbeat after that.
+/// A node may withdraw before its lease expires. Other nodes continue no sooner than one heartbeat later.
 constexpr Duration kLongest = std::chrono::milliseconds(20);
 }  // namespace
 
@@ -16,7 +16,7 @@ void EarlyReply::prepare() {
 }
 
 void EarlyReply::run() {
-  // A clock remembers its last reading, so this thread has its own.
+  // A clock caches its last reading, so this thread uses its own.
   given_ = SystemClock().now() < until_ && kernel_->answer(request_.header().unique, bytes_);
 }
 

@@ -1,8 +1,8 @@
-/// The answer to a direct READ or WRITE, given by the thread that has moved the bytes (disk/completion_hook.h).
+/// Replies to a direct READ or WRITE from the I/O thread that completed the transfer (disk/completion_hook.h).
 ///
-/// That thread cannot ask whether the node is still certain of its locks. It is told until when the node is, and leaves
-/// a later answer to the loop's thread. The request holds its glock until the loop's thread has it back, so whatever
-/// the answered process does next, on any node, comes after it.
+/// The I/O thread cannot check whether the node's lease is still valid. It is given a deadline, after which it leaves
+/// the reply to the event loop thread. The request holds its glock until it resumes on the event loop. So whatever the
+/// process does next, on any node, is ordered after the request.
 #pragma once
 
 #include <optional>
@@ -16,14 +16,14 @@ namespace corral {
 
 class EarlyReply final : public CompletionHook {
  public:
-  /// `bytes`: the whole answer, as it is when the transfer has succeeded.
+  /// `bytes` is the complete reply to a successful transfer.
   EarlyReply(RequestContext& context, Request& request, std::span<const std::byte> bytes,
              const FileWrite* write = nullptr)
       : context_(context), request_(request), bytes_(bytes), write_(write) {}
 
   void prepare() override;
   void run() override;
-  /// After the transfer. True if the request needs no other answer.
+  /// Call this after the transfer. Returns true if the reply has already been sent.
   bool settle();
 
  private:

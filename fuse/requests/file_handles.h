@@ -1,4 +1,4 @@
-/// The numbers by which the kernel knows open files. Each tells more than which one it is.
+/// FUSE file handles (fh). A handle identifies an open file and also encodes how it was opened.
 #pragma once
 
 #include <cstdint>
@@ -12,18 +12,18 @@ class FileHandles {
 
   struct Of {
     bool direct = false;       ///< opened with FOPEN_DIRECT_IO
-    bool synchronous = false;  ///< opened with O_DSYNC, which not every request tells
+    bool synchronous = false;  ///< opened with O_DSYNC, which not every request reports
   };
   std::uint64_t make(Of of) { return ++opened_ << 2 | (of.synchronous ? 2 : 0) | (of.direct ? 1 : 0); }
   static bool is_direct(std::uint64_t handle) { return (handle & 1) != 0; }
   static bool is_synchronous(std::uint64_t handle) { return (handle & 2) != 0; }
 
-  /// What was opened before is of a life that was lost.
+  /// All earlier handles belong to a lost incarnation.
   void begin_incarnation() { first_of_incarnation_ = opened_ + 1; }
   bool is_of_this_incarnation(std::uint64_t handle) const { return handle >> 2 >= first_of_incarnation_; }
 
  private:
-  std::uint64_t opened_ = 0;  ///< so far
+  std::uint64_t opened_ = 0;  ///< number of handles issued
   std::uint64_t first_of_incarnation_ = 0;
 };
 

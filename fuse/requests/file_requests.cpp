@@ -11,7 +11,7 @@
 namespace corral {
 
 namespace {
-/// What one COPY_FILE_RANGE request copies at the most; the caller comes back for the rest.
+/// The most bytes that one COPY_FILE_RANGE request copies. The caller repeats the call for the rest.
 constexpr std::size_t kMaxCopyBytes = 64 << 20;
 
 /// Counts a READ or WRITE in CacheContext::transfers.
@@ -30,7 +30,7 @@ InodeLock::Holder holder_of(const Request& request, InodeLock::Kind kind) {
   return {.unique = request.header().unique, .kind = kind, .locked_page = {}};
 }
 
-/// Written with O_DIRECT, not one of the pages of a mapping of such a file.
+/// True for an O_DIRECT write, but not for writeback of mapped pages of a file opened with O_DIRECT.
 bool goes_past_pages(const fuse_write_in& in) {
   return (in.flags & O_DIRECT) != 0 && (in.write_flags & FUSE_WRITE_CACHE) == 0;
 }
@@ -48,8 +48,8 @@ Task<bool> FileRequests::bypasses_page_cache(CachedFile& file, std::uint32_t fla
   if (!context_.caches.shared()) co_return false;
   if (context_.settings.strict || !context_.control.reaches_mount()) co_return true;
   const std::uint32_t access = flags & O_ACCMODE;
-  // An append that races with another node lands elsewhere than in the kernel's pages. A direct read through a cached
-  // handle stops at i_size.
+  // An append that races with another node lands at a different offset than in the page cache. A direct read through a
+  // cached handle stops at i_size.
   if ((flags & (access == O_RDONLY ? O_DIRECT : O_APPEND)) != 0) co_return true;
   const bool could_be_direct = access == O_WRONLY || context_.caches.context().maps_direct_handles;
   // Mapping a direct handle drops all pages without the inode lock, so the two kinds are not mixed needlessly.
@@ -70,8 +70,8 @@ Task<Result<>> FileRequests::prepare_handle(CachedFile& file, std::uint32_t flag
   co_return Result<>{};
 }
 
-/// open(2) beyond what the kernel has checked. The handle counts before the glock is taken: another node that resizes
-/// the file afterwards must find it open.
+/// The part of open(2) that the kernel has not checked. The handle is counted before the glock is taken, because
+/// another node that resizes the file afterwards must find it open.
 Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t flags, std::uint32_t thread,
                                                     Opening opening) {
   const std::shared_ptr<CachedFile> file = context_.caches.add_handle(inode);
@@ -84,7 +84,7 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
   }
   const bool direct = co_await bypasses_page_cache(*file, flags, opening);
   const bool keeps_pages = may_keep_pages(*opened, flags);
-  // The kernel would drop them without the inode lock, at any later time.
+  // The kernel would invalidate the pages without the inode lock, at any later time.
   if (context_.caches.shared() && !keeps_pages && !direct && file->handles().buffered_writing == 0)
     co_await file->drop_pages();
   file->count_handle(flags, direct, 1);
@@ -139,7 +139,7 @@ Task<void> FileRequests::release(Request request) {
   if (known != nullptr && known->free_wanted) context_.caches.prune(inode);
 }
 
-/// Where no other node changes directories, the kernel need not ask a second time to open one, and caches listings.
+/// On a single-node mount, ENOSYS makes the kernel stop sending OPENDIR and cache directory listings.
 Task<void> FileRequests::open_directory(Request request) {
   if (!context_.caches.shared()) co_return request.fail(ENOSYS);
   fuse_open_out out{};
@@ -155,7 +155,7 @@ Task<void> FileRequests::release_directory(Request request) {
 }
 
 Task<void> FileRequests::lock_granted(BlockNo inode) {
-  // Other mounts do not pay a look at the dinode for each lock: they go by their last one.
+  // Mounts without onloss=wait do not read the dinode for each lock. They rely on the stamp state that they last saw.
   if (const InodeRef known = context_.filesystem->inodes().find(inode);
       context_.settings.files_survive || (known != nullptr && known->seen_stamped))
     co_await context_.operations().files.note_lock(inode);
@@ -171,7 +171,7 @@ Task<void> FileRequests::read(Request request) {
   return fills_pages ? read_into_pages(std::move(request)) : read_past_pages(std::move(request));
 }
 
-/// The kernel keeps nothing of the reply, so a reply that is held does not become stale.
+/// The kernel does not cache this reply, so a held reply cannot become stale.
 Task<void> FileRequests::read_past_pages(Request request) {
   const auto in = request.fixed<fuse_read_in>();
   const BlockNo inode = context_.inode_of(request);
@@ -200,7 +200,7 @@ Task<void> FileRequests::read_past_pages(Request request) {
   if (!length) co_return context_.refuse(request, length.error());
   context_.counters.bytes_read += *length;
   if (early.settle()) co_return;
-  // The application must not find the file shorter afterwards than what it has read.
+  // After the read, the application must not see an i_size below the end of the data that it has read.
   if (file && *length != 0 && in.offset + *length > file->known().size.high)
     static_cast<void>(co_await file->size().settle(SizeSync::Goal::at_least));
   request.succeed_with_bytes(bytes.first(*length));
@@ -251,21 +251,21 @@ FileOperations::WriteHow FileRequests::how_to_write(const Request& request) cons
   const auto& in = request.fixed<fuse_write_in>();
   FileOperations::WriteHow how;
   how.flags = static_cast<int>(in.flags);
-  // Of O_DSYNC, RWF_DSYNC and the mount option sync the flags tell (fuse_write_flags()). After a write through pages
-  // the kernel sends an FSYNC as well (fuse_cache_write_iter()), but none after asynchronous O_DIRECT, nor after
+  // The flags reflect O_DSYNC, RWF_DSYNC and the mount option sync (fuse_write_flags()). After a buffered write the
+  // kernel also sends an FSYNC (fuse_cache_write_iter()). It sends none after asynchronous O_DIRECT or with
   // FOPEN_DIRECT_IO (fuse_direct_write_iter()).
   if (!FileHandles::is_direct(in.fh) && (how.flags & O_DIRECT) == 0) how.flags &= ~O_SYNC;
   how.from_pages = (in.write_flags & FUSE_WRITE_CACHE) != 0;
   how.write_back = (context_.agreed & FUSE_WRITEBACK_CACHE) != 0 && (in.write_flags & FUSE_WRITE_CACHE) != 0;
   how.kill_set_ids = (in.write_flags & FUSE_WRITE_KILL_SUIDGID) != 0;
-  // The flag comes with every direct write of a process without CAP_FSETID (fuse_direct_io()), and to find out which
-  // user that is may cost more than the write.
+  // The flag is set on every direct write by a process without CAP_FSETID (fuse_direct_io()). Looking up the caller's
+  // credentials may cost more than the write, so it is deferred.
   if (how.kill_set_ids) how.caller = [&request] { return caller_of(request, 0); };
   return how;
 }
 
-/// For an O_DIRECT write the kernel accepts only the whole or an error. For a write-back it does not even look at the
-/// count (fuse_writepage_end()), so msync(2) would succeed.
+/// For an O_DIRECT write the kernel accepts only a complete write or an error. For writeback it ignores the count
+/// (fuse_writepage_end()), so msync(2) would succeed after a short write.
 Task<Result<std::size_t>> FileRequests::write_bytes(const Request& request, const FileOperations::WriteHow& how) {
   const auto& in = request.fixed<fuse_write_in>();
   const std::span<const std::byte> data = request.message().payload();
@@ -279,7 +279,7 @@ Task<Result<std::size_t>> FileRequests::write_bytes(const Request& request, cons
   co_return done;
 }
 
-/// A write-back takes no data glock. The node has held that since the page was filled, and keeps it until this reply.
+/// Writeback takes no data glock. The node has held the glock since the page was filled, and keeps it until this reply.
 Task<void> FileRequests::write_back(Request request) {
   const auto in = request.fixed<fuse_write_in>();
   const CountedTransfer counted(context_.caches.context());
@@ -344,8 +344,8 @@ Task<void> FileRequests::fsync_directory(Request request) {
   request.succeed();
 }
 
-/// While it waits no file system of the host can be unmounted that sync(2) has yet to come to. What was written is
-/// stable, whichever node has the locks by then.
+/// While this request waits, the host cannot unmount any filesystem that sync(2) has not reached yet. The written data
+/// is durable, whichever node holds the locks by then.
 Task<void> FileRequests::sync_all(Request request) {
   request.regardless();
   Result<> done = co_await context_.operations().sync();
@@ -357,7 +357,7 @@ Task<Result<>> FileRequests::allocate_step(const Request& request, FileChange& c
   const auto& in = request.fixed<fuse_fallocate_in>();
   CO_TRY(const std::uint64_t before, co_await change.begin_with_size());
   Result<> done = co_await context_.operations().files.fallocate(change.file().inode(), mode, in.offset, in.length);
-  // It may have grown the file part of the way.
+  // A failed call may have extended the file partially.
   if (const Result<Attributes> after = co_await change.file().attributes()) change.resized(before, after->size_bytes);
   co_await change.publish();
   co_return done;
@@ -413,7 +413,7 @@ Task<void> FileRequests::test_lock(Request request) {
   return context_.locks.test(std::move(request), inode);
 }
 
-/// Comes at every close(2), where locks are served.
+/// The kernel sends FLUSH at every close(2) if this server handles file locks.
 Task<void> FileRequests::flush(Request request) {
   if (!context_.locks.served()) co_return request.fail(ENOSYS);
   request.regardless();

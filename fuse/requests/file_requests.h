@@ -1,4 +1,4 @@
-/// Requests about open files and what is in them: opening, reading, writing, making stable, locking.
+/// Handles requests on open files: open, read, write, fsync and file locks.
 #pragma once
 
 #include <cstdint>
@@ -39,7 +39,7 @@ class FileRequests {
 
   /// Whether a SETATTR is the kernel's own truncate after a failed direct write.
   bool undoes_failed_write(const Request& request);
-  /// A process has got a lock on the file.
+  /// Called when a process has been granted a lock on the file.
   Task<void> lock_granted(BlockNo inode);
 
  private:
@@ -59,7 +59,7 @@ class FileRequests {
   /// The last request of a handle, if it was a direct write that failed.
   struct FailedWrite {
     std::uint32_t thread;
-    std::uint64_t least_size;  ///< of the kernel's i_size at that time
+    std::uint64_t least_size;  ///< lower bound of the kernel's i_size at that time
   };
   std::map<std::uint64_t, FailedWrite> failed_writes_;
 };

@@ -1,6 +1,6 @@
-/// The locks of fcntl and flock that processes of this host have through a mount, as they were granted and as processes
-/// gave them up. It outlasts the node's life in the cluster that granted them: then they are void, and others may have
-/// them, but a process that has not let go of its file goes on as if it had its lock. Pure.
+/// Records the fcntl and flock locks that local processes hold through a mount. The record outlives the incarnation
+/// that granted the locks. The locks are then void and other nodes may hold them, but a process that has not closed its
+/// file still acts as if it held its lock. This class does no I/O.
 #pragma once
 
 #include <map>
@@ -12,7 +12,7 @@
 
 namespace corral {
 
-/// Told when a file gets its first lock, before the process hears of it, and when it loses its last.
+/// Notified when a file gets its first lock, before the process gets the reply, and when its last lock is released.
 class LockedFilesWatcher {
  public:
   virtual ~LockedFilesWatcher() = default;
@@ -22,17 +22,17 @@ class LockedFilesWatcher {
 
 class HeldFileLocks {
  public:
-  /// Null for none.
+  /// `watcher` may be null.
   void set_watcher(LockedFilesWatcher* watcher) { watcher_ = watcher; }
-  /// The owner has this mode on these bytes from now on.
+  /// Records that the owner now holds the byte range in this mode.
   void set(BlockNo inode, const FileLock& lock);
-  /// The owner has nothing of that kind on the file any more.
+  /// Removes all of the owner's locks of this kind on the file.
   void give_up(BlockNo inode, FileLockKind kind, std::uint64_t owner);
   bool empty() const { return files_.empty(); }
   bool any_on(BlockNo inode) const { return files_.contains(inode); }
   std::vector<BlockNo> files() const;
   std::vector<FileLock> on(BlockNo inode) const;
-  /// Counted, so that the caller notices them.
+  /// A change counter, which lets the caller detect concurrent changes.
   std::uint64_t changes() const { return changes_; }
 
  private:

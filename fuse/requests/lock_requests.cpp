@@ -25,7 +25,7 @@ std::vector<std::uint64_t> RecordLockOwners::remove_handle(BlockNo inode, std::u
   return owners;
 }
 
-/// A SETLKW from its arrival to its answer.
+/// Tracks a SETLKW from its arrival to its reply.
 class LockRequests::Waiting final : public LockWaiter {
  public:
   Waiting(LockRequests& requests, const fuse_in_header& header)
@@ -52,7 +52,7 @@ Task<void> LockRequests::set(Request request, BlockNo inode, bool wait) {
     done = co_await lock(request, inode, wait, *wanted);
   if (done && wanted->mode != FileLockMode::unlocked && on_granted) co_await on_granted(inode);
   if (done) co_return request.succeed();
-  // EINTR is for a process that has a signal: without one the kernel would hand a code of its own on to the process.
+  // EINTR requires a pending signal. Without one, the kernel would leak an internal error code to the process.
   const int error = done.error().code();
   request.fail(error == EINTR && ended_ ? EIO : error);
 }
@@ -60,7 +60,8 @@ Task<void> LockRequests::set(Request request, BlockNo inode, bool wait) {
 Task<Result<>> LockRequests::lock(const Request& request, BlockNo inode, bool wait, FileLock wanted) {
   const std::uint64_t handle = request.fixed<fuse_lk_in>().fh;
   const bool record = wanted.kind == FileLockKind::record;
-  // Before: a close meanwhile is to see it. After: an unlock of everything meanwhile has forgotten it.
+  // The owner is added before the call, so that a concurrent close sees it. It is added again afterwards, because a
+  // concurrent unlock of the whole file removes it.
   if (record) owners_.add(inode, handle, wanted.owner);
   std::optional<Waiting> waiting;
   if (wait) waiting.emplace(*this, request.header());
@@ -68,7 +69,7 @@ Task<Result<>> LockRequests::lock(const Request& request, BlockNo inode, bool wa
   if (done && record) owners_.add(inode, handle, wanted.owner);
   if (done)
     held_.set(inode, wanted);
-  else if (!record && done.error().code() == EAGAIN)  // what it had in another mode was given up first
+  else if (!record && done.error().code() == EAGAIN)  // a flock conversion releases the old lock first
     held_.give_up(inode, FileLockKind::flock, wanted.owner);
   co_return done;
 }
@@ -78,7 +79,7 @@ Task<Result<>> LockRequests::unlock(const Request& request, BlockNo inode, FileL
   if (all) owners_.remove(inode, which.owner);
   held_.set(inode, which);
   Result<> done = co_await locks_->set(inode, which, nullptr);
-  // Called off, because the process is being killed: the closing that follows has to unlock.
+  // The request was cancelled because the process is being killed. The close that follows must unlock.
   if (!done && all) owners_.add(inode, request.fixed<fuse_lk_in>().fh, which.owner);
   co_return done;
 }
@@ -103,7 +104,7 @@ Task<void> LockRequests::unlock_all(BlockNo inode, FileLockKind kind, std::uint6
   everything.kind = kind;
   everything.mode = FileLockMode::unlocked;
   everything.owner = owner;
-  // It fails only where the locks are void anyway.
+  // This fails only if the locks are already void.
   [[maybe_unused]] const Result<> unlocked = co_await locks_->set(inode, everything, nullptr);
 }
 
@@ -112,7 +113,7 @@ Task<void> LockRequests::closed(BlockNo inode, std::uint64_t owner) {
   if (owners_.remove(inode, owner)) co_await unlock_all(inode, FileLockKind::record, owner);
 }
 
-/// The owners of record locks that go with the open file.
+/// Returns the owners of the record locks that are released with the open file.
 std::vector<std::uint64_t> LockRequests::forget_released(BlockNo inode, const fuse_release_in& how) {
   if ((how.release_flags & FUSE_RELEASE_FLOCK_UNLOCK) != 0) held_.give_up(inode, FileLockKind::flock, how.lock_owner);
   std::vector<std::uint64_t> owners = owners_.remove_handle(inode, how.fh);

@@ -1,19 +1,17 @@
-/// The kernel's requests for locks on files, served from FileLocks: SETLK, SETLKW, GETLK, and what FLUSH, RELEASE and
-/// INTERRUPT mean for them.
+/// Serves file lock requests from FileLocks: SETLK, SETLKW, GETLK, and the effects of FLUSH, RELEASE and INTERRUPT.
 ///
-/// The kernel keeps no record of such locks and checks nothing but the descriptor's access mode. It says when locks
-/// end:
+/// The kernel does not track these locks and checks only the descriptor's access mode. These requests end a lock or a
+/// wait:
 ///
-///   FLUSH      at every close(2) of every descriptor, with the process as the owner: its record locks on the file go,
-///              whichever descriptor they were taken through. A process's end closes all.
-///   RELEASE    when an open file has no descriptor left. Its flock goes (FUSE_RELEASE_FLOCK_UNLOCK), and so do the
-///              open file description locks that were taken through it (fh). The kernel does not say which locks are of
-///              that kind: they are those that no FLUSH has ended, for a process' record locks end with a FLUSH of its
-///              own.
-///   INTERRUPT  a process that waits for a lock has got a signal.
+///   FLUSH      is sent at every close(2), with the process as the owner. It releases the process's record locks on the
+///              file, whichever descriptor they were taken through. Process exit closes all descriptors.
+///   RELEASE    is sent when an open file has no descriptor left. It releases the flock (FUSE_RELEASE_FLOCK_UNLOCK) and
+///              the open file description locks taken through that file (fh). The kernel does not mark OFD locks. They
+///              are the locks that no FLUSH has released, because a process's own FLUSH releases its record locks.
+///   INTERRUPT  is sent when a process that waits for a lock receives a signal.
 ///
-/// All but INTERRUPT go on to matter when the node has lost its life in the cluster, and the locks with it: until a
-/// process has let go of its file it may act as if it had its lock.
+/// All except INTERRUPT still matter after the node has lost its incarnation and its locks. Until a process has closed
+/// its file, it may act as if it held its lock.
 #pragma once
 
 #include <cstdint>
@@ -29,14 +27,14 @@
 
 namespace corral {
 
-/// Which owner has taken record locks through which open file. It may list more than there are now: unlocking what is
-/// not locked does no harm.
+/// Records which owner has taken record locks through which open file. Entries may be stale, which is safe because
+/// unlocking an unlocked range has no effect.
 class RecordLockOwners {
  public:
   void add(BlockNo inode, std::uint64_t handle, std::uint64_t owner) { known_.emplace(inode, handle, owner); }
-  /// Forgets the owner's locks on the file; false if there were none.
+  /// Removes the owner's entries for the file. Returns false if there were none.
   bool remove(BlockNo inode, std::uint64_t owner);
-  /// Forgets the open file, and tells the owners of locks taken through it.
+  /// Removes the open file's entries, and returns the owners of locks taken through it.
   std::vector<std::uint64_t> remove_handle(BlockNo inode, std::uint64_t handle);
   void keep_only(const HeldFileLocks& held) {
     std::erase_if(known_, [&held](const auto& one) { return !held.any_on(std::get<0>(one)); });
@@ -53,36 +51,36 @@ class LockRequests {
   LockRequests(const LockRequests&) = delete;
   LockRequests& operator=(const LockRequests&) = delete;
 
-  /// `locks` grants from now on, and outlives the requests to it. What an earlier one has granted is void, unless
-  /// it is taken anew.
+  /// `locks` grants all locks from now on, and must outlive the requests to it. Locks granted earlier are void unless
+  /// they are reacquired.
   void set_locks(FileLocks& locks, LockedFilesWatcher* watcher = nullptr) {
     locks_ = &locks;
     held_.set_watcher(watcher);
     owners_.keep_only(held_);
   }
-  /// Asks for all that processes had on the file in the lost life. EAGAIN where another node is in the way.
+  /// Reacquires all locks held on the file in the lost incarnation. Fails with EAGAIN on a conflict with another node.
   Task<Result<>> take_anew(BlockNo inode);
-  /// Are there any? If not, locks are the kernel's affair, and nothing else here is called.
+  /// Whether this server handles file locks. If not, the kernel handles them locally.
   bool served() const { return locks_ != nullptr; }
 
-  /// Awaited when a process has got a lock, before it is told.
+  /// Awaited after a lock is granted and before the reply.
   std::function<Task<void>(BlockNo inode)> on_granted;
 
   /// SETLK, and with `wait` SETLKW.
   Task<void> set(Request request, BlockNo inode, bool wait);
-  /// GETLK. The kernel takes a process number for one of this machine: of another node's lock it is told 0.
+  /// GETLK. The kernel interprets the PID as local, so another node's lock is reported with PID 0.
   Task<void> test(Request request, BlockNo inode);
   /// FLUSH.
   Task<void> closed(BlockNo inode, std::uint64_t owner);
   /// RELEASE.
   Task<void> released(BlockNo inode, fuse_release_in how);
-  /// INTERRUPT of the request with this number, if it is one that waits for a lock.
+  /// Handles an INTERRUPT for the request with this ID, if that request is waiting for a lock.
   void interrupt(std::uint64_t unique);
-  /// A request of the kernel's of a life that was lost: notes what a process lets go of by it.
+  /// Records the locks that a process releases with a request for a lost incarnation.
   void note_letting_go(const Request& request, BlockNo inode);
-  /// What processes have, or still take themselves to have.
+  /// The locks that processes hold, or still believe that they hold.
   const HeldFileLocks& held() const { return held_; }
-  /// The kernel lets go of the mount: requests that wait for a lock get EIO.
+  /// Called when the FUSE connection ends. Requests that wait for a lock get EIO.
   void end();
 
  private:
@@ -96,7 +94,7 @@ class LockRequests {
   bool ended_ = false;
   RecordLockOwners owners_;
   HeldFileLocks held_;
-  std::map<std::uint64_t, LockWaiter*> waiting_;  ///< by the request's number
+  std::map<std::uint64_t, LockWaiter*> waiting_;  ///< by request ID
 };
 
 }  // namespace corral

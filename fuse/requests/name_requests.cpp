@@ -37,7 +37,7 @@ Task<void> NameRequests::lookup(Request request) {
   if (!entry) co_return context_.refuse(request, entry.error());
   Validity validity{.names_seconds = lease(request, name, entry->attributes.inode), .attributes_seconds = 0};
   if (context_.caches.needs_preparing(entry->attributes)) {
-    // After an error the reply still confirms the name. A failure would invalidate the dentry.
+    // After an error the reply still confirms the dentry. An error reply would invalidate it.
     const Result<Attributes> prepared = co_await context_.caches.prepare(entry->attributes, false);
     if (prepared) entry->attributes = *prepared;
     const std::uint64_t seconds = context_.caches.tell(entry->attributes);
@@ -146,9 +146,9 @@ Task<void> NameRequests::reply_created(Request request, std::string_view name, R
       *opened);
 }
 
-/// Another node has made the name between the kernel's LOOKUP and its CREATE. After a CREATE the kernel checks no
-/// permission, and applies the attributes without the inode lock. ESTALE makes it walk the path again and open the file
-/// in the usual way, but only once (do_filp_open()). So the plain case, a race between two creators, is served here.
+/// Another node has created the file between the kernel's LOOKUP and its CREATE. After a CREATE the kernel checks no
+/// permissions, and applies the attributes without the inode lock. ESTALE makes it repeat the path walk and open the
+/// file normally, but only once (do_filp_open()). So the simple case, a race between two creators, is handled here.
 Task<Result<Entry>> NameRequests::find_created_elsewhere(const Request& request, const std::string& name) {
   const auto& in = request.fixed<fuse_create_in>();
   Result<Entry> entry = co_await context_.operations().names.lookup(context_.inode_of(request), name);
@@ -227,7 +227,7 @@ Task<void> NameRequests::rename_to(Request request, std::uint64_t new_node, std:
   if (done)
     context_.caches.leases().moved(context_.inode_of(request), old_name, new_directory, new_name,
                                    mode == RenameMode::exchange);
-  // One commit makes both directories stable: a rename is one transaction.
+  // A rename is one transaction, so one commit makes both directories durable.
   co_await context_.reply_changed(std::move(request), std::move(done));
 }
 
@@ -262,7 +262,7 @@ Task<void> NameRequests::list_plus(Request request) {
   auto in = request.fixed<fuse_read_in>();
   DirectoryListing listing(std::min(in.size, RequestContext::kMaxTransferBytes));
   const BlockNo directory = context_.inode_of(request);
-  // Only single-node mounts get this request, and there everything is valid for good.
+  // Only single-node mounts get this request, and their dentries and attributes never expire.
   auto add = [this, directory, &listing](std::string_view name, Entry entry, DirectoryCookie next) {
     fuse_entry_out head = context_.encode(entry, {context_.caches.tell_name(directory, name, entry.attributes.inode, 0),
                                                   context_.caches.tell(entry.attributes)});

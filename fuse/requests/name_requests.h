@@ -1,4 +1,4 @@
-/// Requests about names: looking up, making, linking, removing, renaming, listing.
+/// Handles directory operations: lookup, create, link, unlink, rename and readdir.
 #pragma once
 
 #include <string>
@@ -35,7 +35,7 @@ class NameRequests {
                            bool is_new);
   Task<Result<Entry>> find_created_elsewhere(const Request& request, const std::string& name);
   std::uint64_t lease(const Request& request, std::string_view name, BlockNo inode);
-  /// The kernel is not told of the entry after all.
+  /// Rolls back the lookup count of an entry that is not sent to the kernel.
   void take_back(const Entry& entry);
   Task<void> reply_listing(Request request, const DirectoryListing& listing);
   Task<void> rename_to(Request request, std::uint64_t new_node, std::uint32_t flags, std::size_t names_at);

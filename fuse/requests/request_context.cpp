@@ -5,7 +5,7 @@
 namespace corral {
 
 namespace {
-/// Distinct error messages that are remembered as logged; beyond, none is logged.
+/// The limit on distinct error messages. Further messages are not logged.
 constexpr std::size_t kMostLogged = 256;
 }  // namespace
 
@@ -64,7 +64,7 @@ Task<Result<>> RequestContext::stable_names(BlockNo directory) {
 Caller caller_of(const Request& request, std::uint32_t umask) {
   const fuse_in_header& header = request.header();
   Caller caller{.uid = header.uid, .gid = header.gid, .pid = header.pid, .umask = umask};
-  // Where mounts may map ids the kernel tells those alone that a new inode is to have (fuse_get_req(), Linux 6.12).
+  // With idmapped mounts the kernel sends a uid and gid only for inode creation (fuse_get_req(), Linux 6.12).
   if (caller.uid == protocol::kUnknownId) find_ids(caller);
   return caller;
 }

@@ -1,6 +1,5 @@
-/// What the handlers of the kernel's requests share: the filesystem that serves now, what the kernel has been told of
-/// it, and how an answer is put together. The Front makes it; name_requests.h, attribute_requests.h and file_requests.h
-/// work with it.
+/// State shared by the FUSE request handlers: the current filesystem, what the kernel has cached of it, and helpers
+/// that build replies. Front creates it. name_requests.h, attribute_requests.h and file_requests.h use it.
 #pragma once
 
 #include <array>
@@ -23,47 +22,46 @@
 namespace corral {
 
 struct FrontSettings {
-  /// The kernel collects small writes. Saves requests, but then it owns sizes and times, costs a SETATTR for each
-  /// changed file, and a full volume shows only when the data is written back.
+  /// The kernel coalesces small writes. This saves requests, but the kernel then owns i_size and the timestamps, each
+  /// changed file costs a SETATTR, and ENOSPC is reported only at writeback.
   bool writeback_cache = false;
-  /// strictatime: the first read after each opening must come to us to be counted, however large the file.
+  /// strictatime: the first read after each open must reach the server to update atime, however large the file is.
   bool drop_pages_at_open = false;
   bool directory_atime = true;  ///< false: nodiratime
   bool acl = true;
-  /// SELinux is on, so files may carry its labels. Where it is not, `ls -l` asks for the label of every file unless it
-  /// hears that there are none (EOPNOTSUPP).
+  /// SELinux is enabled, so files may have labels. Without SELinux, `ls -l` still asks for the label of every file
+  /// unless it gets EOPNOTSUPP.
   bool selinux = true;
-  /// Names are stable before their change is answered (mount options sync and dirsync).
+  /// Directory changes are durable before the reply (mount options sync and dirsync).
   bool synchronous_names = false;
-  /// The host has a default for how long requests may wait (sysctl fs.fuse.default_request_timeout), after which the
-  /// kernel ends the whole mount. A process may wait longer for a lock, so the kernel is asked for as long as it can.
+  /// The host has a default request timeout (sysctl fs.fuse.default_request_timeout), after which the kernel aborts the
+  /// whole connection. A process may wait longer for a lock, so the server asks for the maximum timeout.
   bool outlasts_request_timeout = false;
   /// coherence=strict: every handle on a cluster mount bypasses the page cache.
   bool strict = false;
   bool follows_client = false;  ///< see client_follower.h
   bool files_survive = false;   ///< onloss=wait, see surviving_files.h
-  /// Requests that the kernel may have under way without a process that waits (read-ahead, asynchronous O_DIRECT). Each
-  /// may hold a large buffer.
+  /// The limit on background requests in flight (readahead, asynchronous O_DIRECT). Each may hold a large buffer.
   std::uint16_t background_requests = 64;
 };
 
 struct FrontCounters {
   std::array<std::uint64_t, protocol::kOpcodes> requests{};  ///< by opcode
-  std::uint64_t errors = 0;                                  ///< answered with an error
+  std::uint64_t errors = 0;                                  ///< error replies
   std::uint64_t bytes_read = 0;
   std::uint64_t bytes_written = 0;
   std::uint64_t answered_by_threads = 0;  ///< early_reply.h
 };
 
 struct RequestContext {
-  /// Largest WRITE payload and READ answer.
+  /// The maximum size of a WRITE payload or READ reply.
   static constexpr std::uint32_t kMaxTransferBytes = 1 << 20;
 
   RequestContext(Executor& executor, std::shared_ptr<const KernelEnd> kernel, KernelControl& control,
                  Filesystem& filesystem, FrontSettings settings, Logger log);
 
   BlockNo inode_of(const Request& request) const { return numbers.to_inode(request.header().nodeid); }
-  /// The file was opened in an earlier life, whose promises are void.
+  /// Whether the handle was opened in an earlier incarnation and did not survive.
   bool is_lost(BlockNo inode, std::uint64_t handle) const {
     return !handles.is_of_this_incarnation(handle) && !survivors.is_open(inode, handle);
   }
@@ -76,18 +74,18 @@ struct RequestContext {
 
   fuse_entry_out encode(const Entry& entry, const Validity& validity) const;
 
-  /// An answer of an errno value; errors of device and volume are also logged, each message once.
+  /// Replies with an errno value. Device and volume errors are also logged, once per distinct message.
   void refuse(Request& request, const Error& error);
-  /// Of an extended attribute: the value, or where `limit` is 0 its length.
+  /// Replies with an xattr value, or with its length if `limit` is 0.
   void reply_bytes(Request& request, std::uint32_t limit, std::span<const std::byte> bytes);
-  /// The answer to a change of names or attributes, when it is as stable as the mount options want it.
+  /// Replies to a directory or attribute change once it is as durable as the mount options require.
   Task<void> reply_changed(Request request, Result<> changed);
-  /// For mount options sync and dirsync: the change that the request made is on the disk.
+  /// With the mount option sync or dirsync, waits until the request's change is on disk.
   Task<Result<>> stable_names(BlockNo directory);
 
   Executor& executor;
   KernelControl& control;
-  Filesystem* filesystem;  ///< null between two lives
+  Filesystem* filesystem;  ///< null between incarnations
   FrontSettings settings;
   Logger log;
   const NodeNumbers numbers;
@@ -99,13 +97,13 @@ struct RequestContext {
   FileHandles handles;
   SurvivingFiles survivors;
   FrontCounters counters;
-  std::uint64_t agreed = 0;  ///< flags of the protocol (FUSE_INIT) that the kernel knows, too
+  std::uint64_t agreed = 0;  ///< the negotiated FUSE_INIT flags
 
  private:
   std::set<std::string> logged_;
 };
 
-/// The process that has sent the request, as far as the kernel tells.
+/// The process that sent the request, as far as the kernel reports it.
 Caller caller_of(const Request& request, std::uint32_t umask);
 
 }  // namespace corral

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""host.py FOLDER: one host with a disk of its own, under the stock kernels of several Debian releases: what mount(8),
-umount(8) and the block layer do there. FOLDER has the programs. Exit status 77, with a reason, where this cannot be
-tried."""
+"""host.py DIRECTORY: tests mount(8), umount(8) and the block layer on one host with a local disk, under the stock
+kernels of several Debian releases. DIRECTORY holds the binaries. Exits with status 77 and a reason if the test cannot
+run."""
 
 import os
 import shutil
@@ -12,7 +12,7 @@ from machines import Kernel, Machine, make_root, run
 
 MODULES = ("configfs", "fuse", "loop", "virtio_pci", "virtio_blk")
 SUITES = ("bullseye", "bookworm", "bookworm-backports", "trixie-backports")
-# From 6.8 on a host may forbid writing to block devices that are mounted.
+# Since Linux 6.8 a host may forbid writes to mounted block devices.
 FORBIDDING = "bdev_allow_write_mounted=0"
 
 
@@ -39,7 +39,7 @@ class Host(unittest.TestCase):
         self.assertIn("in use", host.run(f"mkfs.corral -q -O -p lock_nolock -j 1 {device} 2>&1; true"))
         host.run("umount /mnt")
         self.assertEqual(host.run(f"mount.corral {device} /mnt && cat /mnt/file"), "kept")
-        # Mounting on a mount whose process has died gives a sound one.
+        # Mounting over a mount whose process has died gives a working mount.
         host.run("killall -9 mount.corral; while pidof mount.corral >/dev/null; do sleep 0.1; done")
         self.assertIn("dead mount", host.run(f"mount.corral {device} /mnt 2>&1"))
         self.assertEqual(host.run("cat /mnt/file; umount /mnt"), "kept")
