@@ -103,6 +103,9 @@ class Glock : public boost::intrusive::list_base_hook<> {
   /// What it protects was freed: once the glock has no references any more, it is given back by
   /// GlockTable::give_back_unneeded().
   void set_unneeded() { unneeded_ = true; }
+  /// For speed only: the hold time continues between these calls, as if a writer held the glock.
+  void begin_finishing() { use_.begin_finishing(); }
+  void end_finishing() { use_.end_finishing(now()); }
   /// Other nodes wait for it: it may be on its way down.
   bool wanted_elsewhere() const { return demote_to_.has_value(); }
   /// True if other nodes have waited for longer than the hold time: a holder should let go and queue again.

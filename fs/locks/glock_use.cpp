@@ -60,7 +60,7 @@ std::string GlockUse::describe() const {
 }
 
 bool GlockUse::is_changing(Time now, const HandOverTime& hand_over) const {
-  if (exclusive_ != 0 || (deferred_ != 0 && operations_.deferred_is_local)) return true;
+  if (exclusive_ != 0 || finishing_ != 0 || (deferred_ != 0 && operations_.deferred_is_local)) return true;
   return now < changed_before_ + hand_over.between_changes();
 }
 

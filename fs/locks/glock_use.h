@@ -56,6 +56,12 @@ class GlockUse {
   Time granted_at() const { return granted_at_; }
   /// Treats the grant like a change, so that the write it was requested for has time to arrive.
   void expect_change() { changed_before_ = granted_at_; }
+  /// Between these two calls a writer finishes its change without holding the glock. It counts as active.
+  void begin_finishing() { ++finishing_; }
+  void end_finishing(Time now) {
+    --finishing_;
+    changed_before_ = now;
+  }
   bool is_changing(Time now, const HandOverTime& hand_over) const;
   /// Returns the end of the hold time, given the current use. `awaited` means that local requests are queued.
   Time kept_until(Time now, const HandOverTime& hand_over, bool awaited) const;
@@ -67,6 +73,7 @@ class GlockUse {
   std::uint32_t shared_ = 0;
   std::uint32_t deferred_ = 0;
   std::uint32_t exclusive_ = 0;
+  std::uint32_t finishing_ = 0;
   std::uint32_t entries_ = 0;
   Time granted_at_{};
   Time idle_since_{};      ///< when the last holder left

@@ -27,6 +27,7 @@ CachedFile::~CachedFile() {
 
 void CachedFile::count_handle(std::uint32_t flags, bool direct, int step) {
   const std::uint32_t access = flags & O_ACCMODE;
+  if (access != O_WRONLY) handles_.reading += step;
   if (access != O_WRONLY && !direct) handles_.buffered_reading += step;
   if (access != O_WRONLY && direct) pages_.expect_silent_drops();
   if (access == O_RDONLY) return;
@@ -120,7 +121,8 @@ Task<Result<>> CachedFile::prepare_handle(std::uint64_t size, bool writes_pages)
 /// Lowering i_size may wait for the inode lock or for an eviction, and either may wait for this READ's page.
 bool CachedFile::may_be_deadlocked(const PageCache::Span& fill) const {
   const bool waits_for_unseen_holder = lock_.is_awaited() && lock_.holder() == nullptr && !known_->size.lowering;
-  return pages_.blocks_eviction(fill) || known_->size.changing || (handles_.writing != 0 && waits_for_unseen_holder);
+  const bool holder_may_need_page = handles_.writing != 0 || known_->size.truncates_pages;
+  return pages_.blocks_eviction(fill) || known_->size.changing || (holder_may_need_page && waits_for_unseen_holder);
 }
 
 /// A direct write of this node has grown the file, and i_size may not show that yet. Write-back zeroes a dirty page
@@ -263,9 +265,13 @@ Task<void> CachedFile::announce(FileNotice::Kind kind, std::uint64_t size) {
   const auto is_exclusive = [&] { return glock->node_mode() == GlockMode::exclusive && !glock->wanted_elsewhere(); };
   const bool was_exclusive = is_exclusive();
   const std::uint32_t demotions = inode_demotions_;
+  // Otherwise nodes that append to one file would hand the glocks over after each record.
+  const GlockRef data = data_glock();
+  data->begin_finishing();
   NodeSet nodes =
       audience_ ? *audience_ : co_await peers->holders({GlockType::iopen, inode_.value}, GlockMode::exclusive);
   if (nodes != 0) nodes = co_await peers->notify(nodes, {.kind = kind, .inode = inode_.value, .size = size});
+  data->end_finishing();
   if (was_exclusive && is_exclusive() && demotions == inode_demotions_) audience_ = nodes;
 }
 

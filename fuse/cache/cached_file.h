@@ -34,8 +34,9 @@ struct KnownToKernel {
 };
 
 struct HandleCounts {
-  std::uint32_t all = 0;               ///< including those whose OPEN is pending
-  std::uint32_t opening = 0;           ///< of `all`, those whose OPEN is pending
+  std::uint32_t all = 0;      ///< including those whose OPEN is pending
+  std::uint32_t opening = 0;  ///< of `all`, those whose OPEN is pending
+  std::uint32_t reading = 0;
   std::uint32_t buffered_reading = 0;  ///< readable, and not FOPEN_DIRECT_IO
   std::uint32_t writing = 0;
   std::uint32_t buffered_writing = 0;  ///< writable, and not FOPEN_DIRECT_IO

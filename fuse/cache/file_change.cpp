@@ -62,12 +62,18 @@ Task<void> FileChange::publish() {
 
 Task<void> FileChange::finish(std::uint64_t end, bool guarded, bool truncates_pages) {
   if (!file_->context().shared) co_return;
-  if (new_size_ || grown_elsewhere_) co_await publish();
-  KernelSize& kernel = file_->known().size;
-  while (file_->size().is_raising() || (holder_ && holder_->pins != 0)) {
-    if (holder_) co_await file_->lock().wait_until_unpinned(*holder_);
-    if (file_->size().is_raising()) co_await file_->size().changed().wait();
+  for (SizeSync& size = file_->size();;) {
+    if (holder_) grown_elsewhere_ |= size.take_deferred_growth();
+    if (new_size_ || (holder_ && grown_elsewhere_))
+      co_await publish();
+    else if (holder_ && holder_->pins != 0)
+      co_await file_->lock().wait_until_unpinned(*holder_);
+    else if (size.is_raising())
+      co_await size.changed().wait();
+    else
+      break;
   }
+  KernelSize& kernel = file_->known().size;
   if (!holder_) {
     // The kernel raises i_size after a synchronous write only, and the request does not say which kind it is.
     if (end > kernel.expected) kernel.lose_track(end);
@@ -188,11 +194,11 @@ Task<void> FileWrite::finish_write(std::size_t replied) {
   // A buffered write leaves up to date the pages that it covers completely.
   if (what_.buffered && what_.bytes >= context.page_bytes) pages.note_cached(span_.range);
   pages.remove(span_);
+  // The reply may wait for an eviction, the eviction for a READ, and that READ for the data glock.
+  release_data();
   const bool misplaced = placed_at_.value_or(what_.offset) != what_.offset;
   if (holds_lock() && (misplaced || (what_.buffered && (replied < what_.bytes || span_.refilled)))) {
     const std::uint64_t first = std::min(what_.offset, placed_at_.value_or(what_.offset));
-    // The eviction may wait for a READ, and that READ for the data glock.
-    release_data();
     co_await pages.evict({context.pages_of(first, 1).begin, misplaced ? ByteRange::kNoEnd : span_.range.end},
                          pin_self());
   }

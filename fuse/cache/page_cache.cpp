@@ -68,7 +68,8 @@ bool PageCache::fail_waiting_fills(Duration stuck_for) {
 bool PageCache::may_fill(const Span& fill) const {
   const auto overlaps = [&fill](const Span& other) { return other.range.overlaps(fill.range); };
   const auto is_closed = [&](const Span& gate) {
-    return overlaps(gate) && !(gate.open && fill.serial > gate.serial) && !(gate.yields && blocks_eviction(fill));
+    return overlaps(gate) && !(gate.open && fill.serial > gate.serial) &&
+           !((gate.yields || gate.evicts) && blocks_eviction(fill));
   };
   return std::ranges::none_of(buffered_writes_, overlaps) && std::ranges::none_of(gates_, is_closed);
 }
@@ -157,6 +158,7 @@ Task<void> PageCache::let_readers_leave_eof_page(const Span& gate, const InodeLo
 Task<void> PageCache::evict(Span& gate, const InodeLock::Pin& pin) {
   Executor& executor = file_.context().executor;
   ++evictions_;
+  gate.evicts = true;
   if (pin.holder() != nullptr && pin.holder()->locked_page) co_await look_at_locked_page(gate.range, *pin.holder());
   // For speed only: a notification that takes longer may be blocked, so READs are served. The next round waits longer
   // by what this one still took, so that a busy reader cannot repeat a slow one for ever. Doubling would stall for
@@ -180,6 +182,7 @@ Task<void> PageCache::evict(Span& gate, const InodeLock::Pin& pin) {
     if (gate.range.end >= end) end = std::min(end, gate.range.begin);
     break;
   }
+  gate.evicts = false;
   --evictions_;
   changed_.notify_all();
 }

@@ -28,6 +28,7 @@ class PageCache {
     Time awaits_since{};
     bool failed = false;    ///< of a READ: see fail_waiting_fills()
     bool open = false;      ///< of a gate: its notification may be waiting for a READ
+    bool evicts = false;    ///< of a gate: its eviction is running, and is repeated after a refill
     bool yields = false;    ///< of a gate: its write waits for the data glock, and so perhaps for another eviction
     bool refilled = false;  ///< of a gate or a buffered write: a READ has passed
   };

@@ -35,6 +35,8 @@ bool SizeSync::needs_pin(std::uint64_t size, bool lowers) const {
   // truncate(2) needs no handle. The kernel discards every attribute reply until it has applied the truncate's.
   const InodeLock::Holder* holder = file_.lock().holder();
   if (lowers && holder != nullptr && holder->kind == InodeLock::Kind::truncate) return true;
+  // A raise evicts a page. An unseen truncate would hold its write-back, and then wait for the mutex.
+  if (handles.dirtying != 0 && file_.known().cached_end != 0) return true;
   return !kernel.is_quiet() || (lowers || reply_may_reach_size ? handles.writing : handles.buffered_writing) != 0;
 }
 
@@ -46,10 +48,17 @@ bool SizeSync::needs_inode_lock(std::uint64_t size) const {
 /// A notice spares this node the glock, which the sender would have to flush its journal to give up. Its size is
 /// current if nothing but this sender has changed the file since the size was last read here.
 Task<Result<>> SizeSync::follow_growth(NodeSet sender, std::uint64_t size) {
+  // Nothing here can read the file, and lseek(2) waits for the inode lock. This makes racing appends cheap.
+  const InodeLock::Holder* holder = file_.lock().holder();
+  if (holder != nullptr && holder->kind == InodeLock::Kind::write && !holder->offset && file_.handles().reading == 0) {
+    distrust_notices();
+    growth_deferred_ = true;
+    co_return Result<>{};
+  }
   const Hint hint = sender == trusted_sender_ ? Hint{sender, size, trust_} : Hint{};
   if (hint.sender == 0) ++trust_;
   trusted_sender_ = sender;
-  return settle(Goal::at_least, hint, {});
+  co_return co_await settle(Goal::at_least, hint, {});
 }
 
 /// The sender may be unable to give up the data glock before its truncate is replied to, because its kernel holds

@@ -7,6 +7,7 @@
 #include <algorithm>
 #include <cstdint>
 #include <optional>
+#include <utility>
 
 #include "base/sync.h"
 #include "fs/locks/peers.h"
@@ -40,6 +41,9 @@ class SizeSync {
   /// These return when the notice may be acknowledged.
   Task<Result<>> follow_growth(NodeSet sender, std::uint64_t size);
   Task<void> follow_truncate(std::uint64_t size);
+
+  /// Whether a growth was left to the pending write, which must then settle i_size before its reply.
+  bool take_deferred_growth() { return std::exchange(growth_deferred_, false); }
 
   /// The size may have changed in another way than by the last sender's growing it.
   void distrust_notices() { trusted_sender_ = 0; }
@@ -88,6 +92,7 @@ class SizeSync {
   Mutex mutex_;
   Signal changed_;
   bool raising_ = false;
+  bool growth_deferred_ = false;
   bool settling_ = false;
   bool settle_again_ = false;
   NodeSet trusted_sender_ = 0;  ///< its notices of growth are the only changes since the size was last read
