@@ -51,8 +51,9 @@ Task<Result<>> FileData::allocate_for_a_while(const LockedInode& inode, Allocati
   return allocate_file(*impl_, inode, allocation);
 }
 
-Task<Result<std::uint64_t>> FileData::seek(const LockedInode& inode, std::uint64_t offset, bool want_data) {
-  const std::uint64_t size = inode.size_bytes();
+Task<Result<std::uint64_t>> FileData::seek(const LockedInode& inode, std::uint64_t offset, bool want_data,
+                                           std::uint64_t limit) {
+  const std::uint64_t size = std::min(inode.size_bytes(), limit);
   if (offset >= size) co_return fail(ENXIO);
   if (inode.is_stuffed()) co_return want_data ? offset : size;
   const FileBlock first(impl_->block_of(offset));

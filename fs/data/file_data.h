@@ -68,8 +68,9 @@ class FileData {
   /// Does the next part of it, so that the inode can be let go in between. Where it fails, or its process was killed
   /// (EINTR), nothing stays allocated behind the file's end.
   Task<Result<>> allocate_for_a_while(const LockedInode& inode, Allocation& allocation);
-  /// SEEK_DATA / SEEK_HOLE; ENXIO as lseek(2) says.
-  Task<Result<std::uint64_t>> seek(const LockedInode& inode, std::uint64_t offset, bool want_data);
+  /// SEEK_DATA / SEEK_HOLE; ENXIO as lseek(2) says. The file is taken to end at `limit`, if it is longer.
+  Task<Result<std::uint64_t>> seek(const LockedInode& inode, std::uint64_t offset, bool want_data,
+                                   std::uint64_t limit = UINT64_MAX);
 
   /// Writes all dirty data of the inode and waits for it. Data that an earlier background write failed for is tried
   /// again; as long as that fails, so does this, and the data stays.

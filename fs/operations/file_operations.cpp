@@ -259,21 +259,62 @@ Task<Result<std::size_t>> FileOperations::copy_range(BlockNo from, std::uint64_t
   std::size_t copied = 0;
   while (copied < length) {
     const std::size_t step = std::min(buffer.size(), length - copied);
-    auto got = co_await read(from, from_offset + copied, buffer.span().first(step));
-    if (!got) {
-      if (copied != 0) break;
-      co_return std::unexpected(got.error());
-    }
-    if (*got == 0) break;
-    auto put = co_await write(to, to_offset + copied, buffer.span().first(*got), {});
-    if (!put) {
-      if (copied != 0) break;
-      co_return std::unexpected(put.error());
-    }
-    copied += *put;
-    if (*put < *got) break;
+    const auto done = co_await copy_step(from, from_offset + copied, to, to_offset + copied, buffer.span().first(step));
+    if (!done && copied == 0) co_return done;
+    if (done.value_or(0) == 0) break;
+    copied += *done;
   }
   co_return copied;
+}
+
+/// Past EOF the extent is empty.
+Task<Result<FileOperations::Extent>> FileOperations::extent_at(const LockedInode& inode, std::uint64_t offset,
+                                                               std::size_t most) {
+  if (offset >= inode.size_bytes()) co_return Extent{0, true};
+  const std::uint64_t end = offset + std::min<std::uint64_t>(most, inode.size_bytes() - offset);
+  CO_TRY(const std::uint64_t hole, co_await fs_.data().seek(inode, offset, false, end));
+  if (hole > offset) co_return Extent{hole - offset, false};
+  const Result<std::uint64_t> data = co_await fs_.data().seek(inode, offset, true, end);
+  if (!data && data.error().code() != ENXIO) co_return std::unexpected(data.error());
+  co_return Extent{data.value_or(end) - offset, true};
+}
+
+/// Copies at most one extent of the source. Returns 0 at its EOF.
+Task<Result<std::size_t>> FileOperations::copy_step(BlockNo from, std::uint64_t from_offset, BlockNo to,
+                                                    std::uint64_t to_offset, std::span<std::byte> buffer) {
+  CO_TRY(LockedInode source, co_await inodes_.lock(from, GlockMode::shared));
+  if (!source.is_regular()) co_return fail(EINVAL);
+  CO_TRY(const Extent extent, co_await extent_at(source, from_offset, buffer.size()));
+  source.release();
+  if (extent.is_hole && extent.bytes != 0) {
+    CO_TRY(const std::size_t kept, co_await keep_hole(to, to_offset, extent.bytes));
+    if (kept != 0) co_return kept;
+  }
+  if (extent.bytes == 0) co_return 0;
+  CO_TRY(const std::size_t got, co_await read(from, from_offset, buffer.first(extent.bytes)));
+  if (got == 0) co_return 0;
+  co_return co_await write(to, to_offset, buffer.first(got), {});
+}
+
+/// Has the effect of writing zeros, for as many bytes as are a hole or past EOF. Allocated blocks stay allocated: 0
+/// means that the caller has to write the zeros.
+Task<Result<std::size_t>> FileOperations::keep_hole(BlockNo inode, std::uint64_t offset, std::size_t most) {
+  CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
+  CO_TRY(const LockedInode locked, co_await inodes_.lock_to_change(inode));
+  // A write refuses what must not be changed, and makes the change of a stamped file stable.
+  if (!is_plain_file(locked) || (locked.dinode().flags & kDinodeAppendOnly) != 0 || locked.inode().stamp != 0)
+    co_return 0;
+  CO_TRY(const Extent extent, co_await extent_at(locked, offset, most));
+  if (!extent.is_hole) co_return 0;
+  CO_TRY_VOID(co_await put_own_stamp(fs_.volume(), locked));
+  CO_TRY_VOID(co_await attributes_.drop_privileges(locked, false, {}));
+  if (extent.bytes == 0) {
+    CO_TRY_VOID(co_await fs_.data().truncate(locked, offset + most));
+    co_return most;
+  }
+  // The hole is there already. This sets the times.
+  CO_TRY_VOID(co_await fs_.data().allocate(locked, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, offset, extent.bytes));
+  co_return extent.bytes;
 }
 
 }  // namespace corral

@@ -87,6 +87,15 @@ class FileOperations {
   struct Write;
   Task<Result<std::optional<std::size_t>>> write_concurrently(BlockNo inode, Write& write);
   Task<Result<std::size_t>> write_alone(BlockNo inode, Write& write);
+  /// Bytes that are all data, or all hole.
+  struct Extent {
+    std::size_t bytes;
+    bool is_hole;
+  };
+  Task<Result<Extent>> extent_at(const LockedInode& inode, std::uint64_t offset, std::size_t most);
+  Task<Result<std::size_t>> copy_step(BlockNo from, std::uint64_t from_offset, BlockNo to, std::uint64_t to_offset,
+                                      std::span<std::byte> buffer);
+  Task<Result<std::size_t>> keep_hole(BlockNo inode, std::uint64_t offset, std::size_t most);
 
   Filesystem& fs_;
   KernelInodes& inodes_;

@@ -413,6 +413,25 @@ class Contents(MountedTest):
         os.close(target)
         self.assertEqual(self.read("to"), data)
 
+    def test_copy_file_range_keeps_holes(self):
+        """In a new file and in a sparse one. Data that the target has there becomes zeros."""
+        size = 40 << 20
+        source = os.open(self.path("from"), os.O_RDWR | os.O_CREAT)
+        for offset in (0, 5_000_001):
+            os.pwrite(source, b"data", offset)
+        os.ftruncate(source, size)
+        for name, old_size, old_data in (("new", 0, b""), ("sparse", size, b""), ("used", 9 << 20, b"old" * 9000)):
+            target = os.open(self.path(name), os.O_RDWR | os.O_CREAT)
+            os.ftruncate(target, old_size)
+            os.pwrite(target, old_data, 3 << 20)
+            copied = 0
+            while step := os.copy_file_range(source, target, size, copied, copied + 7):
+                copied += step
+            os.close(target)
+            self.assertTrue(self.read(name) == bytes(7) + self.read("from"), name)
+            self.assertLess(os.stat(self.path(name)).st_blocks * 512, 2 << 20 if old_data else 128 << 10, name)
+        os.close(source)
+
     def test_greatest_size(self):
         greatest = (1 << 63) - 1
         fd = os.open(self.path("file"), os.O_RDWR | os.O_CREAT)
