@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include <malloc.h>
 #include <sys/stat.h>
 
 #include "fs/names/lookup_ahead.h"
@@ -17,6 +18,7 @@ constexpr std::size_t kInodeBytes = sizeof(Inode) + sizeof(Glock) + 192;
 constexpr std::size_t kRestingBytes = 56;
 /// Changes that are not worth a look.
 constexpr std::uint64_t kUncountedBytes = 1 << 20;
+constexpr std::uint64_t kWorthReturningBytes = 8 << 20;
 /// The cache of blocks keeps at least this part of its share.
 constexpr std::uint64_t kLeastShare = 8;
 
@@ -31,12 +33,12 @@ Inode::Inode(InodeTable& table, BlockNo address, std::uint64_t formal_number, Gl
 
 Inode::~Inode() = default;
 
-bool Inode::may_rest() const {
-  return lookups != 0 && opens == 0 && !unlinked && !free_wanted && dirty == nullptr && !iopen.held();
+bool Inode::is_only_cached() const {
+  return lookups != 0 && opens == 0 && !unlinked && !free_wanted && dirty == nullptr;
 }
 
 void intrusive_ptr_add_ref(Inode* inode) {
-  if (inode->references_++ == 0) inode->unlink();
+  if (inode->references_++ == 0) inode->table_.take_out_of_unused(*inode);
 }
 
 void intrusive_ptr_release(Inode* inode) {
@@ -66,10 +68,33 @@ void InodeTable::note_unused(Inode& inode) {
     share_memory();
     return;
   }
-  if (!inode.may_rest()) return;
+  if (!inode.is_only_cached() || evicting_) return;
   unused_.push_back(inode);
-  while (inodes_.size() > most_awake() && !unused_.empty())
-    rest(unused_.front());
+  ++unused_count_;
+  while (inodes_.size() > most_awake() && !unused_.empty()) {
+    Inode& oldest = unused_.front();
+    // An eviction shrinks the table only when the FORGET arrives, so the length of the list decides.
+    if (oldest.iopen.held() && unused_count_ <= most_awake()) return;
+    take_out_of_unused(oldest);
+    if (oldest.iopen.held())
+      request_eviction(oldest);
+    else
+      rest(oldest);
+  }
+}
+
+void InodeTable::take_out_of_unused(Inode& inode) {
+  if (!inode.is_linked()) return;
+  inode.unlink();
+  --unused_count_;
+}
+
+/// The kernel may decline, as for a working directory. It is asked again after the inode's next use.
+void InodeTable::request_eviction(Inode& inode) {
+  if (!volume_.glocks.on_free_wanted) return;
+  evicting_ = true;
+  volume_.glocks.on_free_wanted(inode.address_);
+  evicting_ = false;
 }
 
 void InodeTable::rest(Inode& inode) {
@@ -91,6 +116,12 @@ void InodeTable::share_memory() {
   const std::uint64_t taken = memory_bytes();
   if (std::max(taken, counted_bytes_) - std::min(taken, counted_bytes_) < kUncountedBytes) return;
   counted_bytes_ = taken;
+  peak_bytes_ = std::max(peak_bytes_, taken);
+  if (taken < peak_bytes_ / 2 && peak_bytes_ - taken >= kWorthReturningBytes) {
+    // free() returns only the top of the heap to the kernel.
+    malloc_trim(0);
+    peak_bytes_ = taken;
+  }
   const std::uint64_t share = volume_.options.metadata_bytes();
   volume_.cache.set_limit_bytes(share - std::min<std::uint64_t>(taken, share - share / kLeastShare));
 }
@@ -138,6 +169,7 @@ void InodeTable::discard_all() {
   for (auto& [address, inode] : inodes_)
     CHECK_INVARIANT(inode->references_ == 0);
   inodes_.clear();
+  unused_count_ = 0;
   resting_.clear();
 }
 

@@ -8,7 +8,8 @@
 ///
 /// The kernel alone decides how many inodes it knows. Where they take more than half of what metadata may take, those
 /// that were not used for longest rest: only their numbers and the kernel's references are kept, until they are used
-/// again.
+/// again. On a cluster mount they cannot rest, because their iopen glocks keep other nodes from freeing them. There the
+/// kernel is asked to evict them.
 #pragma once
 
 #include <cstdint>
@@ -81,8 +82,8 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   friend void intrusive_ptr_add_ref(Inode* inode);
   friend void intrusive_ptr_release(Inode* inode);
   Inode(InodeTable& table, BlockNo address, std::uint64_t formal_number, GlockRef glock);
-  /// True if it can be made anew at any time.
-  bool may_rest() const;
+  /// True if the kernel may evict it at any time.
+  bool is_only_cached() const;
 
   InodeTable& table_;
   BlockNo address_;
@@ -200,6 +201,8 @@ class InodeTable {
   std::vector<InodeRef> select(Predicate wanted);
   void note_unused(Inode& inode);
   void rest(Inode& inode);
+  void take_out_of_unused(Inode& inode);
+  void request_eviction(Inode& inode);
   /// What inodes take of the memory that was given to the mount, the cache of blocks does without.
   void share_memory();
   std::uint64_t memory_bytes() const;
@@ -210,6 +213,9 @@ class InodeTable {
   std::unordered_map<BlockNo, KnownInode> resting_;  ///< none of them is in inodes_
   /// Those that only the kernel refers to, least recently used first.
   boost::intrusive::list<Inode, boost::intrusive::constant_time_size<false>> unused_;
+  std::size_t unused_count_ = 0;
+  bool evicting_ = false;            ///< within request_eviction()
+  std::uint64_t peak_bytes_ = 0;     ///< of memory_bytes(), since free memory was last returned
   std::uint64_t counted_bytes_ = 0;  ///< of memory_bytes(), what the cache of blocks does without
 };
 

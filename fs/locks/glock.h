@@ -222,7 +222,8 @@ class GlockTable final : public LockClient {
   /// How often on_invalidate was due. What was read under a glock may be remembered by the upper layer if this number
   /// has not changed since the glock was let go.
   std::uint64_t invalidations() const { return invalidations_; }
-  /// Another node wants to free the inode: the upper layer should let go of what it does not use. Must not wait.
+  /// Another node wants to free the inode, or memory is short: the upper layer should let go of what it does not use.
+  /// Must not wait.
   std::function<void(BlockNo inode)> on_free_wanted;
 
   /// True if demoting the file's data glock would cost the kernel its pages of an open file.

@@ -149,6 +149,28 @@ class Ports(cluster.ClusterTest):
         self.umount_all()
 
 
+@unittest.skipIf(tuple(map(int, os.uname().release.split(".")[:2])) < (6, 18),
+                 "the kernel cannot be asked to evict")
+class Memory(cluster.ClusterTest):
+    nodes_count = 1
+
+    def test_follows_the_cache_option(self):
+        node = self.new_node("cache=4M")
+        node.start()
+        wait_until(node.ready, "the node mounts", 60)
+        files = 6000
+        resident = []
+        for directory in ("first", "second"):
+            os.mkdir(node.path(directory))
+            for number in range(files):
+                os.mknod(node.path(directory, str(number)))
+            pages = int(cluster.read(f"/proc/{node.process.pid}/statm").split()[1])
+            resident.append(pages * os.sysconf("SC_PAGE_SIZE"))
+        self.assertLess((resident[1] - resident[0]) / files, 250)
+        self.assertEqual(os.stat(node.path("first", "0")).st_size, 0)
+        self.umount_all()
+
+
 class Votes(cluster.ClusterTest):
     spare_journals = 1
 
