@@ -20,8 +20,9 @@ import zlib
 
 NODES = 5
 KINDS = ("append", "append-shared", "replace", "in-place", "names", "count", "read")
-# What the loss of a node's life, of its disk or of its mount gives to those that use it.
-ERRORS_OF_LOSS = {errno.EIO, errno.ENOTCONN, errno.ECONNABORTED, errno.ESTALE, errno.ESHUTDOWN}
+# What the loss of a node's life, of its disk or of its mount gives to those that use it. The write that meets a
+# write-protected disk gets EROFS (encode_error()).
+ERRORS_OF_LOSS = {errno.EIO, errno.ENOTCONN, errno.ECONNABORTED, errno.ESTALE, errno.ESHUTDOWN, errno.EROFS}
 BLOCK = 4096
 RECORD = 128
 # Calls that took so long are noted.
