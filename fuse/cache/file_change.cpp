@@ -183,9 +183,7 @@ void FileWrite::written(std::uint64_t offset, std::size_t bytes, std::uint64_t s
   }
   resized(size_before, size);
   if (*placed_at_ > what_.offset) note_grown_elsewhere();
-  if (!what_.buffered || !holds_lock()) return;
-  const std::uint64_t end = what_.offset + what_.bytes;
-  file().lock().set_continuation(end == span_.range.end ? std::optional(end) : std::nullopt);
+  if (what_.buffered && holds_lock()) file().lock().set_continuation(what_.offset + what_.bytes);
 }
 
 Task<void> FileWrite::finish_write(std::size_t replied) {

@@ -78,8 +78,9 @@ class InodeLock {
     between_writes,
   };
   bool suits(const Holder& holder, Wanted wanted) const;
-  /// The kernel splits a buffered write after each page that it has to keep locked, and no WRITE says that more follow.
-  /// This records the offset at which the system call of the present holder may continue.
+  /// The kernel splits a buffered write after each page that it has to keep locked, and where the source buffer faults.
+  /// No WRITE says that more follow. This records the offset at which the system call of the present holder may
+  /// continue.
   void set_continuation(std::optional<std::uint64_t> offset);
   bool may_be_within_write() const { return continuation_.has_value(); }
   /// Waits for as long as the present holder stalls.

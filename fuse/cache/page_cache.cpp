@@ -10,6 +10,13 @@ namespace {
 /// These timers end a wait with an error. Nothing succeeds because of them.
 constexpr Duration kShortDeadlock = std::chrono::milliseconds(100);
 constexpr Duration kLongestDeadlock = std::chrono::seconds(10);
+/// For speed only. The look at the EOF page is slow, but it hardly ever waits for a READ.
+constexpr Duration kProbePatience = std::chrono::seconds(2);
+
+Task<void> run_and_set(Task<void> step, Event& done) {
+  co_await step;
+  done.set();
+}
 }  // namespace
 
 void PageCache::add(Spans& spans, Span& span) {
@@ -156,7 +163,6 @@ Task<void> PageCache::let_readers_leave_eof_page(const Span& gate, const InodeLo
 }
 
 Task<void> PageCache::evict(Span& gate, const InodeLock::Pin& pin) {
-  Executor& executor = file_.context().executor;
   ++evictions_;
   gate.evicts = true;
   if (pin.holder() != nullptr && pin.holder()->locked_page) co_await look_at_locked_page(gate.range, *pin.holder());
@@ -166,17 +172,11 @@ Task<void> PageCache::evict(Span& gate, const InodeLock::Pin& pin) {
   for (Duration patience = std::chrono::milliseconds(1); may_be_cached(gate.range);) {
     gate.serial = ++serial_;
     gate.refilled = false;
-    Event done(executor);
-    Scope notification(executor);
-    notification.spawn(invalidate(gate, pin, done));
-    if (!co_await done.wait_until(executor.now() + patience)) {
-      const Time opened = executor.now();
-      gate.open = true;
-      changed_.notify_all();
-      co_await done.wait();
-      gate.open = false;
-      patience += 2 * (executor.now() - opened);
-    }
+    co_await run_behind(gate, let_readers_leave_eof_page(gate, pin), kProbePatience + patience);
+    // The EOF page must not be dropped from under its new readers.
+    if (gate.refilled) continue;
+    gate.serial = ++serial_;
+    patience += 2 * co_await run_behind(gate, invalidate(droppable(gate.range, pin)), patience);
     if (gate.refilled) continue;
     std::uint64_t& end = file_.known().cached_end;
     if (gate.range.end >= end) end = std::min(end, gate.range.begin);
@@ -196,14 +196,24 @@ Task<void> PageCache::evict(ByteRange range, const InodeLock::Pin& pin) {
   remove(gate);
 }
 
-/// Each step may wait for the lock of a page.
-Task<void> PageCache::invalidate(const Span& gate, const InodeLock::Pin& pin, Event& done) {
-  co_await let_readers_leave_eof_page(gate, pin);
-  // After a refill the round is repeated, and the EOF page must not be dropped from under its new readers.
-  std::vector<ByteRange> ranges = gate.refilled ? std::vector<ByteRange>() : droppable(gate.range, pin);
+/// Runs a step that may wait for the lock of a page. Returns how long the gate was open for that page's READ.
+Task<Duration> PageCache::run_behind(Span& gate, Task<void> step, Duration patience) {
+  Executor& executor = file_.context().executor;
+  Event done(executor);
+  Scope running(executor);
+  running.spawn(run_and_set(std::move(step), done));
+  if (done.is_set() || co_await done.wait_until(executor.now() + patience)) co_return Duration{};
+  const Time opened = executor.now();
+  gate.open = true;
+  changed_.notify_all();
+  co_await done.wait();
+  gate.open = false;
+  co_return executor.now() - opened;
+}
+
+Task<void> PageCache::invalidate(std::vector<ByteRange> ranges) {
   if (!ranges.empty()) co_await file_.context().control.invalidate_pages(file_.node(), std::move(ranges));
   co_await wait_for_copies();
-  done.set();
 }
 
 Task<Result<>> PageCache::write_back(std::uint64_t end) {

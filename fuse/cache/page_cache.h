@@ -85,7 +85,8 @@ class PageCache {
   std::vector<ByteRange> droppable(ByteRange range, const InodeLock::Pin& pin) const;
   Task<void> look_at_locked_page(ByteRange range, InodeLock::Holder& holder);
   Task<void> let_readers_leave_eof_page(const Span& gate, const InodeLock::Pin& pin);
-  Task<void> invalidate(const Span& gate, const InodeLock::Pin& pin, Event& done);
+  Task<Duration> run_behind(Span& gate, Task<void> step, Duration patience);
+  Task<void> invalidate(std::vector<ByteRange> ranges);
   Task<void> wait_for_copies();
 
   CachedFile& file_;

@@ -156,7 +156,9 @@ Transfer Actor::prepare(Kind way, const Handle& handle, Range range, std::option
     std::ranges::fill(transfer.bytes, 0xee);
   }
   if (handle.direct()) transfer.note += " direct";
-  if (sometimes(Kind::slow_fault, stamp ? 12 : 40) && !is_spliced(way)) {
+  // fuse_perform_write() sends what it has copied before a fault in a request of its own.
+  const bool would_split = stamp && role_ == Role::racer && !handle.direct() && (handle.opened_with & O_APPEND) == 0;
+  if (sometimes(Kind::slow_fault, stamp ? 12 : 40) && !is_spliced(way) && (!would_split || may(Kind::split_write))) {
     const uint64_t byte = random_.below(range.length);
     buffer_.evict(&transfer.bytes[byte], random_.delay(round_.options));
     transfer.note += fmt::format(" slow at byte {}", byte);

@@ -30,7 +30,8 @@ Each DIRECTORY is the same directory of one volume, on another node.
   --without LIST     leave out these of {}
   --only LIST        leave out all other kinds
   --with LIST        add rwf-noappend or split-write (a racing buffered write that starts within a page and
-                     crosses its end). docs/consistency.md names both as exceptions, so they are left out by default
+                     crosses its end, or whose source faults). docs/consistency.md names both as exceptions, so they
+                     are left out by default
   --round N          run only this round
   --steps N          at most that many steps in a round (1000)
   --round-time N     milliseconds after which a round ends, plus four times the longest delay (1500)
