@@ -71,7 +71,7 @@ struct Kernel {
     int ends[2];
     REQUIRE(socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, ends) == 0);
     descriptor = FileDescriptor(ends[0]);
-    channel.emplace(std::make_shared<FuseDevice>(FileDescriptor(ends[1])), 1 << 16, Logger(log));
+    channel.emplace(std::make_shared<FuseDevice>(loop, FileDescriptor(ends[1])), 1 << 16, Logger(log));
     if (served) requests.set_locks(locks);
   }
 
@@ -129,6 +129,7 @@ struct Kernel {
   Executor executor{clock};
   ModelLocks locks{executor};
   FileDescriptor descriptor;
+  EventLoop loop;  ///< never runs: the test reads the channel itself
   std::optional<Channel> channel;
   RequestLatencies latencies{clock};
   LockRequests requests;
