@@ -239,27 +239,40 @@ Task<void> SizeSync::refresh(Result<>& outcome, Event& returned) {
   returned.set();
 }
 
+/// Waits for the refreshes, unless the file becomes shorter still. They may wait for a READ, and that READ for the new
+/// size.
+Task<std::optional<std::uint64_t>> SizeSync::truncated_before(std::list<Event>& returns) {
+  for (Event& returned : returns) {
+    while (!returned.is_set() && !co_await returned.wait_until(file_.context().executor.now() + kLongestPoll)) {
+      const Result<Attributes> attributes = co_await file_.attributes();
+      if (attributes && attributes->size_bytes < file_.known().size.high) co_return attributes->size_bytes;
+    }
+  }
+  co_return std::nullopt;
+}
+
 /// Returns false if the kernel has discarded the reply. The cause may be a request that waits for the mutex.
 Task<bool> SizeSync::lower(std::uint64_t size) {
   CacheContext& context = file_.context();
   KernelSize& kernel = file_.known().size;
   kernel.high = std::max(kernel.high, size);
   kernel.changing = true;
-  refresh_size_ = size;
   // Without the mount the next attribute reply lowers i_size.
   bool done = !context.control.reaches_mount();
   if (!done) {
     Result<> refreshed;
-    Event returned(context.executor);
-    Scope call(context.executor);
-    call.spawn(refresh(refreshed, returned));
-    // Having set i_size, the kernel waits for the pages past it, and their READs wait for `high`.
-    co_await poll_until(size, returned);
-    if (!returned.is_set()) {
+    std::list<Event> returns;
+    Scope calls(context.executor);
+    for (std::optional<std::uint64_t> next = size; next; next = co_await truncated_before(returns)) {
+      refresh_size_ = size = *next;
+      Event& returned = returns.emplace_back(context.executor);
+      calls.spawn(refresh(refreshed, returned));
+      // Having set i_size, the kernel waits for the pages past it, and their READs wait for `high`.
+      co_await poll_until(size, returned);
+      if (returned.is_set()) continue;
       kernel.low = kernel.expected = kernel.high = size;
       changed_.notify_all();
     }
-    co_await returned.wait();
     const auto seen = refreshed ? co_await context.control.peek(file_.target()) : std::unexpected(refreshed.error());
     done = seen ? seen->size == size : !co_await file_.should_retry(seen.error());
   }

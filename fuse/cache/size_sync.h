@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <cstdint>
+#include <list>
 #include <optional>
 #include <utility>
 
@@ -81,6 +82,7 @@ class SizeSync {
   bool needs_lowering(std::uint64_t size) const;
   bool needs_pin(std::uint64_t size, bool lowers) const;
   Task<void> read_back();
+  Task<std::optional<std::uint64_t>> truncated_before(std::list<Event>& returns);
   Task<bool> lower(std::uint64_t size);
   Task<void> poll_until(std::uint64_t size, Event& returned);
   Task<void> store(std::uint64_t size, std::shared_ptr<Event> returned);
