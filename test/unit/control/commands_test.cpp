@@ -40,7 +40,7 @@ TEST_CASE("rates are of the time between two answers") {
     "glocks": {"hits": 25, "held": 3}, "journal": {"flushes": 6}})");
   const std::string text = TopCommand::text("/mydata", before, after);
   INFO(text);
-  CHECK(text.starts_with("/mydata: 4 requests under way, read 2.0 MiB/s, written 0.0 MiB/s, 1.0 errors/s\n"));
+  CHECK(text.starts_with("/mydata: 4 requests in flight, read 2.0 MiB/s, written 0.0 MiB/s, 1.0 errors/s\n"));
   CHECK(text.find("Glocks   3 in memory; per s: 10.0 hits, 0.0 waits") != std::string::npos);
   CHECK(text.find("3.0 commits") != std::string::npos);
   CHECK(text.find("Locks ") == std::string::npos);
