@@ -284,11 +284,15 @@ Task<Result<std::size_t>> FileOperations::copy_step(BlockNo from, std::uint64_t 
                                                     std::uint64_t to_offset, std::span<std::byte> buffer) {
   CO_TRY(LockedInode source, co_await inodes_.lock(from, GlockMode::shared));
   if (!source.is_regular()) co_return fail(EINVAL);
-  CO_TRY(const Extent extent, co_await extent_at(source, from_offset, buffer.size()));
+  CO_TRY(Extent extent, co_await extent_at(source, from_offset, buffer.size()));
   source.release();
   if (extent.is_hole && extent.bytes != 0) {
     CO_TRY(const std::size_t kept, co_await keep_hole(to, to_offset, extent.bytes));
     if (kept != 0) co_return kept;
+    // Zeros that end within a block would make the next step begin in data again.
+    constexpr std::size_t kLargestBlock = 4096;
+    if (const std::size_t within = to_offset % kLargestBlock; within != 0)
+      extent.bytes = std::min(extent.bytes, kLargestBlock - within);
   }
   if (extent.bytes == 0) co_return 0;
   CO_TRY(const std::size_t got, co_await read(from, from_offset, buffer.first(extent.bytes)));
