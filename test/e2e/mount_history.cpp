@@ -134,17 +134,20 @@ class Log {
   void act(Random& random) {
     const int direct = random.chance(1, 3) ? O_DIRECT : 0;
     const std::uint64_t choice = random.below(20);
-    if (choice < 7) return read(direct);
-    if (choice < 9) return static_cast<void>(look());
+    if (choice < 7 && direct != 0) return read(direct);
     if (choice == 12) return sync();
+    if (choice < 9) {
+      const std::scoped_lock between_changes(changes_);
+      return choice < 7 ? read(direct) : static_cast<void>(look());
+    }
     std::shared_lock racing(changes_);
     if (choice < 11) return write(direct, random);
     if (choice == 11) return truncate(static_cast<std::uint32_t>(random.below(kMost)));
     // Others may append in the meantime: there is room for that.
-    if (look() >= kMost) return truncate(0);
+    if (attributes(path_).st_size / kSlotBytes >= kMost) return truncate(0);
     if (random.chance(2, 3)) return append(direct);
     racing.unlock();
-    const std::scoped_lock alone(changes_);
+    const std::scoped_lock between_changes(changes_);
     append_to_end();
   }
 
@@ -213,7 +216,8 @@ class Log {
                     [&](Operation&) { must_call(::fsync(file.get()), "fsync " + path_); });
   }
 
-  /// RWF_APPEND races with readers but not with changes: no WRITE carries the flag (docs/consistency.md).
+  /// Changes and direct reads race. RWF_APPEND, stat and cached reads go by i_size, which is exact only while no change
+  /// is in flight (docs/consistency.md). The differential tester judges them in races.
   static inline std::shared_mutex changes_;
   LifeId node_;
   std::string path_;
