@@ -261,6 +261,8 @@ Task<Result<GlockHolder>> CachedFile::own_data() {
 Task<void> CachedFile::announce(FileNotice::Kind kind, std::uint64_t size) {
   Peers* peers = context_.peers();
   if (peers == nullptr || audience_ == NodeSet{0}) co_return;
+  // The inode glock then covers the pages. The receivers need it, and its demotion may need this request's reply.
+  if (peers->any_older()) co_return;
   const GlockRef glock = context_.filesystem->glocks().get(GlockType::inode, inode_.value);
   const auto is_exclusive = [&] { return glock->node_mode() == GlockMode::exclusive && !glock->wanted_elsewhere(); };
   const bool was_exclusive = is_exclusive();
@@ -305,8 +307,11 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   Scope timer(context_.executor);
   timer.spawn(serve_later(glock, served));
   InodeLock::Pin pin;
-  if (must_pin_to_evict() || must_pass_lock)
-    pin = co_await lock_.pin(within_write ? InodeLock::Wanted::between_writes : InodeLock::Wanted::for_eviction);
+  auto wanted = within_write ? InodeLock::Wanted::between_writes : InodeLock::Wanted::for_eviction;
+  // Beside an older node, a pending truncate may be waiting to get this very glock exclusively.
+  if (glock.name().type == GlockType::inode && glock.node_mode() != GlockMode::exclusive)
+    wanted = InodeLock::Wanted::any_holder;
+  if (must_pin_to_evict() || must_pass_lock) pin = co_await lock_.pin(wanted);
   co_await pages_.evict(ByteRange{}, pin);
   glock.serve_while_invalidating(false);
   // Serving repeats the demotion, so a busy file needs a longer round each time.
