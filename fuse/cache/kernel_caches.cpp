@@ -198,10 +198,11 @@ Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_h
   // A pending request of this node brings i_size along by itself.
   const bool own_change = stale->lock().holder() != nullptr && size.is_own_size(attributes.size_bytes);
   const bool may_block = may_hold_inode_lock && size.needs_inode_lock(attributes.size_bytes);
-  // Without a notice nothing else would settle it.
-  if (!own_change && (!may_block || context_.any_older_peer())) size.settle_in_background();
+  // Without a notice nothing else would settle it. That must not overlap the reply, which the kernel would discard.
+  const bool settles = !own_change && (!may_block || context_.any_older_peer());
+  if (settles) size.settle_in_background();
   const Time give_up = context_.executor.now() + kLongestPreparation;
-  while (!own_change && !may_block && size.is_settling() && co_await size.changed().wait_until(give_up)) {
+  while (settles && size.is_settling() && co_await size.changed().wait_until(give_up)) {
   }
   // The kernel discards this reply if i_size was changed since it sent the request.
   if (permissions_of(attributes) != stale->known().permissions) {
