@@ -67,22 +67,39 @@ int probe_page(int file, off_t offset, bool drop_first) {
   return result;
 }
 
+/// Receives one request, closes `taken` and replies.
+[[noreturn]] void serve_probe(int socket, FileDescriptor taken) {
+  ProbeMessage message;
+  const ssize_t length = recvmsg(socket, &message.header, 0);
+  taken = FileDescriptor();
+  const cmsghdr* rights = length > 0 ? CMSG_FIRSTHDR(&message.header) : nullptr;
+  if (rights == nullptr || rights->cmsg_len != CMSG_LEN(sizeof(ProbeMessage::Descriptors))) _exit(1);
+  ProbeMessage::Descriptors descriptors{};
+  std::memcpy(descriptors.data(), CMSG_DATA(rights), sizeof(descriptors));
+  const auto [file, reply] = descriptors;
+  const int result = probe_page(file, static_cast<off_t>(message.what.offset), message.what.drop_first != 0);
+  _exit(write(reply, &result, sizeof(result)) > 0 ? 0 : 1);
+}
+
+/// This process never gets a file's descriptor. Before Linux 5.16 closing it would wait for the inode lock
+/// (fuse_flush()), which a request may hold until the next probe has returned.
 [[noreturn]] void serve_probes(int socket) {
   static_cast<void>(std::signal(SIGCHLD, SIG_IGN));
-  for (;;) {
-    ProbeMessage message;
-    const ssize_t length = recvmsg(socket, &message.header, 0);
+  for (char byte = 0;;) {
+    const ssize_t length = recv(socket, &byte, 1, MSG_PEEK);
     if (length < 0 && errno == EINTR) continue;
     if (length <= 0) _exit(0);
-    const cmsghdr* rights = CMSG_FIRSTHDR(&message.header);
-    if (rights == nullptr || rights->cmsg_len != CMSG_LEN(sizeof(ProbeMessage::Descriptors))) continue;
-    ProbeMessage::Descriptors descriptors{};
-    std::memcpy(descriptors.data(), CMSG_DATA(rights), sizeof(descriptors));
-    const FileDescriptor file(descriptors[0]);
-    const FileDescriptor reply(descriptors[1]);
-    if (fork() != 0) continue;
-    const int result = probe_page(file.get(), static_cast<off_t>(message.what.offset), message.what.drop_first != 0);
-    _exit(write(reply.get(), &result, sizeof(result)) > 0 ? 0 : 1);
+    std::array<int, 2> ends{-1, -1};
+    const bool has_pipe = pipe(ends.data()) == 0;
+    const FileDescriptor wait_for_child(ends[0]);
+    FileDescriptor taken(ends[1]);
+    const pid_t child = has_pipe ? fork() : -1;
+    if (child == 0) serve_probe(socket, std::move(taken));
+    taken = FileDescriptor();
+    // Discarding the request closes its reply pipe, so the caller gets an error.
+    if (child < 0) static_cast<void>(recv(socket, &byte, 1, 0));
+    while (child > 0 && read(wait_for_child.get(), &byte, 1) < 0 && errno == EINTR) {
+    }
   }
 }
 }  // namespace
