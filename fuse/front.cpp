@@ -447,6 +447,10 @@ Task<void> Front::initialize(Request request) {
   if (agreement) {
     context_.agreed = agreement->flags;
     handlers_[FUSE_SETXATTR].fixed_bytes = AttributeRequests::set_xattr_bytes(agreement->flags);
+    // Linux 5.10 leaves i_size alone after a copy that extends the file (__fuse_copy_file_range()), and the next append
+    // would overwrite the copy. Linux 6.1 raises it. ENOSYS makes the kernel copy by read and write.
+    constexpr std::uint32_t kMinorOfLinux61 = 37;
+    if (agreement->minor < kMinorOfLinux61) handlers_[FUSE_COPY_FILE_RANGE].run = nullptr;
     context_.caches.context().recent_kernel = agreement->minor >= protocol::kMinorOfPrune;
     context_.caches.context().maps_direct_handles = (agreement->flags & protocol::kDirectIoAllowMmap) != 0;
     agreed_ = Result<>{};
