@@ -146,7 +146,9 @@ std::vector<std::string> GlockTable::waiting() const {
   static constexpr const char* kModes[] = {"UN", "SH", "DF", "EX"};
   std::vector<std::string> lines;
   for (const auto& [name, glock] : glocks_) {
-    if (glock->queue_.empty() && !glock->changing_ && !glock->demote_to_) continue;
+    // An iopen glock stays wanted after each probe, and no node waits for it.
+    const bool is_wanted = glock->demote_to_ && name.type != GlockType::iopen;
+    if (glock->queue_.empty() && !glock->changing_ && !is_wanted) continue;
     lines.push_back(fmt::format(
         "{}: type {} number {}, node has {}, {} holders, {}{}{}", glock->describe(), static_cast<int>(name.type),
         name.number, kModes[static_cast<int>(glock->node_mode_)], glock->use_.describe(),

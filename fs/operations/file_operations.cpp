@@ -290,9 +290,9 @@ Task<Result<std::size_t>> FileOperations::copy_step(BlockNo from, std::uint64_t 
     CO_TRY(const std::size_t kept, co_await keep_hole(to, to_offset, extent.bytes));
     if (kept != 0) co_return kept;
     // Zeros that end within a block would make the next step begin in data again.
-    constexpr std::size_t kLargestBlock = 4096;
-    if (const std::size_t within = to_offset % kLargestBlock; within != 0)
-      extent.bytes = std::min(extent.bytes, kLargestBlock - within);
+    const std::size_t block_size = fs_.volume().geometry.block_size();
+    if (const std::size_t within = to_offset % block_size; within != 0)
+      extent.bytes = std::min(extent.bytes, block_size - within);
   }
   if (extent.bytes == 0) co_return 0;
   CO_TRY(const std::size_t got, co_await read(from, from_offset, buffer.first(extent.bytes)));

@@ -7,6 +7,9 @@ namespace corral {
 namespace {
 /// For speed only: how long requests wait behind a demotion before they are served under the old mode.
 constexpr Duration kFirstPatience = std::chrono::milliseconds(1);
+constexpr Duration kLongestPatience = std::chrono::milliseconds(100);
+/// For speed only: how long READs wait behind a demotion after a truncate.
+constexpr Duration kDemotionHeadStart = std::chrono::milliseconds(100);
 constexpr Duration kBetweenRetries = std::chrono::milliseconds(100);
 constexpr Duration kBetweenSizeChecks = std::chrono::milliseconds(20);
 }  // namespace
@@ -132,7 +135,7 @@ bool CachedFile::may_be_deadlocked(const PageCache::Span& fill) const {
 bool CachedFile::passes_own_growth(const PageCache::Span& fill, std::uint64_t end) const {
   const KernelSize& kernel = known_->size;
   const InodeLock::Holder* holder = lock_.holder();
-  const bool is_direct = holder != nullptr ? holder->kind == InodeLock::Kind::write && !holder->offset : kernel.exposed;
+  const bool is_direct = holder != nullptr ? holder->is_direct_write() : kernel.exposed;
   return context_.recent_kernel && is_direct && handles_.dirtying != 0 && std::min(end, kernel.high) > kernel.low &&
          !kernel.unsure && !pages_.blocks_eviction(fill) && context_.control.reaches_mount();
 }
@@ -140,7 +143,7 @@ bool CachedFile::passes_own_growth(const PageCache::Span& fill, std::uint64_t en
 /// For speed only. After a truncate the node has no pages, so a second truncate cannot hold a demotion up, and with it
 /// the READs on other nodes that the first truncate waits for. A fill would end that state.
 Task<void> CachedFile::let_demotion_pass() {
-  const Time limit = context_.executor.now() + kBetweenRetries;
+  const Time limit = context_.executor.now() + kDemotionHeadStart;
   while (known_->drops_all_pages && lock_.is_awaited() && context_.executor.now() < limit)
     co_await context_.executor.sleep_for(kFirstPatience);
 }
@@ -315,7 +318,7 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   co_await pages_.evict(ByteRange{}, pin);
   glock.serve_while_invalidating(false);
   // Serving repeats the demotion, so a busy file needs a longer round each time.
-  patience_ = served ? std::min(2 * patience_, kBetweenRetries) : kFirstPatience;
+  patience_ = served ? std::min(2 * patience_, kLongestPatience) : kFirstPatience;
   if (must_release_mount()) spawn(release_mount_if_closing());
 }
 

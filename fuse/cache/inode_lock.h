@@ -33,6 +33,8 @@ class InodeLock {
     std::optional<std::uint64_t> locked_page;
     std::optional<std::uint64_t> offset{};  ///< of a buffered write
     std::uint32_t pins = 0;
+
+    bool is_direct_write() const { return kind == Kind::write && !offset; }
   };
 
   class Pin {

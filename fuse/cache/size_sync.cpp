@@ -50,7 +50,7 @@ bool SizeSync::needs_inode_lock(std::uint64_t size) const {
 Task<Result<>> SizeSync::follow_growth(NodeSet sender, std::uint64_t size) {
   // Nothing here can read the file, and lseek(2) waits for the inode lock. This makes racing appends cheap.
   const InodeLock::Holder* holder = file_.lock().holder();
-  if (holder != nullptr && holder->kind == InodeLock::Kind::write && !holder->offset && file_.handles().reading == 0) {
+  if (holder != nullptr && holder->is_direct_write() && file_.handles().reading == 0) {
     distrust_notices();
     growth_deferred_ = true;
     co_return Result<>{};
