@@ -78,6 +78,23 @@ class OrderSearch {
     return {first, last};
   }
 
+  /// An exception of docs/consistency.md: the reply to an append adds its length to i_size, even if another node has
+  /// truncated the file during that append.
+  bool is_size_before_truncate(const Burst::Observed& one, size_t last) const {
+    for (size_t cut = 0; cut < last; ++cut) {
+      const Burst::Span& truncate = burst_.changed[order_[cut]].span;
+      if (truncate.node == one.span.node || states_[cut + 1].size >= states_[cut].size) continue;
+      uint64_t size = states_[cut].size;
+      for (size_t place = cut + 1; place < last; ++place) {
+        const auto& [span, change] = burst_.changed[order_[place]];
+        if (span.node != one.span.node || !change.append || truncate.ended < span.began) continue;
+        size += change.length;
+        if (size == one.offset) return true;
+      }
+    }
+    return false;
+  }
+
   /// `seen` holds the states that earlier atomic reads have shown. Each takes the earliest state that fits.
   std::optional<std::string> check(size_t number, std::vector<size_t>& seen) const {
     const Burst::Observed& one = *observed_[number];
@@ -86,6 +103,7 @@ class OrderSearch {
     if (one.type != Type::atomic_read) {
       // Sizes and cached reads need not be linearizable in a race. They must be exact once the burst is over.
       if (number + 1 < observed_.size()) first = 0;
+      if (one.type == Type::size && is_size_before_truncate(one, last)) return std::nullopt;
       return contradiction(observation, states_[first], std::span(changes_).subspan(first, last - first), log_.folio(),
                            changes_);
     }
