@@ -116,6 +116,18 @@ Result<std::vector<UnderlyingDisk>> underlying_disks(dev_t device, const files::
   return walk.take();
 }
 
+std::vector<UnderlyingDisk> disks_under(const std::string& device) {
+  struct stat status{};
+  if (stat(device.c_str(), &status) != 0 || !S_ISBLK(status.st_mode)) return {};
+  return underlying_disks(status.st_rdev).value_or(std::vector<UnderlyingDisk>{});
+}
+
+bool is_on_multipath(const std::string& device) {
+  return std::ranges::any_of(disks_under(device), [](const UnderlyingDisk& disk) {
+    return disk.is_multipath() || find_paths_of("/sys/block/" + disk.name).size() > 1;
+  });
+}
+
 bool is_part_of_disks(dev_t device, const files::path& sys) {
   const files::path directory = sysfs_directory_of(device, sys);
   return has(directory, "partition") || (has(directory, "dm") && !is_multipath(directory));

@@ -36,6 +36,12 @@ using MapTypes = std::function<Result<std::vector<std::string>>(dev_t)>;
 Result<std::vector<UnderlyingDisk>> underlying_disks(dev_t device, const std::filesystem::path& sys = "/sys",
                                                      const MapTypes& types = map_target_types);
 
+/// underlying_disks() of the named block device. It is empty for any other name, and where that function fails.
+std::vector<UnderlyingDisk> disks_under(const std::string& device);
+
+/// Whether the named device is on a disk with dm-multipath, or with several paths of native NVMe multipath.
+bool is_on_multipath(const std::string& device);
+
 /// Whether the device is a partition or a mapped device, which may share its disks with other volumes.
 bool is_part_of_disks(dev_t device, const std::filesystem::path& sys = "/sys");
 

@@ -16,6 +16,7 @@
 #include "cluster/area/observation.h"
 #include "cluster/membership/clock_difference.h"
 #include "cluster/membership/membership_message.h"
+#include "disk/dm/underlying_disks.h"
 #include "disk/open_device.h"
 #include "fence/disk_fencing.h"
 #include "journal/log_head.h"
@@ -208,6 +209,14 @@ Task<std::optional<ClusterFacts>> DiskLook::look_at_cluster(const VolumeReader& 
                         "install the same release on all nodes");
   }
   warn_of_other_checker(device_.name(), findings_);
+  // A lease lasts three quarters of the timeout, and must outlast the 15 s in which a path fails by default.
+  constexpr std::uint32_t kLeastForMultipathMs = 20'000;
+  if (facts.failure_timeout_ms < kLeastForMultipathMs && is_on_multipath(device_.name()))
+    findings_.warn("paths",
+                   fmt::format("the failure timeout of {} ms may be shorter than a path failover, during which the "
+                               "node would be fenced",
+                               facts.failure_timeout_ms),
+                   "unmount the volume everywhere, and run corral config set DEVICE failure-timeout 30s");
   findings_.good("cluster area", fmt::format("port {}, failure timeout {} ms, {} slots in use", facts.port,
                                              facts.failure_timeout_ms, facts.occupied.size()));
   co_return facts;

@@ -18,7 +18,7 @@ namespace {
 
 Task<Result<>> renew_cluster_of(const VolumeReader& volume, bool is_copy) {
   const auto area = co_await cluster::ClusterArea::find(volume);
-  if (area) co_return co_await renew_cluster(*area, mkfs::new_cluster(), is_copy);
+  if (area) co_return co_await renew_cluster(*area, mkfs::new_cluster(volume.device().name()), is_copy);
   co_return area.error().code() == ENOENT ? Result<>{} : std::unexpected(area.error());
 }
 

@@ -102,7 +102,7 @@ int AdoptCommand::run() const {
                 with_device(device_, cluster::Purpose::write, [&](EventLoop& loop, const OpenedVolume& volume) {
                   // The cluster area of the original is written anew.
                   if (!volume.copied_from.empty()) cluster::release_exclusive_claim(volume);
-                  return adopt_volume(context_of(loop, volume, sink), mkfs::new_cluster(), lock_table_);
+                  return adopt_volume(context_of(loop, volume, sink), mkfs::new_cluster(device_), lock_table_);
                 }));
 }
 

@@ -106,7 +106,7 @@ Result<> complete(RawOptions& raw, WallTime now) {
   if (!raw.extended.empty()) TRY_VOID(apply_extended_options(raw.extended, raw.command));
   if (raw.command.device.empty()) return fail(EINVAL, "no device given");
   TRY_VOID(check_uuid(raw.uuid, raw.command));
-  raw.command.format.cluster = new_cluster();
+  raw.command.format.cluster = new_cluster(raw.command.device);
   return check_options(raw.command.format);
 }
 
