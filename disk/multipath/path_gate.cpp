@@ -3,6 +3,9 @@
 #include <algorithm>
 #include <utility>
 
+#include "disk/dm/underlying_disks.h"
+#include "disk/multipath/kernel_paths.h"
+
 namespace corral {
 
 using namespace std::chrono_literals;
@@ -28,6 +31,8 @@ std::vector<MultipathReservations*> PathGate::multipaths() {
 }
 
 void PathGate::watch(Logger log) {
+  for (const UnderlyingDisk& disk : disks_under(name()))
+    if (!disk.is_multipath()) plain_disks_.push_back(disk.name);
   if (reservations() != nullptr) watching_.spawn(keep_paths(std::move(log)));
 }
 
@@ -52,6 +57,14 @@ std::vector<PathReport> PathGate::report() {
   std::vector<PathReport> all;
   for (const MultipathReservations* disk : multipaths())
     std::ranges::move(disk->report(), std::back_inserter(all));
+  // With native NVMe multipath a registration belongs to the host, and holds on every path (NVMe 1.4 8.8).
+  for (const std::string& disk : plain_disks_)
+    for (const FoundPath& path : find_paths_of("/sys/block/" + disk))
+      all.push_back({.device = "/dev/" + disk,
+                     .name = path.name,
+                     .state = path.state,
+                     .failure = path.online && path.state != "inaccessible" ? "" : path.state,
+                     .registered = true});
   return all;
 }
 

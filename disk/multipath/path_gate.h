@@ -57,6 +57,7 @@ class PathGate final : public ForwardingDevice, private HostWrites {
   std::uint64_t rounds_ended_ = 0;
   bool key_lost_ = false;                      ///< as the last round found
   std::map<std::string, std::string> logged_;  ///< each path's trouble, empty if it has none
+  std::vector<std::string> plain_disks_;       ///< those without dm-multipath, by their kernel names
   Scope watching_;
 };
 
