@@ -102,6 +102,7 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
                           "{}: the disk is write-protected, and a node must write its heartbeat; lift the protection "
                           "at the storage, then rescan the kernel's SCSI devices",
                           device.name());
+  CO_TRY_VOID(co_await devices.identity.watch(scsi_disks_under(loop, device.name())));
   CO_TRY(VolumeReader volume, co_await VolumeReader::open(device));
   auto area = co_await ClusterArea::find(volume);
   if (!area && area.error().code() == ENOENT)

@@ -4,6 +4,7 @@
 #include "disk/dm/mapping_guard.h"
 #include "disk/kept_memory_device.h"
 #include "disk/multipath/path_gate.h"
+#include "disk/scsi/identity_guard.h"
 #include "disk/write_gate.h"
 
 namespace corral {
@@ -11,13 +12,16 @@ namespace corral {
 struct NodeDevices {
   /// The device outlives it, and has completed all operations, or is about to be destroyed, when this is destroyed.
   NodeDevices(Executor& executor, Device& device)
-      : mapping(device),
+      : identity(executor, device),
+        mapping(identity),
         paths(executor, mapping),
         area(executor, paths),
         writes(executor, paths),
         volume(executor, writes) {}
 
-  /// Beneath all others: fails when a logical volume is moved.
+  /// Beneath all others: fails when a LUN is replaced.
+  IdentityGuard identity;
+  /// Fails when a logical volume is moved.
   MappingGuard mapping;
   /// Beneath those that follow: holds all writes back while a new path is registered.
   PathGate paths;

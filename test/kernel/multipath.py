@@ -334,6 +334,30 @@ class Paths(Loaded):
         self.assertEqual(json.loads(self.one.run(f"corral fence status --json {MPATH}"))["keys"], [])
 
 
+class ReplacedLun(Loaded):
+    def map_lun(self, backstore):
+        for group in (1, 2):
+            lun = f"{LIO}/iscsi/{TARGET}/tpgt_{group}/lun/lun_0"
+            self.storage.run(f"ln -s {LIO}/core/iblock_{backstore}/disk {lun}/disk" if backstore is not None
+                             else f"rm {lun}/disk")
+
+    def test_another_lun_and_back(self):
+        """dm-multipath queues the I/O while the LUN is away, and then sends it to the other LUN."""
+        node = self.one
+        self.storage.run(f"for port in {LIO}/iscsi/{TARGET}/tpgt_?; do rm $port/lun/lun_1/disk; done")
+        self.begin(node)
+        self.progress()
+        self.map_lun(None)
+        self.wait(node, "multipathd show paths format '%m %t' | grep -q 'lun0 *failed'")
+        self.map_lun(1)
+        self.wait(node, "grep -q 'another LUN' /tmp/log && [ -e /tmp/load-mnt.exit ]")
+        counts = self.drop_loads(node)
+        self.map_lun(None)
+        self.map_lun(0)
+        self.wait(node, "grep -q 'rejoined the cluster' /tmp/log", 120)
+        self.verify(node, counts, "machine-2")
+
+
 class Reboots(Loaded):
     def test_power_loss_of_each_host(self):
         for node in self.nodes:
@@ -449,6 +473,7 @@ class NvmeNative(Loaded):
             self.port(path, False)
             self.progress()
             self.assertIn("no redundancy", self.one.run(f"corral doctor {self.disk_kind.device}; true"))
+            self.wait(self.one, "corral status /mnt | grep -q 'has no redundancy'")
             if path == 0:
                 self.fence_two()
             self.port(path, True)

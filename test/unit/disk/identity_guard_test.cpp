@@ -1,0 +1,106 @@
+// When a LUN that was replaced under the kernel's SCSI disk is noticed.
+#include "disk/scsi/identity_guard.h"
+
+#include <algorithm>
+
+#include "base/aligned_buffer.h"
+#include "test/support/catch.h"
+#include "test/support/manual_clock.h"
+#include "test/support/simulated_device.h"
+
+namespace corral::test {
+namespace {
+
+/// What the target and the kernel do.
+struct LunState {
+  std::uint8_t serial = 1;
+  int errors = 0;
+  int failing_inquiries = 0;
+  int inquiries = 0;
+  int looks = 0;
+  int replaced_at_look = 0;
+};
+
+class IdentifiedLun final : public scsi::Transport {
+ public:
+  explicit IdentifiedLun(LunState& state) : state_(state) {}
+  const std::string& name() const override { return name_; }
+  Task<Result<scsi::Outcome>> execute(scsi::Command /*command*/, std::span<std::byte> data) override {
+    ++state_.inquiries;
+    if (state_.failing_inquiries-- > 0) co_return fail_device(ECONNABORTED, "the path failed");
+    // One NAA designator of the logical unit.
+    const std::array<std::uint8_t, 16> page{0, 0x83, 0, 12, 1, 3, 0, 8, 0x50, 0, 0, 0, 0, 0, 0, state_.serial};
+    std::ranges::copy(std::as_bytes(std::span(page)), data.begin());
+    co_return scsi::Outcome{.transferred_bytes = page.size()};
+  }
+  Task<Result<>> reset_logical_unit() override { co_return fail(EOPNOTSUPP); }
+
+ private:
+  LunState& state_;
+  std::string name_ = "/dev/sda";
+};
+
+struct GuardedLun {
+  GuardedLun() {
+    std::vector<WatchedDisk> disks;
+    disks.push_back({.transport = std::make_unique<IdentifiedLun>(lun), .error_counts = [this] {
+                       if (++lun.looks == lun.replaced_at_look) replace();
+                       return std::to_string(lun.errors);
+                     }});
+    REQUIRE(status(guard.watch(std::move(disks))) == 0);
+  }
+  void replace() {
+    ++lun.serial;
+    ++lun.errors;
+  }
+  int status(Task<Result<>> operation) {
+    const Result<> done = run_to_end(clock, executor, std::move(operation));
+    return done ? 0 : done.error().code();
+  }
+  int write(WriteMode mode) { return status(guard.write(0, block.span(), mode)); }
+
+  LunState lun;
+  ManualClock clock;
+  Executor executor{clock};
+  SimulatedDisk disk{DiskImage(1 << 20)};
+  SimulatedDevice device{executor, disk, 1};
+  IdentityGuard guard{executor, device};
+  AlignedBuffer block{4096};
+};
+
+TEST_CASE_METHOD(GuardedLun, "a disk is identified again only after a command has failed") {
+  CHECK(write(WriteMode::write_through) == 0);
+  CHECK(status(guard.flush()) == 0);
+  CHECK(lun.inquiries == 1);
+  ++lun.errors;
+  lun.failing_inquiries = 3;
+  CHECK(status(guard.flush()) == 0);
+  CHECK(status(guard.flush()) == 0);
+  CHECK(lun.inquiries == 5);
+}
+
+TEST_CASE_METHOD(GuardedLun, "writes that went to another LUN are never made stable") {
+  replace();
+  CHECK(write(WriteMode::cached) == 0);
+  CHECK(status(guard.flush()) == ESTALE);
+  --lun.serial;
+  CHECK(write(WriteMode::cached) == ESTALE);
+  CHECK(write(WriteMode::write_through) == ESTALE);
+  CHECK(status(guard.read(0, block.span())) == ESTALE);
+  CHECK(device.counters().writes == 1);
+}
+
+TEST_CASE_METHOD(GuardedLun, "a write-through during which the LUN is replaced is not acknowledged") {
+  lun.replaced_at_look = lun.looks + 2;
+  CHECK(write(WriteMode::write_through) == ESTALE);
+  CHECK(device.counters().writes == 1);
+}
+
+TEST_CASE_METHOD(GuardedLun, "a flush fails if the disk cannot be identified") {
+  ++lun.errors;
+  lun.failing_inquiries = 1'000'000;
+  CHECK(status(guard.flush()) == ECONNABORTED);
+}
+
+}  // namespace
+}  // namespace corral::test
