@@ -102,10 +102,12 @@ corral_add_test(kernel_names ${kernel_tests}/names.py $<TARGET_FILE_DIR:mount.co
 set_tests_properties(kernel_reservations kernel_scsi kernel_nvme kernel_watchdog kernel_ports kernel_lvm
   kernel_lvm-nvme kernel_lvm-multipath kernel_map kernel_names
   kernel_host PROPERTIES LABELS kernel TIMEOUT 1800 ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
-foreach(case Paths Reboots MappedFile LogicalVolumes NvmeNative NvmeMapped)
+foreach(case Paths ReplacedLun Reboots MappedFile LogicalVolumes NvmeNative NvmeMapped)
   corral_add_test(multipath_${case} ${kernel_tests}/multipath.py $<TARGET_FILE_DIR:mount.corral> ${case})
   set_tests_properties(multipath_${case} PROPERTIES LABELS multipath TIMEOUT 3600 ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
 endforeach()
+corral_add_test(multipath_boot ${kernel_tests}/boot.py $<TARGET_FILE_DIR:mount.corral>)
+set_tests_properties(multipath_boot PROPERTIES LABELS multipath TIMEOUT 3600 ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
 # With the usual suites, too: it is short, and nothing in it depends on time.
 set_tests_properties(kernel_reservations PROPERTIES LABELS "kernel;e2e")
 # A watchdog that resets its machine, in User Mode Linux.

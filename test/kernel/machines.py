@@ -158,16 +158,19 @@ def make_root(kernel, modules, programs, init=INIT, files=()):
 
 class Machine:
     """Number `number` of those that share the network of the given port; has its address in SUBNET, and the disk files
-    as /dev/vda, /dev/vdb ... What it prints stands in console-N beside the initramfs, too. `parameters` are for the kernel."""
+    as /dev/vda, /dev/vdb ... What it prints stands in console-N beside the initramfs, too. `parameters` are for the kernel.
+    With `outside` it has qemu's user network, in which 10.0.2.2 is this host's loopback address."""
 
-    def __init__(self, kernel, initramfs, number=1, port=None, disks=(), parameters=""):
+    def __init__(self, kernel, initramfs, number=1, port=None, disks=(), parameters="", outside=False):
         if shutil.which("qemu-system-x86_64") is None:
             skip("there is no qemu-system-x86_64")
         # One processor: emulated ones do not always notice in time that the kernel changes its own code.
         command = ["qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-m", "768", "-no-reboot", "-display", "none",
                    "-serial", "stdio", "-monitor", "none", "-kernel", kernel.image, "-initrd", initramfs,
                    "-append", f"console=ttyS0 quiet loglevel=1 panic=-1 machine={number} {parameters}"]
-        if port is None:
+        if outside:
+            command += ["-nic", "user,model=virtio-net-pci"]
+        elif port is None:
             command += ["-nic", "none"]
         else:
             command += ["-netdev", f"socket,id=net,mcast=239.77.0.1:{port},localaddr=127.0.0.1",

@@ -1,0 +1,204 @@
+#!/usr/bin/env python3
+"""boot.py DIRECTORY: an emulated Debian host boots and powers off with the manual's fstab line. DIRECTORY has the programs.
+
+The host runs systemd, udev, ifupdown, open-iscsi, multipathd and LVM. It has one volume on a plain SCSI disk, one on a
+multipath device, and one on a logical volume over multipath. The target is a private tgtd.
+
+Exit status 77, with a reason, where this cannot be tried."""
+
+import json
+import os
+import shutil
+import sys
+import tempfile
+import threading
+import unittest
+import zlib
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+sys.path.insert(0, os.path.join(HERE, "../e2e"))
+
+from iscsi import TARGET, Target, free_port  # noqa: E402
+from machines import CACHE, Kernel, Machine, make_root, run, skip  # noqa: E402
+
+SUITE = "bookworm"
+PACKAGES = ("systemd", "systemd-sysv", "udev", "ifupdown", "iproute2", "kmod", "open-iscsi", "multipath-tools", "lvm2",
+            "libfuse3-3", "liburing2", "libssl3")
+MODULES = ("virtio_pci", "virtio_blk", "virtio_net", "crc32c_generic", "crct10dif_generic", "ext4", "fuse", "sd_mod",
+           "iscsi_tcp", "dm_multipath", "dm_service_time")
+PACKAGED = {"umount.corral": "usr/sbin", "corral-generator": "usr/lib/systemd/system-generators"}
+PROGRAMS = ("mount.corral", "mkfs.corral", "corral")
+GATEWAY = "10.0.2.2"  # qemu's name for this host's loopback address
+PLAIN_TARGET = f"{TARGET}-plain"
+VOLUMES = {"plain": "/dev/disk/by-path/*-plain-lun-1", "multipath": "/dev/mapper/lun1", "logical": "/dev/vg/logical"}
+
+INIT = """#!/bin/busybox sh
+/bin/busybox --install -s /bin
+mount -t devtmpfs none /dev
+. /insmod
+mount -t ext4 /dev/vda /mnt && exec switch_root /mnt /sbin/init
+"""
+FILES = {
+    "etc/hostname": "host\n",
+    "etc/fstab": "",
+    "etc/iscsi/initiatorname.iscsi": "InitiatorName=iqn.2026-11.corral.test:host\n",
+    "etc/network/interfaces": "auto lo eth0\niface lo inet loopback\niface eth0 inet static\n address 10.0.2.15/24\n",
+    # tgt numbers its LUNs by target and LUN.
+    "etc/multipath.conf": """defaults {
+  find_multipaths no
+}
+overrides {
+  no_path_retry queue
+}
+blacklist {
+  wwid "360000000000000000e0000000002.*"
+}
+multipaths {
+""" + "".join(f"  multipath {{\n    wwid 360000000000000000e0000000001000{n}\n    alias lun{n}\n  }}\n"
+              for n in (1, 2)) + "}\n",
+    "etc/systemd/system/shell.service": """[Unit]
+After=multi-user.target
+[Service]
+ExecStart=sh -c 'stty -echo; echo ENDED:0; dd bs=4k 2>/dev/null | sh 2>&1'
+StandardInput=tty
+TTYPath=/dev/ttyS0
+""",
+    # Ordered as nginx is. Its last words are not synced.
+    "etc/systemd/system/application.service": f"""[Unit]
+After=remote-fs.target
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=sh -c 'for name in {" ".join(VOLUMES)}; do echo started >>/$$name/application; done'
+ExecStop=sh -c 'sleep 1; for name in {" ".join(VOLUMES)}; do echo stopped >>/$$name/application; done'
+""",
+}
+
+
+def debian_root() -> str:
+    """It is built once for these packages."""
+    root = os.path.join(CACHE, f"root-{SUITE}-{zlib.crc32(' '.join(PACKAGES).encode()):x}")
+    if not os.path.isdir(root):
+        with tempfile.TemporaryDirectory(dir=CACHE) as directory:
+            run("debootstrap", "--variant=minbase", f"--include={','.join(PACKAGES)}", SUITE, f"{directory}/root")
+            os.rename(f"{directory}/root", root)
+    return root
+
+
+def make_system_disk(image: str, tools: str) -> None:
+    root = f"{image}.root"
+    run("cp", "-a", debian_root(), root)
+    shutil.rmtree(f"{root}/var/cache/apt")
+    for program in PROGRAMS:
+        run("strip", "-o", f"{root}/usr/sbin/{program}", os.path.join(tools, program))
+    for file, directory in PACKAGED.items():
+        shutil.copy(os.path.join(HERE, "../../tools/package", file), os.path.join(root, directory))
+    for name, text in FILES.items():
+        with open(os.path.join(root, name), "w") as opened:
+            opened.write(text)
+    run("chroot", root, "systemctl", "add-wants", "multi-user.target", "shell.service")
+    run("chroot", root, "systemctl", "mask", "getty.target", "ldconfig.service")
+    run("mkfs.ext4", "-q", "-d", root, image, "1G")
+    shutil.rmtree(root)
+
+
+class BootAndShutdown(unittest.TestCase):
+    tools = ""
+
+    def setUp(self):
+        self.kernel = Kernel(SUITE)
+        self.initramfs = make_root(self.kernel, MODULES, [], INIT)
+        directory = os.path.dirname(self.initramfs)
+        self.addCleanup(shutil.rmtree, directory)
+        self.system = os.path.join(directory, "system")
+        make_system_disk(self.system, self.tools)
+        luns = [os.path.join(directory, name) for name in VOLUMES]
+        for lun in luns:
+            run("truncate", "-s", "256M", lun)
+        self.target = Target(luns[1])
+        self.addCleanup(self.target.stop)
+        self.second_port = free_port()
+        self.second_portal("new")
+        administer = self.target.administer
+        administer("--op", "new", "--mode", "logicalunit", "--tid", "1", "--lun", "2", "-b", luns[2])
+        administer("--op", "new", "--mode", "target", "--tid", "2", "-T", PLAIN_TARGET)
+        administer("--op", "new", "--mode", "logicalunit", "--tid", "2", "--lun", "1", "-b", luns[0])
+        administer("--op", "bind", "--mode", "target", "--tid", "2", "-I", "ALL")
+
+    def second_portal(self, operation):
+        self.target.administer("--op", operation, "--mode", "portal", "--param", f"portal=127.0.0.1:{self.second_port}")
+
+    def boot(self):
+        host = Machine(self.kernel, self.initramfs, disks=[self.system], outside=True,
+                       parameters="systemd.show_status=0 net.ifnames=0")
+        self.addCleanup(host.stop)
+        return host
+
+    def power_off(self, host):
+        host.run("systemctl --no-block start poweroff.target && echo ENDED:0; sleep 600")
+        host.process.wait(timeout=240)
+
+    def install(self, host):
+        """As docs/storage.md and docs/hosts.md say."""
+        for target, port in ((TARGET, self.target.port), (TARGET, self.second_port), (PLAIN_TARGET, self.target.port)):
+            node = f"iscsiadm -m node -T {target} -p {GATEWAY}:{port}"
+            host.run(f"{node} -o new && {node} --op update -n node.startup -v automatic && {node} --login")
+        self.wait_for_paths(host)
+        host.run("vgcreate vg /dev/mapper/lun2 && lvcreate -L 200M -n logical vg")
+        for name, device in VOLUMES.items():
+            host.run(f"mkdir /{name} && mkfs.corral -q -t test:{name} -j 2 -J 8 {device} && "
+                     f"echo UUID=$(blkid -p -s UUID -o value {device}) /{name} corral _netdev,nofail 0 0 >>/etc/fstab")
+        timeouts = [host.run(f"corral config get {device} failure-timeout") for device in VOLUMES.values()]
+        self.assertEqual(timeouts, ["5s", "30s", "30s"])
+        # An emulated host stalls for seconds while it boots.
+        host.run(f"corral config set {VOLUMES['plain']} failure-timeout 30s")
+        host.run("systemctl add-wants multi-user.target application.service")
+
+    def wait_for_paths(self, host):
+        host.run("until [ $(ls /sys/block/dm-*/slaves | grep -c ^sd) = 4 ]; do sleep 1; done 2>/dev/null; udevadm settle")
+
+    def check_last_shutdown(self, host, boots):
+        """Every node had left before its disk went away, so none of the new ones has found a dead node."""
+        journal = host.run("journalctl --no-pager -o cat -b -1")
+        self.assertNotRegex(journal, "Failed unmounting|rdering cycle|withdrawn|no longer a cluster member")
+        self.assertRegex(journal, r"(?s)(membership left.*){3}Stopping open-iscsi.*Stopping networking")
+        self.assertNotRegex(host.run("journalctl --no-pager -o cat -b"), "recovered node|replay")
+        for name in VOLUMES:
+            self.assertEqual(host.run(f"cat /{name}/application").split(), ["started", "stopped"] * boots + ["started"])
+
+    def test_each_kind_of_device(self):
+        host = self.boot()
+        self.install(host)
+        self.power_off(host)
+
+        self.second_portal("delete")
+        late = threading.Timer(60, self.second_portal, ["new"])
+        late.start()
+        self.addCleanup(late.cancel)
+        host = self.boot()
+        self.assertEqual(host.run("findmnt -n -t fuseblk.corral -o TARGET | sort").split(),
+                         sorted(f"/{name}" for name in VOLUMES), host.run("journalctl --no-pager -b | tail -n 100"))
+        late.join()
+        self.wait_for_paths(host)
+        for name in ("multipath", "logical"):
+            host.run(f"until [ $(corral status /{name} | grep -c '^Path.*: up') = 2 ]; do sleep 1; done")
+        self.power_off(host)
+
+        host = self.boot()
+        self.check_last_shutdown(host, 1)
+        self.power_off(host)
+        for target, lun in ((TARGET, 1), (PLAIN_TARGET, 1)):
+            url = f"iscsi://127.0.0.1:{self.target.port}/{target}/{lun}?initiator=iqn.2026-11.corral.test:bystander"
+            self.assertEqual(json.loads(run(os.path.join(self.tools, "corral"), "fence", "status", "--json", url))["keys"], [])
+
+
+def main(tools: str) -> None:
+    for program in ("debootstrap", "tgtd"):
+        if shutil.which(program) is None:
+            skip(f"there is no {program}")
+    BootAndShutdown.tools = tools
+    unittest.main(argv=sys.argv[:1], verbosity=2)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
