@@ -1,5 +1,5 @@
-/// An CancellationToken is the cancellation token of one FUSE request. It is cancelled when the calling process is
-/// killed.
+/// A CancellationToken belongs to one FUSE request. The FUSE server cancels the token when the process that made the
+/// request is killed.
 ///
 /// A request can be cancelled until it starts its first transaction. Its interruptible waits (InterruptibleWait) then
 /// return EINTR, and the callers unwind as for any other early error. After that point the request runs to completion,
