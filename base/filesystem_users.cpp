@@ -15,7 +15,7 @@
 namespace corral {
 
 namespace {
-/// With AT_STATX_DONT_SYNC, FUSE and NFS reply from the kernel's inode, also when their server is gone.
+/// With AT_STATX_DONT_SYNC, FUSE and NFS return the cached attributes, so statx(2) works even if their server is dead.
 bool leads_onto(const std::filesystem::path& link, dev_t device) {
   struct statx status{};
   return statx(AT_FDCWD, link.c_str(), AT_STATX_DONT_SYNC, 0, &status) == 0 &&

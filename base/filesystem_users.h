@@ -1,5 +1,5 @@
-/// Finds the processes that keep a filesystem busy. After umount -l it is in none of their mount tables, but it still
-/// holds its block device.
+/// Finds the processes that keep a filesystem busy. After umount -l the filesystem is in none of their mount tables,
+/// but it still holds its block device.
 #pragma once
 
 #include <string>
@@ -9,8 +9,8 @@
 
 namespace corral {
 
-/// The numbers of the processes that have their working directory, root, executable, an open file or a mapping on the
-/// filesystem with this st_dev, or that have it mounted in their namespace. No filesystem is sent a request.
+/// Returns the PIDs of the processes that have their working directory, root, executable, an open file or a mapping on
+/// the filesystem with this st_dev, or that have it mounted in their namespace. Sends no request to any filesystem.
 std::vector<std::string> processes_on_filesystem(dev_t device);
 
 }  // namespace corral

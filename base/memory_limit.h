@@ -1,4 +1,4 @@
-/// How much memory the cgroup of this process may use.
+/// Reads the memory limit of this process's cgroup.
 #pragma once
 
 #include <cstdint>
@@ -7,8 +7,9 @@
 
 namespace corral {
 
-/// The lowest limit of the process's memory cgroup and of its visible ancestors, in bytes: memory.max and memory.high
-/// of cgroup v2, or memory.limit_in_bytes of v1. None if there is no limit. `process` is a directory of /proc.
+/// Returns the lowest limit of the process's memory cgroup and its visible ancestors, in bytes: memory.max and
+/// memory.high in cgroup v2, or memory.limit_in_bytes in v1. Returns nullopt if there is no limit. `process` is the
+/// process's directory in /proc.
 std::optional<std::uint64_t> cgroup_memory_limit(const std::string& process = "/proc/self");
 
 }  // namespace corral

@@ -12,7 +12,7 @@
 namespace corral {
 
 namespace {
-/// The number, and the unit in lower case.
+/// Splits the text into its number and its unit. The unit is returned in lower case.
 std::pair<std::string_view, std::string> split_off_unit(std::string_view text) {
   const std::string_view number = text.substr(0, text.find_first_not_of("0123456789."));
   text.remove_prefix(number.size());
