@@ -13,7 +13,8 @@ namespace {
 /// A live node normally writes several heartbeats in this time.
 constexpr Duration kSomeHeartbeats = std::chrono::milliseconds(150);
 
-/// A free slot comes after its incarnation, and a later incarnation has a higher number (JoinProtocol::claim).
+/// Orders the versions of a slot in time. An incarnation frees its slot after its last heartbeat, and a later
+/// incarnation has a higher number (JoinProtocol::claim).
 auto age_of(const Slot& slot) {
   return std::tuple(slot.incarnation, slot.state == SlotState::free, slot.heartbeat);
 }

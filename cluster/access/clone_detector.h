@@ -41,7 +41,7 @@ Task<Result<std::vector<std::string>>> find_nodes_elsewhere(Executor& executor, 
 /// "node a", "nodes a and b".
 std::string describe_nodes(const std::vector<std::string>& names);
 
-/// The end of a message that says how to prepare a copy for mounting.
+/// Returns the advice that ends a message about a copy: how to prepare the copy for mounting.
 std::string advice_for_copy(const std::string& device);
 
 }  // namespace corral::cluster

@@ -1,6 +1,6 @@
 /// Multi-mount protection for a tool that modifies a volume alone, such as fsck.corral, corral tune or a lock_nolock
-/// mount. The tool claims a slot of the cluster area and writes heartbeats like a node. Nodes of every release take it
-/// for an unreachable member and do not form a cluster. Those that know Slot::alone also report what it is.
+/// mount. The tool claims a slot of the cluster area and writes heartbeats like a node. Nodes of every release treat it
+/// as an unreachable member and do not form a cluster. Releases that know Slot::alone also report that it is a tool.
 ///
 /// The tool registers no reservation key. If its host dies, the next node fences it like a node and replays its
 /// journal. That node's reservation blocks every host without a key.

@@ -28,16 +28,16 @@ enum class Purpose : std::uint8_t {
 
 struct OpenedVolume {
   std::unique_ptr<StorageDevice> device;
-  /// The nodes of whose disk this one is a copy. Empty for look, manage and join, which do not check.
+  /// If this disk is a clone, the names of the original's nodes. Empty for look, manage and join, which do not check.
   std::vector<std::string> copied_from{};
   /// For Purpose::read on a cluster volume, `device` as a VacancyWatch (vacancy_watch.h). Otherwise null.
   VacancyWatch* watch = nullptr;
 };
 
-/// Opens the device. For read, write and format no other local program has it open, and no live node has mounted
-/// it: else EBUSY with their names. EPROTONOSUPPORT where the volume or its cluster area is of a newer version; nothing
-/// was written then. For join and write, ENXIO if the device is shorter than the volume. `claimed`:
-/// StorageOptions::claimed.
+/// Opens the device. For read, write and format, fails with EBUSY if another local process has the device open or a
+/// live node has it mounted, and the message names them. Fails with EPROTONOSUPPORT, before writing anything, if the
+/// volume or its cluster area has a newer format. For join and write, fails with ENXIO if the device is shorter than
+/// the volume. See StorageOptions::claimed for `claimed`.
 Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpose purpose, bool claimed = false);
 
 /// Repeats the check for a device opened for formatting, after a confirmation prompt. Fails with EBUSY if nodes have

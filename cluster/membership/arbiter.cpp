@@ -7,8 +7,8 @@
 namespace corral::cluster {
 
 namespace {
-/// The survivors cannot evict such a node. With watchdogs they must wait for its silence, and on an image file for it
-/// to close the file.
+/// True if the survivors cannot evict this node. With watchdog fencing they must wait until its heartbeat stops, and on
+/// an image file until it closes the file.
 bool must_end_by_itself(const ThisNode& node) {
   const Slot* own = node.incarnations.slot(node.self.node);
   return node.header.settings.fence == FencePolicy::watchdog ||

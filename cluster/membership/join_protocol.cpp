@@ -54,14 +54,14 @@ void JoinProtocol::look_for_slot(const Scan& scan) {
                                         node_.options.journals)));
 }
 
-/// Lower is better. This node's previous slot is best, because its last incarnation has ended and the slot can forget
-/// it. Next come slots that record no fenced incarnation.
+/// Ranks a free slot, and lower is better. This node's previous slot is best: its last incarnation has ended, so the
+/// slot's record of that fence can be cleared. Next come slots that record no fenced incarnation.
 int JoinProtocol::cost_of(const Slot& free) const {
   const bool own = free.name == node_.options.name;
   const bool fenced = free.fenced != FencedLife::none;
   if (own) return fenced ? 0 : 1;
-  // The view has only a digest of an absent voter's name, and an operator needs the name to expel it. If all free slots
-  // are such, the vote that was lost first is dropped (ExpectedNodes::with_absent()).
+  // The view has only a hash of an absent voter's name, and an operator needs the name in the slot to expel that voter.
+  // If every free slot names an absent voter, the oldest vote is dropped (ExpectedNodes::with_absent()).
   const std::vector<NameDigest>& absent = node_.record.absent;
   const auto voter = std::ranges::find(absent, digest_of(free.name));
   if (node_.header.settings.quorum == QuorumPolicy::majority && voter != absent.end())

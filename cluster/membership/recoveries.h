@@ -4,10 +4,10 @@
 ///     replaying     fenced, and its lease has expired. The leader has handed its journal to the layer above
 ///     freeing       replayed. Its slot is being freed, which shows the other nodes that it is recovered
 ///
-/// The leader also announces it. A member reads the slots only once per scan interval, and a fenced node that rejoins
-/// at once takes its slot again in between.
+/// The leader also announces each recovery in a message. A member reads the slots only once per scan interval, and
+/// would miss the free slot if the fenced node rejoined and claimed it between two scans.
 ///
-/// The leader that begins a recovery also ends it, or dies, or unmounts when the replay has failed.
+/// The leader that starts a recovery also finishes it, unless the leader dies, or unmounts after a failed replay.
 #pragma once
 
 #include <set>
