@@ -31,7 +31,7 @@ class FlushSaver final : public ForwardingDevice {
 
  private:
   Mutex turn_;
-  std::uint64_t ended_ = 1;    ///< completed transfers; the first stands for all earlier I/O
+  std::uint64_t ended_ = 1;    ///< completed transfers; starts at 1 to represent all earlier I/O
   std::uint64_t stable_ = 0;   ///< how many of those a flush has covered
   std::uint64_t carried_ = 0;  ///< in flight, with a CompletionHook that may already have replied
   std::uint64_t flushes_ = 0;

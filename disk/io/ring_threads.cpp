@@ -20,7 +20,7 @@ constexpr std::size_t kMostAtOnce = 8;
 
 struct RingThreads::Lane {
   void ring_bell() const { CHECK_INVARIANT(eventfd_write(bell.get(), 1) == 0); }
-  /// From now on, a wake-up completes a request.
+  /// Drains the eventfd and queues a poll on it, so that the next wake-up produces a completion.
   void listen() {
     eventfd_t rung = 0;
     static_cast<void>(eventfd_read(bell.get(), &rung));

@@ -23,9 +23,9 @@
 namespace corral {
 
 namespace {
-/// "device/state" is that of a SCSI device (sdev_states in drivers/scsi/scsi_sysfs.c) or of an NVMe controller
+/// "device/state" is the state of a SCSI device (sdev_states in drivers/scsi/scsi_sysfs.c) or of an NVMe controller
 /// (nvme_sysfs_show_state() in drivers/nvme/host/sysfs.c). The ALUA and ANA states are only as fresh as the kernel's
-/// last query, so they are shown and decide nothing.
+/// last query, so they are used for display only.
 FoundPath describe_path(const std::filesystem::path& directory) {
   FoundPath path{.name = directory.filename(), .state = first_line(directory / "device/state"), .online = true};
   std::error_code ignored;
@@ -61,7 +61,8 @@ std::unique_ptr<Reservations> reservations_over(EventLoop& loop, OpenedPath path
                                             std::make_unique<SgTransport>(loop, std::move(path.device), name));
 }
 
-/// The kernel gives the name of a deleted disk to the next one, but not while it is open.
+/// Opens the path, and then checks that it still belongs to `holder`. The kernel reuses the name of a deleted disk, but
+/// not while that disk is open.
 Result<OpenedPath> open_path_of(const std::string& path, const std::string& holder) {
   TRY(OpenedPath opened, open_path_device("/dev/" + path));
   struct stat status{};
@@ -88,8 +89,8 @@ class KernelPathHost final : public PathHost {
     co_return reservations_over(loop_, std::move(device), "/dev/" + path);
   }
 
-  /// Every byte of the disk's own file has a meaning to HostShareLocks. So this lock is on the device mapper's control
-  /// file, which only root can open, at the byte of the device's minor number.
+  /// HostShareLocks uses every byte offset of the disk's device node. This lock is therefore taken on the device-mapper
+  /// control node, which only root can open. Its byte offset is the multipath device's minor number.
   Result<bool> try_lock(Lock lock) override {
     if (!shared_ || (lock == Lock::none && !control_)) return true;
     if (!control_) {
@@ -104,7 +105,7 @@ class KernelPathHost final : public PathHost {
   }
 
  private:
-  /// Each path that hangs keeps a thread.
+  /// Each hung path blocks one thread.
   static constexpr std::size_t kMostOpening = 32;
 
   EventLoop& loop_;

@@ -1,8 +1,9 @@
-/// The paths of the kernel's multipath devices: dm-multipath over SCSI disks or NVMe namespaces, and native NVMe
-/// multipath.
+/// Finds and opens the paths of the kernel's multipath devices: dm-multipath over SCSI disks or NVMe namespaces, and
+/// native NVMe multipath.
 ///
-/// Commands go to each path's own block device. The kernel's IOC_PR ioctls on the multipath device ask for APTPL with
-/// every registration, which disks without it refuse, and fail as a whole if one path is down.
+/// Reservation commands go to each path's own block device. The kernel's IOC_PR ioctls on the multipath device are
+/// unsuitable: they set APTPL in every registration, which some disks reject, and they fail entirely if one path is
+/// down.
 #pragma once
 
 #include <filesystem>
@@ -15,14 +16,16 @@
 
 namespace corral {
 
-/// Of the block device with this directory in sysfs, sorted by name. Empty if it is no multipath device.
+/// Returns the paths of the block device with this sysfs directory, sorted by name. The result is empty if the device
+/// is not a multipath device.
 std::vector<FoundPath> find_paths_of(const std::filesystem::path& directory);
 
-/// For the dm-multipath device that the kernel calls `name` ("dm-3"). `shared`: other mounts of this host may write to
-/// other parts of it.
+/// Returns the PathHost for the dm-multipath device with the kernel name `name`, such as "dm-3". `shared` means that
+/// other mounts on this host may write to other parts of the device.
 std::unique_ptr<PathHost> kernel_path_host(EventLoop& loop, std::string name, bool shared);
 
-/// Reservations over the one block device `name` ("/dev/sdb"), opened at once. Null if it takes no such commands.
+/// Opens the block device `name`, such as "/dev/sdb", synchronously and as a single path. Returns null if the device
+/// cannot be opened or does not accept reservation commands.
 std::unique_ptr<Reservations> open_single_path(EventLoop& loop, const std::string& name);
 
 }  // namespace corral

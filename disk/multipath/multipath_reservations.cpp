@@ -9,17 +9,18 @@ using namespace std::chrono_literals;
 
 namespace {
 constexpr Duration kQueryPatience = 500ms;
-/// PREEMPT AND ABORT waits for the victim's commands, and APTPL for stable storage.
+/// PREEMPT AND ABORT waits for the victim's commands, and a change with APTPL waits for stable storage.
 constexpr Duration kChangePatience = 3s;
 constexpr Duration kProofPause = 50ms;
-/// Writes wait for a proof for so long. Then the node ends, and its next incarnation has a new key.
+/// The longest time that writes stay blocked for a proof. The node then ends its incarnation, and the next one has a
+/// new key.
 constexpr Duration kProofLimit = 30s;
 
 bool any_path(const PathSet::Path&) {
   return true;
 }
 
-/// The command was not sent, or the disk has refused it unseen.
+/// True if the command was never sent, or the disk rejected it without executing it.
 bool was_not_executed(const Error& error) {
   return error.code() == ENODEV || error.code() == ENOLINK || error.code() == EAGAIN;
 }
@@ -73,7 +74,8 @@ Task<Result<std::size_t>> MultipathReservations::count(ReservationKey key) {
   co_return static_cast<std::size_t>(std::ranges::count(keys.keys, key));
 }
 
-/// Over an unproven registration a fenced host could fence the others.
+/// Uses only confirmed paths while a registration is unproven. A fenced host could otherwise use that registration to
+/// fence the other hosts.
 Task<Result<>> MultipathReservations::change(PathSet::Command command) {
   if (ended_) co_return std::unexpected(*ended_);
   co_return co_await paths_.on_any(
@@ -83,13 +85,14 @@ Task<Result<>> MultipathReservations::change(PathSet::Command command) {
 Task<Result<>> MultipathReservations::reserve(ReservationKey own_key) {
   Result<> reserved = co_await change([=](Path& path) { return path.commands->reserve(own_key); });
   if (reserved || reserved.error().code() != EBADE) co_return reserved;
-  // The holder is one nexus, which may be a path of this host that is down.
+  // The reservation holder is a single nexus, which may be a failed path of this host.
   CO_TRY(const ReservationState state, co_await read_reservation());
   if (state.type == ReservationType::write_exclusive_registrants_only && state.holder == own_key) co_return Result<>{};
   co_return reserved;
 }
 
-/// Only the holding nexus can release, and PREEMPT of its own key makes a nexus the holder (SPC-4 5.13.11.4.3).
+/// Only the nexus that holds the reservation can release it. A nexus becomes the holder by preempting its own key
+/// (SPC-4 5.13.11.4.3).
 Task<Result<>> MultipathReservations::release(ReservationKey own_key) {
   const auto release_here = [=](Path& path) { return path.commands->release(own_key); };
   CO_TRY_VOID(paths_.outcome(co_await paths_.on_each(release_here, any_path, kChangePatience)));
@@ -115,7 +118,8 @@ Task<Result<>> MultipathReservations::reset_logical_unit() {
   return change([](Path& path) { return path.commands->reset_logical_unit(); });
 }
 
-/// A path that is down keeps its key. After its return the host could write over it, whichever key a fence removes.
+/// Removes the former key from all nexuses. A failed path stays registered, so after its recovery the host could write
+/// through it even though a fence has removed the host's current key.
 Task<Result<>> MultipathReservations::remove_everywhere(ReservationKey own_key, ReservationKey former) {
   if (!former || former == own_key) co_return Result<>{};
   CO_TRY(const std::size_t left, co_await count(former));
@@ -126,7 +130,7 @@ Task<Result<>> MultipathReservations::remove_everywhere(ReservationKey own_key, 
   co_return still == 0 ? Result<>{} : removed;
 }
 
-/// For a tool that writes a few sectors. It must not replace the key of a node of this host.
+/// Registers the key of a tool that writes a few sectors. The tool must not replace the key of a node on this host.
 Task<Result<>> MultipathReservations::register_visitor(ReservationKey key, bool persist) {
   const PathSet::Calls calls = co_await paths_.on_each(register_command({}, key, persist), any_path, kChangePatience);
   const auto conflict = std::ranges::find_if(calls, [](const auto& call) { return call->failed_with(EBADE); });
@@ -146,7 +150,7 @@ Task<Result<>> MultipathReservations::register_key(ReservationKey old_key, Reser
     CO_TRY_VOID(paths_.outcome(calls));
     co_return co_await remove_everywhere(new_key, old_key);
   }
-  // Only another key can remove this one from paths that are down, so one path takes such a key for a moment.
+  // Only a PREEMPT under another key can unregister failed paths, so one path briefly switches to a temporary key.
   const ReservationKey passing(old_key.value ^ 0x100);
   CO_TRY_VOID(co_await change(register_command(old_key, passing, persist)));
   const Result<> removed = co_await remove_everywhere(passing, old_key);
@@ -186,13 +190,14 @@ Task<Result<>> MultipathReservations::register_and_ignore(ReservationKey new_key
   CO_TRY_VOID(co_await register_first());
   CO_TRY_VOID(co_await register_missing());
   CO_TRY_VOID(co_await remove_everywhere(new_key, former));
-  // A holder that unmounted has left its key on all its paths. If this host is the holder now, that was this host.
+  // A reservation holder leaves its key on all its paths when it unmounts. If the new key now holds the reservation,
+  // the previous holder was this host, and its old key must be removed.
   CO_TRY(const ReservationState after, co_await read_reservation());
   if (after.holder == new_key) CO_TRY_VOID(co_await remove_everywhere(new_key, before.holder));
   co_return Result<>{};
 }
 
-/// The first registration of a key needs no proof: no fence can have been meant for it.
+/// The first registration of a key needs no proof, because no fence can have targeted that key yet.
 Task<Result<>> MultipathReservations::register_first() {
   Result<> done = co_await survey(true);
   if (std::ranges::any_of(paths_.paths(), [](const auto& path) { return is_confirmed(*path); })) co_return Result<>{};
@@ -202,7 +207,7 @@ Task<Result<>> MultipathReservations::register_first() {
     unproven_ = false;
     if (!done) continue;
     path->registration = Registration::confirmed;
-    // Paths of an NVMe host share the registration.
+    // All paths of an NVMe host share one registration.
     static_cast<void>(co_await survey(false));
     co_return Result<>{};
   }
@@ -210,7 +215,8 @@ Task<Result<>> MultipathReservations::register_first() {
   co_return done;
 }
 
-/// REGISTER from the key to itself changes nothing, and conflicts unless the nexus has that key (SPC-4 5.13.7).
+/// A REGISTER that replaces the key with itself changes nothing, and gets a reservation conflict unless the nexus has
+/// that key (SPC-4 5.13.7).
 Task<Result<>> MultipathReservations::probe(Path& path, std::uint64_t epoch) {
   if (epoch != epoch_) co_return paths_.outcome({});
   if (!is_confirmed(path)) path.registration = Registration::unknown;
@@ -221,7 +227,8 @@ Task<Result<>> MultipathReservations::probe(Path& path, std::uint64_t epoch) {
   co_return known;
 }
 
-/// A path that comes back may be a new nexus.
+/// Probes the registration of each path. Unless `all` is set, confirmed paths are only pinged. A failed path is always
+/// probed, because it may have reconnected as a new nexus.
 Task<Result<>> MultipathReservations::survey(bool all) {
   const auto look = [this, all, epoch = epoch_](Path& path) {
     return all || !is_confirmed(path) || path.failure ? probe(path, epoch) : ping_path(path);
@@ -286,8 +293,9 @@ Task<Result<>> MultipathReservations::register_missing() {
   co_return done;
 }
 
-/// Other mounts of this host see the same paths, hold their writes too, and release the lock. True: this process has it
-/// exclusive. False: no path is missing any more, and it has the lock shared again.
+/// Takes the host's lock in exclusive mode. Other mounts on this host see the same paths, so they also block their
+/// writes and release the lock. Returns true if this process holds the lock exclusively. Returns false if no path needs
+/// registering any more, and the process then holds the lock shared again.
 Task<Result<bool>> MultipathReservations::exclude_other_mounts() {
   CO_TRY(const bool alone, host_->try_lock(PathHost::Lock::exclusive));
   if (alone) co_return true;
@@ -318,8 +326,9 @@ Task<Result<bool>> MultipathReservations::exclude_other_mounts() {
   co_return exclusive;
 }
 
-/// Returns when the REGISTER cannot be executed any more, or sets ended_. A target ends the commands of a broken
-/// session before it accepts the next one (RFC 7143 6.3.5), so any later reply over the path shows that.
+/// Registers the path. Returns once the target can no longer execute the REGISTER, or sets ended_. A target terminates
+/// the commands of a broken session before it accepts a new session (RFC 7143 6.3.5), so any later reply on the path
+/// proves that the REGISTER is no longer in flight.
 Task<Result<>> MultipathReservations::add(std::shared_ptr<Path> path, std::size_t listed_before) {
   unproven_ = true;
   ++epoch_;
@@ -340,8 +349,9 @@ Task<Result<>> MultipathReservations::add(std::shared_ptr<Path> path, std::size_
                                  .error());
 }
 
-/// `unproven` paths may have been registered since the last proof, and `registered` says that they definitely were. If
-/// no confirmed path has the key, the key list decides: it has the key once for each registered nexus (SPC-4 6.15.2).
+/// Proves that no fence preceded the new registrations. Up to `unproven` paths may have been registered since the last
+/// proof, and `registered` means that they definitely were. If no confirmed path accepts a probe, READ KEYS decides: it
+/// lists the key once for each registered nexus (SPC-4 6.15.2).
 Task<Result<>> MultipathReservations::prove(std::size_t unproven, bool registered) {
   const Time limit = executor_.now() + kProofLimit;
   for (;;) {
@@ -362,8 +372,9 @@ Task<Result<>> MultipathReservations::prove(std::size_t unproven, bool registere
   co_return Result<>{};
 }
 
-/// The registration may stay where its path is down. Nothing is written under it: other nodes remove the key before
-/// they replay the journal, and this host's next mount replaces it.
+/// Unregisters the unconfirmed paths, and makes all later commands fail. A failed path may keep its registration, but
+/// nothing is written through it: other nodes remove the key before they replay the journal, and this host's next mount
+/// replaces the key.
 Task<Result<>> MultipathReservations::give_up(Error why) {
   ended_ = why;
   co_await paths_.on_each(

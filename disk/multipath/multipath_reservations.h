@@ -1,16 +1,19 @@
-/// Persistent reservations of a multipath device. Each path is an I_T nexus of its own, and the kernel sends writes
-/// over any of them, so the host's key must be registered on every path. All other commands take any path that works.
+/// Persistent reservations on a multipath device. Each path is a separate I_T nexus, and the kernel may send a write
+/// down any path, so the host's key must be registered on every path. All other commands use any working path.
 ///
-/// A path that appears while the host writes is registered by keep(). REGISTER is unconditional: if it is delayed past
-/// a fence, it brings the removed key back. keep() therefore follows this rule:
+/// keep() registers paths that appear while the host is writing. REGISTER is unconditional, so it races with fencing: a
+/// REGISTER that is delayed past a fence restores the removed key. keep() therefore follows this protocol:
 ///
-///  1. No write of the host is in flight from before the REGISTER until the proof.
-///  2. The REGISTER has ended for certain: its path has replied to it or to a later command, or the key list has grown.
-///  3. Proof: after that, the key is still registered on another nexus. A fence removes the key from all nexuses at
-///     once, so no fence came before the REGISTER, and a later one removes the new registration too.
-///  4. Without the proof the registration is taken back, and this object and the write gate fail for good.
+///  1. The host drains its writes before the REGISTER, and blocks new ones until step 3 succeeds.
+///  2. The host waits until the REGISTER is no longer in flight: the target has replied to it or to a later command on
+///     the same path, or the key list has grown.
+///  3. The host then checks that the key is still registered on another nexus. This check is called the proof. A fence
+///     removes the key from all nexuses atomically, so no fence preceded the REGISTER, and a later fence removes the
+///     new registration too.
+///  4. If the proof fails, the host unregisters the path, and this object and the write gate fail permanently.
 ///
-/// An NVMe host has one registration for all its paths. They are then found registered, and nothing is added.
+/// An NVMe host has one registration for all its paths. A new path is therefore already registered, and keep() adds
+/// nothing.
 #pragma once
 
 #include <memory>
@@ -26,21 +29,21 @@ namespace corral {
 struct PathReport {
   std::string device;  ///< the multipath device
   std::string name;
-  std::string state;    ///< the kernel's
-  std::string failure;  ///< empty: the disk replies over this path
+  std::string state;    ///< as the kernel reports it
+  std::string failure;  ///< empty if the disk replies on this path
   bool registered;
 
   bool healthy() const { return failure.empty() && registered; }
 };
 
-/// All writes of this process, and those that the kernel makes on its behalf.
+/// Controls all writes of this process, and those that the kernel issues on its behalf.
 class HostWrites {
  public:
   virtual ~HostWrites() = default;
-  /// Returns when none is in flight and none can start.
+  /// Blocks new writes, and returns when the in-flight writes have drained.
   virtual Task<void> hold() = 0;
   virtual void release() = 0;
-  /// In place of release(): they fail from now on.
+  /// Called instead of release(). All writes fail from now on.
   virtual void shut(Error why) = 0;
 };
 
@@ -48,19 +51,21 @@ class MultipathReservations final : public Reservations {
  public:
   MultipathReservations(Executor& executor, std::unique_ptr<PathHost> host, std::string name);
 
-  /// Probes the paths, and registers those that lack the key. `refused`: a write has met a reservation conflict, so
-  /// paths that were registered are probed too. EBADE: the disk does not have the key. Does nothing without a key.
+  /// Probes the paths, and registers those that lack the key. `refused` means that a write got a reservation conflict,
+  /// so registered paths are probed too. Fails with EBADE if the key is gone from the disk. Does nothing if this
+  /// process has no key.
   Task<Result<>> keep(HostWrites& writes, bool refused);
-  /// As of the last command. Empty without a key.
+  /// Returns the state of each path as of its last command. The result is empty if this process has no key.
   std::vector<PathReport> report() const;
 
   std::vector<MultipathReservations*> multipaths() override { return {this}; }
   Task<Result<>> adopt(ReservationKey key, bool persist) override;
   Task<void> close() override;
 
-  /// Where a key is changed or given up, it is also removed from the paths that are down.
+  /// Replacing or unregistering a key also removes the old key from failed paths.
   Task<Result<>> register_key(ReservationKey old_key, ReservationKey new_key, bool persist) override;
-  /// Succeeds with one registered path; keep() sees to those that are down. The caller has no write in flight.
+  /// Succeeds if at least one path is registered. keep() registers failed paths when they recover. The caller must have
+  /// no write in flight.
   Task<Result<>> register_and_ignore(ReservationKey new_key, bool persist) override;
   Task<Result<>> reserve(ReservationKey own_key) override;
   Task<Result<>> release(ReservationKey own_key) override;
@@ -78,7 +83,7 @@ class MultipathReservations final : public Reservations {
 
   template <class T>
   Task<Result<T>> ask(Task<Result<T>> (Reservations::*question)());
-  /// A command that names the host's key, so that the disk refuses it from a fenced host.
+  /// Sends a command that carries the host's key, so that the disk rejects it if the host is fenced.
   Task<Result<>> change(PathSet::Command command);
   Task<Result<std::size_t>> count(ReservationKey key);
   Task<Result<>> remove_everywhere(ReservationKey own_key, ReservationKey former);
@@ -98,12 +103,12 @@ class MultipathReservations final : public Reservations {
 
   Executor& executor_;
   std::unique_ptr<PathHost> host_;
-  ReservationKey key_{};  ///< under which this process writes; 0: none
+  ReservationKey key_{};  ///< the key under which this process writes, or 0
   bool persist_ = false;
-  bool unproven_ = false;    ///< a path that is not confirmed may have been registered after a fence
-  std::uint64_t epoch_ = 0;  ///< probes that were sent in an earlier epoch say nothing
+  bool unproven_ = false;    ///< an unconfirmed path may have been registered after a fence
+  std::uint64_t epoch_ = 0;  ///< the results of probes from an earlier epoch are ignored
   std::optional<Error> ended_;
-  Mutex turn_;  ///< for whatever changes this host's registrations
+  Mutex turn_;  ///< serialises changes of this host's registrations
   PathSet paths_;
 };
 

@@ -9,7 +9,8 @@ using namespace std::chrono_literals;
 
 namespace {
 constexpr Duration kPathInterval = 500ms;
-/// A path may refuse writes and registration alike. Then the node ends, where it would else retry for ever.
+/// A path may reject both writes and registration. After this many retries the write fails with EIO and the node ends
+/// its incarnation, instead of retrying forever.
 constexpr int kMostRefusals = 600;
 constexpr Duration kRefusalPause = 50ms;
 }  // namespace
@@ -88,7 +89,8 @@ void PathGate::shut(Error why) {
   gate_.shut(std::move(why));
 }
 
-/// The caller has not been told of the write's end, so nothing can depend on it yet, and repeating it is harmless.
+/// Retries a write that got a reservation conflict. The caller has not seen the write complete, so nothing depends on
+/// it yet and the retry is harmless.
 template <class Operation>
 Task<Result<>> PathGate::repeat_if_refused(Operation operation) {
   for (int refusals = 0;; ++refusals) {

@@ -1,8 +1,9 @@
-/// Keeps a node registered on every path of its multipath devices. All writes of the node pass through here.
+/// A device wrapper that keeps a node registered on every path of its multipath devices. All of the node's writes pass
+/// through it.
 ///
 /// dm-multipath uses a new path at once, and does not retry a reservation conflict on another path (blk_path_error() in
-/// include/linux/blk_types.h). A write that the disk refuses is therefore repeated when the path has been registered.
-/// It fails with EBADE only if the node's key is gone.
+/// include/linux/blk_types.h). The gate therefore retries a rejected write after registering the path. A write fails
+/// with EBADE only if the node's key is gone.
 #pragma once
 
 #include <functional>
@@ -19,12 +20,13 @@ namespace corral {
 
 class PathGate final : public ForwardingDevice, private HostWrites {
  public:
-  /// The device outlives it.
+  /// The device must outlive this object.
   PathGate(Executor& executor, Device& device);
 
-  /// From now on the paths are probed periodically, and changes are logged.
+  /// Starts probing the paths periodically, and logs their state changes.
   void watch(Logger log);
-  /// Suspends and resumes the I/O that the kernel issues for `corral map`. The first returns once it is suspended.
+  /// These suspend and resume the I/O that the kernel issues for `corral map`. hold_kernel_writes returns once the I/O
+  /// is suspended.
   std::function<Task<void>()> hold_kernel_writes;
   std::function<void()> release_kernel_writes;
   std::vector<PathReport> report();
@@ -51,12 +53,12 @@ class PathGate final : public ForwardingDevice, private HostWrites {
   Executor& executor_;
   WriteGate gate_;
   std::optional<WriteGate::Hold> hold_;
-  Event refused_;  ///< a write waits for the next round
+  Event refused_;  ///< a rejected write is waiting for the next round of probes
   Signal round_ended_;
   std::uint64_t rounds_begun_ = 0;
   std::uint64_t rounds_ended_ = 0;
-  bool key_lost_ = false;                      ///< as the last round found
-  std::map<std::string, std::string> logged_;  ///< each path's trouble, empty if it has none
+  bool key_lost_ = false;                      ///< the result of the last round
+  std::map<std::string, std::string> logged_;  ///< each path's last error, empty if it is healthy
   Scope watching_;
 };
 

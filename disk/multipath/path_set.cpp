@@ -7,8 +7,8 @@
 
 namespace corral {
 
-/// Every other error is the path's: an offline device (ENODEV from sd_ioctl() in drivers/scsi/sd.c), a broken
-/// transport, or NOT READY from a port in the ALUA states unavailable and transitioning (SPC-4 5.15.2).
+/// Any other error is a path failure: an offline device (ENODEV from sd_ioctl() in drivers/scsi/sd.c), a transport
+/// error, or NOT READY from a port in the ALUA state unavailable or transitioning (SPC-4 5.15.2).
 bool PathSet::Call::replied() const {
   constexpr std::array kReplies{EBADE, EAGAIN, EOPNOTSUPP, EACCES, EPERM, EROFS};
   return succeeded() || std::ranges::any_of(kReplies, [this](int code) { return failed_with(code); });
@@ -74,7 +74,7 @@ std::vector<std::shared_ptr<PathSet::Path>> PathSet::untried(const Calls& calls,
 Result<> PathSet::outcome(const Calls& calls) const {
   if (std::ranges::any_of(calls, &Call::succeeded)) return {};
   const auto reply = std::ranges::find_if(calls, &Call::replied);
-  // A conflict on one path may be the effect of the same command on another.
+  // A reservation conflict on one path may mean that the same command was already executed on another path.
   const bool unknown =
       std::ranges::any_of(calls, [](const auto& call) { return !call->result || call->failed_with(ECONNABORTED); });
   if (reply != calls.end() && !(unknown && (*reply)->failed_with(EBADE))) return *(*reply)->result;
@@ -110,7 +110,7 @@ Task<Result<>> PathSet::on_any(Command command, Filter filter, Duration patience
     } else if ((left.empty() && !pending) || (overdue && std::ranges::any_of(calls, &Call::replied))) {
       break;
     } else if (overdue) {
-      // Only paths that hang are left. Those that have failed may be back by now.
+      // Only hung paths are left. Retry the failed paths, which may have recovered by now.
       const auto ended = [](const auto& call) { return call->result.has_value(); };
       interrupted |= std::ranges::any_of(calls, [](const auto& call) { return call->failed_with(ECONNABORTED); });
       std::erase_if(calls, ended);
