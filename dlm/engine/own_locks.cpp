@@ -366,7 +366,7 @@ void OwnLocks::end_without_reply(LockId id) {
   complete(lock, lowers || unlocks ? 0 : ECANCELED);
 }
 
-/// Operations that this node masters itself complete at once, or after a cancel.
+/// False if this node is the master, because the operation then completes at once, or after a cancel.
 bool OwnLocks::waits_for_others(const OwnLock& lock) const {
   const Pending& pending = lock.pending;
   const bool asked_here = pending.progress != Progress::unsent && pending.sent_to == node_.self;

@@ -118,8 +118,8 @@ void Resources::make_queue(Resource& resource) {
   suspect_the_dead(resource);
 }
 
-/// No live node knows which locks they held on the resource. A node that died later had to request its locks from this
-/// one.
+/// No live node knows which locks the nodes in Family::doubted held on the resource. A node that died later requested
+/// its locks from this master, so those locks are known.
 void Resources::suspect_the_dead(Resource& resource) {
   for (NodeId dead : resource.family->doubted) {
     if (!node_.deaths.unrecovered(dead)) continue;

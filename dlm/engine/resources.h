@@ -55,7 +55,7 @@ class Resources {
 
   ThisNode& node_;
   std::unordered_map<ResourceName, Resource> resources_;
-  // The members below are lists of these.
+  // The members below link the entries of resources_ in intrusive lists.
   std::unordered_map<ResourceName, Family> families_;
   ResourcesBy<InOrder> in_order_;
   ResourcesBy<InUnused> unused_;
