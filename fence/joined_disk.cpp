@@ -35,7 +35,8 @@ Task<Result<>> JoinedDisk::join(ReservationKey key, bool is_registered) {
   }
   CO_TRY_VOID(co_await reserved_.register_own(key));
   if (disk_.reservations->multipaths().empty()) co_return Result<>{};
-  // A path that is down keeps the key with which this host left. No fence would remove that.
+  // A failed path still has the key that this host registered when it last left (left_key_of()). No fence would remove
+  // that key.
   bool aborted = false;
   co_return co_await reserved_.remove_key(ReservationKey(left_key_of(disk_.host)), aborted);
 }

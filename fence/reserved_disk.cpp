@@ -76,8 +76,8 @@ Task<Result<ReservationState>> ReservedDisk::keep_in_force(const std::vector<std
     CO_TRY(keys, co_await reservations_.read_keys());
   }
   CO_TRY_VOID(co_await reservations_.adopt(own_, persist()));
-  // A fenced host was registering a path, and lost that path before it could take the registration back. Its next
-  // incarnation could write there under the old key.
+  // A fenced key can reappear: its host was registering a path, and lost the path before it could unregister. The
+  // host's next incarnation could write through that path under the old key.
   for (const ReservationKey key : keys.keys) {
     bool aborted = false;
     if (reserved && fenced_.contains(key)) CO_TRY_VOID(co_await remove_key(key, aborted));
