@@ -95,7 +95,7 @@ Task<Result<bool>> Reclaimer::may_free(Inode& inode, GlockHolder& iopen) {
   if (!volume_.glocks.clustered()) co_return inode.unlinked;
   inode.iopen.release();
   GlockRef glock = volume_.glocks.get(GlockType::iopen, inode.address().value);
-  // A dead node would never try again.
+  // Only a live holder may deny this try-lock, because a dead node would never retry the free.
   CO_TRY(std::optional<GlockHolder> holder,
          co_await glock->attempt(GlockMode::exclusive, LockHow::attempt_among_living));
   if (!holder) {

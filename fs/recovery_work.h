@@ -28,7 +28,7 @@ class RecoveryWork {
   /// Recent messages may have been lost in the view change (Reclaimer::view_changed()).
   void view_changed();
 
-  /// Notes that dead nodes may have left deltas in their statfs_change files.
+  /// True if dead nodes may have left deltas in their statfs_change files.
   bool has_statfs_deltas() const { return has_statfs_deltas_; }
   /// Merges those deltas into the statfs file.
   Task<void> merge_statfs_deltas();

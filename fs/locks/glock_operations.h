@@ -33,8 +33,8 @@ class GlockKeeper {
 
 struct GlockOperations {
   const char* noun = nullptr;  ///< the type's name in messages
-  /// Writes all that was changed under the glock to its place on the disk, stably, so that no replay of this node's
-  /// journal would touch it. Null if the glock protects no blocks.
+  /// Writes back in place, durably, everything that was changed under the glock, so that a replay of this node's
+  /// journal would not touch those blocks. Null if the glock protects no blocks.
   Task<Result<>> (GlockKeeper::*write)(Glock&) = &GlockKeeper::write_blocks;
   /// Invalidates all state derived from the protected data, except cached blocks.
   Task<void> (GlockKeeper::*forget)(GlockName) = nullptr;

@@ -11,7 +11,8 @@ Task<void> ModeChange::run(GlockRef glock) {
   while (glock->must_change()) {
     co_await change.change_once();
     glock->serve_queue();
-    // The next change may wait for other nodes, and they may wait for a glock that an attempt's caller holds.
+    // Wake the caller of a try-lock now. The next change may wait for other nodes, which may in turn be waiting for a
+    // glock that this caller holds.
     glock->change_ended_.notify_all();
   }
   glock->running_ = false;

@@ -1,7 +1,7 @@
-/// The seam through which a node reaches the other nodes that have a file open.
+/// The interface through which a node notifies the other nodes that have a file open.
 ///
-/// A lock revokes a cache once. A kernel's i_size cannot be revoked, only replaced, so a node that resizes a file sends
-/// a notice to the other nodes and waits for their acknowledgements (docs/COHERENCE.md).
+/// A demote invalidates a cache once. The kernel's i_size cannot be invalidated, only overwritten, so a node that
+/// resizes a file sends a notice to the other nodes and waits for their acknowledgements (docs/COHERENCE.md).
 #pragma once
 
 #include <cstdint>
@@ -19,7 +19,7 @@ struct FileNotice {
   enum class Kind : std::uint8_t {
     grown = 1,       ///< the file has grown to `size`
     truncated = 2,   ///< the file has a new size, which may be smaller
-    write_back = 3,  ///< the sender is about to read the file and needs what was stored through mappings
+    write_back = 3,  ///< the sender is about to read the file, so dirty mmap pages must be written back
   };
   Kind kind = Kind::grown;
   std::uint64_t inode = 0;
@@ -29,11 +29,12 @@ struct FileNotice {
 class PeerListener {
  public:
   virtual ~PeerListener() = default;
-  /// Called with true if further notices of this kind concern this node.
+  /// The argument is true if this node needs further notices of this kind.
   using Acknowledge = std::function<void(bool)>;
-  /// Notices of one sender arrive in order, and the last one may arrive again. `acknowledge` is called at most once.
+  /// Notices from one sender arrive in order, and the last one may be duplicated. `acknowledge` is called at most once.
   virtual void noticed(NodeSet sender, const FileNotice& notice, Acknowledge acknowledge) = 0;
-  /// A node has left or died, or an older node has joined. Files may have changed without a notice.
+  /// A node has left or died, or a node of an older protocol version has joined. Files may have changed without a
+  /// notice.
   virtual void notices_missed() = 0;
 };
 
@@ -41,11 +42,11 @@ class Peers {
  public:
   virtual ~Peers() = default;
   virtual void set_listener(PeerListener* listener) = 0;
-  /// Returns the other nodes whose lock conflicts with `mode`, and possibly more. No node is called back. The caller
-  /// holds the inode's iopen glock.
+  /// Returns a superset of the other nodes whose lock conflicts with `mode`. Sends no blocking callback. The caller
+  /// must hold the inode's iopen glock.
   virtual Task<NodeSet> holders(GlockName name, GlockMode mode) = 0;
-  /// Returns when each of the nodes has acknowledged the notice or has left the view, or when this node has left it.
-  /// The result has the nodes that acknowledged with true.
+  /// Waits until each of the nodes has acknowledged the notice or left the view, or until this node has left the view.
+  /// Returns the nodes that acknowledged with true.
   virtual Task<NodeSet> notify(NodeSet nodes, FileNotice notice) = 0;
   /// True if a member speaks protocol version 4, which has neither notices nor data glocks.
   virtual bool any_older() const = 0;

@@ -289,7 +289,7 @@ Task<Result<std::size_t>> FileOperations::copy_step(BlockNo from, std::uint64_t 
   if (extent.is_hole && extent.bytes != 0) {
     CO_TRY(const std::size_t kept, co_await keep_hole(to, to_offset, extent.bytes));
     if (kept != 0) co_return kept;
-    // Zeros that end within a block would make the next step begin in data again.
+    // Stop the zeros at a block boundary. Otherwise the next step would start in an allocated block again.
     constexpr std::size_t kLargestBlock = 4096;
     if (const std::size_t within = to_offset % kLargestBlock; within != 0)
       extent.bytes = std::min(extent.bytes, kLargestBlock - within);
@@ -300,12 +300,12 @@ Task<Result<std::size_t>> FileOperations::copy_step(BlockNo from, std::uint64_t 
   co_return co_await write(to, to_offset, buffer.first(got), {});
 }
 
-/// Has the effect of writing zeros, for as many bytes as are a hole or past EOF. Allocated blocks stay allocated: 0
-/// means that the caller has to write the zeros.
+/// Has the effect of writing up to `most` zeros, as far as the range is a hole or past EOF. Returns the number of bytes
+/// covered. Allocated blocks stay allocated, so a result of 0 means that the caller must write the zeros.
 Task<Result<std::size_t>> FileOperations::keep_hole(BlockNo inode, std::uint64_t offset, std::size_t most) {
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
   CO_TRY(const LockedInode locked, co_await inodes_.lock_to_change(inode));
-  // A write refuses what must not be changed, and makes the change of a stamped file stable.
+  // Leave these files to write(), which rejects forbidden changes and makes a change to a stamped file durable.
   if (!is_plain_file(locked) || (locked.dinode().flags & kDinodeAppendOnly) != 0 || locked.inode().stamp != 0)
     co_return 0;
   CO_TRY(const Extent extent, co_await extent_at(locked, offset, most));
@@ -316,7 +316,7 @@ Task<Result<std::size_t>> FileOperations::keep_hole(BlockNo inode, std::uint64_t
     CO_TRY_VOID(co_await fs_.data().truncate(locked, offset + most));
     co_return most;
   }
-  // The hole is there already. This sets the times.
+  // The range is already a hole, so punching it only updates the timestamps.
   CO_TRY_VOID(co_await fs_.data().allocate(locked, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, offset, extent.bytes));
   co_return extent.bytes;
 }

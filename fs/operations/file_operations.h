@@ -87,7 +87,7 @@ class FileOperations {
   struct Write;
   Task<Result<std::optional<std::size_t>>> write_concurrently(BlockNo inode, Write& write);
   Task<Result<std::size_t>> write_alone(BlockNo inode, Write& write);
-  /// Bytes that are all data, or all hole.
+  /// A byte range that is either all data or all hole.
   struct Extent {
     std::size_t bytes;
     bool is_hole;
