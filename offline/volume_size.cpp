@@ -10,19 +10,19 @@ namespace corral {
 
 namespace {
 
-/// A size in bytes that bounds no volume, and whose block numbers still convert to offsets without overflow.
+/// A size in bytes that exceeds any volume, but whose block numbers still convert to offsets without overflow.
 constexpr std::uint64_t kUnboundedBytes = std::uint64_t{1} << 63;
 constexpr std::uint64_t kLongestRindexBytes = std::uint64_t{1} << 28;
 /// mkfs aligns the first resource group to a RAID stripe, and no stripe is this wide.
 constexpr std::uint64_t kFirstGroupWithinBytes = std::uint64_t{64} << 20;
 
-/// Each field is confirmed by another one, so damage to a single field cannot pass.
+/// The fields are cross-checked, so an entry with a single corrupt field fails.
 bool is_self_consistent(const ondisk::ResourceGroupIndexEntry& entry, const ondisk::Geometry& geometry) {
   return entry.data0 == entry.addr + entry.length &&
          ondisk::check_rindex_entry(entry, 0, geometry, kUnboundedBytes >> geometry.block_shift());
 }
 
-/// The header in the block, if it has a valid checksum and describes the group at this address.
+/// Returns the rgrp header in the block, if it has a valid checksum and describes the resource group at this address.
 std::optional<ondisk::ResourceGroup> group_header_in(std::span<const std::byte> block, std::uint64_t address,
                                                      const ondisk::Geometry& geometry) {
   if (!ondisk::has_meta_type(block, ondisk::MetaType::resource_group)) return std::nullopt;
@@ -32,7 +32,8 @@ std::optional<ondisk::ResourceGroup> group_header_in(std::span<const std::byte> 
   return header;
 }
 
-/// A lower bound of the same, from the chain of headers: each has the size of its group and the distance to the next.
+/// Returns a lower bound of end_by_rindex() by following the chain of rgrp headers. Each header has the size of its
+/// group and the distance to the next (rg_skip).
 Task<Result<std::uint64_t>> end_by_headers(Device& device, ondisk::Geometry geometry) {
   const std::uint64_t device_blocks = device.geometry().size_bytes >> geometry.block_shift();
   AlignedBuffer block(geometry.block_size(), false);
@@ -72,7 +73,8 @@ Task<Result<>> check_device_holds_volume(Device& device) {
   AlignedBuffer sector(std::max<std::size_t>(device.geometry().sector_bytes, ondisk::kBasicBlockBytes), false);
   if (device_bytes < ondisk::kSuperblockOffsetBytes + sector.span().size()) co_return Result<>{};
   CO_TRY_VOID(co_await device.read(ondisk::kSuperblockOffsetBytes, sector.span()));
-  // The master and root directories may be past the end, too.
+  // The master and root directories may also be past the end of the device, so the superblock is parsed without a
+  // bound.
   const auto superblock = ondisk::parse_superblock(sector.span(), kUnboundedBytes);
   if (!superblock || superblock->geometry.block_size() % device.geometry().sector_bytes != 0) co_return Result<>{};
   const ondisk::Geometry geometry = superblock->geometry;
