@@ -15,7 +15,7 @@
 namespace corral::doctor {
 
 namespace {
-/// The device behind a source of fstab, by the links that udev makes.
+/// Resolves the source field of an fstab line to a device, through udev's symlinks.
 std::string device_of_fstab_source(std::string source) {
   if (source.starts_with("UUID=")) source = "/dev/disk/by-uuid/" + source.substr(5);
   if (source.starts_with("LABEL=")) source = "/dev/disk/by-label/" + source.substr(6);

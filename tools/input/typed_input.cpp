@@ -15,7 +15,7 @@
 
 namespace corral {
 
-// Each function returns what CLI11 expects of a validator: the complaint, or nothing.
+// Each function returns what CLI11 expects from a validator: an error message, or an empty string.
 namespace {
 
 std::string to_unsigned_decimal(std::string& value) {

@@ -11,12 +11,12 @@ CLI::Validator byte_size();
 /// Transforms the value of an option from a time (parse_duration()) to seconds.
 CLI::Validator time_in_seconds();
 
-/// To be called when all options and subcommands have been added.
+/// Call this after all options and subcommands have been added.
 ///
-/// Numbers become decimal and unsigned: CLI11 by itself reads 010 as octal and -1 as the largest number.
+/// Numbers are then parsed as unsigned decimals. By default CLI11 reads 010 as octal, and -1 as the largest value.
 ///
-/// Arguments named "device" or "target" may be UUID=, LABEL=, PARTUUID= or PARTLABEL=, as for mount(8). The stand-in
-/// loop device of a mount (mount/loop_device.h) is replaced by the device that it stands for.
+/// Arguments named "device" or "target" may be UUID=, LABEL=, PARTUUID= or PARTLABEL=, as for mount(8). A mount's
+/// stand-in loop device (mount/loop_device.h) is replaced by the real device.
 void normalize_input(CLI::App& app);
 
 }  // namespace corral
