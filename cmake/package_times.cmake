@@ -1,3 +1,3 @@
-# Run by cpack before it packs: the same source gives the same package, whenever it is built.
+# cpack runs this before packing. It sets all timestamps to the source time, so that packages are reproducible.
 execute_process(COMMAND find ${CPACK_TEMPORARY_DIRECTORY} -exec touch --no-dereference --date=@${CPACK_SOURCE_TIME} {} +
   COMMAND_ERROR_IS_FATAL ANY)

@@ -10,7 +10,7 @@ if(CORRAL_PLANT_BUGS)
   set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${patches} ${CORRAL_PLANTED_SOURCES})
 endif()
 
-# corral_plant_bugs(LIST): puts the copies with bugs in the place of a list's sources.
+# corral_plant_bugs(LIST): replaces the sources in LIST by their copies with planted bugs.
 function(corral_plant_bugs list)
   foreach(source ${CORRAL_PLANTED_SOURCES})
     if(${CMAKE_SOURCE_DIR}/${source} IN_LIST ${list})
