@@ -10,7 +10,7 @@ std::optional<Error> FencingMonitor::stranger_in_view() const {
   for (const Member& member : core.view().members) {
     const cluster::Slot* slot = core.monitor().slot(member.node);
     if (slot == nullptr || slot->member() != member) continue;
-    // Nodes that mount at the same time have not seen each other's slots before (node/mapping_check.h).
+    // Nodes that mount concurrently miss each other's slots in the check at mount time (node/mapping_check.h).
     const cluster::SlotMapping& own = core.node().options.mapping;
     if (slot->mapping.bytes == own.bytes && slot->mapping.digest != own.digest)
       return Error(ESTALE,

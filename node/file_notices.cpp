@@ -77,8 +77,8 @@ void FileNotices::connected(Member peer) {
     if ((outstanding.awaited & set_of(peer)) != 0) send(outstanding);
 }
 
-/// The new number keeps the sender waiting until the last copy is processed. A copy that outlived the operation could
-/// bring back a size that the file no longer has.
+/// Each retransmission gets a new number, so the sender waits until the last duplicate is processed. A duplicate that
+/// outlived the operation could restore a stale i_size.
 void FileNotices::send(Outstanding& outstanding) {
   outstanding.awaited &= reachable();
   outstanding.number = ++last_number_;

@@ -1,7 +1,7 @@
-/// Carries file notices (fs/locks/peers.h) over the links' filesystem channel. docs/SPEC.md has the message.
+/// Carries file notices (fs/locks/peers.h) over the links' filesystem channel. docs/SPEC.md defines the message format.
 ///
-/// A link loses messages only when it breaks, and membership follows each break with a new view. Unacknowledged notices
-/// are therefore sent again in each view and on each new connection, under a new number.
+/// A link loses messages only when it breaks, and membership installs a new view after each break. Unacknowledged
+/// notices are therefore retransmitted, with a new number, in each view and on each new connection.
 #pragma once
 
 #include <cstdint>
@@ -20,15 +20,16 @@ class FileNotices final : public Peers, public LinkUser {
   /// The first protocol version with notices.
   static constexpr std::uint32_t kFirstProtocol = 5;
 
-  /// The link and the lock space outlive this object.
+  /// The link and the lockspace must outlive this object.
   FileNotices(Executor& executor, Link& link, DlmLockSpace& locks, Logger log);
   ~FileNotices() override;
   FileNotices(const FileNotices&) = delete;
   FileNotices& operator=(const FileNotices&) = delete;
 
-  /// `older`: the members that speak a protocol before kFirstProtocol.
+  /// `older` is the set of members whose protocol version is below kFirstProtocol.
   void enter_view(const View& view, NodeSet older);
-  /// This node is out of the cluster, or unmounts without waiting for the others. No notice waits from now on.
+  /// Call this when the node is no longer a member, or unmounts without waiting for the others. Pending and later calls
+  /// of notify() then return without waiting.
   void stop();
 
   void set_listener(PeerListener* listener) override { listener_ = listener; }

@@ -16,11 +16,11 @@
 namespace corral {
 
 namespace {
-/// The default names of Docker, Podman, libvirt, LXC, LXD, Incus and the common Kubernetes networks.
+/// Matches the default interface names of Docker, Podman, libvirt, LXC, LXD, Incus and the common Kubernetes networks.
 bool is_guest_interface(const std::string& name) {
   constexpr std::array kPrefixes{"docker", "podman",  "virbr", "lxcbr",  "lxdbr", "incusbr",      "cni",
                                  "kube-",  "flannel", "cali",  "cilium", "tunl",  "vxlan.calico", "nodelocaldns"};
-  // Docker calls the bridge of a network "br-" and 12 hexadecimal digits; OpenStack has br-ex and br-mgmt.
+  // Docker names a network's bridge "br-" plus 12 hexadecimal digits. OpenStack's br-ex and br-mgmt must not match.
   const bool of_docker = name.size() == 15 && name.starts_with("br-") &&
                          name.find_first_not_of("0123456789abcdef", 3) == std::string::npos;
   return of_docker || std::ranges::any_of(kPrefixes, [&](const char* prefix) { return name.starts_with(prefix); });
@@ -35,7 +35,7 @@ bool is_first_of_network(const InterfaceAddress& one) {
   return host == first;
 }
 
-/// Lower is better.
+/// The reasons why other hosts may not reach an address, as a sort key. Lower is better.
 using Unlikeliness = std::array<bool, 4>;
 
 Unlikeliness unlikeliness(const InterfaceAddress& one) {

@@ -1,4 +1,4 @@
-/// The addresses that a node publishes in its slot when -o addr= does not name them.
+/// Chooses the addresses that a node publishes in its slot if it is mounted without -o addr=.
 #pragma once
 
 #include <string>
@@ -12,18 +12,18 @@ namespace corral {
 struct InterfaceAddress {
   std::string interface;
   cluster::Address address{};
-  cluster::Address netmask{};  ///< as long as the address, so all ones in the IPv4 prefix
+  cluster::Address netmask{};  ///< same format as the address; for IPv4 the IPv4-mapped prefix is all ones
   bool has_carrier = true;
 };
 
-/// The addresses that fit into a slot: IPv4 before IPv6, otherwise in the given order. If there are too many, those
-/// that other hosts are least likely to reach are left out: addresses on the bridges of containers and virtual
-/// machines, on interfaces without carrier, single addresses (/32), and the first address of a network, where a host is
-/// usually the gateway of its own guests.
+/// Returns the addresses that fit into a slot: IPv4 before IPv6, and otherwise in the given order. If there are too
+/// many, it drops those that other hosts are least likely to reach: addresses on container and VM bridges, addresses on
+/// interfaces without carrier, /32 addresses, and the first address of a subnet, which a host usually has as the
+/// gateway of its own guests.
 std::vector<cluster::Address> choose_addresses(const std::vector<InterfaceAddress>& candidates);
 
-/// choose_addresses() of the interfaces that are up, without loopback and link-local addresses, which mean nothing on
-/// another host. Where there are none: the loopback's.
+/// Applies choose_addresses() to the interfaces that are up. It skips loopback and link-local addresses, which are
+/// useless to another host. If no address is left, it returns the loopback address.
 Result<std::vector<cluster::Address>> addresses_of_host();
 
 }  // namespace corral

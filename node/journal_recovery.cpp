@@ -47,8 +47,8 @@ Task<Result<>> JournalRecovery::wait_until_unwritten(JournalId journal) {
   if (const auto& displaced = incarnation_.membership->core().node().displaced) writers.insert(*displaced);
   std::erase_if(writers, [journal](const Member& member) { return member.node.value != journal.value; });
   for (const Member& writer : writers) {
-    // It may have been a member briefly, or be joining at the same time as this node. Its next heartbeats, or their
-    // absence, will tell.
+    // The writer may have been a member briefly, or may be joining at the same time as this node. Wait until its next
+    // heartbeats, or their absence, show which.
     while (!incarnation_.ended && incarnation_.unrecovered.contains(writer) &&
            incarnation_.membership->core().node().incarnations.may_join(writer))
       co_await incarnation_.changed.wait();
@@ -60,8 +60,8 @@ Task<Result<>> JournalRecovery::wait_until_unwritten(JournalId journal) {
   co_return Result<>{};
 }
 
-/// Asked right before a journal is read: the target may have restarted since the fencing and have forgotten it. EBADE:
-/// this node is fenced itself.
+/// Verifies the fence just before a journal is read, because the target may have restarted and lost its reservation
+/// since. Fails with EBADE if this node has itself been fenced.
 Task<Result<>> JournalRecovery::wait_until_fenced(Member dead) {
   Result<> fenced = co_await fencer_.verify(dead);
   while (!fenced && fenced.error().code() != EBADE) {

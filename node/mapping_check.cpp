@@ -23,14 +23,15 @@ Task<Result<cluster::SlotMapping>> watch_mapping(EventLoop& loop, MappingGuard& 
                                                  cluster::ClusterArea area, std::uint64_t identity, Logger log) {
   const auto found = co_await VolumeMapping::of(loop, guard.name());
   if (!found && found.error().kind() == ErrorKind::device) co_return std::unexpected(found.error());
-  // A container may have the logical volume, and neither the control device nor the disks beneath.
+  // A container may have access to the logical volume, but not to /dev/mapper/control or the underlying disks.
   if (!found) log.warning("{}: changes of its mapping will not be noticed: {}", guard.name(), found.error().describe());
   if (!found || !*found) co_return cluster::SlotMapping{};
   const VolumeMapping& mapping = **found;
   guard.watch(mapping.table, [reader = mapping.reader] { return reader->read(); });
   CO_TRY(const std::vector<cluster::FoundSlot> slots, co_await area.read_slots(cluster::kSlots));
   CO_TRY_VOID(check_same_mapping(mapping, slots, identity, guard.name()));
-  // Not the device's size: hosts see an extension at different times, and the volume grows only when all do.
+  // Hash the mapping up to the end of the filesystem, not of the device. Hosts see an extended device at different
+  // times, and the filesystem grows only after all of them do.
   CO_TRY(const std::uint64_t blocks, co_await end_by_rindex(volume.device()));
   const std::uint64_t bytes = volume.geometry().offset_bytes(BlockNo(blocks));
   co_return cluster::SlotMapping{.bytes = bytes, .digest = mapping.digest(bytes)};

@@ -34,7 +34,7 @@ class NodeEvents {
   void replayed(Member dead, const ReplayReport& report) {
     recovery_of(dead).note(report, incarnation_.executor.now());
   }
-  /// Any node has recovered the member.
+  /// The member has been recovered, by this node or another.
   void recovered(Member gone);
   /// Like recovered(), but silent, for an incarnation that was in no view.
   void forget(Member gone) { recoveries_.erase(gone); }
