@@ -1,4 +1,4 @@
-"""What the working tree has changed since the commit from which on the linters apply. Older code gets no lint pass."""
+"""Lists the working tree's changes since the linters' baseline commit. Older code is not linted."""
 
 import os
 import pathlib
@@ -23,7 +23,7 @@ def untracked_files() -> list[str]:
 
 
 def added_files() -> list[str]:
-    """A file that was moved is not added."""
+    """Moved files do not count as added."""
     return git("diff", "--name-only", "--find-renames", "--diff-filter=A", SINCE, "--").splitlines() + untracked_files()
 
 

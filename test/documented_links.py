@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Checks that every link in the docs leads to an existing page and heading, as does every page of docs/ that a source file
-names."""
+"""Checks that every link in the docs points to an existing page and heading, and that every page of docs/ that a source
+file cites exists."""
 
 import pathlib
 import re

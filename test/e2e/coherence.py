@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""The rules of docs/COHERENCE.md that the differential tester cannot see: which caches survive, what stays mounted, and
-that nothing depends on where the mount is."""
+"""Tests the rules of docs/COHERENCE.md that the differential tester cannot observe: which caches survive, which
+submounts stay mounted, and that nothing depends on the location of the mount point."""
 
 import errno
 import fcntl
@@ -90,7 +90,7 @@ class Coherence(cluster.ClusterTest):
             run("umount", one.root)
 
     def container_mounts(self, one, two):
-        """The server cannot see these mounts: they are in another namespace."""
+        """The FUSE server cannot see these mounts, because they are in another mount namespace."""
         for name in ("cache", "config"):
             os.makedirs(one.path("app", name))
         script = f"""set -e; cd {one.path("app")}

@@ -17,8 +17,8 @@ def lookups(node):
     return json.loads(os.getxattr(node.root, "corral.statistics"))["requests"].get("LOOKUP", 0)
 
 
-def seen(node, folder):
-    return {name: read(node.path(folder, name)) for name in NAMES if os.path.exists(node.path(folder, name))}
+def seen(node, directory):
+    return {name: read(node.path(directory, name)) for name in NAMES if os.path.exists(node.path(directory, name))}
 
 
 class Names(cluster.ClusterTest):
@@ -44,21 +44,21 @@ class Names(cluster.ClusterTest):
     def never_old(self, one, two):
         """Each round uses new directories, because recently contended ones grant no leases."""
         for number in range(60):
-            chance, folder, files = random.Random(number), f"round-{number}", {}
+            chance, directory, files = random.Random(number), f"round-{number}", {}
             for below in "ab":
-                os.makedirs(two.path(folder, below))
+                os.makedirs(two.path(directory, below))
             for step, node in enumerate((two, two, two, two, one, one)):
                 name, other = chance.sample(NAMES, 2)
                 if name not in files:
                     files[name] = str(step).encode()
-                    write(node.path(folder, name), files[name])
+                    write(node.path(directory, name), files[name])
                 elif chance.random() < 0.7:
                     files[other] = files.pop(name)
-                    os.rename(node.path(folder, name), node.path(folder, other))
+                    os.rename(node.path(directory, name), node.path(directory, other))
                 else:
                     del files[name]
-                    os.unlink(node.path(folder, name))
-                self.assertEqual(seen(two, folder), files, f"round {number}, step {step}")
+                    os.unlink(node.path(directory, name))
+                self.assertEqual(seen(two, directory), files, f"round {number}, step {step}")
 
     def changed_beside_a_creator(self, one, two):
         """The process that creates files holds the directory's lock nearly all the time."""

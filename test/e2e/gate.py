@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Runs every tool and every kind of mount against a disk that another host's nodes use. Each has a table row.
 
-The tools are discovered, not listed: the test fails if a binary in the tools directory or a command in `corral --help` has
-no row. Loop devices on one file stand for the hosts' views of one disk, and a copy of the file stands for a clone.
+The tools are discovered, not listed: the test fails if a binary in the tools directory or a command in `corral --help`
+has no row. Loop devices on one file stand for the hosts' views of one disk, and a copy of the file stands for a clone.
 """
 
 import hashlib
@@ -30,7 +30,7 @@ from support import run, tool, wait_until
 ROWS = {
     "mkfs.corral": [("alone", "-q", "-O", "-t", "other:two", "-j", "2", "DEVICE"),
                     ("alone", "-q", "-O", "-p", "lock_nolock", "-j", "1", "DEVICE")],
-    "mount.corral": [("alone", "-f", "-o", options, "DEVICE", "FOLDER") for options in (
+    "mount.corral": [("alone", "-f", "-o", options, "DEVICE", "MOUNT_POINT") for options in (
         "lockproto=lock_nolock", "lockproto=lock_nolock,ro", "lockproto=lock_nolock,norecovery",
         "lockproto=lock_nolock,spectator")],
     "fsck.corral": [("alone", *mode, "DEVICE") for mode in (["-n"], ["-y"], ["-p"], ["-a"], ["-f", "-y"])],
@@ -124,7 +124,7 @@ class GateTest(FencingTest):
         os.mkdir(self.mount_point)
 
     def commands(self, device, kind):
-        places = {"DEVICE": device, "FOLDER": self.mount_point, "IMAGE": self.saved,
+        places = {"DEVICE": device, "MOUNT_POINT": self.mount_point, "IMAGE": self.saved,
                   "SAVED": os.path.join(self.folder, "another.image")}
         for name in programs():
             for row in ROWS.get(name, ()):
@@ -167,7 +167,7 @@ class InUse(GateTest):
         self.umount_all()
 
     def test_as_output(self):
-        """No command overwrites the disk with an output file."""
+        """No command overwrites the disk when the disk is given as its output file."""
         one, two = self.mount_all()
         other = os.path.join(self.folder, "other.img")
         run(tool("corral"), "image", "restore", self.saved, other)
@@ -210,14 +210,15 @@ class UsedAlone(GateTest):
 
     def start_alone(self):
         """A lock_nolock mount. Returns its directory and its process."""
-        folder = os.path.join(self.folder, "alone")
-        os.mkdir(folder)
-        process = subprocess.Popen([tool("mount.corral"), "-f", "-o", "lockproto=lock_nolock", self.loops[2], folder])
+        mount_point = os.path.join(self.folder, "alone")
+        os.mkdir(mount_point)
+        process = subprocess.Popen([tool("mount.corral"), "-f", "-o", "lockproto=lock_nolock", self.loops[2],
+                                    mount_point])
         self.addCleanup(process.wait)
-        self.addCleanup(run, "umount", "--lazy", folder, check=False)
+        self.addCleanup(run, "umount", "--lazy", mount_point, check=False)
         self.addCleanup(process.kill)
-        wait_until(lambda: os.path.ismount(folder), "the volume is mounted", 60)
-        return folder, process
+        wait_until(lambda: os.path.ismount(mount_point), "the volume is mounted", 60)
+        return mount_point, process
 
     def node_is_refused(self):
         node = self.node_on(self.loops[0], "comer")
@@ -226,26 +227,26 @@ class UsedAlone(GateTest):
         self.assertIn("has exclusive access", node.said())
 
     def test_mounted(self):
-        folder, process = self.start_alone()
-        write(os.path.join(folder, "file"), b"synced", sync=True)
+        mount_point, process = self.start_alone()
+        write(os.path.join(mount_point, "file"), b"synced", sync=True)
         self.refuses(self.bystander(), f"node {socket.gethostname()}", "alone")
         self.node_is_refused()
         self.assertIn("has exclusive access", run(tool("corral"), "status", self.bystander(), check=False).stdout)
-        # While it is paused, it may resume and write at any time.
+        # A paused lock_nolock mount may resume and write at any time.
         process.send_signal(signal.SIGSTOP)
         time.sleep(6)  # longer than the failure timeout, to show that no node acts on its silence
         self.node_is_refused()
         process.send_signal(signal.SIGCONT)
-        # Once killed, it leaves nothing that blocks others.
+        # A killed lock_nolock mount leaves no claim that blocks other nodes.
         process.kill()
-        run("umount", "--lazy", folder)
+        run("umount", "--lazy", mount_point)
         one, two = self.mount_all()
         self.assertEqual(read(two.path("file")), b"synced")
         self.goes_on(one, two)
         self.umount_all()
 
     def test_host_died(self):
-        """Both of its processes are killed at once, so nothing proves that it can no longer write."""
+        """The mount process and its claim helper are killed together, so nothing proves that the host cannot write."""
         _, process = self.start_alone()
         companion = next(int(pid) for pid in os.listdir("/proc") if pid.isdigit() and is_child(pid, process.pid)
                          and first_line(f"/proc/{pid}/comm") == "corral-alone")
@@ -430,7 +431,7 @@ class Copy(GateTest):
         self.goes_on(one, two)
         self.umount_all()
 
-    def test_without_an_answer(self):
+    def test_without_a_reply(self):
         """If the original's nodes are unreachable, an operator must confirm that they are off."""
         called = self.use_agent()
         one, two = self.mount_all()

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""What a host does to a node: it shows a device too short, shuts down, has many addresses or volumes, loses the mount's
-process, or is replaced."""
+"""Tests faults that come from a node's host: a short device, a shutdown, many addresses or volumes, the death of the
+mount process, and a replaced host."""
 
 import filecmp
 import json
@@ -31,7 +31,8 @@ class OneHost(unittest.TestCase):
         return process
 
     def test_short_device(self):
-        """Cut within the last resource group, between groups, and before the rindex and the root directory."""
+        """The device is truncated within the last resource group, between groups, and before the rindex and the root
+        directory."""
         volume = self.new_volume(protocol="lock_corral", table="test:short")
         short, before = (os.path.join(volume.folder, name) for name in ("short.img", "before.img"))
         for mib in (4, 127, 64):
@@ -88,8 +89,8 @@ class OneHost(unittest.TestCase):
 
     @unittest.skipIf(shutil.which("systemd-escape") is None, "there is no systemd-escape")
     def test_generator(self):
-        folder = self.new_volume().folder
-        fstab, units = os.path.join(folder, "fstab"), os.path.join(folder, "units")
+        directory = self.new_volume().folder
+        fstab, units = os.path.join(directory, "fstab"), os.path.join(directory, "units")
         cluster.write(fstab, b"/dev/sdb /my\\040data corral _netdev,nofail,x-systemd.mount-timeout=5 0 0\n"
                              b"iscsi://host/iqn.2026-11.a:b/1 /srv/a-b corral _netdev 0 0\n"
                              b"/volume.img /local corral defaults 0 0\nhost:/ /nfs nfs _netdev 0 0\n")
@@ -113,11 +114,11 @@ class OneHost(unittest.TestCase):
             source = run("findmnt", "-no", "SOURCE", volume.root).stdout.strip()
             self.assertEqual(run("blkid", "-p", "-s", "UUID", "-o", "value", source).stdout, uuid)
             numbers.add(os.stat(volume.root).st_dev)
-            # Tools reach the volume through the stand-in.
+            # Tools reach the volume through the stand-in loop device.
             run(tool("corral"), "df", source)
             volume.umount()
             wait_until(lambda: volume.server() is None, "the mount's process exits")
-            # The next free loop device is another one now.
+            # Occupy the next free loop device, so that the second mount would get a different one.
             other = run("losetup", "--find", "--show", self.new_volume().image).stdout.strip()
             self.addCleanup(run, "losetup", "-d", other)
         self.assertEqual(len(numbers), 1)

@@ -18,7 +18,7 @@ MNT_DETACH = 2
 
 
 def fuse_mounts():
-    """Their mount points, from the kernel's mountinfo."""
+    """Returns the mount points of all FUSE mounts, from mountinfo."""
     with open("/proc/self/mountinfo", "rb") as mounts:
         for line in mounts:
             place, filesystem = line.split(b" - ", 1)
@@ -33,9 +33,9 @@ def main():
     support.system_call("unshare", CLONE_NEWNS)
     support.system_call("mount", None, b"/", None, MS_REC | MS_PRIVATE, None)
     # Nested mounts are unmounted first.
-    for folder in reversed(list(fuse_mounts())):
-        if folder != keep:
-            support.system_call("umount2", folder, MNT_DETACH)
+    for mount_point in reversed(list(fuse_mounts())):
+        if mount_point != keep:
+            support.system_call("umount2", mount_point, MNT_DETACH)
     os.execvp(program[0], program)
 
 

@@ -41,7 +41,7 @@ class Agent(unittest.TestCase):
         wait_until(lambda: self.volume.server() is None, "it has ended")
 
     def withdraw_mount(self):
-        """As if the node had been fenced."""
+        """Withdraws the mount, as if the node had been fenced."""
         top = os.open(self.volume.root, os.O_RDONLY)
         fcntl.ioctl(top, SHUT_DOWN, struct.pack("I", 1))
         os.close(top)
@@ -81,13 +81,13 @@ class Agent(unittest.TestCase):
         self.volume.fsck()
 
     def test_mount_point_is_not_touched(self):
-        """stat(2) on it would block for as long as the mount waits."""
+        """stat(2) on the mount point would block for as long as the mount hangs."""
         os.symlink("mnt", os.path.join(self.volume.folder, "link"))
         self.parameters["directory"] = self.volume.folder + "/./link/"
         self.assertEqual(self.call("start"), SUCCESS, self.said)
         shims = os.path.join(self.volume.folder, "bin")
         os.mkdir(shims)
-        # coreutils 9 calls only readlink(2); this is what version 8 does, and fuser.
+        # The shims stat their argument, as fuser and the realpath of coreutils 8 do. Version 9 calls only readlink(2).
         for program in ("realpath", "fuser"):
             with open(os.path.join(shims, program), "w") as shim:
                 shim.write(f'#!/bin/sh\nfor last; do :; done\nstat -L -c %m "$last" >> {shims}/seen\n'

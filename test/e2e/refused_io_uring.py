@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Hosts and containers that forbid io_uring, whichever error they give: every program works, and the log says why it is
-slower. Whatever used a ring all the same would be killed."""
+"""Tests hosts and containers that forbid io_uring, with any errno. Every tool must work, and the log must say why I/O
+is slower. A process that used io_uring anyway would be killed."""
 
 import json
 import os

@@ -3,8 +3,8 @@
 
     service_recorder.py NAME ADDRESS RECORD
 
-Replies with NAME. Appends its PID and the time to RECORD, a file outside the volume, at startup and then every 10 ms. All
-nodes run on one machine, so the times are comparable."""
+Replies with NAME. Appends its PID and the time to RECORD, a file outside the volume, at startup and then every 10 ms.
+All nodes run on one machine, so the times are comparable."""
 
 import http.server
 import os
@@ -15,7 +15,7 @@ import time
 NAME, ADDRESS, RECORD = sys.argv[1:]
 
 
-class Answer(http.server.BaseHTTPRequestHandler):
+class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         self.send_response(200)
         self.end_headers()
@@ -33,4 +33,4 @@ def record():
 
 
 threading.Thread(target=record, daemon=True).start()
-http.server.ThreadingHTTPServer((ADDRESS, 8080), Answer).serve_forever()
+http.server.ThreadingHTTPServer((ADDRESS, 8080), Handler).serve_forever()

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""A fake systemd for the service tests. Its units outlive the process that started them, and restart unless they were stopped.
+"""A fake systemd for the service tests. Its units outlive the process that started them, and restart unless they
+were stopped.
 
 StandIn creates a directory with a `systemctl`, to be put into PATH. Each network namespace counts as one host."""
 
@@ -15,29 +16,29 @@ import threading
 
 
 class StandIn:
-    def __init__(self, folder, command):
-        """Every unit runs the command, a list."""
-        self.folder = folder
+    def __init__(self, directory, command):
+        """Every unit runs `command`, which is an argument list."""
+        self.folder = directory
         self.command = command
         self.enabled = False
         self.processes = {}  # by network namespace
         self.wanted = set()
         self.changes = threading.RLock()
-        os.mkdir(folder)
-        os.symlink(os.path.abspath(__file__), os.path.join(folder, "systemctl"))
+        os.mkdir(directory)
+        os.symlink(os.path.abspath(__file__), os.path.join(directory, "systemctl"))
 
         class Request(socketserver.StreamRequestHandler):
             def handle(request):
                 credentials = request.request.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
-                answer = self.answer(json.loads(request.rfile.readline()), struct.unpack("3i", credentials)[0])
-                request.wfile.write(json.dumps(answer).encode())
+                reply = self.execute(json.loads(request.rfile.readline()), struct.unpack("3i", credentials)[0])
+                request.wfile.write(json.dumps(reply).encode())
 
-        self.server = socketserver.ThreadingUnixStreamServer(os.path.join(folder, "socket"), Request)
+        self.server = socketserver.ThreadingUnixStreamServer(os.path.join(directory, "socket"), Request)
         self.server.daemon_threads = True
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
 
-    def answer(self, words, asking):
-        """What systemctl prints, and its exit status."""
+    def execute(self, words, asking):
+        """Returns the output and the exit status of systemctl."""
         host = os.stat(f"/proc/{asking}/ns/net").st_ino
         verb = next(word for word in words if not word.startswith("-"))
         with self.changes:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""What people type means the same to every program, and what users name their files is never printed raw."""
+"""Tests that all tools parse user input alike, and that they never print file names unescaped."""
 
 import fcntl
 import json

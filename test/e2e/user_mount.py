@@ -16,8 +16,8 @@ class OrdinaryUser(unittest.TestCase):
     def setUp(self):
         if shutil.which("fusermount3") is None:
             self.skipTest("there is no fusermount3")
-        self.folder = tempfile.mkdtemp(prefix="corral-e2e-user-")
-        self.addCleanup(shutil.rmtree, self.folder)
+        self.directory = tempfile.mkdtemp(prefix="corral-e2e-user-")
+        self.addCleanup(shutil.rmtree, self.directory)
         self.addCleanup(run, "umount", "--lazy", self.path("mnt"), check=False)
         os.mkdir(self.path("mnt"))
         # The user may not be able to search the build directory.
@@ -29,11 +29,11 @@ class OrdinaryUser(unittest.TestCase):
             os.chown(self.path(name), USER, USER)
 
     def path(self, *names):
-        return os.path.join(self.folder, *names)
+        return os.path.join(self.directory, *names)
 
     def as_user(self, *command, **how):
         return run("setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups", *command, cwd="/",
-                   env={"PATH": "/usr/bin:/bin", "XDG_RUNTIME_DIR": self.folder}, **how)
+                   env={"PATH": "/usr/bin:/bin", "XDG_RUNTIME_DIR": self.directory}, **how)
 
     def process_has_ended(self):
         """The mount process finishes writing after fusermount3 has returned, and keeps the file locked until then."""
@@ -56,7 +56,7 @@ class OrdinaryUser(unittest.TestCase):
         wait_until(self.process_has_ended, "the process ends")
 
     def test_refused(self):
-        """Other users' files, and operations that need root."""
+        """Access to other users' files is refused, as are operations that need root."""
         self.as_user(self.path("mkfs.corral"), "-q", "-O", "-t", "own:cluster", "-j", "1", "-J", "8", self.path("own.img"))
         mount = (self.path("mount.corral"), self.path("own.img"))
         refused = self.as_user(*mount, self.path("mnt"), check=False)

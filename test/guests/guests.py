@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""A guest of libvirt on two hosts that mount one LUN, set up as docs/virtual-machines.md says. The guest is emulated, and
-writes to and verifies its disk all the time (guest-init). CORRAL_TOOLS is the directory of the binaries.
+"""Runs a libvirt guest on two hosts that mount one LUN, set up as in docs/virtual-machines.md. The guest is emulated,
+and continuously writes and verifies its disk (guest-init). CORRAL_TOOLS is the directory of the binaries.
 
     test/e2e/own_mounts.py test/guests/guests.py [Debian12 | Debian13 | LostHost]"""
 
@@ -69,16 +69,16 @@ class TwoHosts(unittest.TestCase):
         kernel = Kernel("bookworm")
         with open(os.path.join(HERE, "guest-init")) as init:
             initramfs = make_root(kernel, ("virtio_pci", "virtio_blk"), (), init.read())
-        folder = os.path.dirname(initramfs)
-        self.addCleanup(shutil.rmtree, folder)
+        directory = os.path.dirname(initramfs)
+        self.addCleanup(shutil.rmtree, directory)
         network = Network(2)
         self.addCleanup(network.end)
-        self.make_lun(os.path.join(folder, "lun"), f"{network.subnet}.1")
-        key = os.path.join(folder, "key")
+        self.make_lun(os.path.join(directory, "lun"), f"{network.subnet}.1")
+        key = os.path.join(directory, "key")
         run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
         self.hosts = []
         for number in (1, 2):
-            host = Host(self.release, network, number, folder)
+            host = Host(self.release, network, number, directory)
             self.addCleanup(host.remove)
             self.hosts.append(host)
             host.install(key)
@@ -163,7 +163,8 @@ class TwoHosts(unittest.TestCase):
         self.goes_on(destination)
 
     def end(self, host):
-        """The guest runs on that host. It verifies all its records once more; image and volume must be clean."""
+        """Final check, with the guest running on `host`. The guest verifies all its records again, and the image and
+        the volume must be clean."""
         self.stop_guest(host)
         self.start_guest(host)
         self.stop_guest(host)
@@ -206,7 +207,7 @@ class Debian12(TwoHosts):
 
 
 class Debian13(Debian12):
-    """libvirt 11, which can be told."""
+    """libvirt 11, whose shared_filesystems setting declares the mount as shared."""
 
     release = "trixie"
     settings = 'shared_filesystems = [ "/mydata" ]\n'
@@ -218,7 +219,7 @@ class LostHost(TwoHosts):
 
     mount_options = "onloss=wait"
 
-    def test_guest_goes_on(self):
+    def test_guest_survives(self):
         one, two = self.hosts
         self.start_guest(one)
         for times in (1, 2):
@@ -228,7 +229,7 @@ class LostHost(TwoHosts):
             self.wait(lambda: one.read(MOUNT_LOG).count("rejoined the cluster") >= times, "the node rejoins")
             self.goes_on(one)
         self.assertEqual(self.numbers(one, "found"), [0], "the guest has started anew")
-        # qemu's locks hold again, and qemu can hand them over.
+        # qemu's file locks are in force again, and a migration can hand them over.
         self.start_is_refused(two)
         self.migrate(one, two)
         self.end(two)

@@ -1,5 +1,5 @@
-"""Hosts with Debian's libvirtd and sshd, each in namespaces of its own. They see no control groups, so libvirt leaves
-those of this machine alone.
+"""Hosts with Debian's libvirtd and sshd, each in its own namespaces. The hosts see no cgroups, so libvirt does not
+touch this machine's cgroups.
 
   CORRAL_GUESTS_CACHE   the cache of the hosts' root filesystems (/var/cache/corral-test-guests)"""
 
@@ -44,8 +44,8 @@ def common_root(release):
     root = os.path.join(CACHE, f"{release}-{zlib.crc32(' '.join(PACKAGES).encode()):x}")
     if not os.path.isdir(root):
         os.makedirs(CACHE, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=CACHE) as folder:
-            made = os.path.join(folder, "root")
+        with tempfile.TemporaryDirectory(dir=CACHE) as directory:
+            made = os.path.join(directory, "root")
             run("unshare", "--mount", "debootstrap", "--variant=minbase", release, made, timeout=900)
             # The packages must start no daemons.
             policy = os.path.join(made, "usr/sbin/policy-rc.d")
@@ -62,15 +62,15 @@ def common_root(release):
 
 
 class Host:
-    """Host `number` on the network. Its files are an overlay in `folder` on the shared root."""
+    """Host `number` on the network. Its files are an overlay in `directory` on the shared root."""
 
-    def __init__(self, release, network, number, folder):
+    def __init__(self, release, network, number, directory):
         self.name = f"host{number}"
         self.network = network
         self.number = number
         self.process = None
         self.leader = None
-        upper, work, self.root = (os.path.join(folder, self.name, part) for part in ("upper", "work", "root"))
+        upper, work, self.root = (os.path.join(directory, self.name, part) for part in ("upper", "work", "root"))
         for part in (upper, work, self.root):
             os.makedirs(part, 0o755)
         layers = f"lowerdir={common_root(release)},upperdir={upper},workdir={work}"
@@ -94,7 +94,7 @@ class Host:
         shutil.copy(f"{key}.pub", self.inside("/root/.ssh/authorized_keys"))
 
     def start(self):
-        # libvirt stamps its notes on images with the time at which the host booted. Real hosts differ in that.
+        # libvirt timestamps its xattrs on images with the host's boot time, which differs between real hosts.
         command = [*self.network.inside(self.number), "unshare", "--mount", "--uts", "--ipc", "--pid", "--kill-child",
                    "--time", f"--boottime={1000 * self.number}", "sh", "-ec", BOOT]
         with open(self.inside("/var/log/host"), "ab") as log:

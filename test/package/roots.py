@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""The packages of tools/make-packages in roots that hold nothing of this machine's: the archive and the .rpm in an empty
-one, without any library, the .deb in Debian's releases as debootstrap makes them. In each, two nodes share a volume.
+"""Tests the packages of tools/make-packages in root filesystems that contain nothing from this machine. The archive and
+the .rpm go into an empty root without any library, and the .deb into Debian releases built by debootstrap. In each
+root, two nodes share a volume.
 
     roots.py DIRECTORY [TEST...]    the directory of the packages"""
 
@@ -41,7 +42,7 @@ class Root:
     def inside(self, *names):
         return os.path.join(self.path, *names)
 
-    def add_kernel_folders(self):
+    def add_kernel_directories(self):
         for name in ("dev", "proc", "sys"):
             os.makedirs(self.inside(name), exist_ok=True)
             run("mount", "--rbind", "--make-rslave", f"/{name}", self.inside(name))
@@ -88,7 +89,7 @@ class RootsTest(unittest.TestCase):
 
     def share_a_volume(self):
         root = self.root
-        root.add_kernel_folders()
+        root.add_kernel_directories()
         with open(root.inside("volume"), "wb") as image:
             image.truncate(256 << 20)
         root.run("/usr/sbin/mkfs.corral", "-q", "-t", "test:roots", "-j", "2", "-J", "8", "/volume")
@@ -114,7 +115,7 @@ class RootsTest(unittest.TestCase):
         run("tar", "-C", self.root.path, "-xzf", package("tar.gz"))
         self.share_a_volume()
 
-    def test_archive_leaves_links_to_folders(self):
+    def test_archive_leaves_links_to_directories(self):
         os.makedirs(self.root.inside("usr/bin"))
         os.symlink("bin", self.root.inside("usr/sbin"))
         run("tar", "-C", self.root.path, "-xzf", package("tar.gz"))
@@ -140,7 +141,7 @@ class RootsTest(unittest.TestCase):
         self.share_a_volume()
 
     def know_a_user_from_elsewhere(self):
-        """A user that only the root's getent knows, as with users in a directory server."""
+        """Looks up a user that only the root filesystem's getent knows, like a user in LDAP."""
         getent = self.root.inside("usr/bin/getent")
         with open(getent, "w") as script:
             script.write("""#!/bin/sh
@@ -151,7 +152,7 @@ case "$*" in "passwd -- alice" | "passwd -- 4711") echo "alice:x:4711:4711::/:/b
         self.assertRegex(report, r"user +4711 alice ")
 
     def install_first_release(self):
-        """This package under the other's version."""
+        """Installs this package, repacked with the version number of the first release."""
         unpacked = self.root.inside("unpacked")
         run("dpkg-deb", "-R", package("deb"), unpacked)
         run("sed", "-i", f"s/^Version: .*/Version: {FIRST_RELEASE}/", os.path.join(unpacked, "DEBIAN/control"))

@@ -38,9 +38,9 @@ struct NvmeNamespace {
   bool persists = true;
   /// Earlier SPDK versions reject this as an invalid field (nvmf_ns_reservation_acquire()).
   bool preempt_and_abort = true;
-  /// Whether REPLACE with IEKEY registers a host that has no key: since revision 1.3 of the specification.
+  /// Whether REPLACE with IEKEY registers a host that has no key, as it does since revision 1.3 of the specification.
   bool replace_registers = true;
-  /// The kernel's target and SPDK want the extended form of reports, older controllers the other.
+  /// The kernel's target and SPDK require the extended report format, and older controllers the short format.
   bool extended = true;
   std::vector<Registrant> registrants;
   int holder = -1;

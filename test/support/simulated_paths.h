@@ -1,4 +1,4 @@
-/// A host's paths to a simulated logical unit, with dm-multipath on top. Reservation commands travel as SCSI bytes.
+/// A host's paths to a simulated logical unit, with dm-multipath on top. Reservation commands are encoded as SCSI CDBs.
 #pragma once
 
 #include <deque>
@@ -16,7 +16,7 @@ namespace corral::test {
 struct SimulatedPath {
   enum class State : std::uint8_t {
     up,
-    hung,         ///< the kernel takes it for running, and commands wait
+    hung,         ///< the kernel reports it as running, but commands block
     unavailable,  ///< ALUA: NOT READY
     offline,
     absent,  ///< not in the multipath device
@@ -25,7 +25,7 @@ struct SimulatedPath {
   NexusId nexus;
   State state = State::up;
   std::uint64_t breaks = 0;
-  /// Commands of the broken session that the target still executes, at the latest before the next session.
+  /// Commands of the broken session that the target will still execute, at the latest before the next session starts.
   std::vector<std::function<void()>> late{};
 
   bool is_connected() const { return state < State::offline; }
@@ -45,13 +45,13 @@ class SimulatedPaths {
   ReservationTable& table;
   std::deque<SimulatedPath> paths;
   std::map<const void*, PathHost::Lock> locks;
-  /// Each way of a command, and the time that a write spends in the kernel before it gets a path.
+  /// The one-way latency of a command, and the time that a write spends in the kernel before it is assigned a path.
   std::function<Duration()> delay = [] { return std::chrono::milliseconds(1); };
   std::function<Duration()> write_delay = delay;
-  /// Around the execution of REGISTER AND IGNORE EXISTING KEY.
+  /// Called before and after the target executes REGISTER AND IGNORE EXISTING KEY.
   std::function<Task<void>()> before_register;
   std::function<Task<void>()> after_register;
-  /// After each PERSISTENT RESERVE OUT.
+  /// Called after each PERSISTENT RESERVE OUT.
   std::function<void()> on_change;
 
  private:

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
-"""A host with a real systemd boots with the manual's fstab line and powers off: its applications start after the mount,
-and they and its services stop before the node leaves, which it does before the network goes down."""
+"""A host with a real systemd boots with the manual's fstab line, and then powers off. Its applications must start after
+the mount. Applications and services must stop before the node leaves the cluster, and the node must leave before the
+network goes down."""
 
 import json
 import os
@@ -15,7 +16,7 @@ from iscsi import TARGET, Target
 from support import run, tool, wait_until
 
 UNITS = {
-    # As a network manager does it. A container also lacks the nodes of loop devices.
+    # Brings the link up and down like a network manager. Also creates the loop device nodes, which a container lacks.
     "wire": f"""[Unit]
 Before=network.target network-online.target
 Wants=network.target
@@ -25,7 +26,7 @@ RemainAfterExit=yes
 ExecStart=sh -c 'for n in $$(seq 0 {hosts.LOOP_DEVICES - 1}); do mknod /dev/loop$$n b 7 $$n; done; ip link set eth0 up'
 ExecStop=ip link set eth0 down
 """,
-    # Ordered as nginx is. It has no file open.
+    # Ordered like nginx's unit. The service keeps no file open.
     "ordered": """[Unit]
 After=remote-fs.target
 [Service]
@@ -34,7 +35,7 @@ RemainAfterExit=yes
 ExecStart=sh -c 'echo started > /mydata/ordered'
 ExecStop=sh -c 'sleep 1; echo stopped >> /mydata/ordered'
 """,
-    # Ordered as PostgreSQL is, and slow to stop.
+    # Ordered like PostgreSQL's unit, and slow to stop.
     "unordered": """[Unit]
 After=network.target
 [Service]
@@ -52,7 +53,7 @@ class BootAndShutdown(unittest.TestCase):
         self.addCleanup(self.network.end)
         self.host = hosts.Host("vm1", self.network.names[0])
         self.addCleanup(self.host.remove)
-        self.image = os.path.join(self.host.folder, "disk")
+        self.image = os.path.join(self.host.directory, "disk")
         with open(self.image, "wb") as image:
             image.truncate(256 << 20)
         run(tool("mkfs.corral"), "-q", "-t", "test:boot", "-j", "2", "-J", "8", self.image)
@@ -89,7 +90,7 @@ class BootAndShutdown(unittest.TestCase):
         self.assertEqual([node["state"] for node in listed["nodes"]], ["offline"])
         self.assertEqual(json.loads(run(tool("corral"), "fence", "status", "--json", bystander).stdout)["keys"], [])
         self.assertEqual(os.listdir(self.host.inside("mydata")), [])
-        root = os.path.join(self.host.folder, "look")
+        root = os.path.join(self.host.directory, "look")
         os.mkdir(root)
         run(tool("mount.corral"), "-o", "ro,lockproto=lock_nolock", self.image, root)
         self.addCleanup(run, "umount", root)

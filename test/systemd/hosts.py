@@ -1,5 +1,5 @@
-"""Hosts with a systemd of their own: containers of Debian by systemd-nspawn, each on a network namespace that the caller
-has made.
+"""Hosts that run their own systemd: Debian containers under systemd-nspawn, each in a network namespace that the caller
+has created.
 
   CORRAL_SYSTEMD_CACHE   the cache of the hosts' root filesystem (/var/cache/corral-test-systemd)"""
 
@@ -18,7 +18,7 @@ from support import run, tool, wait_until
 CACHE = os.environ.get("CORRAL_SYSTEMD_CACHE", "/var/cache/corral-test-systemd")
 PACKAGES = ("systemd", "systemd-sysv", "dbus", "iproute2", "procps", "curl", "kmod", "nginx-light", "postgresql",
             "libfuse3-3", "liburing2", "libssl3", "fuse3")
-# They depend on too much for debootstrap.
+# debootstrap cannot resolve the dependencies of these packages.
 MORE_PACKAGES = ("pacemaker", "corosync", "pacemaker-cli-utils", "pcs")
 # Units that systemd would start automatically. corral service refuses enabled units.
 NOT_BY_ITSELF = ("nginx", "postgresql", "corosync", "pacemaker", "pcsd")
@@ -40,8 +40,8 @@ def common_root():
     root = os.path.join(CACHE, f"{release()}-{zlib.crc32(' '.join(PACKAGES + MORE_PACKAGES).encode()):x}")
     if not os.path.isdir(root):
         os.makedirs(CACHE, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=CACHE) as folder:
-            made = os.path.join(folder, "root")
+        with tempfile.TemporaryDirectory(dir=CACHE) as directory:
+            made = os.path.join(directory, "root")
             run("debootstrap", "--variant=minbase", f"--include={','.join(PACKAGES)}", release(), made, timeout=900)
             run("systemd-nspawn", "--quiet", "--pipe", "--register=no", "--keep-unit", "--directory", made,
                 "apt-get", "install", "-y", "-q", "--no-install-recommends", *MORE_PACKAGES, timeout=900)
@@ -52,15 +52,15 @@ def common_root():
 
 
 class Host:
-    """Its files are an overlay on the shared root, and are removed with the host."""
+    """A container whose files are an overlay on the shared root. The overlay is removed with the host."""
 
     def __init__(self, name, namespace):
         self.name = name
         self.namespace = namespace
         self.process = None
         self.leader = None
-        self.folder = tempfile.mkdtemp(prefix=f"corral-{name}-", dir=CACHE)
-        upper, work, self.root = (os.path.join(self.folder, part) for part in ("upper", "work", "root"))
+        self.directory = tempfile.mkdtemp(prefix=f"corral-{name}-", dir=CACHE)
+        upper, work, self.root = (os.path.join(self.directory, part) for part in ("upper", "work", "root"))
         for part in (upper, work, self.root):
             os.mkdir(part, 0o755)
         layers = f"lowerdir={common_root()},upperdir={upper},workdir={work}"
@@ -72,7 +72,7 @@ class Host:
             shutil.copy(os.path.join(PACKAGE, file), self.inside(directory))
         self.write("etc/hostname", f"{name}\n")
         self.write("etc/machine-id", "")
-        self.console = os.path.join(self.folder, "console")
+        self.console = os.path.join(self.directory, "console")
 
     def start(self):
         with open(self.console, "wb") as console:
@@ -123,4 +123,4 @@ class Host:
         if self.process is not None:
             self.kill()
         run("umount", "-l", self.root)
-        shutil.rmtree(self.folder)
+        shutil.rmtree(self.directory)

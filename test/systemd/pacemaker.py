@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""The resource agent under Debian's Pacemaker, on three hosts with a real systemd each, set up by the commands of
-docs/services.md: a web server whose files are on the volume."""
+"""Tests the resource agent under Debian's Pacemaker, on three hosts that each run a real systemd. The commands of
+docs/services.md set up a web server whose files are on the volume."""
 
 import os
 import re

@@ -23,7 +23,7 @@ from support import run, tool, wait_until
 
 # PostgreSQL syncs each of its thousand files after a crash, and replays its log.
 DATABASE_STARTS_IN = 5
-ANSWERS_BETWEEN = 50
+REPLIES_BETWEEN = 50
 
 NGINX = """server {
   listen 8080 default_server;
@@ -43,7 +43,8 @@ def read(process, name):
 
 
 def processes(command):
-    """The processes on all hosts whose command line starts with this, without children that have not yet set their own."""
+    """The processes on all hosts whose command line starts with this, without children that have not yet set their
+    own."""
     found = {process for process in filter(str.isdigit, os.listdir("/proc")) if read(process, "cmdline").startswith(command)}
     return [int(process) for process in found if not found & set(read(process, "stat").rpartition(")")[2].split()[1:2])]
 
@@ -173,7 +174,7 @@ class Units(OnHosts):
     def strike(self, what, most):
         """Applies the fault to the serving host. Another host must take over before the outage exceeds the limit."""
         answered = len(self.client.answers)
-        wait_until(lambda: len(self.client.answers) > answered + ANSWERS_BETWEEN, "clients are served for a while")
+        wait_until(lambda: len(self.client.answers) > answered + REPLIES_BETWEEN, "clients are served for a while")
         [struck] = self.has_address()
         begin = time.monotonic()
         what(struck)
@@ -197,7 +198,7 @@ class Units(OnHosts):
         host.run("ip", "link", "set", "eth0", "down")
 
     def signal_all(self, host, number):
-        """Twice, because some processes may just be starting."""
+        """Signals all of the host's processes twice, because some may just be starting."""
         for _ in range(2):
             for process in filter(str.isdigit, os.listdir("/proc")):
                 with contextlib.suppress(ProcessLookupError):
@@ -205,7 +206,7 @@ class Units(OnHosts):
                         os.kill(int(process), number)
 
     def pause(self, host):
-        """As a hypervisor does."""
+        """Pauses the whole host, as a hypervisor does."""
         self.signal_all(host, signal.SIGSTOP)
 
     def strike_in_every_way(self, slower=0):
@@ -230,7 +231,7 @@ class Units(OnHosts):
         return [host for host in self.hosts if host.run("systemctl", "is-active", "-q", "nginx", check=False).returncode == 0]
 
     def test_web_server(self):
-        """As a unit, and with files of the volume."""
+        """nginx runs as a systemd unit, and serves files from the volume."""
         self.make_web_site()
         self.server = "nginx: master"
         self.service("add", "web", "--unit", "nginx.service", "--address", f"{self.address}/24", "--prefer", "vm1,vm2",

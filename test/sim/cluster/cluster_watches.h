@@ -12,7 +12,7 @@ class Simulation;
 Task<void> watch_votes(Simulation& simulation);
 
 /// Copies the disk, and queries the nodes as a mount does before it writes. Every surviving node that replies must
-/// expose the copy, and the original must never be taken for one.
+/// expose the copy, and the original must never be mistaken for a copy.
 Task<void> watch_copies(Simulation& simulation, Random random);
 
 }  // namespace corral::sim

@@ -89,7 +89,7 @@ class PathSimulation {
     writers_.erase(killed);
   }
 
-  /// One path stays up: with none, the lease decides, which is not simulated here.
+  /// One path always stays up. With all paths down the lease would decide, and this scenario does not simulate leases.
   Task<void> disturb(SimulatedPaths& host, bool new_nexuses) {
     constexpr std::array kStates{PathState::up,          PathState::up,      PathState::up,    PathState::hung,
                                  PathState::unavailable, PathState::offline, PathState::absent};
@@ -118,7 +118,7 @@ class PathSimulation {
     }
   }
 
-  /// A mount that shares its key cannot always tell whether the other one has registered a path too late.
+  /// A mount that shares its key cannot always tell whether the other mount registered a path after a fence.
   bool is_excused(const Error& error) const { return registering_ > 0 && (error.code() == ENODEV || shares_key_); }
 
   Task<void> fight_back(MultipathMount& mount) {
@@ -134,7 +134,7 @@ class PathSimulation {
       key_ = ReservationKey(key_.value + 1);
       writers_.push_back(std::make_unique<Writer>(victim_));
       if (co_await writers_.back()->mount.multipath.register_and_ignore(key_, false)) break;
-      // As the next mount does for an incarnation that has died.
+      // Fence the key, as the next mount does for a dead incarnation.
       while (!co_await disk_.fence(key_))
         co_await executor_.sleep_for(100ms);
     }

@@ -25,7 +25,7 @@ bool child_has_score(const std::string& score, bool privileged) {
 }  // namespace
 
 TEST_CASE("a program does not inherit the OOM score adjustment of the mount, which keeps it") {
-  // Only raising it needs no privilege.
+  // An unprivileged process can only raise its oom_score_adj.
   constexpr const char* kOwn = "/proc/self/oom_score_adj";
   const std::string before = first_line(kOwn);
   std::ofstream(kOwn) << 0;

@@ -14,7 +14,7 @@ TEST_CASE("a thread is being killed when the kernel has marked it so, and not fo
 
 TEST_CASE("a process that closes its files at its end is told from others") {
   const std::string rest = " 1 2 2 0 -1 ";
-  CHECK(shows_exiting("77 (sh) D" + rest + "4194564 99 0"));  // PF_EXITING beside others
+  CHECK(shows_exiting("77 (sh) D" + rest + "4194564 99 0"));  // PF_EXITING among other flags
   CHECK(shows_exiting("77 (a (b) 1 2) R 3) D" + rest + "4 99 0"));
   CHECK_FALSE(shows_exiting("77 (sh) D" + rest + "4194560 99 0"));
   CHECK_FALSE(shows_exiting("77 (sh) D"));

@@ -29,7 +29,7 @@ struct Program {
     if (uses) co_await user.stay(over);
     ended = true;
   }
-  /// Its last write completes before the slot is freed.
+  /// The tool's last write completes before the slot is freed.
   void end() {
     uses = false;
     over.set();
@@ -78,11 +78,11 @@ TEST_CASE("a program that uses the volume alone and a node never work at the sam
     }
     program.end();
     REQUIRE(cluster.run_until(5s, [&] { return program.ended; }));
-    // It leaves nothing that a node would have to wait for.
+    // The tool leaves nothing that a node would have to wait for.
     if (!cluster.node(0).serves()) cluster.start(1);
     REQUIRE(cluster.run_until(10s, [&] { return cluster.node(0).serves() || cluster.node(1).serves(); }));
   }
-  // Either can come first.
+  // Either the tool or the node can win the race.
   CHECK(programs > 5);
   CHECK(nodes > 5);
 }

@@ -1,4 +1,4 @@
-// Which changes of a logical volume's table are noticed, on one host and between hosts.
+// Tests which changes to a logical volume's table are detected, on one host and between hosts.
 #include <cstring>
 
 #include "base/aligned_buffer.h"

@@ -1,4 +1,4 @@
-// Reservations of an NVMe namespace, whatever target offers it.
+// Tests reservations on an NVMe namespace, with the behaviours of different targets.
 #include "disk/nvme/nvme_reservations.h"
 
 #include <memory>

@@ -54,7 +54,7 @@ class Devices {
     return underlying_disks(makedev(major, minor), sys_,
                             [this](dev_t device) -> Result<std::vector<std::string>> { return types_.at(device); });
   }
-  /// Their names, one after the other.
+  /// Returns the names of the device's underlying disks, each followed by a space.
   std::string names(unsigned major, unsigned minor) const {
     std::string names;
     for (const UnderlyingDisk& disk : must(beneath(major, minor)))

@@ -1,4 +1,4 @@
-// Reservations and fencing over paths that fail, hang, return and arrive late.
+// Reservations and fencing over paths that fail, hang, recover and appear late.
 #include <cstdlib>
 
 #include "fence/reserved_disk.h"

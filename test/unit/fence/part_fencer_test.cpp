@@ -70,7 +70,7 @@ TEST_CASE("a node is fenced when it can write to none of the disks any more") {
   CHECK(code_of(parts.run(one->fencer.fence(two->self, {}))) == ETIMEDOUT);
   CHECK_FALSE(parts.run(one->fencer.verify(two->self)));
   CHECK(parts.run(two->write(2)) == 0);
-  // It has lost the first disk, and ends itself.
+  // The victim has lost its key on the first disk, and ends its incarnation.
   CHECK(code_of(parts.maintain(*two, {})) == EBADE);
   lost.remove_fault(fault);
   must(parts.run(one->fencer.fence(two->self, {})));
@@ -308,7 +308,7 @@ class Story {
     while (!over()) {
       PartIncarnation life(hosts_, *volumes_[volume], host, ++lives_);
       while (!co_await join(life, shown_[volume][host])) {
-        // At the end nothing may keep a node out.
+        // Once the faults have stopped, every node must be able to rejoin.
         if (now() > Time{} + kEnd + 600s) {
           FAIL_CHECK("host " << host << " does not come back");
           co_return;

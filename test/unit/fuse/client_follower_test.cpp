@@ -9,7 +9,7 @@
 using namespace corral;
 
 namespace {
-/// Of a thousand periods.
+/// Returns in how many of 1000 periods the FUSE server follows the client.
 int periods_followed(FollowChoice& choice, double following, double free) {
   int followed = 0;
   for (int period = 0; period < 1000; ++period) {
