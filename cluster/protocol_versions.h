@@ -8,9 +8,10 @@
 namespace corral::cluster {
 
 /// The newest version that this release supports. It covers all messages on all channels.
-constexpr std::uint32_t kProtocolVersion = 5;
-/// How many earlier versions this release also supports. It is 1, so that a cluster can be upgraded node by node.
-constexpr std::uint8_t kOlderProtocols = 1;
+constexpr std::uint32_t kProtocolVersion = 6;
+/// How many earlier versions this release also supports. They include the last release's, so that a cluster can be
+/// upgraded node by node.
+constexpr std::uint8_t kOlderProtocols = 2;
 
 /// A contiguous range of supported versions.
 struct ProtocolVersions {

@@ -46,7 +46,8 @@ class ControlSocket {
   /// `stop` is requested, because the client has gone, it ends as soon as it can.
   using Answer = std::function<Task<Result<nlohmann::json>>(nlohmann::json request, std::stop_token stop)>;
 
-  static constexpr std::size_t kMostRequestBytes = 4096;
+  /// Enough for the longest definition of a service, quoted as a JSON string.
+  static constexpr std::size_t kMostRequestBytes = std::size_t{132} * 1024;
 
   /// Listens at the path, whose folder is made if need be, and removes sockets of dead processes from that folder.
   /// EADDRINUSE: another process listens there. The loop outlives the socket.

@@ -101,7 +101,7 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
     co_return fail(ESHUTDOWN, "{}: the cluster has lost this node: {}", parts_.arguments.directory, why_none_);
   if (MountCommands::knows(request)) co_return co_await commands_->run(std::move(request), std::move(stop));
   const std::string command = command_of(request);
-  if (command == "services") co_return co_await parts_.services.answer(std::move(request));
+  if (command == "services") co_return co_await parts_.services.answer(std::move(request), std::move(stop));
   CO_TRY(nlohmann::json answer, report_->answer(request));
   if (command == "status") parts_.services.add_to(answer);
   co_return answer;

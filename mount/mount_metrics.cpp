@@ -115,12 +115,24 @@ void add_paths(std::string& out, const json& paths) {
                        label(path.value("path", "")), path.value("up", false) ? 1 : 0);
 }
 
-void add_services(std::string& out, const json& services) {
+void add_services(std::string& out, const json& status) {
+  if (status.contains("service_problems")) {
+    head(out, "corral_service_problems", "gauge", "Reasons why a service does not run or could not fail over");
+    out += fmt::format("corral_service_problems {}\n", status.at("service_problems").size());
+  }
+  const json services = status.value("services", json::array());
   if (services.empty()) return;
-  head(out, "corral_service_here", "gauge", "1 if this node runs the service");
-  for (const json& service : services)
-    out += fmt::format("corral_service_here{{service=\"{}\"}} {}\n", label(service.value("name", "")),
-                       service.value("here", false) ? 1 : 0);
+  const auto add = [&](const char* name, const char* help, std::size_t (*value)(const json&)) {
+    head(out, name, "gauge", help);
+    for (const json& service : services)
+      out += fmt::format("{}{{service=\"{}\"}} {}\n", name, label(service.value("name", "")), value(service));
+  };
+  add("corral_service_here", "1 if this node runs the service",
+      [](const json& service) -> std::size_t { return service.value("here", false) ? 1 : 0; });
+  add("corral_service_running", "1 if the service runs on any node, and has passed its first check",
+      [](const json& service) -> std::size_t { return service.value("state", "") == "running" ? 1 : 0; });
+  add("corral_service_standby_nodes", "Nodes that could take the service over",
+      [](const json& service) { return service.value("standby", json::array()).size(); });
 }
 }  // namespace
 
@@ -138,7 +150,7 @@ std::string open_metrics(const json& status, const json& counters) {
     out += fmt::format("corral_nodes_not_recovered {}\n", status.at(unrecovered).size());
   }
   add_paths(out, status.value("paths", json::array()));
-  add_services(out, status.value("services", json::array()));
+  add_services(out, status);
   add_values(out, kGauges, "gauge", counters);
   add_values(out, kCounters, "counter", counters);
   add_latencies(out, counters.at("requests"));

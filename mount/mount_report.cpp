@@ -59,6 +59,7 @@ std::string_view lockspace_name(dlm::LockspaceId lockspace) {
   if (lockspace == kGlocks) return "glock";
   if (lockspace == kPosixLocks) return "fcntl";
   if (lockspace == kFileLocks) return "flock";
+  if (lockspace == kServiceLocks) return "service";
   return "unknown";
 }
 
@@ -103,6 +104,7 @@ std::optional<std::uint64_t> parse_hexadecimal(std::string_view digits) {
 /// Adds the type and the number that the resource's name contains: those of a glock, as glock_resource() writes them,
 /// or the number of the inode whose ranges are locked, as dlm::PosixLocks writes it.
 void add_name(const dlm::ResourceName& name, json& into) {
+  if (name.lockspace() == kServiceLocks) return;
   if (const std::optional<GlockName> data = data_glock_of(name)) {
     into["type"] = type_name(std::to_underlying(data->type));
     into["number"] = data->number;

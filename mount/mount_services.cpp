@@ -22,13 +22,19 @@ MountServices::MountServices(Parts parts)
 MountServices::~MountServices() = default;
 
 void MountServices::attach(MountLife& incarnation) {
-  if (!parts_.arguments.services || incarnation.loss()) return;
-  if (incarnation.node() == nullptr || parts_.arguments.local_locks)
-    return parts_.log.error(
+  if (incarnation.loss()) return;
+  if (parts_.arguments.services && (incarnation.node() == nullptr || parts_.arguments.local_locks))
+    parts_.log.error(
         "{}: option services has no effect: it needs a cluster volume and cluster-wide locks (no localflocks)",
         parts_.arguments.directory);
+  if (incarnation.node() == nullptr) return;
   incarnation_ = &incarnation;
   begin();
+}
+
+std::string MountServices::refusal() const {
+  if (!parts_.arguments.services) return "it is mounted without -o services";
+  return parts_.arguments.local_locks ? "it is mounted with -o localflocks" : "";
 }
 
 void MountServices::lost() {
@@ -43,6 +49,7 @@ void MountServices::begin() {
                                                                     .node = *incarnation_->node(),
                                                                     .listener = incarnation_->listener(),
                                                                     .directory = parts_.arguments.directory,
+                                                                    .refusal = refusal(),
                                                                     .log = parts_.log,
                                                                     .on_event = parts_.on_event});
 }
@@ -57,9 +64,11 @@ Task<void> MountServices::end() {
   manager_.reset();
 }
 
-Task<Result<nlohmann::json>> MountServices::answer(nlohmann::json request) {
+Task<Result<nlohmann::json>> MountServices::answer(nlohmann::json request, std::stop_token stop) {
   const std::string& directory = parts_.arguments.directory;
-  if (!parts_.arguments.services) co_return fail(EOPNOTSUPP, "{}: is mounted without -o services", directory);
+  const bool only_asks = manager_ && !request.contains("leave") && !ServiceManager::is_change(request);
+  if (!parts_.arguments.services && !only_asks)
+    co_return fail(EOPNOTSUPP, "{}: is mounted without -o services", directory);
   if (request.contains("leave")) {
     co_await end();
     unmounting_.spawn(begin_unless_unmounted(++unmountings_));
@@ -69,8 +78,7 @@ Task<Result<nlohmann::json>> MountServices::answer(nlohmann::json request) {
   if (!manager_)
     co_return fail(EAGAIN, "{}: services are unavailable: it is being unmounted, or its volume has no cluster",
                    directory);
-  manager_->look_now();
-  co_return manager_->report();
+  co_return co_await manager_->answer(std::move(request), std::move(stop));
 }
 
 /// The command may have died without reporting a refused unmount.
@@ -80,7 +88,10 @@ Task<void> MountServices::begin_unless_unmounted(std::uint64_t unmounting) {
 }
 
 void MountServices::add_to(nlohmann::json& status) const {
-  if (manager_) status["services"] = manager_->report()["services"];
+  if (!manager_) return;
+  nlohmann::json report = manager_->report();
+  status["services"] = std::move(report["services"]);
+  status["service_problems"] = std::move(report["problems"]);
 }
 
 }  // namespace corral

@@ -1,12 +1,14 @@
 /// A mount's services across its incarnations. ServiceManager manages them within one.
 ///
 /// Services start when an incarnation serves, and stop before it ends. They are also stopped before an administrator's
-/// unmount, because they may be using the volume, and restart if the unmount fails.
+/// unmount, because they may be using the volume, and restart if the unmount fails. A cluster mount without
+/// -o services has a manager too, which only reports.
 #pragma once
 
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <stop_token>
 #include <string>
 
 #include <nlohmann/json_fwd.hpp>
@@ -44,20 +46,22 @@ class MountServices {
   /// Returns when no service process is left on this node.
   Task<void> end();
   /// False if end() would have nothing to wait for.
-  bool begun() const { return manager_ != nullptr; }
+  bool begun() const { return manager_ != nullptr && refusal().empty(); }
 
   /// "leave" stops the services before an unmount, and waits for them. "stay" restarts them after a refused unmount.
-  /// Both return ServiceManager::report(). Fails with EOPNOTSUPP without -o services, and with EAGAIN while services
-  /// are stopped.
-  Task<Result<nlohmann::json>> answer(nlohmann::json request);
-  /// Adds "services" to the mount's status.
+  /// Other requests go to ServiceManager::answer(). Fails with EOPNOTSUPP for a change without -o services, and with
+  /// EAGAIN while services are stopped.
+  Task<Result<nlohmann::json>> answer(nlohmann::json request, std::stop_token stop);
+  /// Adds "services" and "service_problems" to the mount's status.
   void add_to(nlohmann::json& status) const;
 
  private:
+  /// Why this mount runs no services, or nothing.
+  std::string refusal() const;
   Task<void> begin_unless_unmounted(std::uint64_t unmounting);
 
   Parts parts_;
-  MountLife* incarnation_ = nullptr;  ///< the current incarnation, if it can run services
+  MountLife* incarnation_ = nullptr;  ///< the current incarnation, if it is a cluster's
   std::unique_ptr<ServiceManager> manager_;
   Mutex ending_;
   std::uint64_t unmountings_ = 0;  ///< how often they were stopped for an unmount

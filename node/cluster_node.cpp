@@ -98,6 +98,7 @@ Link& ClusterNode::open(Member self) {
   incarnation_.lock_manager.reset();
   incarnation_.self = self;
   Link& link = environment_.links.open(self);
+  link_ = &link;
   incarnation_.lock_manager =
       std::make_unique<dlm::LockManager>(environment_.executor, link, dlm::Limits{}, incarnation_.log, glock_family);
   lock_space_ =

@@ -71,6 +71,7 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   /// After join().
   LockSpace& lock_space() { return *lock_space_; }
   DlmFileLocks& file_locks() { return *file_locks_; }
+  Link& link() { return *link_; }
   dlm::LockManager& lock_manager() { return *incarnation_.lock_manager; }
   const dlm::LockManager& lock_manager() const { return *incarnation_.lock_manager; }
   JournalId journal() const { return JournalId(incarnation_.self.node.value); }
@@ -139,6 +140,7 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   bool fencing_kept_ = false;  ///< fencing_.maintain() runs
   bool left_ = false;
   std::vector<cluster::PoorLink> last_poor_links_;
+  Link* link_ = nullptr;
   std::unique_ptr<DlmLockSpace> lock_space_;
   std::unique_ptr<DlmFileLocks> file_locks_;
   std::unique_ptr<FileNotices> notices_;

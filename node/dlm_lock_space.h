@@ -34,6 +34,7 @@ namespace corral {
 inline constexpr dlm::LockspaceId kGlocks{1};
 inline constexpr dlm::LockspaceId kPosixLocks{2};  ///< fcntl
 inline constexpr dlm::LockspaceId kFileLocks{3};   ///< flock
+inline constexpr dlm::LockspaceId kServiceLocks{4};
 
 dlm::ResourceName glock_resource(GlockName name);
 /// The inverse, for a resource that names a data glock.

@@ -12,6 +12,7 @@
 #include <netinet/in.h>
 
 #include "cluster/net/address.h"
+#include "node/floating_addresses.h"
 
 namespace corral {
 
@@ -75,12 +76,15 @@ std::vector<cluster::Address> choose_addresses(const std::vector<InterfaceAddres
 }
 
 Result<std::vector<cluster::Address>> addresses_of_host() {
+  std::set<cluster::Address> floating = floating_addresses();
   ifaddrs* list = nullptr;
   if (getifaddrs(&list) != 0) return fail(errno, "cannot list this host's addresses: {}", std::strerror(errno));
   std::vector<InterfaceAddress> candidates;
   for (const ifaddrs* one = list; one != nullptr; one = one->ifa_next)
     if (auto candidate = candidate_of(*one)) candidates.push_back(*std::move(candidate));
   freeifaddrs(list);
+  floating.merge(floating_addresses());
+  std::erase_if(candidates, [&](const InterfaceAddress& one) { return floating.contains(one.address); });
   if (candidates.empty()) return std::vector{cluster::address_of(in6_addr(IN6ADDR_LOOPBACK_INIT))};
   return choose_addresses(candidates);
 }

@@ -23,7 +23,7 @@ struct InterfaceAddress {
 std::vector<cluster::Address> choose_addresses(const std::vector<InterfaceAddress>& candidates);
 
 /// choose_addresses() of the interfaces that are up, without loopback and link-local addresses, which mean nothing on
-/// another host. Where there are none: the loopback's.
+/// another host, and without the addresses of services, which move away. Where there are none: the loopback's.
 Result<std::vector<cluster::Address>> addresses_of_host();
 
 }  // namespace corral

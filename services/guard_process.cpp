@@ -28,6 +28,7 @@
 #include "services/descendants.h"
 #include "services/service.h"
 #include "services/service_addresses.h"
+#include "services/service_log.h"
 #include "services/unit_commands.h"
 
 namespace corral {
@@ -63,8 +64,10 @@ Duration slept() {
 }
 
 /// Execs the command in a new process, without the guard's privileges and descriptors.
-[[noreturn]] void become(const std::string& command, const ControlGroup& group) {
+[[noreturn]] void become(const std::string& command, const ControlGroup& group, int output, int errors) {
   group.enter();
+  dup2(output, STDOUT_FILENO);
+  dup2(errors, STDERR_FILENO);
   setsid();
   // If the guard itself is killed, at least this first process dies with it.
   prctl(PR_SET_PDEATHSIG, SIGKILL);
@@ -98,7 +101,7 @@ class Guard {
   void take(const json& message);
   bool may_run() const;
   void start();
-  pid_t start_command(const std::string& command);
+  pid_t start_command(const std::string& command, bool is_check = false);
   void say(const json& message) const;
   void say_state(const char* state) const;
   void wait();
@@ -118,6 +121,8 @@ class Guard {
   FileDescriptor signals_;
   FileDescriptor listener_;  ///< only kept open
   Service service_;
+  std::string log_file_;
+  ServiceLog log_;
   std::optional<ServiceAddresses> addresses_;
   ControlGroup group_;
   Phase phase_ = Phase::starting;
@@ -166,6 +171,7 @@ bool Guard::take_first_message() {
   const auto service = Service::parse(message.value("name", ""), message.value("definition", ""));
   if (!service) return false;
   service_ = *service;
+  log_file_ = message.value("log", "");
   take(message);
   // The parent may have died before the prctl.
   mount_ended_ = getppid() != message.value("parent", 0);
@@ -192,9 +198,10 @@ void Guard::take(const json& message) {
     if (until_ != Time{} && !may_run()) return;
     until_ = Time(std::chrono::nanoseconds(until->get<std::int64_t>()));
     slept_ = slept();
+    say({{"renewed", true}});
   }
   if (message.contains("stop")) stop();
-  if (message.contains("kill")) kill_all("the node is no longer a cluster member", true);
+  if (message.contains("kill")) kill_all(message.value("kill", ""), true);
 }
 
 bool Guard::may_run() const {
@@ -210,9 +217,11 @@ void Guard::say_state(const char* state) const {
   say({{"state", state}, {"group", group_.directory()}});
 }
 
-pid_t Guard::start_command(const std::string& command) {
+/// A check prints the same reply every few seconds, so only its errors are kept. Standard input is /dev/null.
+pid_t Guard::start_command(const std::string& command, bool is_check) {
+  const int log = log_.input().value_or(STDIN_FILENO);
   const pid_t process = fork();
-  if (process == 0) become(command, group_);
+  if (process == 0) become(command, group_, is_check ? STDIN_FILENO : log, log);
   return process;
 }
 
@@ -291,7 +300,7 @@ void Guard::check() {
     kill(-checking_, SIGKILL);
     return;
   }
-  checking_ = start_command(check_command());
+  checking_ = start_command(check_command(), true);
   check_due_ = now() + kLongestCheck;
 }
 
@@ -354,9 +363,11 @@ int Guard::run() {
   sigprocmask(SIG_BLOCK, &signals, nullptr);
   signals_ = FileDescriptor(signalfd(-1, &signals, SFD_CLOEXEC | SFD_NONBLOCK));
   prctl(PR_SET_PDEATHSIG, kDeath);
-  prctl(PR_SET_CHILD_SUBREAPER, 1);
   hold_on_to_time();
   if (!take_first_message() || mount_ended_) return 1;
+  // The logger is orphaned first, so that it is not taken for a process of the service.
+  log_ = ServiceLog::start(service_, log_file_);
+  prctl(PR_SET_CHILD_SUBREAPER, 1);
   // Starting a process can take a long time.
   if (phase_ != Phase::killing && !may_run()) return 1;
   start();
@@ -379,6 +390,7 @@ int Guard::run() {
   if (addresses_) addresses_->remove();
   group_.remove();
   const bool by_itself = phase_ == Phase::starting || phase_ == Phase::running;
+  log_.end(reason_);
   say({{"ended", reason_}, {"failed", failed_ || by_itself}});
   return 0;
 }

@@ -12,10 +12,11 @@
 ///
 /// Messages are JSON objects, one per packet, on the guard's standard input. Times are CLOCK_MONOTONIC.
 ///
-///   to the guard    {"name", "definition", "parent", "until_ns"} with the socket, as the first message
-///                   {"until_ns"} extends the deadline; {"stop"} stops cleanly; {"kill"} kills at once
+///   to the guard    {"name", "definition", "log", "parent", "until_ns"} with the socket, as the first message
+///                   {"until_ns"} extends the deadline; {"stop"} stops cleanly; {"kill": the reason} kills at once
 ///                   "kill" in the first message stops a systemd unit that another guard has left behind
 ///   from the guard  {"state": "starting", "running" or "stopping", "group": the cgroup directory}
+///                   {"renewed"} for each deadline that it has accepted
 ///                   {"ended": the reason, "failed": whether it was unexpected}, as the last message
 #pragma once
 

@@ -7,6 +7,7 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/fnv.h"
 #include "base/quoted.h"
 #include "services/service_address.h"
 
@@ -130,6 +131,20 @@ std::string Service::text() const {
          "\n";
 }
 
+std::uint64_t Service::revision() const {
+  return fnv1a(text()) | 1;
+}
+
+bool Service::runs_like(const Service& other) const {
+  Service same = other;
+  same.prefer = prefer;
+  same.enabled = enabled;
+  same.move_to = move_to;
+  same.moves = moves;
+  same.starts = starts;
+  return same == *this;
+}
+
 Result<> Service::validate_fields() const {
   if (!is_service_name(name))
     return fail(EINVAL, "\"{}\" is not a valid service name: use up to {} letters, digits, \"-\", \"_\" and \".\"",
@@ -148,6 +163,8 @@ Result<> Service::validate_fields() const {
   if (check_interval < std::chrono::seconds(1) || check_interval > std::chrono::hours(1))
     return fail(EINVAL, "the check interval must be 1 to 3600 seconds");
   if (check_failures == 0) return fail(EINVAL, "the number of check failures must be at least 1");
+  if (text().size() > kMostDefinitionBytes)
+    return fail(EINVAL, "a definition has at most {} bytes: put a long command into a script", kMostDefinitionBytes);
   return {};
 }
 

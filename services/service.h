@@ -1,8 +1,9 @@
-/// The definition of a failover service. `corral service` stores it in /.corral/services/NAME.json on the volume, and
-/// docs/services.md explains the fields.
+/// The definition of a failover service. docs/services.md explains the fields, and service_definitions.h where they are
+/// stored.
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -29,21 +30,31 @@ struct Service {
   std::uint64_t moves = 0;               ///< incremented by each move command
   std::uint64_t starts = 0;              ///< incremented by each start command, which clears failures
 
-  /// Parses the file's text. Fails with EINVAL and the reason.
+  /// Parses the stored text. Fails with EINVAL and the reason.
   static Result<Service> parse(std::string name, std::string_view text);
   std::string text() const;
   /// Validates the fields. Fails with EINVAL and the reason.
   Result<> validate_fields() const;
+  /// Identifies this definition among nodes. It is never 0.
+  std::uint64_t revision() const;
+  /// Whether an instance that was started with this definition also satisfies the other.
+  bool runs_like(const Service& other) const;
   bool operator==(const Service&) const = default;
 };
+
+/// By name. An error says why the definition is refused.
+using Services = std::map<std::string, Result<Service>>;
 
 /// Letters, digits, "-", "_" and ".", at most 64, not beginning with a dot.
 bool is_service_name(std::string_view name);
 
+// Where nodes of protocol versions 4 and 5 keep definitions (service_files.h).
 inline constexpr const char* kCorralDirectory = ".corral";     ///< in the volume's root directory
 inline constexpr const char* kServicesDirectory = "services";  ///< in kCorralDirectory
 inline constexpr const char* kDefinitionEnding = ".json";
-inline constexpr const char* kLockEnding = ".lock";  ///< the node that holds its flock runs the service
+inline constexpr const char* kLockEnding = ".lock";      ///< the node that holds its flock runs the service
+inline constexpr const char* kChangesFile = ".changes";  ///< a command holds its flock while it changes a definition
+
 inline constexpr std::size_t kMostDefinitionBytes = 65536;
 inline constexpr std::size_t kMostServices = 256;
 

@@ -3,10 +3,11 @@
 #include <algorithm>
 #include <cerrno>
 #include <cstring>
+#include <span>
 #include <utility>
+#include <vector>
 
 #include <arpa/inet.h>
-#include <ifaddrs.h>
 #include <linux/if_packet.h>
 #include <linux/netlink.h>
 #include <linux/rtnetlink.h>
@@ -39,41 +40,84 @@ Result<FileDescriptor> open_socket(int family, int type, int protocol) {
   return socket;
 }
 
-/// An rtnetlink(7) request for one address of an interface.
-struct AddressRequest {
-  nlmsghdr head{};
-  ifaddrmsg message{};
-  std::array<std::byte, 64> attributes{};
-
-  AddressRequest(std::uint16_t type, std::uint16_t flags, const ServiceAddress& address, int index) {
-    head = {.nlmsg_len = NLMSG_LENGTH(sizeof(message)),
-            .nlmsg_type = type,
-            .nlmsg_flags = static_cast<std::uint16_t>(NLM_F_REQUEST | NLM_F_ACK | flags),
-            .nlmsg_seq = 1,
-            .nlmsg_pid = 0};
-    message = {.ifa_family = static_cast<std::uint8_t>(address.family),
-               .ifa_prefixlen = address.prefix,
-               .ifa_flags = static_cast<std::uint8_t>(address.family == AF_INET6 ? IFA_F_NODAD : 0),
-               .ifa_scope = RT_SCOPE_UNIVERSE,
-               .ifa_index = static_cast<std::uint32_t>(index)};
-    add(IFA_LOCAL, address);
-    add(IFA_ADDRESS, address);
+/// An rtnetlink(7) request.
+class NetlinkRequest {
+ public:
+  template <class Message>
+  NetlinkRequest(std::uint16_t type, std::uint16_t flags, const Message& message) : type_(type), flags_(flags) {
+    append(std::as_bytes(std::span(&message, 1)));
+  }
+  /// All values are a multiple of four bytes long, so they need no padding.
+  template <class Value>
+  void add(std::uint16_t type, const Value& value) {
+    add_bytes(type, std::as_bytes(std::span(&value, 1)));
+  }
+  void add(std::uint16_t type, const ServiceAddress& address) {
+    add_bytes(type, std::span(address.bytes).first(address.size()));
+  }
+  std::vector<std::byte> bytes() const {
+    const nlmsghdr head{.nlmsg_len = static_cast<std::uint32_t>(NLMSG_LENGTH(body_.size())),
+                        .nlmsg_type = type_,
+                        .nlmsg_flags = static_cast<std::uint16_t>(NLM_F_REQUEST | NLM_F_ACK | flags_),
+                        .nlmsg_seq = 1,
+                        .nlmsg_pid = 0};
+    std::vector<std::byte> all(sizeof(head));
+    std::memcpy(all.data(), &head, sizeof(head));
+    all.insert(all.end(), body_.begin(), body_.end());
+    return all;
   }
 
  private:
-  void add(std::uint16_t type, const ServiceAddress& address) {
-    const rtattr attribute{.rta_len = static_cast<std::uint16_t>(RTA_LENGTH(address.size())), .rta_type = type};
-    std::byte* at = attributes.data() + (head.nlmsg_len - NLMSG_LENGTH(sizeof(message)));
-    std::memcpy(at, &attribute, sizeof(attribute));
-    std::memcpy(at + RTA_LENGTH(0), address.bytes.data(), address.size());
-    head.nlmsg_len += RTA_ALIGN(attribute.rta_len);
+  void add_bytes(std::uint16_t type, std::span<const std::byte> value) {
+    const rtattr attribute{.rta_len = static_cast<std::uint16_t>(RTA_LENGTH(value.size())), .rta_type = type};
+    append(std::as_bytes(std::span(&attribute, 1)));
+    append(value);
   }
+  void append(std::span<const std::byte> bytes) { body_.insert(body_.end(), bytes.begin(), bytes.end()); }
+
+  std::uint16_t type_;
+  std::uint16_t flags_;
+  std::vector<std::byte> body_;
 };
 
+NetlinkRequest address_request(std::uint16_t type, std::uint16_t flags, const ServiceAddress& address, int index) {
+  NetlinkRequest request(type, flags,
+                         ifaddrmsg{.ifa_family = static_cast<std::uint8_t>(address.family),
+                                   .ifa_prefixlen = address.prefix,
+                                   .ifa_flags = 0,
+                                   .ifa_scope = RT_SCOPE_UNIVERSE,
+                                   .ifa_index = static_cast<std::uint32_t>(index)});
+  request.add(IFA_LOCAL, address);
+  request.add(IFA_ADDRESS, address);
+  return request;
+}
+
+/// The route to an IPv4 address's subnet. Its metric is higher than those of the host's own routes, and contains the
+/// host part of the address, so that services in one subnet do not remove each other's route.
+NetlinkRequest route_request(std::uint16_t type, std::uint16_t flags, const ServiceAddress& address, int index) {
+  constexpr std::uint32_t kLowestMetric = 1U << 30;
+  std::uint32_t number = 0;
+  std::memcpy(&number, address.bytes.data(), sizeof(number));
+  const std::uint32_t mask = ~std::uint32_t{0} << (32 - address.prefix);
+  rtmsg route{};
+  route.rtm_family = AF_INET;
+  route.rtm_dst_len = address.prefix;
+  route.rtm_table = RT_TABLE_MAIN;
+  route.rtm_protocol = RTPROT_STATIC;
+  route.rtm_scope = RT_SCOPE_LINK;
+  route.rtm_type = RTN_UNICAST;
+  NetlinkRequest request(type, flags, route);
+  request.add(RTA_DST, number & htonl(mask));
+  request.add(RTA_OIF, index);
+  request.add(RTA_PRIORITY, kLowestMetric + (ntohl(number) & ~mask));
+  return request;
+}
+
 /// Returns the kernel's reply: 0 or an errno.
-Result<int> ask_kernel(const AddressRequest& request) {
+Result<int> ask_kernel(const NetlinkRequest& request) {
   TRY(const FileDescriptor socket, open_socket(AF_NETLINK, SOCK_RAW, NETLINK_ROUTE));
-  if (send(socket.get(), &request, request.head.nlmsg_len, 0) < 0)
+  const std::vector<std::byte> bytes = request.bytes();
+  if (send(socket.get(), bytes.data(), bytes.size(), 0) < 0)
     return fail(errno, "cannot send a netlink address request: {}", std::strerror(errno));
   struct {
     nlmsghdr head;
@@ -183,35 +227,47 @@ bool ServiceAddress::is_near(const std::byte* other) const {
   return true;
 }
 
-Result<std::string> interface_near(const ServiceAddress& address) {
-  ifaddrs* list = nullptr;
-  if (getifaddrs(&list) != 0) return fail(errno, "cannot list this host's addresses: {}", std::strerror(errno));
-  std::string found;
-  for (const ifaddrs* one = list; one != nullptr && found.empty(); one = one->ifa_next) {
-    if (one->ifa_addr == nullptr || one->ifa_addr->sa_family != address.family || (one->ifa_flags & IFF_UP) == 0)
-      continue;
-    const void* bytes = address.family == AF_INET
-                            ? static_cast<const void*>(&reinterpret_cast<const sockaddr_in*>(one->ifa_addr)->sin_addr)
-                            : &reinterpret_cast<const sockaddr_in6*>(one->ifa_addr)->sin6_addr;
-    if (address.is_near(static_cast<const std::byte*>(bytes))) found = one->ifa_name;
-  }
-  freeifaddrs(list);
-  if (found.empty())
-    return fail(ENODEV, "no interface of this host has an address in the service's subnet: specify one (--interface)");
-  return found;
+/// Connecting a UDP socket chooses a route and a source, and sends nothing.
+std::optional<ServiceAddress> source_towards(const ServiceAddress& address) {
+  const FileDescriptor probe(socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0));
+  sockaddr_in end{};
+  end.sin_family = AF_INET;
+  end.sin_port = htons(1);
+  std::memcpy(&end.sin_addr, address.bytes.data(), sizeof(end.sin_addr));
+  socklen_t length = sizeof(end);
+  auto* any = reinterpret_cast<sockaddr*>(&end);
+  if (!probe || connect(probe.get(), any, length) != 0 || getsockname(probe.get(), any, &length) != 0)
+    return std::nullopt;
+  ServiceAddress source{.family = AF_INET, .prefix = 32};
+  std::memcpy(source.bytes.data(), &end.sin_addr, sizeof(end.sin_addr));
+  return source;
 }
 
-Result<bool> put_address(const ServiceAddress& address, const std::string& interface) {
-  TRY(const int index, index_of(interface));
-  TRY(const int error, ask_kernel(AddressRequest(RTM_NEWADDR, NLM_F_CREATE | NLM_F_EXCL, address, index)));
+Result<bool> put_address(const ServiceAddress& address, const AddressPlace& place) {
+  TRY(const int index, index_of(place.interface));
+  NetlinkRequest request = address_request(RTM_NEWADDR, NLM_F_CREATE | NLM_F_EXCL, address, index);
+  if (address.family == AF_INET6) {
+    request.add(IFA_FLAGS, std::uint32_t{IFA_F_NODAD});
+    request.add(IFA_CACHEINFO, ifa_cacheinfo{.ifa_prefered = 0, .ifa_valid = ~0U, .cstamp = 0, .tstamp = 0});
+  }
+  if (place.source) request.add(IFA_FLAGS, std::uint32_t{IFA_F_NOPREFIXROUTE});
+  TRY(const int error, ask_kernel(request));
   if (error != 0 && error != EEXIST)
-    return fail(error, "{}: cannot add the service's address: {}", interface, std::strerror(error));
+    return fail(error, "{}: cannot add the service's address: {}", place.interface, std::strerror(error));
+  if (!place.source) return error == 0;
+  NetlinkRequest route = route_request(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_EXCL, address, index);
+  route.add(RTA_PREFSRC, *place.source);
+  TRY(const int routed, ask_kernel(route));
+  if (routed != 0 && routed != EEXIST)
+    return fail(routed, "{}: cannot add a route to the service's subnet: {}", place.interface, std::strerror(routed));
   return error == 0;
 }
 
 Result<> remove_address(const ServiceAddress& address, const std::string& interface) {
   TRY(const int index, index_of(interface));
-  TRY(const int error, ask_kernel(AddressRequest(RTM_DELADDR, 0, address, index)));
+  TRY(const int error, ask_kernel(address_request(RTM_DELADDR, 0, address, index)));
+  // Most addresses have no route of their own.
+  if (address.family == AF_INET) TRY_VOID(ask_kernel(route_request(RTM_DELROUTE, 0, address, index)));
   if (error != 0 && error != EADDRNOTAVAIL)
     return fail(error, "{}: cannot remove the service's address: {}", interface, std::strerror(error));
   return {};

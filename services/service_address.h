@@ -5,6 +5,7 @@
 #include <array>
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -20,17 +21,33 @@ struct ServiceAddress {
   /// "10.0.0.100/24", "fd00::100/64". EINVAL.
   static Result<ServiceAddress> parse(std::string_view text);
   std::size_t size() const;  ///< of `bytes`
+  /// Whether the other is in this address's subnet.
+  bool covers(const ServiceAddress& other) const { return family == other.family && is_near(other.bytes.data()); }
+  /// Ignores the prefix length.
+  bool is(const ServiceAddress& other) const { return family == other.family && bytes == other.bytes; }
   /// Whether the other address, of `size()` bytes, is in the same subnet.
   bool is_near(const std::byte* other) const;
 };
 
-/// The interface that is up and has an address in the same subnet. Fails with ENODEV if there is none.
-Result<std::string> interface_near(const ServiceAddress& address);
+/// How an address is added, so that the kernel never prefers it as the source of a connection. Such a connection would
+/// break when the service moves, and a node that loses its connection to the disk or to its peers is fenced.
+///
+/// An IPv6 address is deprecated, which RFC 6724 (section 5, rule 3) avoids as a source. An IPv4 address becomes a
+/// source through the route to its subnet, which the kernel adds with it unless it is secondary (fib_add_ifaddr() in
+/// net/ipv4/fib_frontend.c). That route is replaced by one with the source that the host has used so far.
+struct AddressPlace {
+  std::string interface;
+  /// The host's own IPv4 address for the subnet. Without one, the kernel's route is used.
+  std::optional<ServiceAddress> source{};
+};
+
+/// The source of the host's connections to that IPv4 address, if it has a route.
+std::optional<ServiceAddress> source_towards(const ServiceAddress& address);
 
 /// Returns true if the address was added, and false if it already existed. IPv6 addresses skip duplicate address
 /// detection.
-Result<bool> put_address(const ServiceAddress& address, const std::string& interface);
-/// Succeeds if the address does not exist.
+Result<bool> put_address(const ServiceAddress& address, const AddressPlace& place);
+/// Also removes its route. Succeeds if the address does not exist.
 Result<> remove_address(const ServiceAddress& address, const std::string& interface);
 /// Sends a gratuitous ARP request, or an unsolicited neighbour advertisement.
 Result<> announce_address(const ServiceAddress& address, const std::string& interface);

@@ -1,13 +1,14 @@
 /// Manages the floating addresses of one service on this node.
 ///
 /// Each address is recorded in a local file before it is added. If the guard is killed, another process can therefore
-/// remove what it left behind.
+/// remove what it left behind. The files also tell these addresses from the host's own (node/floating_addresses.h).
 #pragma once
 
 #include <string>
 #include <vector>
 
 #include "base/clock.h"
+#include "services/host_network.h"
 #include "services/service.h"
 #include "services/service_address.h"
 
@@ -31,9 +32,11 @@ class ServiceAddresses {
   struct Placed {
     std::string text;
     ServiceAddress address;
-    std::string interface;
+    AddressPlace place;
+    bool beside_own;  ///< the host had an address with the same subnet there
   };
-  Result<> place(const std::string& text, const std::string& interface);
+  static bool may_restore(const Placed& one);
+  Result<> place(const std::string& text, const HostNetwork& network);
   Result<> note() const;
 
   std::vector<std::string> wanted_;

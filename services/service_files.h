@@ -1,8 +1,9 @@
-/// Reads the service definitions of a mounted volume. Their commands run as root on every node, so a definition that
-/// anyone but root could have written is rejected.
+/// The directory /.corral/services, where nodes of protocol versions 4 and 5 keep their services. NAME.json is a
+/// definition, and such a node runs the service while it holds the flock of NAME.lock.
+///
+/// The commands run as root on every node, so a definition that anyone but root could have written is refused.
 #pragma once
 
-#include <map>
 #include <string>
 
 #include "fs/filesystem.h"
@@ -10,14 +11,30 @@
 
 namespace corral {
 
-struct ServiceFile {
-  Result<Service> service;  ///< or the reason why it is unusable
-  BlockNo lock{0};          ///< the inode whose flock decides which node runs the service, or 0
+/// Appended to the name of a definition's file after its migration.
+inline constexpr const char* kMigratedEnding = ".migrated";
+
+/// Holds a lookup reference, so that the inode's number is not reused even if the file is deleted.
+class FoundFile {
+ public:
+  static Task<Result<FoundFile>> look_up(Filesystem& filesystem, BlockNo directory, std::string name);
+  FoundFile(FoundFile&& other) noexcept;
+  FoundFile& operator=(FoundFile&&) = delete;
+  ~FoundFile();
+  const Attributes& attributes() const { return attributes_; }
+  BlockNo inode() const { return attributes_.inode; }
+
+ private:
+  FoundFile(Filesystem& filesystem, const Attributes& attributes) : filesystem_(&filesystem), attributes_(attributes) {}
+  Filesystem* filesystem_;
+  Attributes attributes_;
 };
 
-/// Returns the definitions by name. Fails if none can be read. A volume without services is not an error.
-Task<Result<std::map<std::string, ServiceFile>>> read_service_files(Filesystem& filesystem);
-/// Rereads one definition.
-Task<Result<ServiceFile>> read_service_file(Filesystem& filesystem, std::string name);
+/// A volume without the directory has no services. Fails if the volume cannot be read.
+Task<Result<Services>> read_service_files(Filesystem& filesystem);
+/// A file in the directory. Fails with ENOENT.
+Task<Result<FoundFile>> find_service_file(Filesystem& filesystem, std::string name);
+/// Renames a definition, so that older nodes no longer see it. Its lock file stays, because they may still hold it.
+Task<Result<>> retire_service_file(Filesystem& filesystem, std::string service);
 
 }  // namespace corral

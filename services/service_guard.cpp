@@ -66,9 +66,10 @@ Result<std::unique_ptr<ServiceGuard>> ServiceGuard::start(EventLoop& loop, const
   TRY_VOID(guard->watch(loop));
   json first = {{"name", how.service.name},
                 {"definition", how.service.text()},
+                {"log", how.log_file},
                 {"parent", getpid()},
                 {"until_ns", nanoseconds(how.until)}};
-  if (how.only_to_end) first["kill"] = true;
+  if (how.only_to_end) first["kill"] = "its guard was killed";
   TRY_VOID(send_first(guard->connection_.get(), first, how.listener));
   return guard;
 }
@@ -100,6 +101,7 @@ void ServiceGuard::send(const json& message) const {
 }
 
 void ServiceGuard::allow_until(Time until) {
+  ++unconfirmed_;
   send({{"until_ns", nanoseconds(until)}});
 }
 
@@ -107,20 +109,22 @@ void ServiceGuard::stop() {
   send({{"stop", true}});
 }
 
-void ServiceGuard::kill() {
-  send({{"kill", true}});
+void ServiceGuard::kill(const std::string& reason) {
+  send({{"kill", reason}});
 }
 
 void ServiceGuard::read_messages() {
   std::array<char, 8192> text{};
+  const std::string before = state_;
   for (ssize_t got = 0; (got = recv(connection_.get(), text.data(), text.size(), MSG_DONTWAIT)) > 0;) {
     const json message = json::parse(text.data(), text.data() + got, nullptr, false);
     if (!message.is_object()) continue;
     if (message.contains("ended")) last_word_ = End{message.value("ended", ""), message.value("failed", false), true};
+    if (message.contains("renewed")) unconfirmed_ = 0;
     state_ = message.value("state", state_);
     group_ = message.value("group", group_);
   }
-  changed_();
+  if (state_ != before) changed_();
 }
 
 void ServiceGuard::note_end() {

@@ -21,7 +21,8 @@ class ServiceGuard {
   struct Start {
     const Service& service;
     std::string directory;  ///< the mount point, passed as CORRAL_MOUNT
-    int listener;           ///< see guard_process.h
+    std::string log_file;
+    int listener;  ///< see guard_process.h
     Time until;
     bool only_to_end = false;  ///< only stop a unit that another guard has left behind
   };
@@ -34,10 +35,12 @@ class ServiceGuard {
 
   void allow_until(Time until);
   void stop();  ///< cleanly
-  void kill();
+  void kill(const std::string& reason);
 
   /// "starting", "running", "stopping".
   const std::string& state() const { return state_; }
+  /// The number of deadlines that the guard has not confirmed. It grows while the guard is stopped or hangs.
+  std::uint64_t unconfirmed() const { return unconfirmed_; }
   struct End {
     std::string reason;
     bool failed = false;  ///< the exit was not requested
@@ -65,6 +68,7 @@ class ServiceGuard {
   std::unique_ptr<EventLoop::Watch> process_end_;
   std::string state_ = "starting";
   std::string group_;
+  std::uint64_t unconfirmed_ = 0;
   std::optional<End> last_word_;
   std::optional<End> end_;
 };

@@ -1,30 +1,33 @@
 /// Manages a volume's services on one node, for one incarnation.
 ///
-/// Every node that runs services waits for the lock of each enabled service. The node that gets it and need not yield
-/// (placement.h) starts the service under a guard (guard_process.h), and keeps the lock until no service process is
-/// left. If the node dies, the lock goes to the next waiter, and the guard ensures that the service has stopped by
-/// then.
+/// The manager reads the definitions (service_definitions.h), has a runner for each (service_runner.h), and exchanges
+/// reports with the other nodes (service_board.h). After any change it lets every runner act on the new situation. On a
+/// mount that runs no services it only reports.
 ///
-/// The definitions are reread every second, and on look_now().
+/// The definitions are read again when another node's report shows a change or that node is lost, and before each
+/// start.
 #pragma once
 
 #include <functional>
 #include <map>
 #include <memory>
-#include <set>
+#include <optional>
+#include <stop_token>
 #include <string>
+#include <vector>
 
 #include <nlohmann/json_fwd.hpp>
 
 #include "base/event_loop.h"
+#include "base/helper_threads.h"
 #include "base/log.h"
 #include "base/sync.h"
 #include "fs/filesystem.h"
 #include "node/cluster_node.h"
-#include "node/rejoin_pace.h"
-#include "services/placement.h"
-#include "services/service_files.h"
-#include "services/service_guard.h"
+#include "services/service_alarms.h"
+#include "services/service_board.h"
+#include "services/service_runner.h"
+#include "services/service_state.h"
 
 namespace corral {
 
@@ -36,6 +39,7 @@ class ServiceManager {
     ClusterNode& node;
     int listener;  ///< MountLife::listener()
     std::string directory;
+    std::string refusal;  ///< why this mount runs no services, or nothing
     Logger log;
     /// For the operator's hooks.
     std::function<void(std::string event, std::string json)> on_event;
@@ -48,62 +52,66 @@ class ServiceManager {
   void lost();
   /// Stops every service, cleanly unless the node is lost, and returns when all have stopped. Call it only once.
   Task<void> end();
-  void look_now() { look_.notify_all(); }
-  /// "services" has each service's name, its node ("" for none), whether that is this node, its state, why it cannot
-  /// run here, and whether it is enabled. "living" lists the cluster's nodes. "trouble" says why the definitions are
-  /// unreadable.
+
+  /// The reply of `corral service list --json`. It waits for nothing.
   nlohmann::json report() const;
+  /// The requests of `corral service`:
+  ///
+  ///     "read"                       ->  "store", "definitions": {NAME: {"revision", and "text" or "refused"}}
+  ///     "write": NAME, "revision", "text" (none to remove it)  ->  "done", false if the revision is outdated
+  ///     "repair"                     rewrites a damaged system file
+  ///     "free": NAME                 ->  "free": no node runs it, and none can start an earlier definition
+  ///     "logs": NAME, "lines", "after": {NODE: time_us}  ->  "logs": {NODE: [{"time_us", "text"}]}, "unreachable"
+  ///     any other                    ->  report()
+  Task<Result<nlohmann::json>> answer(nlohmann::json request, std::stop_token stop);
+  static bool is_change(const nlohmann::json& request);
 
  private:
-  struct Kept {
-    std::string name;
-    ServiceFile file{.service = fail(ENOENT)};
-    bool there = true;  ///< its definition exists
-    std::unique_ptr<ServiceGuard> guard{};
-    LockWaiter* waiting = nullptr;
-    std::string runs_on{};        ///< name of the node
-    std::string trouble{};        ///< why it cannot run here
-    Time wanted_since{};          ///< or since its last move to a named node
-    std::uint64_t starts = 0;     ///< Service::starts at its last failure here
-    std::optional<Time> again{};  ///< when this node may retry after a failure
-    RejoinPace pace{};
-    YieldPolicy yield_policy{};
-  };
-  using KeptService = std::shared_ptr<Kept>;
-
-  Task<void> poll_definitions();
-  void take_in(std::map<std::string, ServiceFile> files);
-  void take_in(Kept& service, ServiceFile file);
-  Task<void> find_where_they_run();
-  Task<void> renew();
-  Task<void> supervise(KeptService service);
-  bool preferred_nodes_may_join(const Kept& service) const;
-  Task<void> wait_for_preferred_nodes(KeptService service);
-  Task<void> wait_until_wanted(KeptService service);
-  Task<bool> take_lock(KeptService service);
-  Task<void> release_lock(BlockNo lock);
-  Task<void> run(KeptService service);
-  Task<void> outlast(KeptService service, Service started);
-  Result<std::unique_ptr<ServiceGuard>> start_guard(const Service& service, bool only_to_end);
-  Task<void> clean_up(KeptService service, Service started);
-  Task<bool> end_left_over(KeptService service, Service started);
-  void note_failure(Kept& service, const std::string& reason, Duration ran);
-  bool is_wanted(const Kept& service) const;
-  bool may_wait(const Kept& service) const;
+  Task<void> keep_time();
+  Task<void> follow_definitions();
+  Task<void> follow_files();
+  Task<Result<>> look_at_files();
+  Task<void> follow_network();
+  Task<void> keep_migrating();
+  Task<void> sleep(Duration time);
+  Task<void> supervise(std::shared_ptr<ServiceRunner> runner);
+  void take_definitions();
+  void reconsider();
+  NodeReport own_report() const;
+  std::vector<ServiceNode> nodes() const;
+  std::vector<std::uint64_t> digests_of_others() const;
+  bool uses_files() const;
+  std::map<std::string, ServiceState> states() const;
+  std::vector<std::string> general_problems() const;
   void tell(const std::string& event, const std::string& service, const std::string& detail);
-  Time now() const { return parts_.loop.executor().now(); }
-  std::string name_of(Member member) const;
-  std::set<std::string> living() const;
+
+  // service_requests.cpp
+  Task<Result<nlohmann::json>> answer_read();
+  Task<Result<nlohmann::json>> answer_write(nlohmann::json request);
+  Task<Result<nlohmann::json>> answer_free(std::string name);
+  Task<Result<nlohmann::json>> answer_logs(nlohmann::json request);
+  Task<nlohmann::json> own_log(nlohmann::json request);
+
+  bool runs_services() const { return parts_.refusal.empty(); }
+  Executor& executor() const { return parts_.loop.executor(); }
 
   Parts parts_;
-  std::string own_name_;
-  std::map<std::string, KeptService> services_;
-  std::string trouble_;  ///< why the definitions are unreadable
+  HelperThreads helpers_;
+  Interruptions interruptions_;
+  ServiceDefinitions definitions_;
+  ServiceBoard board_;
+  ServiceRunner::Host host_;
+  ServiceAlarms alarms_;
+  std::map<std::string, std::shared_ptr<ServiceRunner>> runners_;
+  std::map<std::string, std::uint64_t> revisions_;  ///< of the definitions, because hashing them takes time
+  std::optional<HostNetwork> network_;
+  std::string migration_trouble_;
+  std::vector<std::string> stray_files_;  ///< definitions that older members see, but that are not the cluster's
   bool ending_ = false;
-  Signal look_;
   Signal changed_;
-  Scope readers_;
-  Scope supervisors_;  ///< one for each service
+  Gate requests_;
+  Scope followers_;
+  Scope supervisors_;  ///< one for each runner
 };
 
 }  // namespace corral

@@ -16,6 +16,7 @@ std::string succeed_if_ended(const std::string& unit) {
 std::string command_to_run_unit(const std::string& unit) {
   return fmt::format(
       "case $(systemctl is-enabled '{0}') in enabled*) exit {1};; esac\n"
+      "journalctl --quiet --follow --output=cat --since=@$(date +%s) --unit='{0}' 2> /dev/null &\n"
       "systemctl start '{0}' || exit\n"
       "while sleep 1; do case $(systemctl is-active '{0}') in inactive|failed) exit 1;; esac; done",
       unit, kUnitIsEnabled);

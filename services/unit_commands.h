@@ -8,8 +8,8 @@
 
 namespace corral {
 
-/// Starts the unit and runs while it is active. Exits with kUnitIsEnabled for an enabled unit, which would run on every
-/// node.
+/// Starts the unit, and prints its journal while it is active. Exits with kUnitIsEnabled for an enabled unit, which
+/// would run on every node.
 std::string command_to_run_unit(const std::string& unit);
 inline constexpr int kUnitIsEnabled = 78;
 /// Whether that command's exit status means that systemd is missing, or was never asked to start the unit.

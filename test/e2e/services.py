@@ -209,9 +209,6 @@ class Services(cluster.OnLun):
         self.assertIn("web runs on", self.service("start", "web", node=1).stdout)
         wait_until(lambda: self.lives()[-1][0] > last[1], "it runs again")
         self.assertEqual(self.service("add", "web", "--command", "true", check=False).returncode, 8)
-        cluster.write(other.path(".corral", "services", "broken.json"), b"{")
-        wait_until(lambda: {"damaged", "running"} == {one["state"] for one in self.listed(0)}, "a damaged one is seen")
-        self.service("remove", "broken")
         self.assertIn("web is removed", self.service("remove", "web", node=2).stdout)
         wait_until(lambda: not self.listed(0), "it is forgotten")
 

@@ -590,7 +590,7 @@ TEST_CASE("a node that cannot be let in is told why", "[sim]") {
     refused(cluster, 1, "node node-1 has a Corral that is too new for node node-0");
   }
   SECTION("an older protocol") {
-    cluster.node(1).protocols = {.newest = kProtocolVersion - 2, .older = 0};
+    cluster.node(1).protocols = {.newest = ProtocolVersions().oldest() - 1, .older = 0};
     cluster.start(1);
     refused(cluster, 1, "node node-1 has a Corral that is too old for node node-0");
   }

@@ -4,6 +4,8 @@
 #include "services/placement.h"
 #include "services/service.h"
 #include "services/service_address.h"
+#include "services/service_alarms.h"
+#include "services/service_state.h"
 #include "test/support/catch.h"
 
 using namespace corral;
@@ -18,56 +20,83 @@ Service web() {
   return service;
 }
 
-/// The node that keeps the lock when these nodes queue for it.
-std::string winner(const Service& service, std::vector<std::string> line, const std::set<std::string>& living) {
-  std::map<std::string, YieldPolicy> yield_policies;
-  for (int grant = 0; grant < 10000; ++grant) {
-    const std::string first = line.front();
-    if (yield_policies[first].keeps(nodes_before(service, first, living), 1ms)) return first;
-    line.erase(line.begin());
-    line.push_back(first);
-  }
-  return "nobody";
+constexpr std::uint64_t kRevision = 7;
+
+/// Nodes that have read the definition and are ready.
+std::vector<ServiceNode> ready_nodes(std::initializer_list<const char*> names) {
+  std::vector<ServiceNode> nodes;
+  for (const char* name : names)
+    nodes.push_back({.name = name, .report = {.services = {{"web", {.revision = kRevision}}}}});
+  return nodes;
+}
+
+ServiceReport& web_on(ServiceNode& node) {
+  return node.report.services["web"];
+}
+
+std::string chosen_of(const Service& service, const std::vector<ServiceNode>& nodes) {
+  const ServiceNode* node = Placement(service, kRevision, nodes, false).chosen();
+  return node == nullptr ? "none" : node->name;
 }
 }  // namespace
 
-TEST_CASE("a service runs on the best of the nodes that wait for it, in whatever order they came") {
-  const std::set<std::string> living{"a", "b", "c", "d"};
-  std::vector<std::string> line{"a", "b", "c", "d"};
-  do {
-    CHECK(winner(web(), line, living) == "a");
-  } while (std::next_permutation(line.begin(), line.end()));
-  // The preferred node is alive but runs no services.
-  line = {"b", "c", "d"};
-  do {
-    CHECK(winner(web(), line, living) == "b");
-  } while (std::next_permutation(line.begin(), line.end()));
-  CHECK(winner(web(), {"c"}, living) == "c");
+TEST_CASE("a service starts on the best node that is ready") {
+  auto nodes = ready_nodes({"d", "c", "b", "a"});
+  CHECK(chosen_of(web(), nodes) == "a");
   Service moved = web();
-  moved.move_to = "d";
-  CHECK(winner(moved, {"a", "b", "c", "d"}, living) == "d");
-  CHECK(winner(moved, {"b", "a", "c"}, {"a", "b", "c"}) == "a");
+  moved.move_to = "c";
+  CHECK(chosen_of(moved, nodes) == "c");
+  nodes[3].report.refusal = "no option";
+  CHECK(chosen_of(web(), nodes) == "b");
+  web_on(nodes[2]).doubt = "no link";
+  CHECK(chosen_of(web(), nodes) == "d");
+  web_on(nodes[0]).yields = true;
+  CHECK(chosen_of(web(), nodes) == "c");
+  // The node that it was to leave is better than one where it would not work, and that is better than none.
+  web_on(nodes[1]).pause = "exited";
+  CHECK(chosen_of(web(), nodes) == "d");
+  nodes[0].is_lost = true;
+  CHECK(chosen_of(web(), nodes) == "b");
+  nodes[2].is_older = true;
+  CHECK(chosen_of(web(), nodes) == "none");
 }
 
-TEST_CASE("a node that waited long for a service begins anew to let better nodes go first") {
-  YieldPolicy yield_policy;
-  CHECK_FALSE(yield_policy.keeps(1, 1ms));
-  CHECK_FALSE(yield_policy.keeps(1, 1h));
-  CHECK(yield_policy.keeps(1, 1ms));
+TEST_CASE("a preferred node is waited for until it has read the definition") {
+  auto nodes = ready_nodes({"b", "a"});
+  web_on(nodes[1]) = {.revision = kRevision - 1, .doubt = "its last start failed"};
+  CHECK(chosen_of(web(), nodes) == "a");
+  const Service service = web();
+  const Placement placement(service, kRevision, nodes, false);
+  CHECK_FALSE(placement.all_have_read());
+  CHECK(placement.standby() == std::vector<const ServiceNode*>{nodes.data()});
 }
 
-TEST_CASE("a running service moves once for each order, and only to where it can") {
-  const Service started = web();
-  Service now = started;
-  CHECK_FALSE(has_to_move(started, now, "a", {"a", "b"}));
-  now.moves = 1;
-  CHECK(has_to_move(started, now, "a", {"a", "b"}));
-  CHECK_FALSE(has_to_move(started, now, "a", {"a"}));
-  CHECK_FALSE(has_to_move(now, now, "b", {"a", "b"}));
-  now.move_to = "b";
-  CHECK(has_to_move(started, now, "a", {"a", "b"}));
-  CHECK_FALSE(has_to_move(started, now, "a", {"a", "c"}));
-  CHECK_FALSE(has_to_move(started, now, "b", {"a", "b"}));
+TEST_CASE("no node is chosen while a service runs, and a lost holder does not count as running") {
+  auto nodes = ready_nodes({"a", "b"});
+  web_on(nodes[1]).state = "running";
+  CHECK(chosen_of(web(), nodes) == "none");
+  const auto state = [&] { return ServiceState::of("web", web(), kRevision, nodes, false); };
+  CHECK(state().state == "running");
+  CHECK(state().problems.empty());
+  nodes[1].is_lost = true;
+  CHECK(chosen_of(web(), nodes) == "a");
+  CHECK(state().state == "unknown");
+  CHECK(state().problems.size() == 1);
+  web_on(nodes[0]).state = "starting";
+  CHECK(state().node == "a");
+  CHECK(state().problems == std::vector<std::string>{"no other node can take it over: node b: it is unreachable"});
+}
+
+TEST_CASE("only a problem that lasts raises an alarm, and only once") {
+  ServiceAlarms alarms;
+  const Time start{};
+  CHECK(alarms.update({{"web", "moving"}}, start).empty());
+  CHECK(alarms.update({}, start + 1s).empty());
+  CHECK(alarms.update({{"web", "alone"}}, start + 2s).empty());
+  CHECK(alarms.update({{"web", "alone"}}, start + 5s).at(0).event == "service-degraded");
+  CHECK(alarms.update({{"web", "alone"}}, start + 9s).empty());
+  CHECK(alarms.update({{"web", "down"}}, start + 10s).at(0).detail == "down");
+  CHECK(alarms.update({}, start + 11s).at(0).event == "service-restored");
 }
 
 TEST_CASE("a service is read as it was written down") {

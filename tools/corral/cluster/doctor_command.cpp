@@ -94,6 +94,9 @@ bool check_mount(const CorralMount& mount, const std::string& device, Findings& 
   if (status && status->value("withdrawn", false))
     findings.problem(
         "mount", fmt::format("{} has withdrawn: {}", mount.directory, status->value("withdraw_reason", "")), advice);
+  if (status)
+    for (const std::string& problem : status->value("service_problems", std::vector<std::string>()))
+      findings.problem("services", problem, "corral service list -m " + mount.directory);
   const json node = status ? told.value("cluster", json()) : told;
   if (node.is_object()) tell_poor_links(node, findings);
   return node.is_object();

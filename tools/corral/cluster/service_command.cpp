@@ -1,16 +1,20 @@
 #include "tools/corral/cluster/service_command.h"
 
 #include <algorithm>
+#include <array>
 #include <cstdio>
+#include <map>
 #include <thread>
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
+#include <unistd.h>
 
 #include "base/quoted.h"
-#include "tools/corral/cluster/service_store.h"
+#include "tools/corral/cluster/service_documents.h"
+#include "tools/corral/cluster/service_text.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/seconds.h"
-#include "tools/corral/text_table.h"
 #include "tools/input/typed_input.h"
 
 namespace corral {
@@ -19,8 +23,20 @@ namespace {
 using nlohmann::json;
 constexpr int kNotDoneYet = 1;
 constexpr Duration kLookAgain = std::chrono::milliseconds(100);
-/// Other nodes do not report their services' health. A service that fails at startup does not last this long.
+/// Older nodes do not report their services' health. A service that fails at startup does not last this long.
 constexpr Duration kSettled = std::chrono::milliseconds(1500);
+
+constexpr std::array<std::pair<const char*, const char*>, 10> kFieldsOfOptions{
+    {{"--command", "command"},
+     {"--unit", "unit"},
+     {"--address", "addresses"},
+     {"--interface", "interface"},
+     {"--prefer", "prefer"},
+     {"--check", "check"},
+     {"--check-interval", "check_interval_s"},
+     {"--check-failures", "check_failures"},
+     {"--start-limit", "start_limit_s"},
+     {"--stop-limit", "stop_limit_s"}}};
 
 int status_of(const Result<>& result) {
   if (result) return 0;
@@ -28,37 +44,107 @@ int status_of(const Result<>& result) {
   return result.error().code() == ETIMEDOUT ? kNotDoneYet : kFailed;
 }
 
-json find_service(const json& reply, const std::string& name) {
-  for (const json& one : reply.value("services", json::array()))
-    if (one.value("name", "") == name) return one;
-  return json::object();
+void print_service_json(const json& value) {
+  fmt::print("{}\n", value.dump(2, ' ', true, json::error_handler_t::replace));
+}
+
+/// Why that node cannot run the service, or nothing.
+std::string obstacle_of(const json& service, const std::string& node) {
+  for (const json& one : service.value("nodes", json::array()))
+    if (one.value("name", "") == node) return one.value("reason", "");
+  return {};
+}
+
+/// `target` is empty for any other node.
+Result<> check_move(const json& report, const json& service, const std::string& target) {
+  const std::string name = service.value("name", "");
+  const std::string holder = service.value("node", "");
+  const auto living = report.value("living", std::vector<std::string>());
+  if (holder.empty() || service.value("state", "") == "unknown") return fail(EINVAL, "service {} is not running", name);
+  if (target == holder) return fail(EALREADY, "service {} runs on {} already", name, target);
+  if (!target.empty() && std::ranges::count(living, target) == 0)
+    return fail(ENOENT, "no node {} is in the cluster", target);
+  if (living.size() < 2) return fail(ENOENT, "no other node is in the cluster");
+  std::vector<std::string> reasons;
+  for (const std::string& node : living) {
+    if (node == holder || (!target.empty() && node != target)) continue;
+    const std::string obstacle = obstacle_of(service, node);
+    if (obstacle.empty()) return {};
+    reasons.push_back(fmt::format("node {}: {}", node, obstacle));
+  }
+  return fail(EHOSTUNREACH, "service {} cannot move, and stays on {}: {}", name, holder, fmt::join(reasons, "; "));
+}
+
+Result<Services> read_exports(const std::vector<std::string>& paths) {
+  Services imported;
+  for (const std::string& path : paths) {
+    TRY(const std::vector<Service> services, read_export(path));
+    for (const Service& service : services)
+      if (!imported.emplace(service.name, service).second)
+        return fail(EINVAL, "{}: service {} is defined twice", path, service.name);
+  }
+  return imported;
+}
+
+/// What an import does to a service: "added", "replaced" or "unchanged". Fails unless that is allowed.
+Result<std::string> effect_of_import(const Service& service, const Result<Service>* stored, bool may_replace) {
+  if (stored == nullptr) return "added";
+  if (*stored && document_of(**stored) == document_of(service)) return "unchanged";
+  if (may_replace) return "replaced";
+  return fail(EEXIST, "service {} already exists with another definition: use --replace", service.name);
 }
 }  // namespace
+
+CLI::App* ServiceCommand::add_part(CLI::App& command, const char* name, const char* help, Run run, int& status) {
+  CLI::App* made = command.add_subcommand(name, help);
+  made->add_option("-m,--mount", mount_point_, "Mount point of the volume, if this host has several");
+  made->callback([this, made, run, &status] {
+    part_ = made;
+    const auto client = ServiceClient::open(mount_point_);
+    status = status_of(client ? (this->*run)(*client) : std::unexpected(client.error()));
+  });
+  return made;
+}
 
 ServiceCommand::ServiceCommand(CLI::App& app, int& status) {
   CLI::App* command = app.add_subcommand("service", "Manage failover services");
   command->require_subcommand(1);
-  const auto part = [&](const char* name, const char* help, int (ServiceCommand::*run)()) {
-    CLI::App* made = command->add_subcommand(name, help);
-    made->add_option("-m,--mount", mount_point_, "Mount point of the volume, if this host has several");
-    made->callback([this, run, &status] { status = (this->*run)(); });
+  const auto with_json = [this](CLI::App* made) {
+    made->add_flag("--json", json_, "Report as JSON");
     return made;
   };
-  const auto named = [&](const char* name, const char* help, int (ServiceCommand::*run)()) {
-    CLI::App* made = part(name, help, run);
+  const auto named = [&](const char* name, const char* help, Run run) {
+    CLI::App* made = add_part(*command, name, help, run, status);
     made->add_option("name", service_.name, "Name of the service")->required();
+    return made;
+  };
+  const auto waiting = [&](const char* name, const char* help, Run run) {
+    CLI::App* made = named(name, help, run);
     made->add_option("-t,--timeout", timeout_seconds_, "Seconds to wait for the nodes (default 60)")
         ->transform(time_in_seconds());
     return made;
   };
-  add_options_of_service(*named("add", "Define a service and start it", &ServiceCommand::add));
-  part("list", "List the services and where they run", &ServiceCommand::list)
-      ->add_flag("--json", json_, "Report as JSON");
-  named("start", "Start a stopped or failed service", &ServiceCommand::start);
-  named("stop", "Stop a service until it is started again", &ServiceCommand::stop);
-  named("move", "Move a service to another node", &ServiceCommand::move)
+  add_options_of_service(*waiting("add", "Define a service and start it", &ServiceCommand::add));
+  with_json(add_part(*command, "list", "List the services and where they run", &ServiceCommand::list, status));
+  with_json(named("show", "Show a service's state and definition", &ServiceCommand::show));
+  CLI::App* edit = with_json(waiting("edit", "Change a service's definition", &ServiceCommand::edit));
+  add_options_of_service(*edit);
+  edit->add_option("--file", file_, "JSON file with the fields to change, or - for standard input");
+  CLI::App* logs = with_json(named("logs", "Show a service's output from all nodes", &ServiceCommand::logs));
+  logs->add_option("-n,--lines", logs_.lines, "Number of lines (default 100)");
+  logs->add_flag("-f,--follow", logs_.follow, "Keep printing new lines");
+  waiting("start", "Start a stopped or failed service", &ServiceCommand::start);
+  waiting("stop", "Stop a service until it is started again", &ServiceCommand::stop);
+  waiting("move", "Move a service to another node", &ServiceCommand::move)
       ->add_option("node", node_, "Name of the node (default: any other)");
-  named("remove", "Stop a service and delete its definition", &ServiceCommand::remove);
+  waiting("remove", "Stop a service and delete its definition", &ServiceCommand::remove);
+  with_json(add_part(*command, "export", "Print definitions for a backup", &ServiceCommand::export_services, status))
+      ->add_option("name", arguments_, "Names of the services (default: all)");
+  CLI::App* restore = with_json(
+      add_part(*command, "import", "Define services from an export", &ServiceCommand::import_services, status));
+  restore->add_option("file", arguments_, "Exported definitions, or - for standard input")->required();
+  restore->add_flag("--replace", replace_, "Replace services that exist with another definition");
+  restore->add_flag("--stopped", stopped_, "Import the services as stopped");
 }
 
 void ServiceCommand::add_options_of_service(CLI::App& command) {
@@ -78,142 +164,228 @@ void ServiceCommand::add_options_of_service(CLI::App& command) {
       ->transform(time_in_seconds());
 }
 
-Result<CorralMount> ServiceCommand::mount() const {
-  return mount_at_or_only(mount_point_, "specify one with --mount");
+Result<json> ServiceCommand::given_fields() const {
+  Service given = service_;
+  given.check_interval = std::chrono::seconds(check_interval_);
+  given.start_limit = std::chrono::seconds(start_limit_);
+  given.stop_limit = std::chrono::seconds(stop_limit_);
+  std::erase(given.addresses, "");
+  std::erase(given.prefer, "");
+  // Only a valid service can be written as JSON.
+  Service complete = given;
+  if (complete.command.empty() && complete.unit.empty()) complete.command = "true";
+  TRY_VOID(complete.validate_fields());
+  const json all = document_of(given);
+  json fields = json::object();
+  for (const auto& [option, field] : kFieldsOfOptions)
+    if (part_->count(option) != 0) fields[field] = all.at(field);
+  if (!given.command.empty()) fields["unit"] = "";
+  if (!given.unit.empty()) fields["command"] = "";
+  return fields;
 }
 
-/// Queries the mount about all services, which makes it reread the definitions.
-Result<json> ServiceCommand::ask() const {
-  TRY(const CorralMount where, mount());
-  return where.ask({{"command", "services"}});
+Result<> ServiceCommand::add(const ServiceClient& client) const {
+  TRY(const json fields, given_fields());
+  Service named;
+  named.name = service_.name;
+  TRY(const Service service, with_fields(named, fields));
+  TRY_VOID(client.replace(service.name, [&](const Result<Service>* stored) -> Result<std::optional<Service>> {
+    if (stored != nullptr) return fail(EEXIST, "service {} already exists", service.name);
+    return service;
+  }));
+  return print_location(client);
 }
 
-int ServiceCommand::add() {
-  service_.check_interval = std::chrono::seconds(check_interval_);
-  service_.start_limit = std::chrono::seconds(start_limit_);
-  service_.stop_limit = std::chrono::seconds(stop_limit_);
-  const auto add = [this]() -> Result<> {
-    TRY(const CorralMount where, mount());
-    TRY_VOID(ask());
-    TRY(const ServiceStore store, ServiceStore::open(where.directory));
-    return store.add(service_);
-  };
-  if (const Result<> added = add(); !added) return status_of(added);
-  return print_location("");
-}
-
-int ServiceCommand::list() {
-  return report_answer(ask(), json_, [](const json& shown) {
-    std::vector<std::vector<std::string>> rows{{"Service", "Node", "State", "Here"}};
-    for (const json& one : shown.value("services", json::array()))
-      rows.push_back({one.value("name", ""), one.value("node", "").empty() ? "-" : one.value("node", ""),
-                      one.value("state", ""), one.value("trouble", "")});
-    fmt::print("{}", text_table(rows));
-    if (!shown.value("trouble", "").empty()) fmt::print("cannot be read: {}\n", escaped(shown.value("trouble", "")));
-  });
-}
-
-Result<> ServiceCommand::change(const std::function<void(Service&)>& change) const {
-  TRY(const CorralMount where, mount());
-  TRY_VOID(ask());
-  TRY(const ServiceStore store, ServiceStore::open(where.directory));
-  return store.change(service_.name, change);
-}
-
-/// Returns the name of the node that runs it.
-Result<std::string> ServiceCommand::wait_until_runs(const std::string& not_on) const {
-  const SystemClock clock;
-  const Time end = clock.now() + seconds(timeout_seconds_);
-  std::string trouble;
-  std::string node;
-  Time since = clock.now();
-  while (clock.now() < end) {
-    TRY(const json reply, ask());
-    const json service = find_service(reply, service_.name);
-    if (service.value("node", "") != node) since = clock.now();
-    node = service.value("node", "");
-    const bool settled = service.value("here", false) || clock.now() - since >= kSettled;
-    if (!node.empty() && node != not_on && settled && service.value("state", "") == "running") return node;
-    trouble = service.value("trouble", "");
-    std::this_thread::sleep_for(kLookAgain);
+Result<json> ServiceCommand::fields_to_edit(const ServiceClient& client) const {
+  TRY(const json given, given_fields());
+  if (!file_.empty()) {
+    TRY(json fields, read_document(file_));
+    fields.update(given);
+    return fields;
   }
-  return fail(ETIMEDOUT, "service {} is not running yet{}{}", service_.name,
-              trouble.empty() ? "" : "; here: ", trouble);
+  if (!given.empty()) return given;
+  TRY(const Services services, client.definitions());
+  const auto stored = services.find(service_.name);
+  if (stored == services.end()) return fail(ENOENT, "there is no service {}", service_.name);
+  if (!stored->second) return std::unexpected(stored->second.error().within("service " + service_.name));
+  if (isatty(STDIN_FILENO) == 0 && getenv("VISUAL") == nullptr && getenv("EDITOR") == nullptr)
+    return fail(ENOTTY, "an editor needs a terminal: change the service with options, or with --file");
+  return edit_document(*stored->second);
 }
 
-int ServiceCommand::print_location(const std::string& not_on) const {
-  const auto runs = wait_until_runs(not_on);
-  if (!runs) return status_of(std::unexpected(runs.error()));
-  fmt::print("{} runs on {}\n", service_.name, *runs);
-  return 0;
-}
-
-int ServiceCommand::start() {
-  const Result<> started = change([](Service& service) {
-    service.enabled = true;
-    ++service.starts;
-  });
-  if (!started) return status_of(started);
-  return print_location("");
-}
-
-Result<> ServiceCommand::wait_until_stopped() const {
-  TRY(const CorralMount where, mount());
-  TRY_VOID(ask());
-  TRY_VOID(wait_until_free(where.directory, service_.name, seconds(timeout_seconds_)));
+Result<> ServiceCommand::edit(const ServiceClient& client) const {
+  TRY(const json fields, fields_to_edit(client));
+  Service before;
+  Service after;
+  TRY_VOID(client.modify(service_.name, [&](Service& service) -> Result<> {
+    before = service;
+    TRY(after, with_fields(service, fields));
+    service = after;
+    return {};
+  }));
+  std::string outcome = fmt::format("{} is {}", service_.name, before == after ? "unchanged" : "changed");
+  if (before.enabled && !after.enabled) TRY_VOID(client.wait_until_stopped(service_.name, seconds(timeout_seconds_)));
+  if (after.enabled && (!before.enabled || !before.runs_like(after))) {
+    TRY(const json running, wait_until_runs(client));
+    outcome += fmt::format(", and runs on {}", escaped(running.value("node", "")));
+    if (before.enabled && !running.contains("current"))
+      outcome += "; that node is of an older release, and applies the change only when the service starts again";
+  }
+  if (json_) return show(client);
+  fmt::print("{}\n", outcome);
   return {};
 }
 
-int ServiceCommand::stop() {
-  Result<> stopped = change([](Service& service) { service.enabled = false; });
-  if (stopped) stopped = wait_until_stopped();
-  if (stopped) fmt::print("{} is stopped\n", service_.name);
-  return status_of(stopped);
+Result<> ServiceCommand::list(const ServiceClient& client) const {
+  TRY(const json report, client.report());
+  json_ ? print_service_json(report) : fmt::print("{}", describe_service_list(report));
+  return {};
 }
 
-int ServiceCommand::move() {
+Result<> ServiceCommand::show(const ServiceClient& client) const {
+  TRY(const Services services, client.definitions());
+  TRY(const json report, client.report());
+  TRY(json shown, ServiceClient::find(report, service_.name));
+  const auto stored = services.find(service_.name);
+  shown["definition"] = stored != services.end() && stored->second ? document_of(*stored->second) : json();
+  json_ ? print_service_json(shown) : fmt::print("{}", describe_service_details(shown));
+  return {};
+}
+
+Result<> ServiceCommand::logs(const ServiceClient& client) const {
+  return print_service_logs(client, service_.name, {.lines = logs_.lines, .follow = logs_.follow, .as_json = json_});
+}
+
+Result<json> ServiceCommand::wait_until_runs(const ServiceClient& client, const std::string& leaving) const {
+  const SystemClock clock;
+  const Time end = clock.now() + seconds(timeout_seconds_);
+  std::string node;
+  for (Time since = clock.now();; std::this_thread::sleep_for(kLookAgain)) {
+    TRY(const json report, client.report());
+    const json service = ServiceClient::find(report, service_.name).value_or(json::object());
+    if (service.value("node", "") != node) since = clock.now();
+    node = service.value("node", "");
+    const bool settled = node != leaving && (service.value("here", false) || clock.now() - since >= kSettled);
+    if (service.value("state", "") == "running" && service.value("current", settled)) return service;
+    if (clock.now() < end) continue;
+    std::vector<std::string> reasons{""};
+    for (const json& one : service.value("nodes", json::array()))
+      if (!one.value("ready", true))
+        reasons.push_back(fmt::format("node {}: {}", one.value("name", ""), one.value("reason", "")));
+    if (!service.contains("nodes") && !service.value("trouble", "").empty())
+      reasons.push_back("here: " + service.value("trouble", ""));
+    return fail(ETIMEDOUT, "service {} is not running yet{}", service_.name, fmt::join(reasons, "; "));
+  }
+}
+
+Result<> ServiceCommand::print_location(const ServiceClient& client) const {
+  TRY(const json service, wait_until_runs(client));
+  fmt::print("{} runs on {}\n", service_.name, escaped(service.value("node", "")));
+  std::fflush(stdout);
+  for (const std::string& problem : service.value("problems", std::vector<std::string>()))
+    fmt::print(stderr, "corral: warning: service {}: {}\n", service_.name, escaped(problem));
+  return {};
+}
+
+Result<> ServiceCommand::start(const ServiceClient& client) const {
+  TRY_VOID(client.modify(service_.name, [](Service& service) -> Result<> {
+    service.enabled = true;
+    ++service.starts;
+    return {};
+  }));
+  return print_location(client);
+}
+
+Result<> ServiceCommand::stop(const ServiceClient& client) const {
+  TRY_VOID(client.modify(service_.name, [](Service& service) -> Result<> {
+    service.enabled = false;
+    return {};
+  }));
+  TRY_VOID(client.wait_until_stopped(service_.name, seconds(timeout_seconds_)));
+  fmt::print("{} is stopped\n", service_.name);
+  return {};
+}
+
+Result<> ServiceCommand::move(const ServiceClient& client) const {
+  // The target may have just mounted, or may not have read the last change yet.
+  const SystemClock clock;
+  const Time patience = clock.now() + std::min(kSettled, seconds(timeout_seconds_));
   std::string before;
-  const auto order = [&]() -> Result<> {
-    TRY(const json reply, ask());
-    before = find_service(reply, service_.name).value("node", "");
-    const auto living = reply.value("living", std::vector<std::string>());
-    if (before.empty()) return fail(EINVAL, "service {} is not running", service_.name);
-    if (node_ == before) return fail(EALREADY, "service {} runs on {} already", service_.name, node_);
-    if (!node_.empty() && std::ranges::find(living, node_) == living.end())
-      return fail(ENOENT, "no node {} is in the cluster", node_);
-    if (living.size() < 2) return fail(ENOENT, "no other node is in the cluster");
-    return change([this](Service& service) {
-      service.move_to = node_;
-      ++service.moves;
-    });
-  };
-  if (const Result<> ordered = order(); !ordered) return status_of(ordered);
-  return print_location(before);
+  for (;; std::this_thread::sleep_for(kLookAgain)) {
+    TRY(const json report, client.report());
+    TRY(const json service, ServiceClient::find(report, service_.name));
+    before = service.value("node", "");
+    const Result<> possible = check_move(report, service, node_);
+    if (possible) break;
+    if (possible.error().code() != EHOSTUNREACH || clock.now() >= patience) return possible;
+  }
+  TRY_VOID(client.modify(service_.name, [this](Service& service) -> Result<> {
+    service.move_to = node_;
+    ++service.moves;
+    return {};
+  }));
+  TRY(const json service, wait_until_runs(client, before));
+  const std::string after = service.value("node", "");
+  if (node_.empty() ? after == before : after != node_) {
+    const std::string obstacle = obstacle_of(service, node_);
+    return fail(ETIMEDOUT, "service {} did not move{}{}, and runs on {}{}{}", service_.name,
+                node_.empty() ? "" : " to ", node_, after,
+                obstacle.empty() ? "; see corral service show" : fmt::format(": node {}: ", node_), obstacle);
+  }
+  fmt::print("{} runs on {}\n", service_.name, escaped(after));
+  return {};
 }
 
-int ServiceCommand::remove() {
-  const Result<> removed = remove_and_stop();
-  if (removed) fmt::print("{} is removed\n", service_.name);
-  return status_of(removed);
+Result<> ServiceCommand::remove(const ServiceClient& client) const {
+  TRY_VOID(client.replace(service_.name, [this](const Result<Service>* stored) -> Result<std::optional<Service>> {
+    if (stored == nullptr) return fail(ENOENT, "there is no service {}", service_.name);
+    return std::nullopt;
+  }));
+  TRY_VOID(client.wait_until_stopped(service_.name, seconds(timeout_seconds_)));
+  fmt::print("{} is removed\n", service_.name);
+  return {};
 }
 
-Result<> ServiceCommand::forget() const {
-  TRY(const CorralMount where, mount());
-  TRY(const ServiceStore store, ServiceStore::open(where.directory));
-  return store.forget(service_.name);
+/// A refused definition does not keep the others out of a backup, but the exit status shows that it is missing.
+Result<> ServiceCommand::export_services(const ServiceClient& client) const {
+  TRY(const Services services, client.definitions());
+  for (const std::string& name : arguments_)
+    if (!services.contains(name)) return fail(ENOENT, "there is no service {}", name);
+  std::vector<Service> exported;
+  Result<> complete;
+  for (const auto& [name, service] : services) {
+    if (!arguments_.empty() && std::ranges::count(arguments_, name) == 0) continue;
+    if (service) exported.push_back(*service);
+    if (!service) complete = fail(EINVAL, "service {} is not exported: {}", name, service.error().describe());
+  }
+  const std::string text = export_of(exported).dump(2, ' ', true) + "\n";
+  if (std::fputs(text.c_str(), stdout) < 0 || std::fflush(stdout) != 0)
+    return fail(errno, "cannot write the export: {}", std::strerror(errno));
+  return complete;
 }
 
-Result<> ServiceCommand::remove_and_stop() const {
-  TRY(const CorralMount where, mount());
-  TRY_VOID(ask());
-  TRY_VOID(forget());
-  TRY_VOID(ask());
-  const auto kept = wait_until_free(where.directory, service_.name, seconds(timeout_seconds_));
-  // A hand-written definition may have no lock file, and has then never run.
-  if (!kept && kept.error().code() == ENOENT) return {};
-  if (!kept) return std::unexpected(kept.error());
-  TRY(const ServiceStore store, ServiceStore::open(where.directory));
-  return store.remove_lock(service_.name);
+Result<> ServiceCommand::import_services(const ServiceClient& client) const {
+  TRY(Services imported, read_exports(arguments_));
+  if (replace_) TRY_VOID(client.repair());
+  TRY(Services all, client.definitions());
+  for (auto& [name, service] : imported) {
+    if (stopped_) service->enabled = false;
+    const auto [stored, is_new] = all.emplace(name, service);
+    TRY_VOID(effect_of_import(*service, is_new ? nullptr : &stored->second, replace_));
+  }
+  if (all.size() > kMostServices) return fail(ENOSPC, "a volume has at most {} services", kMostServices);
+  json effects = {{"added", json::array()}, {"replaced", json::array()}, {"unchanged", json::array()}};
+  for (const auto& [name, service] : imported) {
+    std::string effect;
+    TRY_VOID(client.replace(name, [&](const Result<Service>* stored) -> Result<std::optional<Service>> {
+      TRY(effect, effect_of_import(*service, stored, replace_));
+      return stored != nullptr && *stored ? with_fields(**stored, document_of(*service)) : service;
+    }));
+    effects[effect].push_back(name);
+    if (!json_) fmt::print("{} is {}\n", name, effect);
+  }
+  if (json_) print_service_json(effects);
+  return {};
 }
 
 }  // namespace corral

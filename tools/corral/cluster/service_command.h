@@ -1,13 +1,15 @@
-/// corral service add|list|start|stop|move|remove: manages failover services.
+/// corral service: manages failover services.
 #pragma once
 
 #include <functional>
+#include <optional>
 #include <string>
+#include <vector>
 
 #include <CLI/CLI.hpp>
 
-#include "services/service.h"
-#include "tools/corral/mounts.h"
+#include "tools/corral/cluster/service_client.h"
+#include "tools/corral/cluster/service_logs.h"
 
 namespace corral {
 
@@ -20,23 +22,30 @@ class ServiceCommand {
   ServiceCommand& operator=(const ServiceCommand&) = delete;
 
  private:
+  using Run = Result<> (ServiceCommand::*)(const ServiceClient&) const;
+  CLI::App* add_part(CLI::App& command, const char* name, const char* help, Run run, int& status);
   void add_options_of_service(CLI::App& command);
-  int add();
-  int list();
-  int start();
-  int stop();
-  int move();
-  int remove();
+  /// The fields that the options of add or edit name.
+  Result<nlohmann::json> given_fields() const;
 
-  Result<CorralMount> mount() const;
-  Result<nlohmann::json> ask() const;
-  Result<> change(const std::function<void(Service&)>& change) const;
-  Result<std::string> wait_until_runs(const std::string& not_on) const;
-  int print_location(const std::string& not_on) const;
-  Result<> wait_until_stopped() const;
-  Result<> forget() const;
-  Result<> remove_and_stop() const;
+  Result<> add(const ServiceClient& client) const;
+  Result<> edit(const ServiceClient& client) const;
+  Result<> list(const ServiceClient& client) const;
+  Result<> show(const ServiceClient& client) const;
+  Result<> logs(const ServiceClient& client) const;
+  Result<> start(const ServiceClient& client) const;
+  Result<> stop(const ServiceClient& client) const;
+  Result<> move(const ServiceClient& client) const;
+  Result<> remove(const ServiceClient& client) const;
+  Result<> export_services(const ServiceClient& client) const;
+  Result<> import_services(const ServiceClient& client) const;
 
+  Result<nlohmann::json> fields_to_edit(const ServiceClient& client) const;
+  /// Returns the service's part of the report. `leaving`: a node that was told to give the service up.
+  Result<nlohmann::json> wait_until_runs(const ServiceClient& client, const std::string& leaving = "") const;
+  Result<> print_location(const ServiceClient& client) const;
+
+  CLI::App* part_ = nullptr;  ///< the subcommand that runs
   std::string mount_point_;
   std::string node_;
   Service service_;
@@ -44,6 +53,11 @@ class ServiceCommand {
   std::uint32_t start_limit_ = 60;
   std::uint32_t stop_limit_ = 10;
   double timeout_seconds_ = 60;
+  std::string file_;
+  std::vector<std::string> arguments_;  ///< of export and import
+  LogsWanted logs_;
+  bool replace_ = false;
+  bool stopped_ = false;
   bool json_ = false;
 };
 

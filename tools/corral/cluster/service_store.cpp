@@ -3,6 +3,7 @@
 #include <cerrno>
 #include <cstdio>
 #include <cstring>
+#include <filesystem>
 #include <thread>
 
 #include <fcntl.h>
@@ -13,7 +14,6 @@
 namespace corral {
 
 namespace {
-constexpr const char* kChanges = ".changes";
 constexpr Duration kTryAgain = std::chrono::milliseconds(50);
 
 std::unexpected<Error> failed(const std::string& what) {
@@ -51,17 +51,40 @@ Result<> write_whole(int directory, const std::string& name, const std::string& 
     return failed(name);
   return {};
 }
+
+Result<Service> read_stored_service(const std::string& name, const std::string& path) {
+  TRY(const FileDescriptor file, open_at(AT_FDCWD, path, O_RDONLY | O_NONBLOCK));
+  std::string text(kMostDefinitionBytes, '\0');
+  const ssize_t got = ::read(file.get(), text.data(), text.size());
+  if (got < 0) return failed(path);
+  text.resize(static_cast<std::size_t>(got));
+  return Service::parse(name, text);
+}
 }  // namespace
+
+Result<Services> read_stored_services(const std::string& mount_point) {
+  const auto directory = std::filesystem::path(mount_point) / kCorralDirectory / kServicesDirectory;
+  Services services;
+  std::error_code error;
+  for (std::filesystem::directory_iterator at(directory, error), end; !error && at != end; at.increment(error)) {
+    const std::string name = at->path().stem();
+    if (at->path().extension() == kDefinitionEnding && is_service_name(name))
+      services.emplace(name, read_stored_service(name, at->path()));
+  }
+  if (error && error.value() != ENOENT) return fail(error.value(), "{}: {}", directory.string(), error.message());
+  return services;
+}
 
 Result<ServiceStore> ServiceStore::open(const std::string& mount_point) {
   TRY(FileDescriptor directory, services_directory(mount_point));
-  TRY(FileDescriptor changes, open_at(directory.get(), kChanges, O_RDWR | O_CREAT));
+  TRY(FileDescriptor changes, open_at(directory.get(), kChangesFile, O_RDWR | O_CREAT));
   if (flock(changes.get(), LOCK_EX) != 0) return failed("waiting for another command");
   return ServiceStore(std::move(directory), std::move(changes));
 }
 
 Result<> ServiceStore::write(const Service& service) const {
   TRY_VOID(service.validate_fields());
+  TRY_VOID(open_at(directory_.get(), service.name + kLockEnding, O_RDWR | O_CREAT));
   const std::string name = service.name + kDefinitionEnding;
   // A name that no service can have.
   const std::string temporary = ".new";
@@ -70,32 +93,6 @@ Result<> ServiceStore::write(const Service& service) const {
       fsync(directory_.get()) != 0)
     return failed(name);
   return {};
-}
-
-Result<> ServiceStore::add(const Service& service) const {
-  TRY_VOID(service.validate_fields());
-  if (faccessat(directory_.get(), (service.name + kDefinitionEnding).c_str(), F_OK, AT_SYMLINK_NOFOLLOW) == 0)
-    return fail(EEXIST, "service {} already exists", service.name);
-  TRY_VOID(open_at(directory_.get(), service.name + kLockEnding, O_RDWR | O_CREAT));
-  return write(service);
-}
-
-Result<Service> ServiceStore::read(const std::string& name) const {
-  if (!is_service_name(name)) return fail(ENOENT, "there is no service \"{}\"", name);
-  TRY(const FileDescriptor file, open_at(directory_.get(), name + kDefinitionEnding, O_RDONLY));
-  std::string text(kMostDefinitionBytes, '\0');
-  const ssize_t got = ::read(file.get(), text.data(), text.size());
-  if (got < 0) return failed(name);
-  text.resize(static_cast<std::size_t>(got));
-  auto service = Service::parse(name, text);
-  if (!service) return std::unexpected(service.error().within("service " + name));
-  return service;
-}
-
-Result<> ServiceStore::change(const std::string& name, const std::function<void(Service&)>& change) const {
-  TRY(Service service, read(name));
-  change(service);
-  return write(service);
 }
 
 Result<> ServiceStore::forget(const std::string& name) const {

@@ -1,7 +1,7 @@
-/// Edits the service definitions (services/service.h) through the mount, like any other application.
+/// Edits the definitions in /.corral/services (services/service_files.h) through the mount, like any other application.
+/// That is needed until they are migrated: while this mount or another member is of an older release.
 #pragma once
 
-#include <functional>
 #include <string>
 
 #include "base/file_descriptor.h"
@@ -15,11 +15,8 @@ class ServiceStore {
   /// Creates the directory if necessary. While this object exists, commands on all nodes are locked out.
   static Result<ServiceStore> open(const std::string& mount_point);
 
-  /// EEXIST.
-  Result<> add(const Service& service) const;
-  /// ENOENT.
-  Result<Service> read(const std::string& name) const;
-  Result<> change(const std::string& name, const std::function<void(Service&)>& change) const;
+  /// Adds or replaces a definition.
+  Result<> write(const Service& service) const;
   /// Deletes a definition, even a corrupt one, which makes its node stop the service. Fails with ENOENT.
   Result<> forget(const std::string& name) const;
   /// Removes a deleted service's lock file. The caller must hold the lock from wait_until_free().
@@ -28,11 +25,13 @@ class ServiceStore {
  private:
   ServiceStore(FileDescriptor directory, FileDescriptor changes)
       : directory_(std::move(directory)), changes_(std::move(changes)) {}
-  Result<> write(const Service& service) const;
 
   FileDescriptor directory_;
   FileDescriptor changes_;
 };
+
+/// Creates nothing.
+Result<Services> read_stored_services(const std::string& mount_point);
 
 /// Waits until no node runs the service, and blocks its start while the descriptor is open. Fails with ETIMEDOUT.
 Result<FileDescriptor> wait_until_free(const std::string& mount_point, const std::string& name, Duration limit);

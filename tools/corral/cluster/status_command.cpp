@@ -1,6 +1,7 @@
 #include "tools/corral/cluster/status_command.h"
 
 #include <cstdio>
+#include <map>
 #include <thread>
 
 #include <fmt/format.h>
@@ -28,7 +29,10 @@ std::optional<Member> member_of(const nlohmann::json& mount) {
 }
 
 /// What the mounts of this host say of themselves; with `only` no other one than that, for another may hang.
-void ask_mounts(StatusReport& report, const std::optional<CorralMount>& asked, bool only) {
+/// Returns the problems of services that each reports.
+std::map<Member, std::vector<std::string>> ask_mounts(StatusReport& report, const std::optional<CorralMount>& asked,
+                                                      bool only) {
+  std::map<Member, std::vector<std::string>> problems;
   const auto mounts = corral_mounts();
   for (const CorralMount& mount : mounts.value_or(std::vector<CorralMount>())) {
     const bool own = asked && mount.directory == asked->directory && mount.device_major == asked->device_major &&
@@ -43,11 +47,14 @@ void ask_mounts(StatusReport& report, const std::optional<CorralMount>& asked, b
     if (!answer) continue;
     const std::optional<Member> member = member_of(*answer);
     if (member) report.local.push_back(*member);
+    if (member) problems[*member] = answer->value("service_problems", std::vector<std::string>());
     if (!own) continue;
+    if (member) report.service_problems = problems[*member];
     report.own = member;
     report.device = answer->value("device", report.device);
     report.mount = *std::move(answer);
   }
+  return problems;
 }
 
 Task<JournalState> state_of(Executor& executor, const VolumeReader& volume, std::uint32_t id,
@@ -97,7 +104,7 @@ Result<StatusReport> gather(const std::string& target, bool local, Duration time
   } else if (names_mount_point(target)) {
     return std::unexpected(found.error());
   }
-  ask_mounts(report, mount, local);
+  const auto problems = ask_mounts(report, mount, local);
   if (local && !mount) return fail(EINVAL, "{}: --local is for mount points", target);
   if (local) return report;
   EventLoop loop;
@@ -109,6 +116,10 @@ Result<StatusReport> gather(const std::string& target, bool local, Duration time
   const Result<> looked = loop.run_until_done(look_at_volume(loop.executor(), watched, report));
   loop.run_until_done(deadline.wait_for(opened.device->close(), fmt::format("{}: closing it", report.device)));
   if (!looked) return std::unexpected(looked.error().within(report.device));
+  if (mount || !report.cluster) return report;
+  for (const cluster::ObservedNode& node : report.cluster->nodes)
+    if (const auto told = problems.find(node.slot.member()); told != problems.end() && !told->second.empty())
+      report.service_problems = told->second;
   return report;
 }
 

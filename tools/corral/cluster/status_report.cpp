@@ -125,9 +125,10 @@ bool StatusReport::mount_is_well() const {
 int StatusReport::exit_code() const {
   const bool by_mount = !directory.empty();
   if (by_mount && !mount_is_well()) return status_exit::kNotMember;
-  if (!cluster) return by_mount ? status_exit::kWell : status_exit::kNoneAlive;
+  const int of_services = service_problems.empty() ? status_exit::kWell : status_exit::kServices;
+  if (!cluster) return by_mount ? of_services : status_exit::kNoneAlive;
   if (!cluster->any_node_alive()) return status_exit::kNoneAlive;
-  return cluster->votes.quorate() ? status_exit::kWell : status_exit::kNotQuorate;
+  return cluster->votes.quorate() ? of_services : status_exit::kNotQuorate;
 }
 
 json StatusReport::to_json() const {
@@ -139,6 +140,7 @@ json StatusReport::to_json() const {
                  {"lock_protocol", lock_protocol},
                  {"cluster", cluster ? corral::to_json(*cluster, local) : json()},
                  {"journals", std::move(states)},
+                 {"service_problems", service_problems},
                  {"exit_code", exit_code()}};
   if (directory.empty()) return report;
   report["directory"] = directory;
@@ -211,7 +213,10 @@ std::string describe_waits(const json& mount) {
 std::string describe_service(const json& one) {
   const std::string node = one.value("node", "");
   const std::string trouble = one.value("trouble", "");
-  return fmt::format("{}: {}{}{}{}", one.value("name", ""), one.value("state", ""), node.empty() ? "" : " on ", node,
+  const auto standby =
+      one.value("enabled", false) ? one.value("standby", std::vector<std::string>()) : std::vector<std::string>();
+  return fmt::format("{}: {}{}{}{}{}{}", one.value("name", ""), one.value("state", ""), node.empty() ? "" : " on ",
+                     node, standby.empty() ? "" : "; standby: ", fmt::join(standby, ", "),
                      trouble.empty() ? "" : "; here: " + trouble);
 }
 
@@ -295,6 +300,8 @@ std::string StatusReport::text() const {
   if (mount.is_object()) text += describe_mount(mount, cluster);
   if (!mount_error.empty()) text += line("Mount process", mount_error);
   if (absence.is_object()) text += describe_poor_links(absence);
+  for (const std::string& problem : service_problems)
+    text += line("Failover", problem);
   if (!cluster) return text;
   text += describe_cluster(*cluster) + '\n';
   std::vector<std::vector<std::string>> rows{

@@ -21,6 +21,7 @@ constexpr int kUsage = 2;       ///< the command line was wrong
 constexpr int kNotMember = 3;   ///< this mount is no member (withdrawn, fenced, dead, or recovering)
 constexpr int kNotQuorate = 4;  ///< nodes live, but have no quorum
 constexpr int kNoAnswer = 5;    ///< the disk did not answer in time
+constexpr int kServices = 6;    ///< all else is well, but a service does not run or could not fail over
 constexpr int kFailed = 8;      ///< the state could not be found out
 }  // namespace status_exit
 
@@ -46,6 +47,8 @@ struct StatusReport {
   /// The mount's own word (mount/mount_report.h), or why there is none.
   nlohmann::json mount;
   std::string mount_error;
+  /// Why services do not run or could not fail over, as a mount of this volume on this host says.
+  std::vector<std::string> service_problems;
   nlohmann::json absence;  ///< CorralMount::absence()
 
   int exit_code() const;

@@ -1,0 +1,132 @@
+#include "tools/corral/cluster/service_client.h"
+
+#include <thread>
+
+#include "tools/corral/cluster/service_store.h"
+
+namespace corral {
+
+namespace {
+using nlohmann::json;
+constexpr Duration kAskAgain = std::chrono::milliseconds(50);
+
+bool is_migrated(const json& reply) {
+  return reply.value("store", "files") == "cluster";
+}
+
+Services services_of(const json& reply) {
+  Services services;
+  for (const auto& [name, entry] : reply.at("definitions").items())
+    services.emplace(name, entry.contains("text") ? Service::parse(name, entry.value("text", ""))
+                                                  : fail(EINVAL, "{}", entry.value("refused", "")));
+  return services;
+}
+
+Result<std::optional<Service>> changed_service(const Services& services, const std::string& name,
+                                               const ServiceClient::Change& change) {
+  const auto stored = services.find(name);
+  TRY(std::optional<Service> service, change(stored == services.end() ? nullptr : &stored->second));
+  if (service) TRY_VOID(service->validate_fields());
+  return service;
+}
+}  // namespace
+
+Result<ServiceClient> ServiceClient::open(const std::string& mount_point) {
+  TRY(CorralMount mount, mount_at_or_only(mount_point, "specify one with --mount"));
+  return ServiceClient(std::move(mount));
+}
+
+Result<json> ServiceClient::report() const {
+  return mount_.ask({{"command", "services"}});
+}
+
+Result<json> ServiceClient::find(const json& report, const std::string& name) {
+  for (const json& one : report.value("services", json::array()))
+    if (one.value("name", "") == name) return one;
+  return fail(ENOENT, "there is no service {}", name);
+}
+
+/// Any request makes a mount of an older release read the files, and it replies with its report.
+Result<json> ServiceClient::read() const {
+  return mount_.command({{"command", "services"}, {"read", true}});
+}
+
+Result<Services> ServiceClient::definitions() const {
+  TRY(const json reply, read());
+  return reply.contains("definitions") ? services_of(reply) : read_stored_services(mount_.directory);
+}
+
+/// Returns false if the definitions were migrated before this command could lock the files.
+Result<bool> ServiceClient::replace_file(const std::string& name, const Change& change) const {
+  TRY(const ServiceStore store, ServiceStore::open(mount_.directory));
+  TRY(const json reply, read());
+  if (is_migrated(reply)) return false;
+  // A mount knows better whether a file can be trusted.
+  TRY(const Services services,
+      reply.contains("definitions") ? services_of(reply) : read_stored_services(mount_.directory));
+  TRY(const std::optional<Service> service, changed_service(services, name, change));
+  TRY_VOID(service ? store.write(*service) : store.forget(name));
+  TRY_VOID(read());
+  return true;
+}
+
+Result<> ServiceClient::replace(const std::string& name, const Change& change) const {
+  for (bool done = false; !done;) {
+    TRY(const json reply, read());
+    if (!reply.value("runs_services", true))
+      return fail(EOPNOTSUPP, "{}: is mounted without -o services, or with -o localflocks", mount_.directory);
+    if (!is_migrated(reply)) {
+      TRY(done, replace_file(name, change));
+      continue;
+    }
+    TRY(const std::optional<Service> service, changed_service(services_of(reply), name, change));
+    json request = {{"command", "services"}, {"write", name}};
+    if (reply.at("definitions").contains(name)) request["revision"] = reply.at("definitions").at(name).at("revision");
+    if (service) request["text"] = service->text();
+    TRY(const json written, mount_.command(request));
+    done = written.value("done", false);
+  }
+  return {};
+}
+
+Result<> ServiceClient::modify(const std::string& name, const std::function<Result<>(Service&)>& change) const {
+  return replace(name, [&](const Result<Service>* stored) -> Result<std::optional<Service>> {
+    if (stored == nullptr) return fail(ENOENT, "there is no service {}", name);
+    if (!*stored) return std::unexpected(stored->error().within("service " + name));
+    Service service = **stored;
+    TRY_VOID(change(service));
+    return service;
+  });
+}
+
+Result<> ServiceClient::repair() const {
+  TRY_VOID(mount_.command({{"command", "services"}, {"repair", true}}));
+  return {};
+}
+
+Result<> ServiceClient::wait_until_stopped(const std::string& name, Duration limit) const {
+  const SystemClock clock;
+  const Time end = clock.now() + limit;
+  TRY(const json first, report());
+  if (!is_migrated(first)) {
+    const auto kept = wait_until_free(mount_.directory, name, limit);
+    // A hand-written definition may have no lock file, and has then never run.
+    if (!kept) return kept.error().code() == ENOENT ? Result<>() : std::unexpected(kept.error());
+    TRY(const ServiceStore store, ServiceStore::open(mount_.directory));
+    TRY(const json reply, read());
+    return is_migrated(reply) ? Result<>() : store.remove_lock(name);
+  }
+  for (;; std::this_thread::sleep_for(kAskAgain)) {
+    // The lock manager does not reply while it recovers.
+    const auto lock = mount_.ask({{"command", "services"}, {"free", name}});
+    if (!lock && lock.error().code() != ETIMEDOUT) return std::unexpected(lock.error());
+    if (lock && lock->value("free", false)) {
+      // The holder's last report follows the release of the lock, and the next command should see it.
+      TRY(const json now, report());
+      if (find(now, name).value_or(json::object()).value("node", "").empty()) return {};
+    }
+    if (clock.now() >= end) return fail(ETIMEDOUT, "service {} has not stopped yet", name);
+  }
+}
+
+}  // namespace corral

@@ -1,0 +1,85 @@
+#include "tools/corral/cluster/service_logs.h"
+
+#include <algorithm>
+#include <cstdio>
+#include <limits>
+#include <thread>
+#include <vector>
+
+#include <fmt/chrono.h>
+#include <fmt/ranges.h>
+
+#include "base/quoted.h"
+
+namespace corral {
+
+namespace {
+using nlohmann::json;
+constexpr Duration kFollowInterval = std::chrono::milliseconds(500);
+
+struct NodeLine {
+  std::uint64_t time_us;
+  std::string node;
+  std::string text;
+};
+
+/// Also advances `after` to the last line of each node.
+std::vector<NodeLine> merge_logs(const json& logs, json& after) {
+  std::vector<NodeLine> lines;
+  for (const auto& [node, list] : logs.items()) {
+    for (const json& line : list) {
+      lines.push_back({line.value("time_us", std::uint64_t{0}), node, line.value("text", "")});
+      after[node] = lines.back().time_us;
+    }
+  }
+  std::ranges::stable_sort(lines, {}, &NodeLine::time_us);
+  return lines;
+}
+
+void print_log_json(const std::vector<NodeLine>& lines, const json& unreachable, int indent) {
+  json list = json::array();
+  for (const NodeLine& line : lines)
+    list.push_back({{"time_ms", line.time_us / 1000}, {"node", line.node}, {"text", line.text}});
+  fmt::print("{}\n", json{{"lines", std::move(list)}, {"unreachable", unreachable}}.dump(indent, ' ', true));
+}
+
+void print_log_text(const std::vector<NodeLine>& lines) {
+  for (NodeLine line : lines) {
+    // Stack traces are indented with tabs, and some applications end their lines with CR LF.
+    std::ranges::replace(line.text, '\t', ' ');
+    if (line.text.ends_with('\r')) line.text.pop_back();
+    fmt::print("{:%Y-%m-%d %H:%M:%S} {}: {}\n", fmt::localtime(static_cast<std::time_t>(line.time_us / 1'000'000)),
+               escaped(line.node), escaped(line.text));
+  }
+}
+}  // namespace
+
+Result<> print_service_logs(const ServiceClient& client, const std::string& name, const LogsWanted& wanted) {
+  TRY(const json report, client.report());
+  json after = json::object();
+  for (bool is_first = true; is_first || wanted.follow; is_first = false) {
+    if (!is_first) std::this_thread::sleep_for(kFollowInterval);
+    const std::uint32_t most = is_first ? wanted.lines : std::numeric_limits<std::uint32_t>::max();
+    // Even if no old line is wanted, the last one shows where the new ones begin.
+    TRY(const json reply,
+        client.mount().command(
+            {{"command", "services"}, {"logs", name}, {"lines", std::max(most, 1U)}, {"after", after}}));
+    if (!reply.contains("logs"))
+      return fail(EOPNOTSUPP, "{}: its mount process is of an older release, which keeps no logs: mount it again",
+                  client.mount().directory);
+    std::vector<NodeLine> lines = merge_logs(reply.at("logs"), after);
+    // The log of a removed service is still shown.
+    if (is_first && lines.empty()) TRY_VOID(ServiceClient::find(report, name));
+    if (lines.size() > most) lines.erase(lines.begin(), lines.end() - most);
+    const auto unreachable = reply.value("unreachable", std::vector<std::string>());
+    if (wanted.as_json && (is_first || !lines.empty())) print_log_json(lines, unreachable, wanted.follow ? -1 : 2);
+    if (!wanted.as_json) print_log_text(lines);
+    std::fflush(stdout);
+    if (!wanted.as_json && is_first && !unreachable.empty())
+      fmt::print(stderr, "corral: the output on these nodes is missing, because they do not reply: {}\n",
+                 escaped(fmt::format("{}", fmt::join(unreachable, ", "))));
+  }
+  return {};
+}
+
+}  // namespace corral
