@@ -366,7 +366,7 @@ int Guard::run() {
   hold_on_to_time();
   if (!take_first_message() || mount_ended_) return 1;
   // The logger is orphaned first, so that it is not taken for a process of the service.
-  log_ = ServiceLog::start(service_, log_file_);
+  if (phase_ != Phase::killing) log_ = ServiceLog::start(service_, log_file_);
   prctl(PR_SET_CHILD_SUBREAPER, 1);
   // Starting a process can take a long time.
   if (phase_ != Phase::killing && !may_run()) return 1;

@@ -62,7 +62,7 @@ std::vector<const ServiceNode*> Placement::standby() const {
   std::vector<const ServiceNode*> ready;
   for (const ServiceNode& node : nodes_)
     if (report_of(node).state.empty() && obstacle(node).empty()) ready.push_back(&node);
-  std::ranges::stable_sort(ready, {}, [this](const ServiceNode* node) { return preference(node->name); });
+  std::ranges::sort(ready, {}, [this](const ServiceNode* node) { return std::pair(preference(node->name), node); });
   return ready;
 }
 

@@ -112,6 +112,7 @@ Task<void> ServiceLock::release() {
   const auto files = files_;
   for (const auto& [inode, file] : files)
     if (std::exchange(file->locked, false)) co_await release_flock(node_, inode);
+  if (!has_older_member(node_)) files_.clear();
   lock_.reset();
 }
 

@@ -17,6 +17,8 @@ namespace {
 constexpr Duration kTick = 250ms;
 /// The polling interval for what sends no notification: files and network interfaces.
 constexpr Duration kPollInterval = 1s;
+/// Damage to the definitions should be reported before a failover needs them.
+constexpr Duration kVerifyInterval = 60s;
 /// An older node could start a service as soon as its files are restored.
 constexpr Duration kPollBesideOlderNodes = 100ms;
 }  // namespace
@@ -131,12 +133,17 @@ Task<void> ServiceManager::follow_definitions() {
       const Interruptions::Allowed allowed(interruptions_);
       is_read = (co_await definitions_.read(uses_files())).has_value();
     }
-    const Time due = executor().now() + kPollInterval;
+    const Time read_at = executor().now();
     while (!ending_ && digests == digests_of_others()) {
       const bool agrees = std::ranges::count(digests, definitions_.digest()) == std::ssize(digests);
       const bool polls = !is_read || !agrees || (!definitions_.is_migrated() && uses_files());
-      if (polls && executor().now() >= due) break;
-      static_cast<void>(co_await changed_.wait_until(polls ? due : executor().now() + 1h));
+      if (!polls && !runs_services()) {
+        co_await changed_.wait();
+        continue;
+      }
+      const Time due = read_at + (polls ? kPollInterval : kVerifyInterval);
+      if (executor().now() >= due) break;
+      static_cast<void>(co_await changed_.wait_until(due));
     }
   }
 }

@@ -101,7 +101,7 @@ class BesideOlderNodes(ServiceTest):
         self.assertEqual(self.report(two)["store"], "files")
         one.kill()
         self.runs_on(three)
-        self.runs_on(two, "db")
+        self.wait_for(two, "db", state="running", current=True)
         wait_until(lambda: self.report(two)["store"] == "cluster", "the migration")
         before = self.starts()
         # The host comes back without its upgrade.

@@ -32,7 +32,7 @@ std::vector<NodeLine> merge_logs(const json& logs, json& after) {
       after[node] = lines.back().time_us;
     }
   }
-  std::ranges::stable_sort(lines, {}, &NodeLine::time_us);
+  std::ranges::sort(lines, {}, &NodeLine::time_us);
   return lines;
 }
 
