@@ -23,7 +23,8 @@ struct InterfaceAddress {
 std::vector<cluster::Address> choose_addresses(const std::vector<InterfaceAddress>& candidates);
 
 /// Applies choose_addresses() to the interfaces that are up. It skips loopback and link-local addresses, which are
-/// useless to another host. If no address is left, it returns the loopback address.
+/// useless to another host, and the addresses of services, which move away. If no address is left, it returns the
+/// loopback address.
 Result<std::vector<cluster::Address>> addresses_of_host();
 
 }  // namespace corral
