@@ -288,6 +288,19 @@ Result<> MountArguments::set_value(std::string_view name, std::string_view value
     event_hooks = value;
     return {};
   }
+  if (name == "recovery_hook") {
+    if (!value.starts_with('/'))
+      return fail(EINVAL, "option {}={}: the value must be the absolute path of an executable", name, value);
+    node.recovery_hook.path = value;
+    return {};
+  }
+  if (name == "recovery_hook_timeout") {
+    const std::uint64_t seconds = parse_whole_seconds(value).value_or(0);
+    if (seconds < 1 || seconds > 600)
+      return fail(EINVAL, "option {}={}: the value must be a time from 1 to 600 seconds", name, value);
+    node.recovery_hook.timeout = std::chrono::seconds(seconds);
+    return {};
+  }
   if (name == "port") {
     TRY(std::uint64_t number, number_between(name, value, 1, 65535));
     node.port = static_cast<std::uint16_t>(number);

@@ -10,6 +10,7 @@
 
 #include "base/first_line.h"
 #include "mount/lock_holders.h"
+#include "node/recovery_hook.h"
 #include "ondisk/field_table.h"
 
 namespace corral {
@@ -124,6 +125,8 @@ std::unique_ptr<MountLife> MountService::new_life() {
 
 Task<Result<>> MountService::mount_volume() {
   if (arguments_.node.maps_files) CO_TRY_VOID(MappedFiles::check(arguments_.device));
+  if (const std::string& hook = arguments_.node.recovery_hook.path; !hook.empty())
+    CO_TRY_VOID(check_recovery_hook(hook));
   CO_TRY(clustered_, co_await MountLife::is_clustered(loop_, arguments_));
   if (clustered_ && geteuid() != 0)
     co_return fail(EPERM,

@@ -12,6 +12,7 @@
 #include "disk/device_identity.h"
 #include "node/host_addresses.h"
 #include "node/mapping_check.h"
+#include "node/recovery_hook.h"
 #include "offline/journals.h"
 
 namespace corral {
@@ -133,6 +134,11 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
   mount->node_ = std::make_unique<ClusterNode>(
       ClusterNode::Environment{loop.executor(), devices.volume, devices.writes, *mount->links_, *mount->fencer_, log},
       *area, header, options, random);
+  if (!settings.recovery_hook.path.empty())
+    mount->node_->recovery_hook = [programs = mount->programs_.get(), hook = settings.recovery_hook, logger](
+                                      std::string dead, std::string json) {
+      return run_recovery_hook(*programs, hook, std::move(dead), std::move(json), logger);
+    };
   if (!header.settings.health.program.empty()) {
     auto tell = [node = mount->node_.get()](std::uint8_t health) { node->set_health(health); };
     mount->health_ =

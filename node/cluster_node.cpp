@@ -117,15 +117,13 @@ void ClusterNode::view_installed(const cluster::ViewInstalled& event) {
   if (incarnation_.ended) return;
   incarnation_.unrecovered.insert(event.gone.begin(), event.gone.end());
   events_.view_installed(event);
-  View view = event.view;
-  view.unrecovered.assign(incarnation_.unrecovered.begin(), incarnation_.unrecovered.end());
-  incarnation_.lock_manager->enter_view(view);
-  NodeSet older = 0;
-  for (const Member& member : view.members)
-    if (incarnation_.membership->core().node().version_with(member.node) < FileNotices::kFirstProtocol)
-      older |= NodeSet{1} << member.node.value;
-  notices_->enter_view(view, older);
-  if (Filesystem* mounted = recovery_.filesystem()) mounted->recovery_work().view_changed();
+  view_ = event.view;
+  for (const Member& gone : event.gone) {
+    if (!needs_recovery_hook(gone)) continue;
+    ++incarnation_.recovery_hooks;
+    work_->spawn(run_hook_and_enter_view(gone));
+  }
+  if (!runs_recovery_hook()) enter_view();
   if (!std::exchange(fencing_kept_, true)) work_->spawn(depend_on(fencing_.maintain()));
   if (event.first) {
     work_->spawn(depend_on(recovery_.replay_all()));
@@ -133,6 +131,34 @@ void ClusterNode::view_installed(const cluster::ViewInstalled& event) {
     recovery_.all_were_replayed();
   }
   incarnation_.changed.notify_all();
+}
+
+/// A node that is still joining has no applications, and a node that leaves has released its locks.
+bool ClusterNode::needs_recovery_hook(Member gone) const {
+  const cluster::KnownIncarnations& known = incarnation_.membership->core().node().incarnations;
+  return recovery_hook && incarnation_.joined && !known.is_leaving(gone) && !known.has_left(gone);
+}
+
+/// The last hook to end enters the newest view. The lock manager never ran in the views between, because their barriers
+/// lacked this node.
+Task<void> ClusterNode::run_hook_and_enter_view(Member dead) {
+  const std::string name = incarnation_.name_of(dead);
+  // view_installed() must first count all hooks of the view.
+  co_await environment_.executor.yield();
+  co_await recovery_hook(name, describe_event("recovering", dead, name, incarnation_.name, {}));
+  if (--incarnation_.recovery_hooks == 0 && !incarnation_.ended) enter_view();
+  incarnation_.changed.notify_all();
+}
+
+void ClusterNode::enter_view() {
+  view_.unrecovered.assign(incarnation_.unrecovered.begin(), incarnation_.unrecovered.end());
+  incarnation_.lock_manager->enter_view(view_);
+  NodeSet older = 0;
+  for (const Member& member : view_.members)
+    if (incarnation_.membership->core().node().version_with(member.node) < FileNotices::kFirstProtocol)
+      older |= NodeSet{1} << member.node.value;
+  notices_->enter_view(view_, older);
+  if (Filesystem* mounted = recovery_.filesystem()) mounted->recovery_work().view_changed();
 }
 
 /// What the node cannot go on without.

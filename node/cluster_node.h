@@ -94,6 +94,9 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   /// Called once, on the loop's thread, when the node is a member no more without having left: nothing may be served,
   /// nothing written. Not from within any call of the node's.
   std::function<void(const Error& reason)> on_lost;
+  /// Optional. Runs for each member that has died, and the whole cluster's recovery waits for it (recovery_hook.h).
+  std::function<Task<void>(std::string dead, std::string json)> recovery_hook;
+  bool runs_recovery_hook() const { return incarnation_.recovery_hooks != 0; }
   /// Returns when the hosts of all members see so much of the volume's disk. ENXIO where some do not within the failure
   /// timeout, although they have looked again: with their names, and what to do.
   Task<Result<>> wait_until_all_see(std::uint64_t bytes);
@@ -121,6 +124,9 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   void close() override;
   std::uint32_t packet_bytes(Member peer) const override { return environment_.links.packet_bytes(peer); }
 
+  bool needs_recovery_hook(Member gone) const;
+  Task<void> run_hook_and_enter_view(Member dead);
+  void enter_view();
   Task<void> depend_on(Task<Result<>> work);
   Task<void> end_vain_waits();
   void end(const Error& reason);
@@ -136,6 +142,7 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   NodeLease lease_;
   FencingMonitor fencing_;
   JournalRecovery recovery_;
+  View view_;                  ///< the newest that was installed
   bool fencing_kept_ = false;  ///< fencing_.maintain() runs
   bool left_ = false;
   std::vector<cluster::PoorLink> last_poor_links_;

@@ -78,6 +78,9 @@ Task<Result<>> JournalRecovery::wait_until_fenced(Member dead) {
 
 Task<Result<>> JournalRecovery::recover(Member dead) {
   co_await all_replayed_.wait();
+  // Until then the lock manager runs in the old view, which says nothing about the other nodes' hooks.
+  while (incarnation_.recovery_hooks != 0 && !incarnation_.ended)
+    co_await incarnation_.changed.wait();
   if (Result<> running = co_await incarnation_.lock_manager->wait_until_running(); !running) co_return Result<>{};
   events_.replay_begins(dead);
   while (true) {

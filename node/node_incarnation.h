@@ -38,6 +38,7 @@ struct NodeIncarnation {
   std::optional<Error> ended{};         ///< why it is no longer a member
   std::set<Member> unrecovered{};       ///< dead incarnations that may have held locks
   std::optional<Time> missing_since{};  ///< another node is unreachable or unrecovered
+  unsigned recovery_hooks = 0;          ///< while any runs, the lock manager stays in its old view
   Signal changed;                       ///< signalled on any change
 };
 

@@ -53,6 +53,7 @@ std::string WaitReasons::find_trouble() const {
   }
   for (const Member& member : node_.unrecovered())
     if (!core.view().contains(member)) missing.push_back(name_of(member.node) + " has died and is not recovered yet");
+  if (node_.runs_recovery_hook()) missing.emplace_back("this node's recovery hook is running");
   if (!votes.quorate())
     missing.insert(missing.begin(), fmt::format("no quorum ({} of the {} votes needed)", votes.total(), votes.quorum));
   if (!membership->may_serve()) missing.emplace_back("this node's lease has expired");
