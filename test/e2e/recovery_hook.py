@@ -51,8 +51,8 @@ class RecoveryHook(ClusterTest):
         return [json.loads(line) for line in read(f"{self.hook_of(number)}.calls").split(b"\n")[:-1]]
 
     def wait_for_calls(self, number, *dead):
-        wait_until(lambda: [call["node"] for call in self.calls(number)] == list(dead), f"hook {number} runs for {dead}",
-                   RECOVERY_SECONDS)
+        wait_until(lambda: [call["node"] for call in self.calls(number)] == list(dead),
+                   f"hook {number} runs for {dead}", RECOVERY_SECONDS)
 
     def end_hook(self, number):
         write(f"{self.hook_of(number)}.go", b"")
@@ -62,9 +62,9 @@ class RecoveryHook(ClusterTest):
                                    stdout=subprocess.PIPE, text=True)
         self.addCleanup(process.communicate)
         self.addCleanup(process.kill)
+        assert process.stdin is not None and process.stdout is not None
         self.assertEqual(process.stdout.readline(), "opened\n")
-        process.stdin.write("\n")
-        process.stdin.flush()
+        print(file=process.stdin, flush=True)
         return process
 
     def contend(self, holder, waiter):
@@ -122,7 +122,8 @@ class RecoveryHook(ClusterTest):
         os.chmod(on_volume, 0o755)
         directory = os.path.join(self.folder, "refused")
         os.mkdir(directory)
-        for option, message in (("recovery_hook=hook", "absolute path"), (f"recovery_hook={directory}/x", "No such file"),
+        for option, message in (("recovery_hook=hook", "absolute path"),
+                                (f"recovery_hook={directory}/x", "No such file"),
                                 (f"recovery_hook={self.image}", "not an executable file"),
                                 (f"recovery_hook={directory}", "not an executable file"),
                                 (f"recovery_hook={on_volume}", "copy it to a local disk"),
