@@ -34,6 +34,7 @@ corral_e2e(services      services.py  4096)
 corral_e2e(pacemaker_agent pacemaker_agent.py 4096)
 corral_e2e(operator_commands operator_commands.py 4096)
 corral_e2e(messages        messages.py  4096)
+corral_e2e(proxmox         proxmox.py   4096)
 corral_e2e(user_mount      user_mount.py 4096)
 # What no host does when a test wants it to.
 add_library(failing-calls MODULE failing_calls.cpp)

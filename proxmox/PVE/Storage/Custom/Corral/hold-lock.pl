@@ -1,0 +1,53 @@
+#!/usr/bin/perl
+
+# hold-lock.pl PROCESS-NAME FILE shared|alone
+#
+# Locks the file and exits. A child process keeps the lock until a byte arrives on standard input.
+#
+# Every holder takes a read lock, and one that must be alone then checks for others. Two that race may both fail, but
+# cannot both succeed. The lock is on the image itself, so lockholders=kill also kills the guest if a fence voids it.
+
+use v5.36;
+
+use Fcntl qw(F_GETLK F_RDLCK F_SETLK F_UNLCK F_WRLCK O_RDONLY SEEK_SET);
+use POSIX ();
+
+# qemu locks bytes between 100 and 300, where its locking is enabled (RAW_LOCK_PERM_BASE in block/file-posix.c).
+my $BYTE = 1000;
+
+# struct flock on 64-bit Linux.
+my $FLOCK = 's s x4 q q i x4';
+
+sub lock_image ($path, $shared) {
+    sysopen my $image, $path, O_RDONLY or die "$path: $!\n";
+    my $own = pack $FLOCK, F_RDLCK, SEEK_SET, $BYTE, 1, 0;
+    fcntl $image, F_SETLK, $own or die "cannot lock $path: $!\n";
+    return $image if $shared;
+    my $other = pack $FLOCK, F_WRLCK, SEEK_SET, $BYTE, 1, 0;
+    fcntl $image, F_GETLK, $other or die "cannot test the locks of $path: $!\n";
+    die "$path is in use on another host; is the guest running there?\n" if unpack('s', $other) != F_UNLCK;
+    return $image;
+}
+
+my ($name, $path, $mode) = @ARGV;
+pipe my $from_child, my $to_parent or die "cannot create a pipe: $!\n";
+my $child = fork // die "cannot fork: $!\n";
+if ($child != 0) {
+    close $to_parent;
+    exit 0 if readline $from_child;
+
+    # The FIFO must have no reader when the failure is reported.
+    waitpid $child, 0;
+    exit 1;
+}
+
+# Proxmox kills a task's whole process group when it is stopped.
+POSIX::setsid();
+local $0 = $name;
+chdir q{/};
+my $image = lock_image($path, $mode eq 'shared');
+syswrite $to_parent, "locked\n";
+sysread STDIN, my $byte, 1;
+
+# This releases the lock before the exit closes the FIFO.
+close $image;
