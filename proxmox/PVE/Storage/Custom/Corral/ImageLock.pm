@@ -42,7 +42,7 @@ sub acquire ($self, $shared) {
     mkfifo($self->{fifo}, oct 600) or $!{EEXIST} or die "$self->{fifo}: $!\n";
     sysopen my $fifo, $self->{fifo}, O_RDWR or die "$self->{fifo}: $!\n";
     my @holder = ('/usr/bin/perl', $HOLDER, process_name(), $self->{file}, $shared ? 'shared' : 'alone');
-    run($fifo, in_own_scope("Lock on $self->{file}", @holder));
+    run($fifo, in_own_scope("Lock on $self->{file}", [], @holder));
     return;
 }
 

@@ -62,6 +62,13 @@ my sub is_dead ($self) {
     return !df($self->directory()) && ($!{ENOTCONN} || $!{ECONNABORTED});
 }
 
+# systemd makes a unit of every mount that it sees, and unmounts it at shutdown. The name is as in systemd.unit(5), with
+# the backslashes doubled, because systemd-run unescapes its properties.
+my sub mount_unit ($self) {
+    my $escaped = substr($self->directory(), 1) =~ s{([^\w./])}{sprintf '\\\\x%02x', ord $1}ger;
+    return ($escaped =~ tr{/}{-}r) . '.mount';
+}
+
 # mount.corral replaces a dead mount.
 my sub mount ($self) {
     my ($scfg, $link) = ($self->{scfg}, device_link($self));
@@ -70,7 +77,7 @@ my sub mount ($self) {
     symlink $scfg->{device}, $link or die "$link: $!\n";
     my $options = join q{,}, @GUEST_OPTIONS, $scfg->{'map-raw'} ? 'map' : (), $scfg->{options} // ();
     my @command = ('mount.corral', '-o', $options, $scfg->{device}, $self->directory());
-    run(in_own_scope("Corral storage $self->{storeid}", @command));
+    run(in_own_scope("Corral storage $self->{storeid}", [mount_unit($self)], @command));
     return;
 }
 

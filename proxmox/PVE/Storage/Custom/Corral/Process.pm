@@ -49,10 +49,11 @@ sub run (@command) {
 }
 
 # The command, changed so that the daemon that it starts is not killed with the caller's unit. At shutdown, systemd
-# stops that daemon after the guests and before the network and the disks.
-sub in_own_scope ($description, @command) {
+# stops that daemon after the guests, and before the network, the disks and the units in $after.
+sub in_own_scope ($description, $after, @command) {
     return @command if !-d '/run/systemd/system';    # as in sd_booted(3)
     my @properties = (
+        (map { "After=$_" } $after->@*),
         'Before=remote-fs.target pve-guests.service pve-ha-lrm.service',
         'After=network.target network-online.target remote-fs-pre.target',
         'After=iscsid.service open-iscsi.service multipathd.service blk-availability.service',
