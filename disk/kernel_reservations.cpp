@@ -6,6 +6,7 @@
 
 #include "base/first_line.h"
 #include "base/host_names.h"
+#include "disk/dm/mapped_writers.h"
 #include "disk/dm/underlying_disks.h"
 #include "disk/host_share_locks.h"
 #include "disk/multipath/kernel_paths.h"
@@ -38,6 +39,9 @@ Result<SharedDisk> open_shared_disk(EventLoop& loop, const UnderlyingDisk& disk)
     return fail(EOPNOTSUPP, "{} cannot be opened, or does not accept reservation commands", opened.name);
   std::string name = opened.name.substr(sizeof("/dev/") - 1);
   opened.share = std::make_unique<HostShareLocks>([name] { return open_in_devtmpfs(name); });
+  opened.stop_mapped_writers = [&loop, directory = "/sys/block/" + disk.name] {
+    return stop_mapped_writers(loop, directory);
+  };
   return opened;
 }
 }  // namespace

@@ -2,6 +2,7 @@
 /// disks, so each disk is registered, reserved and fenced separately.
 #pragma once
 
+#include <functional>
 #include <memory>
 #include <string>
 #include <vector>
@@ -18,6 +19,8 @@ struct SharedDisk {
   std::unique_ptr<Reservations> reservations;
   std::unique_ptr<HostShare> share;
   std::string host{};  ///< the name of this host
+  /// stop_mapped_writers() for this disk. Empty where files cannot be mapped.
+  std::function<Task<Result<>>()> stop_mapped_writers{};
 };
 
 class SharedDisks {

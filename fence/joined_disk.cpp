@@ -16,8 +16,16 @@ Result<std::unique_ptr<JoinedDisk::Entered>> JoinedDisk::enter() {
   return entered ? std::make_unique<Entered>(*disk_.share) : nullptr;
 }
 
-Task<Result<ReservationKey>> JoinedDisk::key_of_host() {
+/// After 0, the caller may replace the host's key. A dead mount's mapped files would write under the new one, which no
+/// fence of that mount removes.
+Task<Result<ReservationKey>> JoinedDisk::key_of_other_writers() {
   CO_TRY(const ReservationKey others, disk_.share->key_of_others());
+  if (!others && disk_.stop_mapped_writers) CO_TRY_VOID(co_await disk_.stop_mapped_writers());
+  co_return others;
+}
+
+Task<Result<ReservationKey>> JoinedDisk::key_of_host() {
+  CO_TRY(const ReservationKey others, co_await key_of_other_writers());
   if (!others) co_return others;
   CO_TRY(const RegisteredKeys keys, co_await disk_.reservations->read_keys());
   if (keys.contains(others)) co_return others;
@@ -46,7 +54,7 @@ Task<Result<>> JoinedDisk::give_up() {
   CO_TRY(const RegisteredKeys keys, co_await disk_.reservations->read_keys());
   // This process was fenced and may still have I/O in flight, so the mark stays until the disk is closed.
   if (!keys.contains(own)) co_return Result<>{};
-  CO_TRY(const ReservationKey others, disk_.share->key_of_others());
+  CO_TRY(const ReservationKey others, co_await key_of_other_writers());
   Result<> left;
   const ReservationKey after(disk_.reservations->multipaths().empty() ? left_key(own.value) : left_key_of(disk_.host));
   if (!others) left = co_await disk_.reservations->register_key(own, after, reserved_.persist());
@@ -85,7 +93,7 @@ Task<Result<RegisteredKeys>> JoinedDisk::check_fenced(ReservationKey victim) {
 Task<Result<>> JoinedDisk::register_again(std::function<bool()> certain) {
   CO_TRY(const std::unique_ptr<Entered> here, enter());
   if (!here) co_return fail_device(EAGAIN, "{}: another process of this host is registering", name());
-  CO_TRY(const ReservationKey others, disk_.share->key_of_others());
+  CO_TRY(const ReservationKey others, co_await key_of_other_writers());
   if (others) co_return reserved_.own_key_lost();
   CO_TRY_VOID(disk_.share->write_under(reserved_.own()));
   co_return co_await reserved_.register_again(std::move(certain));

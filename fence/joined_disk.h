@@ -2,7 +2,7 @@
 ///
 /// A disk sees a host as one I_T nexus, so all its mounts write under one key (disk/host_share.h). Removing that key
 /// fences them all. None gets a new key until all have drained their I/O, so no command sent under the old key is ever
-/// executed.
+/// executed. That includes the I/O of a dead mount's mapped files.
 ///
 /// The reservation outlasts the last mount, because nodes cannot see whether other clusters still need it. A host that
 /// leaves stays registered with a special key (left_key()).
@@ -62,6 +62,7 @@ class JoinedDisk {
   Task<Result<>> maintain(std::vector<std::uint64_t> members, std::function<bool()> certain);
 
  private:
+  Task<Result<ReservationKey>> key_of_other_writers();
   Task<Result<>> register_again(std::function<bool()> certain);
 
   SharedDisk& disk_;

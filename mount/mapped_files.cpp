@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <chrono>
 #include <cstring>
+#include <limits>
 #include <thread>
 
 #include <fcntl.h>
@@ -12,7 +13,7 @@
 #include <unistd.h>
 
 #include "control/control_socket.h"
-#include "disk/dm/underlying_disks.h"
+#include "disk/dm/direct_table.h"
 
 namespace corral {
 
@@ -40,8 +41,8 @@ void forget_attributes(Filesystem& filesystem, BlockNo inode) {
 }
 }  // namespace
 
-std::vector<MapSegment> table_of_file(const std::vector<Extent>& extents, std::uint32_t block_bytes,
-                                      std::uint64_t size_bytes, const std::string& disk) {
+Result<std::vector<MapSegment>> table_of_file(const std::vector<Extent>& extents, std::uint32_t block_bytes,
+                                              std::uint64_t size_bytes, const MapTable& volume) {
   const std::uint64_t sectors_per_block = block_bytes / kSectorBytes;
   const std::uint64_t end = size_bytes / kSectorBytes;
   std::vector<MapSegment> table;
@@ -49,10 +50,7 @@ std::vector<MapSegment> table_of_file(const std::vector<Extent>& extents, std::u
   for (const Extent& extent : extents) {
     const std::uint64_t sectors = std::min(extent.length * sectors_per_block, end - at);
     if (sectors == 0) break;
-    table.push_back({.first_sector = at,
-                     .sectors = sectors,
-                     .type = "linear",
-                     .parameters = fmt::format("{} {}", disk, extent.start.value * sectors_per_block)});
+    TRY_VOID(append_direct_segments(table, volume, extent.start.value * sectors_per_block, sectors));
     at += sectors;
   }
   CHECK_INVARIANT(at == end);
@@ -75,29 +73,22 @@ Task<Result<>> MappedFiles::use_mapper(std::function<Result<>(DeviceMapper&)> ca
 }
 
 namespace {
-/// On a shared disk, all of a host's volumes write under one key (fence/joined_disk.h). Another mount may register a
-/// new key as soon as a killed process has closed the disk, and that process's devices could then write again.
-Result<dev_t> find_whole_disk(const std::string& disk) {
+Result<dev_t> find_block_device(const std::string& disk) {
   struct stat status{};
   if (stat(disk.c_str(), &status) != 0 || !S_ISBLK(status.st_mode))
     return fail(EOPNOTSUPP, "option map: {} is not a block device of this host, so its files cannot be mapped", disk);
-  if (is_part_of_disks(status.st_rdev))
-    return fail(EOPNOTSUPP,
-                "option map: {} is a partition or a logical volume; files can be mapped on whole disks only, where "
-                "fencing affects no other volume",
-                disk);
   return status.st_rdev;
 }
 }  // namespace
 
 Result<> MappedFiles::check(const std::string& disk) {
-  TRY_VOID(find_whole_disk(disk));
+  TRY_VOID(find_block_device(disk));
   return {};
 }
 
 /// A minimal read-only piece of the disk is enough, and no tool can mistake it for a volume.
 Task<Result<>> MappedFiles::claim(std::string disk, std::string volume) {
-  CO_TRY(const dev_t found, find_whole_disk(disk));
+  CO_TRY(const dev_t found, find_block_device(disk));
   const std::string number = fmt::format("{}:{}", major(found), minor(found));
   const MapDevice device{.name = volume, .identity = map_identity(getpid()) + volume};
   CO_TRY_VOID(co_await use_mapper([device, number](DeviceMapper& mapper) {
@@ -122,8 +113,9 @@ bool MappedFiles::knows(const json& request) {
   return command == "map" || command == "unmap" || command == "maps" || command == "grow-map";
 }
 
-void MappedFiles::attach(Filesystem& filesystem, Front& front, std::string directory) {
+void MappedFiles::attach(Filesystem& filesystem, const MappingGuard* mapping, Front& front, std::string directory) {
   filesystem_ = &filesystem;
+  mapping_ = mapping;
   front_ = &front;
   directory_ = std::move(directory);
   for (const auto& [inode, mapped] : mapped_)
@@ -158,7 +150,7 @@ Task<Result<json>> MappedFiles::run(json request) {
   }
   if (!claimed())
     co_return fail(EOPNOTSUPP,
-                   "mount the volume with -o map, so that its files can be mapped; that needs a whole kernel block "
+                   "mount the volume with -o map, so that its files can be mapped; that needs a kernel block "
                    "device, not an iscsi:// URL");
   const auto file = request.find("file");
   const auto shared = request.find("shared");
@@ -204,7 +196,12 @@ Task<Result<>> MappedFiles::find_table(BlockNo inode, Mapped& mapped) {
   CO_TRY(const Attributes attributes, co_await filesystem_->operations().attributes.get(inode));
   mapped.size_bytes = attributes.size_bytes;
   mapped.device.sectors = attributes.size_bytes / kSectorBytes;
-  mapped.table = table_of_file(extents, filesystem_->volume().geometry.block_size(), attributes.size_bytes, disk_);
+  // Without a cluster, the device may follow a logical volume that is moved.
+  const MapTable whole{
+      {.sectors = std::numeric_limits<std::uint64_t>::max(), .type = "linear", .parameters = disk_ + " 0"}};
+  const MapTable& volume = mapping_ != nullptr && !mapping_->table().empty() ? mapping_->table() : whole;
+  CO_TRY(mapped.table,
+         table_of_file(extents, filesystem_->volume().geometry.block_size(), attributes.size_bytes, volume));
   co_return Result<>{};
 }
 
@@ -376,6 +373,7 @@ Task<void> MappedFiles::give_up() {
 Task<void> MappedFiles::detach() {
   const Mutex::Guard turn = co_await commands_.lock();
   filesystem_ = nullptr;
+  mapping_ = nullptr;
 }
 
 Task<void> MappedFiles::close() {

@@ -12,7 +12,7 @@
 ///
 /// The disk sees a device's writes as this host's, so a fence blocks them too. But the host registers again for its
 /// next incarnation, and by then all devices must be stopped. lose() does that. If the process was killed, its guard
-/// does (abort_guard.h), or else the host's next mount before it opens the disk.
+/// does (abort_guard.h), or else the next process that registers a key for the host (disk/dm/mapped_writers.h).
 ///
 /// A guest treats a write that a fence rejects as a disk error. All devices are therefore suspended as soon as a fence
 /// is possible (set_doubt()), which drains their in-flight I/O. After a loss of membership, I/O fails or stays queued,
@@ -39,29 +39,30 @@
 #include "base/sync.h"
 #include "base/task.h"
 #include "disk/dm/device_mapper.h"
+#include "disk/dm/mapping_guard.h"
 #include "fs/file_maps.h"
 #include "fs/filesystem.h"
 #include "fuse/front.h"
 
 namespace corral {
 
-/// Converts a file's extents to a device-mapper table. `disk` has the form "8:0".
-std::vector<MapSegment> table_of_file(const std::vector<Extent>& extents, std::uint32_t block_bytes,
-                                      std::uint64_t size_bytes, const std::string& disk);
+/// Converts a file's extents to a device-mapper table. `volume` says where the volume is stored.
+Result<std::vector<MapSegment>> table_of_file(const std::vector<Extent>& extents, std::uint32_t block_bytes,
+                                              std::uint64_t size_bytes, const MapTable& volume);
 
 class MappedFiles {
  public:
   /// `mapper` is called on a separate thread.
   MappedFiles(EventLoop& loop, std::unique_ptr<DeviceMapper> mapper, Logger log);
 
-  /// Fails with EOPNOTSUPP unless the device is a whole kernel disk.
+  /// Fails with EOPNOTSUPP unless the device is a kernel block device.
   static Result<> check(const std::string& disk);
   /// Claims the disk for device-mapper. Fails with EBUSY if another process holds it, or like check().
   Task<Result<>> claim(std::string disk, std::string volume);
   bool claimed() const { return !disk_.empty(); }
 
-  /// Attaches the incarnation that serves from now on. `directory` is the mount point.
-  void attach(Filesystem& filesystem, Front& front, std::string directory);
+  /// Attaches the incarnation that serves from now on. `mapping` may be null. `directory` is the mount point.
+  void attach(Filesystem& filesystem, const MappingGuard* mapping, Front& front, std::string directory);
   static bool knows(const nlohmann::json& request);
   Task<Result<nlohmann::json>> run(nlohmann::json request);
 
@@ -117,6 +118,7 @@ class MappedFiles {
   std::map<BlockNo, Mapped> mapped_;
   FileDescriptor in_use_;
   Filesystem* filesystem_ = nullptr;  ///< null between two incarnations
+  const MappingGuard* mapping_ = nullptr;
   Front* front_ = nullptr;
   std::string directory_;
   bool doubt_ = false;

@@ -54,6 +54,8 @@ class MountLife {
   /// Null where the volume is no cluster's.
   ClusterNode* node() { return cluster_ ? &cluster_->node() : nullptr; }
   /// Null where the volume is no cluster's.
+  const MappingGuard* mapping() const { return node_devices_ ? &node_devices_->mapping : nullptr; }
+  /// Null where the volume is no cluster's.
   PathGate* paths() { return node_devices_ ? &node_devices_->paths : nullptr; }
   /// The socket on which the node listens for others.
   int listener() const { return cluster_->listener(); }

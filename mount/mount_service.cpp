@@ -396,7 +396,7 @@ Task<void> MountService::leave() {
 void MountService::attach_life() {
   lock_note_.set_valid(!life_->loss());
   console_.attach(*life_, *front_);
-  maps_.attach(life_->filesystem(), *front_, arguments_.directory);
+  maps_.attach(life_->filesystem(), life_->mapping(), *front_, arguments_.directory);
 }
 
 /// This also works during a rejoin.

@@ -102,6 +102,10 @@ corral_add_test(kernel_names ${kernel_tests}/names.py $<TARGET_FILE_DIR:mount.co
 set_tests_properties(kernel_reservations kernel_scsi kernel_nvme kernel_watchdog kernel_ports kernel_lvm
   kernel_lvm-nvme kernel_lvm-multipath kernel_map kernel_names
   kernel_host PROPERTIES LABELS kernel TIMEOUT 1800 ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
+foreach(case SharedDisk Multipath Proxmox)
+  corral_add_test(kernel_maps_${case} ${kernel_tests}/maps.py $<TARGET_FILE_DIR:mount.corral> ${case})
+  set_tests_properties(kernel_maps_${case} PROPERTIES LABELS kernel TIMEOUT 1800 ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
+endforeach()
 foreach(case Paths Reboots MappedFile LogicalVolumes NvmeNative NvmeMapped)
   corral_add_test(multipath_${case} ${kernel_tests}/multipath.py $<TARGET_FILE_DIR:mount.corral> ${case})
   set_tests_properties(multipath_${case} PROPERTIES LABELS multipath TIMEOUT 3600 ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)

@@ -4,6 +4,7 @@
 #include <cstddef>
 #include <cstring>
 #include <fstream>
+#include <functional>
 #include <optional>
 
 #include <fcntl.h>
@@ -20,7 +21,6 @@ namespace corral {
 
 namespace {
 constexpr const char* kControl = "/dev/mapper/control";
-constexpr const char* kIdentity = "CORRAL-";
 constexpr std::size_t kListBytes = 1 << 20;
 /// A mapped file has a guest's partitions, RAID members and physical volumes, which the host must not scan or activate.
 /// The kernel passes this number to udev as DM_COOKIE (do_resume() in drivers/md/dm-ioctl.c). Its upper half are flags,
@@ -203,16 +203,24 @@ std::unique_ptr<DeviceMapper> kernel_device_mapper() {
 }
 
 std::string map_identity(pid_t process) {
-  return fmt::format("{}{}-{}-{}-", kIdentity, process_namespace(), process, start_of(process));
+  return fmt::format("{}{}-{}-{}-", kMapIdentityPrefix, process_namespace(), process, start_of(process));
 }
 
 namespace {
 /// Processes in other PID namespaces are invisible here, and count as alive.
 bool maker_has_ended(const MapDevice& device) {
-  const std::string here = fmt::format("{}{}-", kIdentity, process_namespace());
+  const std::string here = fmt::format("{}{}-", kMapIdentityPrefix, process_namespace());
   if (!device.identity.starts_with(here)) return false;
   const auto process = static_cast<pid_t>(std::strtol(device.identity.c_str() + here.size(), nullptr, 10));
   return process <= 0 || !device.identity.starts_with(map_identity(process));
+}
+
+/// A process's placeholder comes after its other devices, whose UUIDs extend the placeholder's. It keeps a new mount of
+/// the volume away while they can write. On a shared disk, that mount could continue under the same key.
+Result<std::vector<MapDevice>> list_placeholders_last(DeviceMapper& mapper, const std::string& identity) {
+  TRY(std::vector<MapDevice> devices, mapper.list(identity));
+  std::ranges::sort(devices, std::greater(), &MapDevice::identity);
+  return devices;
 }
 }  // namespace
 
@@ -226,15 +234,17 @@ Result<> fail_map(DeviceMapper& mapper, const MapDevice& device) {
 }
 
 Result<> fail_maps(DeviceMapper& mapper, const std::string& identity) {
-  TRY(const std::vector<MapDevice> devices, mapper.list(identity));
+  TRY(const std::vector<MapDevice> devices, list_placeholders_last(mapper, identity));
   Result<> first;
-  for (const MapDevice& device : devices)
+  for (const MapDevice& device : devices) {
+    if (!first && devices.front().identity.starts_with(device.identity + "-")) continue;
     if (Result<> failed = fail_map(mapper, device); !failed && first) first = failed;
+  }
   return first;
 }
 
 Result<> fail_left_over_maps(DeviceMapper& mapper) {
-  TRY(const std::vector<MapDevice> devices, mapper.list(kIdentity));
+  TRY(const std::vector<MapDevice> devices, list_placeholders_last(mapper, kMapIdentityPrefix));
   for (const MapDevice& device : devices)
     if (maker_has_ended(device)) TRY_VOID(fail_map(mapper, device));
   return {};

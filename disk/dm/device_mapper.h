@@ -55,6 +55,8 @@ class DeviceMapper {
 /// The kernel's implementation. If dm_mod is not loaded, list() returns nothing and does not load it.
 std::unique_ptr<DeviceMapper> kernel_device_mapper();
 
+/// The UUID prefix of the devices of all Corral processes.
+inline constexpr const char* kMapIdentityPrefix = "CORRAL-";
 /// The UUID prefix of the devices of this process, or of another local one.
 std::string map_identity(pid_t process);
 

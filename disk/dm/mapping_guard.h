@@ -21,6 +21,8 @@ class MappingGuard final : public ForwardingDevice {
 
   /// `table` is the one that was found right; `read` gives the live one.
   void watch(MapTable table, std::function<Result<MapTable>()> read);
+  /// The last table that was found right. Empty if the device is not watched.
+  const MapTable& table() const { return table_; }
 
   using Device::read;
   using Device::write;

@@ -8,12 +8,15 @@
 #include <fcntl.h>
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
+#include <unistd.h>
 
 #include "base/file_descriptor.h"
 #include "base/first_line.h"
 #include "base/helper_threads.h"
 #include "base/parse_number.h"
 #include "disk/byte_lock.h"
+#include "disk/dm/device_mapper.h"
+#include "disk/dm/mapped_writers.h"
 #include "disk/host_share_locks.h"
 #include "disk/nvme/nvme_passthrough.h"
 #include "disk/nvme/nvme_reservations.h"
@@ -88,9 +91,25 @@ class KernelPathHost final : public PathHost {
     co_return reservations_over(loop_, std::move(device), "/dev/" + path);
   }
 
+  /// A live mount suspends its mapped files before it releases the lock. Those of a killed one count as its lock.
+  Result<bool> try_lock(Lock lock) override {
+    TRY(const bool locked, set_lock(lock));
+    if (!locked) return false;
+    if (shared_ && lock == Lock::exclusive) {
+      const auto writers = mapped_writers("/sys/block/" + name_, map_identity(getpid()));
+      if (!writers || !writers->empty()) {
+        TRY_VOID(set_lock(held_));
+        return false;
+      }
+    }
+    held_ = lock;
+    return true;
+  }
+
+ private:
   /// Every byte of the disk's own file has a meaning to HostShareLocks. So this lock is on the device mapper's control
   /// file, which only root can open, at the byte of the device's minor number.
-  Result<bool> try_lock(Lock lock) override {
+  Result<bool> set_lock(Lock lock) {
     if (!shared_ || (lock == Lock::none && !control_)) return true;
     if (!control_) {
       TRY(control_, open_in_devtmpfs("mapper/control"));
@@ -103,13 +122,13 @@ class KernelPathHost final : public PathHost {
     return fail_device(errno, "cannot lock the disk's device node: {}", std::strerror(errno));
   }
 
- private:
   /// Each path that hangs keeps a thread.
   static constexpr std::size_t kMostOpening = 32;
 
   EventLoop& loop_;
   std::string name_;
   bool shared_;
+  Lock held_ = Lock::none;
   FileDescriptor control_;
   HelperThreads helpers_;
 };

@@ -64,8 +64,9 @@ echo 0 >$port/attrib/demo_mode_write_protect
 
 class Scsi(Disk):
     suite = "bookworm"
-    modules = ("iscsi_target_mod", "target_core_iblock", "iscsi_tcp", "crc32c_generic", "crct10dif_generic")
-    programs = ("/sbin/iscsistart",)
+    modules: tuple[str, ...] = ("iscsi_target_mod", "target_core_iblock", "iscsi_tcp", "crc32c_generic",
+                                "crct10dif_generic")
+    programs: tuple[str, ...] = ("/sbin/iscsistart",)
     disk = device = "/dev/sda"
     export = """
 cd /sys/kernel/config/target && mkdir -p core/iblock_0/disk
@@ -226,7 +227,7 @@ class Machines(unittest.TestCase):
     """One that has the disk, and two nodes with a volume on it."""
 
     disk_kind: Any = None
-    tools = None
+    tools: Any = None
 
     def setUp(self):
         kind = self.disk_kind
@@ -412,8 +413,6 @@ class WaitingMaps(MappingMachines):
         self.mount(one)
         self.mount(two)
         device = two.run("corral map --create 16M --on-loss wait /mnt/disk")
-        # It is a linear map as a logical volume is: volumes on such parts of disks have no mapped files.
-        self.assertIn("a logical volume", two.run(f"mount.corral -o map {device} /tmp 2>&1; true"))
 
         # No other node has the file meanwhile: the writer goes on as if nothing had been.
         self.begin_to_write(device)
@@ -424,7 +423,7 @@ class WaitingMaps(MappingMachines):
         one.run("touch /mnt/other")  # when the node is fenced and its journal replayed
         self.assertEqual(two.run("sleep 1; cat /tmp/next"), before)
         self.cut(False)
-        self.wait(two, "grep -q 'goes on' /tmp/log")
+        self.wait(two, "grep -q 'has resumed' /tmp/log")
         self.wait(two, f"[ $(cat /tmp/next) -gt $(({before} + 5)) ]")
         two.run("[ ! -e /tmp/failed ]")
         waited = two.run(f"dd if={device} bs=4k skip=$(({before} % 4096)) count=1 iflag=direct 2>/dev/null")

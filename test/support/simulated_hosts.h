@@ -63,6 +63,7 @@ struct SimulatedHosts {
   struct Host {
     std::vector<std::unique_ptr<SimulatedDevice>> devices;
     std::vector<std::unique_ptr<HostMarks>> marks;
+    std::function<Task<Result<>>()> stop_mapped_writers;
   };
 
   SimulatedHosts(std::size_t host_count, std::size_t disk_count, ReservationTable::Features features = {},
@@ -117,7 +118,8 @@ struct PartIncarnation {
     return SharedDisk{.identity = disk.identity,
                       .name = disk.name,
                       .reservations = std::make_unique<SimulatedReservations>(device, device.nexus()),
-                      .share = std::make_unique<SimulatedHostShare>(*world.hosts[host].marks[number])};
+                      .share = std::make_unique<SimulatedHostShare>(*world.hosts[host].marks[number]),
+                      .stop_mapped_writers = world.hosts[host].stop_mapped_writers};
   }
   cluster::Slot slot() const {
     return {.id = self.node,

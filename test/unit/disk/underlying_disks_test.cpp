@@ -8,6 +8,7 @@
 #include <stdlib.h>
 #include <sys/sysmacros.h>
 
+#include "disk/dm/mapped_writers.h"
 #include "disk/multipath/kernel_paths.h"
 #include "test/support/catch.h"
 #include "test/support/must.h"
@@ -43,11 +44,15 @@ class Devices {
     put(name + "/dm/uuid", uuid);
     put(name + "/dm/name", "map-" + std::to_string(minor));
     files::create_directories(sys_ / "devices" / name / "slaves");
-    for (const std::string& slave : slaves)
+    for (const std::string& slave : slaves) {
       files::create_directory_symlink(sys_ / "devices" / slave,
                                       sys_ / "devices" / name / "slaves" / files::path(slave).filename());
+      files::create_directories(sys_ / "devices" / slave / "holders");
+      files::create_directory_symlink(sys_ / "devices" / name, sys_ / "devices" / slave / "holders" / name);
+    }
     types_[makedev(253, minor)] = std::move(types);
   }
+  void set(const std::string& attribute) { put(attribute, "1"); }
   void remove(const std::string& name) { files::remove_all(sys_ / "devices" / name); }
 
   Result<std::vector<UnderlyingDisk>> beneath(unsigned major, unsigned minor) const {
@@ -148,4 +153,23 @@ TEST_CASE("a multipath device is found with a deleted path, and with none") {
   CHECK_FALSE(paths[0].online);
   CHECK(paths[1].online);
   CHECK(must(devices.beneath(253, 2)).front().is_multipath());
+}
+
+TEST_CASE("mapped files of other processes count as writers of a disk until they are suspended") {
+  Devices devices;
+  devices.disk("sda", 0, "naa.1");
+  devices.disk("sdb", 16, "naa.2");
+  devices.partition("sda", "sda1", 1);
+  devices.map(0, "LVM-volume", {"linear"}, {"sda/sda1"});
+  devices.map(1, "CORRAL-1-20-5-placeholder", {"linear"}, {"dm-0"});
+  devices.set("dm-1/ro");
+  devices.map(2, "CORRAL-1-20-5-on-the-partition", {"linear"}, {"sda/sda1"});
+  devices.map(3, "CORRAL-1-20-5-on-the-volume", {"linear"}, {"dm-0"});
+  devices.map(4, "CORRAL-1-10-5-own", {"linear"}, {"sda/sda1"});
+  devices.map(5, "CORRAL-1-20-5-on-another-disk", {"linear"}, {"sdb"});
+  const auto writers = [&] { return must(mapped_writers(devices.sys() / "devices/sda", "CORRAL-1-10-5-")); };
+  CHECK(writers() == std::vector<std::string>{"map-2", "map-3"});
+  devices.set("dm-2/dm/suspended");
+  devices.remove("dm-3");
+  CHECK(writers().empty());
 }

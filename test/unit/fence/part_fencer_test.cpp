@@ -383,3 +383,31 @@ TEST_CASE("nothing of a fenced life is ever written, whatever the host's other v
     Story(seed).run();
   }
 }
+
+TEST_CASE("a host's key does not change while a dead mount's mapped files can write") {
+  Parts parts;
+  bool writing = false;
+  const auto stop = [](bool fails) -> Task<Result<>> { co_return fails ? fail(EAGAIN) : Result<>{}; };
+  parts.hosts[0].stop_mapped_writers = [&] { return stop(writing); };
+  PartVolume& left = parts.volume({0});
+  PartVolume& right = parts.volume({0});
+  auto killed = parts.start(left, 0), neighbour = parts.start(right, 0);
+  const auto survivor = parts.start(left, 1);
+  const Member victim = killed->self;
+  const ReservationKey key = killed->key();
+  killed.reset();
+  writing = true;
+
+  // The key with which a host leaves can write too, and the fence would not remove it.
+  CHECK(code_of(parts.run(neighbour->fencer.leave(false))) == EAGAIN);
+  CHECK(parts.disks[0]->reservations().keys().contains(key));
+  must(parts.run(survivor->fencer.fence(victim, {})));
+  neighbour.reset();
+
+  const auto next = parts.open(right, 0);
+  CHECK(code_of(parts.run(next->start())) == EAGAIN);
+  CHECK(parts.run(next->write(0)) == EBADE);
+  writing = false;
+  must(parts.run(next->start()));
+  CHECK(parts.run(next->write(0)) == 0);
+}

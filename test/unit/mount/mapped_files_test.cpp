@@ -23,6 +23,7 @@ class FakeMapper final : public DeviceMapper {
   }
   Result<> replace(const std::string& name, std::span<const MapSegment> table) override {
     if (!devices.contains(name)) return fail(ENXIO);
+    if (name == stuck) return fail(EIO);
     CHECK(table.front().sectors == devices[name].device.sectors);
     devices[name].type = table.front().type;
     return {};
@@ -46,15 +47,17 @@ class FakeMapper final : public DeviceMapper {
   };
   std::map<std::string, Made> devices;
   std::set<std::string> open;
+  std::string stuck;
 };
 
 }  // namespace
 
 TEST_CASE("a file's table has its blocks in order, and ends where the file does") {
   const std::vector<Extent> extents{{BlockNo(100), 2}, {BlockNo(10), 1}, {BlockNo(500), 3}};
-  const auto table = table_of_file(extents, 4096, 5 * 4096 + 512, "8:16");
-  REQUIRE(table == std::vector<MapSegment>{
-                       {0, 16, "linear", "8:16 800"}, {16, 8, "linear", "8:16 80"}, {24, 17, "linear", "8:16 4000"}});
+  const auto table = table_of_file(extents, 4096, 5 * 4096 + 512, {{8000, "linear", "8:16 0"}});
+  REQUIRE(table.value() == std::vector<MapSegment>{{0, 16, "linear", "8:16 800"},
+                                                   {16, 8, "linear", "8:16 80"},
+                                                   {24, 17, "linear", "8:16 4000"}});
 }
 
 TEST_CASE("devices of a process that has ended give errors, and those of living ones stay") {
@@ -80,4 +83,18 @@ TEST_CASE("devices of a process that has ended give errors, and those of living 
   CHECK(mapper.devices["open"].type == "error");
   CHECK(mapper.devices["living"].type == "linear");
   CHECK(mapper.devices["other"].type == "linear");
+}
+
+TEST_CASE("a placeholder keeps the volume until no mapped file can write") {
+  FakeMapper mapper;
+  const MapSegment linear{.sectors = 8, .type = "linear", .parameters = "8:0 0"};
+  for (const std::string name : {"volume", "volume-1", "volume-2"})
+    REQUIRE(mapper.create({.name = name, .identity = "process-" + name, .sectors = 8}, std::span(&linear, 1), false));
+  mapper.stuck = "volume-2";
+  CHECK_FALSE(fail_maps(mapper, "process-"));
+  CHECK(mapper.devices.contains("volume"));
+  CHECK_FALSE(mapper.devices.contains("volume-1"));
+  mapper.stuck.clear();
+  CHECK(fail_maps(mapper, "process-"));
+  CHECK(mapper.devices.empty());
 }
