@@ -36,7 +36,7 @@ class Host:
         script = f"hostname {name} && mount -t tmpfs none /run && mount -t tmpfs none /mnt && echo up && read end"
         command = in_own_mounts("unshare", "--uts", "--pid", "--fork", "--mount-proc", "sh", "-c", script)
         self.keeper = subprocess.Popen(command, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-        test.assertEqual(self.keeper.stdout.readline(), "up\n")
+        assert self.keeper.stdout and self.keeper.stdout.readline() == "up\n"
         self.namespace = os.readlink(f"/proc/{self.keeper.pid}/ns/uts")
         self.enter = ["nsenter", f"--target={self.keeper.pid}", "--mount", "--uts",
                       f"--pid=/proc/{self.keeper.pid}/ns/pid_for_children"]
@@ -61,7 +61,7 @@ class Host:
         process = subprocess.Popen([*self.enter, *command], env=self.environment(variables), text=True,
                                    stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         self.started.append(process)
-        self.test.assertTrue(process.stdout.readline())
+        assert process.stdout and process.stdout.readline(), command
         return process
 
     def start_guest(self, **variables):
@@ -245,10 +245,12 @@ class Storage(unittest.TestCase):
         self.assertEqual(one.call("status", "san", "SCFG")[3], 1)
         wait_until(lambda: not one.processes("call"), "no process is left behind")
 
+        guest = one.start_guest()
         os.kill(server, signal.SIGKILL)
         one.refuses("not connected", "status", "san", "SCFG")
         one.call("activate_storage", "san", "SCFG", IS_TASK="1")
-        self.assertEqual(one.call("status", "san", "SCFG")[3], 1)
+        self.assertEqual(guest.wait(60), -signal.SIGKILL)
+        stop(one.start_guest())
         self.remove(one)
 
 
