@@ -123,8 +123,9 @@ class Images(unittest.TestCase):
         folder = tempfile.mkdtemp(prefix="corral-images-")
         self.addCleanup(shutil.rmtree, folder)
         self.disk = os.path.join(folder, "volume.img")
-        # Written, because reading a hole would not measure the disk.
-        run("dd", "if=/dev/zero", f"of={self.disk}", "bs=1M", f"count={VOLUME_MIB}", "oflag=direct", timeout=600)
+        # The disk's speed is measured at its start, where a hole would read too fast.
+        run("dd", "if=/dev/zero", f"of={self.disk}", "bs=1M", f"count={FILLED_MIB}", "oflag=direct", timeout=600)
+        run("fallocate", "-l", f"{VOLUME_MIB}M", self.disk)
         run(tool("mkfs.corral"), "-q", "-K", "-t", "test:images", "-j", "4", self.disk)
         self.nodes = [Node(folder, number, self.disk, f"addr=127.0.0.1,port={free_port()},noatime,onloss=wait")
                       for number in (1, 2, 3)]
