@@ -66,7 +66,8 @@ class Host:
 
     def start_guest(self, **variables):
         task = self.start(CALL, "activate_volume", "san", "SCFG", DISK, LINGER="1", **variables)
-        guest = self.start("python3", "-c", GUEST, FILE)
+        # lockholders=kill stops a process first, and nsenter would stop itself for good if that were its own child.
+        guest = self.start("sh", "-c", '"$@"; exit $?', "sh", "python3", "-c", GUEST, FILE)
         stop(task)
         return guest
 
@@ -224,7 +225,7 @@ class Storage(unittest.TestCase):
         one.run(tool("corral"), "node", "expel", "-y", ROOT, "host-2")
         successor = one.start_guest()
         rejoin()
-        self.assertEqual(guest.wait(60), -signal.SIGKILL)
+        self.assertEqual(guest.wait(60), 128 + signal.SIGKILL)
         two.refuses(ELSEWHERE, "activate_volume", "san", "SCFG", DISK)
         stop(successor)
         self.remove(one, two)
@@ -249,7 +250,7 @@ class Storage(unittest.TestCase):
         os.kill(server, signal.SIGKILL)
         one.refuses("not connected", "status", "san", "SCFG")
         one.call("activate_storage", "san", "SCFG", IS_TASK="1")
-        self.assertEqual(guest.wait(60), -signal.SIGKILL)
+        self.assertEqual(guest.wait(60), 128 + signal.SIGKILL)
         stop(one.start_guest())
         self.remove(one)
 
