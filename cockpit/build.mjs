@@ -7,7 +7,7 @@ import { build } from "esbuild";
 
 const OUT = "dist";
 /** Packages without a licence file, each with a package from the same repository that has one. */
-const SAME_TERMS = { "victory-vendor": "victory-core" };
+const SAME_LICENCE = { "victory-vendor": "victory-core" };
 
 /** Cockpit serves the fonts (src/page.css). */
 const withoutFonts = {
@@ -40,18 +40,18 @@ async function bundle() {
   return Object.keys(metafile.inputs);
 }
 
-function termsOf(folder) {
-  const { name, version, license } = JSON.parse(readFileSync(join(folder, "package.json"), "utf8"));
-  const terms = join(dirname(folder), SAME_TERMS[name] ?? basename(folder));
-  const file = readdirSync(terms).find((one) => /^(licen[cs]e|copying)/i.test(one));
-  if (!file) throw new Error(`${name} ${version} (${license}) comes without its terms`);
-  return `${name} ${version} (${license})\n\n${readFileSync(join(terms, file), "utf8").trim()}\n`;
+function licenceOf(directory) {
+  const { name, version, license } = JSON.parse(readFileSync(join(directory, "package.json"), "utf8"));
+  const licence = join(dirname(directory), SAME_LICENCE[name] ?? basename(directory));
+  const file = readdirSync(licence).find((one) => /^(licen[cs]e|copying)/i.test(one));
+  if (!file) throw new Error(`${name} ${version} (${license}) comes without its licence`);
+  return `${name} ${version} (${license})\n\n${readFileSync(join(licence, file), "utf8").trim()}\n`;
 }
 
 function noticesOf(inputs) {
-  const folders = new Set(inputs.map((path) => /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(path)?.[0]).filter(Boolean));
+  const directories = new Set(inputs.map((path) => /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(path)?.[0]).filter(Boolean));
   const line = `\n${"=".repeat(100)}\n`;
-  return [readFileSync("../LICENSE", "utf8"), ...[...folders].sort().map(termsOf)].join(line);
+  return [readFileSync("../LICENSE", "utf8"), ...[...directories].sort().map(licenceOf)].join(line);
 }
 
 /** Cockpit serves index.js.gz in place of index.js, at a tenth of the size. */

@@ -2,7 +2,7 @@
 export type Command = string[];
 
 /** Quotes a command for a shell. The result is only displayed, for the user to copy. */
-export function shellWords(command: Command): string {
+export function quoteCommand(command: Command): string {
   return command.map(quoted).join(" ");
 }
 
@@ -44,12 +44,12 @@ function journalsAndName({ cluster, name, journals }: NewVolume): string[] {
  * The commands for each action. A name read from the volume follows "--", so that it is never parsed as an option. Devices
  * and directories start with "/" or "iscsi://" (isTarget()).
  */
-export const does = {
+export const commandsTo = {
   create(volume: NewVolume): Command[] {
     const { device, fence, erase, directory } = volume;
     const made = [["mkfs.corral", "-q", ...(erase ? ["-O"] : []), ...journalsAndName(volume), device]];
     if (fence !== DEFAULT_FENCING) made.push(["corral", "config", "set", device, "fence", fence]);
-    return directory === "" ? made : [...made, ...does.mount(device, directory, [])];
+    return directory === "" ? made : [...made, ...commandsTo.mount(device, directory, [])];
   },
   mount(device: string, directory: string, options: string[]): Command[] {
     const chosen = options.length > 0 ? ["-o", options.join(",")] : [];

@@ -6,5 +6,5 @@ import { followTheme } from "./theme";
 import "./page.css";
 
 followTheme();
-const place = document.getElementById("app");
-if (place) window.cockpit.transport.wait(() => createRoot(place).render(<App />));
+const container = document.getElementById("app");
+if (container) window.cockpit.transport.wait(() => createRoot(container).render(<App />));

@@ -13,7 +13,7 @@ export interface Polled {
 const changes = new EventTarget();
 
 /** Refreshes all polls at once. Called after an action. */
-export function askAgain(): void {
+export function refreshAll(): void {
   changes.dispatchEvent(new Event("change"));
 }
 

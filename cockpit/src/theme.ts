@@ -9,14 +9,14 @@ function apply(choice: string): void {
   document.documentElement.classList.toggle("pf-v6-theme-dark", dark);
 }
 
-function applyKept(): void {
+function applyStored(): void {
   apply(localStorage.getItem("shell:style") ?? "auto");
 }
 
 export function followTheme(): void {
-  applyKept();
-  systemIsDark.addEventListener("change", applyKept);
-  window.addEventListener("storage", applyKept);
+  applyStored();
+  systemIsDark.addEventListener("change", applyStored);
+  window.addEventListener("storage", applyStored);
   window.addEventListener("cockpit-style", (event) => {
     if (event instanceof CustomEvent) apply(String(event.detail?.style));
   });

@@ -99,7 +99,7 @@ function counters(timeUs: number, count: number, callbacks: number) {
 describe("the activity", () => {
   it("is what changed between two replies", () => {
     const sample = sampleBetween(counters(0, 100, 5), counters(2e6, 300, 25), 7);
-    expect(sample).toMatchObject({ timeMs: 7, operations: 100, meanMs: 0.5, mostMs: 0.002, handedOver: 10 });
+    expect(sample).toMatchObject({ timeMs: 7, operations: 100, meanMs: 0.5, p99Ms: 0.002, handOvers: 10 });
   });
 
   it("restarts with each mount, and drops old samples", () => {
@@ -128,11 +128,11 @@ describe("the waits", () => {
       ranges: [{ slot: 1, process: 9, waiting: true, mode: "write", first: 0, last: 5, for_ms: 99, waits_for: [{ slot: 5 }] }],
     };
     expect(readWaits({ names: { 0: "one", 1: "two" }, resources: [resource] })).toEqual([
-      { waiter: "two, process 9", wants: "inode 77", how: "bytes 0 to 5, write lock", forMs: 99, behind: ["node 5"] },
-      { waiter: "two", wants: "inode 77", how: "shared (PR)", forMs: 10, behind: ["one", "the replay of node 2's journal"] },
+      { waiter: "two, process 9", resource: "inode 77", mode: "bytes 0 to 5, write lock", forMs: 99, blockers: ["node 5"] },
+      { waiter: "two", resource: "inode 77", mode: "shared (PR)", forMs: 10, blockers: ["one", "the replay of node 2's journal"] },
     ]);
     const whole = { slot: 1, process: 9, waiting: true, mode: "write", first: 0, last: 9223372036854775807 };
-    expect(readWaits({ resources: [{ path: "/a", ranges: [whole] }] })[0]).toMatchObject({ wants: "/a", how: "whole file, write lock" });
+    expect(readWaits({ resources: [{ path: "/a", ranges: [whole] }] })[0]).toMatchObject({ resource: "/a", mode: "whole file, write lock" });
     expect(readWaits(undefined)).toEqual([]);
   });
 });
@@ -156,7 +156,7 @@ describe("the timeline", () => {
   ];
 
   it("tells the newest event first, in words, also of events that it does not know", () => {
-    expect(readEvents({ events }).map((event) => event.says)).toEqual([
+    expect(readEvents({ events }).map((event) => event.description)).toEqual([
       "x: constructor",
       "two was recovered by one 0.4 s after its last heartbeat, with 1 block replayed",
       "two was declared dead",

@@ -1,5 +1,5 @@
 /** Canned output of every command that the plugin runs, for a large cluster. */
-import { NASTY, cluster } from "./samples";
+import { SPECIAL_NAMES, cluster } from "./samples";
 
 const range = <T>(count: number, make: (index: number) => T) => Array.from({ length: count }, (_, index) => make(index));
 
@@ -21,7 +21,7 @@ export function repliesOf(nodes: number): Record<string, unknown> {
     locks: {
       names: Object.fromEntries(names.entries()),
       resources: range(64, (index) => ({
-        path: `/folder${index}/${NASTY[index % NASTY.length]}`,
+        path: `/directory${index}/${SPECIAL_NAMES[index % SPECIAL_NAMES.length]}`,
         locks: [{ ...WAITS, slot: index }],
       })),
     },

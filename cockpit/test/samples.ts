@@ -2,7 +2,7 @@
 const STATES = ["online", "silent", "not recovered", "offline", "joining", "leaving"];
 
 /** Names from other hosts that have a meaning in HTML, in a shell or as an option. */
-export const NASTY = ["<img src=x onerror=alert(1)>", "$(reboot)", "a'; rm -rf / #", "--yes", "\u202Etxt.exe", "&amp;"];
+export const SPECIAL_NAMES = ["<img src=x onerror=alert(1)>", "$(reboot)", "a'; rm -rf / #", "--yes", "\u202Etxt.exe", "&amp;"];
 
 function randomFrom(seed: number) {
   let state = seed;
@@ -24,13 +24,13 @@ export function cluster(nodes: number, seed: number) {
     cluster: {
       uuid: "a8a5b277-91e4-4154-8a79-ae01ebd374d4",
       leader: 0,
-      expelled: [NASTY[1]],
+      expelled: [SPECIAL_NAMES[1]],
       problems: [],
       votes: { node: nodes, disk: nodes - 1, expected: 2 * nodes - 1, total: 2 * nodes - 1, quorum: nodes, quorate: true },
       nodes: states.map((state, slot) => ({
         slot,
         state,
-        name: NASTY[slot] ?? `my-vm${slot}`,
+        name: SPECIAL_NAMES[slot] ?? `my-vm${slot}`,
         local: slot === 0,
         addresses: ["10.0.0.1", "fd00::2"].slice(slot % 2),
         port: 7007,

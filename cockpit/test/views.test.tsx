@@ -4,7 +4,7 @@ import { describe, expect, it } from "vitest";
 import { readStatus } from "../src/model/status";
 import { NodesTab } from "../src/views/NodesTab";
 import { Commands } from "../src/views/parts";
-import { NASTY, cluster, withoutSome } from "./samples";
+import { SPECIAL_NAMES, cluster, withoutSome } from "./samples";
 
 /** The rendered text, without markup. */
 const textOf = (view: ReactElement) => renderToStaticMarkup(view).replaceAll(/<[^>]*>/g, " ");
@@ -35,6 +35,6 @@ describe("the nodes", () => {
 
 describe("a command", () => {
   it("stays text, too", () => {
-    expect(renderToStaticMarkup(<Commands commands={[["corral", NASTY[0] ?? ""]]} />)).not.toContain("<img");
+    expect(renderToStaticMarkup(<Commands commands={[["corral", SPECIAL_NAMES[0] ?? ""]]} />)).not.toContain("<img");
   });
 });

@@ -13,9 +13,9 @@ import {
 import { type FormEvent, type ReactNode, useCallback, useEffect, useRef, useState } from "react";
 import type { Command } from "../command";
 import { type Running, run } from "../host";
-import { askAgain } from "../poll";
+import { refreshAll } from "../poll";
 import { Commands } from "../views/parts";
-import { useDialogs } from "./place";
+import { useDialogs } from "./context";
 
 interface Props {
   title: string;
@@ -57,7 +57,7 @@ function useCommands(done: string, next?: string[]) {
       setProgress({ busy: false, failure: why instanceof Error ? why.message : String(why) });
     }
     running.current = null;
-    askAgain();
+    refreshAll();
   };
   /** Clears the error, which no longer applies once the input has changed. */
   const forget = useCallback(() => setProgress((now) => ({ ...now, failure: "" })), []);
@@ -94,7 +94,7 @@ export function ActionDialog({ title, commands, verb, done, agreement, danger, n
           )}
           {failure && (
             <div ref={bringIntoView}>
-              <Alert isInline variant="danger" title="The command failed" className="keeps-lines">
+              <Alert isInline variant="danger" title="The command failed" className="multiline">
                 {failure}
               </Alert>
             </div>

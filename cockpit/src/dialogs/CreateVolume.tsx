@@ -1,13 +1,13 @@
 import { Alert, Checkbox, List, ListItem, Spinner } from "@patternfly/react-core";
 import { useState } from "react";
-import { DEFAULT_FENCING, type NewVolume, does, isTarget } from "../command";
+import { DEFAULT_FENCING, type NewVolume, commandsTo, isTarget } from "../command";
 import { type Disk, findingsForNewVolume, freeDisks, holdsVolume } from "../model/volumes";
 import { type Polled, usePoll } from "../poll";
 import { bytes } from "../format";
 import { ActionDialog } from "./ActionDialog";
 import { ChoiceField, TextField } from "./fields";
 
-const SELDOM = 3_600_000;
+const ONCE = 3_600_000;
 const OTHER = "other";
 
 const FENCING: [string, string][] = [
@@ -45,7 +45,7 @@ function Verdict({ doctor, withReservations }: { doctor: Polled; withReservation
   );
 }
 
-function isFit(doctor: Polled, withReservations: boolean): boolean {
+function isSuitable(doctor: Polled, withReservations: boolean): boolean {
   if (doctor.reply === undefined || doctor.error) return false;
   return !findingsForNewVolume(doctor.reply, withReservations).some((finding) => finding.severity === "problem");
 }
@@ -55,13 +55,13 @@ function useDisk(fence: string) {
   const [choice, setChoice] = useState("");
   const [typed, setTyped] = useState("");
   const device = choice === OTHER ? typed : choice;
-  const doctor = usePoll(isTarget(device) ? ["corral", "doctor", "--json", device] : null, SELDOM);
+  const doctor = usePoll(isTarget(device) ? ["corral", "doctor", "--json", device] : null, ONCE);
   const withReservations = fence === DEFAULT_FENCING;
-  return { choice, setChoice, typed, setTyped, device, doctor, fit: isFit(doctor, withReservations), withReservations };
+  return { choice, setChoice, typed, setTyped, device, doctor, fit: isSuitable(doctor, withReservations), withReservations };
 }
 
 export function CreateVolume() {
-  const blocks = usePoll(["lsblk", "--json", "--bytes", "-o", "PATH,SIZE,TYPE,FSTYPE,MODEL,MOUNTPOINT"], SELDOM);
+  const blocks = usePoll(["lsblk", "--json", "--bytes", "-o", "PATH,SIZE,TYPE,FSTYPE,MODEL,MOUNTPOINT"], ONCE);
   const [volume, setVolume] = useState<NewVolume>({
     device: "",
     cluster: "",
@@ -89,7 +89,7 @@ export function CreateVolume() {
       verb="Create"
       danger={overwrites}
       done={`The volume ${volume.cluster}:${volume.name} was created.`}
-      commands={complete ? does.create({ ...volume, device: disk.device }) : null}
+      commands={complete ? commandsTo.create({ ...volume, device: disk.device }) : null}
     >
       <ChoiceField
         label="Disk"

@@ -1,6 +1,6 @@
 /** Dialogs about one node. */
 import { Content } from "@patternfly/react-core";
-import { does } from "../command";
+import { commandsTo } from "../command";
 import { Name } from "../views/parts";
 import { ActionDialog } from "./ActionDialog";
 
@@ -17,7 +17,7 @@ export function ExpelNode({ target, node }: Props) {
       verb="Expel"
       done={`${node} is expelled.`}
       agreement="I accept that its unsynced writes may be lost."
-      commands={does.expel(target, node)}
+      commands={commandsTo.expel(target, node)}
     >
       <Content>
         The other nodes fence <Name>{node}</Name> even if it is alive. Its applications get I/O errors, and it
@@ -33,7 +33,7 @@ export function AdmitNode({ target, node }: Props) {
       title={`Admit ${node}`}
       verb="Admit"
       done={`${node} may rejoin.`}
-      commands={does.admit(target, node)}
+      commands={commandsTo.admit(target, node)}
     >
       <Content>
         <Name>{node}</Name> may join the cluster again. A waiting mount rejoins automatically.
@@ -50,7 +50,7 @@ export function AcknowledgeFencing({ target, node }: Props) {
       verb="Confirm"
       done={`${node} is marked as fenced.`}
       agreement="I have verified that the host cannot write."
-      commands={does.acknowledge(target, node)}
+      commands={commandsTo.acknowledge(target, node)}
     >
       <Content>
         After you confirm, the other nodes replay the journal of <Name>{node}</Name>. Its host must be powered off, rebooted

@@ -1,7 +1,7 @@
 /** Dialogs about services. */
 import { Content } from "@patternfly/react-core";
 import { useState } from "react";
-import { type NewService, does } from "../command";
+import { type NewService, commandsTo } from "../command";
 import { Name } from "../views/parts";
 import { ActionDialog } from "./ActionDialog";
 import { ChoiceField, TextField } from "./fields";
@@ -21,7 +21,7 @@ export function AddService({ directory }: { directory: string }) {
       title="Add a service"
       verb="Add"
       done={`Service ${service.name} is running.`}
-      commands={service.name && service.runs ? does.addService(directory, service) : null}
+      commands={service.name && service.runs ? commandsTo.addService(directory, service) : null}
     >
       <TextField label="Name" value={service.name} onChange={(name) => change({ name })} />
       <ChoiceField
@@ -80,7 +80,7 @@ export function ChangeService({ directory, name, change }: Props & { change: key
       title={`${verb} ${name}`}
       verb={verb}
       done={`Service ${name} ${done}.`}
-      commands={does.changeService(directory, change, name)}
+      commands={commandsTo.changeService(directory, change, name)}
     >
       <Content>
         Service <Name>{name}</Name> {words}
@@ -96,7 +96,7 @@ export function MoveService({ directory, name, nodes }: Props & { nodes: string[
       title={`Move ${name}`}
       verb="Move"
       done={`Service ${name} has moved.`}
-      commands={does.moveService(directory, name, node)}
+      commands={commandsTo.moveService(directory, name, node)}
     >
       <Content>The service stops and restarts on the other node. It is briefly unavailable.</Content>
       <ChoiceField

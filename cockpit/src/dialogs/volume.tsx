@@ -1,7 +1,7 @@
 /** Dialogs about a volume as a whole. */
 import { Checkbox, Content, Spinner } from "@patternfly/react-core";
 import { useState } from "react";
-import { does, isTarget } from "../command";
+import { commandsTo, isTarget } from "../command";
 import { number } from "../json";
 import type { Volume } from "../model/volumes";
 import { usePoll } from "../poll";
@@ -10,7 +10,7 @@ import { Name } from "../views/parts";
 import { ActionDialog } from "./ActionDialog";
 import { TextField } from "./fields";
 
-const SELDOM = 3_600_000;
+const ONCE = 3_600_000;
 
 /** `volume` is given if the user has already selected one. */
 export function MountVolume({ volume }: { volume?: Volume }) {
@@ -21,7 +21,7 @@ export function MountVolume({ volume }: { volume?: Volume }) {
   const [others, setOthers] = useState("");
   const options = [...(services ? ["services"] : []), ...(quota ? ["quota=on"] : []), ...(others ? [others] : [])];
   const asKnown = !!volume?.wanted && directory === volume.wanted && options.length === 0;
-  const chosen = asKnown ? does.mountKnown(directory) : does.mount(device, directory, options);
+  const chosen = asKnown ? commandsTo.mountKnown(directory) : commandsTo.mount(device, directory, options);
   return (
     <ActionDialog
       title="Mount a volume"
@@ -61,7 +61,7 @@ export function UnmountVolume({ directory }: { directory: string }) {
       verb="Unmount"
       done={`${directory} is unmounted.`}
       next={[]}
-      commands={does.unmount(directory)}
+      commands={commandsTo.unmount(directory)}
     >
       <Content>
         This host leaves the cluster, and its services move to other nodes. The unmount fails while processes have files open
@@ -78,7 +78,7 @@ export function FreezeVolume({ directory }: { directory: string }) {
       title="Freeze the volume"
       verb="Freeze"
       done="The volume is frozen."
-      commands={Number(minutes) >= 0 ? does.freeze(directory, Math.floor(Number(minutes))) : null}
+      commands={Number(minutes) >= 0 ? commandsTo.freeze(directory, Math.floor(Number(minutes))) : null}
     >
       <Content>
         Writes block on all nodes until the thaw, so that you can take a consistent snapshot.
@@ -96,7 +96,7 @@ export function FreezeVolume({ directory }: { directory: string }) {
 
 export function ThawVolume({ directory }: { directory: string }) {
   return (
-    <ActionDialog title="Thaw the volume" verb="Thaw" done="The volume is thawed." commands={does.thaw(directory)}>
+    <ActionDialog title="Thaw the volume" verb="Thaw" done="The volume is thawed." commands={commandsTo.thaw(directory)}>
       <Content>Blocked writes resume on all nodes.</Content>
     </ActionDialog>
   );
@@ -113,13 +113,13 @@ function Growth({ reply }: { reply: unknown }) {
 }
 
 export function GrowVolume({ target }: { target: string }) {
-  const { reply, error } = usePoll(["corral", "grow", "--test", "--json", target], SELDOM);
+  const { reply, error } = usePoll(["corral", "grow", "--test", "--json", target], ONCE);
   return (
     <ActionDialog
       title="Grow the volume"
       verb="Grow"
       done="The volume now fills its disk."
-      commands={number(reply, "groups") > 0 ? does.grow(target) : null}
+      commands={number(reply, "groups") > 0 ? commandsTo.grow(target) : null}
     >
       {reply === undefined && !error && <Spinner size="md" aria-label="Checking the disk size" />}
       {error && <Content>{error.message}</Content>}
@@ -135,7 +135,7 @@ export function AddJournals({ target }: { target: string }) {
       title="Add journals"
       verb="Add"
       done="The journals were added."
-      commands={Number(count) >= 1 ? does.addJournals(target, Math.floor(Number(count))) : null}
+      commands={Number(count) >= 1 ? commandsTo.addJournals(target, Math.floor(Number(count))) : null}
     >
       <Content>Each mounted node needs one journal. Journals cannot be removed.</Content>
       <TextField label="Number of journals" type="number" value={count} onChange={setCount} />
@@ -150,7 +150,7 @@ export function ChangeSetting({ device, name, value }: { device: string; name: s
       title={`Change ${name}`}
       verb="Change"
       done={`${name} was changed.`}
-      commands={typed === value ? null : does.configure(device, name, typed)}
+      commands={typed === value ? null : commandsTo.configure(device, name, typed)}
     >
       <TextField label={name} value={typed} onChange={setTyped} help="Applies to all nodes at their next mount." />
     </ActionDialog>
@@ -174,7 +174,7 @@ export function SetQuota({ target, known }: { target: string; known?: Account })
       title="Set a quota"
       verb="Set"
       done={`The quota of ${kind} ${account} is set.`}
-      commands={account && (limit || warn) ? does.limit(target, kind, account, limit, warn) : null}
+      commands={account && (limit || warn) ? commandsTo.limit(target, kind, account, limit, warn) : null}
     >
       <Checkbox
         id="group"

@@ -1,13 +1,13 @@
 /** The event timeline, from `corral events --json`. */
 import { entries, list, number, text } from "../json";
 import { count, duration } from "../format";
-import type { Mood } from "./status";
+import type { Severity } from "./status";
 
 export interface Event {
   timeMs: number;
   kind: string;
-  says: string;
-  mood: Mood;
+  description: string;
+  severity: Severity;
 }
 
 function recovery(event: unknown): string {
@@ -16,21 +16,21 @@ function recovery(event: unknown): string {
   return `${took > 0 ? ` ${duration(took)} after its last heartbeat` : ""}, with ${count(blocks, "block")} replayed`;
 }
 
-type Words = (event: unknown, about: string, by: string) => string;
+type Describe = (event: unknown, about: string, by: string) => string;
 
-const KINDS: Record<string, { mood: Mood; words: Words }> = {
-  join: { mood: "success", words: (_, about) => `${about} (this node) joined the cluster` },
-  leave: { mood: "info", words: (_, about) => `${about} (this node) left the cluster` },
-  withdrawn: { mood: "danger", words: (_, about) => `${about} (this node) lost its membership` },
-  fenced: { mood: "warning", words: (_, about, by) => `${about} was fenced by ${by}` },
-  recovered: { mood: "success", words: (event, about, by) => `${about} was recovered by ${by}${recovery(event)}` },
-  "node-joined": { mood: "success", words: (_, about) => `${about} joined the cluster` },
-  "node-left": { mood: "info", words: (_, about) => `${about} left the cluster` },
-  "node-lost": { mood: "danger", words: (_, about) => `${about} was declared dead` },
-  "node-recovered": { mood: "success", words: (_, about) => `${about} was recovered by another node` },
-  "service-started": { mood: "success", words: (_, about, by) => `Service ${about} was started on ${by}` },
-  "service-stopped": { mood: "info", words: (_, about, by) => `Service ${about} was stopped on ${by}` },
-  "service-failed": { mood: "danger", words: (_, about, by) => `Service ${about} failed on ${by}` },
+const KINDS: Record<string, { severity: Severity; describe: Describe }> = {
+  join: { severity: "success", describe: (_, about) => `${about} (this node) joined the cluster` },
+  leave: { severity: "info", describe: (_, about) => `${about} (this node) left the cluster` },
+  withdrawn: { severity: "danger", describe: (_, about) => `${about} (this node) lost its membership` },
+  fenced: { severity: "warning", describe: (_, about, by) => `${about} was fenced by ${by}` },
+  recovered: { severity: "success", describe: (event, about, by) => `${about} was recovered by ${by}${recovery(event)}` },
+  "node-joined": { severity: "success", describe: (_, about) => `${about} joined the cluster` },
+  "node-left": { severity: "info", describe: (_, about) => `${about} left the cluster` },
+  "node-lost": { severity: "danger", describe: (_, about) => `${about} was declared dead` },
+  "node-recovered": { severity: "success", describe: (_, about) => `${about} was recovered by another node` },
+  "service-started": { severity: "success", describe: (_, about, by) => `Service ${about} was started on ${by}` },
+  "service-stopped": { severity: "info", describe: (_, about, by) => `Service ${about} was stopped on ${by}` },
+  "service-failed": { severity: "danger", describe: (_, about, by) => `Service ${about} failed on ${by}` },
 };
 
 function readEvent(event: unknown): Event {
@@ -38,12 +38,12 @@ function readEvent(event: unknown): Event {
   const about = text(event, "node") || text(event, "service") || "?";
   const known = Object.hasOwn(KINDS, kind) ? KINDS[kind] : undefined;
   const detail = text(event, "detail");
-  const says = known ? known.words(event, about, text(event, "by") || "?") : `${about}: ${kind}`;
+  const description = known ? known.describe(event, about, text(event, "by") || "?") : `${about}: ${kind}`;
   return {
     timeMs: number(event, "time_ms"),
     kind,
-    says: detail ? `${says}: ${detail}` : says,
-    mood: known?.mood ?? "info",
+    description: detail ? `${description}: ${detail}` : description,
+    severity: known?.severity ?? "info",
   };
 }
 

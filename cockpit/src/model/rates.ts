@@ -7,9 +7,9 @@ export interface Sample {
   operations: number;
   meanMs: number;
   /** The 99th percentile of the latency, rounded up to a power of two. */
-  mostMs: number;
+  p99Ms: number;
   /** Glock hand-overs to other nodes per second. */
-  handedOver: number;
+  handOvers: number;
   readBytes: number;
   writtenBytes: number;
 }
@@ -54,14 +54,14 @@ export function sampleBetween(before: unknown, after: unknown, timeMs: number): 
     timeMs,
     operations: requests / seconds,
     meanMs: requests > 0 ? (later.totalUs - earlier.totalUs) / requests / 1000 : 0,
-    mostMs: requests > 0 ? percentile(earlier, later, 0.99) / 1000 : 0,
-    handedOver: rate("glocks", "callbacks"),
+    p99Ms: requests > 0 ? percentile(earlier, later, 0.99) / 1000 : 0,
+    handOvers: rate("glocks", "callbacks"),
     readBytes: rate("bytes_read"),
     writtenBytes: rate("bytes_written"),
   };
 }
 
-export const KEPT_MS = 5 * 60_000;
+export const HISTORY_MS = 5 * 60_000;
 
 /** The samples of the last minutes, by mount point. */
 export class Activity {
@@ -75,7 +75,7 @@ export class Activity {
       seen.add(directory);
       const sample = this.last.has(directory) && sampleBetween(this.last.get(directory), mount, timeMs);
       this.last.set(directory, mount);
-      const kept = this.of(directory).filter((one) => one.timeMs > timeMs - KEPT_MS);
+      const kept = this.of(directory).filter((one) => one.timeMs > timeMs - HISTORY_MS);
       this.samples.set(directory, sample ? [...kept, sample] : kept);
     }
     for (const directory of [...this.last.keys()]) if (!seen.has(directory)) this.last.delete(directory);

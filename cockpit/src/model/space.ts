@@ -40,9 +40,9 @@ export interface Cell {
   used: number;
 }
 
-/** Merges neighbouring resource groups into at most `most` cells. */
-export function cellsOf(groups: Group[], most: number): Cell[] {
-  const each = Math.max(1, Math.ceil(groups.length / most));
+/** Merges neighbouring resource groups into at most `limit` cells. */
+export function cellsOf(groups: Group[], limit: number): Cell[] {
+  const each = Math.max(1, Math.ceil(groups.length / limit));
   const cells: Cell[] = [];
   for (let from = 0; from < groups.length; from += each) {
     const part = groups.slice(from, from + each);

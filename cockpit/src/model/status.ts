@@ -8,9 +8,9 @@ export interface Node {
   state: string;
   /** A mount of this host. */
   local: boolean;
-  leads: boolean;
+  isLeader: boolean;
   journal: string;
-  silentMs: number;
+  heartbeatAgeMs: number;
   address: string;
   key: string;
   /** Undefined if the disk's reservations were not queried. */
@@ -65,9 +65,9 @@ function readNode(status: unknown, node: unknown): Node {
     name: text(node, "name") || `slot ${slot}`,
     state: text(node, "state") || "unknown",
     local: isTrue(node, "local"),
-    leads: at(status, "cluster", "leader") === slot,
+    isLeader: at(status, "cluster", "leader") === slot,
     journal: text(status, "journals", slot) || "none",
-    silentMs: number(node, "heartbeat_age_ms"),
+    heartbeatAgeMs: number(node, "heartbeat_age_ms"),
     address: address && `${address.includes(":") ? `[${address}]` : address}:${number(node, "port")}`,
     key: text(node, "key").replace(/^0x(0+$)?/, ""),
     mayWrite: at(node, "may_write") as boolean | undefined,
@@ -146,20 +146,20 @@ export function readStatus(status: unknown, nowMs = Date.now()): Status {
   };
 }
 
-export type Mood = "success" | "warning" | "danger" | "info";
+export type Severity = "success" | "warning" | "danger" | "info";
 
 /** The state of a volume in a word. */
-export function verdict(status: Status): { word: string; mood: Mood } {
-  if (status.lost) return { word: "Unavailable here", mood: "danger" };
-  if (status.frozen) return { word: "Frozen", mood: "info" };
-  if (!status.votes) return { word: status.directory ? "Single node" : "Not mounted", mood: "info" };
-  if (status.nodes.some((node) => node.waitsForOperator)) return { word: "Needs manual fencing", mood: "danger" };
-  if (!status.votes.quorate && status.votes.total > 0) return { word: "Not quorate", mood: "danger" };
-  if (status.nodes.some((node) => DEAD.includes(node.state))) return { word: "Recovering", mood: "warning" };
-  return status.votes.quorate ? { word: "Quorate", mood: "success" } : { word: "Not in use", mood: "info" };
+export function verdict(status: Status): { word: string; severity: Severity } {
+  if (status.lost) return { word: "Unavailable here", severity: "danger" };
+  if (status.frozen) return { word: "Frozen", severity: "info" };
+  if (!status.votes) return { word: status.directory ? "Single node" : "Not mounted", severity: "info" };
+  if (status.nodes.some((node) => node.waitsForOperator)) return { word: "Needs manual fencing", severity: "danger" };
+  if (!status.votes.quorate && status.votes.total > 0) return { word: "Not quorate", severity: "danger" };
+  if (status.nodes.some((node) => DEAD.includes(node.state))) return { word: "Recovering", severity: "warning" };
+  return status.votes.quorate ? { word: "Quorate", severity: "success" } : { word: "Not in use", severity: "info" };
 }
 
-export function moodOf(node: Node): Mood {
+export function severityOf(node: Node): Severity {
   if (node.state === "online") return node.health < 100 ? "warning" : "success";
   if (node.state === "not recovered") return "danger";
   return node.state === "silent" || node.state === "alone" ? "warning" : "info";
@@ -177,7 +177,7 @@ export function countStates(nodes: Node[]): [string, number][] {
   return countEach(nodes.map((node) => node.state)).sort((one, other) => other[1] - one[1]);
 }
 
-export function inWords(counts: [string, number][]): string {
+export function describeCounts(counts: [string, number][]): string {
   return counts.map(([word, count]) => `${count} ${word}`).join(", ");
 }
 

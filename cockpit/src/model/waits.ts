@@ -4,14 +4,14 @@ import { at, isTrue, list, number, text } from "../json";
 export interface Wait {
   waiter: string;
   /** The locked object. Its name is rendered separately, because it may contain bidirectional control characters. */
-  wants: string;
-  how: string;
+  resource: string;
+  mode: string;
   forMs: number;
   /** The nodes or other causes that block the request. */
-  behind: string[];
+  blockers: string[];
 }
 
-function what(resource: unknown): string {
+function nameOfResource(resource: unknown): string {
   const path = text(resource, "path");
   if (path) return path;
   const type = text(resource, "type");
@@ -21,10 +21,10 @@ function what(resource: unknown): string {
 function waitOfLock(lock: unknown, resource: unknown, nameOf: (slot: number) => string, blocked: string[]): Wait {
   return {
     waiter: nameOf(number(lock, "slot")),
-    wants: what(resource),
-    how: MODES[text(lock, "requested")] ?? text(lock, "requested"),
+    resource: nameOfResource(resource),
+    mode: MODES[text(lock, "requested")] ?? text(lock, "requested"),
     forMs: number(lock, "for_ms"),
-    behind: [...list(lock, "waits_for").map((one) => nameOf(number(one, "slot"))), ...blocked],
+    blockers: [...list(lock, "waits_for").map((one) => nameOf(number(one, "slot"))), ...blocked],
   };
 }
 
@@ -39,10 +39,10 @@ function extent(first: number, last: number): string {
 function waitOfRange(range: unknown, resource: unknown, nameOf: (slot: number) => string): Wait {
   return {
     waiter: `${nameOf(number(range, "slot"))}, process ${number(range, "process")}`,
-    wants: what(resource),
-    how: `${extent(number(range, "first"), number(range, "last"))}, ${text(range, "mode")} lock`,
+    resource: nameOfResource(resource),
+    mode: `${extent(number(range, "first"), number(range, "last"))}, ${text(range, "mode")} lock`,
     forMs: number(range, "for_ms"),
-    behind: list(range, "waits_for").map((one) => nameOf(number(one, "slot"))),
+    blockers: list(range, "waits_for").map((one) => nameOf(number(one, "slot"))),
   };
 }
 

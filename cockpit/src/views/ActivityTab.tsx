@@ -2,14 +2,14 @@ import { Chart, ChartArea, ChartAxis, ChartBar, ChartGroup, ChartThemeColor } fr
 import { Card, CardBody, CardHeader, CardTitle } from "@patternfly/react-core";
 import { type ReactNode, useEffect, useRef, useState } from "react";
 import { countReplays, readEvents } from "../model/events";
-import { KEPT_MS, type Sample } from "../model/rates";
+import { HISTORY_MS, type Sample } from "../model/rates";
 import { usePoll } from "../poll";
 import { bytes, count } from "../format";
 
 const EVENTS_MS = 3000;
 const REPLAY_PARTS = 30;
 const HEIGHT = 180;
-const MINUTES = KEPT_MS / 60_000;
+const MINUTES = HISTORY_MS / 60_000;
 
 interface Point {
   /** Minutes from the left edge of the chart. */
@@ -109,15 +109,15 @@ function figuresOf(samples: Sample[], replays: number[], nowMs: number): Figure[
     },
     {
       title: "Latency (ms)",
-      now: `${(last?.meanMs ?? 0).toFixed(2)} on average, 99% below ${(last?.mostMs ?? 0).toFixed(2)}`,
-      lines: [line((sample) => sample.mostMs), line((sample) => sample.meanMs)],
+      now: `${(last?.meanMs ?? 0).toFixed(2)} on average, 99% below ${(last?.p99Ms ?? 0).toFixed(2)}`,
+      lines: [line((sample) => sample.p99Ms), line((sample) => sample.meanMs)],
       names: ["99th percentile", "average"],
       least: 1,
     },
     {
       title: "Glock hand-overs per second",
-      now: `${(last?.handedOver ?? 0).toFixed(0)} now`,
-      lines: [line((sample) => sample.handedOver)],
+      now: `${(last?.handOvers ?? 0).toFixed(0)} now`,
+      lines: [line((sample) => sample.handOvers)],
       least: 10,
     },
     {
@@ -133,7 +133,7 @@ function figuresOf(samples: Sample[], replays: number[], nowMs: number): Figure[
 export function ActivityTab({ directory, samples }: { directory: string; samples: Sample[] }) {
   const { reply } = usePoll(["corral", "events", "--json", directory], EVENTS_MS);
   const now = samples.at(-1)?.timeMs ?? Date.now();
-  const replays = countReplays(readEvents(reply), now, KEPT_MS, REPLAY_PARTS);
+  const replays = countReplays(readEvents(reply), now, HISTORY_MS, REPLAY_PARTS);
   return (
     <div className="figures">
       {figuresOf(samples, replays, now).map((figure) => (

@@ -1,10 +1,10 @@
 import { Button } from "@patternfly/react-core";
 import { useEffect, useRef, useState } from "react";
-import { DialogPlace } from "../dialogs/place";
+import { DialogProvider } from "../dialogs/context";
 import { Activity } from "../model/rates";
 import { findVolumes } from "../model/volumes";
 import { type Polled, usePoll } from "../poll";
-import { Nothing } from "./parts";
+import { Empty } from "./parts";
 import { VolumeView } from "./VolumeView";
 import { VolumesView } from "./VolumesView";
 
@@ -60,31 +60,31 @@ function Volumes() {
   const disks = usePoll(LSBLK, DISKS_MS);
   const activity = useActivity(mounts);
   const looked = useLooked(mounts.reply, path[0]);
-  if (mounts.error?.missing) return <Nothing title="The corral package is not installed on this host" />;
+  if (mounts.error?.missing) return <Empty title="The corral package is not installed on this host" />;
   const volumes = findVolumes(mounts.reply, fstab.reply, disks.reply);
   const [target, tab] = path;
   if (target === undefined) return <VolumesView volumes={volumes} mounts={mounts} />;
   const volume = volumes.find((one) => one.target === target);
   if (volume) return <VolumeView key={target} volume={volume} tab={tab ?? "nodes"} activity={activity.of(target)} />;
   return (
-    <Nothing title={looked ? "Volume not found on this host" : "Looking for the volume"}>
+    <Empty title={looked ? "Volume not found on this host" : "Looking for the volume"}>
       <Button variant="link" onClick={() => window.cockpit.location.go([])}>
         All volumes
       </Button>
-    </Nothing>
+    </Empty>
   );
 }
 
 export function App() {
   const allowed = useAdministrator();
   return (
-    <DialogPlace>
+    <DialogProvider>
       <main>
         {allowed && <Volumes />}
         {allowed === false && (
-          <Nothing title="Administrative access is required">Turn it on at the top of the window.</Nothing>
+          <Empty title="Administrative access is required">Turn it on at the top of the window.</Empty>
         )}
       </main>
-    </DialogPlace>
+    </DialogProvider>
   );
 }

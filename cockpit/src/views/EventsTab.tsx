@@ -3,7 +3,7 @@ import { number } from "../json";
 import { type Event, readEvents } from "../model/events";
 import { usePoll } from "../poll";
 import { count } from "../format";
-import { WithReply, Mark, Name, Nothing } from "./parts";
+import { WithReply, StateLabel, Name, Empty } from "./parts";
 
 const EVENTS_MS = 3000;
 
@@ -26,10 +26,10 @@ function Timeline({ events }: { events: Event[] }) {
               {TIME.format(event.timeMs)}
             </Td>
             <Td dataLabel="Event">
-              <Mark mood={event.mood}>{event.kind}</Mark>
+              <StateLabel severity={event.severity}>{event.kind}</StateLabel>
             </Td>
             <Td dataLabel="Description">
-              <Name>{event.says}</Name>
+              <Name>{event.description}</Name>
             </Td>
           </Tr>
         ))}
@@ -44,11 +44,11 @@ export function EventsTab({ directory }: { directory: string }) {
     <WithReply polled={polled}>
       {(reply) => {
         const events = readEvents(reply);
-        const leftOut = number(reply, "left_out");
+        const omitted = number(reply, "left_out");
         return (
           <>
-            {events.length === 0 ? <Nothing title="No events yet" /> : <Timeline events={events} />}
-            {leftOut > 0 && <p>{count(leftOut, "older event")} in the system log</p>}
+            {events.length === 0 ? <Empty title="No events yet" /> : <Timeline events={events} />}
+            {omitted > 0 && <p>{count(omitted, "older event")} in the system log</p>}
           </>
         );
       }}

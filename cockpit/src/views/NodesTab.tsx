@@ -11,12 +11,12 @@ import {
 import { Table, Tbody, Td, Tr } from "@patternfly/react-table";
 import { useState } from "react";
 import { AcknowledgeFencing, AdmitNode, ExpelNode } from "../dialogs/nodes";
-import { useDialogs } from "../dialogs/place";
+import { useDialogs } from "../dialogs/context";
 import { isTrue, list, number, text, texts } from "../json";
-import { type Node, type Status, GONE, countEach, countStates, inWords, moodOf } from "../model/status";
+import { type Node, type Status, GONE, countEach, countStates, describeCounts, severityOf } from "../model/status";
 import { usePoll } from "../poll";
 import { count, duration } from "../format";
-import { WithReply, Facts, Heads, Mark, Name, Nothing, RowActions } from "./parts";
+import { WithReply, Facts, TableHeader, StateLabel, Name, Empty, RowActions } from "./parts";
 
 /** The number of nodes that can be read at a glance. */
 const FEW = 12;
@@ -30,10 +30,10 @@ function factsOf(status: Status): [string, string][] {
       "Votes",
       `${votes.total} of ${votes.expected} (nodes ${votes.nodes}, disk ${votes.disk}); quorum is ${votes.quorum}`,
     ]);
-    facts.push(["Leader", nodes.find((node) => node.leads)?.name ?? "none"]);
+    facts.push(["Leader", nodes.find((node) => node.isLeader)?.name ?? "none"]);
   }
-  facts.push(["Journals", inWords(countEach(journals)) || "unknown"]);
-  if (nodes.length > FEW) facts.push(["Nodes", inWords(countStates(nodes))]);
+  facts.push(["Journals", describeCounts(countEach(journals)) || "unknown"]);
+  if (nodes.length > FEW) facts.push(["Nodes", describeCounts(countStates(nodes))]);
   return facts;
 }
 
@@ -62,12 +62,12 @@ function NodeRow({ target, node, expelled }: { target: string; node: Node; expel
         )}
       </Td>
       <Td dataLabel="State">
-        <Mark mood={moodOf(node)}>{node.state}</Mark> {expelled && <Mark mood="warning">expelled</Mark>}
-        {node.state === "not recovered" && node.mayWrite && <Mark mood="danger">may still write</Mark>}
+        <StateLabel severity={severityOf(node)}>{node.state}</StateLabel> {expelled && <StateLabel severity="warning">expelled</StateLabel>}
+        {node.state === "not recovered" && node.mayWrite && <StateLabel severity="danger">may still write</StateLabel>}
         {node.health < 100 && !gone && ` health ${node.health}`}
       </Td>
       <Td dataLabel="Journal" modifier="nowrap">{`${node.slot}: ${node.journal}`}</Td>
-      <Td dataLabel="Heartbeat" modifier="nowrap">{gone ? "-" : `${duration(node.silentMs)} ago`}</Td>
+      <Td dataLabel="Heartbeat" modifier="nowrap">{gone ? "-" : `${duration(node.heartbeatAgeMs)} ago`}</Td>
       <Td dataLabel="Address">{node.address || "-"}</Td>
       <Td dataLabel="Key">
         <code>{node.key || "-"}</code>
@@ -82,7 +82,7 @@ function NodeRow({ target, node, expelled }: { target: string; node: Node; expel
 function NodeTable({ target, nodes, expelled }: { target: string; nodes: Node[]; expelled: string[] }) {
   return (
     <Table aria-label="Nodes" variant="compact" gridBreakPoint="grid-lg">
-      <Heads titles={["Node", "State", "Journal", "Heartbeat", "Address", "Key"]} actions modifier="nowrap" />
+      <TableHeader titles={["Node", "State", "Journal", "Heartbeat", "Address", "Key"]} actions modifier="nowrap" />
       <Tbody>
         {nodes.map((node) => (
           <NodeRow key={node.slot} target={target} node={node} expelled={expelled.includes(node.name)} />
@@ -92,7 +92,7 @@ function NodeTable({ target, nodes, expelled }: { target: string; nodes: Node[];
   );
 }
 
-function Filter(props: { wanted: string; want: (name: string) => void; unwell: boolean; setUnwell: (on: boolean) => void }) {
+function Filter(props: { filter: string; setFilter: (name: string) => void; hideOnline: boolean; setHideOnline: (on: boolean) => void }) {
   return (
     <Toolbar>
       <ToolbarContent>
@@ -100,17 +100,17 @@ function Filter(props: { wanted: string; want: (name: string) => void; unwell: b
           <SearchInput
             aria-label="Find nodes by name"
             placeholder="Find by name"
-            value={props.wanted}
-            onChange={(_, typed) => props.want(typed)}
-            onClear={() => props.want("")}
+            value={props.filter}
+            onChange={(_, typed) => props.setFilter(typed)}
+            onClear={() => props.setFilter("")}
           />
         </ToolbarItem>
         <ToolbarItem alignSelf="center">
           <Checkbox
-            id="unwell"
+            id="hideOnline"
             label="Hide online nodes"
-            isChecked={props.unwell}
-            onChange={(_, ticked) => props.setUnwell(ticked)}
+            isChecked={props.hideOnline}
+            onChange={(_, ticked) => props.setHideOnline(ticked)}
           />
         </ToolbarItem>
       </ToolbarContent>
@@ -119,7 +119,7 @@ function Filter(props: { wanted: string; want: (name: string) => void; unwell: b
 }
 
 /** Expelled nodes that no longer have a slot. Their only action is to admit them. */
-function Away({ target, names }: { target: string; names: string[] }) {
+function ExpelledNodes({ target, names }: { target: string; names: string[] }) {
   const { open } = useDialogs();
   return names.map((name) => (
     <p key={name}>
@@ -142,7 +142,7 @@ function KeyRows({ reply }: { reply: unknown }) {
       </p>
       {keys.length > 0 && (
         <Table aria-label="Registered keys" variant="compact">
-          <Heads titles={["Key", "Owner", "Paths"]} />
+          <TableHeader titles={["Key", "Owner", "Paths"]} />
           <Tbody>
             {keys.map((key) => (
               <Tr key={text(key, "key")}>
@@ -150,7 +150,7 @@ function KeyRows({ reply }: { reply: unknown }) {
                   <code>{text(key, "key")}</code>
                 </Td>
                 <Td dataLabel="Owner">
-                  {isTrue(key, "stale") ? <Mark mood="warning">stale</Mark> : <Name>{text(key, "node") || "another volume"}</Name>}
+                  {isTrue(key, "stale") ? <StateLabel severity="warning">stale</StateLabel> : <Name>{text(key, "node") || "another volume"}</Name>}
                 </Td>
                 <Td dataLabel="Paths">{number(key, "paths")}</Td>
               </Tr>
@@ -175,20 +175,20 @@ function Keys({ target }: { target: string }) {
 }
 
 export function NodesTab({ target, status }: { target: string; status: Status }) {
-  const [wanted, want] = useState("");
-  const [unwell, setUnwell] = useState(false);
+  const [filter, setFilter] = useState("");
+  const [hideOnline, setHideOnline] = useState(false);
   const { nodes, expelled } = status;
   const shown = nodes.filter(
-    (node) => node.name.toLowerCase().includes(wanted.toLowerCase()) && !(unwell && node.state === "online"),
+    (node) => node.name.toLowerCase().includes(filter.toLowerCase()) && !(hideOnline && node.state === "online"),
   );
   return (
     <>
       <Facts facts={factsOf(status)} columnModifier={{ default: "1Col", lg: "3Col" }} />
-      {nodes.length > FEW && <Filter wanted={wanted} want={want} unwell={unwell} setUnwell={setUnwell} />}
-      {nodes.length === 0 && <Nothing title={status.votes ? "No node uses the volume" : "This is a single-node volume"} />}
+      {nodes.length > FEW && <Filter filter={filter} setFilter={setFilter} hideOnline={hideOnline} setHideOnline={setHideOnline} />}
+      {nodes.length === 0 && <Empty title={status.votes ? "No node uses the volume" : "This is a single-node volume"} />}
       {nodes.length > 0 && <NodeTable target={target} nodes={shown} expelled={expelled} />}
       {shown.length < nodes.length && <p>{count(nodes.length - shown.length, "node")} not shown</p>}
-      <Away target={target} names={expelled.filter((name) => !nodes.some((node) => node.name === name))} />
+      <ExpelledNodes target={target} names={expelled.filter((name) => !nodes.some((node) => node.name === name))} />
       {status.votes && <Keys target={target} />}
     </>
   );

@@ -1,11 +1,11 @@
 import { Alert, Button, Title } from "@patternfly/react-core";
 import { Table, Tbody, Td, Tr } from "@patternfly/react-table";
-import { useDialogs } from "../dialogs/place";
+import { useDialogs } from "../dialogs/context";
 import { SetQuota } from "../dialogs/volume";
 import { list, number, text } from "../json";
 import { usePoll } from "../poll";
 import { bytes } from "../format";
-import { WithReply, Heads, Name, Nothing } from "./parts";
+import { WithReply, TableHeader, Name, Empty } from "./parts";
 
 const QUOTAS_MS = 10_000;
 
@@ -37,10 +37,10 @@ function Record({ target, record, blockSize }: { target: string; record: unknown
 
 function Records({ target, reply }: { target: string; reply: unknown }) {
   const records = list(reply, "records");
-  if (records.length === 0) return <Nothing title="No quota records" />;
+  if (records.length === 0) return <Empty title="No quota records" />;
   return (
     <Table aria-label="Quotas" variant="compact">
-      <Heads titles={["Owner", "Used", "Limit", "Warning limit"]} actions />
+      <TableHeader titles={["Owner", "Used", "Limit", "Warning limit"]} actions />
       <Tbody>
         {records.map((record) => (
           <Record

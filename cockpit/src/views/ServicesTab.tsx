@@ -1,18 +1,18 @@
 import { Button, Title } from "@patternfly/react-core";
 import { Table, Tbody, Td, Tr } from "@patternfly/react-table";
-import { useDialogs } from "../dialogs/place";
+import { useDialogs } from "../dialogs/context";
 import { AddService, ChangeService, MoveService } from "../dialogs/services";
 import { isTrue, list, text, texts } from "../json";
 import { usePoll } from "../poll";
-import { WithReply, Heads, Mark, Name, Nothing, RowActions } from "./parts";
+import { WithReply, TableHeader, StateLabel, Name, Empty, RowActions } from "./parts";
 
 const SERVICES_MS = 3000;
 
-function ServiceActions({ directory, service, living }: { directory: string; service: unknown; living: string[] }) {
+function ServiceActions({ directory, service, members }: { directory: string; service: unknown; members: string[] }) {
   const { open } = useDialogs();
   const name = text(service, "name");
   const props = { directory, name };
-  const others = living.filter((node) => node !== text(service, "node"));
+  const others = members.filter((node) => node !== text(service, "node"));
   const items = isTrue(service, "enabled")
     ? [
         { title: "Move", onClick: () => open(<MoveService {...props} nodes={others} />) },
@@ -23,23 +23,23 @@ function ServiceActions({ directory, service, living }: { directory: string; ser
   return <RowActions of={name} items={items} />;
 }
 
-function moodOf(state: string) {
+function severityOf(state: string) {
   if (state === "running") return "success";
   return state === "damaged" || state === "waiting" ? "warning" : "info";
 }
 
 function Services({ directory, reply }: { directory: string; reply: unknown }) {
   const services = list(reply, "services");
-  const living = texts(reply, "living");
+  const members = texts(reply, "living");
   if (services.length === 0)
     return (
-      <Nothing title="There are no services">
+      <Empty title="There are no services">
         A service, such as a web server, runs on one of the nodes that mount with the “services” option.
-      </Nothing>
+      </Empty>
     );
   return (
     <Table aria-label="Services" variant="compact">
-      <Heads titles={["Service", "State", "Node", "Reason"]} actions />
+      <TableHeader titles={["Service", "State", "Node", "Reason"]} actions />
       <Tbody>
         {services.map((service) => (
           <Tr key={text(service, "name")}>
@@ -47,7 +47,7 @@ function Services({ directory, reply }: { directory: string; reply: unknown }) {
               <Name>{text(service, "name")}</Name>
             </Td>
             <Td dataLabel="State">
-              <Mark mood={moodOf(text(service, "state"))}>{text(service, "state") || "unknown"}</Mark>
+              <StateLabel severity={severityOf(text(service, "state"))}>{text(service, "state") || "unknown"}</StateLabel>
             </Td>
             <Td dataLabel="Node">
               <Name>{text(service, "node") || "-"}</Name>
@@ -56,7 +56,7 @@ function Services({ directory, reply }: { directory: string; reply: unknown }) {
               <Name>{text(service, "trouble") || "-"}</Name>
             </Td>
             <Td isActionCell>
-              <ServiceActions directory={directory} service={service} living={living} />
+              <ServiceActions directory={directory} service={service} members={members} />
             </Td>
           </Tr>
         ))}

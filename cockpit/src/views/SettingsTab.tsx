@@ -1,14 +1,14 @@
 import { Alert, Button } from "@patternfly/react-core";
 import { Table, Tbody, Td, Tr } from "@patternfly/react-table";
-import { useDialogs } from "../dialogs/place";
+import { useDialogs } from "../dialogs/context";
 import { ChangeSetting } from "../dialogs/volume";
 import { type Status, GONE, readSettings } from "../model/status";
 import { usePoll } from "../poll";
-import { WithReply, Heads, Name } from "./parts";
+import { WithReply, TableHeader, Name } from "./parts";
 
 const SETTINGS_MS = 10_000;
 
-const WORDS: Record<string, string> = {
+const DESCRIPTIONS: Record<string, string> = {
   "failure-timeout": "How long a node may miss heartbeats before it is declared dead",
   quorum: "Quorum policy",
   port: "TCP port of the nodes",
@@ -31,7 +31,7 @@ export function SettingsTab({ target, status }: { target: string; status: Status
             <Alert isInline isPlain variant="info" title="To change settings, unmount the volume on all nodes." />
           )}
           <Table aria-label="Settings" variant="compact">
-            <Heads titles={["Setting", "Value", "Meaning"]} actions />
+            <TableHeader titles={["Setting", "Value", "Meaning"]} actions />
             <Tbody>
               {readSettings(reply).map(([name, value]) => (
                 <Tr key={name}>
@@ -39,7 +39,7 @@ export function SettingsTab({ target, status }: { target: string; status: Status
                   <Td dataLabel="Value">
                     <Name>{value || "-"}</Name>
                   </Td>
-                  <Td dataLabel="Meaning">{WORDS[name] ?? ""}</Td>
+                  <Td dataLabel="Meaning">{DESCRIPTIONS[name] ?? ""}</Td>
                   <Td isActionCell>
                     {!inUse && (
                       <Button

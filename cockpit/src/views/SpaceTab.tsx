@@ -4,14 +4,14 @@ import { type CSSProperties, useState } from "react";
 import { type Group, type Space, cellsOf, readSpace } from "../model/space";
 import { usePoll } from "../poll";
 import { bytes, count, percent } from "../format";
-import { WithReply, Heads } from "./parts";
+import { WithReply, TableHeader } from "./parts";
 
 const SPACE_MS = 10_000;
-const MOST_CELLS = 512;
+const MAX_CELLS = 512;
 const ROWS = 20;
 
 function Map({ groups }: { groups: Group[] }) {
-  const cells = cellsOf(groups, MOST_CELLS);
+  const cells = cellsOf(groups, MAX_CELLS);
   return (
     <>
       <p>
@@ -35,7 +35,7 @@ function GroupTable({ space }: { space: Space }) {
   return (
     <>
       <Table aria-label="Resource groups" variant="compact">
-        <Heads titles={["Group", "First block", "Size", "Free", "Files"]} />
+        <TableHeader titles={["Group", "First block", "Size", "Free", "Files"]} />
         <Tbody>
           {groups.slice(first, first + ROWS).map((group) => (
             <Tr key={group.number}>

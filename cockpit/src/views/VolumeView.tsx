@@ -15,7 +15,7 @@ import {
   Title,
 } from "@patternfly/react-core";
 import { type ReactElement, useEffect, useState } from "react";
-import { useDialogs } from "../dialogs/place";
+import { useDialogs } from "../dialogs/context";
 import { AcknowledgeFencing } from "../dialogs/nodes";
 import { AddJournals, FreezeVolume, GrowVolume, MountVolume, ThawVolume, UnmountVolume } from "../dialogs/volume";
 import type { Sample } from "../model/rates";
@@ -29,8 +29,8 @@ import { QuotasTab } from "./QuotasTab";
 import { ServicesTab } from "./ServicesTab";
 import { SettingsTab } from "./SettingsTab";
 import { SpaceTab } from "./SpaceTab";
-import { WaitingTab } from "./WaitingTab";
-import { WithReply, Mark, Name } from "./parts";
+import { LocksTab } from "./LocksTab";
+import { WithReply, StateLabel, Name } from "./parts";
 
 const STATUS_MS = 2000;
 
@@ -77,7 +77,7 @@ function Actions({ volume, status }: { volume: Volume; status: Status }) {
 }
 
 /** The alert links to at most this many nodes. The node table has the action for all. */
-const MOST_OFFERED = 6;
+const MAX_LINKS = 6;
 
 function WaitForOperator({ target, dead }: { target: string; dead: Node[] }) {
   const { open } = useDialogs();
@@ -89,7 +89,7 @@ function WaitForOperator({ target, dead }: { target: string; dead: Node[] }) {
       isInline
       variant="danger"
       title={`${subject} failed. Recovery is blocked until you confirm that ${hosts} powered off.`}
-      actionLinks={dead.slice(0, MOST_OFFERED).map(({ slot, name }) => (
+      actionLinks={dead.slice(0, MAX_LINKS).map(({ slot, name }) => (
         <AlertActionLink key={slot} onClick={() => open(<AcknowledgeFencing target={target} node={name} />)}>
           Confirm fencing{second && <> of <Name>{name}</Name></>}
         </AlertActionLink>
@@ -128,7 +128,7 @@ function Troubles({ volume, status }: { volume: Volume; status: Status }) {
 }
 
 function Head({ volume, status }: { volume: Volume; status: Status }) {
-  const { word, mood } = verdict(status);
+  const { word, severity } = verdict(status);
   return (
     <Flex className="above" columnGap={{ default: "columnGapMd" }}>
       <FlexItem>
@@ -137,7 +137,7 @@ function Head({ volume, status }: { volume: Volume; status: Status }) {
         </Title>
       </FlexItem>
       <FlexItem grow={{ default: "grow" }}>
-        <Mark mood={mood}>{word}</Mark> {!volume.mounted && "not mounted on this host"}
+        <StateLabel severity={severity}>{word}</StateLabel> {!volume.mounted && "not mounted on this host"}
       </FlexItem>
       <Actions volume={volume} status={status} />
     </Flex>
@@ -156,7 +156,7 @@ function tabsOf(volume: Volume, status: Status, activity: Sample[]): [string, st
   const [nodes, ...others] = always as [(typeof always)[0], ...typeof always];
   return [
     nodes,
-    ["waiting", "Locks", <WaitingTab directory={target} status={status} />],
+    ["waiting", "Locks", <LocksTab directory={target} status={status} />],
     ["activity", "Activity", <ActivityTab directory={target} samples={activity} />],
     ["events", "Events", <EventsTab directory={target} />],
     ["services", "Services", <ServicesTab directory={target} />],

@@ -11,12 +11,12 @@ import {
   Title,
 } from "@patternfly/react-core";
 import { CreateVolume } from "../dialogs/CreateVolume";
-import { useDialogs } from "../dialogs/place";
+import { useDialogs } from "../dialogs/context";
 import { MountVolume } from "../dialogs/volume";
-import { type Status, countStates, inWords, readStatus, verdict } from "../model/status";
+import { type Status, countStates, describeCounts, readStatus, verdict } from "../model/status";
 import type { Volume } from "../model/volumes";
 import { type Polled, usePoll } from "../poll";
-import { WithReply, Facts, Mark, Name, Nothing } from "./parts";
+import { WithReply, Facts, StateLabel, Name, Empty } from "./parts";
 
 const MOUNTED_MS = 3000;
 const UNMOUNTED_MS = 15_000;
@@ -27,7 +27,7 @@ function VolumeFacts({ volume, status }: { volume: Volume; status: Status | null
     ["Device", volume.device],
   ];
   if (status?.votes)
-    facts.push(["Nodes", inWords(countStates(status.nodes)) || "none"]);
+    facts.push(["Nodes", describeCounts(countStates(status.nodes)) || "none"]);
   return <Facts facts={facts} isHorizontal />;
 }
 
@@ -35,10 +35,10 @@ function VolumeCard({ volume }: { volume: Volume }) {
   const { open } = useDialogs();
   const polled = usePoll(["corral", "status", "--json", volume.target], volume.mounted ? MOUNTED_MS : UNMOUNTED_MS);
   const status = polled.reply === undefined ? null : readStatus(polled.reply);
-  const { word, mood } = status ? verdict(status) : { word: polled.error ? "No response" : "Loading", mood: "info" as const };
+  const { word, severity } = status ? verdict(status) : { word: polled.error ? "No response" : "Loading", severity: "info" as const };
   return (
     <Card isFullHeight component="article">
-      <CardHeader actions={{ actions: <Mark mood={mood}>{word}</Mark>, hasNoOffset: true }}>
+      <CardHeader actions={{ actions: <StateLabel severity={severity}>{word}</StateLabel>, hasNoOffset: true }}>
         <CardTitle component="h2">
           <Button variant="link" isInline onClick={() => window.cockpit.location.go([volume.target])}>
             <Name>{status?.name || volume.target}</Name>
@@ -77,9 +77,9 @@ export function VolumesView({ volumes, mounts }: { volumes: Volume[]; mounts: Po
       <WithReply polled={mounts}>
         {() =>
           volumes.length === 0 ? (
-            <Nothing title="This host has no Corral volume">
+            <Empty title="This host has no Corral volume">
               Create a volume on a shared disk, or mount an existing one.
-            </Nothing>
+            </Empty>
           ) : (
             <Gallery hasGutter minWidths={{ default: "min(100%, 22rem)" }}>
               {volumes.map((volume) => (

@@ -18,19 +18,19 @@ import {
 import EllipsisVIcon from "@patternfly/react-icons/dist/esm/icons/ellipsis-v-icon";
 import { ActionsColumn, type IAction, Th, type ThProps, Thead, Tr } from "@patternfly/react-table";
 import { type ReactNode, useState } from "react";
-import { type Command, shellWords } from "../command";
+import { type Command, quoteCommand } from "../command";
 import type { Polled } from "../poll";
-import type { Mood } from "../model/status";
+import type { Severity } from "../model/status";
 
 /** A name from the volume or another host. It is isolated, so bidirectional control characters cannot affect other text. */
 export function Name({ children }: { children: string }) {
   return <bdi className="name">{children}</bdi>;
 }
 
-export function Mark({ mood, children }: { mood: Mood; children: ReactNode }) {
+export function StateLabel({ severity, children }: { severity: Severity; children: ReactNode }) {
   return (
     <span>
-      <Label status={mood} isCompact>
+      <Label status={severity} isCompact>
         {children}
       </Label>
     </span>
@@ -39,7 +39,7 @@ export function Mark({ mood, children }: { mood: Mood; children: ReactNode }) {
 
 export function Commands({ commands }: { commands: Command[] }) {
   const [copied, setCopied] = useState("");
-  const words = commands.map(shellWords).join("\n");
+  const words = commands.map(quoteCommand).join("\n");
   const copy = (
     <CodeBlockAction>
       <ClipboardCopyButton
@@ -65,7 +65,7 @@ export function WithReply({ polled, children }: { polled: Polled; children: (rep
   return (
     <>
       {error && (
-        <Alert isInline variant="warning" title="No response" className="keeps-lines">
+        <Alert isInline variant="warning" title="No response" className="multiline">
           {error.message}
         </Alert>
       )}
@@ -75,7 +75,7 @@ export function WithReply({ polled, children }: { polled: Polled; children: (rep
   );
 }
 
-export function Nothing({ title, children }: { title: string; children?: ReactNode }) {
+export function Empty({ title, children }: { title: string; children?: ReactNode }) {
   return (
     <EmptyState variant="sm" titleText={title} headingLevel="h3">
       {children}
@@ -100,7 +100,7 @@ export function Facts({ facts, ...layout }: { facts: [string, string][] } & Omit
 }
 
 /** A table header. With `actions`, the rows end in buttons. */
-export function Heads({ titles, actions, ...look }: { titles: string[]; actions?: boolean } & Pick<ThProps, "modifier">) {
+export function TableHeader({ titles, actions, ...look }: { titles: string[]; actions?: boolean } & Pick<ThProps, "modifier">) {
   return (
     <Thead>
       <Tr>

@@ -1,6 +1,6 @@
 /** An administrator's actions in the plugin, each through its dialog. `view` is the plugin's frame. */
 import assert from "node:assert/strict";
-import { picture } from "./fixture.mjs";
+import { screenshot } from "./fixture.mjs";
 
 export const dialog = (view) => view.getByRole("dialog");
 export const field = (view, name) => dialog(view).getByLabel(name, { exact: true });
@@ -54,7 +54,7 @@ export async function createVolume(view, device) {
   await field(view, "Nodes").fill("3");
   await isRefused(view, "Create", /character '<' in the cluster name '<b>test<\/b>'/);
   await field(view, "Cluster").fill("test");
-  await picture(view, "create");
+  await screenshot(view, "create");
   await shows(view, `mkfs.corral -q -t test:page -j 3 ${device}`);
   await confirm(view, "Create");
 }
@@ -65,7 +65,7 @@ export async function mountVolume(view, device, node) {
   await fillMount(view, node);
   await field(view, "Run the services defined on the volume").check();
   await field(view, "Enforce quotas").check();
-  await picture(view, "mount");
+  await screenshot(view, "mount");
   await confirm(view, "Mount");
   await view.getByText(node.root, { exact: true }).first().waitFor();
 }
@@ -78,7 +78,7 @@ export async function fillMount(view, node) {
 export async function expelAndAdmit(view, node) {
   const menu = `Actions for ${node.name}`;
   await choose(view, menu, "Expel");
-  await picture(view, "expel");
+  await screenshot(view, "expel");
   await shows(view, "corral node expel -y");
   await confirm(view, "Expel");
   await row(view, node.name).getByText("expelled").first().waitFor();
@@ -93,7 +93,7 @@ export async function freezeAndThaw(view) {
   await view.getByRole("menuitem", { name: "Freeze" }).press("Enter");
   await field(view, "Thaw automatically after (minutes)").press("Enter");
   await view.getByText("Frozen by this host").first().waitFor();
-  await picture(view, "frozen");
+  await screenshot(view, "frozen");
   await view.getByRole("button", { name: "Thaw", exact: true }).click();
   await confirm(view, "Thaw");
   await view.getByText("Frozen by this host").first().waitFor({ state: "detached" });
@@ -114,7 +114,7 @@ export async function addJournals(view) {
 export async function grow(view) {
   await choose(view, "Actions", "Grow");
   await view.getByText(/256 MiB would be added/).waitFor();
-  await picture(view, "grow");
+  await screenshot(view, "grow");
   await shows(view, "corral grow");
   await confirm(view, "Grow");
   await choose(view, "Actions", "Grow");
@@ -122,13 +122,13 @@ export async function grow(view) {
   await press(view, "Cancel");
 }
 
-export async function setQuota(view, nasty) {
+export async function setQuota(view, markup) {
   await tab(view, "Quotas");
   await view.getByRole("button", { name: "Set quota" }).click();
-  await field(view, "Name or ID").fill(nasty);
+  await field(view, "Name or ID").fill(markup);
   await field(view, "Limit").fill("10M");
   await isRefused(view, "Set", /img src=x/);
-  await picture(view, "refused");
+  await screenshot(view, "refused");
   await field(view, "Name or ID").fill("nobody");
   await shows(view, "corral quota set --limit=10M");
   await confirm(view, "Set");
@@ -140,15 +140,15 @@ export async function setQuota(view, nasty) {
   await row(view, "nobody").getByText("10 MiB").waitFor();
 }
 
-export async function runService(view, [first, second], nasty) {
+export async function runService(view, [first, second], markup) {
   await tab(view, "Services");
   await view.getByRole("button", { name: "Add service" }).click();
-  await field(view, "Name").fill(nasty);
+  await field(view, "Name").fill(markup);
   await field(view, "Command").fill("exec sleep infinity");
   await isRefused(view, "Add", /img src=x/);
   await field(view, "Name").fill("web");
   await field(view, "Preferred nodes").fill(first.name);
-  await picture(view, "add-service");
+  await screenshot(view, "add-service");
   await shows(view, "'--command=exec sleep infinity'");
   await confirm(view, "Add");
   const web = row(view, "web");
@@ -157,7 +157,7 @@ export async function runService(view, [first, second], nasty) {
   await field(view, "To").selectOption(second.name);
   await confirm(view, "Move");
   await web.getByText(second.name, { exact: true }).waitFor();
-  await picture(view, "services");
+  await screenshot(view, "services");
   await choose(view, "Actions for web", "Stop");
   await confirm(view, "Stop");
   await web.getByText("stopped", { exact: true }).waitFor();

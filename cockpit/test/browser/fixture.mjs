@@ -8,17 +8,17 @@ import { delimiter, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { chromium } from "playwright-core";
 
-export const [tools, pictures] = process.argv.slice(2).map((folder) => resolve(folder));
-export const folder = mkdtempSync(join(tmpdir(), "corral-page-"));
+export const [tools, screenshots] = process.argv.slice(2).map((directory) => resolve(directory));
+export const directory = mkdtempSync(join(tmpdir(), "corral-page-"));
 /** In place of /etc/fstab. */
-export const fstab = join(folder, "fstab");
+export const fstab = join(directory, "fstab");
 const environment = {
   ...process.env,
   PATH: [tools, process.env.PATH].join(delimiter),
-  XDG_DATA_HOME: join(folder, "data"),
+  XDG_DATA_HOME: join(directory, "data"),
   LIBMOUNT_FSTAB: fstab,
 };
-export const PATIENCE_MS = 60_000;
+export const TIMEOUT_MS = 60_000;
 const children = [];
 const nodes = [];
 
@@ -47,18 +47,18 @@ function freePort() {
   });
 }
 
-/** Starts Cockpit with the directory `programs` first in PATH. Returns a URL that needs no password. */
-export async function startCockpit(programs = tools) {
-  const packages = join(folder, "data/cockpit");
+/** Starts Cockpit with the directory `binaries` first in PATH. Returns a URL that needs no password. */
+export async function startCockpit(binaries = tools) {
+  const packages = join(directory, "data/cockpit");
   if (mkdirSync(packages, { recursive: true }))
     symlinkSync(fileURLToPath(new URL("../../dist", import.meta.url)), join(packages, "corral"));
   const port = await freePort();
   const address = `http://127.0.0.1:${port}`;
   const listening = ["--port", String(port), "--address", "127.0.0.1"];
   start(["/usr/lib/cockpit/cockpit-ws", ...listening, "--local-session", "cockpit-bridge"], {
-    PATH: [programs, environment.PATH].join(delimiter),
+    PATH: [binaries, environment.PATH].join(delimiter),
   });
-  const end = Date.now() + PATIENCE_MS;
+  const end = Date.now() + TIMEOUT_MS;
   // Cockpit does not report when it is listening.
   while (!(await fetch(address).catch(() => null))) {
     assert.ok(Date.now() < end, "cockpit-ws does not answer");
@@ -67,17 +67,17 @@ export async function startCockpit(programs = tools) {
   return address;
 }
 
-/** Browser errors go to `complaints`, including violations of Cockpit's content security policy. */
-export async function startBrowser(complaints) {
+/** Browser errors go to `errors`, including violations of Cockpit's content security policy. */
+export async function startBrowser(errors) {
   const executablePath = run("sh", "-c", "command -v chromium || command -v chromium-browser").trim();
   const args = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking"];
   const browser = await chromium.launch({ executablePath, args: [...args, "--disable-component-update", "--disable-sync"] });
   const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, locale: "en-GB", reducedMotion: "reduce" });
-  page.setDefaultTimeout(PATIENCE_MS);
-  page.on("pageerror", (error) => complaints.push(String(error)));
-  page.on("console", (message) => message.type() === "error" && complaints.push(message.text()));
+  page.setDefaultTimeout(TIMEOUT_MS);
+  page.on("pageerror", (error) => errors.push(String(error)));
+  page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
   page.on("dialog", (dialog) => {
-    complaints.push(`a script of the volume's ran: ${dialog.message()}`);
+    errors.push(`a script of the volume's ran: ${dialog.message()}`);
     void dialog.dismiss();
   });
   return { browser, page };
@@ -91,19 +91,19 @@ export async function openPage(page, address) {
 }
 
 /** Takes three screenshots: light, dark, and at phone width, where nothing may overflow. */
-export async function picture(view, name) {
+export async function screenshot(view, name) {
   const top = view.locator("html");
   const page = top.page();
   const take = async (look) => {
-    if (!pictures) return;
+    if (!screenshots) return;
     // Colour changes are animated.
     await top.evaluate(() => {
       const fading = document.getAnimations().filter((one) => one instanceof CSSTransition);
       return Promise.allSettled(fading.map((one) => one.finished));
     });
-    await page.screenshot({ path: join(pictures, `${name}${look}.png`) });
+    await page.screenshot({ path: join(screenshots, `${name}${look}.png`) });
   };
-  if (pictures) mkdirSync(pictures, { recursive: true });
+  if (screenshots) mkdirSync(screenshots, { recursive: true });
   await take("");
   await page.emulateMedia({ colorScheme: "dark" });
   await take("-dark");
@@ -120,7 +120,7 @@ export class Node {
   /** `place` is the last component of its mount point. */
   constructor(name, place = name) {
     this.name = name;
-    this.root = join(folder, place);
+    this.root = join(directory, place);
     nodes.push(this);
   }
 
@@ -157,5 +157,5 @@ export function cleanUp(devices) {
   for (const child of children) child.kill("SIGKILL");
   for (const node of nodes) tryTo("umount", "-l", node.root);
   for (const device of devices) tryTo("losetup", "-d", device);
-  rmSync(folder, { recursive: true, force: true });
+  rmSync(directory, { recursive: true, force: true });
 }

@@ -5,38 +5,38 @@ import { join } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { build } from "esbuild";
 import { tab } from "./actions.mjs";
-import { folder, openPage, picture, startCockpit } from "./fixture.mjs";
+import { directory, openPage, screenshot, startCockpit } from "./fixture.mjs";
 
 const NODES = 64;
-const STAND_IN = `#!/bin/sh
+const MOCK = `#!/bin/sh
 case $1 in fence | quota | service | config) name=$1-$2 ;; *) name=$1 ;; esac
 exec cat "$(dirname "$0")/$name.json"
 `;
 
 /** Creates a directory with a fake `corral` that prints the canned output. */
-async function makeStandIn() {
-  const programs = join(folder, "made-up");
-  mkdirSync(programs);
-  writeFileSync(join(programs, "corral"), STAND_IN, { mode: 0o755 });
-  const made = join(programs, "replies.mjs");
+async function makeMock() {
+  const binaries = join(directory, "mock");
+  mkdirSync(binaries);
+  writeFileSync(join(binaries, "corral"), MOCK, { mode: 0o755 });
+  const made = join(binaries, "replies.mjs");
   const source = fileURLToPath(new URL("../replies.ts", import.meta.url));
   await build({ entryPoints: [source], outfile: made, bundle: true, format: "esm", logLevel: "warning" });
   const { repliesOf } = await import(pathToFileURL(made));
   for (const [name, reply] of Object.entries(repliesOf(NODES)))
-    writeFileSync(join(programs, `${name}.json`), JSON.stringify(reply));
-  return programs;
+    writeFileSync(join(binaries, `${name}.json`), JSON.stringify(reply));
+  return binaries;
 }
 
 export async function lookAtMany(page) {
-  const view = await openPage(page, await startCockpit(await makeStandIn()));
-  await picture(view, "many-volumes");
+  const view = await openPage(page, await startCockpit(await makeMock()));
+  await screenshot(view, "many-volumes");
   await view.getByRole("button", { name: "my-cluster:storage" }).click();
   const rows = view.getByRole("grid", { name: "Nodes" }).getByRole("row");
   await rows.nth(NODES).waitFor();
   for (const name of ["Nodes", "Locks", "Events", "Services", "Space", "Quotas", "Settings"]) {
     await tab(view, name);
     await view.getByLabel("Loading").first().waitFor({ state: "detached" });
-    await picture(view, `many-${name.toLowerCase()}`);
+    await screenshot(view, `many-${name.toLowerCase()}`);
   }
   await tab(view, "Nodes");
   await view.getByLabel("Find nodes by name").fill("my-vm63");

@@ -14,19 +14,19 @@ import {
   Node,
   cleanUp,
   ended,
-  folder,
+  directory,
   fstab,
   openPage,
-  picture,
-  pictures,
+  screenshot,
+  screenshots,
   run,
   start,
   startBrowser,
   startCockpit,
 } from "./fixture.mjs";
 
-const NASTY = "<img src=x onerror=alert(1)>";
-const image = join(folder, "volume.img");
+const SPECIAL_NAMES = "<img src=x onerror=alert(1)>";
+const image = join(directory, "volume.img");
 const devices = [];
 
 async function dieAndComeBack(view, node) {
@@ -34,7 +34,7 @@ async function dieAndComeBack(view, node) {
   await actions.tab(view, "Events");
   for (const happened of ["was declared dead", "was fenced by one", "was recovered by one"])
     await view.getByText(`${node.name} ${happened}`).first().waitFor();
-  await picture(view, "events");
+  await screenshot(view, "events");
   await actions.waitForState(view, node, "offline");
   await node.start(image, "services");
   await actions.waitForState(view, node, "online");
@@ -42,13 +42,13 @@ async function dieAndComeBack(view, node) {
 
 /** One node has a lock on a file, and a process of another one waits for it. */
 async function waitForLock(view, one, two) {
-  writeFileSync(join(one.root, NASTY), "");
-  const holder = start(["flock", "--no-fork", join(one.root, NASTY), "sleep", "infinity"]);
+  writeFileSync(join(one.root, SPECIAL_NAMES), "");
+  const holder = start(["flock", "--no-fork", join(one.root, SPECIAL_NAMES), "sleep", "infinity"]);
   await actions.tab(view, "Locks");
-  const waiter = start(["flock", join(two.root, NASTY), "true"]);
+  const waiter = start(["flock", join(two.root, SPECIAL_NAMES), "true"]);
   await view.getByLabel("Resolve file paths").check();
-  await view.getByText(NASTY).first().waitFor();
-  await picture(view, "waiting");
+  await view.getByText(SPECIAL_NAMES).first().waitFor();
+  await screenshot(view, "waiting");
   await actions.choose(view, "Actions", "Unmount");
   await actions.isRefused(view, "Unmount", /in use by process/);
   await actions.press(view, "Cancel");
@@ -64,7 +64,7 @@ async function lookAtAll(view) {
   for (const name of ["Nodes", "Activity", "Space", "Quotas", "Services", "Settings"]) {
     await actions.tab(view, name);
     await view.getByLabel("Loading").first().waitFor({ state: "detached" });
-    await picture(view, name.toLowerCase());
+    await screenshot(view, name.toLowerCase());
   }
 }
 
@@ -88,7 +88,7 @@ async function onImageFile(page, view, [one, two, three]) {
   await two.start(image, "services");
   await three.start(image, "services");
   await view.getByText(three.root, { exact: true }).first().waitFor();
-  await picture(view, "volumes");
+  await screenshot(view, "volumes");
   await followStyle(page, view);
   await view.getByRole("article").filter({ hasText: one.root }).getByRole("button", { name: "test:page" }).click();
   for (const node of [one, two, three]) await actions.waitForState(view, node, "online");
@@ -98,8 +98,8 @@ async function onImageFile(page, view, [one, two, three]) {
   await actions.addJournals(view);
   truncateSync(image, 768 << 20);
   await actions.grow(view);
-  await actions.setQuota(view, NASTY);
-  await actions.runService(view, [one, three], NASTY);
+  await actions.setQuota(view, SPECIAL_NAMES);
+  await actions.runService(view, [one, three], SPECIAL_NAMES);
   await waitForLock(view, one, two);
   await lookAtAll(view);
   for (const node of [two, three]) await node.unmount();
@@ -121,7 +121,7 @@ async function onDisks(view, [one, two]) {
   await actions.waitForState(view, two, "online");
   await two.kill();
   await view.getByRole("button", { name: "Confirm fencing" }).click();
-  await picture(view, "acknowledge");
+  await screenshot(view, "acknowledge");
   await actions.shows(view, "corral fence ack -y");
   await actions.confirm(view, "Confirm");
   await actions.waitForState(view, two, "offline");
@@ -131,22 +131,22 @@ async function onDisks(view, [one, two]) {
 }
 
 async function main() {
-  const complaints = [];
+  const errors = [];
   closeSync(openSync(image, "w"));
   truncateSync(image, 512 << 20);
-  const { browser, page } = await startBrowser(complaints);
-  const nodes = [new Node("one"), new Node("two", NASTY), new Node("<img/src=x/onerror=alert(1)>", "three")];
+  const { browser, page } = await startBrowser(errors);
+  const nodes = [new Node("one"), new Node("two", SPECIAL_NAMES), new Node("<img/src=x/onerror=alert(1)>", "three")];
   try {
     const view = await openPage(page, await startCockpit());
     await onImageFile(page, view, nodes);
     await onDisks(view, nodes);
     run("fsck.corral", "-n", image);
     await lookAtMany(page);
-    assert.deepEqual(complaints, [], "the browser's console");
+    assert.deepEqual(errors, [], "the browser's console");
   } catch (failure) {
-    await page.screenshot({ path: join(pictures ?? tmpdir(), "corral-page-failed.png") });
+    await page.screenshot({ path: join(screenshots ?? tmpdir(), "corral-page-failed.png") });
     for (const frame of page.frames()) console.error((await frame.locator("body").innerText()).slice(0, 4000));
-    console.error(complaints);
+    console.error(errors);
     throw failure;
   } finally {
     await browser.close();

@@ -6,17 +6,17 @@ import type { Status, WaitingProcess } from "../model/status";
 import { type Wait, readWaits } from "../model/waits";
 import { usePoll } from "../poll";
 import { duration } from "../format";
-import { WithReply, Heads, Name } from "./parts";
+import { WithReply, TableHeader, Name } from "./parts";
 
 const LOCKS_MS = 3000;
 /** A longer list is of no use to a reader. */
-const MOST = 200;
+const MAX_ROWS = 200;
 
 function Processes({ waiting }: { waiting: WaitingProcess[] }) {
   if (waiting.length === 0) return <p>No local process has been blocked for more than 2 s.</p>;
   return (
     <Table aria-label="Blocked processes" variant="compact">
-      <Heads titles={["Process", "Blocked on", "Duration"]} />
+      <TableHeader titles={["Process", "Blocked on", "Duration"]} />
       <Tbody>
         {waiting.map((one) => (
           <Tr key={one.process}>
@@ -38,20 +38,20 @@ function Locks({ waits }: { waits: Wait[] }) {
   if (waits.length === 0) return <p>This node sees no contended locks.</p>;
   return (
     <Table aria-label="Contended locks" variant="compact">
-      <Heads titles={["Waiter", "Resource", "Blocked by", "Duration"]} />
+      <TableHeader titles={["Waiter", "Resource", "Blocked by", "Duration"]} />
       <Tbody>
-        {waits.slice(0, MOST).map((wait, index) => (
+        {waits.slice(0, MAX_ROWS).map((wait, index) => (
           <Tr key={index}>
             <Td dataLabel="Waiter">
               <Name>{wait.waiter}</Name>
             </Td>
             <Td dataLabel="Resource">
               <span>
-                <Name>{wait.wants}</Name>, {wait.how}
+                <Name>{wait.resource}</Name>, {wait.mode}
               </span>
             </Td>
             <Td dataLabel="Blocked by">
-              <Name>{wait.behind.join(", ") || "-"}</Name>
+              <Name>{wait.blockers.join(", ") || "-"}</Name>
             </Td>
             <Td dataLabel="Duration">{duration(wait.forMs)}</Td>
           </Tr>
@@ -61,7 +61,7 @@ function Locks({ waits }: { waits: Wait[] }) {
   );
 }
 
-export function WaitingTab({ directory, status }: { directory: string; status: Status }) {
+export function LocksTab({ directory, status }: { directory: string; status: Status }) {
   const [paths, setPaths] = useState(false);
   const polled = usePoll(["corral", "locks", "--json", ...(paths ? ["--paths"] : []), directory], LOCKS_MS);
   return (
@@ -76,11 +76,11 @@ export function WaitingTab({ directory, status }: { directory: string; status: S
       <WithReply polled={polled}>
         {(reply) => {
           const waits = readWaits(reply);
-          const leftOut = number(reply, "resources_left_out") + Math.max(0, waits.length - MOST);
+          const omitted = number(reply, "resources_left_out") + Math.max(0, waits.length - MAX_ROWS);
           return (
             <>
               <Locks waits={waits} />
-              {leftOut > 0 && <p>and {leftOut} more</p>}
+              {omitted > 0 && <p>and {omitted} more</p>}
             </>
           );
         }}

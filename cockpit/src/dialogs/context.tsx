@@ -14,7 +14,7 @@ export const useDialogs = () => useContext(Context);
 
 const SHOWN_MS = 8000;
 
-export function DialogPlace({ children }: { children: ReactNode }) {
+export function DialogProvider({ children }: { children: ReactNode }) {
   const [dialog, setDialog] = useState<ReactElement | null>(null);
   const [told, setTold] = useState("");
   const dialogs = useMemo(() => {
