@@ -1,6 +1,6 @@
 /** The parts of Cockpit's API (base1/cockpit.js) that the plugin uses. */
-interface CockpitProcess extends PromiseLike<string> {
-  stream(taken: (part: string) => void): CockpitProcess;
+interface CockpitProcess extends PromiseLike<unknown> {
+  stream(onData: (chunk: Uint8Array) => void): CockpitProcess;
   close(problem?: string): void;
 }
 
@@ -10,10 +10,16 @@ interface CockpitProblem {
   exit_status?: number | null;
 }
 
+interface CockpitLocation {
+  path: string[];
+  options: Record<string, string | string[] | undefined>;
+  go(path: string[], options?: Record<string, string>): void;
+}
+
 interface Cockpit extends EventTarget {
-  location: { path: string[]; go(path: string[]): void };
+  location: CockpitLocation;
   hidden: boolean;
-  spawn(command: string[], options: { superuser: "require"; err: "message" }): CockpitProcess;
+  spawn(command: string[], options: { superuser: "require"; err: "message"; binary: true }): CockpitProcess;
   permission(options: { admin: true }): EventTarget & { allowed: boolean | null; close(): void };
   transport: { wait(ready: () => void): void };
 }

@@ -17,17 +17,7 @@ export interface NewVolume {
   journals: number;
   fence: string;
   erase: boolean;
-  /** Where to mount the new volume. If empty, it is not mounted. */
-  directory: string;
-}
-
-export interface NewService {
-  name: string;
-  kind: "command" | "unit";
-  runs: string;
-  address: string;
-  prefer: string;
-  check: string;
+  uuid: string;
 }
 
 export const DEFAULT_FENCING = "scsi-pr";
@@ -36,30 +26,27 @@ function option(name: string, value: string): string[] {
   return value === "" ? [] : [`${name}=${value}`];
 }
 
-function journalsAndName({ cluster, name, journals }: NewVolume): string[] {
-  return ["-t", `${cluster}:${name}`, "-j", String(journals)];
-}
-
 /**
  * The commands for each action. A name read from the volume follows "--", so that it is never parsed as an option. Devices
- * and directories start with "/" or "iscsi://" (isTarget()).
+ * and directories never start with "-" (isDevice(), isDirectory()).
  */
 export const commandsTo = {
-  create(volume: NewVolume): Command[] {
-    const { device, fence, erase, directory } = volume;
-    const made = [["mkfs.corral", "-q", ...(erase ? ["-O"] : []), ...journalsAndName(volume), device]];
-    if (fence !== DEFAULT_FENCING) made.push(["corral", "config", "set", device, "fence", fence]);
-    return directory === "" ? made : [...made, ...commandsTo.mount(device, directory, [])];
+  create({ device, cluster, name, journals, fence, erase, uuid }: NewVolume): Command[] {
+    const options = [...(erase ? ["-O"] : []), ...(uuid ? ["-U", uuid] : []), "-t", `${cluster}:${name}`, "-j", String(journals)];
+    const mkfs = ["mkfs.corral", "-q", ...options, device];
+    return fence === DEFAULT_FENCING ? [mkfs] : [mkfs, ["corral", "config", "set", device, "fence", fence]];
   },
-  mount(device: string, directory: string, options: string[]): Command[] {
-    const chosen = options.length > 0 ? ["-o", options.join(",")] : [];
-    return [
-      ["mkdir", "-p", directory],
-      ["mount.corral", ...chosen, device, directory],
-    ];
-  },
+  makeDirectory: (directory: string): Command[] => [["mkdir", "-p", directory]],
+  mount: (device: string, directory: string, options: string[]): Command[] => [
+    ["mount.corral", ...(options.length > 0 ? ["-o", options.join(",")] : []), device, directory],
+  ],
   /** Mounts a volume that is listed in /etc/fstab. */
-  mountKnown: (directory: string): Command[] => [["mount", directory]],
+  mountEntry: (directory: string): Command[] => [["mount", directory]],
+  /** The second command waits until the process has exited. */
+  kill: (pid: number): Command[] => [
+    ["kill", "-KILL", String(pid)],
+    ["tail", `--pid=${pid}`, "-f", "/dev/null"],
+  ],
   unmount: (directory: string): Command[] => [["corral", "node", "leave", directory]],
   freeze: (directory: string, minutes: number): Command[] => [
     ["corral", "freeze", ...(minutes > 0 ? ["--for", `${minutes}m`] : []), directory],
@@ -76,24 +63,19 @@ export const commandsTo = {
   limit: (target: string, kind: string, account: string, limit: string, warn: string): Command[] => [
     ["corral", "quota", "set", ...option("--limit", limit), ...option("--warn", warn), "--", target, kind, account],
   ],
-  addService: (directory: string, service: NewService): Command[] => [
-    [
-      ...["corral", "service", "add", `--mount=${directory}`, `--${service.kind}=${service.runs}`],
-      ...option("--address", service.address),
-      ...option("--prefer", service.prefer),
-      ...option("--check", service.check),
-      ...["--", service.name],
-    ],
-  ],
-  changeService: (directory: string, change: "start" | "stop" | "remove", name: string): Command[] => [
-    ["corral", "service", change, `--mount=${directory}`, "--", name],
+  changeService: (directory: string, verb: string, name: string, options: string[] = []): Command[] => [
+    ["corral", "service", verb, `--mount=${directory}`, ...options, "--", name],
   ],
   moveService: (directory: string, name: string, node: string): Command[] => [
     ["corral", "service", "move", `--mount=${directory}`, "--", name, ...(node === "" ? [] : [node])],
   ],
 };
 
-/** True for a device or mount point that the tools accept and cannot parse as an option. */
-export function isTarget(word: string): boolean {
-  return (word.startsWith("/") && word.length > 1) || /^iscsi:\/\/./.test(word);
+/** True for a device that the tools accept and cannot parse as an option. */
+export function isDevice(word: string): boolean {
+  return /^(\/|iscsi:\/\/|(PART)?(UUID|LABEL)=)./.test(word);
+}
+
+export function isDirectory(word: string): boolean {
+  return /^\/./.test(word);
 }

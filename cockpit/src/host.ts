@@ -4,47 +4,55 @@ import type { Command } from "./command";
 export class CommandError extends Error {
   /** The standard output up to the failure. */
   readonly output: string;
-  /** Null if the command could not be started. */
-  readonly status: number | null;
   readonly missing: boolean;
 
-  constructor(command: Command, why: CockpitProblem, output: string) {
-    super(why.message || why.problem || `${command[0]} exited with status ${why.exit_status}`);
+  constructor(command: Command, cause: CockpitProblem, output: string) {
+    const missing = cause.problem === "not-found";
+    // Without a message from the process, Cockpit makes up one that only has the exit status.
+    const lines = [output.trim(), cause.message?.trim() || cause.problem];
+    super(missing ? `${command[0]} is not installed on this host.` : lines.filter(Boolean).join("\n"));
     this.output = output;
-    this.status = why.exit_status ?? null;
-    this.missing = why.problem === "not-found";
+    this.missing = missing;
   }
 }
 
 export interface Running {
   /** The standard output. */
-  readonly ended: Promise<string>;
+  readonly output: Promise<string>;
   stop(): void;
 }
 
 export function run(command: Command): Running {
-  const process = window.cockpit.spawn(command, { superuser: "require", err: "message" });
-  let output = "";
-  process.stream((part) => {
-    output += part;
+  // Logs and /etc/fstab may contain bytes that are not UTF-8, which a text channel need not accept.
+  const process = window.cockpit.spawn(command, { superuser: "require", err: "message", binary: true });
+  const decoder = new TextDecoder();
+  let received = "";
+  process.stream((chunk) => {
+    received += decoder.decode(chunk, { stream: true });
   });
-  const ended = new Promise<string>((resolve, reject) => {
+  const output = new Promise<string>((resolve, reject) => {
     process.then(
-      () => resolve(output),
-      (why: CockpitProblem) => reject(new CommandError(command, why, output)),
+      () => resolve(received),
+      (cause: CockpitProblem) => reject(new CommandError(command, cause, received)),
     );
   });
-  return { ended, stop: () => process.close("cancelled") };
+  return { output, stop: () => process.close("cancelled") };
 }
 
-/**
- * Parses a command's JSON output. A non-zero exit status may only report an unhealthy volume, so the output is still used.
- */
-export async function replyOf(running: Running): Promise<unknown> {
+/** Parses a command's JSON output. A non-zero exit status may only report an unhealthy volume, so JSON is still used. */
+export async function jsonOf(running: Running): Promise<unknown> {
   try {
-    return JSON.parse(await running.ended);
-  } catch (why) {
-    if (!(why instanceof CommandError) || why.output.trim() === "") throw why;
-    return JSON.parse(why.output);
+    return JSON.parse(await running.output);
+  } catch (error) {
+    if (!(error instanceof CommandError)) throw error;
+    try {
+      return JSON.parse(error.output);
+    } catch {
+      throw error;
+    }
   }
+}
+
+export function textOf(running: Running): Promise<string> {
+  return running.output;
 }

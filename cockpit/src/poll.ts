@@ -1,78 +1,125 @@
-/** Polls a command while the plugin is visible. */
+/**
+ * Polls a command while the plugin is visible, and tracks the age of its last reply.
+ *
+ * A reply is stale once a later run has failed, or once the next reply is overdue: the command hangs, the connection is
+ * lost, or the plugin was hidden. Views must not present a stale reply as current.
+ */
 import { useEffect, useState } from "react";
 import type { Command } from "./command";
-import { type CommandError, type Running, replyOf, run } from "./host";
+import { type Running, jsonOf, run } from "./host";
 
-export interface Polled {
+export interface Polled<Reply = unknown> {
   /** The last successful reply, or undefined before the first one. */
-  reply: unknown;
-  /** Why the last attempt failed. */
-  error: CommandError | null;
+  reply: Reply | undefined;
+  /** Why the last run failed. */
+  error: Error | null;
+  /** Null unless the poll is stale. Then the age of the reply, or the time spent waiting for the first one. */
+  staleMs: number | null;
 }
 
-const changes = new EventTarget();
+export const NO_REPLY = { reply: undefined, error: null, staleMs: null };
+
+/** The interval for a command that runs only when a dialog opens, and after an action. */
+export const ONCE = 86_400_000;
+
+/** How much later than expected a reply may arrive. */
+const GRACE_MS = 4000;
+const TICK_MS = 1000;
+
+const refreshes = new EventTarget();
 
 /** Refreshes all polls at once. Called after an action. */
 export function refreshAll(): void {
-  changes.dispatchEvent(new Event("change"));
+  refreshes.dispatchEvent(new Event("refresh"));
 }
 
-class Poll {
-  private timer: number | undefined;
+export class Poll<Reply> {
+  private state: Polled<Reply> = NO_REPLY;
+  private repliedAt = Date.now();
+  private dueAt = Date.now() + GRACE_MS;
+  private timer: ReturnType<typeof setTimeout> | undefined;
+  // A timeout for `dueAt` would not count the time during which the browser's machine sleeps.
+  private readonly ticker = setInterval(() => this.updateAge(), TICK_MS);
   private running: Running | null = null;
-  private again = false;
-  private ended = false;
+  private rerun = false;
+  private stopped = false;
 
   constructor(
     private readonly command: Command,
-    private readonly pauseMs: number,
-    private readonly tell: (polled: Partial<Polled>) => void,
+    private readonly intervalMs: number,
+    private readonly parse: (running: Running) => Promise<Reply>,
+    private readonly onChange: (polled: Polled<Reply>) => void,
   ) {}
 
   /** Runs one command at a time. A request that arrives meanwhile causes one more run. */
-  readonly ask = (): void => {
-    if (this.running) this.again = true;
-    else if (!this.ended && !window.cockpit.hidden) void this.askNow();
+  readonly refresh = (): void => {
+    this.updateAge();
+    if (this.running) this.rerun = true;
+    else if (!this.stopped && !window.cockpit.hidden) void this.runOnce();
   };
 
-  end(): void {
-    this.ended = true;
-    window.clearTimeout(this.timer);
+  stop(): void {
+    this.stopped = true;
+    clearTimeout(this.timer);
+    clearInterval(this.ticker);
     this.running?.stop();
   }
 
-  private async askNow(): Promise<void> {
-    window.clearTimeout(this.timer);
-    this.again = false;
+  private publish(change: Partial<Polled<Reply>>): void {
+    this.state = { ...this.state, ...change };
+    if (!this.stopped) this.onChange(this.state);
+  }
+
+  private updateAge(): void {
+    if (window.cockpit.hidden) return;
+    if (this.state.error || Date.now() > this.dueAt) this.publish({ staleMs: Date.now() - this.repliedAt });
+  }
+
+  private async runOnce(): Promise<void> {
+    clearTimeout(this.timer);
+    this.rerun = false;
+    const startedAt = Date.now();
     this.running = run(this.command);
-    const told = await replyOf(this.running).then(
-      (reply) => ({ reply, error: null }),
-      (error) => ({ error }),
-    );
+    try {
+      const reply = await this.parse(this.running);
+      this.repliedAt = Date.now();
+      // `corral status` takes a failure timeout while a node is silent, so the next run may be as slow as this one.
+      this.dueAt = this.repliedAt + this.intervalMs + Math.min(this.repliedAt - startedAt, 2 * GRACE_MS) + GRACE_MS;
+      this.publish({ reply, error: null, staleMs: null });
+    } catch (error) {
+      this.publish({ error: error as Error, staleMs: Date.now() - this.repliedAt });
+    }
     this.running = null;
-    if (this.ended) return;
-    this.tell(told);
-    this.timer = window.setTimeout(this.ask, this.again ? 0 : this.pauseMs);
+    if (!this.stopped) this.timer = setTimeout(this.refresh, this.rerun ? 0 : this.intervalMs);
   }
 }
 
-/** A null command disables polling. */
-export function usePoll(command: Command | null, pauseMs: number): Polled {
+/** A null command disables polling. The output is parsed as JSON, unless `parse` is given. */
+export function usePoll<Reply = unknown>(
+  command: Command | null,
+  intervalMs: number,
+  parse = jsonOf as (running: Running) => Promise<Reply>,
+): Polled<Reply> {
   const key = command && JSON.stringify(command);
-  const [polled, setPolled] = useState<Polled & { key: string | null }>({ reply: undefined, error: null, key });
+  const [latest, setLatest] = useState<{ key: string; polled: Polled<Reply> } | null>(null);
   useEffect(() => {
     if (!key) return;
-    const poll = new Poll(JSON.parse(key) as Command, pauseMs, (told) =>
-      setPolled((before) => ({ ...(before.key === key ? before : { reply: undefined }), error: null, ...told, key })),
-    );
-    poll.ask();
-    changes.addEventListener("change", poll.ask);
-    window.cockpit.addEventListener("visibilitychange", poll.ask);
+    const poll = new Poll(JSON.parse(key) as Command, intervalMs, parse, (polled) => setLatest({ key, polled }));
+    poll.refresh();
+    refreshes.addEventListener("refresh", poll.refresh);
+    window.cockpit.addEventListener("visibilitychange", poll.refresh);
     return () => {
-      changes.removeEventListener("change", poll.ask);
-      window.cockpit.removeEventListener("visibilitychange", poll.ask);
-      poll.end();
+      refreshes.removeEventListener("refresh", poll.refresh);
+      window.cockpit.removeEventListener("visibilitychange", poll.refresh);
+      poll.stop();
+      // The same command may be polled again later, and must not start with this reply.
+      setLatest(null);
     };
-  }, [key, pauseMs]);
-  return polled.key === key ? polled : { reply: undefined, error: null };
+  }, [key, intervalMs, parse]);
+  return latest?.key === key ? latest.polled : NO_REPLY;
+}
+
+/** The reply, unless it is stale. */
+export function freshReply<Reply>({ reply, staleMs }: Polled<Reply>): Reply | undefined {
+  return staleMs === null ? reply : undefined;
 }

@@ -1,10 +1,10 @@
 import { execFileSync } from "node:child_process";
 import { describe, expect, it } from "vitest";
-import { commandsTo, isTarget, quoteCommand } from "../src/command";
+import { commandsTo, isDevice, isDirectory, quoteCommand } from "../src/command";
 import { SPECIAL_NAMES } from "./samples";
 
 describe("commands", () => {
-  it("take a name as one word that is no option", () => {
+  it("take a name as one word that is not an option", () => {
     for (const name of SPECIAL_NAMES)
       for (const [command] of [
         commandsTo.expel("/mydata", name),
@@ -24,20 +24,18 @@ describe("commands", () => {
     expect(read.split("\0").slice(0, -1)).toEqual(words);
   });
 
-  it("create a volume, choose how it is fenced, and mount it", () => {
-    const volume = { device: "/dev/sdb", cluster: "a", name: "b", journals: 3, fence: "manual", erase: true, directory: "/m" };
+  it("create a volume and set its fencing method", () => {
+    const volume = { device: "/dev/sdb", cluster: "a", name: "b", journals: 3, fence: "manual", erase: true, uuid: "u" };
     expect(commandsTo.create(volume).map(quoteCommand)).toEqual([
-      "mkfs.corral -q -O -t a:b -j 3 /dev/sdb",
+      "mkfs.corral -q -O -U u -t a:b -j 3 /dev/sdb",
       "corral config set /dev/sdb fence manual",
-      "mkdir -p /m",
-      "mount.corral /dev/sdb /m",
     ]);
-    const plain = { ...volume, fence: "scsi-pr", erase: false, directory: "" };
-    expect(commandsTo.create(plain).map(quoteCommand)).toEqual(["mkfs.corral -q -t a:b -j 3 /dev/sdb"]);
+    const plain = { ...volume, fence: "scsi-pr", erase: false };
+    expect(commandsTo.create(plain).map(quoteCommand)).toEqual(["mkfs.corral -q -U u -t a:b -j 3 /dev/sdb"]);
   });
 
-  it("work on devices and directories only", () => {
-    expect(["/dev/sdb", "iscsi://host/target/1"].every(isTarget)).toBe(true);
-    expect(["", "/", "-O", "sdb", "iscsi://"].some(isTarget)).toBe(false);
+  it("take only devices and directories as targets", () => {
+    expect(["/dev/sdb", "iscsi://host/target/1", "UUID=1", "LABEL=a:b"].every(isDevice)).toBe(true);
+    expect(["", "/", "-O", "sdb", "iscsi://"].some((word) => isDevice(word) || isDirectory(word))).toBe(false);
   });
 });

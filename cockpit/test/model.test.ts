@@ -1,8 +1,10 @@
 import { describe, expect, it } from "vitest";
 import { countReplays, readEvents } from "../src/model/events";
-import { Activity, sampleBetween } from "../src/model/rates";
-import { cellsOf, readSpace } from "../src/model/space";
-import { readStatus, verdict } from "../src/model/status";
+import { parseFstab } from "../src/model/fstab";
+import { Activity, currentSample, sampleBetween } from "../src/model/rates";
+import { EMPTY_DEFINITION, changedOptions, readDefinition, readLog, readServices } from "../src/model/services";
+import { cellsOf, readMountUsage, readSpace } from "../src/model/space";
+import { readStatus } from "../src/model/status";
 import { findVolumes, findingsForNewVolume, freeDisks, holdsVolume } from "../src/model/volumes";
 import { readWaits } from "../src/model/waits";
 import { cluster, withoutSome } from "./samples";
@@ -20,39 +22,15 @@ describe("the status", () => {
     for (let seed = 1; seed <= 200; ++seed) {
       const status = readStatus(withoutSome(cluster(5, seed), seed));
       for (const node of status.nodes) expect(node.name).not.toBe("");
-      expect(verdict(status).word).not.toBe("");
     }
     for (const nothing of [undefined, null, [], "text", 7, { cluster: [] }]) expect(readStatus(nothing).nodes).toEqual([]);
-  });
-
-  it("is told in one word, the worst first", () => {
-    const calm = cluster(3, 1);
-    for (const node of calm.cluster.nodes) Object.assign(node, { state: "online", waits_for_operator: false });
-    const word = (change: (of: typeof calm) => void) => {
-      const changed = structuredClone(calm);
-      change(changed);
-      return verdict(readStatus(changed)).word;
-    };
-    expect(word(() => {})).toBe("Quorate");
-    expect(word((of) => Object.assign(of.cluster.nodes[1]!, { state: "silent" }))).toBe("Recovering");
-    expect(word((of) => Object.assign(of.cluster.nodes[1]!, { waits_for_operator: true }))).toBe("Needs manual fencing");
-    expect(word((of) => (of.cluster.votes.quorate = false))).toBe("Not quorate");
-    expect(word((of) => (of.mount.cluster.serving = false))).toBe("Unavailable here");
-    expect(word((of) => Object.assign(of.mount, { frozen: { here: true, since: 1 } }))).toBe("Frozen");
-    expect(word((of) => Object.assign(of, { mount_error: "does not answer" }))).toBe("Unavailable here");
-  });
-
-  it("names the node that cannot be fenced", () => {
-    const sample = cluster(3, 1);
-    Object.assign(sample.mount.cluster, { not_fenced: [{ slot: 2, reason: "no answer" }] });
-    expect(readStatus(sample).problems).toEqual(["Node a'; rm -rf / # cannot be fenced: no answer"]);
   });
 });
 
 const LSBLK = {
   blockdevices: [
     { path: "/dev/sda", size: 100, type: "disk", children: [{ path: "/dev/sda1", size: 90, type: "part", mountpoint: "/" }] },
-    { path: "/dev/sdb", size: 200, type: "disk", fstype: "gfs2", model: "LUN " },
+    { path: "/dev/sdb", kname: "sdb", uuid: "u", label: "a:b", size: 200, type: "disk", fstype: "gfs2", model: "LUN " },
     { path: "/dev/sdc", size: 300, type: "disk", fstype: "mpath_member", children: [{ path: "/dev/mapper/a", size: 300, type: "mpath" }] },
     { path: "/dev/sdd", size: 300, type: "disk", fstype: "mpath_member", children: [{ path: "/dev/mapper/a", size: 300, type: "mpath" }] },
     { path: "/dev/sr0", size: 300, type: "rom" },
@@ -60,27 +38,30 @@ const LSBLK = {
 };
 
 describe("the volumes of a host", () => {
-  const fstab = { filesystems: [{ source: "iscsi://host/target/1", target: "/far" }, { source: "/dev/sdx", target: "/mydata" }] };
+  const ids = (mounts: unknown, fstab: string, realPaths: [string, string][] = []) =>
+    findVolumes(mounts, parseFstab(fstab), LSBLK, new Map(realPaths)).map(({ id, mounted }) => `${id}${mounted ? " mounted" : ""}`);
 
   it("are those mounted, those in /etc/fstab and those on its disks, each once", () => {
     const mounts = [{ directory: "/mydata", device: "/dev/sdx" }];
-    expect(findVolumes(mounts, fstab, LSBLK).map((volume) => [volume.target, volume.mounted])).toEqual([
-      ["/mydata", true],
-      ["iscsi://host/target/1", false],
-      ["/dev/sdb", false],
-    ]);
-    expect(findVolumes([{ directory: "/b", device: "/dev/sdb" }], undefined, LSBLK)).toHaveLength(1);
-    expect(findVolumes(undefined, undefined, undefined)).toEqual([]);
+    expect(ids(mounts, "iscsi://host/target/1 /far corral\n/dev/sdx /mydata/ corral")).toEqual(["/dev/sdb", "/far", "/mydata mounted"]);
+    expect(ids([{ directory: "/b", device: "/dev/sdb" }], "")).toEqual(["/b mounted"]);
+    expect(findVolumes(undefined, [], undefined, new Map())).toEqual([]);
   });
 
-  it("can be made on disks that nothing uses", () => {
+  it("are recognized under any name in /etc/fstab", () => {
+    for (const source of ["UUID=u", 'UUID="u"', "LABEL=a:b", "/dev/disk/by-id/x"])
+      expect(ids([], `${source} /m corral`, [["/dev/disk/by-id/x", "/dev/sdb"]])).toEqual(["/m"]);
+    expect(ids([{ directory: "/real", device: "/dev/sdb" }], "UUID=u /link corral", [["/link", "/real"]])).toEqual(["/real mounted"]);
+  });
+
+  it("can be created on unused disks", () => {
     expect(freeDisks(LSBLK)).toEqual([
       { device: "/dev/sdb", bytes: 200, model: "LUN", holds: "gfs2" },
       { device: "/dev/mapper/a", bytes: 300, model: "", holds: "" },
     ]);
   });
 
-  it("can be made where doctor finds no problem but the missing volume", () => {
+  it("can be created where doctor finds no problem but the missing volume", () => {
     const empty = { findings: [{ check: "volume", severity: "problem" }, { check: "clock", severity: "warning" }] };
     expect(findingsForNewVolume(empty, true).map((finding) => finding.check)).toEqual(["clock"]);
     expect(holdsVolume(empty)).toBe(false);
@@ -102,6 +83,12 @@ describe("the activity", () => {
     expect(sample).toMatchObject({ timeMs: 7, operations: 100, meanMs: 0.5, p99Ms: 0.002, handOvers: 10 });
   });
 
+  it("is unknown after a gap", () => {
+    expect(sampleBetween(counters(0, 100, 5), counters(60e6, 300, 25), 7)).toBeNull();
+    const samples = [sampleBetween(counters(0, 100, 5), counters(2e6, 300, 25), 0)!];
+    expect([currentSample(samples, 2000), currentSample(samples, 60_000)]).toEqual([samples[0], undefined]);
+  });
+
   it("restarts with each mount, and drops old samples", () => {
     const activity = new Activity();
     activity.add([counters(1e6, 100, 0)], 1000);
@@ -116,7 +103,7 @@ describe("the activity", () => {
 });
 
 describe("the waits", () => {
-  it("name what waits for which lock, behind which holder, the longest first", () => {
+  it("name the waiter, the resource and the blockers, longest first", () => {
     const resource = {
       type: "inode",
       number: 77,
@@ -137,8 +124,33 @@ describe("the waits", () => {
   });
 });
 
+describe("a service", () => {
+  const stored = readDefinition({ definition: { command: "a\nb", addresses: ["10.0.0.1/24"], prefer: ["x"], check: "true", stop_limit_s: 10 } })!;
+
+  it("is edited by options for the changed fields only", () => {
+    expect(changedOptions(stored, { ...stored, prefer: " x, " })).toEqual([]);
+    expect(changedOptions(stored, { ...stored, check: "", prefer: "y, x" })).toEqual(["--prefer=y,x", "--check", ""]);
+    expect(changedOptions(stored, { ...stored, command: "", unit: "a.service" })).toEqual(["--unit=a.service"]);
+    expect(changedOptions(EMPTY_DEFINITION, { ...EMPTY_DEFINITION, address: "a/1, b/2" })).toEqual(["--address=a/1", "--address=b/2"]);
+  });
+
+  it("can move to its standby nodes, or to any other member of an older cluster", () => {
+    const services = [{ node: "a", standby: [] }, { node: "a" }];
+    expect(readServices({ services, living: ["a", "b"] }).map((service) => service.standby)).toEqual([[], ["b"]]);
+  });
+
+  it("has a log whose control characters are escaped", () => {
+    expect(readLog({ lines: [{ text: "a\tb\x1b[2J\u202E" }] })[0]?.text).toBe("a\tb\\u{1b}[2J\\u{202e}");
+  });
+});
+
 describe("the space", () => {
-  it("puts neighbouring groups together where there are many", () => {
+  it("of a mount is unknown if statfs has failed", () => {
+    expect(readMountUsage({ filesystems: [{ size: "100", used: 40 }] })).toEqual({ sizeBytes: 100, usedBytes: 40 });
+    expect(readMountUsage({ filesystems: [{ size: null, used: null }] })).toBeNull();
+  });
+
+  it("merges neighbouring resource groups if there are many", () => {
     const groups = Array.from({ length: 1000 }, (_, index) => ({ blocks: 10, free: index < 500 ? 10 : 0 }));
     const cells = cellsOf(readSpace({ groups }).groups, 512);
     expect(cells).toHaveLength(500);
@@ -155,7 +167,7 @@ describe("the timeline", () => {
     { event: "constructor", node: "x", time_ms: 950 },
   ];
 
-  it("tells the newest event first, in words, also of events that it does not know", () => {
+  it("lists the newest event first, including events of unknown kinds", () => {
     expect(readEvents({ events }).map((event) => event.description)).toEqual([
       "x: constructor",
       "two was recovered by one 0.4 s after its last heartbeat, with 1 block replayed",
@@ -163,7 +175,7 @@ describe("the timeline", () => {
     ]);
   });
 
-  it("counts the replays of each part of a time", () => {
+  it("counts the replays in each interval", () => {
     expect(countReplays(readEvents({ events }), 1000, 1000, 10)).toEqual([0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
     expect(countReplays(readEvents({ events }), 5000, 1000, 10)).toEqual(new Array(10).fill(0));
   });

@@ -1,5 +1,5 @@
 /** Canned output of every command that the plugin runs, for a large cluster. */
-import { SPECIAL_NAMES, cluster } from "./samples";
+import { PATHS, SPECIAL_NAMES, cluster } from "./samples";
 
 const range = <T>(count: number, make: (index: number) => T) => Array.from({ length: count }, (_, index) => make(index));
 
@@ -12,7 +12,8 @@ export function repliesOf(nodes: number): Record<string, unknown> {
   const nameOf = (index: number) => names[index % nodes] ?? "";
   const now = Date.now();
   return {
-    status,
+    status: { ...status, mount: { ...status.mount, paths: PATHS } },
+    findmnt: { filesystems: [{ size: 2e13, used: 1.2e13 }] },
     top: [{ directory: status.directory, device: status.device, time_us: 1, requests: {}, glocks: {} }],
     events: {
       left_out: 936,

@@ -4,6 +4,12 @@ const STATES = ["online", "silent", "not recovered", "offline", "joining", "leav
 /** Names from other hosts that have a meaning in HTML, in a shell or as an option. */
 export const SPECIAL_NAMES = ["<img src=x onerror=alert(1)>", "$(reboot)", "a'; rm -rf / #", "--yes", "\u202Etxt.exe", "&amp;"];
 
+/** A multipath device that has lost one of its two paths. */
+export const PATHS = [
+  { device: "mpatha", path: "sdb", state: "running", registered: true, failure: "", up: true },
+  { device: "mpatha", path: "sdc", state: "transport-offline", registered: true, failure: "No such device", up: false },
+];
+
 function randomFrom(seed: number) {
   let state = seed;
   return (below: number) => {
@@ -24,6 +30,7 @@ export function cluster(nodes: number, seed: number) {
     cluster: {
       uuid: "a8a5b277-91e4-4154-8a79-ae01ebd374d4",
       leader: 0,
+      view: { members: states.map((_, slot) => slot) },
       expelled: [SPECIAL_NAMES[1]],
       problems: [],
       votes: { node: nodes, disk: nodes - 1, expected: 2 * nodes - 1, total: 2 * nodes - 1, quorum: nodes, quorate: true },

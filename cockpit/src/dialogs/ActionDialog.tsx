@@ -10,8 +10,8 @@ import {
   ModalFooter,
   ModalHeader,
 } from "@patternfly/react-core";
-import { type FormEvent, type ReactNode, useCallback, useEffect, useRef, useState } from "react";
-import type { Command } from "../command";
+import { type FormEvent, type ReactNode, useEffect, useRef, useState } from "react";
+import { type Command, quoteCommand } from "../command";
 import { type Running, run } from "../host";
 import { refreshAll } from "../poll";
 import { Commands } from "../views/parts";
@@ -23,93 +23,92 @@ interface Props {
   commands: Command[] | null;
   /** The button's label. */
   verb: string;
+  /** The notification after success. */
   done: string;
   /** The text of a checkbox that the user must tick first. */
   agreement?: string;
   danger?: boolean;
-  /** The location to navigate to on success, if any. */
-  next?: string[];
+  /** Called after each command that has succeeded. */
+  onProgress?: () => void;
+  onSuccess?: () => void;
   children?: ReactNode;
 }
 
-interface Progress {
-  busy: boolean;
-  failure: string;
-}
+/** An error stays until the next attempt. That attempt skips the commands that have already succeeded. */
+function useCommands({ commands, done, onProgress, onSuccess }: Props) {
+  const { close, notify } = useDialogs();
+  const process = useRef<{ running?: Running; cancelled: boolean }>({ cancelled: false }).current;
+  const [succeeded, setSucceeded] = useState<string[]>([]);
+  const [inFlight, setInFlight] = useState<Command[] | null>(null);
+  const [error, setError] = useState("");
+  useEffect(
+    () => () => {
+      process.cancelled = true;
+      process.running?.stop();
+    },
+    [process],
+  );
+  const remaining = inFlight ?? commands?.filter((command) => !succeeded.includes(quoteCommand(command))) ?? null;
 
-function useCommands(done: string, next?: string[]) {
-  const { close, tell } = useDialogs();
-  const running = useRef<Running | null>(null);
-  const [progress, setProgress] = useState<Progress>({ busy: false, failure: "" });
-  useEffect(() => () => running.current?.stop(), []);
-
-  const begin = async (commands: Command[]) => {
-    setProgress({ busy: true, failure: "" });
+  const start = async () => {
+    setInFlight(remaining);
+    setError("");
     try {
-      for (const command of commands) {
-        running.current = run(command);
-        await running.current.ended;
+      for (const command of remaining ?? []) {
+        process.running = run(command);
+        await process.running.output;
+        if (process.cancelled) return;
+        setSucceeded((before) => [...before, quoteCommand(command)]);
+        onProgress?.();
       }
-      tell(done);
+      notify(done);
       close();
-      if (next) window.cockpit.location.go(next);
-    } catch (why) {
-      setProgress({ busy: false, failure: why instanceof Error ? why.message : String(why) });
+      onSuccess?.();
+    } catch (cause) {
+      setError(cause instanceof Error ? cause.message : String(cause));
+    } finally {
+      setInFlight(null);
+      refreshAll();
     }
-    running.current = null;
-    refreshAll();
   };
-  /** Clears the error, which no longer applies once the input has changed. */
-  const forget = useCallback(() => setProgress((now) => ({ ...now, failure: "" })), []);
-  return { ...progress, begin, forget, cancel: close };
+  return { remaining, busy: inFlight !== null, error, start, cancel: close };
 }
 
-/** A long dialog scrolls. */
-function bringIntoView(part: HTMLElement | null): void {
-  part?.scrollIntoView({ block: "nearest" });
-}
-
-export function ActionDialog({ title, commands, verb, done, agreement, danger, next, children }: Props) {
-  const { busy, failure, begin, forget, cancel } = useCommands(done, next);
-  const [agreed, setAgreed] = useState(!agreement);
-  const wanted = JSON.stringify(commands);
-  useEffect(forget, [forget, wanted]);
+export function ActionDialog(props: Props) {
+  const { title, verb, agreement, danger, children } = props;
+  const { remaining, busy, error, start, cancel } = useCommands(props);
+  const [ticked, setTicked] = useState(false);
+  const ready = remaining !== null && (ticked || !agreement) && !busy;
   const submit = (event?: FormEvent) => {
     event?.preventDefault();
-    if (commands && agreed && !busy) void begin(commands);
+    if (ready) void start();
   };
   return (
     <Modal isOpen variant="medium" onClose={cancel} aria-labelledby="dialog-title">
       <ModalHeader title={title} labelId="dialog-title" titleIconVariant={danger ? "warning" : undefined} />
+      {/* The error is outside the body, so that it cannot scroll out of view. */}
+      {error && (
+        <div className="dialog-error" role="alert">
+          <Alert isInline variant="danger" title="The command failed" className="multiline">
+            {error}
+          </Alert>
+        </div>
+      )}
       <ModalBody>
         <Form onSubmit={submit}>
           {children}
-          {agreement && (
-            <Checkbox id="agreement" label={agreement} isChecked={agreed} onChange={(_, ticked) => setAgreed(ticked)} />
-          )}
-          {commands && (
+          {agreement && <Checkbox id="agreement" label={agreement} isChecked={ticked} onChange={(_, now) => setTicked(now)} />}
+          {remaining && (
             <FormGroup label="Equivalent command">
-              <Commands commands={commands} />
+              <Commands commands={remaining} />
             </FormGroup>
           )}
-          {failure && (
-            <div ref={bringIntoView}>
-              <Alert isInline variant="danger" title="The command failed" className="multiline">
-                {failure}
-              </Alert>
-            </div>
-          )}
-          {/* So that Enter in a field does it. */}
+          {/* Enter in a field submits the form. */}
           <button type="submit" hidden />
         </Form>
       </ModalBody>
       <ModalFooter>
-        <Button
-          variant={danger ? "danger" : "primary"}
-          isDisabled={!commands || !agreed || busy}
-          isLoading={busy}
-          onClick={() => submit()}
-        >
+        <Button variant={danger ? "danger" : "primary"} isDisabled={!ready} isLoading={busy} onClick={() => submit()}>
           {verb}
         </Button>
         <Button variant="link" onClick={cancel}>

@@ -1,13 +1,15 @@
-import { Alert, Checkbox, List, ListItem, Spinner } from "@patternfly/react-core";
+import { Alert, List, ListItem, Spinner } from "@patternfly/react-core";
 import { useState } from "react";
-import { DEFAULT_FENCING, type NewVolume, commandsTo, isTarget } from "../command";
-import { type Disk, findingsForNewVolume, freeDisks, holdsVolume } from "../model/volumes";
-import { type Polled, usePoll } from "../poll";
+import { DEFAULT_FENCING, type NewVolume, commandsTo, isDevice } from "../command";
 import { bytes } from "../format";
+import { directoryError, directoryOf, formOf, mountCommands } from "../model/mountForm";
+import { type Disk, LSBLK, findingsForNewVolume, freeDisks, holdsVolume } from "../model/volumes";
+import { ONCE, type Polled, usePoll } from "../poll";
+import { useFstab } from "../queries";
 import { ActionDialog } from "./ActionDialog";
-import { ChoiceField, TextField } from "./fields";
+import { CheckField, ChoiceField, TextField } from "./fields";
+import { MountOptionFields } from "./mount";
 
-const ONCE = 3_600_000;
 const OTHER = "other";
 
 const FENCING: [string, string][] = [
@@ -21,8 +23,8 @@ function describeDisk(disk: Disk): string {
   return `${disk.device} (${bytes(disk.bytes)}${disk.model ? `, ${disk.model}` : ""}${holds})`;
 }
 
-function Verdict({ doctor, withReservations }: { doctor: Polled; withReservations: boolean }) {
-  if (doctor.error) return <Alert isInline variant="danger" title="The disk cannot be checked: " children={doctor.error.message} />;
+function DiskCheck({ doctor, withReservations }: { doctor: Polled; withReservations: boolean }) {
+  if (doctor.error) return <Alert isInline variant="danger" title="The disk cannot be checked" children={doctor.error.message} />;
   if (doctor.reply === undefined) return <Spinner size="md" aria-label="Checking the disk" />;
   const findings = findingsForNewVolume(doctor.reply, withReservations);
   const problem = findings.some((finding) => finding.severity === "problem");
@@ -50,95 +52,105 @@ function isSuitable(doctor: Polled, withReservations: boolean): boolean {
   return !findingsForNewVolume(doctor.reply, withReservations).some((finding) => finding.severity === "problem");
 }
 
-/** The selected disk, and the findings of `corral doctor` for it. */
-function useDisk(fence: string) {
-  const [choice, setChoice] = useState("");
-  const [typed, setTyped] = useState("");
-  const device = choice === OTHER ? typed : choice;
-  const doctor = usePoll(isTarget(device) ? ["corral", "doctor", "--json", device] : null, ONCE);
-  const withReservations = fence === DEFAULT_FENCING;
-  return { choice, setChoice, typed, setTyped, device, doctor, fit: isSuitable(doctor, withReservations), withReservations };
+/** A random UUID (RFC 9562, version 4). crypto.randomUUID() is missing if Cockpit is served without TLS. */
+function randomUuid(): string {
+  const random = crypto.getRandomValues(new Uint8Array(36));
+  const digit = (kind: string, index: number) => (kind === "x" ? (random[index] ?? 0) % 16 : 8 + ((random[index] ?? 0) % 4));
+  return "xxxxxxxx-xxxx-4xxx-yxxx-xxxxxxxxxxxx".replaceAll(/[xy]/g, (kind, index: number) => digit(kind, index).toString(16));
 }
 
-export function CreateVolume() {
-  const blocks = usePoll(["lsblk", "--json", "--bytes", "-o", "PATH,SIZE,TYPE,FSTYPE,MODEL,MOUNTPOINT"], ONCE);
-  const [volume, setVolume] = useState<NewVolume>({
-    device: "",
-    cluster: "",
-    name: "",
-    journals: 5,
-    fence: DEFAULT_FENCING,
-    erase: false,
-    directory: "",
-  });
-  const change = (part: Partial<NewVolume>) => setVolume({ ...volume, ...part });
-  const disk = useDisk(volume.fence);
-  const known = freeDisks(blocks.reply).find((one) => one.device === disk.device);
-  const overwrites = !!known?.holds || holdsVolume(disk.doctor.reply);
-  const complete =
-    disk.fit &&
-    (volume.erase || !overwrites) &&
-    !!volume.cluster &&
-    !!volume.name &&
-    volume.journals > 0 &&
-    (volume.directory === "" || isTarget(volume.directory));
+interface FieldsProps {
+  volume: NewVolume;
+  onChange: (part: Partial<NewVolume>) => void;
+  disks: Disk[];
+  doctor: Polled;
+}
 
+function VolumeFields({ volume, onChange, disks, doctor }: FieldsProps) {
+  const [choice, setChoice] = useState("");
+  // The consent to erase a disk does not carry over to another one.
+  const setDevice = (device: string) => onChange({ device, erase: false });
+  const choose = (chosen: string) => {
+    setChoice(chosen);
+    setDevice(chosen === OTHER ? "" : chosen);
+  };
   return (
-    <ActionDialog
-      title="Create a volume"
-      verb="Create"
-      danger={overwrites}
-      done={`The volume ${volume.cluster}:${volume.name} was created.`}
-      commands={complete ? commandsTo.create({ ...volume, device: disk.device }) : null}
-    >
+    <>
       <ChoiceField
         label="Disk"
-        value={disk.choice}
-        onChange={disk.setChoice}
+        value={choice}
+        onChange={choose}
         choices={[
           ["", "Choose a shared disk"],
-          ...freeDisks(blocks.reply).map((one): [string, string] => [one.device, describeDisk(one)]),
+          ...disks.map((one): [string, string] => [one.device, describeDisk(one)]),
           [OTHER, "Another device, image file or iSCSI URL"],
         ]}
       />
-      {disk.choice === OTHER && (
-        <TextField
-          label="Device"
-          value={disk.typed}
-          onChange={disk.setTyped}
-          help="Such as /dev/disk/by-id/..., or iscsi://HOST/TARGET/LUN"
-        />
+      {choice === OTHER && (
+        <TextField label="Device" value={volume.device} onChange={setDevice} help="Such as /dev/disk/by-id/..., or iscsi://HOST/TARGET/LUN" />
       )}
-      {isTarget(disk.device) && <Verdict doctor={disk.doctor} withReservations={disk.withReservations} />}
-      <TextField label="Cluster" value={volume.cluster} onChange={(cluster) => change({ cluster })} />
-      <TextField label="Volume" value={volume.name} onChange={(name) => change({ name })} />
-      <TextField
-        label="Nodes"
-        type="number"
-        value={String(volume.journals)}
-        onChange={(journals) => change({ journals: Number(journals) })}
-        help="Each mounted node needs one journal. You can add more later."
-      />
-      <ChoiceField
-        label="Fencing method"
-        value={volume.fence}
-        onChange={(fence) => change({ fence })}
-        choices={FENCING}
-      />
+      {isDevice(volume.device.trim()) && <DiskCheck doctor={doctor} withReservations={volume.fence === DEFAULT_FENCING} />}
+      <div className="form-columns">
+        <TextField label="Cluster" value={volume.cluster} onChange={(cluster) => onChange({ cluster })} />
+        <TextField label="Volume" value={volume.name} onChange={(name) => onChange({ name })} />
+        <TextField
+          label="Nodes"
+          type="number"
+          value={String(volume.journals)}
+          onChange={(journals) => onChange({ journals: Number(journals) })}
+          help="Each node needs one journal. You can add more later."
+        />
+        <ChoiceField label="Fencing method" value={volume.fence} onChange={(fence) => onChange({ fence })} choices={FENCING} />
+      </div>
+    </>
+  );
+}
+
+const DEFAULTS: NewVolume = { device: "", cluster: "", name: "", journals: 5, fence: DEFAULT_FENCING, erase: false, uuid: "" };
+
+export function CreateVolume() {
+  const disks = freeDisks(usePoll(LSBLK, ONCE).reply);
+  const fstab = useFstab();
+  // The UUID is chosen here, because the entry in /etc/fstab may need it.
+  const [typed, setTyped] = useState(() => ({ ...DEFAULTS, uuid: randomUuid() }));
+  const [form, setForm] = useState(formOf("", [], true));
+  // If a later command fails, the user corrects its input. The disk is then neither checked nor formatted again.
+  const [formatted, setFormatted] = useState(false);
+  const volume = { ...typed, device: typed.device.trim(), cluster: typed.cluster.trim(), name: typed.name.trim() };
+  const { device, cluster, name, uuid } = volume;
+
+  const doctor = usePoll(isDevice(device) && !formatted ? ["corral", "doctor", "--json", device] : null, ONCE);
+  const overwrites = !formatted && (disks.some((disk) => disk.device === device && disk.holds) || holdsVolume(doctor.reply));
+  const valid = isSuitable(doctor, volume.fence === DEFAULT_FENCING) && cluster && name && volume.journals > 0;
+  const ready = formatted || (valid && (volume.erase || !overwrites));
+
+  const directory = directoryOf(form);
+  const error = directoryError({ form, entry: null }, fstab ?? []);
+  const mount = fstab && !error && mountCommands({ device, uuid, form, entry: null });
+  const afterwards = directory === "" ? [] : mount && [...commandsTo.makeDirectory(directory), ...mount];
+  return (
+    <ActionDialog
+      title="Create a volume"
+      verb={formatted ? "Continue" : "Create"}
+      danger={overwrites}
+      done={`The volume ${cluster}:${name} was created.`}
+      onProgress={() => setFormatted(true)}
+      commands={ready && afterwards ? [...commandsTo.create(volume), ...afterwards] : null}
+    >
+      {formatted ? (
+        <Alert isInline variant="info" title={`${device} is now formatted as ${cluster}:${name}, and is not formatted again.`} />
+      ) : (
+        <VolumeFields volume={typed} onChange={(part) => setTyped({ ...typed, ...part })} disks={disks} doctor={doctor} />
+      )}
       <TextField
         label="Mount point"
-        value={volume.directory}
-        onChange={(directory) => change({ directory })}
+        value={form.directory}
+        onChange={(typedDirectory) => setForm({ ...form, directory: typedDirectory })}
         help="Such as /mydata. Leave it empty to skip mounting."
+        error={error}
       />
-      {overwrites && (
-        <Checkbox
-          id="erase"
-          label="Erase all data on the disk"
-          isChecked={volume.erase}
-          onChange={(_, erase) => change({ erase })}
-        />
-      )}
+      {directory !== "" && <MountOptionFields form={form} onChange={setForm} />}
+      {overwrites && <CheckField label="Erase all data on the disk" value={typed.erase} onChange={(erase) => setTyped({ ...typed, erase })} />}
     </ActionDialog>
   );
 }

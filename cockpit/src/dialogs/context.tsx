@@ -5,37 +5,37 @@ import { type ReactElement, type ReactNode, createContext, useContext, useMemo, 
 interface Dialogs {
   open(dialog: ReactElement): void;
   close(): void;
-  tell(done: string): void;
+  notify(message: string): void;
 }
 
-const Context = createContext<Dialogs>({ open: () => {}, close: () => {}, tell: () => {} });
+const Context = createContext<Dialogs>({ open: () => {}, close: () => {}, notify: () => {} });
 
 export const useDialogs = () => useContext(Context);
 
-const SHOWN_MS = 8000;
+const NOTIFICATION_MS = 8000;
 
 export function DialogProvider({ children }: { children: ReactNode }) {
   const [dialog, setDialog] = useState<ReactElement | null>(null);
-  const [told, setTold] = useState("");
+  const [notification, setNotification] = useState("");
   const dialogs = useMemo(() => {
     const open = (next: ReactElement) => {
-      setTold("");
+      setNotification("");
       setDialog(next);
     };
-    return { open, close: () => setDialog(null), tell: setTold };
+    return { open, close: () => setDialog(null), notify: setNotification };
   }, []);
   return (
     <Context.Provider value={dialogs}>
       {children}
       {dialog}
       <AlertGroup isToast isLiveRegion>
-        {told && (
+        {notification && (
           <Alert
             variant="success"
-            title={told}
-            timeout={SHOWN_MS}
-            onTimeout={() => setTold("")}
-            actionClose={<AlertActionCloseButton onClose={() => setTold("")} />}
+            title={notification}
+            timeout={NOTIFICATION_MS}
+            onTimeout={() => setNotification("")}
+            actionClose={<AlertActionCloseButton onClose={() => setNotification("")} />}
           />
         )}
       </AlertGroup>

@@ -1,75 +1,12 @@
 /** Dialogs about a volume as a whole. */
 import { Checkbox, Content, Spinner } from "@patternfly/react-core";
 import { useState } from "react";
-import { commandsTo, isTarget } from "../command";
-import { number } from "../json";
-import type { Volume } from "../model/volumes";
-import { usePoll } from "../poll";
+import { commandsTo } from "../command";
 import { bytes } from "../format";
-import { Name } from "../views/parts";
+import { number } from "../json";
+import { ONCE, freshReply, usePoll } from "../poll";
 import { ActionDialog } from "./ActionDialog";
 import { TextField } from "./fields";
-
-const ONCE = 3_600_000;
-
-/** `volume` is given if the user has already selected one. */
-export function MountVolume({ volume }: { volume?: Volume }) {
-  const [device, setDevice] = useState(volume?.device ?? "");
-  const [directory, setDirectory] = useState(volume?.wanted ?? "");
-  const [services, setServices] = useState(false);
-  const [quota, setQuota] = useState(false);
-  const [others, setOthers] = useState("");
-  const options = [...(services ? ["services"] : []), ...(quota ? ["quota=on"] : []), ...(others ? [others] : [])];
-  const asKnown = !!volume?.wanted && directory === volume.wanted && options.length === 0;
-  const chosen = asKnown ? commandsTo.mountKnown(directory) : commandsTo.mount(device, directory, options);
-  return (
-    <ActionDialog
-      title="Mount a volume"
-      verb="Mount"
-      done={`${device} is mounted at ${directory}.`}
-      next={volume && [directory]}
-      commands={isTarget(device) && isTarget(directory) ? chosen : null}
-    >
-      <TextField label="Device" value={device} onChange={setDevice} help="A block device, an image file or iscsi://HOST/TARGET/LUN" />
-      <TextField
-        label="Mount point"
-        value={directory}
-        onChange={setDirectory}
-        help="To mount it at boot, add an entry to /etc/fstab."
-      />
-      <Checkbox
-        id="services"
-        label="Run the services defined on the volume"
-        isChecked={services}
-        onChange={(_, ticked) => setServices(ticked)}
-      />
-      <Checkbox id="quota" label="Enforce quotas" isChecked={quota} onChange={(_, ticked) => setQuota(ticked)} />
-      <TextField
-        label="Other options"
-        value={others}
-        onChange={setOthers}
-        help="Comma-separated, as in /etc/fstab. See mount.corral(8)."
-      />
-    </ActionDialog>
-  );
-}
-
-export function UnmountVolume({ directory }: { directory: string }) {
-  return (
-    <ActionDialog
-      title="Unmount the volume"
-      verb="Unmount"
-      done={`${directory} is unmounted.`}
-      next={[]}
-      commands={commandsTo.unmount(directory)}
-    >
-      <Content>
-        This host leaves the cluster, and its services move to other nodes. The unmount fails while processes have files open
-        in <Name>{directory}</Name>.
-      </Content>
-    </ActionDialog>
-  );
-}
 
 export function FreezeVolume({ directory }: { directory: string }) {
   const [minutes, setMinutes] = useState("10");
@@ -113,7 +50,9 @@ function Growth({ reply }: { reply: unknown }) {
 }
 
 export function GrowVolume({ target }: { target: string }) {
-  const { reply, error } = usePoll(["corral", "grow", "--test", "--json", target], ONCE);
+  const polled = usePoll(["corral", "grow", "--test", "--json", target], ONCE);
+  const { error } = polled;
+  const reply = freshReply(polled);
   return (
     <ActionDialog
       title="Grow the volume"

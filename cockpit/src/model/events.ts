@@ -30,12 +30,14 @@ const KINDS: Record<string, { severity: Severity; describe: Describe }> = {
   "node-recovered": { severity: "success", describe: (_, about) => `${about} was recovered by another node` },
   "service-started": { severity: "success", describe: (_, about, by) => `Service ${about} was started on ${by}` },
   "service-stopped": { severity: "info", describe: (_, about, by) => `Service ${about} was stopped on ${by}` },
+  "service-degraded": { severity: "warning", describe: (_, about) => `Service ${about} is at risk` },
+  "service-restored": { severity: "success", describe: (_, about) => `Service ${about} is no longer at risk` },
   "service-failed": { severity: "danger", describe: (_, about, by) => `Service ${about} failed on ${by}` },
 };
 
 function readEvent(event: unknown): Event {
   const kind = text(event, "event");
-  const about = text(event, "node") || text(event, "service") || "?";
+  const about = text(event, "node") || text(event, "service") || (kind.startsWith("service-") ? "configuration" : "?");
   const known = Object.hasOwn(KINDS, kind) ? KINDS[kind] : undefined;
   const detail = text(event, "detail");
   const description = known ? known.describe(event, about, text(event, "by") || "?") : `${about}: ${kind}`;
@@ -50,6 +52,17 @@ function readEvent(event: unknown): Event {
 /** The newest first. */
 export function readEvents(reply: unknown): Event[] {
   return list(reply, "events").map(readEvent).reverse();
+}
+
+/** The nodes whose last change of membership was a failure. */
+export function readLostNodes(reply: unknown): string[] {
+  const lost = new Set<string>();
+  for (const event of list(reply, "events")) {
+    const [kind, node] = [text(event, "event"), text(event, "node")];
+    if (kind === "node-lost" || kind === "recovered") lost.add(node);
+    if (kind === "node-joined" || kind === "node-left" || kind === "join") lost.delete(node);
+  }
+  return [...lost];
 }
 
 const REPLAYS = ["recovered", "node-recovered"];

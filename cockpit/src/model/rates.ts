@@ -33,21 +33,24 @@ function sumOf(counters: unknown): Requests {
 }
 
 /** The upper bound, in microseconds, of the histogram bucket that contains the percentile. */
-function percentile(before: Requests, after: Requests, part: number): number {
-  const wanted = (after.count - before.count) * part;
+function percentile(before: Requests, after: Requests, fraction: number): number {
+  const rank = (after.count - before.count) * fraction;
   let seen = 0;
   for (let power = 0; power < after.buckets.length; ++power) {
     seen += (after.buckets[power] ?? 0) - (before.buckets[power] ?? 0);
-    if (seen >= wanted) return 2 ** power;
+    if (seen >= rank) return 2 ** power;
   }
   return 0;
 }
 
-/** Returns null if the two reports come from different incarnations, because the counters were reset. */
+/** Samples that are further apart have a gap between them, in which the rates are unknown. */
+export const MAX_GAP_MS = 10_000;
+
+/** Returns null after a gap, or if the counters were reset because the node has rejoined. */
 export function sampleBetween(before: unknown, after: unknown, timeMs: number): Sample | null {
   const seconds = (number(after, "time_us") - number(before, "time_us")) / 1e6;
   const [earlier, later] = [sumOf(before), sumOf(after)];
-  if (seconds <= 0 || later.count < earlier.count || at(after, "error") || at(before, "error")) return null;
+  if (seconds <= 0 || seconds * 1000 > MAX_GAP_MS || later.count < earlier.count || at(after, "error") || at(before, "error")) return null;
   const requests = later.count - earlier.count;
   const rate = (...path: string[]) => Math.max(0, number(after, ...path) - number(before, ...path)) / seconds;
   return {
@@ -63,6 +66,12 @@ export function sampleBetween(before: unknown, after: unknown, timeMs: number): 
 
 export const HISTORY_MS = 5 * 60_000;
 
+/** The last sample, unless it is too old to be shown as the present. */
+export function currentSample(samples: Sample[], nowMs: number): Sample | undefined {
+  const last = samples.at(-1);
+  return last && nowMs - last.timeMs <= MAX_GAP_MS ? last : undefined;
+}
+
 /** The samples of the last minutes, by mount point. */
 export class Activity {
   private readonly last = new Map<string, unknown>();
@@ -75,8 +84,8 @@ export class Activity {
       seen.add(directory);
       const sample = this.last.has(directory) && sampleBetween(this.last.get(directory), mount, timeMs);
       this.last.set(directory, mount);
-      const kept = this.of(directory).filter((one) => one.timeMs > timeMs - HISTORY_MS);
-      this.samples.set(directory, sample ? [...kept, sample] : kept);
+      const recent = this.of(directory).filter((one) => one.timeMs > timeMs - HISTORY_MS);
+      this.samples.set(directory, sample ? [...recent, sample] : recent);
     }
     for (const directory of [...this.last.keys()]) if (!seen.has(directory)) this.last.delete(directory);
   }

@@ -1,19 +1,19 @@
 /** Space usage, from `corral df --groups --json`. */
-import { list, number } from "../json";
+import { list, number, text } from "../json";
 
 export interface Group {
   number: number;
   block: number;
   blocks: number;
   free: number;
-  files: number;
+  inodes: number;
 }
 
 export interface Space {
   blockSize: number;
   blocks: number;
   free: number;
-  files: number;
+  inodes: number;
   groups: Group[];
 }
 
@@ -22,15 +22,30 @@ export function readSpace(reply: unknown): Space {
     blockSize: number(reply, "block_size"),
     blocks: number(reply, "blocks"),
     free: number(reply, "free"),
-    files: number(reply, "dinodes"),
+    inodes: number(reply, "dinodes"),
     groups: list(reply, "groups").map((group, index) => ({
       number: index,
       block: number(group, "ri_addr"),
       blocks: number(group, "blocks"),
       free: number(group, "free"),
-      files: number(group, "dinodes"),
+      inodes: number(group, "dinodes"),
     })),
   };
+}
+
+export interface Usage {
+  sizeBytes: number;
+  usedBytes: number;
+}
+
+export function usageOfSpace({ blockSize, blocks, free }: Space): Usage | null {
+  return blocks > 0 ? { sizeBytes: blocks * blockSize, usedBytes: (blocks - free) * blockSize } : null;
+}
+
+/** From `findmnt --json --bytes -o SIZE,USED`. Older versions print numbers as strings. Null if statfs(2) has failed. */
+export function readMountUsage(reply: unknown): Usage | null {
+  const field = (name: string) => Number(text(list(reply, "filesystems").at(-1), name));
+  return field("size") > 0 ? { sizeBytes: field("size"), usedBytes: field("used") } : null;
 }
 
 export interface Cell {

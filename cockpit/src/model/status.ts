@@ -35,27 +35,50 @@ export interface WaitingProcess {
   waitsFor: string;
 }
 
+export interface Path {
+  /** The multipath device. */
+  device: string;
+  name: string;
+  up: boolean;
+  failure: string;
+}
+
+/** The mount process's own report. `corral status --local` gets it without reading the disk. */
+export interface MountState {
+  /** Null if the mount serves requests. */
+  failure: "dead" | "hung" | "withdrawn" | "rejoining" | "blocked" | null;
+  reason: string;
+  frozen: string;
+  paths: Path[];
+  waiting: WaitingProcess[];
+  notFenced: { slot: number; reason: string }[];
+  poorLinks: string[];
+  serviceProblems: string[];
+}
+
+/** The state that is stored on the disk. */
 export interface Status {
   name: string;
   device: string;
   /** Empty if the volume is not mounted on this host. */
   directory: string;
-  uuid: string;
   /** Null for a single-node volume. */
   votes: Votes | null;
   nodes: Node[];
+  /** The number of nodes that were recovered after a failure, and have neither rejoined nor been expelled. */
+  failedNodes: number;
+  /** The names of the failed nodes. They are reported only with majority quorum. */
+  absent: string[];
   journals: string[];
   expelled: string[];
-  /** Why the mount does not serve requests. Empty if it does. */
-  lost: string;
-  frozen: string;
-  waiting: WaitingProcess[];
-  /** Messages that an administrator should act on. */
   problems: string[];
 }
 
-export const GONE = ["offline"];
-export const DEAD = ["silent", "not recovered"];
+export type Severity = "success" | "warning" | "danger" | "info";
+
+/** The states of a node whose slot is free. */
+export const GONE = ["offline", "failed"];
+export const UNRESPONSIVE = ["silent", "not recovered"];
 
 function readNode(status: unknown, node: unknown): Node {
   const slot = number(node, "slot");
@@ -87,17 +110,24 @@ function readVotes(cluster: unknown): Votes {
   };
 }
 
-function whyLost(status: unknown): string {
+/** A failed node keeps its vote. Without majority quorum, the disk adds one vote less than the nodes (count_votes()). */
+function countFailedNodes(cluster: unknown): number {
+  const votes = readVotes(cluster);
+  const members = list(cluster, "view", "members").length;
+  return votes.nodes > 0 && members > 0 ? Math.max(0, votes.expected - votes.disk - members) : 0;
+}
+
+function readFailure(status: unknown): Pick<MountState, "failure" | "reason"> {
+  if (at(status, "absence")) return { failure: "rejoining", reason: text(status, "absence", "reason") };
   const error = text(status, "mount_error");
-  if (error) return error;
+  // These are the messages of control/control_client.cpp and mount/mount_console.cpp.
+  if (/has lost this node/.test(error)) return { failure: "rejoining", reason: error };
+  if (error) return { failure: /no process serves/.test(error) ? "dead" : "hung", reason: error };
   const mount = at(status, "mount");
-  if (isTrue(mount, "withdrawn")) return `The mount has withdrawn: ${text(mount, "withdraw_reason")}`;
-  const own = at(mount, "cluster");
-  if (!own) return "";
-  const ended = text(own, "ended");
-  if (ended) return ended;
-  if (at(own, "member") === false) return "This node is not a cluster member.";
-  return at(own, "serving") === false ? "This node's lease has expired. Requests are blocked." : "";
+  const ended = text(mount, "cluster", "ended");
+  if (isTrue(mount, "withdrawn") || ended) return { failure: "withdrawn", reason: text(mount, "withdraw_reason") || ended };
+  if (at(mount, "cluster", "member") === false) return { failure: "rejoining", reason: "" };
+  return { failure: at(mount, "cluster", "serving") === false ? "blocked" : null, reason: "" };
 }
 
 function describeFreeze(frozen: unknown, nowMs: number): string {
@@ -108,60 +138,49 @@ function describeFreeze(frozen: unknown, nowMs: number): string {
   return `Frozen by ${by} for ${duration(Math.max(0, nowMs - number(frozen, "since") * 1000))}${ends}. Writes are blocked.`;
 }
 
-function problemsOf(status: unknown, nodes: Node[]): string[] {
-  const own = at(status, "mount", "cluster");
-  const nameOf = (slot: number) => nodes.find((node) => node.slot === slot)?.name ?? `in slot ${slot}`;
-  return [
-    ...texts(status, "cluster", "problems"),
-    ...list(own, "not_fenced")
-      .map((one) => ({ slot: number(one, "slot"), reason: text(one, "reason") }))
-      // These nodes are reported in more detail elsewhere.
-      .filter(({ slot }) => !nodes.some((node) => node.slot === slot && node.waitsForOperator))
-      .map(({ slot, reason }) => `Node ${nameOf(slot)} cannot be fenced: ${reason}`),
-    ...list(own, "poor_links").map((one) => text(one, "trouble")),
-  ];
-}
-
-export function readStatus(status: unknown, nowMs = Date.now()): Status {
-  const cluster = at(status, "cluster") || null;
-  const nodes = list(cluster, "nodes").map((node) => readNode(status, node));
+export function readMountState(status: unknown, nowMs = Date.now()): MountState {
+  const mount = at(status, "mount");
+  const poorLinks = [...list(mount, "cluster", "poor_links"), ...list(status, "absence", "poor_links")];
   return {
-    name: text(status, "lock_table") || text(status, "device"),
-    device: text(status, "device"),
-    directory: text(status, "directory"),
-    uuid: text(cluster, "uuid"),
-    votes: cluster && readVotes(cluster),
-    nodes,
-    journals: texts(status, "journals"),
-    expelled: texts(cluster, "expelled"),
-    lost: whyLost(status),
-    frozen: describeFreeze(at(status, "mount", "frozen"), nowMs),
-    waiting: list(status, "mount", "waiting").map((one) => ({
+    ...readFailure(status),
+    frozen: describeFreeze(at(mount, "frozen"), nowMs),
+    paths: list(mount, "paths").map((path) => ({
+      device: text(path, "device"),
+      name: text(path, "path"),
+      up: isTrue(path, "up"),
+      failure: text(path, "failure") || "its key is not registered",
+    })),
+    waiting: list(mount, "waiting").map((one) => ({
       process: number(one, "process"),
       name: text(one, "name"),
       forMs: number(one, "for_ms"),
       waitsFor: text(one, "waits_for"),
     })),
-    problems: problemsOf(status, nodes),
+    notFenced: list(mount, "cluster", "not_fenced").map((one) => ({ slot: number(one, "slot"), reason: text(one, "reason") })),
+    poorLinks: poorLinks.map((link) => text(link, "trouble")),
+    serviceProblems: texts(mount, "service_problems"),
   };
 }
 
-export type Severity = "success" | "warning" | "danger" | "info";
-
-/** The state of a volume in a word. */
-export function verdict(status: Status): { word: string; severity: Severity } {
-  if (status.lost) return { word: "Unavailable here", severity: "danger" };
-  if (status.frozen) return { word: "Frozen", severity: "info" };
-  if (!status.votes) return { word: status.directory ? "Single node" : "Not mounted", severity: "info" };
-  if (status.nodes.some((node) => node.waitsForOperator)) return { word: "Needs manual fencing", severity: "danger" };
-  if (!status.votes.quorate && status.votes.total > 0) return { word: "Not quorate", severity: "danger" };
-  if (status.nodes.some((node) => DEAD.includes(node.state))) return { word: "Recovering", severity: "warning" };
-  return status.votes.quorate ? { word: "Quorate", severity: "success" } : { word: "Not in use", severity: "info" };
+export function readStatus(status: unknown): Status {
+  const cluster = at(status, "cluster") || null;
+  return {
+    name: text(status, "lock_table"),
+    device: text(status, "device"),
+    directory: text(status, "directory"),
+    votes: cluster && readVotes(cluster),
+    nodes: list(cluster, "nodes").map((node) => readNode(status, node)),
+    failedNodes: countFailedNodes(cluster),
+    absent: texts(cluster, "absent"),
+    journals: texts(status, "journals"),
+    expelled: texts(cluster, "expelled"),
+    problems: texts(cluster, "problems"),
+  };
 }
 
 export function severityOf(node: Node): Severity {
   if (node.state === "online") return node.health < 100 ? "warning" : "success";
-  if (node.state === "not recovered") return "danger";
+  if (node.state === "not recovered" || node.state === "failed") return "danger";
   return node.state === "silent" || node.state === "alone" ? "warning" : "info";
 }
 
@@ -175,6 +194,12 @@ export function countEach(words: string[]): [string, number][] {
 /** How many nodes are in each state, the most frequent first. */
 export function countStates(nodes: Node[]): [string, number][] {
   return countEach(nodes.map((node) => node.state)).sort((one, other) => other[1] - one[1]);
+}
+
+/** Replaces the state "offline" by "failed" for the named nodes. */
+export function markFailed(status: Status, names: string[]): Status {
+  const failed = (node: Node) => node.state === "offline" && names.includes(node.name);
+  return { ...status, nodes: status.nodes.map((node) => (failed(node) ? { ...node, state: "failed" } : node)) };
 }
 
 export function describeCounts(counts: [string, number][]): string {

@@ -1,14 +1,18 @@
 /** A host's volumes and disks, from its mounts, /etc/fstab and the disks' signatures. */
 import { at, list, number, text } from "../json";
+import { type FstabEntry, mountsAtBoot } from "./fstab";
 
 export interface Volume {
+  /** The name in the URL: the mount point if there is one, even in /etc/fstab only, and otherwise the device. */
+  id: string;
   /** The argument for commands: the mount point, or the device if the volume is not mounted. */
   target: string;
   device: string;
   mounted: boolean;
-  /** The mount point in /etc/fstab. Empty if the volume has no entry. */
-  wanted: string;
+  entry: FstabEntry | null;
 }
+
+export const LSBLK = ["lsblk", "--json", "--bytes", "-o", "PATH,KNAME,SIZE,TYPE,FSTYPE,UUID,LABEL,MODEL,MOUNTPOINT"];
 
 export interface Disk {
   device: string;
@@ -20,6 +24,9 @@ export interface Disk {
 
 interface Block extends Disk {
   type: string;
+  uuid: string;
+  /** All names by which /etc/fstab may refer to it, after symlinks are resolved. */
+  names: string[];
   inUse: boolean;
 }
 
@@ -37,6 +44,8 @@ function blocksOf(lsblk: unknown): Block[] {
         model: text(device, "model").trim(),
         holds: text(device, "fstype"),
         type: text(device, "type"),
+        uuid: text(device, "uuid"),
+        names: [path, `/dev/${text(device, "kname")}`, `UUID=${text(device, "uuid")}`, `LABEL=${text(device, "label")}`],
         inUse,
       });
     children.forEach(add);
@@ -45,24 +54,44 @@ function blocksOf(lsblk: unknown): Block[] {
   return [...found.values()];
 }
 
-/** `mounts` is the output of `corral top --json`, and `fstab` that of `findmnt --fstab --json`. */
-export function findVolumes(mounts: unknown, fstab: unknown, lsblk: unknown): Volume[] {
-  const volumes: Volume[] = list(mounts).map((mount) => ({
-    target: text(mount, "directory"),
-    device: text(mount, "device"),
-    mounted: true,
-    wanted: "",
-  }));
-  const isKnown = (device: string) => volumes.some((volume) => volume.device === device);
-  for (const line of list(fstab, "filesystems")) {
-    const [device, wanted] = [text(line, "source"), text(line, "target")];
-    if (volumes.some((volume) => volume.target === wanted) || isKnown(device)) continue;
-    volumes.push({ target: device, device, mounted: false, wanted });
+/** Maps paths to their targets after symlinks are resolved. */
+export type RealPaths = Map<string, string>;
+
+/** The paths of /etc/fstab that may be symlinks. A mount point that is known to be mounted is left out: it may hang. */
+export function pathsToResolve(mounts: unknown, fstab: FstabEntry[]): string[] {
+  const mounted = list(mounts).map((mount) => text(mount, "directory"));
+  const paths = fstab.flatMap(({ source, directory }) => (mounted.includes(directory) ? [] : [source, directory]));
+  return paths.filter((path) => path.startsWith("/"));
+}
+
+/** `mounts` is the output of `corral top --json`. */
+export function findVolumes(mounts: unknown, fstab: FstabEntry[], lsblk: unknown, realPaths: RealPaths): Volume[] {
+  const resolve = (path: string) => realPaths.get(path) ?? path;
+  const volumes = list(mounts).map((mount): Volume => {
+    const directory = text(mount, "directory");
+    const entry = fstab.find((one) => resolve(one.directory) === directory) ?? null;
+    return { id: directory, target: directory, device: text(mount, "device"), mounted: true, entry };
+  });
+  for (const entry of fstab) {
+    const id = resolve(entry.directory);
+    if (!volumes.some((volume) => volume.id === id)) volumes.push({ id, target: entry.source, device: entry.source, mounted: false, entry });
   }
-  for (const block of blocksOf(lsblk))
-    if (block.holds === "gfs2" && !block.inUse && !isKnown(block.device))
-      volumes.push({ target: block.device, device: block.device, mounted: false, wanted: "" });
-  return volumes.filter((volume) => volume.target !== "");
+  const known = volumes.map(({ device }) => resolve(device).replace(/^(\w+=)"(.*)"$/, "$1$2"));
+  for (const { device, names, holds, inUse } of blocksOf(lsblk))
+    if (holds === "gfs2" && !inUse && !names.some((name) => known.includes(name)))
+      volumes.push({ id: device, target: device, device, mounted: false, entry: null });
+  // The order does not depend on what is mounted, so a card stays in its place.
+  return volumes.filter((volume) => volume.id !== "").sort((one, other) => one.id.localeCompare(other.id));
+}
+
+export function describeBoot({ entry }: Volume): string {
+  if (!entry) return "no (not in /etc/fstab)";
+  return mountsAtBoot(entry.options) ? "yes" : "no (noauto)";
+}
+
+/** Returns "" if the device is not a block device with a filesystem. */
+export function uuidOf(lsblk: unknown, device: string): string {
+  return blocksOf(lsblk).find((block) => block.names.includes(device))?.uuid ?? "";
 }
 
 const TYPES = ["disk", "part", "lvm", "mpath", "loop"];

@@ -1,74 +1,46 @@
-import { Button } from "@patternfly/react-core";
+import { Button, Spinner } from "@patternfly/react-core";
 import { useEffect, useRef, useState } from "react";
 import { DialogProvider } from "../dialogs/context";
-import { Activity } from "../model/rates";
-import { findVolumes } from "../model/volumes";
-import { type Polled, usePoll } from "../poll";
+import { CommandError } from "../host";
+import { showVolumes, useLocation } from "../location";
+import { useHost } from "../queries";
 import { Empty } from "./parts";
 import { VolumeView } from "./VolumeView";
 import { VolumesView } from "./VolumesView";
-
-const ACTIVITY_MS = 2000;
-const DISKS_MS = 15_000;
-const LSBLK = ["lsblk", "--json", "--bytes", "-o", "PATH,SIZE,TYPE,FSTYPE,MODEL,MOUNTPOINT"];
-
-/** Cockpit's current location: [] for the list, or [target, tab] for a volume. */
-function usePath(): string[] {
-  const [path, setPath] = useState(window.cockpit.location.path);
-  useEffect(() => {
-    const moved = () => setPath(window.cockpit.location.path);
-    window.cockpit.addEventListener("locationchanged", moved);
-    return () => window.cockpit.removeEventListener("locationchanged", moved);
-  }, []);
-  return path;
-}
 
 /** Null until it is known. */
 function useAdministrator(): boolean | null {
   const [allowed, setAllowed] = useState<boolean | null>(null);
   useEffect(() => {
     const permission = window.cockpit.permission({ admin: true });
-    const changed = () => setAllowed(permission.allowed);
-    permission.addEventListener("changed", changed);
-    changed();
+    const update = () => setAllowed(permission.allowed);
+    permission.addEventListener("changed", update);
+    update();
     return () => permission.close();
   }, []);
   return allowed;
 }
 
-/** Keeps collecting samples when the view changes. */
-function useActivity(mounts: Polled): Activity {
-  const activity = useRef(new Activity());
-  const last = useRef<unknown>(undefined);
-  if (mounts.reply !== last.current) activity.current.add(mounts.reply, Date.now());
-  last.current = mounts.reply;
-  return activity.current;
-}
-
 /** True once a reply has arrived after the navigation to that volume, which may just have been mounted. */
-function useLooked(reply: unknown, target: string | undefined): boolean {
-  const before = useRef({ reply, target });
-  if (before.current.target !== target) before.current = { reply, target };
+function useRefreshedSince(reply: unknown, id: string | undefined): boolean {
+  const before = useRef({ reply, id });
+  if (before.current.id !== id) before.current = { reply, id };
   return reply !== before.current.reply;
 }
 
 function Volumes() {
-  const path = usePath();
-  const mounts = usePoll(["corral", "top", "--json", "--once"], ACTIVITY_MS);
-  // findmnt exits with 1 if /etc/fstab lists no such volume.
-  const fstab = usePoll(["findmnt", "--fstab", "--json", "-t", "corral"], DISKS_MS);
-  const disks = usePoll(LSBLK, DISKS_MS);
-  const activity = useActivity(mounts);
-  const looked = useLooked(mounts.reply, path[0]);
-  if (mounts.error?.missing) return <Empty title="The corral package is not installed on this host" />;
-  const volumes = findVolumes(mounts.reply, fstab.reply, disks.reply);
-  const [target, tab] = path;
-  if (target === undefined) return <VolumesView volumes={volumes} mounts={mounts} />;
-  const volume = volumes.find((one) => one.target === target);
-  if (volume) return <VolumeView key={target} volume={volume} tab={tab ?? "nodes"} activity={activity.of(target)} />;
+  const { volume: id, tab } = useLocation();
+  const host = useHost();
+  const { mounts, volumes, activity } = host;
+  const refreshed = useRefreshedSince(mounts.reply, id);
+  if (mounts.error instanceof CommandError && mounts.error.missing) return <Empty title="The corral package is not installed on this host" />;
+  if (id === undefined || (!volumes && mounts.error)) return <VolumesView host={host} />;
+  const volume = volumes?.find((one) => one.id === id || one.target === id);
+  if (volume) return <VolumeView key={volume.id} volume={volume} tab={tab} samples={activity.of(volume.target)} />;
+  if (!volumes || !refreshed) return <Spinner aria-label="Loading" />;
   return (
-    <Empty title={looked ? "Volume not found on this host" : "Looking for the volume"}>
-      <Button variant="link" onClick={() => window.cockpit.location.go([])}>
+    <Empty title="Volume not found on this host">
+      <Button variant="link" onClick={showVolumes}>
         All volumes
       </Button>
     </Empty>
@@ -81,9 +53,7 @@ export function App() {
     <DialogProvider>
       <main>
         {allowed && <Volumes />}
-        {allowed === false && (
-          <Empty title="Administrative access is required">Turn it on at the top of the window.</Empty>
-        )}
+        {allowed === false && <Empty title="Administrative access is required">Turn it on at the top of the window.</Empty>}
       </main>
     </DialogProvider>
   );

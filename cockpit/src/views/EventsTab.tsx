@@ -2,12 +2,10 @@ import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table";
 import { number } from "../json";
 import { type Event, readEvents } from "../model/events";
 import { usePoll } from "../poll";
-import { count } from "../format";
+import { count, dateTime } from "../format";
 import { WithReply, StateLabel, Name, Empty } from "./parts";
 
 const EVENTS_MS = 3000;
-
-const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
 
 function Timeline({ events }: { events: Event[] }) {
   return (
@@ -23,7 +21,7 @@ function Timeline({ events }: { events: Event[] }) {
         {events.map((event, index) => (
           <Tr key={events.length - index}>
             <Td dataLabel="Time" modifier="nowrap">
-              {TIME.format(event.timeMs)}
+              {dateTime(event.timeMs)}
             </Td>
             <Td dataLabel="Event">
               <StateLabel severity={event.severity}>{event.kind}</StateLabel>

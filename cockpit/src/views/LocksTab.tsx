@@ -2,7 +2,7 @@ import { Checkbox, Content, Title } from "@patternfly/react-core";
 import { Table, Tbody, Td, Tr } from "@patternfly/react-table";
 import { useState } from "react";
 import { number } from "../json";
-import type { Status, WaitingProcess } from "../model/status";
+import type { MountState, WaitingProcess } from "../model/status";
 import { type Wait, readWaits } from "../model/waits";
 import { usePoll } from "../poll";
 import { duration } from "../format";
@@ -61,7 +61,7 @@ function Locks({ waits }: { waits: Wait[] }) {
   );
 }
 
-export function LocksTab({ directory, status }: { directory: string; status: Status }) {
+export function LocksTab({ directory, mount }: { directory: string; mount: MountState | null }) {
   const [paths, setPaths] = useState(false);
   const polled = usePoll(["corral", "locks", "--json", ...(paths ? ["--paths"] : []), directory], LOCKS_MS);
   return (
@@ -69,7 +69,7 @@ export function LocksTab({ directory, status }: { directory: string; status: Sta
       <Title headingLevel="h2" size="lg">
         Processes
       </Title>
-      <Processes waiting={status.waiting} />
+      {mount && [null, "blocked"].includes(mount.failure) ? <Processes waiting={mount.waiting} /> : <p>The mount process has not reported them.</p>}
       <Title headingLevel="h2" size="lg">
         Locks
       </Title>

@@ -3,6 +3,7 @@ import { Table, Tbody, Td, Tr } from "@patternfly/react-table";
 import { useDialogs } from "../dialogs/context";
 import { ChangeSetting } from "../dialogs/volume";
 import { type Status, GONE, readSettings } from "../model/status";
+import type { Volume } from "../model/volumes";
 import { usePoll } from "../poll";
 import { WithReply, TableHeader, Name } from "./parts";
 
@@ -19,10 +20,10 @@ const DESCRIPTIONS: Record<string, string> = {
   "health-failures": "Consecutive failures that make a node unhealthy",
 };
 
-export function SettingsTab({ target, status }: { target: string; status: Status }) {
+export function SettingsTab({ volume: { target, mounted }, status }: { volume: Volume; status: Status | null }) {
   const { open } = useDialogs();
   const polled = usePoll(["corral", "config", "get", "--json", target], SETTINGS_MS);
-  const inUse = !!status.directory || status.nodes.some((node) => !GONE.includes(node.state));
+  const inUse = mounted || status?.nodes.some((node) => !GONE.includes(node.state));
   return (
     <WithReply polled={polled}>
       {(reply) => (
@@ -46,7 +47,7 @@ export function SettingsTab({ target, status }: { target: string; status: Status
                         variant="link"
                         size="sm"
                         aria-label={`Change ${name}`}
-                        onClick={() => open(<ChangeSetting device={status.device} name={name} value={value} />)}
+                        onClick={() => open(<ChangeSetting device={target} name={name} value={value} />)}
                       >
                         Change
                       </Button>

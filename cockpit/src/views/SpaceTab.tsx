@@ -1,4 +1,4 @@
-import { Pagination, Progress, ProgressMeasureLocation, Title } from "@patternfly/react-core";
+import { Content, Pagination, Title } from "@patternfly/react-core";
 import { Table, Tbody, Td, Tr } from "@patternfly/react-table";
 import { type CSSProperties, useState } from "react";
 import { type Group, type Space, cellsOf, readSpace } from "../model/space";
@@ -10,7 +10,7 @@ const SPACE_MS = 10_000;
 const MAX_CELLS = 512;
 const ROWS = 20;
 
-function Map({ groups }: { groups: Group[] }) {
+function GroupMap({ groups }: { groups: Group[] }) {
   const cells = cellsOf(groups, MAX_CELLS);
   return (
     <>
@@ -20,8 +20,8 @@ function Map({ groups }: { groups: Group[] }) {
       <div className="groups" role="img" aria-label={`Usage of ${count(groups.length, "resource group")}; the table has the figures`}>
         {cells.map((cell) => {
           const used = `${Math.round(cell.used * 100)}%`;
-          const which = cell.first === cell.last ? `Group ${cell.first}` : `Groups ${cell.first} to ${cell.last}`;
-          return <span key={cell.first} title={`${which}: ${used} used`} style={{ "--used": used } as CSSProperties} />;
+          const range = cell.first === cell.last ? `Group ${cell.first}` : `Groups ${cell.first} to ${cell.last}`;
+          return <span key={cell.first} title={`${range}: ${used} used`} style={{ "--used": used } as CSSProperties} />;
         })}
       </div>
     </>
@@ -35,7 +35,7 @@ function GroupTable({ space }: { space: Space }) {
   return (
     <>
       <Table aria-label="Resource groups" variant="compact">
-        <TableHeader titles={["Group", "First block", "Size", "Free", "Files"]} />
+        <TableHeader titles={["Group", "First block", "Size", "Free", "Inodes"]} />
         <Tbody>
           {groups.slice(first, first + ROWS).map((group) => (
             <Tr key={group.number}>
@@ -43,7 +43,7 @@ function GroupTable({ space }: { space: Space }) {
               <Td dataLabel="First block">{group.block}</Td>
               <Td dataLabel="Size">{bytes(group.blocks * blockSize)}</Td>
               <Td dataLabel="Free">{`${bytes(group.free * blockSize)} (${percent(group.free, group.blocks)}%)`}</Td>
-              <Td dataLabel="Files">{group.files}</Td>
+              <Td dataLabel="Inodes">{group.inodes}</Td>
             </Tr>
           ))}
         </Tbody>
@@ -62,26 +62,19 @@ function GroupTable({ space }: { space: Space }) {
   );
 }
 
-export function SpaceTab({ target }: { target: string }) {
+export function SpaceTab({ target, mounted }: { target: string; mounted: boolean }) {
   const polled = usePoll(["corral", "df", "--groups", "--json", target], SPACE_MS);
   return (
     <WithReply polled={polled}>
       {(reply) => {
         const space = readSpace(reply);
-        const size = (blocks: number) => bytes(blocks * space.blockSize);
-        const used = percent(space.blocks - space.free, space.blocks);
         return (
           <>
-            <Progress
-              value={used}
-              title={`${size(space.blocks - space.free)} of ${size(space.blocks)} used, ${count(space.files, "file")}`}
-              measureLocation={ProgressMeasureLocation.top}
-              variant={used >= 95 ? "danger" : used >= 85 ? "warning" : undefined}
-            />
             <Title headingLevel="h2" size="lg">
-              Resource groups
+              {count(space.groups.length, "resource group")}, {count(space.inodes, "inode")}
             </Title>
-            <Map groups={space.groups} />
+            {mounted && <Content component="small">These figures are read from the disk. They lack changes that are only in the journals yet.</Content>}
+            <GroupMap groups={space.groups} />
             <GroupTable space={space} />
           </>
         );

@@ -1,6 +1,4 @@
 import {
-  Alert,
-  AlertActionLink,
   Breadcrumb,
   BreadcrumbItem,
   Button,
@@ -10,46 +8,60 @@ import {
   Flex,
   FlexItem,
   MenuToggle,
+  Spinner,
   Tab,
   Tabs,
   Title,
 } from "@patternfly/react-core";
 import { type ReactElement, useEffect, useState } from "react";
 import { useDialogs } from "../dialogs/context";
-import { AcknowledgeFencing } from "../dialogs/nodes";
-import { AddJournals, FreezeVolume, GrowVolume, MountVolume, ThawVolume, UnmountVolume } from "../dialogs/volume";
+import { AddToFstab, ChangeBoot, MountVolume, RemoveFromFstab, UnmountVolume } from "../dialogs/mount";
+import { AddJournals, FreezeVolume, GrowVolume, ThawVolume } from "../dialogs/volume";
+import { duration } from "../format";
+import { showVolume, showVolumes } from "../location";
+import { mountsAtBoot } from "../model/fstab";
 import type { Sample } from "../model/rates";
-import { type Node, type Status, readStatus, verdict } from "../model/status";
-import type { Volume } from "../model/volumes";
-import { usePoll } from "../poll";
+import type { Usage } from "../model/space";
+import { type Volume, describeBoot } from "../model/volumes";
+import { type Health, useHealth, useUsage } from "../queries";
 import { ActivityTab } from "./ActivityTab";
 import { EventsTab } from "./EventsTab";
+import { LocksTab } from "./LocksTab";
 import { NodesTab } from "./NodesTab";
+import { Empty, type Fact, Facts, Name, Stale, StateLabel, UsageBar } from "./parts";
+import { Problems } from "./Problems";
 import { QuotasTab } from "./QuotasTab";
 import { ServicesTab } from "./ServicesTab";
 import { SettingsTab } from "./SettingsTab";
 import { SpaceTab } from "./SpaceTab";
-import { LocksTab } from "./LocksTab";
-import { WithReply, StateLabel, Name } from "./parts";
 
-const STATUS_MS = 2000;
+interface Props {
+  volume: Volume;
+  health: Health;
+}
 
-/** Some actions need the volume mounted, and others need it unmounted. */
-function actionsFor(volume: Volume, status: Status): [string, ReactElement][] {
-  const { target } = volume;
-  const both: [string, ReactElement][] = [
+type Action = [label: string, dialog: ReactElement];
+
+function actionsFor({ volume, health }: Props): Action[] {
+  const { target, entry } = volume;
+  const resize: Action[] = [
     ["Add journals", <AddJournals target={target} />],
     ["Grow", <GrowVolume target={target} />],
   ];
-  if (!volume.mounted) return [["Mount", <MountVolume volume={volume} />], ...both];
+  const boot: Action | null = entry && [mountsAtBoot(entry.options) ? "Do not mount at boot" : "Mount at boot", <ChangeBoot entry={entry} />];
+  if (!volume.mounted) {
+    const fstab: Action[] = entry && boot ? [boot, ["Remove from /etc/fstab", <RemoveFromFstab entry={entry} />]] : [];
+    return [["Mount", <MountVolume volume={volume} />], ...resize, ...fstab];
+  }
   return [
-    status.frozen ? ["Thaw", <ThawVolume directory={target} />] : ["Freeze", <FreezeVolume directory={target} />],
-    ...both,
-    ["Unmount", <UnmountVolume directory={target} />],
+    health.mount?.frozen ? ["Thaw", <ThawVolume directory={target} />] : ["Freeze", <FreezeVolume directory={target} />],
+    ...resize,
+    boot ?? ["Mount at boot", <AddToFstab volume={volume} />],
+    ["Unmount", <UnmountVolume volume={volume} />],
   ];
 }
 
-function Actions({ volume, status }: { volume: Volume; status: Status }) {
+function Actions(props: Props) {
   const { open } = useDialogs();
   const [isOpen, setOpen] = useState(false);
   return (
@@ -66,9 +78,9 @@ function Actions({ volume, status }: { volume: Volume; status: Status }) {
       )}
     >
       <DropdownList>
-        {actionsFor(volume, status).map(([name, dialog]) => (
-          <DropdownItem key={name} onClick={() => open(dialog)}>
-            {name}
+        {actionsFor(props).map(([label, dialog]) => (
+          <DropdownItem key={label} onClick={() => open(dialog)}>
+            {label}
           </DropdownItem>
         ))}
       </DropdownList>
@@ -76,139 +88,93 @@ function Actions({ volume, status }: { volume: Volume; status: Status }) {
   );
 }
 
-/** The alert links to at most this many nodes. The node table has the action for all. */
-const MAX_LINKS = 6;
-
-function WaitForOperator({ target, dead }: { target: string; dead: Node[] }) {
-  const { open } = useDialogs();
-  const [first, second] = dead;
-  if (!first) return null;
-  const [subject, hosts] = second ? [`${dead.length} nodes have`, "their hosts are"] : [`${first.name} has`, "its host is"];
-  return (
-    <Alert
-      isInline
-      variant="danger"
-      title={`${subject} failed. Recovery is blocked until you confirm that ${hosts} powered off.`}
-      actionLinks={dead.slice(0, MAX_LINKS).map(({ slot, name }) => (
-        <AlertActionLink key={slot} onClick={() => open(<AcknowledgeFencing target={target} node={name} />)}>
-          Confirm fencing{second && <> of <Name>{name}</Name></>}
-        </AlertActionLink>
-      ))}
-    />
-  );
-}
-
-function Troubles({ volume, status }: { volume: Volume; status: Status }) {
-  const { open } = useDialogs();
-  return (
-    <div className="troubles">
-      {status.lost && (
-        <Alert isInline variant="danger" title="The volume is unavailable on this host">
-          {status.lost}
-        </Alert>
-      )}
-      {status.frozen && (
-        <Alert
-          isInline
-          variant="info"
-          title={status.frozen}
-          actionLinks={
-            volume.mounted && (
-              <AlertActionLink onClick={() => open(<ThawVolume directory={volume.target} />)}>Thaw</AlertActionLink>
-            )
-          }
-        />
-      )}
-      <WaitForOperator target={volume.target} dead={status.nodes.filter((node) => node.waitsForOperator)} />
-      {status.problems.map((problem) => (
-        <Alert key={problem} isInline variant="warning" title={problem} />
-      ))}
-    </div>
-  );
-}
-
-function Head({ volume, status }: { volume: Volume; status: Status }) {
-  const { word, severity } = verdict(status);
-  return (
-    <Flex className="above" columnGap={{ default: "columnGapMd" }}>
-      <FlexItem>
-        <Title headingLevel="h1">
-          <Name>{status.name}</Name>
-        </Title>
-      </FlexItem>
-      <FlexItem grow={{ default: "grow" }}>
-        <StateLabel severity={severity}>{word}</StateLabel> {!volume.mounted && "not mounted on this host"}
-      </FlexItem>
-      <Actions volume={volume} status={status} />
-    </Flex>
-  );
-}
-
-function tabsOf(volume: Volume, status: Status, activity: Sample[]): [string, string, ReactElement][] {
-  const { target } = volume;
-  const always: [string, string, ReactElement][] = [
-    ["nodes", "Nodes", <NodesTab target={target} status={status} />],
-    ["space", "Space", <SpaceTab target={target} />],
-    ["quotas", "Quotas", <QuotasTab target={target} />],
-    ["settings", "Settings", <SettingsTab target={target} status={status} />],
+function Header({ volume, health, usage }: Props & { usage: Usage | null }) {
+  const facts: Fact[] = [
+    ["Device", volume.device],
+    ["Mounts at boot", describeBoot(volume)],
+    ["Options in /etc/fstab", volume.entry ? volume.entry.options.join(", ") || "defaults" : "-"],
+    ["Space", usage ? <UsageBar usage={usage} /> : "unknown"],
   ];
-  if (!volume.mounted) return always;
-  const [nodes, ...others] = always as [(typeof always)[0], ...typeof always];
-  return [
-    nodes,
-    ["waiting", "Locks", <LocksTab directory={target} status={status} />],
-    ["activity", "Activity", <ActivityTab directory={target} samples={activity} />],
-    ["events", "Events", <EventsTab directory={target} />],
-    ["services", "Services", <ServicesTab directory={target} />],
-    ...others,
-  ];
-}
-
-/** On a phone, not all tabs fit on the screen. */
-function showSelectedTab(): void {
-  document.querySelector("[role=tab][aria-selected=true]")?.scrollIntoView({ block: "nearest", inline: "center" });
-}
-
-export function VolumeView({ volume, tab, activity }: { volume: Volume; tab: string; activity: Sample[] }) {
-  const polled = usePoll(["corral", "status", "--json", volume.target], STATUS_MS);
-  const isShown = polled.reply !== undefined;
-  useEffect(showSelectedTab, [tab, isShown]);
   return (
     <>
+      <Flex columnGap={{ default: "columnGapMd" }}>
+        <FlexItem>
+          <Title headingLevel="h1">
+            <Name>{health.status?.name || volume.id}</Name>
+          </Title>
+        </FlexItem>
+        <FlexItem grow={{ default: "grow" }}>
+          <StateLabel severity={health.severity}>{health.label}</StateLabel>
+        </FlexItem>
+        <FlexItem align={{ default: "alignRight" }}>
+          <Actions volume={volume} health={health} />
+        </FlexItem>
+      </Flex>
+      <Problems volume={volume} health={health} />
+      <Facts facts={facts} className="summary" />
+    </>
+  );
+}
+
+function Nodes({ volume, health: { status, staleMs } }: Props) {
+  if (!status) return staleMs === null ? <Spinner aria-label="Loading" /> : <Empty title="The nodes are unknown" />;
+  return (
+    <>
+      {staleMs !== null && <strong>Last known state, from {duration(staleMs)} ago</strong>}
+      <Stale stale={staleMs !== null}>
+        <NodesTab target={volume.target} status={status} />
+      </Stale>
+    </>
+  );
+}
+
+function tabsOf({ volume, health }: Props, samples: Sample[]): [key: string, title: string, view: ReactElement][] {
+  const { target, mounted } = volume;
+  const tabs: [string, string, ReactElement | false][] = [
+    ["nodes", "Nodes", <Nodes volume={volume} health={health} />],
+    ["waiting", "Locks", mounted && <LocksTab directory={target} mount={health.mount} />],
+    ["activity", "Activity", mounted && <ActivityTab directory={target} samples={samples} />],
+    ["events", "Events", mounted && <EventsTab directory={target} />],
+    ["services", "Services", mounted && <ServicesTab directory={target} />],
+    ["space", "Space", <SpaceTab target={target} mounted={mounted} />],
+    ["quotas", "Quotas", <QuotasTab target={target} />],
+    ["settings", "Settings", <SettingsTab volume={volume} status={health.status} />],
+  ];
+  return tabs.flatMap(([key, title, view]) => (view ? [[key, title, view]] : []));
+}
+
+/** On a phone, not all tabs fit on the screen. The page itself must not scroll, or it would hide the problems. */
+function showSelectedTab(): void {
+  const tab = document.querySelector("[role=tab][aria-selected=true]")?.parentElement;
+  tab?.parentElement?.scrollTo({ left: tab.offsetLeft - tab.offsetWidth });
+}
+
+export function VolumeView({ volume, tab, samples }: { volume: Volume; tab: string | undefined; samples: Sample[] }) {
+  const health = useHealth(volume);
+  const usage = useUsage(volume, health);
+  const tabs = tabsOf({ volume, health }, samples);
+  const selected = tabs.find(([key]) => key === tab)?.[0] ?? "nodes";
+  useEffect(showSelectedTab, [selected]);
+  return (
+    <div className="stack">
       <Breadcrumb>
         <BreadcrumbItem>
-          <Button variant="link" isInline onClick={() => window.cockpit.location.go([])}>
+          <Button variant="link" isInline onClick={showVolumes}>
             Corral volumes
           </Button>
         </BreadcrumbItem>
         <BreadcrumbItem isActive>
-          <Name>{volume.target}</Name>
+          <Name>{volume.id}</Name>
         </BreadcrumbItem>
       </Breadcrumb>
-      <WithReply polled={polled}>
-        {(reply) => {
-          const status = readStatus(reply);
-          return (
-            <>
-              <Head volume={volume} status={status} />
-              <Troubles volume={volume} status={status} />
-              <Tabs
-                activeKey={tab}
-                aria-label="Volume details"
-                onSelect={(_, chosen) => window.cockpit.location.go([volume.target, String(chosen)])}
-                mountOnEnter
-                unmountOnExit
-              >
-                {tabsOf(volume, status, activity).map(([key, title, view]) => (
-                  <Tab key={key} eventKey={key} title={title}>
-                    <div className="tab">{view}</div>
-                  </Tab>
-                ))}
-              </Tabs>
-            </>
-          );
-        }}
-      </WithReply>
-    </>
+      <Header volume={volume} health={health} usage={usage} />
+      <Tabs activeKey={selected} aria-label="Volume details" onSelect={(_, key) => showVolume(volume.id, String(key))} mountOnEnter unmountOnExit>
+        {tabs.map(([key, title, view]) => (
+          <Tab key={key} eventKey={key} title={title}>
+            <div className="stack">{view}</div>
+          </Tab>
+        ))}
+      </Tabs>
+    </div>
   );
 }

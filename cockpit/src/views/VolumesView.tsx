@@ -1,54 +1,45 @@
-import {
-  Button,
-  Card,
-  CardBody,
-  CardFooter,
-  CardHeader,
-  CardTitle,
-  Flex,
-  FlexItem,
-  Gallery,
-  Title,
-} from "@patternfly/react-core";
-import { CreateVolume } from "../dialogs/CreateVolume";
+import { Button, Card, CardBody, CardFooter, CardHeader, CardTitle, Flex, FlexItem, Spinner, Title } from "@patternfly/react-core";
 import { useDialogs } from "../dialogs/context";
-import { MountVolume } from "../dialogs/volume";
-import { type Status, countStates, describeCounts, readStatus, verdict } from "../model/status";
-import type { Volume } from "../model/volumes";
-import { type Polled, usePoll } from "../poll";
-import { WithReply, Facts, StateLabel, Name, Empty } from "./parts";
-
-const MOUNTED_MS = 3000;
-const UNMOUNTED_MS = 15_000;
-
-function VolumeFacts({ volume, status }: { volume: Volume; status: Status | null }) {
-  const facts: [string, string][] = [
-    ["Mounted at", volume.mounted ? volume.target : volume.wanted ? `not mounted (${volume.wanted} in /etc/fstab)` : "not mounted"],
-    ["Device", volume.device],
-  ];
-  if (status?.votes)
-    facts.push(["Nodes", describeCounts(countStates(status.nodes)) || "none"]);
-  return <Facts facts={facts} isHorizontal />;
-}
+import { CreateVolume } from "../dialogs/CreateVolume";
+import { MountVolume } from "../dialogs/mount";
+import { bytes } from "../format";
+import { showVolume } from "../location";
+import type { Activity, Sample } from "../model/rates";
+import { countStates, describeCounts } from "../model/status";
+import { type Volume, describeBoot } from "../model/volumes";
+import { type Host, useHealth, useUsage } from "../queries";
+import { ChartCard, THROUGHPUT, sumOfCurrent, toPoints, useNow } from "./charts";
+import { Empty, type Fact, Facts, Name, StaleNotice, StateLabel, UsageBar } from "./parts";
+import { Problems } from "./Problems";
 
 function VolumeCard({ volume }: { volume: Volume }) {
   const { open } = useDialogs();
-  const polled = usePoll(["corral", "status", "--json", volume.target], volume.mounted ? MOUNTED_MS : UNMOUNTED_MS);
-  const status = polled.reply === undefined ? null : readStatus(polled.reply);
-  const { word, severity } = status ? verdict(status) : { word: polled.error ? "No response" : "Loading", severity: "info" as const };
+  const health = useHealth(volume);
+  const usage = useUsage(volume, health);
+  const { status, staleMs, problems } = health;
+  const facts: Fact[] = [
+    ["Mount point", volume.mounted ? volume.target : volume.entry ? `${volume.entry.directory} (not mounted)` : "none"],
+    ["Device", volume.device],
+    ["Mounts at boot", describeBoot(volume)],
+  ];
+  if (status?.votes) facts.push(["Nodes", staleMs === null ? describeCounts(countStates(status.nodes)) || "none" : "unknown"]);
+  facts.push(["Space", usage ? <UsageBar usage={usage} /> : "unknown"]);
   return (
     <Card isFullHeight component="article">
-      <CardHeader actions={{ actions: <StateLabel severity={severity}>{word}</StateLabel>, hasNoOffset: true }}>
+      <CardHeader actions={{ actions: <StateLabel severity={health.severity}>{health.label}</StateLabel>, hasNoOffset: true }}>
         <CardTitle component="h2">
-          <Button variant="link" isInline onClick={() => window.cockpit.location.go([volume.target])}>
-            <Name>{status?.name || volume.target}</Name>
+          <Button variant="link" isInline onClick={() => showVolume(volume.id)}>
+            <Name>{status?.name || volume.id}</Name>
           </Button>
         </CardTitle>
       </CardHeader>
       <CardBody>
-        <VolumeFacts volume={volume} status={status} />
+        <div className="stack">
+          <Facts facts={facts} isHorizontal horizontalTermWidthModifier={{ default: "14ch" }} />
+          <Problems volume={volume} health={health} onCard />
+        </div>
       </CardBody>
-      {!volume.mounted && (
+      {!volume.mounted && !problems.some((problem) => problem.remedy === "mount") && (
         <CardFooter>
           <Button variant="secondary" onClick={() => open(<MountVolume volume={volume} />)}>
             Mount
@@ -59,11 +50,28 @@ function VolumeCard({ volume }: { volume: Volume }) {
   );
 }
 
-export function VolumesView({ volumes, mounts }: { volumes: Volume[]; mounts: Polled }) {
-  const { open } = useDialogs();
+/** One line for each mounted volume. */
+function Throughput({ directories, activity }: { directories: string[]; activity: Activity }) {
+  const now = useNow();
+  const chart = (title: string, rate: (sample: Sample) => number) => {
+    const total = sumOfCurrent(directories.map((directory) => activity.of(directory)), now, rate);
+    const series = directories.map((directory) => ({ name: directory, points: toPoints(activity.of(directory), now, rate) }));
+    return <ChartCard title={title} current={total === undefined ? undefined : `${bytes(total)}/s`} series={series} {...THROUGHPUT} />;
+  };
   return (
-    <>
-      <Flex className="above">
+    <div className="charts">
+      {chart("Reading", (sample) => sample.readBytes)}
+      {chart("Writing", (sample) => sample.writtenBytes)}
+    </div>
+  );
+}
+
+export function VolumesView({ host: { mounts, volumes, activity } }: { host: Host }) {
+  const { open } = useDialogs();
+  const directories = volumes?.filter((volume) => volume.mounted).map((volume) => volume.target) ?? [];
+  return (
+    <div className="stack">
+      <Flex className="heading">
         <FlexItem grow={{ default: "grow" }}>
           <Title headingLevel="h1">Corral volumes</Title>
         </FlexItem>
@@ -74,21 +82,13 @@ export function VolumesView({ volumes, mounts }: { volumes: Volume[]; mounts: Po
           </Button>
         </FlexItem>
       </Flex>
-      <WithReply polled={mounts}>
-        {() =>
-          volumes.length === 0 ? (
-            <Empty title="This host has no Corral volume">
-              Create a volume on a shared disk, or mount an existing one.
-            </Empty>
-          ) : (
-            <Gallery hasGutter minWidths={{ default: "min(100%, 22rem)" }}>
-              {volumes.map((volume) => (
-                <VolumeCard key={volume.target} volume={volume} />
-              ))}
-            </Gallery>
-          )
-        }
-      </WithReply>
-    </>
+      <StaleNotice polled={mounts} subject="The list of volumes" />
+      {!volumes && !mounts.error && <Spinner aria-label="Loading" />}
+      {volumes?.length === 0 && (
+        <Empty title="This host has no Corral volume">Create a volume on a shared disk, or mount an existing one.</Empty>
+      )}
+      <div className="cards">{volumes?.map((volume) => <VolumeCard key={volume.id} volume={volume} />)}</div>
+      {directories.length > 0 && <Throughput directories={directories} activity={activity} />}
+    </div>
   );
 }

@@ -13,12 +13,16 @@ import {
   EmptyState,
   Label,
   MenuToggle,
+  Progress,
   Spinner,
 } from "@patternfly/react-core";
 import EllipsisVIcon from "@patternfly/react-icons/dist/esm/icons/ellipsis-v-icon";
 import { ActionsColumn, type IAction, Th, type ThProps, Thead, Tr } from "@patternfly/react-table";
-import { type ReactNode, useState } from "react";
+import { type ReactNode, createContext, useContext, useState } from "react";
 import { type Command, quoteCommand } from "../command";
+import { bytes, duration, percent } from "../format";
+import { describeEdit } from "../model/fstab";
+import type { Usage } from "../model/space";
 import type { Polled } from "../poll";
 import type { Severity } from "../model/status";
 
@@ -27,50 +31,76 @@ export function Name({ children }: { children: string }) {
   return <bdi className="name">{children}</bdi>;
 }
 
+const StaleContext = createContext(false);
+
+/** Fades its contents while they are stale, and takes the colour from their state labels. */
+export function Stale({ stale, children }: { stale: boolean; children: ReactNode }) {
+  const outer = useContext(StaleContext);
+  return (
+    <StaleContext.Provider value={stale || outer}>
+      <div className={stale && !outer ? "stack stale" : "stack"}>{children}</div>
+    </StaleContext.Provider>
+  );
+}
+
 export function StateLabel({ severity, children }: { severity: Severity; children: ReactNode }) {
+  const stale = useContext(StaleContext);
   return (
     <span>
-      <Label status={severity} isCompact>
+      <Label status={stale ? undefined : severity} isCompact>
         {children}
       </Label>
     </span>
   );
 }
 
+export function UsageBar({ usage: { sizeBytes, usedBytes } }: { usage: Usage }) {
+  const used = percent(usedBytes, sizeBytes);
+  const variant = used >= 95 ? "danger" : used >= 85 ? "warning" : undefined;
+  return <Progress size="sm" value={used} variant={variant} title={`${bytes(usedBytes)} of ${bytes(sizeBytes)} used`} className="usage" />;
+}
+
 export function Commands({ commands }: { commands: Command[] }) {
   const [copied, setCopied] = useState("");
-  const words = commands.map(quoteCommand).join("\n");
+  const script = commands.map((command) => describeEdit(command) ?? quoteCommand(command)).join("\n");
   const copy = (
     <CodeBlockAction>
       <ClipboardCopyButton
         id="copy"
         variant="plain"
-        onClick={() => void navigator.clipboard.writeText(words).then(() => setCopied(words))}
+        onClick={() => void navigator.clipboard.writeText(script).then(() => setCopied(script))}
         onTooltipHidden={() => setCopied("")}
       >
-        {copied === words ? "Copied" : "Copy"}
+        {copied === script ? "Copied" : "Copy"}
       </ClipboardCopyButton>
     </CodeBlockAction>
   );
   return (
     <CodeBlock actions={copy} className="commands">
-      <CodeBlockCode>{words}</CodeBlockCode>
+      <CodeBlockCode>{script}</CodeBlockCode>
     </CodeBlock>
   );
 }
 
-/** Shows the reply once there is one, with any error above it. */
+/** Says how old a stale reply is, and why. */
+export function StaleNotice({ polled: { reply, error, staleMs }, subject }: { polled: Polled; subject: string }) {
+  if (staleMs === null) return null;
+  const title = reply === undefined ? `${subject} is not available` : `${subject} is out of date: it was read ${duration(staleMs)} ago`;
+  return (
+    <Alert isInline variant="warning" title={title} className="multiline name">
+      {error?.message ?? "The host has not replied yet."}
+    </Alert>
+  );
+}
+
+/** Shows the reply once there is one. A stale reply is faded, below its age. */
 export function WithReply({ polled, children }: { polled: Polled; children: (reply: unknown) => ReactNode }) {
-  const { reply, error } = polled;
+  const { reply, staleMs } = polled;
   return (
     <>
-      {error && (
-        <Alert isInline variant="warning" title="No response" className="multiline">
-          {error.message}
-        </Alert>
-      )}
-      {reply === undefined && !error && <Spinner aria-label="Loading" />}
-      {reply !== undefined && children(reply)}
+      <StaleNotice polled={polled} subject="This information" />
+      {reply === undefined && staleMs === null && <Spinner aria-label="Loading" />}
+      {reply !== undefined && <Stale stale={staleMs !== null}>{children(reply)}</Stale>}
     </>
   );
 }
@@ -83,15 +113,17 @@ export function Empty({ title, children }: { title: string; children?: ReactNode
   );
 }
 
+export type Fact = [term: string, value: ReactNode];
+
 /** A description list. The remaining props control its layout. */
-export function Facts({ facts, ...layout }: { facts: [string, string][] } & Omit<DescriptionListProps, "children">) {
+export function Facts({ facts, ...layout }: { facts: Fact[] } & Omit<DescriptionListProps, "children">) {
   return (
     <DescriptionList isCompact {...layout}>
       {facts.map(([term, fact]) => (
         <DescriptionListGroup key={term}>
           <DescriptionListTerm>{term}</DescriptionListTerm>
           <DescriptionListDescription>
-            <Name>{fact}</Name>
+            {typeof fact === "string" ? <Name>{fact}</Name> : fact}
           </DescriptionListDescription>
         </DescriptionListGroup>
       ))}
@@ -100,12 +132,12 @@ export function Facts({ facts, ...layout }: { facts: [string, string][] } & Omit
 }
 
 /** A table header. With `actions`, the rows end in buttons. */
-export function TableHeader({ titles, actions, ...look }: { titles: string[]; actions?: boolean } & Pick<ThProps, "modifier">) {
+export function TableHeader({ titles, actions, ...layout }: { titles: string[]; actions?: boolean } & Pick<ThProps, "modifier">) {
   return (
     <Thead>
       <Tr>
         {titles.map((title) => (
-          <Th key={title} {...look}>
+          <Th key={title} {...layout}>
             {title}
           </Th>
         ))}

@@ -7,6 +7,14 @@ export const field = (view, name) => dialog(view).getByLabel(name, { exact: true
 export const tab = (view, name) => view.getByRole("tab", { name, exact: true }).click();
 export const row = (view, name) => view.getByRole("row").filter({ has: view.getByText(name, { exact: true }) });
 
+export const card = (view, directory) =>
+  view.getByRole("article").filter({ has: view.getByText(directory, { exact: true }).or(view.getByText(`${directory} (not mounted)`, { exact: true })) });
+export const openVolume = (view, directory) => card(view, directory).getByRole("heading", { level: 2 }).getByRole("button").click();
+
+/** Waits for a state label with that text, in the colour of that severity. */
+export const hasState = (part, text, severity) =>
+  part.locator(`.pf-v6-c-label.pf-m-${severity}`).getByText(text, { exact: true }).waitFor();
+
 export const press = (view, button) => dialog(view).getByRole("button", { name: button, exact: true }).click();
 
 /** Ticks the confirmation if there is one, and waits for the action to finish. */
@@ -16,22 +24,22 @@ export async function confirm(view, button) {
   await press(view, button);
   await dialog(view)
     .waitFor({ state: "detached" })
-    .catch(async (late) => {
-      throw new Error(`${button}: ${await dialog(view).innerText()}`, { cause: late });
+    .catch(async (cause) => {
+      throw new Error(`${button}: ${await dialog(view).innerText()}`, { cause });
     });
 }
 
 /** Expects the command to fail, and the dialog to stay open with its message. */
-export async function isRefused(view, button, words) {
+export async function isRefused(view, button, message) {
   await press(view, button);
   await dialog(view).getByText("The command failed").waitFor();
-  assert.match(await dialog(view).innerText(), words);
+  assert.match(await dialog(view).innerText(), message);
 }
 
 /** Expects the dialog to show the equivalent shell command. */
 export async function shows(view, command) {
-  const shown = (await dialog(view).innerText()).split("Equivalent command")[1];
-  assert.ok(shown?.includes(command), `${command} is not in: ${shown}`);
+  const shown = await dialog(view).locator(".commands pre").innerText();
+  assert.ok(shown.includes(command), `${command} is not in: ${shown}`);
 }
 
 export async function choose(view, menu, action) {
@@ -54,8 +62,7 @@ export async function createVolume(view, device) {
   await field(view, "Nodes").fill("3");
   await isRefused(view, "Create", /character '<' in the cluster name '<b>test<\/b>'/);
   await field(view, "Cluster").fill("test");
-  await screenshot(view, "create");
-  await shows(view, `mkfs.corral -q -t test:page -j 3 ${device}`);
+  await shows(view, `-t test:page -j 3 ${device}`);
   await confirm(view, "Create");
 }
 
@@ -72,7 +79,7 @@ export async function mountVolume(view, device, node) {
 
 export async function fillMount(view, node) {
   await field(view, "Mount point").fill(node.root);
-  await field(view, "Other options").fill(await node.options());
+  await field(view, "Other options").fill(node.options);
 }
 
 export async function expelAndAdmit(view, node) {
@@ -140,40 +147,11 @@ export async function setQuota(view, markup) {
   await row(view, "nobody").getByText("10 MiB").waitFor();
 }
 
-export async function runService(view, [first, second], markup) {
-  await tab(view, "Services");
-  await view.getByRole("button", { name: "Add service" }).click();
-  await field(view, "Name").fill(markup);
-  await field(view, "Command").fill("exec sleep infinity");
-  await isRefused(view, "Add", /img src=x/);
-  await field(view, "Name").fill("web");
-  await field(view, "Preferred nodes").fill(first.name);
-  await screenshot(view, "add-service");
-  await shows(view, "'--command=exec sleep infinity'");
-  await confirm(view, "Add");
-  const web = row(view, "web");
-  await web.getByText(first.name, { exact: true }).waitFor();
-  await choose(view, "Actions for web", "Move");
-  await field(view, "To").selectOption(second.name);
-  await confirm(view, "Move");
-  await web.getByText(second.name, { exact: true }).waitFor();
-  await screenshot(view, "services");
-  await choose(view, "Actions for web", "Stop");
-  await confirm(view, "Stop");
-  await web.getByText("stopped", { exact: true }).waitFor();
-  await choose(view, "Actions for web", "Start");
-  await confirm(view, "Start");
-  await web.getByText("running", { exact: true }).waitFor();
-  await choose(view, "Actions for web", "Remove");
-  await confirm(view, "Remove");
-  await view.getByText("There are no services").waitFor();
-}
-
-export async function changeSetting(view, name, wrong, words, value) {
+export async function changeSetting(view, name, wrong, message, value) {
   await tab(view, "Settings");
   await view.getByRole("button", { name: `Change ${name}`, exact: true }).click();
   await field(view, name).fill(wrong);
-  await isRefused(view, "Change", words);
+  await isRefused(view, "Change", message);
   await field(view, name).fill(value);
   await shows(view, `corral config set -- `);
   await confirm(view, "Change");

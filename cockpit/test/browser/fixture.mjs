@@ -1,29 +1,37 @@
 /** The browser tests' fixture: Cockpit with the built plugin, headless Chromium, and nodes on this host. */
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
+import { execFileSync, spawn, spawnSync } from "node:child_process";
+import { existsSync, mkdirSync, readdirSync, rmSync, symlinkSync, truncateSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
-import { tmpdir } from "node:os";
 import { delimiter, join, resolve } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { chromium } from "playwright-core";
 
-export const [tools, screenshots] = process.argv.slice(2).map((directory) => resolve(directory));
-export const directory = mkdtempSync(join(tmpdir(), "corral-page-"));
-/** In place of /etc/fstab. */
-export const fstab = join(directory, "fstab");
+const { CORRAL_TOOLS, CORRAL_PICTURES } = process.env;
+assert.ok(existsSync("/run/corral-test"), "these tests overwrite /etc/fstab: start them with test/browser/run");
+
+/** Each scenario starts with this directory empty. */
+export const scratch = "/run/mnt";
+export const screenshots = CORRAL_PICTURES ? resolve(CORRAL_PICTURES) : undefined;
+export const MARKUP = "<img src=x onerror=alert(1)>";
+export const TIMEOUT_MS = 60_000;
+
 const environment = {
   ...process.env,
-  PATH: [tools, process.env.PATH].join(delimiter),
-  XDG_DATA_HOME: join(directory, "data"),
-  LIBMOUNT_FSTAB: fstab,
+  PATH: [CORRAL_TOOLS, process.env.PATH].join(delimiter),
+  XDG_DATA_HOME: "/run/corral-test/data",
 };
-export const TIMEOUT_MS = 60_000;
 const children = [];
-const nodes = [];
+const loopDevices = [];
 
 export function run(...command) {
   return execFileSync(command[0], command.slice(1), { env: environment, encoding: "utf8" });
+}
+
+/** Ignores the exit status. */
+export function attempt(...command) {
+  return spawnSync(command[0], command.slice(1), { env: environment, encoding: "utf8" });
 }
 
 export function start(command, changes = {}) {
@@ -32,10 +40,19 @@ export function start(command, changes = {}) {
   return child;
 }
 
-export function ended(child) {
+export function exited(child) {
   return child.exitCode !== null || child.signalCode !== null
     ? Promise.resolve()
     : new Promise((done) => child.once("exit", done));
+}
+
+/** For conditions that no event reports. */
+export async function waitUntil(description, condition) {
+  const deadline = Date.now() + TIMEOUT_MS;
+  while (!(await condition())) {
+    assert.ok(Date.now() < deadline, `timed out waiting until ${description}`);
+    await sleep(100);
+  }
 }
 
 function freePort() {
@@ -47,44 +64,91 @@ function freePort() {
   });
 }
 
-/** Starts Cockpit with the directory `binaries` first in PATH. Returns a URL that needs no password. */
-export async function startCockpit(binaries = tools) {
-  const packages = join(directory, "data/cockpit");
-  if (mkdirSync(packages, { recursive: true }))
-    symlinkSync(fileURLToPath(new URL("../../dist", import.meta.url)), join(packages, "corral"));
+export function createImage(name) {
+  const image = join(scratch, `${name}.img`);
+  writeFileSync(image, "");
+  truncateSync(image, 512 << 20);
+  return image;
+}
+
+export function format(device, name) {
+  run("mkfs.corral", "-q", "-t", `my-cluster:${name}`, "-j", "3", "-J", "8", device);
+  run("corral", "config", "set", device, "failure-timeout", "3s");
+  return device;
+}
+
+export function attachLoopDevice(image) {
+  loopDevices.push(run("losetup", "--find", "--show", image).trim());
+  writeFileSync("/run/corral-test/disks", loopDevices.join("\n"));
+  return loopDevices.at(-1);
+}
+
+/** The report of the mount process, or undefined if there is none. */
+export function mountStatus(directory) {
+  return JSON.parse(attempt("corral", "status", "--json", "--local", directory).stdout || "{}").mount ?? undefined;
+}
+
+/**
+ * The plugin reads every volume that lsblk lists, so this wrapper hides the disks of the host and of other tests. lsblk takes
+ * signatures from udev's database, which no udev maintains in the private /run.
+ */
+const LSBLK = `#!/bin/sh
+[ -s /run/corral-test/disks ] || exec echo '{"blockdevices": []}'
+mkdir -p /run/udev/data
+for disk in $(cat /run/corral-test/disks); do
+  blkid -p -o udev "$disk" | sed 's/^/E:/' > "/run/udev/data/new$$"
+  mv "/run/udev/data/new$$" "/run/udev/data/b$(cat "/sys/block/$(basename "$disk")/dev")"
+done
+exec /bin/lsblk "$@" $(cat /run/corral-test/disks)
+`;
+
+/** Starts Cockpit with the directory `binaries` first in PATH. Its address needs no password. */
+export async function startCockpit(binaries = CORRAL_TOOLS) {
+  writeFileSync("/etc/fstab", "");
+  if (mkdirSync("/run/corral-test/data/cockpit", { recursive: true })) {
+    symlinkSync(fileURLToPath(new URL("../../dist", import.meta.url)), "/run/corral-test/data/cockpit/corral");
+    writeFileSync("/run/corral-test/lsblk", LSBLK, { mode: 0o755 });
+  }
   const port = await freePort();
   const address = `http://127.0.0.1:${port}`;
   const listening = ["--port", String(port), "--address", "127.0.0.1"];
-  start(["/usr/lib/cockpit/cockpit-ws", ...listening, "--local-session", "cockpit-bridge"], {
-    PATH: [binaries, environment.PATH].join(delimiter),
+  const server = start(["/usr/lib/cockpit/cockpit-ws", ...listening, "--local-session", "cockpit-bridge"], {
+    PATH: [binaries, "/run/corral-test", environment.PATH].join(delimiter),
   });
-  const end = Date.now() + TIMEOUT_MS;
-  // Cockpit does not report when it is listening.
-  while (!(await fetch(address).catch(() => null))) {
-    assert.ok(Date.now() < end, "cockpit-ws does not answer");
-    await new Promise((done) => setTimeout(done, 50));
-  }
-  return address;
+  await waitUntil("cockpit-ws listens", () => fetch(address).catch(() => null));
+  return { address, server };
 }
 
-/** Browser errors go to `errors`, including violations of Cockpit's content security policy. */
-export async function startBrowser(errors) {
+const BROWSER_FLAGS = [
+  "--disable-gpu",
+  "--disable-quic",
+  "--no-first-run",
+  "--disable-background-networking",
+  "--disable-component-update",
+  "--disable-sync",
+];
+
+/** A page's `errors` include violations of Cockpit's content security policy. */
+export async function startBrowser() {
   const executablePath = run("sh", "-c", "command -v chromium || command -v chromium-browser").trim();
-  const args = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking"];
-  const browser = await chromium.launch({ executablePath, args: [...args, "--disable-component-update", "--disable-sync"] });
-  const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, locale: "en-GB", reducedMotion: "reduce" });
-  page.setDefaultTimeout(TIMEOUT_MS);
-  page.on("pageerror", (error) => errors.push(String(error)));
-  page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
-  page.on("dialog", (dialog) => {
-    errors.push(`a script of the volume's ran: ${dialog.message()}`);
-    void dialog.dismiss();
-  });
-  return { browser, page };
+  const browser = await chromium.launch({ executablePath, args: BROWSER_FLAGS });
+  const newPage = async () => {
+    const errors = [];
+    const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, locale: "en-GB", reducedMotion: "reduce" });
+    page.setDefaultTimeout(TIMEOUT_MS);
+    page.on("pageerror", (error) => errors.push(String(error)));
+    page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
+    page.on("dialog", (dialog) => {
+      errors.push(`a name was run as a script: ${dialog.message()}`);
+      void dialog.dismiss();
+    });
+    return { page, errors };
+  };
+  return { newPage, close: () => browser.close() };
 }
 
 /** Opens the plugin from Cockpit's menu, and returns its frame. */
-export async function openPage(page, address) {
+export async function openPlugin(page, address) {
   await page.goto(address);
   await page.locator("#host-apps").getByText("Corral", { exact: true }).click();
   return page.frameLocator('iframe[name^="cockpit1:localhost/corral"]');
@@ -92,70 +156,63 @@ export async function openPage(page, address) {
 
 /** Takes three screenshots: light, dark, and at phone width, where nothing may overflow. */
 export async function screenshot(view, name) {
-  const top = view.locator("html");
-  const page = top.page();
-  const take = async (look) => {
+  const root = view.locator("html");
+  const page = root.page();
+  const take = async (suffix) => {
     if (!screenshots) return;
     // Colour changes are animated.
-    await top.evaluate(() => {
-      const fading = document.getAnimations().filter((one) => one instanceof CSSTransition);
-      return Promise.allSettled(fading.map((one) => one.finished));
+    await root.evaluate(async () => {
+      await new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)));
+      const transitions = document.getAnimations().filter((one) => one instanceof CSSTransition);
+      await Promise.allSettled(transitions.map((one) => one.finished));
     });
-    await page.screenshot({ path: join(screenshots, `${name}${look}.png`) });
+    await page.screenshot({ path: join(screenshots, `${name}${suffix}.png`) });
   };
-  if (screenshots) mkdirSync(screenshots, { recursive: true });
   await take("");
   await page.emulateMedia({ colorScheme: "dark" });
   await take("-dark");
   await page.emulateMedia({ colorScheme: "light" });
   const size = page.viewportSize();
   await page.setViewportSize({ width: 390, height: 844 });
-  const tooWide = await top.evaluate((html) => html.scrollWidth - html.clientWidth);
+  await waitUntil(`${name} fits on a phone`, () => root.evaluate((html) => html.clientWidth <= 390 && html.scrollWidth <= html.clientWidth));
   await take("-phone");
   await page.setViewportSize(size);
-  assert.ok(tooWide <= 0, `${name} sticks out by ${tooWide} pixels on a phone`);
 }
 
 export class Node {
-  /** `place` is the last component of its mount point. */
-  constructor(name, place = name) {
+  /** `basename` is the last component of its mount point. */
+  constructor(name, basename = name) {
     this.name = name;
-    this.root = join(directory, place);
-    nodes.push(this);
-  }
-
-  async options() {
-    return `node=${this.name},addr=127.0.0.1,port=${await freePort()}`;
+    this.root = join(scratch, basename);
+    this.options = `node=${name},addr=127.0.0.1`;
   }
 
   async start(device, ...others) {
     mkdirSync(this.root, { recursive: true });
-    this.process = start(["mount.corral", "-f", "-o", [await this.options(), ...others].join(","), device, this.root]);
+    this.process = start(["mount.corral", "-f", "-o", [this.options, ...others].join(","), device, this.root]);
+    await waitUntil(`${this.name} is mounted`, () => mountStatus(this.root));
   }
 
   async kill() {
     this.process.kill("SIGKILL");
-    await ended(this.process);
+    await exited(this.process);
     run("umount", "-l", this.root);
   }
 
   async unmount() {
     run("corral", "node", "leave", this.root);
-    await ended(this.process);
+    await exited(this.process);
   }
 }
 
-function tryTo(...command) {
-  try {
-    execFileSync(command[0], command.slice(1), { stdio: "ignore" });
-  } catch {
-    // It was done before.
-  }
-}
-
-export function cleanUp(devices) {
+/** Unmounts all volumes, including those that the plugin has mounted, and stops all processes of a scenario. */
+export async function reset() {
+  for (const child of children) child.kill("SIGCONT");
+  for (const { directory } of JSON.parse(run("corral", "top", "--json", "--once")))
+    attempt("corral", "node", "leave", "--force", "--timeout", "10", directory);
   for (const child of children) child.kill("SIGKILL");
-  for (const node of nodes) tryTo("umount", "-l", node.root);
-  for (const device of devices) tryTo("losetup", "-d", device);
-  rmSync(directory, { recursive: true, force: true });
+  await Promise.all(children.splice(0).map(exited));
+  for (const device of loopDevices.splice(0)) attempt("losetup", "-d", device);
+  rmSync("/run/corral-test/disks", { force: true });
+  for (const name of readdirSync(scratch)) rmSync(join(scratch, name), { recursive: true });
 }

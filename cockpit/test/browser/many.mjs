@@ -4,8 +4,8 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { build } from "esbuild";
-import { tab } from "./actions.mjs";
-import { directory, openPage, screenshot, startCockpit } from "./fixture.mjs";
+import { card, tab } from "./actions.mjs";
+import { scratch, screenshot } from "./fixture.mjs";
 
 const NODES = 64;
 const MOCK = `#!/bin/sh
@@ -13,22 +13,28 @@ case $1 in fence | quota | service | config) name=$1-$2 ;; *) name=$1 ;; esac
 exec cat "$(dirname "$0")/$name.json"
 `;
 
-/** Creates a directory with a fake `corral` that prints the canned output. */
-async function makeMock() {
-  const binaries = join(directory, "mock");
+const FINDMNT = `#!/bin/sh
+exec cat "$(dirname "$0")/findmnt.json"
+`;
+
+/** Creates a directory with a mock `corral` and `findmnt` that print the canned output. */
+export async function mockTools() {
+  const binaries = join(scratch, "mock");
   mkdirSync(binaries);
   writeFileSync(join(binaries, "corral"), MOCK, { mode: 0o755 });
-  const made = join(binaries, "replies.mjs");
+  writeFileSync(join(binaries, "findmnt"), FINDMNT, { mode: 0o755 });
+  const bundle = join(binaries, "replies.mjs");
   const source = fileURLToPath(new URL("../replies.ts", import.meta.url));
-  await build({ entryPoints: [source], outfile: made, bundle: true, format: "esm", logLevel: "warning" });
-  const { repliesOf } = await import(pathToFileURL(made));
+  await build({ entryPoints: [source], outfile: bundle, bundle: true, format: "esm", logLevel: "warning" });
+  const { repliesOf } = await import(pathToFileURL(bundle));
   for (const [name, reply] of Object.entries(repliesOf(NODES)))
     writeFileSync(join(binaries, `${name}.json`), JSON.stringify(reply));
   return binaries;
 }
 
-export async function lookAtMany(page) {
-  const view = await openPage(page, await startCockpit(await makeMock()));
+export async function manyNodes({ view }) {
+  await card(view, "/mydata").getByText("10.9 TiB of 18.2 TiB used").waitFor();
+  await card(view, "/mydata").getByText("1 of 2 paths to mpatha is down").waitFor();
   await screenshot(view, "many-volumes");
   await view.getByRole("button", { name: "my-cluster:storage" }).click();
   const rows = view.getByRole("grid", { name: "Nodes" }).getByRole("row");

@@ -1,0 +1,220 @@
+/** Dialogs that mount and unmount a volume, or change its entry in /etc/fstab. */
+import { Alert, AlertActionLink, Content, Spinner } from "@patternfly/react-core";
+import { useState } from "react";
+import { type Command, commandsTo } from "../command";
+import { text } from "../json";
+import { showVolume, showVolumes, useLocation } from "../location";
+import { type FstabEntry, editFstab, formatLine, mountsAtBoot, newEntryOptions, withBoot } from "../model/fstab";
+import {
+  type MountForm,
+  directoryError,
+  directoryOf,
+  formOf,
+  formOfEntry,
+  mountCommands,
+  stableSource,
+} from "../model/mountForm";
+import { type MountState, readMountState } from "../model/status";
+import { LSBLK, type Volume, uuidOf } from "../model/volumes";
+import { ONCE, freshReply, usePoll } from "../poll";
+import { type MountProcess, useFstab, useLocalStatus, useMountProcess } from "../queries";
+import { Name } from "../views/parts";
+import { ActionDialog } from "./ActionDialog";
+import { CheckField, TextField } from "./fields";
+
+interface FieldsProps {
+  form: MountForm;
+  onChange: (form: MountForm) => void;
+}
+
+export function MountOptionFields({ form, onChange }: FieldsProps) {
+  return (
+    <>
+      <CheckField label="Mount at boot" value={form.atBoot} onChange={(atBoot) => onChange({ ...form, atBoot })} />
+      <CheckField label="Run the services defined on the volume" value={form.services} onChange={(services) => onChange({ ...form, services })} />
+      <CheckField label="Enforce quotas" value={form.quota} onChange={(quota) => onChange({ ...form, quota })} />
+      <TextField
+        label="Other options"
+        value={form.others}
+        onChange={(others) => onChange({ ...form, others })}
+        help="Comma-separated, as in /etc/fstab. See mount.corral(8)."
+      />
+    </>
+  );
+}
+
+/** Undefined until lsblk has replied. */
+function useUuid(device: string): string | undefined {
+  const { reply, error } = usePoll(LSBLK, ONCE);
+  return reply === undefined && !error ? undefined : uuidOf(reply, device);
+}
+
+/** `volume` is given if the user has already selected one. */
+export function MountVolume({ volume }: { volume?: Volume }) {
+  const fstab = useFstab();
+  const location = useLocation();
+  const [device, setDevice] = useState(volume?.device ?? "");
+  const [entry, setEntry] = useState(volume?.entry ?? null);
+  const [form, setForm] = useState(entry ? formOfEntry(entry) : formOf("", [], false));
+  const uuid = useUuid(device.trim());
+  const directory = directoryOf(form);
+
+  const adopt = (listed: FstabEntry) => {
+    setEntry(listed);
+    setDevice(listed.source);
+    setForm(formOfEntry(listed));
+  };
+  const listed = fstab?.find((one) => one.source === device.trim() || one.directory === directory);
+  const error = directoryError({ form, entry }, fstab ?? []);
+  const mount = fstab && uuid !== undefined && !error && mountCommands({ device: device.trim(), uuid, form, entry });
+  return (
+    <ActionDialog
+      title="Mount a volume"
+      verb="Mount"
+      done={`${device.trim()} is mounted at ${directory}.`}
+      onSuccess={() => location.volume && showVolume(directory)}
+      commands={mount ? [...commandsTo.makeDirectory(directory), ...mount] : null}
+    >
+      {entry && <Content>The fields show the volume's entry in /etc/fstab. Changes are saved there once the mount has succeeded.</Content>}
+      {!entry && listed && (
+        <Alert
+          isInline
+          variant="info"
+          title={`/etc/fstab mounts ${listed.source} at ${listed.directory}.`}
+          actionLinks={<AlertActionLink onClick={() => adopt(listed)}>Use that entry and its options</AlertActionLink>}
+        />
+      )}
+      <TextField label="Device" value={device} onChange={setDevice} help="A block device, UUID=..., an image file or iscsi://HOST/TARGET/LUN" />
+      <TextField label="Mount point" value={form.directory} onChange={(typed) => setForm({ ...form, directory: typed })} error={error} />
+      <MountOptionFields form={form} onChange={setForm} />
+    </ActionDialog>
+  );
+}
+
+/** The commands that clear the way for a new mount, or why there are none. mount.corral detaches a dead mount itself. */
+function removalOf(directory: string, failure: MountState["failure"], process: MountProcess | null): Command[] | string {
+  if (failure === "dead") return [];
+  if (failure === "withdrawn") return commandsTo.unmount(directory);
+  if (failure !== "hung") return "The mount process responds again, so there is no need to mount again.";
+  return process ? commandsTo.kill(process.pid) : "The mount process was not found. Kill it on the host, then try again.";
+}
+
+/** Follows the state of the mount while it is open, so that it never kills a process that has recovered. */
+export function MountAgain({ volume }: { volume: Volume }) {
+  const { target: directory, entry } = volume;
+  const local = useLocalStatus(directory);
+  const process = useMountProcess(directory);
+  const uuid = useUuid(volume.device);
+  const reply = freshReply(local);
+  const failure = reply === undefined ? undefined : readMountState(reply).failure;
+  // An earlier attempt of this dialog may have unmounted the volume.
+  const unmounted = /not a Corral mount/.test(local.error?.message ?? "");
+  const known = failure !== undefined && process !== undefined;
+  const removal = unmounted ? [] : known ? removalOf(directory, failure, process) : null;
+
+  // The form is filled once, because the process and its command line are gone after the first attempt.
+  const [form, setForm] = useState(entry && formOfEntry(entry));
+  const [optionsLost, setOptionsLost] = useState(false);
+  if (!form && process !== undefined) {
+    setForm(formOf(directory, process?.options ?? [], false));
+    setOptionsLost(!process);
+  }
+  const mount = form && uuid !== undefined && mountCommands({ device: entry?.source ?? volume.device, uuid, form, entry });
+  const kills = failure === "hung" && !!process;
+  return (
+    <ActionDialog
+      danger={kills}
+      title={`Mount ${directory} again`}
+      verb="Mount again"
+      done={`${directory} is mounted again. Restart the applications that had files open.`}
+      agreement={kills ? "I accept that this host's unsynced writes are lost." : undefined}
+      commands={mount && Array.isArray(removal) ? [...removal, ...mount] : null}
+    >
+      <Content>
+        A new mount replaces the failed one. Files that are open in <Name>{directory}</Name> keep failing until applications
+        reopen them. Synced data is safe.
+      </Content>
+      {kills && (
+        <Alert isInline variant="warning" title={`This kills the mount process (PID ${process.pid})`}>
+          With watchdog fencing, that resets this host. With manual fencing, the other nodes wait for your confirmation.
+        </Alert>
+      )}
+      {typeof removal === "string" && <Alert isInline variant="info" title={removal} />}
+      {removal === null && (local.error ? <Content>{local.error.message}</Content> : <Spinner size="md" aria-label="Checking the mount" />)}
+      {optionsLost && <Alert isInline variant="info" title="The volume is not in /etc/fstab, so its former options are unknown. Enter them again." />}
+      {form && <MountOptionFields form={form} onChange={setForm} />}
+    </ActionDialog>
+  );
+}
+
+export function UnmountVolume({ volume }: { volume: Volume }) {
+  const { target: directory, entry } = volume;
+  return (
+    <ActionDialog
+      title="Unmount the volume"
+      verb="Unmount"
+      done={`${directory} is unmounted.`}
+      onSuccess={showVolumes}
+      commands={commandsTo.unmount(directory)}
+    >
+      <Content>
+        This host leaves the cluster, and its services move to other nodes. The unmount fails while processes have files open
+        in <Name>{directory}</Name>.{entry && mountsAtBoot(entry.options) && " The next boot mounts the volume again."}
+      </Content>
+    </ActionDialog>
+  );
+}
+
+/** Adds an entry for a mounted volume. The mount process knows the options and the device's name as they were given. */
+export function AddToFstab({ volume }: { volume: Volume }) {
+  const { target: directory } = volume;
+  const fstab = useFstab();
+  const process = useMountProcess(directory);
+  const device = text(useLocalStatus(directory).reply, "mount", "device");
+  const uuid = useUuid(device);
+  const error = directoryError({ form: formOf(directory, [], true), entry: null }, fstab ?? []);
+  const known = fstab && process && device && uuid !== undefined;
+  const line = known && formatLine({ source: stableSource(device, uuid), directory, options: newEntryOptions(process.options) });
+  return (
+    <ActionDialog
+      title="Mount at boot"
+      verb="Save"
+      done={`${directory} will be mounted at boot.`}
+      commands={line && !error ? [editFstab("", line)] : null}
+    >
+      <Content>The volume is added to /etc/fstab with its current options. The boot continues if the mount fails.</Content>
+      {process === null && <Alert isInline variant="warning" title="The mount process was not found, so its options are unknown." />}
+      {error && <Alert isInline variant="warning" title={error} />}
+    </ActionDialog>
+  );
+}
+
+export function ChangeBoot({ entry }: { entry: FstabEntry }) {
+  const atBoot = !mountsAtBoot(entry.options);
+  const line = formatLine({ ...entry, options: withBoot(entry.options, atBoot) }, entry);
+  return (
+    <ActionDialog
+      title={atBoot ? "Mount at boot" : "Do not mount at boot"}
+      verb="Save"
+      done={`${entry.directory} will ${atBoot ? "" : "not "}be mounted at boot.`}
+      commands={[editFstab(entry.line, line)]}
+    >
+      <Content>The entry in /etc/fstab keeps its other options.</Content>
+    </ActionDialog>
+  );
+}
+
+export function RemoveFromFstab({ entry }: { entry: FstabEntry }) {
+  return (
+    <ActionDialog
+      danger
+      title="Remove from /etc/fstab"
+      verb="Remove"
+      done={`${entry.directory} is no longer in /etc/fstab.`}
+      onSuccess={showVolumes}
+      commands={[editFstab(entry.line, "")]}
+    >
+      <Content>The data on the volume is not affected.</Content>
+    </ActionDialog>
+  );
+}

@@ -1,0 +1,113 @@
+/** Services, from `corral service list`, `show` and `logs`, and the options that define one. */
+import { at, isTrue, list, number, text, texts } from "../json";
+import type { Severity } from "./status";
+
+export interface Service {
+  name: string;
+  node: string;
+  state: string;
+  enabled: boolean;
+  /** The nodes that could take over, best first. */
+  standby: string[];
+  /** Why the service does not run or could not fail over. */
+  problems: string[];
+  /** The members that cannot run the service, each with the reason. */
+  unready: [string, string][];
+}
+
+export function readService(service: unknown, members: string[] = []): Service {
+  const node = text(service, "node");
+  // An older mount process reports neither standby nodes nor problems.
+  const standby = at(service, "standby") ? texts(service, "standby") : members.filter((member) => member !== node);
+  const problems = at(service, "problems") ? texts(service, "problems") : [];
+  const failure = text(service, "trouble");
+  const repeated = problems.some((problem) => problem.includes(failure));
+  return {
+    name: text(service, "name"),
+    node,
+    state: text(service, "state") || "unknown",
+    enabled: isTrue(service, "enabled"),
+    standby,
+    problems: failure && !repeated ? [...problems, `Last failure on this host: ${failure}`] : problems,
+    unready: list(service, "nodes").flatMap((one) => (isTrue(one, "ready") ? [] : [[text(one, "name"), text(one, "reason")]])),
+  };
+}
+
+export function readServices(reply: unknown): Service[] {
+  return list(reply, "services").map((service) => readService(service, texts(reply, "living")));
+}
+
+/** Only a service that has passed its health check is green. */
+export function severityOfService({ state }: Service): Severity {
+  if (state === "running") return "success";
+  if (state === "damaged" || state === "waiting") return "danger";
+  return ["starting", "stopping", "stopped"].includes(state) ? "info" : "warning";
+}
+
+/** The text of each field, by the name of its option. An empty field has the default. */
+export const EMPTY_DEFINITION = {
+  command: "",
+  unit: "",
+  address: "",
+  interface: "",
+  prefer: "",
+  check: "",
+  "check-interval": "",
+  "check-failures": "",
+  "start-limit": "",
+  "stop-limit": "",
+};
+
+export type Definition = typeof EMPTY_DEFINITION;
+
+/** Null if the definition is damaged. */
+export function readDefinition(reply: unknown): Definition | null {
+  const definition = at(reply, "definition");
+  if (!definition) return null;
+  return {
+    command: text(definition, "command"),
+    unit: text(definition, "unit"),
+    address: texts(definition, "addresses").join(", "),
+    interface: text(definition, "interface"),
+    prefer: texts(definition, "prefer").join(", "),
+    check: text(definition, "check"),
+    "check-interval": text(definition, "check_interval_s"),
+    "check-failures": text(definition, "check_failures"),
+    "start-limit": text(definition, "start_limit_s"),
+    "stop-limit": text(definition, "stop_limit_s"),
+  };
+}
+
+function valuesOf(option: string, typed: string): string[] {
+  const items = typed.split(",").map((item) => item.trim()).filter(Boolean);
+  if (option === "address") return items.flatMap((item) => item.split(/\s+/));
+  if (option === "prefer") return items.length > 0 ? [items.join(",")] : [];
+  return typed.trim() === "" ? [] : [option === "command" || option === "check" ? typed : typed.trim()];
+}
+
+/** Only changed fields become options, so an edit does not undo another administrator's change to the other fields. */
+export function changedOptions(before: Definition, after: Definition): string[] {
+  return (Object.keys(after) as (keyof Definition)[]).flatMap((option) => {
+    const values = valuesOf(option, after[option]);
+    if (`${values}` === `${valuesOf(option, before[option])}`) return [];
+    if (values.length > 0) return values.map((value) => `--${option}=${value}`);
+    // --command clears the unit, and --unit the command. Other fields are cleared by a separate, empty argument.
+    return option === "command" || option === "unit" ? [] : [`--${option}`, ""];
+  });
+}
+
+export interface LogLine {
+  timeMs: number;
+  node: string;
+  text: string;
+}
+
+/** Control characters, including the bidirectional ones, could hide or reorder the text of a line. */
+export function readLog(reply: unknown): LogLine[] {
+  const escape = (control: string) => `\\u{${control.codePointAt(0)?.toString(16)}}`;
+  return list(reply, "lines").map((line) => ({
+    timeMs: number(line, "time_ms"),
+    node: text(line, "node"),
+    text: text(line, "text").replaceAll(/(?!\t)[\p{Cc}\p{Bidi_Control}]/gu, escape),
+  }));
+}

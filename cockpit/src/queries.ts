@@ -1,0 +1,127 @@
+/** Hooks that combine several polls into one piece of the host's state. */
+import { useMemo, useRef } from "react";
+import { textOf } from "./host";
+import { text } from "./json";
+import { readLostNodes } from "./model/events";
+import { FSTAB, type FstabEntry, parseFstab } from "./model/fstab";
+import { type Evidence, type Problem, failedNames, problemsOf, summarize } from "./model/health";
+import { optionsOfProcess } from "./model/mountForm";
+import { Activity } from "./model/rates";
+import { type Usage, readMountUsage, readSpace, usageOfSpace } from "./model/space";
+import { type MountState, type Severity, type Status, markFailed, readMountState, readStatus } from "./model/status";
+import { LSBLK, type Volume, findVolumes, pathsToResolve } from "./model/volumes";
+import { ONCE, type Polled, freshReply, usePoll } from "./poll";
+
+const FAST_MS = 2000;
+const MEDIUM_MS = 5000;
+const SLOW_MS = 15_000;
+/** `corral df` reads the header of every resource group. */
+const DF_MS = 60_000;
+
+/** A host may have no /etc/fstab. */
+const READ_FSTAB = ["sh", "-c", '[ ! -e "$1" ] || cat "$1"', "sh", FSTAB];
+
+/** Undefined until the file was read. */
+export function useFstab(): FstabEntry[] | undefined {
+  const { reply } = usePoll(READ_FSTAB, MEDIUM_MS, textOf);
+  return useMemo(() => (reply === undefined ? undefined : parseFstab(reply)), [reply]);
+}
+
+export interface Host {
+  /** The reply of `corral top`, which lists the mounts. */
+  mounts: Polled;
+  /** Undefined until the mounts and /etc/fstab are both known. An entry would otherwise appear to be unmounted. */
+  volumes: Volume[] | undefined;
+  activity: Activity;
+}
+
+export function useHost(): Host {
+  const mounts = usePoll(["corral", "top", "--json", "--once"], FAST_MS);
+  const fstab = useFstab();
+  const disks = usePoll(LSBLK, SLOW_MS);
+  const paths = mounts.reply === undefined ? [] : pathsToResolve(mounts.reply, fstab ?? []);
+  const resolved = usePoll(paths.length > 0 ? ["realpath", "-mz", ...paths] : null, SLOW_MS, textOf).reply?.split("\0");
+  const realPaths = new Map(paths.map((path, index) => [path, resolved?.[index] ?? path]));
+
+  const history = useRef({ activity: new Activity(), sampled: undefined as unknown }).current;
+  if (mounts.reply !== history.sampled) history.activity.add(mounts.reply, Date.now());
+  history.sampled = mounts.reply;
+
+  const volumes = mounts.reply !== undefined && fstab ? findVolumes(mounts.reply, fstab, disks.reply, realPaths) : undefined;
+  return { mounts, volumes, activity: history.activity };
+}
+
+export interface Health {
+  label: string;
+  severity: Severity;
+  problems: Problem[];
+  /** The last known state of the cluster. It is current only if `staleMs` is null. */
+  status: Status | null;
+  staleMs: number | null;
+  /** The current state of the mount process, if it is known. */
+  mount: MountState | null;
+}
+
+export function useLocalStatus(directory: string | null): Polled {
+  return usePoll(directory === null ? null : ["corral", "status", "--json", "--local", directory], FAST_MS);
+}
+
+export function useHealth(volume: Volume): Health {
+  const { mounted, target } = volume;
+  const full = usePoll(["corral", "status", "--json", target], mounted ? FAST_MS : SLOW_MS);
+  // `corral status` prints nothing if it cannot read the disk, but the mount process may still reply.
+  const local = useLocalStatus(mounted && full.staleMs !== null ? target : null);
+  const status = full.reply === undefined ? null : readStatus(full.reply);
+  const events = usePoll(mounted && status?.failedNodes ? ["corral", "events", "--json", target] : null, MEDIUM_MS);
+
+  const mountReply = mounted ? (freshReply(full) ?? freshReply(local)) : undefined;
+  const evidence: Evidence = {
+    volume,
+    cluster: full.staleMs === null ? status : null,
+    outage: full.staleMs === null ? null : { error: full.error?.message ?? "", ageMs: full.staleMs, hadReply: !!status },
+    mount: mountReply === undefined ? null : readMountState(mountReply),
+    lostNodes: readLostNodes(freshReply(events)),
+  };
+  const problems = problemsOf(evidence);
+  const { label, severity } = summarize(evidence, problems);
+  const marked = status && markFailed(status, failedNames(status, evidence.lostNodes));
+  return { label, severity, problems, status: marked, staleMs: full.staleMs, mount: evidence.mount };
+}
+
+function queryMount(directory: string, columns: string): string[] {
+  return ["findmnt", "--json", "--bytes", "--nocanonicalize", "-t", "fuseblk.corral,fuse.corral", "-o", columns, "--mountpoint", directory];
+}
+
+/**
+ * The current usage, or null if it is unknown. A mounted volume is asked with statfs(2), like df(1), because its resource
+ * groups on the disk lag behind the journals. A failed mount is left alone: the call would block and keep it busy.
+ */
+export function useUsage(volume: Volume, { mount }: Health): Usage | null {
+  const serving = volume.mounted && mount?.failure === null;
+  const statfs = usePoll(serving ? queryMount(volume.target, "SIZE,USED") : null, MEDIUM_MS);
+  const disk = usePoll(volume.mounted ? null : ["corral", "df", "--json", volume.target], DF_MS);
+  return volume.mounted ? readMountUsage(freshReply(statfs)) : usageOfSpace(readSpace(freshReply(disk)));
+}
+
+export interface MountProcess {
+  pid: number;
+  options: string[];
+}
+
+/**
+ * Finds the process that listens on a mount's control socket (FILES in mount.corral(8)), which also works while the process
+ * hangs. Returns undefined until the result is known, and null if there is no such process.
+ */
+export function useMountProcess(directory: string | null): MountProcess | null | undefined {
+  const mount = usePoll(directory === null ? null : queryMount(directory, "MAJ:MIN"), FAST_MS);
+  const number = text(freshReply(mount), "filesystems", 0, "maj:min").trim();
+  // ss shows the temporary name to which the socket was bound, with the suffix ".new".
+  const listeners = usePoll(number ? ["ss", "-Hxlp", "src", `/run/corral/${number}.sock*`] : null, FAST_MS, textOf);
+  // A child has the socket, too, until it calls exec. Nothing then tells the two processes apart.
+  const pids = [...(freshReply(listeners) ?? "").matchAll(/pid=(\d+)/g)];
+  const pid = pids.length === 1 ? Number(pids[0]?.[1]) : 0;
+  const cmdline = usePoll(pid ? ["cat", `/proc/${pid}/cmdline`] : null, ONCE, textOf);
+  if (directory === null || mount.error || listeners.error || cmdline.error) return null;
+  if (freshReply(listeners) !== undefined && !pid) return null;
+  return cmdline.reply === undefined ? undefined : { pid, options: optionsOfProcess(cmdline.reply) };
+}

@@ -1,0 +1,65 @@
+/** Creating volumes, and what happens when one of the steps fails. */
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { card, confirm, dialog, field, hasState, isRefused, shows } from "./actions.mjs";
+import { attachLoopDevice, createImage, mountStatus, run, scratch, screenshot } from "./fixture.mjs";
+
+async function fillIn(view, device, name) {
+  await view.getByRole("button", { name: "Create volume" }).click();
+  await field(view, "Disk").selectOption(device.startsWith("/dev/") ? device : "other");
+  if (!device.startsWith("/dev/")) await field(view, "Device").fill(device);
+  else await field(view, "Fencing method").selectOption("manual");
+  await view.getByText("The disk is suitable").waitFor();
+  await field(view, "Cluster").fill("my-cluster");
+  await field(view, "Volume").fill(name);
+  await field(view, "Nodes").fill("2");
+  await field(view, "Mount point").fill(join(scratch, name));
+}
+
+const uuidOf = (device) => run("blkid", "-p", "-s", "UUID", "-o", "value", device).trim();
+
+/** Three volumes are mounted on one host, although all have the same default port. */
+export async function secondVolume({ view }) {
+  // The namespace has only the loopback interface, whose addresses a node does not publish.
+  run("ip", "link", "add", "test0", "type", "veth", "peer", "name", "test1");
+  run("ip", "address", "add", "198.51.100.1/24", "dev", "test0");
+  for (const link of ["test0", "test1"]) run("ip", "link", "set", link, "up");
+  const [first, second, disk] = [createImage("first"), createImage("second"), attachLoopDevice(createImage("third"))];
+  for (const [image, name] of [[first, "first"], [second, "second"]]) {
+    await fillIn(view, image, name);
+    await confirm(view, "Create");
+    await hasState(card(view, join(scratch, name)), "Quorate", "success");
+  }
+
+  await fillIn(view, disk, "third");
+  await field(view, "Other options").fill("port=7007");
+  await screenshot(view, "create");
+  await isRefused(view, "Create", /7007/);
+  const uuid = uuidOf(disk);
+  // The error must outlast the polls that find the new volume, and the user's correction.
+  await view.locator("article").filter({ hasText: "my-cluster:third" }).waitFor();
+  await field(view, "Other options").fill("noatime");
+  await shows(view, "mount.corral -o noatime,_netdev,nofail");
+  assert.match(await dialog(view).getByRole("alert").innerText(), /The command failed[^]*7007/);
+  assert.doesNotMatch(await dialog(view).innerText(), /mkfs/);
+  assert.doesNotMatch(readFileSync("/etc/fstab", "utf8"), /third/);
+  await screenshot(view, "create-failed");
+  await confirm(view, "Continue");
+  await hasState(card(view, join(scratch, "third")), "Quorate", "success");
+  assert.equal(uuidOf(disk), uuid);
+  assert.deepEqual(readFileSync("/etc/fstab", "utf8").split("\n"), [
+    `${first} ${scratch}/first corral _netdev,nofail 0 0`,
+    `${second} ${scratch}/second corral _netdev,nofail 0 0`,
+    `UUID=${uuid} ${scratch}/third corral noatime,_netdev,nofail 0 0`,
+    "",
+  ]);
+
+  // A boot mounts these entries in the same way.
+  for (const name of ["first", "second", "third"]) run("corral", "node", "leave", join(scratch, name));
+  await hasState(card(view, join(scratch, "third")), "Not mounted", "warning");
+  assert.equal(await view.getByRole("article").count(), 3);
+  run("mount", "--all");
+  for (const name of ["first", "second", "third"]) assert.ok(mountStatus(join(scratch, name)), name);
+  run("ip", "link", "delete", "test0");
+}
