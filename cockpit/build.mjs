@@ -44,12 +44,14 @@ function licenceOf(directory) {
   const { name, version, license } = JSON.parse(readFileSync(join(directory, "package.json"), "utf8"));
   const licence = join(dirname(directory), SAME_LICENCE[name] ?? basename(directory));
   const file = readdirSync(licence).find((one) => /^(licen[cs]e|copying)/i.test(one));
-  if (!file) throw new Error(`${name} ${version} (${license}) comes without its licence`);
+  if (!file) throw new Error(`${name} ${version} (${license}) has no licence file`);
   return `${name} ${version} (${license})\n\n${readFileSync(join(licence, file), "utf8").trim()}\n`;
 }
 
 function noticesOf(inputs) {
-  const directories = new Set(inputs.map((path) => /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(path)?.[0]).filter(Boolean));
+  const directories = new Set(
+    inputs.map((path) => /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(path)?.[0]).filter(Boolean),
+  );
   const line = `\n${"=".repeat(100)}\n`;
   return [readFileSync("../LICENSE", "utf8"), ...[...directories].sort().map(licenceOf)].join(line);
 }

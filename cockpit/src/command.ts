@@ -32,7 +32,14 @@ function option(name: string, value: string): string[] {
  */
 export const commandsTo = {
   create({ device, cluster, name, journals, fence, erase, uuid }: NewVolume): Command[] {
-    const options = [...(erase ? ["-O"] : []), ...(uuid ? ["-U", uuid] : []), "-t", `${cluster}:${name}`, "-j", String(journals)];
+    const options = [
+      ...(erase ? ["-O"] : []),
+      ...(uuid ? ["-U", uuid] : []),
+      "-t",
+      `${cluster}:${name}`,
+      "-j",
+      String(journals),
+    ];
     const mkfs = ["mkfs.corral", "-q", ...options, device];
     return fence === DEFAULT_FENCING ? [mkfs] : [mkfs, ["corral", "config", "set", device, "fence", fence]];
   },
@@ -53,7 +60,9 @@ export const commandsTo = {
   ],
   thaw: (directory: string): Command[] => [["corral", "thaw", directory]],
   grow: (target: string): Command[] => [["corral", "grow", target]],
-  addJournals: (target: string, count: number): Command[] => [["corral", "journals", "add", "-j", String(count), target]],
+  addJournals: (target: string, count: number): Command[] => [
+    ["corral", "journals", "add", "-j", String(count), target],
+  ],
   expel: (target: string, node: string): Command[] => [["corral", "node", "expel", "-y", "--", target, node]],
   admit: (target: string, node: string): Command[] => [["corral", "node", "admit", "--", target, node]],
   acknowledge: (target: string, node: string): Command[] => [["corral", "fence", "ack", "-y", "--", target, node]],

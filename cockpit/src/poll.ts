@@ -15,9 +15,11 @@ export interface Polled<Reply = unknown> {
   error: Error | null;
   /** Null unless the poll is stale. Then the age of the reply, or the time spent waiting for the first one. */
   staleMs: number | null;
+  /** True if the reply is stale only because the plugin was hidden, and the next one is not overdue yet. */
+  resuming: boolean;
 }
 
-export const NO_REPLY = { reply: undefined, error: null, staleMs: null };
+export const NO_REPLY = { reply: undefined, error: null, staleMs: null, resuming: false };
 
 /** The interval for a command that runs only when a dialog opens, and after an action. */
 export const ONCE = 86_400_000;
@@ -41,6 +43,7 @@ export class Poll<Reply> {
   // A timeout for `dueAt` would not count the time during which the browser's machine sleeps.
   private readonly ticker = setInterval(() => this.updateAge(), TICK_MS);
   private running: Running | null = null;
+  private startedAt = Date.now();
   private rerun = false;
   private stopped = false;
 
@@ -53,9 +56,9 @@ export class Poll<Reply> {
 
   /** Runs one command at a time. A request that arrives meanwhile causes one more run. */
   readonly refresh = (): void => {
-    this.updateAge();
     if (this.running) this.rerun = true;
     else if (!this.stopped && !window.cockpit.hidden) void this.runOnce();
+    this.updateAge();
   };
 
   stop(): void {
@@ -71,23 +74,26 @@ export class Poll<Reply> {
   }
 
   private updateAge(): void {
-    if (window.cockpit.hidden) return;
-    if (this.state.error || Date.now() > this.dueAt) this.publish({ staleMs: Date.now() - this.repliedAt });
+    const now = Date.now();
+    if (window.cockpit.hidden || (!this.state.error && now <= this.dueAt)) return;
+    const resuming = !this.state.error && this.startedAt > this.dueAt && now - this.startedAt < GRACE_MS;
+    this.publish({ staleMs: now - this.repliedAt, resuming });
   }
 
   private async runOnce(): Promise<void> {
     clearTimeout(this.timer);
     this.rerun = false;
-    const startedAt = Date.now();
+    this.startedAt = Date.now();
     this.running = run(this.command);
     try {
       const reply = await this.parse(this.running);
       this.repliedAt = Date.now();
       // `corral status` takes a failure timeout while a node is silent, so the next run may be as slow as this one.
-      this.dueAt = this.repliedAt + this.intervalMs + Math.min(this.repliedAt - startedAt, 2 * GRACE_MS) + GRACE_MS;
-      this.publish({ reply, error: null, staleMs: null });
+      this.dueAt =
+        this.repliedAt + this.intervalMs + Math.min(this.repliedAt - this.startedAt, 2 * GRACE_MS) + GRACE_MS;
+      this.publish({ reply, error: null, staleMs: null, resuming: false });
     } catch (error) {
-      this.publish({ error: error as Error, staleMs: Date.now() - this.repliedAt });
+      this.publish({ error: error as Error, staleMs: Date.now() - this.repliedAt, resuming: false });
     }
     this.running = null;
     if (!this.stopped) this.timer = setTimeout(this.refresh, this.rerun ? 0 : this.intervalMs);

@@ -47,7 +47,8 @@ export function useHost(): Host {
   if (mounts.reply !== history.sampled) history.activity.add(mounts.reply, Date.now());
   history.sampled = mounts.reply;
 
-  const volumes = mounts.reply !== undefined && fstab ? findVolumes(mounts.reply, fstab, disks.reply, realPaths) : undefined;
+  const volumes =
+    mounts.reply !== undefined && fstab ? findVolumes(mounts.reply, fstab, disks.reply, realPaths) : undefined;
   return { mounts, volumes, activity: history.activity };
 }
 
@@ -70,7 +71,7 @@ export function useHealth(volume: Volume): Health {
   const { mounted, target } = volume;
   const full = usePoll(["corral", "status", "--json", target], mounted ? FAST_MS : SLOW_MS);
   // `corral status` prints nothing if it cannot read the disk, but the mount process may still reply.
-  const local = useLocalStatus(mounted && full.staleMs !== null ? target : null);
+  const local = useLocalStatus(mounted && full.staleMs !== null && !full.resuming ? target : null);
   const status = full.reply === undefined ? null : readStatus(full.reply);
   const events = usePoll(mounted && status?.failedNodes ? ["corral", "events", "--json", target] : null, MEDIUM_MS);
 
@@ -78,7 +79,10 @@ export function useHealth(volume: Volume): Health {
   const evidence: Evidence = {
     volume,
     cluster: full.staleMs === null ? status : null,
-    outage: full.staleMs === null ? null : { error: full.error?.message ?? "", ageMs: full.staleMs, hadReply: !!status },
+    outage:
+      full.staleMs === null || full.resuming
+        ? null
+        : { error: full.error?.message ?? "", ageMs: full.staleMs, hadReply: !!status },
     mount: mountReply === undefined ? null : readMountState(mountReply),
     lostNodes: readLostNodes(freshReply(events)),
   };
@@ -89,7 +93,18 @@ export function useHealth(volume: Volume): Health {
 }
 
 function queryMount(directory: string, columns: string): string[] {
-  return ["findmnt", "--json", "--bytes", "--nocanonicalize", "-t", "fuseblk.corral,fuse.corral", "-o", columns, "--mountpoint", directory];
+  return [
+    "findmnt",
+    "--json",
+    "--bytes",
+    "--nocanonicalize",
+    "-t",
+    "fuseblk.corral,fuse.corral",
+    "-o",
+    columns,
+    "--mountpoint",
+    directory,
+  ];
 }
 
 /**

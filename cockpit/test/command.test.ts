@@ -25,7 +25,15 @@ describe("commands", () => {
   });
 
   it("create a volume and set its fencing method", () => {
-    const volume = { device: "/dev/sdb", cluster: "a", name: "b", journals: 3, fence: "manual", erase: true, uuid: "u" };
+    const volume = {
+      device: "/dev/sdb",
+      cluster: "a",
+      name: "b",
+      journals: 3,
+      fence: "manual",
+      erase: true,
+      uuid: "u",
+    };
     expect(commandsTo.create(volume).map(quoteCommand)).toEqual([
       "mkfs.corral -q -O -U u -t a:b -j 3 /dev/sdb",
       "corral config set /dev/sdb fence manual",

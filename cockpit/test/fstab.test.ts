@@ -5,7 +5,14 @@ import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { quoteCommand } from "../src/command";
 import { type FstabEntry, describeEdit, editFstab, formatLine, parseFstab } from "../src/model/fstab";
-import { type MountForm, directoryError, formOf, formOfEntry, mountCommands, optionsOfProcess } from "../src/model/mountForm";
+import {
+  type MountForm,
+  directoryError,
+  formOf,
+  formOfEntry,
+  mountCommands,
+  optionsOfProcess,
+} from "../src/model/mountForm";
 import { SPECIAL_NAMES } from "./samples";
 
 let directory = "";
@@ -33,7 +40,9 @@ describe("/etc/fstab", () => {
   });
 
   it("gets lines that libmount reads as they were meant", () => {
-    const targets = [...SPECIAL_NAMES, "two\nlines", "tab\t", "back\\040slash", "#"].map((name) => `/${name.replaceAll("/", "")}`);
+    const targets = [...SPECIAL_NAMES, "two\nlines", "tab\t", "back\\040slash", "#"].map(
+      (name) => `/${name.replaceAll("/", "")}`,
+    );
     for (const target of targets) edit("", formatLine({ source: "/dev/sdb", directory: target, options: [] }));
     const read = JSON.parse(execFileSync("findmnt", ["--fstab", "--tab-file", file, "--json"], { encoding: "utf8" }));
     expect(read.filesystems.map((one: { target: string }) => one.target)).toEqual(targets);
@@ -59,7 +68,8 @@ describe("/etc/fstab", () => {
 
 describe("the mount dialog", () => {
   const entry = entryOf("/dev/sdb /m corral services,node=a,noauto,quota=account 0 2");
-  const shown = (commands: string[][] | null) => commands?.map((command) => describeEdit(command) ?? quoteCommand(command));
+  const shown = (commands: string[][] | null) =>
+    commands?.map((command) => describeEdit(command) ?? quoteCommand(command));
   const withEntry = (change: Partial<MountForm>) =>
     shown(mountCommands({ device: entry.source, uuid: "u", entry, form: { ...formOfEntry(entry), ...change } }));
 
@@ -68,14 +78,21 @@ describe("the mount dialog", () => {
   });
 
   it("keeps the entry's other options and fields", () => {
-    expect(withEntry({ quota: true })?.[0]).toBe("mount.corral -o node=a,quota=account,services,quota=on,noauto /dev/sdb /m");
-    expect(withEntry({ directory: "/n" })?.[0]).toBe("mount.corral -o services,node=a,noauto,quota=account /dev/sdb /n");
+    expect(withEntry({ quota: true })?.[0]).toBe(
+      "mount.corral -o node=a,quota=account,services,quota=on,noauto /dev/sdb /m",
+    );
+    expect(withEntry({ directory: "/n" })?.[0]).toBe(
+      "mount.corral -o services,node=a,noauto,quota=account /dev/sdb /n",
+    );
     expect(withEntry({ services: false })?.[0]).toBe("mount.corral -o node=a,quota=account,noauto /dev/sdb /m");
-    expect(withEntry({ atBoot: true })?.[1]).toContain("Add to /etc/fstab: /dev/sdb /m corral services,node=a,quota=account,_netdev 0 2");
+    expect(withEntry({ atBoot: true })?.[1]).toContain(
+      "Add to /etc/fstab: /dev/sdb /m corral services,node=a,quota=account,_netdev 0 2",
+    );
   });
 
   it("adds an entry only for the boot, under a name that survives it", () => {
-    const added = (device: string, atBoot: boolean) => shown(mountCommands({ device, uuid: "u", entry: null, form: formOf("/m", [], atBoot) }))?.[1];
+    const added = (device: string, atBoot: boolean) =>
+      shown(mountCommands({ device, uuid: "u", entry: null, form: formOf("/m", [], atBoot) }))?.[1];
     expect(added("/dev/sdb", false)).toBeUndefined();
     expect(added("/dev/sdb", true)).toBe("# Add to /etc/fstab: UUID=u /m corral _netdev,nofail 0 0");
     expect(added("/dev/mapper/mpatha", true)).toContain(": /dev/mapper/mpatha /m");
@@ -88,6 +105,10 @@ describe("the mount dialog", () => {
   });
 
   it("finds the options of a running mount", () => {
-    expect(optionsOfProcess("mount.corral\0-f\0/dev/sdb\0/m\0-o\0rw,node=a\0-oservices\0")).toEqual(["rw", "node=a", "services"]);
+    expect(optionsOfProcess("mount.corral\0-f\0/dev/sdb\0/m\0-o\0rw,node=a\0-oservices\0")).toEqual([
+      "rw",
+      "node=a",
+      "services",
+    ]);
   });
 });

@@ -11,15 +11,27 @@ type Reply = ReturnType<typeof cluster>;
 
 function healthy(): Reply {
   const reply = cluster(3, 1);
-  for (const node of reply.cluster.nodes) Object.assign(node, { name: `vm${node.slot}`, state: "online", waits_for_operator: false });
+  for (const node of reply.cluster.nodes)
+    Object.assign(node, { name: `vm${node.slot}`, state: "online", waits_for_operator: false });
   return reply;
 }
 
 function evaluate(reply: unknown, overrides: Partial<Evidence> = {}) {
-  const evidence = { volume: VOLUME, cluster: readStatus(reply), mount: readMountState(reply), outage: null, lostNodes: [], ...overrides };
+  const evidence = {
+    volume: VOLUME,
+    cluster: readStatus(reply),
+    mount: readMountState(reply),
+    outage: null,
+    lostNodes: [],
+    ...overrides,
+  };
   const problems = problemsOf(evidence);
   const { label, severity } = summarize(evidence, problems);
-  return { state: `${severity}: ${label}`, titles: problems.map((problem) => problem.title), remedy: problems[0]?.remedy };
+  return {
+    state: `${severity}: ${label}`,
+    titles: problems.map((problem) => problem.title),
+    remedy: problems[0]?.remedy,
+  };
 }
 
 function after(change: (reply: Reply) => void, overrides?: Partial<Evidence>) {
@@ -35,7 +47,10 @@ describe("a volume's health", () => {
     ["warning: Node unhealthy", (reply) => Object.assign(reply.cluster.nodes[1]!, { health: 0 })],
     ["danger: Needs manual fencing", (reply) => Object.assign(reply.cluster.nodes[1]!, { waits_for_operator: true })],
     ["danger: Not quorate", (reply) => (reply.cluster.votes.quorate = false)],
-    ["danger: Fencing fails", (reply) => Object.assign(reply.mount.cluster, { not_fenced: [{ slot: 2, reason: "no reply" }] })],
+    [
+      "danger: Fencing fails",
+      (reply) => Object.assign(reply.mount.cluster, { not_fenced: [{ slot: 2, reason: "no reply" }] }),
+    ],
     ["danger: Blocked", (reply) => (reply.mount.cluster.serving = false)],
     ["danger: Withdrawn", (reply) => (reply.mount.withdrawn = true)],
     ["danger: Rejoining", (reply) => Object.assign(reply, { mount_error: "lost", absence: { reason: "fenced" } })],
@@ -46,15 +61,22 @@ describe("a volume's health", () => {
     ["warning: No redundancy", (reply) => Object.assign(reply.mount, { paths: PATHS.slice(0, 1) })],
     ["danger: No path", (reply) => Object.assign(reply.mount, { paths: PATHS.slice(1) })],
     ["warning: Poor link", (reply) => Object.assign(reply.mount.cluster, { poor_links: [{ trouble: "MTU" }] })],
-    ["warning: Service at risk", (reply) => Object.assign(reply.mount, { service_problems: ["service web: no standby"] })],
+    [
+      "warning: Service at risk",
+      (reply) => Object.assign(reply.mount, { service_problems: ["service web: no standby"] }),
+    ],
     ["warning: Journal damaged", (reply) => Object.assign(reply, { journals: ["damaged"] })],
   ])("is %s", (state, change) => {
     expect(after(change).state).toBe(state);
   });
 
   it("is not green without a current reply", () => {
-    const stale = (error: string) => evaluate(healthy(), { cluster: null, outage: { error, ageMs: 12_000, hadReply: true } });
-    expect(stale("")).toMatchObject({ state: "warning: No reply", titles: ["The cluster's state was last read 12 s ago"] });
+    const stale = (error: string) =>
+      evaluate(healthy(), { cluster: null, outage: { error, ageMs: 12_000, hadReply: true } });
+    expect(stale("")).toMatchObject({
+      state: "warning: No reply",
+      titles: ["The cluster's state was last read 12 s ago"],
+    });
     expect(stale("Input/output error").state).toBe("danger: Disk unreadable");
     expect(evaluate(healthy(), { cluster: null, mount: null }).state).toBe("info: Loading");
   });
@@ -65,9 +87,16 @@ describe("a volume's health", () => {
       reply.cluster.votes = { node: 1, disk: 1, expected: 3, total: 2, quorum: 2, quorate: true };
       for (const node of reply.cluster.nodes.slice(1)) node.state = "offline";
     };
-    const events = [{ event: "node-lost", node: "vm2" }, { event: "node-lost", node: "vm1" }, { event: "node-joined", node: "vm2" }];
-    expect(after(fail, { lostNodes: readLostNodes({ events }) }).titles).toEqual(["Node vm1 has failed and not rejoined"]);
-    for (const lostNodes of [[], ["vm1", "vm2"]]) expect(after(fail, { lostNodes }).titles).toEqual(["1 node has failed and not rejoined"]);
+    const events = [
+      { event: "node-lost", node: "vm2" },
+      { event: "node-lost", node: "vm1" },
+      { event: "node-joined", node: "vm2" },
+    ];
+    expect(after(fail, { lostNodes: readLostNodes({ events }) }).titles).toEqual([
+      "Node vm1 has failed and not rejoined",
+    ]);
+    for (const lostNodes of [[], ["vm1", "vm2"]])
+      expect(after(fail, { lostNodes }).titles).toEqual(["1 node has failed and not rejoined"]);
   });
 
   it("warns if a volume that mounts at boot is not mounted", () => {

@@ -23,27 +23,51 @@ describe("the status", () => {
       const status = readStatus(withoutSome(cluster(5, seed), seed));
       for (const node of status.nodes) expect(node.name).not.toBe("");
     }
-    for (const nothing of [undefined, null, [], "text", 7, { cluster: [] }]) expect(readStatus(nothing).nodes).toEqual([]);
+    for (const nothing of [undefined, null, [], "text", 7, { cluster: [] }])
+      expect(readStatus(nothing).nodes).toEqual([]);
   });
 });
 
 const LSBLK = {
   blockdevices: [
-    { path: "/dev/sda", size: 100, type: "disk", children: [{ path: "/dev/sda1", size: 90, type: "part", mountpoint: "/" }] },
+    {
+      path: "/dev/sda",
+      size: 100,
+      type: "disk",
+      children: [{ path: "/dev/sda1", size: 90, type: "part", mountpoint: "/" }],
+    },
     { path: "/dev/sdb", kname: "sdb", uuid: "u", label: "a:b", size: 200, type: "disk", fstype: "gfs2", model: "LUN " },
-    { path: "/dev/sdc", size: 300, type: "disk", fstype: "mpath_member", children: [{ path: "/dev/mapper/a", size: 300, type: "mpath" }] },
-    { path: "/dev/sdd", size: 300, type: "disk", fstype: "mpath_member", children: [{ path: "/dev/mapper/a", size: 300, type: "mpath" }] },
+    {
+      path: "/dev/sdc",
+      size: 300,
+      type: "disk",
+      fstype: "mpath_member",
+      children: [{ path: "/dev/mapper/a", size: 300, type: "mpath" }],
+    },
+    {
+      path: "/dev/sdd",
+      size: 300,
+      type: "disk",
+      fstype: "mpath_member",
+      children: [{ path: "/dev/mapper/a", size: 300, type: "mpath" }],
+    },
     { path: "/dev/sr0", size: 300, type: "rom" },
   ],
 };
 
 describe("the volumes of a host", () => {
   const ids = (mounts: unknown, fstab: string, realPaths: [string, string][] = []) =>
-    findVolumes(mounts, parseFstab(fstab), LSBLK, new Map(realPaths)).map(({ id, mounted }) => `${id}${mounted ? " mounted" : ""}`);
+    findVolumes(mounts, parseFstab(fstab), LSBLK, new Map(realPaths)).map(
+      ({ id, mounted }) => `${id}${mounted ? " mounted" : ""}`,
+    );
 
   it("are those mounted, those in /etc/fstab and those on its disks, each once", () => {
     const mounts = [{ directory: "/mydata", device: "/dev/sdx" }];
-    expect(ids(mounts, "iscsi://host/target/1 /far corral\n/dev/sdx /mydata/ corral")).toEqual(["/dev/sdb", "/far", "/mydata mounted"]);
+    expect(ids(mounts, "iscsi://host/target/1 /far corral\n/dev/sdx /mydata/ corral")).toEqual([
+      "/dev/sdb",
+      "/far",
+      "/mydata mounted",
+    ]);
     expect(ids([{ directory: "/b", device: "/dev/sdb" }], "")).toEqual(["/b mounted"]);
     expect(findVolumes(undefined, [], undefined, new Map())).toEqual([]);
   });
@@ -51,7 +75,9 @@ describe("the volumes of a host", () => {
   it("are recognized under any name in /etc/fstab", () => {
     for (const source of ["UUID=u", 'UUID="u"', "LABEL=a:b", "/dev/disk/by-id/x"])
       expect(ids([], `${source} /m corral`, [["/dev/disk/by-id/x", "/dev/sdb"]])).toEqual(["/m"]);
-    expect(ids([{ directory: "/real", device: "/dev/sdb" }], "UUID=u /link corral", [["/link", "/real"]])).toEqual(["/real mounted"]);
+    expect(ids([{ directory: "/real", device: "/dev/sdb" }], "UUID=u /link corral", [["/link", "/real"]])).toEqual([
+      "/real mounted",
+    ]);
   });
 
   it("can be created on unused disks", () => {
@@ -62,10 +88,20 @@ describe("the volumes of a host", () => {
   });
 
   it("can be created where doctor finds no problem but the missing volume", () => {
-    const empty = { findings: [{ check: "volume", severity: "problem" }, { check: "clock", severity: "warning" }] };
+    const empty = {
+      findings: [
+        { check: "volume", severity: "problem" },
+        { check: "clock", severity: "warning" },
+      ],
+    };
     expect(findingsForNewVolume(empty, true).map((finding) => finding.check)).toEqual(["clock"]);
     expect(holdsVolume(empty)).toBe(false);
-    const other = { findings: [{ check: "clock", severity: "warning" }, { check: "reservations", severity: "problem" }] };
+    const other = {
+      findings: [
+        { check: "clock", severity: "warning" },
+        { check: "reservations", severity: "problem" },
+      ],
+    };
     expect(findingsForNewVolume(other, true).map((finding) => finding.check)).toEqual(["reservations", "clock"]);
     expect(findingsForNewVolume(other, false).map((finding) => finding.check)).toEqual(["clock"]);
     expect(holdsVolume(other)).toBe(true);
@@ -112,26 +148,48 @@ describe("the waits", () => {
         { slot: 0, granted: "EX", requested: null },
         { slot: 1, requested: "PR", for_ms: 10, waits_for: [{ slot: 0 }] },
       ],
-      ranges: [{ slot: 1, process: 9, waiting: true, mode: "write", first: 0, last: 5, for_ms: 99, waits_for: [{ slot: 5 }] }],
+      ranges: [
+        { slot: 1, process: 9, waiting: true, mode: "write", first: 0, last: 5, for_ms: 99, waits_for: [{ slot: 5 }] },
+      ],
     };
     expect(readWaits({ names: { 0: "one", 1: "two" }, resources: [resource] })).toEqual([
-      { waiter: "two, process 9", resource: "inode 77", mode: "bytes 0 to 5, write lock", forMs: 99, blockers: ["node 5"] },
-      { waiter: "two", resource: "inode 77", mode: "shared (PR)", forMs: 10, blockers: ["one", "the replay of node 2's journal"] },
+      {
+        waiter: "two, process 9",
+        resource: "inode 77",
+        mode: "bytes 0 to 5, write lock",
+        forMs: 99,
+        blockers: ["node 5"],
+      },
+      {
+        waiter: "two",
+        resource: "inode 77",
+        mode: "shared (PR)",
+        forMs: 10,
+        blockers: ["one", "the replay of node 2's journal"],
+      },
     ]);
     const whole = { slot: 1, process: 9, waiting: true, mode: "write", first: 0, last: 9223372036854775807 };
-    expect(readWaits({ resources: [{ path: "/a", ranges: [whole] }] })[0]).toMatchObject({ resource: "/a", mode: "whole file, write lock" });
+    expect(readWaits({ resources: [{ path: "/a", ranges: [whole] }] })[0]).toMatchObject({
+      resource: "/a",
+      mode: "whole file, write lock",
+    });
     expect(readWaits(undefined)).toEqual([]);
   });
 });
 
 describe("a service", () => {
-  const stored = readDefinition({ definition: { command: "a\nb", addresses: ["10.0.0.1/24"], prefer: ["x"], check: "true", stop_limit_s: 10 } })!;
+  const stored = readDefinition({
+    definition: { command: "a\nb", addresses: ["10.0.0.1/24"], prefer: ["x"], check: "true", stop_limit_s: 10 },
+  })!;
 
   it("is edited by options for the changed fields only", () => {
     expect(changedOptions(stored, { ...stored, prefer: " x, " })).toEqual([]);
     expect(changedOptions(stored, { ...stored, check: "", prefer: "y, x" })).toEqual(["--prefer=y,x", "--check", ""]);
     expect(changedOptions(stored, { ...stored, command: "", unit: "a.service" })).toEqual(["--unit=a.service"]);
-    expect(changedOptions(EMPTY_DEFINITION, { ...EMPTY_DEFINITION, address: "a/1, b/2" })).toEqual(["--address=a/1", "--address=b/2"]);
+    expect(changedOptions(EMPTY_DEFINITION, { ...EMPTY_DEFINITION, address: "a/1, b/2" })).toEqual([
+      "--address=a/1",
+      "--address=b/2",
+    ]);
   });
 
   it("can move to its standby nodes, or to any other member of an older cluster", () => {
@@ -163,7 +221,14 @@ describe("the space", () => {
 describe("the timeline", () => {
   const events = [
     { event: "node-lost", node: "two", by: "one", time_ms: 100 },
-    { event: "recovered", node: "two", by: "one", time_ms: 900, phases_ms: { fence: 300, replay: 100 }, blocks_replayed: 1 },
+    {
+      event: "recovered",
+      node: "two",
+      by: "one",
+      time_ms: 900,
+      phases_ms: { fence: 300, replay: 100 },
+      blocks_replayed: 1,
+    },
     { event: "constructor", node: "x", time_ms: 950 },
   ];
 

@@ -45,12 +45,12 @@ describe("a reply", () => {
     expect(polled).toMatchObject({ reply: 1, staleMs: 2000, error: { message: "no disk" } });
     await vi.advanceTimersByTimeAsync(2000);
     await exit("2");
-    expect(polled).toEqual({ reply: 2, staleMs: null, error: null });
+    expect(polled).toEqual({ reply: 2, staleMs: null, error: null, resuming: false });
   });
 
   it("ages while the command hangs", async () => {
     await vi.advanceTimersByTimeAsync(28_000);
-    expect(polled).toEqual({ reply: 1, staleMs: 30_000, error: null });
+    expect(polled).toEqual({ reply: 1, staleMs: 30_000, error: null, resuming: false });
   });
 
   it("is stale as soon as a hidden plugin is shown again", async () => {
@@ -59,7 +59,9 @@ describe("a reply", () => {
     await vi.advanceTimersByTimeAsync(60_000);
     cockpit.hidden = false;
     poll.refresh();
-    expect(polled).toMatchObject({ reply: 2, staleMs: 60_000 });
+    expect(polled).toMatchObject({ reply: 2, staleMs: 60_000, resuming: true });
+    await vi.advanceTimersByTimeAsync(5000);
+    expect(polled).toMatchObject({ staleMs: 65_000, resuming: false });
   });
 
   it("counts even if the exit status reports an unhealthy volume", async () => {

@@ -1,7 +1,8 @@
 /** Canned output of every command that the plugin runs, for a large cluster. */
 import { PATHS, SPECIAL_NAMES, cluster } from "./samples";
 
-const range = <T>(count: number, make: (index: number) => T) => Array.from({ length: count }, (_, index) => make(index));
+const range = <T>(count: number, make: (index: number) => T) =>
+  Array.from({ length: count }, (_, index) => make(index));
 
 const WAITS = { slot: 1, requested: "EX", for_ms: 12_345, waits_for: [{ slot: 0 }, { slot: 2 }] };
 
@@ -37,7 +38,12 @@ export function repliesOf(nodes: number): Record<string, unknown> {
     },
     "fence-status": {
       way: "persistent reservations",
-      keys: status.cluster.nodes.map(({ key, name }, index) => ({ key, node: name, paths: 2, stale: index % 20 === 19 })),
+      keys: status.cluster.nodes.map(({ key, name }, index) => ({
+        key,
+        node: name,
+        paths: 2,
+        stale: index % 20 === 19,
+      })),
       unregistered: [],
     },
     "quota-report": {

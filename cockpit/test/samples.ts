@@ -2,7 +2,14 @@
 const STATES = ["online", "silent", "not recovered", "offline", "joining", "leaving"];
 
 /** Names from other hosts that have a meaning in HTML, in a shell or as an option. */
-export const SPECIAL_NAMES = ["<img src=x onerror=alert(1)>", "$(reboot)", "a'; rm -rf / #", "--yes", "\u202Etxt.exe", "&amp;"];
+export const SPECIAL_NAMES = [
+  "<img src=x onerror=alert(1)>",
+  "$(reboot)",
+  "a'; rm -rf / #",
+  "--yes",
+  "\u202Etxt.exe",
+  "&amp;",
+];
 
 /** A multipath device that has lost one of its two paths. */
 export const PATHS = [
@@ -33,7 +40,14 @@ export function cluster(nodes: number, seed: number) {
       view: { members: states.map((_, slot) => slot) },
       expelled: [SPECIAL_NAMES[1]],
       problems: [],
-      votes: { node: nodes, disk: nodes - 1, expected: 2 * nodes - 1, total: 2 * nodes - 1, quorum: nodes, quorate: true },
+      votes: {
+        node: nodes,
+        disk: nodes - 1,
+        expected: 2 * nodes - 1,
+        total: 2 * nodes - 1,
+        quorum: nodes,
+        quorate: true,
+      },
       nodes: states.map((state, slot) => ({
         slot,
         state,

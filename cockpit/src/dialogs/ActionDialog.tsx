@@ -97,7 +97,9 @@ export function ActionDialog(props: Props) {
       <ModalBody>
         <Form onSubmit={submit}>
           {children}
-          {agreement && <Checkbox id="agreement" label={agreement} isChecked={ticked} onChange={(_, now) => setTicked(now)} />}
+          {agreement && (
+            <Checkbox id="agreement" label={agreement} isChecked={ticked} onChange={(_, now) => setTicked(now)} />
+          )}
           {remaining && (
             <FormGroup label="Equivalent command">
               <Commands commands={remaining} />

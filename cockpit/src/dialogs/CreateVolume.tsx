@@ -24,7 +24,8 @@ function describeDisk(disk: Disk): string {
 }
 
 function DiskCheck({ doctor, withReservations }: { doctor: Polled; withReservations: boolean }) {
-  if (doctor.error) return <Alert isInline variant="danger" title="The disk cannot be checked" children={doctor.error.message} />;
+  if (doctor.error)
+    return <Alert isInline variant="danger" title="The disk cannot be checked" children={doctor.error.message} />;
   if (doctor.reply === undefined) return <Spinner size="md" aria-label="Checking the disk" />;
   const findings = findingsForNewVolume(doctor.reply, withReservations);
   const problem = findings.some((finding) => finding.severity === "problem");
@@ -55,8 +56,11 @@ function isSuitable(doctor: Polled, withReservations: boolean): boolean {
 /** A random UUID (RFC 9562, version 4). crypto.randomUUID() is missing if Cockpit is served without TLS. */
 function randomUuid(): string {
   const random = crypto.getRandomValues(new Uint8Array(36));
-  const digit = (kind: string, index: number) => (kind === "x" ? (random[index] ?? 0) % 16 : 8 + ((random[index] ?? 0) % 4));
-  return "xxxxxxxx-xxxx-4xxx-yxxx-xxxxxxxxxxxx".replaceAll(/[xy]/g, (kind, index: number) => digit(kind, index).toString(16));
+  const digit = (kind: string, index: number) =>
+    kind === "x" ? (random[index] ?? 0) % 16 : 8 + ((random[index] ?? 0) % 4);
+  return "xxxxxxxx-xxxx-4xxx-yxxx-xxxxxxxxxxxx".replaceAll(/[xy]/g, (kind, index: number) =>
+    digit(kind, index).toString(16),
+  );
 }
 
 interface FieldsProps {
@@ -64,9 +68,11 @@ interface FieldsProps {
   onChange: (part: Partial<NewVolume>) => void;
   disks: Disk[];
   doctor: Polled;
+  /** The disk holds data. */
+  overwrites: boolean;
 }
 
-function VolumeFields({ volume, onChange, disks, doctor }: FieldsProps) {
+function VolumeFields({ volume, onChange, disks, doctor, overwrites }: FieldsProps) {
   const [choice, setChoice] = useState("");
   // The consent to erase a disk does not carry over to another one.
   const setDevice = (device: string) => onChange({ device, erase: false });
@@ -87,9 +93,19 @@ function VolumeFields({ volume, onChange, disks, doctor }: FieldsProps) {
         ]}
       />
       {choice === OTHER && (
-        <TextField label="Device" value={volume.device} onChange={setDevice} help="Such as /dev/disk/by-id/..., or iscsi://HOST/TARGET/LUN" />
+        <TextField
+          label="Device"
+          value={volume.device}
+          onChange={setDevice}
+          help="Such as /dev/disk/by-id/..., or iscsi://HOST/TARGET/LUN"
+        />
       )}
-      {isDevice(volume.device.trim()) && <DiskCheck doctor={doctor} withReservations={volume.fence === DEFAULT_FENCING} />}
+      {isDevice(volume.device.trim()) && (
+        <DiskCheck doctor={doctor} withReservations={volume.fence === DEFAULT_FENCING} />
+      )}
+      {overwrites && (
+        <CheckField label="Erase all data on the disk" value={volume.erase} onChange={(erase) => onChange({ erase })} />
+      )}
       <div className="form-columns">
         <TextField label="Cluster" value={volume.cluster} onChange={(cluster) => onChange({ cluster })} />
         <TextField label="Volume" value={volume.name} onChange={(name) => onChange({ name })} />
@@ -100,13 +116,26 @@ function VolumeFields({ volume, onChange, disks, doctor }: FieldsProps) {
           onChange={(journals) => onChange({ journals: Number(journals) })}
           help="Each node needs one journal. You can add more later."
         />
-        <ChoiceField label="Fencing method" value={volume.fence} onChange={(fence) => onChange({ fence })} choices={FENCING} />
+        <ChoiceField
+          label="Fencing method"
+          value={volume.fence}
+          onChange={(fence) => onChange({ fence })}
+          choices={FENCING}
+        />
       </div>
     </>
   );
 }
 
-const DEFAULTS: NewVolume = { device: "", cluster: "", name: "", journals: 5, fence: DEFAULT_FENCING, erase: false, uuid: "" };
+const DEFAULTS: NewVolume = {
+  device: "",
+  cluster: "",
+  name: "",
+  journals: 5,
+  fence: DEFAULT_FENCING,
+  erase: false,
+  uuid: "",
+};
 
 export function CreateVolume() {
   const disks = freeDisks(usePoll(LSBLK, ONCE).reply);
@@ -120,7 +149,8 @@ export function CreateVolume() {
   const { device, cluster, name, uuid } = volume;
 
   const doctor = usePoll(isDevice(device) && !formatted ? ["corral", "doctor", "--json", device] : null, ONCE);
-  const overwrites = !formatted && (disks.some((disk) => disk.device === device && disk.holds) || holdsVolume(doctor.reply));
+  const overwrites =
+    !formatted && (disks.some((disk) => disk.device === device && disk.holds) || holdsVolume(doctor.reply));
   const valid = isSuitable(doctor, volume.fence === DEFAULT_FENCING) && cluster && name && volume.journals > 0;
   const ready = formatted || (valid && (volume.erase || !overwrites));
 
@@ -138,9 +168,19 @@ export function CreateVolume() {
       commands={ready && afterwards ? [...commandsTo.create(volume), ...afterwards] : null}
     >
       {formatted ? (
-        <Alert isInline variant="info" title={`${device} is now formatted as ${cluster}:${name}, and is not formatted again.`} />
+        <Alert
+          isInline
+          variant="info"
+          title={`${device} is now formatted as ${cluster}:${name}, and is not formatted again.`}
+        />
       ) : (
-        <VolumeFields volume={typed} onChange={(part) => setTyped({ ...typed, ...part })} disks={disks} doctor={doctor} />
+        <VolumeFields
+          volume={typed}
+          onChange={(part) => setTyped({ ...typed, ...part })}
+          disks={disks}
+          doctor={doctor}
+          overwrites={overwrites}
+        />
       )}
       <TextField
         label="Mount point"
@@ -150,7 +190,6 @@ export function CreateVolume() {
         error={error}
       />
       {directory !== "" && <MountOptionFields form={form} onChange={setForm} />}
-      {overwrites && <CheckField label="Erase all data on the disk" value={typed.erase} onChange={(erase) => setTyped({ ...typed, erase })} />}
     </ActionDialog>
   );
 }

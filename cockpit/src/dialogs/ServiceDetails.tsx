@@ -3,7 +3,14 @@ import { Alert, Button, Modal, ModalBody, ModalFooter, ModalHeader, Title } from
 import { type UIEvent, useLayoutEffect, useRef } from "react";
 import { dateTime } from "../format";
 import { texts } from "../json";
-import { type Definition, type LogLine, readDefinition, readLog, readService, severityOfService } from "../model/services";
+import {
+  type Definition,
+  type LogLine,
+  readDefinition,
+  readLog,
+  readService,
+  severityOfService,
+} from "../model/services";
 import { usePoll } from "../poll";
 import { type Fact, Facts, Name, StateLabel, WithReply } from "../views/parts";
 import { useDialogs } from "./context";
@@ -19,7 +26,17 @@ function factsOf(definition: Definition): Fact[] {
     definition.unit ? ["Unit", definition.unit] : ["Command", code(definition.command)],
     ["Addresses", `${definition.address || "none"}${definition.interface && ` on ${definition.interface}`}`],
     ["Preferred nodes", definition.prefer || "none"],
-    ["Health check", definition.check ? <>{code(definition.check)}{schedule}</> : "none"],
+    [
+      "Health check",
+      definition.check ? (
+        <>
+          {code(definition.check)}
+          {schedule}
+        </>
+      ) : (
+        "none"
+      ),
+    ],
     ["Time limits", `${definition["start-limit"]} s to start, ${definition["stop-limit"]} s to stop`],
   ];
 }
@@ -29,18 +46,30 @@ function Summary({ reply }: { reply: unknown }) {
   const definition = readDefinition(reply);
   const state = (
     <>
-      <StateLabel severity={severityOfService(service)}>{service.state}</StateLabel> {service.node && <>on <Name>{service.node}</Name></>}
+      <StateLabel severity={severityOfService(service)}>{service.state}</StateLabel>{" "}
+      {service.node && (
+        <>
+          on <Name>{service.node}</Name>
+        </>
+      )}
     </>
   );
   const unready = service.unready.map(([node, reason]) => `${node}: ${reason}`).join("\n");
-  const facts: Fact[] = [["State", state], ["Standby nodes", service.standby.join(", ") || "none"]];
+  const facts: Fact[] = [
+    ["State", state],
+    ["Standby nodes", service.standby.join(", ") || "none"],
+  ];
   if (unready) facts.push(["Cannot run on", <span className="multiline">{unready}</span>]);
   return (
     <>
       {service.problems.map((problem) => (
         <Alert key={problem} isInline isPlain variant="warning" title={problem} />
       ))}
-      <Facts facts={[...facts, ...(definition ? factsOf(definition) : [])]} isHorizontal horizontalTermWidthModifier={{ sm: "16ch" }} />
+      <Facts
+        facts={[...facts, ...(definition ? factsOf(definition) : [])]}
+        isHorizontal
+        horizontalTermWidthModifier={{ sm: "16ch" }}
+      />
     </>
   );
 }
@@ -88,7 +117,13 @@ export function ServiceDetails({ directory, name }: { directory: string; name: s
             {(reply) => (
               <>
                 {texts(reply, "unreachable").map((node) => (
-                  <Alert key={node} isInline isPlain variant="warning" title={`The lines of ${node} are missing: it does not respond.`} />
+                  <Alert
+                    key={node}
+                    isInline
+                    isPlain
+                    variant="warning"
+                    title={`The lines of ${node} are missing: it does not respond.`}
+                  />
                 ))}
                 <Log lines={readLog(reply)} />
               </>

@@ -34,7 +34,14 @@ export function TextField({ label, value, onChange, help, error, type }: Props &
   const id = useId();
   return (
     <FormGroup label={label} fieldId={id}>
-      <TextInput id={id} type={type} min={0} value={value} validated={error ? "error" : "default"} onChange={(_, typed) => onChange(typed)} />
+      <TextInput
+        id={id}
+        type={type}
+        min={0}
+        value={value}
+        validated={error ? "error" : "default"}
+        onChange={(_, typed) => onChange(typed)}
+      />
       <Help help={help} error={error} />
     </FormGroup>
   );
@@ -46,14 +53,29 @@ export function ScriptField({ label, value, onChange, help }: Props) {
   const rows = Math.min(8, value.split("\n").length + 1);
   return (
     <FormGroup label={label} fieldId={id}>
-      <TextArea id={id} rows={rows} resizeOrientation="vertical" spellCheck={false} value={value} onChange={(_, typed) => onChange(typed)} />
+      <TextArea
+        id={id}
+        rows={rows}
+        resizeOrientation="vertical"
+        spellCheck={false}
+        value={value}
+        onChange={(_, typed) => onChange(typed)}
+      />
       <Help help={help} />
     </FormGroup>
   );
 }
 
 export function CheckField({ label, value, onChange, help }: Props<boolean>) {
-  return <Checkbox id={useId()} label={label} description={help} isChecked={value} onChange={(_, ticked) => onChange(ticked)} />;
+  return (
+    <Checkbox
+      id={useId()}
+      label={label}
+      description={help}
+      isChecked={value}
+      onChange={(_, ticked) => onChange(ticked)}
+    />
+  );
 }
 
 export function ChoiceField({ label, value, onChange, help, choices }: Props & { choices: [string, string][] }) {

@@ -30,9 +30,15 @@ interface FieldsProps {
 export function MountOptionFields({ form, onChange }: FieldsProps) {
   return (
     <>
-      <CheckField label="Mount at boot" value={form.atBoot} onChange={(atBoot) => onChange({ ...form, atBoot })} />
-      <CheckField label="Run the services defined on the volume" value={form.services} onChange={(services) => onChange({ ...form, services })} />
-      <CheckField label="Enforce quotas" value={form.quota} onChange={(quota) => onChange({ ...form, quota })} />
+      <div className="checkboxes">
+        <CheckField label="Mount at boot" value={form.atBoot} onChange={(atBoot) => onChange({ ...form, atBoot })} />
+        <CheckField
+          label="Run the services defined on the volume"
+          value={form.services}
+          onChange={(services) => onChange({ ...form, services })}
+        />
+        <CheckField label="Enforce quotas" value={form.quota} onChange={(quota) => onChange({ ...form, quota })} />
+      </div>
       <TextField
         label="Other options"
         value={form.others}
@@ -75,7 +81,11 @@ export function MountVolume({ volume }: { volume?: Volume }) {
       onSuccess={() => location.volume && showVolume(directory)}
       commands={mount ? [...commandsTo.makeDirectory(directory), ...mount] : null}
     >
-      {entry && <Content>The fields show the volume's entry in /etc/fstab. Changes are saved there once the mount has succeeded.</Content>}
+      {entry && (
+        <Content>
+          The fields show the volume's entry in /etc/fstab. Changes are saved there once the mount has succeeded.
+        </Content>
+      )}
       {!entry && listed && (
         <Alert
           isInline
@@ -84,19 +94,35 @@ export function MountVolume({ volume }: { volume?: Volume }) {
           actionLinks={<AlertActionLink onClick={() => adopt(listed)}>Use that entry and its options</AlertActionLink>}
         />
       )}
-      <TextField label="Device" value={device} onChange={setDevice} help="A block device, UUID=..., an image file or iscsi://HOST/TARGET/LUN" />
-      <TextField label="Mount point" value={form.directory} onChange={(typed) => setForm({ ...form, directory: typed })} error={error} />
+      <TextField
+        label="Device"
+        value={device}
+        onChange={setDevice}
+        help="A block device, UUID=..., an image file or iscsi://HOST/TARGET/LUN"
+      />
+      <TextField
+        label="Mount point"
+        value={form.directory}
+        onChange={(typed) => setForm({ ...form, directory: typed })}
+        error={error}
+      />
       <MountOptionFields form={form} onChange={setForm} />
     </ActionDialog>
   );
 }
 
 /** The commands that clear the way for a new mount, or why there are none. mount.corral detaches a dead mount itself. */
-function removalOf(directory: string, failure: MountState["failure"], process: MountProcess | null): Command[] | string {
+function removalOf(
+  directory: string,
+  failure: MountState["failure"],
+  process: MountProcess | null,
+): Command[] | string {
   if (failure === "dead") return [];
   if (failure === "withdrawn") return commandsTo.unmount(directory);
   if (failure !== "hung") return "The mount process responds again, so there is no need to mount again.";
-  return process ? commandsTo.kill(process.pid) : "The mount process was not found. Kill it on the host, then try again.";
+  return process
+    ? commandsTo.kill(process.pid)
+    : "The mount process was not found. Kill it on the host, then try again.";
 }
 
 /** Follows the state of the mount while it is open, so that it never kills a process that has recovered. */
@@ -119,7 +145,8 @@ export function MountAgain({ volume }: { volume: Volume }) {
     setForm(formOf(directory, process?.options ?? [], false));
     setOptionsLost(!process);
   }
-  const mount = form && uuid !== undefined && mountCommands({ device: entry?.source ?? volume.device, uuid, form, entry });
+  const mount =
+    form && uuid !== undefined && mountCommands({ device: entry?.source ?? volume.device, uuid, form, entry });
   const kills = failure === "hung" && !!process;
   return (
     <ActionDialog
@@ -131,8 +158,8 @@ export function MountAgain({ volume }: { volume: Volume }) {
       commands={mount && Array.isArray(removal) ? [...removal, ...mount] : null}
     >
       <Content>
-        A new mount replaces the failed one. Files that are open in <Name>{directory}</Name> keep failing until applications
-        reopen them. Synced data is safe.
+        A new mount replaces the failed one. Files that are open in <Name>{directory}</Name> keep failing until
+        applications reopen them. Synced data is safe.
       </Content>
       {kills && (
         <Alert isInline variant="warning" title={`This kills the mount process (PID ${process.pid})`}>
@@ -140,8 +167,19 @@ export function MountAgain({ volume }: { volume: Volume }) {
         </Alert>
       )}
       {typeof removal === "string" && <Alert isInline variant="info" title={removal} />}
-      {removal === null && (local.error ? <Content>{local.error.message}</Content> : <Spinner size="md" aria-label="Checking the mount" />)}
-      {optionsLost && <Alert isInline variant="info" title="The volume is not in /etc/fstab, so its former options are unknown. Enter them again." />}
+      {removal === null &&
+        (local.error ? (
+          <Content>{local.error.message}</Content>
+        ) : (
+          <Spinner size="md" aria-label="Checking the mount" />
+        ))}
+      {optionsLost && (
+        <Alert
+          isInline
+          variant="info"
+          title="The volume is not in /etc/fstab, so its former options are unknown. Enter them again."
+        />
+      )}
       {form && <MountOptionFields form={form} onChange={setForm} />}
     </ActionDialog>
   );
@@ -158,8 +196,9 @@ export function UnmountVolume({ volume }: { volume: Volume }) {
       commands={commandsTo.unmount(directory)}
     >
       <Content>
-        This host leaves the cluster, and its services move to other nodes. The unmount fails while processes have files open
-        in <Name>{directory}</Name>.{entry && mountsAtBoot(entry.options) && " The next boot mounts the volume again."}
+        This host leaves the cluster, and its services move to other nodes. The unmount fails while processes have files
+        open in <Name>{directory}</Name>.
+        {entry && mountsAtBoot(entry.options) && " The next boot mounts the volume again."}
       </Content>
     </ActionDialog>
   );
@@ -174,7 +213,8 @@ export function AddToFstab({ volume }: { volume: Volume }) {
   const uuid = useUuid(device);
   const error = directoryError({ form: formOf(directory, [], true), entry: null }, fstab ?? []);
   const known = fstab && process && device && uuid !== undefined;
-  const line = known && formatLine({ source: stableSource(device, uuid), directory, options: newEntryOptions(process.options) });
+  const line =
+    known && formatLine({ source: stableSource(device, uuid), directory, options: newEntryOptions(process.options) });
   return (
     <ActionDialog
       title="Mount at boot"
@@ -182,8 +222,12 @@ export function AddToFstab({ volume }: { volume: Volume }) {
       done={`${directory} will be mounted at boot.`}
       commands={line && !error ? [editFstab("", line)] : null}
     >
-      <Content>The volume is added to /etc/fstab with its current options. The boot continues if the mount fails.</Content>
-      {process === null && <Alert isInline variant="warning" title="The mount process was not found, so its options are unknown." />}
+      <Content>
+        The volume is added to /etc/fstab with its current options. The boot continues if the mount fails.
+      </Content>
+      {process === null && (
+        <Alert isInline variant="warning" title="The mount process was not found, so its options are unknown." />
+      )}
       {error && <Alert isInline variant="warning" title={error} />}
     </ActionDialog>
   );

@@ -20,8 +20,8 @@ export function ExpelNode({ target, node }: Props) {
       commands={commandsTo.expel(target, node)}
     >
       <Content>
-        The other nodes fence <Name>{node}</Name> even if it is alive. Its applications get I/O errors, and it
-        cannot rejoin until you admit it.
+        The other nodes fence <Name>{node}</Name> even if it is alive. Its applications get I/O errors, and it cannot
+        rejoin until you admit it.
       </Content>
     </ActionDialog>
   );
@@ -53,9 +53,9 @@ export function AcknowledgeFencing({ target, node }: Props) {
       commands={commandsTo.acknowledge(target, node)}
     >
       <Content>
-        After you confirm, the other nodes replay the journal of <Name>{node}</Name>. Its host must be powered off, rebooted
-        since its last heartbeat, or disconnected from the disk until its next reboot. <strong>If it can still write, the
-        volume will be corrupted.</strong>
+        After you confirm, the other nodes replay the journal of <Name>{node}</Name>. Its host must be powered off,
+        rebooted since its last heartbeat, or disconnected from the disk until its next reboot.{" "}
+        <strong>If it can still write, the volume will be corrupted.</strong>
       </Content>
     </ActionDialog>
   );

@@ -8,7 +8,13 @@ import { Name } from "../views/parts";
 import { ActionDialog } from "./ActionDialog";
 import { ChoiceField, ScriptField, TextField } from "./fields";
 
-function DefinitionFields({ definition, onChange }: { definition: Definition; onChange: (changed: Definition) => void }) {
+function DefinitionFields({
+  definition,
+  onChange,
+}: {
+  definition: Definition;
+  onChange: (changed: Definition) => void;
+}) {
   const [kind, setKind] = useState(definition.unit ? "unit" : "command");
   const [expanded, setExpanded] = useState(false);
   const field = (option: keyof Definition) => ({
@@ -32,14 +38,34 @@ function DefinitionFields({ definition, onChange }: { definition: Definition; on
       />
       {kind === "unit" && <TextField label="Unit" {...field("unit")} help="Such as nginx.service" />}
       {kind === "command" && <ScriptField label="Command" {...field("command")} help="Runs as root through sh -c." />}
-      <TextField label="Addresses" {...field("address")} help="Optional. Comma-separated floating addresses, such as 10.0.0.100/24." />
-      <TextField label="Preferred nodes" {...field("prefer")} help="Optional. Comma-separated, in order of preference." />
-      <ScriptField label="Health check" {...field("check")} help="Optional. A command that exits with 0 if the service is healthy." />
-      <ExpandableSection toggleText="Interface and time limits" isExpanded={expanded} onToggle={(_, now) => setExpanded(now)}>
+      <TextField
+        label="Addresses"
+        {...field("address")}
+        help="Optional. Comma-separated floating addresses, such as 10.0.0.100/24."
+      />
+      <TextField
+        label="Preferred nodes"
+        {...field("prefer")}
+        help="Optional. Comma-separated, in order of preference."
+      />
+      <ScriptField
+        label="Health check"
+        {...field("check")}
+        help="Optional. A command that exits with 0 if the service is healthy."
+      />
+      <ExpandableSection
+        toggleText="Interface and time limits"
+        isExpanded={expanded}
+        onToggle={(_, now) => setExpanded(now)}
+      >
         <div className="form-columns">
           <TextField label="Interface" {...field("interface")} help="By default, the one in the address's subnet" />
           <TextField label="Check interval" {...field("check-interval")} help="Seconds between health checks" />
-          <TextField label="Check failures" {...field("check-failures")} help="Consecutive failures before a failover" />
+          <TextField
+            label="Check failures"
+            {...field("check-failures")}
+            help="Consecutive failures before a failover"
+          />
           <TextField label="Start limit" {...field("start-limit")} help="Seconds for the first check to pass" />
           <TextField label="Stop limit" {...field("stop-limit")} help="Seconds from SIGTERM to SIGKILL" />
         </div>
@@ -82,7 +108,11 @@ export function EditService({ directory, name }: Props) {
   // The stored definition is read again after a failed attempt, which may have changed it.
   const definition = stored && { ...stored, ...edits };
   const change = (changed: Definition) =>
-    setEdits(Object.fromEntries(Object.entries(changed).filter(([option, typed]) => typed !== stored?.[option as keyof Definition])));
+    setEdits(
+      Object.fromEntries(
+        Object.entries(changed).filter(([option, typed]) => typed !== stored?.[option as keyof Definition]),
+      ),
+    );
   const options = stored && definition && isComplete(definition) ? changedOptions(stored, definition) : [];
   return (
     <ActionDialog

@@ -17,9 +17,7 @@ export function FreezeVolume({ directory }: { directory: string }) {
       done="The volume is frozen."
       commands={Number(minutes) >= 0 ? commandsTo.freeze(directory, Math.floor(Number(minutes))) : null}
     >
-      <Content>
-        Writes block on all nodes until the thaw, so that you can take a consistent snapshot.
-      </Content>
+      <Content>Writes block on all nodes until the thaw, so that you can take a consistent snapshot.</Content>
       <TextField
         label="Thaw automatically after (minutes)"
         type="number"
@@ -33,7 +31,12 @@ export function FreezeVolume({ directory }: { directory: string }) {
 
 export function ThawVolume({ directory }: { directory: string }) {
   return (
-    <ActionDialog title="Thaw the volume" verb="Thaw" done="The volume is thawed." commands={commandsTo.thaw(directory)}>
+    <ActionDialog
+      title="Thaw the volume"
+      verb="Thaw"
+      done="The volume is thawed."
+      commands={commandsTo.thaw(directory)}
+    >
       <Content>Blocked writes resume on all nodes.</Content>
     </ActionDialog>
   );
@@ -41,10 +44,12 @@ export function ThawVolume({ directory }: { directory: string }) {
 
 function Growth({ reply }: { reply: unknown }) {
   const size = (field: string) => bytes(number(reply, field) * number(reply, "block_size"));
-  if (number(reply, "groups") === 0) return <Content>There is nothing to add: the volume already fills its disk.</Content>;
+  if (number(reply, "groups") === 0)
+    return <Content>There is nothing to add: the volume already fills its disk.</Content>;
   return (
     <Content>
-      {size("blocks")} would be added, for a total of {size("total_blocks")}. Every node must see the new disk size first.
+      {size("blocks")} would be added, for a total of {size("total_blocks")}. Every node must see the new disk size
+      first.
     </Content>
   );
 }
@@ -122,7 +127,12 @@ export function SetQuota({ target, known }: { target: string; known?: Account })
         onChange={(_, ticked) => setKind(ticked ? "group" : "user")}
       />
       <TextField label="Name or ID" value={account} onChange={setAccount} />
-      <TextField label="Limit" value={limit} onChange={setLimit} help="Such as 10G, or 0 for unlimited. Leave it empty to keep the current limit." />
+      <TextField
+        label="Limit"
+        value={limit}
+        onChange={setLimit}
+        help="Such as 10G, or 0 for unlimited. Leave it empty to keep the current limit."
+      />
       <TextField label="Warning limit" value={warn} onChange={setWarn} help="Usage above this limit is logged." />
     </ActionDialog>
   );

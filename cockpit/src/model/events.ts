@@ -23,7 +23,10 @@ const KINDS: Record<string, { severity: Severity; describe: Describe }> = {
   leave: { severity: "info", describe: (_, about) => `${about} (this node) left the cluster` },
   withdrawn: { severity: "danger", describe: (_, about) => `${about} (this node) lost its membership` },
   fenced: { severity: "warning", describe: (_, about, by) => `${about} was fenced by ${by}` },
-  recovered: { severity: "success", describe: (event, about, by) => `${about} was recovered by ${by}${recovery(event)}` },
+  recovered: {
+    severity: "success",
+    describe: (event, about, by) => `${about} was recovered by ${by}${recovery(event)}`,
+  },
   "node-joined": { severity: "success", describe: (_, about) => `${about} joined the cluster` },
   "node-left": { severity: "info", describe: (_, about) => `${about} left the cluster` },
   "node-lost": { severity: "danger", describe: (_, about) => `${about} was declared dead` },

@@ -41,19 +41,24 @@ const MOUNT_FAILURES: Record<NonNullable<MountState["failure"]>, Omit<Problem, "
   hung: {
     label: "Mount hangs",
     title: "The mount process does not respond",
-    advice: "Applications hang. A stopped process resumes with kill -CONT and then rejoins. Otherwise mount the volume again.",
+    advice:
+      "Applications hang. If the process is only stopped, kill -CONT resumes it. Otherwise mount the volume again.",
     remedy: "mount again",
   },
   withdrawn: {
     label: "Withdrawn",
     title: "The mount has withdrawn",
-    advice: "Applications get I/O errors. Fix the cause, then mount the volume again. After corruption, unmount it on all nodes and run fsck.corral first.",
+    advice:
+      "Applications get I/O errors. Fix the cause, then mount the volume again. " +
+      "After corruption, unmount it on all nodes and run fsck.corral first.",
     remedy: "mount again",
   },
   rejoining: {
     label: "Rejoining",
     title: "This host has lost its cluster membership",
-    advice: "Applications get I/O errors. The node rejoins automatically when the cause is gone. Then restart the applications that had files open.",
+    advice:
+      "Applications get I/O errors. The node rejoins automatically when the cause is gone. " +
+      "Then restart the applications that had files open.",
   },
   blocked: {
     label: "Blocked",
@@ -65,7 +70,8 @@ const MOUNT_FAILURES: Record<NonNullable<MountState["failure"]>, Omit<Problem, "
 function outageProblems({ volume, outage }: Evidence): Problem[] {
   if (!outage) return [];
   // The list of mounts lags by one poll.
-  if (/not a Corral mount/.test(outage.error)) return [{ severity: "warning", label: "Not mounted", title: "The volume was unmounted" }];
+  if (/not a Corral mount/.test(outage.error))
+    return [{ severity: "warning", label: "Not mounted", title: "The volume was unmounted" }];
   const age = duration(outage.ageMs);
   const known = outage.hadReply ? `The cluster's state was last read ${age} ago` : "The cluster's state is unknown";
   if (!outage.error) {
@@ -73,7 +79,15 @@ function outageProblems({ volume, outage }: Evidence): Problem[] {
     return [{ severity: "warning", label: "No reply", title: known, advice }];
   }
   const severity = volume.mounted || (volume.entry && mountsAtBoot(volume.entry.options)) ? "danger" : "warning";
-  return [{ severity, label: "Disk unreadable", title: "This host cannot read the disk", detail: outage.error, advice: `${known}. ${CHECK_DISK}` }];
+  return [
+    {
+      severity,
+      label: "Disk unreadable",
+      title: "This host cannot read the disk",
+      detail: outage.error,
+      advice: `${known}. ${CHECK_DISK}`,
+    },
+  ];
 }
 
 function pathProblems({ paths }: MountState): Problem[] {
@@ -82,13 +96,16 @@ function pathProblems({ paths }: MountState): Problem[] {
     const down = all.filter((path) => !path.up);
     const detail = down.map((path) => `${path.name}: ${path.failure}`).join("\n");
     const advice = "Check the cables, switches and controllers. multipath -ll shows the kernel's view.";
-    if (down.length === all.length) return [{ severity: "danger", label: "No path", title: `All paths to ${device} are down`, detail, advice }];
+    if (down.length === all.length)
+      return [{ severity: "danger", label: "No path", title: `All paths to ${device} are down`, detail, advice }];
     if (down.length > 0) {
       const title = `${down.length} of ${all.length} paths to ${device} ${down.length === 1 ? "is" : "are"} down`;
       return [{ severity: "warning", label: "Path down", title, detail, advice }];
     }
     // The kernel removes the device of a path that stays down.
-    return all.length === 1 ? [{ severity: "warning", label: "No redundancy", title: `${device} has only one path`, advice }] : [];
+    return all.length === 1
+      ? [{ severity: "warning", label: "No redundancy", title: `${device} has only one path`, advice }]
+      : [];
   });
 }
 
@@ -96,14 +113,22 @@ function mountProblems({ volume, mount }: Evidence): Problem[] {
   if (!volume.mounted) {
     if (!volume.entry || !mountsAtBoot(volume.entry.options)) return [];
     const title = `${volume.entry.directory} is in /etc/fstab, but not mounted`;
-    const advice = "Applications would write to the empty mount point. If the mount failed at boot, journalctl -b -t mount.corral shows why.";
+    const advice =
+      "Applications would write to the empty mount point. " +
+      "If the mount failed at boot, journalctl -b -t mount.corral shows why.";
     return [{ severity: "warning", label: "Not mounted", title, advice, remedy: "mount" }];
   }
   if (!mount) return [];
   const problems = pathProblems(mount);
   if (mount.failure) problems.unshift({ severity: "danger", detail: mount.reason, ...MOUNT_FAILURES[mount.failure] });
   if (mount.frozen) problems.push({ severity: "info", label: "Frozen", title: mount.frozen, remedy: "thaw" });
-  for (const title of mount.poorLinks) problems.push({ severity: "warning", label: "Poor link", title, advice: "Check the MTU of hosts, switches and tunnels." });
+  for (const title of mount.poorLinks)
+    problems.push({
+      severity: "warning",
+      label: "Poor link",
+      title,
+      advice: "Check the MTU of hosts, switches and tunnels.",
+    });
   if (mount.serviceProblems.length > 0) {
     const title = "A service is not running, or could not fail over";
     problems.push({ severity: "warning", label: "Service at risk", title, detail: mount.serviceProblems.join("\n") });
@@ -124,38 +149,78 @@ function nodeProblems({ cluster, mount, lostNodes }: Evidence): Problem[] {
   const unconfirmed = nodes.filter((node) => node.waitsForOperator).map((node) => node.name);
   if (unconfirmed.length > 0) {
     const advice = "Recovery is blocked until you confirm that the failed hosts are powered off.";
-    problems.push({ severity: "danger", label: "Needs manual fencing", title: `${subject(unconfirmed)} failed`, advice, remedy: "confirm fencing" });
+    problems.push({
+      severity: "danger",
+      label: "Needs manual fencing",
+      title: `${subject(unconfirmed)} failed`,
+      advice,
+      remedy: "confirm fencing",
+    });
   }
   if (!votes.quorate && votes.total > 0)
-    problems.push({ severity: "danger", label: "Not quorate", title: "Too few nodes are left for a quorum", advice: "Requests block. Start the missing nodes." });
+    problems.push({
+      severity: "danger",
+      label: "Not quorate",
+      title: "Too few nodes are left for a quorum",
+      advice: "Requests block. Start the missing nodes.",
+    });
   for (const { slot, reason } of mount?.notFenced ?? []) {
     const node = nodes.find((one) => one.slot === slot);
     if (node?.waitsForOperator) continue;
     const title = `Node ${node?.name ?? `in slot ${slot}`} cannot be fenced`;
-    problems.push({ severity: "danger", label: "Fencing fails", title, detail: reason, advice: "Requests that need its locks block. Power its host off." });
+    problems.push({
+      severity: "danger",
+      label: "Fencing fails",
+      title,
+      detail: reason,
+      advice: "Requests that need its locks block. Power its host off.",
+    });
   }
-  const silent = nodes.filter((node) => UNRESPONSIVE.includes(node.state) && !node.waitsForOperator).map((node) => node.name);
+  const silent = nodes
+    .filter((node) => UNRESPONSIVE.includes(node.state) && !node.waitsForOperator)
+    .map((node) => node.name);
   if (silent.length > 0) {
-    const advice = votes.nodes > 0 ? "Requests that need its locks block until it is fenced and its journal is replayed." : "The next mount replays its journal.";
-    problems.push({ severity: "warning", label: votes.nodes > 0 ? "Recovering" : "Needs recovery", title: `${subject(silent)} no heartbeat`, advice });
+    const advice =
+      votes.nodes > 0
+        ? "Requests that need a silent node's locks block until it is fenced and recovered."
+        : "The next mount replays the journals.";
+    problems.push({
+      severity: "warning",
+      label: votes.nodes > 0 ? "Recovering" : "Needs recovery",
+      title: `${subject(silent)} no heartbeat`,
+      advice,
+    });
   }
   if (cluster.failedNodes > 0) {
-    const advice = "Its journal was replayed. Mount the volume on that host again, or expel the node if it will not return.";
+    const advice =
+      "The cluster continues. Mount the volume on the failed host again, or expel its node if it will not return.";
     const title = `${subject(failedNames(cluster, lostNodes), cluster.failedNodes)} failed and not rejoined`;
     problems.push({ severity: "warning", label: "Node down", title, advice });
   }
   const unhealthy = nodes.filter((node) => node.state === "online" && node.health < 100).map((node) => node.name);
-  if (unhealthy.length > 0) problems.push({ severity: "warning", label: "Node unhealthy", title: `${subject(unhealthy)} failed the health check` });
+  if (unhealthy.length > 0)
+    problems.push({
+      severity: "warning",
+      label: "Node unhealthy",
+      title: `${subject(unhealthy)} failed the health check`,
+    });
   for (const title of cluster.problems) problems.push({ severity: "warning", label: "Warning", title });
   if (cluster.journals.includes("damaged"))
-    problems.push({ severity: "warning", label: "Journal damaged", title: "A journal is damaged", advice: "Unmount the volume on all nodes and run fsck.corral." });
+    problems.push({
+      severity: "warning",
+      label: "Journal damaged",
+      title: "A journal is damaged",
+      advice: "Unmount the volume on all nodes and run fsck.corral.",
+    });
   return problems;
 }
 
 /** The slot of a failed node looks like that of a node that has left, so only the votes and the events tell them apart. */
 export function failedNames(cluster: Status, lostNodes: string[]): string[] {
   const present = cluster.nodes.filter((node) => node.state !== "offline").map((node) => node.name);
-  const names = [...new Set([...cluster.absent, ...lostNodes])].filter((name) => name && ![...present, ...cluster.expelled].includes(name));
+  const names = [...new Set([...cluster.absent, ...lostNodes])].filter(
+    (name) => name && ![...present, ...cluster.expelled].includes(name),
+  );
   return names.length <= cluster.failedNodes ? names : [];
 }
 
@@ -176,5 +241,7 @@ export function summarize({ volume, cluster }: Evidence, [worst]: Problem[]): { 
   if (!cluster) return { label: "Loading", severity: "info" };
   if (!volume.mounted) return { label: "Not mounted", severity: "info" };
   if (!cluster.votes) return { label: "Single node", severity: "success" };
-  return cluster.votes.quorate ? { label: "Quorate", severity: "success" } : { label: "No cluster node", severity: "info" };
+  return cluster.votes.quorate
+    ? { label: "Quorate", severity: "success" }
+    : { label: "No cluster node", severity: "info" };
 }

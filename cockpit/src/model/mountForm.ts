@@ -45,10 +45,15 @@ export function directoryOf(form: MountForm): string {
 }
 
 function optionsOf(form: MountForm, entry: FstabEntry | null): string[] {
-  const options = [...splitOptions(form.others), ...(form.services ? ["services"] : []), ...(form.quota ? ["quota=on"] : [])];
+  const options = [
+    ...splitOptions(form.others),
+    ...(form.services ? ["services"] : []),
+    ...(form.quota ? ["quota=on"] : []),
+  ];
   if (!entry) return form.atBoot ? newEntryOptions(options) : options;
   const original = formOfEntry(entry);
-  const unchanged = form.others === original.others && form.services === original.services && form.quota === original.quota;
+  const unchanged =
+    form.others === original.others && form.services === original.services && form.quota === original.quota;
   return withBoot(unchanged ? entry.options : withBoot(options, original.atBoot), form.atBoot);
 }
 
@@ -92,5 +97,7 @@ export function mountCommands({ device, uuid, form, entry }: MountRequest): Comm
 /** The options on the command line of a mount process, from /proc/PID/cmdline. */
 export function optionsOfProcess(cmdline: string): string[] {
   const words = cmdline.split("\0");
-  return words.flatMap((word, index) => (word.startsWith("-o") ? splitOptions(word.slice(2) || (words[index + 1] ?? "")) : []));
+  return words.flatMap((word, index) =>
+    word.startsWith("-o") ? splitOptions(word.slice(2) || (words[index + 1] ?? "")) : [],
+  );
 }

@@ -50,7 +50,14 @@ export const MAX_GAP_MS = 10_000;
 export function sampleBetween(before: unknown, after: unknown, timeMs: number): Sample | null {
   const seconds = (number(after, "time_us") - number(before, "time_us")) / 1e6;
   const [earlier, later] = [sumOf(before), sumOf(after)];
-  if (seconds <= 0 || seconds * 1000 > MAX_GAP_MS || later.count < earlier.count || at(after, "error") || at(before, "error")) return null;
+  if (
+    seconds <= 0 ||
+    seconds * 1000 > MAX_GAP_MS ||
+    later.count < earlier.count ||
+    at(after, "error") ||
+    at(before, "error")
+  )
+    return null;
   const requests = later.count - earlier.count;
   const rate = (...path: string[]) => Math.max(0, number(after, ...path) - number(before, ...path)) / seconds;
   return {

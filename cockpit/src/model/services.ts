@@ -29,7 +29,9 @@ export function readService(service: unknown, members: string[] = []): Service {
     enabled: isTrue(service, "enabled"),
     standby,
     problems: failure && !repeated ? [...problems, `Last failure on this host: ${failure}`] : problems,
-    unready: list(service, "nodes").flatMap((one) => (isTrue(one, "ready") ? [] : [[text(one, "name"), text(one, "reason")]])),
+    unready: list(service, "nodes").flatMap((one) =>
+      isTrue(one, "ready") ? [] : [[text(one, "name"), text(one, "reason")]],
+    ),
   };
 }
 
@@ -79,7 +81,10 @@ export function readDefinition(reply: unknown): Definition | null {
 }
 
 function valuesOf(option: string, typed: string): string[] {
-  const items = typed.split(",").map((item) => item.trim()).filter(Boolean);
+  const items = typed
+    .split(",")
+    .map((item) => item.trim())
+    .filter(Boolean);
   if (option === "address") return items.flatMap((item) => item.split(/\s+/));
   if (option === "prefer") return items.length > 0 ? [items.join(",")] : [];
   return typed.trim() === "" ? [] : [option === "command" || option === "check" ? typed : typed.trim()];

@@ -125,7 +125,8 @@ function readFailure(status: unknown): Pick<MountState, "failure" | "reason"> {
   if (error) return { failure: /no process serves/.test(error) ? "dead" : "hung", reason: error };
   const mount = at(status, "mount");
   const ended = text(mount, "cluster", "ended");
-  if (isTrue(mount, "withdrawn") || ended) return { failure: "withdrawn", reason: text(mount, "withdraw_reason") || ended };
+  if (isTrue(mount, "withdrawn") || ended)
+    return { failure: "withdrawn", reason: text(mount, "withdraw_reason") || ended };
   if (at(mount, "cluster", "member") === false) return { failure: "rejoining", reason: "" };
   return { failure: at(mount, "cluster", "serving") === false ? "blocked" : null, reason: "" };
 }
@@ -156,7 +157,10 @@ export function readMountState(status: unknown, nowMs = Date.now()): MountState 
       forMs: number(one, "for_ms"),
       waitsFor: text(one, "waits_for"),
     })),
-    notFenced: list(mount, "cluster", "not_fenced").map((one) => ({ slot: number(one, "slot"), reason: text(one, "reason") })),
+    notFenced: list(mount, "cluster", "not_fenced").map((one) => ({
+      slot: number(one, "slot"),
+      reason: text(one, "reason"),
+    })),
     poorLinks: poorLinks.map((link) => text(link, "trouble")),
     serviceProblems: texts(mount, "service_problems"),
   };

@@ -45,7 +45,12 @@ function blocksOf(lsblk: unknown): Block[] {
         holds: text(device, "fstype"),
         type: text(device, "type"),
         uuid: text(device, "uuid"),
-        names: [path, `/dev/${text(device, "kname")}`, `UUID=${text(device, "uuid")}`, `LABEL=${text(device, "label")}`],
+        names: [
+          path,
+          `/dev/${text(device, "kname")}`,
+          `UUID=${text(device, "uuid")}`,
+          `LABEL=${text(device, "label")}`,
+        ],
         inUse,
       });
     children.forEach(add);
@@ -74,7 +79,8 @@ export function findVolumes(mounts: unknown, fstab: FstabEntry[], lsblk: unknown
   });
   for (const entry of fstab) {
     const id = resolve(entry.directory);
-    if (!volumes.some((volume) => volume.id === id)) volumes.push({ id, target: entry.source, device: entry.source, mounted: false, entry });
+    if (!volumes.some((volume) => volume.id === id))
+      volumes.push({ id, target: entry.source, device: entry.source, mounted: false, entry });
   }
   const known = volumes.map(({ device }) => resolve(device).replace(/^(\w+=)"(.*)"$/, "$1$2"));
   for (const { device, names, holds, inUse } of blocksOf(lsblk))
@@ -136,5 +142,7 @@ export function findingsForNewVolume(doctor: unknown, withReservations: boolean)
 /** True if `corral doctor` found a volume on the disk. */
 export function holdsVolume(doctor: unknown): boolean {
   const findings = list(doctor, "findings");
-  return findings.length > 0 && !findings.some((one) => at(one, "check") === "volume" && text(one, "severity") === "problem");
+  return (
+    findings.length > 0 && !findings.some((one) => at(one, "check") === "volume" && text(one, "severity") === "problem")
+  );
 }

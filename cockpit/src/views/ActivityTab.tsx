@@ -41,7 +41,14 @@ export function ActivityTab({ directory, samples }: { directory: string; samples
       />
       <ChartCard
         title="Journals replayed"
-        current={events ? `${count(replays.reduce((sum, one) => sum + one, 0), "journal")} in the last ${MINUTES} minutes` : undefined}
+        current={
+          events
+            ? `${count(
+                replays.reduce((sum, one) => sum + one, 0),
+                "journal",
+              )} in the last ${MINUTES} minutes`
+            : undefined
+        }
         series={[{ points: replays.map((y, index) => ({ x: ((index + 0.5) * MINUTES) / REPLAY_INTERVALS, y })) }]}
         bars
         minScale={2}

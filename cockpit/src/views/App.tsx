@@ -33,7 +33,8 @@ function Volumes() {
   const host = useHost();
   const { mounts, volumes, activity } = host;
   const refreshed = useRefreshedSince(mounts.reply, id);
-  if (mounts.error instanceof CommandError && mounts.error.missing) return <Empty title="The corral package is not installed on this host" />;
+  if (mounts.error instanceof CommandError && mounts.error.missing)
+    return <Empty title="The corral package is not installed on this host" />;
   if (id === undefined || (!volumes && mounts.error)) return <VolumesView host={host} />;
   const volume = volumes?.find((one) => one.id === id || one.target === id);
   if (volume) return <VolumeView key={volume.id} volume={volume} tab={tab} samples={activity.of(volume.target)} />;
@@ -53,7 +54,9 @@ export function App() {
     <DialogProvider>
       <main>
         {allowed && <Volumes />}
-        {allowed === false && <Empty title="Administrative access is required">Turn it on at the top of the window.</Empty>}
+        {allowed === false && (
+          <Empty title="Administrative access is required">Turn it on at the top of the window.</Empty>
+        )}
       </main>
     </DialogProvider>
   );

@@ -69,7 +69,11 @@ export function LocksTab({ directory, mount }: { directory: string; mount: Mount
       <Title headingLevel="h2" size="lg">
         Processes
       </Title>
-      {mount && [null, "blocked"].includes(mount.failure) ? <Processes waiting={mount.waiting} /> : <p>The mount process has not reported them.</p>}
+      {mount && [null, "blocked"].includes(mount.failure) ? (
+        <Processes waiting={mount.waiting} />
+      ) : (
+        <p>The mount process has not reported them.</p>
+      )}
       <Title headingLevel="h2" size="lg">
         Locks
       </Title>

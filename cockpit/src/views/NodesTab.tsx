@@ -55,19 +55,23 @@ function NodeRow({ target, node, expelled }: { target: string; node: Node; expel
   return (
     <Tr>
       <Td dataLabel="Node">
-        <Name>{node.name}</Name> {node.local && !gone && (
+        <Name>{node.name}</Name>{" "}
+        {node.local && !gone && (
           <span>
             <Label isCompact>this host</Label>
           </span>
         )}
       </Td>
       <Td dataLabel="State">
-        <StateLabel severity={severityOf(node)}>{node.state}</StateLabel> {expelled && <StateLabel severity="warning">expelled</StateLabel>}
+        <StateLabel severity={severityOf(node)}>{node.state}</StateLabel>{" "}
+        {expelled && <StateLabel severity="warning">expelled</StateLabel>}
         {node.state === "not recovered" && node.mayWrite && <StateLabel severity="danger">may still write</StateLabel>}
         {node.health < 100 && !gone && ` health ${node.health}`}
       </Td>
       <Td dataLabel="Journal" modifier="nowrap">{`${node.slot}: ${node.journal}`}</Td>
-      <Td dataLabel="Heartbeat" modifier="nowrap">{gone ? "-" : `${duration(node.heartbeatAgeMs)} ago`}</Td>
+      <Td dataLabel="Heartbeat" modifier="nowrap">
+        {gone ? "-" : `${duration(node.heartbeatAgeMs)} ago`}
+      </Td>
       <Td dataLabel="Address">{node.address || "-"}</Td>
       <Td dataLabel="Key">
         <code>{node.key || "-"}</code>
@@ -92,7 +96,12 @@ function NodeTable({ target, nodes, expelled }: { target: string; nodes: Node[];
   );
 }
 
-function Filter(props: { filter: string; setFilter: (name: string) => void; hideOnline: boolean; setHideOnline: (on: boolean) => void }) {
+function Filter(props: {
+  filter: string;
+  setFilter: (name: string) => void;
+  hideOnline: boolean;
+  setHideOnline: (on: boolean) => void;
+}) {
   return (
     <Toolbar>
       <ToolbarContent>
@@ -150,7 +159,11 @@ function KeyRows({ reply }: { reply: unknown }) {
                   <code>{text(key, "key")}</code>
                 </Td>
                 <Td dataLabel="Owner">
-                  {isTrue(key, "stale") ? <StateLabel severity="warning">stale</StateLabel> : <Name>{text(key, "node") || "another volume"}</Name>}
+                  {isTrue(key, "stale") ? (
+                    <StateLabel severity="warning">stale</StateLabel>
+                  ) : (
+                    <Name>{text(key, "node") || "another volume"}</Name>
+                  )}
                 </Td>
                 <Td dataLabel="Paths">{number(key, "paths")}</Td>
               </Tr>
@@ -184,8 +197,12 @@ export function NodesTab({ target, status }: { target: string; status: Status })
   return (
     <>
       <Facts facts={factsOf(status)} columnModifier={{ default: "1Col", lg: "3Col" }} />
-      {nodes.length > FEW && <Filter filter={filter} setFilter={setFilter} hideOnline={hideOnline} setHideOnline={setHideOnline} />}
-      {nodes.length === 0 && <Empty title={status.votes ? "No node uses the volume" : "This is a single-node volume"} />}
+      {nodes.length > FEW && (
+        <Filter filter={filter} setFilter={setFilter} hideOnline={hideOnline} setHideOnline={setHideOnline} />
+      )}
+      {nodes.length === 0 && (
+        <Empty title={status.votes ? "No node uses the volume" : "This is a single-node volume"} />
+      )}
       {nodes.length > 0 && <NodeTable target={target} nodes={shown} expelled={expelled} />}
       {shown.length < nodes.length && <p>{count(nodes.length - shown.length, "node")} not shown</p>}
       <ExpelledNodes target={target} names={expelled.filter((name) => !nodes.some((node) => node.name === name))} />

@@ -21,7 +21,9 @@ function remediesOf({ remedy }: Problem, volume: Volume, { status }: Health): [s
   if (remedy === "thaw") return [["Thaw", <ThawVolume directory={volume.target} />]];
   if (remedy !== "confirm fencing") return [];
   const failed = status?.nodes.filter((node) => node.waitsForOperator) ?? [];
-  return failed.slice(0, MAX_LINKS).map(({ name }) => [`Confirm fencing of ${name}`, <AcknowledgeFencing target={volume.target} node={name} />]);
+  return failed
+    .slice(0, MAX_LINKS)
+    .map(({ name }) => [`Confirm fencing of ${name}`, <AcknowledgeFencing target={volume.target} node={name} />]);
 }
 
 export function Problems({ volume, health, onCard }: { volume: Volume; health: Health; onCard?: boolean }) {
@@ -40,7 +42,13 @@ export function Problems({ volume, health, onCard }: { volume: Volume; health: H
         // A card has space to explain only its worst problem.
         const { advice, detail }: Partial<Problem> = onCard && index > 0 ? {} : problem;
         return (
-          <Alert key={index} isInline variant={problem.severity} title={<Name>{problem.title}</Name>} actionLinks={links.length > 0 && links}>
+          <Alert
+            key={index}
+            isInline
+            variant={problem.severity}
+            title={<Name>{problem.title}</Name>}
+            actionLinks={links.length > 0 && links}
+          >
             {(advice || detail) && (
               <>
                 {advice && <p>{advice}</p>}

@@ -72,7 +72,11 @@ export function QuotasTab({ target }: { target: string }) {
         {(reply) => (
           <>
             {text(reply, "quota") === "off" && (
-              <Alert isInline variant="info" title="Quotas are off on this mount. It neither tracks usage nor enforces limits." />
+              <Alert
+                isInline
+                variant="info"
+                title="Quotas are off on this mount. It neither tracks usage nor enforces limits."
+              />
             )}
             <Records target={target} reply={reply} />
           </>

@@ -21,11 +21,17 @@ function ServiceActions({ directory, service }: { directory: string; service: Se
     { title: "Edit", onClick: () => open(<EditService {...props} />) },
     ...(enabled
       ? [
-          { title: "Move", isDisabled: standby.length === 0, onClick: () => open(<MoveService {...props} standby={standby} />) },
+          {
+            title: "Move",
+            isDisabled: standby.length === 0,
+            onClick: () => open(<MoveService {...props} standby={standby} />),
+          },
           { title: "Stop", onClick: () => open(<ChangeService {...props} change="stop" />) },
         ]
       : []),
-    ...(service.state === "running" ? [] : [{ title: "Start", onClick: () => open(<ChangeService {...props} change="start" />) }]),
+    ...(service.state === "running"
+      ? []
+      : [{ title: "Start", onClick: () => open(<ChangeService {...props} change="start" />) }]),
     { title: "Remove", onClick: () => open(<ChangeService {...props} change="remove" />) },
   ];
   return <RowActions of={name} items={items} />;
@@ -89,11 +95,22 @@ export function ServicesTab({ directory }: { directory: string }) {
         <Title headingLevel="h2" size="lg">
           Failover services
         </Title>
-        <Button variant="secondary" isDisabled={!polled.reply || readOnly} onClick={() => open(<AddService directory={directory} />)}>
+        <Button
+          variant="secondary"
+          isDisabled={!polled.reply || readOnly}
+          onClick={() => open(<AddService directory={directory} />)}
+        >
           Add service
         </Button>
       </div>
-      {readOnly && <Alert isInline isPlain variant="info" title="This mount lacks the option “services”, so this host can neither run nor change them." />}
+      {readOnly && (
+        <Alert
+          isInline
+          isPlain
+          variant="info"
+          title="This mount lacks the option “services”, so this host can neither run nor change them."
+        />
+      )}
       <WithReply polled={polled}>
         {(reply) =>
           text(reply, "trouble") ? (

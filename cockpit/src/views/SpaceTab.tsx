@@ -17,7 +17,11 @@ function GroupMap({ groups }: { groups: Group[] }) {
       <p>
         Empty <span className="legend" /> full
       </p>
-      <div className="groups" role="img" aria-label={`Usage of ${count(groups.length, "resource group")}; the table has the figures`}>
+      <div
+        className="groups"
+        role="img"
+        aria-label={`Usage of ${count(groups.length, "resource group")}; the table has the figures`}
+      >
         {cells.map((cell) => {
           const used = `${Math.round(cell.used * 100)}%`;
           const range = cell.first === cell.last ? `Group ${cell.first}` : `Groups ${cell.first} to ${cell.last}`;
@@ -73,7 +77,11 @@ export function SpaceTab({ target, mounted }: { target: string; mounted: boolean
             <Title headingLevel="h2" size="lg">
               {count(space.groups.length, "resource group")}, {count(space.inodes, "inode")}
             </Title>
-            {mounted && <Content component="small">These figures are read from the disk. They lack changes that are only in the journals yet.</Content>}
+            {mounted && (
+              <Content component="small">
+                These figures are read from the disk. They lack changes that are only in the journals yet.
+              </Content>
+            )}
             <GroupMap groups={space.groups} />
             <GroupTable space={space} />
           </>

@@ -13,7 +13,7 @@ import {
   Tabs,
   Title,
 } from "@patternfly/react-core";
-import { type ReactElement, useEffect, useState } from "react";
+import { type ReactElement, memo, useEffect, useState } from "react";
 import { useDialogs } from "../dialogs/context";
 import { AddToFstab, ChangeBoot, MountVolume, RemoveFromFstab, UnmountVolume } from "../dialogs/mount";
 import { AddJournals, FreezeVolume, GrowVolume, ThawVolume } from "../dialogs/volume";
@@ -40,6 +40,12 @@ interface Props {
   health: Health;
 }
 
+// These tabs have their own polls and may be long, so a new status must not render them again.
+const Events = memo(EventsTab);
+const Services = memo(ServicesTab);
+const Space = memo(SpaceTab);
+const Quotas = memo(QuotasTab);
+
 type Action = [label: string, dialog: ReactElement];
 
 function actionsFor({ volume, health }: Props): Action[] {
@@ -48,13 +54,18 @@ function actionsFor({ volume, health }: Props): Action[] {
     ["Add journals", <AddJournals target={target} />],
     ["Grow", <GrowVolume target={target} />],
   ];
-  const boot: Action | null = entry && [mountsAtBoot(entry.options) ? "Do not mount at boot" : "Mount at boot", <ChangeBoot entry={entry} />];
+  const boot: Action | null = entry && [
+    mountsAtBoot(entry.options) ? "Do not mount at boot" : "Mount at boot",
+    <ChangeBoot entry={entry} />,
+  ];
   if (!volume.mounted) {
     const fstab: Action[] = entry && boot ? [boot, ["Remove from /etc/fstab", <RemoveFromFstab entry={entry} />]] : [];
     return [["Mount", <MountVolume volume={volume} />], ...resize, ...fstab];
   }
   return [
-    health.mount?.frozen ? ["Thaw", <ThawVolume directory={target} />] : ["Freeze", <FreezeVolume directory={target} />],
+    health.mount?.frozen
+      ? ["Thaw", <ThawVolume directory={target} />]
+      : ["Freeze", <FreezeVolume directory={target} />],
     ...resize,
     boot ?? ["Mount at boot", <AddToFstab volume={volume} />],
     ["Unmount", <UnmountVolume volume={volume} />],
@@ -134,10 +145,10 @@ function tabsOf({ volume, health }: Props, samples: Sample[]): [key: string, tit
     ["nodes", "Nodes", <Nodes volume={volume} health={health} />],
     ["waiting", "Locks", mounted && <LocksTab directory={target} mount={health.mount} />],
     ["activity", "Activity", mounted && <ActivityTab directory={target} samples={samples} />],
-    ["events", "Events", mounted && <EventsTab directory={target} />],
-    ["services", "Services", mounted && <ServicesTab directory={target} />],
-    ["space", "Space", <SpaceTab target={target} mounted={mounted} />],
-    ["quotas", "Quotas", <QuotasTab target={target} />],
+    ["events", "Events", mounted && <Events directory={target} />],
+    ["services", "Services", mounted && <Services directory={target} />],
+    ["space", "Space", <Space target={target} mounted={mounted} />],
+    ["quotas", "Quotas", <Quotas target={target} />],
     ["settings", "Settings", <SettingsTab volume={volume} status={health.status} />],
   ];
   return tabs.flatMap(([key, title, view]) => (view ? [[key, title, view]] : []));
@@ -168,7 +179,13 @@ export function VolumeView({ volume, tab, samples }: { volume: Volume; tab: stri
         </BreadcrumbItem>
       </Breadcrumb>
       <Header volume={volume} health={health} usage={usage} />
-      <Tabs activeKey={selected} aria-label="Volume details" onSelect={(_, key) => showVolume(volume.id, String(key))} mountOnEnter unmountOnExit>
+      <Tabs
+        activeKey={selected}
+        aria-label="Volume details"
+        onSelect={(_, key) => showVolume(volume.id, String(key))}
+        mountOnEnter
+        unmountOnExit
+      >
         {tabs.map(([key, title, view]) => (
           <Tab key={key} eventKey={key} title={title}>
             <div className="stack">{view}</div>

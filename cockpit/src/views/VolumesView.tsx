@@ -1,4 +1,15 @@
-import { Button, Card, CardBody, CardFooter, CardHeader, CardTitle, Flex, FlexItem, Spinner, Title } from "@patternfly/react-core";
+import {
+  Button,
+  Card,
+  CardBody,
+  CardFooter,
+  CardHeader,
+  CardTitle,
+  Flex,
+  FlexItem,
+  Spinner,
+  Title,
+} from "@patternfly/react-core";
 import { useDialogs } from "../dialogs/context";
 import { CreateVolume } from "../dialogs/CreateVolume";
 import { MountVolume } from "../dialogs/mount";
@@ -22,11 +33,14 @@ function VolumeCard({ volume }: { volume: Volume }) {
     ["Device", volume.device],
     ["Mounts at boot", describeBoot(volume)],
   ];
-  if (status?.votes) facts.push(["Nodes", staleMs === null ? describeCounts(countStates(status.nodes)) || "none" : "unknown"]);
+  if (status?.votes)
+    facts.push(["Nodes", staleMs === null ? describeCounts(countStates(status.nodes)) || "none" : "unknown"]);
   facts.push(["Space", usage ? <UsageBar usage={usage} /> : "unknown"]);
   return (
     <Card isFullHeight component="article">
-      <CardHeader actions={{ actions: <StateLabel severity={health.severity}>{health.label}</StateLabel>, hasNoOffset: true }}>
+      <CardHeader
+        actions={{ actions: <StateLabel severity={health.severity}>{health.label}</StateLabel>, hasNoOffset: true }}
+      >
         <CardTitle component="h2">
           <Button variant="link" isInline onClick={() => showVolume(volume.id)}>
             <Name>{status?.name || volume.id}</Name>
@@ -54,9 +68,23 @@ function VolumeCard({ volume }: { volume: Volume }) {
 function Throughput({ directories, activity }: { directories: string[]; activity: Activity }) {
   const now = useNow();
   const chart = (title: string, rate: (sample: Sample) => number) => {
-    const total = sumOfCurrent(directories.map((directory) => activity.of(directory)), now, rate);
-    const series = directories.map((directory) => ({ name: directory, points: toPoints(activity.of(directory), now, rate) }));
-    return <ChartCard title={title} current={total === undefined ? undefined : `${bytes(total)}/s`} series={series} {...THROUGHPUT} />;
+    const total = sumOfCurrent(
+      directories.map((directory) => activity.of(directory)),
+      now,
+      rate,
+    );
+    const series = directories.map((directory) => ({
+      name: directory,
+      points: toPoints(activity.of(directory), now, rate),
+    }));
+    return (
+      <ChartCard
+        title={title}
+        current={total === undefined ? undefined : `${bytes(total)}/s`}
+        series={series}
+        {...THROUGHPUT}
+      />
+    );
   };
   return (
     <div className="charts">
@@ -85,9 +113,15 @@ export function VolumesView({ host: { mounts, volumes, activity } }: { host: Hos
       <StaleNotice polled={mounts} subject="The list of volumes" />
       {!volumes && !mounts.error && <Spinner aria-label="Loading" />}
       {volumes?.length === 0 && (
-        <Empty title="This host has no Corral volume">Create a volume on a shared disk, or mount an existing one.</Empty>
+        <Empty title="This host has no Corral volume">
+          Create a volume on a shared disk, or mount an existing one.
+        </Empty>
       )}
-      <div className="cards">{volumes?.map((volume) => <VolumeCard key={volume.id} volume={volume} />)}</div>
+      <div className="cards">
+        {volumes?.map((volume) => (
+          <VolumeCard key={volume.id} volume={volume} />
+        ))}
+      </div>
       {directories.length > 0 && <Throughput directories={directories} activity={activity} />}
     </div>
   );

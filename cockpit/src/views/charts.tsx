@@ -67,7 +67,11 @@ export function toPoints(samples: Sample[], nowMs: number, value: (sample: Sampl
 }
 
 /** Undefined if no volume has a current sample. */
-export function sumOfCurrent(histories: Sample[][], nowMs: number, value: (sample: Sample) => number): number | undefined {
+export function sumOfCurrent(
+  histories: Sample[][],
+  nowMs: number,
+  value: (sample: Sample) => number,
+): number | undefined {
   const current = histories.flatMap((samples) => currentSample(samples, nowMs) ?? []);
   return current.length > 0 ? current.reduce((sum, sample) => sum + value(sample), 0) : undefined;
 }
@@ -93,14 +97,27 @@ function colourOf(index: number): string | undefined {
   return COLOURS[index % COLOURS.length];
 }
 
-function Plot({ title, series, bars, minScale, roundUp = roundUpDecimal, format = (value) => value.toLocaleString("en") }: Props) {
+function Plot({
+  title,
+  series,
+  bars,
+  minScale,
+  roundUp = roundUpDecimal,
+  format = (value) => value.toLocaleString("en"),
+}: Props) {
   const { container, width } = useWidth();
   const highest = Math.max(minScale, ...series.flatMap(({ points }) => points.map((point) => point.y ?? 0)));
   const scale = roundUp(highest);
   return (
     <div ref={container} style={{ blockSize: HEIGHT }}>
       {width > 0 && (
-        <Chart ariaTitle={title} height={HEIGHT} width={width} padding={{ left: 84, right: 16, top: 10, bottom: 30 }} domain={{ x: [0, MINUTES], y: [0, scale] }}>
+        <Chart
+          ariaTitle={title}
+          height={HEIGHT}
+          width={width}
+          padding={{ left: 84, right: 16, top: 10, bottom: 30 }}
+          domain={{ x: [0, MINUTES], y: [0, scale] }}
+        >
           <ChartAxis tickValues={[1, 3, MINUTES]} tickFormat={describeMinute} />
           <ChartAxis dependentAxis showGrid tickValues={[scale / 2, scale]} tickFormat={format} />
           <ChartGroup>

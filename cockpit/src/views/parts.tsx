@@ -57,7 +57,15 @@ export function StateLabel({ severity, children }: { severity: Severity; childre
 export function UsageBar({ usage: { sizeBytes, usedBytes } }: { usage: Usage }) {
   const used = percent(usedBytes, sizeBytes);
   const variant = used >= 95 ? "danger" : used >= 85 ? "warning" : undefined;
-  return <Progress size="sm" value={used} variant={variant} title={`${bytes(usedBytes)} of ${bytes(sizeBytes)} used`} className="usage" />;
+  return (
+    <Progress
+      size="sm"
+      value={used}
+      variant={variant}
+      title={`${bytes(usedBytes)} of ${bytes(sizeBytes)} used`}
+      className="usage"
+    />
+  );
 }
 
 export function Commands({ commands }: { commands: Command[] }) {
@@ -83,9 +91,18 @@ export function Commands({ commands }: { commands: Command[] }) {
 }
 
 /** Says how old a stale reply is, and why. */
-export function StaleNotice({ polled: { reply, error, staleMs }, subject }: { polled: Polled; subject: string }) {
-  if (staleMs === null) return null;
-  const title = reply === undefined ? `${subject} is not available` : `${subject} is out of date: it was read ${duration(staleMs)} ago`;
+export function StaleNotice({
+  polled: { reply, error, staleMs, resuming },
+  subject,
+}: {
+  polled: Polled;
+  subject: string;
+}) {
+  if (staleMs === null || resuming) return null;
+  const title =
+    reply === undefined
+      ? `${subject} is not available`
+      : `${subject} is out of date: it was read ${duration(staleMs)} ago`;
   return (
     <Alert isInline variant="warning" title={title} className="multiline name">
       {error?.message ?? "The host has not replied yet."}
@@ -132,7 +149,11 @@ export function Facts({ facts, ...layout }: { facts: Fact[] } & Omit<Description
 }
 
 /** A table header. With `actions`, the rows end in buttons. */
-export function TableHeader({ titles, actions, ...layout }: { titles: string[]; actions?: boolean } & Pick<ThProps, "modifier">) {
+export function TableHeader({
+  titles,
+  actions,
+  ...layout
+}: { titles: string[]; actions?: boolean } & Pick<ThProps, "modifier">) {
   return (
     <Thead>
       <Tr>

@@ -2,8 +2,8 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import { card, confirm, dialog, field, hasState, isRefused, shows } from "./actions.mjs";
-import { attachLoopDevice, createImage, mountStatus, run, scratch, screenshot } from "./fixture.mjs";
+import { card, confirm, dialog, field, hasState, isRefused, press, shows } from "./actions.mjs";
+import { attachLoopDevice, createImage, format, mountStatus, run, scratch, screenshot } from "./fixture.mjs";
 
 async function fillIn(view, device, name) {
   await view.getByRole("button", { name: "Create volume" }).click();
@@ -26,7 +26,10 @@ export async function secondVolume({ view }) {
   run("ip", "address", "add", "198.51.100.1/24", "dev", "test0");
   for (const link of ["test0", "test1"]) run("ip", "link", "set", link, "up");
   const [first, second, disk] = [createImage("first"), createImage("second"), attachLoopDevice(createImage("third"))];
-  for (const [image, name] of [[first, "first"], [second, "second"]]) {
+  for (const [image, name] of [
+    [first, "first"],
+    [second, "second"],
+  ]) {
     await fillIn(view, image, name);
     await confirm(view, "Create");
     await hasState(card(view, join(scratch, name)), "Quorate", "success");
@@ -54,6 +57,17 @@ export async function secondVolume({ view }) {
     `UUID=${uuid} ${scratch}/third corral noatime,_netdev,nofail 0 0`,
     "",
   ]);
+
+  // A disk with data is formatted only with consent, which does not carry over to another disk.
+  await fillIn(view, format(createImage("old"), "old"), "fourth");
+  const create = dialog(view).getByRole("button", { name: "Create", exact: true });
+  assert.ok(await create.isDisabled());
+  await field(view, "Erase all data on the disk").check();
+  await shows(view, "mkfs.corral -q -O");
+  await field(view, "Device").fill(format(createImage("other"), "other"));
+  assert.equal(await field(view, "Erase all data on the disk").isChecked(), false);
+  assert.ok(await create.isDisabled());
+  await press(view, "Cancel");
 
   // A boot mounts these entries in the same way.
   for (const name of ["first", "second", "third"]) run("corral", "node", "leave", join(scratch, name));

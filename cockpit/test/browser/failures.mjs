@@ -2,7 +2,20 @@
 import assert from "node:assert/strict";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { card, choose, confirm, dialog, field, hasState, openVolume, press, row, shows, tab, waitForState } from "./actions.mjs";
+import {
+  card,
+  choose,
+  confirm,
+  dialog,
+  field,
+  hasState,
+  openVolume,
+  press,
+  row,
+  shows,
+  tab,
+  waitForState,
+} from "./actions.mjs";
 import { Node, attempt, createImage, format, mountStatus, run, screenshot, start, waitUntil } from "./fixture.mjs";
 
 const TARGET = "iqn.2026-11.corral.test:disk";
@@ -39,7 +52,10 @@ export async function lostDisk({ page, view, cockpit }) {
   setPortal("del");
   await hasState(view, "Disk unreadable", "danger");
   await view.getByText(/The cluster's state was last read \d.* ago/).waitFor();
-  await view.getByText(/Check the storage network/).first().waitFor();
+  await view
+    .getByText(/Check the storage network/)
+    .first()
+    .waitFor();
   await view.getByText("This host has lost its cluster membership").waitFor();
   const age = view.getByText(/Last known state, from \d.* ago/);
   const first = await age.innerText();
@@ -77,7 +93,11 @@ export async function lostNode({ page, view }) {
   await own.getByText("3 online").waitFor();
   const write = 'while :; do dd if=/dev/zero of="$0" bs=1M count=100 conv=notrunc status=none; sleep 1; done';
   const writer = start(["sh", "-c", write, join(one.root, "file")]);
-  await view.getByRole("region", { name: "Writing" }).getByText(/^[1-9][\d.]* MiB\/s$/).first().waitFor();
+  await view
+    .getByRole("region", { name: "Writing" })
+    .getByText(/^[1-9][\d.]* MiB\/s$/)
+    .first()
+    .waitFor();
   await openVolume(view, one.root);
   await tab(view, "Activity");
   await view.getByText(/writes [1-9][\d.]* MiB\/s/).waitFor();
@@ -124,7 +144,7 @@ export async function failedMounts({ view }) {
   // The second mount point starts with the first one, and its process must survive.
   const [one, two] = [new Node("my-vm1", "mydata"), new Node("my-vm2", "mydata2")];
   await two.start(lun);
-  const own = `${lun}?initiator=iqn.2026-11.corral.test:my-vm1`;
+  const own = `iscsi://127.0.0.2/${TARGET}/1`;
   await one.start(own, "noatime");
   writeFileSync(join(one.root, "synced"), "data");
   run("sync", join(one.root, "synced"));
@@ -138,7 +158,10 @@ export async function failedMounts({ view }) {
     await screenshot(view, "mount-again");
   });
   assert.equal(two.process.signalCode, null);
-  assert.equal(readFileSync("/etc/fstab", "utf8"), `${own} ${one.root} corral ${one.options},noatime,_netdev,nofail 0 0\n`);
+  assert.equal(
+    readFileSync("/etc/fstab", "utf8"),
+    `${own} ${one.root} corral ${one.options},noatime,_netdev,nofail 0 0\n`,
+  );
 
   process.kill(mountStatus(one.root).pid, "SIGKILL");
   await card(view, one.root).getByText("The mount process has died").waitFor();
@@ -146,7 +169,12 @@ export async function failedMounts({ view }) {
   await mountAgain(view, one, "Mount is dead", () => shows(view, `mount ${one.root}`));
 
   // This is the ioctl XFS_IOC_GOINGDOWN, with which root can make a mount withdraw.
-  run("python3", "-c", "import fcntl, os, sys; fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587D, bytes([2, 0, 0, 0]))", one.root);
+  run(
+    "python3",
+    "-c",
+    "import fcntl, os, sys; fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587D, bytes([2, 0, 0, 0]))",
+    one.root,
+  );
   await mountAgain(view, one, "Withdrawn", () => shows(view, `corral node leave ${one.root}`));
   assert.match(run("findmnt", "-no", "OPTIONS", one.root), /noatime/);
 

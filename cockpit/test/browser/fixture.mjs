@@ -134,7 +134,11 @@ export async function startBrowser() {
   const browser = await chromium.launch({ executablePath, args: BROWSER_FLAGS });
   const newPage = async () => {
     const errors = [];
-    const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, locale: "en-GB", reducedMotion: "reduce" });
+    const page = await browser.newPage({
+      viewport: { width: 1280, height: 900 },
+      locale: "en-GB",
+      reducedMotion: "reduce",
+    });
     page.setDefaultTimeout(TIMEOUT_MS);
     page.on("pageerror", (error) => errors.push(String(error)));
     page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
@@ -174,7 +178,9 @@ export async function screenshot(view, name) {
   await page.emulateMedia({ colorScheme: "light" });
   const size = page.viewportSize();
   await page.setViewportSize({ width: 390, height: 844 });
-  await waitUntil(`${name} fits on a phone`, () => root.evaluate((html) => html.clientWidth <= 390 && html.scrollWidth <= html.clientWidth));
+  await waitUntil(`${name} fits on a phone`, () =>
+    root.evaluate((html) => html.clientWidth <= 390 && html.scrollWidth <= html.clientWidth),
+  );
   await take("-phone");
   await page.setViewportSize(size);
 }

@@ -2,7 +2,20 @@
 import assert from "node:assert/strict";
 import { appendFileSync, chmodSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { card, choose, confirm, dialog, field, hasState, isRefused, openVolume, press, shows, tab, waitForState } from "./actions.mjs";
+import {
+  card,
+  choose,
+  confirm,
+  dialog,
+  field,
+  hasState,
+  isRefused,
+  openVolume,
+  press,
+  shows,
+  tab,
+  waitForState,
+} from "./actions.mjs";
 import { MARKUP, Node, createImage, format, mountStatus, run, scratch, screenshot } from "./fixture.mjs";
 
 /** These lines must survive every edit. One is not UTF-8. */

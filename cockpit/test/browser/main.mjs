@@ -10,7 +10,17 @@ import { manyNodes, mockTools } from "./many.mjs";
 import { services } from "./services.mjs";
 import { everyAction } from "./story.mjs";
 
-const SCENARIOS = { everyAction, lostDisk, lostNode, failedMounts, secondVolume, fstabEntries, specialMountPoints, services, manyNodes };
+const SCENARIOS = {
+  everyAction,
+  lostDisk,
+  lostNode,
+  failedMounts,
+  secondVolume,
+  fstabEntries,
+  specialMountPoints,
+  services,
+  manyNodes,
+};
 
 async function runScenario(name, page, errors) {
   const cockpit = await startCockpit(name === "manyNodes" ? await mockTools() : undefined);
@@ -27,7 +37,8 @@ async function runScenario(name, page, errors) {
 }
 
 const names = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(SCENARIOS);
-for (const name of names) assert.ok(name in SCENARIOS, `there is no scenario ${name}; there are: ${Object.keys(SCENARIOS)}`);
+for (const name of names)
+  assert.ok(name in SCENARIOS, `there is no scenario ${name}; there are: ${Object.keys(SCENARIOS)}`);
 const browser = await startBrowser();
 try {
   for (const name of names) {

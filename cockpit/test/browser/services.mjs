@@ -2,7 +2,20 @@
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { card, choose, confirm, dialog, field, hasState, isRefused, openVolume, press, row, shows, tab } from "./actions.mjs";
+import {
+  card,
+  choose,
+  confirm,
+  dialog,
+  field,
+  hasState,
+  isRefused,
+  openVolume,
+  press,
+  row,
+  shows,
+  tab,
+} from "./actions.mjs";
 import { MARKUP, Node, attempt, createImage, format, run, scratch, screenshot } from "./fixture.mjs";
 
 const COMMAND = `echo 'listening ${MARKUP}'\nprintf 'caf\\351 \\033[31m\\n'\nexec sleep infinity`;
@@ -21,7 +34,8 @@ async function add(view, node) {
 }
 
 async function showAndEdit(view, node) {
-  const definition = () => JSON.parse(run("corral", "service", "show", "--json", `--mount=${node.root}`, "web")).definition;
+  const definition = () =>
+    JSON.parse(run("corral", "service", "show", "--json", `--mount=${node.root}`, "web")).definition;
   const log = dialog(view).getByRole("log");
   await view.getByRole("button", { name: "web", exact: true }).click();
   await log.getByText(`listening ${MARKUP}`).waitFor();
@@ -64,7 +78,12 @@ async function moveStopAndStart(view, to) {
 /** A service on another node is not green before its check has passed. */
 async function waitForCheck(view, here, there) {
   const ready = join(scratch, "ready");
-  const options = [`--prefer=${there.name}`, "--command=exec sleep infinity", `--check=test -e ${ready}`, "--check-interval=1"];
+  const options = [
+    `--prefer=${there.name}`,
+    "--command=exec sleep infinity",
+    `--check=test -e ${ready}`,
+    "--check-interval=1",
+  ];
   attempt("corral", "service", "add", `--mount=${here.root}`, "--timeout=1", "--start-limit=600", ...options, "db");
   await row(view, "db").locator('[data-label="Node"]').getByText(there.name).waitFor();
   await hasState(row(view, "db"), "starting", "info");
