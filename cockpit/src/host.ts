@@ -5,6 +5,8 @@ export class CommandError extends Error {
   /** The standard output up to the failure. */
   readonly output: string;
   readonly missing: boolean;
+  /** False if Cockpit could not run the command to its end. */
+  readonly exited: boolean;
 
   constructor(command: Command, cause: CockpitProblem, output: string) {
     const missing = cause.problem === "not-found";
@@ -13,6 +15,7 @@ export class CommandError extends Error {
     super(missing ? `${command[0]} is not installed on this host.` : lines.filter(Boolean).join("\n"));
     this.output = output;
     this.missing = missing;
+    this.exited = !cause.problem;
   }
 }
 

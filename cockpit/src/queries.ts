@@ -1,6 +1,6 @@
-/** Hooks that combine several polls into one piece of the host's state. */
+/** Hooks that combine several polls into one part of the host's state. */
 import { useMemo, useRef } from "react";
-import { textOf } from "./host";
+import { CommandError, textOf } from "./host";
 import { text } from "./json";
 import { readLostNodes } from "./model/events";
 import { FSTAB, type FstabEntry, parseFstab } from "./model/fstab";
@@ -75,14 +75,12 @@ export function useHealth(volume: Volume): Health {
   const status = full.reply === undefined ? null : readStatus(full.reply);
   const events = usePoll(mounted && status?.failedNodes ? ["corral", "events", "--json", target] : null, MEDIUM_MS);
 
+  const error = full.error instanceof CommandError && full.error.exited ? full.error.message : "";
   const mountReply = mounted ? (freshReply(full) ?? freshReply(local)) : undefined;
   const evidence: Evidence = {
     volume,
     cluster: full.staleMs === null ? status : null,
-    outage:
-      full.staleMs === null || full.resuming
-        ? null
-        : { error: full.error?.message ?? "", ageMs: full.staleMs, hadReply: !!status },
+    outage: full.staleMs === null || full.resuming ? null : { error, ageMs: full.staleMs, hadReply: !!status },
     mount: mountReply === undefined ? null : readMountState(mountReply),
     lostNodes: readLostNodes(freshReply(events)),
   };
@@ -108,7 +106,7 @@ function queryMount(directory: string, columns: string): string[] {
 }
 
 /**
- * The current usage, or null if it is unknown. A mounted volume is asked with statfs(2), like df(1), because its resource
+ * The current usage, or null if it is unknown. A mounted volume is queried with statfs(2), because its resource
  * groups on the disk lag behind the journals. A failed mount is left alone: the call would block and keep it busy.
  */
 export function useUsage(volume: Volume, { mount }: Health): Usage | null {

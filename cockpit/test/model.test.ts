@@ -133,7 +133,7 @@ describe("the activity", () => {
     expect(activity.of("/a").map((sample) => sample.timeMs)).toEqual([2000]);
     activity.add([counters(4e6, 6, 0)], 1_000_000);
     expect(activity.of("/a").map((sample) => sample.timeMs)).toEqual([1_000_000]);
-    activity.add([{ directory: "/a", error: "does not answer" }], 1_001_000);
+    activity.add([{ directory: "/a", error: "does not respond" }], 1_001_000);
     expect(activity.of("/a")).toHaveLength(1);
   });
 });

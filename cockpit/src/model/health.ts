@@ -21,7 +21,7 @@ export interface Evidence {
   volume: Volume;
   /** From the disk, unless there is no current reply. */
   cluster: Status | null;
-  /** Why there is no current reply. */
+  /** Set if there is no current reply. `error` is empty unless `corral status` itself has reported one. */
   outage: { error: string; ageMs: number; hadReply: boolean } | null;
   /** From the mount process, unless there is no current reply. */
   mount: MountState | null;
@@ -139,7 +139,8 @@ function mountProblems({ volume, mount }: Evidence): Problem[] {
 /** The names are listed only if there are few. */
 function subject(names: string[], total = names.length): string {
   const named = names.length === total && total <= 3;
-  return `${named ? `${total === 1 ? "Node" : "Nodes"} ${names.join(", ")}` : count(total, "node")} ${total === 1 ? "has" : "have"}`;
+  const [noun, verb] = total === 1 ? ["Node", "has"] : ["Nodes", "have"];
+  return named ? `${noun} ${names.join(", ")} ${verb}` : `${count(total, "node")} ${verb}`;
 }
 
 function nodeProblems({ cluster, mount, lostNodes }: Evidence): Problem[] {

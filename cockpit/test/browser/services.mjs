@@ -1,4 +1,4 @@
-/** A service's whole life in the plugin, and its state as several nodes see it. */
+/** Every action on a service, and the states that a service on another node can have. */
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
