@@ -154,7 +154,8 @@ export async function startBrowser() {
 /** Opens the plugin from Cockpit's menu, and returns its frame. */
 export async function openPlugin(page, address) {
   await page.goto(address);
-  await page.locator("#host-apps").getByText("Corral", { exact: true }).click();
+  // The shell only adds a frame. On a busy machine, Playwright can wait forever for the end of that navigation.
+  await page.locator("#host-apps").getByText("Corral", { exact: true }).click({ noWaitAfter: true });
   return page.frameLocator('iframe[name^="cockpit1:localhost/corral"]');
 }
 
