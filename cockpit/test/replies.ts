@@ -1,7 +1,8 @@
 /** Canned output of every command that the plugin runs, for a large cluster. */
-import { NASTY, cluster } from "./samples";
+import { PATHS, SPECIAL_NAMES, cluster } from "./samples";
 
-const range = <T>(count: number, make: (index: number) => T) => Array.from({ length: count }, (_, index) => make(index));
+const range = <T>(count: number, make: (index: number) => T) =>
+  Array.from({ length: count }, (_, index) => make(index));
 
 const WAITS = { slot: 1, requested: "EX", for_ms: 12_345, waits_for: [{ slot: 0 }, { slot: 2 }] };
 
@@ -12,7 +13,8 @@ export function repliesOf(nodes: number): Record<string, unknown> {
   const nameOf = (index: number) => names[index % nodes] ?? "";
   const now = Date.now();
   return {
-    status,
+    status: { ...status, mount: { ...status.mount, paths: PATHS } },
+    findmnt: { filesystems: [{ size: 2e13, used: 1.2e13 }] },
     top: [{ directory: status.directory, device: status.device, time_us: 1, requests: {}, glocks: {} }],
     events: {
       left_out: 936,
@@ -21,7 +23,7 @@ export function repliesOf(nodes: number): Record<string, unknown> {
     locks: {
       names: Object.fromEntries(names.entries()),
       resources: range(64, (index) => ({
-        path: `/folder${index}/${NASTY[index % NASTY.length]}`,
+        path: `/directory${index}/${SPECIAL_NAMES[index % SPECIAL_NAMES.length]}`,
         locks: [{ ...WAITS, slot: index }],
       })),
     },
@@ -36,7 +38,12 @@ export function repliesOf(nodes: number): Record<string, unknown> {
     },
     "fence-status": {
       way: "persistent reservations",
-      keys: status.cluster.nodes.map(({ key, name }, index) => ({ key, node: name, paths: 2, stale: index % 20 === 19 })),
+      keys: status.cluster.nodes.map(({ key, name }, index) => ({
+        key,
+        node: name,
+        paths: 2,
+        stale: index % 20 === 19,
+      })),
       unregistered: [],
     },
     "quota-report": {

@@ -2,12 +2,10 @@ import { Table, Tbody, Td, Th, Thead, Tr } from "@patternfly/react-table";
 import { number } from "../json";
 import { type Event, readEvents } from "../model/events";
 import { usePoll } from "../poll";
-import { count } from "../format";
-import { WithReply, Mark, Name, Nothing } from "./parts";
+import { count, dateTime } from "../format";
+import { WithReply, StateLabel, Name, Empty } from "./parts";
 
 const EVENTS_MS = 3000;
-
-const TIME = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
 
 function Timeline({ events }: { events: Event[] }) {
   return (
@@ -23,13 +21,13 @@ function Timeline({ events }: { events: Event[] }) {
         {events.map((event, index) => (
           <Tr key={events.length - index}>
             <Td dataLabel="Time" modifier="nowrap">
-              {TIME.format(event.timeMs)}
+              {dateTime(event.timeMs)}
             </Td>
             <Td dataLabel="Event">
-              <Mark mood={event.mood}>{event.kind}</Mark>
+              <StateLabel severity={event.severity}>{event.kind}</StateLabel>
             </Td>
             <Td dataLabel="Description">
-              <Name>{event.says}</Name>
+              <Name>{event.description}</Name>
             </Td>
           </Tr>
         ))}
@@ -44,11 +42,11 @@ export function EventsTab({ directory }: { directory: string }) {
     <WithReply polled={polled}>
       {(reply) => {
         const events = readEvents(reply);
-        const leftOut = number(reply, "left_out");
+        const omitted = number(reply, "left_out");
         return (
           <>
-            {events.length === 0 ? <Nothing title="No events yet" /> : <Timeline events={events} />}
-            {leftOut > 0 && <p>{count(leftOut, "older event")} in the system log</p>}
+            {events.length === 0 ? <Empty title="No events yet" /> : <Timeline events={events} />}
+            {omitted > 0 && <p>{count(omitted, "older event")} in the system log</p>}
           </>
         );
       }}

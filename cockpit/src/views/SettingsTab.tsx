@@ -1,14 +1,15 @@
 import { Alert, Button } from "@patternfly/react-core";
 import { Table, Tbody, Td, Tr } from "@patternfly/react-table";
-import { useDialogs } from "../dialogs/place";
+import { useDialogs } from "../dialogs/context";
 import { ChangeSetting } from "../dialogs/volume";
 import { type Status, GONE, readSettings } from "../model/status";
+import type { Volume } from "../model/volumes";
 import { usePoll } from "../poll";
-import { WithReply, Heads, Name } from "./parts";
+import { WithReply, TableHeader, Name } from "./parts";
 
 const SETTINGS_MS = 10_000;
 
-const WORDS: Record<string, string> = {
+const DESCRIPTIONS: Record<string, string> = {
   "failure-timeout": "How long a node may miss heartbeats before it is declared dead",
   quorum: "Quorum policy",
   port: "TCP port of the nodes",
@@ -19,10 +20,10 @@ const WORDS: Record<string, string> = {
   "health-failures": "Consecutive failures that make a node unhealthy",
 };
 
-export function SettingsTab({ target, status }: { target: string; status: Status }) {
+export function SettingsTab({ volume: { target, mounted }, status }: { volume: Volume; status: Status | null }) {
   const { open } = useDialogs();
   const polled = usePoll(["corral", "config", "get", "--json", target], SETTINGS_MS);
-  const inUse = !!status.directory || status.nodes.some((node) => !GONE.includes(node.state));
+  const inUse = mounted || status?.nodes.some((node) => !GONE.includes(node.state));
   return (
     <WithReply polled={polled}>
       {(reply) => (
@@ -31,7 +32,7 @@ export function SettingsTab({ target, status }: { target: string; status: Status
             <Alert isInline isPlain variant="info" title="To change settings, unmount the volume on all nodes." />
           )}
           <Table aria-label="Settings" variant="compact">
-            <Heads titles={["Setting", "Value", "Meaning"]} actions />
+            <TableHeader titles={["Setting", "Value", "Meaning"]} actions />
             <Tbody>
               {readSettings(reply).map(([name, value]) => (
                 <Tr key={name}>
@@ -39,14 +40,14 @@ export function SettingsTab({ target, status }: { target: string; status: Status
                   <Td dataLabel="Value">
                     <Name>{value || "-"}</Name>
                   </Td>
-                  <Td dataLabel="Meaning">{WORDS[name] ?? ""}</Td>
+                  <Td dataLabel="Meaning">{DESCRIPTIONS[name] ?? ""}</Td>
                   <Td isActionCell>
                     {!inUse && (
                       <Button
                         variant="link"
                         size="sm"
                         aria-label={`Change ${name}`}
-                        onClick={() => open(<ChangeSetting device={status.device} name={name} value={value} />)}
+                        onClick={() => open(<ChangeSetting device={target} name={name} value={value} />)}
                       >
                         Change
                       </Button>

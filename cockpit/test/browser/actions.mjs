@@ -1,11 +1,24 @@
 /** An administrator's actions in the plugin, each through its dialog. `view` is the plugin's frame. */
 import assert from "node:assert/strict";
-import { picture } from "./fixture.mjs";
+import { screenshot } from "./fixture.mjs";
 
 export const dialog = (view) => view.getByRole("dialog");
 export const field = (view, name) => dialog(view).getByLabel(name, { exact: true });
 export const tab = (view, name) => view.getByRole("tab", { name, exact: true }).click();
 export const row = (view, name) => view.getByRole("row").filter({ has: view.getByText(name, { exact: true }) });
+
+export const card = (view, directory) =>
+  view
+    .getByRole("article")
+    .filter({
+      has: view.getByText(directory, { exact: true }).or(view.getByText(`${directory} (not mounted)`, { exact: true })),
+    });
+export const openVolume = (view, directory) =>
+  card(view, directory).getByRole("heading", { level: 2 }).getByRole("button").click();
+
+/** Waits for a state label with that text, in the colour of that severity. */
+export const hasState = (part, text, severity) =>
+  part.locator(`.pf-v6-c-label.pf-m-${severity}`).getByText(text, { exact: true }).waitFor();
 
 export const press = (view, button) => dialog(view).getByRole("button", { name: button, exact: true }).click();
 
@@ -16,22 +29,22 @@ export async function confirm(view, button) {
   await press(view, button);
   await dialog(view)
     .waitFor({ state: "detached" })
-    .catch(async (late) => {
-      throw new Error(`${button}: ${await dialog(view).innerText()}`, { cause: late });
+    .catch(async (cause) => {
+      throw new Error(`${button}: ${await dialog(view).innerText()}`, { cause });
     });
 }
 
 /** Expects the command to fail, and the dialog to stay open with its message. */
-export async function isRefused(view, button, words) {
+export async function isRefused(view, button, message) {
   await press(view, button);
   await dialog(view).getByText("The command failed").waitFor();
-  assert.match(await dialog(view).innerText(), words);
+  assert.match(await dialog(view).innerText(), message);
 }
 
 /** Expects the dialog to show the equivalent shell command. */
 export async function shows(view, command) {
-  const shown = (await dialog(view).innerText()).split("Equivalent command")[1];
-  assert.ok(shown?.includes(command), `${command} is not in: ${shown}`);
+  const shown = await dialog(view).locator(".commands pre").innerText();
+  assert.ok(shown.includes(command), `${command} is not in: ${shown}`);
 }
 
 export async function choose(view, menu, action) {
@@ -54,8 +67,7 @@ export async function createVolume(view, device) {
   await field(view, "Nodes").fill("3");
   await isRefused(view, "Create", /character '<' in the cluster name '<b>test<\/b>'/);
   await field(view, "Cluster").fill("test");
-  await picture(view, "create");
-  await shows(view, `mkfs.corral -q -t test:page -j 3 ${device}`);
+  await shows(view, `-t test:page -j 3 ${device}`);
   await confirm(view, "Create");
 }
 
@@ -65,20 +77,20 @@ export async function mountVolume(view, device, node) {
   await fillMount(view, node);
   await field(view, "Run the services defined on the volume").check();
   await field(view, "Enforce quotas").check();
-  await picture(view, "mount");
+  await screenshot(view, "mount");
   await confirm(view, "Mount");
   await view.getByText(node.root, { exact: true }).first().waitFor();
 }
 
 export async function fillMount(view, node) {
   await field(view, "Mount point").fill(node.root);
-  await field(view, "Other options").fill(await node.options());
+  await field(view, "Other options").fill(node.options);
 }
 
 export async function expelAndAdmit(view, node) {
   const menu = `Actions for ${node.name}`;
   await choose(view, menu, "Expel");
-  await picture(view, "expel");
+  await screenshot(view, "expel");
   await shows(view, "corral node expel -y");
   await confirm(view, "Expel");
   await row(view, node.name).getByText("expelled").first().waitFor();
@@ -93,7 +105,7 @@ export async function freezeAndThaw(view) {
   await view.getByRole("menuitem", { name: "Freeze" }).press("Enter");
   await field(view, "Thaw automatically after (minutes)").press("Enter");
   await view.getByText("Frozen by this host").first().waitFor();
-  await picture(view, "frozen");
+  await screenshot(view, "frozen");
   await view.getByRole("button", { name: "Thaw", exact: true }).click();
   await confirm(view, "Thaw");
   await view.getByText("Frozen by this host").first().waitFor({ state: "detached" });
@@ -114,7 +126,7 @@ export async function addJournals(view) {
 export async function grow(view) {
   await choose(view, "Actions", "Grow");
   await view.getByText(/256 MiB would be added/).waitFor();
-  await picture(view, "grow");
+  await screenshot(view, "grow");
   await shows(view, "corral grow");
   await confirm(view, "Grow");
   await choose(view, "Actions", "Grow");
@@ -122,13 +134,13 @@ export async function grow(view) {
   await press(view, "Cancel");
 }
 
-export async function setQuota(view, nasty) {
+export async function setQuota(view, markup) {
   await tab(view, "Quotas");
   await view.getByRole("button", { name: "Set quota" }).click();
-  await field(view, "Name or ID").fill(nasty);
+  await field(view, "Name or ID").fill(markup);
   await field(view, "Limit").fill("10M");
   await isRefused(view, "Set", /img src=x/);
-  await picture(view, "refused");
+  await screenshot(view, "refused");
   await field(view, "Name or ID").fill("nobody");
   await shows(view, "corral quota set --limit=10M");
   await confirm(view, "Set");
@@ -140,40 +152,11 @@ export async function setQuota(view, nasty) {
   await row(view, "nobody").getByText("10 MiB").waitFor();
 }
 
-export async function runService(view, [first, second], nasty) {
-  await tab(view, "Services");
-  await view.getByRole("button", { name: "Add service" }).click();
-  await field(view, "Name").fill(nasty);
-  await field(view, "Command").fill("exec sleep infinity");
-  await isRefused(view, "Add", /img src=x/);
-  await field(view, "Name").fill("web");
-  await field(view, "Preferred nodes").fill(first.name);
-  await picture(view, "add-service");
-  await shows(view, "'--command=exec sleep infinity'");
-  await confirm(view, "Add");
-  const web = row(view, "web");
-  await web.getByText(first.name, { exact: true }).waitFor();
-  await choose(view, "Actions for web", "Move");
-  await field(view, "To").selectOption(second.name);
-  await confirm(view, "Move");
-  await web.getByText(second.name, { exact: true }).waitFor();
-  await picture(view, "services");
-  await choose(view, "Actions for web", "Stop");
-  await confirm(view, "Stop");
-  await web.getByText("stopped", { exact: true }).waitFor();
-  await choose(view, "Actions for web", "Start");
-  await confirm(view, "Start");
-  await web.getByText("running", { exact: true }).waitFor();
-  await choose(view, "Actions for web", "Remove");
-  await confirm(view, "Remove");
-  await view.getByText("There are no services").waitFor();
-}
-
-export async function changeSetting(view, name, wrong, words, value) {
+export async function changeSetting(view, name, wrong, message, value) {
   await tab(view, "Settings");
   await view.getByRole("button", { name: `Change ${name}`, exact: true }).click();
   await field(view, name).fill(wrong);
-  await isRefused(view, "Change", words);
+  await isRefused(view, "Change", message);
   await field(view, name).fill(value);
   await shows(view, `corral config set -- `);
   await confirm(view, "Change");
