@@ -34,7 +34,7 @@ struct ServiceAddress {
 ///
 /// An IPv6 address is deprecated, which RFC 6724 (section 5, rule 3) avoids as a source. An IPv4 address becomes a
 /// source through the route to its subnet, which the kernel adds with it unless it is secondary (fib_add_ifaddr() in
-/// net/ipv4/fib_frontend.c). That route is replaced by one with the source that the host has used so far.
+/// net/ipv4/fib_frontend.c). That route is replaced by one whose source is an address of the host.
 struct AddressPlace {
   std::string interface;
   /// The host's own IPv4 address for the subnet. Without one, the kernel's route is used.

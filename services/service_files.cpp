@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include <fcntl.h>
 #include <sys/stat.h>
 
 #include "base/aligned_buffer.h"
@@ -70,6 +71,8 @@ Task<Result<>> read_definition(Filesystem& filesystem, const ServicesDirectory& 
 
 Task<Result<FoundFile>> FoundFile::look_up(Filesystem& filesystem, BlockNo directory, std::string name) {
   CO_TRY(const Entry entry, co_await filesystem.operations().names.lookup(directory, std::move(name)));
+  ++filesystem.inodes().find(entry.attributes.inode)->opens;
+  filesystem.operations().inodes.forget(entry.attributes.inode, 1);
   co_return FoundFile(filesystem, entry.attributes);
 }
 
@@ -77,7 +80,7 @@ FoundFile::FoundFile(FoundFile&& other) noexcept
     : filesystem_(std::exchange(other.filesystem_, nullptr)), attributes_(other.attributes_) {}
 
 FoundFile::~FoundFile() {
-  if (filesystem_ != nullptr) filesystem_->operations().inodes.forget(attributes_.inode, 1);
+  if (filesystem_ != nullptr) filesystem_->operations().files.release(attributes_.inode, O_RDONLY);
 }
 
 Task<Result<Services>> read_service_files(Filesystem& filesystem) {

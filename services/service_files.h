@@ -14,7 +14,8 @@ namespace corral {
 /// Appended to the name of a definition's file after its migration.
 inline constexpr const char* kMigratedEnding = ".migrated";
 
-/// Holds a lookup reference, so that the inode's number is not reused even if the file is deleted.
+/// Counts as an open file, so that the inode's number is not reused even if the file is deleted. It keeps no lookup
+/// reference: the FUSE server takes those for the kernel's, and a demote would wait for a FORGET that never comes.
 class FoundFile {
  public:
   static Task<Result<FoundFile>> look_up(Filesystem& filesystem, BlockNo directory, std::string name);

@@ -119,7 +119,7 @@ class Definitions(ServiceTest):
         self.assertEqual(self.starts(), [two])
         self.assertIn(f"runs on {two.name}", self.service(one, "edit", "web", "--check", "").stdout)
         self.assertEqual(self.starts(), [two, two])
-        self.service(two, "edit", "web", env={**os.environ, "VISUAL": "sed -i s/10$/7/"})
+        self.service(two, "edit", "web", env={**os.environ, "VISUAL": "sed -i /stop_limit/s/10/7/"})
         expected.update(prefer=[one.name], check="", stop_limit_s=7)
         self.assertEqual(definition(), expected)
         for bad, words in (("{", "line 1"), ("[" * 100000, "JSON"), ('{"comand": "x"}', "comand"),
@@ -174,8 +174,8 @@ class Definitions(ServiceTest):
         self.assertNotIn("\x1b", text)
         self.assertNotIn("page", text)
         self.refused("no service", one, "logs", "none")
-        self.service(one, "add", "loud", "--prefer", two.name, "-c", self.command("seq 200000"))
-        wait_until(lambda: lines("loud", "-n", "2") == [(two.name, "199999"), (two.name, "200000")], "the last lines")
+        self.service(one, "add", "loud", "--prefer", two.name, "-c", self.command("seq -f %01000g 6000; seq 2"))
+        wait_until(lambda: lines("loud", "-n", "2") == [(two.name, "1"), (two.name, "2")], "the last lines")
         self.assertLess(sum(file.stat().st_size for file in os.scandir(self.logs)), 4 << 20)
         self.umount_all()
 

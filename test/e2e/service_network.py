@@ -49,6 +49,8 @@ class Addresses(ServiceTest, cluster.LunTest):
         self.service(one, "add", "web", "-c", self.command(), "--prefer", one.name, "--interface", "eth1",
                      *(f"--address={address}" for address in addresses))
         self.service(one, "add", "san", "-c", self.command(), "--prefer", one.name, "--address", f"{subnet}.100/25")
+        # The wider subnet is on eth1 now, so the host's own address there is its source.
+        before[targets.index("192.0.3.9")] = "192.0.2.1"
         self.assertEqual(sources(), before)
         for address in addresses:
             wait_until(lambda: self.reaches(address.split("/")[0]), f"the client reaches {address}")

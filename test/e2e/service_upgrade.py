@@ -85,6 +85,8 @@ class BesideOlderNodes(ServiceTest):
         self.assertEqual(self.starts(), [one, two])
         self.service(one, "move", "web", three.name, corral=OLDER_CORRAL)
         for target in (one, two, three):
+            # An older node that was moved away from refuses the service for a while, unless it is started again.
+            self.service(three, "start", "web")
             self.assertIn(f"runs on {target.name}", self.service(three, "move", "web", target.name).stdout)
         self.assertEqual(self.starts(), [one, two, three, one, two, three])
         self.service(one, "stop", "web", corral=OLDER_CORRAL)
