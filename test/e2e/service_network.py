@@ -6,7 +6,7 @@ import json
 import cluster
 import support
 from service_support import ServiceTest
-from support import run, wait_until
+from support import run, tool, wait_until
 
 
 class Addresses(ServiceTest, cluster.LunTest):
@@ -54,10 +54,13 @@ class Addresses(ServiceTest, cluster.LunTest):
         self.assertEqual(sources(), before)
         for address in addresses:
             wait_until(lambda: self.reaches(address.split("/")[0]), f"the client reaches {address}")
-        # A node that joins on this host publishes only the host's own addresses.
-        url = f"{self.bystander()}-3"
-        third = self.mount(self.keep(cluster.Node(self.folder, 3, url, "port=7008", self.network.inside(1))))
-        published = {node["name"]: node["addresses"] for node in cluster.status(one.root)[1]["cluster"]["nodes"]}
+        # A node of another volume that joins on this host publishes only the host's own addresses.
+        other = f"{self.image}.other"
+        run("truncate", "-s", "128M", other)
+        run(tool("mkfs.corral"), "-q", "-O", "-t", "test:other", "-j", "2", "-J", "8", other)
+        third = self.mount(self.keep(cluster.Node(self.folder, 3, other, "port=7008", self.network.inside(1))))
+        published = {node["name"]: node["addresses"] for root in (one.root, third.root)
+                     for node in cluster.status(root)[1]["cluster"]["nodes"]}
         self.assertEqual(published[third.name], published[one.name])
         third.umount()
         for name in ("web", "san"):
