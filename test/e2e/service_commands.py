@@ -30,13 +30,13 @@ class Definitions(ServiceTest):
     def test_files_do_not_matter(self):
         one, two = self.mount_all()
         self.service(one, "add", "gone", "-c", self.command())
-        self.service(one, "add", "web", "-c", self.command(), "--prefer", one.name)
+        self.service(one, "add", "app", "-c", self.command(), "--prefer", one.name)
         self.assertEqual(os.listdir(one.root), [])
         # A backup from an older release, with a service that is removed by now.
         backup, empty = (os.path.join(self.folder, name) for name in ("backup", "empty"))
         os.makedirs(f"{backup}/.corral/services")
         os.mkdir(empty)
-        for name in ("web", "gone"):
+        for name in ("app", "gone"):
             cluster.write(f"{backup}/.corral/services/{name}.lock", b"")
             cluster.write(f"{backup}/.corral/services/{name}.json", b'{"format": 1, "command": "false"}')
         self.service(two, "remove", "gone")
@@ -48,14 +48,14 @@ class Definitions(ServiceTest):
             self.assertEqual(self.service(two, "export").stdout, exported)
             self.status_is_well(two)
         self.assertEqual(self.starts(), [one])
-        with open(two.path(".corral/services/web.lock")) as lock:
+        with open(two.path(".corral/services/app.lock")) as lock:
             run("chown", "-R", "nobody", one.root)
             one.kill()
             self.runs_on(two)
-            self.service(two, "stop", "web")
+            self.service(two, "stop", "app")
             # Nor does a lock on a file keep it from starting.
             run("flock", str(lock.fileno()), pass_fds=[lock.fileno()])
-            self.service(two, "start", "web")
+            self.service(two, "start", "app")
         self.umount_all()
         # Commands may contain passwords, so a metadata image has none.
         saved, restored = (os.path.join(self.folder, name) for name in ("saved", "restored"))
@@ -79,7 +79,7 @@ class Definitions(ServiceTest):
 
     def test_full_frozen_and_damaged_volume(self):
         one, two = self.mount_all()
-        self.service(one, "add", "web", "-c", self.command(), "--prefer", one.name)
+        self.service(one, "add", "app", "-c", self.command(), "--prefer", one.name)
         run(tool("corral"), "freeze", two.root)
         one.process.terminate()
         self.runs_on(two)
@@ -93,13 +93,13 @@ class Definitions(ServiceTest):
             os.pwrite(filler.fileno(), bytes(1 << 20), size + (1 << 25))
             os.pwrite(filler.fileno(), bytes(1 << 20), size + (1 << 26))
         self.assertEqual(full.exception.errno, errno.ENOSPC)
-        self.service(two, "stop", "web")
-        self.service(two, "start", "web")
+        self.service(two, "stop", "app")
+        self.service(two, "start", "app")
         exported = self.service(two, "export").stdout
         self.damage([0])
         self.assertEqual(self.service(two, "export").stdout, exported)
         self.damage([1])
-        self.refused("import --replace", two, "stop", "web")
+        self.refused("import --replace", two, "stop", "app")
         self.status_says("are damaged", two.root)
         self.assertTrue(self.runs())
         before = self.starts()
@@ -110,27 +110,27 @@ class Definitions(ServiceTest):
 
     def test_edit_export_import(self):
         one, two = self.mount_all()
-        self.service(one, "add", "web", "-c", self.command(), "--prefer", two.name, "--check", "true")
+        self.service(one, "add", "app", "-c", self.command(), "--prefer", two.name, "--check", "true")
 
         def definition():
-            return json.loads(self.service(one, "show", "web", "--json").stdout)["definition"]
+            return json.loads(self.service(one, "show", "app", "--json").stdout)["definition"]
         expected = definition()
-        self.service(one, "edit", "web", "--prefer", one.name)
+        self.service(one, "edit", "app", "--prefer", one.name)
         self.assertEqual(self.starts(), [two])
-        self.assertIn(f"runs on {two.name}", self.service(one, "edit", "web", "--check", "").stdout)
+        self.assertIn(f"runs on {two.name}", self.service(one, "edit", "app", "--check", "").stdout)
         self.assertEqual(self.starts(), [two, two])
-        self.service(two, "edit", "web", env={**os.environ, "VISUAL": "sed -i /stop_limit/s/10/7/"})
+        self.service(two, "edit", "app", env={**os.environ, "VISUAL": "sed -i /stop_limit/s/10/7/"})
         expected.update(prefer=[one.name], check="", stop_limit_s=7)
         self.assertEqual(definition(), expected)
         for bad, words in (("{", "line 1"), ("[" * 100000, "JSON"), ('{"comand": "x"}', "comand"),
                            ('{"name": "x"}', "renamed"), ('{"addresses": ["10.0.0.1"]}', "prefix length"),
                            ('{"unit": "a.service"}', "either"), (json.dumps({"check": "x" * 70000}), "script")):
-            self.refused(words, one, "edit", "web", "--file", "-", input=bad)
-        self.refused("nothing is changed", one, "edit", "web",
+            self.refused(words, one, "edit", "app", "--file", "-", input=bad)
+        self.refused("nothing is changed", one, "edit", "app",
                      env={**os.environ, "VISUAL": "sed -i 1d", "TMPDIR": self.folder})
         self.assertEqual(definition(), expected)
         expected.update(enabled=False, check='"\\' * 15000)
-        edited = self.service(one, "edit", "web", "--json", "--file", "-", input=json.dumps(expected))
+        edited = self.service(one, "edit", "app", "--json", "--file", "-", input=json.dumps(expected))
         self.assertEqual(json.loads(edited.stdout)["definition"], expected)
         self.assertFalse(self.runs())
 
@@ -140,10 +140,10 @@ class Definitions(ServiceTest):
         self.refused("either", two, "import", "-", input=json.dumps({"format": 1, "services": [other, {"name": "x"}]}))
         self.assertEqual(json.loads(self.service(two, "export").stdout), {"format": 1, "services": [expected]})
         self.assertEqual(json.loads(self.service(two, "import", "--json", "--replace", "-", input=conflict).stdout),
-                         {"added": ["db"], "replaced": ["web"], "unchanged": []})
+                         {"added": ["db"], "replaced": ["app"], "unchanged": []})
         self.wait_for(one, "db", state="running")
         exported = self.service(one, "export").stdout
-        cluster.together(lambda pair: self.service(pair[0], "remove", pair[1]), [(one, "db"), (two, "web")])
+        cluster.together(lambda pair: self.service(pair[0], "remove", pair[1]), [(one, "db"), (two, "app")])
         self.assertEqual(self.report(one)["services"], [])
         self.service(one, "import", "-", input=exported)
         self.assertEqual(self.service(two, "export").stdout, exported)
@@ -152,13 +152,13 @@ class Definitions(ServiceTest):
     def test_logs(self):
         one, two = self.mount_all()
         talk = r"printf 'out \033[2J\377\n'; echo err $CORRAL_MOUNT >&2"
-        self.service(one, "add", "web", "-c", self.command(talk), "--prefer", one.name, "--check", "echo page")
-        with subprocess.Popen([tool("corral"), "service", "logs", "-m", one.root, "web", "-f", "-n", "1"], text=True,
+        self.service(one, "add", "app", "-c", self.command(talk), "--prefer", one.name, "--check", "echo page")
+        with subprocess.Popen([tool("corral"), "service", "logs", "-m", one.root, "app", "-f", "-n", "1"], text=True,
                               stdout=subprocess.PIPE) as follower:
             assert follower.stdout is not None
             try:
                 self.assertIn(f"err {one.root}", follower.stdout.readline())
-                self.service(one, "move", "web")
+                self.service(one, "move", "app")
                 self.assertIn(f"{two.name}: err {two.root}", "".join(follower.stdout.readline() for _ in range(4)))
             finally:
                 follower.kill()
@@ -167,9 +167,9 @@ class Definitions(ServiceTest):
             logs = json.loads(self.service(one, "logs", "--json", *arguments).stdout)
             return [(line["node"], line["text"]) for line in logs["lines"]]
         for node in (one, two):
-            self.assertEqual([text for name, text in lines("web") if name == node.name][:3],
+            self.assertEqual([text for name, text in lines("app") if name == node.name][:3],
                              ["corral: starting", "out \x1b[2J\ufffd", f"err {node.root}"])
-        text = self.service(two, "logs", "web").stdout
+        text = self.service(two, "logs", "app").stdout
         self.assertIn(f"{one.name}: corral: ended: stopped", text)
         self.assertNotIn("\x1b", text)
         self.assertNotIn("page", text)
@@ -186,7 +186,7 @@ class Truth(ServiceTest):
         one = self.mount(self.new_node(f"metrics=127.0.0.1:{port}"))
         plain = self.mount(self.plain_node())
         self.status_is_well(plain)
-        added = self.service(one, "add", "web", "-c", self.command(), "--stop-limit", "600")
+        added = self.service(one, "add", "app", "-c", self.command(), "--stop-limit", "600")
         reason = f"no other node can take it over: node {plain.name}: it is mounted without -o services"
         self.assertIn(reason, added.stderr)
         for target in (one.root, plain.root, self.image):
@@ -197,12 +197,12 @@ class Truth(ServiceTest):
         def metrics():
             opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
             return opener.open(f"http://127.0.0.1:{port}/metrics").read().decode().splitlines()
-        self.assertLessEqual({"corral_service_problems 1", 'corral_service_standby_nodes{service="web"} 0',
-                              'corral_service_running{service="web"} 1'}, set(metrics()))
+        self.assertLessEqual({"corral_service_problems 1", 'corral_service_standby_nodes{service="app"} 0',
+                              'corral_service_running{service="app"} 1'}, set(metrics()))
         wait_until(lambda: ("service-degraded", None) in cluster.events_of(one), "the alarm")
-        self.refused("without -o services", one, "move", "web")
-        self.refused("without -o services", one, "move", "web", plain.name)
-        self.refused("without -o services", plain, "stop", "web")
+        self.refused("without -o services", one, "move", "app")
+        self.refused("without -o services", one, "move", "app", plain.name)
+        self.refused("without -o services", plain, "stop", "app")
         self.assertEqual(self.starts(), [one])
         spare = self.mount(self.new_node())
         for node in self.nodes:
@@ -218,7 +218,7 @@ class Truth(ServiceTest):
         one, two, three = self.mount_all()
         well = os.path.join(self.folder, "well")
         broken = f"test $CORRAL_MOUNT != {three.root} || exit 7"
-        self.refused("not running yet", two, "add", "web", "-c", self.command(broken),
+        self.refused("not running yet", two, "add", "app", "-c", self.command(broken),
                      "--prefer", f"{one.name},{two.name}", "--check", f"test -e {well}", "-t", "2", status=1)
         for node in self.nodes:
             self.wait_for(node, state="starting", node=one.name)
@@ -227,9 +227,9 @@ class Truth(ServiceTest):
             self.wait_for(node, state="running", node=one.name, standby=[two.name, three.name])
             self.assertEqual(json.loads(run(tool("corral"), "locks", "--json", node.root).stdout)["resources"], [])
         # Only an attempt shows that it cannot start there. It comes back at once, and the node is no standby any more.
-        self.refused("exited with status 7", two, "move", "web", three.name, status=1)
+        self.refused("exited with status 7", two, "move", "app", three.name, status=1)
         self.assertEqual(self.starts(), [one, one])
-        self.refused("exited with status 7", two, "move", "web", three.name)
+        self.refused("exited with status 7", two, "move", "app", three.name)
         self.wait_for(three, standby=[two.name])
         guard = int(run("pgrep", "-P", str(one.process.pid), "-x", "corral-service").stdout)
         os.kill(guard, signal.SIGSTOP)
@@ -242,14 +242,14 @@ class Truth(ServiceTest):
         two.kill()
         self.runs_on(one, asked=three)
         self.status_says(f"node {three.name}: its last start failed", one.root)
-        self.service(three, "edit", "web", "-c", self.command())
+        self.service(three, "edit", "app", "-c", self.command())
         self.status_is_well(one)
         self.umount_all()
 
     def test_unrecovered_holder(self):
         """Nothing starts, nothing claims to run, and an unmount does not wait, while the holder cannot be fenced."""
         one, two, _ = self.mount_all()
-        self.service(one, "add", "web", "-c", self.command(), "--prefer", f"{one.name},{two.name}")
+        self.service(one, "add", "app", "-c", self.command(), "--prefer", f"{one.name},{two.name}")
         freezer = freeze_process(self, one.process.pid)
         self.wait_for(two, state="unknown", node=one.name)
         self.status_says("is unreachable", two.root)

@@ -46,7 +46,7 @@ class Addresses(ServiceTest, cluster.LunTest):
         # In the host's subnet, in a narrower, a wider and a foreign one, and alone.
         addresses = ["192.0.2.100/24", "192.0.2.101/25", "192.0.2.102/23", "198.51.100.100/24", "198.51.100.101/24",
                      "192.0.2.103/32", "2001:db8::100/64", "2001:db8::a/120"]
-        self.service(one, "add", "web", "-c", self.command(), "--prefer", one.name, "--interface", "eth1",
+        self.service(one, "add", "app", "-c", self.command(), "--prefer", one.name, "--interface", "eth1",
                      *(f"--address={address}" for address in addresses))
         self.service(one, "add", "san", "-c", self.command(), "--prefer", one.name, "--address", f"{subnet}.100/25")
         # The wider subnet is on eth1 now, so the host's own address there is its source.
@@ -63,7 +63,7 @@ class Addresses(ServiceTest, cluster.LunTest):
                      for node in cluster.status(root)[1]["cluster"]["nodes"]}
         self.assertEqual(published[third.name], published[one.name])
         third.umount()
-        for name in ("web", "san"):
+        for name in ("app", "san"):
             self.service(one, "move", name, two.name)
         self.assertEqual(self.ip(0, "route"), routes)
         self.assertNotIn("no longer a cluster member", one.said())
@@ -72,12 +72,12 @@ class Addresses(ServiceTest, cluster.LunTest):
     def test_link(self):
         self.add_public_network()
         one, two = self.mount_all()
-        self.service(one, "add", "web", "-c", self.command(), "--prefer", one.name, "--address", "192.0.2.100/24")
+        self.service(one, "add", "app", "-c", self.command(), "--prefer", one.name, "--address", "192.0.2.100/24")
         self.ip(2, "link", "set", "port0", "down")
         self.runs_on(two)
         wait_until(lambda: self.reaches("192.0.2.100"), "the client reaches it")
         self.status_says(f"node {one.name}: interface eth1 has no link", two.root)
-        self.refused("has no link", two, "move", "web", one.name)
+        self.refused("has no link", two, "move", "app", one.name)
         # It stays while no node is better, and moves as soon as one is.
         self.ip(2, "link", "set", "port1", "down")
         self.status_says(f"on its node {two.name}: interface eth1 has no link", one.root)

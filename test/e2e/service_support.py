@@ -35,11 +35,11 @@ class ServiceTest(cluster.ClusterTest):
         return (f"cd {self.folder}; exec 9>> $CORRAL_SERVICE.once; flock -n 9 || echo $CORRAL_MOUNT >> twice; "
                 f"{first}; echo $CORRAL_MOUNT >> $CORRAL_SERVICE.starts; exec sleep 600")
 
-    def starts(self, name="web"):
+    def starts(self, name="app"):
         """The nodes on which it has started, in order."""
         return [next(node for node in self.nodes if node.root == root) for root in self.lines(f"{name}.starts")]
 
-    def runs(self, name="web"):
+    def runs(self, name="app"):
         return run("flock", "-n", os.path.join(self.folder, f"{name}.once"), "true", check=False).returncode != 0
 
     def plain_node(self):
@@ -61,16 +61,16 @@ class ServiceTest(cluster.ClusterTest):
     def report(self, node):
         return json.loads(self.service(node, "list", "--json").stdout)
 
-    def shown(self, node, name="web"):
+    def shown(self, node, name="app"):
         return next((one for one in self.report(node)["services"] if one["name"] == name), {})
 
-    def wait_for(self, asked, name="web", **fields):
+    def wait_for(self, asked, name="app", **fields):
         try:
             wait_until(lambda: fields.items() <= self.shown(asked, name).items(), f"{asked.name} shows {fields}", 60)
         except AssertionError as error:
             raise AssertionError(f"{error}\n{self.report(asked)}\n{asked.said()}") from None
 
-    def runs_on(self, node, name="web", asked=None):
+    def runs_on(self, node, name="app", asked=None):
         self.wait_for(asked or node, name, node=node.name, state="running")
         self.assertIs(self.starts(name)[-1], node)
         self.assertTrue(self.runs(name))
