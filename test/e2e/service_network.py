@@ -6,7 +6,7 @@ import json
 import cluster
 import support
 from service_support import ServiceTest
-from support import run, wait_until
+from support import run, tool, wait_until
 
 
 class Addresses(ServiceTest, cluster.LunTest):
@@ -46,19 +46,24 @@ class Addresses(ServiceTest, cluster.LunTest):
         # In the host's subnet, in a narrower, a wider and a foreign one, and alone.
         addresses = ["192.0.2.100/24", "192.0.2.101/25", "192.0.2.102/23", "198.51.100.100/24", "198.51.100.101/24",
                      "192.0.2.103/32", "2001:db8::100/64", "2001:db8::a/120"]
-        self.service(one, "add", "web", "-c", self.command(), "--prefer", one.name, "--interface", "eth1",
+        self.service(one, "add", "app", "-c", self.command(), "--prefer", one.name, "--interface", "eth1",
                      *(f"--address={address}" for address in addresses))
         self.service(one, "add", "san", "-c", self.command(), "--prefer", one.name, "--address", f"{subnet}.100/25")
+        # The wider subnet is on eth1 now, so the host's own address there is its source.
+        before[targets.index("192.0.3.9")] = "192.0.2.1"
         self.assertEqual(sources(), before)
         for address in addresses:
             wait_until(lambda: self.reaches(address.split("/")[0]), f"the client reaches {address}")
-        # A node that joins on this host publishes only the host's own addresses.
-        url = f"{self.bystander()}-3"
-        third = self.mount(self.keep(cluster.Node(self.folder, 3, url, "port=7008", self.network.inside(1))))
-        published = {node["name"]: node["addresses"] for node in cluster.status(one.root)[1]["cluster"]["nodes"]}
+        # A node of another volume that joins on this host publishes only the host's own addresses.
+        other = f"{self.image}.other"
+        run("truncate", "-s", "128M", other)
+        run(tool("mkfs.corral"), "-q", "-O", "-t", "test:other", "-j", "2", "-J", "8", other)
+        third = self.mount(self.keep(cluster.Node(self.folder, 3, other, "port=7008", self.network.inside(1))))
+        published = {node["name"]: node["addresses"] for root in (one.root, third.root)
+                     for node in cluster.status(root)[1]["cluster"]["nodes"]}
         self.assertEqual(published[third.name], published[one.name])
         third.umount()
-        for name in ("web", "san"):
+        for name in ("app", "san"):
             self.service(one, "move", name, two.name)
         self.assertEqual(self.ip(0, "route"), routes)
         self.assertNotIn("no longer a cluster member", one.said())
@@ -67,12 +72,12 @@ class Addresses(ServiceTest, cluster.LunTest):
     def test_link(self):
         self.add_public_network()
         one, two = self.mount_all()
-        self.service(one, "add", "web", "-c", self.command(), "--prefer", one.name, "--address", "192.0.2.100/24")
+        self.service(one, "add", "app", "-c", self.command(), "--prefer", one.name, "--address", "192.0.2.100/24")
         self.ip(2, "link", "set", "port0", "down")
         self.runs_on(two)
         wait_until(lambda: self.reaches("192.0.2.100"), "the client reaches it")
         self.status_says(f"node {one.name}: interface eth1 has no link", two.root)
-        self.refused("has no link", two, "move", "web", one.name)
+        self.refused("has no link", two, "move", "app", one.name)
         # It stays while no node is better, and moves as soon as one is.
         self.ip(2, "link", "set", "port1", "down")
         self.status_says(f"on its node {two.name}: interface eth1 has no link", one.root)
