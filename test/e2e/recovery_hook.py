@@ -10,10 +10,10 @@ import support
 from cluster import FAILURE_TIMEOUT_SECONDS, RECOVERY_SECONDS, ClusterTest, read, write
 from support import run, tool, wait_until
 
-# Appends its input to NAME.calls, and exits when the test creates NAME.go.
+# Appends its input to NAME.calls, and exits when the test creates NAME.go, or is over: a killed mount leaves its hook.
 HOOK = """#!/bin/sh
 cat >>"$0.calls"
-until [ -e "$0.go" ]; do sleep 0.05; done
+until [ -e "$0.go" ] || [ ! -e "$0" ]; do sleep 0.05; done
 """
 LOCKER = """import fcntl, sys
 file = open(sys.argv[1], "a")
@@ -39,8 +39,6 @@ class RecoveryHook(ClusterTest):
             write(hook, script.encode())
             write(f"{hook}.calls", b"")
             os.chmod(hook, 0o755)
-            # A killed mount leaves its hook behind.
-            self.addCleanup(write, f"{hook}.go", b"")
             options = [f"recovery_hook={hook}", f"recovery_hook_timeout={timeout}"]
         node = self.new_node(*options)
         node.start()
