@@ -171,8 +171,8 @@ class Proxmox(Mapping):
     @classmethod
     def setUpClass(cls):
         libraries = (f"{TREE}/proxmox", f"{TREE}/test/proxmox/stand-in")
-        loaded = run("/usr/bin/perl", *(f"-I{path}" for path in libraries), "-MPVE::Storage", "-MIO::File", "-MErrno",
-                     "-MPVE::Storage::Custom::CorralPlugin", "-le",
+        loaded = run("/usr/bin/perl", "-T", *(f"-I{path}" for path in libraries), "-MPVE::Storage", "-MIO::File",
+                     "-MErrno", "-MPVE::Storage::Custom::CorralPlugin", "-le",
                      "print for grep { -f } values %INC, @DynaLoader::dl_shared_objects")
         WithPlugin.files = ("/usr/bin/perl", f"{TREE}/test/proxmox/call", *loaded.split())
 
