@@ -1,7 +1,7 @@
 /** The browser tests' fixture: Cockpit with the built plugin, headless Chromium, and nodes on this host. */
 import assert from "node:assert/strict";
 import { execFileSync, spawn, spawnSync } from "node:child_process";
-import { existsSync, mkdirSync, readdirSync, rmSync, symlinkSync, truncateSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, truncateSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { delimiter, join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -11,8 +11,8 @@ import { chromium } from "playwright-core";
 const { CORRAL_TOOLS, CORRAL_PICTURES } = process.env;
 assert.ok(existsSync("/run/corral-test"), "these tests overwrite /etc/fstab: start them with test/browser/run");
 
-/** Each scenario starts with this directory empty. */
-export const scratch = "/run/mnt";
+/** Empty at the start of each scenario. The name is unique, because all namespaces see the paths of loop devices. */
+export const scratch = mkdtempSync("/run/mnt-");
 export const screenshots = CORRAL_PICTURES ? resolve(CORRAL_PICTURES) : undefined;
 export const MARKUP = "<img src=x onerror=alert(1)>";
 export const TIMEOUT_MS = 60_000;
@@ -151,11 +151,10 @@ export async function startBrowser() {
   return { newPage, close: () => browser.close() };
 }
 
-/** Opens the plugin from Cockpit's menu, and returns its frame. */
+/** Opens the plugin, checks that Cockpit's menu lists it, and returns its frame. */
 export async function openPlugin(page, address) {
-  await page.goto(address);
-  // The shell only adds a frame. On a busy machine, Playwright can wait forever for the end of that navigation.
-  await page.locator("#host-apps").getByText("Corral", { exact: true }).click({ noWaitAfter: true });
+  await page.goto(`${address}/corral`);
+  await page.locator("#host-apps").getByText("Corral", { exact: true }).waitFor();
   return page.frameLocator('iframe[name^="cockpit1:localhost/corral"]');
 }
 
