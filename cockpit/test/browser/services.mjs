@@ -58,7 +58,7 @@ async function showAndEdit(view, node) {
   assert.deepEqual(definition(), { ...before, command: `echo edited\n${COMMAND}`, check: "", stop_limit_s: 7 });
   await choose(view, "Actions for web", "Details and log");
   await log.getByText("edited").waitFor();
-  await press(view, "Close");
+  await dialog(view).getByLabel("Close").click();
 }
 
 async function moveStopAndStart(view, to) {
