@@ -28,10 +28,14 @@ void NodeEvents::view_installed(const cluster::ViewInstalled& event) {
   members_ = {event.view.members.begin(), event.view.members.end()};
 }
 
-/// A node has failed if it is silent or was fenced, even with a recent heartbeat. Any other node is leaving cleanly.
+/// A node has failed if it is silent or was fenced. So has one with a recent heartbeat whose connection ended before it
+/// said that it leaves. Any other node is leaving cleanly.
 void NodeEvents::left_out(Member gone, bool this_node_recovers) {
   incarnation_.log.info("closing connection to node {}", incarnation_.name_of(gone));
-  if (incarnation_.membership->core().monitor().life(gone.node) == cluster::Life::alive && !recoveries_.contains(gone))
+  const auto& core = incarnation_.membership->core();
+  const cluster::KnownIncarnations& known = core.node().incarnations;
+  const bool vanished = !known.peers().connected_to(gone) && !known.is_leaving(gone) && !known.has_left(gone);
+  if (core.monitor().life(gone.node) == cluster::Life::alive && !recoveries_.contains(gone) && !vanished)
     return report_observation("node-left", gone, incarnation_.name_of(gone));
   RecoveryReport& recovery = recovery_of(gone);
   recovery.left_out = incarnation_.executor.now();

@@ -505,6 +505,8 @@ class Death:
             self.wait_for_recovery(one, two)
 
         one, two, three = self.run_load_and(Node.kill, recovered)
+        for survivor in (one, two):
+            self.assertIn(("node-lost", three.name), events_of(survivor))
         # It comes back as a new life of the same node.
         three.start()
         wait_until(three.ready, "mounting again", 90)
