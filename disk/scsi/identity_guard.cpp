@@ -40,6 +40,9 @@ Task<Result<std::vector<std::byte>>> inquire_designators(scsi::Transport& disk) 
     }
     const auto received = std::span(page).first(outcome.transferred_bytes);
     CO_TRY(const std::size_t needed, scsi::identification_bytes(received));
+    // While no LUN is mapped, LIO replies with a nonzero peripheral qualifier and the designators of a placeholder.
+    if ((received.front() >> 5) != std::byte{0})
+      co_return fail_device(ENXIO, "{}: the target has no such LUN", disk.name());
     if (needed <= page.size() || needed > std::numeric_limits<std::uint16_t>::max())
       co_return scsi::decode_unit_names(received);
     page.resize(needed);

@@ -189,6 +189,7 @@ class MultipathOnNvme(NativeNvme):
 class Loaded(Machines):
     disk_kind: Any = Multipath
     mount_options = ""
+    maxDiff = None
 
     def setUp(self):
         super().setUp()
@@ -342,20 +343,20 @@ class ReplacedLun(Loaded):
                              else f"rm {lun}/disk")
 
     def test_another_lun_and_back(self):
-        """dm-multipath queues the I/O while the LUN is away, and then sends it to the other LUN."""
         node = self.one
         self.storage.run(f"for port in {LIO}/iscsi/{TARGET}/tpgt_?; do rm $port/lun/lun_1/disk; done")
-        self.begin(node)
-        self.progress()
+        self.mount(node)
+        node.run("echo before >/mnt/file && sync /mnt/file")
         self.map_lun(None)
-        self.wait(node, "multipathd show paths format '%m %t' | grep -q 'lun0 *failed'")
+        self.wait(node, "grep -q 'membership cannot' /tmp/log", 20)
+        self.assertNotIn("another LUN", node.run("cat /tmp/log"))
         self.map_lun(1)
-        self.wait(node, "grep -q 'another LUN' /tmp/log && [ -e /tmp/load-mnt.exit ]")
-        counts = self.drop_loads(node)
+        node.run("! { echo lost >>/mnt/file && sync /mnt/file; } 2>/dev/null")
+        self.wait(node, "grep -q 'another LUN' /tmp/log", 20)
         self.map_lun(None)
         self.map_lun(0)
         self.wait(node, "grep -q 'rejoined the cluster' /tmp/log", 120)
-        self.verify(node, counts, "machine-2")
+        self.assertEqual(node.run("cat /mnt/file"), "before")
 
 
 class Reboots(Loaded):

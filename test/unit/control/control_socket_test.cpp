@@ -129,7 +129,7 @@ TEST_CASE("bad input gets an error, and what came behind it its answer") {
   });
   const std::string refused = "{\"error\":\"a request is a JSON object on one line\",\"ok\":false}\n";
   CHECK(bad == refused + refused + "{\"ok\":true,\"said\":1}\n");
-  CHECK(endless == "{\"error\":\"a request has at most 4096 bytes\",\"ok\":false}\nEND");
+  CHECK(endless == "{\"error\":\"a request has at most 135168 bytes\",\"ok\":false}\nEND");
 }
 
 TEST_CASE("where there are too many clients the oldest makes room, and idle ones keep no client out") {

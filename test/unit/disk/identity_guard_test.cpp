@@ -14,6 +14,7 @@ namespace {
 /// What the target and the kernel do.
 struct LunState {
   std::uint8_t serial = 1;
+  std::uint8_t peripheral = 0;
   int errors = 0;
   int failing_inquiries = 0;
   int inquiries = 0;
@@ -29,7 +30,8 @@ class IdentifiedLun final : public scsi::Transport {
     ++state_.inquiries;
     if (state_.failing_inquiries-- > 0) co_return fail_device(ECONNABORTED, "the path failed");
     // One NAA designator of the logical unit.
-    const std::array<std::uint8_t, 16> page{0, 0x83, 0, 12, 1, 3, 0, 8, 0x50, 0, 0, 0, 0, 0, 0, state_.serial};
+    const std::array<std::uint8_t, 16> page{state_.peripheral, 0x83, 0, 12, 1, 3, 0, 8, 0x50, 0, 0, 0, 0, 0, 0,
+                                            state_.serial};
     std::ranges::copy(std::as_bytes(std::span(page)), data.begin());
     co_return scsi::Outcome{.transferred_bytes = page.size()};
   }
@@ -94,6 +96,15 @@ TEST_CASE_METHOD(GuardedLun, "a write-through during which the LUN is replaced i
   lun.replaced_at_look = lun.looks + 2;
   CHECK(write(WriteMode::write_through) == ESTALE);
   CHECK(device.counters().writes == 1);
+}
+
+TEST_CASE_METHOD(GuardedLun, "a LUN that is unmapped for a while does not count as replaced") {
+  replace();
+  lun.peripheral = 0x3f;
+  CHECK(status(guard.flush()) == ENXIO);
+  lun.peripheral = 0;
+  --lun.serial;
+  CHECK(status(guard.flush()) == 0);
 }
 
 TEST_CASE_METHOD(GuardedLun, "a flush fails if the disk cannot be identified") {
