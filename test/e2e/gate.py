@@ -68,7 +68,8 @@ ROWS = {
     "corral quota set": [("alone", "DEVICE", "user", "0", "--limit", "1G")],
     "corral release": [("alone", "DEVICE")],
     "corral replay": [("alone", "DEVICE"), ("alone", "-n", "DEVICE")],
-    **{f"corral service {part}": [("mount",)] for part in ("add", "list", "move", "remove", "start", "stop")},
+    **{f"corral service {part}": [("mount",)]
+       for part in ("add", "edit", "export", "import", "list", "logs", "move", "remove", "show", "start", "stop")},
     "corral status": [("beside", "DEVICE")],
     "corral thaw": [("mount",)],
     "corral top": [("mount",)],

@@ -49,7 +49,8 @@ struct GuardedLun {
                        if (++lun.looks == lun.replaced_at_look) replace();
                        return std::to_string(lun.errors);
                      }});
-    REQUIRE(status(guard.watch(std::move(disks))) == 0);
+    const int watching = status(guard.watch(std::move(disks)));
+    REQUIRE(watching == 0);
   }
   void replace() {
     ++lun.serial;
