@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""boot.py DIRECTORY: an emulated Debian host boots and powers off with the manual's fstab line. DIRECTORY has the programs.
+"""boot.py TOOLS: an emulated Debian host boots and powers off with the manual's fstab line.
 
 The host runs systemd, udev, ifupdown, open-iscsi, multipathd and LVM. It has one volume on a plain SCSI disk, one on a
 multipath device, and one on a logical volume over multipath. The target is a private tgtd.
@@ -155,7 +155,8 @@ class BootAndShutdown(unittest.TestCase):
         host.run("systemctl add-wants multi-user.target application.service")
 
     def wait_for_paths(self, host):
-        host.run("until [ $(ls /sys/block/dm-*/slaves | grep -c ^sd) = 4 ]; do sleep 1; done 2>/dev/null; udevadm settle")
+        host.run("until [ $(ls /sys/block/dm-*/slaves | grep -c ^sd) = 4 ]; do sleep 1; done 2>/dev/null")
+        host.run("udevadm settle")
 
     def check_last_shutdown(self, host, boots):
         """Every node had left before its disk went away, so none of the new ones has found a dead node."""
@@ -189,7 +190,8 @@ class BootAndShutdown(unittest.TestCase):
         self.power_off(host)
         for target, lun in ((TARGET, 1), (PLAIN_TARGET, 1)):
             url = f"iscsi://127.0.0.1:{self.target.port}/{target}/{lun}?initiator=iqn.2026-11.corral.test:bystander"
-            self.assertEqual(json.loads(run(os.path.join(self.tools, "corral"), "fence", "status", "--json", url))["keys"], [])
+            status = run(os.path.join(self.tools, "corral"), "fence", "status", "--json", url)
+            self.assertEqual(json.loads(status)["keys"], [])
 
 
 def main(tools: str) -> None:

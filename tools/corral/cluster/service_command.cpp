@@ -197,7 +197,7 @@ Result<> ServiceCommand::add(const ServiceClient& client) const {
 }
 
 Result<json> ServiceCommand::fields_to_edit(const ServiceClient& client) const {
-  TRY(const json given, given_fields());
+  TRY(json given, given_fields());
   if (!file_.empty()) {
     TRY(json fields, read_document(file_));
     fields.update(given);
@@ -262,7 +262,7 @@ Result<json> ServiceCommand::wait_until_runs(const ServiceClient& client, const 
   std::string node;
   for (Time since = clock.now();; std::this_thread::sleep_for(kLookAgain)) {
     TRY(const json report, client.report());
-    const json service = ServiceClient::find(report, service_.name).value_or(json::object());
+    json service = ServiceClient::find(report, service_.name).value_or(json::object());
     if (service.value("node", "") != node) since = clock.now();
     node = service.value("node", "");
     const bool settled = node != leaving && (service.value("here", false) || clock.now() - since >= kSettled);
