@@ -105,9 +105,9 @@ def stop(process):
 
 class Storage(unittest.TestCase):
     def setUp(self):
-        folder = tempfile.mkdtemp(prefix="corral-e2e-proxmox-")
-        self.addCleanup(shutil.rmtree, folder)
-        self.image = os.path.join(folder, "lun")
+        scratch = tempfile.mkdtemp(prefix="corral-e2e-proxmox-")
+        self.addCleanup(shutil.rmtree, scratch)
+        self.image = os.path.join(scratch, "lun")
         with open(self.image, "wb") as image:
             image.truncate(256 << 20)
         self.storage = {"device": self.image, "options": "addr=127.0.0.1"}

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Definitions in .corral are migrated once, and a cluster with older nodes runs each service once.
 
-CORRAL_OLDER_TOOLS names the folder of an older release's mount.corral, corral and fsck.corral. Without it, the
+CORRAL_OLDER_TOOLS names the directory of an older release's mount.corral, corral and fsck.corral. Without it, the
 tests that need them are skipped."""
 
 import json

@@ -48,8 +48,8 @@ def root_filesystem():
     root = os.path.join(hosts.CACHE, f"fileservers-{hosts.release()}-{zlib.crc32(' '.join(packages).encode()):x}")
     if not os.path.isdir(root):
         os.makedirs(hosts.CACHE, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=hosts.CACHE) as folder:
-            made = os.path.join(folder, "root")
+        with tempfile.TemporaryDirectory(dir=hosts.CACHE) as scratch:
+            made = os.path.join(scratch, "root")
             run("debootstrap", "--variant=minbase", f"--include={','.join(BASE_PACKAGES)}", hosts.release(), made,
                 timeout=900)
             run("systemd-nspawn", "--quiet", "--pipe", "--register=no", "--keep-unit", "--directory", made, "env",

@@ -120,14 +120,14 @@ def seconds_to_read(path, length):
 class Images(unittest.TestCase):
     def setUp(self):
         print(f"CORRAL_SEED={SEED}", flush=True)
-        folder = tempfile.mkdtemp(prefix="corral-images-")
-        self.addCleanup(shutil.rmtree, folder)
-        self.disk = os.path.join(folder, "volume.img")
+        scratch = tempfile.mkdtemp(prefix="corral-images-")
+        self.addCleanup(shutil.rmtree, scratch)
+        self.disk = os.path.join(scratch, "volume.img")
         # The disk's speed is measured at its start, where a hole would read too fast.
         run("dd", "if=/dev/zero", f"of={self.disk}", "bs=1M", f"count={FILLED_MIB}", "oflag=direct", timeout=600)
         run("fallocate", "-l", f"{VOLUME_MIB}M", self.disk)
         run(tool("mkfs.corral"), "-q", "-K", "-t", "test:images", "-j", "4", self.disk)
-        self.nodes = [Node(folder, number, self.disk, f"addr=127.0.0.1,port={free_port()},noatime,onloss=wait")
+        self.nodes = [Node(scratch, number, self.disk, f"addr=127.0.0.1,port={free_port()},noatime,onloss=wait")
                       for number in (1, 2, 3)]
         for node in self.nodes:
             self.addCleanup(node.remove)
