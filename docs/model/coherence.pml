@@ -227,6 +227,7 @@ inline end_setattr(own) {
      if
      :: atomic {
           N.pins == 0 ->
+          target = (N.holder == CHMOD && N.low == N.high && target < N.low -> N.low : target);
           N.lowering = N.high > target; N.exposed = (N.low != target || N.high != target) && !N.unstable;
           N.low = min(N.low, target); N.high = max(N.high, target); N.expected = target;
           N.unapplied = 1; N.holder = NOBODY; N.mutex = 0

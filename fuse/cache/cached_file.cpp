@@ -294,6 +294,7 @@ Task<void> CachedFile::serve_later(Glock& glock, bool& served) {
 Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   ++revocations_;
   const bool others_write = to == GlockMode::unlocked;
+  known_->met_writer |= others_write && handles_.buffered_reading != 0 && handles_.writing == 0;
   // A late truncate or hole punch would zero pages that hold the other node's data by then.
   // A node that holds the data glock shared must not wait for the inode lock: its holder may wait for a READ that needs
   // the glock exclusively.

@@ -30,6 +30,7 @@ struct KnownToKernel {
   BlockNo created_in{};          ///< the directory, until the reply that created the inode is known to be applied
   Permissions permissions;       ///< as last told
   bool attributes = false;       ///< the kernel may have been told attributes since the last invalidation
+  bool met_writer = false;       ///< for speed only: another node's writer has taken the pages from an open handle
   std::weak_ptr<CachedFile> file;
 };
 

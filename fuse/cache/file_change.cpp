@@ -94,13 +94,18 @@ Task<Result<Attributes>> FileChange::finish_with_attributes() {
   for (;;) {
     co_await file_->lock().wait_until_unpinned(*holder_);
     const Mutex::Guard guard = co_await file_->size().lock();
-    const Result<Attributes> attributes = co_await file_->attributes();
+    Result<Attributes> attributes = co_await file_->attributes();
     if (attributes) file_->size().observe(attributes->size_bytes);
     // A reply that raises i_size makes the kernel zero the new range, which is right for a new hole only.
     if (attributes && attributes->size_bytes > kernel.low && attributes->size_bytes != own_size)
       co_await file_->size().raise(attributes->size_bytes, pin_self());
     if (holder_->pins != 0) continue;
     file_->lock().leave(*holder_);
+    // A reply that lowers i_size keeps the inode lock while it waits for a READ's page. That READ may wait for the node
+    // that truncates, and that node for a barrier here. So the lowering is left to SizeSync.
+    tells_former_size_ =
+        attributes && !truncates && !kernel.unsure && kernel.low == kernel.high && attributes->size_bytes < kernel.low;
+    if (tells_former_size_) attributes->size_bytes = kernel.low;
     // Having changed i_size, the kernel writes back and drops all pages (fuse_do_setattr()).
     file_->known().drops_all_pages =
         attributes && truncates && (attributes->size_bytes < kernel.low || attributes->size_bytes > kernel.high);

@@ -35,6 +35,8 @@ class FileChange {
   Task<void> finish(std::uint64_t end, bool guarded, bool truncates_pages);
   /// For a reply that carries attributes. Returns them.
   Task<Result<Attributes>> finish_with_attributes();
+  /// Those attributes have the size from before another node's truncate, so the kernel must not cache them.
+  bool tells_former_size() const { return tells_former_size_; }
 
  protected:
   InodeLock::Pin pin_self() { return holder_ ? InodeLock::Pin(file_->lock(), holder_) : InodeLock::Pin(); }
@@ -51,6 +53,7 @@ class FileChange {
   std::uint32_t revocations_ = 0;  ///< when the data glock was taken
   std::optional<std::uint64_t> new_size_;
   bool grown_elsewhere_ = false;  ///< the file was longer than i_size
+  bool tells_former_size_ = false;
 };
 
 /// A WRITE that an application has sent, as opposed to the write-back of dirty pages.

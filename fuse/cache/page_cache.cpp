@@ -12,6 +12,8 @@ constexpr Duration kShortDeadlock = std::chrono::milliseconds(100);
 constexpr Duration kLongestDeadlock = std::chrono::seconds(10);
 /// For speed only. The look at the EOF page is slow, but it hardly ever waits for a READ.
 constexpr Duration kProbePatience = std::chrono::seconds(2);
+/// For speed only: how long an eviction waits for the readers' next READs before it is repeated.
+constexpr Duration kLongestGathering = std::chrono::milliseconds(20);
 
 Task<void> run_and_set(Task<void> step, Event& done) {
   co_await step;
@@ -170,6 +172,9 @@ Task<void> PageCache::evict(Span& gate, const InodeLock::Pin& pin) {
   // by what this one still took, so that a busy reader cannot repeat a slow one for ever. Doubling would stall for
   // seconds where the notification is blocked several times in a row.
   for (Duration patience = std::chrono::milliseconds(1); may_be_cached(gate.range);) {
+    // A reader that was served sends its next READ soon. At the closed gate that READ blocks nothing, because the
+    // notification leaves its pages out.
+    if (gate.refilled) co_await file_.context().executor.sleep_for(std::min(patience, kLongestGathering));
     gate.serial = ++serial_;
     gate.refilled = false;
     co_await run_behind(gate, let_readers_leave_eof_page(gate, pin), kProbePatience + patience);

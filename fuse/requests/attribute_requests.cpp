@@ -93,12 +93,14 @@ Task<void> AttributeRequests::set_attributes(Request request) {
   const Caller caller = depends_on_caller ? caller_of(request, 0) : Caller{};
   const KernelCaches::Stamp stamp = context_.caches.now();
   Result<Attributes> changed;
+  bool is_current = true;
   if (file) {
     const auto kind = change.size_bytes ? InodeLock::Kind::truncate : InodeLock::Kind::attributes;
     FileChange file_change(file, InodeLock::Holder{.unique = request.header().unique, .kind = kind, .locked_page = {}});
     changed = co_await change_file(request, file_change, change, caller);
     if (changed) {
       changed = co_await file_change.finish_with_attributes();
+      is_current = !file_change.tells_former_size();
     } else {
       co_await file_change.finish(0, true, false);
       // Another node's notice may have relied on this reply.
@@ -108,8 +110,8 @@ Task<void> AttributeRequests::set_attributes(Request request) {
     changed = co_await change_inode(inode, change, caller);
   }
   if (!changed) co_return context_.refuse(request, changed.error());
-  const Validity validity{.names_seconds = 0,
-                          .attributes_seconds = context_.caches.tell_unconditionally(*changed, stamp)};
+  const std::uint64_t seconds = context_.caches.tell_unconditionally(*changed, stamp);
+  const Validity validity{.names_seconds = 0, .attributes_seconds = is_current ? seconds : 0};
   request.succeed_with(encode_attribute_answer(*changed, context_.block_size, validity));
 }
 

@@ -56,6 +56,8 @@ Task<bool> FileRequests::bypasses_page_cache(CachedFile& file, std::uint32_t fla
   if (!could_be_direct || opening == Opening::created || file.handles().buffered_writing != 0) co_return false;
   // A direct write would have to evict this reader's pages each time.
   if (access == O_RDONLY && file.handles().writing != 0) co_return true;
+  // That writer may still be waiting for the data glock, and would not answer as its holder.
+  if (access == O_RDONLY && std::exchange(file.known().met_writer, false)) co_return true;
   co_return co_await file.ask_for_writer();
 }
 
