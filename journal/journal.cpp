@@ -173,11 +173,23 @@ Task<Journal::Commit> Journal::set_aside() {
   co_return commit;
 }
 
+namespace {
+Task<void> store_result(Task<Result<>> step, Result<>& result) {
+  result = co_await step;
+}
+}  // namespace
+
 Task<Result<>> Journal::write_commit(Commit& commit, std::uint32_t header_flags) {
-  CO_TRY_VOID(co_await write_ordered());
   const std::uint32_t log_blocks = committing_log_blocks_ - 1;
   const std::uint32_t start = log_.head();
-  CO_TRY_VOID(co_await log_.write_set(commit.states, commit.revokes));
+  // Log blocks mean nothing without the header, so they need not wait for the ordered data.
+  Result<> ordered;
+  Scope beside(executor_);
+  beside.spawn(store_result(write_ordered(), ordered));
+  const Result<> logged = co_await log_.write_set(commit.states, commit.revokes);
+  co_await beside.join();
+  CO_TRY_VOID(ordered);
+  CO_TRY_VOID(logged);
   // After this commit freed blocks may be used again: no older write may still be on its way to them.
   co_await write_back_.freed_written();
   CO_TRY_VOID(co_await cache_.device().flush());

@@ -14,6 +14,13 @@ std::uint64_t earliest(std::uint64_t a, std::uint64_t b) {
 }
 }  // namespace
 
+Task<Result<>> finish_pending(std::shared_ptr<PendingWrites> pending) {
+  while (pending->count > 0)
+    co_await pending->changed.wait();
+  if (pending->error) co_return std::unexpected(*pending->error);
+  co_return Result<>{};
+}
+
 DirtyData::DirtyData(WriteOut& write_out, Inode& inode)
     : write_out_(write_out), inode_(inode), changed_(write_out.volume().executor) {}
 

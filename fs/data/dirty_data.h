@@ -49,6 +49,9 @@ struct PendingWrites {
   Signal changed;
 };
 
+/// Waits until writes started with DirtyData::write_through() have ended. Returns their first error.
+Task<Result<>> finish_pending(std::shared_ptr<PendingWrites> pending);
+
 struct DirtyChunk {
   std::uint64_t first = 0;  ///< file block
   std::uint32_t blocks = 0;

@@ -15,6 +15,7 @@
 #include "base/aligned_buffer.h"
 #include "base/result.h"
 #include "base/task.h"
+#include "fs/data/dirty_data.h"
 #include "fs/data/metadata_tree.h"
 #include "fs/inode.h"
 #include "fs/space/allocator.h"
@@ -39,6 +40,9 @@ class FileData {
     bool direct = false;              ///< O_DIRECT: on the disk before it returns, aligned parts without a copy
     bool keep_times = false;          ///< the kernel's write-back owns mtime
     bool exempt_from_limits = false;  ///< the writer may exceed quota limits (root)
+    /// If set, a direct write that allocates may still be in flight on return, so that the caller can unlock the inode.
+    /// The caller keeps `data` valid until finish_pending() has returned. Reads find the bytes in memory meanwhile.
+    std::shared_ptr<PendingWrites> in_flight{};
   };
   Task<Result<std::size_t>> write(const LockedInode& inode, std::uint64_t offset, std::span<const std::byte> data,
                                   WriteOptions options);

@@ -18,7 +18,10 @@ constexpr std::uint64_t kPieceBytes = 1u << 20;
 class FileWrite {
  public:
   FileWrite(FileParts& parts, const LockedInode& inode, FileData::WriteOptions options)
-      : parts_(parts), inode_(inode), options_(options) {}
+      : parts_(parts), inode_(inode), options_(std::move(options)) {}
+
+  /// Whether some bytes have gone through memory instead of straight to the device.
+  bool has_buffered() const { return has_buffered_; }
 
   Task<Result<std::size_t>> run(std::uint64_t offset, std::span<const std::byte> data) {
     std::size_t written = 0;
@@ -59,6 +62,7 @@ class FileWrite {
     CO_TRY(MetadataTree::Cost cost,
            co_await parts_.tree.allocation_cost(inode_, FileBlock(blocks.first), blocks.end - blocks.first));
     if (is_direct(offset, data)) co_return co_await write_direct(offset, data, cost);
+    has_buffered_ = true;
     FilePatch patch(parts_, inode_, offset, data);
     CO_TRY_VOID(co_await patch.prepare());
     if (inode_.is_stuffed() || cost.new_blocks > 0) {
@@ -129,6 +133,8 @@ class FileWrite {
                                          MetadataTree::Cost cost) {
     const FileRange blocks = parts_.blocks_of(offset, data.size());
     if (DirtyData* dirty = inode_.inode().dirty.get()) CO_TRY_VOID(co_await dirty->write_back(blocks));
+    if (cost.new_blocks > 0 && options_.in_flight && offset + data.size() <= inode_.size_bytes())
+      co_return co_await start_direct_new(offset, data, cost, options_.in_flight);
     auto pending = std::make_shared<PendingWrites>(parts_.volume.executor);
     auto started = cost.new_blocks > 0 ? co_await start_direct_new(offset, data, cost, pending)
                                        : co_await start_direct_over(offset, data, pending);
@@ -190,16 +196,10 @@ class FileWrite {
   FileParts& parts_;
   const LockedInode& inode_;
   FileData::WriteOptions options_;
+  bool has_buffered_ = false;
 };
 
 }  // namespace
-
-Task<Result<>> finish_pending(std::shared_ptr<PendingWrites> pending) {
-  while (pending->count > 0)
-    co_await pending->changed.wait();
-  if (pending->error) co_return std::unexpected(*pending->error);
-  co_return Result<>{};
-}
 
 Task<Result<>> unstuff_file(FileParts& parts, Transaction& transaction, Allotment& allotment,
                             const LockedInode& inode) {
@@ -226,7 +226,7 @@ Task<Result<std::size_t>> write_file(FileParts& parts, const LockedInode& inode,
   auto written = co_await write.run(offset, data);
   if (!written || !options.direct) co_return written;
   // What could not go straight to the disk follows it there.
-  if (DirtyData* dirty = inode.inode().dirty.get())
+  if (DirtyData* dirty = inode.inode().dirty.get(); dirty != nullptr && write.has_buffered())
     CO_TRY_VOID(co_await dirty->write_back(parts.blocks_of(offset, *written)));
   if (inode.is_stuffed() || inode.is_journaled_data()) CO_TRY_VOID(co_await parts.volume.journal->flush());
   co_return written;

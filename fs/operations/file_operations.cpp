@@ -143,6 +143,7 @@ struct FileOperations::Write {
   std::uint64_t offset;
   std::span<const std::byte> data;
   WriteHow how;
+  std::shared_ptr<PendingWrites> in_flight{};  ///< what write_alone() has left to the device
 
   bool appends() const { return (how.flags & O_APPEND) != 0 && !how.write_back; }
   bool is_synchronous() const { return (how.flags & (O_SYNC | O_DSYNC)) != 0 && !how.write_back; }
@@ -163,7 +164,10 @@ Task<Result<std::size_t>> FileOperations::write(BlockNo inode, std::uint64_t off
       CO_TRY(written, co_await write_concurrently(inode, write));
     }
     if (!written) {
-      CO_TRY(written, co_await write_alone(inode, write));
+      const Result<std::size_t> placed = co_await write_alone(inode, write);
+      // The inode is unlocked by now, so the allocating writes of a VM overlap on the device.
+      if (write.in_flight) CO_TRY_VOID(co_await finish_pending(write.in_flight));
+      CO_TRY(written, placed);
     }
   }
   if (write.is_synchronous()) CO_TRY_VOID(co_await fsync(inode, (how.flags & O_SYNC) != O_SYNC));
@@ -205,8 +209,9 @@ Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& writ
   if (write.appends() && !append_only && how.writer != nullptr && how.writer->keeps_offset(size_before))
     write.how.flags &= ~O_APPEND;
   if (write.appends()) write.offset = locked.size_bytes();
-  const FileData::WriteOptions options{.direct = (how.flags & O_DIRECT) != 0 && !how.write_back,
-                                       .keep_times = how.write_back};
+  const bool direct = (how.flags & O_DIRECT) != 0 && !how.write_back;
+  if (direct) write.in_flight = std::make_shared<PendingWrites>(fs_.volume().executor);
+  const FileData::WriteOptions options{.direct = direct, .keep_times = how.write_back, .in_flight = write.in_flight};
   CO_TRY(const std::size_t written, co_await fs_.data().write(locked, write.offset, data, options));
   if (how.writer != nullptr) how.writer->written(write.offset, written, size_before);
   co_return written == data.size() ? write.data.size() : written;
