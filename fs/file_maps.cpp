@@ -7,6 +7,7 @@
 #include "fs/data/file_parts.h"
 #include "fs/file_stamps.h"
 #include "fs/filesystem.h"
+#include "fs/locks/peers.h"
 
 namespace corral {
 
@@ -21,6 +22,15 @@ FileMaps::Mark with(FileMaps::Mark mark, std::uint64_t number) {
   else
     *room = number;
   return mark;
+}
+
+/// Returns when each other node with the map lock has replied to a notice, or has left the view. A host that has lost
+/// power counts as alive until the failure timeout, and its guests must not be reported as running.
+Task<void> wait_for_mapping_nodes(Filesystem& filesystem, BlockNo inode) {
+  Peers* peers = filesystem.glocks().lock_space().peers();
+  if (peers == nullptr || peers->any_older()) co_return;
+  const NodeSet nodes = co_await peers->holders({GlockType::flock, inode.value}, GlockMode::exclusive);
+  if (nodes != 0) co_await peers->notify(nodes, {.kind = FileNotice::Kind::write_back, .inode = inode.value});
 }
 }  // namespace
 
@@ -148,6 +158,7 @@ Task<Result<MapClaim>> FileMaps::begin(BlockNo address, bool shared) {
   CO_TRY_VOID(co_await check_mappable(inode));
   CO_TRY_VOID(co_await find_extents(inode));
   CO_TRY(const std::optional<Mark> mark, co_await find_mark(inode));
+  if (mark && !shared) co_await wait_for_mapping_nodes(fs_, address);
   CO_TRY(const bool elsewhere, co_await is_mapped_elsewhere(inode));
   if (elsewhere && !shared) co_return fail(EBUSY, "another node has it mapped; --shared is for live migration");
   CO_TRY_VOID(co_await put_own_stamp(fs_.volume(), inode));

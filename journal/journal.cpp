@@ -218,9 +218,11 @@ Task<Result<>> Journal::write_ordered() {
   co_return result;
 }
 
-/// Writes in place what is committed, then moves the tail past it.
+/// Writes the older half of the committed sets in place, then moves the tail past it. Blocks that change all the time
+/// are in the newer half. Writing them would free no log space, and would delay every fsync meanwhile.
 Task<Result<>> Journal::make_space() {
-  Result<> written = co_await write_back_.write(committed_set_);
+  const std::uint64_t newer_sets = (committed_set_ - write_back_.oldest_set().value_or(committed_set_)) / 2;
+  Result<> written = co_await write_back_.write(committed_set_ - newer_sets);
   check_failure(written);
   CO_TRY_VOID(written);
   Mutex::Guard guard = co_await flushing_.lock();
@@ -231,6 +233,9 @@ Task<Result<>> Journal::make_space() {
 
 Task<Result<>> Journal::empty_log() {
   CO_TRY_VOID(co_await flush());
+  Result<> written = co_await write_back_.write(committed_set_);
+  check_failure(written);
+  CO_TRY_VOID(written);
   co_return co_await make_space();
 }
 

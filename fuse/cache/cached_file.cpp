@@ -302,8 +302,9 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   const bool truncates_pages = may_wait && known_->size.truncates_pages;
   if (truncates_pages && handles_.all == 0) known_->size.lose_track(known_->size.expected);
   // During a freeze the rest of a write(2) waits for the thaw, and readers must not wait with it.
-  const bool within_write = handles_.buffered_writing != 0 && lock_.may_be_within_write() && !context_.cut_off &&
-                            context_.filesystem->volume().try_change();
+  const bool may_write = glock.name().type != GlockType::data || may_wait;
+  const bool within_write = may_write && handles_.buffered_writing != 0 && lock_.may_be_within_write() &&
+                            !context_.cut_off && context_.filesystem->volume().try_change();
   const bool must_pass_lock = within_write || (truncates_pages && handles_.all != 0);
   const bool must_drop = known_->cached_end != 0 && (others_write || handles_.page_writing != 0);
   if (!must_drop && !must_pass_lock) co_return;

@@ -2,11 +2,15 @@
 """Tests the rules of docs/COHERENCE.md that the differential tester cannot observe: which caches survive, which
 submounts stay mounted, and that nothing depends on the location of the mount point."""
 
+import concurrent.futures
+import contextlib
+import ctypes
 import errno
 import fcntl
 import json
 import mmap
 import os
+import platform
 import struct
 import subprocess
 import termios
@@ -28,6 +32,22 @@ def kernel_size(descriptor):
     return struct.unpack("i", fcntl.ioctl(descriptor, termios.FIONREAD, bytes(4)))[0]
 
 
+@contextlib.contextmanager
+def stalled_write(descriptor):
+    """A write(2) holds the file's inode lock meanwhile, because its source is slow to fault in."""
+    sys_userfaultfd = {"x86_64": 323, "aarch64": 282}[platform.machine()]
+    uffdio_api, uffdio_register = 0xC018AA3F, 0xC020AA00
+    with mmap.mmap(-1, PAGE, mmap.MAP_PRIVATE) as source, concurrent.futures.ThreadPoolExecutor() as pool:
+        address = ctypes.addressof(ctypes.c_char.from_buffer(source))
+        with open(support.system_call("syscall", sys_userfaultfd, os.O_CLOEXEC), "rb", buffering=0) as faults:
+            fcntl.ioctl(faults, uffdio_api, struct.pack("3Q", 0xAA, 0, 0))
+            fcntl.ioctl(faults, uffdio_register, struct.pack("4Q", address, PAGE, 1, 0))
+            written = pool.submit(os.write, descriptor, source)
+            faults.read(32)
+            yield
+        written.result()
+
+
 class Coherence(cluster.ClusterTest):
     nodes_count = 2
 
@@ -47,7 +67,7 @@ class Coherence(cluster.ClusterTest):
     def test_stories(self):
         one, two = self.mount_all()
         for story in (self.writer_keeps_its_pages, self.size_is_pushed, self.mount_is_covered, self.container_mounts,
-                      self.mode_and_size_change_together, self.noappend):
+                      self.mode_and_size_change_together, self.former_writer, self.noappend):
             with self.subTest(story.__name__):
                 story(one, two)
             self.close_all()
@@ -117,6 +137,22 @@ class Coherence(cluster.ClusterTest):
         os.chmod(two.path("secret"), 0o600)
         write(two.path("secret"), b"for root alone")
         self.assertEqual(nobody_reads(), b"")
+
+    def former_writer(self, one, two):
+        """A node that holds the data glock shared gives it up without the inode lock, whose holder may need that glock."""
+        self.open(one.path("reopened"), os.O_RDONLY | os.O_CREAT)
+        released = requests(one, "RELEASE")
+        with open(os.open(one.path("reopened"), os.O_WRONLY), "wb", buffering=0) as file:
+            file.write(b"f....")
+            os.pwrite(file.fileno(), b"irst", 1)
+        support.wait_until(lambda: requests(one, "RELEASE") > released, "the writer's handle is released")
+        self.assertEqual(read(two.path("reopened")), b"first")
+
+        def overwrite():
+            return os.write(self.open(two.path("reopened"), os.O_WRONLY), b"F")
+
+        with concurrent.futures.ThreadPoolExecutor() as pool, stalled_write(self.open(one.path("reopened"), os.O_WRONLY)):
+            self.assertEqual(pool.submit(overwrite).result(timeout=20), 1)
 
     def noappend(self, one, _):
         file = self.open(one.path("header"), os.O_RDWR | os.O_CREAT | os.O_APPEND)
