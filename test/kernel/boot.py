@@ -9,6 +9,7 @@ Exit status 77, with a reason, where this cannot be tried."""
 import json
 import os
 import shutil
+import subprocess
 import sys
 import tempfile
 import threading
@@ -130,13 +131,16 @@ class BootAndShutdown(unittest.TestCase):
 
     def boot(self):
         host = Machine(self.kernel, self.initramfs, disks=[self.system], outside=True,
-                       parameters="systemd.show_status=0 net.ifnames=0")
+                       parameters="systemd.show_status=1 systemd.log_color=0 net.ifnames=0")
         self.addCleanup(host.stop)
         return host
 
     def power_off(self, host):
         host.run("systemctl --no-block start poweroff.target && echo ENDED:0; sleep 600")
-        host.process.wait(timeout=240)
+        try:
+            host.process.communicate(timeout=240)
+        except subprocess.TimeoutExpired as hang:
+            self.fail(f"the host does not power off:\n{(hang.stdout or b'').decode(errors='replace')}")
 
     def install(self, host):
         """As docs/storage.md and docs/hosts.md say."""

@@ -193,7 +193,7 @@ class Machine:
     def hear(self, command):
         patience = threading.Timer(LONGEST_COMMAND_SECONDS, self.process.kill)
         patience.start()
-        said = []
+        said, ended, status = [], "", ""
         with open(self.console, "ab") as console:
             for line in self.process.stdout:
                 console.write(line)
