@@ -130,6 +130,7 @@ FileWrite::FileWrite(std::shared_ptr<CachedFile> the_file, What what)
 FileWrite::~FileWrite() {
   --file().handles().pending_writes;
   if (span_.is_linked()) file().pages().remove(span_);
+  if (part_.is_linked()) file().pages().remove(part_);
 }
 
 InodeLock::Holder FileWrite::as_holder() const {
@@ -143,6 +144,21 @@ InodeLock::Holder FileWrite::as_holder() const {
 
 Task<Result<>> FileWrite::begin_write() {
   if (what_.buffered) co_return co_await begin();
+  // The kernel sends all parts of a long asynchronous write at once (fuse_direct_io()). A part that overtook the
+  // previous one would extend the file by a hole, and readers would get its zeros.
+  PageCache& pages = file().pages();
+  part_.range = {what_.offset, what_.offset + what_.bytes};
+  if (what_.bytes != 0) pages.add_part(part_);
+  while (pages.has_part_ending_at(what_.offset)) {
+    if (CancellationToken::is_cancelled()) co_return fail(EINTR);
+    co_await pages.wait();
+  }
+  const Result<> begun = co_await begin_direct();
+  if (!holds_lock()) pages.remove(part_);
+  co_return begun;
+}
+
+Task<Result<>> FileWrite::begin_direct() {
   PageCache& pages = file().pages();
   // A stale page must neither be read nor be written back over the new bytes. Dropping all pages once spares the
   // following O_DIRECT writes this step.
@@ -197,6 +213,7 @@ Task<void> FileWrite::finish_write(std::size_t replied) {
   // A buffered write leaves up to date the pages that it covers completely.
   if (what_.buffered && what_.bytes >= context.page_bytes) pages.note_cached(span_.range);
   pages.remove(span_);
+  pages.remove(part_);
   // The reply may wait for an eviction, the eviction for a READ, and that READ for the data glock.
   release_data();
   const bool misplaced = placed_at_.value_or(what_.offset) != what_.offset;

@@ -82,9 +82,11 @@ class FileWrite final : public FileChange, public FileOperations::Writer {
 
  private:
   InodeLock::Holder as_holder() const;
+  Task<Result<>> begin_direct();
 
   const What what_;
   PageCache::Span span_;  ///< a buffered write, or the gate of a direct one
+  PageCache::Span part_;  ///< of a direct write: until it has begun, or is carried out if it extends the file
   std::optional<std::uint64_t> placed_at_;
 };
 

@@ -32,6 +32,10 @@ void PageCache::add_buffered_write(Span& write) {
   add(buffered_writes_, write);
 }
 
+bool PageCache::has_part_ending_at(std::uint64_t offset) const {
+  return std::ranges::any_of(parts_, [offset](const Span& part) { return part.range.end == offset; });
+}
+
 void PageCache::remove(Span& span) {
   span.unlink();
   changed_.notify_all();

@@ -46,6 +46,9 @@ class PageCache {
   void add_write_back(Span& write) { add(write_backs_, write); }
   /// Keeps READs from filling the range.
   void add_gate(Span& gate) { add(gates_, gate); }
+  /// A direct WRITE that a later part of the same system call must not overtake. Its range is in bytes.
+  void add_part(Span& part) { add(parts_, part); }
+  bool has_part_ending_at(std::uint64_t offset) const;
   void remove(Span& span);
   /// The gate lets READs pass that block an eviction, or no longer does.
   void set_yielding(Span& gate, bool yields);
@@ -94,6 +97,7 @@ class PageCache {
   Spans buffered_writes_;
   Spans write_backs_;
   Spans gates_;
+  Spans parts_;
   std::uint64_t serial_ = 0;
   std::uint32_t evictions_ = 0;
   std::optional<Time> last_deadlock_;

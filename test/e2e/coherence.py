@@ -48,6 +48,18 @@ def stalled_write(descriptor):
         written.result()
 
 
+def write_asynchronously(descriptor, data):
+    """Writes by Linux AIO, at offset 0."""
+    io_setup, io_destroy, io_getevents, io_submit = {"x86_64": (206, 207, 208, 209), "aarch64": (0, 1, 4, 2)}[platform.machine()]
+    context, source, event = ctypes.c_ulong(), ctypes.create_string_buffer(data), ctypes.create_string_buffer(32)
+    iocb = ctypes.create_string_buffer(struct.pack("16xHhIQQq16x", 1, 0, descriptor, ctypes.addressof(source), len(data), 0))
+    support.system_call("syscall", io_setup, 1, ctypes.byref(context))
+    support.system_call("syscall", io_submit, context, 1, ctypes.byref(ctypes.c_void_p(ctypes.addressof(iocb))))
+    support.system_call("syscall", io_getevents, context, 1, 1, event, None)
+    support.system_call("syscall", io_destroy, context)
+    return struct.unpack("16xq8x", event.raw)[0]
+
+
 class Coherence(cluster.ClusterTest):
     nodes_count = 2
 
@@ -67,7 +79,7 @@ class Coherence(cluster.ClusterTest):
     def test_stories(self):
         one, two = self.mount_all()
         for story in (self.writer_keeps_its_pages, self.size_is_pushed, self.mount_is_covered, self.container_mounts,
-                      self.mode_and_size_change_together, self.former_writer, self.noappend):
+                      self.mode_and_size_change_together, self.former_writer, self.long_append, self.noappend):
             with self.subTest(story.__name__):
                 story(one, two)
             self.close_all()
@@ -153,6 +165,22 @@ class Coherence(cluster.ClusterTest):
 
         with concurrent.futures.ThreadPoolExecutor() as pool, stalled_write(self.open(one.path("reopened"), os.O_WRONLY)):
             self.assertEqual(pool.submit(overwrite).result(timeout=20), 1)
+
+    def long_append(self, one, _):
+        """The first of its WRITEs waits for the page at the EOF, which a pipe refers to. The second must not pass it."""
+        write(one.path("long"), b"x" * 100)
+        reader = self.open(one.path("long"), os.O_RDONLY)
+        pipe = os.pipe()
+        self.descriptors += pipe
+        self.assertEqual(os.sendfile(pipe[1], reader, 0, 100), 100)
+        appender = self.open(one.path("long"), os.O_WRONLY | os.O_APPEND)
+        observer = self.open(one.path("long"), os.O_RDONLY)
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            appended = pool.submit(write_asynchronously, appender, b"x" * (3 << 19))
+            while not appended.done():
+                self.assertIn(os.pread(observer, 1, 2 * PAGE), (b"", b"x"))
+        self.assertEqual(appended.result(), 3 << 19)
+        self.assertEqual(read(one.path("long")), b"x" * (100 + (3 << 19)))
 
     def noappend(self, one, _):
         file = self.open(one.path("header"), os.O_RDWR | os.O_CREAT | os.O_APPEND)

@@ -67,9 +67,9 @@ class Host(hosts.Host):
     def __init__(self, lab, name, number):
         self.lab, self.name, self.number = lab, name, number
         self.process = self.leader = None
-        self.folder = tempfile.mkdtemp(prefix=f"corral-{name}-", dir=hosts.CACHE)
-        self.console = os.path.join(self.folder, "console")
-        upper, work, self.root = (os.path.join(self.folder, part) for part in ("upper", "work", "root"))
+        self.directory = tempfile.mkdtemp(prefix=f"corral-{name}-", dir=hosts.CACHE)
+        self.console = os.path.join(self.directory, "console")
+        upper, work, self.root = (os.path.join(self.directory, part) for part in ("upper", "work", "root"))
         for part in (upper, work, self.root):
             os.mkdir(part, 0o755)
         run("mount", "-t", "overlay", "-o", f"lowerdir={root_filesystem()},upperdir={upper},workdir={work}", "overlay",
