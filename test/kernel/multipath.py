@@ -386,7 +386,7 @@ class MappedFile(Loaded):
         node = self.one
         node.run(session(1, "--logout"))
         self.begin(node)
-        node.run("head -c 8M /dev/zero >/mnt/guest && mkswap -L guest /mnt/guest")
+        node.run("dd if=/dev/zero of=/mnt/guest bs=1M count=8 && mkswap -L guest /mnt/guest")
         device = node.run("corral map /mnt/guest")
         node.run(session(1, "--login"))
         self.paths_up(2, [node])
@@ -492,6 +492,12 @@ class NvmeMapped(NvmeNative):
         for node in self.nodes if up else ():
             node.run(f"dmsetup message lun0 0 reinstate_path /dev/nvme{path}n1")
         self.paths_up(2 if up else 1)
+
+    def fence_two(self):
+        # The pause outlasts NVMe's keep-alive, so the last path fails too. multipathd would reinstate it.
+        self.two.run("while sleep 2; do grep -q live /sys/class/nvme/nvme1/state && "
+                     "dmsetup message lun0 0 reinstate_path /dev/nvme1n1; done", background=True)
+        super().fence_two()
 
 
 def main(folder, *names):
