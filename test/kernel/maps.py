@@ -103,8 +103,9 @@ class SharedDisk(Mapping):
 
         # As pvmove does on one host. A write before the node notices must go to the old extents, like the others' I/O.
         two.run("killall -STOP mount.corral")
-        two.run("dmsetup table vg-stripes >/tmp/table && dmsetup reload vg-stripes --table "
-                "\"0 $(blockdev --getsz /dev/mapper/vg-stripes) linear /dev/sda 2097152\" && dmsetup resume vg-stripes")
+        moved = "".join(f"{start} 262144 linear /dev/sda1 0\\n" for start in (0, 262144))
+        two.run(f"dmsetup table vg-stripes >/tmp/table && printf '{moved}' | dmsetup reload vg-stripes && "
+                "dmsetup resume vg-stripes")
         two.run(f"echo first | dd of={device} bs=4k conv=sync,fsync oflag=direct 2>/dev/null")
         two.run("killall -CONT mount.corral")
         self.wait(one, "head -c 5 /mnt/disk >/dev/null")
