@@ -50,9 +50,11 @@ def stalled_write(descriptor):
 
 def write_asynchronously(descriptor, data):
     """Writes by Linux AIO, at offset 0."""
-    io_setup, io_destroy, io_getevents, io_submit = {"x86_64": (206, 207, 208, 209), "aarch64": (0, 1, 4, 2)}[platform.machine()]
+    numbers = {"x86_64": (206, 207, 208, 209), "aarch64": (0, 1, 4, 2)}
+    io_setup, io_destroy, io_getevents, io_submit = numbers[platform.machine()]
     context, source, event = ctypes.c_ulong(), ctypes.create_string_buffer(data), ctypes.create_string_buffer(32)
-    iocb = ctypes.create_string_buffer(struct.pack("16xHhIQQq16x", 1, 0, descriptor, ctypes.addressof(source), len(data), 0))
+    fields = struct.pack("16xHhIQQq16x", 1, 0, descriptor, ctypes.addressof(source), len(data), 0)
+    iocb = ctypes.create_string_buffer(fields)
     support.system_call("syscall", io_setup, 1, ctypes.byref(context))
     support.system_call("syscall", io_submit, context, 1, ctypes.byref(ctypes.c_void_p(ctypes.addressof(iocb))))
     support.system_call("syscall", io_getevents, context, 1, 1, event, None)
@@ -151,7 +153,7 @@ class Coherence(cluster.ClusterTest):
         self.assertEqual(nobody_reads(), b"")
 
     def former_writer(self, one, two):
-        """A node that holds the data glock shared gives it up without the inode lock, whose holder may need that glock."""
+        """A shared data glock is demoted without the inode lock, whose holder may need that glock."""
         self.open(one.path("reopened"), os.O_RDONLY | os.O_CREAT)
         released = requests(one, "RELEASE")
         with open(os.open(one.path("reopened"), os.O_WRONLY), "wb", buffering=0) as file:
@@ -163,11 +165,12 @@ class Coherence(cluster.ClusterTest):
         def overwrite():
             return os.write(self.open(two.path("reopened"), os.O_WRONLY), b"F")
 
-        with concurrent.futures.ThreadPoolExecutor() as pool, stalled_write(self.open(one.path("reopened"), os.O_WRONLY)):
+        here = self.open(one.path("reopened"), os.O_WRONLY)
+        with concurrent.futures.ThreadPoolExecutor() as pool, stalled_write(here):
             self.assertEqual(pool.submit(overwrite).result(timeout=20), 1)
 
     def long_append(self, one, _):
-        """The first of its WRITEs waits for the page at the EOF, which a pipe refers to. The second must not pass it."""
+        """Its first WRITE waits for the page at the EOF, which a pipe refers to. The second must not pass it."""
         write(one.path("long"), b"x" * 100)
         reader = self.open(one.path("long"), os.O_RDONLY)
         pipe = os.pipe()
