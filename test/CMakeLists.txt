@@ -120,7 +120,8 @@ set_tests_properties(kernel_softdog PROPERTIES LABELS kernel TIMEOUT 900)
 
 # Two nodes with real mounts in one process; skips itself where there can be none.
 corral_test(test_front front USES simulated mkfs fuse fs offline journal disk ondisk base)
-set_tests_properties(test_front PROPERTIES LABELS e2e TIMEOUT 900)
+# One of its cases runs three busy loops, so few tests may run beside it.
+set_tests_properties(test_front PROPERTIES LABELS e2e TIMEOUT 900 PROCESSORS 3)
 
 # What real mounts answered, judged as the simulator judges its own.
 corral_tool(mount-history SOURCES e2e/mount_history.cpp USES simulation)
