@@ -318,7 +318,10 @@ void Front::dispatch(Message message) {
   if (opcode < context_.counters.requests.size()) ++context_.counters.requests[opcode];
   if (opcode == FUSE_FORGET || opcode == FUSE_BATCH_FORGET)
     return context_.references.forget(context_.filesystem, message);
-  if (!is_background(opcode)) context_.caches.leases().heard_from(message.header().pid);
+  if (!is_background(opcode)) {
+    context_.caches.leases().heard_from(message.header().pid);
+    context_.caches.links().heard_from(message.header().pid);
+  }
   Request request(context_.channel, std::move(message), latencies_);
   const Handler* handler = opcode < handlers_.size() ? &handlers_[opcode] : nullptr;
   if (handler == nullptr || handler->run == nullptr) return request.fail(ENOSYS);

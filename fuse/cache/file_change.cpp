@@ -125,6 +125,10 @@ FileWrite::FileWrite(std::shared_ptr<CachedFile> the_file, What what)
   // Direct AIO releases the inode lock before the reply, unless it extends i_size (fuse_direct_IO()).
   const bool holds = what.buffered || what.appends || what.offset + what.bytes > file().known().size.high;
   if (holds && context.shared) enter(as_holder());
+  // The kernel invalidates the times when it submits AIO, not when that completes (fuse_direct_IO()). It may have
+  // cached the old ones again since. KernelCaches::tell() lets it cache none until the reply.
+  if (bool& cached = file().known().attributes; cached && !holds)
+    cached = !context.channel.invalidate_attributes(file().node());
 }
 
 FileWrite::~FileWrite() {

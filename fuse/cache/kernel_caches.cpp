@@ -24,7 +24,7 @@ Task<void> drop_pages_in_turn(std::shared_ptr<CachedFile> file, Semaphore& turns
 
 KernelCaches::KernelCaches(Executor& executor, Channel& channel, KernelControl& control,
                            const KernelReferences& references, Filesystem& filesystem)
-    : context_(executor, channel, control, references, filesystem), leases_(context_) {
+    : context_(executor, channel, control, references, filesystem), leases_(context_), links_(context_) {
   listen(true);
 }
 
@@ -116,7 +116,11 @@ std::shared_ptr<CachedFile> KernelCaches::active_file(BlockNo inode) const {
 
 std::shared_ptr<CachedFile> KernelCaches::file(BlockNo inode) {
   std::shared_ptr<KnownToKernel>& known = known_[inode];
-  if (!known) known = std::make_shared<KnownToKernel>();
+  if (!known) {
+    known = std::make_shared<KnownToKernel>();
+    // A single-node mount keeps no record of the files that it has only told attributes of.
+    known->attributes = !context_.shared;
+  }
   std::shared_ptr<CachedFile> file = known->file.lock();
   // Not make_shared: the weak reference would keep the file's memory.
   if (!file) known->file = file = std::shared_ptr<CachedFile>(new CachedFile(context_, inode, known));
@@ -148,6 +152,7 @@ void KernelCaches::remove_handle(CachedFile& file) {
 }
 
 void KernelCaches::forget(BlockNo inode) {
+  links_.forget(inode);
   const auto found = known_.find(inode);
   if (found == known_.end()) return;
   if (!found->second->file.expired()) {
@@ -189,7 +194,10 @@ void KernelCaches::repair(BlockNo inode) {
 
 bool KernelCaches::needs_preparing(const Attributes& attributes) const {
   const KnownToKernel* known = context_.shared && S_ISREG(attributes.mode) ? find(attributes.inode) : nullptr;
-  return known != nullptr && !known->size.is_harmless(attributes.size_bytes);
+  if (known == nullptr) return false;
+  const bool may_be_discarded = links_.safe_count(attributes) != attributes.nlink;
+  return !known->size.is_harmless(attributes.size_bytes) ||
+         (may_be_discarded && permissions_of(attributes) != known->permissions);
 }
 
 Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_hold_inode_lock) {
@@ -213,18 +221,34 @@ Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_h
 }
 
 std::uint64_t KernelCaches::tell(Attributes& attributes) {
-  if (!context_.shared) return kForeverSeconds;
+  const bool has_size = !context_.shared || tell_size(attributes);
+  const std::uint64_t seconds = timeout(attributes.inode);
+  if (links_.may_tell(attributes)) return has_size ? seconds : 0;
+  context_.channel.invalidate_attributes(context_.numbers.to_node(attributes.inode));
+  return 0;
+}
+
+/// Records that the kernel is told attributes. Those that a pending write is about to change are not cached.
+std::uint64_t KernelCaches::timeout(BlockNo inode) {
+  KnownToKernel* known = find(inode);
+  if (known == nullptr) return context_.shared ? 0 : kForeverSeconds;
+  known->attributes = true;
+  const std::shared_ptr<CachedFile> file = known->file.lock();
+  return (file && file->handles().pending_writes != 0) || leases_.in_doubt(inode) ? 0 : kForeverSeconds;
+}
+
+/// Returns false if the kernel must not cache the reply.
+bool KernelCaches::tell_size(Attributes& attributes) {
   std::shared_ptr<KnownToKernel>& known = known_[attributes.inode];
   if (!known) {
     known = std::make_shared<KnownToKernel>();
     known->size = KernelSize(attributes.size_bytes);
     known->permissions = permissions_of(attributes);
   }
-  known->attributes = true;
   KernelSize& size = known->size;
   if (!S_ISREG(attributes.mode) || size.is_harmless(attributes.size_bytes)) {
     known->permissions = permissions_of(attributes);
-    return leases_.in_doubt(attributes.inode) ? 0 : kForeverSeconds;
+    return true;
   }
   const std::shared_ptr<CachedFile> file = known->file.lock();
   const bool is_open = file && file->handles().all > file->handles().opening;
@@ -238,7 +262,7 @@ std::uint64_t KernelCaches::tell(Attributes& attributes) {
     size = KernelSize(attributes.size_bytes);
   }
   // After that invalidation stat(2) shows the reply, and the kernel discards it (fuse_change_attributes()).
-  return 0;
+  return false;
 }
 
 void KernelCaches::note_created(const Attributes& attributes, BlockNo directory) {
@@ -251,12 +275,11 @@ void KernelCaches::note_created(const Attributes& attributes, BlockNo directory)
 }
 
 std::uint64_t KernelCaches::tell_unconditionally(const Attributes& attributes, Stamp read_at) {
-  if (!context_.shared) return kForeverSeconds;
-  KnownToKernel* known = find(attributes.inode);
-  if (known == nullptr) return 0;
-  known->attributes = true;
-  known->permissions = permissions_of(attributes);
-  return context_.recent_kernel && read_at == now() && !leases_.in_doubt(attributes.inode) ? kForeverSeconds : 0;
+  links_.told(attributes);
+  const std::uint64_t seconds = timeout(attributes.inode);
+  if (!context_.shared) return seconds;
+  if (KnownToKernel* known = find(attributes.inode)) known->permissions = permissions_of(attributes);
+  return context_.recent_kernel && read_at == now() ? seconds : 0;
 }
 
 std::uint64_t KernelCaches::tell_name(BlockNo directory, std::string_view name, BlockNo inode, std::uint32_t thread) {

@@ -3,6 +3,7 @@
 /// | the kernel caches | valid while | see |
 /// |---|---|---|
 /// | attributes | the node holds the inode glock | tell() |
+/// | i_nlink | the same; the kernel also counts removals itself | link_counts.h |
 /// | dentries | their lease lasts and their directory is not in doubt | dentry_leases.h |
 /// | pages | the node holds the data glock | cached_file.h, page_cache.h |
 /// | i_size of an open file | always: other nodes push their changes | size_sync.h |
@@ -17,6 +18,7 @@
 
 #include "fuse/cache/cached_file.h"
 #include "fuse/cache/dentry_leases.h"
+#include "fuse/cache/link_counts.h"
 
 namespace corral {
 
@@ -32,6 +34,7 @@ class KernelCaches final : public PeerListener {
   CacheContext& context() { return context_; }
   bool shared() const { return context_.shared; }
   DentryLeases& leases() { return leases_; }
+  LinkCounts& links() { return links_; }
 
   /// The mount has ended, or the node has lost its locks: waits for the kernel and for other nodes end.
   void cut_off();
@@ -87,6 +90,8 @@ class KernelCaches final : public PeerListener {
  private:
   void listen(bool listening);
   KnownToKernel* find(BlockNo inode) const;
+  bool tell_size(Attributes& attributes);
+  std::uint64_t timeout(BlockNo inode);
   Task<void> before_demotion(Glock& glock, GlockMode to);
   Task<void> change_covering_glock();
   Task<void> invalidate_attributes(BlockNo inode, Glock* demoting = nullptr);
@@ -95,6 +100,7 @@ class KernelCaches final : public PeerListener {
 
   CacheContext context_;
   DentryLeases leases_;
+  LinkCounts links_;
   std::unordered_map<BlockNo, std::shared_ptr<KnownToKernel>> known_;
   std::map<BlockNo, std::shared_ptr<CachedFile>> open_;
   std::uint32_t dropping_all_ = 0;

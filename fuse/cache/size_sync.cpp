@@ -8,6 +8,14 @@ namespace {
 /// Intervals between read-backs. Only speed depends on them.
 constexpr Duration kFirstPoll = std::chrono::microseconds(200);
 constexpr Duration kLongestPoll = std::chrono::milliseconds(20);
+/// For speed only: how long a pin is kept while the size cannot be read.
+constexpr Duration kLongestIdlePin = std::chrono::seconds(1);
+
+Task<void> unpin_later(Executor& executor, InodeLock::Pin& pin, bool& pinned) {
+  co_await executor.sleep_for(kLongestIdlePin);
+  pin = {};
+  pinned = false;
+}
 
 Duration next_poll(Duration last) {
   return std::min(2 * last, kLongestPoll);
@@ -114,10 +122,15 @@ Task<Result<>> SizeSync::settle(Goal goal, Hint hint, InodeLock::Pin pin) {
     co_await context.control.invalidate_entries(context.numbers.to_node(directory), {"."});
     file_.known().created_in = {};
   }
+  const bool is_holder = pin.holder() != nullptr;
   // An empty pin that pin() has returned shows that the lock can have no holder.
-  for (bool pinned = pin.holder() != nullptr; !context.cut_off;) {
+  for (bool pinned = is_holder; !context.cut_off;) {
+    // The size may take until the cluster has quorum again. A process that waits for the inode lock cannot be killed.
+    std::optional<Scope> timer;
+    if (pinned && !is_holder) timer.emplace(context.executor).spawn(unpin_later(context.executor, pin, pinned));
     Mutex::Guard guard = co_await mutex_.lock();
     CO_TRY(std::uint64_t size, co_await target_size(hint));
+    timer.reset();
     if (!pinned && (kernel.lowering ? goal == Goal::exact : kernel.exposed && size == kernel.expected)) {
       co_await read_back();
       CO_TRY(size, co_await target_size(hint));

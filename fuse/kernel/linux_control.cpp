@@ -12,6 +12,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
+#include "fuse/kernel/descriptor_message.h"
 #include "fuse/kernel/page_probe.h"
 #include "fuse/kernel/protocol.h"
 
@@ -68,32 +69,47 @@ class LinuxControl::OwnMount {
     return found != origins_.end() ? found->second : Origin::application;
   }
 
-  /// The root directory of a detached mount. Null, with errno set, if there is none.
-  std::shared_ptr<const FileDescriptor> root() {
+  /// The root directory of a detached mount, for a call that was started after so many releases. Empty, with errno
+  /// set, if there is none.
+  FileDescriptor root(std::uint32_t releases_at_start) {
     const std::lock_guard lock(root_mutex_);
-    if (root_) return root_;
+    if (const auto kept = kept_ ? KeptRoot::receive(kept_.get(), MSG_PEEK) : std::nullopt)
+      return FileDescriptor(kept->descriptors[0]);
     FileDescriptor mount = detached_mount(false);
     // The kernel refuses to change whether the superblock is read-only.
     if (!mount && errno == EBUSY) mount = detached_mount(true);
-    if (!mount) return nullptr;
+    if (!mount) return mount;
     // open_by_handle_at(2) takes no O_PATH descriptor.
     FileDescriptor directory(openat(mount.get(), ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC));
-    if (!directory) return nullptr;
-    return root_ = std::make_shared<FileDescriptor>(std::move(directory));
+    // A release that has overtaken this call may have been the last one.
+    if (directory && !kept_ && releases == releases_at_start) keep(directory.get());
+    return directory;
   }
 
   void release() {
     std::unique_lock lock(root_mutex_);
-    const std::shared_ptr<const FileDescriptor> last = std::move(root_);
+    const FileDescriptor last = std::move(kept_);
     lock.unlock();
   }
 
   std::string block_device;
   int fuse_device = -1;
   PageProbe probe;
-  std::atomic<std::uint32_t> abandonments = 0;
+  std::atomic<std::uint32_t> releases = 0;  ///< counted by the loop's thread, before release() runs
 
  private:
+  using KeptRoot = DescriptorMessage<char, 1>;
+
+  /// Between calls the descriptor waits in a socket's queue. In the descriptor table it would make this process a user
+  /// of the mount, which `fuser -km` kills.
+  void keep(int directory) {
+    std::array<int, 2> ends{};
+    if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends.data()) != 0) return;
+    FileDescriptor receiver(ends[0]);
+    const FileDescriptor sender(ends[1]);
+    if (KeptRoot{.descriptors = {directory}}.send(sender.get())) kept_ = std::move(receiver);
+  }
+
   Origin set_origin(Origin origin) {
     const auto thread = static_cast<std::uint32_t>(gettid());
     const std::lock_guard lock(origins_mutex_);
@@ -123,7 +139,7 @@ class LinuxControl::OwnMount {
   std::map<std::uint32_t, Origin> origins_;
   std::atomic<std::size_t> callers_ = 0;
   std::mutex root_mutex_;
-  std::shared_ptr<const FileDescriptor> root_;
+  FileDescriptor kept_;
 };
 
 struct LinuxControl::Call {
@@ -163,14 +179,13 @@ Task<LinuxControl::Outcome> LinuxControl::run(std::function<Outcome()> function,
 }
 
 void LinuxControl::abandon_system_calls() {
-  ++mount_->abandonments;
   for (const auto& call : calls_)
     if (call->is_system_call) call->end({.error = ENOTCONN, .seen = {}});
 }
 
 void LinuxControl::stop() {
   if (std::exchange(stopped_, true)) return;
-  ++mount_->abandonments;
+  ++mount_->releases;
   for (const auto& call : calls_)
     call->end({.error = ENOTCONN, .seen = {}});
   if (reaches_mount_) threads_.start([mount = mount_] { mount->release(); });
@@ -241,12 +256,10 @@ Task<Result<>> LinuxControl::reach_mount(std::string block_device) {
 
 Task<LinuxControl::Outcome> LinuxControl::with_file(Target target, int open_flags,
                                                     std::function<Outcome(int)> function) {
-  const std::uint32_t abandonments = mount_->abandonments;
-  auto call = [mount = mount_, target, open_flags, abandonments, function = std::move(function)] {
+  const std::uint32_t releases = mount_->releases;
+  auto call = [mount = mount_, target, open_flags, releases, function = std::move(function)] {
     const OwnMount::Calling calling(*mount, Origin::other_call);
-    const std::shared_ptr<const FileDescriptor> root = mount->root();
-    // Nobody waits for this call any more, so the last release may have come before it.
-    if (root && mount->abandonments != abandonments) mount->release();
+    const FileDescriptor root = mount->root(releases);
     if (!root) return Outcome{.error = errno, .seen = {}};
     const HandleBytes bytes{.node_high = static_cast<std::uint32_t>(target.node >> 32),
                             .node_low = static_cast<std::uint32_t>(target.node),
@@ -256,7 +269,7 @@ Task<LinuxControl::Outcome> LinuxControl::with_file(Target target, int open_flag
     handle->handle_bytes = sizeof(bytes);
     handle->handle_type = kHandleType;
     std::memcpy(memory.data() + sizeof(file_handle), &bytes, sizeof(bytes));
-    const int file = open_by_handle_at(root->get(), handle, open_flags | O_CLOEXEC);
+    const int file = open_by_handle_at(root.get(), handle, open_flags | O_CLOEXEC);
     if (file < 0) return Outcome{.error = errno, .seen = {}};
     Outcome outcome = function(file);
     if (open_flags == O_PATH) {
@@ -329,6 +342,7 @@ Task<Result<bool>> LinuxControl::drop_if_unused(Target target, std::uint64_t off
 }
 
 Task<void> LinuxControl::release_mount() {
+  ++mount_->releases;
   co_await run(
       [mount = mount_] {
         mount->release();

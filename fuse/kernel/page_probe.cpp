@@ -2,7 +2,6 @@
 
 #include <array>
 #include <csignal>
-#include <cstring>
 
 #include <fcntl.h>
 #include <sys/mman.h>
@@ -12,31 +11,17 @@
 #include <unistd.h>
 
 #include "base/companion_process.h"
+#include "fuse/kernel/descriptor_message.h"
 
 namespace corral {
 
 namespace {
-/// A request to the companion. The file and the pipe for the result go along as descriptors.
-struct ProbeMessage {
-  ProbeMessage() {
-    header.msg_iov = &part;
-    header.msg_iovlen = 1;
-    header.msg_control = control.data();
-    header.msg_controllen = control.size();
-  }
-  ProbeMessage(const ProbeMessage&) = delete;
-  ProbeMessage& operator=(const ProbeMessage&) = delete;
-  ~ProbeMessage() = default;
-
-  using Descriptors = std::array<int, 2>;
-  struct {
-    std::uint64_t offset;
-    std::uint64_t drop_first;
-  } what{};
-  iovec part{&what, sizeof(what)};
-  alignas(cmsghdr) std::array<char, CMSG_SPACE(sizeof(Descriptors))> control{};
-  msghdr header{};
+struct Probe {
+  std::uint64_t offset;
+  std::uint64_t drop_first;
 };
+/// A request to the companion. The descriptors are the file and the pipe for the result.
+using ProbeMessage = DescriptorMessage<Probe, 2>;
 
 /// Whether another mapping has the file page at this address too. False if /proc cannot tell. Bits 63 and 56 of a
 /// pagemap entry mean present and mapped exclusively (Documentation/admin-guide/mm/pagemap.rst).
@@ -69,15 +54,11 @@ int probe_page(int file, off_t offset, bool drop_first) {
 
 /// Receives one request, closes `taken` and replies.
 [[noreturn]] void serve_probe(int socket, FileDescriptor taken) {
-  ProbeMessage message;
-  const ssize_t length = recvmsg(socket, &message.header, 0);
+  const std::optional<ProbeMessage> message = ProbeMessage::receive(socket, 0);
   taken = FileDescriptor();
-  const cmsghdr* rights = length > 0 ? CMSG_FIRSTHDR(&message.header) : nullptr;
-  if (rights == nullptr || rights->cmsg_len != CMSG_LEN(sizeof(ProbeMessage::Descriptors))) _exit(1);
-  ProbeMessage::Descriptors descriptors{};
-  std::memcpy(descriptors.data(), CMSG_DATA(rights), sizeof(descriptors));
-  const auto [file, reply] = descriptors;
-  const int result = probe_page(file, static_cast<off_t>(message.what.offset), message.what.drop_first != 0);
+  if (!message) _exit(1);
+  const auto [file, reply] = message->descriptors;
+  const int result = probe_page(file, static_cast<off_t>(message->value.offset), message->value.drop_first != 0);
   _exit(write(reply, &result, sizeof(result)) > 0 ? 0 : 1);
 }
 
@@ -126,15 +107,9 @@ Result<bool> PageProbe::look(int file, std::uint64_t offset, bool drop_first) co
   const FileDescriptor reply(ends[0]);
   {
     const FileDescriptor sent(ends[1]);
-    ProbeMessage message;
-    message.what = {.offset = offset, .drop_first = drop_first ? 1U : 0U};
-    const ProbeMessage::Descriptors descriptors{file, sent.get()};
-    auto* rights = reinterpret_cast<cmsghdr*>(message.control.data());
-    rights->cmsg_level = SOL_SOCKET;
-    rights->cmsg_type = SCM_RIGHTS;
-    rights->cmsg_len = CMSG_LEN(sizeof(descriptors));
-    std::memcpy(CMSG_DATA(rights), descriptors.data(), sizeof(descriptors));
-    if (sendmsg(socket_.get(), &message.header, MSG_NOSIGNAL) < 0) return fail(errno);
+    ProbeMessage message{.value = {.offset = offset, .drop_first = drop_first ? 1U : 0U},
+                         .descriptors = {file, sent.get()}};
+    if (!message.send(socket_.get())) return fail(errno);
   }
   int result = 0;
   if (read(reply.get(), &result, sizeof(result)) <= 0) return fail(ECHILD);

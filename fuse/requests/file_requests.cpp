@@ -110,6 +110,7 @@ Task<void> FileRequests::open(Request request) {
     fuse_open_out own{};
     own.fh = FileHandles::kOwn;
     own.open_flags = FOPEN_KEEP_CACHE | FOPEN_NOFLUSH;
+    request.regardless();
     co_return request.succeed_with(own);
   }
   Result<fuse_open_out> opened = co_await open_file(context_.inode_of(request), request.fixed<fuse_open_in>().flags,
@@ -146,6 +147,8 @@ Task<void> FileRequests::open_directory(Request request) {
   if (!context_.caches.shared()) co_return request.fail(ENOSYS);
   fuse_open_out out{};
   out.fh = context_.handles.make({});
+  // KernelControl opens the root also to drop the pages of a node whose lease has expired.
+  if (context_.is_own(request)) request.regardless();
   request.succeed_with(out);
   co_return;
 }

@@ -185,6 +185,7 @@ Task<void> NameRequests::create_unnamed(Request request) {
 }
 
 Task<void> NameRequests::unlink(Request request) {
+  context_.caches.links().removing(context_.inode_of(request), request.header().pid);
   Result<> done = co_await context_.operations().names.unlink(context_.inode_of(request), std::string(request.name(0)));
   if (done) context_.caches.leases().removed(context_.inode_of(request), request.name(0));
   co_await context_.reply_changed(std::move(request), std::move(done));
@@ -222,6 +223,7 @@ Task<void> NameRequests::rename_to(Request request, std::uint64_t new_node, std:
   std::string old_name(request.name(names_at));
   std::string new_name(request.name(names_at + old_name.size() + 1));
   BlockNo new_directory = context_.numbers.to_inode(new_node);
+  if (mode == RenameMode::replace) context_.caches.links().removing(new_directory, request.header().pid);
   Result<> done = co_await context_.operations().names.rename(context_.inode_of(request), old_name, new_directory,
                                                               new_name, mode, whiteout);
   if (done)

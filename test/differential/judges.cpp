@@ -95,6 +95,19 @@ class OrderSearch {
     return false;
   }
 
+  /// An exception of docs/consistency.md: a cached read can see a write of its own node that is in the page cache, but
+  /// takes effect later.
+  std::vector<Change> visible_changes(const Burst::Observed& one, size_t first, size_t last) const {
+    std::vector<Change> visible;
+    for (size_t place = first; place < order_.size(); ++place) {
+      const auto& [span, change] = burst_.changed[order_[place]];
+      const bool is_copied = one.type == Type::read && change.fill == Change::Fill::data && !change.append &&
+                             span.node == one.span.node && span.began < one.span.ended;
+      if (place < last || is_copied) visible.push_back(change);
+    }
+    return visible;
+  }
+
   /// `seen` holds the states that earlier atomic reads have shown. Each takes the earliest state that fits.
   std::optional<std::string> check(size_t number, std::vector<size_t>& seen) const {
     const Burst::Observed& one = *observed_[number];
@@ -104,8 +117,7 @@ class OrderSearch {
       // Sizes and cached reads need not be linearizable in a race. They must be exact once the burst is over.
       if (number + 1 < observed_.size()) first = 0;
       if (one.type == Type::size && is_size_before_truncate(one, last)) return std::nullopt;
-      return contradiction(observation, states_[first], std::span(changes_).subspan(first, last - first), log_.folio(),
-                           changes_);
+      return contradiction(observation, states_[first], visible_changes(one, first, last), log_.folio(), changes_);
     }
     for (size_t earlier = 0; earlier < number; ++earlier) {
       if (observed_[earlier]->span.ended < one.span.began) first = std::max(first, seen[earlier]);

@@ -32,6 +32,14 @@ def kernel_size(descriptor):
     return struct.unpack("i", fcntl.ioctl(descriptor, termios.FIONREAD, bytes(4)))[0]
 
 
+def link_count(descriptor):
+    """It always sends a GETATTR."""
+    at_empty_path, at_statx_force_sync, statx_nlink = 0x1000, 0x2000, 4
+    found = ctypes.create_string_buffer(256)
+    support.system_call("statx", descriptor, b"", at_empty_path | at_statx_force_sync, statx_nlink, found)
+    return struct.unpack_from("16xI", found.raw)[0]
+
+
 @contextlib.contextmanager
 def stalled_write(descriptor):
     """A write(2) holds the file's inode lock meanwhile, because its source is slow to fault in."""
@@ -48,7 +56,7 @@ def stalled_write(descriptor):
         written.result()
 
 
-def write_asynchronously(descriptor, data):
+def write_asynchronously(descriptor, data, meanwhile=lambda: None):
     """Writes by Linux AIO, at offset 0."""
     numbers = {"x86_64": (206, 207, 208, 209), "aarch64": (0, 1, 4, 2)}
     io_setup, io_destroy, io_getevents, io_submit = numbers[platform.machine()]
@@ -57,6 +65,7 @@ def write_asynchronously(descriptor, data):
     iocb = ctypes.create_string_buffer(fields)
     support.system_call("syscall", io_setup, 1, ctypes.byref(context))
     support.system_call("syscall", io_submit, context, 1, ctypes.byref(ctypes.c_void_p(ctypes.addressof(iocb))))
+    meanwhile()
     support.system_call("syscall", io_getevents, context, 1, 1, event, None)
     support.system_call("syscall", io_destroy, context)
     return struct.unpack("16xq8x", event.raw)[0]
@@ -81,7 +90,8 @@ class Coherence(cluster.ClusterTest):
     def test_stories(self):
         one, two = self.mount_all()
         for story in (self.writer_keeps_its_pages, self.size_is_pushed, self.mount_is_covered, self.container_mounts,
-                      self.mode_and_size_change_together, self.former_writer, self.long_append, self.noappend):
+                      self.mode_and_size_change_together, self.former_writer, self.long_append, self.noappend,
+                      self.stat_during_aio, self.stat_during_unlink, self.server_is_no_user):
             with self.subTest(story.__name__):
                 story(one, two)
             self.close_all()
@@ -168,6 +178,54 @@ class Coherence(cluster.ClusterTest):
         here = self.open(one.path("reopened"), os.O_WRONLY)
         with concurrent.futures.ThreadPoolExecutor() as pool, stalled_write(here):
             self.assertEqual(pool.submit(overwrite).result(timeout=20), 1)
+
+    def stat_during_aio(self, one, _):
+        file = self.open(one.path("timed"), os.O_WRONLY | os.O_CREAT | os.O_DIRECT)
+        os.ftruncate(file, PAGE)
+        os.utime(file, (1000, 1000))
+
+        def stat_and_thaw():
+            self.assertEqual(os.fstat(file).st_mtime, 1000)
+            run(support.tool("corral"), "thaw", one.root)
+
+        run(support.tool("corral"), "freeze", one.root)
+        self.assertEqual(write_asynchronously(file, b"y" * PAGE, stat_and_thaw), PAGE)
+        self.assertNotEqual(os.fstat(file).st_mtime, 1000)
+
+    def stat_during_unlink(self, one, _):
+        """The kernel must not take the new link count from a GETATTR and then decrement it."""
+        os.mkdir(one.path("links"))
+        file = self.open(one.path("links", "file"), os.O_RDWR | os.O_CREAT)
+        # The thread that unlinks is slow to apply the reply, because it shares its CPU with a busy one.
+        cpu = {min(os.sched_getaffinity(0))}
+        busy = subprocess.Popen(["sh", "-c", "while :; do :; done"])
+        os.sched_setaffinity(busy.pid, cpu)
+
+        def unlink():
+            os.sched_setaffinity(0, cpu)
+            os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+            os.unlink(one.path("links", "alias"))
+
+        with busy, contextlib.ExitStack() as at_end, concurrent.futures.ThreadPoolExecutor(1) as pool:
+            at_end.callback(busy.kill)
+            for _ in range(50):
+                os.link(one.path("links", "file"), one.path("links", "alias"))
+                unlinked = pool.submit(unlink)
+                while not unlinked.done() and link_count(file) == 2:
+                    pass
+                unlinked.result()
+        self.assertEqual(os.fstat(file).st_nlink, 1)
+
+    def server_is_no_user(self, one, two):
+        """fuser -km must not kill the server for the calls that it has made on its own mount."""
+        self.follow_sizes(self.open(one.path("used"), os.O_RDWR | os.O_CREAT), two.path("used"))
+
+        def devices():
+            for descriptor in os.scandir(f"/proc/{one.process.pid}/fd"):
+                with contextlib.suppress(FileNotFoundError):
+                    yield descriptor.stat().st_dev
+
+        support.wait_until(lambda: os.stat(one.root).st_dev not in devices(), "the server has no file open there", 10)
 
     def long_append(self, one, _):
         """Its first WRITE waits for the page at the EOF, which a pipe refers to. The second must not pass it."""

@@ -1,0 +1,64 @@
+#include "fuse/cache/link_counts.h"
+
+#include <sys/stat.h>
+
+namespace corral {
+
+namespace {
+/// Threads that exit after a removal send no further request. Each request searches this many of them at most.
+constexpr std::size_t kMostUnappliedRemovals = 64;
+}  // namespace
+
+void LinkCounts::removing(BlockNo directory, std::uint32_t thread) {
+  // This thread holds the directory's lock, so the previous holder is done.
+  std::erase_if(unapplied_, [directory](const Removal& removal) { return removal.directory == directory; });
+  unapplied_.push_back({.directory = directory, .thread = thread, .number = ++removals_});
+  if (unapplied_.size() > kMostUnappliedRemovals) prove_in_background();
+}
+
+void LinkCounts::heard_from(std::uint32_t thread) {
+  // All threads outside this process's PID namespace have the ID 0.
+  if (thread != 0) std::erase_if(unapplied_, [thread](const Removal& removal) { return removal.thread == thread; });
+}
+
+bool LinkCounts::may_tell(const Attributes& attributes) {
+  if (safe_count(attributes) != attributes.nlink) {
+    Linked& linked = linked_.at(attributes.inode);
+    if (std::exchange(linked.last_read, attributes.nlink) != attributes.nlink) linked.last_removal = removals_;
+    if (!unapplied_.empty() && unapplied_.front().number <= linked.last_removal) {
+      prove_in_background();
+      return false;
+    }
+  }
+  told(attributes);
+  return true;
+}
+
+void LinkCounts::told(const Attributes& attributes) {
+  if (attributes.nlink > 1 && !S_ISDIR(attributes.mode))
+    linked_[attributes.inode] = {.told = attributes.nlink, .last_read = attributes.nlink};
+  else if (!linked_.empty())
+    forget(attributes.inode);
+}
+
+std::uint32_t LinkCounts::safe_count(const Attributes& attributes) const {
+  const auto found = linked_.find(attributes.inode);
+  return found != linked_.end() && attributes.nlink != 0 ? std::max(found->second.told, attributes.nlink)
+                                                         : attributes.nlink;
+}
+
+void LinkCounts::prove_in_background() {
+  if (!context_.cut_off && !std::exchange(proving_, true)) context_.spawn(prove());
+}
+
+/// The name "." has no dentry, so the notification only takes the directory's lock (fuse_reverse_inval_entry()).
+Task<void> LinkCounts::prove() {
+  for (const std::uint64_t last = removals_; !unapplied_.empty() && unapplied_.front().number <= last;) {
+    const Removal oldest = unapplied_.front();
+    co_await context_.control.invalidate_entries(context_.numbers.to_node(oldest.directory), {"."});
+    std::erase_if(unapplied_, [&oldest](const Removal& removal) { return removal.number == oldest.number; });
+  }
+  proving_ = false;
+}
+
+}  // namespace corral
