@@ -49,7 +49,9 @@ class Node:
     def ready(self):
         if self.process.poll() is not None:
             raise AssertionError(f"{self.name} ended: {self.said()}")
-        return os.path.ismount(self.root)
+        # The kernel has the mount a moment before the process has finished starting and opens its control socket.
+        return os.path.ismount(self.root) and "no process serves the mount" not in run(
+            tool("corral"), "status", "--local", "--json", self.root, check=False).stdout
 
     def said(self):
         with open(self.log) as log:

@@ -57,9 +57,11 @@ blacklist {
 multipaths {
 """ + "".join(f"  multipath {{\n    wwid 360000000000000000e0000000001000{n}\n    alias lun{n}\n  }}\n"
               for n in (1, 2)) + "}\n",
+    # The signal turns systemd's status lines off, because the shell shares the console with them.
     "etc/systemd/system/shell.service": """[Unit]
 After=multi-user.target
 [Service]
+ExecStartPre=bash -c 'kill -s RTMIN+21 1'
 ExecStart=sh -c 'stty -echo; echo ENDED:0; dd bs=4k 2>/dev/null | sh 2>&1'
 StandardInput=tty
 TTYPath=/dev/ttyS0
@@ -136,7 +138,7 @@ class BootAndShutdown(unittest.TestCase):
         return host
 
     def power_off(self, host):
-        host.run("systemctl --no-block start poweroff.target && echo ENDED:0; sleep 600")
+        host.run("bash -c 'kill -s RTMIN+20 1'; systemctl --no-block start poweroff.target && echo ENDED:0; sleep 600")
         try:
             host.process.communicate(timeout=240)
         except subprocess.TimeoutExpired as hang:
