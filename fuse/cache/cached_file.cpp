@@ -8,8 +8,8 @@ namespace {
 /// For speed only: how long requests wait behind a demotion before they are served under the old mode.
 constexpr Duration kFirstPatience = std::chrono::milliseconds(1);
 constexpr Duration kLongestPatience = std::chrono::milliseconds(100);
-/// For speed only: how long READs wait behind a demotion after a truncate.
-constexpr Duration kDemotionHeadStart = std::chrono::milliseconds(100);
+/// For speed only: how long new pages wait behind a demotion after a truncate.
+constexpr Duration kDemotionHeadStart = std::chrono::milliseconds(500);
 constexpr Duration kBetweenRetries = std::chrono::milliseconds(100);
 constexpr Duration kBetweenSizeChecks = std::chrono::milliseconds(20);
 }  // namespace
@@ -140,18 +140,21 @@ bool CachedFile::passes_own_growth(const PageCache::Span& fill, std::uint64_t en
          !kernel.unsure && !pages_.blocks_eviction(fill) && context_.control.reaches_mount();
 }
 
-/// For speed only. After a truncate the node has no pages, so a second truncate cannot hold a demotion up, and with it
-/// the READs on other nodes that the first truncate waits for. A fill would end that state.
+/// After a truncate the node has no pages, so a second truncate cannot hold a demotion up, and with it the READs on
+/// other nodes that the first truncate waits for. A new page would end that state, so the glock is handed over first.
 Task<void> CachedFile::let_demotion_pass() {
+  const GlockRef glock = data_glock();
   const Time limit = context_.executor.now() + kDemotionHeadStart;
-  while (known_->drops_all_pages && lock_.is_awaited() && context_.executor.now() < limit)
+  while (has_truncated_ && glock->node_mode() == GlockMode::exclusive && glock->wanted_elsewhere() &&
+         context_.executor.now() < limit && !pages_.is_evicting() && !CancellationToken::is_cancelled())
     co_await context_.executor.sleep_for(kFirstPatience);
+  has_truncated_ = false;
 }
 
 Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std::uint64_t offset,
                                                       std::span<std::byte> buffer) {
   std::optional<Time> stuck_since;
-  if (known_->drops_all_pages) co_await let_demotion_pass();
+  if (has_truncated_) co_await let_demotion_pass();
   while (!CancellationToken::is_cancelled()) {
     if (!pages_.may_fill(fill) && pages_.blocks_eviction(fill)) {
       // The buffered write in its way may be waiting for the demotion that this eviction belongs to.
@@ -277,6 +280,7 @@ Task<void> CachedFile::announce(FileNotice::Kind kind, std::uint64_t size) {
       audience_ ? *audience_ : co_await peers->holders({GlockType::iopen, inode_.value}, GlockMode::exclusive);
   if (nodes != 0) nodes = co_await peers->notify(nodes, {.kind = kind, .inode = inode_.value, .size = size});
   data->end_finishing();
+  has_truncated_ |= kind == FileNotice::Kind::truncated && nodes != 0;
   if (was_exclusive && is_exclusive() && demotions == inode_demotions_) audience_ = nodes;
 }
 

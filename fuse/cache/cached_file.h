@@ -86,6 +86,10 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   /// Tells the other nodes that have the file open, and waits until their kernels have the size. The caller holds no
   /// glock, because they may need it.
   Task<void> announce(FileNotice::Kind kind, std::uint64_t size);
+  /// A truncate has been announced, and no page has been cached since. A request that may cache one then calls
+  /// let_demotion_pass() first.
+  bool has_truncated() const { return has_truncated_; }
+  Task<void> let_demotion_pass();
   /// How often the data glock has been demoted.
   std::uint32_t revocations() const { return revocations_; }
   /// Other nodes may open the file from now on.
@@ -115,7 +119,6 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   bool must_pin_to_evict() const;
   bool may_be_deadlocked(const PageCache::Span& fill) const;
   bool passes_own_growth(const PageCache::Span& fill, std::uint64_t end) const;
-  Task<void> let_demotion_pass();
   Task<void> serve_later(Glock& glock, bool& served);
 
   CacheContext& context_;
@@ -131,6 +134,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   std::uint32_t revocations_ = 0;
   NodeSet last_writer_ = 0;
   Duration patience_;
+  bool has_truncated_ = false;
   bool closing_ = false;
   bool used_mount_ = false;
   bool failure_logged_ = false;

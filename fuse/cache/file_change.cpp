@@ -147,6 +147,9 @@ InodeLock::Holder FileWrite::as_holder() const {
 }
 
 Task<Result<>> FileWrite::begin_write() {
+  // A shorter write makes no page up to date.
+  if (what_.buffered && what_.bytes >= file().context().page_bytes && file().has_truncated())
+    co_await file().let_demotion_pass();
   if (what_.buffered) co_return co_await begin();
   // The kernel sends all parts of a long asynchronous write at once (fuse_direct_io()). A part that overtook the
   // previous one would extend the file by a hole, and readers would get its zeros.
