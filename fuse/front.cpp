@@ -390,7 +390,19 @@ void Front::take_back(const Channel::Unwanted& answer) {
   const BlockNo inode = context_.numbers.to_inode(answer.request.nodeid);
   std::uint32_t flags = 0;
   std::memcpy(&flags, answer.arguments.data(), sizeof(flags));
+  // The request may have changed a directory.
+  if (context_.caches.listings().contains(inode)) context_.caches.repair(inode);
   switch (answer.request.opcode) {
+    case FUSE_RENAME:
+    case FUSE_RENAME2: {
+      fuse_rename_in in{};
+      std::memcpy(&in, answer.arguments.data(), sizeof(in));
+      context_.caches.repair(context_.numbers.to_inode(in.newdir));
+      break;
+    }
+    case FUSE_OPENDIR:
+      context_.caches.listings().release(inode, answer.part<fuse_open_out>().fh);
+      break;
     case FUSE_CREATE:
     case protocol::kTmpfile:
       if (answer.error == 0)
@@ -434,6 +446,8 @@ void Front::refuse_to_serve(Request request) {
   }
   if (opcode == FUSE_RELEASE)
     context_.survivors.closed(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
+  if (opcode == FUSE_RELEASEDIR)
+    context_.caches.listings().release(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
   // Stores to a mapping of the file are lost.
   if (opcode == FUSE_WRITE && !serving_) context_.survivors.give_up(context_.inode_of(request));
   if (opcode == FUSE_RELEASE || opcode == FUSE_RELEASEDIR) {

@@ -2,7 +2,7 @@
 /// answers from the loop's thread.
 ///
 /// On a single-node mount the kernel caches dentries, attributes, pages, symlinks and directory listings indefinitely.
-/// On a cluster mount cache/kernel_caches.h keeps the caches coherent, and there are no cached listings, no READDIRPLUS
+/// On a cluster mount cache/kernel_caches.h keeps the caches coherent, and there is no READDIRPLUS
 /// and no writeback cache. Every open of a file reaches the server, because immutable and append-only files must be
 /// refused. The kernel checks all permissions (default_permissions), including ACLs. File locks (fcntl, flock) and
 /// FLUSH reach the server only on a cluster mount (lock_requests.h).

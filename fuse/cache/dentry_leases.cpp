@@ -8,6 +8,10 @@ namespace {
 constexpr std::chrono::seconds kLease{2};
 /// The kernel counts in jiffies and rounds up.
 constexpr Duration kLeaseWithRounding = kLease + std::chrono::milliseconds(50);
+/// The lease of a reply that is proved within this time counts from its end. Later proofs are recorded one by one.
+constexpr Duration kPromptProof = std::chrono::milliseconds(50);
+/// For speed only: after a comparison that took this long, the node keeps the glock so that the work pays.
+constexpr Duration kCostlyComparison = std::chrono::milliseconds(1);
 /// For speed only: a directory that other nodes have just changed gets no leases for this long.
 constexpr Duration kContention = std::chrono::seconds(1);
 /// For speed only: a lease that has expired still gives the notification this long.
@@ -24,10 +28,9 @@ DentryLeases::DentryLeases(CacheContext& context)
 std::uint64_t DentryLeases::grant(BlockNo directory, std::string_view name, BlockNo inode, std::uint32_t thread) {
   const Time now = context_.executor.recent();
   forget_expired(now);
-  const auto contended = contended_until_.find(directory);
   // A thread outside this process's PID namespace has the ID 0, so its lease could never be seen to start.
-  const bool refused = thread == 0 || count_ >= most_ || in_doubt(directory) || name == "." || name == ".." ||
-                       (contended != contended_until_.end() && now < contended->second);
+  const bool refused =
+      thread == 0 || count_ >= most_ || in_doubt(directory) || name == "." || name == ".." || is_contended(directory);
   // An earlier lease of the name stays on record, since the kernel may discard this reply.
   if (refused) return 0;
   Names& names = directories_[directory].names;
@@ -37,25 +40,39 @@ std::uint64_t DentryLeases::grant(BlockNo directory, std::string_view name, Bloc
     ++count_;
   }
   Lease& lease = place->second;
-  start_applied(lease, now);
+  start_applied(lease);
   lease.inode = inode;
-  lease.number = applying_[thread] = ++numbers_;
-  lease.unapplied.push_back({thread, lease.number});
+  lease.number = ++numbers_;
+  lease.unapplied.push_back(applying_[thread] = {.thread = thread, .number = lease.number, .prepared = now});
   return kLease.count();
 }
 
-void DentryLeases::start_applied(Lease& lease, Time now) const {
-  const auto applied = std::ranges::remove_if(lease.unapplied, [this](const Reply& reply) {
-    const auto found = applying_.find(reply.thread);
-    return found == applying_.end() || found->second != reply.number;
-  });
-  if (applied.empty()) return;
-  lease.unapplied.erase(applied.begin(), applied.end());
-  lease.until = now + kLeaseWithRounding;
+void DentryLeases::heard_from(std::uint32_t thread) {
+  const auto proved = applying_.extract(thread);
+  if (proved && context_.executor.now() > proved.mapped().prepared + kPromptProof)
+    applied_late_.insert(proved.mapped().number);
+}
+
+void DentryLeases::start_applied(Lease& lease) const {
+  for (auto reply = lease.unapplied.begin(); reply != lease.unapplied.end();) {
+    if (const auto found = applying_.find(reply->thread);
+        found != applying_.end() && found->second.number == reply->number) {
+      ++reply;
+      continue;
+    }
+    const Time applied_by =
+        applied_late_.contains(reply->number) ? context_.executor.now() : reply->prepared + kPromptProof;
+    lease.until = std::max(lease.until, applied_by + kLeaseWithRounding);
+    reply = lease.unapplied.erase(reply);
+  }
 }
 
 void DentryLeases::forget_exited_threads() {
-  std::erase_if(applying_, [this](const auto& entry) { return context_.control.has_exited(entry.first); });
+  std::erase_if(applying_, [this](const auto& entry) {
+    if (!context_.control.has_exited(entry.first)) return false;
+    applied_late_.insert(entry.second.number);
+    return true;
+  });
 }
 
 void DentryLeases::forget_expired(Time now) {
@@ -66,13 +83,14 @@ void DentryLeases::forget_expired(Time now) {
   count_ = 0;
   for (auto& [address, directory] : directories_) {
     for (auto entry = directory.names.begin(); entry != directory.names.end();) {
-      start_applied(entry->second, now);
+      start_applied(entry->second);
       const bool expired = entry->second.unapplied.empty() && entry->second.until < now;
       entry = expired ? directory.names.erase(entry) : std::next(entry);
     }
     count_ += directory.names.size();
   }
   std::erase_if(directories_, [](const auto& entry) { return entry.second.names.empty(); });
+  applied_late_.clear();
   std::erase_if(contended_until_, [now](const auto& entry) { return entry.second < now; });
 }
 
@@ -116,6 +134,11 @@ bool DentryLeases::in_doubt(BlockNo directory) const {
   return known != directories_.end() && known->second.doubt != 0;
 }
 
+bool DentryLeases::is_contended(BlockNo directory) const {
+  const auto contended = contended_until_.find(directory);
+  return contended != contended_until_.end() && context_.executor.recent() < contended->second;
+}
+
 Task<Result<>> DentryLeases::confirm(BlockNo directory) {
   Executor& executor = context_.executor;
   forget_expired(executor.recent());
@@ -131,7 +154,10 @@ Task<Result<>> DentryLeases::confirm(BlockNo directory) {
   Time expired = now + kLeastWait;
   bool all_started = true;
   for (auto& [name, lease] : changed.names) {
-    start_applied(lease, now);
+    // A sweep may have dropped the record of a late proof since this copy was made.
+    for (const Reply& reply : lease.unapplied)
+      applied_late_.insert(reply.number);
+    start_applied(lease);
     all_started &= lease.unapplied.empty();
     expired = std::max(expired, lease.unapplied.empty() ? lease.until : now + kLeaseWithRounding);
   }
@@ -144,6 +170,7 @@ Task<Result<>> DentryLeases::confirm(BlockNo directory) {
 Task<Result<DentryLeases::Directory>> DentryLeases::find_changed(BlockNo directory) {
   Filesystem& filesystem = *context_.filesystem;
   CO_TRY(const LockedInode locked, co_await filesystem.operations().inodes.lock(directory, GlockMode::shared));
+  const Time begun = context_.executor.now();
   Directory changed = directories_[directory];
   if (!locked.is_directory() || locked.dinode().nlink == 0) co_return changed;
   for (auto entry = changed.names.begin(); entry != changed.names.end();) {
@@ -152,7 +179,17 @@ Task<Result<DentryLeases::Directory>> DentryLeases::find_changed(BlockNo directo
     const bool same = (found ? found->address : BlockNo(0)) == entry->second.inode;
     entry = same ? changed.names.erase(entry) : std::next(entry);
   }
+  if (const Duration taken = context_.executor.now() - begun; taken > kCostlyComparison)
+    context_.spawn(keep_glock(directory, 2 * taken));
   co_return changed;
+}
+
+/// The dentries are used without requests, so the glock would look idle. Its usual hold time still limits this.
+Task<void> DentryLeases::keep_glock(BlockNo directory, Duration duration) {
+  const GlockRef glock = context_.filesystem->glocks().get(GlockType::inode, directory.value);
+  glock->begin_finishing();
+  co_await context_.executor.sleep_for(duration);
+  glock->end_finishing();
 }
 
 Task<void> DentryLeases::invalidate(BlockNo directory, Directory changed, std::shared_ptr<Event> done) {

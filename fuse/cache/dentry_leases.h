@@ -19,6 +19,7 @@
 #include <string>
 #include <string_view>
 #include <unordered_map>
+#include <unordered_set>
 
 #include <boost/container/small_vector.hpp>
 
@@ -34,9 +35,7 @@ class DentryLeases {
   /// read or made. `inode` is 0 for a negative dentry.
   std::uint64_t grant(BlockNo directory, std::string_view name, BlockNo inode, std::uint32_t thread);
   /// The thread has sent a synchronous request, so it has applied its earlier replies.
-  void heard_from(std::uint32_t thread) {
-    if (!applying_.empty()) applying_.erase(thread);
-  }
+  void heard_from(std::uint32_t thread);
   /// This node has removed the name.
   void removed(BlockNo directory, std::string_view name) { take(directory, name); }
   /// This node has renamed it. The kernel keeps the dentry, with its timeout, under the new name (d_move()).
@@ -48,6 +47,8 @@ class DentryLeases {
   void doubt(BlockNo directory);
   void doubt_all();
   bool in_doubt(BlockNo directory) const;
+  /// For speed only: another node has just changed the directory, so caching its names would not pay.
+  bool is_contended(BlockNo directory) const;
   /// Returns when the kernel can use no dentry of the directory that was outdated before the call. Fails with ESTALE,
   /// on which the kernel repeats the path walk, if that cannot be proved.
   Task<Result<>> confirm(BlockNo directory);
@@ -57,6 +58,7 @@ class DentryLeases {
   struct Reply {
     std::uint32_t thread;
     std::uint64_t number;
+    Time prepared;
   };
   struct Lease {
     BlockNo inode;
@@ -71,15 +73,17 @@ class DentryLeases {
   };
 
   Task<Result<Directory>> find_changed(BlockNo directory);
+  Task<void> keep_glock(BlockNo directory, Duration duration);
   Task<void> invalidate(BlockNo directory, Directory changed, std::shared_ptr<Event> done);
   Names::node_type take(BlockNo directory, std::string_view name);
-  void start_applied(Lease& lease, Time now) const;
+  void start_applied(Lease& lease) const;
   void forget_exited_threads();
   void forget_expired(Time now);
 
   CacheContext& context_;
   std::unordered_map<BlockNo, Directory> directories_;
-  std::unordered_map<std::uint32_t, std::uint64_t> applying_;  ///< by thread, the reply after which it sent no request
+  std::unordered_map<std::uint32_t, Reply> applying_;  ///< by thread, the reply after which it sent no request
+  std::unordered_set<std::uint64_t> applied_late_;     ///< since the last sweep: replies that were not proved promptly
   std::unordered_map<BlockNo, Time> contended_until_;
   const std::size_t most_;
   std::size_t count_ = 0;  ///< at least the number of leases

@@ -24,7 +24,10 @@ Task<void> drop_pages_in_turn(std::shared_ptr<CachedFile> file, Semaphore& turns
 
 KernelCaches::KernelCaches(Executor& executor, Channel& channel, KernelControl& control,
                            const KernelReferences& references, Filesystem& filesystem)
-    : context_(executor, channel, control, references, filesystem), leases_(context_), links_(context_) {
+    : context_(executor, channel, control, references, filesystem),
+      leases_(context_),
+      links_(context_),
+      listings_(context_) {
   listen(true);
 }
 
@@ -97,6 +100,8 @@ Task<void> KernelCaches::drop_all() {
   Scope drops(context_.executor);
   for (const BlockNo inode : inodes)
     if (find(inode)->attributes) drops.spawn(invalidate_attributes(inode));
+  for (const BlockNo directory : listings_.directories())
+    drops.spawn(listings_.invalidate(directory));
   for (const BlockNo inode : inodes)
     if (const KnownToKernel* known = find(inode); known != nullptr && known->cached_end != 0)
       drops.spawn(drop_pages_in_turn(file(inode), turns));
@@ -153,6 +158,7 @@ void KernelCaches::remove_handle(CachedFile& file) {
 
 void KernelCaches::forget(BlockNo inode) {
   links_.forget(inode);
+  listings_.forget(inode);
   const auto found = known_.find(inode);
   if (found == known_.end()) return;
   if (!found->second->file.expired()) {
@@ -183,6 +189,7 @@ bool KernelCaches::release_caller(std::uint64_t unique) {
 }
 
 void KernelCaches::repair(BlockNo inode) {
+  if (listings_.contains(inode)) return context_.spawn(listings_.invalidate(inode));
   if (!is_known(inode)) return;
   const std::shared_ptr<CachedFile> changed = file(inode);
   changed->known().drops_all_pages = false;
@@ -309,6 +316,7 @@ Task<void> KernelCaches::before_demotion(Glock& glock, GlockMode to) {
     if (const std::shared_ptr<CachedFile> active = known->file.lock()) active->note_inode_glock_demoted();
     if (to == GlockMode::unlocked && S_ISDIR(known->permissions.mode)) leases_.doubt(inode);
     if (to == GlockMode::unlocked && known->attributes) co_await invalidate_attributes(inode, &glock);
+    if (to == GlockMode::unlocked && listings_.contains(inode)) co_await listings_.invalidate(inode);
   }
   if (is_regular && is_known(inode) && (is_data || had_older_peer_)) {
     const std::shared_ptr<CachedFile> demoted = file(inode);

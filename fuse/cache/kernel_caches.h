@@ -5,6 +5,7 @@
 /// | attributes | the node holds the inode glock | tell() |
 /// | i_nlink | the same; the kernel also counts removals itself | link_counts.h |
 /// | dentries | their lease lasts and their directory is not in doubt | dentry_leases.h |
+/// | listings | the node holds the directory's glock | listings.h |
 /// | pages | the node holds the data glock | cached_file.h, page_cache.h |
 /// | i_size of an open file | always: other nodes push their changes | size_sync.h |
 ///
@@ -19,6 +20,7 @@
 #include "fuse/cache/cached_file.h"
 #include "fuse/cache/dentry_leases.h"
 #include "fuse/cache/link_counts.h"
+#include "fuse/cache/listings.h"
 
 namespace corral {
 
@@ -35,6 +37,7 @@ class KernelCaches final : public PeerListener {
   bool shared() const { return context_.shared; }
   DentryLeases& leases() { return leases_; }
   LinkCounts& links() { return links_; }
+  Listings& listings() { return listings_; }
 
   /// The mount has ended, or the node has lost its locks: waits for the kernel and for other nodes end.
   void cut_off();
@@ -62,7 +65,7 @@ class KernelCaches final : public PeerListener {
   void prune(BlockNo inode);
   /// The request's thread is being killed. Returns false if it must not get its reply yet.
   bool release_caller(std::uint64_t unique);
-  /// The kernel has not seen the reply to a request that may have changed the file.
+  /// The kernel has not seen the reply to a request that may have changed the file or directory.
   void repair(BlockNo inode);
 
   /// Whether a reply to GETATTR or LOOKUP with these attributes should wait for prepare().
@@ -101,6 +104,7 @@ class KernelCaches final : public PeerListener {
   CacheContext context_;
   DentryLeases leases_;
   LinkCounts links_;
+  Listings listings_;
   std::unordered_map<BlockNo, std::shared_ptr<KnownToKernel>> known_;
   std::map<BlockNo, std::shared_ptr<CachedFile>> open_;
   std::uint32_t dropping_all_ = 0;

@@ -146,7 +146,8 @@ bool Channel::holds(std::uint64_t unique) const {
 void Channel::settle_held(int error) {
   for (Unwanted& held : std::exchange(held_, {})) {
     // No RELEASE will come for a file that the kernel is not told of.
-    const bool opens = held.request.opcode == FUSE_OPEN || held.request.opcode == FUSE_CREATE;
+    const bool opens =
+        held.request.opcode == FUSE_OPEN || held.request.opcode == FUSE_CREATE || held.request.opcode == FUSE_OPENDIR;
     if (error != 0 && opens && on_unwanted) on_unwanted(held);
     iovec part{held.answer.data(), held.answer.size()};
     if (error != 0)

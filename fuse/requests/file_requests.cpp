@@ -147,13 +147,20 @@ Task<void> FileRequests::open_directory(Request request) {
   if (!context_.caches.shared()) co_return request.fail(ENOSYS);
   fuse_open_out out{};
   out.fh = context_.handles.make({});
+  const BlockNo directory = context_.inode_of(request);
   // KernelControl opens the root also to drop the pages of a node whose lease has expired.
-  if (context_.is_own(request)) request.regardless();
+  if (context_.is_own(request))
+    request.regardless();
+  else if (!context_.caches.leases().is_contended(directory) &&
+           co_await context_.caches.listings().open(directory, out.fh))
+    out.open_flags = FOPEN_CACHE_DIR;
+  // Otherwise opening a second handle would drop the listing of the first.
+  out.open_flags |= FOPEN_KEEP_CACHE;
   request.succeed_with(out);
-  co_return;
 }
 
 Task<void> FileRequests::release_directory(Request request) {
+  context_.caches.listings().release(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
   request.regardless();
   request.succeed();
   co_return;

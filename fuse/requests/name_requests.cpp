@@ -31,6 +31,7 @@ Task<void> NameRequests::lookup(Request request) {
   if (context_.is_own(request)) co_return request.fail(ESTALE);
   const std::string name(request.name(0));
   Result<Entry> entry = co_await look_up(context_.inode_of(request), name);
+  scans_.looked_up(context_.filesystem->glocks(), context_.inode_of(request));
   if (!entry && entry.error().code() == ENOENT)
     co_return request.succeed_with(
         encode_absent({.names_seconds = lease(request, name, BlockNo(0)), .attributes_seconds = 0}));
@@ -245,6 +246,8 @@ Task<void> NameRequests::reply_listing(Request request, const DirectoryListing& 
   const BlockNo directory = context_.inode_of(request);
   const bool leaves_a_time =
       context_.settings.directory_atime && (request.fixed<fuse_read_in>().flags & O_NOATIME) == 0;
+  if (listing.bytes().empty())
+    co_await context_.caches.listings().before_end(directory, request.fixed<fuse_read_in>().fh);
   request.succeed_with_bytes(listing.bytes());
   if (leaves_a_time) co_await context_.operations().attributes.accessed(directory);
 }
@@ -252,11 +255,15 @@ Task<void> NameRequests::reply_listing(Request request, const DirectoryListing& 
 Task<void> NameRequests::list(Request request) {
   auto in = request.fixed<fuse_read_in>();
   DirectoryListing listing(std::min(in.size, RequestContext::kMaxTransferBytes));
-  auto add = [&listing](std::string_view name, const DirectoryEntry& entry, DirectoryCookie next) {
+  std::size_t entries = 0;
+  auto add = [&](std::string_view name, const DirectoryEntry& entry, DirectoryCookie next) {
+    ++entries;
     return listing.add(name, entry.address, entry.type, next);
   };
   Result<> listed = co_await context_.operations().names.list(context_.inode_of(request), in.offset, add);
   if (!listed) co_return context_.refuse(request, listed.error());
+  if (context_.caches.shared())
+    scans_.listed(context_.filesystem->glocks(), context_.inode_of(request), entries, in.offset == 0);
   co_await reply_listing(std::move(request), listing);
 }
 

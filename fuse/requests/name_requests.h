@@ -3,6 +3,7 @@
 
 #include <string>
 
+#include "fuse/requests/directory_scans.h"
 #include "fuse/requests/file_requests.h"
 #include "fuse/requests/request_context.h"
 
@@ -42,6 +43,7 @@ class NameRequests {
 
   RequestContext& context_;
   FileRequests& files_;
+  DirectoryScans scans_;
 };
 
 }  // namespace corral

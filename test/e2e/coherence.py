@@ -11,6 +11,7 @@ import json
 import mmap
 import os
 import platform
+import random
 import struct
 import subprocess
 import termios
@@ -91,7 +92,8 @@ class Coherence(cluster.ClusterTest):
         one, two = self.mount_all()
         for story in (self.writer_keeps_its_pages, self.size_is_pushed, self.mount_is_covered, self.container_mounts,
                       self.mode_and_size_change_together, self.former_writer, self.long_append, self.noappend,
-                      self.stat_during_aio, self.stat_during_unlink, self.server_is_no_user):
+                      self.stat_during_aio, self.stat_during_unlink, self.server_is_no_user,
+                      self.listing_is_cached, self.listings_follow_changes):
             with self.subTest(story.__name__):
                 story(one, two)
             self.close_all()
@@ -226,6 +228,45 @@ class Coherence(cluster.ClusterTest):
                     yield descriptor.stat().st_dev
 
         support.wait_until(lambda: os.stat(one.root).st_dev not in devices(), "the server has no file open there", 10)
+
+    def listing_is_cached(self, one, two):
+        os.mkdir(one.path("listed"))
+        write(one.path("listed", "first"), b"")
+
+        def is_cached(names):
+            before = requests(one, "READDIR")
+            self.assertEqual(sorted(os.listdir(one.path("listed"))), names)
+            return requests(one, "READDIR") == before
+
+        support.wait_until(lambda: is_cached(["first"]), "the kernel caches the listing", 10)
+        # The kernel would notice a new mtime by itself.
+        times = os.stat(two.path("listed"))
+        write(two.path("listed", "second"), b"")
+        os.utime(two.path("listed"), ns=(times.st_atime_ns, times.st_mtime_ns))
+        support.wait_until(lambda: is_cached(["first", "second"]), "the kernel caches it again", 10)
+
+    def listings_follow_changes(self, one, two):
+        """An open handle is rewound without a request, also in the middle of a listing."""
+        choices = random.Random(int(os.environ.get("CORRAL_RUN_SEED", "1"), 0))
+        for number in range(20):
+            name = f"rewound-{number}"
+            os.mkdir(one.path(name))
+            expected = {f"{entry:0200}" for entry in range(choices.choice((1, 300)))}
+            for entry in expected:
+                write(one.path(name, entry), b"")
+            handle = self.open(one.path(name), os.O_RDONLY)
+            for step in range(12):
+                action = choices.choice(("list", "list", "begin", "change"))
+                if action == "list":
+                    self.assertEqual(set(os.listdir(handle)), expected)
+                elif action == "begin":
+                    with os.scandir(handle) as entries:
+                        next(entries)
+                else:
+                    node, old = choices.choice((one, two, two)), choices.choice(sorted(expected))
+                    os.rename(node.path(name, old), node.path(name, str(step)))
+                    expected ^= {old, str(step)}
+            self.assertEqual(set(os.listdir(one.path(name))), expected)
 
     def long_append(self, one, _):
         """Its first WRITE waits for the page at the EOF, which a pipe refers to. The second must not pass it."""
