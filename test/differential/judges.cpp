@@ -79,18 +79,37 @@ class OrderSearch {
   }
 
   /// An exception of docs/consistency.md: the reply to an append adds its length to i_size, even if another node has
-  /// truncated the file during that append.
+  /// truncated the file during that append. So do the appends that follow before i_size can be lowered.
   bool is_size_before_truncate(const Burst::Observed& one, size_t last) const {
     for (size_t cut = 0; cut < last; ++cut) {
       const Burst::Span& truncate = burst_.changed[order_[cut]].span;
       if (truncate.node == one.span.node || states_[cut + 1].size >= states_[cut].size) continue;
-      uint64_t size = states_[cut].size;
+      uint64_t appended = 0;
       for (size_t place = cut + 1; place < last; ++place) {
         const auto& [span, change] = burst_.changed[order_[place]];
-        if (span.node != one.span.node || !change.append || truncate.ended < span.began) continue;
-        size += change.length;
-        if (size == one.offset) return true;
+        if (span.node != one.span.node || !change.append || (appended == 0 && truncate.ended < span.began)) continue;
+        appended += change.length;
+        const auto fits = [&](const Contents& earlier) { return earlier.size + appended == one.offset; };
+        if (std::ranges::any_of(std::span(states_).first(cut + 1), fits)) return true;
       }
+    }
+    return false;
+  }
+
+  /// An exception of docs/consistency.md: a direct read may stop at the EOF from before another node's write that has
+  /// not returned, if a change of the reader's node overlaps that write.
+  bool stops_at_former_eof(const Burst::Observed& one, const Observation& observation, size_t state) const {
+    for (size_t place = 0; place < state; ++place) {
+      const Burst::Span& growth = burst_.changed[order_[place]].span;
+      const auto overlaps = [&](const Burst::Changed& own) {
+        return own.span.node == one.span.node && own.span.began < growth.ended && growth.began < own.span.ended;
+      };
+      if (growth.node == one.span.node || growth.ended < one.span.began ||
+          std::ranges::none_of(std::span(burst_.changed, burst_.changes), overlaps))
+        continue;
+      Contents shorter = states_[state];
+      shorter.size = std::min(shorter.size, states_[place].size);
+      if (!contradiction(observation, shorter, {}, log_.folio(), changes_)) return true;
     }
     return false;
   }
@@ -125,6 +144,7 @@ class OrderSearch {
     std::optional<std::string> wrong = "it shows an older state than an earlier read";
     for (size_t state = first; wrong && state <= last; ++state) {
       wrong = contradiction(observation, states_[state], {}, log_.folio(), changes_);
+      if (wrong && stops_at_former_eof(one, observation, state)) wrong.reset();
       seen[number] = state;
     }
     return wrong;

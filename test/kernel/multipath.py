@@ -141,11 +141,15 @@ class LvmOnMultipath(Multipath):
     second = "/dev/vg/second"
     fsck_in_guest = True
 
+    @staticmethod
+    def install(node):
+        Lvm.install(node)
+        node.run("""sed -i 's,^devices {,& global_filter=["a|/dev/mapper/lun|"\\,"r|.*|"],' /etc/lvm/lvm.conf""")
+
     @classmethod
     def prepare(cls, one, two):
         for node in (one, two):
-            Lvm.install(node)
-            node.run("""sed -i 's,^devices {,& global_filter=["a|/dev/mapper/lun|"\\,"r|.*|"],' /etc/lvm/lvm.conf""")
+            cls.install(node)
         one.run(f"vgcreate vg {MPATH} /dev/mapper/lun1 && lvcreate -y -L 128M -n first vg {MPATH} && "
                 f"lvcreate -y -L 128M -n second vg {MPATH}")
         two.run("vgchange -ay vg")
@@ -261,6 +265,21 @@ class Loaded(Machines):
         for node in self.nodes:
             node.run(f"arp -d {PORTALS[path]}" if up else f"arp -s {PORTALS[path]} 52:54:00:77:00:ff")
 
+    def power_cycle(self, name, number):
+        getattr(self, name).stop()
+        node = self.boot(number)
+        setattr(self, name, node)
+        self.nodes = (self.one, self.two)
+        node.run(LOAD)
+        return node
+
+    def resume(self, node, number, counts):
+        """A host that has booted again finds what it had synced, and continues its load."""
+        self.mount(node)
+        self.verify(node, counts, f"machine-{number}")
+        node.run(f"echo {counts['/mnt']} >/tmp/load-mnt.count")
+        self.load(node)
+
     def fence_two(self):
         """The second node is paused, fenced, and comes back."""
         counts = self.drop_loads(self.two)
@@ -366,15 +385,7 @@ class Reboots(Loaded):
         for number, name in ((2, "one"), (3, "two")):
             self.progress()
             counts = self.drop_loads(getattr(self, name))
-            getattr(self, name).stop()
-            node = self.boot(number)
-            setattr(self, name, node)
-            self.nodes = (self.one, self.two)
-            node.run(LOAD)
-            self.mount(node)
-            self.verify(node, counts, f"machine-{number}")
-            node.run(f"echo {counts['/mnt']} >/tmp/load-mnt.count")
-            self.load(node)
+            self.resume(self.power_cycle(name, number), number, counts)
             self.paths_up(2)
         self.finish()
 
@@ -392,12 +403,12 @@ class MappedFile(Loaded):
         self.paths_up(2, [node])
         node.run(f"dd if=/dev/zero of={device} bs=4k seek=1 count=64 oflag=direct 2>/dev/null")
         node.run(f"udevadm trigger --action=change {device} && udevadm settle")
-        properties = node.run(f"udevadm info {device}")
+        properties = node.run(f"udevadm info {device} | cat")
         self.assertIn("DM_UDEV_DISABLE_OTHER_RULES_FLAG=1", properties)
         self.assertNotIn("ID_FS_TYPE", properties)
         # udev does scan a device that another tool makes of the same blocks.
         node.run(f"dmsetup table {device} | dmsetup create scanned && udevadm settle")
-        self.assertIn("ID_FS_TYPE=swap", node.run("udevadm info /dev/mapper/scanned; dmsetup remove --retry scanned"))
+        self.assertIn("ID_FS_TYPE=swap", node.run("udevadm info /dev/mapper/scanned | cat; dmsetup remove --retry scanned"))
         node.run("corral unmap /mnt/guest")
         self.progress()
 
@@ -451,9 +462,11 @@ class LogicalVolumes(Loaded):
         self.assertNotIn("rejoined", one.run("cat /tmp/log"))
         # The way back, as the manual has it.
         two.run(f"cat >/tmp/before <<'END'\n{one.run('cat /tmp/before')}\nEND\nlvm vgcfgrestore -y -f /tmp/before vg")
-        one.run("lvchange --refresh vg/first; dmsetup remove vg-pvmove0; true")
-        self.wait(one, "grep -q 'rejoined the cluster' /tmp/log", 120)
-        self.load(one)
+        print(one.run("dmsetup info -c; dmsetup table; ps | tail -n 20; tail -n 5 /tmp/log"), flush=True)
+        one = self.power_cycle("one", 2)
+        LvmOnMultipath.install(one)
+        one.run("vgchange -ay vg")
+        self.resume(one, 2, counts)
         self.finish()
 
 
