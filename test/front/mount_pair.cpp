@@ -3,6 +3,7 @@
 #include <csignal>
 #include <cstdlib>
 #include <exception>
+#include <numeric>
 
 #include <fcntl.h>
 #include <sys/mount.h>
@@ -17,8 +18,8 @@ namespace corral::test {
 using namespace std::chrono_literals;
 
 namespace {
-/// A process that has not finished by then waits for ever.
-constexpr Duration kPatience = 180s;
+/// A process waits for ever if no node gets a request for this long. ctest ends a run that never stops sending them.
+constexpr Duration kPatience = 60s;
 
 DiskImage shared_volume() {
   mkfs::FormatOptions options;
@@ -196,9 +197,17 @@ Task<std::string> MountPair::users_finished(Stage& users) {
     watches.push_back(*loop_.watch_readable(user->output(), drain));
     user->begin();
   }
-  const Time deadline = loop_.executor().now() + kPatience;
-  while (running != 0 && loop_.executor().now() < deadline)
-    static_cast<void>(co_await ended.wait_until(deadline));
+  const auto requests = [this] {
+    std::uint64_t count = 0;
+    for (const auto& node : nodes_)
+      count = std::reduce(node->front->counters().requests.begin(), node->front->counters().requests.end(), count);
+    return count;
+  };
+  for (std::uint64_t before = 0; running != 0 && std::exchange(before, requests()) != requests();) {
+    const Time deadline = loop_.executor().now() + kPatience;
+    while (running != 0 && co_await ended.wait_until(deadline)) {
+    }
+  }
   watches.clear();
   if (running != 0) co_return "a process waits for ever:\n" + who_waits();
   std::string complaints;

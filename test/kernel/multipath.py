@@ -462,7 +462,6 @@ class LogicalVolumes(Loaded):
         self.assertNotIn("rejoined", one.run("cat /tmp/log"))
         # The way back, as the manual has it.
         two.run(f"cat >/tmp/before <<'END'\n{one.run('cat /tmp/before')}\nEND\nlvm vgcfgrestore -y -f /tmp/before vg")
-        print(one.run("dmsetup info -c; dmsetup table; ps | tail -n 20; tail -n 5 /tmp/log"), flush=True)
         one = self.power_cycle("one", 2)
         LvmOnMultipath.install(one)
         one.run("vgchange -ay vg")
