@@ -185,7 +185,7 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
     const bool invents_zeros = context_.shared && length < buffer.size() && known_->size.high > offset + length;
     const bool passes_size = length != 0 && passes_own_growth(fill, offset + length);
     if (!invents_zeros && !passes_size) {
-      pages_.note_filled(fill.range);
+      pages_.note_filled(fill);
       co_return length;
     }
     data.release();

@@ -26,7 +26,7 @@ inline Permissions permissions_of(const Attributes& attributes) {
 struct KnownToKernel {
   KernelSize size;
   std::uint64_t cached_end = 0;  ///< no page from this offset on is up to date
-  bool drops_all_pages = false;  ///< a truncate's reply does that, and no page has been filled since
+  bool drops_all_pages = false;  ///< a truncate's reply does that, and no later page has been filled
   BlockNo created_in{};          ///< the directory, until the reply that created the inode is known to be applied
   Permissions permissions;       ///< as last told
   bool attributes = false;       ///< the kernel may have been told attributes since the last invalidation

@@ -107,8 +107,8 @@ Task<Result<Attributes>> FileChange::finish_with_attributes() {
         attributes && !truncates && !kernel.unsure && kernel.low == kernel.high && attributes->size_bytes < kernel.low;
     if (tells_former_size_) attributes->size_bytes = kernel.low;
     // Having changed i_size, the kernel writes back and drops all pages (fuse_do_setattr()).
-    file_->known().drops_all_pages =
-        attributes && truncates && (attributes->size_bytes < kernel.low || attributes->size_bytes > kernel.high);
+    file_->pages().expect_drop_of_all(attributes && truncates &&
+                                      (attributes->size_bytes < kernel.low || attributes->size_bytes > kernel.high));
     if (attributes) kernel.will_overwrite(attributes->size_bytes, truncates);
     file_->size().changed().notify_all();
     co_return attributes;
@@ -147,9 +147,7 @@ InodeLock::Holder FileWrite::as_holder() const {
 }
 
 Task<Result<>> FileWrite::begin_write() {
-  // A shorter write makes no page up to date.
-  if (what_.buffered && what_.bytes >= file().context().page_bytes && file().has_truncated())
-    co_await file().let_demotion_pass();
+  if (what_.buffered && file().has_truncated()) co_await file().let_demotion_pass();
   if (what_.buffered) co_return co_await begin();
   // The kernel sends all parts of a long asynchronous write at once (fuse_direct_io()). A part that overtook the
   // previous one would extend the file by a hole, and readers would get its zeros.

@@ -99,8 +99,16 @@ bool PageCache::blocks_eviction(const Span& fill) const {
   });
 }
 
-void PageCache::note_filled(ByteRange range) {
+void PageCache::expect_drop_of_all(bool drops) {
+  file_.known().drops_all_pages = drops;
+  last_before_truncate_ = serial_;
+}
+
+void PageCache::note_filled(const Span& fill) {
+  const ByteRange range = fill.range;
+  const bool will_be_dropped = file_.known().drops_all_pages && fill.serial <= last_before_truncate_;
   note_cached(range);
+  file_.known().drops_all_pages = will_be_dropped;
   if (!has_silent_drops_) return;
   const ByteRange before = filled_.value_or(range);
   filled_ = {std::min(before.begin, range.begin), std::max(before.end, range.end)};

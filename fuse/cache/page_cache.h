@@ -69,7 +69,10 @@ class PageCache {
   /// Returns when something has changed, or when the request is cancelled.
   auto wait() { return changed_.wait_interruptibly(); }
   /// A READ is being replied to.
-  void note_filled(ByteRange range);
+  void note_filled(const Span& fill);
+  /// The reply to a truncate is being sent, after which the kernel drops all pages, or none. It waits for those that
+  /// the pending READs have locked.
+  void expect_drop_of_all(bool drops);
   /// The pages may be up to date from now on.
   void note_cached(ByteRange range);
 
@@ -99,6 +102,7 @@ class PageCache {
   Spans gates_;
   Spans parts_;
   std::uint64_t serial_ = 0;
+  std::uint64_t last_before_truncate_ = 0;  ///< a serial
   std::uint32_t evictions_ = 0;
   std::optional<Time> last_deadlock_;
   bool has_silent_drops_ = false;
