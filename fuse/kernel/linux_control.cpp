@@ -27,6 +27,12 @@ constexpr unsigned kMountCloseOnExec = 1;
 constexpr unsigned kConfigSetFlag = 0;
 constexpr unsigned kConfigSetString = 1;
 constexpr unsigned kConfigCreate = 6;
+constexpr unsigned kConfigReconfigure = 7;
+constexpr unsigned kPickCloseOnExec = 1;
+constexpr unsigned kPickEmptyPath = 8;
+
+/// A kernel without NOTIFY_PRUNE evicts all unused inodes once so many are unwanted. They take about 16 MiB here.
+constexpr std::uint32_t kMostUnpruned = 16384;
 
 /// The layout of fuse_encode_fh() in fs/fuse/inode.c.
 constexpr int kHandleType = 0x81;
@@ -69,10 +75,11 @@ class LinuxControl::OwnMount {
     return found != origins_.end() ? found->second : Origin::application;
   }
 
-  /// The root directory of a detached mount, for a call that was started after so many releases. Empty, with errno
-  /// set, if there is none.
-  FileDescriptor root(std::uint32_t releases_at_start) {
+  /// The root directory of a detached mount, for a call that was started after so many releases, or that no release
+  /// will follow. Empty, with errno set, if there is none.
+  FileDescriptor root(std::optional<std::uint32_t> releases_at_start) {
     const std::lock_guard lock(root_mutex_);
+    if (shrinking_root_) return FileDescriptor(fcntl(shrinking_root_.get(), F_DUPFD_CLOEXEC, 0));
     if (const auto kept = kept_ ? KeptRoot::receive(kept_.get(), MSG_PEEK) : std::nullopt)
       return FileDescriptor(kept->descriptors[0]);
     FileDescriptor mount = detached_mount(false);
@@ -82,7 +89,7 @@ class LinuxControl::OwnMount {
     // open_by_handle_at(2) takes no O_PATH descriptor.
     FileDescriptor directory(openat(mount.get(), ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC));
     // A release that has overtaken this call may have been the last one.
-    if (directory && !kept_ && releases == releases_at_start) keep(directory.get());
+    if (directory && !kept_ && releases.load() == releases_at_start) keep(directory.get());
     return directory;
   }
 
@@ -90,6 +97,25 @@ class LinuxControl::OwnMount {
     std::unique_lock lock(root_mutex_);
     const FileDescriptor last = std::move(kept_);
     lock.unlock();
+  }
+
+  /// A remount that changes nothing drops the unused dentries (reconfigure_super() in fs/super.c), and FUSE evicts an
+  /// inode with its last dentry. The remount locks the superblock and waits for write-back, which may wait for another
+  /// call. That call could not make a mount meanwhile, so it shares this one.
+  int shrink() {
+    FileDescriptor directory = root(std::nullopt);
+    if (!directory) return errno;
+    const FileDescriptor context(
+        static_cast<int>(syscall(SYS_fspick, directory.get(), "", kPickEmptyPath | kPickCloseOnExec)));
+    if (!context) return errno;
+    const auto swap_root = [&] {
+      const std::lock_guard lock(root_mutex_);
+      std::swap(shrinking_root_, directory);
+    };
+    swap_root();
+    const int error = error_of(syscall(SYS_fsconfig, context.get(), kConfigReconfigure, nullptr, nullptr, 0));
+    swap_root();
+    return error;
   }
 
   std::string block_device;
@@ -140,6 +166,7 @@ class LinuxControl::OwnMount {
   std::atomic<std::size_t> callers_ = 0;
   std::mutex root_mutex_;
   FileDescriptor kept_;
+  FileDescriptor shrinking_root_;
 };
 
 struct LinuxControl::Call {
@@ -235,13 +262,26 @@ Task<void> LinuxControl::invalidate_entries(std::uint64_t directory, std::vector
   });
 }
 
+/// fuse_notify() refuses an unknown code with EINVAL.
 Task<void> LinuxControl::prune(std::uint64_t node) {
-  co_await notify([node](const KernelEnd& kernel) {
-    protocol::NotifyPrune out{.count = 1, .padding = 0, .spare = 0};
-    std::uint64_t number = node;
-    const std::array<iovec, 2> parts{{{&out, sizeof(out)}, {&number, sizeof(number)}}};
-    return kernel.notify(protocol::kNotifyPrune, parts);
-  });
+  if (unpruned_ == 0) {
+    const Outcome outcome = co_await notify([node](const KernelEnd& kernel) {
+      protocol::NotifyPrune out{.count = 1, .padding = 0, .spare = 0};
+      std::uint64_t number = node;
+      const std::array<iovec, 2> parts{{{&out, sizeof(out)}, {&number, sizeof(number)}}};
+      return kernel.notify(protocol::kNotifyPrune, parts);
+    });
+    if (outcome.error != EINVAL) co_return;
+  }
+  if (++unpruned_ % kMostUnpruned != 0 || !reaches_mount_ || std::exchange(shrinking_, true)) co_return;
+  // An abandoned call would let a second one start beside it.
+  co_await run(
+      [mount = mount_] {
+        const OwnMount::Calling calling(*mount, Origin::other_call);
+        return Outcome{.error = mount->shrink(), .seen = {}};
+      },
+      false);
+  shrinking_ = false;
 }
 
 Task<Result<>> LinuxControl::reach_mount(std::string block_device) {

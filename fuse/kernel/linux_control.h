@@ -67,6 +67,8 @@ class LinuxControl final : public KernelControl {
   std::vector<std::shared_ptr<Call>> calls_;
   bool reaches_mount_ = false;
   bool stopped_ = false;
+  std::uint64_t unpruned_ = 0;  ///< counts the prune() calls on a kernel without NOTIFY_PRUNE
+  bool shrinking_ = false;
   HelperThreads threads_;
 };
 

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
 """Runs the differential tester in an emulated guest with a stock Debian kernel: three nodes on one image file.
+It first checks the cached listings and the eviction of inodes, which also depend on the kernel's version.
 
     coherence.py SECONDS SUITE [-o MOUNT_OPTIONS] [--ext4] [OPTION OF THE TESTER...]
 
@@ -22,6 +23,7 @@ NODES = ("a", "b", "c")
 SLICE_SECONDS = LONGEST_COMMAND_SECONDS // 2
 # An emulated CPU needs longer for the steps of a round.
 ROUND_MILLISECONDS = 5000
+EVICTION_FILES = 28000
 
 
 def programs():
@@ -45,6 +47,31 @@ def mount_nodes(guest, options):
         own = ",".join([f"node={node}", "addr=127.0.0.1", f"port={port}", *options])
         guest.run(f"mkdir /{node} && mount.corral -o {own} /tmp/image /{node}")
     return [f"/{node}" for node in NODES]
+
+
+def check_listing(guest: Machine) -> None:
+    """The kernel's cached listing follows another node's change, even if the mtime stays the same."""
+    guest.run("mkdir /a/listed && touch /a/listed/first")
+    for names in (["first"], ["first", "second"]):
+        guest.run(f"touch /b/listed/{names[-1]} && touch -d 2020-01-01 /b/listed")
+        # A directory that has just changed is not cached.
+        listed = guest.run("for round in 1 2 3; do ls /a/listed | cat; sleep 1; done").split()
+        if listed != names * 3:
+            raise RuntimeError(f"three listings show {listed}, and the directory has {names}")
+
+
+def check_eviction(guest: Machine) -> None:
+    """The kernel gives up inodes that exceed cache=, also if it lacks NOTIFY_PRUNE."""
+    guest.run("truncate -s 192M small && mkfs.corral -q -b 1024 -t test:memory -j 1 -J 8 small && mkdir /small && "
+              "corral config set small failure-timeout 60s && "
+              "mount.corral -o node=small,addr=127.0.0.1,port=7010,cache=16M /tmp/small /small")
+    for number in range(EVICTION_FILES // 4000):
+        guest.run(f"mkdir /small/{number} && (cd /small/{number} && for name in $(seq 4000); do : >$name; done)")
+    kept = int(guest.run("corral top -b /small | sed -n 's/.*; \\([0-9]*\\) inodes in memory.*/\\1/p'"))
+    print(f"{kept} of {EVICTION_FILES} inodes are in memory", flush=True)
+    if kept > EVICTION_FILES // 2:
+        raise RuntimeError("the kernel has not evicted the inodes")
+    guest.run("umount /small && rm small")
 
 
 def main():
@@ -71,7 +98,9 @@ def main():
             guest.run("mount -t ext4 /dev/vda /mnt")
             run_tester(guest, known.seconds, known.seed, [*arguments, "--local", *["/mnt"] * len(NODES)])
             return
+        check_eviction(guest)
         roots = mount_nodes(guest, known.options)
+        check_listing(guest)
         run_tester(guest, known.seconds, known.seed, [*arguments, *roots])
         guest.run(f"umount {' '.join(roots)} && while pidof mount.corral; do sleep 1; done && fsck.corral -n image")
 

@@ -408,7 +408,8 @@ class MappedFile(Loaded):
         self.assertNotIn("ID_FS_TYPE", properties)
         # udev does scan a device that another tool makes of the same blocks.
         node.run(f"dmsetup table {device} | dmsetup create scanned && udevadm settle")
-        self.assertIn("ID_FS_TYPE=swap", node.run("udevadm info /dev/mapper/scanned | cat; dmsetup remove --retry scanned"))
+        self.assertIn("ID_FS_TYPE=swap", node.run("udevadm info /dev/mapper/scanned | cat"))
+        node.run("dmsetup remove --retry scanned")
         node.run("corral unmap /mnt/guest")
         self.progress()
 
