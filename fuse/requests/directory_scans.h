@@ -28,7 +28,10 @@ class DirectoryScans {
     auto* scan = std::ranges::find(scans_, directory, &Scan::directory);
     if (scan == scans_.end()) return;
     keep(glocks, directory);
-    if (scan->lookups_left == 0 || --scan->lookups_left == 0) *scan = {};
+    if (scan->lookups_left > 1)
+      --scan->lookups_left;
+    else
+      *scan = {};
   }
 
  private:
