@@ -14,6 +14,7 @@
 #include "fs/locks/peers.h"
 #include "fs/operations/types.h"
 #include "fuse/cache/inode_lock.h"
+#include "fuse/kernel/kernel_control.h"
 
 namespace corral {
 
