@@ -1,7 +1,7 @@
 /// The directory listings that the kernel caches on a cluster mount (FOPEN_CACHE_DIR).
 ///
 /// The kernel appends the entries of each READDIR reply to the directory's pages, and uses them once an empty reply has
-/// completed the listing. It starts anew if a page is missing, or if this node has changed the directory
+/// completed the listing. It starts over if a page is missing, or if this node has changed the directory
 /// (fuse_readdir_cached() in fs/fuse/readdir.c). So dropping the pages invalidates a listing, unless a reply that is
 /// not applied yet brings them back.
 ///
