@@ -65,8 +65,7 @@ endif()
 set_source_files_properties(sim/cluster/planted_bugs.cpp PROPERTIES COMPILE_DEFINITIONS "${planted_bugs}")
 corral_module(simulation SOURCES ${simulation_sources} sim/workload.cpp sim/workload_special.cpp
   USES simulated mkfs fsck node fuse)
-add_test(NAME planted_bugs_fit COMMAND planted/plant ${CMAKE_CURRENT_BINARY_DIR}/planted
-  WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR})
+corral_add_test(planted_bugs_fit ${CMAKE_CURRENT_SOURCE_DIR}/planted/plant ${CMAKE_CURRENT_BINARY_DIR}/planted)
 corral_tool(corral-sim SOURCES sim/cluster/corral_sim.cpp USES simulation LINKS CLI11::CLI11)
 set(found_seeds "")
 if(CORRAL_SANITIZE)
