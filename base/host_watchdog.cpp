@@ -77,6 +77,7 @@ std::vector<std::string> HostWatchdog::devices() {
 }
 
 Result<> HostWatchdog::start(std::chrono::seconds timeout) {
+  if (device_) return {};
   std::string why;
   const auto note = [&why](const std::string& text) { why += (why.empty() ? "" : "; ") + text; };
   for (const std::string& path : devices()) {

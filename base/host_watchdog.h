@@ -22,11 +22,16 @@ class HostWatchdog final : public Watchdog {
   /// Success where none is started. Without it the host is reset, also when this is destroyed, or the process ends.
   Result<> stop();
 
+  /// -1 if none is started. An upgrade passes the descriptor on, because opening the device again would pet it.
+  int descriptor() const { return device_.get(); }
+  /// start() then uses this running watchdog.
+  void inherit(FileDescriptor device) { device_ = std::move(device); }
+
   /// The paths of this host's watchdog devices.
   static std::vector<std::string> devices();
 
  private:
-  std::string path_;
+  std::string path_ = "/dev/watchdog";
   FileDescriptor device_;
 };
 

@@ -15,16 +15,6 @@
 namespace corral {
 
 namespace {
-/// As the C library wants them; the texts outlive what is returned.
-std::vector<char*> pointers_to(const std::vector<std::string>& texts) {
-  std::vector<char*> pointers;
-  pointers.reserve(texts.size() + 1);
-  for (const std::string& text : texts)
-    pointers.push_back(const_cast<char*>(text.c_str()));
-  pointers.push_back(nullptr);
-  return pointers;
-}
-
 /// dup2() leaves FD_CLOEXEC alone if both descriptors are the same.
 bool move_descriptor(int from, int to) {
   return from == to ? fcntl(to, F_SETFD, 0) == 0 : dup2(from, to) == to;
@@ -56,6 +46,15 @@ bool move_descriptor(int from, int to) {
   return child;
 }
 }  // namespace
+
+std::vector<char*> pointers_to(const std::vector<std::string>& texts) {
+  std::vector<char*> pointers;
+  pointers.reserve(texts.size() + 1);
+  for (const std::string& text : texts)
+    pointers.push_back(const_cast<char*>(text.c_str()));
+  pointers.push_back(nullptr);
+  return pointers;
+}
 
 void drop_memory_privileges() {
 #ifdef PR_SET_IO_FLUSHER

@@ -25,6 +25,9 @@ struct ProcessStart {
   bool privileged = false;                                ///< without drop_memory_privileges()
 };
 
+/// As exec(2) wants them, with a null at the end. The texts must outlive the result.
+std::vector<char*> pointers_to(const std::vector<std::string>& texts);
+
 /// The new process. Errors name the path.
 Result<pid_t> start_process(const std::string& path, const ProcessStart& how);
 

@@ -122,6 +122,11 @@ Task<Result<std::string>> SpawnedPrograms::find(std::string name) {
 }
 
 Task<Result<ProgramRun>> SpawnedPrograms::run(std::string path, std::string input, Duration limit) {
+  return run(std::move(path), {}, std::move(input), limit);
+}
+
+Task<Result<ProgramRun>> SpawnedPrograms::run(std::string path, std::vector<std::string> arguments, std::string input,
+                                              Duration limit) {
   CHECK_INVARIANT(input.size() <= kMostInputBytes);
   reap();
   const Time due = loop_.executor().now() + limit;
@@ -130,7 +135,8 @@ Task<Result<ProgramRun>> SpawnedPrograms::run(std::string path, std::string inpu
   // A pipe takes that much at once. Written before the child starts: once it is gone, a write could raise SIGPIPE.
   if (write(to.in.get(), input.data(), input.size()) != static_cast<ssize_t>(input.size()))
     co_return fail(errno, "{}: cannot hand over its input: {}", path, std::strerror(errno));
-  CO_TRY(const pid_t pid, start_process(path, {.environment = {{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}},
+  CO_TRY(const pid_t pid, start_process(path, {.arguments = std::move(arguments),
+                                               .environment = {{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}},
                                                .input = to.out.get(),
                                                .output = from.in.get(),
                                                .own_group = true}));

@@ -25,6 +25,7 @@ class SpawnedPrograms final : public ProgramRunner {
 
   Task<Result<std::string>> find(std::string name) override;
   Task<Result<ProgramRun>> run(std::string path, std::string input, Duration limit) override;
+  Task<Result<ProgramRun>> run(std::string path, std::vector<std::string> arguments, std::string input, Duration limit);
 
  private:
   class Child;

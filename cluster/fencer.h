@@ -45,6 +45,9 @@ class Fencer {
   virtual bool reaches(Member member, std::uint64_t key) const { return key == key_of(member); }
   /// Lets this process write to the disk as that member, in place of any member it was before.
   virtual Task<Result<>> admit(Member) { co_return Result<>{}; }
+  /// In place of admit(), for a process that continues an incarnation whose slot has this key. It never undoes a fence,
+  /// and fails with EBADE if there was one.
+  virtual Task<Result<>> resume(Member self, std::uint64_t /*key*/) { return admit(self); }
   /// Returns when no write of that life can land any more, verified; success also where its key was gone already,
   /// for a key is only removed by this. EBADE: this process has lost its own key, and has fenced no node. ENOKEY:
   /// the disk has lost all keys, which maintain() makes anew for members. EINPROGRESS: an operator, an agent or a

@@ -205,7 +205,7 @@ Task<void> Membership::heartbeat_loop() {
     const Time next = environment_.executor.now() + core_.timing().heartbeat_interval;
     if (core_.has_heartbeat())
       co_await beat();
-    else
+    else if (!core_.is_resuming())
       environment_.fencer.keep_alive();
     co_await environment_.executor.sleep_until(next);
   }

@@ -63,6 +63,8 @@ class Membership final : private LinkUser {
   void leave();
   void leave_without_view();
   void give_recovery_up(Member dead) { core_.recoveries().give_up(dead); }
+  /// False while a write to this node's slot or to the view is in flight.
+  bool is_idle() const { return !own_slot_.locked() && !view_record_.locked(); }
   bool may_serve() const { return core_.may_serve(environment_.executor.now()); }
   bool might_serve() const { return core_.may_serve(environment_.executor.recent()); }  ///< at Clock::recent()
   Time lease_end() const { return core_.node().lease.end(); }

@@ -10,7 +10,7 @@ set(CORRAL_UNITY_CUTS
   fs/data/file_s fs/e fs/n fs/r
   fsck/i
   fuse/cache/k fuse/f fuse/requests fuse/requests/h
-  mount/mount_c
+  mount/handover mount/k mount/mount_c
   tools/corral/cluster/n tools/corral/co tools/corral/v
   test/front/model test/sim/cluster/s test/sim/g test/sim/kernel/kernel_s test/sim/kernel/m test/unit/fs/f)
 

@@ -94,14 +94,14 @@ std::string control_socket_path(std::uint32_t device_major, std::uint32_t device
 }
 
 Result<std::unique_ptr<ControlSocket>> ControlSocket::listen(EventLoop& loop, std::string path, Answer answer,
-                                                             Logger log) {
+                                                             Logger log, FileDescriptor inherited) {
   const filesystem::path folder = filesystem::path(path).parent_path();
   std::error_code error;
   filesystem::create_directories(folder, error);
   if (error) return fail(error.value(), "{}: {}", folder.string(), error.message());
   const FileDescriptor turn = take_turn(folder);
-  remove_abandoned(folder);
-  TRY(FileDescriptor listener, bind_and_listen(path));
+  if (!inherited) remove_abandoned(folder);
+  TRY(FileDescriptor listener, inherited ? std::move(inherited) : bind_and_listen(path));
   std::unique_ptr<ControlSocket> socket(new ControlSocket(loop.executor(), std::move(path), std::move(answer)));
   TRY(socket->server_,
       StreamServer::start(

@@ -50,8 +50,11 @@ class ControlSocket {
   static constexpr std::size_t kMostRequestBytes = std::size_t{132} * 1024;
 
   /// Listens at the path, whose folder is made if need be, and removes sockets of dead processes from that folder.
-  /// EADDRINUSE: another process listens there. The loop outlives the socket.
-  static Result<std::unique_ptr<ControlSocket>> listen(EventLoop& loop, std::string path, Answer answer, Logger log);
+  /// EADDRINUSE: another process listens there. The loop outlives the socket. `inherited`, if set, is listening at
+  /// the path already, since before an upgrade.
+  static Result<std::unique_ptr<ControlSocket>> listen(EventLoop& loop, std::string path, Answer answer, Logger log,
+                                                       FileDescriptor inherited = FileDescriptor());
+  int listener() const { return server_->listener(); }
   /// Removes the socket; clients are cut off. Answers that are still awaited are destroyed where they wait: the owner
   /// makes sure that this harms none of them.
   ~ControlSocket();

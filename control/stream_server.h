@@ -46,6 +46,8 @@ class StreamServer {
   StreamServer(const StreamServer&) = delete;
   StreamServer& operator=(const StreamServer&) = delete;
 
+  int listener() const { return listener_.get(); }
+
   /// The answer that was pending; nothing where the client has gone. What the socket takes is on its way when this
   /// returns.
   void answer(std::uint64_t client, std::string output);

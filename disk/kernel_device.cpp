@@ -182,7 +182,11 @@ Result<std::unique_ptr<KernelDevice>> KernelDevice::open(EventLoop& loop, const 
   int flags = (options.read_only ? O_RDONLY : O_RDWR) | O_CLOEXEC | O_DIRECT;
   OpenedFile opened{FileDescriptor(), true};
   FileDescriptor claim;
-  if (S_ISBLK(status.st_mode)) {
+  if (options.inherited.image >= 0) {
+    opened.file = FileDescriptor(fcntl(options.inherited.image, F_DUPFD_CLOEXEC, 0));
+    if (!opened.file) return fail(errno, "cannot open {}: {}", path, std::strerror(errno));
+    opened.direct = (fcntl(opened.file.get(), F_GETFL) & O_DIRECT) != 0;
+  } else if (S_ISBLK(status.st_mode)) {
     if (options.exclusive && !options.claimed) {
       TRY(claim, open_block_device(path, O_RDONLY | O_CLOEXEC, true));
     }

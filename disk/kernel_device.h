@@ -34,6 +34,7 @@ class KernelDevice final : public StorageDevice {
   bool direct() const { return direct_; }
   const IoQueue& queue() const { return *queue_; }
   std::string remark() const override { return queue_->remark(); }
+  DeviceInheritance inheritance() const override { return {.image = is_block_device_ ? -1 : file_.get()}; }
   void release_claim() override { claim_ = FileDescriptor(); }
   Result<> carry_on_threads(EventLoop& loop, unsigned threads) override;
 

@@ -12,6 +12,12 @@ namespace corral {
 
 class EventLoop;
 
+/// What the next process needs after an upgrade, so that the disk and the host see no new user.
+struct DeviceInheritance {
+  int image = -1;           ///< an image file's descriptor, which carries its locks; the next device duplicates it
+  std::uint64_t nexus = 0;  ///< the iSCSI session's ID
+};
+
 struct StorageOptions {
   bool read_only = false;
   /// Refuse a device that is in use, and refuse it to others on this host.
@@ -23,6 +29,7 @@ struct StorageOptions {
   bool shared_file = false;
   /// Operations with the device at a time; more wait their turn.
   unsigned queue_depth = 128;
+  DeviceInheritance inherited{};
 };
 
 class StorageDevice : public Device {
@@ -35,6 +42,7 @@ class StorageDevice : public Device {
   void accompany(std::shared_ptr<void> companion) { companion_ = std::move(companion); }
   /// What an operator should know of the way in which the device is served; empty where there is nothing to tell.
   virtual std::string remark() const { return {}; }
+  virtual DeviceInheritance inheritance() const { return {}; }
   /// Takes no more operations (ESHUTDOWN) and returns when all have completed. Flushes nothing.
   virtual Task<void> close() = 0;
 

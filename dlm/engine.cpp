@@ -100,6 +100,7 @@ void Engine::received(const FrameHeader& header, std::vector<Message> messages) 
   if (header.to != node_.self || header.view < node_.view.number)
     return;  // meant for an earlier life, or said in an earlier view
   if (header.view > node_.view.number) return recovery_.received_early(header, messages);
+  if (node_.step == Step::no_view && node_.view.number) return;  // meant for the process before an upgrade
   if (!node_.view.contains(header.from)) return node_.fault(header.from, "sends in a view that it is not a member of");
   for (Message& message : messages)
     inbox_.received(header.from, message);

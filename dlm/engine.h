@@ -72,6 +72,13 @@ class Engine {
   /// once: a lock that it gives up is gone, one that it does not have is not granted. Masters are told all the same.
   void expect_no_replies();
 
+  // Upgrades (saved_locks.h).
+
+  bool can_be_saved() const { return running() && ranges_.is_idle(); }
+  SavedLocks save() const;
+  /// Call this before the first view.
+  void restore(const SavedLocks& saved);
+
   std::vector<Action> take_actions() { return std::exchange(node_.actions, {}); }
   bool has_actions() const { return !node_.actions.empty(); }
 

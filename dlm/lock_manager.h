@@ -54,6 +54,13 @@ class LockManager final : public LinkUser {
   /// Returns when the recovery of the present view is complete, or with ESHUTDOWN when this node is out.
   Task<Result<>> wait_until_running();
 
+  bool can_be_saved() const { return engine_.can_be_saved(); }
+  SavedLocks save() const { return engine_.save(); }
+  /// Call this before the first view. This node's locks stay held until Lock::adopt() or release_inherited().
+  void restore(const SavedLocks& saved);
+  /// Releases the restored locks of this lockspace that no Lock has adopted.
+  void release_inherited(LockspaceId lockspace);
+
   bool running() const { return engine_.running(); }
   bool out_of_cluster() const { return engine_.out_of_cluster(); }
   Member self() const { return engine_.self(); }
@@ -99,6 +106,12 @@ class LockManager final : public LinkUser {
   std::uint64_t faults_ = 0;
   std::uint64_t operations_ended_ = 0;
   std::unordered_map<LockId, Lock*> locks_;
+  struct Inherited {
+    LockId id;
+    Mode mode;
+    LockValue value;
+  };
+  std::multimap<ResourceName, Inherited> inherited_;
   struct RangeInFlight {
     Completion<RangeOutcome>* completion;
     const RangeWait* wait;  ///< null: does not wait for other owners
@@ -137,6 +150,8 @@ class Lock {
   /// does not raise the mode writes `written`.
   /// Errors: EAGAIN (no_queue), EDEADLK (the granted mode stays), ECANCELED, ENOLCK, EBUSY, EINVAL, ESHUTDOWN.
   Task<Result<>> acquire(Mode mode, LockFlags flags = {}, ValueBytes written = {});
+  /// Takes over the lock of this name that the process before an upgrade held. Returns false if it held none.
+  bool adopt();
   /// Gives the lock up. With flags.value a holder of PW or EX writes `written`.
   Task<Result<>> release(LockFlags flags = {}, ValueBytes written = {});
   /// Ends an acquire() that waits, with ECANCELED, unless it is granted first.

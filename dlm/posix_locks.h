@@ -54,6 +54,9 @@ class PosixLocks {
   /// The first lock that would keep the owner from getting the range, with its node and process (F_GETLK).
   Task<Result<std::optional<HeldRange>>> test(std::uint64_t inode, HeldRange wanted);
 
+  /// After LockManager::restore(): takes over the pins of the locked files, and releases the others.
+  void adopt(const SavedLocks& saved);
+
   /// Files that this node has a pin of, or is about to have.
   std::size_t pins() const { return pins_.size(); }
   /// A pin that was not used for so long is given up.

@@ -124,6 +124,22 @@ Task<Result<>> PartFencer::admit(Member self) {
   co_return Result<>{};
 }
 
+Task<Result<>> PartFencer::resume(Member self, std::uint64_t key) {
+  const Mutex::Guard turn = co_await turn_.lock();
+  CO_TRY_VOID(co_await look());
+  CO_TRY(const Entered here, co_await enter());
+  for (const auto& disk : disks_) {
+    ReservedDisk& reserved = disk->joined.reserved();
+    reserved.act_as(ReservationKey(key));
+    CO_TRY(const RegisteredKeys keys, co_await reserved.reservations().read_keys());
+    if (!keys.contains(reserved.own())) co_return reserved.own_key_lost();
+    CO_TRY_VOID(co_await disk->joined.join(reserved.own(), true));
+  }
+  self_ = self;
+  own_ = ReservationKey(key);
+  co_return Result<>{};
+}
+
 /// Returns 0 if another incarnation has the slot, since no node overwrites a slot before its owner is fenced.
 Task<Result<ReservationKey>> PartFencer::key_of_incarnation(Member incarnation) {
   if (const auto known = incarnation_keys_.find(incarnation); known != incarnation_keys_.end()) co_return known->second;

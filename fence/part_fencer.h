@@ -36,6 +36,7 @@ class PartFencer final : public cluster::Fencer {
     return cluster::way_of_key(key) == FencingWay::reservations;
   }
   Task<Result<>> admit(Member self) override;
+  Task<Result<>> resume(Member self, std::uint64_t key) override;
   /// Only registers, and takes no reservation.
   Task<Result<>> join(Member self);
   Task<Result<>> fence(Member victim, std::optional<Duration> silence) override;

@@ -16,6 +16,16 @@ Task<Result<>> ReservationFencer::admit(Member self) {
   co_return co_await disk_.reserve_if_free();
 }
 
+Task<Result<>> ReservationFencer::resume(Member, std::uint64_t key) {
+  const Mutex::Guard turn = co_await turn_.lock();
+  disk_.act_as(ReservationKey(key));
+  Reservations& reservations = disk_.reservations();
+  CO_TRY(const RegisteredKeys keys, co_await reservations.read_keys());
+  if (!keys.contains(disk_.own())) co_return disk_.own_key_lost();
+  if (!reservations.multipaths().empty()) co_return co_await reservations.adopt(disk_.own(), disk_.persist());
+  co_return co_await restore_registration(reservations, disk_.own(), disk_.persist());
+}
+
 Task<Result<>> ReservationFencer::verify(Member victim) {
   Mutex::Guard turn = co_await turn_.lock();
   CO_TRY_VOID(co_await disk_.check_fenced(ReservationKey(key_of(victim))));

@@ -31,6 +31,7 @@ class ReservationFencer final : public cluster::Fencer {
 
   std::uint64_t key_of(Member member) const override { return fencing_key(cluster_, member, FencingWay::reservations); }
   Task<Result<>> admit(Member self) override;
+  Task<Result<>> resume(Member self, std::uint64_t key) override;
   /// In place of admit(): the nexus is registered under this key already.
   void act_as(ReservationKey own) { disk_.act_as(own); }
   Task<Result<>> fence(Member victim, std::optional<Duration> silence) override;

@@ -187,6 +187,15 @@ Task<Result<>> FileMaps::resume(MapClaim claim) {
   co_return owned;
 }
 
+Task<Result<>> FileMaps::inherit(MapClaim claim) {
+  CO_TRY(InodeRef inode, fs_.inodes().get(claim.inode, claim.formal_number));
+  const GlockRef map_lock = fs_.glocks().get(GlockType::flock, claim.inode.value);
+  CO_TRY(GlockHolder holder, co_await map_lock->acquire(GlockMode::deferred));
+  own_[claim.inode] = {
+      .inode = std::move(inode), .lock = std::move(holder), .number = claim.number, .pages_gone = true};
+  co_return Result<>{};
+}
+
 Task<Result<>> FileMaps::take_back(MapClaim claim) {
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
   CO_TRY(const InodeRef known, co_await find_again(claim));

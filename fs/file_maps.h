@@ -59,6 +59,8 @@ class FileMaps {
   /// Like begin(), but resumes a mapping of this node's earlier incarnation, whose writes must all have ended. Fails
   /// with EBUSY if another node has used or mapped the file since. On success the mapped contents are unchanged.
   Task<Result<>> resume(MapClaim claim);
+  /// Takes over a mapping of the process before an upgrade, whose map lock this node still holds.
+  Task<Result<>> inherit(MapClaim claim);
   /// Announces resume(). Until then, no local request clears the marker.
   void expect(const MapClaim& claim) { own_[claim.inode].pages_gone = true; }
   void expect_no_more(BlockNo inode) { own_.erase(inode); }

@@ -120,24 +120,30 @@ std::array<Front::Handler, protocol::kOpcodes> Front::make_handlers() {
 }
 
 Front::Front(EventLoop& loop, FileDescriptor device, Filesystem& filesystem, FrontSettings settings, Logger log)
-    : Front(loop, std::make_shared<const FuseDevice>(loop, std::move(device)), filesystem, settings, std::move(log)) {}
+    : Front(loop, std::make_shared<const FuseDevice>(loop, std::move(device)), &filesystem, VolumeFacts::of(filesystem),
+            settings, std::move(log)) {}
 
-Front::Front(EventLoop& loop, const std::shared_ptr<const FuseDevice>& device, Filesystem& filesystem,
-             FrontSettings settings, Logger log)
-    : Front(loop.executor(), device, std::make_unique<LinuxControl>(loop, device), filesystem, settings,
+Front::Front(EventLoop& loop, const std::shared_ptr<const FuseDevice>& device, Filesystem* filesystem,
+             const VolumeFacts& volume, FrontSettings settings, Logger log)
+    : Front(loop.executor(), device, std::make_unique<LinuxControl>(loop, device), filesystem, volume, settings,
             std::move(log)) {}
 
 Front::Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::unique_ptr<KernelControl> control,
              Filesystem& filesystem, FrontSettings settings, Logger log)
+    : Front(executor, std::move(kernel), std::move(control), &filesystem, VolumeFacts::of(filesystem), settings,
+            std::move(log)) {}
+
+Front::Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::unique_ptr<KernelControl> control,
+             Filesystem* filesystem, const VolumeFacts& volume, FrontSettings settings, Logger log)
     : control_(std::move(control)),
-      context_(executor, std::move(kernel), *control_, filesystem, settings, std::move(log)),
+      context_(executor, std::move(kernel), *control_, filesystem, volume, settings, std::move(log)),
       running_(executor, [this](std::uint64_t unique) { return let_process_go(unique); }),
       waiting_(context_),
       files_(context_),
       names_(context_, files_),
       attributes_(context_, files_),
-      root_(filesystem.root()),
-      read_only_(filesystem.volume().options.read_only),
+      volume_(volume),
+      serving_(filesystem != nullptr),
       latencies_(executor.clock()),
       agreed_changed_(executor),
       held_settled_(executor),
@@ -146,8 +152,13 @@ Front::Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::u
   context_.channel.on_unwanted = [this](const Channel::Unwanted& answer) { take_back(answer); };
   context_.caches.context().max_background = settings.background_requests;
   context_.caches.context().receive_requests = [this] {
+    serve_suspended();
     while (!ended_ && drain() == EventLoop::Drained::more) {
     }
+  };
+  context_.locks.on_suspended = [this](Message request) {
+    suspended_.push_back(std::move(request));
+    if (!paused_) serve_suspended();
   };
   if (!context_.caches.shared()) return;
   context_.locks.on_granted = [this](BlockNo inode) { return files_.lock_granted(inode); };
@@ -161,7 +172,14 @@ Front::~Front() = default;
 
 Result<> Front::start() {
   TRY(watch_, context_.channel.kernel().watch([this] { return drain(); }));
+  serve_suspended();
   return {};
+}
+
+/// They come before the next request is read, which may be their INTERRUPT.
+void Front::serve_suspended() {
+  for (Message& request : std::exchange(suspended_, {}))
+    serve(Request(context_.channel, std::move(request), latencies_));
 }
 
 Task<Result<>> Front::ready() {
@@ -260,7 +278,11 @@ void Front::settle_held(int error) {
 
 Task<void> Front::withdraw() {
   serving_ = false;
+  if (!context_.settings.files_survive) context_.survivors.give_up_all();
   context_.survivors.lose();
+  context_.handles.void_directories();
+  // A pause ends with the loss, because the kernel cannot drop its pages without replies.
+  set_paused(false);
   settle_held(EIO);
   context_.caches.cut_off();
   // What writes a page that is dropped must be answered meanwhile.
@@ -271,8 +293,18 @@ Task<void> Front::withdraw() {
   context_.filesystem = nullptr;
 }
 
+Task<void> Front::withdraw_inherited() {
+  if (context_.filesystem != nullptr) co_return co_await withdraw();
+  context_.survivors.lose();
+  context_.caches.cut_off();
+  for (const BlockNo inode : context_.caches.open_files())
+    context_.references.make_obsolete(inode);
+  co_await context_.caches.drop_all();
+  co_await context_.caches.detach();
+}
+
 Task<Result<>> Front::attach(Filesystem& filesystem) {
-  CHECK_INVARIANT(context_.filesystem == nullptr && filesystem.root() == root_);
+  CHECK_INVARIANT(context_.filesystem == nullptr && filesystem.root() == volume_.root);
   CO_TRY(const std::vector<InodeRef> survivors, co_await context_.survivors.take_back(filesystem));
   if (ended_) co_return fail(ECANCELED, "the mount was ended");
   context_.filesystem = &filesystem;
@@ -286,6 +318,8 @@ Task<Result<>> Front::attach(Filesystem& filesystem) {
       context_.caches.add_handle(inode)->count_handle(flags, FileHandles::is_direct(handle), 1);
     context_.caches.file(inode)->size().settle_in_background();
   }
+  context_.ledger.drop_lost_handles(
+      [this](BlockNo inode, std::uint64_t handle) { return context_.survivors.is_open(inode, handle); });
   serving_ = true;
   for (Message& request : waiting_.take_all())
     serve(Request(context_.channel, std::move(request), latencies_));
@@ -335,6 +369,12 @@ void Front::dispatch(Message message) {
   serve(std::move(request));
 }
 
+/// FSYNCDIR is not among the requests that a crash spares, because the changes before it may be lost.
+bool Front::is_lost(const Request& request, std::uint64_t handle) const {
+  if (request.header().opcode == FUSE_READDIR) return !context_.handles.is_valid_for_directory(handle);
+  return context_.is_lost(context_.inode_of(request), handle);
+}
+
 void Front::serve(Request request) {
   const std::uint32_t opcode = request.header().opcode;
   const Handler& handler = handlers_[opcode];
@@ -345,9 +385,10 @@ void Front::serve(Request request) {
   }
   // Probing a page through this process's own mapping must not fill the page.
   if (handle == FileHandles::kOwn && opcode == FUSE_READ) return request.fail(EIO);
-  if (handle && context_.is_lost(context_.inode_of(request), *handle)) return refuse_to_serve(std::move(request));
+  if (handle && is_lost(request, *handle)) return refuse_to_serve(std::move(request));
   if (waiting_.may_wait(request)) return requests_.spawn(run_or_wait(handler, std::move(request).take_message()));
   const bool goes_on = opcode == FUSE_INIT || opcode == FUSE_DESTROY || opcode == FUSE_INTERRUPT;
+  if (!serving_ && waiting_.waits_for_restart(request)) return waiting_.add(std::move(request).take_message());
   if (!serving_ && !goes_on) return refuse_to_serve(std::move(request));
   const bool has_process = request.header().pid != 0;
   if (has_process && !goes_on)
@@ -401,7 +442,7 @@ void Front::take_back(const Channel::Unwanted& answer) {
       break;
     }
     case FUSE_OPENDIR:
-      context_.caches.listings().release(inode, answer.part<fuse_open_out>().fh);
+      files_.close_directory(inode, answer.part<fuse_open_out>().fh);
       break;
     case FUSE_CREATE:
     case protocol::kTmpfile:
@@ -444,13 +485,17 @@ void Front::refuse_to_serve(Request request) {
     context_.locks.note_letting_go(request, context_.inode_of(request));
     if (files_locked_in_lost_life().empty() && on_lost_locks_gone) on_lost_locks_gone();
   }
-  if (opcode == FUSE_RELEASE)
+  if (opcode == FUSE_RELEASE) {
     context_.survivors.closed(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
+    context_.ledger.note_closed(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
+  }
   if (opcode == FUSE_RELEASEDIR)
-    context_.caches.listings().release(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
+    files_.close_directory(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
   // Stores to a mapping of the file are lost.
   if (opcode == FUSE_WRITE && !serving_) context_.survivors.give_up(context_.inode_of(request));
-  if (opcode == FUSE_RELEASE || opcode == FUSE_RELEASEDIR) {
+  const bool has_lost_nothing =
+      opcode == FUSE_FLUSH && context_.survivors.is_open(context_.inode_of(request), request.fixed<fuse_flush_in>().fh);
+  if (opcode == FUSE_RELEASE || opcode == FUSE_RELEASEDIR || has_lost_nothing) {
     request.regardless();
     return request.succeed();
   }
@@ -458,19 +503,24 @@ void Front::refuse_to_serve(Request request) {
   request.fail(EIO);
 }
 
+void Front::take_agreement(std::uint32_t minor, std::uint64_t flags) {
+  minor_ = minor;
+  context_.agreed = flags;
+  handlers_[FUSE_SETXATTR].fixed_bytes = AttributeRequests::set_xattr_bytes(flags);
+  // Linux 5.10 leaves i_size alone after a copy that extends the file (__fuse_copy_file_range()), and the next append
+  // would overwrite the copy. Linux 6.1 raises it. ENOSYS makes the kernel copy by read and write.
+  constexpr std::uint32_t kMinorOfLinux61 = 37;
+  if (minor < kMinorOfLinux61) handlers_[FUSE_COPY_FILE_RANGE].run = nullptr;
+  context_.caches.context().recent_kernel = minor >= protocol::kMinorOfPrune;
+  context_.caches.context().maps_direct_handles = (flags & protocol::kDirectIoAllowMmap) != 0;
+  agreed_ = Result<>{};
+}
+
 Task<void> Front::initialize(Request request) {
   const std::uint64_t wanted = wanted_flags(context_.settings, context_.caches.shared(), context_.locks.served());
   const Result<Agreement> agreement = agree(request.arguments(), wanted, context_.settings.background_requests);
   if (agreement) {
-    context_.agreed = agreement->flags;
-    handlers_[FUSE_SETXATTR].fixed_bytes = AttributeRequests::set_xattr_bytes(agreement->flags);
-    // Linux 5.10 leaves i_size alone after a copy that extends the file (__fuse_copy_file_range()), and the next append
-    // would overwrite the copy. Linux 6.1 raises it. ENOSYS makes the kernel copy by read and write.
-    constexpr std::uint32_t kMinorOfLinux61 = 37;
-    if (agreement->minor < kMinorOfLinux61) handlers_[FUSE_COPY_FILE_RANGE].run = nullptr;
-    context_.caches.context().recent_kernel = agreement->minor >= protocol::kMinorOfPrune;
-    context_.caches.context().maps_direct_handles = (agreement->flags & protocol::kDirectIoAllowMmap) != 0;
-    agreed_ = Result<>{};
+    take_agreement(agreement->minor, agreement->flags);
     request.succeed_with(agreement->answer);
   } else {
     agreed_ = std::unexpected(agreement.error());
@@ -490,6 +540,7 @@ Task<void> Front::interrupt(Request request) {
   const std::uint64_t unique = request.fixed<fuse_interrupt_in>().unique;
   if (context_.locks.served()) context_.locks.interrupt(unique);
   running_.signalled(unique);
+  waiting_.interrupt(unique);
   request.succeed();
   co_return;
 }
@@ -517,7 +568,7 @@ std::string Front::statistics() const {
                                    {"bytes_written", context_.counters.bytes_written},
                                    {"answered_by_threads", context_.counters.answered_by_threads},
                                    {"running", requests_.running()},
-                                   {"read_only", read_only_},
+                                   {"read_only", volume_.read_only},
                                    {"serving", serving_},
                                    {"life", life_}};
   return all.dump();

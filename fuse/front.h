@@ -23,6 +23,8 @@
 /// Where other nodes share the volume, an answer is given only while the node is certain of its locks. It waits
 /// otherwise, and becomes EIO if they prove to be lost. corral.statistics is answered in any case.
 ///
+/// Another process can continue the connection, after an upgrade or a crash (saved_front.h).
+///
 /// Life: start() after the mount(2) that names the same descriptor; ready() returns when the kernel may be used;
 /// ended() when it has let go. Then the owner unmounts the volume, which may go, and calls finish(), which lets
 /// umount(2) return.
@@ -52,6 +54,8 @@
 
 namespace corral {
 
+struct SavedConnection;
+
 class Front {
  public:
   /// Extended attribute of the root that holds statistics().
@@ -62,6 +66,9 @@ class Front {
   /// `device` is /dev/fuse as passed to mount(2). The arguments must outlive the server, except that the filesystem is
   /// needed only until withdraw() returns.
   Front(EventLoop& loop, FileDescriptor device, Filesystem& filesystem, FrontSettings settings, Logger log);
+  /// `filesystem` is null for a process that continues another one's connection.
+  Front(EventLoop& loop, const std::shared_ptr<const FuseDevice>& device, Filesystem* filesystem,
+        const VolumeFacts& volume, FrontSettings settings, Logger log);
   /// For a modelled kernel.
   Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::unique_ptr<KernelControl> control,
         Filesystem& filesystem, FrontSettings settings, Logger log);
@@ -106,6 +113,33 @@ class Front {
   /// After ended(): lets go of the kernel; umount(2) returns now.
   void finish();
 
+  // Leaving the connection to another process.
+
+  Ledger& ledger() { return context_.ledger; }
+  SavedConnection connection() const;
+  /// While paused, no request is read, and those that wait for a file lock are set aside.
+  void set_paused(bool paused);
+  /// While paused: what keeps the state from being saved, or nothing.
+  std::string obstacle_to_handover();
+  SavedFront save();
+
+  // Continuing it. These two come first, before start().
+
+  /// `block_device` is as for reach_mount().
+  Result<> continue_connection(const SavedConnection& connection, std::string block_device);
+  void restore(const SavedFront& saved);
+  void watch_locked_files(LockedFilesWatcher& watcher) { context_.locks.set_watcher(&watcher); }
+  /// After an upgrade: `filesystem` is the same incarnation's. Call this before it can free an inode, and resume() in
+  /// place of start() when it holds the inherited glocks.
+  void inherit(Filesystem& filesystem, const SavedFront& saved);
+  Result<> resume();
+  /// withdraw() for an incarnation that has ended without serving in this process. Call start() first.
+  Task<void> withdraw_inherited();
+  /// The same, but requests wait for attach(), and files that are only read stay usable.
+  Task<void> withdraw_after_crash();
+  /// After a crash, before attach(): the crashed process may have read a FORGET and not recorded it.
+  void forget_evicted_inodes();
+
   const FrontCounters& counters() const { return context_.counters; }
   const std::array<LatencyHistogram, protocol::kOpcodes>& latencies() const { return latencies_.of; }
   /// Requests that have not been answered.
@@ -116,8 +150,8 @@ class Front {
   std::string statistics() const;
 
  private:
-  Front(EventLoop& loop, const std::shared_ptr<const FuseDevice>& device, Filesystem& filesystem,
-        FrontSettings settings, Logger log);
+  Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::unique_ptr<KernelControl> control,
+        Filesystem* filesystem, const VolumeFacts& volume, FrontSettings settings, Logger log);
 
   struct Handler {
     Task<void> (*run)(Front& front, Request request) = nullptr;
@@ -127,6 +161,9 @@ class Front {
   };
   static std::array<Handler, protocol::kOpcodes> make_handlers();
 
+  void take_agreement(std::uint32_t minor, std::uint64_t flags);
+  void serve_suspended();
+  bool is_lost(const Request& request, std::uint64_t handle) const;
   EventLoop::Drained drain();
   void dispatch(Message message);
   void serve(Request request);
@@ -154,9 +191,12 @@ class Front {
   NameRequests names_;
   AttributeRequests attributes_;
   std::array<Handler, protocol::kOpcodes> handlers_ = make_handlers();
-  const BlockNo root_;
-  const bool read_only_;
-  bool serving_ = true;  ///< false from withdraw() to attach()
+  const VolumeFacts volume_;
+  std::uint32_t minor_ = 0;  ///< of the kernel's protocol
+  bool paused_ = false;
+  bool released_for_pause_ = false;
+  std::vector<Message> suspended_;  ///< the requests for file locks that a pause has set aside
+  bool serving_;                    ///< false from withdraw() to attach()
   std::uint64_t life_ = 0;
   RequestLatencies latencies_;
 

@@ -4,8 +4,8 @@
 
 #include <fcntl.h>
 
-#include "base/process_state.h"
 #include "fs/file_stamps.h"
+#include "fuse/saved_front.h"
 
 namespace corral {
 
@@ -29,13 +29,21 @@ bool SurvivingFiles::needs_stamp(std::uint32_t flags) {
   return writes(flags) && (flags & (O_DIRECT | O_APPEND)) == O_DIRECT;
 }
 
-void SurvivingFiles::opened(const Inode& inode, const Opening& opening) {
-  File& file = files_[inode.address()];
-  if (file.flags.empty()) file.identity = {.formal_number = inode.formal_number(), .changed_at = opening.changed_at};
-  file.flags.emplace(opening.handle, opening.flags);
-  if (needs_stamp(opening.flags)) file.identity.stamp = inode.stamp;
-  if (spoils(opening.flags)) ++file.page_writers;
-  if ((opening.flags & O_DIRECT) != 0) file.opener = process_of_thread(opening.thread);
+void SurvivingFiles::opened(const Ledger::OpenFile& opened) {
+  File& file = files_[opened.inode];
+  if (file.flags.empty()) file.identity = {.formal_number = opened.formal_number, .changed_at = opened.changed_at};
+  file.flags.emplace(opened.handle, opened.flags);
+  if (opened.stamp != 0) file.identity.stamp = opened.stamp;
+  if (spoils(opened.flags)) ++file.page_writers;
+  if (opened.opener != 0) file.opener = opened.opener;
+}
+
+/// Without onloss=wait a direct writer has no stamp, and its file does not survive.
+void SurvivingFiles::restore(const SavedFront& saved) {
+  for (const SavedFront::Handle& handle : saved.surviving_handles)
+    opened(handle);
+  for (const SavedFront::Handle& handle : saved.surviving_handles)
+    if (needs_stamp(handle.flags) && handle.stamp == 0) give_up(handle.inode);
 }
 
 void SurvivingFiles::closed(BlockNo inode, std::uint64_t handle) {
@@ -112,7 +120,8 @@ Task<Result<InodeRef>> SurvivingFiles::take_back(Filesystem& next, BlockNo inode
   const bool unchanged = identity.stamp != 0
                              ? stamp_of(locked->dinode()) == identity.stamp
                              : attributes_of(locked->dinode(), next.volume().geometry).ctime == identity.changed_at;
-  if (!unchanged) co_return fail(EBUSY, "it was changed or locked meanwhile");
+  const bool is_only_read = readers_continue_ && identity.stamp == 0 && !locks_.held().any_on(inode);
+  if (!unchanged && !is_only_read) co_return fail(EBUSY, "it was changed or locked meanwhile");
   CO_TRY_VOID(co_await next.inodes().pin(locked->reference()));
   co_return locked->reference();
 }
@@ -126,6 +135,7 @@ std::vector<BlockNo> SurvivingFiles::resume(Filesystem& next) {
       if (writes(flags)) ++inode->writers;
     }
   }
+  readers_continue_ = false;
   return inodes();
 }
 

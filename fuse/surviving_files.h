@@ -27,13 +27,7 @@ class SurvivingFiles {
 
   /// Whether a file that is opened with these flags (O_*) needs a stamp to survive.
   static bool needs_stamp(std::uint32_t flags);
-  struct Opening {
-    std::uint64_t handle;
-    std::uint32_t flags;
-    std::uint32_t thread;
-    WallTime changed_at;
-  };
-  void opened(const Inode& inode, const Opening& opening);
+  void opened(const Ledger::OpenFile& opened);
   void closed(BlockNo inode, std::uint64_t handle);
   bool is_open(BlockNo inode, std::uint64_t handle) const;
   /// The open flags of a file that survives, by handle.
@@ -43,6 +37,10 @@ class SurvivingFiles {
   /// The process that opened the file for O_DIRECT last; 0 if there is none.
   std::uint32_t opener(BlockNo inode) const;
 
+  void save(SavedFront& saved) const;
+  void restore(const SavedFront& saved);
+  /// After a crash: until resume(), a file that is only read and not locked survives even if it has changed.
+  void let_readers_continue() { readers_continue_ = true; }
   /// Called when the incarnation is lost. Drops the files that cannot survive.
   void lose();
   void give_up(BlockNo inode) { files_.erase(inode); }
@@ -75,6 +73,7 @@ class SurvivingFiles {
   LockRequests& locks_;
   Logger log_;
   std::map<BlockNo, File> files_;
+  bool readers_continue_ = false;
 };
 
 }  // namespace corral

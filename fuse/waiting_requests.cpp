@@ -5,12 +5,23 @@
 #include <fcntl.h>
 
 #include "base/process_state.h"
+#include "fuse/running_requests.h"
 
 namespace corral {
 
 namespace {
 constexpr Duration kBetweenLooks = std::chrono::milliseconds(100);
 constexpr Duration kLongestBlocking = std::chrono::seconds(10);
+/// These timers end waits with an error.
+constexpr Duration kLongestRestart = std::chrono::seconds(30);
+constexpr Duration kLongestExit = std::chrono::milliseconds(500);
+
+bool changes_nothing(std::uint32_t opcode) {
+  constexpr std::array<std::uint32_t, 12> kOpcodes{FUSE_LOOKUP,    FUSE_GETATTR, FUSE_READLINK, FUSE_OPEN,
+                                                   FUSE_OPENDIR,   FUSE_READ,    FUSE_READDIR,  FUSE_GETXATTR,
+                                                   FUSE_LISTXATTR, FUSE_STATFS,  FUSE_LSEEK,    FUSE_GETLK};
+  return std::ranges::find(kOpcodes, opcode) != kOpcodes.end();
+}
 
 /// A thread that has submitted an asynchronous request may exit before the reply, while its process continues.
 bool is_dying(std::uint32_t thread, std::uint32_t process) {
@@ -19,8 +30,28 @@ bool is_dying(std::uint32_t thread, std::uint32_t process) {
 }
 }  // namespace
 
+bool WaitingRequests::survives(BlockNo inode) const {
+  return context_.settings.files_survive && context_.survivors.may_survive(inode);
+}
+
+void WaitingRequests::begin_restart() {
+  restart_limit_ = context_.executor.now() + kLongestRestart;
+}
+
+void WaitingRequests::set_predecessor_exiting(bool exiting) {
+  predecessor_exiting_since_ = exiting ? std::optional(context_.executor.now()) : std::nullopt;
+}
+
+/// A request that releases something takes effect at once, because the next incarnation may be waiting for it.
+bool WaitingRequests::waits_for_restart(const Request& request) const {
+  const fuse_in_header& header = request.header();
+  if (!is_restarting() || context_.is_own(request) || header.opcode == FUSE_SYNCFS) return false;
+  if (changes_nothing(header.opcode)) return true;
+  return (header.unique & protocol::kResent) == 0 && is_cancellable(request.message());
+}
+
 bool WaitingRequests::may_wait(const Request& request) const {
-  if (!context_.survivors.may_survive(context_.inode_of(request))) return false;
+  if (!survives(context_.inode_of(request))) return false;
   switch (request.header().opcode) {
     case FUSE_READ:
     case FUSE_FSYNC:
@@ -58,17 +89,28 @@ void WaitingRequests::add(Message request) {
   if (watch_.running() == 0) watch_.spawn(watch());
 }
 
+void WaitingRequests::interrupt(std::uint64_t unique) {
+  waiting_.remove_if([this, unique](const Waiting& waiting) {
+    if (waiting.request.header().unique != unique || waiting.request.header().opcode != FUSE_SETLKW) return false;
+    context_.channel.answer(waiting.request, EINTR, {}, true);
+    return true;
+  });
+}
+
 std::vector<Message> WaitingRequests::take_all() {
   std::vector<Message> all;
   all.reserve(waiting_.size());
   for (Waiting& waiting : waiting_)
     all.push_back(std::move(waiting.request));
   waiting_.clear();
+  restart_limit_ = {};
   return all;
 }
 
 bool WaitingRequests::is_in_vain(const Waiting& waiting) const {
-  if (!context_.survivors.may_survive(waiting.inode)) return true;
+  const bool may_block_exit =
+      predecessor_exiting_since_ && context_.executor.now() > *predecessor_exiting_since_ + kLongestExit;
+  if (!survives(waiting.inode) && (!is_restarting() || may_block_exit)) return true;
   Filesystem* filesystem = context_.filesystem;
   const bool lives =
       filesystem != nullptr && !filesystem->volume().withdrawn && filesystem->glocks().lock_space().certain();
@@ -82,6 +124,7 @@ bool WaitingRequests::is_in_vain(const Waiting& waiting) const {
 /// replies to its asynchronous requests. For either, the kernel may need a lock or a background request slot that a
 /// waiting request holds.
 bool WaitingRequests::may_block_next_incarnation() const {
+  if (predecessor_exiting_since_ || (context_.filesystem == nullptr && context_.caches.is_dropping_all())) return true;
   if (context_.filesystem == nullptr)
     return waiting_.size() >= context_.settings.background_requests && !context_.survivors.with_lost_locks().empty() &&
            (awaited_.empty() ||
@@ -106,6 +149,9 @@ Task<void> WaitingRequests::watch() {
     const bool all = blocks_next_incarnation();
     waiting_.remove_if([this, all](const Waiting& waiting) {
       if (!all && !is_in_vain(waiting)) return false;
+      if (survives(waiting.inode))
+        context_.log.warning("inode {}: a {} request cannot wait any longer, and fails with EIO", waiting.inode.value,
+                             protocol::opcode_name(waiting.request.header().opcode));
       context_.channel.answer(waiting.request, EIO, {}, true);
       return true;
     });

@@ -51,7 +51,7 @@ void log_death(pid_t guarded) {
   syslog(LOG_ERR, "mount process %d has died; its files give errors until the volume is mounted again", guarded);
 }
 
-[[noreturn]] void guard(pid_t guarded, int telling) {
+[[noreturn]] void guard(pid_t guarded, int telling, const std::string& maps, pid_t supervisor) {
   // A signal to the mount's whole process group must not end the guard along with it.
   setsid();
   telling = become_companion("corral-guard", telling);
@@ -61,44 +61,52 @@ void log_death(pid_t guarded) {
   sigprocmask(SIG_BLOCK, &death, nullptr);
   prctl(PR_SET_PDEATHSIG, kDeath);
   const FileDescriptor deaths(signalfd(-1, &death, SFD_CLOEXEC));
-  const std::string maps = map_identity(guarded);
   FileDescriptor abort_switch;
+  bool in_order = false;
   while (getppid() == guarded) {
     std::array<pollfd, 2> events{{{telling, POLLIN, 0}, {deaths.get(), POLLIN, 0}}};
     if (poll(events.data(), events.size(), -1) < 0 && errno != EINTR) _exit(1);
     if (events[1].revents != 0) break;
     if (events[0].revents == 0) continue;
     KernelMount::DeviceNumber mount;
-    // A killed process closes its files before its death is told. After an end in order there are no maps.
+    // A killed process closes its files before its death is told.
     const ssize_t got = read(telling, &mount, sizeof(mount));
-    if (got != sizeof(mount)) {
-      const bool stopped = fail_maps(*kernel_device_mapper(), maps).has_value();
-      if (got != sizeof(kOrderlyEnd) && abort_switch) log_death(guarded);
-      _exit(stopped ? 0 : 1);
-    }
+    in_order = got == sizeof(kOrderlyEnd);
+    if (got != sizeof(mount)) break;
     abort_switch = open_abort_switch(mount);
   }
-  const bool aborted = write(abort_switch.get(), "1", 1) == 1;
+  if (supervisor != 0) _exit(in_order ? 0 : sigqueue(supervisor, AbortGuard::death_signal(), {.sival_int = guarded}));
+  if (!in_order) [[maybe_unused]]
+    const ssize_t aborted = write(abort_switch.get(), "1", 1);
   const bool stopped = fail_maps(*kernel_device_mapper(), maps).has_value();
-  if (abort_switch) log_death(guarded);
-  _exit(aborted && stopped ? 0 : 1);
+  if (!in_order && abort_switch) log_death(guarded);
+  _exit(stopped ? 0 : 1);
 }
 }  // namespace
 
-AbortGuard::AbortGuard() {
+int AbortGuard::death_signal() {
+  return SIGRTMIN;
+}
+
+AbortGuard::AbortGuard(pid_t supervisor) {
   std::array<int, 2> ends{};
   if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends.data()) != 0) return;
   const pid_t self = getpid();
   told_ = FileDescriptor(ends[0]);
   const FileDescriptor telling(ends[1]);
+  const std::string maps = own_map_identity();
   guard_ = fork();
-  if (guard_ == 0) guard(self, telling.get());
+  if (guard_ == 0) guard(self, telling.get(), maps, supervisor);
 }
 
 AbortGuard::~AbortGuard() {
   if (guard_ > 0) send(told_.get(), &kOrderlyEnd, sizeof(kOrderlyEnd), MSG_NOSIGNAL);
+  abort();
+}
+
+void AbortGuard::abort() {
   told_ = FileDescriptor();
-  if (guard_ > 0) waitpid(guard_, nullptr, 0);
+  if (guard_ > 0) waitpid(std::exchange(guard_, -1), nullptr, 0);
 }
 
 void AbortGuard::watch(KernelMount::DeviceNumber mount) const {

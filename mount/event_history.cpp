@@ -16,6 +16,16 @@ void EventHistory::add(const std::string& event, WallTime when) {
   ++left_out_;
 }
 
+void EventHistory::restore(const std::string& answer) {
+  const json earlier = json::parse(answer, nullptr, false);
+  if (!earlier.is_object()) return;
+  const json events = earlier.value("events", json::array());
+  events_.insert(events_.begin(), events.begin(), events.end());
+  left_out_ += earlier.value("left_out", std::size_t{0});
+  for (; events_.size() > kMost; ++left_out_)
+    events_.pop_front();
+}
+
 json EventHistory::answer() const {
   return {{"events", events_}, {"left_out", left_out_}};
 }

@@ -21,6 +21,8 @@ class EventHistory {
   /// Returns "events", oldest first and each with "time_ms" since 1970, and "left_out", the number of dropped older
   /// ones.
   nlohmann::json answer() const;
+  /// Continues the history of which this is the answer() as text.
+  void restore(const std::string& answer);
 
  private:
   std::deque<nlohmann::json> events_;

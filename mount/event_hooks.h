@@ -29,6 +29,7 @@ class EventHooks {
   void run(std::string event, std::string json);
   /// Returns when all that were given have run.
   Task<void> finished();
+  bool is_idle() const { return runs_.running() == 0; }
 
  private:
   Task<void> run_one(std::string event, std::string json);

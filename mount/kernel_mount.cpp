@@ -199,6 +199,15 @@ void KernelMount::remember_mount() {
   backing_device_info_ = access((number + "-fuseblk").c_str(), F_OK) == 0 ? number + "-fuseblk" : number;
 }
 
+void KernelMount::restore(const Saved& saved, Request request, FileDescriptor claim) {
+  request_ = std::move(request);
+  claim_ = std::move(claim);
+  device_number_ = saved.number;
+  block_device_ = saved.block_device;
+  backing_device_info_ = saved.backing_device_info;
+  utab_.adopt(saved.utab_line);
+}
+
 void KernelMount::set_read_ahead(std::uint64_t bytes) const {
   FileDescriptor setting(open((backing_device_info_ + "/read_ahead_kb").c_str(), O_WRONLY | O_CLOEXEC));
   if (!setting) return;

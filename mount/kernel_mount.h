@@ -69,6 +69,17 @@ class KernelMount {
   /// The source of the kernel's mount, or empty if its type is not fuseblk.
   const std::string& block_device() const { return block_device_; }
 
+  /// For a process that continues the mount.
+  struct Saved {
+    DeviceNumber number;
+    std::string block_device;
+    std::string backing_device_info;
+    std::string utab_line;
+  };
+  Saved save() const { return {device_number_, block_device_, backing_device_info_, utab_.line()}; }
+  int claim() const { return claim_.get(); }
+  void restore(const Saved& saved, Request request, FileDescriptor claim);
+
   /// How far the kernel may read ahead of a sequential reader. Failing to set it is no error: it only costs speed.
   void set_read_ahead(std::uint64_t bytes) const;
 

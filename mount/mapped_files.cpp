@@ -4,6 +4,7 @@
 #include <chrono>
 #include <cstring>
 #include <limits>
+#include <set>
 #include <thread>
 
 #include <fcntl.h>
@@ -90,7 +91,7 @@ Result<> MappedFiles::check(const std::string& disk) {
 Task<Result<>> MappedFiles::claim(std::string disk, std::string volume) {
   CO_TRY(const dev_t found, find_block_device(disk));
   const std::string number = fmt::format("{}:{}", major(found), minor(found));
-  const MapDevice device{.name = volume, .identity = map_identity(getpid()) + volume};
+  const MapDevice device{.name = volume, .identity = own_map_identity() + volume};
   CO_TRY_VOID(co_await use_mapper([device, number](DeviceMapper& mapper) {
     constexpr std::uint64_t kLeastSectors = 8;
     const MapSegment piece{.sectors = kLeastSectors, .type = "linear", .parameters = number + " 0"};
@@ -169,6 +170,64 @@ void MappedFiles::keep_in_use() {
     in_use_ = FileDescriptor();
   else if (!in_use_)
     in_use_ = FileDescriptor(open(directory_.c_str(), O_PATH | O_DIRECTORY | O_CLOEXEC));
+  if (on_change) on_change();
+}
+
+bool MappedFiles::is_idle() const {
+  return !commands_.locked() && !settling_.locked() && std::ranges::all_of(mapped_, [](const auto& one) {
+    return one.second.claimed && one.second.use == Use::open;
+  });
+}
+
+MappedFiles::Saved MappedFiles::save(bool with_tables) const {
+  Saved saved{.disk = disk_, .volume = volume_, .maps = {}};
+  for (const auto& [inode, mapped] : mapped_)
+    saved.maps.push_back({mapped.claim, mapped.device, mapped.file, mapped.outlasts_loss, mapped.size_bytes,
+                          with_tables ? mapped.table : std::vector<MapSegment>()});
+  return saved;
+}
+
+void MappedFiles::restore(const Saved& saved, bool claimed, std::string directory, FileDescriptor use_of_mount) {
+  disk_ = saved.disk;
+  volume_ = saved.volume;
+  directory_ = std::move(directory);
+  in_use_ = std::move(use_of_mount);
+  for (const Saved::Map& map : saved.maps)
+    mapped_[map.claim.inode] = {.device = map.device,
+                                .file = map.file,
+                                .outlasts_loss = map.outlasts_loss,
+                                .size_bytes = map.size_bytes,
+                                .table = map.table,
+                                .claim = map.claim,
+                                .claimed = claimed,
+                                .use = claimed ? std::optional(Use::open) : std::nullopt};
+}
+
+Task<Result<>> MappedFiles::inherit(Filesystem& filesystem) {
+  const Saved saved = save(false);
+  for (const Saved::Map& map : saved.maps)
+    CO_TRY_VOID(co_await filesystem.maps().inherit(map.claim));
+  co_return Result<>{};
+}
+
+/// Retries indefinitely, like settle().
+Task<void> MappedFiles::lose_after_crash() {
+  std::set<std::string> known{volume_};
+  for (const auto& [inode, mapped] : mapped_)
+    known.insert(mapped.device.name);
+  co_await lose();
+  const auto fail_others = [known](DeviceMapper& mapper) -> Result<> {
+    TRY(const std::vector<MapDevice> devices, mapper.list(own_map_identity()));
+    for (const MapDevice& device : devices)
+      if (!known.contains(device.name)) TRY_VOID(fail_map(mapper, device));
+    return {};
+  };
+  while (claimed()) {
+    const Result<> failed = co_await use_mapper(fail_others);
+    if (failed) break;
+    log_.error("{}; trying again", failed.error().describe());
+    co_await loop_.executor().sleep_for(std::chrono::seconds(1));
+  }
 }
 
 Task<Result<json>> MappedFiles::map(BlockNo inode, Mapped mapped, bool shared) {
@@ -209,7 +268,7 @@ Task<Result<>> MappedFiles::make_device(BlockNo inode, Mapped& mapped) {
   co_await front_->drop_pages(inode);
   CO_TRY_VOID(co_await find_table(inode, mapped));
   mapped.device.name = fmt::format("{}-{}", volume_, inode.value);
-  mapped.device.identity = map_identity(getpid()) + mapped.device.name;
+  mapped.device.identity = own_map_identity() + mapped.device.name;
   co_return co_await use_mapper([device = mapped.device, table = mapped.table](DeviceMapper& mapper) {
     return mapper.create(device, table, false);
   });

@@ -24,6 +24,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -81,6 +82,35 @@ class MappedFiles {
   Task<void> close();
   /// Releases the disk. Call this when the mount no longer uses it.
   Task<void> release_claim();
+
+  // Another process continues the mount.
+
+  struct Saved {
+    struct Map {
+      MapClaim claim;
+      MapDevice device;
+      std::string file;
+      bool outlasts_loss = false;
+      std::uint64_t size_bytes = 0;
+      std::vector<MapSegment> table;
+    };
+    std::string disk;
+    std::string volume;
+    std::vector<Map> maps;
+  };
+  /// True if every device passes I/O on, and no command is running.
+  bool is_idle() const;
+  /// A successor after a crash needs no tables, because it reads the extents again.
+  Saved save(bool with_tables) const;
+  /// Called when save() may return something else.
+  std::function<void()> on_change;
+  /// The descriptor that keeps the mount busy, or -1.
+  int use_of_mount() const { return in_use_.get(); }
+  /// `claimed`: the incarnation continues, and inherit() follows.
+  void restore(const Saved& saved, bool claimed, std::string directory, FileDescriptor use_of_mount);
+  Task<Result<>> inherit(Filesystem& filesystem);
+  /// lose(), which also fails a device that the crashed process has created and not saved.
+  Task<void> lose_after_crash();
 
  private:
   /// What a device does with I/O.

@@ -41,6 +41,7 @@ struct MountArguments {
   bool end_lock_holders = false;                  ///< processes whose locks were lost are killed, not waited for
   bool strict_coherence = false;                  ///< no handle uses the page cache
   bool files_survive = false;                     ///< requests for guests' disks wait for the next life
+  bool restarts = false;                          ///< a successor continues the mount after a crash
   bool follows_client = true;                     ///< see ClientFollower
   bool services = false;                          ///< this node runs services that are written down on the volume
   Duration spin = std::chrono::microseconds(50);  ///< see EventLoop

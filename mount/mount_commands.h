@@ -45,6 +45,7 @@ class MountCommands {
   Task<Result<nlohmann::json>> run(nlohmann::json request, std::stop_token stop);
   /// Takes no more commands (ECANCELED), asks those that run to stop, and returns when they have.
   Task<void> end();
+  bool is_idle() const { return gate_.inside() == 0; }
 
  private:
   Task<Result<nlohmann::json>> dispatch(const nlohmann::json& request, std::stop_token stop);

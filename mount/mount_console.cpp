@@ -25,17 +25,17 @@ MountConsole::MountConsole(Parts parts)
 
 MountConsole::~MountConsole() = default;
 
-void MountConsole::open(KernelMount::DeviceNumber mount) {
-  open_control_socket(mount);
-  open_metrics_endpoint();
+void MountConsole::open(KernelMount::DeviceNumber mount, FileDescriptor listener) {
+  open_control_socket(mount, std::move(listener));
   watching_.spawn(report_waits());
 }
 
-void MountConsole::open_control_socket(KernelMount::DeviceNumber mount) {
+void MountConsole::open_control_socket(KernelMount::DeviceNumber mount, FileDescriptor listener) {
   auto answer = [this](nlohmann::json request, std::stop_token stop) {
     return this->answer(std::move(request), std::move(stop));
   };
-  auto socket = ControlSocket::listen(parts_.loop, control_socket_path(mount.major, mount.minor), answer, parts_.log);
+  auto socket = ControlSocket::listen(parts_.loop, control_socket_path(mount.major, mount.minor), answer, parts_.log,
+                                      std::move(listener));
   if (socket) {
     control_ = *std::move(socket);
   } else {
@@ -86,12 +86,18 @@ void MountConsole::tell_event(std::string event, std::string json) {
   hooks_.run(std::move(event), std::move(json));
 }
 
+std::string MountConsole::save_events() const {
+  return history_.answer().dump();
+}
+
 void MountConsole::note_sight(const std::string& json) {
   history_.add(json, parts_.loop.clock().wall());
 }
 
 Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::stop_token stop) {
   if (MappedFiles::knows(request)) co_return co_await parts_.maps.run(std::move(request));
+  if (command_of(request) == "upgrade" || command_of(request) == "upgrade-result")
+    co_return co_await parts_.upgrade(std::move(request));
   // This also works between incarnations, which is when operators need it.
   if (command_of(request) == "events") co_return history_.answer();
   if (!report_ && command_of(request) == "absence")

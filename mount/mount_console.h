@@ -9,6 +9,7 @@
 /// the socket is only logged, because a mount without it is better than no mount.
 #pragma once
 
+#include <functional>
 #include <memory>
 #include <stop_token>
 #include <string>
@@ -42,13 +43,17 @@ class MountConsole {
     MappedFiles& maps;
     MountServices& services;
     Logger log;
+    /// Serves the commands "upgrade" and "upgrade-result".
+    std::function<Task<Result<nlohmann::json>>(nlohmann::json request)> upgrade;
   };
   /// All parts must outlive this object.
   explicit MountConsole(Parts parts);
   ~MountConsole();
 
-  /// Starts to accept queries, once the mount is usable.
-  void open(KernelMount::DeviceNumber mount);
+  /// Starts to accept queries, once the mount is usable. `listener` is the previous process's, if there was one.
+  void open(KernelMount::DeviceNumber mount, FileDescriptor listener = FileDescriptor());
+  /// A crashed process has the port until it has exited.
+  void open_metrics_endpoint();
   /// Attaches the incarnation that serves from now on.
   void attach(MountLife& life, Front& front);
   /// Detaches that incarnation before it ends. Returns when no command uses its volume.
@@ -62,6 +67,14 @@ class MountConsole {
   void tell_event(std::string event, std::string json);
   void note_sight(const std::string& json);
 
+  // Upgrades.
+
+  bool is_attached() const { return report_ != nullptr; }
+  bool is_idle() const { return hooks_.is_idle() && (!commands_ || commands_->is_idle()); }
+  int listener() const { return control_ ? control_->listener() : -1; }
+  std::string save_events() const;
+  void restore_events(const std::string& saved) { history_.restore(saved); }
+
   /// The mount is about to end. Running commands still get their replies.
   void begin_to_close();
   void close();
@@ -69,8 +82,7 @@ class MountConsole {
   Task<void> hooks_finished() { return hooks_.finished(); }
 
  private:
-  void open_control_socket(KernelMount::DeviceNumber mount);
-  void open_metrics_endpoint();
+  void open_control_socket(KernelMount::DeviceNumber mount, FileDescriptor listener);
   std::string metrics() const;
   Task<Result<nlohmann::json>> answer(nlohmann::json request, std::stop_token stop);
   Task<void> report_waits();

@@ -67,6 +67,20 @@ Task<Result<>> MountLife::begin(bool clustered, bool device_claimed) {
   co_return begun;
 }
 
+Task<Result<>> MountLife::resume(Inherited inherited) {
+  inherited_ = std::move(inherited);
+  watchdog_.inherit(std::move(inherited_->watchdog));
+  const Result<> begun = co_await begin(inherited_->node != nullptr, true);
+  inherited_.reset();
+  co_return begun;
+}
+
+void MountLife::lose(const Error& reason) {
+  note_loss(reason, true);
+  if (cluster_) cluster_->node().fail(reason);
+  if (filesystem_) filesystem_->volume().withdraw(reason);
+}
+
 Task<Result<>> MountLife::go_on_beginning(Task<Result<>> step) {
   return while_beginning(cancellation_scope(std::move(step)));
 }
@@ -89,7 +103,8 @@ Task<Result<>> MountLife::open_join_and_mount(bool clustered, bool device_claime
   cluster::Purpose purpose = cluster::Purpose::join;
   if (!clustered) purpose = arguments_.filesystem.read_only ? cluster::Purpose::read : cluster::Purpose::write;
   CO_TRY(cluster::OpenedVolume opened,
-         co_await cluster::open_volume(loop_, arguments_.device, purpose, device_claimed));
+         co_await cluster::open_volume(loop_, arguments_.device, purpose, device_claimed,
+                                       inherited_ ? inherited_->device : DeviceInheritance()));
   device_ = std::move(opened.device);
   if (purpose == cluster::Purpose::read) in_memory_ = std::make_unique<fsck::WorkingCopy>(loop_.executor(), *device_);
   if (opened.watch != nullptr)
@@ -110,7 +125,8 @@ Task<Result<>> MountLife::join() {
   node_devices_->paths.hold_kernel_writes = hold_kernel_writes;
   node_devices_->paths.release_kernel_writes = release_kernel_writes;
   CO_TRY(cluster_,
-         co_await ClusterMount::prepare(loop_, *node_devices_, watchdog_, arguments_.node, log_, random_seed()));
+         co_await ClusterMount::prepare(loop_, *node_devices_, watchdog_, arguments_.node, log_, random_seed(),
+                                        inherited_ ? std::move(inherited_->listener) : FileDescriptor()));
   ClusterNode& node = cluster_->node();
   node.on_lost = [this](const Error& reason) { node_lost(reason); };
   node.lease().on_uncertain = on_uncertain;
@@ -118,6 +134,10 @@ Task<Result<>> MountLife::join() {
   node.events().on_event = on_event;
   node.events().on_sight = on_sight;
   if (given_up_) co_return Result<>{};
+  if (inherited_) {
+    inherited_->before_first_change();
+    co_return co_await node.resume(*inherited_->node);
+  }
   joining_ = true;
   Result<> joined = co_await node.join();
   joining_ = false;

@@ -38,6 +38,19 @@ class MountLife {
   /// Opens the device, joins the cluster, mounts the volume. `device_claimed`: StorageOptions::claimed. Errors say what
   /// to do; ECANCELED after give_up().
   Task<Result<>> begin(bool clustered, bool device_claimed);
+  /// What the process before an upgrade has left of its incarnation.
+  struct Inherited {
+    const SavedNode* node;  ///< null on a single-node mount
+    DeviceInheritance device;
+    FileDescriptor listener;
+    FileDescriptor watchdog;
+    /// Called before anything is done that outdates the saved state.
+    std::function<void()> before_first_change;
+  };
+  /// In place of begin(). It returns without suspending after the volume is mounted.
+  Task<Result<>> resume(Inherited inherited);
+  /// Ends the incarnation as a loss.
+  void lose(const Error& reason);
   /// After begin(): more that must be done before the life serves, and that give_up() ends as well.
   Task<Result<>> go_on_beginning(Task<Result<>> step);
   /// If begin() is under way, it is not wanted any more: it waits no longer for other nodes, a thaw or an
@@ -49,6 +62,8 @@ class MountLife {
   /// After a loss: lets go of the device, and of the host's watchdog, without waiting for end().
   Task<void> close_device();
 
+  bool is_mounted() const { return filesystem_ != nullptr; }
+  int watchdog() const { return watchdog_.descriptor(); }
   Filesystem& filesystem() { return *filesystem_; }
   StorageDevice& device() { return *device_; }
   /// Null where the volume is no cluster's.
@@ -101,6 +116,7 @@ class MountLife {
   std::unique_ptr<fsck::WorkingCopy> in_memory_;
   std::unique_ptr<ClusterMount> cluster_;  ///< the same
   std::unique_ptr<Filesystem> filesystem_;
+  std::optional<Inherited> inherited_;  ///< during resume()
   std::optional<Loss> loss_;
   bool beginning_ = false;
   bool joining_ = false;

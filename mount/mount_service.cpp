@@ -2,10 +2,12 @@
 
 #include <csignal>
 #include <cstring>
+#include <filesystem>
 #include <thread>
 
 #include <fcntl.h>
 #include <fmt/format.h>
+#include <nlohmann/json.hpp>
 #include <sys/mount.h>
 
 #include "base/first_line.h"
@@ -49,25 +51,44 @@ FrontSettings front_settings(const MountArguments& arguments, bool clustered) {
       arguments.filesystem.cache_bytes / 4 / Front::kMaxTransferBytes, settings.background_requests, 1024));
   return settings;
 }
+
+AbortGuard guard_for(Inheritance* inheritance, const SupervisorLink& supervisor) {
+  if (inheritance == nullptr || inheritance->crash()) return AbortGuard(supervisor.process());
+  return {inheritance->descriptor("guard"), inheritance->saved().upgrade->guard};
+}
 }  // namespace
 
-MountService::MountService(MountArguments arguments, LogSink& log)
+MountService::MountService(MountArguments arguments, LogSink& log, Origin origin)
     : arguments_(std::move(arguments)),
       sink_(log),
       log_(log),
+      command_line_(std::move(origin.command_line)),
+      supervisor_(std::move(origin.supervisor)),
+      inheritance_(std::move(origin.inheritance)),
+      guard_(guard_for(inheritance_.get(), supervisor_)),
       loop_(spin_time(arguments_)),
       helpers_(loop_, kHelperThreads),
       lock_note_(log_),
+      upgrading_(loop_.executor()),
       maps_(loop_, kernel_device_mapper(), log_),
       services_({.loop = loop_,
                  .arguments = arguments_,
                  .log = log_,
                  .on_event = [this](std::string event,
                                     std::string json) { console_.tell_event(std::move(event), std::move(json)); }}),
-      console_({.loop = loop_, .arguments = arguments_, .maps = maps_, .services = services_, .log = log_}),
+      console_({.loop = loop_,
+                .arguments = arguments_,
+                .maps = maps_,
+                .services = services_,
+                .log = log_,
+                .upgrade = [this](nlohmann::json request) { return upgrade(std::move(request)); }}),
       leave_(loop_.executor()),
       changed_(loop_.executor()),
-      lives_(loop_.executor()) {}
+      lives_(loop_.executor()) {
+  std::error_code ignored;
+  program_ = std::filesystem::read_symlink("/proc/self/exe", ignored);
+  maps_.on_change = [this] { update_supervisor(); };
+}
 
 MountService::~MountService() = default;
 
@@ -78,12 +99,22 @@ Result<> MountService::run(std::function<void()> ready) {
 }
 
 Task<Result<>> MountService::serve(std::function<void()> ready) {
-  CO_TRY_VOID(co_await mount_volume());
-  Result<> mounted = co_await mount_in_kernel();
+  Result<> mounted;
+  if (inheritance_) {
+    CO_TRY_VOID(co_await take_over());
+  } else {
+    CO_TRY_VOID(co_await mount_volume());
+    mounted = co_await mount_in_kernel();
+    if (mounted) {
+      attach_life();
+      console_.open(kernel_mount_.device_number());
+      console_.open_metrics_endpoint();
+      services_.attach(*life_);
+      update_supervisor();
+      supervisor_.serving();
+    }
+  }
   if (mounted) {
-    attach_life();
-    console_.open(kernel_mount_.device_number());
-    services_.attach(*life_);
     ready();
     lives_.spawn(replace_lost_lives());
     co_await front_->ended();
@@ -133,6 +164,10 @@ Task<Result<>> MountService::mount_volume() {
                    "{}: only root can mount a cluster's volume as a node; an ordinary user can mount it on one host, "
                    "with -o lockproto=lock_nolock",
                    arguments_.device);
+  if (arguments_.restarts && (!clustered_ || !arguments_.rejoin))
+    co_return fail(
+        EINVAL, "{}: option oncrash=restart needs a cluster volume, and contradicts norejoin and lockproto=lock_nolock",
+        arguments_.device);
   CO_TRY_VOID(co_await stop_left_over_maps());
   // Up to here a signal may simply kill the process, because the cluster does not know it yet.
   CO_TRY_VOID(watch_signals());
@@ -140,7 +175,8 @@ Task<Result<>> MountService::mount_volume() {
   Result<> begun = co_await life_->begin(clustered_, false);
   if (begun) {
     serves_since_ = loop_.executor().now();
-    volume_.emplace(life_->filesystem().superblock());
+    volume_ = {life_->filesystem().superblock().uuid, life_->filesystem().superblock().lock_table};
+    facts_ = VolumeFacts::of(life_->filesystem());
     begun = co_await outlast_earlier_mounts();
   }
   if (cancelled_) begun = check_still_wanted();
@@ -160,7 +196,7 @@ Task<Result<>> MountService::outlast_earlier_mounts() {
 }
 
 std::string MountService::volume_uuid() const {
-  return ondisk::describe_uuid(std::as_bytes(std::span(volume_->uuid)));
+  return ondisk::describe_uuid(std::as_bytes(std::span(volume_.uuid)));
 }
 
 /// An ordinary user cannot have created any.
@@ -173,17 +209,22 @@ Task<Result<>> MountService::stop_left_over_maps() {
 
 /// Runs for as long as the mount exists. A single-node mount never replaces its incarnation, even after a withdraw.
 Task<void> MountService::replace_lost_lives() {
-  while (clustered_ && !ending_) {
+  while ((clustered_ || inherits_loss_) && !ending_) {
     while (!life_->loss() && !ending_)
       co_await changed_.wait();
     if (ending_) co_return;
     const Duration served = loop_.executor().now() - serves_since_;
-    co_await maps_.lose();
-    co_await front_->withdraw();
+    if (std::exchange(inherits_loss_, false)) {
+      co_await withdraw_inherited();
+    } else {
+      co_await maps_.lose();
+      co_await front_->withdraw();
+    }
+    static_cast<void>(co_await upgrading_.lock());
     co_await maps_.detach();
     if (ending_) co_return;
     const MountLife::Loss loss = *life_->loss();
-    if (!loss.may_rejoin || !arguments_.rejoin) {
+    if (!loss.may_rejoin || !arguments_.rejoin || !clustered_) {
       log_.error("{}: every request fails with EIO until it is unmounted", arguments_.directory);
       front_->give_up();
       co_await maps_.give_up();
@@ -191,8 +232,8 @@ Task<void> MountService::replace_lost_lives() {
       co_await life_->close_device();
       co_return;
     }
-    log_.warning("{}: {}; open files fail with EIO until they are closed; rejoining the cluster{}",
-                 arguments_.directory, loss.reason.describe(),
+    log_.warning("{}: {}; {} fail with EIO until they are closed; rejoining the cluster{}", arguments_.directory,
+                 loss.reason.describe(), restart_ ? "files that are open for writing" : "open files",
                  arguments_.files_survive ? "; I/O on surviving files (onloss=wait) blocks until then" : "");
     const std::string why = fmt::format("{}; rejoining the cluster", loss.reason.describe());
     console_.explain(services_.begun() ? why + " when its services have stopped" : why);
@@ -200,7 +241,7 @@ Task<void> MountService::replace_lost_lives() {
     co_await services_.end();
     static_cast<void>(co_await life_->end());
     co_await outlast_lock_holders(why);
-    co_await pause(pace_.lost(served));
+    co_await (restart_ ? keep_port_closed() : pause(pace_.lost(served)));
     co_await rejoin(why);
   }
 }
@@ -255,6 +296,7 @@ Task<void> MountService::rejoin(std::string lost) {
     life_ = new_life();
     Result<> begun = co_await life_->begin(clustered_, true);
     if (begun) begun = check_same_volume();
+    if (begun) co_await outlast_leases_of_predecessor();
     if (begun && !ending_) {
       share_file_locks();
       begun = co_await life_->go_on_beginning(front_->attach(life_->filesystem()));
@@ -263,6 +305,8 @@ Task<void> MountService::rejoin(std::string lost) {
       attach_life();
       services_.attach(*life_);
       serves_since_ = loop_.executor().now();
+      restart_.reset();
+      supervisor_.serving();
       log_.info("{}: rejoined the cluster", arguments_.directory);
       co_return;
     }
@@ -280,21 +324,42 @@ Task<void> MountService::rejoin(std::string lost) {
 /// The kernel's cached inodes belong to the volume that was mounted first.
 Result<> MountService::check_same_volume() const {
   const ondisk::SuperblockInfo& found = life_->filesystem().superblock();
-  if (found.uuid == volume_->uuid && found.root_dir.addr == volume_->root_dir.addr &&
-      found.geometry.block_size() == volume_->geometry.block_size())
+  if (found.uuid == volume_.uuid && BlockNo(found.root_dir.addr) == facts_.root &&
+      found.geometry.block_size() == facts_.block_size)
     return {};
   return fail(ESTALE, "{} now holds another volume; unmount {}, and mount it again to use that", arguments_.device,
               arguments_.directory);
 }
 
+KernelMount::Request MountService::mount_request() const {
+  return {.source = arguments_.device,
+          .directory = arguments_.directory,
+          .flags = arguments_.kernel_flags,
+          .security_options = arguments_.security_options,
+          .block_size = facts_.block_size,
+          .volume = volume_,
+          .needs_network = arguments_.needs_network};
+}
+
+void MountService::make_front(FileDescriptor channel, Filesystem* filesystem, std::optional<RequestsInFlight> in_flight,
+                              std::optional<SharedTable> ledger) {
+  const auto device = std::make_shared<const FuseDevice>(loop_, std::move(channel), std::move(in_flight));
+  fuse_device_ = device;
+  front_ = std::make_unique<Front>(loop_, device, filesystem, facts_, front_settings(arguments_, clustered_), log_);
+  front_->on_lost_locks_gone = [this] { changed_.notify_all(); };
+  if (ledger) front_->ledger().use(*std::move(ledger));
+}
+
 Task<Result<>> MountService::mount_in_kernel() {
-  KernelMount::Request request{.source = arguments_.device,
-                               .directory = arguments_.directory,
-                               .flags = arguments_.kernel_flags,
-                               .security_options = arguments_.security_options,
-                               .block_size = volume_->geometry.block_size(),
-                               .volume = {volume_->uuid, volume_->lock_table},
-                               .needs_network = arguments_.needs_network};
+  KernelMount::Request request = mount_request();
+  std::optional<RequestsInFlight> in_flight;
+  std::optional<SharedTable> ledger;
+  if (supervisor_) {
+    CO_TRY(in_flight, RequestsInFlight::create());
+    CO_TRY(ledger, SharedTable::create("corral-ledger"));
+    CO_TRY(CrashReport report, CrashReport::create());
+    crash_report_.emplace(std::move(report)).start_recording();
+  }
   Result<FileDescriptor> opened = fail(ENODEV);
   co_await helpers_.run([&] { opened = kernel_mount_.open_channel(request); });
   CO_TRY(FileDescriptor channel, std::move(opened));
@@ -303,9 +368,7 @@ Task<Result<>> MountService::mount_in_kernel() {
     log_.warning(
         "sysctl fs.fuse.max_request_timeout is set: the kernel aborts this mount when any request, even one for a file "
         "lock, waits longer; set it to 0 and mount again");
-  front_ = std::make_unique<Front>(loop_, std::move(channel), life_->filesystem(),
-                                   front_settings(arguments_, clustered_), log_);
-  front_->on_lost_locks_gone = [this] { changed_.notify_all(); };
+  make_front(std::move(channel), &life_->filesystem(), std::move(in_flight), std::move(ledger));
   share_file_locks();
 
   life_->device().release_claim();
@@ -324,6 +387,7 @@ Task<Result<>> MountService::mount_in_kernel() {
     co_return mounted;
   }
   guard_.watch(kernel_mount_.device_number());
+  supervisor_.mounted(kernel_mount_.device_number());
   begin_lock_note();
   Result<> started = front_->start();
   if (started) started = co_await front_->ready();
@@ -404,12 +468,14 @@ void MountService::attach_life() {
 
 /// This also works during a rejoin.
 Task<Result<>> MountService::unmount_volume() {
+  supervisor_.ending();
   console_.begin_to_close();
   services_.begin_no_more();
   ending_ = true;
   changed_.notify_all();
   life_->give_up();
   co_await lives_.join();
+  static_cast<void>(co_await upgrading_.lock());
   // Running commands get their replies before the socket closes.
   co_await console_.detach();
   co_await services_.end();

@@ -10,6 +10,9 @@
 /// -o lockholders=kill it kills them. With -o norejoin, or where the volume itself is damaged, it stays as it is until
 /// it is unmounted. A new mount goes by the same rule for the locks of earlier ones (mount/lock_holders.h).
 ///
+/// Another process can continue the mount: after `corral upgrade`, and with -o oncrash=restart after a crash. The
+/// members for that are in mount/handover/.
+///
 /// Signals: SIGTERM and SIGINT unmount (files that are still open get errors from then on), SIGUSR1 writes the counters
 /// to the log, SIGHUP is ignored. Before the mount is usable the first two call it off: the node leaves in order, and
 /// nothing is mounted. A usable mount answers questions about itself on its control socket (mount/mount_console.h).
@@ -27,6 +30,10 @@
 #include "base/sync.h"
 #include "fuse/front.h"
 #include "mount/abort_guard.h"
+#include "mount/handover/crash_report.h"
+#include "mount/handover/inheritance.h"
+#include "mount/handover/new_program.h"
+#include "mount/handover/supervisor.h"
 #include "mount/kernel_mount.h"
 #include "mount/lock_note.h"
 #include "mount/mapped_files.h"
@@ -34,15 +41,22 @@
 #include "mount/mount_console.h"
 #include "mount/mount_life.h"
 #include "mount/mount_services.h"
+#include "node/node_handover.h"
 #include "node/rejoin_pace.h"
 
 namespace corral {
 
-class MountService {
+class MountService final : private HandoverUser {
  public:
+  /// How this process came to be.
+  struct Origin {
+    std::vector<std::string> command_line;
+    SupervisorLink supervisor;
+    std::unique_ptr<Inheritance> inheritance;  ///< null for a new mount
+  };
   /// Makes its event loop: after any fork.
-  MountService(MountArguments arguments, LogSink& log);
-  ~MountService();
+  MountService(MountArguments arguments, LogSink& log, Origin origin);
+  ~MountService() override;
 
   /// Returns when the mount is over. `ready` is called once, when it is usable. Errors: why it could not be mounted, or
   /// what could not be written at the end.
@@ -54,6 +68,9 @@ class MountService {
   Task<Result<>> stop_left_over_maps();
   Task<Result<>> outlast_earlier_mounts();
   Task<Result<>> mount_in_kernel();
+  KernelMount::Request mount_request() const;
+  void make_front(FileDescriptor channel, Filesystem* filesystem, std::optional<RequestsInFlight> in_flight,
+                  std::optional<SharedTable> ledger);
   void begin_lock_note();
   std::string volume_uuid() const;
   Task<Result<>> unmount_volume();
@@ -70,17 +87,72 @@ class MountService {
   Result<> check_still_wanted() const;
   Task<void> leave();
 
+  // handover/leave_mount.cpp
+  SavedMount save_mount(bool with_tables) const;
+  NamedDescriptors lasting_descriptors() const;
+  void update_supervisor();
+  Result<> check_upgradable();
+  Task<Result<nlohmann::json>> upgrade(nlohmann::json request);
+  Task<Result<>> try_upgrade(std::string path);
+  void set_paused(bool paused) override;
+  std::string obstacle() override;
+  Result<> hand_over(std::optional<SavedNode> node) override;
+
+  // handover/take_over.cpp
+  Task<Result<>> take_over();
+  Result<> adopt_connection();
+  void commit_takeover();
+  Task<Result<>> resume_incarnation(const SavedUpgrade& saved);
+  void report_upgrade(const SavedUpgrade& saved, const Result<>& resumed);
+  void tell_own_event(const std::string& event, const std::string& detail);
+  Result<> open_after_takeover(FileDescriptor control);
+  Result<> restart();
+  Task<void> withdraw_inherited();
+  Task<void> keep_port_closed();
+  Task<void> outlast_leases_of_predecessor();
+
+  struct Upgrade {
+    std::string id;
+    NewProgram program;
+    Time paused_at;
+  };
+  struct UpgradeResult {
+    std::string id;
+    std::string from;
+    Duration pause;
+    std::string error;
+  };
+  struct Restart {
+    FileDescriptor predecessor;  ///< a pidfd
+    Time begun{};
+    Time exited{};
+  };
+
   MountArguments arguments_;
   LogSink& sink_;
   Logger log_;
-  AbortGuard guard_;  ///< forks, so it comes before all that makes threads
+  const std::vector<std::string> command_line_;
+  std::string program_;  ///< the path from which the mount was first started
+  SupervisorLink supervisor_;
+  std::string supervised_state_;  ///< what the supervisor has
+  std::optional<CrashReport> crash_report_;
+  std::unique_ptr<Inheritance> inheritance_;  ///< until the takeover is complete
+  bool committed_ = false;
+  bool inherits_loss_ = false;      ///< the first incarnation has ended before it could serve in this process
+  std::optional<Restart> restart_;  ///< from a crash until the next incarnation serves
+  AbortGuard guard_;                ///< forks, so it comes before all that makes threads
   EventLoop loop_;
   HelperThreads helpers_;
   bool clustered_ = false;
   LockNote lock_note_;
   std::unique_ptr<MountLife> life_;
   std::unique_ptr<Front> front_;
-  std::optional<ondisk::SuperblockInfo> volume_;  ///< as it was in the first life
+  std::weak_ptr<const FuseDevice> fuse_device_;
+  VolumeIdentity volume_;  ///< as it was in the first life
+  VolumeFacts facts_;      ///< the same
+  std::optional<Upgrade> upgrade_;
+  Mutex upgrading_;  ///< held while an upgrade uses the incarnation
+  UpgradeResult last_upgrade_{};
   KernelMount kernel_mount_;
   MappedFiles maps_;
   MountServices services_;

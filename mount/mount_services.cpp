@@ -1,5 +1,6 @@
 #include "mount/mount_services.h"
 
+#include <algorithm>
 #include <utility>
 
 #include <nlohmann/json.hpp>
@@ -11,6 +12,7 @@ using namespace std::chrono_literals;
 namespace {
 /// Services are stopped before an unmount, and restart if it has not happened within this time.
 constexpr Duration kLongestUnmounting = 60s;
+constexpr Duration kInheritedGuardPoll = 50ms;
 }  // namespace
 
 MountServices::MountServices(Parts parts)
@@ -40,6 +42,24 @@ std::string MountServices::refusal() const {
 void MountServices::lost() {
   incarnation_ = nullptr;
   if (manager_) manager_->lost();
+  for (const InheritedService& service : inherited_)
+    service.guard->kill("the node is no longer a cluster member");
+}
+
+Result<> MountServices::inherit(const SavedService& saved, FileDescriptor connection) {
+  TRY(Service service, Service::parse(saved.name, saved.definition));
+  TRY(std::unique_ptr<ServiceGuard> guard, ServiceGuard::adopt(parts_.loop, saved, std::move(connection)));
+  inherited_.push_back({saved, std::move(service), std::move(guard)});
+  return {};
+}
+
+Task<void> MountServices::keep_inherited_alive(MountLife& incarnation) {
+  for (;;) {
+    co_await parts_.loop.executor().sleep_for(kInheritedGuardPoll);
+    const cluster::Membership* membership = incarnation.node() != nullptr ? incarnation.node()->membership() : nullptr;
+    for (const InheritedService& service : inherited_)
+      if (membership != nullptr && membership->may_serve()) service.guard->allow_until(membership->lease_end());
+  }
 }
 
 void MountServices::begin() {
@@ -51,7 +71,8 @@ void MountServices::begin() {
                                                                     .directory = parts_.arguments.directory,
                                                                     .refusal = refusal(),
                                                                     .log = parts_.log,
-                                                                    .on_event = parts_.on_event});
+                                                                    .on_event = parts_.on_event},
+                                              std::exchange(inherited_, {}));
 }
 
 void MountServices::begin_no_more() {
@@ -62,6 +83,9 @@ Task<void> MountServices::end() {
   const Mutex::Guard alone = co_await ending_.lock();
   if (manager_) co_await manager_->end();
   manager_.reset();
+  while (!std::ranges::all_of(inherited_, [](const InheritedService& one) { return one.guard->end().has_value(); }))
+    co_await parts_.loop.executor().sleep_for(kInheritedGuardPoll);
+  inherited_.clear();
 }
 
 Task<Result<nlohmann::json>> MountServices::answer(nlohmann::json request, std::stop_token stop) {

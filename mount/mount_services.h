@@ -48,6 +48,15 @@ class MountServices {
   /// False if end() would have nothing to wait for.
   bool begun() const { return manager_ != nullptr && refusal().empty(); }
 
+  // Upgrades.
+
+  bool is_idle() const { return !ending_.locked() && (!manager_ || manager_->can_be_saved()); }
+  std::vector<SavedService> save() const { return manager_ ? manager_->save() : std::vector<SavedService>(); }
+  /// Takes over a running service, which attach() passes on to its manager.
+  Result<> inherit(const SavedService& saved, FileDescriptor connection);
+  /// Extends their guards' deadlines until then. It never returns.
+  Task<void> keep_inherited_alive(MountLife& incarnation);
+
   /// "leave" stops the services before an unmount, and waits for them. "stay" restarts them after a refused unmount.
   /// Other requests go to ServiceManager::answer(). Fails with EOPNOTSUPP for a change without -o services, and with
   /// EAGAIN while services are stopped.
@@ -63,6 +72,7 @@ class MountServices {
   Parts parts_;
   MountLife* incarnation_ = nullptr;  ///< the current incarnation, if it is a cluster's
   std::unique_ptr<ServiceManager> manager_;
+  std::vector<InheritedService> inherited_;
   Mutex ending_;
   std::uint64_t unmountings_ = 0;  ///< how often they were stopped for an unmount
   Event mount_ends_;

@@ -26,6 +26,9 @@ class UtabEntry {
   Result<> write(const std::string& source, const std::string& target, const std::string& options);
   /// Removes the line, unless umount(8) has.
   void remove();
+  /// For a process that continues the mount.
+  const std::string& line() const { return written_; }
+  void adopt(std::string line) { written_ = std::move(line); }
 
  private:
   std::string written_;  ///< the start of the line, up to the options; empty: there is none

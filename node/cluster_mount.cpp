@@ -95,7 +95,8 @@ Result<std::vector<Address>> parse_addresses(const std::vector<std::string>& tex
 
 Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loop, NodeDevices& devices,
                                                                   Watchdog& watchdog, NodeSettings settings,
-                                                                  LogSink& log, std::uint64_t random_seed) {
+                                                                  LogSink& log, std::uint64_t random_seed,
+                                                                  FileDescriptor listener) {
   Device& device = devices.area;
   // The geometry is read once, so a node that waited here for its first heartbeat would wait for ever.
   if (device.geometry().read_only)
@@ -123,13 +124,15 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
   mount->clone_detector_ = std::make_unique<cluster::TlsCloneDetector>(loop, header);
   // Before anything is written: what a node leaves behind on a disk, a reservation for instance, would be in the way
   // when the copy is made a volume of its own.
-  CO_TRY_VOID(co_await check_is_original(loop.executor(), *mount->clone_detector_, *area));
+  if (!listener) CO_TRY_VOID(co_await check_is_original(loop.executor(), *mount->clone_detector_, *area));
   mount->programs_ = std::make_unique<SpawnedPrograms>(loop);
   CO_TRY(mount->fencer_, co_await choose_fencer({loop.executor(), *area, devices.writes, *mount->programs_, watchdog,
                                                  *mount->clone_detector_, options.name, logger},
                                                 header));
   devices.paths.watch(logger);
-  CO_TRY(mount->links_, listen_for_peers(loop, header, settings.port, logger));
+  CO_TRY(mount->links_, listener ? TlsLinks::inherit(loop, {.cluster = header.cluster, .secret = header.secret}, logger,
+                                                     std::move(listener))
+                                 : listen_for_peers(loop, header, settings.port, logger));
   options.port = mount->links_->port();
   mount->links_->read_slot = [where = *area](NodeId slot) { return where.read_slot(slot); };
   mount->node_ = std::make_unique<ClusterNode>(

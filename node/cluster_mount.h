@@ -23,10 +23,12 @@ class ClusterMount {
  public:
   /// A node of the cluster of the volume on the device, ready for ClusterNode::join(). Errors say what is wrong and
   /// what to do about it; EBUSY, with nothing written, on a copy of the disk that the cluster's nodes have. Loop,
-  /// devices, watchdog and log outlive it. Destroying it destroys coroutines that wait for them.
+  /// devices, watchdog and log outlive it. Destroying it destroys coroutines that wait for them. `listener` is set
+  /// for ClusterNode::resume(), and is the socket of the process before the upgrade.
   static Task<Result<std::unique_ptr<ClusterMount>>> prepare(EventLoop& loop, NodeDevices& devices, Watchdog& watchdog,
                                                              NodeSettings settings, LogSink& log,
-                                                             std::uint64_t random_seed);
+                                                             std::uint64_t random_seed,
+                                                             FileDescriptor listener = FileDescriptor());
   ClusterNode& node() { return *node_; }
   /// TlsLinks::listener().
   int listener() const { return links_->listener(); }

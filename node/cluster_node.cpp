@@ -41,6 +41,69 @@ ClusterNode::~ClusterNode() {
 }
 
 Task<Result<>> ClusterNode::join() {
+  CO_TRY_VOID(co_await start_membership());
+  events_.report_own_event("join", {});
+  co_return Result<>{};
+}
+
+Task<Result<>> ClusterNode::resume(const SavedNode& saved) {
+  CO_TRY_VOID(co_await environment_.fencer.resume(saved.membership.self, saved.key));
+  options_.resumes = saved.membership;
+  events_.resume(saved.membership.view);
+  resumed_ = &saved;
+  work_->spawn(limit_resuming());
+  const Result<> started = co_await start_membership();
+  resumed_ = nullptr;
+  co_return started;
+}
+
+/// The kernel's caches are not invalidated while no request is served, so they must not outlast the lease for long.
+Task<void> ClusterNode::limit_resuming() {
+  const Duration timeout = cluster::Timing::of(header_.settings).failure_timeout;
+  for (Time certain_at = environment_.executor.now(); resumed_ != nullptr && !incarnation_.ended;) {
+    co_await environment_.executor.sleep_for(timeout / 10);
+    if (lease_.certain() || resumed_ == nullptr)
+      certain_at = environment_.executor.now();
+    else if (environment_.executor.now() - certain_at >= timeout)
+      fail(Error(ESTALE, "this node's lease expired during the upgrade"));
+  }
+}
+
+void ClusterNode::end_handover() {
+  lock_space_->end_inheritance();
+  notices_->set_paused(false);
+}
+
+std::string ClusterNode::lasting_obstacle_to_handover() const {
+  if (!lease_.certain()) return "this node's lease has expired";
+  const cluster::MembershipCore& core = incarnation_.membership->core();
+  if (!core.is_steady() || !incarnation_.unrecovered.empty() || runs_recovery_hook() || !lock_manager().running())
+    return "the cluster is recovering, or its membership is changing";
+  for (const Member& member : core.view().members)
+    if (core.node().version_with(member.node) < cluster::kFirstHandoverProtocol)
+      return fmt::format("node {} runs a release without upgrades; unmount it and upgrade it first",
+                         incarnation_.name_of(member));
+  return {};
+}
+
+void ClusterNode::set_paused(bool paused) {
+  lock_space_->set_paused(paused);
+  notices_->set_paused(paused);
+}
+
+bool ClusterNode::is_idle() const {
+  return incarnation_.membership->is_idle() && fencing_.is_idle() && lock_manager().can_be_saved() &&
+         lock_space_->is_idle() && notices_->is_idle();
+}
+
+SavedNode ClusterNode::save(const std::function<bool(GlockName)>& stays_held) const {
+  return {.membership = incarnation_.membership->core().save(),
+          .key = environment_.fencer.key_of(self()),
+          .locks = lock_manager().save(),
+          .glocks = lock_space_->save(stays_held)};
+}
+
+Task<Result<>> ClusterNode::start_membership() {
   CHECK_INVARIANT(!incarnation_.membership);
   incarnation_.membership = std::make_unique<Membership>(
       Membership::Environment{environment_.executor, area_, environment_.fencer, *this, *this, incarnation_.log},
@@ -57,7 +120,6 @@ Task<Result<>> ClusterNode::join() {
     co_return std::unexpected(*std::move(stranger));
   }
   work_->spawn(lease_.watch());
-  events_.report_own_event("join", {});
   co_return Result<>{};
 }
 
@@ -105,6 +167,12 @@ Link& ClusterNode::open(Member self) {
       std::make_unique<DlmLockSpace>(environment_.executor, *incarnation_.lock_manager, lease_, incarnation_.log);
   file_locks_ = std::make_unique<DlmFileLocks>(*incarnation_.lock_manager, lease_);
   notices_ = std::make_unique<FileNotices>(environment_.executor, link, *lock_space_, incarnation_.log);
+  if (resumed_ == nullptr) return link;
+  incarnation_.lock_manager->restore(resumed_->locks);
+  lock_space_->inherit(resumed_->glocks);
+  file_locks_->adopt(resumed_->locks);
+  notices_->enter_view(resumed_->membership.view, 0);
+  notices_->set_paused(true);
   return link;
 }
 
@@ -137,7 +205,8 @@ void ClusterNode::view_installed(const cluster::ViewInstalled& event) {
 /// A node that is still joining has no applications, and a node that leaves has released its locks.
 bool ClusterNode::needs_recovery_hook(Member gone) const {
   const cluster::KnownIncarnations& known = incarnation_.membership->core().node().incarnations;
-  return recovery_hook && incarnation_.joined && !known.is_leaving(gone) && !known.has_left(gone);
+  return recovery_hook && (incarnation_.joined || resumed_ != nullptr) && !known.is_leaving(gone) &&
+         !known.has_left(gone);
 }
 
 /// The last hook to end enters the newest view. The lock manager never ran in the views between, because their barriers

@@ -68,6 +68,18 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   /// Returns when this node is a member and its lock manager runs; the volume's journals are clean or being recovered.
   /// Errors: why it was not let in, or what could not be replayed.
   Task<Result<>> join();
+  /// In place of join(): continues the incarnation of the process before an upgrade (node_handover.h). Callbacks for
+  /// the inherited glocks and file notices wait until end_handover(). `saved` must outlive the call.
+  Task<Result<>> resume(const SavedNode& saved);
+  void end_handover();
+  /// Why the node cannot be handed over, however long it pauses; or nothing.
+  std::string lasting_obstacle_to_handover() const;
+  /// While paused, other nodes' callbacks and notices wait.
+  void set_paused(bool paused);
+  /// True if the node can be saved now.
+  bool is_idle() const;
+  SavedNode save(const std::function<bool(GlockName)>& stays_held) const;
+
   /// After join().
   LockSpace& lock_space() { return *lock_space_; }
   DlmFileLocks& file_locks() { return *file_locks_; }
@@ -125,6 +137,8 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   void close() override;
   std::uint32_t packet_bytes(Member peer) const override { return environment_.links.packet_bytes(peer); }
 
+  Task<Result<>> start_membership();
+  Task<void> limit_resuming();
   bool needs_recovery_hook(Member gone) const;
   Task<void> run_hook_and_enter_view(Member dead);
   void enter_view();
@@ -146,6 +160,7 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   View view_;                  ///< the newest that was installed
   bool fencing_kept_ = false;  ///< fencing_.maintain() runs
   bool left_ = false;
+  const SavedNode* resumed_ = nullptr;  ///< during resume()
   std::vector<cluster::PoorLink> last_poor_links_;
   Link* link_ = nullptr;
   std::unique_ptr<DlmLockSpace> lock_space_;

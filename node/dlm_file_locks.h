@@ -20,6 +20,11 @@ class DlmFileLocks final : public FileLocks {
   Task<Result<std::optional<FileLockInTheWay>>> test(BlockNo inode, FileLock wanted) override;
   /// The node of which an open file has the whole file locked by flock(2), if any has.
   Task<Result<std::optional<Member>>> flock_holder(BlockNo inode);
+  /// See PosixLocks::adopt().
+  void adopt(const dlm::SavedLocks& saved) {
+    record_locks_.adopt(saved);
+    flocks_.adopt(saved);
+  }
 
  private:
   dlm::PosixLocks& locks_of(FileLockKind kind) { return kind == FileLockKind::flock ? flocks_ : record_locks_; }

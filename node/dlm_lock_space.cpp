@@ -18,6 +18,17 @@ constexpr Duration kBetweenLooks = std::chrono::milliseconds(5);
 
 constexpr std::array kFamilyTypes{GlockType::inode, GlockType::iopen, GlockType::data};
 
+class CountedChange {
+ public:
+  explicit CountedChange(std::size_t& count) : count_(count) { ++count_; }
+  ~CountedChange() { --count_; }
+  CountedChange(const CountedChange&) = delete;
+  CountedChange& operator=(const CountedChange&) = delete;
+
+ private:
+  std::size_t& count_;
+};
+
 bool has_family(GlockName name) {
   return std::ranges::find(kFamilyTypes, name.type) != kFamilyTypes.end();
 }
@@ -98,9 +109,7 @@ GlockMode glock_mode(dlm::Mode mode) {
 
 struct DlmLockSpace::Held final : dlm::LockListener {
   Held(DlmLockSpace& in, GlockName of) : space(in), name(of), lock(in.manager_, glock_resource(of), this) {}
-  void blocking(dlm::Lock&, dlm::Mode requested) override {
-    if (space.client_ != nullptr) space.client_->blocked(name, glock_mode(requested));
-  }
+  void blocking(dlm::Lock&, dlm::Mode requested) override { space.tell_client(name, glock_mode(requested)); }
   DlmLockSpace& space;
   GlockName name;
   dlm::Lock lock;
@@ -163,13 +172,88 @@ DlmLockSpace::~DlmLockSpace() = default;
 
 Task<LockAnswer> DlmLockSpace::change(GlockName name, GlockMode held, GlockMode wanted, LockHow how, LockValue value) {
   CHECK_INVARIANT(held != wanted);
+  const auto inherited = inherited_.find(name);
+  if (inherited != inherited_.end() && inherited->second != GlockMode::unlocked)
+    return change_inherited(name, wanted, how);
+  return change_held(name, held, wanted, how, value);
+}
+
+Task<LockAnswer> DlmLockSpace::change_held(GlockName name, GlockMode held, GlockMode wanted, LockHow how,
+                                           LockValue value) {
   return has_family(name) ? change_in_family(name, held, wanted, how) : change_lock(name, held, wanted, how, value);
 }
 
-Task<LockAnswer> DlmLockSpace::change_in_family(GlockName name, GlockMode held, GlockMode wanted, LockHow how) {
+/// The client has not claimed the glock yet, so it cannot know that the inode is in use. A try-lock must not free it.
+Task<LockAnswer> DlmLockSpace::change_inherited(GlockName name, GlockMode wanted, LockHow how) {
+  const GlockMode held = inherited_.at(name);
+  if (how != LockHow::wait && wanted == GlockMode::exclusive) co_return LockAnswer{.outcome = LockOutcome::denied};
+  LockAnswer answer;
+  if (held != wanted) answer = co_await change_held(name, held, wanted, LockHow::wait, {});
+  if (const auto found = inherited_.find(name); found != inherited_.end() && answer.outcome == LockOutcome::granted)
+    found->second = GlockMode::unlocked;
+  co_return answer;
+}
+
+void DlmLockSpace::tell_client(GlockName name, GlockMode wanted) {
+  if (paused_ || inherited_.contains(name))
+    kept_back_.emplace_back(name, wanted);
+  else if (client_ != nullptr)
+    client_->blocked(name, wanted);
+}
+
+void DlmLockSpace::tell_kept_back() {
+  for (const auto& [name, wanted] : std::exchange(kept_back_, {}))
+    tell_client(name, wanted);
+}
+
+void DlmLockSpace::set_paused(bool paused) {
+  paused_ = paused;
+  if (!paused) tell_kept_back();
+}
+
+std::vector<SavedGlock> DlmLockSpace::save(const std::function<bool(GlockName)>& stays_held) const {
+  std::vector<SavedGlock> saved;
+  for (const auto& [number, family] : families_)
+    for (const GlockName name : family->names_where([](GlockMode mode) { return mode != GlockMode::unlocked; }))
+      if (stays_held(name)) saved.push_back({name, family->mode_of(name)});
+  for (const auto& [name, held] : locks_)
+    if (!has_family(name) && held->lock.granted() && stays_held(name))
+      saved.push_back({name, glock_mode(*held->lock.granted())});
+  return saved;
+}
+
+void DlmLockSpace::inherit(const std::vector<SavedGlock>& glocks) {
+  for (const auto& [name, mode] : glocks) {
+    inherited_.emplace(name, mode);
+    bool has_own_lock = true;
+    if (has_family(name)) {
+      Family& family = family_of(name);
+      const bool is_held = family.lock.granted() || family.lock.adopt();
+      CHECK_INVARIANT(is_held);
+      family.mode_of(name) = mode;
+      has_own_lock = !family.allows(mode);
+    }
+    const bool is_held = !has_own_lock || lock_of(name).lock.adopt();
+    CHECK_INVARIANT(is_held);
+  }
+  manager_.release_inherited(kGlocks);
+}
+
+void DlmLockSpace::end_inheritance() {
+  CHECK_INVARIANT(std::ranges::all_of(inherited_, [](const auto& one) { return one.second == GlockMode::unlocked; }));
+  inherited_.clear();
+  tell_kept_back();
+}
+
+DlmLockSpace::Family& DlmLockSpace::family_of(GlockName name) {
   auto& slot = families_[name.number / kFamilyBlocks];
   if (!slot) slot = std::make_unique<Family>(*this, name.number / kFamilyBlocks);
-  Family& family = *slot;
+  return *slot;
+}
+
+Task<LockAnswer> DlmLockSpace::change_in_family(GlockName name, GlockMode held, GlockMode wanted, LockHow how) {
+  const CountedChange counted(changes_);
+  Family& family = family_of(name);
   GlockMode& mode = family.mode_of(name);
   CHECK_INVARIANT(mode == held);
   const std::size_t writes = Family::changes_something(wanted) ? 1 : 0;
@@ -274,7 +358,9 @@ Task<Result<>> DlmLockSpace::make_way(Family& family) {
 /// Brings all glocks of the family down to shared, which together costs little more than for one of them. False if this
 /// node is at work under one.
 Task<bool> DlmLockSpace::lie_down(Family& family) {
-  const auto is_busy = [this](GlockName name) { return client_ == nullptr || client_->is_at_work(name); };
+  const auto is_busy = [this](GlockName name) {
+    return client_ == nullptr || paused_ || inherited_.contains(name) || client_->is_at_work(name);
+  };
   const Time latest = executor_.now() + kLongestLyingDown;
   std::vector<GlockName> left = family.names_where(Family::changes_something);
   if (std::ranges::any_of(left, is_busy)) co_return false;
@@ -306,6 +392,7 @@ DlmLockSpace::Held& DlmLockSpace::lock_of(GlockName name) {
 
 Task<LockAnswer> DlmLockSpace::change_lock(GlockName name, GlockMode held, GlockMode wanted, LockHow how,
                                            LockValue value) {
+  const CountedChange counted(changes_);
   dlm::Lock& lock = lock_of(name).lock;
   CHECK_INVARIANT(lock.granted() ? *lock.granted() == dlm_mode(held) : held == GlockMode::unlocked);
   dlm::LockFlags flags;

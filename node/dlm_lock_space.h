@@ -18,6 +18,7 @@
 /// docs/LOCKING.md tells how a family goes from one to the other.
 #pragma once
 
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -27,6 +28,7 @@
 #include "dlm/lock_manager.h"
 #include "fs/locks/lock_space.h"
 #include "fs/locks/peers.h"
+#include "node/saved_node.h"
 
 namespace corral {
 
@@ -80,12 +82,29 @@ class DlmLockSpace final : public LockSpace {
   /// Tells the client.
   void wait_no_more();
 
+  // Upgrades (node_handover.h).
+
+  /// While paused, callbacks are kept back.
+  void set_paused(bool paused);
+  /// True if no lock is changing.
+  bool is_idle() const { return changes_ == 0 && tending_.running() == 0; }
+  std::vector<SavedGlock> save(const std::function<bool(GlockName)>& stays_held) const;
+  /// After LockManager::restore(). The client's first request for each of these glocks gets the inherited lock. Their
+  /// callbacks are kept back until end_inheritance(), and all other glocks are released.
+  void inherit(const std::vector<SavedGlock>& glocks);
+  void end_inheritance();
+
   /// Locks of single glocks that the node has, or is about to have.
   std::size_t size() const { return locks_.size(); }
 
  private:
   struct Held;
   struct Family;
+  Task<LockAnswer> change_held(GlockName name, GlockMode held, GlockMode wanted, LockHow how, LockValue value);
+  Task<LockAnswer> change_inherited(GlockName name, GlockMode wanted, LockHow how);
+  Family& family_of(GlockName name);
+  void tell_client(GlockName name, GlockMode wanted);
+  void tell_kept_back();
   Task<LockAnswer> change_in_family(GlockName name, GlockMode held, GlockMode wanted, LockHow how);
   Task<LockAnswer> change_lock(GlockName name, GlockMode held, GlockMode wanted, LockHow how, LockValue value);
   Held& lock_of(GlockName name);
@@ -109,6 +128,11 @@ class DlmLockSpace final : public LockSpace {
   std::unordered_map<std::uint64_t, std::unique_ptr<Family>> families_;  ///< by the first block's number / 256
   std::map<GlockName, std::unique_ptr<Held>> locks_;
   bool leaving_ = false;
+  bool paused_ = false;
+  std::size_t changes_ = 0;  ///< under way
+  /// The glocks of the process before an upgrade. The mode is unlocked once the client has asked for the glock.
+  std::map<GlockName, GlockMode> inherited_;
+  std::vector<std::pair<GlockName, GlockMode>> kept_back_;
   Scope tending_;
 };
 

@@ -40,10 +40,12 @@ Task<Result<>> FencingMonitor::maintain() {
   const Duration interval = incarnation_.membership->core().timing().scan_interval;
   std::string said;
   while (incarnation_.membership && !incarnation_.ended) {
+    maintaining_ = true;
     const Result<> done =
         co_await fencer_.maintain({.members = keys_of_slots(true), .others = keys_of_slots(false), .certain = [this] {
                                      return lease_.certain();
                                    }});
+    maintaining_ = false;
     const int code = done ? 0 : done.error().code();
     // If the disk is gone for good, only a new incarnation can reopen it.
     if (code == EBADE || code == ENODEV) co_return done;

@@ -22,6 +22,8 @@ class FencingMonitor {
   /// Runs until the node ends. Fails with EBADE if the node was fenced, or with ENODEV if this path to the disk is gone
   /// for good.
   Task<Result<>> maintain();
+  /// False while a command of maintain() is in flight.
+  bool is_idle() const { return !maintaining_; }
 
  private:
   std::vector<std::uint64_t> keys_of_slots(bool members) const;
@@ -29,6 +31,7 @@ class FencingMonitor {
   NodeIncarnation& incarnation_;
   const NodeLease& lease_;
   cluster::Fencer& fencer_;
+  bool maintaining_ = false;
 };
 
 }  // namespace corral

@@ -63,7 +63,18 @@ void FileNotices::enter_view(const View& view, NodeSet older) {
     outstanding.awaited &= ~gone;
     send(outstanding);
   }
-  if ((gone != 0 || older_joined) && listener_ != nullptr) listener_->notices_missed();
+  if (gone == 0 && !older_joined) return;
+  missed_while_paused_ = paused_;
+  if (!paused_ && listener_ != nullptr) listener_->notices_missed();
+}
+
+void FileNotices::set_paused(bool paused) {
+  paused_ = paused;
+  if (paused) return;
+  // The notice of a node that has left since is outdated.
+  for (const auto& [from, message] : std::exchange(kept_back_, {}))
+    if (view_.contains(from) || !missed_while_paused_) received(from, message);
+  if (std::exchange(missed_while_paused_, false) && listener_ != nullptr) listener_->notices_missed();
 }
 
 void FileNotices::stop() {
@@ -124,6 +135,7 @@ void FileNotices::received(Member from, std::span<const std::byte> message) {
     return;
   }
   if (in.type == NoticeMessage::kAcknowledgement) return acknowledged(set_of(from), in.number, in.concerned != 0);
+  if (paused_) return kept_back_.push_back({from, {message.begin(), message.end()}});
   auto acknowledge = [this, from, number = in.number](bool concerned) {
     const NoticeMessage out{
         .type = NoticeMessage::kAcknowledgement, .concerned = concerned, .number = number, .inode = {}, .size = {}};

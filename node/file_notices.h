@@ -32,6 +32,10 @@ class FileNotices final : public Peers, public LinkUser {
   /// of notify() then return without waiting.
   void stop();
 
+  /// While paused, the listener is told nothing, and senders wait.
+  void set_paused(bool paused);
+  bool is_idle() const { return outstanding_.empty(); }
+
   void set_listener(PeerListener* listener) override { listener_ = listener; }
   Task<NodeSet> holders(GlockName name, GlockMode mode) override;
   Task<NodeSet> notify(NodeSet nodes, FileNotice notice) override;
@@ -63,6 +67,9 @@ class FileNotices final : public Peers, public LinkUser {
   View view_;
   NodeSet older_ = 0;
   bool stopped_ = false;
+  bool paused_ = false;
+  bool missed_while_paused_ = false;
+  std::vector<std::pair<Member, std::vector<std::byte>>> kept_back_;
   std::uint64_t last_number_ = 0;
   std::list<Outstanding> outstanding_;
 };

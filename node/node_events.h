@@ -26,6 +26,8 @@ class NodeEvents {
 
   /// Reports this node's own "join", "leave" or "withdrawn". `detail` may be empty.
   void report_own_event(const std::string& event, const std::string& detail);
+  /// This process continues an incarnation, whose fellow members are no news.
+  void resume(const View& view) { members_ = {view.members.begin(), view.members.end()}; }
   void view_installed(const cluster::ViewInstalled& event);
   /// This node has fenced the member.
   void fenced(Member victim, const cluster::FencingTimes& times);

@@ -74,6 +74,22 @@ Result<std::unique_ptr<ServiceGuard>> ServiceGuard::start(EventLoop& loop, const
   return guard;
 }
 
+Result<std::unique_ptr<ServiceGuard>> ServiceGuard::adopt(EventLoop& loop, const SavedService& saved,
+                                                          FileDescriptor connection) {
+  std::unique_ptr<ServiceGuard> guard(new ServiceGuard(std::move(connection), saved.guard, [] {}));
+  guard->state_ = saved.state;
+  guard->group_ = saved.group;
+  TRY_VOID(guard->watch(loop));
+  return guard;
+}
+
+void ServiceGuard::save(SavedService& saved) const {
+  saved.guard = process_;
+  saved.state = state_;
+  saved.group = group_;
+  saved.connection = connection_.get();
+}
+
 Result<> ServiceGuard::watch(EventLoop& loop) {
   handle_ = FileDescriptor(static_cast<int>(syscall(SYS_pidfd_open, process_, 0)));
   if (!handle_) return fail(errno, "cannot watch a process: {}", std::strerror(errno));

@@ -12,6 +12,7 @@
 
 #include "base/event_loop.h"
 #include "base/file_descriptor.h"
+#include "services/saved_service.h"
 #include "services/service.h"
 
 namespace corral {
@@ -28,6 +29,11 @@ class ServiceGuard {
   };
   /// `changed` is called from the event loop, which must outlive the guard.
   static Result<std::unique_ptr<ServiceGuard>> start(EventLoop& loop, const Start& how, std::function<void()> changed);
+  /// Takes over the guard of the process before an upgrade.
+  static Result<std::unique_ptr<ServiceGuard>> adopt(EventLoop& loop, const SavedService& saved,
+                                                     FileDescriptor connection);
+  void set_changed(std::function<void()> changed) { changed_ = std::move(changed); }
+  void save(SavedService& saved) const;
   /// If the guard is still running, it kills the service at once.
   ~ServiceGuard();
   ServiceGuard(const ServiceGuard&) = delete;

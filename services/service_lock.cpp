@@ -106,8 +106,30 @@ Task<Result<>> ServiceLock::acquire() {
   co_return Result<>{};
 }
 
+std::vector<BlockNo> ServiceLock::flocks() const {
+  std::vector<BlockNo> inodes = inherited_flocks_;
+  for (const auto& [inode, file] : files_)
+    if (file->locked) inodes.push_back(inode);
+  return inodes;
+}
+
+void ServiceLock::inherit(std::vector<BlockNo> flocks) {
+  lock_ = std::make_unique<dlm::Lock>(node_.lock_manager(), dlm::ResourceName(kServiceLocks, service_), nullptr);
+  held_ = lock_->adopt();
+  CHECK_INVARIANT(held_);
+  inherited_flocks_ = std::move(flocks);
+}
+
+/// A file that was not found again has been deleted, and its number may be reused.
+Task<void> ServiceLock::release_inherited_flocks() {
+  for (const BlockNo inode : std::exchange(inherited_flocks_, {}))
+    if (const auto file = files_.find(inode); file == files_.end() || !file->second->locked)
+      co_await release_flock(node_, inode);
+}
+
 Task<void> ServiceLock::release() {
   held_ = false;
+  co_await release_inherited_flocks();
   const Mutex::Guard alone = co_await flocks_.lock();
   const auto files = files_;
   for (const auto& [inode, file] : files)
@@ -135,6 +157,7 @@ Task<Result<>> ServiceLock::look() {
     if (!holder && inode != present && !lock_) files_.erase(inode);
   }
   older_holder_ = older;
+  co_await release_inherited_flocks();
   co_return Result<>{};
 }
 

@@ -43,6 +43,10 @@ class ServiceLock {
   /// Waits until no other node runs the service. Call release() afterwards, even after an error.
   Task<Result<>> acquire();
   Task<void> release();
+  /// The lock files whose flocks are held.
+  std::vector<BlockNo> flocks() const;
+  /// In place of acquire(): takes over the lock and those flocks from the process before an upgrade.
+  void inherit(std::vector<BlockNo> flocks);
   /// Notices a new lock file, takes its flock if the lock is held, and updates older_holder(). Call it periodically.
   Task<Result<>> look();
   /// The older node that runs the service.
@@ -54,6 +58,7 @@ class ServiceLock {
     bool locked = false;
   };
   Task<Result<BlockNo>> note_file();
+  Task<void> release_inherited_flocks();
   Task<Result<>> take(File& file, bool wait);
 
   Filesystem& filesystem_;
@@ -62,6 +67,7 @@ class ServiceLock {
   std::unique_ptr<dlm::Lock> lock_;
   bool held_ = false;  ///< acquire() has succeeded
   std::map<BlockNo, std::shared_ptr<File>> files_;
+  std::vector<BlockNo> inherited_flocks_;  ///< until look() has found their files again
   std::optional<Member> older_holder_;
   Mutex flocks_;  ///< look() takes no flock behind release()
 };

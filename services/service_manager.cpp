@@ -23,7 +23,7 @@ constexpr Duration kVerifyInterval = 60s;
 constexpr Duration kPollBesideOlderNodes = 100ms;
 }  // namespace
 
-ServiceManager::ServiceManager(Parts parts)
+ServiceManager::ServiceManager(Parts parts, std::vector<InheritedService> inherited)
     : parts_(std::move(parts)),
       helpers_(parts_.loop, 2),
       interruptions_(executor()),
@@ -46,6 +46,12 @@ ServiceManager::ServiceManager(Parts parts)
       requests_(executor()),
       followers_(executor()),
       supervisors_(executor()) {
+  for (InheritedService& service : inherited) {
+    const auto runner = runners_[service.saved.name] = std::make_shared<ServiceRunner>(host_, service.saved.name);
+    runner->inherit(std::move(service));
+    supervisors_.spawn(supervise(runner));
+  }
+  parts_.node.lock_manager().release_inherited(kServiceLocks);
   board_.publish(own_report());
   followers_.spawn(follow_definitions());
   followers_.spawn(follow_files());
@@ -56,6 +62,18 @@ ServiceManager::ServiceManager(Parts parts)
 }
 
 ServiceManager::~ServiceManager() = default;
+
+bool ServiceManager::can_be_saved() const {
+  return !ending_ && requests_.inside() == 0 &&
+         std::ranges::all_of(runners_, [](const auto& one) { return one.second->can_be_saved(); });
+}
+
+std::vector<SavedService> ServiceManager::save() const {
+  std::vector<SavedService> saved;
+  for (const auto& [name, runner] : runners_)
+    if (runner->runs_here()) saved.push_back(runner->save());
+  return saved;
+}
 
 void ServiceManager::lost() {
   ending_ = true;

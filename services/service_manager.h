@@ -45,13 +45,17 @@ class ServiceManager {
     std::function<void(std::string event, std::string json)> on_event;
   };
   /// Starts at once. All parts must outlive this object.
-  explicit ServiceManager(Parts parts);
+  explicit ServiceManager(Parts parts, std::vector<InheritedService> inherited = {});
   ~ServiceManager();
 
   /// Kills every service, because the node is no longer a member.
   void lost();
   /// Stops every service, cleanly unless the node is lost, and returns when all have stopped. Call it only once.
   Task<void> end();
+
+  /// True if no service is changing here, and no request is running.
+  bool can_be_saved() const;
+  std::vector<SavedService> save() const;
 
   /// The reply of `corral service list --json`. It waits for nothing.
   nlohmann::json report() const;

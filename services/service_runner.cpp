@@ -29,6 +29,28 @@ ServiceRunner::ServiceRunner(const Host& host, std::string name)
       interruptions_(host.loop.executor()),
       steered_(host.loop.executor()) {}
 
+void ServiceRunner::inherit(InheritedService inherited) {
+  lock_.inherit(std::move(inherited.saved.flocks));
+  holds_ = true;
+  guard_ = std::move(inherited.guard);
+  guard_->set_changed(host_.changed);
+  instance_ =
+      Instance{.service = inherited.service, .moves = inherited.saved.moves, .has_run = inherited.saved.has_run};
+  service_ = std::move(inherited.service);
+  service_->moves = instance_->moves;
+}
+
+SavedService ServiceRunner::save() const {
+  SavedService saved;
+  saved.name = name_;
+  saved.definition = instance_->service.text();
+  saved.moves = instance_->moves;
+  saved.has_run = instance_->has_run;
+  saved.flocks = lock_.flocks();
+  guard_->save(saved);
+  return saved;
+}
+
 void ServiceRunner::define(const Result<Service>* service, std::uint64_t revision) {
   revision_ = revision;
   is_defined_ = service != nullptr;
@@ -130,13 +152,14 @@ ServiceReport ServiceRunner::report() const {
 }
 
 Task<void> ServiceRunner::supervise() {
-  while (!ending_ && is_defined_) {
-    if (!is_chosen_) {
+  while (instance_ || (!ending_ && is_defined_)) {
+    if (!instance_ && !is_chosen_) {
       co_await steered_.wait();
       continue;
     }
-    bool runs = co_await take_lock();
-    const bool lets_older_try = runs && older_goes_first_ && !std::exchange(older_had_turn_, true);
+    bool runs = instance_.has_value();
+    if (!runs) runs = co_await take_lock();
+    const bool lets_older_try = runs && !instance_ && older_goes_first_ && !std::exchange(older_had_turn_, true);
     holds_ = runs = runs && !lets_older_try;
     while (runs) {
       co_await run();
@@ -192,20 +215,25 @@ Result<std::unique_ptr<ServiceGuard>> ServiceRunner::start_guard(const Service& 
                              host_.changed);
 }
 
-Task<void> ServiceRunner::run() {
-  const Time began = now();
+bool ServiceRunner::start() {
   yields_ = older_had_turn_ = false;
   auto guard = start_guard(*service_, false);
   if (!guard) {
     note_failure(guard.error().describe(), {}, guard.error().code() != EAGAIN);
     host_.tell("service-failed", name_, failure_);
-    co_return;
+    return false;
   }
   guard_ = *std::move(guard);
   instance_ = Instance{.service = *service_, .moves = service_->moves};
   if (!failed_at_start_) failure_.clear();
   host_.tell("service-started", name_, "");
   host_.changed();
+  return true;
+}
+
+Task<void> ServiceRunner::run() {
+  const Time began = now();
+  if (!instance_ && !start()) co_return;
   while (!guard_->end())
     co_await steered_.wait();
   const ServiceGuard::End end = *guard_->end();

@@ -23,6 +23,13 @@
 
 namespace corral {
 
+/// A service that was running before an upgrade.
+struct InheritedService {
+  SavedService saved;
+  Service service;
+  std::unique_ptr<ServiceGuard> guard;
+};
+
 class ServiceRunner {
  public:
   /// What all runners of a node share. It must outlive them.
@@ -41,6 +48,13 @@ class ServiceRunner {
     std::function<void(const std::string& event, const std::string& service, const std::string& detail)> tell;
   };
   ServiceRunner(const Host& host, std::string name);
+
+  /// Call this before supervise().
+  void inherit(InheritedService inherited);
+  /// True unless the service is about to start here, or is stopping.
+  bool can_be_saved() const { return !holds_ || (instance_ && !instance_->stops && !guard_->end()); }
+  /// The service runs here.
+  SavedService save() const;
 
   /// Returns after end() or after the definition is removed, when no process of the service is left.
   Task<void> supervise();
@@ -74,6 +88,7 @@ class ServiceRunner {
 
   Task<bool> take_lock();
   Task<bool> confirm();
+  bool start();
   Task<void> run();
   Task<void> clean_up();
   Task<bool> end_left_over();

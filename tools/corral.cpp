@@ -14,6 +14,7 @@
 #include "tools/corral/cluster/service_command.h"
 #include "tools/corral/cluster/status_command.h"
 #include "tools/corral/cluster/top_command.h"
+#include "tools/corral/cluster/upgrade_command.h"
 #include "tools/corral/help_formatter.h"
 #include "tools/corral/inspect/image_command.h"
 #include "tools/corral/inspect/inspect_commands.h"
@@ -59,6 +60,7 @@ int main(int argc, char** argv) {
   corral::FenceCommand fence(app, status);
   corral::NodeCommand node(app, status);
   corral::ServiceCommand service(app, status);
+  corral::UpgradeCommand upgrade(app, status);
   corral::DoctorCommand doctor(app, status);
   corral::normalize_input(app);
   try {

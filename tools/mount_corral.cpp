@@ -22,6 +22,7 @@
 #include "cluster/program_version.h"
 #include "control/control_client.h"
 #include "control/control_socket.h"
+#include "disk/dm/device_mapper.h"
 #include "disk/open_device.h"
 #include "mount/lock_holders.h"
 #include "mount/mount_service.h"
@@ -76,6 +77,8 @@ class Starter {
   static Starter fork_daemon();
   /// The mount is usable: the starter exits with 0, and this process leaves its terminal and folder.
   void succeeded();
+  /// In a child of this process, which does not report.
+  void forget() const { close(descriptor_); }
   /// Errors are on stderr already.
   [[noreturn]] void failed(int code);
 
@@ -124,13 +127,17 @@ void Starter::report(int code) const {
   [[maybe_unused]] ssize_t written = write(descriptor_, &byte, 1);
 }
 
-void Starter::succeeded() {
-  prctl(PR_SET_PDEATHSIG, 0);
+void leave_terminal() {
   if (chdir("/") != 0) complain(fmt::format("/: {}", strerror(errno)));
   int null = open("/dev/null", O_RDWR | O_CLOEXEC);
   for (int standard : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO})
     if (null >= 0) dup2(null, standard);
   if (null > STDERR_FILENO) close(null);
+}
+
+void Starter::succeeded() {
+  prctl(PR_SET_PDEATHSIG, 0);
+  leave_terminal();
   report(0);
   close(descriptor_);
 }
@@ -142,6 +149,7 @@ void Starter::failed(int code) {
 
 struct CommandLine {
   MountArguments arguments;
+  std::vector<std::string> words;    ///< all of it
   std::vector<std::string> options;  ///< as given
   bool foreground = false;
   bool verbose = false;
@@ -150,6 +158,7 @@ struct CommandLine {
 /// Exits with a message if it cannot be used.
 CommandLine parse(int argc, char** argv) {
   CommandLine line;
+  line.words.assign(argv, argv + argc);
   std::string unused;
   bool ignored = false;
   CLI::App app("Mounts a GFS2 volume.", kProgram);
@@ -259,26 +268,61 @@ int remount(const CommandLine& line) {
   return 0;
 }
 
-int run(CommandLine line, std::optional<Starter> starter) {
+int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheritance> inheritance = nullptr) {
   stay_alive();
   LogLevel level = line.verbose || line.arguments.filesystem.debug ? LogLevel::debug : LogLevel::info;
-  SystemLogSink log(kProgram, level, true, starter.has_value());
+  SystemLogSink log(kProgram, level, true, !line.foreground);
   bool usable = false;
-  Result<> done = MountService(std::move(line.arguments), log).run([&] {
+  std::function<void()> ready = [&] {
     usable = true;
     if (starter) starter->succeeded();
-  });
+  };
+  SupervisorLink supervisor(inheritance ? inheritance->descriptor("supervisor") : FileDescriptor());
+  if (line.arguments.restarts && !inheritance) {
+    if (const std::optional<int> status = supervise(line.words, Logger(log), ready, supervisor)) {
+      if (starter && !usable) starter->failed(*status);
+      return *status;
+    }
+    if (starter) std::exchange(starter, std::nullopt)->forget();
+    ready = [&] {
+      usable = true;
+      if (!line.foreground) leave_terminal();
+    };
+  }
+  if (supervisor) set_map_owner(supervisor.process());
+  Result<> done =
+      MountService(std::move(line.arguments), log, {line.words, std::move(supervisor), std::move(inheritance)})
+          .run(ready);
   if (!done && !usable) log.write(LogLevel::error, done.error().describe());
   if (starter && !usable) starter->failed(kFailed);
   return done ? 0 : kFailed;
+}
+
+/// The paths were resolved when the volume was first mounted.
+int take_over(CommandLine line, std::unique_ptr<Inheritance> inheritance) {
+  prctl(PR_SET_NAME, kProgram);
+  line.arguments.device = inheritance->saved().device;
+  line.arguments.directory = inheritance->saved().directory;
+  return run(std::move(line), std::nullopt, std::move(inheritance));
 }
 
 }  // namespace
 
 int main(int argc, char** argv) {
   if (argc == 2 && std::strcmp(argv[1], kServiceGuard) == 0) return run_service_guard();
+  if (argc > 1 && std::strcmp(argv[1], kCheckHandover) == 0) {
+    parse(argc - 1, argv + 1);
+    fmt::print("{}", describe_this_program());
+    return 0;
+  }
+  Result<std::unique_ptr<Inheritance>> inheritance = Inheritance::take({argv, argv + argc});
+  if (!inheritance) {
+    complain(inheritance.error().describe());
+    return kFailed;
+  }
   CommandLine line = parse(argc, argv);
   line.arguments.finish();
+  if (*inheritance) return take_over(std::move(line), *std::move(inheritance));
   if (Result<> checked = check_places(line); !checked) {
     complain(checked.error().describe());
     return kFailed;

@@ -102,7 +102,8 @@ Task<Result<Opening>> check_use(EventLoop& loop, Device& device, Purpose purpose
 
 }  // namespace
 
-Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpose purpose, bool claimed) {
+Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpose purpose, bool claimed,
+                                       DeviceInheritance inherited) {
   OpenedVolume opened;
   std::shared_ptr<ExclusiveClaimProcess> sign;
   std::optional<VacancyWatch::Vacancy> to_watch;
@@ -118,7 +119,9 @@ Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpos
       CO_TRY(sign, co_await ExclusiveClaimProcess::start(loop, name, std::move(alone->vacancy.silent)));
     }
   }
-  CO_TRY(opened.device, co_await open_device(loop, std::move(name), options_for(purpose, claimed)));
+  StorageOptions options = options_for(purpose, claimed);
+  options.inherited = inherited;
+  CO_TRY(opened.device, co_await open_device(loop, std::move(name), options));
   opened.device->accompany(std::move(sign));
   if (purpose == Purpose::write || purpose == Purpose::join) {
     if (const Result<> holds = co_await check_size_after_refresh(*opened.device); !holds) {

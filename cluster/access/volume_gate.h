@@ -38,7 +38,8 @@ struct OpenedVolume {
 /// live node has it mounted, and the message names them. Fails with EPROTONOSUPPORT, before writing anything, if the
 /// volume or its cluster area has a newer format. For join and write, fails with ENXIO if the device is shorter than
 /// the volume. See StorageOptions::claimed for `claimed`.
-Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpose purpose, bool claimed = false);
+Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpose purpose, bool claimed = false,
+                                       DeviceInheritance inherited = {});
 
 /// Repeats the check for a device opened for formatting, after a confirmation prompt. Fails with EBUSY if nodes have
 /// started to use the volume meanwhile.

@@ -20,6 +20,8 @@ class Arbiter {
 
   void judge(const Scan& scan);
   void view_installed();
+  /// A member has reconnected after an upgrade. The slots need a moment to show that.
+  void restart_split() { split_since_.reset(); }
 
   /// The surviving members in order, which may exclude this node. Members that are leaving are included.
   const std::vector<Member>& survivors() const { return survivors_; }

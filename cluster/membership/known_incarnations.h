@@ -38,6 +38,7 @@ class KnownIncarnations {
   /// The connection's MTU probe has arrived (ReachablePeers).
   void proven(Member peer) { peers_.proven(peer); }
   void disconnected(Member peer) { peers_.disconnected(peer); }
+  void resumed(Member peer) { peers_.resumed(peer); }
   void forget_connections() { peers_.forget_connections(); }
   /// The member's host refused a connection. Returns false if that was already known, or if a connection exists anyway.
   bool refused(Member peer);

@@ -33,6 +33,8 @@ Actions MembershipCore::scanned(const Scan& scan) {
   node_.incarnations.scanned(scan);
   if (has_heartbeat()) node_.excuse_silence(scan.began, scan.ended);
   node_.take_record(scan);
+  if (is_resuming()) resume(scan);
+  if (node_.ended) return node_.take_actions();
   if (node_.incarnations.expelled().contains(node_.options.name)) {
     const bool was_member = node_.is_member();
     if (!was_member && node_.self.incarnation) node_.act(FreeSlot{node_.self});
@@ -55,6 +57,39 @@ Actions MembershipCore::scanned(const Scan& scan) {
     install(scan.ended, in->record.view, in->founded);
   }
   return node_.take_actions();
+}
+
+bool MembershipCore::is_steady() const {
+  return node_.is_member() && !node_.broken && !node_.is_leaving() && !misses_member() && !arbiter_.sees_split() &&
+         !leader_.is_busy() && recoveries_.all_done() && node_.lease.last_heartbeat();
+}
+
+SavedMembership MembershipCore::save() const {
+  return {.self = node_.self,
+          .view = node_.view,
+          .promised = node_.promised,
+          .promised_to = node_.promised_to,
+          .heartbeat = node_.heartbeat,
+          .last_heartbeat = *node_.lease.last_heartbeat(),
+          .fenced_before = node_.fenced_before};
+}
+
+/// From here on this node is a member whose process has stalled and whose connections have broken.
+void MembershipCore::resume(const Scan& scan) {
+  const SavedMembership& saved = *node_.options.resumes;
+  node_.self = saved.self;
+  if (!node_.incarnations.holds(saved.self))
+    return node_.end(MembershipEnded::Why::lost, Error(ESTALE, "this node lost its slot during the upgrade"));
+  join_protocol_.reset();
+  node_.view = saved.view;
+  node_.promised = saved.promised;
+  node_.promised_to = saved.promised_to;
+  node_.heartbeat = saved.heartbeat;
+  node_.fenced_before = saved.fenced_before;
+  node_.lease.heartbeat_written(saved.last_heartbeat);
+  node_.broken = true;
+  hurry(scan.ended);
+  node_.act(OpenLink{node_.self});
 }
 
 void MembershipCore::continue_as_member(const Scan& scan) {
@@ -113,6 +148,8 @@ void MembershipCore::install(Time now, View view, bool first) {
   node_.installed = now;
   node_.promised.number = std::max(node_.promised.number, node_.view.number);
   node_.broken = false;
+  node_.options.resumes.reset();
+  hurried_until_ = {};
   arbiter_.view_installed();
   leader_.drop_change();
   joiners_.view_installed();
@@ -179,6 +216,7 @@ Actions MembershipCore::recorded(Time now, const Result<ViewRecord>& result) {
 
 Actions MembershipCore::connected(Member peer) {
   node_.incarnations.connected(peer);
+  if (node_.options.resumes && node_.view.contains(peer)) node_.send(peer, {.type = MembershipMessage::Type::resumed});
   for (MembershipMessage& message : proof_of_link())
     node_.send(peer, std::move(message));
   return node_.take_actions();
@@ -233,6 +271,13 @@ Actions MembershipCore::received(Time now, Member from, const MembershipMessage&
     case Type::recovered:
       if (node_.view.contains(from) && number == node_.view.number) recoveries_.recovered_by_leader(message.members);
       break;
+    case Type::resumed:
+      if (!node_.view.contains(from)) break;
+      node_.incarnations.resumed(from);
+      arbiter_.restart_split();
+      hurry(now);
+      node_.act(LookAgain{});
+      break;
     case Type::ping:
       break;
   }
@@ -283,12 +328,12 @@ bool MembershipCore::misses_member() const {
 
 Duration MembershipCore::scan_interval() const {
   const auto refused = [this](const Member& member) { return node_.incarnations.is_refused(member); };
-  const bool hurry = node_.is_member() && (std::ranges::any_of(node_.view.members, refused) ||
-                                           std::ranges::any_of(recoveries_.unrecovered(), refused));
+  const bool has_exit = node_.is_member() && (std::ranges::any_of(node_.view.members, refused) ||
+                                              std::ranges::any_of(recoveries_.unrecovered(), refused));
   // A joining node waits for information that the other nodes publish in their heartbeats.
   const bool is_joining = phase() == Phase::claiming || phase() == Phase::asking;
   if (is_joining) return node_.timing.heartbeat_interval;
-  return hurry ? node_.timing.hurried_scan : node_.timing.scan_interval;
+  return has_exit || monitor().last_scan() < hurried_until_ ? node_.timing.hurried_scan : node_.timing.scan_interval;
 }
 
 bool MembershipCore::has_heartbeat() const {

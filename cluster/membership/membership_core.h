@@ -54,6 +54,11 @@ class MembershipCore {
   Actions leave_without_view();
   /// True while a member is unreachable and has not left. Requests to it may get no reply until it is recovered.
   bool misses_member() const;
+  /// True if the view is complete and nothing is under way that only this process knows of.
+  bool is_steady() const;
+  SavedMembership save() const;
+  /// True until this process has found out whether the incarnation that it continues is still a member.
+  bool is_resuming() const { return node_.options.resumes && join_protocol_; }
   /// For the recovery events other than recovered().
   Recoveries& recoveries() { return recoveries_; }
   const Recoveries& recoveries() const { return recoveries_; }
@@ -92,6 +97,8 @@ class MembershipCore {
   Votes votes() const { return expected_.votes(); }
 
  private:
+  void resume(const Scan& scan);
+  void hurry(Time now) { hurried_until_ = now + node_.timing.failure_timeout; }
   void continue_as_member(const Scan& scan);
   void check_record(const Scan& scan);
   void notify_members();
@@ -104,6 +111,7 @@ class MembershipCore {
   Arbiter arbiter_;
   Leader leader_;
   std::optional<JoinProtocol> join_protocol_;  ///< until this node is in a view
+  Time hurried_until_{};                       ///< for speed only: after an upgrade, all nodes wait for the next view
 };
 
 }  // namespace corral::cluster

@@ -68,7 +68,7 @@ Result<MembershipMessage> decode_membership(std::span<const std::byte> bytes) {
   const auto& head = view<MessageBytes>(bytes);
   const std::size_t members = head.member_count;
   const std::size_t text = head.text_bytes;
-  if (head.type < 1 || head.type > static_cast<std::uint8_t>(MembershipMessage::Type::recovered))
+  if (head.type < 1 || head.type > static_cast<std::uint8_t>(MembershipMessage::Type::resumed))
     return fail(EPROTO, "membership message of type {}", head.type);
   if (members > kNodesMax || text > kMostTextBytes ||
       bytes.size() != sizeof(MessageBytes) + members * sizeof(MemberBytes) + text)

@@ -22,6 +22,7 @@ struct MembershipMessage {
     commit = 7,     ///< from the leader: view `number` is recorded
     ping = 8,       ///< to every peer, every interval: a link that carries nothing does not notice that it is cut
     recovered = 9,  ///< from the leader of view `number`: the journals of `members` are replayed, their slots freed
+    resumed = 10,   ///< first on a connection: the last one ended because the sender was upgraded
   };
   Type type = Type::join;
   std::uint64_t number = 0;

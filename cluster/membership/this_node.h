@@ -10,6 +10,7 @@
 #include "base/random.h"
 #include "cluster/membership/known_incarnations.h"
 #include "cluster/membership/lease.h"
+#include "cluster/membership/saved_membership.h"
 
 namespace corral::cluster {
 
@@ -25,6 +26,7 @@ struct NodeOptions {
   std::uint64_t device = 0;  ///< Slot::device
   bool outlasted = false;    ///< Slot::outlasted
   SlotMapping mapping{};
+  std::optional<SavedMembership> resumes{};  ///< the incarnation that this process continues in place of joining
 };
 
 /// Returns an incarnation number that is almost certainly unique, and higher than earlier ones unless the wall clock

@@ -35,6 +35,14 @@ void ReachablePeers::disconnected(Member peer) {
   if (lacks_proof(link.mapped())) route.only_small_packets = now_;
 }
 
+void ReachablePeers::resumed(Member peer) {
+  const auto link = links_.find(peer);
+  if (link == links_.end()) return;
+  std::deque<Time>& returns = routes_[link->second.name].returns;
+  if (!returns.empty() && returns.back() == link->second.since) returns.pop_back();
+  link->second.steady = is_steady(link->second);
+}
+
 void ReachablePeers::look(Time now) {
   now_ = now;
   for (auto& [name, route] : routes_) {

@@ -34,6 +34,8 @@ class ReachablePeers {
   /// The peer's probe has arrived.
   void proven(Member peer);
   void disconnected(Member peer);
+  /// The peer's last connection ended with an upgrade, which says nothing about the network.
+  void resumed(Member peer);
   /// This node has changed slots and lost its connections. Its knowledge of the peers' hosts is kept.
   void forget_connections() { links_.clear(); }
   /// Called periodically. Connections that have stayed up may count again.

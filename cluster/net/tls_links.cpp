@@ -86,10 +86,22 @@ struct TlsLinks::PeerState {
 
 Result<std::unique_ptr<TlsLinks>> TlsLinks::listen(EventLoop& loop, LinkOptions options, Logger log) {
   TRY(FileDescriptor listener, listen_on(options.port));
+  TRY(std::unique_ptr<TlsLinks> links, inherit(loop, options, std::move(log), std::move(listener)));
+  TRY_VOID(links->start_accepting());
+  return links;
+}
+
+Result<> TlsLinks::start_accepting() {
+  epoll_event event{.events = EPOLLIN, .data = {.u64 = kListener}};
+  if (!accepts_ && epoll_ctl(poll_.get(), EPOLL_CTL_ADD, listener_.get(), &event) != 0) return fail(errno);
+  accepts_ = true;
+  return {};
+}
+
+Result<std::unique_ptr<TlsLinks>> TlsLinks::inherit(EventLoop& loop, LinkOptions options, Logger log,
+                                                    FileDescriptor listener) {
   FileDescriptor poll(epoll_create1(EPOLL_CLOEXEC));
   if (!poll) return fail(errno, "cannot make an epoll instance: {}", std::strerror(errno));
-  epoll_event event{.events = EPOLLIN, .data = {.u64 = kListener}};
-  if (epoll_ctl(poll.get(), EPOLL_CTL_ADD, listener.get(), &event) != 0) return fail(errno);
   const std::uint16_t port = port_of(listener.get());
   std::unique_ptr<TlsLinks> links(
       new TlsLinks(loop, options, std::move(log), std::move(listener), std::move(poll), port));
@@ -116,6 +128,8 @@ Link& TlsLinks::open(Member self) {
   CHECK_INVARIANT(!open_);
   self_ = self;
   open_ = true;
+  if (const Result<> started = start_accepting(); !started)
+    log_.error("cannot accept connections: {}", started.error().describe());
   return *this;
 }
 

@@ -48,6 +48,9 @@ class TlsLinks final : public LinkProvider, private Link {
  public:
   /// Listens on all addresses. EADDRINUSE and what else the system says, with the port.
   static Result<std::unique_ptr<TlsLinks>> listen(EventLoop& loop, LinkOptions options, Logger log);
+  /// The same with the socket of the process before an upgrade. Connections wait in its backlog until open().
+  static Result<std::unique_ptr<TlsLinks>> inherit(EventLoop& loop, LinkOptions options, Logger log,
+                                                   FileDescriptor listener);
   ~TlsLinks() override;
 
   /// What it listens on.
@@ -78,6 +81,7 @@ class TlsLinks final : public LinkProvider, private Link {
   void attach(LinkChannel channel, LinkUser* user) override { users_[static_cast<std::size_t>(channel)] = user; }
   bool send(Member to, LinkChannel channel, std::vector<std::byte> message) override;
 
+  Result<> start_accepting();
   EventLoop::Drained drain();
   void accept_all();
   void read_from(Connection& connection);
@@ -109,6 +113,7 @@ class TlsLinks final : public LinkProvider, private Link {
   std::uint16_t port_;
   Member self_{};
   bool open_ = false;
+  bool accepts_ = false;
   std::array<LinkUser*, kChannels> users_{};
   std::map<std::uint64_t, std::unique_ptr<Connection>> connections_;  ///< by number, as epoll names them
   std::uint64_t next_number_ = 1;

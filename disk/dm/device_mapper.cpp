@@ -207,6 +207,18 @@ std::string map_identity(pid_t process) {
 }
 
 namespace {
+pid_t map_owner = 0;
+}  // namespace
+
+std::string own_map_identity() {
+  return map_identity(map_owner != 0 ? map_owner : getpid());
+}
+
+void set_map_owner(pid_t process) {
+  map_owner = process;
+}
+
+namespace {
 /// Processes in other PID namespaces are invisible here, and count as alive.
 bool maker_has_ended(const MapDevice& device) {
   const std::string here = fmt::format("{}{}-", kMapIdentityPrefix, process_namespace());

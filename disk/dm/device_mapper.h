@@ -59,6 +59,11 @@ std::unique_ptr<DeviceMapper> kernel_device_mapper();
 inline constexpr const char* kMapIdentityPrefix = "CORRAL-";
 /// The UUID prefix of the devices of this process, or of another local one.
 std::string map_identity(pid_t process);
+/// The prefix for the devices that this process creates.
+std::string own_map_identity();
+/// Those devices belong to this other process, which outlasts a crash of the mount process. Call it before any thread
+/// is started.
+void set_map_owner(pid_t process);
 
 /// Makes all further I/O to the device fail, and removes it now or at its last close.
 Result<> fail_map(DeviceMapper& mapper, const MapDevice& device);

@@ -47,7 +47,7 @@ Result<std::vector<std::string>> mapped_writers(const std::filesystem::path& dis
 }
 
 Task<Result<>> stop_mapped_writers(EventLoop& loop, std::filesystem::path disk) {
-  const std::string own = map_identity(getpid());
+  const std::string own = own_map_identity();
   CO_TRY(const std::vector<std::string> before, mapped_writers(disk, own));
   if (before.empty()) co_return Result<>{};
   const auto stopped = std::make_shared<Result<>>();

@@ -89,7 +89,7 @@ Task<Result<std::unique_ptr<IscsiDevice>>> IscsiDevice::open(EventLoop& loop, st
   // Writing to a connection that the target has closed is an error like any other, not a reason to die.
   std::signal(SIGPIPE, SIG_IGN);
   CO_TRY(std::unique_ptr<IscsiSession> session,
-         co_await IscsiSession::open(loop, std::move(parsed), name, !options.read_only));
+         co_await IscsiSession::open(loop, std::move(parsed), name, !options.read_only, options.inherited.nexus));
   auto device = std::unique_ptr<IscsiDevice>(
       new IscsiDevice(loop, std::move(name), std::move(claim), std::move(session), options));
   CO_TRY_VOID(co_await device->learn());

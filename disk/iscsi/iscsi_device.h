@@ -36,6 +36,7 @@ class IscsiDevice final : public StorageDevice {
   Task<Result<>> discard(std::uint64_t offset_bytes, std::uint64_t length_bytes) override;
   Task<Result<>> write_zeros(std::uint64_t offset_bytes, std::uint64_t length_bytes) override;
   Task<Result<>> refresh_size() override;
+  DeviceInheritance inheritance() const override { return {.nexus = session_->nexus()}; }
   Task<void> close() override;
 
   /// Connections made so far, the first included.

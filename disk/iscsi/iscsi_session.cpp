@@ -101,7 +101,7 @@ IscsiSession::IscsiSession(EventLoop& loop, IscsiName name, std::string shown_na
 IscsiSession::~IscsiSession() = default;
 
 Task<Result<std::unique_ptr<IscsiSession>>> IscsiSession::open(EventLoop& loop, IscsiName name, std::string shown_name,
-                                                               bool writes) {
+                                                               bool writes, std::uint64_t nexus) {
   auto session = std::unique_ptr<IscsiSession>(new IscsiSession(loop, std::move(name), std::move(shown_name), writes));
   IscsiIdentity& identity = session->identity_;
   CO_TRY(identity.initiator, initiator_name(session->target_));
@@ -112,10 +112,10 @@ Task<Result<std::unique_ptr<IscsiSession>>> IscsiSession::open(EventLoop& loop, 
     CO_TRY(identity.secret, read_secret(session->target_.secret_file));
   }
   // A nexus of this process alone: programs on one host must not end each other's sessions.
-  std::uint64_t random = 0;
-  if (getrandom(&random, sizeof(random), 0) != sizeof(random)) co_return fail(EIO, "cannot get random numbers");
-  identity.session_random = static_cast<std::uint32_t>(random) & 0xFFFFFF;
-  identity.session_qualifier = static_cast<std::uint16_t>(random >> 32);
+  if (nexus == 0 && getrandom(&nexus, sizeof(nexus), 0) != sizeof(nexus))
+    co_return fail(EIO, "cannot get random numbers");
+  identity.session_random = static_cast<std::uint32_t>(nexus) & 0xFFFFFF;
+  identity.session_qualifier = static_cast<std::uint16_t>(nexus >> 32);
   Result<> connected = co_await session->connect();
   if (!connected) co_return std::unexpected(connected.error().within(session->shown_name_));
   session->keeper_->spawn(session->keep_connected());

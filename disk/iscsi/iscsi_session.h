@@ -50,9 +50,11 @@ class IscsiSession final : public scsi::Transport {
  public:
   /// Connects, or says at once why not: see IscsiConnection::connect(); ENXIO: the target has no such LUN, ENOTBLK: it
   /// is no disk.
-  /// `writes` false: nothing is going to be written, and nothing is changed on the disk.
+  /// `writes` false: nothing is going to be written, and nothing is changed on the disk. `nexus`, unless it is 0, is
+  /// the nexus() of a session that this one reinstates.
   static Task<Result<std::unique_ptr<IscsiSession>>> open(EventLoop& loop, IscsiName name, std::string shown_name,
-                                                          bool writes);
+                                                          bool writes, std::uint64_t nexus = 0);
+  std::uint64_t nexus() const { return std::uint64_t{identity_.session_qualifier} << 32 | identity_.session_random; }
   /// close() first.
   ~IscsiSession() override;
 

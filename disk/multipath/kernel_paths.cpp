@@ -97,7 +97,7 @@ class KernelPathHost final : public PathHost {
     TRY(const bool locked, set_lock(lock));
     if (!locked) return false;
     if (shared_ && lock == Lock::exclusive) {
-      const auto writers = mapped_writers("/sys/block/" + name_, map_identity(getpid()));
+      const auto writers = mapped_writers("/sys/block/" + name_, own_map_identity());
       if (!writers || !writers->empty()) {
         TRY_VOID(set_lock(held_));
         return false;

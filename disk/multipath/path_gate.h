@@ -30,6 +30,8 @@ class PathGate final : public ForwardingDevice, private HostWrites {
   std::function<Task<void>()> hold_kernel_writes;
   std::function<void()> release_kernel_writes;
   std::vector<PathReport> report();
+  /// False while the paths are probed, and so perhaps registered.
+  bool is_idle() const { return rounds_begun_ == rounds_ended_; }
 
   using Device::read;
   using Device::write;

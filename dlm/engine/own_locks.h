@@ -16,6 +16,7 @@
 
 #include "base/result.h"
 #include "dlm/engine/resources.h"
+#include "dlm/saved_locks.h"
 
 namespace corral::dlm {
 
@@ -62,6 +63,12 @@ class OwnLocks {
   [[nodiscard]] std::vector<LockId> expect_no_replies();
   /// Ends the lock's operation if it waits for another node.
   void end_without_reply(LockId id);
+
+  // Upgrades. A master knows a lock by its number, so the numbers continue.
+
+  std::uint64_t next_lock() const { return next_lock_; }
+  void set_next_lock(std::uint64_t number) { next_lock_ = number; }
+  void restore(Resource& resource, const SavedLocks::Granted& saved);
 
   std::size_t size() const { return locks_.size(); }
   const EngineCounters& counters() const { return counters_; }

@@ -26,6 +26,7 @@
 #include "base/result.h"
 #include "dlm/engine/resources.h"
 #include "dlm/range_table.h"
+#include "dlm/saved_locks.h"
 
 namespace corral::dlm {
 
@@ -52,6 +53,11 @@ class RangeLocks {
   void fail_all(int error);
   /// The resource is blocked no more.
   void unblocked(const ResourceName& name);
+
+  /// Upgrades need a moment without operations.
+  bool is_idle() const { return operations_.empty(); }
+  std::vector<SavedLocks::Ranges> save() const;
+  void restore(const std::vector<SavedLocks::Ranges>& saved);
 
   /// From an owner to this node as the master.
   void handle(Member from, const RangeRequest& request);

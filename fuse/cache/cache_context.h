@@ -12,19 +12,21 @@
 #include "fuse/kernel/encode.h"
 #include "fuse/kernel/kernel_control.h"
 #include "fuse/kernel/kernel_references.h"
+#include "fuse/volume_facts.h"
 
 namespace corral {
 
 struct CacheContext {
   CacheContext(Executor& the_executor, Channel& the_channel, KernelControl& the_control,
-               const KernelReferences& the_references, Filesystem& the_filesystem)
+               KernelReferences& the_references, Filesystem* the_filesystem, const VolumeFacts& volume)
       : executor(the_executor),
         channel(the_channel),
         control(the_control),
         references(the_references),
-        filesystem(&the_filesystem),
-        numbers(the_filesystem.root()),
-        shared(the_filesystem.glocks().clustered()),
+        filesystem(the_filesystem),
+        numbers(volume.root),
+        shared(volume.shared),
+        cache_bytes(volume.cache_bytes),
         page_bytes(the_control.page_bytes()),
         work_(the_executor) {}
 
@@ -46,15 +48,17 @@ struct CacheContext {
     for (CancellationToken& token : tokens_)
       token.cancel();
   }
+  bool has_work() const { return work_.running() != 0; }
   auto join_work() { return work_.join(); }
 
   Executor& executor;
   Channel& channel;
   KernelControl& control;
-  const KernelReferences& references;
+  KernelReferences& references;
   Filesystem* filesystem;  ///< null between two incarnations
   const NodeNumbers numbers;
   const bool shared;  ///< a cluster mount
+  const std::uint64_t cache_bytes;
   const std::uint64_t page_bytes;
 
   /// The node has lost its locks, or the mount has ended. No wait for the kernel can succeed any more.

@@ -6,8 +6,8 @@ namespace corral {
 
 namespace {
 constexpr std::chrono::seconds kLease{2};
-/// The kernel counts in jiffies and rounds up.
-constexpr Duration kLeaseWithRounding = kLease + std::chrono::milliseconds(50);
+constexpr Duration kLeaseWithRounding = DentryLeases::kLongestLease;
+static_assert(kLeaseWithRounding > kLease);
 /// The lease of a reply that is proved within this time counts from its end. Later proofs are recorded one by one.
 constexpr Duration kPromptProof = std::chrono::milliseconds(50);
 /// For speed only: after a comparison that took this long, the node keeps the glock so that the work pays.
@@ -23,7 +23,7 @@ constexpr BlockNo kObsolete{~std::uint64_t{0}};
 }  // namespace
 
 DentryLeases::DentryLeases(CacheContext& context)
-    : context_(context), most_(context.filesystem->volume().options.cache_bytes / kCacheBytesPerLease) {}
+    : context_(context), most_(context.cache_bytes / kCacheBytesPerLease) {}
 
 std::uint64_t DentryLeases::grant(BlockNo directory, std::string_view name, BlockNo inode, std::uint32_t thread) {
   const Time now = context_.executor.recent();

@@ -29,7 +29,12 @@ namespace corral {
 
 class DentryLeases {
  public:
+  /// The kernel counts in jiffies and rounds up.
+  static constexpr Duration kLongestLease = std::chrono::milliseconds(2050);
+
   explicit DentryLeases(CacheContext& context);
+  void save(SavedFront& saved) const;
+  void restore(const SavedFront& saved);
 
   /// Returns the dentry timeout in seconds for a reply to `thread`. It is called without suspending after the name was
   /// read or made. `inode` is 0 for a negative dentry.

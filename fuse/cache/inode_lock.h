@@ -84,6 +84,7 @@ class InodeLock {
   /// No WRITE says that more follow. This records the offset at which the system call of the present holder may
   /// continue.
   void set_continuation(std::optional<std::uint64_t> offset);
+  std::optional<std::uint64_t> continuation() const { return continuation_; }
   bool may_be_within_write() const { return continuation_.has_value(); }
   /// Waits for as long as the present holder stalls.
   Task<Pin> pin(Wanted wanted);

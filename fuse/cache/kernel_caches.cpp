@@ -22,9 +22,9 @@ Task<void> drop_pages_in_turn(std::shared_ptr<CachedFile> file, Semaphore& turns
 }
 }  // namespace
 
-KernelCaches::KernelCaches(Executor& executor, Channel& channel, KernelControl& control,
-                           const KernelReferences& references, Filesystem& filesystem)
-    : context_(executor, channel, control, references, filesystem),
+KernelCaches::KernelCaches(Executor& executor, Channel& channel, KernelControl& control, KernelReferences& references,
+                           Filesystem* filesystem, const VolumeFacts& volume)
+    : context_(executor, channel, control, references, filesystem, volume),
       leases_(context_),
       links_(context_),
       listings_(context_) {
@@ -46,7 +46,7 @@ void KernelCaches::listen(bool listening) {
   glocks.has_dirtiable_pages = nullptr;
   if (!listening) return;
   had_older_peer_ = context_.any_older_peer();
-  glocks.on_invalidate = [this](Glock& glock, GlockMode to) { return before_demotion(glock, to); };
+  glocks.on_invalidate = [this](Glock& glock, GlockMode to) { return count_demotion(glock, to); };
   glocks.on_free_wanted = [this](BlockNo inode) { prune(inode); };
   glocks.has_dirtiable_pages = [this](BlockNo inode) {
     const auto open = open_.find(inode);
@@ -85,6 +85,7 @@ void KernelCaches::attach(Filesystem& filesystem) {
   CHECK_INVARIANT(context_.filesystem == nullptr && filesystem.glocks().clustered() == context_.shared);
   context_.filesystem = &filesystem;
   context_.cut_off = false;
+  demotions_ = 0;  // those of a lost incarnation were destroyed with it
   listen(true);
 }
 
@@ -107,6 +108,14 @@ Task<void> KernelCaches::drop_all() {
       drops.spawn(drop_pages_in_turn(file(inode), turns));
   co_await drops.join();
   --dropping_all_;
+}
+
+std::vector<BlockNo> KernelCaches::open_files() const {
+  std::vector<BlockNo> inodes;
+  inodes.reserve(open_.size());
+  for (const auto& [inode, file] : open_)
+    inodes.push_back(inode);
+  return inodes;
 }
 
 KnownToKernel* KernelCaches::find(BlockNo inode) const {
@@ -297,13 +306,23 @@ std::uint64_t KernelCaches::tell_name(BlockNo directory, std::string_view name, 
 /// or sends FORGET.
 Task<void> KernelCaches::invalidate_attributes(BlockNo inode, Glock* demoting) {
   find(inode)->attributes = false;
-  const InodeRef known = context_.filesystem->inodes().find(inode);
+  const InodeRef known = context_.filesystem != nullptr ? context_.filesystem->inodes().find(inode) : nullptr;
+  const Time begun = context_.executor.now();
   while (!context_.channel.invalidate_attributes(context_.numbers.to_node(inode)) && known != nullptr &&
          known->lookups != 0 && !context_.cut_off) {
+    // No FORGET comes for a reply that a crashed process has counted and not sent.
+    if (!context_.references.is_exact(inode) && context_.executor.now() - begun > DentryLeases::kLongestLease)
+      co_return context_.references.forget(context_.filesystem, inode.value, known->lookups);
     // That LOOKUP may still be waiting for the glock (prepare()).
     if (demoting != nullptr) demoting->serve_while_invalidating();
     co_await context_.executor.sleep_for(std::chrono::milliseconds(1));
   }
+}
+
+Task<void> KernelCaches::count_demotion(Glock& glock, GlockMode to) {
+  ++demotions_;
+  co_await before_demotion(glock, to);
+  --demotions_;
 }
 
 Task<void> KernelCaches::before_demotion(Glock& glock, GlockMode to) {

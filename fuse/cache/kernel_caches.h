@@ -27,8 +27,8 @@ namespace corral {
 class KernelCaches final : public PeerListener {
  public:
   /// The arguments outlive this object, except for the filesystem, which lasts until stop() or detach() has returned.
-  KernelCaches(Executor& executor, Channel& channel, KernelControl& control, const KernelReferences& references,
-               Filesystem& filesystem);
+  KernelCaches(Executor& executor, Channel& channel, KernelControl& control, KernelReferences& references,
+               Filesystem* filesystem, const VolumeFacts& volume);
   KernelCaches(const KernelCaches&) = delete;
   KernelCaches& operator=(const KernelCaches&) = delete;
   ~KernelCaches() override;
@@ -49,6 +49,11 @@ class KernelCaches final : public PeerListener {
   /// Invalidates everything, for a node whose lease has run out. Attributes go first, because that never blocks.
   Task<void> drop_all();
   bool is_dropping_all() const { return dropping_all_ != 0; }
+  /// True if no call into the kernel is under way, apart from those of running requests.
+  bool is_idle() const { return !context_.has_work() && demotions_ == 0; }
+  void save(SavedFront& saved) const;
+  void restore(const SavedFront& saved);
+  std::vector<BlockNo> open_files() const;
 
   /// The file's state, which exists for as long as a handle or a caller refers to it.
   std::shared_ptr<CachedFile> file(BlockNo inode);
@@ -95,6 +100,7 @@ class KernelCaches final : public PeerListener {
   KnownToKernel* find(BlockNo inode) const;
   bool tell_size(Attributes& attributes);
   std::uint64_t timeout(BlockNo inode);
+  Task<void> count_demotion(Glock& glock, GlockMode to);
   Task<void> before_demotion(Glock& glock, GlockMode to);
   Task<void> change_covering_glock();
   Task<void> invalidate_attributes(BlockNo inode, Glock* demoting = nullptr);
@@ -108,6 +114,7 @@ class KernelCaches final : public PeerListener {
   std::unordered_map<BlockNo, std::shared_ptr<KnownToKernel>> known_;
   std::map<BlockNo, std::shared_ptr<CachedFile>> open_;
   std::uint32_t dropping_all_ = 0;
+  std::uint32_t demotions_ = 0;  ///< calls of before_demotion() that have not returned
   bool had_older_peer_ = false;  ///< some pages may be covered by the inode glock alone
 };
 

@@ -17,6 +17,8 @@ namespace corral {
 class LinkCounts {
  public:
   explicit LinkCounts(CacheContext& context) : context_(context) {}
+  void save(SavedFront& saved) const;
+  void restore(const SavedFront& saved);
 
   /// A request has arrived that may remove a name from this directory.
   void removing(BlockNo directory, std::uint32_t thread);

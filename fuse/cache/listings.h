@@ -20,6 +20,8 @@ namespace corral {
 class Listings {
  public:
   explicit Listings(CacheContext& context) : context_(context) {}
+  void save(SavedFront& saved) const;
+  void restore(const SavedFront& saved);
 
   /// Before the reply to OPENDIR. Returns true if this handle may use the cache.
   Task<bool> open(BlockNo directory, std::uint64_t handle);

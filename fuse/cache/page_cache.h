@@ -42,6 +42,12 @@ class PageCache {
   void add_buffered_write(Span& write);
   /// mmap(2) of a direct handle drops all pages, without the inode lock or a request (fuse_file_mmap()).
   void expect_silent_drops() { has_silent_drops_ = true; }
+  bool has_silent_drops() const { return has_silent_drops_; }
+  /// The same, where any page may have been dropped and filled since the last buffered WRITE.
+  void assume_silent_refills() {
+    has_silent_drops_ = true;
+    filled_ = ByteRange{};
+  }
   /// A WRITE of dirty pages, until its reply.
   void add_write_back(Span& write) { add(write_backs_, write); }
   /// Keeps READs from filling the range.

@@ -55,6 +55,8 @@ class SizeSync {
   void set_own_size(std::uint64_t size) { last_size_ = size; }
   bool is_own_size(std::uint64_t size) const { return size == last_size_; }
   bool was_resized_elsewhere() const { return resized_elsewhere_; }
+  void note_resized_elsewhere() { resized_elsewhere_ = true; }
+  std::optional<std::uint64_t> stale_eof() const { return stale_eof_; }
   /// Whether a WRITE with O_APPEND may have taken this offset from an outdated i_size. If not, the offset is the EOF or
   /// the application has chosen it (RWF_NOAPPEND).
   bool may_be_stale_eof(std::uint64_t offset) const { return stale_eof_ && offset >= *stale_eof_; }

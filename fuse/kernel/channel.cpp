@@ -20,23 +20,49 @@ constexpr std::size_t kMostParts = 4;
 
 /// Memory kept for payloads: what a sequential reader has under way.
 constexpr std::size_t kKeptBytes = 24u << 20;
+
+/// No RELEASE or FORGET comes for such a reply if the kernel does not get it.
+bool gives_reference(std::uint32_t opcode) {
+  constexpr std::array<std::uint32_t, 9> kOpcodes{FUSE_OPEN,          FUSE_OPENDIR, FUSE_CREATE,
+                                                  protocol::kTmpfile, FUSE_LOOKUP,  FUSE_MKNOD,
+                                                  FUSE_MKDIR,         FUSE_SYMLINK, FUSE_LINK};
+  return std::ranges::find(kOpcodes, opcode) != kOpcodes.end();
+}
 }  // namespace
 
 ssize_t FuseDevice::receive(std::span<const iovec> parts) const {
-  return readv(descriptor_.get(), parts.data(), static_cast<int>(parts.size()));
+  if (!in_flight_) return readv(descriptor_.get(), parts.data(), static_cast<int>(parts.size()));
+  const std::span<std::byte> header = in_flight_->header();
+  CHECK_INVARIANT(parts.size() == 2 && parts[0].iov_len >= header.size());
+  auto* head = static_cast<std::byte*>(parts[0].iov_base);
+  const std::array<iovec, 3> split{
+      {{header.data(), header.size()}, {head + header.size(), parts[0].iov_len - header.size()}, parts[1]}};
+  const ssize_t length = readv(descriptor_.get(), split.data(), split.size());
+  if (length <= 0) return length;
+  std::ranges::copy(header, head);
+  const auto& in = *reinterpret_cast<const fuse_in_header*>(head);
+  if (in.opcode != FUSE_FORGET && in.opcode != FUSE_BATCH_FORGET) in_flight_->add(in.unique);
+  return length;
 }
 
 int FuseDevice::send(std::span<const iovec> parts) const {
-  return writev(descriptor_.get(), parts.data(), static_cast<int>(parts.size())) < 0 ? errno : 0;
+  const int error = writev(descriptor_.get(), parts.data(), static_cast<int>(parts.size())) < 0 ? errno : 0;
+  const std::uint64_t unique = static_cast<const fuse_out_header*>(parts[0].iov_base)->unique;
+  if (in_flight_ && unique != 0) in_flight_->remove(unique);
+  return error;
 }
 
-Message Message::lend() {
-  Memory memory(static_cast<std::byte*>(std::malloc(length_)));
+Message Message::of(std::string_view bytes) {
+  CHECK_INVARIANT(bytes.size() >= sizeof(fuse_in_header));
+  Memory memory(static_cast<std::byte*>(std::malloc(bytes.size())));
   if (memory == nullptr) throw std::bad_alloc();
-  std::memcpy(memory.get(), memory_.get(), length_);
-  Message copy(std::move(memory), length_, {}, 0);
+  std::memcpy(memory.get(), bytes.data(), bytes.size());
+  return {std::move(memory), bytes.size(), {}, 0};
+}
+
+Message Message::lend() const {
+  Message copy = of(bytes());
   copy.payload_ = payload_;
-  copy.attempts_ = ++attempts_;
   return copy;
 }
 
@@ -145,10 +171,7 @@ bool Channel::holds(std::uint64_t unique) const {
 
 void Channel::settle_held(int error) {
   for (Unwanted& held : std::exchange(held_, {})) {
-    // No RELEASE will come for a file that the kernel is not told of.
-    const bool opens =
-        held.request.opcode == FUSE_OPEN || held.request.opcode == FUSE_CREATE || held.request.opcode == FUSE_OPENDIR;
-    if (error != 0 && opens && on_unwanted) on_unwanted(held);
+    if (error != 0 && gives_reference(held.request.opcode) && on_unwanted) on_unwanted(held);
     iovec part{held.answer.data(), held.answer.size()};
     if (error != 0)
       send_answer(held.request.unique, error, {});

@@ -46,9 +46,10 @@ class Message {
         buffer_(std::move(payload)),
         payload_(buffer_.data(), payload_length) {}
   /// Returns a copy for one attempt at the request. The copy borrows the payload, so this message must outlive it.
-  Message lend();
-  /// Whether the request has been attempted before.
-  bool is_repeated() const { return attempts_ > 1; }
+  Message lend() const;
+  /// The header and the arguments.
+  std::string_view bytes() const { return {reinterpret_cast<const char*>(memory_.get()), length_}; }
+  static Message of(std::string_view bytes);
 
   const fuse_in_header& header() const { return *reinterpret_cast<const fuse_in_header*>(memory_.get()); }
   /// What follows the header; without the data of a WRITE.
@@ -63,7 +64,6 @@ class Message {
   std::size_t length_;
   DataBuffers::Buffer buffer_;
   std::span<const std::byte> payload_;
-  std::uint32_t attempts_ = 0;
 };
 
 class Channel {

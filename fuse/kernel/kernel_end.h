@@ -3,6 +3,7 @@
 
 #include <functional>
 #include <memory>
+#include <optional>
 #include <span>
 
 #include <sys/types.h>
@@ -10,6 +11,7 @@
 
 #include "base/event_loop.h"
 #include "base/file_descriptor.h"
+#include "fuse/kernel/requests_in_flight.h"
 
 namespace corral {
 
@@ -31,7 +33,10 @@ class KernelEnd {
 /// /dev/fuse, or a SOCK_SEQPACKET socket in tests.
 class FuseDevice final : public KernelEnd {
  public:
-  FuseDevice(EventLoop& loop, FileDescriptor descriptor) : loop_(loop), descriptor_(std::move(descriptor)) {}
+  /// `in_flight` is set if another process is to take over after a crash.
+  FuseDevice(EventLoop& loop, FileDescriptor descriptor, std::optional<RequestsInFlight> in_flight = {})
+      : loop_(loop), descriptor_(std::move(descriptor)), in_flight_(std::move(in_flight)) {}
+  const std::optional<RequestsInFlight>& in_flight() const { return in_flight_; }
   int descriptor() const { return descriptor_.get(); }
   Result<std::unique_ptr<EventLoop::Watch>> watch(std::function<EventLoop::Drained()> drain) const override {
     return loop_.watch_readable(descriptor(), std::move(drain));
@@ -42,6 +47,7 @@ class FuseDevice final : public KernelEnd {
  private:
   EventLoop& loop_;
   FileDescriptor descriptor_;
+  std::optional<RequestsInFlight> in_flight_;
 };
 
 }  // namespace corral

@@ -8,7 +8,25 @@ namespace corral {
 void KernelReferences::take_over(Filesystem& filesystem) {
   known_ = filesystem.inodes().known(root_);
   for (const auto& [address, one] : known_)
-    if (filesystem.inodes().find(address)->opens != 0) ++voided_[address];
+    if (filesystem.inodes().find(address)->opens != 0) make_obsolete(address);
+}
+
+void KernelReferences::make_obsolete(BlockNo inode) {
+  ledger_.note_voided(inode, ++voided_[inode]);
+}
+
+void KernelReferences::survives(BlockNo inode) {
+  if (const auto found = voided_.find(inode); found != voided_.end()) ledger_.note_voided(inode, --found->second);
+}
+
+void KernelReferences::forget_unless(const std::function<bool(BlockNo)>& kernel_has) {
+  for (const auto& [inode, known] : KnownInodes(known_))
+    if (!kernel_has(inode)) forget(nullptr, inode.value, known.lookups);
+}
+
+std::uint32_t KernelReferences::times_voided(BlockNo inode) const {
+  const auto found = voided_.find(inode);
+  return found != voided_.end() ? found->second : 0;
 }
 
 void KernelReferences::hand_over(Filesystem& filesystem) {
@@ -16,9 +34,7 @@ void KernelReferences::hand_over(Filesystem& filesystem) {
 }
 
 std::uint64_t KernelReferences::generation_of(BlockNo inode, std::uint64_t formal_number) const {
-  const auto voided = voided_.find(inode);
-  if (voided == voided_.end()) return formal_number;
-  return formal_number + (std::uint64_t{voided->second} << 24);
+  return formal_number + (std::uint64_t{times_voided(inode)} << 24);
 }
 
 void KernelReferences::forget(Filesystem* filesystem, const Message& message) {
@@ -41,13 +57,16 @@ void KernelReferences::forget(Filesystem* filesystem, std::uint64_t node, std::u
   const BlockNo inode(node);
   if (filesystem != nullptr) {
     filesystem->operations().inodes.forget(inode, count);
-    if (const InodeRef known = filesystem->inodes().find(inode); known != nullptr && known->lookups != 0) return;
+    if (const InodeRef known = filesystem->inodes().find(inode); known != nullptr && known->lookups != 0)
+      return ledger_.note_lookups(inode, known->lookups);
   } else if (auto known = known_.find(inode); known != known_.end()) {
     known->second.lookups -= std::min(count, known->second.lookups);
-    if (known->second.lookups != 0) return;
+    if (known->second.lookups != 0) return ledger_.note_lookups(inode, known->second.lookups);
     known_.erase(known);
   }
+  ledger_.note_lookups(inode, 0);
   voided_.erase(inode);
+  if (!inexact_.empty()) inexact_.erase(inode);
   if (on_forgotten) on_forgotten(inode);
 }
 

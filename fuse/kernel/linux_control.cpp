@@ -12,7 +12,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-#include "fuse/kernel/descriptor_message.h"
+#include "base/descriptor_message.h"
 #include "fuse/kernel/page_probe.h"
 #include "fuse/kernel/protocol.h"
 
@@ -292,6 +292,13 @@ Task<Result<>> LinuxControl::reach_mount(std::string block_device) {
   co_await release_mount();
   reaches_mount_ = root.has_value();
   co_return result_of(root ? 0 : root.error().code());
+}
+
+Result<> LinuxControl::reach_mount_again(std::string block_device) {
+  mount_->block_device = std::move(block_device);
+  TRY_VOID(mount_->probe.start());
+  reaches_mount_ = true;
+  return {};
 }
 
 Task<LinuxControl::Outcome> LinuxControl::with_file(Target target, int open_flags,

@@ -24,6 +24,8 @@ class LinuxControl final : public KernelControl {
   /// Makes the system calls available, if the superblock can be reached. `block_device` is the source of a fuseblk
   /// mount, or empty for a mount of type fuse. The server must be replying to requests.
   Task<Result<>> reach_mount(std::string block_device);
+  /// The same where the process before this one has reached it. It needs no reply.
+  Result<> reach_mount_again(std::string block_device);
 
   std::uint64_t page_bytes() const override { return page_bytes_; }
   Task<void> invalidate_pages(std::uint64_t node, std::vector<ByteRange> ranges) override;

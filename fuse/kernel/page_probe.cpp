@@ -11,7 +11,7 @@
 #include <unistd.h>
 
 #include "base/companion_process.h"
-#include "fuse/kernel/descriptor_message.h"
+#include "base/descriptor_message.h"
 
 namespace corral {
 

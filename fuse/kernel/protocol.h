@@ -32,6 +32,11 @@ constexpr std::uint32_t kTmpfile = 51;          ///< FUSE_TMPFILE (7.37)
 constexpr std::uint32_t kStatx = 52;            ///< FUSE_STATX (7.39)
 constexpr std::uint32_t kCopyFileRange64 = 53;  ///< FUSE_COPY_FILE_RANGE_64 (7.45)
 
+/// FUSE_NOTIFY_RESEND (7.40, Linux 6.9) queues again all requests that were read and not replied to. Their IDs then
+/// have this bit (FUSE_UNIQUE_RESEND).
+constexpr int kNotifyResend = 7;
+constexpr std::uint64_t kResent = std::uint64_t{1} << 63;
+
 /// FUSE_NOTIFY_PRUNE (7.45, Linux 6.18) evicts unused inodes. `count` node numbers follow the structure.
 constexpr int kNotifyPrune = 9;
 struct NotifyPrune {

@@ -5,6 +5,8 @@
 
 namespace corral {
 
+struct SavedFront;
+
 class FileHandles {
  public:
   /// The handle of a file that this process has opened on its own mount (kernel_control.h). It is not counted.
@@ -20,11 +22,17 @@ class FileHandles {
 
   /// All earlier handles belong to a lost incarnation.
   void begin_incarnation() { first_of_incarnation_ = opened_ + 1; }
+  /// After a loss of membership, so do the handles of directories. They stay valid after a crash.
+  void void_directories() { first_of_directories_ = opened_ + 1; }
+  bool is_valid_for_directory(std::uint64_t handle) const { return handle >> 2 >= first_of_directories_; }
+  void save(SavedFront& saved) const;
+  void restore(const SavedFront& saved);
   bool is_of_this_incarnation(std::uint64_t handle) const { return handle >> 2 >= first_of_incarnation_; }
 
  private:
   std::uint64_t opened_ = 0;  ///< number of handles issued
   std::uint64_t first_of_incarnation_ = 0;
+  std::uint64_t first_of_directories_ = 0;
 };
 
 }  // namespace corral

@@ -6,6 +6,7 @@
 #include <linux/falloc.h>
 #include <unistd.h>
 
+#include "base/process_state.h"
 #include "fuse/requests/early_reply.h"
 
 namespace corral {
@@ -100,8 +101,17 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
     close_file(inode, flags, out.fh);
     co_return std::unexpected(prepared.error());
   }
-  if (context_.settings.files_survive && !context_.filesystem->volume().withdrawn)
-    context_.survivors.opened(*context_.filesystem->inodes().find(inode), {out.fh, flags, thread, opened->changed_at});
+  if (!context_.settings.files_survive && !context_.ledger.is_kept()) co_return out;
+  const InodeRef known = context_.filesystem->inodes().find(inode);
+  const Ledger::OpenFile record{.inode = inode,
+                                .handle = out.fh,
+                                .flags = flags,
+                                .opener = (flags & O_DIRECT) != 0 ? process_of_thread(thread) : 0,
+                                .formal_number = known->formal_number(),
+                                .stamp = SurvivingFiles::needs_stamp(flags) ? known->stamp : 0,
+                                .changed_at = opened->changed_at};
+  context_.ledger.note_opened(record);
+  if (context_.settings.files_survive && !context_.filesystem->volume().withdrawn) context_.survivors.opened(record);
   co_return out;
 }
 
@@ -125,6 +135,7 @@ void FileRequests::close_file(BlockNo inode, std::uint32_t flags, std::uint64_t 
   context_.caches.remove_handle(*file);
   if (file->must_release_mount()) file->spawn(file->release_mount_if_closing());
   context_.survivors.closed(inode, handle);
+  context_.ledger.note_closed(inode, handle);
   context_.operations().files.release(inode, static_cast<int>(flags));
 }
 
@@ -154,13 +165,19 @@ Task<void> FileRequests::open_directory(Request request) {
   else if (!context_.caches.leases().is_contended(directory) &&
            co_await context_.caches.listings().open(directory, out.fh))
     out.open_flags = FOPEN_CACHE_DIR;
+  if (out.open_flags != 0) context_.ledger.note_listing(directory, out.fh);
   // Otherwise opening a second handle would drop the listing of the first.
   out.open_flags |= FOPEN_KEEP_CACHE;
   request.succeed_with(out);
 }
 
+void FileRequests::close_directory(BlockNo directory, std::uint64_t handle) {
+  context_.caches.listings().release(directory, handle);
+  context_.ledger.note_closed(directory, handle);
+}
+
 Task<void> FileRequests::release_directory(Request request) {
-  context_.caches.listings().release(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
+  close_directory(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
   request.regardless();
   request.succeed();
   co_return;

@@ -36,6 +36,10 @@ class FileRequests {
   enum class Opening { known, created, found };
   Task<Result<fuse_open_out>> open_file(BlockNo inode, std::uint32_t flags, std::uint32_t thread, Opening opening);
   void close_file(BlockNo inode, std::uint32_t flags, std::uint64_t handle);
+  void close_directory(BlockNo directory, std::uint64_t handle);
+
+  void save(SavedFront& saved) const;
+  void restore(const SavedFront& saved);
 
   /// Whether a SETATTR is the kernel's own truncate after a failed direct write.
   bool undoes_failed_write(const Request& request);

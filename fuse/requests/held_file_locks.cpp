@@ -2,6 +2,12 @@
 
 namespace corral {
 
+void HeldFileLocks::set_watcher(LockedFilesWatcher* watcher) {
+  if (std::exchange(watcher_, watcher) == watcher || watcher == nullptr) return;
+  for (const auto& [inode, table] : files_)
+    watcher->locked(inode);
+}
+
 void HeldFileLocks::set(BlockNo inode, const FileLock& lock) {
   const auto kind = lock.kind == FileLockKind::flock ? dlm::RangeOwnerKind::flock : dlm::RangeOwnerKind::record;
   const auto mode = lock.mode == FileLockMode::unlocked ? dlm::RangeMode::unlocked
@@ -11,6 +17,8 @@ void HeldFileLocks::set(BlockNo inode, const FileLock& lock) {
   dlm::RangeTable& table = files_[inode];
   const bool was_locked = !table.empty();
   table.set({{Member{}, kind, lock.owner}, lock.process, mode, {lock.first, lock.last}});
+  if (ledger_.is_kept())
+    ledger_.note_locks(inode, lock, table.size() <= Ledger::kMostRanges ? std::optional(on(inode)) : std::nullopt);
   if (watcher_ != nullptr && !was_locked && !table.empty()) watcher_->locked(inode);
   if (watcher_ != nullptr && was_locked && table.empty()) watcher_->unlocked(inode);
   if (table.empty()) files_.erase(inode);

@@ -9,6 +9,7 @@
 #include "base/strong.h"
 #include "dlm/range_table.h"
 #include "fs/locks/file_locks.h"
+#include "fuse/ledger.h"
 
 namespace corral {
 
@@ -22,8 +23,9 @@ class LockedFilesWatcher {
 
 class HeldFileLocks {
  public:
-  /// `watcher` may be null.
-  void set_watcher(LockedFilesWatcher* watcher) { watcher_ = watcher; }
+  explicit HeldFileLocks(Ledger& ledger) : ledger_(ledger) {}
+  /// `watcher` may be null. A new one is told of the files that are locked already.
+  void set_watcher(LockedFilesWatcher* watcher);
   /// Records that the owner now holds the byte range in this mode.
   void set(BlockNo inode, const FileLock& lock);
   /// Removes all of the owner's locks of this kind on the file.
@@ -36,6 +38,7 @@ class HeldFileLocks {
   std::uint64_t changes() const { return changes_; }
 
  private:
+  Ledger& ledger_;
   std::map<BlockNo, dlm::RangeTable> files_;
   std::uint64_t changes_ = 0;
   LockedFilesWatcher* watcher_ = nullptr;

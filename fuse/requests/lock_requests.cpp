@@ -5,12 +5,27 @@
 
 namespace corral {
 
+void RecordLockOwners::add(BlockNo inode, std::uint64_t handle, std::uint64_t owner) {
+  if (known_.emplace(inode, handle, owner).second) ledger_.note_lock_owner(inode, handle, owner, true);
+}
+
+RecordLockOwners::Entries::iterator RecordLockOwners::erase(Entries::iterator entry) {
+  const auto& [inode, handle, owner] = *entry;
+  ledger_.note_lock_owner(inode, handle, owner, false);
+  return known_.erase(entry);
+}
+
+void RecordLockOwners::keep_only(const HeldFileLocks& held) {
+  for (auto at = known_.begin(); at != known_.end();)
+    at = held.any_on(std::get<0>(*at)) ? std::next(at) : erase(at);
+}
+
 bool RecordLockOwners::remove(BlockNo inode, std::uint64_t owner) {
   bool found = false;
   for (auto at = known_.lower_bound({inode, 0, 0}); at != known_.end() && std::get<0>(*at) == inode;) {
     const bool gone = std::get<2>(*at) == owner;
     found |= gone;
-    at = gone ? known_.erase(at) : std::next(at);
+    at = gone ? erase(at) : std::next(at);
   }
   return found;
 }
@@ -20,7 +35,7 @@ std::vector<std::uint64_t> RecordLockOwners::remove_handle(BlockNo inode, std::u
   auto at = known_.lower_bound({inode, handle, 0});
   while (at != known_.end() && std::get<0>(*at) == inode && std::get<1>(*at) == handle) {
     owners.push_back(std::get<2>(*at));
-    at = known_.erase(at);
+    at = erase(at);
   }
   return owners;
 }
@@ -50,6 +65,9 @@ Task<void> LockRequests::set(Request request, BlockNo inode, bool wait) {
     done = co_await unlock(request, inode, *wanted);
   else
     done = co_await lock(request, inode, wait, *wanted);
+  const bool was_suspended = suspended_.erase(request.header().unique) != 0;
+  if (was_suspended && !done && done.error().code() == EINTR && !ended_)
+    co_return on_suspended(std::move(request).take_message());
   if (done && wanted->mode != FileLockMode::unlocked && on_granted) co_await on_granted(inode);
   if (done) co_return request.succeed();
   // EINTR requires a pending signal. Without one, the kernel would leak an internal error code to the process.
@@ -145,8 +163,17 @@ void LockRequests::note_letting_go(const Request& request, BlockNo inode) {
 }
 
 void LockRequests::interrupt(std::uint64_t unique) {
+  suspended_.erase(unique);
   auto found = waiting_.find(unique);
   if (found != waiting_.end()) found->second->interrupt();
+}
+
+void LockRequests::suspend_waits() {
+  for (const auto& [unique, waiter] : waiting_) {
+    if (waiter->interrupted()) continue;
+    suspended_.insert(unique);
+    waiter->interrupt();
+  }
 }
 
 void LockRequests::end() {

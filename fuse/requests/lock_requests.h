@@ -31,23 +31,28 @@ namespace corral {
 /// unlocking an unlocked range has no effect.
 class RecordLockOwners {
  public:
-  void add(BlockNo inode, std::uint64_t handle, std::uint64_t owner) { known_.emplace(inode, handle, owner); }
+  using Entries = std::set<std::tuple<BlockNo, std::uint64_t, std::uint64_t>>;  ///< inode, handle, owner
+
+  explicit RecordLockOwners(Ledger& ledger) : ledger_(ledger) {}
+  void add(BlockNo inode, std::uint64_t handle, std::uint64_t owner);
   /// Removes the owner's entries for the file. Returns false if there were none.
   bool remove(BlockNo inode, std::uint64_t owner);
   /// Removes the open file's entries, and returns the owners of locks taken through it.
   std::vector<std::uint64_t> remove_handle(BlockNo inode, std::uint64_t handle);
-  void keep_only(const HeldFileLocks& held) {
-    std::erase_if(known_, [&held](const auto& one) { return !held.any_on(std::get<0>(one)); });
-  }
+  void keep_only(const HeldFileLocks& held);
+  const Entries& all() const { return known_; }
   bool empty() const { return known_.empty(); }
 
  private:
-  std::set<std::tuple<BlockNo, std::uint64_t, std::uint64_t>> known_;
+  Entries::iterator erase(Entries::iterator entry);
+
+  Ledger& ledger_;
+  Entries known_;
 };
 
 class LockRequests {
  public:
-  LockRequests() = default;
+  explicit LockRequests(Ledger& ledger) : owners_(ledger), held_(ledger) {}
   LockRequests(const LockRequests&) = delete;
   LockRequests& operator=(const LockRequests&) = delete;
 
@@ -80,6 +85,12 @@ class LockRequests {
   void note_letting_go(const Request& request, BlockNo inode);
   /// The locks that processes hold, or still believe that they hold.
   const HeldFileLocks& held() const { return held_; }
+  void set_watcher(LockedFilesWatcher* watcher) { held_.set_watcher(watcher); }
+  /// Ends the waits for locks, and passes their requests to on_suspended without a reply.
+  void suspend_waits();
+  std::function<void(Message request)> on_suspended;
+  void save(SavedFront& saved) const;
+  void restore(const SavedFront& saved);
   /// Called when the FUSE connection ends. Requests that wait for a lock get EIO.
   void end();
 
@@ -92,6 +103,7 @@ class LockRequests {
 
   FileLocks* locks_ = nullptr;
   bool ended_ = false;
+  std::set<std::uint64_t> suspended_;  ///< the waits that suspend_waits() has interrupted, by request ID
   RecordLockOwners owners_;
   HeldFileLocks held_;
   std::map<std::uint64_t, LockWaiter*> waiting_;  ///< by request ID

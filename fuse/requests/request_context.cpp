@@ -10,23 +10,28 @@ constexpr std::size_t kMostLogged = 256;
 }  // namespace
 
 RequestContext::RequestContext(Executor& the_executor, std::shared_ptr<const KernelEnd> kernel,
-                               KernelControl& the_control, Filesystem& the_filesystem, FrontSettings the_settings,
-                               Logger the_log)
+                               KernelControl& the_control, Filesystem* the_filesystem, const VolumeFacts& volume,
+                               FrontSettings the_settings, Logger the_log)
     : executor(the_executor),
       control(the_control),
-      filesystem(&the_filesystem),
+      filesystem(the_filesystem),
       settings(the_settings),
       log(std::move(the_log)),
-      numbers(the_filesystem.root()),
-      block_size(the_filesystem.volume().geometry.block_size()),
+      numbers(volume.root),
+      block_size(volume.block_size),
       channel(std::move(kernel), kMaxTransferBytes, log),
-      references(the_filesystem.root()),
-      caches(executor, channel, control, references, the_filesystem),
+      references(volume.root, ledger),
+      caches(executor, channel, control, references, the_filesystem, volume),
+      locks(ledger),
       survivors(locks, log) {
   references.on_forgotten = [this](BlockNo inode) { caches.forget(inode); };
 }
 
-fuse_entry_out RequestContext::encode(const Entry& entry, const Validity& validity) const {
+fuse_entry_out RequestContext::encode(const Entry& entry, const Validity& validity) {
+  const Attributes& told = entry.attributes;
+  if (const InodeRef known =
+          ledger.is_kept() && told.inode != filesystem->root() ? filesystem->inodes().find(told.inode) : nullptr)
+    ledger.note_entry(told.inode, known->formal_number(), known->lookups, told.mode);
   fuse_entry_out out = encode_entry(entry, numbers, block_size, validity);
   out.generation = references.generation_of(entry.attributes.inode, entry.attributes.generation);
   return out;

@@ -58,7 +58,7 @@ struct RequestContext {
   static constexpr std::uint32_t kMaxTransferBytes = 1 << 20;
 
   RequestContext(Executor& executor, std::shared_ptr<const KernelEnd> kernel, KernelControl& control,
-                 Filesystem& filesystem, FrontSettings settings, Logger log);
+                 Filesystem* filesystem, const VolumeFacts& volume, FrontSettings settings, Logger log);
 
   BlockNo inode_of(const Request& request) const { return numbers.to_inode(request.header().nodeid); }
   /// Whether the handle was opened in an earlier incarnation and did not survive.
@@ -72,7 +72,8 @@ struct RequestContext {
     return control.origin(request.header().pid) != KernelControl::Origin::application;
   }
 
-  fuse_entry_out encode(const Entry& entry, const Validity& validity) const;
+  /// The reply must follow, or else the lookup must be taken back.
+  fuse_entry_out encode(const Entry& entry, const Validity& validity);
 
   /// Replies with an errno value. Device and volume errors are also logged, once per distinct message.
   void refuse(Request& request, const Error& error);
@@ -91,6 +92,7 @@ struct RequestContext {
   const NodeNumbers numbers;
   const std::uint32_t block_size;
   Channel channel;
+  Ledger ledger;
   KernelReferences references;
   KernelCaches caches;
   LockRequests locks;

@@ -76,6 +76,7 @@ ROWS = {
     "corral trim": [("alone", "DEVICE")],
     "corral tune": [("alone", "-U", "random", "DEVICE"), ("alone", "-t", "other:name", "DEVICE")],
     "corral unmap": [("mount",)],
+    "corral upgrade": [("mount",)],
 }
 
 

@@ -5,7 +5,8 @@
 using namespace corral;
 
 TEST_CASE("a file counts as locked until its owners have given up every byte of it") {
-  HeldFileLocks held;
+  Ledger ledger;
+  HeldFileLocks held(ledger);
   const BlockNo file(17);
   const FileLock record{.mode = FileLockMode::read, .first = 10, .last = 19, .owner = 1};
   const FileLock flock{.kind = FileLockKind::flock, .mode = FileLockMode::write, .owner = 1};

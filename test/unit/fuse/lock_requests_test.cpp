@@ -132,7 +132,8 @@ struct Kernel {
   EventLoop loop;  ///< never runs: the test reads the channel itself
   std::optional<Channel> channel;
   RequestLatencies latencies{clock};
-  LockRequests requests;
+  Ledger ledger;
+  LockRequests requests{ledger};
   Scope scope{executor};
   fuse_file_lock found{};
 

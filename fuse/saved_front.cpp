@@ -1,0 +1,198 @@
+// Saves and restores the FUSE server's state. These are members of the classes whose state they move.
+#include "fuse/saved_front.h"
+
+#include "fuse/front.h"
+
+namespace corral {
+
+SavedFront Front::save() {
+  CHECK_INVARIANT(paused_ && obstacle_to_handover().empty());
+  SavedFront saved;
+  saved.incarnations = life_;
+  context_.handles.save(saved);
+  context_.references.save(*context_.filesystem, saved);
+  context_.caches.save(saved);
+  context_.locks.save(saved);
+  context_.survivors.save(saved);
+  files_.save(saved);
+  for (const Message& request : suspended_)
+    saved.lock_requests.emplace_back(request.bytes());
+  return saved;
+}
+
+void Front::restore(const SavedFront& saved) {
+  CHECK_INVARIANT(context_.filesystem == nullptr && !watch_);
+  life_ = saved.incarnations;
+  context_.handles.restore(saved);
+  context_.references.restore(saved);
+  context_.caches.restore(saved);
+  context_.locks.restore(saved);
+  context_.survivors.restore(saved);
+  files_.restore(saved);
+  for (const std::string& request : saved.lock_requests)
+    suspended_.push_back(Message::of(request));
+}
+
+void Front::inherit(Filesystem& filesystem, const SavedFront& saved) {
+  context_.filesystem = &filesystem;
+  context_.references.hand_over(filesystem);
+  for (const SavedFront::OpenFile& file : saved.open_files) {
+    const InodeRef inode = filesystem.inodes().find(file.inode);
+    if (inode == nullptr) continue;
+    inode->opens += file.handles.all;
+    inode->writers += file.handles.writing;
+    inode->stamp = file.stamp;
+  }
+  for (const BlockNo address : saved.unlinked)
+    if (const InodeRef inode = filesystem.inodes().find(address))
+      (context_.caches.shared() ? inode->free_wanted : inode->unlinked) = true;
+  context_.caches.attach(filesystem);
+}
+
+void FileHandles::save(SavedFront& saved) const {
+  saved.handles_opened = opened_;
+  saved.first_valid_handle = first_of_incarnation_;
+  saved.first_directory_handle = first_of_directories_;
+}
+
+void FileHandles::restore(const SavedFront& saved) {
+  opened_ = saved.handles_opened;
+  first_of_incarnation_ = saved.first_valid_handle;
+  first_of_directories_ = saved.first_directory_handle;
+}
+
+void KernelReferences::save(Filesystem& filesystem, SavedFront& saved) const {
+  for (const auto& [inode, known] : filesystem.inodes().known(root_))
+    saved.references.push_back({inode, known.formal_number, known.lookups, times_voided(inode)});
+  saved.inexact.assign(inexact_.begin(), inexact_.end());
+  for (const InodeRef& inode : filesystem.inodes().unlinked_inodes())
+    saved.unlinked.push_back(inode->address());
+}
+
+void KernelReferences::restore(const SavedFront& saved) {
+  for (const SavedFront::Reference& reference : saved.references) {
+    known_.emplace_hint(known_.end(), reference.inode, KnownInode{reference.formal_number, reference.lookups});
+    if (reference.voided != 0) voided_.emplace(reference.inode, reference.voided);
+  }
+  inexact_.insert(saved.inexact.begin(), saved.inexact.end());
+}
+
+void KernelCaches::save(SavedFront& saved) const {
+  saved.cached.reserve(known_.size());
+  for (const auto& [inode, known] : known_)
+    saved.cached.push_back({inode, *known});
+  for (const auto& [inode, file] : open_) {
+    const InodeRef known = context_.filesystem->inodes().find(inode);
+    saved.open_files.push_back({.inode = inode,
+                                .handles = file->handles(),
+                                .stamp = known ? known->stamp : 0,
+                                .stale_eof = file->size().stale_eof(),
+                                .resized_elsewhere = file->size().was_resized_elsewhere(),
+                                .continuation = file->lock().continuation(),
+                                .has_silent_drops = file->pages().has_silent_drops()});
+  }
+  leases_.save(saved);
+  links_.save(saved);
+  listings_.save(saved);
+}
+
+void KernelCaches::restore(const SavedFront& saved) {
+  for (const SavedFront::Cached& cached : saved.cached) {
+    const auto& known = known_[cached.inode] = std::make_shared<KnownToKernel>(cached.known);
+    known->file.reset();
+  }
+  for (const SavedFront::OpenFile& open : saved.open_files) {
+    const std::shared_ptr<CachedFile> file = add_handle(open.inode);
+    file->handles() = open.handles;
+    if (open.stale_eof) file->size().note_stale_eof(*open.stale_eof);
+    if (open.resized_elsewhere) file->size().note_resized_elsewhere();
+    file->lock().set_continuation(open.continuation);
+    if (open.has_silent_drops) file->pages().assume_silent_refills();
+  }
+  leases_.restore(saved);
+  links_.restore(saved);
+  listings_.restore(saved);
+}
+
+void DentryLeases::save(SavedFront& saved) const {
+  for (const auto& [address, directory] : directories_) {
+    if (directory.doubt != 0) saved.doubted_directories.push_back(address);
+    for (auto [name, lease] : directory.names) {
+      start_applied(lease);
+      SavedFront::Lease& one = saved.leases.emplace_back(address, name, lease.inode, lease.until);
+      for (const Reply& reply : lease.unapplied)
+        one.threads.push_back(reply.thread);
+    }
+  }
+}
+
+void DentryLeases::restore(const SavedFront& saved) {
+  for (const SavedFront::Lease& one : saved.leases) {
+    Lease& lease = directories_[one.directory].names[one.name];
+    lease = {.inode = one.inode, .number = ++numbers_, .until = one.until, .unapplied = {}};
+    for (const std::uint32_t thread : one.threads)
+      lease.unapplied.push_back(
+          applying_[thread] = {.thread = thread, .number = lease.number, .prepared = context_.executor.now()});
+  }
+  count_ = saved.leases.size();
+  for (const BlockNo directory : saved.doubted_directories)
+    directories_[directory].doubt = ++numbers_;
+}
+
+void LinkCounts::save(SavedFront& saved) const {
+  for (const auto& [inode, linked] : linked_)
+    saved.link_counts.push_back({inode, linked.told});
+  for (const Removal& removal : unapplied_)
+    saved.removals.push_back({removal.directory, removal.thread});
+}
+
+void LinkCounts::restore(const SavedFront& saved) {
+  for (const SavedFront::LinkCount& count : saved.link_counts)
+    linked_[count.inode] = {.told = count.told, .last_read = count.told};
+  for (const SavedFront::Removal& removal : saved.removals)
+    unapplied_.push_back({.directory = removal.directory, .thread = removal.thread, .number = ++removals_});
+}
+
+void Listings::save(SavedFront& saved) const {
+  for (const auto& [directory, listing] : listings_)
+    saved.listings.push_back({directory, listing.handle, listing.outdated, listing.complete});
+}
+
+void Listings::restore(const SavedFront& saved) {
+  for (const SavedFront::Listing& listing : saved.listings)
+    listings_[listing.directory] = {listing.handle, listing.outdated, listing.complete};
+}
+
+void LockRequests::save(SavedFront& saved) const {
+  for (const BlockNo inode : held_.files())
+    for (const FileLock& lock : held_.on(inode))
+      saved.locks.push_back({inode, lock});
+  for (const auto& [inode, handle, owner] : owners_.all())
+    saved.lock_owners.push_back({inode, handle, owner});
+}
+
+void LockRequests::restore(const SavedFront& saved) {
+  for (const SavedFront::Lock& lock : saved.locks)
+    held_.set(lock.inode, lock.lock);
+  for (const SavedFront::LockOwner& owner : saved.lock_owners)
+    owners_.add(owner.inode, owner.handle, owner.owner);
+}
+
+void SurvivingFiles::save(SavedFront& saved) const {
+  for (const auto& [inode, file] : files_)
+    for (const auto& [handle, flags] : file.flags)
+      saved.surviving_handles.push_back({inode, handle, flags, file.opener, file.identity.formal_number,
+                                         file.identity.stamp, file.identity.changed_at});
+}
+
+void FileRequests::save(SavedFront& saved) const {
+  for (const auto& [handle, failed] : failed_writes_)
+    saved.failed_writes.push_back({handle, failed.thread, failed.least_size});
+}
+
+void FileRequests::restore(const SavedFront& saved) {
+  for (const SavedFront::FailedWrite& failed : saved.failed_writes)
+    failed_writes_[failed.handle] = {.thread = failed.thread, .least_size = failed.least_size};
+}
+
+}  // namespace corral

@@ -1,0 +1,196 @@
+// The members of MountService that continue another process's mount: after an upgrade, or after a crash.
+#include <cstring>
+#include <thread>
+
+#include <nlohmann/json.hpp>
+#include <poll.h>
+#include <sys/wait.h>
+
+#include "base/host_names.h"
+#include "cluster/program_version.h"
+#include "mount/mount_service.h"
+
+namespace corral {
+
+namespace {
+constexpr Duration kExitPoll = std::chrono::milliseconds(5);
+/// For speed only. The other nodes recover a crashed one at once if they find its port closed, and else after the
+/// failure timeout. They try every 200 ms.
+constexpr Duration kPortStaysClosed = std::chrono::milliseconds(500);
+
+void reap_in_background(std::vector<pid_t> children) {
+  std::thread([children = std::move(children)] {
+    for (const pid_t child : children)
+      waitpid(child, nullptr, 0);
+  }).detach();
+}
+}  // namespace
+
+/// Errors end the mount. A lost incarnation is none: replace_lost_lives() then starts the next one.
+Task<Result<>> MountService::take_over() {
+  if (const Result<> adopted = adopt_connection(); !adopted) {
+    inheritance_->give_back(adopted.error());
+    co_return adopted;
+  }
+  life_ = new_life();
+  if (inheritance_->crash()) co_return restart();
+  SavedUpgrade& saved = *inheritance_->saved().upgrade;
+  FileDescriptor control = inheritance_->descriptor("control");
+  const Result<> resumed = co_await resume_incarnation(saved);
+  if (!resumed) inheritance_->give_back(resumed.error());
+  commit_takeover();
+  CO_TRY_VOID(resumed ? front_->resume() : front_->start());
+  console_.restore_events(saved.events);
+  report_upgrade(saved, resumed);
+  if (resumed) {
+    attach_life();
+    services_.attach(*life_);
+    serves_since_ = loop_.executor().now();
+  } else {
+    life_->lose(resumed.error());
+    inherits_loss_ = true;
+  }
+  co_return open_after_takeover(std::move(control));
+}
+
+Result<> MountService::adopt_connection() {
+  const SavedMount& saved = inheritance_->saved();
+  program_ = saved.program;
+  volume_ = saved.volume;
+  facts_ = saved.connection.volume;
+  clustered_ = facts_.shared;
+  kernel_mount_.restore(saved.kernel, mount_request(), inheritance_->descriptor("claim"));
+  guard_.watch(kernel_mount_.device_number());
+  std::optional<RequestsInFlight> in_flight;
+  std::optional<SharedTable> ledger;
+  if (supervisor_) {
+    TRY(in_flight, RequestsInFlight::open(inheritance_->descriptor("requests")));
+    TRY(ledger, SharedTable::open(inheritance_->descriptor("ledger")));
+    TRY(CrashReport report, CrashReport::open(inheritance_->descriptor("crash")));
+    crash_report_.emplace(std::move(report));
+  }
+  make_front(inheritance_->descriptor("fuse"), nullptr, std::move(in_flight), std::move(ledger));
+  const std::optional<Inheritance::Crash>& crash = inheritance_->crash();
+  front_->restore(crash ? front_->ledger().read(facts_.root, crash->restarts) : inheritance_->saved().upgrade->front);
+  maps_.restore(saved.maps, !crash, arguments_.directory, inheritance_->descriptor("in_use"));
+  if (crash) return {};
+  for (const SavedService& service : saved.upgrade->services)
+    TRY_VOID(services_.inherit(service, inheritance_->descriptor("service." + service.name)));
+  return {};
+}
+
+/// From here on the mount cannot be given back to the previous program.
+void MountService::commit_takeover() {
+  if (std::exchange(committed_, true)) return;
+  inheritance_->commit();
+  SavedMount& saved = inheritance_->saved();
+  if (saved.upgrade) reap_in_background(saved.upgrade->children);
+  if (crash_report_) crash_report_->start_recording();
+  if (const Result<> reached = front_->continue_connection(saved.connection, kernel_mount_.block_device()); !reached)
+    log_.error("{}: cannot start corral-probe: {}", arguments_.directory, reached.error().describe());
+  begin_lock_note();
+  if (clustered_ && !arguments_.local_locks) front_->watch_locked_files(lock_note_);
+}
+
+Task<Result<>> MountService::resume_incarnation(const SavedUpgrade& saved) {
+  Scope deadlines(loop_.executor());
+  deadlines.spawn(services_.keep_inherited_alive(*life_));
+  const FileDescriptor image = inheritance_->descriptor("image");
+  CO_TRY_VOID(co_await life_->resume({.node = saved.node ? &*saved.node : nullptr,
+                                      .device = {.image = image.get(), .nexus = saved.nexus},
+                                      .listener = inheritance_->descriptor("listener"),
+                                      .watchdog = inheritance_->descriptor("watchdog"),
+                                      .before_first_change = [this] { commit_takeover(); }}));
+  CO_TRY_VOID(check_same_volume());
+  // The mount has started to look for unlinked inodes, and must find the kernel's references when it next runs.
+  front_->inherit(life_->filesystem(), saved.front);
+  share_file_locks();
+  if (saved.node) CO_TRY_VOID(co_await claim_inherited_glocks(life_->filesystem(), *saved.node));
+  CO_TRY_VOID(co_await maps_.inherit(life_->filesystem()));
+  if (life_->loss()) co_return std::unexpected(life_->loss()->reason);
+  if (saved.node) life_->node()->end_handover();
+  co_return Result<>{};
+}
+
+void MountService::report_upgrade(const SavedUpgrade& saved, const Result<>& resumed) {
+  last_upgrade_ = {
+      .id = saved.id, .from = saved.version, .pause = loop_.executor().now() - saved.paused_at, .error = {}};
+  if (!inheritance_->refusal().empty())
+    last_upgrade_.error = "not upgraded: the new program has given the mount back: " + inheritance_->refusal();
+  if (!resumed)
+    last_upgrade_.error =
+        "the mount was interrupted during the upgrade, and open files fail with EIO: " + resumed.error().describe();
+  if (!last_upgrade_.error.empty()) return log_.warning("{}: {}", arguments_.directory, last_upgrade_.error);
+  tell_own_event("upgraded", fmt::format("from {} to {}, with a pause of {} ms", saved.version,
+                                         cluster::program_version("mount.corral"),
+                                         last_upgrade_.pause / std::chrono::milliseconds(1)));
+}
+
+void MountService::tell_own_event(const std::string& event, const std::string& detail) {
+  const std::string name = arguments_.node.name.empty() ? host_name().value_or("") : arguments_.node.name;
+  const nlohmann::json about{{"event", event}, {"node", name}, {"by", name}, {"detail", detail}};
+  const std::string text = about.dump(-1, ' ', true, nlohmann::json::error_handler_t::replace);
+  log_.info("event {}", text);
+  console_.tell_event(event, text);
+}
+
+Result<> MountService::open_after_takeover(FileDescriptor control) {
+  usable_ = true;
+  TRY_VOID(watch_signals());
+  unblock_mount_signals();
+  console_.open(kernel_mount_.device_number(), std::move(control));
+  if (!restart_) console_.open_metrics_endpoint();
+  update_supervisor();
+  if (!inherits_loss_) supervisor_.serving();
+  inheritance_.reset();
+  return {};
+}
+
+Result<> MountService::restart() {
+  const int signal = crash_report_->signal() != 0 ? crash_report_->signal() : inheritance_->crash()->signal;
+  const std::string backtrace = crash_report_->backtrace();
+  FileDescriptor control = inheritance_->descriptor("control");
+  restart_.emplace(Restart{.predecessor = inheritance_->descriptor("predecessor"), .begun = loop_.executor().now()});
+  commit_takeover();
+  const std::shared_ptr<const FuseDevice> fuse = fuse_device_.lock();
+  fuse->in_flight()->resend_or_fail(*fuse);
+  TRY_VOID(front_->start());
+  const std::string death = fmt::format("the mount process has died of signal {} ({})", signal, strsignal(signal));
+  tell_own_event("crashed", backtrace.empty() ? death
+                                              : fmt::format("{}; backtrace in {}: {}", death,
+                                                            cluster::program_version("mount.corral"), backtrace));
+  life_->lose(Error(EIO, death));
+  inherits_loss_ = true;
+  return open_after_takeover(std::move(control));
+}
+
+/// The kernel's caches go first, because the other nodes will soon change what they hold.
+Task<void> MountService::withdraw_inherited() {
+  Scope maps(loop_.executor());
+  maps.spawn(restart_ ? maps_.lose_after_crash() : maps_.lose());
+  if (restart_) {
+    front_->waiting_requests().set_predecessor_exiting(true);
+    co_await front_->withdraw_after_crash();
+    for (pollfd exited{restart_->predecessor.get(), POLLIN, 0}; exited.fd >= 0 && poll(&exited, 1, 0) == 0 && !ending_;)
+      co_await loop_.executor().sleep_for(kExitPoll);
+    front_->waiting_requests().set_predecessor_exiting(false);
+    restart_->exited = loop_.executor().now();
+    console_.open_metrics_endpoint();
+  } else {
+    co_await front_->withdraw_inherited();
+  }
+  co_await maps.join();
+}
+
+Task<void> MountService::keep_port_closed() {
+  if (restart_) co_await pause(restart_->exited + kPortStaysClosed - loop_.executor().now());
+}
+
+/// The crashed process has not recorded which dentries it has leased, so all leases must have expired.
+Task<void> MountService::outlast_leases_of_predecessor() {
+  if (!restart_) co_return;
+  co_await pause(restart_->begun + DentryLeases::kLongestLease - loop_.executor().now());
+  if (!ending_) front_->forget_evicted_inodes();
+}
+
+}  // namespace corral
