@@ -161,7 +161,7 @@ class Machine:
     as /dev/vda, /dev/vdb ... What it prints stands in console-N beside the initramfs, too. `parameters` are for the kernel.
     With `outside` it has qemu's user network, in which 10.0.2.2 is this host's loopback address."""
 
-    def __init__(self, kernel, initramfs, number=1, port=None, disks=(), parameters="", outside=False):
+    def __init__(self, kernel, initramfs, number=1, port=None, disks=(), parameters="", outside=False, cache="writeback"):
         if shutil.which("qemu-system-x86_64") is None:
             skip("there is no qemu-system-x86_64")
         # One processor: emulated ones do not always notice in time that the kernel changes its own code.
@@ -176,7 +176,7 @@ class Machine:
             command += ["-netdev", f"socket,id=net,mcast=239.77.0.1:{port},localaddr=127.0.0.1",
                         "-device", f"virtio-net-pci,netdev=net,mac=52:54:00:77:00:{number:02x}"]
         for disk in disks:
-            command += ["-drive", f"file={disk},format=raw,if=virtio,cache=writeback,discard=unmap"]
+            command += ["-drive", f"file={disk},format=raw,if=virtio,cache={cache},discard=unmap"]
         self.console = os.path.join(os.path.dirname(initramfs), f"console-{number}")
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
                                         stderr=subprocess.STDOUT)

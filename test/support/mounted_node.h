@@ -35,8 +35,12 @@ class MountedNode {
   };
 
   MountedNode(World world, std::uint64_t seed, SimulatedDeviceOptions options, LogSink* sink = nullptr)
-      : way_to_disk(
-            std::make_shared<SimulatedDevice>(world.executor, world.disk, seed, std::move(options), &world.node)),
+      : MountedNode(
+            world, std::make_shared<SimulatedDevice>(world.executor, world.disk, seed, std::move(options), &world.node),
+            sink) {}
+  /// After an upgrade, the next process has the same I_T nexus.
+  MountedNode(World world, std::shared_ptr<SimulatedDevice> nexus, LogSink* sink = nullptr)
+      : way_to_disk(std::move(nexus)),
         device(*way_to_disk),
         devices(world.node, device),
         links(world.node, world.network, world.ends),
@@ -57,8 +61,9 @@ class MountedNode {
   /// The filesystem is written and its journal clean; the node is about to leave.
   std::function<void()> on_unmounted;
 
-  /// Joins the cluster and mounts.
-  Task<Result<>> start(std::string name, std::uint32_t journals, MountOptions options, Random random) {
+  /// Joins the cluster, or continues a saved incarnation, and mounts.
+  Task<Result<>> start(std::string name, std::uint32_t journals, MountOptions options, Random random,
+                       const SavedNode* saved = nullptr) {
     CO_TRY(VolumeReader volume, co_await VolumeReader::open(devices.area));
     CO_TRY(cluster::ClusterArea area, co_await cluster::ClusterArea::find(volume));
     CO_TRY(cluster::Header header, co_await area.read_header());
@@ -71,7 +76,7 @@ class MountedNode {
     node = std::make_unique<ClusterNode>(
         ClusterNode::Environment{world_.node, devices.volume, devices.writes, links, *fencer, sink_}, area, header,
         about, random.split());
-    CO_TRY_VOID(co_await node->join());
+    CO_TRY_VOID(co_await (saved != nullptr ? node->resume(*saved) : node->join()));
     if (watch_locks) lock_space = watch_locks(node->lock_space());
     Filesystem::Environment environment{.executor = world_.node,
                                         .device = devices.writes,

@@ -195,7 +195,8 @@ void SimulatedNetwork::learn_broken(NodeId at, NodeId peer, std::uint64_t connec
 void SimulatedNetwork::tell_if_refused(NodeId at, Member gone) {
   End* end = end_of(at);
   const bool reaches_host = !silent_.contains(gone.node) && !cut_between(at, gone.node) && !cut_between(gone.node, at);
-  const bool listens = end_of(gone.node) != nullptr && !refusing_.contains(gone.node) && !refusing_.contains(at);
+  const bool is_open = end_of(gone.node) != nullptr || listening.contains(gone.node);
+  const bool listens = is_open && !refusing_.contains(gone.node) && !refusing_.contains(at);
   if (end == nullptr || listens || !reaches_host) return;
   end->tell_users([gone](LinkUser& user) { user.refused(gone); });
 }

@@ -68,6 +68,8 @@ class SimulatedNetwork {
   /// other is told a latency later.
   void break_connection(NodeId a, NodeId b);
 
+  /// The nodes whose ports stay open between two processes, as in an upgrade.
+  std::set<NodeId> listening;
   /// Called when an end has learnt that its connection to a peer broke: (the end, the peer).
   std::function<void(Member, Member)> on_disconnect;
   /// Called for every message as it is delivered.

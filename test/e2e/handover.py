@@ -1,0 +1,389 @@
+#!/usr/bin/env python3
+"""A mount that outlives its process: `corral upgrade`, and a crash with `-o oncrash=restart`."""
+
+import contextlib
+import ctypes
+import errno
+import json
+import mmap
+import os
+import resource
+import shutil
+import signal
+import socket
+import stat
+import sys
+import threading
+from collections.abc import Iterator
+from typing import Any
+
+import support
+from cluster import ClusterTest, LunTest, Node, events_of, read, status, write
+from lock_stories import User
+from service_support import ServiceTest
+from support import run, tool, wait_until
+
+PIDFD_GETFD = 438
+STATE_MAGIC = b"corral handover state "
+
+
+def process_of(root: str) -> int:
+    """The process that serves a mount, or 0 while none answers."""
+    done = run(tool("corral"), "status", "--local", "--json", root, check=False)
+    with contextlib.suppress(KeyError, TypeError, ValueError):
+        return int(json.loads(done.stdout)["mount"]["pid"])
+    return 0
+
+
+def upgrade(root: str, *arguments: str) -> dict:
+    return dict(json.loads(run(tool("corral"), "upgrade", "--json", *arguments, root).stdout))
+
+
+def works(directory: str) -> bool:
+    with contextlib.suppress(OSError):
+        write(os.path.join(directory, "probe"), b"probe", sync=True)
+        return True
+    return False
+
+
+def crash(node: Node, how: int = signal.SIGKILL) -> None:
+    """Kills the serving process, and waits until its successor serves."""
+    old = process_of(node.root)
+    assert node.process is not None and old not in (0, node.process.pid), node.said()
+    os.kill(old, how)
+    try:
+        wait_until(lambda: process_of(node.root) not in (0, old) and works(node.root), "the mount is back", 90)
+    except AssertionError as error:
+        raise AssertionError(f"{error}\n{node.said()[-4000:]}") from None
+
+
+@contextlib.contextmanager
+def counting(paths: list[str]) -> Iterator[None]:
+    """Appends numbered lines through each path, all to one file. No call may fail, and no line may be lost."""
+    stop = threading.Event()
+    written: dict[int, int] = {}
+
+    def append(who: int) -> None:
+        count = 0
+        with open(paths[who], "ab", buffering=0) as file:
+            while not stop.is_set() or count == 0:
+                file.write(b"%d %d\n" % (who, count))
+                write(f"{paths[who]}.{who}", b"%d" % count)
+                os.rename(f"{paths[who]}.{who}", f"{paths[who]}.last")
+                count += 1
+        written[who] = count
+
+    threads = [threading.Thread(target=append, args=(who,)) for who in range(len(paths))]
+    for thread in threads:
+        thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        for thread in threads:
+            thread.join()
+    lines = [line.split() for line in read(paths[0]).splitlines()]
+    for who in range(len(paths)):
+        assert [int(count) for name, count in lines if int(name) == who] == list(range(written[who]))
+
+
+class Upgrades(ClusterTest):
+    def test_upgrade_keeps_handles_mappings_and_locks(self):
+        one, two, three = self.mount_all()
+        write(one.path("file"), b"a" * 8192)
+        write(one.path("unlinked"), b"still here")
+        os.mkdir(one.path("directory"))
+        with contextlib.ExitStack() as files:
+            file = files.enter_context(open(one.path("file"), "r+b", buffering=0))
+            unlinked = files.enter_context(open(one.path("unlinked"), "rb", buffering=0))
+            mapped = files.enter_context(mmap.mmap(file.fileno(), 8192))
+            directory = os.open(one.path("directory"), os.O_RDONLY)
+            files.callback(os.close, directory)
+            os.unlink(two.path("unlinked"))
+            write(one.path("lock"), b"")
+            holder, remote, local = (User(self, node.path("lock")) for node in (one, two, one))
+            for user in (holder, remote, local):
+                user.answer()
+            self.assertEqual(holder.ask("set process write 0 10"), "ok")
+            self.assertEqual(holder.ask("flock exclusive"), "ok")
+            remote.begin("wait process write 0 5")
+            local.begin("wait process write 5 5")
+            self.assertTrue(remote.waits() and local.waits())
+            mapped[:2] = b"mm"
+            nodes = status(two.root)[1]["cluster"]["nodes"]
+
+            for node in (one, one, two, three):
+                upgrade(node.root)
+
+            self.assertEqual([node["incarnation"] for node in status(two.root)[1]["cluster"]["nodes"]],
+                             [node["incarnation"] for node in nodes])
+            self.assertEqual(process_of(one.root), one.process.pid)
+            self.assertIn(("upgraded", one.name), events_of(one))
+            self.assertEqual(read(two.path("file"))[:3], b"mma")
+            with open(three.path("file"), "r+b") as other:
+                other.write(b"three")
+            self.assertEqual(mapped[:5], b"three")
+            self.assertEqual(os.pwrite(file.fileno(), b"one", 0), 3)
+            self.assertEqual(read(two.path("file"))[:5], b"oneee")
+            self.assertEqual(unlinked.read(), b"still here")
+            write(two.path("directory", "new"), b"")
+            self.assertEqual(os.listdir(directory), ["new"])
+            third = User(self, three.path("lock"))
+            third.answer()
+            self.assertEqual(third.ask("flock shared now"), "EAGAIN")
+            self.assertEqual(third.ask("set process read 9 1"), "EAGAIN")
+            self.assertTrue(remote.waits() and local.waits())
+            holder.process.kill()
+            self.assertEqual((remote.answer(), local.answer()), ("ok", "ok"))
+            self.assertEqual(third.ask("flock shared"), "ok")
+            for user in (holder, remote, local, third):
+                user.end()
+        self.umount_all()
+
+    def test_upgrades_under_load(self):
+        nodes = self.mount_all()
+        with counting([node.path("log") for node in nodes]):
+            for turn in range(12):
+                upgrade(nodes[turn % len(nodes)].root)
+        for node in nodes:
+            self.assertNotIn("recovered node", node.said())
+        self.umount_all()
+
+
+class Crashes(ClusterTest):
+    options: Any = ("oncrash=restart",)
+
+    def test_crash_keeps_mount_points_and_readers(self):
+        one, two, _ = self.mount_all()
+        os.mkdir(one.path("directory"))
+        write(one.path("directory", "read"), b"before", sync=True)
+        write(one.path("written"), b"synced", sync=True)
+        bound = os.path.join(self.folder, "bound")
+        os.mkdir(bound)
+        run("mount", "--bind", one.path("directory"), bound)
+        self.addCleanup(run, "umount", "-l", bound, check=False)
+        reader = os.open(os.path.join(bound, "read"), os.O_RDONLY)
+        writer = os.open(one.path("written"), os.O_RDWR)
+        self.assertEqual(os.pread(reader, 10, 0), b"before")
+
+        for turn in range(2):
+            crash(one)
+            write(two.path("directory", "read"), b"after %d" % turn)
+            self.assertEqual(os.pread(reader, 10, 0), b"after %d" % turn)
+            self.assertEqual(read(os.path.join(bound, "read")), b"after %d" % turn)
+
+        self.assertTrue(works(bound))
+        self.assertEqual(read(one.path("written")), b"synced")
+        with self.assertRaises(OSError) as refused:
+            os.pwrite(writer, b"late", 0)
+        self.assertEqual(refused.exception.errno, errno.EIO)
+        self.assertIn(("crashed", one.name), events_of(one))
+        os.close(reader)
+        with contextlib.suppress(OSError):  # it is closed nevertheless
+            os.close(writer)
+        run("umount", bound)
+        self.umount_all()
+        self.assertEqual(one.process.returncode, 0)
+
+
+class UpgradeLimits(ClusterTest):
+    def patched_program(self, old: bytes, new: bytes) -> str:
+        contents = read(tool("mount.corral"))
+        self.assertIn(old, contents)
+        path = os.path.join(self.folder, "mount.corral")
+        write(path, contents.replace(old, new))
+        os.chmod(path, 0o755)
+        return path
+
+    def test_a_program_that_cannot_take_over_is_refused(self):
+        one, two, _ = self.mount_all()
+        garbage = os.path.join(self.folder, "garbage")
+        write(garbage, os.urandom(4096))
+        os.chmod(garbage, 0o755)
+        unable = self.patched_program(STATE_MAGIC, STATE_MAGIC.upper())
+        with counting([one.path("log"), two.path("log")]):
+            for program in ("/nonexistent", "/bin/true", "/bin/false", self.folder, garbage, unable):
+                done = run(tool("corral"), "upgrade", "--program", program, one.root, check=False)
+                self.assertEqual(done.returncode, 8, program)
+                self.assertIn("not upgraded", done.stderr)
+            self.assertIn("has given the mount back", done.stderr)
+            self.assertTrue(os.path.samefile(f"/proc/{one.process.pid}/exe", tool("mount.corral")))
+            upgrade(one.root)
+        self.umount_all()
+
+    def test_ten_thousand_open_files(self):
+        one, two, _ = self.mount_all()
+        resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+        files = [os.open(one.path(str(number)), os.O_RDWR | os.O_CREAT) for number in range(10000)]
+        for number, file in enumerate(files):
+            os.write(file, b"%d" % number)
+        print("pause:", upgrade(one.root)["pause_ms"], "ms", file=sys.stderr)
+        write(two.path("9999"), b"changed")
+        for number, file in enumerate(files):
+            self.assertEqual(os.pread(file, 10, 0), b"changed" if number == 9999 else b"%d" % number)
+            os.close(file)
+        self.umount_all()
+
+    def test_a_frozen_volume_is_not_upgraded(self):
+        one, _, _ = self.mount_all()
+        run(tool("corral"), "freeze", one.root)
+        done = run(tool("corral"), "upgrade", one.root, check=False)
+        run(tool("corral"), "thaw", one.root)
+        self.assertEqual(done.returncode, 8)
+        self.assertIn("frozen", done.stderr)
+        self.assertTrue(works(one.root))
+        self.umount_all()
+
+
+class UpgradeAlone(support.MountedTest):
+    def test_single_node_mount(self):
+        self.write("unlinked", b"still here")
+        with open(self.path("unlinked"), "rb") as unlinked, counting([self.path("log")]):
+            os.unlink(self.path("unlinked"))
+            for _ in range(3):
+                upgrade(self.path())
+            self.assertEqual(unlinked.read(), b"still here")
+
+
+class CrashRules(ClusterTest):
+    options: Any = ("oncrash=restart",)
+
+    def test_a_fault_is_reported_with_its_backtrace(self):
+        one, _, _ = self.mount_all()
+        upgrade(one.root)
+        crash(one, signal.SIGSEGV)
+        self.assertRegex(one.said(), r'signal 11 .*backtrace.*0x[0-9a-f]+.*"event":"crashed"')
+        upgrade(one.root)
+        self.umount_all()
+
+    def test_a_successor_answers_while_its_predecessor_has_the_control_socket(self):
+        """A crashed process has its descriptors until its last thread has exited. A copy stands in for that."""
+        one, _, _ = self.mount_all()
+        process = os.pidfd_open(process_of(one.root))
+        self.addCleanup(os.close, process)
+        copies = [ctypes.CDLL(None).syscall(PIDFD_GETFD, process, number, 0) for number in range(64)]
+        for copy in filter(lambda copy: copy >= 0, copies):
+            is_socket = stat.S_ISSOCK(os.fstat(copy).st_mode)
+            with socket.socket(fileno=os.dup(copy)) if is_socket else contextlib.nullcontext() as found:
+                if found is not None and str(found.getsockname()).endswith((".sock", ".sock.new")):
+                    self.addCleanup(os.close, copy)
+                else:
+                    os.close(copy)
+        crash(one)
+        self.umount_all()
+
+    def test_lock_holders_are_killed(self):
+        self.options += ("lockholders=kill",)
+        one, two, _ = self.mount_all()
+        write(one.path("lock"), b"")
+        holder, waiter = (User(self, node.path("lock")) for node in (one, two))
+        for user in (holder, waiter):
+            user.answer()
+        self.assertEqual(holder.ask("flock exclusive"), "ok")
+        waiter.begin("flock exclusive")
+        self.assertTrue(waiter.waits())
+        crash(one)
+        self.assertEqual(waiter.answer(), "ok")
+        self.assertEqual(holder.process.wait(60), -signal.SIGKILL)
+        waiter.end()
+        self.umount_all()
+
+    def test_no_append_is_repeated_and_none_that_was_synced_is_lost(self):
+        one, two, _ = self.mount_all()
+        stop = threading.Event()
+        synced = []
+
+        def append() -> None:
+            number = 0
+            while not stop.is_set():
+                number += 1
+                with contextlib.suppress(OSError), open(one.path("log"), "ab", buffering=0) as file:
+                    file.write(b"%d\n" % number)
+                    os.fsync(file.fileno())
+                    synced.append(number)
+
+        thread = threading.Thread(target=append)
+        thread.start()
+        try:
+            for _ in range(3):
+                before = len(synced)
+                wait_until(lambda before=before: len(synced) > before + 20, "appends", 60)
+                crash(one)
+        finally:
+            stop.set()
+            thread.join()
+        found = [int(line) for line in read(two.path("log")).split()]
+        self.assertEqual(found, sorted(set(found)))
+        self.assertLessEqual(set(synced), set(found))
+        self.umount_all()
+
+    def test_killing_the_first_process_ends_the_mount(self):
+        one, two, _ = self.mount_all()
+        server = process_of(one.root)
+        one.process.kill()
+        one.process.wait()
+        wait_until(lambda: not os.path.exists(f"/proc/{server}/fd/0"), "the serving process exits")
+        with self.assertRaises(OSError) as refused:
+            write(one.path("file"), b"")
+        self.assertIn(refused.exception.errno, (errno.ENOTCONN, errno.ECONNABORTED))
+        run("umount", "-l", one.root)
+        self.wait_for_recovery(*self.nodes[1:])
+        two.process.terminate()
+        self.assertEqual(two.process.wait(60), 0)
+        self.umount_all()
+
+    def test_repeated_crashes_end_the_mount(self):
+        one, _, _ = self.mount_all()
+        old = 0
+        for _ in range(5):
+            wait_until(lambda old=old: process_of(one.root) not in (0, old), "a successor answers", 60)
+            old = process_of(one.root)
+            os.kill(old, signal.SIGABRT)
+        self.assertEqual(one.process.wait(60), 32)
+        self.assertIn("crashes in a row", one.said())
+        run("umount", "-l", one.root)
+        self.wait_for_recovery(*self.nodes[1:])
+        self.umount_all()
+
+
+class WithServices(ServiceTest):
+    options: Any = ("services", "oncrash=restart")
+
+    def ticks(self, node):
+        return self.service(node, "logs", "-n", "1000", "app").stdout.count("tick")
+
+    def test_a_service_outlasts_upgrades_and_restarts_after_a_crash(self):
+        one, _, _ = self.mount_all()
+        self.service(one, "add", "app", "-c", self.command("(while echo tick; do sleep .1; done) 9>&- & :"))
+        self.wait_for(one, state="running")
+        wait_until(self.starts, "the service starts")
+        [host] = self.starts()
+        for node in (*self.nodes, host):
+            upgrade(node.root)
+        # Its guard stops it if the new process does not renew its deadline.
+        before = self.ticks(host)
+        wait_until(lambda: self.ticks(host) > before + 50, "the service runs on")
+        self.runs_on(host)
+        self.assertEqual(self.starts(), [host])
+        crash(host)
+        wait_until(lambda: len(self.starts()) == 2, "the service starts again", 60)
+        host = self.starts()[-1]
+        upgrade(host.root)
+        self.service(one, "stop", "app")
+        wait_until(lambda: not self.runs(), "the service stops", 60)
+        self.umount_all()
+
+
+class UpgradeOnLun(Upgrades, LunTest):
+    pass
+
+
+class CrashOnLun(Crashes, LunTest):
+    pass
+
+
+if __name__ == "__main__":
+    if shutil.which("tgtd") is None:
+        print("SKIPPED: there is no tgtd (package tgt)")
+        sys.exit(support.SKIPPED)
+    support.main()
