@@ -299,6 +299,8 @@ Task<void> Front::withdraw_inherited() {
   context_.caches.cut_off();
   for (const BlockNo inode : context_.caches.open_files())
     context_.references.make_obsolete(inode);
+  // Queued READs have locked their pages, which the invalidation must leave out.
+  context_.caches.context().receive_requests();
   co_await context_.caches.drop_all();
   co_await context_.caches.detach();
 }

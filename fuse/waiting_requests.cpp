@@ -14,6 +14,8 @@ constexpr Duration kBetweenLooks = std::chrono::milliseconds(100);
 constexpr Duration kLongestBlocking = std::chrono::seconds(10);
 /// These timers end waits with an error.
 constexpr Duration kLongestRestart = std::chrono::seconds(30);
+/// A READ that blocks the invalidation fails alone, before all waiting requests would.
+constexpr Duration kLongestBlockingRead = std::chrono::seconds(3);
 constexpr Duration kLongestExit = std::chrono::milliseconds(500);
 
 bool changes_nothing(std::uint32_t opcode) {
@@ -83,6 +85,7 @@ void WaitingRequests::add(Message request) {
       Waiting& read = waiting_.back();
       read.file = context_.caches.file(inode);
       read.fill.range = context_.caches.context().pages_of(in.offset, in.size);
+      read.fill.awaits_since = context_.executor.now();
       read.file->pages().add_fill(read.fill);
     }
   }
@@ -108,6 +111,12 @@ std::vector<Message> WaitingRequests::take_all() {
 }
 
 bool WaitingRequests::is_in_vain(const Waiting& waiting) const {
+  if (waiting.file && waiting.file->pages().blocks_eviction(waiting.fill)) {
+    // Only read-ahead asks for several pages, and the kernel hides its failure.
+    const bool is_read_ahead = waiting.fill.range.end - waiting.fill.range.begin > context_.caches.context().page_bytes;
+    const Duration limit = is_read_ahead ? kBetweenLooks : kLongestBlockingRead;
+    if (context_.executor.now() - waiting.fill.awaits_since > limit) return true;
+  }
   const bool may_block_exit =
       predecessor_exiting_since_ && context_.executor.now() > *predecessor_exiting_since_ + kLongestExit;
   if (!survives(waiting.inode) && (!is_restarting() || may_block_exit)) return true;
@@ -149,7 +158,7 @@ Task<void> WaitingRequests::watch() {
     const bool all = blocks_next_incarnation();
     waiting_.remove_if([this, all](const Waiting& waiting) {
       if (!all && !is_in_vain(waiting)) return false;
-      if (survives(waiting.inode))
+      if (survives(waiting.inode) && !waiting.file)
         context_.log.warning("inode {}: a {} request cannot wait any longer, and fails with EIO", waiting.inode.value,
                              protocol::opcode_name(waiting.request.header().opcode));
       context_.channel.answer(waiting.request, EIO, {}, true);

@@ -15,6 +15,7 @@ import stat
 import sys
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import support
@@ -261,15 +262,35 @@ class CrashRules(ClusterTest):
         one, _, _ = self.mount_all()
         process = os.pidfd_open(process_of(one.root))
         self.addCleanup(os.close, process)
-        copies = [ctypes.CDLL(None).syscall(PIDFD_GETFD, process, number, 0) for number in range(64)]
-        for copy in filter(lambda copy: copy >= 0, copies):
-            is_socket = stat.S_ISSOCK(os.fstat(copy).st_mode)
-            with socket.socket(fileno=os.dup(copy)) if is_socket else contextlib.nullcontext() as found:
-                if found is not None and str(found.getsockname()).endswith((".sock", ".sock.new")):
-                    self.addCleanup(os.close, copy)
+        kept = 0
+        for number in range(64):
+            copy = ctypes.CDLL(None).syscall(PIDFD_GETFD, process, number, 0)
+            if copy >= 0 and stat.S_ISSOCK(os.fstat(copy).st_mode):
+                found = socket.socket(fileno=copy)
+                self.addCleanup(found.close)
+                if ".sock" in str(found.getsockname()):
+                    kept += 1
                 else:
-                    os.close(copy)
+                    found.close()
+            elif copy >= 0:
+                os.close(copy)
+        self.assertGreater(kept, 0)
         crash(one)
+        self.umount_all()
+
+    def test_a_reader_that_waits_for_pages_continues(self):
+        one, _, _ = self.mount_all()
+        write(one.path("large"), b"x" * (16 << 20), sync=True)
+        with open(one.path("large"), "rb", buffering=0) as file, ThreadPoolExecutor() as threads:
+            self.assertEqual(file.read(4096), b"x" * 4096)
+            server = process_of(one.root)
+            os.posix_fadvise(file.fileno(), 8 << 20, 0, os.POSIX_FADV_DONTNEED)
+            os.kill(server, signal.SIGSTOP)
+            os.posix_fadvise(file.fileno(), 8 << 20, 4096, os.POSIX_FADV_WILLNEED)
+            reading = threads.submit(os.pread, file.fileno(), 1 << 20, 12 << 20)
+            os.kill(server, signal.SIGKILL)
+            self.assertEqual(reading.result(90), b"x" * (1 << 20))
+            self.assertEqual(os.pread(file.fileno(), 4096, 8 << 20), b"x" * 4096)
         self.umount_all()
 
     def test_lock_holders_are_killed(self):
