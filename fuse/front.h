@@ -137,8 +137,6 @@ class Front {
   Task<void> withdraw_inherited();
   /// The same, but requests wait for attach(), and files that are only read stay usable.
   Task<void> withdraw_after_crash();
-  /// After a crash, before attach(): the crashed process may have read a FORGET and not recorded it.
-  void forget_evicted_inodes();
 
   const FrontCounters& counters() const { return context_.counters; }
   const std::array<LatencyHistogram, protocol::kOpcodes>& latencies() const { return latencies_.of; }

@@ -53,11 +53,4 @@ Task<void> Front::withdraw_after_crash() {
   co_await withdraw_inherited();
 }
 
-void Front::forget_evicted_inodes() {
-  context_.references.forget_unless(
-      [this](BlockNo inode) { return context_.channel.invalidate_attributes(context_.numbers.to_node(inode)); });
-  // Their FORGETs must not be subtracted from later lookups.
-  context_.caches.context().receive_requests();
-}
-
 }  // namespace corral

@@ -1,6 +1,7 @@
 #include "fuse/ledger.h"
 
 #include <algorithm>
+#include <cstring>
 #include <map>
 
 #include <fcntl.h>
@@ -12,7 +13,15 @@ namespace corral {
 
 namespace {
 /// The first word of a key.
-enum Record : std::uint64_t { kInodeRecord = 1, kHandleRecord, kListingRecord, kLockRecord, kLockOwnerRecord };
+enum Record : std::uint64_t {
+  kInodeRecord = 1,
+  kHandleRecord,
+  kListingRecord,
+  kLockRecord,
+  kLockOwnerRecord,
+  kLeaseRecord,
+  kNameRecord
+};
 /// The words of an inode's value.
 enum InodeWord : std::size_t { kFormalNumber, kLookups, kMode, kVoided, kWasOpened };
 /// In a lock's key, in place of its first byte.
@@ -56,6 +65,9 @@ void Ledger::use(SharedTable table) {
   table_ = std::move(table);
   table_->for_each([this](const SharedTable::Key& key, const SharedTable::Value&) {
     if (key[0] == kLockRecord) locks_.insert(key);
+    if (key[0] != kLeaseRecord && key[0] != kNameRecord) return;
+    std::uint64_t& records = lease_records_[static_cast<std::uint32_t>(key[1])];
+    records = std::max(records, key[2] + 1);
   });
 }
 
@@ -149,6 +161,36 @@ void Ledger::note_lock_owner(BlockNo inode, std::uint64_t handle, std::uint64_t 
     table_->put(key, {});
 }
 
+/// The name is written first and erased last, so a lease on record always has its name.
+void Ledger::note_lease(std::uint32_t thread, BlockNo directory, std::string_view name, BlockNo inode) {
+  if (!table_) return;
+  std::uint64_t& records = lease_records_[thread];
+  const std::uint64_t first = records;
+  for (std::size_t done = 0; done < name.size(); done += sizeof(SharedTable::Value)) {
+    SharedTable::Value part{};
+    std::memcpy(part.data(), name.data() + done, std::min(sizeof(part), name.size() - done));
+    table_->put({kNameRecord, thread, records++}, part);
+  }
+  table_->put({kLeaseRecord, thread, first}, {directory.value, inode.value, name.size()});
+}
+
+void Ledger::drop_leases(std::uint32_t thread) {
+  const auto records = lease_records_.extract(thread);
+  for (std::uint64_t index = 0; records && index < records.mapped(); ++index) {
+    table_->erase({kLeaseRecord, thread, index});
+    table_->erase({kNameRecord, thread, index});
+  }
+}
+
+std::string Ledger::read_name(SharedTable::Key lease, std::size_t length) const {
+  std::string name;
+  for (lease[0] = kNameRecord; name.size() < length; ++lease[2]) {
+    const SharedTable::Value part = table_->find(lease).value_or(SharedTable::Value{});
+    name.append(reinterpret_cast<const char*>(part.data()), std::min(sizeof(part), length - name.size()));
+  }
+  return name;
+}
+
 SavedFront Ledger::read(BlockNo root, std::uint64_t restarts) const {
   SavedFront saved;
   saved.incarnations = restarts;
@@ -165,6 +207,10 @@ SavedFront Ledger::read(BlockNo root, std::uint64_t restarts) const {
     if (key[0] == kInodeRecord) read_inode(inode, value, saved);
     if (key[0] == kListingRecord) listing_handles[inode] = key[2];
     if (key[0] == kLockOwnerRecord) saved.lock_owners.push_back({inode, key[2], key[3]});
+    if (key[0] == kLeaseRecord) {
+      const auto thread = static_cast<std::uint32_t>(key[1]);
+      saved.leases.push_back({BlockNo(value[0]), read_name(key, value[2]), BlockNo(value[1]), {}, {thread}});
+    }
     if (key[0] == kHandleRecord) {
       ++open[inode];
       saved.surviving_handles.push_back(

@@ -1,5 +1,6 @@
 /// Records in shared memory what a successor must know if this process crashes (mount option oncrash=restart): the
-/// inodes that the kernel refers to, the open files, and the file locks. docs/SPEC.md has the records.
+/// inodes that the kernel refers to, the open files, the file locks, and the dentry leases that may not have started.
+/// docs/SPEC.md has the records.
 ///
 /// A record is written before the reply that it describes. After a crash the kernel may therefore have less than the
 /// ledger says, but never more. A ledger without a table records nothing.
@@ -8,6 +9,9 @@
 #include <cstdint>
 #include <optional>
 #include <set>
+#include <string>
+#include <string_view>
+#include <unordered_map>
 #include <vector>
 
 #include "base/clock.h"
@@ -53,14 +57,21 @@ class Ledger {
   void note_locks(BlockNo inode, const FileLock& change, const std::optional<std::vector<FileLock>>& held);
   void note_lock_owner(BlockNo inode, std::uint64_t handle, std::uint64_t owner, bool present);
 
+  /// The thread gets a dentry lease, which starts when it applies the reply. `inode` is 0 for a negative dentry.
+  void note_lease(std::uint32_t thread, BlockNo directory, std::string_view name, BlockNo inode);
+  /// The thread has applied its replies.
+  void drop_leases(std::uint32_t thread);
+
   /// The state after a crash. `restarts` counts the crashes so far, and keeps the handles of all processes apart.
   SavedFront read(BlockNo root, std::uint64_t restarts) const;
 
  private:
   void change_inode(BlockNo inode, std::size_t word, std::uint64_t value);
+  std::string read_name(SharedTable::Key lease, std::size_t length) const;
 
   std::optional<SharedTable> table_;
-  std::set<SharedTable::Key> locks_;  ///< in order, to find those of a file or an owner
+  std::unordered_map<std::uint32_t, std::uint64_t> lease_records_;  ///< by thread, one more than its highest index
+  std::set<SharedTable::Key> locks_;                                ///< in order, to find those of a file or an owner
 };
 
 }  // namespace corral

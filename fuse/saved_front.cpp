@@ -128,11 +128,16 @@ void DentryLeases::save(SavedFront& saved) const {
 
 void DentryLeases::restore(const SavedFront& saved) {
   for (const SavedFront::Lease& one : saved.leases) {
-    Lease& lease = directories_[one.directory].names[one.name];
-    lease = {.inode = one.inode, .number = ++numbers_, .until = one.until, .unapplied = {}};
-    for (const std::uint32_t thread : one.threads)
-      lease.unapplied.push_back(
-          applying_[thread] = {.thread = thread, .number = lease.number, .prepared = context_.executor.now()});
+    // The ledger may have a name once for each thread, and several names for one thread.
+    const auto [place, is_new] = directories_[one.directory].names.try_emplace(one.name);
+    Lease& lease = place->second;
+    lease.inode = is_new || lease.inode == one.inode ? one.inode : kObsolete;
+    lease.number = ++numbers_;
+    lease.until = one.until;
+    for (const std::uint32_t thread : one.threads) {
+      const Reply reply{.thread = thread, .number = lease.number, .prepared = context_.executor.now()};
+      lease.unapplied.push_back(applying_.try_emplace(thread, reply).first->second);
+    }
   }
   count_ = saved.leases.size();
   for (const BlockNo directory : saved.doubted_directories)

@@ -18,11 +18,13 @@ namespace corral {
 
 struct CacheContext {
   CacheContext(Executor& the_executor, Channel& the_channel, KernelControl& the_control,
-               KernelReferences& the_references, Filesystem* the_filesystem, const VolumeFacts& volume)
+               KernelReferences& the_references, Ledger& the_ledger, Filesystem* the_filesystem,
+               const VolumeFacts& volume)
       : executor(the_executor),
         channel(the_channel),
         control(the_control),
         references(the_references),
+        ledger(the_ledger),
         filesystem(the_filesystem),
         numbers(volume.root),
         shared(volume.shared),
@@ -55,6 +57,7 @@ struct CacheContext {
   Channel& channel;
   KernelControl& control;
   KernelReferences& references;
+  Ledger& ledger;
   Filesystem* filesystem;  ///< null between two incarnations
   const NodeNumbers numbers;
   const bool shared;  ///< a cluster mount

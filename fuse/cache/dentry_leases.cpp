@@ -18,8 +18,6 @@ constexpr Duration kContention = std::chrono::seconds(1);
 constexpr Duration kLeastWait = std::chrono::milliseconds(10);
 /// At about 160 bytes each, leases take at most a twelfth of cache=.
 constexpr std::size_t kCacheBytesPerLease = 2048;
-/// No inode has this number.
-constexpr BlockNo kObsolete{~std::uint64_t{0}};
 }  // namespace
 
 DentryLeases::DentryLeases(CacheContext& context)
@@ -44,11 +42,13 @@ std::uint64_t DentryLeases::grant(BlockNo directory, std::string_view name, Bloc
   lease.inode = inode;
   lease.number = ++numbers_;
   lease.unapplied.push_back(applying_[thread] = {.thread = thread, .number = lease.number, .prepared = now});
+  context_.ledger.note_lease(thread, directory, name, inode);
   return kLease.count();
 }
 
 void DentryLeases::heard_from(std::uint32_t thread) {
   const auto proved = applying_.extract(thread);
+  context_.ledger.drop_leases(thread);
   if (proved && context_.executor.now() > proved.mapped().prepared + kPromptProof)
     applied_late_.insert(proved.mapped().number);
 }
@@ -71,6 +71,7 @@ void DentryLeases::forget_exited_threads() {
   std::erase_if(applying_, [this](const auto& entry) {
     if (!context_.control.has_exited(entry.first)) return false;
     applied_late_.insert(entry.second.number);
+    context_.ledger.drop_leases(entry.first);
     return true;
   });
 }
@@ -102,12 +103,19 @@ DentryLeases::Names::node_type DentryLeases::take(BlockNo directory, std::string
   return found != names.end() ? names.extract(found) : Names::node_type();
 }
 
+void DentryLeases::put(BlockNo directory, const std::string& name, Lease lease) {
+  start_applied(lease);
+  for (const Reply& reply : lease.unapplied)
+    context_.ledger.note_lease(reply.thread, directory, name, lease.inode);
+  directories_[directory].names.emplace(name, std::move(lease));
+}
+
 void DentryLeases::moved(BlockNo from, const std::string& old_name, BlockNo to, const std::string& new_name,
                          bool exchange) {
   const Names::node_type source = take(from, old_name);
   const Names::node_type target = take(to, new_name);
-  if (source) directories_[to].names.emplace(new_name, source.mapped());
-  if (target && exchange) directories_[from].names.emplace(old_name, target.mapped());
+  if (source) put(to, new_name, source.mapped());
+  if (target && exchange) put(from, old_name, target.mapped());
   if (!in_doubt(from) && !in_doubt(to)) return;
   doubt(from);
   doubt(to);

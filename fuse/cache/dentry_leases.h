@@ -59,6 +59,9 @@ class DentryLeases {
   Task<Result<>> confirm(BlockNo directory);
 
  private:
+  /// No inode has this number.
+  static constexpr BlockNo kObsolete{~std::uint64_t{0}};
+
   /// A reply that its thread may not have applied yet.
   struct Reply {
     std::uint32_t thread;
@@ -81,6 +84,7 @@ class DentryLeases {
   Task<void> keep_glock(BlockNo directory, Duration duration);
   Task<void> invalidate(BlockNo directory, Directory changed, std::shared_ptr<Event> done);
   Names::node_type take(BlockNo directory, std::string_view name);
+  void put(BlockNo directory, const std::string& name, Lease lease);
   void start_applied(Lease& lease) const;
   void forget_exited_threads();
   void forget_expired(Time now);

@@ -23,8 +23,8 @@ Task<void> drop_pages_in_turn(std::shared_ptr<CachedFile> file, Semaphore& turns
 }  // namespace
 
 KernelCaches::KernelCaches(Executor& executor, Channel& channel, KernelControl& control, KernelReferences& references,
-                           Filesystem* filesystem, const VolumeFacts& volume)
-    : context_(executor, channel, control, references, filesystem, volume),
+                           Ledger& ledger, Filesystem* filesystem, const VolumeFacts& volume)
+    : context_(executor, channel, control, references, ledger, filesystem, volume),
       leases_(context_),
       links_(context_),
       listings_(context_) {
@@ -151,6 +151,7 @@ std::shared_ptr<CachedFile> KernelCaches::add_handle(BlockNo inode) {
   if (added->handles().all++ == 0) {
     open_.emplace(inode, added);
     added->size().distrust_notices();
+    lose_size_after_crash(inode);
   }
   added->set_closing(false);
   return added;
@@ -307,16 +308,22 @@ std::uint64_t KernelCaches::tell_name(BlockNo directory, std::string_view name, 
 Task<void> KernelCaches::invalidate_attributes(BlockNo inode, Glock* demoting) {
   find(inode)->attributes = false;
   const InodeRef known = context_.filesystem != nullptr ? context_.filesystem->inodes().find(inode) : nullptr;
-  const Time begun = context_.executor.now();
   while (!context_.channel.invalidate_attributes(context_.numbers.to_node(inode)) && known != nullptr &&
          known->lookups != 0 && !context_.cut_off) {
-    // No FORGET comes for a reply that a crashed process has counted and not sent.
-    if (!context_.references.is_exact(inode) && context_.executor.now() - begun > DentryLeases::kLongestLease)
-      co_return context_.references.forget(context_.filesystem, inode.value, known->lookups);
+    // No FORGET comes for a reply that a crashed process has counted and not sent. Such a mount lets the kernel cache
+    // no attributes from an entry (RequestContext::encode()), so a late reply only leaves i_size unknown.
+    if (!context_.references.is_exact(inode)) co_return lose_size_after_crash(inode);
     // That LOOKUP may still be waiting for the glock (prepare()).
     if (demoting != nullptr) demoting->serve_while_invalidating();
     co_await context_.executor.sleep_for(std::chrono::milliseconds(1));
   }
+}
+
+void KernelCaches::lose_size_after_crash(BlockNo inode) {
+  KnownToKernel* known = context_.references.is_exact(inode) ? nullptr : find(inode);
+  if (known == nullptr || !S_ISREG(known->permissions.mode)) return;
+  known->size.lose_track(0);
+  known->size.lose_track(kLastByte);
 }
 
 Task<void> KernelCaches::count_demotion(Glock& glock, GlockMode to) {

@@ -28,7 +28,7 @@ class KernelCaches final : public PeerListener {
  public:
   /// The arguments outlive this object, except for the filesystem, which lasts until stop() or detach() has returned.
   KernelCaches(Executor& executor, Channel& channel, KernelControl& control, KernelReferences& references,
-               Filesystem* filesystem, const VolumeFacts& volume);
+               Ledger& ledger, Filesystem* filesystem, const VolumeFacts& volume);
   KernelCaches(const KernelCaches&) = delete;
   KernelCaches& operator=(const KernelCaches&) = delete;
   ~KernelCaches() override;
@@ -100,6 +100,8 @@ class KernelCaches final : public PeerListener {
   KnownToKernel* find(BlockNo inode) const;
   bool tell_size(Attributes& attributes);
   std::uint64_t timeout(BlockNo inode);
+  /// If the lookup count is not exact, the kernel may make its inode from an outdated reply at any time.
+  void lose_size_after_crash(BlockNo inode);
   Task<void> count_demotion(Glock& glock, GlockMode to);
   Task<void> before_demotion(Glock& glock, GlockMode to);
   Task<void> change_covering_glock();

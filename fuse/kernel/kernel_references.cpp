@@ -19,11 +19,6 @@ void KernelReferences::survives(BlockNo inode) {
   if (const auto found = voided_.find(inode); found != voided_.end()) ledger_.note_voided(inode, --found->second);
 }
 
-void KernelReferences::forget_unless(const std::function<bool(BlockNo)>& kernel_has) {
-  for (const auto& [inode, known] : KnownInodes(known_))
-    if (!kernel_has(inode)) forget(nullptr, inode.value, known.lookups);
-}
-
 std::uint32_t KernelReferences::times_voided(BlockNo inode) const {
   const auto found = voided_.find(inode);
   return found != voided_.end() ? found->second : 0;

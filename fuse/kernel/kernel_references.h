@@ -27,8 +27,6 @@ class KernelReferences {
   void make_obsolete(BlockNo inode);
   void save(Filesystem& filesystem, SavedFront& saved) const;
   void restore(const SavedFront& saved);
-  /// Between incarnations: drops the inodes that the kernel does not have.
-  void forget_unless(const std::function<bool(BlockNo)>& kernel_has);
   /// False for a count from before a crash, which may include a reply that was never sent.
   bool is_exact(BlockNo inode) const { return !inexact_.contains(inode); }
 

@@ -21,7 +21,7 @@ RequestContext::RequestContext(Executor& the_executor, std::shared_ptr<const Ker
       block_size(volume.block_size),
       channel(std::move(kernel), kMaxTransferBytes, log),
       references(volume.root, ledger),
-      caches(executor, channel, control, references, the_filesystem, volume),
+      caches(executor, channel, control, references, ledger, the_filesystem, volume),
       locks(ledger),
       survivors(locks, log) {
   references.on_forgotten = [this](BlockNo inode) { caches.forget(inode); };
@@ -34,6 +34,9 @@ fuse_entry_out RequestContext::encode(const Entry& entry, const Validity& validi
     ledger.note_entry(told.inode, known->formal_number(), known->lookups, told.mode);
   fuse_entry_out out = encode_entry(entry, numbers, block_size, validity);
   out.generation = references.generation_of(entry.attributes.inode, entry.attributes.generation);
+  // A successor cannot tell a reply that was never sent from one that its thread has yet to apply. It could therefore
+  // not invalidate these attributes. The kernel asks for them again, and then it has the inode.
+  if (ledger.is_kept()) out.attr_valid = 0;
   return out;
 }
 

@@ -186,11 +186,9 @@ Task<void> MountService::keep_port_closed() {
   if (restart_) co_await pause(restart_->exited + kPortStaysClosed - loop_.executor().now());
 }
 
-/// The crashed process has not recorded which dentries it has leased, so all leases must have expired.
+/// The ledger has only the leases that may not have started. The others had started before the crash, and must expire.
 Task<void> MountService::outlast_leases_of_predecessor() {
-  if (!restart_) co_return;
-  co_await pause(restart_->begun + DentryLeases::kLongestLease - loop_.executor().now());
-  if (!ending_) front_->forget_evicted_inodes();
+  if (restart_) co_await pause(restart_->begun + DentryLeases::kLongestLease - loop_.executor().now());
 }
 
 }  // namespace corral

@@ -1,5 +1,7 @@
 #include "fuse/ledger.h"
 
+#include <algorithm>
+
 #include <fcntl.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -39,6 +41,27 @@ TEST_CASE_METHOD(LedgerWithFile, "the ledger has what the kernel refers to") {
   ledger.note_lookups(kLedgerFile, 0);
   CHECK(after_crash().references.empty());
   CHECK(after_crash().surviving_handles.empty());
+}
+
+TEST_CASE_METHOD(LedgerWithFile, "the ledger has the leases that may not have started") {
+  const std::string name = std::string(254, 'n') + "!";
+  ledger.note_lease(7, BlockNo(1), name, kLedgerFile);
+  ledger.note_lease(7, BlockNo(2), "renamed", kLedgerFile);
+  ledger.note_lease(8, BlockNo(1), "absent", BlockNo(0));
+  SavedFront saved = after_crash();
+  std::ranges::sort(saved.leases, {}, &SavedFront::Lease::name);
+  REQUIRE(saved.leases.size() == 3);
+  CHECK(saved.leases[0].inode == BlockNo(0));
+  CHECK(saved.leases[0].threads == std::vector<std::uint32_t>{8});
+  CHECK(saved.leases[1].name == name);
+  CHECK(saved.leases[2].name == "renamed");
+  CHECK(saved.leases[2].directory == BlockNo(2));
+
+  Ledger successor;
+  successor.use(SharedTable::open(FileDescriptor(dup(ledger.descriptor()))).value());
+  successor.drop_leases(7);
+  REQUIRE(after_crash().leases.size() == 1);
+  CHECK(after_crash().leases[0].name == "absent");
 }
 
 TEST_CASE_METHOD(LedgerWithFile, "the ledger knows the owner of more ranges than it records") {
