@@ -5,6 +5,7 @@ the RPM package, where rpmbuild is there to make it.
 The root is this machine's, under an overlay that goes when the test ends. CORRAL_BUILD is the build folder."""
 
 import glob
+import json
 import os
 import shutil
 import subprocess
@@ -71,10 +72,37 @@ class PackageTest(unittest.TestCase):
     def setUp(self):
         self.root = Root()
         self.addCleanup(self.root.remove)
+        self.install()
+
+    def install(self):
         inside = os.path.join(self.root.path, "corral.deb")
         shutil.copyfile(self.package, inside)
-        self.root.run("dpkg", "-i", "/corral.deb")
+        done = self.root.run("dpkg", "-i", "/corral.deb")
         os.unlink(inside)
+        self.assertNotIn("corral:", done.stderr)
+
+    def test_installing_upgrades_mounts_only_on_request(self):
+        root = self.root
+        run("truncate", "-s", "256M", os.path.join(root.path, "volume.img"))
+        root.run("mkfs.corral", "-q", "-t", "test:package", "-j", "2", "-J", "8", "/volume.img")
+        root.run("mkdir", "-p", "/mydata", "/etc/corral")
+        root.run("mount", "-t", "corral", "-o", f"node=a,addr=127.0.0.1,port={free_port()}", "/volume.img", "/mydata")
+        self.addCleanup(root.run, "umount", "/mydata", check=False)
+        pid = json.loads(root.run("corral", "status", "--local", "--json", "/mydata").stdout)["mount"]["pid"]
+
+        def runs_installed_program():
+            return os.path.samefile(f"/proc/{pid}/exe", os.path.join(root.path, "usr/sbin/mount.corral"))
+
+        with open(os.path.join(root.path, "mydata/file"), "wb", buffering=0) as file:
+            self.assertTrue(runs_installed_program())
+            self.install()
+            self.assertFalse(runs_installed_program())
+            root.run("touch", "/etc/corral/upgrade-mounts")
+            self.install()
+            self.assertTrue(runs_installed_program())
+            self.assertEqual(file.write(b"kept"), 4)
+        root.run("umount", "/mydata")
+        self.install()
 
     def test_mounts_from_fstab_and_leaves_nothing(self):
         root = self.root
@@ -148,7 +176,9 @@ class RpmTest(unittest.TestCase):
         # Other releases of a distribution have other ones.
         for library in ("libfmt", "libspdlog"):
             self.assertNotIn(library, needed)
-        self.assertEqual(ask("--scripts"), "")
+        scripts = ask("--scripts").splitlines()
+        self.assertEqual([line.split()[0] for line in scripts if "scriptlet" in line], ["postinstall"])
+        self.assertIn("corral upgrade --all", "".join(scripts))
         self.assertIn("The volume is a GFS2 volume", ask("--info"))
 
 
