@@ -86,7 +86,7 @@ void LockManager::release_inherited(LockspaceId lockspace) {
   std::erase_if(inherited_, [&](const auto& entry) {
     if (entry.first.lockspace() != lockspace) return false;
     // This fails only if the node's locks are void.
-    static_cast<void>(engine_.unlock(entry.second.id, {}, {}));
+    [[maybe_unused]] const Result<> released = engine_.unlock(entry.second.id, {}, {});
     return true;
   });
   act();

@@ -67,7 +67,8 @@ class Upgrade final : private HandoverUser {
     stopping_ = true;
     for (std::unique_ptr<Scope>& work : work_)
       if (work) cluster_.run(joined(*work));
-    CHECK(wrong_ == std::vector<std::string>());
+    CAPTURE(wrong_);
+    CHECK(wrong_.empty());
     CHECK_FALSE(synced_.empty());
     for (std::uint32_t node = 0; node < kUpgradeNodes; ++node)
       if (!cluster_.nodes[node]) cluster_.mount(node);
