@@ -29,6 +29,7 @@ from machines import Kernel, Machine, make_root  # type: ignore[import]  # noqa:
 from support import run, tool, wait_until  # noqa: E402
 
 TIMES = int(os.environ.get("CORRAL_HANDOVERS", "200"))
+TESTER = os.path.join(os.environ.get("CORRAL_BUILD", ""), "test", "differential", "differential")
 SLOTS = 64
 CONTAINER = 'mount --bind "$0" /mnt && cd /mnt && while sleep .1; do echo >>lines; done'
 # It checks what it wrote to a slot the last time, and then writes the slot again.
@@ -115,7 +116,6 @@ class Handovers(ClusterTest):
     @contextlib.contextmanager
     def load(self, roots, may_fail):
         one = self.nodes[0]
-        tester = os.path.join(os.environ["CORRAL_BUILD"], "test", "differential", "differential")
         with contextlib.ExitStack() as stack:
             stack.callback(one.wait_until_unused)
             self.database = Database(one.path("database"), os.path.join(self.folder, "sockets"))
@@ -134,7 +134,7 @@ class Handovers(ClusterTest):
             wait_until(lambda: os.path.exists(one.path("container", "lines")), "the container runs")
             with (repeating(lambda count: guest.run(GUEST_STEP.format(slot=count % SLOTS))),
                   repeating(lambda _: self.database.bench(check=not may_fail)),
-                  repeating(lambda seed: run(tester, "--seed", str(seed), "--seconds", "10", *roots, timeout=900))):
+                  repeating(lambda seed: run(TESTER, "--seed", str(seed), "--seconds", "10", *roots, timeout=900))):
                 yield
             self.database.verify()
 
@@ -158,7 +158,8 @@ class Handovers(ClusterTest):
         one, two, three = self.mount_all()
         outages = []
         log = two.path("container", "lines")
-        # The tester has no model of the errors that a crash gives.
+        # A crash may lose unsynced writes, which the tester has no model of. So it checks the other two nodes all the
+        # time, and all three after each crash. During a crash it only must not hang.
         with self.load([two.root, three.root], may_fail=True):
             for turn in range(TIMES):
                 lines, committed = len(read(log)), self.database.committed
@@ -166,9 +167,16 @@ class Handovers(ClusterTest):
                 # The database needs longer to recover than the mount.
                 if turn % 10 == 0:
                     wait_until(lambda before=committed: self.database.committed > before, "pgbench works", 300)
-                begun = time.monotonic()
-                crash(one)
-                outages.append(1000 * (time.monotonic() - begun))
+                os.mkdir(two.path(str(turn)))
+                command = [TESTER, "--seed", str(turn), *(node.path(str(turn)) for node in self.nodes)]
+                with subprocess.Popen([*command, "--seconds", "2"], stdout=subprocess.PIPE, text=True) as struck:
+                    time.sleep(0.5)
+                    begun = time.monotonic()
+                    crash(one)
+                    outages.append(1000 * (time.monotonic() - begun))
+                    self.assertNotIn("has not returned", struck.communicate()[0])
+                run(*command, "--round", str(1000 + turn), "--round-time", "500", timeout=900)
+                shutil.rmtree(two.path(str(turn)))
             self.report("outages", outages)
         self.umount_all()
 

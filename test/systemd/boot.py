@@ -73,7 +73,7 @@ class BootAndShutdown(unittest.TestCase):
     def journal(self):
         return run("journalctl", "--directory", self.host.inside("var/log/journal"), check=False).stdout
 
-    def work_and_power_off(self):
+    def work_and_power_off(self, slots=1):
         self.host.run("corral", "service", "add", "worker", "--command", SERVICE)
         self.host.run("systemctl", "start", "unordered")
         self.host.run("systemctl", "poweroff", check=False)
@@ -87,7 +87,7 @@ class BootAndShutdown(unittest.TestCase):
         self.assertNotRegex(self.journal(), "Failed unmounting.*mydata|mydata.*Failed|rdering cycle")
         bystander = f"{self.url}?initiator=iqn.2026-11.corral.test:bystander"
         listed = json.loads(run(tool("corral"), "node", "list", "--json", bystander).stdout)
-        self.assertEqual([node["state"] for node in listed["nodes"]], ["offline"])
+        self.assertEqual([node["state"] for node in listed["nodes"]], slots * ["offline"])
         self.assertEqual(json.loads(run(tool("corral"), "fence", "status", "--json", bystander).stdout)["keys"], [])
         self.assertEqual(os.listdir(self.host.inside("mydata")), [])
         root = os.path.join(self.host.directory, "look")
@@ -134,6 +134,28 @@ class BootAndShutdown(unittest.TestCase):
         self.assertIn("oom_kill 1", self.host.run("cat", f"{group}/memory.events").stdout)
         wait_until(lambda: "killed by the OOM killer" in self.journal(), "systemd notices it")
         self.work_and_power_off()
+
+    def test_crash_and_upgrade(self, options="noauto"):
+        self.host.write("etc/fstab", f"{self.url} /mydata corral {options},services,oncrash=restart 0 0\n")
+        if options == "noauto":
+            self.enable("corral@mydata.service")
+        self.host.start()
+
+        def server():
+            done = self.host.run("corral", "status", "--local", "--json", "/mydata", check=False)
+            return json.loads(done.stdout or "{}").get("mount", {}).get("pid")
+        self.host.run("sync", "/mydata/ordered")
+        self.host.run("corral", "upgrade", "/mydata")
+        first = server()
+        self.host.run("sh", "-c", f"kill -9 {first}")
+        wait_until(lambda: "rejoined the cluster" in self.journal(), "the successor serves", 60)
+        self.assertNotIn(server(), (None, first))
+        self.host.run("corral", "upgrade", "/mydata")
+        # The successor claims its slot before the crashed incarnation's is free.
+        self.work_and_power_off(slots=2)
+
+    def test_crash_and_upgrade_in_a_mount_unit(self):
+        self.test_crash_and_upgrade("_netdev")
 
     def test_unit_beside_an_ordered_mount_unit(self):
         self.test_unit("noauto,_netdev,nofail")
