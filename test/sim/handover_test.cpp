@@ -29,6 +29,8 @@ class Upgrade final : private HandoverUser {
       cluster_.must(find(cluster_[node], cluster_.root(), "locked"));
       start_work(node);
     }
+    // A kill must have something to lose.
+    cluster_.clock.run_until(cluster_.executor, [this] { return !synced_.empty() || !wrong_.empty(); });
     cluster_.pass(std::chrono::milliseconds(cluster_.random.between(10, 200)));
   }
 
