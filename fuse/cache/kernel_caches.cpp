@@ -310,8 +310,8 @@ Task<void> KernelCaches::invalidate_attributes(BlockNo inode, Glock* demoting) {
   const InodeRef known = context_.filesystem != nullptr ? context_.filesystem->inodes().find(inode) : nullptr;
   while (!context_.channel.invalidate_attributes(context_.numbers.to_node(inode)) && known != nullptr &&
          known->lookups != 0 && !context_.cut_off) {
-    // No FORGET comes for a reply that a crashed process has counted and not sent. Such a mount lets the kernel cache
-    // no attributes from an entry (RequestContext::encode()), so a late reply only leaves i_size unknown.
+    // No FORGET comes for a reply that a crashed process has counted and not sent. With oncrash=restart an entry has
+    // an attribute timeout of 0 (RequestContext::encode()), so a reply that is applied late affects only i_size.
     if (!context_.references.is_exact(inode)) co_return lose_size_after_crash(inode);
     // That LOOKUP may still be waiting for the glock (prepare()).
     if (demoting != nullptr) demoting->serve_while_invalidating();

@@ -100,7 +100,7 @@ class KernelCaches final : public PeerListener {
   KnownToKernel* find(BlockNo inode) const;
   bool tell_size(Attributes& attributes);
   std::uint64_t timeout(BlockNo inode);
-  /// If the lookup count is not exact, the kernel may make its inode from an outdated reply at any time.
+  /// If the lookup count is not exact, the kernel may instantiate the inode from an outdated reply at any time.
   void lose_size_after_crash(BlockNo inode);
   Task<void> count_demotion(Glock& glock, GlockMode to);
   Task<void> before_demotion(Glock& glock, GlockMode to);

@@ -35,7 +35,7 @@ fuse_entry_out RequestContext::encode(const Entry& entry, const Validity& validi
   fuse_entry_out out = encode_entry(entry, numbers, block_size, validity);
   out.generation = references.generation_of(entry.attributes.inode, entry.attributes.generation);
   // A successor cannot tell a reply that was never sent from one that its thread has yet to apply. It could therefore
-  // not invalidate these attributes. The kernel asks for them again, and then it has the inode.
+  // not invalidate these attributes. The kernel sends a GETATTR instead, which proves that it has the inode.
   if (ledger.is_kept()) out.attr_valid = 0;
   return out;
 }
