@@ -4,6 +4,7 @@
 
 #include "fs/file_maps.h"
 #include "fs/filesystem_callbacks.h"
+#include "fs/projects.h"
 #include "fs/space/quota_table.h"
 #include "fs/space/shared_totals.h"
 #include "fs/space/statfs_counters.h"
@@ -42,6 +43,7 @@ Filesystem::Filesystem(Environment environment, MountOptions options, ondisk::Su
               .on_withdraw = {}},
       operations_(*this),
       maps_(std::make_unique<FileMaps>(*this)),
+      projects_(std::make_unique<Projects>(*this)),
       recovery_work_(std::make_unique<RecoveryWork>(*this, environment_.journal)) {
   glocks_.set_idle_limit_bytes(options_.metadata_bytes() / 2);
   rename_glock_ = glocks_.get(GlockType::nondisk, kRenameGlock);
@@ -106,6 +108,8 @@ Task<Result<>> Filesystem::open() {
   if (!options_.read_only && !options_.spectator) open_journal(*replayed.own);
   CO_TRY(Allocator::SystemFiles files, co_await open_system_files());
   CO_TRY_VOID(co_await allocator_->open(std::move(files)));
+  inodes_->on_project_seen = [this] { return projects_->open(); };
+  CO_TRY_VOID(co_await projects_->open());
   CO_TRY(root_, inodes_->get(root(), superblock_.root_dir.formal_ino));
   CO_TRY(LockedInode locked, co_await inodes_->lock(root_, GlockMode::shared));
   if (!locked.is_directory()) co_return fail_corrupt("the root inode {} is not a directory", root().value);
@@ -212,9 +216,10 @@ void Filesystem::withdrawn(const Error& reason) {
   if (environment_.withdrawn) environment_.withdrawn(reason);
 }
 
-Task<Result<Filesystem::FoundDinode>> Filesystem::find_dinode(BlockNo address, ondisk::BlockState state) {
+Task<Result<Filesystem::FoundDinode>> Filesystem::find_dinode(BlockNo address, ondisk::BlockState state,
+                                                              GlockMode mode) {
   GlockRef glock = glocks_.get(GlockType::inode, address.value);
-  CO_TRY(GlockHolder holder, co_await glock->acquire(GlockMode::shared));
+  CO_TRY(GlockHolder holder, co_await glock->acquire(mode));
   CO_TRY(const ondisk::BlockState there, co_await allocator_->state_of(address));
   if (there != state) co_return fail(ESTALE);
   CO_TRY(BlockRef block, co_await cache_.read(glock->blocks(), address, ondisk::check_dinode));

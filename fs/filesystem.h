@@ -32,6 +32,7 @@
 namespace corral {
 
 class FileMaps;
+class Projects;
 
 class Filesystem {
  public:
@@ -60,7 +61,7 @@ class Filesystem {
   /// must have let go of the mount. After a withdraw nothing is written
   /// and EIO is returned.
   Task<Result<>> unmount();
-  /// A dinode that was found by its address alone, and its glock, shared, under which no node frees it.
+  /// A dinode that was found by its address alone, and its glock, under which no node frees it.
   struct FoundDinode {
     GlockHolder holder;
     BlockRef block;
@@ -68,7 +69,7 @@ class Filesystem {
   };
   /// Looks at the block only where the bitmap gives it this state: a free one may be given out at any moment. ESTALE
   /// where it has another.
-  Task<Result<FoundDinode>> find_dinode(BlockNo address, ondisk::BlockState state);
+  Task<Result<FoundDinode>> find_dinode(BlockNo address, ondisk::BlockState state, GlockMode mode = GlockMode::shared);
   /// Without unmount(): the node's death, wherever its work stands. Nothing is written.
   ~Filesystem();
 
@@ -87,6 +88,7 @@ class Filesystem {
   InodeTable& inodes() { return *inodes_; }
   InodesAhead& ahead() { return *ahead_; }
   FileMaps& maps() { return *maps_; }
+  Projects& projects() { return *projects_; }
   Reclaimer& reclaimer() { return *reclaimer_; }
   RecoveryWork& recovery_work() { return *recovery_work_; }
   GlockTable& glocks() { return glocks_; }
@@ -140,6 +142,7 @@ class Filesystem {
   std::unique_ptr<Reclaimer> reclaimer_;
   Operations operations_;
   std::unique_ptr<FileMaps> maps_;
+  std::unique_ptr<Projects> projects_;
   InodeRef root_;
   std::unique_ptr<RecoveryWork> recovery_work_;
 };

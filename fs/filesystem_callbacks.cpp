@@ -1,6 +1,7 @@
 #include "fs/filesystem_callbacks.h"
 
 #include "fs/filesystem.h"
+#include "fs/space/quota_table.h"
 #include "fs/space/shared_totals.h"
 
 namespace corral {
@@ -30,6 +31,11 @@ Task<Result<>> FilesystemCallbacks::write_everything(Glock&) {
 
 Task<Result<>> FilesystemCallbacks::write_statfs(Glock&) {
   if (!fs_.volume().writable()) co_return nothing_written();
+  QuotaTable& quota = fs_.allocator().quota();
+  // A failure is the journal's, which has reported it, or leaves the changes for the next sync.
+  if (quota.has_projects()) {
+    if (const auto changing = fs_.volume().try_change()) static_cast<void>(co_await quota.sync_projects());
+  }
   co_return co_await fs_.allocator().totals().giving_up();
 }
 

@@ -7,6 +7,7 @@
 
 #include "fs/names/lookup_ahead.h"
 #include "ondisk/dinode_times.h"
+#include "ondisk/project.h"
 #include "ondisk/validate.h"
 
 namespace corral {
@@ -189,6 +190,8 @@ Task<Result<LockedInode>> InodeTable::read(InodeRef inode, GlockHolder holder) {
   }
   inode->seen_stamped = stamp_of(dinode) != 0;
   if (dinode.nlink == 0 && (inode->lookups != 0 || inode->opens != 0)) inode->unlinked = true;
+  if (ondisk::project_of(dinode) != 0 && (dinode.flags & ondisk::kDinodeSystem) == 0 && on_project_seen)
+    CO_TRY_VOID(co_await on_project_seen());
   co_return LockedInode(std::move(inode), std::move(holder), std::move(block));
 }
 

@@ -13,6 +13,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -158,6 +159,8 @@ class InodeTable {
   Task<Result<LockedInode>> lock(InodeRef inode, GlockMode mode);
   /// The same for a caller that has the glock already.
   Task<Result<LockedInode>> read(InodeRef inode, GlockHolder holder);
+  /// Awaited before an inode with a project ID is returned locked, until the project file is open (fs/projects.h).
+  std::function<Task<Result<>>()> on_project_seen;
   /// What the kernel refers to, the root excepted.
   KnownInodes known(BlockNo root) const;
   /// The kernel refers to these from an earlier life.

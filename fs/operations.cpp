@@ -1,6 +1,9 @@
 #include "fs/operations.h"
 
+#include <algorithm>
+
 #include "fs/filesystem.h"
+#include "fs/projects.h"
 #include "fs/space/shared_totals.h"
 
 namespace corral {
@@ -19,7 +22,26 @@ Task<Result<Operations::Statistics>> Operations::statistics() {
                        .inodes = figures.dinodes + figures.free_blocks,
                        .free_inodes = figures.free_blocks,
                        .block_size_bytes = fs_.volume().geometry.block_size(),
-                       .name_max_bytes = ondisk::kNameMaxBytes};
+                       .name_max_bytes = ondisk::kNameMaxBytes,
+                       .available_blocks = figures.free_blocks};
+}
+
+Task<Result<Operations::Statistics>> Operations::statistics(BlockNo inode) {
+  // This comes first, because it makes the other nodes merge their changes.
+  CO_TRY(Statistics figures, co_await statistics());
+  CO_TRY(const auto project, co_await fs_.projects().find(inode));
+  if (!project) co_return figures;
+  const auto used = [](std::uint64_t stored) { return static_cast<std::int64_t>(stored) < 0 ? 0 : stored; };
+  const std::uint64_t blocks = used(project->blocks);
+  figures.blocks = project->block_limit != 0 ? project->block_limit.value() : blocks + figures.free_blocks;
+  figures.free_blocks = figures.blocks - std::min(blocks, figures.blocks);
+  figures.available_blocks = std::min(figures.available_blocks, figures.free_blocks);
+  // statfs(2) has no separate field for available inodes, so the total shrinks to keep the usage right.
+  const std::uint64_t dinodes = used(project->inodes);
+  figures.inodes = project->inode_limit != 0 ? std::min(project->inode_limit.value(), dinodes + figures.free_inodes)
+                                             : dinodes + figures.available_blocks;
+  figures.free_inodes = figures.inodes - std::min(dinodes, figures.inodes);
+  co_return figures;
 }
 
 Task<Result<std::uint64_t>> Operations::trim(std::uint64_t start_bytes, std::uint64_t length_bytes,

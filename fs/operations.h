@@ -43,8 +43,11 @@ class Operations {
   struct Statistics {
     std::uint64_t blocks, free_blocks, inodes, free_inodes;
     std::uint32_t block_size_bytes, name_max_bytes;
+    std::uint64_t available_blocks;  ///< less than free_blocks where a project's limit exceeds the volume's space
   };
   Task<Result<Statistics>> statistics();
+  /// statfs(2): the limits and usage of the inode's project, if it is in one.
+  Task<Result<Statistics>> statistics(BlockNo inode);
   Task<Result<std::uint64_t>> trim(std::uint64_t start_bytes, std::uint64_t length_bytes, std::uint64_t minimum_bytes);
 
  private:

@@ -3,6 +3,7 @@
 #include <utility>
 
 #include "fs/filesystem.h"
+#include "fs/projects.h"
 
 namespace corral {
 
@@ -67,6 +68,7 @@ Task<Result<>> Reclaimer::free_inode(InodeRef inode) {
     inode->unlinked = inode->free_wanted = false;
     co_return Result<>{};
   }
+  CO_TRY_VOID(co_await fs_.projects().release_if_top(locked));
   CO_TRY_VOID(co_await free_contents(locked));
   const Ownership owner = ownership_of(locked.dinode());
   CO_TRY(Release release, co_await fs_.allocator().prepare_release(std::vector<BlockNo>{inode->address()}));

@@ -3,6 +3,7 @@
 #include <utility>
 
 #include "fs/filesystem.h"
+#include "fs/projects.h"
 #include "fs/space/quota_table.h"
 #include "fs/space/shared_totals.h"
 #include "fs/space/statfs_counters.h"
@@ -27,6 +28,9 @@ Task<void> RecoveryWork::begin(bool work_left) {
     has_statfs_deltas_ = true;
     co_await merge_statfs_deltas();
     reclaim_orphans();
+  } else {
+    // Other software may have replayed a journal, and would have left its projects' changes.
+    background_.spawn(merge_project_changes(LockHow::attempt_unnoticed));
   }
   if (fs_.glocks().clustered()) background_.spawn(maintain_statfs());
 }
@@ -60,6 +64,8 @@ Task<void> RecoveryWork::maintain_statfs() {
     static_cast<void>(co_await fs_.allocator().quota().sync());
     static_cast<void>(co_await fs_.allocator().statfs().sync());
     co_await merge_statfs_deltas();
+    if (std::exchange(project_merge_failed_, false))
+      background_.spawn(merge_project_changes(LockHow::attempt_among_living));
     co_await fs_.reclaimer().look_again();
   }
 }
@@ -92,6 +98,48 @@ Task<Result<>> RecoveryWork::merge_deltas_of_others() {
   }
 }
 
+Task<void> RecoveryWork::merge_project_changes(LockHow how) {
+  const Result<> done = co_await take_over_project_changes(how);
+  if (done || fs_.volume().withdrawn || is_left_to_others(done.error())) co_return;
+  project_merge_failed_ = done.error().kind() != ErrorKind::corrupt;
+  if (done.error().code() != EAGAIN)
+    fs_.volume().log.warning("cannot merge other nodes' directory usage: {}", done.error().describe());
+}
+
+/// A live node that has a quota_change file's glock merges that file itself. Fails with EAGAIN on a frozen volume.
+Task<Result<>> RecoveryWork::take_over_project_changes(LockHow how) {
+  CO_TRY_VOID(co_await fs_.projects().open());
+  QuotaTable& quota = fs_.allocator().quota();
+  if (!quota.has_projects()) co_return Result<>{};
+  const auto changing = fs_.volume().try_change();
+  if (!changing) co_return fail(EAGAIN);
+  CO_TRY_VOID(co_await quota.sync_projects());
+  CO_TRY(InodeRef master,
+         fs_.inodes().get(BlockNo(fs_.superblock().master_dir.addr), fs_.superblock().master_dir.formal_ino));
+  CO_TRY(LockedInode above, co_await fs_.inodes().lock(master, GlockMode::shared));
+  CO_TRY(const DirectoryEntry per_node, co_await fs_.directories().lookup(above, "per_node"));
+  CO_TRY(InodeRef found, fs_.inodes().get(per_node.address, per_node.formal_number));
+  CO_TRY(LockedInode directory, co_await fs_.inodes().lock(std::move(found), GlockMode::shared));
+  std::vector<DirectoryEntry> files;
+  const std::string own = fmt::format("quota_change{}", own_journal_.value);
+  CO_TRY_VOID(co_await fs_.directories().list(directory, 0,
+                                              [&](std::string_view name, const DirectoryEntry& entry, DirectoryCookie) {
+                                                if (name.starts_with("quota_change") && name != own)
+                                                  files.push_back(entry);
+                                                return true;
+                                              }));
+  directory.release();
+  above.release();
+  for (const DirectoryEntry& entry : files) {
+    CO_TRY(InodeRef file, fs_.inodes().get(entry.address, entry.formal_number));
+    CO_TRY(std::optional<GlockHolder> holder, co_await file->glock().attempt(GlockMode::exclusive, how));
+    if (!holder) continue;
+    CO_TRY(LockedInode left, co_await fs_.inodes().read(file, *std::move(holder)));
+    CO_TRY_VOID(co_await quota.take_over_projects(std::move(left)));
+  }
+  co_return Result<>{};
+}
+
 void RecoveryWork::view_changed() {
   if (fs_.reclaimer().view_changed()) background_.spawn(fs_.reclaimer().look_again());
 }
@@ -117,6 +165,7 @@ void RecoveryWork::reclaim_orphans() {
   if (fs_.journal() == nullptr) return;
   has_statfs_deltas_ = true;
   background_.spawn(fs_.reclaimer().sweep());
+  background_.spawn(merge_project_changes(LockHow::attempt_among_living));
 }
 
 }  // namespace corral

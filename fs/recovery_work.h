@@ -1,10 +1,11 @@
-/// Background work that other nodes' failures cause. It frees dead nodes' unlinked inodes, merges statfs deltas, and
-/// serves the root's attributes while a dead node holds its glock.
+/// Background work that other nodes' failures cause. It frees dead nodes' unlinked inodes, merges their statfs deltas
+/// and project usage, and serves the root's attributes while a dead node holds its glock.
 #pragma once
 
 #include "base/result.h"
 #include "base/sync.h"
 #include "base/task.h"
+#include "fs/locks/lock_space.h"
 #include "journal/replay.h"
 
 namespace corral {
@@ -41,11 +42,14 @@ class RecoveryWork {
   Result<> invalidate_replayed(const ReplayReport& report);
   Task<void> maintain_statfs();
   Task<Result<>> merge_deltas_of_others();
+  Task<void> merge_project_changes(LockHow how);
+  Task<Result<>> take_over_project_changes(LockHow how);
   Task<void> correct_root();
 
   Filesystem& fs_;
   const JournalId own_journal_;
   bool has_statfs_deltas_ = false;
+  bool project_merge_failed_ = false;
   bool root_shown_as_it_was_ = false;  ///< while a dead node holds its glock
   Event ending_;
   Scope background_;

@@ -22,15 +22,18 @@ Task<Result<FileRoom>> find_room(FileParts& parts, const LockedInode& inode, Fil
   request.owner = ownership_of(inode.dinode());
   request.exempt_from_limits = exempt_from_limits;
   request.window = &inode.inode().window;
-  auto allotment = co_await parts.allocator.allot(request);
-  if (allotment) co_return FileRoom{std::move(*allotment), count, cost};
-  const int code = allotment.error().code();
-  if (count == 1 || (code != ENOSPC && code != EDQUOT)) co_return std::unexpected(allotment.error());
+  // A project decides how much of a larger request it grants at once, because that bounds the overshoot.
+  if (request.owner.project == 0 || count == 1 || cost.new_blocks <= 1) {
+    auto whole = co_await parts.allocator.allot(request);
+    if (whole) co_return FileRoom{std::move(*whole), count, cost};
+    const int code = whole.error().code();
+    if (count == 1 || (code != ENOSPC && code != EDQUOT)) co_return std::unexpected(whole.error());
+  }
 
   CO_TRY(MetadataTree::Cost least, co_await parts.tree.allocation_cost(inode, first, 1));
   request.blocks = std::max(least.new_blocks, 1u);
   request.wished = cost.new_blocks - request.blocks;
-  allotment = co_await parts.allocator.allot(request);
+  auto allotment = co_await parts.allocator.allot(request);
   if (!allotment) co_return std::unexpected(allotment.error());
   while (cost.new_blocks > allotment->available()) {
     std::uint64_t excess = cost.new_blocks - allotment->available();

@@ -9,6 +9,7 @@
 #include "fs/names/symlink_target.h"
 #include "fs/operations/link_count.h"
 #include "fs/operations/name_operations.h"
+#include "fs/projects.h"
 #include "fs/space/locked_groups.h"
 #include "ondisk/dinode_times.h"
 
@@ -30,7 +31,7 @@ Task<Result<NameOperations::NewInode>> NameOperations::inherit(const LockedInode
   NewInode traits;
   const Dinode& parent = directory.dinode();
   traits.mode = node.mode;
-  traits.owner = {.uid = caller.uid, .gid = caller.gid};
+  traits.owner = {.uid = caller.uid, .gid = caller.gid, .project = project_of(parent)};
   // As GFS2 does it: munge_mode_uid_gid() in the kernel's fs/gfs2/inode.c.
   if (fs_.volume().options.suiddir && (parent.mode & S_ISUID) != 0 && parent.uid != 0) {
     constexpr std::uint32_t kSpecialAndExecutable = 07111;
@@ -96,6 +97,7 @@ Task<Result<LockedInode>> NameOperations::lay_out(Transaction& transaction, Allo
   dinode.mode = traits.mode;
   dinode.uid = traits.owner.uid;
   dinode.gid = traits.owner.gid;
+  set_project(dinode, traits.owner.project);
   dinode.nlink = named ? 1u : 0u;
   dinode.blocks = 1u;
   set_all_times(dinode, fs_.volume().clock.wall());
@@ -220,6 +222,19 @@ Task<Result<InodeRef>> NameOperations::create_system_inode(const LockedInode& pa
 
 Task<Result<Entry>> NameOperations::link(BlockNo target, BlockNo directory, std::string name) {
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
+  Result<Entry> linked = co_await add_link(target, directory, name);
+  if (linked || linked.error().code() != EXDEV) co_return linked;
+  // Both inodes may be in a tree that is just becoming a project.
+  CO_TRY(const GlockHolder still, co_await fs_.rename_glock().acquire(GlockMode::exclusive));
+  for (;;) {
+    linked = co_await add_link(target, directory, name);
+    if (linked || linked.error().code() != EXDEV) co_return linked;
+    CO_TRY(const bool changed, co_await fs_.projects().complete_interrupted());
+    if (!changed) co_return linked;
+  }
+}
+
+Task<Result<Entry>> NameOperations::add_link(BlockNo target, BlockNo directory, const std::string& name) {
   CO_TRY(LockedInode parent, co_await inodes_.lock_to_change_names(directory, false));
   if (target == directory) co_return fail(EPERM);
   CO_TRY(LockedInode inode, co_await inodes_.lock(target, GlockMode::exclusive));
@@ -230,6 +245,7 @@ Task<Result<Entry>> NameOperations::link(BlockNo target, BlockNo directory, std:
   const bool was_unnamed = inode.dinode().nlink == 0;
   if (was_unnamed && !inode.inode().unlinked) co_return fail(ENOENT);
   CO_TRY(Directories::Insertion insertion, co_await fs_.directories().prepare_insert(parent, name));
+  CO_TRY_VOID(co_await fs_.projects().check_same(inode, parent));
 
   AllotmentRequest request;
   request.goal = parent.address();

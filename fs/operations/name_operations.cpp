@@ -9,6 +9,7 @@
 #include "fs/filesystem.h"
 #include "fs/names/symlink_target.h"
 #include "fs/operations/link_count.h"
+#include "fs/projects.h"
 
 namespace corral {
 
@@ -192,8 +193,19 @@ Task<Result<>> NameOperations::rename(Rename::Names names, InodeRef whiteout) {
     if (names.old_directory != names.new_directory) {
       CO_TRY(still, co_await fs_.rename_glock().acquire(GlockMode::exclusive));
     }
-    Rename rename(fs_, inodes_, std::move(names), std::move(whiteout));
-    CO_TRY(gone, co_await rename.run());
+    for (;;) {
+      Result<InodeRef> done = fail(EXDEV);
+      {
+        Rename rename(fs_, inodes_, names, whiteout);
+        done = co_await rename.run();
+      }
+      if (!done && done.error().code() == EXDEV) {
+        CO_TRY(const bool changed, co_await fs_.projects().complete_interrupted());
+        if (changed) continue;
+      }
+      CO_TRY(gone, std::move(done));
+      break;
+    }
   }
   if (gone != nullptr) fs_.reclaimer().reclaim_if_unused(gone);
   co_return Result<>{};

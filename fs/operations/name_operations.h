@@ -54,6 +54,7 @@ class NameOperations {
   /// reference afterwards.
   Task<Result<InodeRef>> create_system_inode(const LockedInode& parent, std::uint32_t mode, std::uint32_t flags,
                                              std::uint64_t size_bytes);
+  /// link() and rename() fail with EXDEV across the boundary of a project (fs/projects.h).
   Task<Result<Entry>> link(BlockNo inode, BlockNo directory, std::string name);
 
   Task<Result<>> unlink(BlockNo directory, std::string name);
@@ -76,6 +77,7 @@ class NameOperations {
   Task<Result<LockedInode>> lay_out(Transaction& transaction, Allotment& allotment, InodeTable::NewPlace new_place,
                                     const LockedInode& directory, const NewNode& node, const NewInode& traits,
                                     bool named);
+  Task<Result<Entry>> add_link(BlockNo target, BlockNo directory, const std::string& name);
   Task<Result<>> remove(BlockNo directory, std::string name, bool is_directory);
   Task<Result<>> rename(Rename::Names names, InodeRef whiteout);
   Task<Result<std::string>> read_long_target(const LockedInode& inode);

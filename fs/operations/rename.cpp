@@ -6,6 +6,7 @@
 
 #include "fs/filesystem.h"
 #include "fs/operations/link_count.h"
+#include "fs/projects.h"
 #include "fs/space/locked_groups.h"
 #include "ondisk/dinode_times.h"
 
@@ -35,6 +36,9 @@ Task<Result<InodeRef>> Rename::run() {
   CO_TRY(const bool nothing_to_do, co_await find_names());
   if (nothing_to_do) co_return InodeRef();
   CO_TRY_VOID(check());
+  if (crosses()) CO_TRY_VOID(co_await fs_.projects().check_move(moved_, old_directory_, new_directory_));
+  if (crosses() && names_.mode == RenameMode::exchange)
+    CO_TRY_VOID(co_await fs_.projects().check_move(replaced_, new_directory_, old_directory_));
   CO_TRY_VOID(co_await prepare());
   CO_TRY_VOID(co_await carry_out());
   co_return replaced_.held() && replaced_.inode().unlinked ? replaced_.reference() : InodeRef();
@@ -152,6 +156,8 @@ Task<Result<>> Rename::prepare() {
   }
   if (whiteout_inode_ != nullptr) {
     CO_TRY(whiteout_, co_await inodes_.lock(whiteout_inode_, GlockMode::exclusive));
+    // The directory may have joined a project since the whiteout was created.
+    CO_TRY_VOID(co_await fs_.projects().move(whiteout_, project_of(old_directory_.dinode())));
     relinked.push_back(whiteout_.address());
   }
   CO_TRY(LockedGroups groups, co_await lock_resource_groups(fs_.allocator(), request, std::move(relinked)));

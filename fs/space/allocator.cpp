@@ -31,7 +31,7 @@ bool is_roomy(const ResourceGroup& group, const AllotmentRequest& request, Time 
 }  // namespace
 
 Ownership ownership_of(const ondisk::Dinode& dinode) {
-  return {dinode.uid, dinode.gid, (dinode.flags & ondisk::kDinodeSystem) == 0};
+  return {dinode.uid, dinode.gid, (dinode.flags & ondisk::kDinodeSystem) == 0, ondisk::project_of(dinode)};
 }
 
 Allocator::Impl::Impl(Allocator& owner, Volume& context)
@@ -271,6 +271,16 @@ Result<> Allocator::Impl::room_is_out_of_reach(std::uint32_t blocks) {
   return {};
 }
 
+/// Blocks come first, so that two requests never wait for each other's promises.
+Task<Result<ProjectPromises>> Allocator::Impl::promise_project(const AllotmentRequest& request) {
+  const auto [of_blocks, of_inodes] = QuotaId::of_project(request.owner.project);
+  const bool may_wait = request.may_wait_for_frees;
+  ProjectPromises promises;
+  CO_TRY(promises.blocks, co_await quota.promise_project(of_blocks, request.blocks, request.wished, may_wait));
+  CO_TRY(promises.inodes, co_await quota.promise_project(of_inodes, request.dinodes, 0, may_wait));
+  co_return promises;
+}
+
 Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::prepare(AllotmentRequest request,
                                                                  std::vector<Extent> extents) {
   CO_TRY_VOID(volume.check_writable());
@@ -286,6 +296,19 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::prepare(AllotmentReques
   }
   if (!extents.empty()) {
     CO_TRY(release_room, co_await quota.prepare());
+  }
+  Result<ProjectPromises> project;
+  if (request.owner.project != 0) {
+    project = co_await promise_project(request);
+    if (!project && project.error().code() == EDQUOT && request.may_wait_for_frees) {
+      // Deleted files may still be counted, here or in other nodes' unmerged changes.
+      if (self.before_no_space) co_await self.before_no_space();
+      co_await totals.gather();
+      project = co_await promise_project(request);
+    }
+    if (!project) co_return std::unexpected(project.error());
+    request.wished =
+        static_cast<std::uint32_t>(std::min<std::uint64_t>(request.wished, project->blocks.blocks() - request.blocks));
   }
   if (!request.exempt_from_limits) {
     CO_TRY(promise, co_await quota.promise(request.owner, request.blocks, request.wished));
@@ -315,6 +338,7 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::prepare(AllotmentReques
   if (!prepared) co_return prepared;
   prepared->first.state_->room = std::move(room);
   prepared->first.state_->promise = std::move(promise);
+  prepared->first.state_->project = *std::move(project);
   prepared->second.state_->room = std::move(release_room);
   co_return prepared;
 }

@@ -37,11 +37,12 @@ struct Extent {
   std::uint32_t length = 0;
 };
 
-/// The user and group that blocks are charged to.
+/// The user, group and project that blocks are charged to.
 struct Ownership {
   std::uint32_t uid = 0;
   std::uint32_t gid = 0;
   bool charged = true;  ///< false for system inodes, which are in no quota
+  std::uint32_t project = 0;
 };
 Ownership ownership_of(const ondisk::Dinode& dinode);
 
@@ -51,11 +52,12 @@ struct AllotmentRequest {
   std::uint32_t wished = 0;            ///< beyond `blocks`, more that could be used now (for contiguity)
   std::uint32_t dinodes = 0;           ///< dinodes among `blocks`, 0 or 1
   Ownership owner{};                   ///< checked against quota limits when quota=on (EDQUOT)
-  bool exempt_from_limits = false;     ///< the caller may exceed quota limits (root)
+  bool exempt_from_limits = false;     ///< the caller (root) may exceed the limits of user and group
   AllocationWindow* window = nullptr;  ///< the inode's window, honoured and moved along; may be null, else outlives it
   /// Spread new directories' inodes over the resource groups (children of the root and of a top directory).
   bool spread = false;
-  /// Before ENOSPC, wait for inodes that are being freed. False for a caller with a glock that freeing one may need.
+  /// Before ENOSPC or a project's EDQUOT, wait for inodes that are being freed. False for a caller with a glock that
+  /// freeing one may need. It then also gets ENOSPC instead of waiting for other allocations in its project.
   bool may_wait_for_frees = true;
 };
 

@@ -20,6 +20,11 @@
 
 namespace corral {
 
+struct ProjectPromises {
+  QuotaTable::Promise blocks;
+  QuotaTable::Promise inodes;
+};
+
 struct Allotment::State {
   State(Allocator::Impl& owner, AllotmentRequest asked) : impl(owner), request(asked) {}
   ~State();
@@ -44,6 +49,7 @@ struct Allotment::State {
   std::uint32_t log_blocks = 0;
   QuotaTable::Room room;
   QuotaTable::Promise promise;
+  ProjectPromises project;
 };
 
 struct Release::State {
@@ -81,6 +87,7 @@ struct Allocator::Impl {
 
   // allocator.cpp
   Task<Result<Prepared>> prepare(AllotmentRequest request, std::vector<Extent> extents);
+  Task<Result<ProjectPromises>> promise_project(const AllotmentRequest& request);
   Result<std::vector<GroupExtents>> sort_extents(std::span<const Extent> extents) const;
   enum class Choice : std::uint8_t {
     apart,  ///< roomy, and no other node has lately wanted it: where each node has its own, none waits

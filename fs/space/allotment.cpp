@@ -150,11 +150,14 @@ Result<> Allotment::State::take(Transaction& transaction, BlockRun run, ondisk::
                         group.address().value, block.value);
   }
   promise.give_up(std::min<std::uint64_t>(run.length, promise.blocks()));
-  TRY_VOID(impl.quota.charge(transaction, owner, run.length));
+  project.blocks.give_up(std::min<std::uint64_t>(run.length, project.blocks.blocks()));
+  const std::uint32_t dinodes = state == ondisk::BlockState::used ? 0 : 1;
+  project.inodes.give_up(std::min<std::uint64_t>(dinodes, project.inodes.blocks()));
+  TRY_VOID(impl.quota.charge(transaction, owner, run.length, dinodes));
   group.unreserve(run.length);
   reserved -= run.length;
   group.take(transaction, run, state, request.window);
-  impl.change_statfs(transaction, -std::int64_t{run.length}, state == ondisk::BlockState::used ? 0 : 1);
+  impl.change_statfs(transaction, -std::int64_t{run.length}, dinodes);
   return {};
 }
 

@@ -18,8 +18,7 @@ Result<> check_changes_block(std::span<const std::byte> bytes, BlockNo number, c
 
 }  // namespace
 
-Task<Result<std::vector<QuotaChanges::Change>>> QuotaChanges::open(InodeRef inode) {
-  CO_TRY(LockedInode locked, co_await lock_system_inode(volume_, std::move(inode), GlockMode::exclusive));
+Task<Result<std::vector<QuotaChanges::Change>>> QuotaChanges::open(LockedInode locked) {
   const std::uint64_t size = locked.size_bytes();
   if (size == 0 || size > kMaxFileBytes || size % volume_.geometry.block_size() != 0 || locked.is_stuffed())
     co_return fail_corrupt("quota_change file, inode {}: {} bytes, expected whole blocks, at most {} bytes",
@@ -41,8 +40,13 @@ Result<> QuotaChanges::read_slots(std::span<const std::byte> piece, std::vector<
   for (std::size_t at = 0; at < piece.size(); at += block_size, ++next_to_load_) {
     TRY(const auto records, ondisk::quota_changes(piece.subspan(at, block_size), BlockNo(next_to_load_)));
     for (std::uint32_t i = 0; i < per_block(); ++i) {
-      if (records[i].change == 0) continue;
       const Slot slot = next_to_load_ * per_block() + i;
+      if (const auto change = ondisk::project_change_in(records[i])) {
+        const auto kind = change->of_inodes ? QuotaKind::project_inodes : QuotaKind::project_blocks;
+        changes.push_back({slot, {kind, change->project}, change->amount});
+        used_.insert(slot);
+      }
+      if (records[i].change == 0) continue;
       const auto kind = (records[i].flags & ondisk::kQuotaChangeUser) != 0 ? QuotaKind::user : QuotaKind::group;
       changes.push_back({slot, {kind, records[i].id}, static_cast<std::int64_t>(records[i].change.value())});
       used_.insert(slot);
@@ -53,6 +57,9 @@ Result<> QuotaChanges::read_slots(std::span<const std::byte> piece, std::vector<
 
 void QuotaChanges::close() {
   blocks_.clear();
+  used_.clear();
+  free_.clear();
+  next_to_load_ = 0;
   inode_.release();
 }
 
@@ -95,6 +102,8 @@ void QuotaChanges::write(Transaction& transaction, const Change& change) {
   record.change = static_cast<std::uint64_t>(change.blocks);
   record.flags = in_use && change.id.kind == QuotaKind::user ? ondisk::kQuotaChangeUser : 0;
   record.id = in_use ? change.id.id : 0;
+  if (in_use && change.id.is_project())
+    record = ondisk::slot_with({change.id.id, change.id.kind == QuotaKind::project_inodes, change.blocks});
   if (in_use) return;
   used_.erase(change.slot);
   free_.insert(change.slot);

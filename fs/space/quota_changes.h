@@ -1,8 +1,9 @@
 /// This node's quota_changeN file: one slot (struct gfs2_quota_change) for each user or group whose usage has changed
-/// since the last sync. The file is preallocated and held exclusively for the whole mount. A slot whose change is 0 is
-/// free.
+/// since the last sync, and two for each such project (ondisk/project.h). The file is preallocated, and held
+/// exclusively from its first use to the end of the mount.
 #pragma once
 
+#include <array>
 #include <cstdint>
 #include <set>
 #include <vector>
@@ -14,10 +15,11 @@
 #include "fs/space/allocator.h"
 #include "fs/volume.h"
 #include "journal/journal.h"
+#include "ondisk/project.h"
 
 namespace corral {
 
-enum class QuotaKind : std::uint8_t { user, group };
+enum class QuotaKind : std::uint8_t { user, group, project_blocks, project_inodes };
 
 /// One user's or group's quota, in filesystem blocks; limits of 0 are none.
 struct QuotaFigures {
@@ -26,13 +28,19 @@ struct QuotaFigures {
   std::int64_t used = 0;
 };
 
-/// A user or a group.
+/// A user, a group, or one of the two counters of a project.
 struct QuotaId {
   QuotaKind kind = QuotaKind::user;
   std::uint32_t id = 0;
   auto operator<=>(const QuotaId&) const = default;
-  /// Number of its record in the quota file.
-  std::uint64_t record() const { return std::uint64_t{id} * 2 + (kind == QuotaKind::group ? 1 : 0); }
+  bool is_project() const { return kind == QuotaKind::project_blocks || kind == QuotaKind::project_inodes; }
+  static std::array<QuotaId, 2> of_project(std::uint32_t project) {
+    return {QuotaId{QuotaKind::project_blocks, project}, QuotaId{QuotaKind::project_inodes, project}};
+  }
+  /// Number of its record in the quota file, or in the project file.
+  std::uint64_t record() const {
+    return is_project() ? ondisk::record_of_project(id) : std::uint64_t{id} * 2 + (kind == QuotaKind::group ? 1 : 0);
+  }
   static QuotaId of_record(std::uint64_t number) {
     return {number % 2 == 0 ? QuotaKind::user : QuotaKind::group, static_cast<std::uint32_t>(number / 2)};
   }
@@ -49,8 +57,8 @@ class QuotaChanges {
     QuotaId id;
     std::int64_t blocks;
   };
-  /// Takes the file's glock and reads what an earlier mount left.
-  Task<Result<std::vector<Change>>> open(InodeRef inode);
+  /// Keeps the file's glock, which must be exclusive, and reads what an earlier mount left.
+  Task<Result<std::vector<Change>>> open(LockedInode locked);
   void close();
   bool is_open() const { return inode_.held(); }
   BlockNo inode() const { return inode_.address(); }

@@ -1,5 +1,6 @@
 /// The quota file: struct gfs2_quota records at (2 * id, plus 1 for groups) * 88 bytes, users and groups taking turns.
 /// Sparse; ends after the record of the largest id that was ever charged. Records straddle blocks. Its data is logged.
+/// The project file has the same layout, with other records (ondisk/project.h).
 #pragma once
 
 #include <cstdint>

@@ -2,8 +2,11 @@
 
 #include <algorithm>
 #include <array>
+#include <cstdlib>
 #include <limits>
 #include <vector>
+
+#include "fs/system_inode.h"
 
 namespace corral {
 
@@ -14,7 +17,8 @@ constexpr Duration kWarningPeriod = std::chrono::seconds(10);
 constexpr std::size_t kMostEntries = 16384;
 
 const char* name_of(QuotaKind kind) {
-  return kind == QuotaKind::user ? "user" : "group";
+  constexpr std::array kNames{"user", "group", "project", "the inodes of project"};
+  return kNames[std::to_underlying(kind)];
 }
 
 std::array<QuotaId, 2> ids_of(Ownership owner) {
@@ -29,39 +33,62 @@ std::int64_t sum(std::int64_t a, std::int64_t b) {
 }  // namespace
 
 QuotaTable::QuotaTable(Volume& volume, Allocator& allocator, MetadataTree& tree)
-    : volume_(volume), allocator_(allocator), tree_(tree), changes_(volume, tree), syncing_(volume.executor) {}
+    : volume_(volume),
+      allocator_(allocator),
+      tree_(tree),
+      changes_(volume, tree),
+      syncing_(volume.executor),
+      promise_ended_(volume.executor) {}
 
 QuotaTable::~QuotaTable() = default;
 
 Task<Result<>> QuotaTable::open(InodeRef quota, InodeRef changes) {
   file_.emplace(volume_, allocator_, tree_, std::move(quota));
   if (changes != nullptr) changes_inode_ = changes->address();
-  if (changes == nullptr || volume_.options.quota == QuotaMode::off) co_return Result<>{};
-  CO_TRY(const auto left, co_await changes_.open(std::move(changes)));
-  for (const QuotaChanges::Change& change : left) {
-    Entry& entry = entries_[change.id];
-    if (entry.slot)
-      co_return fail_corrupt("quota_change file, inode {}: {} {} has two slots", changes_.inode().value,
+  changes_file_ = std::move(changes);
+  if (changes_file_ == nullptr || volume_.options.quota == QuotaMode::off) co_return Result<>{};
+  co_return co_await open_changes();
+}
+
+/// The file stays closed after an error. With quota=off, the slots of users and groups are left alone.
+Task<Result<>> QuotaTable::open_changes() {
+  CO_TRY(LockedInode locked, co_await lock_system_inode(volume_, changes_file_, GlockMode::exclusive));
+  const auto left = co_await changes_.open(std::move(locked));
+  if (!left) changes_.close();
+  CO_TRY_VOID(left);
+  std::map<QuotaId, Entry> found;
+  for (const QuotaChanges::Change& change : *left) {
+    if (!change.id.is_project() && !accounting()) continue;
+    Entry& entry = found[change.id];
+    if (entry.slot) {
+      changes_.close();
+      co_return fail_corrupt("quota_change file, inode {}: {} {} has two slots", changes_inode_.value,
                              name_of(change.id.kind), change.id.id);
+    }
     entry.slot = change.slot;
     entry.change = change.blocks;
   }
-  if (!left.empty()) volume_.log.info("found {} quota changes", left.size());
+  if (!found.empty()) volume_.log.info("found {} quota changes", found.size());
+  for (const auto& [id, entry] : found)
+    entries_[id] = entry;
   co_return Result<>{};
 }
 
 void QuotaTable::close() {
   changes_.close();
+  changes_file_ = nullptr;
   file_.reset();
+  project_file_.reset();
 }
 
 Task<Result<QuotaTable::Room>> QuotaTable::prepare() {
-  if (!accounting()) co_return Room();
+  if (log_blocks() == 0) co_return Room();
+  if (std::exchange(large_project_change_, false)) CO_TRY_VOID(co_await sync_projects());
   // Counted first: what others take meanwhile must not be this one's.
   ++rooms_;
   Room room(this);
   for (bool synced = false;; synced = true) {
-    CO_TRY(const bool enough, co_await changes_.make_available(std::size_t{rooms_} * kSlotsPerRoom));
+    CO_TRY(const bool enough, co_await changes_.make_available(std::size_t{rooms_} * log_blocks()));
     if (enough) co_return room;
     if (synced) co_return fail(ENOSPC, "the quota_change file, inode {}, is full", changes_.inode().value);
     CO_TRY_VOID(co_await sync());
@@ -71,8 +98,10 @@ Task<Result<QuotaTable::Room>> QuotaTable::prepare() {
 Task<Result<>> QuotaTable::look_up(QuotaId id) {
   if (entries_[id].record) co_return Result<>{};
   forget_unchanged();
-  CO_TRY(const ondisk::Quota record, co_await file_->read(id));
-  entries_[id].record = QuotaFigures{record.limit, record.warn, static_cast<std::int64_t>(record.value.value())};
+  CO_TRY(const ondisk::Quota record, co_await (id.is_project() ? project_file_ : file_)->read(id));
+  entries_[id].record = id.is_project()
+                            ? project_figures(id, record)
+                            : QuotaFigures{record.limit, record.warn, static_cast<std::int64_t>(record.value.value())};
   co_return Result<>{};
 }
 
@@ -100,8 +129,7 @@ std::uint64_t QuotaTable::allowance(QuotaId id, std::uint64_t least) {
 }
 
 Task<Result<QuotaTable::Promise>> QuotaTable::promise(Ownership owner, std::uint64_t least, std::uint64_t more) {
-  Promise promise;
-  if (!enforcing() || !owner.charged || least + more == 0) co_return promise;
+  if (!enforcing() || !owner.charged || least + more == 0) co_return Promise();
   const auto ids = ids_of(owner);
   // One look-up may make the other's result be forgotten.
   while (!std::ranges::all_of(ids, [this](QuotaId id) { return entries_[id].record.has_value(); }))
@@ -111,20 +139,26 @@ Task<Result<QuotaTable::Promise>> QuotaTable::promise(Ownership owner, std::uint
   for (QuotaId id : ids)
     allowed = std::min(allowed, allowance(id, least));
   if (allowed < least) co_return fail(EDQUOT);
-  for (QuotaId id : ids)
-    entries_[id].promised += allowed;
+  co_return grant({ids[0], ids[1]}, allowed);
+}
+
+QuotaTable::Promise QuotaTable::grant(Ids ids, std::uint64_t amount) {
+  for (const auto& id : ids)
+    if (id) entries_[*id].promised += amount;
+  Promise promise;
   promise.table_ = this;
-  promise.owner_ = owner;
-  promise.blocks_ = allowed;
-  co_return promise;
+  promise.ids_ = ids;
+  promise.blocks_ = amount;
+  return promise;
 }
 
 void QuotaTable::Promise::give_up(std::uint64_t blocks) {
   if (table_ == nullptr) return;
   CHECK_INVARIANT(blocks <= blocks_);
   blocks_ -= blocks;
-  for (QuotaId id : ids_of(owner_))
-    table_->entries_[id].promised -= blocks;
+  for (const auto& id : ids_)
+    if (id) table_->entries_[*id].promised -= blocks;
+  table_->promise_ended_.notify_all();
 }
 
 void QuotaTable::write_change(Transaction& transaction, QuotaId id, Entry& entry, std::int64_t change) {
@@ -141,16 +175,24 @@ void QuotaTable::charge_one(Transaction& transaction, QuotaId id, std::int64_t b
   Entry& entry = entries_[id];
   if (blocks < 0) entry.told_exceeded = false;
   write_change(transaction, id, entry, sum(entry.change, blocks));
+  if (id.is_project() && std::abs(entry.change) > ondisk::kLargestProjectChange / 2) large_project_change_ = true;
 }
 
-Result<> QuotaTable::charge(Transaction& transaction, Ownership owner, std::int64_t blocks) {
-  if (!accounting() || !owner.charged || blocks == 0) return {};
+Result<> QuotaTable::charge(Transaction& transaction, Ownership owner, std::int64_t blocks, std::int64_t inodes) {
+  if (log_blocks() == 0 || !owner.charged) return {};
+  const std::int64_t of_owner = accounting() ? blocks : 0;
+  const bool in_project = owner.project != 0 && counts_projects();
+  using Charge = std::pair<QuotaId, std::int64_t>;
+  const std::array charges{Charge{ids_of(owner)[0], of_owner}, Charge{ids_of(owner)[1], of_owner},
+                           Charge{{QuotaKind::project_blocks, owner.project}, in_project ? blocks : 0},
+                           Charge{{QuotaKind::project_inodes, owner.project}, in_project ? inodes : 0}};
   // Can only fail for more owners than a Room is for.
-  const auto missing = std::ranges::count_if(ids_of(owner), [this](QuotaId id) { return !entries_[id].slot; });
+  const auto missing = std::ranges::count_if(
+      charges, [this](const Charge& one) { return one.second != 0 && !entries_[one.first].slot; });
   if (std::cmp_less(changes_.available(), missing))
     return fail(ENOSPC, "no slot of the quota_change file, inode {}, is available", changes_.inode().value);
-  for (QuotaId id : ids_of(owner))
-    charge_one(transaction, id, blocks);
+  for (const auto& [id, amount] : charges)
+    if (amount != 0) charge_one(transaction, id, amount);
   return {};
 }
 
@@ -162,7 +204,7 @@ Task<Result<>> QuotaTable::check(Ownership owner, std::uint64_t blocks) {
 
 Task<Result<>> QuotaTable::transfer(Transaction& transaction, Ownership from, Ownership to, std::int64_t blocks) {
   if (!accounting() || !from.charged || blocks == 0) co_return Result<>{};
-  CO_TRY(const bool enough, co_await changes_.make_available(kSlotsPerRoom));
+  CO_TRY(const bool enough, co_await changes_.make_available(kOwnerSlots));
   if (!enough) co_return fail(ENOSPC, "the quota_change file, inode {}, is full", changes_.inode().value);
   for (std::size_t i = 0; i < 2; ++i) {
     const QuotaId old_id = ids_of(from)[i];
@@ -196,7 +238,7 @@ void QuotaTable::fold(Transaction& transaction, QuotaId id, ondisk::Quota& recor
 Task<Result<std::vector<QuotaRecord>>> QuotaTable::records() {
   CO_TRY(auto in_file, co_await file_->read_all());
   for (const auto& [id, entry] : entries_)
-    if (entry.change != 0) in_file.try_emplace(id.record());
+    if (entry.change != 0 && !id.is_project()) in_file.try_emplace(id.record());
   std::vector<QuotaRecord> records;
   records.reserve(in_file.size());
   for (const auto& [number, record] : in_file) {
@@ -232,23 +274,27 @@ Task<Result<>> QuotaTable::set_limits(QuotaId id, std::optional<std::uint64_t> l
 
 Task<Result<>> QuotaTable::sync() {
   CO_TRY_VOID(volume_.check_writable());
-  if (!accounting()) co_return Result<>{};
+  if (log_blocks() == 0) co_return Result<>{};
   const Mutex::Guard guard = co_await syncing_.lock();
   std::vector<QuotaId> changed;
   for (const auto& [id, entry] : entries_)
-    if (entry.slot) changed.push_back(id);
+    if (entry.slot && !id.is_project()) changed.push_back(id);
   auto updated = co_await file_->update(
       std::move(changed), 1,
       [this](Transaction& transaction, QuotaId id, ondisk::Quota& record) { fold(transaction, id, record); });
+  if (updated || updated.error().code() == ENOSPC) {
+    if (auto merged = co_await sync_projects(); !merged) updated = std::move(merged);
+  }
   if (updated || updated.error().code() != ENOSPC) co_return updated;
   volume_.log.warning("no space for the quota file to grow; quota changes stay in this node's own file");
   co_return Result<>{};
 }
 
 void QuotaTable::forget_records(BlockNo inode) {
-  if (!file_ || file_->inode() != inode) return;
+  const bool of_projects = project_file_ && project_file_->inode() == inode;
+  if (!of_projects && (!file_ || file_->inode() != inode)) return;
   for (auto& [id, entry] : entries_)
-    entry.record.reset();
+    if (id.is_project() == of_projects) entry.record.reset();
 }
 
 void QuotaTable::add_to(LogHeaderExtras& extras) const {

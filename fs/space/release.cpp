@@ -61,7 +61,7 @@ Result<> Release::free_blocks(Transaction& transaction, Extent extent, Ownership
 Result<> Release::free_dinode(Transaction& transaction, BlockNo block, Ownership owner) {
   const auto [group, run] = state_->place_of({block, 1});
   auto& impl = state_->impl;
-  TRY_VOID(impl.quota.charge(transaction, owner, -1));
+  TRY_VOID(impl.quota.charge(transaction, owner, -1, -1));
   TRY_VOID(group.give_back_dinode(transaction, run.first, impl.volume.journal->running_set()));
   state_->note_freed(block);
   impl.change_statfs(transaction, 1, -1);

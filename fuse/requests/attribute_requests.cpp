@@ -249,12 +249,12 @@ Task<void> AttributeRequests::control(Request request) {
 }
 
 Task<void> AttributeRequests::get_volume_figures(Request request) {
-  Result<Operations::Statistics> figures = co_await context_.operations().statistics();
+  Result<Operations::Statistics> figures = co_await context_.operations().statistics(context_.inode_of(request));
   if (!figures) co_return context_.refuse(request, figures.error());
   fuse_statfs_out out{};
   out.st.blocks = figures->blocks;
   out.st.bfree = figures->free_blocks;
-  out.st.bavail = figures->free_blocks;
+  out.st.bavail = figures->available_blocks;
   out.st.files = figures->inodes;
   out.st.ffree = figures->free_inodes;
   out.st.bsize = figures->block_size_bytes;
