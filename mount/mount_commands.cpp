@@ -4,12 +4,15 @@
 #include <chrono>
 #include <limits>
 #include <optional>
+#include <ranges>
 #include <vector>
 
 #include <nlohmann/json.hpp>
 
 #include "control/control_socket.h"
 #include "fs/journal_addition.h"
+#include "fs/locks/peers.h"
+#include "fs/projects.h"
 #include "fs/space/quota_table.h"
 
 namespace corral {
@@ -40,7 +43,7 @@ const char* name_of(QuotaKind kind) {
 Result<QuotaKind> quota_kind_in(const json& request) {
   for (const QuotaKind kind : {QuotaKind::user, QuotaKind::group})
     if (request.contains("kind") && request["kind"] == name_of(kind)) return kind;
-  return fail(EINVAL, "\"kind\" must be \"user\" or \"group\"");
+  return fail(EINVAL, "\"kind\" must be \"user\", \"group\" or \"directory\"");
 }
 
 const char* name_of(QuotaMode mode) {
@@ -55,6 +58,43 @@ const char* name_of(QuotaMode mode) {
   return "";
 }
 
+json describe_project(const ondisk::ProjectRecord& record) {
+  return {{"id", record.id.value()},
+          {"inode", record.top.addr.value()},
+          {"used_blocks", static_cast<std::int64_t>(record.blocks.value())},
+          {"limit_blocks", record.block_limit.value()},
+          {"used_inodes", static_cast<std::int64_t>(record.inodes.value())},
+          {"limit_inodes", record.inode_limit.value()},
+          {"complete", record.is_complete()}};
+}
+
+/// True if a member neither counts nor enforces directory quotas.
+bool has_older_nodes(Filesystem& filesystem) {
+  const Peers* peers = filesystem.glocks().lock_space().peers();
+  return peers != nullptr && peers->any_older();
+}
+
+/// Increments the inode's lookup count. A path is resolved without following symlinks.
+Task<Result<BlockNo>> look_up_directory(Filesystem& filesystem, const json& request) {
+  Operations& operations = filesystem.operations();
+  CO_TRY(const auto inode, number_in(request, "inode"));
+  const auto given = request.find("path");
+  if (inode.has_value() == (given != request.end() && given->is_string()))
+    co_return fail(EINVAL, R"(either "inode" or "path" must name the directory)");
+  CO_TRY(Entry at, co_await operations.names.lookup_handle(inode ? BlockNo(*inode) : filesystem.root(), std::nullopt));
+  const std::string path = inode ? "" : given->get<std::string>();
+  for (const auto part : std::views::split(path, '/')) {
+    const std::string name(part.begin(), part.end());
+    if (name.empty()) continue;
+    const BlockNo directory = at.attributes.inode;
+    Result<Entry> next =
+        co_await (name == ".." ? operations.names.lookup_parent(directory) : operations.names.lookup(directory, name));
+    operations.inodes.forget(directory, 1);
+    CO_TRY(at, std::move(next));
+  }
+  co_return at.attributes.inode;
+}
+
 }  // namespace
 
 MountCommands::MountCommands(Filesystem& filesystem, std::string directory, ClusterNode* node)
@@ -62,8 +102,8 @@ MountCommands::MountCommands(Filesystem& filesystem, std::string directory, Clus
 
 bool MountCommands::knows(const json& request) {
   const std::string command = command_of(request);
-  return command == "trim" || command == "quota-report" || command == "quota-set" || command == "grow" ||
-         command == "add-journals" || command == "freeze" || command == "thaw";
+  return command == "trim" || command == "quota-report" || command == "quota-set" || command == "quota-remove" ||
+         command == "grow" || command == "add-journals" || command == "freeze" || command == "thaw";
 }
 
 Task<Result<json>> MountCommands::run(json request, std::stop_token stop) {
@@ -86,6 +126,9 @@ Task<Result<json>> MountCommands::dispatch(const json& request, std::stop_token 
   const std::string command = command_of(request);
   if (command == "trim") co_return co_await trim(request, std::move(stop));
   if (command == "quota-report") co_return co_await report_quotas();
+  const bool of_directory = request.contains("kind") && request["kind"] == "directory";
+  if (command == "quota-remove" || (command == "quota-set" && of_directory))
+    co_return co_await change_directory_quota(request, std::move(stop));
   if (command == "quota-set") co_return co_await set_quota(request);
   if (command == "grow") co_return co_await grow(request, std::move(stop));
   if (command == "add-journals") co_return co_await add_journals(request, std::move(stop));
@@ -118,9 +161,37 @@ Task<Result<json>> MountCommands::report_quotas() {
                     {"used_blocks", record.figures.used},
                     {"limit_blocks", record.figures.limit},
                     {"warn_blocks", record.figures.warn}});
+  CO_TRY(const std::vector<NamedProject> projects, co_await filesystem_.projects().list());
+  json directories = json::array();
+  for (const NamedProject& project : projects) {
+    directories.push_back(describe_project(project.record));
+    directories.back()["path"] = project.path;
+  }
   co_return json{{"block_size", filesystem_.volume().geometry.block_size()},
                  {"quota", name_of(filesystem_.volume().options.quota)},
-                 {"records", std::move(list)}};
+                 {"records", std::move(list)},
+                 {"directories", std::move(directories)},
+                 {"older_nodes", has_older_nodes(filesystem_)}};
+}
+
+Task<Result<json>> MountCommands::change_directory_quota(const json& request, std::stop_token stop) {
+  const ondisk::Geometry& geometry = filesystem_.volume().geometry;
+  ProjectLimits limits;
+  CO_TRY(limits.blocks, number_in(request, "limit"));
+  CO_TRY(limits.inodes, number_in(request, "inodes"));
+  if (limits.blocks) limits.blocks = geometry.blocks_for(*limits.blocks);
+  CO_TRY(const BlockNo directory, co_await look_up_directory(filesystem_, request));
+  Result<json> reply = json::object();
+  if (command_of(request) == "quota-remove") {
+    const Result<> removed = co_await filesystem_.projects().remove(directory, std::move(stop));
+    if (!removed) reply = std::unexpected(removed.error());
+  } else {
+    const auto record = co_await filesystem_.projects().set(directory, limits, std::move(stop));
+    reply = record ? Result<json>(describe_project(*record)) : std::unexpected(record.error());
+  }
+  filesystem_.operations().inodes.forget(directory, 1);
+  if (reply) reply->update({{"block_size", geometry.block_size()}, {"older_nodes", has_older_nodes(filesystem_)}});
+  co_return reply;
 }
 
 Task<Result<json>> MountCommands::set_quota(const json& request) {

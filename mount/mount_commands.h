@@ -5,9 +5,13 @@
 ///     trim          "start", "length", "minimum" (default: everything)
 ///                   ->  "bytes_trimmed"
 ///     quota-report  ->  "block_size", "quota" (the mount's option), "records": [{"kind": "user" or "group", "id",
-///                       "used_blocks", "limit_blocks", "warn_blocks"}]
+///                       "used_blocks", "limit_blocks", "warn_blocks"}], "older_nodes", "directories": [{"id", "inode",
+///                       "path", "used_blocks", "limit_blocks", "used_inodes", "limit_inodes", "complete"}]
 ///     quota-set     "kind", "id", "limit", "warn" (0: none; not given: stays as it is)
 ///                   ->  "block_size", "quota" (the mount option), "limit_blocks", "warn_blocks" as they are now
+///                   "kind": "directory", "inode" or "path" (from the volume's root), "limit", "inodes"
+///                   ->  "block_size", "older_nodes", and the fields of an entry of "directories" except "path"
+///     quota-remove  "inode" or "path"
 ///     grow          "dry_run"
 ///                   ->  "block_size", "groups", "blocks" (that are added), "total_blocks", "spare_blocks"
 ///     add-journals  "count" (default: 1), "mebibytes" of each (default: as the volume's first one)
@@ -52,6 +56,7 @@ class MountCommands {
   Task<Result<nlohmann::json>> trim(const nlohmann::json& request, std::stop_token stop);
   Task<Result<nlohmann::json>> report_quotas();
   Task<Result<nlohmann::json>> set_quota(const nlohmann::json& request);
+  Task<Result<nlohmann::json>> change_directory_quota(const nlohmann::json& request, std::stop_token stop);
   Task<Result<nlohmann::json>> grow(const nlohmann::json& request, std::stop_token stop);
   Task<Result<nlohmann::json>> add_journals(const nlohmann::json& request, std::stop_token stop);
   Task<Result<nlohmann::json>> freeze(const nlohmann::json& request, std::stop_token stop);

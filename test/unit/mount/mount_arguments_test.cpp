@@ -130,7 +130,8 @@ TEST_CASE("fstab lines that were written for other filesystems") {
   CHECK(parse("allocsize=64m,stripe=16").remarks ==
         std::vector<std::string>{"option allocsize=64m is for another filesystem, and has no effect",
                                  "option stripe=16 is for another filesystem, and has no effect"});
-  CHECK(refusal("prjquota") == "option prjquota: limits are for users and groups (quota=on), not for projects");
+  CHECK(refusal("prjquota") ==
+        "option prjquota: directory quotas need no option: leave it out, and use corral quota set");
   CHECK(refusal("grpid").contains("chmod g+s"));
 }
 

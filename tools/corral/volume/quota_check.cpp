@@ -99,7 +99,8 @@ Result<> add_dinode(std::span<const std::byte> block, BlockNo number, const Geom
   return {};
 }
 
-Task<Result<>> add_group(const VolumeReader& volume, ResourceGroupIndexEntry entry, QuotaUsage& usage) {
+Task<Result<>> add_group(const VolumeReader& volume, ResourceGroupIndexEntry entry, QuotaUsage& usage,
+                         std::vector<BlockNo>* unlinked) {
   CO_TRY(const std::vector<std::byte> bytes, co_await read_bitmap(volume, entry));
   const BitmapView bitmap(bytes);
   const Geometry& geometry = volume.geometry();
@@ -121,8 +122,10 @@ Task<Result<>> add_group(const VolumeReader& volume, ResourceGroupIndexEntry ent
     const BlockNo first(entry.data0 + at);
     const auto run = buffer.span().first(std::size_t{next - at} * block_size);
     CO_TRY_VOID(co_await volume.device().read(geometry.offset_bytes(first), run));
-    for (std::uint32_t i = 0; i < next - at; ++i)
+    for (std::uint32_t i = 0; i < next - at; ++i) {
       CO_TRY_VOID(add_dinode(run.subspan(std::size_t{i} * block_size, block_size), first + i, geometry, usage));
+      if (unlinked != nullptr && bitmap.at(at + i) == BlockState::unlinked) unlinked->push_back(first + i);
+    }
     at = next;
   }
   co_return Result<>{};
@@ -143,12 +146,12 @@ Task<Result<QuotaBooks>> read_quota_books(const VolumeReader& volume) {
   co_return books;
 }
 
-Task<Result<QuotaUsage>> count_usage(const VolumeReader& volume, std::stop_token stop) {
+Task<Result<QuotaUsage>> count_usage(const VolumeReader& volume, std::stop_token stop, std::vector<BlockNo>* unlinked) {
   QuotaUsage usage;
   CO_TRY(const std::vector<ResourceGroupIndexEntry> entries, co_await read_rindex(volume));
   for (const ResourceGroupIndexEntry& entry : entries) {
     if (stop.stop_requested()) co_return fail(ECANCELED, "{}: counting was interrupted", volume.device().name());
-    CO_TRY_VOID(co_await add_group(volume, entry, usage));
+    CO_TRY_VOID(co_await add_group(volume, entry, usage, unlinked));
   }
   co_return usage;
 }

@@ -27,7 +27,9 @@ Task<Result<QuotaBooks>> read_quota_books(const VolumeReader& volume);
 
 /// Counts the blocks of every inode, those without a link that were not freed yet included, but for the volume's own
 /// files. ECANCELED when it was stopped; corrupt, with the inode, where one cannot be read: that is fsck's business.
-Task<Result<QuotaUsage>> count_usage(const VolumeReader& volume, std::stop_token stop);
+/// The inodes without a link are added to `unlinked`, if it is given.
+Task<Result<QuotaUsage>> count_usage(const VolumeReader& volume, std::stop_token stop,
+                                     std::vector<BlockNo>* unlinked = nullptr);
 
 struct QuotaDifference {
   QuotaId id;

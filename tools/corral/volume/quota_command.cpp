@@ -11,6 +11,7 @@
 #include "tools/corral/byte_size.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
+#include "tools/corral/volume/directory_quotas.h"
 #include "tools/corral/volume/sole_mount.h"
 #include "tools/input/typed_input.h"
 
@@ -52,7 +53,7 @@ int failed(const Error& error) {
 
 void warn_where_off(const json& answer) {
   if (answer.value("quota", "") == "off")
-    fmt::print("Mounted with quota=off: this mount neither tracks usage nor enforces limits.\n");
+    fmt::print("Mounted with quota=off: this mount neither tracks usage nor enforces limits of users and groups.\n");
 }
 
 Task<Result<>> mend_in(Filesystem& filesystem, const std::vector<QuotaDifference>& differences) {
@@ -83,22 +84,30 @@ Result<> mend(SoleVolume& volume, const std::vector<JournalId>& with_changes,
 QuotaCommand::QuotaCommand(CLI::App& app, int& status) {
   CLI::App* command = app.add_subcommand("quota", "Report, set or check disk quotas");
   command->require_subcommand(1);
-  CLI::App* report_command = command->add_subcommand("report", "Show usage and limits of all users and groups");
+  CLI::App* report_command =
+      command->add_subcommand("report", "Show usage and limits of all users, groups and directories");
   CLI::App* check_command = command->add_subcommand("check", "Compare the recorded usage with the actual usage");
-  CLI::App* set_command = command->add_subcommand("set", "Set the limits of a user or group");
-  for (CLI::App* part : {report_command, set_command})
+  CLI::App* set_command = command->add_subcommand("set", "Set the limits of a user, group or directory");
+  CLI::App* remove_command = command->add_subcommand("remove", "Remove the quota of a directory");
+  for (CLI::App* part : {report_command, set_command, remove_command})
     part->add_option("target", target_, "Mount point, or device of an unmounted volume")->required();
   check_command->add_option("device", target_, "Device of an unmounted volume")->required();
   check_command->add_flag("-y,--yes", mend_, "Correct the recorded usage");
-  set_command->add_option("kind", kind_, "user or group")->required()->check(CLI::IsMember({"user", "group"}));
-  set_command->add_option("who", account_, "Name or numeric ID")->required();
+  set_command->add_option("kind", kind_, "user, group or directory")
+      ->required()
+      ->check(CLI::IsMember({"user", "group", "directory"}));
+  set_command->add_option("who", account_, "Name or numeric ID, or the path of the directory")->required();
+  remove_command->add_option("kind", kind_, "directory")->required()->check(CLI::IsMember({"directory"}));
+  remove_command->add_option("path", account_, "Path of the directory")->required();
   set_command->add_option("-l,--limit", limit_, "Hard limit; 0 for unlimited")->transform(byte_size());
   set_command->add_option("-w,--warn", warn_, "Log a warning above this usage; 0 for never")->transform(byte_size());
+  set_command->add_option("-i,--inodes", inodes_, "Most inodes in a directory's tree; 0 for unlimited");
   for (CLI::App* part : {report_command, check_command, set_command})
     part->add_flag("--json", json_, "Report as JSON");
   report_command->callback([this, &status] { status = report(); });
   check_command->callback([this, &status] { status = check(); });
-  set_command->callback([this, &status] { status = set(); });
+  set_command->callback([this, &status] { status = kind_ == "directory" ? set_directory() : set(); });
+  remove_command->callback([this, &status] { status = remove(); });
 }
 
 std::string QuotaCommand::text(const json& answer) {
@@ -136,10 +145,38 @@ int QuotaCommand::report() const {
   }
   fmt::print("{}", text(*answer));
   warn_where_off(*answer);
+  fmt::print("{}", directory_table(*answer));
+  if (!answer->value("directories", json::array()).empty()) warn_of_older_nodes(*answer);
   return 0;
 }
 
+int QuotaCommand::set_directory() const {
+  if (warn_ || (!limit_ && !inodes_)) {
+    fmt::print(
+        stderr, "corral: {}\n",
+        warn_ ? "a directory has no warning limit: leave --warn out" : "nothing to set: give --limit or --inodes");
+    return kUsage;
+  }
+  json request{{"command", "quota-set"}, {"kind", kind_}};
+  if (limit_) request["limit"] = *limit_;
+  if (inodes_) request["inodes"] = *inodes_;
+  const auto reply = command_directory(target_, account_, std::move(request));
+  if (!reply) return failed(reply.error());
+  fmt::print("{}\n", json_ ? reply->dump(2) : describe_directory_limits(account_, *reply));
+  warn_of_older_nodes(*reply);
+  return 0;
+}
+
+int QuotaCommand::remove() const {
+  const auto reply = command_directory(target_, account_, {{"command", "quota-remove"}});
+  return reply ? 0 : failed(reply.error());
+}
+
 int QuotaCommand::set() const {
+  if (inodes_) {
+    fmt::print(stderr, "corral: only directories have an inode limit: leave --inodes out\n");
+    return kUsage;
+  }
   const auto id = id_of(kind_, account_);
   if (!id || (!limit_ && !warn_)) {
     fmt::print(stderr, "corral: {}\n", id ? "nothing to set: give --limit or --warn" : id.error().describe());
@@ -167,14 +204,19 @@ Result<QuotaCommand::Checked> QuotaCommand::check_volume() const {
   if (names_mount_point(target_))
     return fail(EINVAL, "{}: is mounted; unmount the volume on all nodes and give its device", target_);
   TRY(const auto volume, SoleVolume::open(target_, !mend_));
-  if (mend_) TRY_VOID(volume->mounted({}, JournalId(0), do_nothing));  // replays the journals
+  if (mend_) TRY_VOID(volume->mounted({}, JournalId(0), do_nothing));  // replays journals, merges projects' changes
   EventLoop& loop = volume->loop();
   TRY(const VolumeReader reader, loop.run_until_done(VolumeReader::open(volume->device())));
   TRY_VOID(loop.run_until_done(check_journals_clean(loop.executor(), reader)));
   TRY(const QuotaBooks books, loop.run_until_done(read_quota_books(reader)));
-  TRY(const QuotaUsage used, loop.run_until_done(count_usage(reader, volume->stop())));
-  Checked checked{.block_size = reader.geometry().block_size(), .differences = compare(books.recorded, used)};
+  std::vector<BlockNo> unlinked;
+  TRY(const QuotaUsage used, loop.run_until_done(count_usage(reader, volume->stop(), &unlinked)));
+  TRY(ProjectCheck directories, loop.run_until_done(check_projects(reader, unlinked, volume->stop())));
+  Checked checked{.block_size = reader.geometry().block_size(),
+                  .differences = compare(books.recorded, used),
+                  .directories = std::move(directories)};
   if (mend_ && !checked.differences.empty()) TRY_VOID(mend(*volume, books.with_changes, checked.differences));
+  if (mend_) TRY_VOID(repair_directories(*volume, checked.directories));
   return checked;
 }
 
@@ -194,12 +236,15 @@ int QuotaCommand::check() const {
                  name.empty() ? "" : " (" + name + ")", difference.recorded, difference.used,
                  mend_ ? "; repaired" : "");
   }
-  const bool any = !list.empty();
+  json directories = directory_differences(checked->directories);
+  if (!json_) fmt::print("{}", describe_directory_differences(checked->directories, mend_));
+  const bool any = !list.empty() || !directories.empty();
   if (json_)
-    fmt::print(
-        "{}\n",
-        json{{"block_size", checked->block_size}, {"differences", std::move(list)}, {"mended", mend_ && any}}.dump(
-            2, ' ', true, json::error_handler_t::replace));
+    fmt::print("{}\n", json{{"block_size", checked->block_size},
+                            {"differences", std::move(list)},
+                            {"directories", std::move(directories)},
+                            {"mended", mend_ && any}}
+                           .dump(2, ' ', true, json::error_handler_t::replace));
   return any && !mend_ ? kWrong : 0;
 }
 

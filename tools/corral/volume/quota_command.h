@@ -1,4 +1,5 @@
-/// corral quota report|check|set: how much of a volume each user and group uses, and how much they may.
+/// corral quota report|check|set|remove: how much of a volume each user, group and directory uses, and how much they
+/// may.
 #pragma once
 
 #include <cstdint>
@@ -10,6 +11,7 @@
 
 #include "base/result.h"
 #include "fs/space/quota_changes.h"
+#include "offline/project_check.h"
 #include "tools/corral/volume/quota_check.h"
 
 namespace corral {
@@ -29,10 +31,13 @@ class QuotaCommand {
   Result<nlohmann::json> ask(const nlohmann::json& request) const;
   int report() const;
   int set() const;
+  int set_directory() const;
+  int remove() const;
   int check() const;
   struct Checked {
     std::uint32_t block_size = 0;
     std::vector<QuotaDifference> differences;
+    ProjectCheck directories;
   };
   Result<Checked> check_volume() const;
 
@@ -41,6 +46,7 @@ class QuotaCommand {
   std::string account_;
   std::optional<std::uint64_t> limit_;
   std::optional<std::uint64_t> warn_;
+  std::optional<std::uint64_t> inodes_;
   bool mend_ = false;
   bool json_ = false;
 };

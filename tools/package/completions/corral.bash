@@ -28,6 +28,11 @@ _corral() {
     return
   fi
   known=$(_corral_commands "${command[@]}")
+  # The kind of quota follows the mount point.
+  if [[ ${command[*]:1} =~ ^quota\ (set|remove)$ && $COMP_CWORD -eq 4 && ${COMP_WORDS[3]} != -* ]]; then
+    known=directory
+    [[ ${command[2]} == remove ]] || known+=" user group"
+  fi
   if [[ -n $known ]]; then
     mapfile -t COMPREPLY < <(compgen -W "$known" -- "$word")
   else
