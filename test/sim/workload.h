@@ -31,6 +31,8 @@ class Client {
   /// On a device that fails or keeps the node out, the first EIO or EBADE ends the client's work without a
   /// disagreement.
   void expect_failure() { may_fail_ = true; }
+  /// The client's directory may become a project at any time. An older O_TMPFILE can then not be linked.
+  void expect_quotas() { may_join_project_ = true; }
   bool failed() const { return failure_.has_value(); }
   const std::optional<Error>& failure() const { return failure_; }
   const std::optional<std::string>& disagreement() const { return disagreement_; }
@@ -121,6 +123,7 @@ class Client {
   std::vector<SyncPoint> syncs_;
   bool may_be_full_ = false;
   bool may_fail_ = false;
+  bool may_join_project_ = false;
   std::optional<Error> failure_;
   std::vector<BlockNo> orphans_;  ///< open, without a name
   std::optional<std::string> disagreement_;

@@ -177,6 +177,7 @@ Task<Result<>> Client::name_the_nameless() {
   Result<Entry> linked = std::unexpected(written ? Error(0) : written.error());
   if (written) linked = co_await operations_.names.link(node.inode, tree_[directory].inode, name);
   operations_.inodes.forget(node.inode, 1);
+  if (!linked && linked.error().code() == EXDEV && may_join_project_) co_return Result<>{};
   CO_TRY_VOID(linked);
   contents.resize(*written);
   node.contents = std::make_shared<Bytes>(std::move(contents));

@@ -6,6 +6,7 @@
 #include "test/support/clean_journals.h"
 #include "test/support/fsck_corral.h"
 #include "test/support/fsck_gfs2.h"
+#include "test/support/project_books.h"
 
 namespace corral::sim {
 
@@ -63,6 +64,25 @@ std::optional<std::string> replay_again(const DiskImage& volume, const DiskImage
   return "replay that was cut off and begun again leaves another volume than replay in one go";
 }
 
+/// The recorded usage of each project is that of its inodes. Only an interrupted walk leaves inodes outside.
+std::optional<std::string> check_project_books(const DiskImage& volume) {
+  const Result<ProjectCheck> books = test::project_books(volume);
+  if (!books) return "projects: " + books.error().describe();
+  for (const CheckedProject& project : books->projects) {
+    if (!project.has_top || project.recorded != project.labelled || (project.complete && !project.is_correct()))
+      return fmt::format("project {} ({}): {} blocks and {} inodes are recorded, {} and {} are used, {} are misplaced",
+                         project.id, project.path, project.recorded.blocks, project.recorded.inodes,
+                         project.labelled.blocks, project.labelled.inodes, project.misplaced);
+    if (project.path != std::string("/") + kLimitedName) continue;
+    const std::uint64_t others = VolumeMap(volume).journals.size() - 1;
+    if (std::cmp_greater(project.used.blocks, kLimitedBlocks + others * 256) ||
+        std::cmp_greater(project.used.inodes, kLimitedInodes + others * 16))
+      return fmt::format("{} blocks and {} inodes exceed the limits by more than the bound", project.used.blocks,
+                         project.used.inodes);
+  }
+  return std::nullopt;
+}
+
 }  // namespace
 
 VolumeMap::VolumeMap(const DiskImage& volume) {
@@ -80,6 +100,7 @@ VolumeMap::VolumeMap(const DiskImage& volume) {
 std::optional<std::string> check_clean_volume(const DiskImage& volume, bool with_fsck_gfs2) {
   std::string complaints = test::fsck_corral(volume);
   if (!complaints.empty()) return "fsck.corral: " + complaints;
+  if (auto wrong = check_project_books(volume)) return wrong;
   if (!with_fsck_gfs2) return std::nullopt;
   complaints = test::fsck_gfs2(volume);
   if (!complaints.empty()) return "fsck.gfs2: " + complaints;
@@ -95,7 +116,7 @@ std::optional<std::string> check_crashed_volume(const DiskImage& volume, Random&
   if (auto done = mounted.run(mount_and_unmount(mounted)); !done) return "mount: " + done.error().describe();
   const std::string complaints = test::fsck_corral(mounted.disk.contents());
   if (!complaints.empty()) return "fsck.corral: " + complaints;
-  return std::nullopt;
+  return check_project_books(mounted.disk.contents());
 }
 
 std::optional<std::string> check_frozen_volume(const DiskImage& volume) {

@@ -188,6 +188,15 @@ TEST_CASE("clients lock files, and make the volume larger, whatever strikes", "[
   check_seed(3, 30s, "growth");
 }
 
+TEST_CASE("the usage of directories is exact and within its bound, whatever fails", "[simulation]") {
+  for (const std::uint64_t seed : {1U, 2U, 3U})
+    check_seed(seed, 30s, "quotas");
+}
+
+TEST_CASE("a node dies while it counts a directory, and the others link within it", "[simulation][found]") {
+  check_seed(165, 60s, "quotas");
+}
+
 TEST_CASE("a host has one vote, and a copy of the disk is told from the disk, whatever strikes", "[simulation]") {
   check_seed(3, 30s, "majority");
   check_seed(3, 30s, "copies");

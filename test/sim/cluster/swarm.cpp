@@ -24,7 +24,7 @@ namespace {
 
 constexpr std::string_view kScenarios[] = {"any",   "calm",      "mixed",         "deaths",   "network", "disk",
                                            "power", "isolation", "watchdog",      "freeze",   "locks",   "growth",
-                                           "stall", "killed",    "small-packets", "majority", "copies"};
+                                           "stall", "killed",    "small-packets", "majority", "copies",  "quotas"};
 
 std::vector<FaultKind> faults_of(std::string_view scenario) {
   using enum FaultKind;
@@ -102,6 +102,10 @@ void draw_work(Swarm& swarm, std::string_view scenario, Random& random) {
   if (scenario == "isolation") set_weight(Deed::keep_reading, 12);
   if (scenario == "locks") set_weight(Deed::lock_file, 60);
   if (scenario == "growth") set_weight(Deed::grow, 3);
+  if (scenario == "quotas") {
+    set_weight(Deed::change_quota, 6);
+    set_weight(Deed::fill_limited, 16);
+  }
   if (scenario == "mixed") {
     set_weight(Deed::link, 0);
     return;

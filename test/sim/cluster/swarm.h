@@ -67,8 +67,10 @@ enum class Deed : std::uint8_t {
   lock_file,     ///< as fcntl(2) and flock(2) do, and works on the file meanwhile
   grow,          ///< the volume, as far as the disk goes
   move_branch,   ///< a directory into another, which others may move as well
+  change_quota,  ///< sets or removes the quota of a directory in which others work
+  fill_limited,  ///< a directory with a small quota
 };
-inline constexpr std::size_t kDeeds = 26;
+inline constexpr std::size_t kDeeds = 28;
 
 inline constexpr std::uint64_t kDiskMebibytes = 160;
 
@@ -116,7 +118,8 @@ struct Swarm {
 /// "isolation" (from the others and from the disk), "watchdog" (a disk that keeps no node from writing), "killed"
 /// (processes that use the mounts, at any moment), "small-packets" (only these arrive between two nodes), "majority"
 /// (is needed to go on, while nodes die and come back), "copies" (of the disk, beside deaths and splits), and with any
-/// faults "freeze", "locks" (of fcntl and flock), "growth" (of the volume). EINVAL for another name.
+/// faults "freeze", "locks" (of fcntl and flock), "growth" (of the volume), "quotas" (of directories). EINVAL for
+/// another name.
 std::string scenario_names();
 Result<Swarm> draw_swarm(std::string_view scenario, Random& random);
 

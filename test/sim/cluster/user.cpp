@@ -168,6 +168,8 @@ Task<void> User::act(Deed deed) {
   if (deed == Deed::freeze) co_return co_await freeze();
   if (deed == Deed::grow) co_return co_await grow();
   if (deed == Deed::move_branch) co_return co_await move_branch();
+  if (deed == Deed::change_quota) co_return co_await change_quota();
+  if (deed == Deed::fill_limited) co_return co_await fill_limited();
   co_await work_on_names(objects_.directories[random_.below(objects_.directories.size())], deed);
 }
 

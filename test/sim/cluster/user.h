@@ -69,6 +69,12 @@ class User {
   Task<void> freeze();
   Task<void> grow();
 
+  // user_quotas.cpp
+  Task<void> change_quota();
+  Task<void> fill_limited();
+  Task<Result<>> fill(BlockNo directory);
+  void expect(const std::string& deed, int error, std::initializer_list<int> allowed = {});
+
   // user_branches.cpp
   Task<Result<std::optional<BlockNo>>> parent_of(std::uint32_t branch);
   Task<void> move_branch();

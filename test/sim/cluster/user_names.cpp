@@ -211,6 +211,7 @@ Task<void> User::private_tree() {
   // The vector grows while the client works.
   Client& client = *host_.private_trees.back().client;
   client.expect_failure();
+  if (simulation_.swarm.weights[static_cast<std::size_t>(Deed::change_quota)] != 0) client.expect_quotas();
   co_await client.run(static_cast<std::uint32_t>(random_.between(10, 120)));
   if (client.disagreement()) simulation_.fail_run(fmt::format("node {}: {}", host_.name(), *client.disagreement()));
   if (client.failed() && !excused())
