@@ -48,6 +48,7 @@ corral_module(services USES base disk fs cluster dlm node)
 corral_module(mount   USES base ondisk disk journal fs cluster fsck node fuse control services LINKS PkgConfig::fuse3)
 
 add_subdirectory(tools)
+add_subdirectory(csi EXCLUDE_FROM_ALL)
 include(cmake/package.cmake)
 
 option(CORRAL_BUILD_TESTS "Build the tests" ON)

@@ -171,6 +171,6 @@ foreach(block_size ${round_trip_block_sizes})
 endforeach()
 
 # What test/run builds without sanitizers: the programs, and the tests that use them or many seeds.
-add_custom_target(release_suites DEPENDS mkfs.corral fsck.corral mount.corral corral
+add_custom_target(release_suites DEPENDS mkfs.corral fsck.corral mount.corral corral corral-csi
   test_programs test_interop test_iscsi test_front kernel_reservations test_cluster test_sim test_dlm_sim
   test_simulation test_kernel_model corral-sim mount-history mixed-writers failing-calls differential)

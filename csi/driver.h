@@ -1,0 +1,39 @@
+/// What the gRPC services share: the configured volumes, and the checks of a request's common fields.
+#pragma once
+
+#include <map>
+#include <string>
+
+#include <csi.pb.h>
+
+#include "csi/claims.h"
+#include "csi/grpc_server.h"
+
+namespace corral::csi {
+
+namespace v1 = ::csi::v1;
+
+/// It lives until the process exits, and does not change while requests are served.
+struct Driver {
+  const Host& host;
+  std::string node;
+  Logger log;
+  std::map<std::string, SharedVolume> volumes{};
+
+  /// Fails with FAILED_PRECONDITION if the volume is not configured. Its claims may well exist.
+  Result<Claims> open_claims(const std::string& volume);
+};
+
+/// Fails with INVALID_ARGUMENT if the ID is missing, and with NOT_FOUND if it is not one of this driver's.
+Result<ClaimId> claim_id_of(const std::string& volume_id);
+
+/// The MS_ flags of a bind mount with this capability. Fails with INVALID_ARGUMENT if it is incomplete or unsupported.
+Result<unsigned long> bind_flags_of(const v1::VolumeCapability& capability);
+
+Methods identity_service();
+Methods controller_service(Driver& driver);
+Methods node_service(Driver& driver);
+/// Tells kubelet the path of the socket with the node service.
+Methods registration_service(const std::string& endpoint, const Logger& log);
+
+}  // namespace corral::csi

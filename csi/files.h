@@ -1,0 +1,35 @@
+/// File operations relative to an open directory. The driver reaches everything on a volume in this way, one path
+/// component at a time. It therefore follows no symlink, and never writes below a mount point that is not mounted.
+#pragma once
+
+#include <string>
+#include <string_view>
+
+#include <sys/types.h>
+
+#include "base/file_descriptor.h"
+#include "base/result.h"
+
+namespace corral::csi {
+
+/// Opens a path below `directory`. It fails at a symlink (ELOOP) or a mount point (EXDEV) on the way.
+Result<FileDescriptor> open_below(const FileDescriptor& directory, const std::string& path, int flags, mode_t mode = 0);
+Result<FileDescriptor> open_directory(const FileDescriptor& directory, const std::string& path);
+/// Opens the subdirectory, and creates it with mode 0700 if it is missing.
+Result<FileDescriptor> make_directory(const FileDescriptor& directory, const std::string& name);
+
+/// A path that leads to the open file, whatever has happened to its name.
+std::string path_of(const FileDescriptor& file);
+
+Result<std::string> read_all(const FileDescriptor& file);
+Result<> write_at(const FileDescriptor& file, std::string_view bytes, off_t offset);
+Result<> sync_file(const FileDescriptor& file);
+/// Replaces the file atomically and durably. The caller excludes other writers of the same name.
+Result<> replace_file(const FileDescriptor& directory, const std::string& name, std::string_view contents, mode_t mode);
+
+/// Whether the error says that a name, or the file that it led to, is gone.
+inline bool is_gone(const Error& error) {
+  return error.code() == ENOENT || error.code() == ESTALE;
+}
+
+}  // namespace corral::csi

@@ -1,0 +1,89 @@
+# The standard sidecars. They call the driver of the node that they run on, which must see the disk.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  namespace: {{ .Release.Namespace }}
+  name: corral-csi-controller
+spec:
+  replicas: {{ int .Values.controllerReplicas }}
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: corral-csi-controller
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: corral-csi-controller
+    spec:
+      serviceAccountName: corral-csi-controller
+      priorityClassName: system-cluster-critical
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets: {{ toJson . }}
+      {{- end }}
+      {{- with .Values.controllerTolerations }}
+      tolerations: {{ toJson . }}
+      {{- end }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: corral-csi-controller
+      # The socket belongs to root. Under SELinux, only spc_t may connect to a privileged container.
+      securityContext:
+        runAsUser: 0
+        seLinuxOptions:
+          type: spc_t
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: provisioner
+          image: {{ quote .Values.provisionerImage }}
+          args:
+            - --csi-address=/csi/csi.sock
+            - --leader-election
+            - --timeout=60s
+            - --kube-api-qps=100
+            - --kube-api-burst=200
+            - --snapshot-orphan-sweep-interval=0
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          resources:
+            requests:
+              cpu: 10m
+              memory: 64Mi
+          volumeMounts:
+            - name: socket
+              mountPath: /csi
+              readOnly: true
+        - name: resizer
+          image: {{ quote .Values.resizerImage }}
+          args:
+            - --csi-address=/csi/csi.sock
+            - --leader-election
+            - --timeout=60s
+            - --handle-volume-inuse-error=false
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          resources:
+            requests:
+              cpu: 10m
+              memory: 64Mi
+          volumeMounts:
+            - name: socket
+              mountPath: /csi
+              readOnly: true
+      volumes:
+        - name: socket
+          hostPath:
+            path: {{ print .Values.stateDirectory "/controller" | quote }}
+            type: DirectoryOrCreate

@@ -1,0 +1,8 @@
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata:
+  name: corral.csi
+spec:
+  attachRequired: false
+  fsGroupPolicy: File
+  volumeLifecycleModes: [Persistent]

@@ -1,0 +1,60 @@
+# The driver joins the namespaces of the host's PID 1, so it needs no hostPath volume and no mount propagation.
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  namespace: {{ .Release.Namespace }}
+  name: corral-csi-node
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: corral-csi-node
+  template:
+    metadata:
+      annotations:
+        # The driver reads the volumes when it starts.
+        checksum/volumes: {{ toJson .Values.volumes | sha256sum | quote }}
+      labels:
+        app.kubernetes.io/name: corral-csi-node
+    spec:
+      automountServiceAccountToken: false
+      hostNetwork: true
+      hostPID: true
+      priorityClassName: system-node-critical
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets: {{ toJson . }}
+      {{- end }}
+      tolerations:
+        - operator: Exists
+      containers:
+        - name: driver
+          image: {{ quote .Values.image }}
+          imagePullPolicy: {{ quote .Values.imagePullPolicy }}
+          args:
+            - --node=$(NODE_NAME)
+            - --volumes=/etc/corral-csi/volumes.json
+            - --host-pid=1
+            - {{ print "--kubelet-directory=" .Values.kubeletDirectory | quote }}
+            - {{ print "--state-directory=" .Values.stateDirectory | quote }}
+            {{- if .Values.upgradeMounts }}
+            - --upgrade-mounts
+            {{- end }}
+          env:
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+          securityContext:
+            privileged: true
+          resources:
+            requests:
+              cpu: 10m
+              memory: 64Mi
+          volumeMounts:
+            - name: volumes
+              mountPath: /etc/corral-csi
+              readOnly: true
+      volumes:
+        - name: volumes
+          configMap:
+            name: corral-csi-volumes

@@ -1,0 +1,18 @@
+# Installs corral-csi. Name your disk in volumes.json and your image below, as docs/kubernetes.md describes.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+namespace: corral-csi
+resources:
+  - namespace.yaml
+  - driver.yaml
+  - rbac.yaml
+  - node.yaml
+  - controller.yaml
+  - storageclass.yaml
+configMapGenerator:
+  - name: corral-csi-volumes
+    files: [volumes.json]
+images:
+  - name: corral-csi
+    newName: localhost/corral-csi
+    newTag: local

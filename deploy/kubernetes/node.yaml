@@ -1,0 +1,52 @@
+# The driver joins the namespaces of the host's PID 1, so it needs no hostPath volume and no mount propagation.
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: corral-csi-node
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: corral-csi-node
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: corral-csi-node
+    spec:
+      automountServiceAccountToken: false
+      hostNetwork: true
+      hostPID: true
+      priorityClassName: system-node-critical
+      nodeSelector:
+        kubernetes.io/os: linux
+      tolerations:
+        - operator: Exists
+      containers:
+        - name: driver
+          image: corral-csi
+          imagePullPolicy: IfNotPresent
+          args:
+            - --node=$(NODE_NAME)
+            - --volumes=/etc/corral-csi/volumes.json
+            - --host-pid=1
+            - --kubelet-directory=/var/lib/kubelet
+            - --state-directory=/var/lib/corral-csi
+            - --upgrade-mounts
+          env:
+            - name: NODE_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+          securityContext:
+            privileged: true
+          resources:
+            requests:
+              cpu: 10m
+              memory: 64Mi
+          volumeMounts:
+            - name: volumes
+              mountPath: /etc/corral-csi
+              readOnly: true
+      volumes:
+        - name: volumes
+          configMap:
+            name: corral-csi-volumes
