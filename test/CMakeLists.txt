@@ -48,9 +48,10 @@ corral_test(test_mkfs    unit/mkfs    USES simulated mkfs disk ondisk base)
 
 # A mounted filesystem on a simulated disk; CORRAL_SEED, CORRAL_SEEDS and CORRAL_CUTS choose what is tried.
 corral_test(test_sim sim EXCLUDE "[crash]" USES simulated mkfs fsck node fence dlm cluster fs offline journal disk ondisk base)
-corral_add_test(test_sim_crash test_sim "[crash]")
+corral_add_test(test_sim_crash test_sim "[crash]~[cuts]")
+corral_add_test(test_sim_cuts test_sim "[cuts]")
 # The longest of all begin first, so that the others run beside them.
-set_tests_properties(test_sim test_sim_crash PROPERTIES LABELS sim TIMEOUT 1800 COST 1000)
+set_tests_properties(test_sim test_sim_crash test_sim_cuts PROPERTIES LABELS sim TIMEOUT 1800 COST 1000)
 
 # Whole clusters as a program; see docs/TESTING.md.
 file(GLOB simulation_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/sim/cluster/*.cpp

@@ -149,7 +149,7 @@ TEST_CASE("a node that was to look for inodes without a name dies as well, and t
   CHECK(fsck_corral(disk.contents()) == "");
 }
 
-TEST_CASE("whatever moment the power goes, what was synced is there and the volume is sound", "[crash]") {
+TEST_CASE("whatever moment the power goes, what was synced is there and the volume is sound", "[crash][cuts]") {
   const std::uint64_t fresh = fresh_seed();
   // Ten thousand cuts take half a minute of processor time, under sanitizers several.
   const std::uint64_t runs = number_from_environment("CORRAL_SEEDS", CORRAL_SANITIZED ? 4 : 40);

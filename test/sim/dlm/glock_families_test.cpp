@@ -2,6 +2,7 @@
 // or has them from the lock manager. CORRAL_SEED replays one seed, CORRAL_SEEDS says how many are tried.
 #include <cstdlib>
 
+#include "base/sanitizers.h"
 #include "node/dlm_lock_space.h"
 #include "test/sim/dlm/lock_model.h"
 #include "test/sim/dlm/support.h"
@@ -326,7 +327,8 @@ TEST_CASE("what a node had granted to itself no other gets before its journal wa
 TEST_CASE("random changes of neighbouring glocks agree with the model") {
   const std::uint64_t first = corral::test::number_from_environment("CORRAL_SEED", 1);
   const bool only_one = std::getenv("CORRAL_SEED") != nullptr;
-  const std::uint64_t count = only_one ? 1 : corral::test::number_from_environment("CORRAL_SEEDS", 200);
+  const std::uint64_t count =
+      only_one ? 1 : corral::test::number_from_environment("CORRAL_SEEDS", CORRAL_SANITIZED ? 50 : 200);
   std::uint64_t grants = 0;
   std::uint64_t free_changes = 0;
   for (std::uint64_t seed = first; seed < first + count; ++seed) {

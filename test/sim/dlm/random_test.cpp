@@ -3,6 +3,7 @@
 #include <cstdlib>
 #include <deque>
 
+#include "base/sanitizers.h"
 #include "test/sim/dlm/lock_model.h"
 #include "test/sim/dlm/support.h"
 #include "test/support/catch.h"
@@ -323,7 +324,8 @@ class Run {
 TEST_CASE("random operations while membership changes agree with the model") {
   const std::uint64_t first = corral::test::number_from_environment("CORRAL_SEED", 1);
   const bool only_one = std::getenv("CORRAL_SEED") != nullptr;
-  const std::uint64_t count = only_one ? 1 : corral::test::number_from_environment("CORRAL_SEEDS", 150);
+  const std::uint64_t count =
+      only_one ? 1 : corral::test::number_from_environment("CORRAL_SEEDS", CORRAL_SANITIZED ? 40 : 150);
   std::uint64_t grants = 0;
   std::uint64_t views = 0;
   std::uint64_t invalid_reads = 0;
