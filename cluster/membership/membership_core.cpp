@@ -47,8 +47,10 @@ Actions MembershipCore::scanned(const Scan& scan) {
     return node_.take_actions();
   }
   node_.incarnations.forget_outdated(scan);
-  for (const auto& [peer, link] : node_.incarnations.peers().links())
-    node_.send(peer, {.type = MembershipMessage::Type::ping});
+  if (is_due(next_ping_)) {
+    for (const auto& [peer, link] : node_.incarnations.peers().links())
+      node_.send(peer, {.type = MembershipMessage::Type::ping});
+  }
   if (!join_protocol_) {
     continue_as_member(scan);
   } else if (const std::optional<JoinProtocol::FirstView> in = join_protocol_->scanned(scan)) {
@@ -125,6 +127,15 @@ void MembershipCore::check_record(const Scan& scan) {
   expected_.take(scan.record);
 }
 
+/// Paces a message that all nodes send to all. During a recovery the scans are close together, and a message for each
+/// of them would swamp a large cluster. Every scan at the usual interval is due.
+bool MembershipCore::is_due(Time& next) const {
+  const Time now = monitor().last_scan();
+  if (now < next) return false;
+  next = now + node_.timing.scan_interval / 2;
+  return true;
+}
+
 /// Sends every member what the leader needs to know, because any of them may be the leader.
 void MembershipCore::notify_members() {
   using Type = MembershipMessage::Type;
@@ -132,7 +143,7 @@ void MembershipCore::notify_members() {
     for (const Member& member : node_.view.members)
       node_.send(member, {.type = Type::leave});
   }
-  if (node_.broken) {
+  if (node_.broken && is_due(next_reform_)) {
     for (const Member& member : node_.view.members)
       node_.send(member, {.type = Type::reform, .number = node_.view.number.value});
   }
@@ -150,6 +161,7 @@ void MembershipCore::install(Time now, View view, bool first) {
   node_.broken = false;
   node_.options.resumes.reset();
   hurried_until_ = {};
+  next_reform_ = {};
   arbiter_.view_installed();
   leader_.drop_change();
   joiners_.view_installed();
@@ -216,6 +228,7 @@ Actions MembershipCore::recorded(Time now, const Result<ViewRecord>& result) {
 
 Actions MembershipCore::connected(Member peer) {
   node_.incarnations.connected(peer);
+  next_reform_ = {};
   if (node_.options.resumes && node_.view.contains(peer)) node_.send(peer, {.type = MembershipMessage::Type::resumed});
   for (MembershipMessage& message : proof_of_link())
     node_.send(peer, std::move(message));

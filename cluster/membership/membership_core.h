@@ -101,6 +101,7 @@ class MembershipCore {
   void hurry(Time now) { hurried_until_ = now + node_.timing.failure_timeout; }
   void continue_as_member(const Scan& scan);
   void check_record(const Scan& scan);
+  bool is_due(Time& next) const;
   void notify_members();
   void install(Time now, View view, bool first);
 
@@ -112,6 +113,8 @@ class MembershipCore {
   Leader leader_;
   std::optional<JoinProtocol> join_protocol_;  ///< until this node is in a view
   Time hurried_until_{};                       ///< for speed only: after an upgrade, all nodes wait for the next view
+  Time next_ping_{};
+  Time next_reform_{};  ///< reset by a new view or connection, which earlier messages have not reached
 };
 
 }  // namespace corral::cluster
