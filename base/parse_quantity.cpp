@@ -4,6 +4,7 @@
 #include <array>
 #include <cctype>
 #include <limits>
+#include <ranges>
 #include <string>
 #include <utility>
 
@@ -40,9 +41,17 @@ std::optional<std::uint64_t> parse_size(std::string_view text) {
       return std::nullopt;
     shift = (power + 1) * 10;
   }
-  const auto number = parse_number(digits);
+  const std::size_t point = std::min(digits.find('.'), digits.size());
+  const auto number = parse_number(digits.substr(0, point));
   if (!number || *number > std::numeric_limits<std::uint64_t>::max() >> shift) return std::nullopt;
-  return *number << shift;
+  if (point == digits.size()) return *number << shift;
+  // df -h and Corral's own reports print sizes such as "1.5G". A fraction of a byte is dropped.
+  const std::string_view decimals = digits.substr(point + 1);
+  if (shift == 0 || decimals.empty() || decimals.contains('.')) return std::nullopt;
+  std::uint64_t fraction = 0;
+  for (const char digit : std::views::reverse(decimals))
+    fraction = (fraction + (static_cast<std::uint64_t>(digit - '0') << shift)) / 10;
+  return (*number << shift) + fraction;
 }
 
 std::optional<std::chrono::milliseconds> parse_duration(std::string_view text) {

@@ -9,8 +9,8 @@
 
 namespace corral {
 
-/// Parses a size in bytes: "4096", "0x1000", "64M", "64m", "64MB" or "64 MiB". K, M, G, T, P and E are powers of 1024.
-/// Returns nullopt on overflow.
+/// Parses a size in bytes: "4096", "0x1000", "64M", "64m", "64MB", "64 MiB" or "1.5G". K, M, G, T, P and E are powers
+/// of 1024. Returns nullopt on overflow.
 std::optional<std::uint64_t> parse_size(std::string_view text);
 
 /// Parses "5" or "5s", "1.5s", "1500ms", "2m" or "2min", or "1h". Returns nullopt unless the duration is a whole number

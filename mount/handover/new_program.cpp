@@ -42,8 +42,9 @@ Task<Result<NewProgram>> check_new_program(EventLoop& loop, std::string path, st
   std::uint32_t newest = 0;
   unsigned older = 0;
   if (run.exit_status != 0 || !(words >> word >> version >> newest >> older) || word != "handover")
-    co_return fail(ENOEXEC, "{} cannot take over a mount with these options; it exited with status {} and said: {}",
-                   path, run.exit_status, run.output.substr(0, run.output.find('\n')));
+    co_return fail(ENOEXEC, "{} cannot take over a mount with these options; it exited with status {}{}{}", path,
+                   run.exit_status,
+                   run.output.empty() ? "" : " and said: ", run.output.substr(0, run.output.find('\n')));
   if (version != kHandoverVersion)
     co_return fail(EPROTO,
                    "{} uses handover version {}, and the running program uses {}; unmount and mount again instead",

@@ -11,7 +11,11 @@ TEST_CASE("a size is decimal, and its unit is a power of 1024 in either case") {
     CHECK(parse_size(text) == 10u << 20);
   }
   CHECK(parse_size("15E") == std::uint64_t{15} << 60);
-  for (const char* wrong : {"", "M", "-1", "+1", "1.5G", "1X", "1MM", "1 ", " 1", "16E", "0x", "0x-1", "1e3"}) {
+  CHECK(parse_size("1.5G") == 1536U << 20);
+  CHECK(parse_size("0.1 KiB") == 102);
+  CHECK(parse_size("15.99999999999999999999999E") == UINT64_MAX);
+  for (const char* wrong :
+       {"", "M", "-1", "+1", "1.5", "1.G", "1.2.3G", "1X", "1MM", "1 ", " 1", "16E", "0x", "0x-1", "1e3"}) {
     INFO(wrong);
     CHECK_FALSE(parse_size(wrong));
   }

@@ -101,7 +101,7 @@ std::string directory_table(const json& report) {
 
 std::string describe_directory_limits(const std::string& path, const json& reply) {
   const auto block_size = reply.value("block_size", 0U);
-  return fmt::format("directory {}: limit {}, inode limit {}; {} and {} inodes are used", escaped(path),
+  return fmt::format("directory {}: limit {}, inode limit {}; space used {}, inodes used {}", escaped(path),
                      block_limit_text(reply, block_size), inode_limit_text(reply),
                      directory_size_text(reply, "used_blocks", block_size),
                      reply.value("used_inodes", std::int64_t{0}));
