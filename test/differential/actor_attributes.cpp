@@ -16,6 +16,19 @@ void Actor::seek_end(Handle& handle) {
   judge_->end_observation({Observation::Type::size, handle.position - distance});
 }
 
+void Actor::await_lowering() {
+  const auto open = std::ranges::find_if(handles_, [](const Handle& handle) { return handle.fd >= 0; });
+  if (open == handles_.end()) return;
+  const uint64_t size = log_.contents().size;
+  const auto wait = [&] {
+    for (struct statx found{};; usleep(100)) {
+      const int result = statx(open->fd, "", AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_SIZE, &found);
+      if (result != 0 || found.stx_size <= size) return result;
+    }
+  };
+  call(wait, "waiting for i_size of {} to fall to {}", open->fd, size);
+}
+
 void Actor::seek_hole() {
   Handle& handle = handle_for(Access::any);
   const uint64_t offset = choose_offset();

@@ -35,6 +35,20 @@ class OrderSearch {
 
   const std::vector<Change>& changes() const { return changes_; }
 
+  /// In the order that was found.
+  bool has_racing_truncate() const {
+    for (size_t place = 0; place < order_.size(); ++place) {
+      const Burst::Span& cut = burst_.changed[order_[place]].span;
+      const auto overlaps = [&](const Burst::Changed& other) {
+        return other.span.node != cut.node && other.span.began < cut.ended && cut.began < other.span.ended;
+      };
+      if (states_[place + 1].size < states_[place].size &&
+          std::ranges::any_of(std::span(burst_.changed, burst_.changes), overlaps))
+        return true;
+    }
+    return false;
+  }
+
   std::string describe_failure() const {
     std::string text = fmt::format("no order explains these calls on a file of {} bytes\n", states_[0].size);
     for (size_t number = 0; number < burst_.changes; ++number) {
@@ -255,14 +269,16 @@ void RaceJudge::end_observation(const Observation& observation) {
   std::ranges::copy(observation.found, record.found);
 }
 
-void RaceJudge::settle(LogJudge& log) {
+bool RaceJudge::settle(LogJudge& log) {
   OrderSearch search(burst_, log);
   if (!search.find()) fail_with(search.describe_failure());
   for (const Change& change : search.changes()) {
     log.begin_change(change);
     log.end_change();
   }
+  const bool size_may_lag = search.has_racing_truncate();
   burst_.clock = burst_.changes = burst_.observations = 0;
+  return size_may_lag;
 }
 
 void BoundsJudge::end_observation(const Observation& observation) {

@@ -95,7 +95,8 @@ class RaceJudge : public Judge {
 
   /// Finds an order of the burst's changes, adds them to the log and empties the burst. No call may be in flight, and
   /// the last observation must have read the whole file.
-  void settle(LogJudge& log);
+  /// Returns true if i_size may still be too large somewhere, because a truncate has overlapped another node's change.
+  bool settle(LogJudge& log);
 
  private:
   Burst& burst_;

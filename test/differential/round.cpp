@@ -130,13 +130,14 @@ void race(const Round& round, size_t node, size_t number, Random random) {
     pthread_barrier_wait(&board.barrier);
     if (mix(round.seed + burst) % round.writers == number) {
       actor.read_whole_file();
-      race_judge.settle(judge);
+      board.size_may_lag = race_judge.settle(judge);
       actor.become(Role::owner);
       if (judge.contents().size > round.limit) actor.truncate_to(random.below(round.limit));
       board.last_burst = !has_time(round, burst * Burst::kMostChanges);
     }
     pthread_barrier_wait(&board.barrier);
     actor.become(Role::waiting);
+    if (board.size_may_lag) actor.await_lowering();
     for (uint64_t left = random.below(4); left > 0; --left) {
       actor.step();
     }

@@ -31,7 +31,7 @@ struct Board {
   Burst burst;
   std::atomic<uint64_t> stamps;
   std::atomic<uint64_t> deadlocked_reads;
-  std::atomic<bool> created, finished, last_burst;
+  std::atomic<bool> created, finished, last_burst, size_may_lag;
   pthread_barrier_t barrier;
   SharedMutex turn;
   std::atomic<int> turn_holders;
