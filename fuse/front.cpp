@@ -126,7 +126,10 @@ Front::Front(EventLoop& loop, FileDescriptor device, Filesystem& filesystem, Fro
 Front::Front(EventLoop& loop, const std::shared_ptr<const FuseDevice>& device, Filesystem* filesystem,
              const VolumeFacts& volume, FrontSettings settings, Logger log)
     : Front(loop.executor(), device, std::make_unique<LinuxControl>(loop, device), filesystem, volume, settings,
-            std::move(log)) {}
+            std::move(log)) {
+  dynamic_cast<LinuxControl&>(*control_).observe_calls(
+      [this](std::uint64_t node, bool begins) { context_.ledger.note_call(context_.numbers.to_inode(node), begins); });
+}
 
 Front::Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::unique_ptr<KernelControl> control,
              Filesystem& filesystem, FrontSettings settings, Logger log)

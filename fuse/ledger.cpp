@@ -20,7 +20,8 @@ enum Record : std::uint64_t {
   kLockRecord,
   kLockOwnerRecord,
   kLeaseRecord,
-  kNameRecord
+  kNameRecord,
+  kCallRecord
 };
 /// The words of an inode's value.
 enum InodeWord : std::size_t { kFormalNumber, kLookups, kMode, kVoided, kWasOpened };
@@ -65,6 +66,7 @@ void Ledger::use(SharedTable table) {
   table_ = std::move(table);
   table_->for_each([this](const SharedTable::Key& key, const SharedTable::Value&) {
     if (key[0] == kLockRecord) locks_.insert(key);
+    if (key[0] == kCallRecord) inherited_calls_.emplace(key[1]);
     if (key[0] != kLeaseRecord && key[0] != kNameRecord) return;
     std::uint64_t& records = lease_records_[static_cast<std::uint32_t>(key[1])];
     records = std::max(records, key[2] + 1);
@@ -180,6 +182,21 @@ void Ledger::drop_leases(std::uint32_t thread) {
     table_->erase({kLeaseRecord, thread, index});
     table_->erase({kNameRecord, thread, index});
   }
+}
+
+void Ledger::note_call(BlockNo inode, bool begins) {
+  if (!table_) return;
+  if (begins) {
+    calls_.insert(inode);
+    return table_->put({kCallRecord, inode.value}, {});
+  }
+  calls_.extract(inode);
+  if (!calls_.contains(inode) && !had_call(inode)) table_->erase({kCallRecord, inode.value});
+}
+
+void Ledger::drop_inherited_calls() {
+  for (const BlockNo inode : std::exchange(inherited_calls_, {}))
+    if (table_ && !calls_.contains(inode)) table_->erase({kCallRecord, inode.value});
 }
 
 std::string Ledger::read_name(SharedTable::Key lease, std::size_t length) const {

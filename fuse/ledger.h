@@ -1,6 +1,6 @@
 /// Records in shared memory what a successor must know if this process crashes (mount option oncrash=restart): the
-/// inodes that the kernel refers to, the open files, the file locks, and the dentry leases that may not have started.
-/// docs/SPEC.md has the records.
+/// inodes that the kernel refers to, the open files, the file locks, the dentry leases that may not have started, and
+/// the calls into the kernel that have not returned. docs/SPEC.md has the records.
 ///
 /// A record is written before the reply that it describes. After a crash the kernel may therefore have less than the
 /// ledger says, but never more. A ledger without a table records nothing.
@@ -62,6 +62,13 @@ class Ledger {
   /// The thread has applied its replies.
   void drop_leases(std::uint32_t thread);
 
+  /// A helper thread begins or ends a call into the kernel about this inode.
+  void note_call(BlockNo inode, bool begins);
+  /// Whether the process before this one had such a call. It cannot exit while that call is blocked.
+  bool had_call(BlockNo inode) const { return inherited_calls_.contains(inode); }
+  /// That process has exited.
+  void drop_inherited_calls();
+
   /// The state after a crash. `restarts` counts the crashes so far, and keeps the handles of all processes apart.
   SavedFront read(BlockNo root, std::uint64_t restarts) const;
 
@@ -72,6 +79,8 @@ class Ledger {
   std::optional<SharedTable> table_;
   std::unordered_map<std::uint32_t, std::uint64_t> lease_records_;  ///< by thread, one more than its highest index
   std::set<SharedTable::Key> locks_;                                ///< in order, to find those of a file or an owner
+  std::multiset<BlockNo> calls_;
+  std::set<BlockNo> inherited_calls_;
 };
 
 }  // namespace corral

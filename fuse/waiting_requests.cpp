@@ -14,8 +14,9 @@ constexpr Duration kBetweenLooks = std::chrono::milliseconds(100);
 constexpr Duration kLongestBlocking = std::chrono::seconds(10);
 /// These timers end waits with an error.
 constexpr Duration kLongestRestart = std::chrono::seconds(30);
-/// A READ that blocks the invalidation fails alone, before all waiting requests would.
-constexpr Duration kLongestBlockingRead = std::chrono::seconds(3);
+/// A READ that blocks the invalidation fails alone, before all waiting requests would. So do the requests for a file
+/// on which the crashed process is blocked.
+constexpr Duration kLongestBlockingAlone = std::chrono::seconds(3);
 constexpr Duration kLongestExit = std::chrono::milliseconds(500);
 
 bool changes_nothing(std::uint32_t opcode) {
@@ -42,6 +43,7 @@ void WaitingRequests::begin_restart() {
 
 void WaitingRequests::set_predecessor_exiting(bool exiting) {
   predecessor_exiting_since_ = exiting ? std::optional(context_.executor.now()) : std::nullopt;
+  if (!exiting) context_.ledger.drop_inherited_calls();
 }
 
 /// A request that releases something takes effect at once, because the next incarnation may be waiting for it.
@@ -114,12 +116,13 @@ bool WaitingRequests::is_in_vain(const Waiting& waiting) const {
   if (waiting.file && waiting.file->pages().blocks_eviction(waiting.fill)) {
     // Only read-ahead asks for several pages, and the kernel hides its failure.
     const bool is_read_ahead = waiting.fill.range.end - waiting.fill.range.begin > context_.caches.context().page_bytes;
-    const Duration limit = is_read_ahead ? kBetweenLooks : kLongestBlockingRead;
+    const Duration limit = is_read_ahead ? kBetweenLooks : kLongestBlockingAlone;
     if (context_.executor.now() - waiting.fill.awaits_since > limit) return true;
   }
-  const bool may_block_exit =
-      predecessor_exiting_since_ && context_.executor.now() > *predecessor_exiting_since_ + kLongestExit;
-  if (!survives(waiting.inode) && (!is_restarting() || may_block_exit)) return true;
+  const Time now = context_.executor.now();
+  const Duration exiting_for = now - predecessor_exiting_since_.value_or(now);
+  if (!survives(waiting.inode) && (!is_restarting() || exiting_for > kLongestExit)) return true;
+  if (exiting_for > kLongestBlockingAlone && context_.ledger.had_call(waiting.inode)) return true;
   Filesystem* filesystem = context_.filesystem;
   const bool lives =
       filesystem != nullptr && !filesystem->volume().withdrawn && filesystem->glocks().lock_space().certain();

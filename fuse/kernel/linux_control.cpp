@@ -189,16 +189,26 @@ LinuxControl::LinuxControl(EventLoop& loop, const std::shared_ptr<const FuseDevi
 
 LinuxControl::~LinuxControl() = default;
 
-Task<LinuxControl::Outcome> LinuxControl::run(std::function<Outcome()> function, bool is_system_call) {
+Task<LinuxControl::Outcome> LinuxControl::run(std::uint64_t node, std::function<Outcome()> function,
+                                              bool is_system_call) {
   if (stopped_) co_return Outcome{.error = ENOTCONN, .seen = {}};
   const auto call = std::make_shared<Call>(loop_.executor(), is_system_call);
   calls_.push_back(call);
-  threads_.start([&loop = loop_, call = call, function = std::move(function)]() mutable {
+  const auto tell = [observer = std::weak_ptr(observer_), node](bool begins) {
+    if (const auto alive = observer.lock(); alive && node != 0) (*alive)(node, begins);
+  };
+  tell(true);
+  threads_.start([&loop = loop_, call = call, function = std::move(function), tell]() mutable {
     Outcome outcome = function();
     function = nullptr;
     const std::function<void()> clean_up = std::exchange(outcome.clean_up, nullptr);
-    loop.post([call = std::move(call), outcome] { call->end(outcome); });
-    if (clean_up) clean_up();
+    loop.post([call = std::move(call), outcome, tell, is_done = !clean_up] {
+      if (is_done) tell(false);
+      call->end(outcome);
+    });
+    if (!clean_up) return;
+    clean_up();
+    loop.post([tell] { tell(false); });
   });
   const Outcome outcome = co_await call->outcome.wait();
   std::erase(calls_, call);
@@ -218,14 +228,17 @@ void LinuxControl::stop() {
   if (reaches_mount_) threads_.start([mount = mount_] { mount->release(); });
 }
 
-Task<LinuxControl::Outcome> LinuxControl::notify(std::function<int(const KernelEnd&)> send) {
-  return run([device = device_.lock(),
-              send = std::move(send)] { return Outcome{.error = device ? send(*device) : ENODEV, .seen = {}}; },
-             false);
+Task<LinuxControl::Outcome> LinuxControl::notify(std::uint64_t node, std::function<int(const KernelEnd&)> send) {
+  return run(
+      node,
+      [device = device_.lock(), send = std::move(send)] {
+        return Outcome{.error = device ? send(*device) : ENODEV, .seen = {}};
+      },
+      false);
 }
 
 Task<void> LinuxControl::invalidate_pages(std::uint64_t node, std::vector<ByteRange> ranges) {
-  co_await notify([node, ranges = std::move(ranges)](const KernelEnd& kernel) {
+  co_await notify(node, [node, ranges = std::move(ranges)](const KernelEnd& kernel) {
     for (const ByteRange& range : ranges) {
       const std::uint64_t length = range.end > std::uint64_t{INT64_MAX} ? 0 : range.end - range.begin;
       fuse_notify_inval_inode_out out{
@@ -241,7 +254,7 @@ Task<void> LinuxControl::invalidate_pages(std::uint64_t node, std::vector<ByteRa
 /// at least one byte. A real byte could land on a page that an application has changed meanwhile, so the byte is at an
 /// invalid address: the copy fails with EFAULT, and the page stays as it is.
 Task<bool> LinuxControl::raise_size(std::uint64_t node, std::uint64_t size) {
-  const Outcome outcome = co_await notify([node, size](const KernelEnd& kernel) {
+  const Outcome outcome = co_await notify(node, [node, size](const KernelEnd& kernel) {
     fuse_notify_store_out out{.nodeid = node, .offset = size - 1, .size = 1, .padding = 0};
     const std::array<iovec, 2> parts{{{&out, sizeof(out)}, {nullptr, 1}}};
     return kernel.notify(FUSE_NOTIFY_STORE, parts);
@@ -250,7 +263,7 @@ Task<bool> LinuxControl::raise_size(std::uint64_t node, std::uint64_t size) {
 }
 
 Task<void> LinuxControl::invalidate_entries(std::uint64_t directory, std::vector<std::string> names) {
-  co_await notify([directory, names = std::move(names)](const KernelEnd& kernel) {
+  co_await notify(directory, [directory, names = std::move(names)](const KernelEnd& kernel) {
     for (const std::string& name : names) {
       fuse_notify_inval_entry_out out{};
       out.parent = directory;
@@ -265,7 +278,7 @@ Task<void> LinuxControl::invalidate_entries(std::uint64_t directory, std::vector
 /// fuse_notify() refuses an unknown code with EINVAL.
 Task<void> LinuxControl::prune(std::uint64_t node) {
   if (unpruned_ == 0) {
-    const Outcome outcome = co_await notify([node](const KernelEnd& kernel) {
+    const Outcome outcome = co_await notify(node, [node](const KernelEnd& kernel) {
       protocol::NotifyPrune out{.count = 1, .padding = 0, .spare = 0};
       std::uint64_t number = node;
       const std::array<iovec, 2> parts{{{&out, sizeof(out)}, {&number, sizeof(number)}}};
@@ -276,6 +289,7 @@ Task<void> LinuxControl::prune(std::uint64_t node) {
   if (++unpruned_ % kMostUnpruned != 0 || !reaches_mount_ || std::exchange(shrinking_, true)) co_return;
   // An abandoned call would let a second one start beside it.
   co_await run(
+      0,
       [mount = mount_] {
         const OwnMount::Calling calling(*mount, Origin::other_call);
         return Outcome{.error = mount->shrink(), .seen = {}};
@@ -326,7 +340,7 @@ Task<LinuxControl::Outcome> LinuxControl::with_file(Target target, int open_flag
     outcome.clean_up = [file] { close(file); };
     return outcome;
   };
-  return run(std::move(call), true);
+  return run(target.node, std::move(call), true);
 }
 
 Task<Result<KernelControl::Seen>> LinuxControl::peek(Target target) {
@@ -391,6 +405,7 @@ Task<Result<bool>> LinuxControl::drop_if_unused(Target target, std::uint64_t off
 Task<void> LinuxControl::release_mount() {
   ++mount_->releases;
   co_await run(
+      0,
       [mount = mount_] {
         mount->release();
         return Outcome{};

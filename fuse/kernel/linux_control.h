@@ -27,6 +27,10 @@ class LinuxControl final : public KernelControl {
   /// The same where the process before this one has reached it. It needs no reply.
   Result<> reach_mount_again(std::string block_device);
 
+  /// Is told on the loop's thread before a call about a node starts, and after its thread has left the kernel.
+  using CallObserver = std::function<void(std::uint64_t node, bool begins)>;
+  void observe_calls(CallObserver observer) { observer_ = std::make_shared<CallObserver>(std::move(observer)); }
+
   std::uint64_t page_bytes() const override { return page_bytes_; }
   Task<void> invalidate_pages(std::uint64_t node, std::vector<ByteRange> ranges) override;
   Task<bool> raise_size(std::uint64_t node, std::uint64_t size) override;
@@ -56,8 +60,9 @@ class LinuxControl final : public KernelControl {
     /// Runs after the outcome is delivered. Before Linux 5.16 close(2) takes the inode lock (fuse_flush()).
     std::function<void()> clean_up{};
   };
-  Task<Outcome> run(std::function<Outcome()> function, bool is_system_call);
-  Task<Outcome> notify(std::function<int(const KernelEnd&)> send);
+  /// `node` is 0 for a call about the whole mount.
+  Task<Outcome> run(std::uint64_t node, std::function<Outcome()> function, bool is_system_call);
+  Task<Outcome> notify(std::uint64_t node, std::function<int(const KernelEnd&)> send);
   Task<Outcome> with_file(Target target, int open_flags, std::function<Outcome(int)> function);
 
   Task<Result<bool>> look_at_page(Target target, std::uint64_t offset, bool drop_first);
@@ -67,6 +72,7 @@ class LinuxControl final : public KernelControl {
   std::weak_ptr<const FuseDevice> device_;
   std::shared_ptr<OwnMount> mount_;
   std::vector<std::shared_ptr<Call>> calls_;
+  std::shared_ptr<CallObserver> observer_;
   bool reaches_mount_ = false;
   bool stopped_ = false;
   std::uint64_t unpruned_ = 0;  ///< counts the prune() calls on a kernel without NOTIFY_PRUNE

@@ -4,6 +4,7 @@
 import contextlib
 import ctypes
 import errno
+import glob
 import json
 import mmap
 import os
@@ -24,6 +25,8 @@ from lock_stories import User
 from service_support import ServiceTest
 from support import run, tool, wait_until
 
+PWRITE64 = 18
+UTIMENSAT = 280
 PIDFD_GETFD = 438
 STATE_MAGIC = b"corral handover state "
 
@@ -34,6 +37,14 @@ def process_of(root: str) -> int:
     with contextlib.suppress(KeyError, TypeError, ValueError):
         return int(json.loads(done.stdout)["mount"]["pid"])
     return 0
+
+
+def is_blocked_in(process: int, system_call: int) -> bool:
+    for thread in glob.glob(f"/proc/{process}/task/*/syscall"):
+        with contextlib.suppress(OSError):
+            if read(thread).startswith(b"%d " % system_call):
+                return True
+    return False
 
 
 def upgrade(root: str, *arguments: str) -> dict:
@@ -291,6 +302,39 @@ class CrashRules(ClusterTest):
             os.kill(server, signal.SIGKILL)
             self.assertEqual(reading.result(90), b"x" * (1 << 20))
             self.assertEqual(os.pread(file.fileno(), 4096, 8 << 20), b"x" * 4096)
+        self.umount_all()
+
+    def test_a_write_that_blocks_the_exit_fails_alone(self):
+        """A helper thread waits for an inode lock at the crash. A direct write holds it, and waits for the rejoin."""
+        self.options += ("onloss=wait",)
+        one, two, _ = self.mount_all()
+        slow = support.Volume(size_mib=64)
+        self.addCleanup(slow.remove)
+        slow.mount()
+        write(os.path.join(slow.root, "source"), bytes(4096), sync=True)
+        for name in ("contended", "guest"):
+            write(one.path(name), bytes(1 << 20), sync=True)
+        contended, guest = (os.open(one.path(name), os.O_WRONLY | os.O_DIRECT) for name in ("contended", "guest"))
+        server, slow_server = process_of(one.root), slow.server()
+        with (open(os.path.join(slow.root, "source"), "rb") as source, ThreadPoolExecutor() as threads,
+              mmap.mmap(source.fileno(), 4096, prot=mmap.PROT_READ) as faulting, mmap.mmap(-1, 4096) as block):
+            os.posix_fadvise(source.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            os.kill(slow_server, signal.SIGSTOP)
+            try:
+                blocking = threads.submit(os.pwrite, contended, faulting, 0)
+                wait_until(lambda: is_blocked_in(os.getpid(), PWRITE64), "the write waits for its source")
+                truncating = threads.submit(os.truncate, two.path("contended"), 4096)
+                wait_until(lambda: is_blocked_in(server, UTIMENSAT), "the server waits for the inode lock")
+                os.kill(server, signal.SIGKILL)
+                wait_until(lambda: '"crashed"' in one.said(), "the successor runs")
+            finally:
+                os.kill(slow_server, signal.SIGCONT)
+            self.assertEqual(os.pwrite(guest, block, 0), 4096)
+            self.assertRaises(OSError, blocking.result, 90)
+            truncating.result(90)
+        os.close(guest)
+        with contextlib.suppress(OSError):  # it is closed nevertheless
+            os.close(contended)
         self.umount_all()
 
     def test_lock_holders_are_killed(self):

@@ -78,3 +78,25 @@ TEST_CASE_METHOD(LedgerWithFile, "the ledger knows the owner of more ranges than
   ledger.note_locks(kLedgerFile, {.mode = FileLockMode::unlocked, .last = kLastByte, .owner = 3}, std::nullopt);
   CHECK(after_crash().locks.empty());
 }
+
+TEST_CASE_METHOD(LedgerWithFile, "a successor knows the calls that had not returned, until its predecessor exits") {
+  const auto open_again = [this] {
+    Ledger successor;
+    successor.use(SharedTable::open(FileDescriptor(dup(ledger.descriptor()))).value());
+    return successor;
+  };
+  constexpr BlockNo kReturned(101);
+  for (const BlockNo inode : {kLedgerFile, kLedgerFile, kReturned})
+    ledger.note_call(inode, true);
+  ledger.note_call(kLedgerFile, false);
+  ledger.note_call(kReturned, false);
+
+  Ledger successor = open_again();
+  successor.note_call(kLedgerFile, true);
+  successor.note_call(kLedgerFile, false);
+  CHECK(open_again().had_call(kLedgerFile));
+  CHECK_FALSE(successor.had_call(kReturned));
+  successor.drop_inherited_calls();
+  CHECK_FALSE(successor.had_call(kLedgerFile));
+  CHECK_FALSE(open_again().had_call(kLedgerFile));
+}
