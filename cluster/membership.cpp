@@ -98,7 +98,7 @@ void Membership::perform_one(Action action) {
     peers_.clear();
     update_peers();
   } else if (auto* message = std::get_if<SendMessage>(&action)) {
-    // A message that is lost is sent again by the next scan.
+    // A message that is lost is sent again by a later scan.
     if (link_ != nullptr) link_->send(message->to, LinkChannel::membership, encode(message->message));
   } else if (auto* fence = std::get_if<FenceNode>(&action)) {
     scope_.spawn(carry_out(*fence));

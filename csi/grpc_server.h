@@ -8,6 +8,7 @@
 #include <functional>
 #include <map>
 #include <string>
+#include <utility>
 
 #include "base/log.h"
 #include "csi/status.h"
@@ -22,7 +23,7 @@ using Methods = std::map<std::string, Method>;
 /// Makes a Method of a function from `const Request&` to `Result<Reply>`, where both are protobuf messages.
 template <class Request, class Function>
 Method unary(Function function) {
-  return [function](const std::string& bytes) -> Result<std::string> {
+  return [function = std::move(function)](const std::string& bytes) -> Result<std::string> {
     Request request;
     if (!request.ParseFromString(bytes))
       return refuse(Status::invalid_argument, "the request is not a valid {}", request.GetTypeName());

@@ -153,7 +153,7 @@ Result<std::string> serve_sockets(Driver& driver, const std::string& kubelet) {
     return methods;
   };
   const std::string endpoint = plugin + "/csi.sock";
-  const std::string registration = fmt::format("{}/{}-reg.sock", registry, kDriverName);
+  std::string registration = fmt::format("{}/{}-reg.sock", registry, kDriverName);
   TRY_VOID(serve_grpc(driver.host.path("controller/csi.sock"), with_identity(controller_service(driver)), driver.log));
   TRY_VOID(serve_grpc(endpoint, with_identity(node_service(driver)), driver.log));
   TRY_VOID(serve_grpc(registration, registration_service(endpoint, driver.log), driver.log));

@@ -86,8 +86,8 @@ Result<> SharedVolume::mount() const {
                      "--quiet",
                      "--collect",
                      "--description=Corral volume " + settings_.name + " for Kubernetes",
-                     "--property=After=network.target network-online.target remote-fs-pre.target iscsi.service "
-                     "iscsid.service open-iscsi.service multipathd.service blk-availability.service",
+                     "--property=After=network.target network-online.target remote-fs-pre.target iscsi.service",
+                     "--property=After=iscsid.service open-iscsi.service multipathd.service blk-availability.service",
                      "--property=Before=remote-fs.target kubelet.service",
                      "--property=TimeoutStopSec=10min"};
   // Without lockholders=kill, one pod's file lock would keep a fenced node from rejoining, for all pods.

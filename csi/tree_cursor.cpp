@@ -60,7 +60,7 @@ Result<> TreeCursor::down(const std::string& name) {
 
 Result<std::string> TreeCursor::up() {
   CHECK_INVARIANT(!at_root());
-  const std::string name = levels_.back().name;
+  std::string name = levels_.back().name;
   FileDescriptor parent(openat(current_.get(), "..", O_RDONLY | O_DIRECTORY | O_NOATIME | O_CLOEXEC));
   struct stat status{};
   if ((!parent || fstat(parent.get(), &status) != 0) && !is_concurrent_change(errno))
