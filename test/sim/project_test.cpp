@@ -156,7 +156,7 @@ TEST_CASE("one node reaches a limit exactly, and can use what another has freed"
   CHECK(cluster.usage(0, top) == ProjectUsage{3, 3});
   CHECK(cluster.error_of(create(cluster[0], top, "third", regular())) == EDQUOT);
   CHECK(cluster.error_of(cluster[0].files.fallocate(file, 0, 0, 8 << 20)) == EDQUOT);
-  CHECK(cluster.must(write(cluster[0], file, 0, std::string(8 << 20, 'x'))) == 995 * 4096);
+  CHECK(cluster.must(write(cluster[0], file, 0, std::string(8 << 20, 'x'))) == std::size_t{995} * 4096);
   CHECK(cluster.usage(1, other) == ProjectUsage{1000, 3});
   CHECK(cluster.error_of(write(cluster[1], other, 0, std::string(8192, 'x'))) == EDQUOT);
   CHECK(cluster.error_of(cluster[1].attributes.set_xattr(other, "user.a", {}, SetMode::create, false)) == EDQUOT);
@@ -215,6 +215,7 @@ TEST_CASE("a tree becomes a project while other nodes work in it", "[projects]")
         cluster.must(find(cluster[node], parent, std::to_string(number)));
     }
     std::vector<Task<void>> work;
+    work.reserve(4);
     for (std::uint32_t node = 0; node < 3; ++node)
       work.push_back(shuffle_tree(cluster[node], directories, fmt::format("n{}-", node), cluster.random.split()));
     work.push_back(
@@ -280,7 +281,7 @@ TEST_CASE("the usage of a dead node is merged by a survivor", "[projects]") {
   const BlockNo top = cluster.make_project(cluster.root(), "top", {.blocks = 1000 * kBlocksPerMebibyte});
   for (std::int64_t round = 1; round <= 2; ++round) {
     const BlockNo file = cluster.must(create(cluster[2], top, std::to_string(round), regular()));
-    cluster.must(write(cluster[2], file, 0, std::string(100 * 4096, 'x')));
+    cluster.must(write(cluster[2], file, 0, std::string(std::size_t{100} * 4096, 'x')));
     const BlockNo orphan = cluster.must(cluster[2].names.create_unnamed(top, 0600, kRoot)).attributes.inode;
     cluster.must(write(cluster[2], orphan, 0, std::string(50'000, 'x')));
     cluster.must(cluster[2].sync());
