@@ -173,6 +173,13 @@ std::unique_ptr<IoQueue> open_queue(EventLoop& loop, unsigned depth) {
   }
   return std::make_unique<IoThreads>(loop, depth, refusal);
 }
+
+/// Corral cancels no request. io_uring cancels one that has not started if it cannot create a worker for it, as when a
+/// SIGSTOP is pending (io_should_retry_thread() in io_uring/io-wq.c).
+bool is_to_be_repeated(std::int64_t result) {
+  return result == -EINTR || result == -EAGAIN || result == -ECANCELED;
+}
+
 }  // namespace
 
 Result<std::unique_ptr<KernelDevice>> KernelDevice::open(EventLoop& loop, const std::string& path,
@@ -275,7 +282,7 @@ Task<Result<>> KernelDevice::transfer(IoRequest::Kind kind, std::uint64_t offset
                                         .offset_bytes = offset_bytes + done,
                                         .vectors = vectors,
                                         .completion_hook = completion_hook});
-    if (moved == -EINTR || moved == -EAGAIN) {
+    if (is_to_be_repeated(moved)) {
       co_await executor_.yield();
       continue;
     }
@@ -300,7 +307,7 @@ Task<Result<>> KernelDevice::flush() {
   if (!pass) co_return closed();
   if (geometry_.read_only || (direct_ && !geometry_.volatile_write_cache)) co_return Result<>{};
   int result = -EINTR;
-  while (result == -EINTR || result == -EAGAIN)
+  while (is_to_be_repeated(result))
     result = co_await queue_->perform({.kind = IoRequest::Kind::sync, .descriptor = file_.get()});
   if (result < 0) co_return fail_device(-result, "{}: flush failed: {}", name_, std::strerror(-result));
   co_return Result<>{};
@@ -349,7 +356,7 @@ Task<Result<>> KernelDevice::write_zeros(std::uint64_t offset_bytes, std::uint64
                                          .offset_bytes = offset_bytes,
                                          .length_bytes = length_bytes,
                                          .mode = mode | FALLOC_FL_KEEP_SIZE});
-    } while (result == -EINTR || result == -EAGAIN);
+    } while (is_to_be_repeated(result));
     if (result == 0) co_return Result<>{};
     if (result != -EOPNOTSUPP) break;
   }

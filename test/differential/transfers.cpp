@@ -211,12 +211,15 @@ uint64_t Transfers::by_uring(const Transfer& transfer, bool writing) {
   if (!has_ring_) call([&] { return with_errno(io_uring_queue_init(kMostRequests, &ring_, 0)); }, "io_uring_setup()");
   has_ring_ = true;
   const std::vector<iovec> vectors = vectors_of(transfer);
-  for (size_t part = 0; part < vectors.size(); ++part) {
+  const auto queue = [&](size_t part) {
     io_uring_sqe* request = io_uring_get_sqe(&ring_);
     io_uring_prep_rw(writing ? IORING_OP_WRITE : IORING_OP_READ, request, transfer.fd, vectors[part].iov_base,
                      static_cast<unsigned>(vectors[part].iov_len), offset_of(transfer, vectors[part]));
     request->rw_flags = transfer.flags;
     request->user_data = part;
+  };
+  for (size_t part = 0; part < vectors.size(); ++part) {
+    queue(part);
   }
   call([&] { return with_errno(io_uring_submit(&ring_)); }, "io_uring_submit({} {}, {} in {}, {}){}",
        writing ? "write" : "read", transfer.fd, transfer.bytes.size(), vectors.size(), transfer.offset, transfer.note);
@@ -229,9 +232,17 @@ uint64_t Transfers::by_uring(const Transfer& transfer, bool writing) {
         if (errno == EINTR) continue;
         return int64_t{-1};
       }
-      results[event->user_data] = event->res;
+      const size_t part = event->user_data;
+      results[part] = event->res;
       io_uring_cqe_seen(&ring_, event);
-      ++done;
+      if (results[part] != -ECANCELED) {
+        ++done;
+        continue;
+      }
+      // The request has not reached the filesystem. A pending SIGSTOP keeps io_uring from creating a worker for it
+      // (io_should_retry_thread() in io_uring/io-wq.c).
+      queue(part);
+      if (with_errno(io_uring_submit(&ring_)) < 0) return int64_t{-1};
     }
     return static_cast<int64_t>(total_of(vectors, results));
   };
