@@ -248,6 +248,13 @@ class UpgradeLimits(ClusterTest):
 
 
 class UpgradeAlone(support.MountedTest):
+    def test_a_stalled_upgrade_reports_its_result(self):
+        server, program = process_of(self.path()), os.path.join(self.volume.folder, "stalling")
+        write(program, f"#!/bin/sh\nkill -STOP {server}; sleep 7; kill -CONT {server}\n".encode())
+        os.chmod(program, 0o755)
+        done = run(tool("corral"), "upgrade", "--program", program, self.path(), check=False)
+        self.assertIn("not upgraded", done.stderr)
+
     def test_single_node_mount(self):
         self.write("unlinked", b"still here")
         with open(self.path("unlinked"), "rb") as unlinked, counting([self.path("log")]):

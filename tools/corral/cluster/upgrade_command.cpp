@@ -7,6 +7,8 @@
 #include <fmt/format.h>
 
 #include "base/system_random.h"
+#include "control/control_client.h"
+#include "control/control_socket.h"
 #include "tools/corral/outcome.h"
 
 namespace corral {
@@ -32,7 +34,10 @@ Result<nlohmann::json> UpgradeCommand::upgrade(const CorralMount& mount) const {
   const std::string id = fmt::format("{:016x}", random_seed());
   nlohmann::json request{{"command", "upgrade"}, {"id", id}};
   if (!program_.empty()) request["program"] = std::filesystem::absolute(program_).string();
-  Result<nlohmann::json> result = mount.command(request);
+  // Once the request is sent, silence does not mean failure: no process replies while the programs change.
+  Result<nlohmann::json> result = mount.ask({{"command", "status"}});
+  if (!result && result.error().code() == ETIMEDOUT) return result;
+  result = ask_mount(control_socket_path(mount.device_major, mount.device_minor), request, kLongestResult);
   if (!result && result.error().describe().contains("\"upgrade\" is not known"))
     return fail(EOPNOTSUPP, "its program is a release without upgrades; unmount it and mount it again");
   if (!result && result.error().code() != EPROTO && result.error().code() != ECONNRESET) return result;
