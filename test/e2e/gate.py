@@ -64,6 +64,7 @@ ROWS = {
     "corral node leave": [("mount",)],
     "corral node list": [("beside", "DEVICE")],
     "corral quota check": [("alone", "DEVICE")],
+    "corral quota remove": [("alone", "DEVICE", "directory", "/claim")],
     "corral quota report": [("alone", "DEVICE")],
     "corral quota set": [("alone", "DEVICE", "user", "0", "--limit", "1G")],
     "corral release": [("alone", "DEVICE")],
