@@ -47,7 +47,7 @@ class ClaimLock {
   FileDescriptor file_;
 };
 
-/// A claim that cannot be deleted while this object lives.
+/// Holds a shared lock, so the claim cannot be deleted meanwhile.
 struct CloneSource {
   ClaimLock lock;
   FileDescriptor directory;

@@ -13,7 +13,7 @@ namespace corral::csi {
 
 namespace v1 = ::csi::v1;
 
-/// It lives until the process exits, and does not change while requests are served.
+/// The driver is never destroyed, and does not change while requests are served.
 struct Driver {
   const Host& host;
   std::string node;

@@ -15,10 +15,10 @@
 #include <sys/eventfd.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
-#include <sys/un.h>
 
 #include "base/file_descriptor.h"
 #include "base/quoted.h"
+#include "control/unix_address.h"
 
 namespace corral::csi {
 
@@ -260,14 +260,12 @@ Result<> accept_one(const std::shared_ptr<Endpoint>& endpoint) {
 }  // namespace
 
 Result<> serve_grpc(const std::string& path, Methods methods, const Logger& log) {
-  sockaddr_un address{.sun_family = AF_UNIX, .sun_path = {}};
-  if (path.size() >= sizeof(address.sun_path)) return fail(ENAMETOOLONG, "{}: the path is too long for a socket", path);
-  path.copy(address.sun_path, path.size());
+  TRY(const UnixAddress address, UnixAddress::of(path));
   FileDescriptor listener(socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0));
   unlink(path.c_str());
   // Nobody can connect before listen(), so the mode is set in time.
-  if (!listener || bind(listener.get(), reinterpret_cast<const sockaddr*>(&address), sizeof(address)) != 0 ||
-      chmod(path.c_str(), 0600) != 0 || listen(listener.get(), SOMAXCONN) != 0)
+  if (!listener || bind(listener.get(), address.get(), address.length()) != 0 || chmod(path.c_str(), 0600) != 0 ||
+      listen(listener.get(), SOMAXCONN) != 0)
     return fail_errno("listening on {}", path);
   std::thread([endpoint = std::make_shared<Endpoint>(std::move(listener), std::move(methods), log)] {
     for (;;) {
