@@ -351,8 +351,9 @@ class BlockDevice(MountedTest):
         for number in range(300):
             self.write(f"file-{number}", bytes(5000))
         for _ in range(3):
+            self.assertTrue(self.volume.in_mount_table())
             leaving = subprocess.Popen(["umount", self.volume.root])
-            wait_until(lambda: not self.volume.mounted(), "the mount is out of sight")
+            wait_until(lambda: not self.volume.in_mount_table(), "the mount is out of sight")
             run(*self.volume.mount_command(device=self.device))
             self.assertEqual(leaving.wait(), 0)
             self.assertEqual(len(os.listdir(self.volume.root)), 300)

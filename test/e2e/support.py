@@ -105,6 +105,12 @@ class Volume:
     def mounted(self):
         return os.path.ismount(self.root)
 
+    def in_mount_table(self):
+        """For waiting beside a umount, which fails with EBUSY while the lstat(2) of mounted() refers to the mount."""
+        root = os.path.join(os.path.realpath(self.folder), os.path.basename(self.root))
+        with open("/proc/self/mountinfo") as mounts:
+            return any(line.split()[4] == root for line in mounts)
+
     def umount(self):
         run("umount", self.root)
 
