@@ -31,6 +31,17 @@ void SizeSync::observe(std::uint64_t size) {
   last_size_ = size;
 }
 
+/// An append holds the inode lock from reading i_size to its reply (fuse_dio_lock(), fuse_cache_write_iter()). So each
+/// one that follows the barrier reads the i_size that is known here.
+Task<void> SizeSync::outwait_stale_appends() {
+  const KernelSize& kernel = file_.known().size;
+  const auto is_current = [&] { return !kernel.unsure && !kernel.changing && is_own_size(kernel.expected); };
+  if (!stale_eof_ || file_.handles().writing == 0 || !is_current()) co_return;
+  const InodeLock::Pin pin = co_await file_.lock().pin(InodeLock::Wanted::for_lowering);
+  const bool is_barrier = pin.holder() != nullptr && pin.holder()->kind == InodeLock::Kind::passive;
+  if (is_barrier && is_current() && kernel.low == kernel.high) forget_stale_eof();
+}
+
 bool SizeSync::needs_lowering(std::uint64_t size) const {
   const KernelSize& kernel = file_.known().size;
   return kernel.unsure || kernel.high > size;

@@ -63,6 +63,8 @@ class SizeSync {
   void note_stale_eof(std::uint64_t size) { stale_eof_ = std::min(stale_eof_.value_or(size), size); }
   /// An append has found i_size right.
   void forget_stale_eof() { stale_eof_.reset(); }
+  /// Waits for the appends that may have used an outdated i_size, so that later offsets count as chosen.
+  Task<void> outwait_stale_appends();
 
   /// Excludes every other change of i_size by the server. A reply that sets i_size is given under it.
   Task<Mutex::Guard> lock() { return mutex_.lock(); }

@@ -67,7 +67,11 @@ Task<Result<>> FileRequests::prepare_handle(CachedFile& file, std::uint32_t flag
   if (context_.settings.files_survive && SurvivingFiles::needs_stamp(flags))
     CO_TRY_VOID(co_await context_.operations().files.stamp(file.inode()));
   if (!context_.caches.shared()) co_return Result<>{};
-  if (opening == Opening::known) co_return co_await file.prepare_handle(size, file.can_write_pages(flags, direct));
+  if (opening == Opening::known) {
+    const Result<> prepared = co_await file.prepare_handle(size, file.can_write_pages(flags, direct));
+    if (prepared && (flags & O_APPEND) != 0) co_await file.size().outwait_stale_appends();
+    co_return prepared;
+  }
   // Another node has resized the file before it counted as open here. The size cannot be settled before this reply.
   if (size != file.known().size.expected) file.size().settle_in_background();
   co_return Result<>{};
@@ -188,10 +192,12 @@ Task<void> FileRequests::lock_granted(BlockNo inode) {
   if (const InodeRef known = context_.filesystem->inodes().find(inode);
       context_.settings.files_survive || (known != nullptr && known->seen_stamped))
     co_await context_.operations().files.note_lock(inode);
+  const std::shared_ptr<CachedFile> file = context_.caches.shared_file(inode);
+  if (!file) co_return;
   // An older node sends no notices, so the lock's new holder gets the size here.
-  if (!context_.caches.context().any_older_peer()) co_return;
-  if (const auto file = context_.caches.shared_file(inode))
+  if (context_.caches.context().any_older_peer())
     static_cast<void>(co_await file->size().settle(SizeSync::Goal::exact));
+  co_await file->size().outwait_stale_appends();
 }
 
 Task<void> FileRequests::read(Request request) {

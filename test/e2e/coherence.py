@@ -284,7 +284,7 @@ class Coherence(cluster.ClusterTest):
         self.assertEqual(appended.result(), 3 << 19)
         self.assertEqual(read(one.path("long")), b"x" * (100 + (3 << 19)))
 
-    def noappend(self, one, _):
+    def noappend(self, one, two):
         file = self.open(one.path("header"), os.O_RDWR | os.O_CREAT | os.O_APPEND)
         os.write(file, b"....body")
         try:
@@ -294,6 +294,21 @@ class Coherence(cluster.ClusterTest):
                 raise
             self.skipTest("this kernel has no RWF_NOAPPEND")
         self.assertEqual(read(one.path("header")), b"HEADbody")
+
+        def lock():
+            fcntl.flock(file, fcntl.LOCK_EX)
+            fcntl.flock(file, fcntl.LOCK_UN)
+            return file
+
+        # The nodes take turns, and this one overwrites a part of what the other has appended.
+        there = self.open(two.path("header"), os.O_WRONLY | os.O_APPEND)
+        expected = b"HEADbody"
+        for take_turn in (lock, lambda: self.open(one.path("header"), os.O_WRONLY | os.O_APPEND)):
+            os.write(there, b"[....]")
+            os.pwritev(take_turn(), [b"MINE"], len(expected) + 1, 0x20)
+            os.write(file, b"!")
+            expected += b"[MINE]!"
+            self.assertEqual(read(two.path("header")), expected)
 
     def test_strict(self):
         for _ in range(self.nodes_count):
