@@ -58,10 +58,11 @@ RecoveryCost cost_of_one_death(std::uint32_t nodes) {
 }  // namespace
 
 TEST_CASE("a death costs each survivor a few messages for each peer, and a few disk reads", "[scaling]") {
-  std::puts("nodes   ms  membership  locks  reads");
+  std::puts("| nodes | virtual time, ms | membership messages | lock manager messages | disk reads |");
+  std::puts("| --- | ---: | ---: | ---: | ---: |");
   for (std::uint32_t nodes = 4; nodes <= number_from_environment("CORRAL_NODES", 16); nodes *= 2) {
     const RecoveryCost cost = cost_of_one_death(nodes);
-    fmt::print("{:5} {:4} {:11} {:6} {:6}\n", nodes, cost.time / 1ms, cost.membership_messages, cost.lock_messages,
+    fmt::print("| {} | {} | {} | {} | {} |\n", nodes, cost.time / 1ms, cost.membership_messages, cost.lock_messages,
                cost.disk_reads);
     const std::uint64_t survivors = nodes - 1;
     const std::uint64_t pairs = survivors * (survivors - 1);
