@@ -126,7 +126,7 @@ void Ledger::drop_lost_handles(const std::function<bool(BlockNo, std::uint64_t)>
     table_->erase(key);
 }
 
-/// New records are written before old ones are erased, so that an owner never seems to have let go too early.
+/// New records are written before old ones are erased, so that an owner never seems to have unlocked too early.
 void Ledger::note_locks(BlockNo inode, const FileLock& change, const std::optional<std::vector<FileLock>>& held) {
   if (!table_) return;
   std::set<SharedTable::Key> current;

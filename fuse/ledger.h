@@ -32,7 +32,7 @@ class Ledger {
   bool is_kept() const { return table_.has_value(); }
   int descriptor() const { return table_ ? table_->descriptor() : -1; }
 
-  /// The kernel is told of the inode, and has so many references to it afterwards.
+  /// A reply names the inode. The kernel has this many references to it afterwards.
   void note_entry(BlockNo inode, std::uint64_t formal_number, std::uint64_t lookups, std::uint32_t mode);
   void note_lookups(BlockNo inode, std::uint64_t lookups);
   void note_voided(BlockNo inode, std::uint32_t times);

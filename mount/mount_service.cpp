@@ -137,7 +137,7 @@ std::unique_ptr<MountLife> MountService::new_life() {
     if (front_) front_->drop_kernel_caches();
   };
   life->on_doubt = [this](bool doubt) { maps_.set_doubt(doubt); };
-  // The last life may have ended while it held them. Its devices stay held until this one has claimed them.
+  // The last incarnation may have ended while it held them. They stay held until this one has claimed them.
   maps_.release();
   life->hold_kernel_writes = [this] { return maps_.hold(); };
   life->release_kernel_writes = [this] { maps_.release(); };

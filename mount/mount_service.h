@@ -1,21 +1,20 @@
-/// A mount from its beginning to its end, in this process: mounts the volume, serves the kernel, and unmounts the
-/// volume when the kernel lets go or a signal asks for it.
+/// The life cycle of a mount in this process. It mounts the volume, serves the kernel, and unmounts the volume after
+/// DESTROY or on a signal.
 ///
-/// A node of a cluster that was fenced, removed, or whose disk failed it has lost the life that it had: what it holds
-/// is dropped, the kernel's caches included, and what applications have open gives EIO. Then it comes back by itself as
-/// a new incarnation, under the same mount in the kernel; while the disk or the cluster refuses it, it tries again
-/// every few seconds (node/rejoin_pace.h). But it does not come back while a process of this host still acts as if it
-/// had an fcntl or flock lock of the life that was lost: a process of another node may have that lock by now, and two
-/// processes must not work under the same one. The mount waits until such processes have closed the file or ended; with
-/// -o lockholders=kill it kills them. With -o norejoin, or where the volume itself is damaged, it stays as it is until
-/// it is unmounted. A new mount goes by the same rule for the locks of earlier ones (mount/lock_holders.h).
+/// A node's incarnation ends when the node is fenced or removed, or when its disk fails. The mount then drops its own
+/// caches and the kernel's, and open files give EIO. The node rejoins as a new incarnation under the same kernel
+/// mount, and retries every few seconds while the disk or the cluster refuses it (node/rejoin_pace.h). It does not
+/// rejoin while a local process still believes that it holds an fcntl or flock lock of the old incarnation, because a
+/// process on another node may hold that lock by now. The mount waits until such processes have closed the file or
+/// exited, or kills them with -o lockholders=kill. With -o norejoin, or if the volume is damaged, the node does not
+/// rejoin. A new mount applies the same rule to the locks of earlier mounts (mount/lock_holders.h).
 ///
 /// Another process can continue the mount: after `corral upgrade`, and with -o oncrash=restart after a crash. The
 /// members for that are in mount/handover/.
 ///
-/// Signals: SIGTERM and SIGINT unmount (files that are still open get errors from then on), SIGUSR1 writes the counters
-/// to the log, SIGHUP is ignored. Before the mount is usable the first two call it off: the node leaves in order, and
-/// nothing is mounted. A usable mount answers questions about itself on its control socket (mount/mount_console.h).
+/// SIGTERM and SIGINT unmount, and files that are still open then give errors. Before the mount is usable, they cancel
+/// it, and the node leaves the cluster in order. SIGUSR1 writes the counters to the log, and SIGHUP is ignored. A
+/// usable mount replies to commands on its control socket (mount/mount_console.h).
 #pragma once
 
 #include <functional>
@@ -148,7 +147,7 @@ class MountService final : private HandoverUser {
   std::unique_ptr<MountLife> life_;
   std::unique_ptr<Front> front_;
   std::weak_ptr<const FuseDevice> fuse_device_;
-  VolumeIdentity volume_;  ///< as it was in the first life
+  VolumeIdentity volume_;  ///< as the first incarnation found it
   VolumeFacts facts_;      ///< the same
   std::optional<Upgrade> upgrade_;
   Mutex upgrading_;  ///< held while an upgrade uses the incarnation
@@ -162,10 +161,10 @@ class MountService final : private HandoverUser {
   bool cancelled_ = false;  ///< by a signal that came before that
   bool leaving_ = false;
   Scope leave_;
-  bool ending_ = false;  ///< the kernel has let go: no life comes any more
-  Signal changed_;       ///< a life was lost, or the mount ends
+  bool ending_ = false;  ///< the kernel has disconnected, so no rejoin follows
+  Signal changed_;       ///< an incarnation or the mount has ended
   RejoinPace pace_;
-  Time serves_since_{};  ///< the life that serves, or was lost
+  Time serves_since_{};  ///< when the latest incarnation began to serve
   Scope lives_;
 };
 

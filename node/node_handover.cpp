@@ -96,7 +96,7 @@ class Handover {
     const auto holders = co_await hold_glocks_of_mount(patience);
     obstacle_ = "another node holds the root directory's glock, or is freezing the volume";
     if (!holders) co_return false;
-    // Background work, such as freeing inodes, may go on changing the volume.
+    // Background work, such as freeing inodes, may continue to change the volume.
     for (const Time due = executor_.now() + patience; executor_.now() < due;) {
       const std::uint64_t before = transactions();
       CO_TRY_VOID(co_await write_everything());

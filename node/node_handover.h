@@ -24,7 +24,7 @@ class HandoverUser {
   /// What is still at work, or nothing.
   virtual std::string obstacle() = 0;
   /// Called at the moment of rest. On success the process must not use the disk or the network again. After an error
-  /// the node goes on. `node` is empty on a single-node mount.
+  /// the node continues. `node` is empty on a single-node mount.
   virtual Result<> hand_over(std::optional<SavedNode> node) = 0;
 };
 

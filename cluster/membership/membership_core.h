@@ -54,7 +54,7 @@ class MembershipCore {
   Actions leave_without_view();
   /// True while a member is unreachable and has not left. Requests to it may get no reply until it is recovered.
   bool misses_member() const;
-  /// True if the view is complete and nothing is under way that only this process knows of.
+  /// True if the view is complete and nothing is in flight that only this process knows of.
   bool is_steady() const;
   SavedMembership save() const;
   /// True until this process has found out whether the incarnation that it continues is still a member.

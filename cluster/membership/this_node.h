@@ -46,7 +46,7 @@ struct ThisNode {
 
   void act(Action action) { actions.push_back(std::move(action)); }
   Actions take_actions() { return std::exchange(actions, {}); }
-  /// Without a connection the message is dropped. Important messages are resent after each scan.
+  /// Without a connection the message is dropped. Important messages are resent periodically.
   void send(Member to, MembershipMessage message);
   /// Fences the victim, unless it is fenced already.
   void fence(Member victim);

@@ -49,7 +49,7 @@ class KernelCaches final : public PeerListener {
   /// Invalidates everything, for a node whose lease has run out. Attributes go first, because that never blocks.
   Task<void> drop_all();
   bool is_dropping_all() const { return dropping_all_ != 0; }
-  /// True if no call into the kernel is under way, apart from those of running requests.
+  /// True if no call into the kernel is in flight, apart from those of running requests.
   bool is_idle() const { return !context_.has_work() && demotions_ == 0; }
   void save(SavedFront& saved) const;
   void restore(const SavedFront& saved);

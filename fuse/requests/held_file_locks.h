@@ -24,7 +24,7 @@ class LockedFilesWatcher {
 class HeldFileLocks {
  public:
   explicit HeldFileLocks(Ledger& ledger) : ledger_(ledger) {}
-  /// `watcher` may be null. A new one is told of the files that are locked already.
+  /// `watcher` may be null. A new one is called for the files that are locked already.
   void set_watcher(LockedFilesWatcher* watcher);
   /// Records that the owner now holds the byte range in this mode.
   void set(BlockNo inode, const FileLock& lock);

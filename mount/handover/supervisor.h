@@ -37,7 +37,7 @@ class SupervisorLink {
   /// A successor gets these descriptors, and is run from the one named "program".
   void keep(const NamedDescriptors& descriptors) const;
   void serving() const;
-  /// The mount ends, so the supervisor lets go of the connection.
+  /// The mount ends, so the supervisor closes the connection.
   void ending() const;
 
  private:

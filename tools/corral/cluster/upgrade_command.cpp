@@ -29,7 +29,7 @@ UpgradeCommand::UpgradeCommand(CLI::App& app, int& status) {
   command->callback([this, &status] { status = run(); });
 }
 
-/// The old program replies only if it goes on. Otherwise the connection closes, and the new one has the result.
+/// The old program replies only if it continues. Otherwise the connection closes, and the new one has the result.
 Result<nlohmann::json> UpgradeCommand::upgrade(const CorralMount& mount) const {
   const std::string id = fmt::format("{:016x}", random_seed());
   nlohmann::json request{{"command", "upgrade"}, {"id", id}};
