@@ -253,7 +253,9 @@ Task<Result<>> CachedFile::collect_stores() {
   const auto mode = [&] {
     return glock->node_mode() == GlockMode::exclusive ? GlockMode::deferred : GlockMode::shared;
   };
-  if (glock->try_acquire(mode()) || co_await ask_for_writer()) co_return Result<>{};
+  // GCC 15.3 crashes if these are one condition.
+  if (glock->try_acquire(mode())) co_return Result<>{};
+  if (co_await ask_for_writer()) co_return Result<>{};
   CO_TRY_VOID(co_await glock->acquire(mode()));
   co_return Result<>{};
 }
