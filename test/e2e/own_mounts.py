@@ -7,7 +7,6 @@ A new namespace has a copy of every mount, and a copy keeps the mount process al
 program that merely runs beside another test would block that test."""
 
 import os
-import re
 import sys
 
 import support
@@ -17,15 +16,6 @@ MS_REC, MS_PRIVATE = 0x4000, 0x40000
 MNT_DETACH = 2
 
 
-def fuse_mounts():
-    """Returns the mount points of all FUSE mounts, from mountinfo."""
-    with open("/proc/self/mountinfo", "rb") as mounts:
-        for line in mounts:
-            place, filesystem = line.split(b" - ", 1)
-            if filesystem.startswith(b"fuse"):
-                yield re.sub(rb"\\(\d{3})", lambda code: bytes([int(code[1], 8)]), place.split(b" ")[4])
-
-
 def main():
     program, keep = sys.argv[1:], None
     if program[0] == "--keep":
@@ -33,7 +23,7 @@ def main():
     support.system_call("unshare", CLONE_NEWNS)
     support.system_call("mount", None, b"/", None, MS_REC | MS_PRIVATE, None)
     # Nested mounts are unmounted first.
-    for mount_point in reversed(list(fuse_mounts())):
+    for mount_point in reversed(list(support.fuse_mounts())):
         if mount_point != keep:
             support.system_call("umount2", mount_point, MNT_DETACH)
     os.execvp(program[0], program)

@@ -10,6 +10,7 @@ import hashlib
 import json
 import lzma
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -78,6 +79,15 @@ def wait_until(condition, what, seconds=30):
         time.sleep(0.02)
 
 
+def fuse_mounts():
+    """Returns the mount points of all FUSE mounts, from mountinfo."""
+    with open("/proc/self/mountinfo", "rb") as mounts:
+        for line in mounts:
+            place, filesystem = line.split(b" - ", 1)
+            if filesystem.startswith(b"fuse"):
+                yield re.sub(rb"\\(\d{3})", lambda code: bytes([int(code[1], 8)]), place.split(b" ")[4])
+
+
 class Volume:
     """An image file and its mount point in a folder of their own."""
 
@@ -108,8 +118,7 @@ class Volume:
     def in_mount_table(self):
         """For waiting beside a umount, which fails with EBUSY while the lstat(2) of mounted() refers to the mount."""
         root = os.path.join(os.path.realpath(self.folder), os.path.basename(self.root))
-        with open("/proc/self/mountinfo") as mounts:
-            return any(line.split()[4] == root for line in mounts)
+        return os.fsencode(root) in fuse_mounts()
 
     def umount(self):
         run("umount", self.root)
