@@ -275,18 +275,30 @@ Task<void> LinuxControl::invalidate_entries(std::uint64_t directory, std::vector
   });
 }
 
-/// fuse_notify() refuses an unknown code with EINVAL.
+/// A walk over a large tree calls this for each inode. The calls share one helper thread, however slow that is.
 Task<void> LinuxControl::prune(std::uint64_t node) {
-  if (unpruned_ == 0) {
-    const Outcome outcome = co_await notify(node, [node](const KernelEnd& kernel) {
-      protocol::NotifyPrune out{.count = 1, .padding = 0, .spare = 0};
-      std::uint64_t number = node;
-      const std::array<iovec, 2> parts{{{&out, sizeof(out)}, {&number, sizeof(number)}}};
+  unwanted_.push_back(node);
+  if (std::exchange(pruning_, true)) co_return;
+  while (!unwanted_.empty())
+    co_await prune_together(std::exchange(unwanted_, {}));
+  pruning_ = false;
+}
+
+/// fuse_notify_prune() takes any number of nodes. fuse_notify() refuses an unknown code with EINVAL.
+Task<void> LinuxControl::prune_together(std::vector<std::uint64_t> nodes) {
+  const std::size_t count = nodes.size();
+  if (has_prune_) {
+    const Outcome outcome = co_await notify(0, [nodes = std::move(nodes)](const KernelEnd& kernel) mutable {
+      protocol::NotifyPrune out{.count = static_cast<std::uint32_t>(nodes.size()), .padding = 0, .spare = 0};
+      const std::array<iovec, 2> parts{{{&out, sizeof(out)}, {nodes.data(), nodes.size() * sizeof(nodes[0])}}};
       return kernel.notify(protocol::kNotifyPrune, parts);
     });
-    if (outcome.error != EINVAL) co_return;
+    has_prune_ = outcome.error != EINVAL;
+    if (has_prune_) co_return;
   }
-  if (++unpruned_ % kMostUnpruned != 0 || !reaches_mount_ || std::exchange(shrinking_, true)) co_return;
+  unpruned_ += count;
+  if (unpruned_ < kMostUnpruned || !reaches_mount_) co_return;
+  unpruned_ = 0;
   // An abandoned call would let a second one start beside it.
   co_await run(
       0,
@@ -295,7 +307,6 @@ Task<void> LinuxControl::prune(std::uint64_t node) {
         return Outcome{.error = mount->shrink(), .seen = {}};
       },
       false);
-  shrinking_ = false;
 }
 
 Task<Result<>> LinuxControl::reach_mount(std::string block_device) {
@@ -356,7 +367,7 @@ Task<Result<KernelControl::Seen>> LinuxControl::peek(Target target) {
 Task<Result<>> LinuxControl::refresh(Target target) {
   const Outcome outcome = co_await with_file(target, O_PATH, [mount = mount_](int file) {
     const OwnMount::Calling calling(*mount, Origin::refresh);
-    struct statx found{};
+    struct statx found {};
     return Outcome{.error = error_of(statx(file, "", AT_EMPTY_PATH | AT_STATX_FORCE_SYNC, STATX_SIZE, &found)),
                    .seen = {}};
   });

@@ -65,6 +65,7 @@ class LinuxControl final : public KernelControl {
   Task<Outcome> notify(std::uint64_t node, std::function<int(const KernelEnd&)> send);
   Task<Outcome> with_file(Target target, int open_flags, std::function<Outcome(int)> function);
 
+  Task<void> prune_together(std::vector<std::uint64_t> nodes);
   Task<Result<bool>> look_at_page(Target target, std::uint64_t offset, bool drop_first);
 
   EventLoop& loop_;
@@ -75,8 +76,10 @@ class LinuxControl final : public KernelControl {
   std::shared_ptr<CallObserver> observer_;
   bool reaches_mount_ = false;
   bool stopped_ = false;
-  std::uint64_t unpruned_ = 0;  ///< counts the prune() calls on a kernel without NOTIFY_PRUNE
-  bool shrinking_ = false;
+  std::vector<std::uint64_t> unwanted_;  ///< the nodes for the next NOTIFY_PRUNE
+  bool pruning_ = false;
+  bool has_prune_ = true;
+  std::uint64_t unpruned_ = 0;  ///< counts the prune() calls since the last remount, on a kernel without NOTIFY_PRUNE
   HelperThreads threads_;
 };
 
