@@ -13,6 +13,13 @@
 
 namespace corral {
 
+namespace {
+void note_survivor(const LockedInode& inode, NameOperations::Survivor* survivor) {
+  if (survivor != nullptr && inode.held() && !inode.inode().unlinked)
+    *survivor = {.inode = inode.address(), .nlink = inode.dinode().nlink};
+}
+}  // namespace
+
 Task<Result<Entry>> NameOperations::lookup(BlockNo directory, std::string name) {
   if (name.size() > ondisk::kNameMaxBytes) co_return fail(ENAMETOOLONG);
   CO_TRY(LockedInode locked, co_await inodes_.lock(directory, GlockMode::shared));
@@ -129,15 +136,15 @@ Task<Result<>> NameOperations::list_plus(BlockNo directory, DirectoryCookie cook
   }
 }
 
-Task<Result<>> NameOperations::unlink(BlockNo directory, std::string name) {
-  co_return co_await remove(directory, std::move(name), false);
+Task<Result<>> NameOperations::unlink(BlockNo directory, std::string name, Survivor* survivor) {
+  co_return co_await remove(directory, std::move(name), false, survivor);
 }
 
 Task<Result<>> NameOperations::remove_directory(BlockNo directory, std::string name) {
-  co_return co_await remove(directory, std::move(name), true);
+  co_return co_await remove(directory, std::move(name), true, nullptr);
 }
 
-Task<Result<>> NameOperations::remove(BlockNo directory, std::string name, bool is_directory) {
+Task<Result<>> NameOperations::remove(BlockNo directory, std::string name, bool is_directory, Survivor* survivor) {
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
   InodeRef removed;
   {
@@ -166,26 +173,28 @@ Task<Result<>> NameOperations::remove(BlockNo directory, std::string name, bool 
     }
     fs_.directories().remove(transaction, parent, location, name);
     child.inode().unlinked = drop_link(transaction, child, fs_.volume().clock.wall());
+    note_survivor(child, survivor);
   }
   fs_.reclaimer().reclaim_if_unused(removed);
   co_return Result<>{};
 }
 
 Task<Result<>> NameOperations::rename(BlockNo old_directory, std::string old_name, BlockNo new_directory,
-                                      std::string new_name, RenameMode mode, std::optional<Whiteout> whiteout) {
+                                      std::string new_name, RenameMode mode, std::optional<Whiteout> whiteout,
+                                      Survivor* survivor) {
   Rename::Names names{old_directory, std::move(old_name), new_directory, std::move(new_name), mode};
-  if (!whiteout) co_return co_await rename(std::move(names), nullptr);
+  if (!whiteout) co_return co_await rename(std::move(names), nullptr, survivor);
   // Create it unlinked first. If it is never linked, the last reference frees it.
   NewNode device;
   device.mode = S_IFCHR;
   CO_TRY(const Entry made, co_await make(old_directory, {}, std::move(device), whiteout->owner, false));
   const BlockNo address = made.attributes.inode;
-  const Result<> done = co_await rename(std::move(names), fs_.inodes().find(address));
+  const Result<> done = co_await rename(std::move(names), fs_.inodes().find(address), survivor);
   inodes_.forget(address, 1);
   co_return done;
 }
 
-Task<Result<>> NameOperations::rename(Rename::Names names, InodeRef whiteout) {
+Task<Result<>> NameOperations::rename(Rename::Names names, InodeRef whiteout, Survivor* survivor) {
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
   InodeRef gone;
   {
@@ -198,6 +207,7 @@ Task<Result<>> NameOperations::rename(Rename::Names names, InodeRef whiteout) {
       {
         Rename rename(fs_, inodes_, names, whiteout);
         done = co_await rename.run();
+        if (done && names.mode == RenameMode::replace) note_survivor(rename.replaced(), survivor);
       }
       if (!done && done.error().code() == EXDEV) {
         CO_TRY(const bool changed, co_await fs_.projects().complete_interrupted());

@@ -57,10 +57,15 @@ class NameOperations {
   /// link() and rename() fail with EXDEV across the boundary of a project (fs/projects.h).
   Task<Result<Entry>> link(BlockNo inode, BlockNo directory, std::string name);
 
-  Task<Result<>> unlink(BlockNo directory, std::string name);
+  /// unlink() and rename() set `survivor` if they remove a name of a file that has another.
+  struct Survivor {
+    BlockNo inode{};
+    std::uint32_t nlink = 0;  ///< after the removal
+  };
+  Task<Result<>> unlink(BlockNo directory, std::string name, Survivor* survivor = nullptr);
   Task<Result<>> remove_directory(BlockNo directory, std::string name);
   Task<Result<>> rename(BlockNo old_directory, std::string old_name, BlockNo new_directory, std::string new_name,
-                        RenameMode mode, std::optional<Whiteout> whiteout = std::nullopt);
+                        RenameMode mode, std::optional<Whiteout> whiteout = std::nullopt, Survivor* survivor = nullptr);
 
   /// See Directories::list.
   Task<Result<>> list(BlockNo directory, DirectoryCookie cookie, Directories::Sink sink);
@@ -78,8 +83,8 @@ class NameOperations {
                                     const LockedInode& directory, const NewNode& node, const NewInode& traits,
                                     bool named);
   Task<Result<Entry>> add_link(BlockNo target, BlockNo directory, const std::string& name);
-  Task<Result<>> remove(BlockNo directory, std::string name, bool is_directory);
-  Task<Result<>> rename(Rename::Names names, InodeRef whiteout);
+  Task<Result<>> remove(BlockNo directory, std::string name, bool is_directory, Survivor* survivor);
+  Task<Result<>> rename(Rename::Names names, InodeRef whiteout, Survivor* survivor);
   Task<Result<std::string>> read_long_target(const LockedInode& inode);
 
   Filesystem& fs_;

@@ -36,6 +36,8 @@ class Rename {
   /// Call this once, with the freeze glock, and with Filesystem::rename_glock() if the directories differ. Returns the
   /// inode that lost its last link, if any. The locks are held until this object is destroyed.
   Task<Result<InodeRef>> run();
+  /// The inode that had the new name. It is not held if there was none, or if the rename was a no-op.
+  const LockedInode& replaced() const { return replaced_; }
 
  private:
   Task<Result<std::vector<BlockNo>>> path_above(BlockNo directory);

@@ -181,6 +181,10 @@ void KernelCaches::forget(BlockNo inode) {
     context_.filesystem->glocks().get(GlockType::data, inode.value)->set_unneeded();
 }
 
+Task<void> KernelCaches::name_removed(NameOperations::Survivor survivor) {
+  if (context_.shared && is_known(survivor.inode)) co_await links_.removed(file(survivor.inode), survivor.nlink);
+}
+
 void KernelCaches::prune(BlockNo inode) {
   const InodeRef known = context_.filesystem->inodes().find(inode);
   if (known == nullptr || known->opens != 0 || known->lookups == 0 || context_.cut_off) return;
@@ -210,6 +214,7 @@ void KernelCaches::repair(BlockNo inode) {
 }
 
 bool KernelCaches::needs_preparing(const Attributes& attributes) const {
+  if (links_.is_correcting(attributes.inode)) return true;
   const KnownToKernel* known = context_.shared && S_ISREG(attributes.mode) ? find(attributes.inode) : nullptr;
   if (known == nullptr) return false;
   const bool may_be_discarded = links_.safe_count(attributes) != attributes.nlink;
@@ -219,6 +224,11 @@ bool KernelCaches::needs_preparing(const Attributes& attributes) const {
 
 Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_hold_inode_lock) {
   const std::shared_ptr<CachedFile> stale = file(attributes.inode);
+  while (links_.is_correcting(attributes.inode)) {
+    co_await links_.corrected().wait();
+    CO_TRY(attributes, co_await stale->attributes());
+  }
+  if (!needs_preparing(attributes)) co_return attributes;
   SizeSync& size = stale->size();
   // A pending request of this node brings i_size along by itself.
   const bool own_change = stale->lock().holder() != nullptr && size.is_own_size(attributes.size_bytes);
@@ -231,16 +241,18 @@ Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_h
   }
   // The kernel discards this reply if i_size was changed since it sent the request.
   if (permissions_of(attributes) != stale->known().permissions) {
-    co_await size.refresh_permissions();
+    co_await size.refresh_attributes();
     co_await stale->release_mount_if_closing();
   }
   co_return co_await stale->attributes();
 }
 
 std::uint64_t KernelCaches::tell(Attributes& attributes) {
+  // The kernel discards no reply that instantiates the inode.
+  const bool is_first = !is_known(attributes.inode) && context_.references.is_exact(attributes.inode);
   const bool has_size = !context_.shared || tell_size(attributes);
   const std::uint64_t seconds = timeout(attributes.inode);
-  if (links_.may_tell(attributes)) return has_size ? seconds : 0;
+  if (links_.may_tell(attributes, is_first)) return has_size ? seconds : 0;
   context_.channel.invalidate_attributes(context_.numbers.to_node(attributes.inode));
   return 0;
 }
@@ -292,7 +304,7 @@ void KernelCaches::note_created(const Attributes& attributes, BlockNo directory)
 }
 
 std::uint64_t KernelCaches::tell_unconditionally(const Attributes& attributes, Stamp read_at) {
-  links_.told(attributes);
+  links_.told(attributes, true);
   const std::uint64_t seconds = timeout(attributes.inode);
   if (!context_.shared) return seconds;
   if (KnownToKernel* known = find(attributes.inode)) known->permissions = permissions_of(attributes);

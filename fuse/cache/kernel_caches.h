@@ -66,6 +66,8 @@ class KernelCaches final : public PeerListener {
   void remove_handle(CachedFile& file);
   /// The kernel refers to the inode no more.
   void forget(BlockNo inode);
+  /// Before the reply to an UNLINK or RENAME. See LinkCounts::removed().
+  Task<void> name_removed(NameOperations::Survivor survivor);
   /// Has the kernel evict the inode if it is unused, because another node wants to free it.
   void prune(BlockNo inode);
   /// The request's thread is being killed. Returns false if it must not get its reply yet.

@@ -1,6 +1,7 @@
 #include "fuse/cache/size_sync.h"
 
 #include "fuse/cache/cached_file.h"
+#include "fuse/cache/link_counts.h"
 
 namespace corral {
 
@@ -311,7 +312,7 @@ Task<bool> SizeSync::lower(std::uint64_t size) {
   co_return done;
 }
 
-Task<void> SizeSync::refresh_permissions() {
+Task<void> SizeSync::refresh_attributes(std::uint32_t least_nlink) {
   CacheContext& context = file_.context();
   for (Duration interval = kFirstPoll; context.control.reaches_mount() && !CancellationToken::is_cancelled();
        interval = next_poll(interval)) {
@@ -320,13 +321,13 @@ Task<void> SizeSync::refresh_permissions() {
     const auto seen = co_await context.control.peek(file_.target());
     if (!seen) break;
     file_.known().permissions = seen->permissions;
-    if (seen->permissions == refreshed_permissions_) break;
+    if (seen->permissions == refreshed_permissions_ && seen->nlink >= std::min(least_nlink, refreshed_nlink_)) break;
     guard.release();
     co_await context.executor.sleep_for(interval);
   }
 }
 
-Task<Result<Attributes>> SizeSync::attributes_for_refresh() {
+Task<Result<Attributes>> SizeSync::attributes_for_refresh(const LinkCounts& links) {
   std::uint64_t size = refresh_size_.value_or(0);
   if (!refresh_size_) {
     // If i_size changes after this look, the kernel discards the reply.
@@ -336,6 +337,7 @@ Task<Result<Attributes>> SizeSync::attributes_for_refresh() {
   CO_TRY(Attributes attributes, co_await file_.attributes());
   attributes.size_bytes = size;
   refreshed_permissions_ = permissions_of(attributes);
+  refreshed_nlink_ = attributes.nlink = links.safe_count(attributes);
   co_return attributes;
 }
 

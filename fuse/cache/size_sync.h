@@ -18,6 +18,8 @@
 
 namespace corral {
 
+class LinkCounts;
+
 class SizeSync {
  public:
   SizeSync(CachedFile& file, Executor& executor) : file_(file), mutex_(executor), changed_(executor) {}
@@ -71,10 +73,11 @@ class SizeSync {
   /// Under lock(), with the pin that needs_inode_lock() asks for.
   Task<void> raise(std::uint64_t size, const InodeLock::Pin& pin);
 
-  /// Makes the kernel take the file's mode and owner, which it does not from a reply that it discards.
-  Task<void> refresh_permissions();
+  /// Makes the kernel take the file's mode and owner, which it does not from a reply that it discards. It also returns
+  /// only when i_nlink has reached `least_nlink`, or the count that it was told if that is lower.
+  Task<void> refresh_attributes(std::uint32_t least_nlink = 0);
   /// The attributes for the GETATTR that KernelControl::refresh() causes.
-  Task<Result<Attributes>> attributes_for_refresh();
+  Task<Result<Attributes>> attributes_for_refresh(const LinkCounts& links);
 
  private:
   struct Hint {
@@ -109,6 +112,7 @@ class SizeSync {
   bool resized_elsewhere_ = false;
   std::optional<std::uint64_t> refresh_size_;  ///< for the GETATTR of lower()
   Permissions refreshed_permissions_;
+  std::uint32_t refreshed_nlink_ = 0;
 };
 
 }  // namespace corral

@@ -45,7 +45,7 @@ class KernelControl {
   virtual Task<bool> raise_size(std::uint64_t node, std::uint64_t size) = 0;
   /// NOTIFY_INVAL_ENTRY for each name. The kernel takes the directory's lock for each, whether or not it has a dentry.
   virtual Task<void> invalidate_entries(std::uint64_t directory, std::vector<std::string> names) = 0;
-  /// NOTIFY_PRUNE (Linux 6.18): the kernel evicts the inode if it is unused.
+  /// NOTIFY_PRUNE (Linux 6.18): the kernel evicts the inode if it is unused. It may do so after the call has returned.
   virtual Task<void> prune(std::uint64_t node) = 0;
 
   /// False if the calls below are not available.
@@ -58,6 +58,7 @@ class KernelControl {
   struct Seen {
     std::uint64_t size = 0;
     Permissions permissions;
+    std::uint32_t nlink = 0;
   };
   /// Reads the kernel's inode back. It sends no request for that inode and takes none of its locks.
   virtual Task<Result<Seen>> peek(Target target) = 0;

@@ -356,9 +356,10 @@ Task<LinuxControl::Outcome> LinuxControl::with_file(Target target, int open_flag
 
 Task<Result<KernelControl::Seen>> LinuxControl::peek(Target target) {
   const Outcome outcome = co_await with_file(target, O_PATH, [](int file) {
-    struct statx found{};
+    struct statx found {};
     const int error = error_of(statx(file, "", AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_BASIC_STATS, &found));
-    return Outcome{.error = error, .seen = {found.stx_size, {found.stx_mode, found.stx_uid, found.stx_gid}}};
+    return Outcome{.error = error,
+                   .seen = {found.stx_size, {found.stx_mode, found.stx_uid, found.stx_gid}, found.stx_nlink}};
   });
   if (outcome.error != 0) co_return fail(outcome.error);
   co_return outcome.seen;

@@ -49,9 +49,8 @@ Task<void> AttributeRequests::get_attributes(Request request) {
 }
 
 Task<void> AttributeRequests::reply_to_refresh(Request request, std::shared_ptr<CachedFile> file) {
-  Result<Attributes> attributes = co_await file->size().attributes_for_refresh();
+  const Result<Attributes> attributes = co_await file->size().attributes_for_refresh(context_.caches.links());
   if (!attributes) co_return context_.refuse(request, attributes.error());
-  attributes->nlink = context_.caches.links().safe_count(*attributes);
   request.succeed_with(encode_attribute_answer(*attributes, context_.block_size, Validity{}));
 }
 

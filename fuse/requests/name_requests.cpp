@@ -187,8 +187,11 @@ Task<void> NameRequests::create_unnamed(Request request) {
 
 Task<void> NameRequests::unlink(Request request) {
   context_.caches.links().removing(context_.inode_of(request), request.header().pid);
-  Result<> done = co_await context_.operations().names.unlink(context_.inode_of(request), std::string(request.name(0)));
+  NameOperations::Survivor survivor;
+  Result<> done =
+      co_await context_.operations().names.unlink(context_.inode_of(request), std::string(request.name(0)), &survivor);
   if (done) context_.caches.leases().removed(context_.inode_of(request), request.name(0));
+  if (survivor.nlink != 0) co_await context_.caches.name_removed(survivor);
   co_await context_.reply_changed(std::move(request), std::move(done));
 }
 
@@ -225,11 +228,13 @@ Task<void> NameRequests::rename_to(Request request, std::uint64_t new_node, std:
   std::string new_name(request.name(names_at + old_name.size() + 1));
   BlockNo new_directory = context_.numbers.to_inode(new_node);
   if (mode == RenameMode::replace) context_.caches.links().removing(new_directory, request.header().pid);
+  NameOperations::Survivor survivor;
   Result<> done = co_await context_.operations().names.rename(context_.inode_of(request), old_name, new_directory,
-                                                              new_name, mode, whiteout);
+                                                              new_name, mode, whiteout, &survivor);
   if (done)
     context_.caches.leases().moved(context_.inode_of(request), old_name, new_directory, new_name,
                                    mode == RenameMode::exchange);
+  if (survivor.nlink != 0) co_await context_.caches.name_removed(survivor);
   // A rename is one transaction, so one commit makes both directories durable.
   co_await context_.reply_changed(std::move(request), std::move(done));
 }

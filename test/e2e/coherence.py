@@ -7,6 +7,7 @@ import contextlib
 import ctypes
 import errno
 import fcntl
+import itertools
 import json
 import mmap
 import os
@@ -15,6 +16,7 @@ import random
 import struct
 import subprocess
 import termios
+import threading
 
 import cluster
 import support
@@ -39,6 +41,12 @@ def link_count(descriptor):
     found = ctypes.create_string_buffer(256)
     support.system_call("statx", descriptor, b"", at_empty_path | at_statx_force_sync, statx_nlink, found)
     return struct.unpack_from("16xI", found.raw)[0]
+
+
+def link_descriptor(descriptor, path):
+    """It looks up no name of the file, so the kernel goes by its own i_nlink."""
+    at_fdcwd, at_empty_path = -100, 0x1000
+    support.system_call("linkat", descriptor, b"", at_fdcwd, os.fsencode(path), at_empty_path)
 
 
 @contextlib.contextmanager
@@ -92,8 +100,8 @@ class Coherence(cluster.ClusterTest):
         one, two = self.mount_all()
         for story in (self.writer_keeps_its_pages, self.size_is_pushed, self.mount_is_covered, self.container_mounts,
                       self.mode_and_size_change_together, self.former_writer, self.long_append, self.noappend,
-                      self.stat_during_aio, self.stat_during_unlink, self.server_is_no_user,
-                      self.listing_is_cached, self.listings_follow_changes):
+                      self.stat_during_aio, self.stat_during_unlink, self.link_after_removal,
+                      self.removal_beside_stat, self.server_is_no_user, self.listing_is_cached, self.listings_follow_changes):
             with self.subTest(story.__name__):
                 story(one, two)
             self.close_all()
@@ -217,6 +225,53 @@ class Coherence(cluster.ClusterTest):
                     pass
                 unlinked.result()
         self.assertEqual(os.fstat(file).st_nlink, 1)
+
+    def link_after_removal(self, one, two):
+        """The kernel has not seen the other node's link, and must not count i_nlink down to 0."""
+        def replace(path):
+            write(path + ".new", b"")
+            os.rename(path + ".new", path)
+
+        makers = (lambda path: write(path, b"x"), os.mkfifo)
+        for number, (make, remove, names) in enumerate(itertools.product(makers, (os.unlink, replace), (1, 3))):
+            # Separate directories keep the leases, so that no LOOKUP brings the new count.
+            directory = f"removal-{number}"
+            os.mkdir(one.path(directory))
+            os.mkdir(one.path(directory + "-kept"))
+            paths = [one.path(directory, str(name)) for name in range(names)]
+            make(paths[0])
+            for path in paths[1:]:
+                os.link(paths[0], path)
+            file = self.open(paths[0], os.O_PATH)
+            os.link(two.path(directory, "0"), two.path(directory + "-kept", "file"))
+            for path in paths:
+                remove(path)
+            link_descriptor(file, one.path(directory, "again"))
+            self.assertEqual(os.fstat(file).st_nlink, 2)
+
+    def removal_beside_stat(self, one, two):
+        """Other threads' GETATTRs and writes must neither undo that correction nor hold it up."""
+        os.mkdir(one.path("busy"))
+        os.mkdir(one.path("busy-kept"))
+        file = self.open(one.path("busy", "file"), os.O_RDWR | os.O_CREAT)
+        done = threading.Event()
+
+        def repeat(call):
+            while not done.is_set():
+                call()
+
+        with concurrent.futures.ThreadPoolExecutor() as pool, contextlib.ExitStack() as at_end:
+            at_end.callback(done.set)
+            calls = (lambda: link_count(file), lambda: link_count(file), lambda: os.pwrite(file, b"x", 0))
+            bystanders = [pool.submit(repeat, call) for call in calls]
+            for _ in range(100):
+                os.link(two.path("busy", "file"), two.path("busy-kept", "file"))
+                os.unlink(one.path("busy", "file"))
+                link_descriptor(file, one.path("busy", "file"))
+                os.unlink(two.path("busy-kept", "file"))
+                self.assertEqual(link_count(file), 1)
+        for bystander in bystanders:
+            bystander.result()
 
     def server_is_no_user(self, one, two):
         """fuser -km must not kill the server for the calls that it has made on its own mount."""
