@@ -7,6 +7,7 @@ import json
 import os
 import shutil
 import signal
+import statistics
 import subprocess
 import unittest
 
@@ -156,19 +157,21 @@ class Memory(cluster.ClusterTest):
     nodes_count = 1
 
     def test_follows_the_cache_option(self):
+        """Memory for each file would show in every round. A slow disk adds write buffers, which shows in few."""
         node = self.new_node("cache=4M")
         node.start()
         wait_until(node.ready, "the node mounts", 60)
         files = 6000
         resident = []
-        for directory in ("first", "second"):
+        for directory in "012345":
             os.mkdir(node.path(directory))
             for number in range(files):
                 os.mknod(node.path(directory, str(number)))
             pages = int(cluster.read(f"/proc/{node.process.pid}/statm").split()[1])
             resident.append(pages * os.sysconf("SC_PAGE_SIZE"))
-        self.assertLess((resident[1] - resident[0]) / files, 250)
-        self.assertEqual(os.stat(node.path("first", "0")).st_size, 0)
+        growth = [(after - before) / files for before, after in zip(resident, resident[1:])]
+        self.assertLess(statistics.median(growth), 250, growth)
+        self.assertEqual(os.stat(node.path("0", "0")).st_size, 0)
         self.umount_all()
 
 
