@@ -27,6 +27,6 @@ set(CPACK_DEBIAN_PACKAGE_ARCHITECTURE all)
 set(CPACK_DEBIAN_PACKAGE_SECTION admin)
 # Older builds of corral cannot map files on logical volumes.
 set(CPACK_DEBIAN_PACKAGE_DEPENDS
-  "corral (>= 0.1.0+20261226), libpve-storage-perl (>= 9.0), libfilesys-df-perl, perl (>= 5.36)")
+  "corral (>= 0.2.0), libpve-storage-perl (>= 9.0), libfilesys-df-perl, perl (>= 5.36)")
 set(CPACK_DEBIAN_PACKAGE_CONTROL_EXTRA ${CMAKE_SOURCE_DIR}/triggers)
 include(CPack)
