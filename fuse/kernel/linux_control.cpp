@@ -356,7 +356,7 @@ Task<LinuxControl::Outcome> LinuxControl::with_file(Target target, int open_flag
 
 Task<Result<KernelControl::Seen>> LinuxControl::peek(Target target) {
   const Outcome outcome = co_await with_file(target, O_PATH, [](int file) {
-    struct statx found {};
+    struct statx found{};
     const int error = error_of(statx(file, "", AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_BASIC_STATS, &found));
     return Outcome{.error = error,
                    .seen = {found.stx_size, {found.stx_mode, found.stx_uid, found.stx_gid}, found.stx_nlink}};
@@ -368,7 +368,7 @@ Task<Result<KernelControl::Seen>> LinuxControl::peek(Target target) {
 Task<Result<>> LinuxControl::refresh(Target target) {
   const Outcome outcome = co_await with_file(target, O_PATH, [mount = mount_](int file) {
     const OwnMount::Calling calling(*mount, Origin::refresh);
-    struct statx found {};
+    struct statx found{};
     return Outcome{.error = error_of(statx(file, "", AT_EMPTY_PATH | AT_STATX_FORCE_SYNC, STATX_SIZE, &found)),
                    .seen = {}};
   });

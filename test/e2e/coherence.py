@@ -101,7 +101,8 @@ class Coherence(cluster.ClusterTest):
         for story in (self.writer_keeps_its_pages, self.size_is_pushed, self.mount_is_covered, self.container_mounts,
                       self.mode_and_size_change_together, self.former_writer, self.long_append, self.noappend,
                       self.stat_during_aio, self.stat_during_unlink, self.link_after_removal,
-                      self.removal_beside_stat, self.server_is_no_user, self.listing_is_cached, self.listings_follow_changes):
+                      self.removal_beside_stat, self.server_is_no_user, self.listing_is_cached,
+                      self.listings_follow_changes):
             with self.subTest(story.__name__):
                 story(one, two)
             self.close_all()
