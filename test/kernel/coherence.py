@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Runs the differential tester in an emulated guest with a stock Debian kernel: three nodes on one image file.
-It first checks the cached listings and the eviction of inodes, which also depend on the kernel's version.
+It first checks the cached listings, i_nlink and the eviction of inodes, which also depend on the kernel's version.
 
     coherence.py SECONDS SUITE [-o MOUNT_OPTIONS] [--ext4] [OPTION OF THE TESTER...]
 
@@ -60,6 +60,17 @@ def check_listing(guest: Machine) -> None:
             raise RuntimeError(f"three listings show {listed}, and the directory has {names}")
 
 
+def check_link_count(guest: Machine) -> None:
+    """The kernel's own i_nlink counts a name that another node has made. BusyBox's stat cannot show that."""
+    guest.run("mkdir /a/removed /a/kept")
+    for number in range(5):
+        # rm would fetch the new count with its lstat.
+        count = guest.run(f"(exec 3>/a/removed/{number} && ln /b/removed/{number} /b/kept && "
+                          f"unlink /a/removed/{number} && /usr/bin/stat --cached=always -L -c %h /proc/self/fd/3)")
+        if count != "1":
+            raise RuntimeError(f"i_nlink is {count}, and the file has one name")
+
+
 def check_eviction(guest: Machine) -> None:
     """The kernel gives up inodes that exceed cache=, also if it lacks NOTIFY_PRUNE."""
     guest.run("truncate -s 192M small && mkfs.corral -q -b 1024 -t test:memory -j 1 -J 8 small && mkdir /small && "
@@ -85,7 +96,7 @@ def main():
     known, arguments = parser.parse_known_args()
     kernel = Kernel(known.suite)
     modules = ("virtio_pci", "virtio_blk", "crc32c_generic", "ext4") if known.ext4 else ("fuse", "loop")
-    initramfs = make_root(kernel, ("configfs", *modules), programs())
+    initramfs = make_root(kernel, ("configfs", *modules), programs(), files=["/usr/bin/stat"])
     with contextlib.ExitStack() as cleanup:
         cleanup.callback(shutil.rmtree, os.path.dirname(initramfs))
         disks = [os.path.join(os.path.dirname(initramfs), "ext4")] if known.ext4 else []
@@ -101,6 +112,7 @@ def main():
         check_eviction(guest)
         roots = mount_nodes(guest, known.options)
         check_listing(guest)
+        check_link_count(guest)
         run_tester(guest, known.seconds, known.seed, [*arguments, *roots])
         guest.run(f"umount {' '.join(roots)} && while pidof mount.corral; do sleep 1; done && fsck.corral -n image")
 
