@@ -128,15 +128,16 @@ bool CachedFile::may_be_deadlocked(const PageCache::Span& fill) const {
   return pages_.blocks_eviction(fill) || known_->size.changing || (holder_may_need_page && waits_for_unseen_holder);
 }
 
-/// A direct write of this node has grown the file, and i_size may not show that yet. Write-back zeroes a dirty page
-/// from i_size on (iomap_writeback_handle_eof()), and the next write-back would store those zeros. An eviction that
-/// waits for the page drops it before that. A buffered write cannot be waited for, because it may need the page first.
-/// Older kernels do not zero the page.
-bool CachedFile::passes_own_growth(const PageCache::Span& fill, std::uint64_t end) const {
+/// The file has grown, and i_size is about to follow by the reply to a direct write or by a raise that has already
+/// evicted the page. Write-back zeroes a dirty page from i_size on (iomap_writeback_handle_eof()), and the next
+/// write-back would store those zeros. An eviction that waits for the page drops it before that. A buffered write
+/// cannot be waited for, because it may need the page first. Older kernels do not zero the page.
+bool CachedFile::passes_growth(const PageCache::Span& fill, std::uint64_t end) const {
   const KernelSize& kernel = known_->size;
   const InodeLock::Holder* holder = lock_.holder();
   const bool is_direct = holder != nullptr ? holder->is_direct_write() : kernel.exposed;
-  return context_.recent_kernel && is_direct && handles_.dirtying != 0 && std::min(end, kernel.high) > kernel.low &&
+  const bool is_due = is_direct || (size_.is_raising() && kernel.changing);
+  return context_.recent_kernel && is_due && handles_.dirtying != 0 && std::min(end, kernel.high) > kernel.low &&
          !kernel.unsure && !pages_.blocks_eviction(fill) && context_.control.reaches_mount();
 }
 
@@ -183,16 +184,18 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
     if (too_weak || !pages_.may_fill(fill)) continue;
     // The kernel pads a short reply with zeros, and may discard the EOF that it implies (fuse_read_update_size()).
     const bool invents_zeros = context_.shared && length < buffer.size() && known_->size.high > offset + length;
-    const bool passes_size = length != 0 && passes_own_growth(fill, offset + length);
+    const bool passes_size = length != 0 && passes_growth(fill, offset + length);
     if (!invents_zeros && !passes_size) {
       pages_.note_filled(fill);
       co_return length;
     }
     data.release();
     if (known_->size.lowering || passes_size) co_await size_.look();
-    if (passes_size && !passes_own_growth(fill, offset + length)) continue;
+    if (passes_size && !passes_growth(fill, offset + length)) continue;
     const Time now = context_.executor.now();
-    stuck_since = may_be_deadlocked(fill) ? std::optional(stuck_since.value_or(now)) : std::nullopt;
+    // A raise sets i_size before it locks a page.
+    const bool awaits_raise = !invents_zeros && size_.is_raising() && known_->size.changing;
+    stuck_since = !awaits_raise && may_be_deadlocked(fill) ? std::optional(stuck_since.value_or(now)) : std::nullopt;
     if (stuck_since && pages_.ends_deadlock(fill, now - *stuck_since)) co_return fail(EIO);
     size_.settle_in_background();
     // Two such READs must not keep waking each other.

@@ -92,6 +92,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   Task<void> let_demotion_pass();
   /// How often the data glock has been demoted.
   std::uint32_t revocations() const { return revocations_; }
+  std::uint32_t inode_demotions() const { return inode_demotions_; }
   /// Other nodes may open the file from now on.
   void note_inode_glock_demoted();
   /// Drops what `to` does not cover. Requests that wait for the glock are served if that takes long.
@@ -118,7 +119,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   bool must_exclude_readers() const;
   bool must_pin_to_evict() const;
   bool may_be_deadlocked(const PageCache::Span& fill) const;
-  bool passes_own_growth(const PageCache::Span& fill, std::uint64_t end) const;
+  bool passes_growth(const PageCache::Span& fill, std::uint64_t end) const;
   Task<void> serve_later(Glock& glock, bool& served);
 
   CacheContext& context_;

@@ -68,6 +68,12 @@ bool SizeSync::needs_inode_lock(std::uint64_t size) const {
 /// A notice spares this node the glock, which the sender would have to flush its journal to give up. Its size is
 /// current if nothing but this sender has changed the file since the size was last read here.
 Task<Result<>> SizeSync::follow_growth(NodeSet sender, std::uint64_t size) {
+  if (size == 0) {
+    // The sender is a reader (show_everywhere()).
+    CO_TRY(const Attributes attributes, co_await file_.attributes());
+    co_await show(attributes.size_bytes);
+    co_return Result<>{};
+  }
   // Nothing here can read the file, and lseek(2) waits for the inode lock. This makes racing appends cheap.
   const InodeLock::Holder* holder = file_.lock().holder();
   if (holder != nullptr && holder->is_direct_write() && file_.handles().reading == 0) {
@@ -203,11 +209,43 @@ Task<void> SizeSync::read_back() {
 }
 
 /// It runs outside the mutex, whose holder may be waiting for the READ that calls this.
-Task<void> SizeSync::look() {
+Task<std::uint64_t> SizeSync::look() {
   const std::uint32_t holders = file_.lock().holders_seen();
   const auto seen = co_await file_.context().control.peek(file_.target());
   KernelSize& kernel = file_.known().size;
   if (seen && !kernel.changing && holders == file_.lock().holders_seen()) kernel.saw(seen->size);
+  co_return seen ? seen->size : 0;
+}
+
+Task<void> SizeSync::show(std::uint64_t size) {
+  if (size <= file_.known().size.low) co_return;
+  // Usually the kernel has applied the write's reply, and the read need not wait for the inode lock.
+  if (file_.context().control.reaches_mount()) {
+    if (co_await look() >= size) co_return;
+  }
+  // It fails only if this node's handles of the file have become useless.
+  static_cast<void>(co_await settle(Goal::at_least));
+}
+
+bool SizeSync::is_shown_everywhere(std::uint64_t end) const {
+  return end <= shown_ && shown_at_ == file_.inode_demotions();
+}
+
+/// The reader cannot tell whether the growth has returned, so it repeats the writer's notice. It leaves the size out,
+/// because a truncate may overtake it.
+Task<void> SizeSync::show_everywhere() {
+  const Mutex::Guard guard = co_await showing_.lock();
+  const std::uint32_t distrusts = distrusts_;
+  const std::uint32_t demotions = file_.inode_demotions();
+  const Result<Attributes> attributes = co_await file_.attributes();
+  if (!attributes) co_return;
+  if (attributes->size_bytes > shown_) {
+    co_await show(attributes->size_bytes);
+    co_await file_.announce(FileNotice::Kind::grown, 0);
+  }
+  if (distrusts != distrusts_) co_return;
+  shown_ = attributes->size_bytes;
+  shown_at_ = demotions;
 }
 
 /// Returns when i_size is seen to be this size, or when the call that sets it has returned.

@@ -22,7 +22,8 @@ class LinkCounts;
 
 class SizeSync {
  public:
-  SizeSync(CachedFile& file, Executor& executor) : file_(file), mutex_(executor), changed_(executor) {}
+  SizeSync(CachedFile& file, Executor& executor)
+      : file_(file), mutex_(executor), showing_(executor), changed_(executor) {}
 
   enum class Goal {
     /// i_size is not below the size. This never waits for a request that is itself waiting for other nodes.
@@ -40,8 +41,15 @@ class SizeSync {
   Signal& changed() { return changed_; }
   /// True if settling to this size would wait for the inode lock.
   bool needs_inode_lock(std::uint64_t size) const;
-  /// Reads i_size back once, to see whether the kernel has applied the last reply.
-  Task<void> look();
+  /// Reads i_size back once, to see whether the kernel has applied the last reply. Returns 0 if that fails.
+  Task<std::uint64_t> look();
+  /// A read past the page cache can see a growth before i_size shows it, and a later call would then find the former
+  /// EOF. show() returns when this node's i_size has reached `size`, or the file has become shorter.
+  Task<void> show(std::uint64_t size);
+  /// The same for the present size, on every node that has the file open. O_DIRECT reads are linearizable by this.
+  Task<void> show_everywhere();
+  /// True if show_everywhere() has nothing to do for a read up to `end` that holds the inode glock now.
+  bool is_shown_everywhere(std::uint64_t end) const;
   /// These return when the notice may be acknowledged.
   Task<Result<>> follow_growth(NodeSet sender, std::uint64_t size);
   Task<void> follow_truncate(std::uint64_t size);
@@ -50,7 +58,11 @@ class SizeSync {
   bool take_deferred_growth() { return std::exchange(growth_deferred_, false); }
 
   /// The size may have changed in another way than by the last sender's growing it.
-  void distrust_notices() { trusted_sender_ = 0; }
+  void distrust_notices() {
+    trusted_sender_ = 0;
+    shown_ = 0;
+    ++distrusts_;
+  }
   /// The file had this size when a request of this node locked it.
   void observe(std::uint64_t size);
   /// A request of this node has left the file with this size.
@@ -100,6 +112,7 @@ class SizeSync {
 
   CachedFile& file_;
   Mutex mutex_;
+  Mutex showing_;  ///< for speed only: concurrent reads share one notice
   Signal changed_;
   bool raising_ = false;
   bool growth_deferred_ = false;
@@ -107,6 +120,9 @@ class SizeSync {
   bool settle_again_ = false;
   NodeSet trusted_sender_ = 0;  ///< its notices of growth are the only changes since the size was last read
   std::uint32_t trust_ = 0;     ///< counts the changes of trusted_sender_
+  std::uint32_t distrusts_ = 0;
+  std::uint64_t shown_ = 0;     ///< i_size has reached this on every node that has the file open
+  std::uint32_t shown_at_ = 0;  ///< the file was no larger than shown_ at this count of inode glock demotions
   std::optional<std::uint64_t> last_size_;
   std::optional<std::uint64_t> stale_eof_;  ///< the least outdated i_size that an append in flight may have used
   bool resized_elsewhere_ = false;

@@ -10,7 +10,7 @@ constexpr Duration kLongest = std::chrono::milliseconds(20);
 }  // namespace
 
 void EarlyReply::prepare() {
-  if ((write_ != nullptr && !write_->may_reply_early()) || context_.channel.closed()) return;
+  if (!is_allowed_() || context_.channel.closed()) return;
   kernel_ = context_.channel.notifier();
   until_ = std::min(context_.filesystem->glocks().lock_space().certain_until(), context_.executor.recent() + kLongest);
 }

@@ -5,21 +5,21 @@
 /// process does next, on any node, is ordered after the request.
 #pragma once
 
+#include <functional>
 #include <optional>
 #include <span>
 
 #include "disk/completion_hook.h"
-#include "fuse/cache/file_change.h"
 #include "fuse/requests/request_context.h"
 
 namespace corral {
 
 class EarlyReply final : public CompletionHook {
  public:
-  /// `bytes` is the complete reply to a successful transfer.
+  /// `bytes` is the complete reply to a successful transfer. `is_allowed` is called under the inode glock.
   EarlyReply(RequestContext& context, Request& request, std::span<const std::byte> bytes,
-             const FileWrite* write = nullptr)
-      : context_(context), request_(request), bytes_(bytes), write_(write) {}
+             std::function<bool()> is_allowed)
+      : context_(context), request_(request), bytes_(bytes), is_allowed_(std::move(is_allowed)) {}
 
   void prepare() override;
   void run() override;
@@ -30,7 +30,7 @@ class EarlyReply final : public CompletionHook {
   RequestContext& context_;
   Request& request_;
   std::span<const std::byte> bytes_;
-  const FileWrite* write_;
+  std::function<bool()> is_allowed_;
   std::optional<Channel::Notifier> kernel_;
   Time until_{};
   bool given_ = false;

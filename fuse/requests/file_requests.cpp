@@ -7,6 +7,7 @@
 #include <unistd.h>
 
 #include "base/process_state.h"
+#include "fuse/cache/file_change.h"
 #include "fuse/requests/early_reply.h"
 
 namespace corral {
@@ -226,7 +227,8 @@ Task<void> FileRequests::read_past_pages(Request request) {
   const std::size_t size = std::min(in.size, RequestContext::kMaxTransferBytes);
   DataBuffers::Buffer buffer = context_.channel.buffers().take(size);
   const std::span<std::byte> bytes = buffer.span().first(size);
-  EarlyReply early(context_, request, bytes);
+  EarlyReply early(context_, request, bytes,
+                   [&file, end = in.offset + size] { return !file || file->size().is_shown_everywhere(end); });
   FileOperations& files = context_.operations().files;
   const Result<std::size_t> length =
       o_direct ? co_await files.read_directly(
@@ -235,9 +237,13 @@ Task<void> FileRequests::read_past_pages(Request request) {
   if (!length) co_return context_.refuse(request, length.error());
   context_.counters.bytes_read += *length;
   if (early.settle()) co_return;
-  // After the read, the application must not see an i_size below the end of the data that it has read.
-  if (file && *length != 0 && in.offset + *length > file->known().size.high)
-    static_cast<void>(co_await file->size().settle(SizeSync::Goal::at_least));
+  // After the read, no application must see an i_size below the end of the data that it has read.
+  if (const std::uint64_t end = in.offset + *length; file && *length != 0) {
+    if (!o_direct)
+      co_await file->size().show(end);
+    else if (!file->size().is_shown_everywhere(end))
+      co_await file->size().show_everywhere();
+  }
   request.succeed_with_bytes(bytes.first(*length));
   buffer.reset();
   if (leaves_a_time && !o_direct) co_await context_.operations().attributes.accessed(inode);
@@ -348,7 +354,8 @@ Task<void> FileRequests::write(Request request) {
                           .o_direct = (in.flags & O_DIRECT) != 0,
                           .appends = (in.flags & O_APPEND) != 0});
   const fuse_write_out all{.size = in.size, .padding = 0};
-  EarlyReply early(context_, request, std::as_bytes(std::span(&all, 1)), &change);
+  EarlyReply early(context_, request, std::as_bytes(std::span(&all, 1)),
+                   [&change] { return change.may_reply_early(); });
   FileOperations::WriteHow how = how_to_write(request);
   how.writer = &change;
   how.completion_hook = &early;

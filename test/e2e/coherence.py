@@ -13,6 +13,7 @@ import mmap
 import os
 import platform
 import random
+import signal
 import struct
 import subprocess
 import termios
@@ -102,7 +103,7 @@ class Coherence(cluster.ClusterTest):
                       self.mode_and_size_change_together, self.former_writer, self.long_append, self.noappend,
                       self.stat_during_aio, self.stat_during_unlink, self.link_after_removal,
                       self.removal_beside_stat, self.server_is_no_user, self.listing_is_cached,
-                      self.listings_follow_changes):
+                      self.listings_follow_changes, self.read_during_append):
             with self.subTest(story.__name__):
                 story(one, two)
             self.close_all()
@@ -339,6 +340,22 @@ class Coherence(cluster.ClusterTest):
                 self.assertIn(os.pread(observer, 1, 2 * PAGE), (b"", b"x"))
         self.assertEqual(appended.result(), 3 << 19)
         self.assertEqual(read(one.path("long")), b"x" * (100 + (3 << 19)))
+
+    def read_during_append(self, one, two):
+        """The append waits for a stopped node. Once a read has seen its bytes, no call may find the former EOF."""
+        appender = self.open(one.path("growing"), os.O_RDWR | os.O_CREAT | os.O_APPEND)
+        self.open(two.path("growing"), os.O_RDONLY)
+        observer = self.open(one.path("growing"), os.O_RDWR)
+        # The other node takes the inode glock for the first notice only.
+        for byte in (b"o", b"l", b"d"):
+            os.write(appender, byte)
+        with concurrent.futures.ThreadPoolExecutor() as pool, contextlib.ExitStack() as at_end:
+            at_end.callback(two.process.send_signal, signal.SIGCONT)
+            two.process.send_signal(signal.SIGSTOP)
+            appended = pool.submit(os.write, appender, b"new")
+            support.wait_until(lambda: os.pread(appender, 10, 3) == b"new", "a read sees the append", 10)
+            self.assertEqual(kernel_size(observer), 6)
+        self.assertEqual(appended.result(), 3)
 
     def noappend(self, one, two):
         file = self.open(one.path("header"), os.O_RDWR | os.O_CREAT | os.O_APPEND)

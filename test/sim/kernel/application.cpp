@@ -242,7 +242,10 @@ Task<void> Application::read(std::size_t at, std::size_t cells, Calls how) {
   const bool atomic = file_->direct && how == Calls::count && !shared_.uses(Calls::stores);
   const std::string found = cells_of(*bytes);
   if (!observation.read(at, cells, found, atomic))
-    complain(fmt::format("gives \"{}\", but {}", found, observation.describe()));
+    co_return complain(fmt::format("gives \"{}\", but {}", found, observation.describe()));
+  // A synchronous read through a cached handle may continue in the page cache (generic_file_read_iter()).
+  const bool is_direct = (file_->flags & O_DIRECT) != 0 && (file_->direct || how == Calls::aio);
+  if (is_direct && !found.empty()) observation.commit_to_size(at + found.size());
 }
 
 Task<void> Application::load() {

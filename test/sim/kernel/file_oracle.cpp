@@ -81,6 +81,8 @@ FileOracle::Observation::Observation(FileOracle& oracle) : oracle_(oracle) {
 
 void FileOracle::Observation::look() {
   met_change_ |= !oracle_.in_flight_.empty() || oracle_.lags_;
+  for (const auto& [id, change] : oracle_.in_flight_)
+    met_truncate_ |= change.kind == CellChange::Kind::truncate;
   for (const State& state : oracle_.states_) {
     contents_.insert(state.content);
     sizes_.insert(state.content.size());
@@ -112,6 +114,10 @@ bool FileOracle::Observation::read(std::size_t at, std::size_t wanted, const std
     if (!any([&](const std::string& content) { return at + i < content.size() && content[at + i] == found[i]; }))
       return false;
   return found.size() == wanted || *sizes_.begin() <= at + found.size();
+}
+
+void FileOracle::Observation::commit_to_size(std::size_t cells) {
+  if (!met_truncate_) std::erase_if(oracle_.states_, [&](const State& state) { return state.content.size() < cells; });
 }
 
 bool FileOracle::Observation::load(std::size_t at, std::optional<char> found) const {

@@ -50,6 +50,8 @@ class FileOracle {
     bool size(std::size_t cells) const;
     /// Each cell has had its value, and a short result ends at an EOF. If `atomic`, one content has all of that.
     bool read(std::size_t at, std::size_t wanted, const std::string& found, bool atomic);
+    /// A direct read has shown this size. No later call may find less, even while the write has not returned.
+    void commit_to_size(std::size_t cells);
     /// A load from a mapping, or nullopt for SIGBUS.
     bool load(std::size_t at, std::optional<char> found) const;
     /// SEEK_DATA has passed over the cell.
@@ -66,6 +68,7 @@ class FileOracle {
     std::set<std::string> contents_;
     std::set<std::size_t> sizes_;
     bool met_change_ = false;
+    bool met_truncate_ = false;
   };
 
   /// From now on, once two changes overlap, i_size may be any size that the file has had since. That holds until the

@@ -36,6 +36,12 @@ TEST_CASE("applications get only right results, however threads stall", "[simula
   }
 }
 
+TEST_CASE("a page that is filled during a raise keeps the other node's bytes", "[simulation][kernel]") {
+  const SimulationReport report = run_kernels(424, "kernel-c");
+  if (report.wrong) FAIL(*report.wrong);
+  CHECK(report.deeds > 30);
+}
+
 TEST_CASE("a seed replays a run with modelled kernels", "[simulation][kernel]") {
   const SimulationReport once = run_kernels(1, "kernel");
   CHECK(once.trace_lines > 100);
@@ -55,6 +61,16 @@ TEST_CASE("the oracle accepts no zeros in place of an append in flight", "[kerne
   CHECK_FALSE(observation.read(0, 8, "", false));
   CHECK_FALSE(observation.read(0, 8, "ab", true));
   CHECK_FALSE(observation.size(2));
+}
+
+TEST_CASE("the oracle accepts no former EOF once a direct read has seen an append in flight", "[kernel]") {
+  FileOracle oracle;
+  oracle.begin({.kind = CellChange::Kind::append, .cells = 1, .value = 'a'});
+  FileOracle::Observation earlier(oracle);
+  FileOracle::Observation(oracle).commit_to_size(1);
+  CHECK(earlier.read(0, 8, "", true));
+  CHECK_FALSE(FileOracle::Observation(oracle).read(0, 8, "", false));
+  CHECK_FALSE(FileOracle::Observation(oracle).size(0));
 }
 
 TEST_CASE("the oracle accepts either order of racing appends, but only one", "[kernel]") {
