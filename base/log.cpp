@@ -26,6 +26,10 @@ spdlog::level::level_enum to_spdlog(LogLevel level) {
 }
 }  // namespace
 
+void Logger::write_formatted(LogLevel level, fmt::string_view format, fmt::format_args args) const {
+  sink_->write(level, prefix_ + fmt::vformat(format, args));
+}
+
 struct SystemLogSink::Impl {
   std::string program;
   std::unique_ptr<spdlog::logger> logger;

@@ -48,8 +48,9 @@ class Logger {
  private:
   template <class... Args>
   void write(LogLevel level, fmt::format_string<Args...> format, Args&&... args) const {
-    if (sink_->enabled(level)) sink_->write(level, prefix_ + fmt::format(format, std::forward<Args>(args)...));
+    if (sink_->enabled(level)) write_formatted(level, format, fmt::make_format_args(args...));
   }
+  void write_formatted(LogLevel level, fmt::string_view format, fmt::format_args args) const;
 
   LogSink* sink_;
   std::string prefix_;

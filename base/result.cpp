@@ -6,6 +6,22 @@
 
 namespace corral {
 
+Error::Error(int code, std::string message, ErrorKind kind) : code_(code), kind_(kind), message_(std::move(message)) {}
+Error::Error(const Error& other) = default;
+Error::Error(Error&& other) noexcept = default;
+Error& Error::operator=(const Error& other) = default;
+Error& Error::operator=(Error&& other) noexcept = default;
+Error::~Error() = default;
+
+std::unexpected<Error> fail(int code) {
+  return std::unexpected(Error(code));
+}
+
+std::unexpected<Error> detail::fail_formatted(int code, ErrorKind kind, fmt::string_view format,
+                                              fmt::format_args args) {
+  return std::unexpected(Error(code, fmt::vformat(format, args), kind));
+}
+
 std::string Error::describe() const {
   return message_.empty() ? std::generic_category().message(code_) : escaped(message_);
 }

@@ -21,8 +21,13 @@ enum class ErrorKind {
 /// The message names device, inode or block and what was expected; it has no trailing full stop or newline.
 class [[nodiscard]] Error {
  public:
-  explicit Error(int code, std::string message = {}, ErrorKind kind = ErrorKind::expected)
-      : code_(code), kind_(kind), message_(std::move(message)) {}
+  explicit Error(int code, std::string message = {}, ErrorKind kind = ErrorKind::expected);
+  // Every TRY moves and destroys an Error. Inlining that rare path costs much compile time and gains nothing.
+  Error(const Error& other);
+  Error(Error&& other) noexcept;
+  Error& operator=(const Error& other);
+  Error& operator=(Error&& other) noexcept;
+  ~Error();
 
   int code() const { return code_; }
   ErrorKind kind() const { return kind_; }
@@ -41,27 +46,29 @@ class [[nodiscard]] Error {
 template <class T = void>
 using Result = std::expected<T, Error>;
 
+namespace detail {
+std::unexpected<Error> fail_formatted(int code, ErrorKind kind, fmt::string_view format, fmt::format_args args);
+}  // namespace detail
+
 /// An everyday error: only a code.
-inline std::unexpected<Error> fail(int code) {
-  return std::unexpected(Error(code));
-}
+std::unexpected<Error> fail(int code);
 
 /// An error with a message for people.
 template <class... Args>
 std::unexpected<Error> fail(int code, fmt::format_string<Args...> format, Args&&... args) {
-  return std::unexpected(Error(code, fmt::format(format, std::forward<Args>(args)...)));
+  return detail::fail_formatted(code, ErrorKind::expected, format, fmt::make_format_args(args...));
 }
 
 /// A failure of the device: EIO unless the device says better.
 template <class... Args>
 std::unexpected<Error> fail_device(int code, fmt::format_string<Args...> format, Args&&... args) {
-  return std::unexpected(Error(code, fmt::format(format, std::forward<Args>(args)...), ErrorKind::device));
+  return detail::fail_formatted(code, ErrorKind::device, format, fmt::make_format_args(args...));
 }
 
 /// A damaged on-disk structure: always EIO.
 template <class... Args>
 std::unexpected<Error> fail_corrupt(fmt::format_string<Args...> format, Args&&... args) {
-  return std::unexpected(Error(EIO, fmt::format(format, std::forward<Args>(args)...), ErrorKind::corrupt));
+  return detail::fail_formatted(EIO, ErrorKind::corrupt, format, fmt::make_format_args(args...));
 }
 
 }  // namespace corral
