@@ -69,7 +69,6 @@ class MountConsole {
 
   // Upgrades.
 
-  bool is_attached() const { return report_ != nullptr; }
   bool is_idle() const { return hooks_.is_idle() && (!commands_ || commands_->is_idle()); }
   int listener() const { return control_ ? control_->listener() : -1; }
   std::string save_events() const;

@@ -2,7 +2,6 @@
 
 #include <csignal>
 #include <cstring>
-#include <filesystem>
 #include <thread>
 
 #include <fcntl.h>
@@ -62,14 +61,12 @@ MountService::MountService(MountArguments arguments, LogSink& log, Origin origin
     : arguments_(std::move(arguments)),
       sink_(log),
       log_(log),
-      command_line_(std::move(origin.command_line)),
       supervisor_(std::move(origin.supervisor)),
       inheritance_(std::move(origin.inheritance)),
       guard_(guard_for(inheritance_.get(), supervisor_)),
       loop_(spin_time(arguments_)),
       helpers_(loop_, kHelperThreads),
       lock_note_(log_),
-      upgrading_(loop_.executor()),
       maps_(loop_, kernel_device_mapper(), log_),
       services_({.loop = loop_,
                  .arguments = arguments_,
@@ -81,12 +78,26 @@ MountService::MountService(MountArguments arguments, LogSink& log, Origin origin
                 .maps = maps_,
                 .services = services_,
                 .log = log_,
-                .upgrade = [this](nlohmann::json request) { return upgrade(std::move(request)); }}),
+                .upgrade = [this](nlohmann::json request) { return upgrade_.answer(std::move(request)); }}),
+      upgrade_({.loop = loop_,
+                .arguments = arguments_,
+                .command_line = std::move(origin.command_line),
+                .log = log_,
+                .state = state_,
+                .life = life_,
+                .front = front_,
+                .maps = maps_,
+                .services = services_,
+                .console = console_,
+                .kernel_mount = kernel_mount_,
+                .guard = guard_,
+                .supervisor = supervisor_,
+                .is_unmounting = [this] { return state_.is_ending() || is_leaving(); },
+                .save_mount = [this] { return save_mount(true); },
+                .lasting_descriptors = [this] { return lasting_descriptors(); }}),
       leave_(loop_.executor()),
       changed_(loop_.executor()),
       lives_(loop_.executor()) {
-  std::error_code ignored;
-  program_ = std::filesystem::read_symlink("/proc/self/exe", ignored);
   maps_.on_change = [this] { update_supervisor(); };
 }
 
@@ -158,13 +169,13 @@ Task<Result<>> MountService::mount_volume() {
   if (arguments_.node.maps_files) CO_TRY_VOID(MappedFiles::check(arguments_.device));
   if (const std::string& hook = arguments_.node.recovery_hook.path; !hook.empty())
     CO_TRY_VOID(check_recovery_hook(hook));
-  CO_TRY(clustered_, co_await MountLife::is_clustered(loop_, arguments_));
-  if (clustered_ && geteuid() != 0)
+  CO_TRY(facts_.shared, co_await MountLife::is_clustered(loop_, arguments_));
+  if (is_clustered() && geteuid() != 0)
     co_return fail(EPERM,
                    "{}: only root can mount a cluster's volume as a node; an ordinary user can mount it on one host, "
                    "with -o lockproto=lock_nolock",
                    arguments_.device);
-  if (arguments_.restarts && (!clustered_ || !arguments_.rejoin))
+  if (arguments_.restarts && (!is_clustered() || !arguments_.rejoin))
     co_return fail(
         EINVAL, "{}: option oncrash=restart needs a cluster volume, and contradicts norejoin and lockproto=lock_nolock",
         arguments_.device);
@@ -172,14 +183,14 @@ Task<Result<>> MountService::mount_volume() {
   // Up to here a signal may simply kill the process, because the cluster does not know it yet.
   CO_TRY_VOID(watch_signals());
   life_ = new_life();
-  Result<> begun = co_await life_->begin(clustered_, false);
+  Result<> begun = co_await life_->begin(is_clustered(), false);
   if (begun) {
     serves_since_ = loop_.executor().now();
     volume_ = {life_->filesystem().superblock().uuid, life_->filesystem().superblock().lock_table};
     facts_ = VolumeFacts::of(life_->filesystem());
     begun = co_await outlast_earlier_mounts();
   }
-  if (cancelled_) begun = check_still_wanted();
+  if (state_.is(MountPhase::cancelled)) begun = check_still_wanted();
   if (!begun) {
     static_cast<void>(co_await life_->end());
     life_.reset();
@@ -209,22 +220,24 @@ Task<Result<>> MountService::stop_left_over_maps() {
 
 /// Runs for as long as the mount exists. A single-node mount never replaces its incarnation, even after a withdraw.
 Task<void> MountService::replace_lost_lives() {
-  while ((clustered_ || inherits_loss_) && !ending_) {
-    while (!life_->loss() && !ending_)
+  while ((is_clustered() || state_.is(MountPhase::restarted)) && !state_.is_ending()) {
+    while (!life_->loss() && !state_.is_ending())
       co_await changed_.wait();
-    if (ending_) co_return;
+    if (state_.is_ending()) co_return;
     const Duration served = loop_.executor().now() - serves_since_;
-    if (std::exchange(inherits_loss_, false)) {
+    const bool inherited = state_.is(MountPhase::restarted);
+    state_.enter(MountPhase::lost);
+    if (inherited) {
       co_await withdraw_inherited();
     } else {
       co_await maps_.lose();
       co_await front_->withdraw();
     }
-    static_cast<void>(co_await upgrading_.lock());
+    co_await upgrade_.finished();
     co_await maps_.detach();
-    if (ending_) co_return;
+    if (state_.is_ending()) co_return;
     const MountLife::Loss loss = *life_->loss();
-    if (!loss.may_rejoin || !arguments_.rejoin || !clustered_) {
+    if (!loss.may_rejoin || !arguments_.rejoin || !is_clustered()) {
       log_.error("{}: every request fails with EIO until it is unmounted", arguments_.directory);
       front_->give_up();
       co_await maps_.give_up();
@@ -249,7 +262,7 @@ Task<void> MountService::replace_lost_lives() {
 /// `lost` is the reason why the last incarnation ended, for status output.
 Task<void> MountService::outlast_lock_holders(std::string lost) {
   std::string said;
-  while (!ending_ && !front_->files_locked_in_lost_life().empty()) {
+  while (!state_.is_ending() && !front_->files_locked_in_lost_life().empty()) {
     std::vector<std::uint64_t> inodes;
     for (const BlockNo file : front_->files_locked_in_lost_life())
       inodes.push_back(file.value);
@@ -279,7 +292,7 @@ Task<void> MountService::outlast_lock_holders(std::string lost) {
 
 Task<void> MountService::pause(Duration time) {
   const Time next = loop_.executor().now() + time;
-  while (!ending_ && loop_.executor().now() < next)
+  while (!state_.is_ending() && loop_.executor().now() < next)
     static_cast<void>(co_await changed_.wait_until(next));
 }
 
@@ -291,17 +304,20 @@ void MountService::share_file_locks() {
 
 /// Returns when the next incarnation serves, or the mount ends.
 Task<void> MountService::rejoin(std::string lost) {
+  if (state_.is_ending()) co_return;
+  state_.enter(MountPhase::rejoining);
   std::string said;
-  while (!ending_) {
+  while (!state_.is_ending()) {
     life_ = new_life();
-    Result<> begun = co_await life_->begin(clustered_, true);
+    Result<> begun = co_await life_->begin(is_clustered(), true);
     if (begun) begun = check_same_volume();
     if (begun) co_await outlast_leases_of_predecessor();
-    if (begun && !ending_) {
+    if (begun && !state_.is_ending()) {
       share_file_locks();
       begun = co_await life_->go_on_beginning(front_->attach(life_->filesystem()));
     }
-    if (begun && !ending_) {
+    if (begun && !state_.is_ending()) {
+      state_.enter(MountPhase::serving);
       attach_life();
       services_.attach(*life_);
       serves_since_ = loop_.executor().now();
@@ -310,7 +326,7 @@ Task<void> MountService::rejoin(std::string lost) {
       log_.info("{}: rejoined the cluster", arguments_.directory);
       co_return;
     }
-    if (ending_) co_return;
+    if (state_.is_ending()) co_return;
     static_cast<void>(co_await life_->end());
     if (begun.error().describe() != said)
       log_.warning("{}: cannot rejoin yet: {}; trying again", arguments_.directory, begun.error().describe());
@@ -345,7 +361,7 @@ void MountService::make_front(FileDescriptor channel, Filesystem* filesystem, st
                               std::optional<SharedTable> ledger) {
   const auto device = std::make_shared<const FuseDevice>(loop_, std::move(channel), std::move(in_flight));
   fuse_device_ = device;
-  front_ = std::make_unique<Front>(loop_, device, filesystem, facts_, front_settings(arguments_, clustered_), log_);
+  front_ = std::make_unique<Front>(loop_, device, filesystem, facts_, front_settings(arguments_, is_clustered()), log_);
   front_->on_lost_locks_gone = [this] { changed_.notify_all(); };
   if (ledger) front_->ledger().use(*std::move(ledger));
 }
@@ -391,14 +407,13 @@ Task<Result<>> MountService::mount_in_kernel() {
   begin_lock_note();
   Result<> started = front_->start();
   if (started) started = co_await front_->ready();
-  if (started && clustered_) {
+  if (started && is_clustered()) {
     if (const Result<> reached = co_await front_->reach_mount(kernel_mount_.block_device()); !reached)
       log_.warning(
           "{}: this process cannot open its own mount by file handle: {}; files are opened as with coherence=strict",
           arguments_.directory, reached.error().describe());
   }
   if (started) started = check_still_wanted();
-  usable_ = started.has_value();
   if (!started) {
     front_->disconnect();
     co_await front_->ended();
@@ -406,6 +421,7 @@ Task<Result<>> MountService::mount_in_kernel() {
     co_await helpers_.run([this] { [[maybe_unused]] auto undone = kernel_mount_.unmount(); });
     co_return started;
   }
+  state_.enter(MountPhase::serving);
   co_await helpers_.run([this] { kernel_mount_.set_read_ahead(kReadAheadBytes); });
   co_return Result<>{};
 }
@@ -413,19 +429,19 @@ Task<Result<>> MountService::mount_in_kernel() {
 void MountService::begin_lock_note() {
   const KernelMount::DeviceNumber number = kernel_mount_.device_number();
   LockNote::remove_earlier(number);
-  if (clustered_ && !arguments_.local_locks)
+  if (is_clustered() && !arguments_.local_locks)
     lock_note_.begin({.number = number, .volume = volume_uuid(), .device = arguments_.device});
 }
 
 Result<> MountService::watch_signals() {
   TRY(signals_, loop_.watch_signals({SIGTERM, SIGINT, SIGUSR1}, [this](int signal) {
     if (signal == SIGUSR1) {
-      if (usable_) log_.info("statistics of {}: {}", arguments_.directory, front_->statistics());
+      if (state_.has_started()) log_.info("statistics of {}: {}", arguments_.directory, front_->statistics());
       return;
     }
     const char* name = signal == SIGTERM ? "SIGTERM" : "SIGINT";
-    if (!usable_) return cancel(name);
-    if (std::exchange(leaving_, true)) return;
+    if (!state_.has_started()) return cancel(name);
+    if (is_leaving()) return;
     log_.info("{}: unmounting {}", name, arguments_.directory);
     leave_.spawn(leave());
   }));
@@ -433,13 +449,15 @@ Result<> MountService::watch_signals() {
 }
 
 void MountService::cancel(const char* signal) {
-  if (std::exchange(cancelled_, true)) return;
+  if (state_.is_ending()) return;
+  state_.stop();
   log_.info("{}: not mounting {}", signal, arguments_.directory);
   if (life_) life_->give_up();
 }
 
 Result<> MountService::check_still_wanted() const {
-  if (cancelled_) return fail(ECANCELED, "{}: mounting was cancelled by a signal", arguments_.directory);
+  if (state_.is(MountPhase::cancelled))
+    return fail(ECANCELED, "{}: mounting was cancelled by a signal", arguments_.directory);
   return {};
 }
 
@@ -448,7 +466,6 @@ Task<void> MountService::leave() {
   co_await services_.end();
   std::optional<Result<KernelMount::Unmounted>> unmounted;
   co_await helpers_.run([&] { unmounted = kernel_mount_.unmount(); });
-  leaving_ = false;
   if (!*unmounted) {
     log_.error("{}; still mounted", unmounted->error().describe());
     services_.begin();
@@ -471,11 +488,11 @@ Task<Result<>> MountService::unmount_volume() {
   supervisor_.ending();
   console_.begin_to_close();
   services_.begin_no_more();
-  ending_ = true;
+  state_.stop();
   changed_.notify_all();
   life_->give_up();
   co_await lives_.join();
-  static_cast<void>(co_await upgrading_.lock());
+  co_await upgrade_.finished();
   // Running commands get their replies before the socket closes.
   co_await console_.detach();
   co_await services_.end();

@@ -1,5 +1,5 @@
 /// The life cycle of a mount in this process. It mounts the volume, serves the kernel, and unmounts the volume after
-/// DESTROY or on a signal.
+/// DESTROY or on a signal. mount/mount_state.h has its phases.
 ///
 /// A node's incarnation ends when the node is fenced or removed, or when its disk fails. The mount then drops its own
 /// caches and the kernel's, and open files give EIO. The node rejoins as a new incarnation under the same kernel
@@ -31,7 +31,7 @@
 #include "mount/abort_guard.h"
 #include "mount/handover/crash_report.h"
 #include "mount/handover/inheritance.h"
-#include "mount/handover/new_program.h"
+#include "mount/handover/mount_upgrade.h"
 #include "mount/handover/supervisor.h"
 #include "mount/kernel_mount.h"
 #include "mount/lock_note.h"
@@ -40,12 +40,12 @@
 #include "mount/mount_console.h"
 #include "mount/mount_life.h"
 #include "mount/mount_services.h"
-#include "node/node_handover.h"
+#include "mount/mount_state.h"
 #include "node/rejoin_pace.h"
 
 namespace corral {
 
-class MountService final : private HandoverUser {
+class MountService {
  public:
   /// How this process came to be.
   struct Origin {
@@ -55,7 +55,7 @@ class MountService final : private HandoverUser {
   };
   /// Makes its event loop: after any fork.
   MountService(MountArguments arguments, LogSink& log, Origin origin);
-  ~MountService() override;
+  ~MountService();
 
   /// Returns when the mount is over. `ready` is called once, when it is usable. Errors: why it could not be mounted, or
   /// what could not be written at the end.
@@ -85,42 +85,25 @@ class MountService final : private HandoverUser {
   void cancel(const char* signal);
   Result<> check_still_wanted() const;
   Task<void> leave();
+  /// A signal has started an unmount. That is no phase, because the kernel may refuse it.
+  bool is_leaving() const { return leave_.running() != 0; }
+  bool is_clustered() const { return facts_.shared; }
 
-  // handover/leave_mount.cpp
+  // handover/take_over.cpp
   SavedMount save_mount(bool with_tables) const;
   NamedDescriptors lasting_descriptors() const;
   void update_supervisor();
-  Result<> check_upgradable();
-  Task<Result<nlohmann::json>> upgrade(nlohmann::json request);
-  Task<Result<>> try_upgrade(std::string path);
-  void set_paused(bool paused) override;
-  std::string obstacle() override;
-  Result<> hand_over(std::optional<SavedNode> node) override;
-
-  // handover/take_over.cpp
   Task<Result<>> take_over();
   Result<> adopt_connection();
   void commit_takeover();
   Task<Result<>> resume_incarnation(const SavedUpgrade& saved);
-  void report_upgrade(const SavedUpgrade& saved, const Result<>& resumed);
   void tell_own_event(const std::string& event, const std::string& detail);
-  Result<> open_after_takeover(FileDescriptor control);
+  Result<> open_after_takeover(MountPhase phase, FileDescriptor control);
   Result<> restart();
   Task<void> withdraw_inherited();
   Task<void> keep_port_closed();
   Task<void> outlast_leases_of_predecessor();
 
-  struct Upgrade {
-    std::string id;
-    NewProgram program;
-    Time paused_at;
-  };
-  struct UpgradeResult {
-    std::string id;
-    std::string from;
-    Duration pause;
-    std::string error;
-  };
   struct Restart {
     FileDescriptor predecessor;  ///< a pidfd
     Time begun{};
@@ -130,39 +113,29 @@ class MountService final : private HandoverUser {
   MountArguments arguments_;
   LogSink& sink_;
   Logger log_;
-  const std::vector<std::string> command_line_;
-  std::string program_;  ///< the path from which the mount was first started
+  MountState state_;
   SupervisorLink supervisor_;
   std::string supervised_state_;  ///< what the supervisor has
   std::optional<CrashReport> crash_report_;
   std::unique_ptr<Inheritance> inheritance_;  ///< until the takeover is complete
-  bool committed_ = false;
-  bool inherits_loss_ = false;      ///< the first incarnation has ended before it could serve in this process
-  std::optional<Restart> restart_;  ///< from a crash until the next incarnation serves
-  AbortGuard guard_;                ///< forks, so it comes before all that makes threads
+  std::optional<Restart> restart_;            ///< from a crash until the next incarnation serves
+  AbortGuard guard_;                          ///< forks, so it comes before all that makes threads
   EventLoop loop_;
   HelperThreads helpers_;
-  bool clustered_ = false;
   LockNote lock_note_;
   std::unique_ptr<MountLife> life_;
   std::unique_ptr<Front> front_;
   std::weak_ptr<const FuseDevice> fuse_device_;
   VolumeIdentity volume_;  ///< as the first incarnation found it
   VolumeFacts facts_;      ///< the same
-  std::optional<Upgrade> upgrade_;
-  Mutex upgrading_;  ///< held while an upgrade uses the incarnation
-  UpgradeResult last_upgrade_{};
   KernelMount kernel_mount_;
   MappedFiles maps_;
   MountServices services_;
   MountConsole console_;
+  MountUpgrade upgrade_;
   std::unique_ptr<EventLoop::Watch> signals_;
-  bool usable_ = false;     ///< the kernel's requests are served
-  bool cancelled_ = false;  ///< by a signal that came before that
-  bool leaving_ = false;
   Scope leave_;
-  bool ending_ = false;  ///< the kernel has disconnected, so no rejoin follows
-  Signal changed_;       ///< an incarnation or the mount has ended
+  Signal changed_;  ///< an incarnation or the mount has ended
   RejoinPace pace_;
   Time serves_since_{};  ///< when the latest incarnation began to serve
   Scope lives_;

@@ -37,6 +37,7 @@ class Inheritance {
   void give_back(const Error& why);
   /// The saved state is about to become outdated.
   void commit();
+  bool is_committed() const { return descriptors_.empty(); }
 
  private:
   Inheritance(std::vector<std::string> arguments, OwnedDescriptors descriptors);

@@ -31,6 +31,10 @@ NamedDescriptors numbers_of(const OwnedDescriptors& descriptors) {
   return numbers;
 }
 
+FileDescriptor open_own_program() {
+  return FileDescriptor(open("/proc/self/exe", O_PATH | O_CLOEXEC));
+}
+
 std::string take_variable(const char* name) {
   const char* value = secure_getenv(name);
   std::string text = value != nullptr ? value : "";

@@ -20,6 +20,9 @@ OwnedDescriptors take_passed_descriptors();
 /// Removes an environment variable, and returns its value or nothing.
 std::string take_variable(const char* name);
 
+/// The running program, even if its file was replaced or deleted.
+FileDescriptor open_own_program();
+
 /// The signals that a mount process handles stay blocked from an exec until the next program can handle them.
 void unblock_mount_signals();
 

@@ -1,4 +1,5 @@
-// The members of MountService that continue another process's mount: after an upgrade, or after a crash.
+// The members of MountService that save the mount for another process, and that continue it there: after an upgrade,
+// or after a crash.
 #include <cstring>
 #include <thread>
 
@@ -26,6 +27,44 @@ void reap_in_background(std::vector<pid_t> children) {
 }
 }  // namespace
 
+SavedMount MountService::save_mount(bool with_tables) const {
+  return {.device = arguments_.device,
+          .directory = arguments_.directory,
+          .program = upgrade_.installed_program(),
+          .volume = volume_,
+          .kernel = kernel_mount_.save(),
+          .connection = front_->connection(),
+          .maps = maps_.save(with_tables)};
+}
+
+NamedDescriptors MountService::lasting_descriptors() const {
+  const std::shared_ptr<const FuseDevice> fuse = fuse_device_.lock();
+  return {{"fuse", fuse->descriptor()},
+          {"claim", kernel_mount_.claim()},
+          {"control", console_.listener()},
+          {"ledger", front_->ledger().descriptor()},
+          {"requests", fuse->in_flight() ? fuse->in_flight()->descriptor() : -1},
+          {"crash", crash_report_ ? crash_report_->descriptor() : -1}};
+}
+
+void MountService::update_supervisor() {
+  if (!supervisor_ || !state_.has_started() || state_.is_ending()) return;
+  std::string state = encode_saved_mount(save_mount(false));
+  if (state == supervised_state_) return;
+  const Result<FileDescriptor> stored = store_saved_mount(state);
+  const FileDescriptor program = open_own_program();
+  if (!stored || !program) {
+    log_.error("{}: a crash will end the mount: {}", arguments_.directory,
+               stored ? "/proc/self/exe cannot be opened" : stored.error().describe());
+    return supervisor_.ending();
+  }
+  NamedDescriptors descriptors = lasting_descriptors();
+  descriptors["state"] = stored->get();
+  descriptors["program"] = program.get();
+  supervisor_.keep(descriptors);
+  supervised_state_ = std::move(state);
+}
+
 /// Errors end the mount. A lost incarnation is none: replace_lost_lives() then starts the next one.
 Task<Result<>> MountService::take_over() {
   if (const Result<> adopted = adopt_connection(); !adopted) {
@@ -41,24 +80,25 @@ Task<Result<>> MountService::take_over() {
   commit_takeover();
   CO_TRY_VOID(resumed ? front_->resume() : front_->start());
   console_.restore_events(saved.events);
-  report_upgrade(saved, resumed);
+  if (const Result<std::string> upgraded = upgrade_.conclude(*inheritance_, resumed))
+    tell_own_event("upgraded", *upgraded);
+  else
+    log_.warning("{}: {}", arguments_.directory, upgraded.error().describe());
   if (resumed) {
     attach_life();
     services_.attach(*life_);
     serves_since_ = loop_.executor().now();
   } else {
     life_->lose(resumed.error());
-    inherits_loss_ = true;
   }
-  co_return open_after_takeover(std::move(control));
+  co_return open_after_takeover(resumed ? MountPhase::serving : MountPhase::restarted, std::move(control));
 }
 
 Result<> MountService::adopt_connection() {
   const SavedMount& saved = inheritance_->saved();
-  program_ = saved.program;
+  upgrade_.inherit(saved);
   volume_ = saved.volume;
   facts_ = saved.connection.volume;
-  clustered_ = facts_.shared;
   kernel_mount_.restore(saved.kernel, mount_request(), inheritance_->descriptor("claim"));
   guard_.watch(kernel_mount_.device_number());
   std::optional<RequestsInFlight> in_flight;
@@ -81,7 +121,7 @@ Result<> MountService::adopt_connection() {
 
 /// From here on the mount cannot be given back to the previous program.
 void MountService::commit_takeover() {
-  if (std::exchange(committed_, true)) return;
+  if (inheritance_->is_committed()) return;
   inheritance_->commit();
   SavedMount& saved = inheritance_->saved();
   if (saved.upgrade) reap_in_background(saved.upgrade->children);
@@ -89,7 +129,7 @@ void MountService::commit_takeover() {
   if (const Result<> reached = front_->continue_connection(saved.connection, kernel_mount_.block_device()); !reached)
     log_.error("{}: cannot start corral-probe: {}", arguments_.directory, reached.error().describe());
   begin_lock_note();
-  if (clustered_ && !arguments_.local_locks) front_->watch_locked_files(lock_note_);
+  if (is_clustered() && !arguments_.local_locks) front_->watch_locked_files(lock_note_);
 }
 
 Task<Result<>> MountService::resume_incarnation(const SavedUpgrade& saved) {
@@ -112,20 +152,6 @@ Task<Result<>> MountService::resume_incarnation(const SavedUpgrade& saved) {
   co_return Result<>{};
 }
 
-void MountService::report_upgrade(const SavedUpgrade& saved, const Result<>& resumed) {
-  last_upgrade_ = {
-      .id = saved.id, .from = saved.version, .pause = loop_.executor().now() - saved.paused_at, .error = {}};
-  if (!inheritance_->refusal().empty())
-    last_upgrade_.error = "not upgraded: the new program has given the mount back: " + inheritance_->refusal();
-  if (!resumed)
-    last_upgrade_.error =
-        "the mount was interrupted during the upgrade, and open files fail with EIO: " + resumed.error().describe();
-  if (!last_upgrade_.error.empty()) return log_.warning("{}: {}", arguments_.directory, last_upgrade_.error);
-  tell_own_event("upgraded", fmt::format("from {} to {}, with a pause of {} ms", saved.version,
-                                         cluster::program_version("mount.corral"),
-                                         last_upgrade_.pause / std::chrono::milliseconds(1)));
-}
-
 void MountService::tell_own_event(const std::string& event, const std::string& detail) {
   const std::string name = arguments_.node.name.empty() ? host_name().value_or("") : arguments_.node.name;
   const nlohmann::json about{{"event", event}, {"node", name}, {"by", name}, {"detail", detail}};
@@ -134,14 +160,14 @@ void MountService::tell_own_event(const std::string& event, const std::string& d
   console_.tell_event(event, text);
 }
 
-Result<> MountService::open_after_takeover(FileDescriptor control) {
-  usable_ = true;
+Result<> MountService::open_after_takeover(MountPhase phase, FileDescriptor control) {
+  state_.enter(phase);
   TRY_VOID(watch_signals());
   unblock_mount_signals();
   console_.open(kernel_mount_.device_number(), std::move(control));
   if (!restart_) console_.open_metrics_endpoint();
   update_supervisor();
-  if (!inherits_loss_) supervisor_.serving();
+  if (phase == MountPhase::serving) supervisor_.serving();
   inheritance_.reset();
   return {};
 }
@@ -160,8 +186,7 @@ Result<> MountService::restart() {
                                               : fmt::format("{}; backtrace in {}: {}", death,
                                                             cluster::program_version("mount.corral"), backtrace));
   life_->lose(Error(EIO, death));
-  inherits_loss_ = true;
-  return open_after_takeover(std::move(control));
+  return open_after_takeover(MountPhase::restarted, std::move(control));
 }
 
 /// The kernel's caches go first, because the other nodes will soon change what they hold.
@@ -171,7 +196,8 @@ Task<void> MountService::withdraw_inherited() {
   if (restart_) {
     front_->waiting_requests().set_predecessor_exiting(true);
     co_await front_->withdraw_after_crash();
-    for (pollfd exited{restart_->predecessor.get(), POLLIN, 0}; exited.fd >= 0 && poll(&exited, 1, 0) == 0 && !ending_;)
+    for (pollfd exited{restart_->predecessor.get(), POLLIN, 0};
+         exited.fd >= 0 && poll(&exited, 1, 0) == 0 && !state_.is_ending();)
       co_await loop_.executor().sleep_for(kExitPoll);
     front_->waiting_requests().set_predecessor_exiting(false);
     restart_->exited = loop_.executor().now();

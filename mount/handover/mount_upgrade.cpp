@@ -1,0 +1,158 @@
+#include "mount/handover/mount_upgrade.h"
+
+#include <cstring>
+#include <filesystem>
+#include <fstream>
+
+#include <fcntl.h>
+#include <nlohmann/json.hpp>
+
+#include "base/cpu_affinity.h"
+#include "cluster/program_version.h"
+
+namespace corral {
+
+namespace {
+/// For so long an upgrade looks for a moment of rest.
+constexpr Duration kLongestUpgrade = std::chrono::seconds(20);
+
+std::vector<pid_t> own_children() {
+  std::vector<pid_t> children;
+  std::error_code ignored;
+  for (const auto& thread : std::filesystem::directory_iterator("/proc/self/task", ignored)) {
+    std::ifstream list(thread.path() / "children");
+    for (pid_t child = 0; list >> child;)
+      children.push_back(child);
+  }
+  return children;
+}
+
+std::vector<cluster::Speaker> other_members(const ClusterNode* node) {
+  std::vector<cluster::Speaker> members;
+  if (node == nullptr || node->membership() == nullptr) return members;
+  for (const cluster::Slot* slot : node->membership()->core().monitor().occupied())
+    if (slot->member() != node->self()) members.push_back({slot->name, slot->protocols()});
+  return members;
+}
+}  // namespace
+
+MountUpgrade::MountUpgrade(Parts parts) : parts_(std::move(parts)), running_(parts_.loop.executor()) {
+  std::error_code ignored;
+  program_ = std::filesystem::read_symlink("/proc/self/exe", ignored);
+}
+
+Task<void> MountUpgrade::finished() {
+  static_cast<void>(co_await running_.lock());
+}
+
+Result<std::string> MountUpgrade::conclude(Inheritance& inheritance, const Result<>& resumed) {
+  const SavedUpgrade& saved = *inheritance.saved().upgrade;
+  last_ = {.id = saved.id, .from = saved.version, .pause = parts_.loop.executor().now() - saved.paused_at, .error = {}};
+  if (!inheritance.refusal().empty())
+    last_.error = "not upgraded: the new program has given the mount back: " + inheritance.refusal();
+  if (!resumed)
+    last_.error =
+        "the mount was interrupted during the upgrade, and open files fail with EIO: " + resumed.error().describe();
+  if (!last_.error.empty()) return fail(EIO, "{}", last_.error);
+  return fmt::format("from {} to {}, with a pause of {} ms", saved.version, cluster::program_version("mount.corral"),
+                     last_.pause / std::chrono::milliseconds(1));
+}
+
+Result<> MountUpgrade::check_upgradable() const {
+  if (geteuid() != 0) return fail(EPERM, "only root's mounts can be upgraded");
+  if (parts_.state.is(MountPhase::upgrading)) return fail(EALREADY, "another upgrade is under way");
+  if (parts_.is_unmounting()) return fail(EBUSY, "it is being unmounted");
+  if (!parts_.state.is(MountPhase::serving) || parts_.life->loss())
+    return fail(EIO, "it is not serving (corral status)");
+  if (parts_.life->filesystem().freezer().frozen()) return fail(EBUSY, "the volume is frozen");
+  for (const cluster::Speaker& member : other_members(parts_.life->node()))
+    if (member.versions.newest < cluster::kFirstHandoverProtocol)
+      return fail(EPROTONOSUPPORT, "node {} runs a release without upgrades; unmount it and upgrade it first",
+                  member.name);
+  if (parts_.life->node() == nullptr && parts_.life->filesystem().superblock().lock_protocol != "lock_nolock")
+    return fail(EOPNOTSUPP,
+                "it is a cluster's volume mounted with lockproto=lock_nolock, whose claim cannot be passed on");
+  return {};
+}
+
+Task<Result<nlohmann::json>> MountUpgrade::answer(nlohmann::json request) {
+  const auto text = [&request](const char* key) {
+    const auto found = request.find(key);
+    return found != request.end() && found->is_string() ? found->get<std::string>() : "";
+  };
+  if (command_of(request) == "upgrade-result") {
+    if (text("id").empty() || text("id") != last_.id) co_return fail(ENOENT, "its process has died during the upgrade");
+    if (!last_.error.empty()) co_return fail(EIO, "{}", last_.error);
+    co_return nlohmann::json{{"from", last_.from},
+                             {"to", cluster::program_version("mount.corral")},
+                             {"pause_ms", last_.pause / std::chrono::milliseconds(1)}};
+  }
+  CO_TRY_VOID(check_upgradable());
+  parts_.state.enter(MountPhase::upgrading);
+  const Mutex::Guard alone = co_await running_.lock();
+  attempt_.emplace().id = text("id");
+  const Result<> tried = co_await try_upgrade(text("program").empty() ? program_ : text("program"));
+  attempt_.reset();
+  // The incarnation or the mount may have ended meanwhile.
+  if (parts_.state.is(MountPhase::upgrading)) parts_.state.enter(MountPhase::serving);
+  parts_.log.warning("{}: not upgraded: {}", parts_.arguments.directory, tried.error().describe());
+  co_return std::unexpected(tried.error().within("not upgraded"));
+}
+
+Task<Result<>> MountUpgrade::try_upgrade(std::string path) {
+  CO_TRY(attempt_->program,
+         co_await check_new_program(parts_.loop, path, parts_.command_line, other_members(parts_.life->node())));
+  parts_.log.info("{}: upgrading to {}, {}", parts_.arguments.directory, path, attempt_->program.version);
+  co_return co_await hand_over_when_at_rest(parts_.life->filesystem(), parts_.life->node(), *this, kLongestUpgrade);
+}
+
+void MountUpgrade::set_paused(bool paused) {
+  if (paused) attempt_->paused_at = parts_.loop.executor().now();
+  parts_.front->set_paused(paused);
+}
+
+std::string MountUpgrade::obstacle() {
+  if (parts_.is_unmounting()) return "it is being unmounted";
+  if (!parts_.console.is_idle()) return "a command or an event hook is running";
+  if (!parts_.maps.is_idle()) return "a mapped device is changing";
+  if (!parts_.services.is_idle()) return "a service is changing";
+  if (parts_.life->paths() != nullptr && !parts_.life->paths()->is_idle()) return "the disk's paths are being probed";
+  return parts_.front->obstacle_to_handover();
+}
+
+Result<> MountUpgrade::hand_over(std::optional<SavedNode> node) {
+  const FileDescriptor previous = open_own_program();
+  if (!previous) return fail(errno, "/proc/self/exe: {}", std::strerror(errno));
+  const DeviceInheritance device = parts_.life->device().inheritance();
+  NamedDescriptors descriptors = parts_.lasting_descriptors();
+  descriptors.insert({{"previous", previous.get()},
+                      {"supervisor", parts_.supervisor.descriptor()},
+                      {"guard", parts_.guard.descriptor()},
+                      {"in_use", parts_.maps.use_of_mount()},
+                      {"image", device.image},
+                      {"listener", node ? parts_.life->listener() : -1},
+                      {"watchdog", parts_.life->watchdog()}});
+  SavedMount saved = parts_.save_mount();
+  SavedUpgrade& upgrade = saved.upgrade.emplace(SavedUpgrade{.id = attempt_->id,
+                                                             .version = cluster::program_version("mount.corral"),
+                                                             .paused_at = attempt_->paused_at,
+                                                             .front = parts_.front->save(),
+                                                             .node = std::move(node),
+                                                             .nexus = device.nexus,
+                                                             .services = parts_.services.save(),
+                                                             .events = parts_.console.save_events(),
+                                                             .guard = parts_.guard.process(),
+                                                             .children = own_children()});
+  std::erase(upgrade.children, upgrade.guard);
+  for (const SavedService& service : upgrade.services) {
+    std::erase(upgrade.children, service.guard);
+    descriptors["service." + service.name] = service.connection;
+  }
+  TRY(const FileDescriptor stored, store_saved_mount(encode_saved_mount(saved)));
+  descriptors["state"] = stored.get();
+  unpin_thread();
+  const int error = ProcessExec(attempt_->program.file.get(), parts_.command_line, std::move(descriptors)).run();
+  return fail(error, "cannot run the new program: {}", std::strerror(error));
+}
+
+}  // namespace corral
