@@ -46,6 +46,7 @@ Task<Result<>> FlushSaver::flush() {
   ++flushes_;
   CO_TRY_VOID(co_await device_.flush());
   stable_ = covered;
+  if (on_flushed) on_flushed();
   co_return Result<>{};
 }
 

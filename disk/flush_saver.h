@@ -5,6 +5,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 
 #include "base/sync.h"
 #include "disk/forwarding_device.h"
@@ -25,6 +26,12 @@ class FlushSaver final : public ForwardingDevice {
   Task<Result<>> write_zeros(std::uint64_t offset_bytes, std::uint64_t length_bytes) override;
   /// Queued callers share one flush. Linux also issues one flush at a time (block/blk-flush.c).
   Task<Result<>> flush() override;
+
+  /// Stands for all writes that have completed so far.
+  std::uint64_t mark() const { return ended_; }
+  bool is_stable(std::uint64_t mark) const { return stable_ >= mark || !geometry().volatile_write_cache; }
+  /// Called when further marks have become stable.
+  std::function<void()> on_flushed;
 
   /// The number of flushes sent to the device.
   std::uint64_t flushes() const { return flushes_; }

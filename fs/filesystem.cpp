@@ -39,6 +39,7 @@ Filesystem::Filesystem(Environment environment, MountOptions options, ondisk::Su
               .cache = cache_,
               .glocks = glocks_,
               .random = Random(environment_.random_seed),
+              .formal_number_offset = Random(~environment_.random_seed).next(),
               .withdraw_reason = {},
               .on_withdraw = {}},
       operations_(*this),
@@ -65,6 +66,8 @@ bool Filesystem::in_group(const Caller& caller, std::uint32_t gid) const {
 
 Filesystem::~Filesystem() {
   // What still runs holds glocks, inodes and blocks: it goes first, then what it held, downwards.
+  stop_watching();
+  unsynced_.reset();
   glocks_.abandon();
   maps_->abandon();
   freezer_.reset();
@@ -173,7 +176,10 @@ void Filesystem::open_journal(const OfflineReplay& own) {
   options.commit_interval = options_.commit_interval;
   options.header_extras = [this] { return allocator_->header_extras(); };
   options.on_failure = [this](const Error& error) { volume_.withdraw(error); };
-  options.on_commit = [this] { allocator_->note_commit(); };
+  options.on_commit = [this] {
+    allocator_->note_commit();
+    if (volume_.unsynced != nullptr) volume_.unsynced->advance();
+  };
   journal_ = std::make_unique<Journal>(environment_.executor, cache_, own.journal.map, std::move(options), volume_.log);
   journal_->start();
   volume_.journal = journal_.get();
@@ -203,7 +209,18 @@ Task<Result<Allocator::SystemFiles>> Filesystem::open_system_files() {
   co_return files;
 }
 
+void Filesystem::watch_unsynced(UnsyncedWatcher& watcher) {
+  CHECK_INVARIANT(unsynced_ == nullptr);
+  if (!volume_.writable()) return;
+  unsynced_ = std::make_unique<UnsyncedInodes>(volume_, device_, watcher);
+  volume_.unsynced = unsynced_.get();
+  device_.on_flushed = [this] {
+    if (volume_.unsynced != nullptr) volume_.unsynced->advance();
+  };
+}
+
 void Filesystem::withdrawn(const Error& reason) {
+  stop_watching();
   volume_.log.error("{}: {}", environment_.device.name(), reason.describe());
   if (options_.errors == ErrorPolicy::panic) {
     volume_.log.error("errors=panic: giving up");
@@ -273,6 +290,8 @@ Task<Result<>> Filesystem::come_to_rest() {
 }
 
 Task<Result<>> Filesystem::unmount() {
+  stop_watching();
+  if (unsynced_) co_await unsynced_->stop();
   maps_->abandon();
   co_await ahead_->close();
   allocator_->totals().close();

@@ -25,6 +25,7 @@
 #include "fs/reclaimer.h"
 #include "fs/recovery_work.h"
 #include "fs/space/allocator.h"
+#include "fs/unsynced_inodes.h"
 #include "fs/volume.h"
 #include "offline/journals.h"
 #include "ondisk/validate.h"
@@ -72,6 +73,10 @@ class Filesystem {
   Task<Result<FoundDinode>> find_dinode(BlockNo address, ondisk::BlockState state, GlockMode mode = GlockMode::shared);
   /// Without unmount(): the node's death, wherever its work stands. Nothing is written.
   ~Filesystem();
+
+  /// Call this before the first change by an application. The watcher is called until stop_watching().
+  void watch_unsynced(UnsyncedWatcher& watcher);
+  void stop_watching() { volume_.unsynced = nullptr; }
 
   Operations& operations() { return operations_; }
   BlockNo root() const { return BlockNo(superblock_.root_dir.addr); }
@@ -131,6 +136,7 @@ class Filesystem {
   GlockRef rename_glock_;
   Volume volume_;
   std::unique_ptr<Journal> journal_;
+  std::unique_ptr<UnsyncedInodes> unsynced_;
   std::unique_ptr<InodeTable> inodes_;
   std::unique_ptr<Allocator> allocator_;
   std::unique_ptr<MetadataTree> tree_;

@@ -6,6 +6,7 @@
 #include <sys/stat.h>
 
 #include "fs/names/lookup_ahead.h"
+#include "fs/unsynced_inodes.h"
 #include "ondisk/dinode_times.h"
 #include "ondisk/project.h"
 #include "ondisk/validate.h"
@@ -44,6 +45,28 @@ void intrusive_ptr_add_ref(Inode* inode) {
 
 void intrusive_ptr_release(Inode* inode) {
   if (--inode->references_ == 0) inode->table_.note_unused(*inode);
+}
+
+ondisk::Dinode& LockedInode::modify(Transaction& transaction) const {
+  CHECK_INVARIANT(holder_.mode() == GlockMode::exclusive);
+  auto& changed = transaction.modify_as<ondisk::Dinode>(*block_);
+  UnsyncedInodes* unsynced = inode_->table_.volume_.unsynced;
+  // No later open can reach a deleted inode or a system file.
+  if (unsynced != nullptr && !synchronous_ && changed.nlink != 0 && (changed.flags & ondisk::kDinodeSystem) == 0)
+    unsynced->changed(*inode_);
+  return changed;
+}
+
+void LockedInode::note_named(BlockNo directory, std::string_view name) const {
+  UnsyncedInodes* unsynced = inode_->table_.volume_.unsynced;
+  if (unsynced == nullptr) return;
+  unsynced->changed(*inode_);
+  unsynced->watcher().named(address(), directory, name);
+}
+
+void LockedInode::note_deleted() const {
+  UnsyncedInodes* unsynced = inode_->table_.volume_.unsynced;
+  if (unsynced != nullptr && inode_->opens == 0) unsynced->watcher().deleted(address());
 }
 
 bool LockedInode::is_directory() const {
@@ -143,6 +166,7 @@ Result<InodeRef> InodeTable::get(BlockNo address, std::uint64_t formal_number) {
     const bool referred_to = inode->lookups != 0 || inode->opens != 0;
     const bool may_be_stale = volume_.glocks.clustered() && (!referred_to || !is_certain(*inode));
     if (!may_be_stale) return misnamed(address, formal_number, inode->formal_number_);
+    if (inode->lookups != 0 && on_replaced) on_replaced(address, std::exchange(inode->lookups, 0));
     inode->formal_number_ = formal_number;
     inode->unlinked = inode->free_wanted = false;
     inode->window.reset();
@@ -253,10 +277,13 @@ KnownInodes InodeTable::known(BlockNo root) const {
 void InodeTable::remember(const KnownInodes& known) {
   for (const auto& [address, one] : known) {
     // One that is in memory already is on its way to be freed: it has no name that the kernel could have come by.
-    if (InodeRef inode = find(address))
-      inode->lookups += one.lookups;
-    else
+    const InodeRef inode = find(address);
+    if (inode == nullptr)
       resting_.emplace(address, one);
+    else if (inode->formal_number_ != one.formal_number && on_replaced)
+      on_replaced(address, one.lookups);
+    else
+      inode->lookups += one.lookups;
   }
   share_memory();
 }

@@ -80,6 +80,7 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
 
  private:
   friend class InodeTable;
+  friend class LockedInode;
   friend void intrusive_ptr_add_ref(Inode* inode);
   friend void intrusive_ptr_release(Inode* inode);
   Inode(InodeTable& table, BlockNo address, std::uint64_t formal_number, GlockRef glock);
@@ -111,16 +112,19 @@ class [[nodiscard]] LockedInode {
   std::span<const std::byte> bytes() const { return block_->bytes(); }
   const ondisk::Dinode& dinode() const { return block_->as<ondisk::Dinode>(); }
   /// For changing; needs the glock exclusive. Valid until the next co_await.
-  ondisk::Dinode& modify(Transaction& transaction) const {
-    CHECK_INVARIANT(holder_.mode() == GlockMode::exclusive);
-    return transaction.modify_as<ondisk::Dinode>(*block_);
-  }
+  ondisk::Dinode& modify(Transaction& transaction) const;
   /// The same where only times change: fdatasync(2) does without them. Deferred is enough for that.
   ondisk::Dinode& modify_times(Transaction& transaction) const {
     CHECK_INVARIANT(holder_.mode() != GlockMode::shared);
     return ondisk::view<ondisk::Dinode>(transaction.modify_times(*block_));
   }
   void release() { *this = LockedInode(); }
+  /// The holder makes its changes durable before it returns, so they never count as unsynced (fs/unsynced_inodes.h).
+  void set_synchronous(bool synchronous) { synchronous_ = synchronous; }
+  bool is_synchronous() const { return synchronous_; }
+  /// After modify(): the transaction gives the inode this name, or takes its last one.
+  void note_named(BlockNo directory, std::string_view name) const;
+  void note_deleted() const;
 
   std::uint32_t mode_bits() const { return dinode().mode; }
   bool is_directory() const;
@@ -135,6 +139,7 @@ class [[nodiscard]] LockedInode {
   InodeRef inode_;
   GlockHolder holder_;
   BlockRef block_;
+  bool synchronous_ = false;
 };
 
 /// An inode as the kernel knows it.
@@ -165,6 +170,9 @@ class InodeTable {
   KnownInodes known(BlockNo root) const;
   /// The kernel refers to these from an earlier life.
   void remember(const KnownInodes& known);
+  /// Called when such an inode turns out to be gone, and its block holds another one. The callee takes over the
+  /// kernel's references. Without a callee they count for the new inode.
+  std::function<void(BlockNo address, std::uint64_t lookups)> on_replaced;
   /// True if no other node can have freed the inode since the kernel or this node came to refer to it.
   bool is_certain(const Inode& inode) const { return !volume_.glocks.clustered() || inode.iopen.held(); }
   /// Before a reference is counted: no other node frees the inode from now on. The inode's glock is held by the caller.
@@ -197,6 +205,7 @@ class InodeTable {
 
  private:
   friend class Inode;
+  friend class LockedInode;
   friend void intrusive_ptr_add_ref(Inode* inode);
   friend void intrusive_ptr_release(Inode* inode);
   Inode& add(BlockNo address, std::uint64_t formal_number);

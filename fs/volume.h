@@ -19,6 +19,8 @@
 
 namespace corral {
 
+class UnsyncedInodes;
+
 /// Of type nondisk, held exclusively by a node that makes the volume larger or adds journals: two would write the same
 /// new groups, one of them over what is in use already, or give the same names. The glocks of the system files that
 /// change are held only for the change itself, for the other nodes must have them to go on.
@@ -35,8 +37,11 @@ struct Volume {
   BlockCache& cache;
   GlockTable& glocks;
   Random random;
+  std::uint64_t formal_number_offset = 0;  ///< see fs/space/formal_numbers.h
   /// Null on read-only and spectator mounts: check writable() first.
   Journal* journal = nullptr;
+  /// Null if nobody watches, and after a withdraw, when nothing becomes durable any more.
+  UnsyncedInodes* unsynced = nullptr;
   /// Set once by withdraw(): nothing may be written any more.
   bool withdrawn = false;
   std::string withdraw_reason;

@@ -48,6 +48,13 @@ std::optional<std::uint64_t> handle_of(const Request& request) {
   }
 }
 
+/// The inodes that a request names. The second is the first if there is only one.
+std::array<std::uint64_t, 2> nodes_of(const Request& request) {
+  const std::uint32_t opcode = request.header().opcode;
+  const bool has_second = opcode == FUSE_RENAME || opcode == FUSE_RENAME2 || opcode == FUSE_LINK;
+  return {request.header().nodeid, has_second ? request.fixed<std::uint64_t>() : request.header().nodeid};
+}
+
 /// The kernel may send such a request long after its thread has queued it.
 bool is_background(std::uint32_t opcode) {
   return opcode == FUSE_READ || opcode == FUSE_WRITE || opcode == FUSE_RELEASE || opcode == FUSE_RELEASEDIR;
@@ -104,9 +111,9 @@ std::array<Front::Handler, protocol::kOpcodes> Front::make_handlers() {
   set(FUSE_RELEASEDIR, call<&Front::files_, &FileRequests::release_directory>, sizeof(fuse_release_in), 0);
   set(FUSE_READ, call<&Front::files_, &FileRequests::read>, sizeof(fuse_read_in), 0);
   set(FUSE_WRITE, call<&Front::files_, &FileRequests::write>, sizeof(fuse_write_in), 0);
-  set(FUSE_FSYNC, call<&Front::files_, &FileRequests::fsync>, sizeof(fuse_fsync_in), 0);
-  set(FUSE_FSYNCDIR, call<&Front::files_, &FileRequests::fsync_directory>, sizeof(fuse_fsync_in), 0);
-  set(FUSE_SYNCFS, call<&Front::files_, &FileRequests::sync_all>, 0, 0);
+  set(FUSE_FSYNC, call<&Front::syncs_, &SyncRequests::fsync>, sizeof(fuse_fsync_in), 0);
+  set(FUSE_FSYNCDIR, call<&Front::syncs_, &SyncRequests::fsync>, sizeof(fuse_fsync_in), 0);
+  set(FUSE_SYNCFS, call<&Front::syncs_, &SyncRequests::sync_all>, 0, 0);
   set(FUSE_FALLOCATE, call<&Front::files_, &FileRequests::allocate>, sizeof(fuse_fallocate_in), 0);
   set(FUSE_LSEEK, call<&Front::files_, &FileRequests::seek>, sizeof(fuse_lseek_in), 0);
   set(FUSE_COPY_FILE_RANGE, call<&Front::files_, &FileRequests::copy_range>, sizeof(fuse_copy_file_range_in), 0);
@@ -142,7 +149,8 @@ Front::Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::u
       context_(executor, std::move(kernel), *control_, filesystem, volume, settings, std::move(log)),
       running_(executor, [this](std::uint64_t unique) { return let_process_go(unique); }),
       waiting_(context_),
-      files_(context_),
+      syncs_(context_),
+      files_(context_, syncs_),
       names_(context_, files_),
       attributes_(context_, files_),
       volume_(volume),
@@ -166,6 +174,8 @@ Front::Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::u
   if (!context_.caches.shared()) return;
   context_.locks.on_granted = [this](BlockNo inode) { return files_.lock_granted(inode); };
   context_.channel.judge = [this] { return judge_answer(); };
+  context_.channel.on_failure = std::bind_front(&Front::note_failure, this);
+  if (settings.tracks_writers) context_.channel.on_success = std::bind_front(&SyncRequests::note_writer, &syncs_);
   context_.channel.on_held = [this] {
     if (!std::exchange(settling_, true)) requests_.spawn(settle_held_answers());
   };
@@ -214,6 +224,9 @@ Task<void> Front::ended() {
   for (const Message& request : waiting_.take_all())
     context_.channel.answer(request, EIO, {}, true);
   co_await context_.caches.stop();
+  if (context_.filesystem == nullptr) co_return;
+  context_.filesystem->stop_watching();
+  context_.filesystem->inodes().on_replaced = nullptr;
 }
 
 void Front::disconnect() {
@@ -264,7 +277,8 @@ EventLoop::Drained Front::drain() {
 
 /// Request::answer() has just read the clock.
 Channel::Verdict Front::judge_answer() const {
-  if (!serving_) return Channel::Verdict::refuse;
+  // After a withdraw, changes are no longer recorded as unsynced.
+  if (!serving_ || context_.filesystem->volume().withdrawn) return Channel::Verdict::refuse;
   return context_.filesystem->glocks().lock_space().was_certain() ? Channel::Verdict::give : Channel::Verdict::hold;
 }
 
@@ -280,9 +294,10 @@ void Front::settle_held(int error) {
 }
 
 Task<void> Front::withdraw() {
-  serving_ = false;
+  serving_ = endangered_ = false;
+  context_.filesystem->stop_watching();
   if (!context_.settings.files_survive) context_.survivors.give_up_all();
-  context_.survivors.lose();
+  context_.survivors.lose(context_.settings.files_survive);
   context_.handles.void_directories();
   // A pause ends with the loss, because the kernel cannot drop its pages without replies.
   set_paused(false);
@@ -291,34 +306,53 @@ Task<void> Front::withdraw() {
   // What writes a page that is dropped must be answered meanwhile.
   co_await context_.caches.drop_all();
   co_await requests_.join();
+  for (const BlockNo inode : context_.caches.open_files()) {
+    const HandleCounts handles = context_.caches.file(inode)->handles();
+    context_.lost_handles.lose(inode, handles.all, handles.writing != 0);
+  }
   co_await context_.caches.detach();
+  context_.losses.lose();
   context_.references.take_over(*context_.filesystem);
   context_.filesystem = nullptr;
 }
 
 Task<void> Front::withdraw_inherited() {
   if (context_.filesystem != nullptr) co_return co_await withdraw();
-  context_.survivors.lose();
-  context_.caches.cut_off();
   for (const BlockNo inode : context_.caches.open_files())
-    context_.references.make_obsolete(inode);
+    context_.lost_handles.lose(inode, context_.caches.file(inode)->handles().all,
+                               !context_.survivors.is_only_read(inode));
+  context_.survivors.lose(context_.settings.files_survive);
+  context_.caches.cut_off();
   // Queued READs have locked their pages, which the invalidation must leave out.
   context_.caches.context().receive_requests();
   co_await context_.caches.drop_all();
   co_await context_.caches.detach();
+  context_.losses.lose();
 }
 
-Task<Result<>> Front::attach(Filesystem& filesystem) {
+Task<Result<>> Front::attach(Filesystem& filesystem, std::vector<std::string> mounted) {
   CHECK_INVARIANT(context_.filesystem == nullptr && filesystem.root() == volume_.root);
+  if (!context_.lost_handles.any_undecided()) mounted.clear();
+  const std::set<BlockNo> mounted_inodes = co_await inodes_at(filesystem, std::move(mounted));
+  if (filesystem.volume().withdrawn) co_return fail(EIO, "{}", filesystem.volume().withdraw_reason);
   CO_TRY(const std::vector<InodeRef> survivors, co_await context_.survivors.take_back(filesystem));
   if (ended_) co_return fail(ECANCELED, "the mount was ended");
-  context_.filesystem = &filesystem;
-  context_.references.hand_over(filesystem);
+  // The kernel may have sent further write-back since the withdraw.
+  context_.losses.lose();
+  const std::set<BlockNo> obsolete = context_.lost_handles.decide(
+      [this](BlockNo inode) { return context_.survivors.may_survive(inode); }, mounted_inodes);
+  for (const BlockNo inode : obsolete)
+    context_.references.make_obsolete(inode);
+  context_.caches.leases().revoke([&obsolete](BlockNo inode) { return obsolete.contains(inode); });
+  std::vector<std::uint64_t> cached = context_.references.nodes();
+  context_.use(filesystem);
   context_.caches.attach(filesystem);
+  // Each stale inode that the kernel keeps may force an alias on a new one, whose NFS handles then work on no other
+  // node.
+  context_.caches.context().spawn(control_->prune_all(std::move(cached)));
   ++life_;
   context_.handles.begin_incarnation();
   for (const BlockNo inode : context_.survivors.resume(filesystem)) {
-    context_.references.survives(inode);
     for (const auto& [handle, flags] : context_.survivors.handles(inode))
       context_.caches.add_handle(inode)->count_handle(flags, FileHandles::is_direct(handle), 1);
     context_.caches.file(inode)->size().settle_in_background();
@@ -329,6 +363,20 @@ Task<Result<>> Front::attach(Filesystem& filesystem) {
   for (Message& request : waiting_.take_all())
     serve(Request(context_.channel, std::move(request), latencies_));
   co_return Result<>{};
+}
+
+void Front::set_endangered(bool endangered) {
+  if (serving_ && !ended_ && !std::exchange(endangered_, endangered) && endangered)
+    requests_.spawn(sync_while_endangered());
+}
+
+Task<void> Front::sync_while_endangered() {
+  while (endangered_ && !ended_) {
+    // Without a lease the writes would only wait.
+    const bool may_write = context_.filesystem->glocks().lock_space().certain();
+    if (may_write && context_.losses.any_unsynced() && !co_await context_.operations().sync()) co_return;
+    co_await context_.executor.sleep_for(std::chrono::milliseconds(10));
+  }
 }
 
 void Front::drop_kernel_caches() {
@@ -374,9 +422,9 @@ void Front::dispatch(Message message) {
   serve(std::move(request));
 }
 
-/// FSYNCDIR is not among the requests that a crash spares, because the changes before it may be lost.
 bool Front::is_lost(const Request& request, std::uint64_t handle) const {
-  if (request.header().opcode == FUSE_READDIR) return !context_.handles.is_valid_for_directory(handle);
+  if (request.header().opcode == FUSE_READDIR || request.header().opcode == FUSE_FSYNCDIR)
+    return !context_.handles.is_valid_for_directory(handle);
   return context_.is_lost(context_.inode_of(request), handle);
 }
 
@@ -391,6 +439,8 @@ void Front::serve(Request request) {
   // Probing a page through this process's own mapping must not fill the page.
   if (handle == FileHandles::kOwn && opcode == FUSE_READ) return request.fail(EIO);
   if (handle && is_lost(request, *handle)) return refuse_to_serve(std::move(request));
+  for (const std::uint64_t node : nodes_of(request))
+    if (!context_.numbers.is_current(node)) return context_.refuse(request, Error(ESTALE));
   if (waiting_.may_wait(request)) return requests_.spawn(run_or_wait(handler, std::move(request).take_message()));
   const bool goes_on = opcode == FUSE_INIT || opcode == FUSE_DESTROY || opcode == FUSE_INTERRUPT;
   if (!serving_ && waiting_.waits_for_restart(request)) return waiting_.add(std::move(request).take_message());
@@ -399,7 +449,50 @@ void Front::serve(Request request) {
   if (has_process && !goes_on)
     requests_.spawn(run(handler, std::move(request)));
   else
-    requests_.spawn(handler.run(*this, std::move(request)));
+    requests_.spawn(execute(handler, std::move(request)));
+}
+
+/// True for an inode of a lost incarnation that may be gone. An open file was verified when it was opened or survived.
+bool Front::is_unverified(std::uint64_t node) const {
+  InodeTable& inodes = context_.filesystem->inodes();
+  const InodeRef known = node != FUSE_ROOT_ID ? inodes.find(context_.numbers.to_inode(node)) : nullptr;
+  return known != nullptr && known->lookups != 0 && known->opens == 0 && !inodes.is_certain(*known);
+}
+
+Task<void> Front::execute(const Handler& handler, Request request) {
+  const bool verifies = life_ != 0 && serving_ && request.header().opcode != FUSE_RELEASEDIR &&
+                        std::ranges::any_of(nodes_of(request), std::bind_front(&Front::is_unverified, this)) &&
+                        !context_.is_own(request);
+  return verifies ? verify_and_execute(handler, std::move(request)) : handler.run(*this, std::move(request));
+}
+
+/// A handler names inodes by their addresses, and may wait before it locks them. Verifying pins them, so that their
+/// blocks cannot get other inodes meanwhile.
+Task<void> Front::verify_and_execute(const Handler& handler, Request request) {
+  for (const std::uint64_t node : nodes_of(request)) {
+    const Result<InodeRef> found = co_await context_.operations().inodes.find(context_.numbers.to_inode(node));
+    if (!found) co_return context_.refuse(request, found.error());
+    if (!context_.numbers.is_current(node)) co_return context_.refuse(request, Error(ESTALE));
+  }
+  co_await handler.run(*this, std::move(request));
+}
+
+/// Two requests lose more than their result when they fail because the incarnation is lost.
+int Front::note_failure(const fuse_in_header& request, std::span<const std::byte> arguments, int error) {
+  if (request.opcode != FUSE_LOOKUP && request.opcode != FUSE_WRITE) return error;
+  if (ended_ || (serving_ && !context_.filesystem->volume().withdrawn)) return error;
+  if (request.opcode == FUSE_WRITE) {
+    fuse_write_in in{};
+    std::memcpy(&in, arguments.data(), std::min(sizeof(in), arguments.size()));
+    if ((in.write_flags & FUSE_WRITE_CACHE) != 0) syncs_.lose_stores(context_.numbers.to_inode(request.nodeid), in.fh);
+    return error;
+  }
+  // These names come from file handles, and revalidate no dentry.
+  const std::string_view text(reinterpret_cast<const char*>(arguments.data()), arguments.size());
+  if (const std::string_view name = text.substr(0, text.find('\0')); name == "." || name == "..") return error;
+  // A caller that tries again gets EIO from the directory's permission check.
+  context_.channel.invalidate_attributes(request.nodeid);
+  return protocol::lookup_failure(minor_);
 }
 
 Task<void> Front::run_or_wait(const Handler& handler, Message request) {
@@ -414,7 +507,7 @@ Task<void> Front::run_or_wait(const Handler& handler, Message request) {
 Task<void> Front::run(const Handler& handler, Request request) {
   const std::uint64_t unique = request.header().unique;
   RunningRequests::Running running(running_, request.message());
-  co_await handler.run(*this, std::move(request));
+  co_await execute(handler, std::move(request));
   while (context_.channel.holds(unique)) {
     running.done();
     co_await held_settled_.wait();
@@ -452,7 +545,7 @@ void Front::take_back(const Channel::Unwanted& answer) {
     case FUSE_CREATE:
     case protocol::kTmpfile:
       if (answer.error == 0)
-        files_.close_file(BlockNo(answer.part<fuse_entry_out>().nodeid), flags,
+        files_.close_file(context_.numbers.to_inode(answer.part<fuse_entry_out>().nodeid), flags,
                           answer.part<fuse_open_out>(sizeof(fuse_entry_out)).fh);
       [[fallthrough]];
     case FUSE_LOOKUP:
@@ -491,6 +584,9 @@ void Front::refuse_to_serve(Request request) {
     if (files_locked_in_lost_life().empty() && on_lost_locks_gone) on_lost_locks_gone();
   }
   if (opcode == FUSE_RELEASE) {
+    if (context_.numbers.is_current(request.header().nodeid))
+      context_.lost_handles.released(context_.inode_of(request), serving_);
+    syncs_.closed(request.fixed<fuse_release_in>().fh);
     context_.survivors.closed(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
     context_.ledger.note_closed(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
   }
@@ -504,6 +600,8 @@ void Front::refuse_to_serve(Request request) {
     request.regardless();
     return request.succeed();
   }
+  if ((opcode == FUSE_FSYNC || opcode == FUSE_FSYNCDIR) && context_.numbers.is_current(request.header().nodeid))
+    return syncs_.report_loss(request, request.fixed<fuse_fsync_in>().fh);
   ++context_.counters.errors;
   request.fail(EIO);
 }

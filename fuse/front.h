@@ -18,7 +18,7 @@
 /// comes back as another one. From withdraw() on everything is answered with EIO, what waits for an answer included;
 /// from attach() on the next life serves. Inodes keep their numbers, with the kernel's references to them: those that
 /// no longer exist return ESTALE. A file opened in an earlier incarnation returns EIO until it is closed, unless it
-/// survives (surviving_files.h).
+/// survives (surviving_files.h). loss/ has what else a lost incarnation leaves behind.
 ///
 /// Where other nodes share the volume, an answer is given only while the node is certain of its locks. It waits
 /// otherwise, and becomes EIO if they prove to be lost. corral.statistics is answered in any case.
@@ -96,8 +96,13 @@ class Front {
   /// Called when no such file remains.
   std::function<void()> on_lost_locks_gone;
   /// Attaches the next incarnation of the same volume. After an error that incarnation does not serve and must end, and
-  /// files_locked_in_lost_life() may return more files.
-  Task<Result<>> attach(Filesystem& filesystem);
+  /// files_locked_in_lost_life() may return more files. `mounted` are the paths in the volume that are mount points or
+  /// sources of bind mounts.
+  Task<Result<>> attach(Filesystem& filesystem, std::vector<std::string> mounted = {});
+  LostChanges& losses() { return context_.losses; }
+  const LostChanges& losses() const { return context_.losses; }
+  /// While the node may soon be fenced, changes are made durable without delay.
+  void set_endangered(bool endangered);
   WaitingRequests& waiting_requests() { return waiting_; }
   /// There will be no next incarnation, so requests stop waiting for it.
   void give_up() { context_.survivors.give_up_all(); }
@@ -116,6 +121,11 @@ class Front {
   // Leaving the connection to another process.
 
   Ledger& ledger() { return context_.ledger; }
+  /// Call this before start(). The table is new, or the last process's.
+  void use_loss_record(SharedTable table);
+  int loss_record() const { return context_.loss_record.descriptor(); }
+  /// Whether a program that does not know that record would confuse files that the kernel has.
+  bool needs_loss_record() const { return !context_.numbers.aliases.empty() || context_.lost_handles.any_kept(); }
   SavedConnection connection() const;
   /// While paused, no request is read, and those that wait for a file lock are set aside.
   void set_paused(bool paused);
@@ -167,6 +177,11 @@ class Front {
   void serve(Request request);
   Task<void> run_or_wait(const Handler& handler, Message request);
   Task<void> run(const Handler& handler, Request request);
+  Task<void> execute(const Handler& handler, Request request);
+  Task<void> verify_and_execute(const Handler& handler, Request request);
+  bool is_unverified(std::uint64_t node) const;
+  int note_failure(const fuse_in_header& request, std::span<const std::byte> arguments, int error);
+  Task<void> sync_while_endangered();
   bool let_process_go(std::uint64_t unique);
   void take_back(const Channel::Unwanted& answer);
   void settle_held(int error);
@@ -185,6 +200,7 @@ class Front {
   RequestContext context_;
   RunningRequests running_;
   WaitingRequests waiting_;
+  SyncRequests syncs_;
   FileRequests files_;
   NameRequests names_;
   AttributeRequests attributes_;
@@ -203,6 +219,7 @@ class Front {
   bool settling_ = false;         ///< settle_held_answers() is at work
   Signal held_settled_;           ///< held replies have been sent
   bool dropping_caches_ = false;  ///< drop_caches_once() is at work
+  bool endangered_ = false;
   bool ended_ = false;
   Signal ended_changed_;
   std::optional<Request> destroy_;

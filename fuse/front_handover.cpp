@@ -15,6 +15,13 @@ Result<> Front::continue_connection(const SavedConnection& connection, std::stri
   return dynamic_cast<LinuxControl&>(*control_).reach_mount_again(std::move(block_device));
 }
 
+void Front::use_loss_record(SharedTable table) {
+  context_.loss_record.use(std::move(table));
+  context_.losses.restore();
+  context_.lost_handles.restore();
+  context_.references.restore_aliases();
+}
+
 void Front::set_paused(bool paused) {
   if (std::exchange(paused_, paused) == paused || ended_) return;
   if (paused) {

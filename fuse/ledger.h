@@ -66,6 +66,7 @@ class Ledger {
   void note_call(BlockNo inode, bool begins);
   /// Whether the process before this one had such a call. It cannot exit while that call is blocked.
   bool had_call(BlockNo inode) const { return inherited_calls_.contains(inode); }
+  bool had_any_call() const { return !inherited_calls_.empty(); }
   /// That process has exited.
   void drop_inherited_calls();
 

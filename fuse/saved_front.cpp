@@ -34,8 +34,7 @@ void Front::restore(const SavedFront& saved) {
 }
 
 void Front::inherit(Filesystem& filesystem, const SavedFront& saved) {
-  context_.filesystem = &filesystem;
-  context_.references.hand_over(filesystem);
+  context_.use(filesystem);
   for (const SavedFront::OpenFile& file : saved.open_files) {
     const InodeRef inode = filesystem.inodes().find(file.inode);
     if (inode == nullptr) continue;
@@ -64,7 +63,8 @@ void FileHandles::restore(const SavedFront& saved) {
 void KernelReferences::save(Filesystem& filesystem, SavedFront& saved) const {
   for (const auto& [inode, known] : filesystem.inodes().known(root_))
     saved.references.push_back({inode, known.formal_number, known.lookups, times_voided(inode)});
-  saved.inexact.assign(inexact_.begin(), inexact_.end());
+  for (const auto& [inode, doubt] : inexact_)
+    saved.inexact.push_back(inode);
   for (const InodeRef& inode : filesystem.inodes().unlinked_inodes())
     saved.unlinked.push_back(inode->address());
 }
@@ -74,7 +74,8 @@ void KernelReferences::restore(const SavedFront& saved) {
     known_.emplace_hint(known_.end(), reference.inode, KnownInode{reference.formal_number, reference.lookups});
     if (reference.voided != 0) voided_.emplace(reference.inode, reference.voided);
   }
-  inexact_.insert(saved.inexact.begin(), saved.inexact.end());
+  for (const BlockNo inode : saved.inexact)
+    inexact_[inode] = true;
 }
 
 void KernelCaches::save(SavedFront& saved) const {

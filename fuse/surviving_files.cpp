@@ -18,9 +18,12 @@ bool spoils(std::uint32_t flags) {
   return writes(flags) && !SurvivingFiles::needs_stamp(flags);
 }
 
-/// Any other lock may protect more than the file's own data, and another node may have held it in the meantime.
-bool guards_reading(const FileLock& lock) {
-  return lock.kind == FileLockKind::record && lock.mode == FileLockMode::read;
+/// qemu and the Proxmox VE plugin announce their use of an image with read locks on these bytes (RAW_LOCK_PERM_BASE in
+/// qemu's block/file-posix.c; hold-lock.pl). Such a lock protects only the image, whose ctime shows a change. Any other
+/// lock may protect other files, and another node may have held it in the meantime without leaving a trace.
+bool announces_image(const FileLock& lock) {
+  const bool in_range = (lock.first >= 100 && lock.last < 300) || (lock.first == 1000 && lock.last == 1000);
+  return lock.kind == FileLockKind::record && lock.mode == FileLockMode::read && in_range;
 }
 }  // namespace
 
@@ -68,11 +71,11 @@ std::uint32_t SurvivingFiles::opener(BlockNo inode) const {
   return found != files_.end() ? found->second.opener : 0;
 }
 
-void SurvivingFiles::lose() {
-  std::erase_if(files_, [this](const auto& entry) {
+void SurvivingFiles::lose(bool locks_survive) {
+  std::erase_if(files_, [this, locks_survive](const auto& entry) {
     const auto& [inode, file] = entry;
-    return file.page_writers != 0 ||
-           (file.identity.stamp == 0 && !std::ranges::all_of(locks_.held().on(inode), guards_reading));
+    return file.page_writers != 0 || (!locks_survive && locks_.held().any_on(inode)) ||
+           (file.identity.stamp == 0 && !std::ranges::all_of(locks_.held().on(inode), announces_image));
   });
 }
 

@@ -4,10 +4,9 @@
 /// incarnation reacquires all locks that processes held on it. This can be verified for two kinds of file:
 ///
 /// - Files written only with O_DIRECT. Such a file has a stamp, and all its changes are durable (fs/file_stamps.h).
-/// - Files only read, such as backing files, with at most fcntl read locks. The ctime must be unchanged since the open.
+/// - Files only read, such as backing files, with no locks but qemu's. The ctime must be unchanged since the open.
 ///
-/// A file written through the page cache does not survive, even if it was synced. Its process may have written to other
-/// files and closed them, as PostgreSQL does. EIO on the open files is its only sign that those writes are lost.
+/// A file written through the page cache does not survive, because the kernel may have held dirty pages of it.
 ///
 /// The call order is lose(), take_back(), resume(). Requests for these files wait in the meantime (waiting_requests.h).
 #pragma once
@@ -34,6 +33,7 @@ class SurvivingFiles {
   const std::map<std::uint64_t, std::uint32_t>& handles(BlockNo inode) const { return files_.at(inode).flags; }
   /// Whether the file can survive, as far as is known now.
   bool may_survive(BlockNo inode) const;
+  bool is_only_read(BlockNo inode) const { return may_survive(inode) && files_.at(inode).identity.stamp == 0; }
   /// The process that opened the file for O_DIRECT last; 0 if there is none.
   std::uint32_t opener(BlockNo inode) const;
 
@@ -41,8 +41,8 @@ class SurvivingFiles {
   void restore(const SavedFront& saved);
   /// After a crash: until resume(), a file that is only read and not locked survives even if it has changed.
   void let_readers_continue() { readers_continue_ = true; }
-  /// Called when the incarnation is lost. Drops the files that cannot survive.
-  void lose();
+  /// Called when the incarnation is lost. Drops the files that cannot survive. Locks survive only with onloss=wait.
+  void lose(bool locks_survive);
   void give_up(BlockNo inode) { files_.erase(inode); }
   void give_up_all() { files_.clear(); }
   /// Files that do not survive, and on which processes still believe that they hold locks.

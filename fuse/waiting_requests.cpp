@@ -121,7 +121,9 @@ bool WaitingRequests::is_in_vain(const Waiting& waiting) const {
   }
   const Time now = context_.executor.now();
   const Duration exiting_for = now - predecessor_exiting_since_.value_or(now);
-  if (!survives(waiting.inode) && (!is_restarting() || exiting_for > kLongestExit)) return true;
+  // Without a call into the kernel, no request can keep the crashed process from exiting.
+  const bool may_block_exit = context_.ledger.had_any_call() && exiting_for > kLongestExit;
+  if (!survives(waiting.inode) && (!is_restarting() || may_block_exit)) return true;
   if (exiting_for > kLongestBlockingAlone && context_.ledger.had_call(waiting.inode)) return true;
   Filesystem* filesystem = context_.filesystem;
   const bool lives =
@@ -160,7 +162,9 @@ Task<void> WaitingRequests::watch() {
     if (waiting_.empty()) break;
     const bool all = blocks_next_incarnation();
     waiting_.remove_if([this, all](const Waiting& waiting) {
-      if (!all && !is_in_vain(waiting)) return false;
+      // Only I/O holds a page lock or a background request slot.
+      const bool may_block = survives(waiting.inode) || waiting.request.header().opcode == FUSE_READ;
+      if (!(all && may_block) && !is_in_vain(waiting)) return false;
       if (survives(waiting.inode) && !waiting.file)
         context_.log.warning("inode {}: a {} request cannot wait any longer, and fails with EIO", waiting.inode.value,
                              protocol::opcode_name(waiting.request.header().opcode));

@@ -107,6 +107,8 @@ class BlockOwner {
   BlockOwner& operator=(const BlockOwner&) = delete;
   virtual ~BlockOwner() { CHECK_INVARIANT(blocks_.empty()); }
   bool empty() const { return blocks_.empty(); }
+  std::uint64_t logged_in() const { return logged_in_; }
+  std::uint64_t contents_logged_in() const { return contents_logged_in_; }
   /// Names the owner in messages ("inode 1234").
   virtual std::string describe() const { return "another owner"; }
 

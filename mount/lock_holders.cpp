@@ -6,7 +6,11 @@
 
 #include <fmt/format.h>
 
+#include "base/first_line.h"
 #include "base/mount_table.h"
+#include "base/parse_number.h"
+#include "base/process_state.h"
+#include "fuse/kernel/caller_process.h"
 #include "mount/lock_note.h"
 #include "services/descendants.h"
 
@@ -55,6 +59,19 @@ void kill_holders(const std::vector<FileUser>& holders) {
   for (const FileUser& holder : holders)
     if (holder.process != 1) processes.push_back(holder.process);
   kill_with_descendants(std::move(processes));
+}
+
+std::vector<FileUser> running_writers(const std::map<std::uint32_t, std::uint64_t>& writers) {
+  constexpr std::uint64_t kKernelThread = 0x200000;  // PF_KTHREAD
+  std::vector<FileUser> running;
+  for (const auto& [process, seen_at] : writers) {
+    const std::optional<std::uint64_t> started = start_of_process(process);
+    const std::vector<std::string> stat = process_stat(std::to_string(process));
+    if (process == 1 || !started || *started > seen_at || stat.size() <= process_field::kFlags) continue;
+    if ((parse_number<std::uint64_t>(stat[process_field::kFlags]).value_or(0) & kKernelThread) == 0)
+      running.push_back({static_cast<pid_t>(process), first_line(fmt::format("/proc/{}/comm", process))});
+  }
+  return running;
 }
 
 Result<> outlast_earlier_holders(const MountArguments& arguments, const std::string& volume, const Logger& log) {

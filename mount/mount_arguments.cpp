@@ -264,6 +264,9 @@ Result<> MountArguments::set_value(std::string_view name, std::string_view value
   if (name == "coherence") return choose(name, value, strict_coherence, {{"cached", false}, {"strict", true}});
   if (name == "onloss") return choose(name, value, files_survive, {{"error", false}, {"wait", true}});
   if (name == "oncrash") return choose(name, value, restarts, {{"abort", false}, {"restart", true}});
+  if (name == "lostwriters")
+    return choose(name, value, lost_writers,
+                  {{"keep", LostWriters::keep}, {"wait", LostWriters::wait}, {"kill", LostWriters::kill}});
   if (name == "lockholders") return choose(name, value, end_lock_holders, {{"wait", false}, {"kill", true}});
   if (name == "lockproto" || name == "locktable") {
     if (value.empty()) return fail(EINVAL, "option {}: a value is missing", name);
@@ -344,7 +347,7 @@ Result<> MountArguments::check_remount(std::string_view options) const {
   const auto settings = [](const MountArguments& a) {
     return std::tie(a.filesystem, a.node, a.security_options, a.writeback_cache, a.local_locks, a.metrics,
                     a.event_hooks, a.rejoin, a.services, a.spin, a.threads, a.files_survive, a.follows_client,
-                    a.strict_coherence, a.restarts);
+                    a.strict_coherence, a.restarts, a.lost_writers);
   };
   for (const std::string_view option : split_options(options)) {
     MountArguments changed = *this;

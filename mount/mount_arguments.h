@@ -39,6 +39,8 @@ struct MountArguments {
   std::string event_hooks = EventHooks::kFolder;  ///< folder
   bool rejoin = true;                             ///< a node that the cluster has lost comes back by itself
   bool end_lock_holders = false;                  ///< processes whose locks were lost are killed, not waited for
+  enum class LostWriters { keep, wait, kill };
+  LostWriters lost_writers = LostWriters::keep;   ///< what a rejoin does about processes whose changes were lost
   bool strict_coherence = false;                  ///< no handle uses the page cache
   bool files_survive = false;                     ///< requests for guests' disks wait for the next life
   bool restarts = false;                          ///< a successor continues the mount after a crash

@@ -58,6 +58,7 @@ constexpr Family kStates[] = {
     {"corral_leader", "/cluster/leader", "1 if the node is the leader"},
     {"corral_view", "/cluster/view", "Number of the view"},
     {"corral_slot", "/cluster/slot", "Number of the node's slot and journal"},
+    {"corral_lost_files", "/lost_changes/files", "Files that may have lost changes in a fence or crash"},
 };
 
 /// Backslashes, quotes and line ends are written as OpenMetrics wants them in labels.

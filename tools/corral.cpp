@@ -10,6 +10,7 @@
 #include "tools/corral/cluster/events_command.h"
 #include "tools/corral/cluster/fence_command.h"
 #include "tools/corral/cluster/locks_command.h"
+#include "tools/corral/cluster/lost_command.h"
 #include "tools/corral/cluster/node_command.h"
 #include "tools/corral/cluster/service_command.h"
 #include "tools/corral/cluster/status_command.h"
@@ -40,6 +41,7 @@ int main(int argc, char** argv) {
   corral::LocksCommand locks(app, status);
   corral::TopCommand top(app, status);
   corral::EventsCommand events(app, status);
+  corral::LostCommand lost(app, status);
   corral::DfCommand df(app, status);
   corral::JournalsCommand journals(app, status);
   corral::AddJournalsCommand add_journals(*app.get_subcommand("journals"), status);

@@ -8,7 +8,17 @@ namespace corral::cluster {
 void KnownIncarnations::scanned(const Scan& scan) {
   monitor_.scanned(scan.began, scan.ended, scan.slots);
   peers_.look(scan.ended);
-  if (scan.expelled) expelled_ = {scan.expelled->begin(), scan.expelled->end()};
+  if (!scan.expelled) return;
+  const std::map<std::string, Time> before = std::exchange(expelled_from_, {});
+  expelled_.clear();
+  for (const std::string& name : *scan.expelled) {
+    const bool is_alive = std::ranges::any_of(occupied(), [&](const Slot* slot) {
+      return slot->name == name && slot->state == SlotState::member && life(slot->id) == Life::alive;
+    });
+    const Duration notice = is_alive ? 2 * timing_.scan_interval : Duration::zero();
+    const Time from = expelled_from_[name] = before.contains(name) ? before.at(name) : scan.ended + notice;
+    if (scan.ended >= from) expelled_.insert(name);
+  }
 }
 
 void KnownIncarnations::forget_outdated(const Scan& scan) {

@@ -87,6 +87,9 @@ class KnownIncarnations {
   bool is_expelled(Member member) const;
   /// The names of nodes that may neither be members nor join.
   const std::set<std::string>& expelled() const { return expelled_; }
+  /// A live node's expulsion takes effect two scans late, so that the node can first make its changes durable. Each
+  /// node may read the header late anyway.
+  bool is_about_to_be_expelled(const std::string& name) const { return expelled_from_.contains(name); }
   /// A live tool that has exclusive access to the volume.
   const Slot* sole_user() const;
 
@@ -102,11 +105,12 @@ class KnownIncarnations {
   SlotMonitor monitor_;
   ReachablePeers peers_;
   std::set<std::string> expelled_;
-  std::set<Member> refused_;         ///< incarnations whose hosts refuse connections
-  std::set<Member> leavers_;         ///< may include this node
-  std::set<Member> being_fenced_;    ///< awaiting the fencer's result
-  std::set<Member> to_be_fenced_;    ///< according to the last scan
-  std::map<Member, Fenced> fenced_;  ///< verified
+  std::map<std::string, Time> expelled_from_;  ///< every name that the header lists
+  std::set<Member> refused_;                   ///< incarnations whose hosts refuse connections
+  std::set<Member> leavers_;                   ///< may include this node
+  std::set<Member> being_fenced_;              ///< awaiting the fencer's result
+  std::set<Member> to_be_fenced_;              ///< according to the last scan
+  std::map<Member, Fenced> fenced_;            ///< verified
 };
 
 }  // namespace corral::cluster

@@ -82,9 +82,11 @@ class MembershipCore {
   bool is_leader() const { return node_.is_member() && arbiter_.leads(); }
   /// True while the slots show a network partition among the members. Some of them may be evicted.
   bool sees_split() const { return arbiter_.sees_split(); }
-  /// True if this node will be evicted unless the partition heals. It turns true early enough to stop the work that
-  /// fencing would cut off.
-  bool may_be_evicted() const { return arbiter_.is_endangered(); }
+  /// True if this node is being expelled, or will be evicted unless the partition heals. It turns true early enough to
+  /// stop the work that fencing would cut off.
+  bool may_be_evicted() const {
+    return arbiter_.is_endangered() || node_.incarnations.is_about_to_be_expelled(node_.options.name);
+  }
   /// True if, by current knowledge, this node has to fence the incarnation.
   bool wants_fenced(Member member) const { return node_.incarnations.is_to_be_fenced(member); }
   /// True while the lease is valid, so that the node may serve from its caches. Check it again after every wait.

@@ -4,6 +4,7 @@
 #include <cstring>
 
 #include "fs/data/write_out.h"
+#include "fs/unsynced_inodes.h"
 
 namespace corral {
 
@@ -357,7 +358,9 @@ void DirtyData::count_waiting(std::uint64_t more_blocks, std::uint64_t less_bloc
 }
 
 void DirtyData::leave_if_done() {
-  if (!empty() || names_ != 0 || inode_.dirty.get() != this) return;
+  if (!empty() || inode_.dirty.get() != this) return;
+  if (UnsyncedInodes* unsynced = write_out_.volume().unsynced) unsynced->written(inode_);
+  if (names_ != 0) return;
   unlink();
   inode_.dirty.reset();
 }

@@ -70,12 +70,14 @@ Task<Result<Attributes>> AttributeOperations::set(BlockNo inode, AttributeChange
   if ((flags & kDinodeAppendOnly) != 0 && more_than_touches) {
     co_return fail(EPERM);
   }
+  locked.set_synchronous(locked.inode().stamp != 0);
   if (change.size_bytes) {
     if (locked.is_directory()) co_return fail(EISDIR);
     if (!locked.is_regular()) co_return fail(EINVAL);
     CO_TRY_VOID(co_await drop_privileges(locked, change.kill_set_ids, caller));
     CO_TRY_VOID(co_await put_own_stamp(fs_.volume(), locked));
     if (*change.size_bytes != locked.size_bytes() || !change.mtime || !locked.is_stuffed()) {
+      const UnsyncedInodes::DataChange unsynced(fs_.volume(), locked);
       CO_TRY_VOID(co_await fs_.data().truncate(locked, *change.size_bytes));
     }
   }
@@ -88,7 +90,7 @@ Task<Result<Attributes>> AttributeOperations::set(BlockNo inode, AttributeChange
     CO_TRY_VOID(co_await drop_privileges(locked, false, caller));
   }
   CO_TRY_VOID(co_await change_attributes(locked, change, caller));
-  if (locked.inode().stamp != 0) CO_TRY_VOID(co_await fs_.operations().files.fsync(inode, true));
+  if (locked.is_synchronous()) CO_TRY_VOID(co_await fs_.operations().files.fsync(inode, true));
   co_return attributes_of(locked.dinode(), fs_.volume().geometry);
 }
 

@@ -180,6 +180,7 @@ Task<Result<std::optional<std::size_t>>> FileOperations::write_concurrently(Bloc
   if (!is_plain_file(locked) || write.offset >= locked.size_bytes()) co_return std::nullopt;
   if (!has_own_stamp(locked) || co_await attributes_.has_privileges(locked)) co_return std::nullopt;
   write.complete_flags(locked);
+  const UnsyncedInodes::DataChange unsynced(fs_.volume(), locked.inode(), write.is_synchronous());
   const Transfer transfer{.offset_bytes = write.offset,
                           .memory = {const_cast<std::byte*>(write.data.data()), write.data.size()},
                           .writes = true,
@@ -191,7 +192,7 @@ Task<Result<std::optional<std::size_t>>> FileOperations::write_concurrently(Bloc
 
 Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& write) {
   const WriteHow& how = write.how;
-  CO_TRY(const LockedInode locked, co_await inodes_.lock_to_change(inode));
+  CO_TRY(LockedInode locked, co_await inodes_.lock_to_change(inode));
   if (!locked.is_regular()) co_return fail(EINVAL);
   if (!how.from_pages && (locked.dinode().flags & kDinodeImmutable) != 0) co_return fail(EPERM);
   std::span<const std::byte> data = write.data;
@@ -201,9 +202,11 @@ Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& writ
     data = data.first(std::min<std::uint64_t>(data.size(), locked.size_bytes() - write.offset));
   }
   CO_TRY_VOID(co_await put_own_stamp(fs_.volume(), locked));
+  write.complete_flags(locked);
+  locked.set_synchronous(write.is_synchronous());
+  const UnsyncedInodes::DataChange unsynced(fs_.volume(), locked);
   const Caller caller = how.caller && (locked.mode_bits() & S_ISGID) != 0 ? how.caller() : Caller{};
   if (!how.write_back) CO_TRY_VOID(co_await attributes_.drop_privileges(locked, how.kill_set_ids, caller));
-  write.complete_flags(locked);
   const std::uint64_t size_before = locked.size_bytes();
   const bool append_only = (locked.dinode().flags & kDinodeAppendOnly) != 0;
   if (write.appends() && !append_only && how.writer != nullptr && how.writer->keeps_offset(size_before))
@@ -242,10 +245,14 @@ Task<Result<>> FileOperations::fallocate(BlockNo inode, int mode, std::uint64_t 
     const std::uint32_t bits = locked.dinode().flags;
     if ((bits & kDinodeImmutable) != 0) co_return fail(EPERM);
     if ((bits & kDinodeAppendOnly) != 0 && (mode & ~FALLOC_FL_KEEP_SIZE) != 0) co_return fail(EPERM);
+    locked.set_synchronous(locked.inode().stamp != 0);
     CO_TRY_VOID(co_await attributes_.drop_privileges(locked, false, {}));
     CO_TRY_VOID(co_await put_own_stamp(fs_.volume(), locked));
-    CO_TRY_VOID(co_await fs_.data().allocate_for_a_while(locked, allocation));
-    if (allocation.is_done && locked.inode().stamp != 0) CO_TRY_VOID(co_await fsync(inode, true));
+    {
+      const UnsyncedInodes::DataChange unsynced(fs_.volume(), locked);
+      CO_TRY_VOID(co_await fs_.data().allocate_for_a_while(locked, allocation));
+    }
+    if (allocation.is_done && locked.is_synchronous()) CO_TRY_VOID(co_await fsync(inode, true));
   }
   co_return Result<>{};
 }
@@ -315,6 +322,7 @@ Task<Result<std::size_t>> FileOperations::keep_hole(BlockNo inode, std::uint64_t
     co_return 0;
   CO_TRY(const Extent extent, co_await extent_at(locked, offset, most));
   if (!extent.is_hole) co_return 0;
+  const UnsyncedInodes::DataChange unsynced(fs_.volume(), locked);
   CO_TRY_VOID(co_await put_own_stamp(fs_.volume(), locked));
   CO_TRY_VOID(co_await attributes_.drop_privileges(locked, false, {}));
   if (extent.bytes == 0) {

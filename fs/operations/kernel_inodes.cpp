@@ -45,8 +45,10 @@ Task<Result<InodeRef>> KernelInodes::find(BlockNo inode) {
 
 /// The kernel knows this inode from an earlier incarnation. Other nodes may have freed it since, so verify it.
 Task<Result<InodeRef>> KernelInodes::find_again(InodeRef known) {
+  // A concurrent lookup may give the object the number of the block's new inode.
+  const std::uint64_t wanted = known->formal_number();
   CO_TRY(const Filesystem::FoundDinode found, co_await fs_.find_dinode(known->address(), ondisk::BlockState::dinode));
-  if (found.dinode().num.formal_ino != known->formal_number()) co_return fail(ESTALE);
+  if (found.dinode().num.formal_ino != wanted) co_return fail(ESTALE);
   CO_TRY_VOID(co_await fs_.inodes().pin(known));
   co_return known;
 }

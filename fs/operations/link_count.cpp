@@ -17,6 +17,7 @@ bool drop_link(Transaction& transaction, const LockedInode& inode, WallTime time
   ondisk::Dinode& dinode = inode.modify(transaction);
   dinode.nlink = last ? 0u : dinode.nlink - 1;
   ondisk::set_ctime(dinode, time);
+  if (last) inode.note_deleted();
   return last;
 }
 

@@ -183,6 +183,7 @@ Task<Result<Entry>> NameOperations::make(BlockNo directory, std::string name, Ne
     Result<> inserted =
         co_await fs_.directories().insert(transaction, &allotment, parent, std::move(insertion), name, entry);
     if (!inserted) co_return std::unexpected(fs_.volume().broken(inserted.error()));
+    inode->note_named(directory, name);
   }
   co_return inodes_.entered(*inode);
 }

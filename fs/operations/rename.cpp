@@ -220,6 +220,7 @@ Task<Result<>> Rename::carry_out() {
                         {old_directory_.address(), old_directory_.inode().formal_number(), DT_DIR});
   }
   set_ctime(moved_.modify(transaction), time);
+  moved_.note_named(to.address(), names_.new_name);
   if (replaced_.held()) set_ctime(replaced_.modify(transaction), time);
   co_return Result<>{};
 }

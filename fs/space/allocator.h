@@ -78,7 +78,7 @@ class [[nodiscard]] Allotment {
   Result<Extent> take_blocks(Transaction& transaction, std::uint32_t wanted);
   /// The same, charged to another owner than the request's (a directory that grows for another user's new file).
   Result<Extent> take_blocks(Transaction& transaction, std::uint32_t wanted, Ownership owner);
-  /// Takes one block for a dinode. `generation` (rg_igeneration, never the same twice within the group) becomes both
+  /// Takes one block for a dinode. `generation` (formal_numbers.h) becomes both
   /// di_generation and the formal inode number, as the kernel has it.
   struct NewDinode {
     BlockNo block;

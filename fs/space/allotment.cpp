@@ -77,7 +77,8 @@ Result<Allotment::NewDinode> Allotment::take_dinode(Transaction& transaction, on
     run = state_->choose(1, nullptr);
   }
   TRY_VOID(state_->take(transaction, run, state, state_->request.owner));
-  return NewDinode{state_->use->block_at(run.first), state_->use->next_generation(transaction)};
+  return NewDinode{state_->use->block_at(run.first),
+                   state_->use->next_generation(transaction, state_->impl.volume.formal_number_offset)};
 }
 
 BlockRun Allotment::State::choose(std::uint32_t wanted, const AllocationWindow* window) {

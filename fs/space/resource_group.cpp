@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "fs/space/formal_numbers.h"
 #include "ondisk/checksum.h"
 #include "ondisk/validate.h"
 
@@ -163,10 +164,10 @@ void ResourceGroup::take(Transaction& transaction, BlockRun run, ondisk::BlockSt
   });
 }
 
-std::uint64_t ResourceGroup::next_generation(Transaction& transaction) {
-  const std::uint64_t generation = header().inode_generation == 0 ? 1 : header().inode_generation.value();
-  change_header(transaction, [&](ondisk::ResourceGroup& disk) { disk.inode_generation = generation + 1; });
-  return generation;
+std::uint64_t ResourceGroup::next_generation(Transaction& transaction, std::uint64_t offset) {
+  const FormalNumber chosen = choose_formal_number(header().inode_generation, offset);
+  change_header(transaction, [&](ondisk::ResourceGroup& disk) { disk.inode_generation = chosen.next_counter; });
+  return chosen.number;
 }
 
 void ResourceGroup::set_aside(AllocationWindow& window, std::uint32_t length) {

@@ -77,8 +77,8 @@ class ResourceGroup : public GroupArea {
   /// Marks a run used, or one block a dinode (or unlinked dinode). All of it can be taken; windows in its way other
   /// than `mine` are given up.
   void take(Transaction& transaction, BlockRun run, ondisk::BlockState state, const AllocationWindow* mine);
-  /// rg_igeneration for a new dinode, moved along.
-  std::uint64_t next_generation(Transaction& transaction);
+  /// The formal number of a new dinode (formal_numbers.h).
+  std::uint64_t next_generation(Transaction& transaction, std::uint64_t offset);
   /// Sets a run of blocks that can be taken aside for the window, whose `next` lies at the run's start.
   void set_aside(AllocationWindow& window, std::uint32_t length);
 

@@ -26,7 +26,7 @@ struct CacheContext {
         references(the_references),
         ledger(the_ledger),
         filesystem(the_filesystem),
-        numbers(volume.root),
+        numbers(the_references.numbers()),
         shared(volume.shared),
         cache_bytes(volume.cache_bytes),
         page_bytes(the_control.page_bytes()),
@@ -59,7 +59,7 @@ struct CacheContext {
   KernelReferences& references;
   Ledger& ledger;
   Filesystem* filesystem;  ///< null between two incarnations
-  const NodeNumbers numbers;
+  const NodeNumbers& numbers;
   const bool shared;  ///< a cluster mount
   const std::uint64_t cache_bytes;
   const std::uint64_t page_bytes;

@@ -71,7 +71,6 @@ Task<void> KernelCaches::detach() {
   co_await stop();
   // No close(2) will do that for the files of this incarnation.
   co_await context_.control.release_mount();
-  leases_.revoke([this](BlockNo inode) { return open_.contains(inode); });
   for (const auto& [inode, file] : std::exchange(open_, {})) {
     file->handles() = {};
     file->note_inode_glock_demoted();
@@ -151,7 +150,7 @@ std::shared_ptr<CachedFile> KernelCaches::add_handle(BlockNo inode) {
   if (added->handles().all++ == 0) {
     open_.emplace(inode, added);
     added->size().distrust_notices();
-    lose_size_after_crash(inode);
+    if (context_.references.take_doubt(inode)) lose_size_after_crash(inode);
   }
   added->set_closing(false);
   return added;
@@ -322,8 +321,8 @@ Task<void> KernelCaches::invalidate_attributes(BlockNo inode, Glock* demoting) {
   const InodeRef known = context_.filesystem != nullptr ? context_.filesystem->inodes().find(inode) : nullptr;
   while (!context_.channel.invalidate_attributes(context_.numbers.to_node(inode)) && known != nullptr &&
          known->lookups != 0 && !context_.cut_off) {
-    // No FORGET comes for a reply that a crashed process has counted and not sent. With oncrash=restart an entry has
-    // an attribute timeout of 0 (RequestContext::encode()), so a reply that is applied late affects only i_size.
+    // That FORGET may never come if the count is inexact. Such an entry has an attribute timeout of 0
+    // (RequestContext::encode()), so a reply that is applied late affects only i_size.
     if (!context_.references.is_exact(inode)) co_return lose_size_after_crash(inode);
     // That LOOKUP may still be waiting for the glock (prepare()).
     if (demoting != nullptr) demoting->serve_while_invalidating();

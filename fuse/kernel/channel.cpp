@@ -41,7 +41,7 @@ ssize_t FuseDevice::receive(std::span<const iovec> parts) const {
   if (length <= 0) return length;
   std::ranges::copy(header, head);
   const auto& in = *reinterpret_cast<const fuse_in_header*>(head);
-  if (in.opcode != FUSE_FORGET && in.opcode != FUSE_BATCH_FORGET) in_flight_->add(in.unique);
+  if (in.opcode != FUSE_FORGET && in.opcode != FUSE_BATCH_FORGET) in_flight_->add(in);
   return length;
 }
 
@@ -140,8 +140,13 @@ void Channel::answer(const Message& request, int error, std::span<const iovec> p
     if (on_unwanted) on_unwanted(remember(request, error, parts));
     return;
   }
-  const Verdict verdict = error == 0 && !regardless && judge ? judge() : Verdict::give;
-  if (verdict == Verdict::refuse) return send_answer(unique, EIO, {});
+  if (error != 0) return send_failure(request.header(), request.arguments(), error);
+  const Verdict verdict = !regardless && judge ? judge() : Verdict::give;
+  if (verdict == Verdict::refuse) {
+    if (gives_reference(request.header().opcode) && on_unwanted) on_unwanted(remember(request, 0, parts));
+    return send_failure(request.header(), request.arguments(), EIO);
+  }
+  if (on_success) on_success(request);
   if (verdict == Verdict::give) return send_answer(unique, error, parts);
   held_.push_back(remember(request, error, parts));
   if (on_held) on_held();
@@ -174,10 +179,14 @@ void Channel::settle_held(int error) {
     if (error != 0 && gives_reference(held.request.opcode) && on_unwanted) on_unwanted(held);
     iovec part{held.answer.data(), held.answer.size()};
     if (error != 0)
-      send_answer(held.request.unique, error, {});
+      send_failure(held.request, held.arguments, error);
     else
       send_answer(held.request.unique, 0, {&part, 1});
   }
+}
+
+void Channel::send_failure(const fuse_in_header& request, std::span<const std::byte> arguments, int error) {
+  send_answer(request.unique, on_failure ? on_failure(request, arguments, error) : error, {});
 }
 
 void Channel::send_answer(std::uint64_t unique, int error, std::span<const iovec> parts) {

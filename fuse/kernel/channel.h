@@ -92,6 +92,7 @@ class Channel {
 
   /// Releases a caller that is being killed. The kernel gets EINTR now, and the later reply goes to on_unwanted.
   void release_caller(std::uint64_t unique);
+  bool has_caller(std::uint64_t unique) const { return !released_callers_.contains(unique); }
   struct Unwanted {
     fuse_in_header request;
     std::array<std::byte, 64> arguments;  ///< the first bytes of the arguments, as many as fit
@@ -115,6 +116,10 @@ class Channel {
   };
   /// Consulted before each success reply, except those sent `regardless`. Without a judge, all replies are sent.
   std::function<Verdict()> judge;
+  /// Called before a success reply is sent or held.
+  std::function<void(const Message& request)> on_success;
+  /// Called before an error reply, with at least the fixed arguments. It returns the errno value to send.
+  std::function<int(const fuse_in_header& request, std::span<const std::byte> arguments, int error)> on_failure;
   /// An answer has been held; told after that.
   std::function<void()> on_held;
   /// Gives all that were held, as they were, or the error in their place.
@@ -154,6 +159,7 @@ class Channel {
   Message take_message(std::size_t length);
   static Unwanted remember(const Message& request, int error, std::span<const iovec> parts);
   void send_answer(std::uint64_t unique, int error, std::span<const iovec> parts);
+  void send_failure(const fuse_in_header& request, std::span<const std::byte> arguments, int error);
 
   std::shared_ptr<const KernelEnd> kernel_;
   std::uint32_t max_write_bytes_;

@@ -3,6 +3,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <span>
 #include <string_view>
@@ -22,8 +23,17 @@ namespace corral {
 class NodeNumbers {
  public:
   explicit NodeNumbers(BlockNo root) : root_(root) {}
-  BlockNo to_inode(std::uint64_t node) const { return node == FUSE_ROOT_ID ? root_ : BlockNo(node); }
-  std::uint64_t to_node(BlockNo inode) const { return inode == root_ ? FUSE_ROOT_ID : inode.value; }
+  BlockNo to_inode(std::uint64_t node) const { return node == FUSE_ROOT_ID ? root_ : BlockNo(node % kAliasStep); }
+  std::uint64_t to_node(BlockNo inode) const {
+    if (const auto alias = aliases.find(inode); alias != aliases.end()) return alias->second;
+    return inode == root_ ? FUSE_ROOT_ID : inode.value;
+  }
+  /// False for the node ID of an inode whose block has been reused.
+  bool is_current(std::uint64_t node) const { return to_node(to_inode(node)) == node; }
+
+  /// While the kernel has an earlier inode of the same block, the node ID is the address plus a multiple of this.
+  static constexpr std::uint64_t kAliasStep = std::uint64_t{1} << 52;
+  std::map<BlockNo, std::uint64_t> aliases;
 
  private:
   BlockNo root_;

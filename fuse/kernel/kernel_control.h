@@ -13,6 +13,7 @@
 
 #include "base/result.h"
 #include "base/task.h"
+#include "fuse/kernel/caller_process.h"
 
 namespace corral {
 
@@ -47,6 +48,11 @@ class KernelControl {
   virtual Task<void> invalidate_entries(std::uint64_t directory, std::vector<std::string> names) = 0;
   /// NOTIFY_PRUNE (Linux 6.18): the kernel evicts the inode if it is unused. It may do so after the call has returned.
   virtual Task<void> prune(std::uint64_t node) = 0;
+  /// The same for all inodes that the kernel has.
+  virtual Task<void> prune_all(std::vector<std::uint64_t> nodes) {
+    for (const std::uint64_t node : nodes)
+      co_await prune(node);
+  }
 
   /// False if the calls below are not available.
   virtual bool reaches_mount() const = 0;
@@ -83,6 +89,8 @@ class KernelControl {
   virtual Origin origin(std::uint32_t thread) const = 0;
   /// True if no thread with this ID exists.
   virtual bool has_exited(std::uint32_t thread) const = 0;
+  /// See find_sync_caller(). Without /proc, the first SYNCFS counts as the syncfs(2) of all processes.
+  virtual std::optional<SyncCaller> sync_caller(std::uint32_t /*thread*/) const { return SyncCaller{}; }
 
   /// The system calls in flight fail with ENOTCONN, without waiting for the kernel.
   virtual void abandon_system_calls() = 0;

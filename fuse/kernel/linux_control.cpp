@@ -284,6 +284,14 @@ Task<void> LinuxControl::prune(std::uint64_t node) {
   pruning_ = false;
 }
 
+Task<void> LinuxControl::prune_all(std::vector<std::uint64_t> nodes) {
+  if (nodes.empty()) co_return;
+  unpruned_ = kMostUnpruned;
+  // A directory is unused only after its files, which mostly have higher addresses.
+  unwanted_.insert(unwanted_.end(), nodes.rbegin(), nodes.rend() - 1);
+  co_await prune(nodes.front());
+}
+
 /// fuse_notify_prune() takes any number of nodes. fuse_notify() refuses an unknown code with EINVAL.
 Task<void> LinuxControl::prune_together(std::vector<std::uint64_t> nodes) {
   const std::size_t count = nodes.size();

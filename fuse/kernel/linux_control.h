@@ -36,6 +36,7 @@ class LinuxControl final : public KernelControl {
   Task<bool> raise_size(std::uint64_t node, std::uint64_t size) override;
   Task<void> invalidate_entries(std::uint64_t directory, std::vector<std::string> names) override;
   Task<void> prune(std::uint64_t node) override;
+  Task<void> prune_all(std::vector<std::uint64_t> nodes) override;
   bool reaches_mount() const override { return reaches_mount_; }
   Task<Result<Seen>> peek(Target target) override;
   Task<Result<>> refresh(Target target) override;
@@ -46,6 +47,7 @@ class LinuxControl final : public KernelControl {
   Task<void> release_mount() override;
   Origin origin(std::uint32_t thread) const override;
   bool has_exited(std::uint32_t thread) const override;
+  std::optional<SyncCaller> sync_caller(std::uint32_t thread) const override { return find_sync_caller(thread); }
   void abandon_system_calls() override;
   void stop() override;
 

@@ -6,6 +6,7 @@
 /// more.
 #pragma once
 
+#include <cerrno>
 #include <cstdint>
 
 #include <linux/fuse.h>
@@ -45,6 +46,14 @@ struct NotifyPrune {
   std::uint64_t spare;
 };
 constexpr std::uint32_t kMinorOfPrune = 45;
+
+/// The error for a LOOKUP that cannot be served now. After any other error the kernel drops the dentry that it was
+/// revalidating, and detaches every mount on it and below it (fuse_dentry_revalidate(), d_invalidate()). Kernels before
+/// Linux 6.6 may make that exception only for ENOMEM.
+constexpr int lookup_failure(std::uint32_t minor) {
+  constexpr std::uint32_t kMinorOfLinux66 = 39;
+  return minor >= kMinorOfLinux66 ? EINTR : ENOMEM;
+}
 
 /// Opcodes are small and dense; counters and handlers are arrays of this size.
 constexpr std::uint32_t kOpcodes = 64;

@@ -9,6 +9,7 @@
 #include <span>
 
 #include "base/shared_memory.h"
+#include "fuse/kernel/protocol.h"
 
 namespace corral {
 
@@ -23,7 +24,7 @@ class RequestsInFlight {
   /// Where the kernel is to put the header of the next request, so that its ID is on record as soon as it is read.
   std::span<std::byte> header() const;
   /// Call this for the request in header().
-  void add(std::uint64_t unique) const;
+  void add(const fuse_in_header& request) const;
   /// Any thread may call this.
   void remove(std::uint64_t unique) const;
   /// For a successor, before it reads a request. Returns true if the kernel sends the requests again, and false if they

@@ -17,6 +17,8 @@ class FileHandles {
     bool synchronous = false;  ///< opened with O_DSYNC, which not every request reports
   };
   std::uint64_t make(Of of) { return ++opened_ << 2 | (of.synchronous ? 2 : 0) | (of.direct ? 1 : 0); }
+  static std::uint64_t number(std::uint64_t handle) { return handle >> 2; }
+  std::uint64_t latest_number() const { return opened_; }
   static bool is_direct(std::uint64_t handle) { return (handle & 1) != 0; }
   static bool is_synchronous(std::uint64_t handle) { return (handle & 2) != 0; }
 

@@ -49,6 +49,7 @@ bool FileRequests::may_keep_pages(const FileOperations::OpenedFile& opened, std:
 Task<bool> FileRequests::bypasses_page_cache(CachedFile& file, std::uint32_t flags, Opening opening) const {
   if (!context_.caches.shared()) co_return false;
   if (context_.settings.strict || !context_.control.reaches_mount()) co_return true;
+  if (context_.lost_handles.shares_inode(file.inode())) co_return true;
   const std::uint32_t access = flags & O_ACCMODE;
   // An append that races with another node lands at a different offset than in the page cache. A direct read through a
   // cached handle stops at i_size.
@@ -106,6 +107,7 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
     close_file(inode, flags, out.fh);
     co_return std::unexpected(prepared.error());
   }
+  syncs_.opened(out.fh, flags, thread);
   if (!context_.settings.files_survive && !context_.ledger.is_kept()) co_return out;
   const InodeRef known = context_.filesystem->inodes().find(inode);
   const Ledger::OpenFile record{.inode = inode,
@@ -139,6 +141,7 @@ void FileRequests::close_file(BlockNo inode, std::uint32_t flags, std::uint64_t 
   file->count_handle(flags, FileHandles::is_direct(handle), -1);
   context_.caches.remove_handle(*file);
   if (file->must_release_mount()) file->spawn(file->release_mount_if_closing());
+  syncs_.closed(handle);
   context_.survivors.closed(inode, handle);
   context_.ledger.note_closed(inode, handle);
   context_.operations().files.release(inode, static_cast<int>(flags));
@@ -254,6 +257,7 @@ Task<void> FileRequests::read_into_pages(Request request) {
   const BlockNo inode = context_.inode_of(request);
   const std::size_t size = std::min(in.size, RequestContext::kMaxTransferBytes);
   const bool leaves_a_time = (in.flags & O_NOATIME) == 0;
+  if (!context_.lost_handles.may_fill_pages(inode)) co_return context_.refuse(request, Error(EIO));
   {
     const CountedTransfer counted(context_.caches.context());
     const std::shared_ptr<CachedFile> file = context_.caches.file(inode);
@@ -325,6 +329,10 @@ Task<void> FileRequests::write_back(Request request) {
   const auto in = request.fixed<fuse_write_in>();
   const CountedTransfer counted(context_.caches.context());
   const std::shared_ptr<CachedFile> file = context_.caches.file(context_.inode_of(request));
+  // The stores were acknowledged long ago, so they count as unsynced while this request waits.
+  const InodeRef known = context_.filesystem->inodes().find(file->inode());
+  if (known == nullptr) co_return context_.refuse(request, Error(ESTALE));
+  const UnsyncedInodes::DataChange unsynced(context_.filesystem->volume(), *known, false);
   PageCache::Span span;
   span.range = context_.caches.context().pages_of(in.offset, in.size);
   file->pages().add_write_back(span);
@@ -355,11 +363,14 @@ Task<void> FileRequests::write(Request request) {
                           .appends = (in.flags & O_APPEND) != 0});
   const fuse_write_out all{.size = in.size, .padding = 0};
   EarlyReply early(context_, request, std::as_bytes(std::span(&all, 1)),
-                   [&change] { return change.may_reply_early(); });
+                   [&] { return !context_.settings.tracks_writers && change.may_reply_early(); });
   FileOperations::WriteHow how = how_to_write(request);
   how.writer = &change;
   how.completion_hook = &early;
-  const Result<> begun = co_await change.begin_write();
+  Result<> begun = co_await change.begin_write();
+  // No FSYNC follows this synchronous write, so the write itself reports an earlier loss.
+  const bool reports_loss = begun && (how.flags & O_DSYNC) != 0 && syncs_.owes_error(file->inode(), in.fh);
+  if (reports_loss) begun = fail(EIO);
   const Result<std::size_t> written = begun ? co_await write_bytes(request, how) : std::unexpected(begun.error());
   // An append cannot be repeated by the next incarnation.
   if (change.has_appended()) context_.channel.stop_withholding(request.header().unique);
@@ -370,29 +381,8 @@ Task<void> FileRequests::write(Request request) {
     co_return request.succeed_with(fuse_write_out{.size = static_cast<std::uint32_t>(*written), .padding = 0});
   if (context_.caches.shared() && (in.write_flags & FUSE_WRITE_LOCKOWNER) != 0)
     failed_writes_[in.fh] = {.thread = request.header().pid, .least_size = least_size};
+  if (reports_loss) co_return syncs_.report_loss(request, in.fh);
   context_.refuse(request, written.error());
-}
-
-Task<void> FileRequests::fsync(Request request) {
-  bool data_only = (request.fixed<fuse_fsync_in>().fsync_flags & FUSE_FSYNC_FDATASYNC) != 0;
-  Result<> done = co_await context_.operations().files.fsync(context_.inode_of(request), data_only);
-  if (!done) co_return context_.refuse(request, done.error());
-  request.succeed();
-}
-
-Task<void> FileRequests::fsync_directory(Request request) {
-  Result<> done = co_await context_.operations().files.fsync_directory(context_.inode_of(request));
-  if (!done) co_return context_.refuse(request, done.error());
-  request.succeed();
-}
-
-/// While this request waits, the host cannot unmount any filesystem that sync(2) has not reached yet. The written data
-/// is durable, whichever node holds the locks by then.
-Task<void> FileRequests::sync_all(Request request) {
-  request.regardless();
-  Result<> done = co_await context_.operations().sync();
-  if (!done) co_return context_.refuse(request, done.error());
-  request.succeed();
 }
 
 Task<Result<>> FileRequests::allocate_step(const Request& request, FileChange& change, int mode) {

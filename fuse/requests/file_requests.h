@@ -8,12 +8,14 @@
 #include "fuse/cache/file_change.h"
 #include "fuse/kernel/client_follower.h"
 #include "fuse/requests/request_context.h"
+#include "fuse/requests/sync_requests.h"
 
 namespace corral {
 
 class FileRequests {
  public:
-  explicit FileRequests(RequestContext& context) : context_(context), follower_(context.executor) {}
+  FileRequests(RequestContext& context, SyncRequests& syncs)
+      : context_(context), syncs_(syncs), follower_(context.executor) {}
 
   Task<void> open(Request request);
   Task<void> release(Request request);
@@ -21,9 +23,6 @@ class FileRequests {
   Task<void> release_directory(Request request);
   Task<void> read(Request request);
   Task<void> write(Request request);
-  Task<void> fsync(Request request);
-  Task<void> fsync_directory(Request request);
-  Task<void> sync_all(Request request);
   Task<void> allocate(Request request);
   Task<void> seek(Request request);
   Task<void> copy_range(Request request);
@@ -59,6 +58,7 @@ class FileRequests {
   Task<Result<>> allocate_step(const Request& request, FileChange& change, int mode);
 
   RequestContext& context_;
+  SyncRequests& syncs_;
   ClientFollower follower_;
   /// The last request of a handle, if it was a direct write that failed.
   struct FailedWrite {

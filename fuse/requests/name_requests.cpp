@@ -26,6 +26,16 @@ void NameRequests::take_back(const Entry& entry) {
   context_.references.forget(context_.filesystem, context_.numbers.to_node(entry.attributes.inode), 1);
 }
 
+/// A node sees its reads fail before it knows that it has lost the disk, and EIO would detach mounts
+/// (protocol::lookup_failure()). A renewed lease proves that the error was real.
+Task<void> NameRequests::outlive_lease() {
+  const LockSpace& locks = context_.filesystem->glocks().lock_space();
+  const Time lease_end = locks.certain_until();
+  while (!context_.caches.context().cut_off && !context_.filesystem->volume().withdrawn &&
+         !CancellationToken::is_cancelled() && !(locks.certain() && context_.executor.now() > lease_end))
+    co_await context_.executor.sleep_for(std::chrono::milliseconds(100));
+}
+
 Task<void> NameRequests::lookup(Request request) {
   // KernelControl wants to know whether the kernel has the inode, not to load it.
   if (context_.is_own(request)) co_return request.fail(ESTALE);
@@ -35,6 +45,7 @@ Task<void> NameRequests::lookup(Request request) {
   if (!entry && entry.error().code() == ENOENT)
     co_return request.succeed_with(
         encode_absent({.names_seconds = lease(request, name, BlockNo(0)), .attributes_seconds = 0}));
+  if (!entry && entry.error().kind() == ErrorKind::device && context_.caches.shared()) co_await outlive_lease();
   if (!entry) co_return context_.refuse(request, entry.error());
   Validity validity{.names_seconds = lease(request, name, entry->attributes.inode), .attributes_seconds = 0};
   if (context_.caches.needs_preparing(entry->attributes)) {
@@ -55,6 +66,7 @@ Task<void> NameRequests::reply_new_entry(Request request, std::string name, Resu
   const std::uint64_t names_seconds = lease(request, name, entry->attributes.inode);
   const KernelCaches::Stamp stamp = context_.caches.now();
   context_.caches.note_created(entry->attributes, directory);
+  context_.losses.created({entry->attributes.inode, entry->attributes.generation}, directory, name, false);
   if (Result<> stable = co_await context_.stable_names(directory); !stable) {
     take_back(*entry);
     co_return context_.refuse(request, stable.error());
@@ -171,6 +183,9 @@ Task<void> NameRequests::create(Request request) {
   Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), name, std::move(node),
                                                                     caller_of(request, in.umask));
   const bool is_new = entry.has_value();
+  if (is_new)
+    context_.losses.created({entry->attributes.inode, entry->attributes.generation}, context_.inode_of(request), name,
+                            (in.flags & (O_TRUNC | O_EXCL)) == 0);
   if (!is_new && entry.error().code() == EEXIST && (in.flags & O_EXCL) == 0)
     entry = co_await find_created_elsewhere(request, name);
   in.flags &= ~static_cast<std::uint32_t>(O_TRUNC);

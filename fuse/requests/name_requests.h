@@ -29,6 +29,7 @@ class NameRequests {
   Task<void> list_plus(Request request);
 
  private:
+  Task<void> outlive_lease();
   using Opening = FileRequests::Opening;
   Task<Result<Entry>> look_up(BlockNo directory, std::string name);
   Task<void> reply_new_entry(Request request, std::string name, Result<Entry> entry);

@@ -17,14 +17,27 @@ RequestContext::RequestContext(Executor& the_executor, std::shared_ptr<const Ker
       filesystem(the_filesystem),
       settings(the_settings),
       log(std::move(the_log)),
-      numbers(volume.root),
       block_size(volume.block_size),
       channel(std::move(kernel), kMaxTransferBytes, log),
-      references(volume.root, ledger),
+      losses(loss_record),
+      lost_handles(loss_record),
+      references(volume.root, ledger, loss_record),
+      numbers(references.numbers()),
       caches(executor, channel, control, references, ledger, the_filesystem, volume),
       locks(ledger),
       survivors(locks, log) {
-  references.on_forgotten = [this](BlockNo inode) { caches.forget(inode); };
+  references.on_forgotten = [this](BlockNo inode) {
+    caches.forget(inode);
+    lost_handles.forget(inode);
+  };
+  if (filesystem != nullptr) use(*filesystem);
+}
+
+void RequestContext::use(Filesystem& next) {
+  filesystem = &next;
+  references.hand_over(next);
+  // Only a cluster mount has a next incarnation that could report a loss.
+  if (caches.shared()) next.watch_unsynced(losses);
 }
 
 fuse_entry_out RequestContext::encode(const Entry& entry, const Validity& validity) {
@@ -36,7 +49,7 @@ fuse_entry_out RequestContext::encode(const Entry& entry, const Validity& validi
   out.generation = references.generation_of(entry.attributes.inode, entry.attributes.generation);
   // A successor cannot tell a reply that was never sent from one that its thread has yet to apply. It could therefore
   // not invalidate these attributes. The kernel sends a GETATTR instead, which proves that it has the inode.
-  if (ledger.is_kept()) out.attr_valid = 0;
+  if (ledger.is_kept() || !references.is_exact(told.inode)) out.attr_valid = 0;
   return out;
 }
 

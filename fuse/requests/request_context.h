@@ -15,6 +15,8 @@
 #include "fuse/kernel/encode.h"
 #include "fuse/kernel/kernel_references.h"
 #include "fuse/kernel/protocol.h"
+#include "fuse/loss/lost_changes.h"
+#include "fuse/loss/lost_handles.h"
 #include "fuse/requests/file_handles.h"
 #include "fuse/requests/lock_requests.h"
 #include "fuse/surviving_files.h"
@@ -41,6 +43,7 @@ struct FrontSettings {
   bool strict = false;
   bool follows_client = false;  ///< see client_follower.h
   bool files_survive = false;   ///< onloss=wait, see surviving_files.h
+  bool tracks_writers = false;  ///< lostwriters=wait or kill, see lost_writers.h
   /// The limit on background requests in flight (readahead, asynchronous O_DIRECT). Each may hold a large buffer.
   std::uint16_t background_requests = 64;
 };
@@ -66,6 +69,9 @@ struct RequestContext {
     return !handles.is_of_this_incarnation(handle) && !survivors.is_open(inode, handle);
   }
   Operations& operations() const { return filesystem->operations(); }
+  InodeIdentity identity_of(BlockNo inode) const { return {inode, references.formal_number(filesystem, inode)}; }
+  /// Makes it the current filesystem, which gets the kernel's references.
+  void use(Filesystem& next);
 
   /// Whether this process has caused the request, through KernelControl.
   bool is_own(const Request& request) const {
@@ -89,11 +95,14 @@ struct RequestContext {
   Filesystem* filesystem;  ///< null between incarnations
   FrontSettings settings;
   Logger log;
-  const NodeNumbers numbers;
   const std::uint32_t block_size;
   Channel channel;
   Ledger ledger;
+  LossRecord loss_record;
+  LostChanges losses;
+  LostHandles lost_handles;
   KernelReferences references;
+  const NodeNumbers& numbers;
   KernelCaches caches;
   LockRequests locks;
   FileHandles handles;

@@ -26,10 +26,15 @@ Task<Result<std::vector<OfflineDirent>>> entries_of(const VolumeReader& volume, 
 
 }  // namespace
 
-Task<Result<std::map<BlockNo, std::string>>> find_paths(const VolumeReader& volume, std::set<BlockNo> wanted) {
+Task<Result<std::map<BlockNo, std::string>>> find_paths(const VolumeReader& volume, std::set<BlockNo> wanted,
+                                                        std::map<BlockNo, std::uint64_t>* formal_numbers) {
   const BlockNo root(volume.superblock().root_dir.addr);
   std::map<BlockNo, std::string> found;
-  if (wanted.erase(root) != 0) found[root] = "/";
+  const auto add = [&](BlockNo inode, std::uint64_t formal_number, std::string path) {
+    found[inode] = std::move(path);
+    if (formal_numbers != nullptr) (*formal_numbers)[inode] = formal_number;
+  };
+  if (wanted.erase(root) != 0) add(root, volume.superblock().root_dir.formal_ino, "/");
   std::set<BlockNo> seen{root};
   std::deque<Directory> to_read{{root, "/"}};
   while (!wanted.empty() && !to_read.empty()) {
@@ -38,7 +43,7 @@ Task<Result<std::map<BlockNo, std::string>>> find_paths(const VolumeReader& volu
     CO_TRY(const std::vector<OfflineDirent> entries, co_await entries_of(volume, directory.inode));
     for (const OfflineDirent& entry : entries) {
       if (entry.name == "." || entry.name == "..") continue;
-      if (wanted.erase(entry.inode) != 0) found[entry.inode] = directory.path + entry.name;
+      if (wanted.erase(entry.inode) != 0) add(entry.inode, entry.formal_ino, directory.path + entry.name);
       if (entry.type == DT_DIR && seen.insert(entry.inode).second)
         to_read.push_back({entry.inode, directory.path + entry.name + '/'});
     }

@@ -13,7 +13,9 @@ namespace corral {
 
 /// A path from the volume's root for each of the inodes that has one on the disk, by their numbers: directories are
 /// read one after another, nearest to the root first, until all were found. What the nodes have not written yet is not
-/// there, and damaged directories are passed over. Errors: the device's.
-Task<Result<std::map<BlockNo, std::string>>> find_paths(const VolumeReader& volume, std::set<BlockNo> wanted);
+/// there, and damaged directories are passed over. Errors: the device's. `formal_numbers` gets those of the
+/// inodes that were found.
+Task<Result<std::map<BlockNo, std::string>>> find_paths(const VolumeReader& volume, std::set<BlockNo> wanted,
+                                                        std::map<BlockNo, std::uint64_t>* formal_numbers = nullptr);
 
 }  // namespace corral
