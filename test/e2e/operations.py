@@ -8,6 +8,7 @@ import hashlib
 import mmap
 import os
 import random
+import signal
 import socket
 import stat
 import struct
@@ -15,7 +16,7 @@ import subprocess
 import threading
 
 import support
-from support import BLOCK_SIZE, MountedTest, run, system_call
+from support import BLOCK_SIZE, MountedTest, run, system_call, wait_until
 
 AT_FDCWD, AT_SYMLINK_FOLLOW = -100, 0x400
 RENAME_NOREPLACE, RENAME_EXCHANGE, RENAME_WHITEOUT = 1, 2, 4
@@ -334,20 +335,35 @@ class Contents(MountedTest):
         self.assertEqual(self.read("file"), data)
         os.close(fd)
 
+    def crash(self):
+        """Kills the server and mounts again. No periodic commit can then do the work of a sync."""
+        os.kill(self.volume.server(), signal.SIGKILL)
+        wait_until(lambda: self.volume.server() is None, "the server has exited")
+        self.volume.umount()
+        self.volume.mount("-o", "commit=600")
+
     def test_synchronous(self):
-        for flag in (os.O_SYNC, os.O_DSYNC):
-            fd = os.open(self.path("file"), os.O_RDWR | os.O_CREAT | flag)
-            os.write(fd, b"stable")
-            os.close(fd)
-        fd = os.open(self.path("file"), os.O_RDWR)
-        os.pwrite(fd, b"more", 10_000)
-        os.fsync(fd)
-        os.fdatasync(fd)
-        system_call("syncfs", fd)
-        os.close(fd)
+        self.remount("-o", "commit=600")
+        ways = {"O_SYNC": (os.O_SYNC, None), "O_DSYNC": (os.O_DSYNC, None), "fsync": (0, os.fsync),
+                "fdatasync": (0, os.fdatasync), "syncfs": (0, lambda fd: system_call("syncfs", fd))}
+        for name, (flag, sync) in ways.items():
+            with self.subTest(name):
+                fd = os.open(self.path(name), os.O_RDWR | os.O_CREAT | flag)
+                os.write(fd, b"stable")
+                os.pwrite(fd, b"more", 10_000)
+                if sync:
+                    sync(fd)
+                os.close(fd)
+                if name == "syncfs" and support.kernel_version() < (6, 18):
+                    self.skipTest("before Linux 6.18, syncfs(2) does not reach a FUSE server")
+                self.crash()
+                self.assertEqual(self.read(name), b"stable".ljust(10_000, b"\0") + b"more")
+        os.mkdir(self.path("new"))
         directory = os.open(self.root, os.O_RDONLY)
         os.fsync(directory)
         os.close(directory)
+        self.crash()
+        self.assertTrue(os.path.isdir(self.path("new")))
 
     def test_maps(self):
         size = 10 * 4096 + 100

@@ -36,6 +36,10 @@ def system_call(name, *arguments):
     return result
 
 
+def kernel_version():
+    return tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
+
+
 def tool(name):
     """The path of one of the programs."""
     return os.path.join(TOOLS, name)
@@ -217,12 +221,21 @@ class MountedTest(unittest.TestCase):
         self.assertEqual(errno.errorcode[caught.exception.errno], errno.errorcode[code])
 
 
+class PartLoader(unittest.TestLoader):
+    """With CORRAL_E2E_PART=2/3 it loads every third test of a script, beginning with the second."""
+
+    def loadTestsFromModule(self, module, **how):
+        part, parts = map(int, os.environ.get("CORRAL_E2E_PART", "1/1").split("/"))
+        tests = [test for of_class in super().loadTestsFromModule(module, **how) for test in of_class]
+        return self.suiteClass(tests[part - 1::parts])
+
+
 def main():
     reason = why_not_here()
     if reason is not None:
         print(f"SKIPPED: {reason}")
         sys.exit(SKIPPED)
-    result = unittest.main(verbosity=2, buffer=False, exit=False).result
+    result = unittest.main(testLoader=PartLoader(), verbosity=2, buffer=False, exit=False).result
     for test, reason in result.skipped:
         print(f"SKIPPED: {test.id().removeprefix('__main__.')}: {reason}")
     if not result.wasSuccessful():

@@ -95,8 +95,8 @@ export async function lostNode({ page, view }) {
   const writer = start(["sh", "-c", write, join(one.root, "file")]);
   await view
     .getByRole("region", { name: "Writing" })
-    .getByText(/^[1-9][\d.]* MiB\/s$/)
-    .first()
+    // The current rate follows the title. The axis has a label in MiB/s even if nothing is written.
+    .getByText(/^Writing\s*[1-9][\d.]* MiB\/s$/)
     .waitFor();
   await openVolume(view, one.root);
   await tab(view, "Activity");

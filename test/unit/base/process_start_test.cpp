@@ -7,6 +7,7 @@
 
 #include "base/first_line.h"
 #include "test/support/catch.h"
+#include "test/support/skip.h"
 
 using namespace corral;
 
@@ -30,7 +31,7 @@ TEST_CASE("a program does not inherit the OOM score adjustment of the mount, whi
   const std::string before = first_line(kOwn);
   std::ofstream(kOwn) << 0;
   if (first_line(kOwn) != "0") {
-    WARN("this process may not have an OOM score adjustment of 0");
+    test::skip("this process may not have an OOM score adjustment of 0");
     return;
   }
   std::ofstream(kOwn) << 700;
