@@ -69,7 +69,7 @@ class Trim(OperatorTest):
         kept = read(two.path("kept"))
         before = self.image_blocks()
         os.unlink(one.path("large"))
-        os.sync()
+        run("sync", "-f", one.root)
         # What one node has freed another one can trim, while a third one writes.
         stop = threading.Event()
         failures = []
@@ -146,7 +146,7 @@ class Trim(OperatorTest):
             write(one.path(f"file-{number}"), b"x" * 20_000)
         for number in range(0, 200, 2):
             os.unlink(one.path(f"file-{number}"))
-        os.sync()
+        run("sync", "-f", one.root)
         commands = [subprocess.Popen([tool("corral"), "trim", "--json", one.root], stdout=subprocess.PIPE,
                                      stderr=subprocess.STDOUT, text=True) for _ in range(4)]
         one.umount()

@@ -2,6 +2,7 @@
 
 import errno
 import os
+import subprocess
 
 from harness import create, make
 
@@ -60,7 +61,7 @@ def check(t, root):
         t.expect("ok", os.fsync, fd)
         os.close(fd)
     os.truncate(holders[0], os.stat(holders[0]).st_size // 2)
-    os.sync()
+    subprocess.run(["sync", "--file-system", root], check=True)
     free = os.statvfs(root).f_bfree
     fd = os.open(holders[0], os.O_WRONLY)
     t.expect("ENOSPC", os.posix_fallocate, fd, 0, 1 << 36)
