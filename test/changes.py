@@ -18,6 +18,14 @@ def git(*arguments: str) -> str:
     return done.stdout
 
 
+def is_python(path: str) -> bool:
+    if not (TREE / path).is_file():
+        return False
+    with open(TREE / path, "rb") as file:
+        first = file.readline(100)
+    return path.endswith(".py") or (first.startswith(b"#!") and b"python" in first)
+
+
 def untracked_files() -> list[str]:
     return git("ls-files", "--others", "--exclude-standard").splitlines()
 
