@@ -1,0 +1,160 @@
+#!/usr/bin/env python3
+"""A cluster moves from an earlier release to this build, and back, one node at a time.
+
+CORRAL_RELEASE_TOOLS names the directory of that release's programs. `test/run upgrades` builds each release and sets
+it."""
+
+import contextlib
+import mmap
+import os
+import unittest
+
+import support
+from cluster import ClusterTest, LunTest, Node, read, status, write
+from handover import counting, upgrade
+from lock_stories import User
+from support import run, tool, wait_until
+
+RELEASE = os.environ.get("CORRAL_RELEASE_TOOLS", "")
+
+
+def released(name: str) -> str:
+    return os.path.join(RELEASE, name)
+
+
+OLD, NEW = released("mount.corral"), tool("mount.corral")
+
+
+@unittest.skipUnless(RELEASE, "CORRAL_RELEASE_TOOLS is not set")
+class OnFile(ClusterTest):
+    def prepare(self) -> None:
+        """The volume comes from the earlier release, too."""
+        run(released("mkfs.corral"), "-q", "-O", "-t", "test:cluster", "-j", "3", "-J", "8", self.image)
+        super().prepare()
+
+    def mount(self, node: Node, program: str) -> Node:
+        node.command = [program if word in (OLD, NEW) else word for word in node.command]
+        node.start()
+        wait_until(node.ready, f"{node.name} mounts with {program}", 90)
+        self.check_program(node, program)
+        return node
+
+    def mount_old_cluster(self) -> list[Node]:
+        return [self.mount(self.new_node(), OLD) for _ in range(self.nodes_count)]
+
+    def check_program(self, node: Node, program: str) -> None:
+        assert node.process is not None
+        self.assertTrue(os.path.samefile(f"/proc/{node.process.pid}/exe", program), f"{node.name} runs {program}")
+
+    def lock_user(self, node: Node) -> User:
+        user = User(self, node.path("lock"))
+        user.answer()
+        return user
+
+    def check_coherence(self) -> None:
+        for writer in self.nodes:
+            contents = os.urandom(100_000)
+            write(writer.path("shared"), contents)
+            for reader in self.nodes:
+                self.assertTrue(read(reader.path("shared")) == contents, f"{reader.name} reads from {writer.name}")
+
+    def check_no_recovery(self) -> None:
+        for node in self.nodes:
+            self.assertNotIn("recovered node", node.said())
+
+    def finish(self) -> None:
+        self.umount_all()
+        for fsck in (tool("fsck.corral"), released("fsck.corral")):
+            run(fsck, "-n", self.image)
+
+    def test_rolling_upgrade_and_back(self) -> None:
+        nodes = self.mount_old_cluster()
+        write(nodes[0].path("lock"), b"")
+        for turn, program in enumerate((NEW, OLD)):
+            for node in nodes:
+                others = [other for other in nodes if other is not node]
+                holder = self.lock_user(others[0])
+                self.assertEqual(holder.ask("flock exclusive"), "ok")
+                with counting([other.path(f"log-{turn}-{node.name}") for other in others]):
+                    node.umount()
+                    self.mount(node, program)
+                rival = self.lock_user(node)
+                self.assertEqual(rival.ask("flock shared now"), "EAGAIN")
+                holder.end()
+                self.assertEqual(rival.ask("flock shared"), "ok")
+                rival.end()
+                self.check_coherence()
+        self.check_no_recovery()
+        self.finish()
+
+    def test_each_release_recovers_the_other(self) -> None:
+        old, new = self.mount(self.new_node(), OLD), self.mount(self.new_node(), NEW)
+        for victim, program, survivor in ((new, NEW, old), (old, OLD, new)):
+            write(victim.path(victim.name), b"synced", sync=True)
+            victim.kill()
+            self.wait_for_recovery(survivor)
+            self.assertEqual(read(survivor.path(victim.name)), b"synced")
+            self.mount(victim, program)
+        self.check_coherence()
+        self.finish()
+
+    def test_upgrade_without_unmounting(self) -> None:
+        self.mount_old_cluster()
+        if " 0.1.0" in run(OLD, "--version").stdout.splitlines()[0]:
+            self.check_refusal()
+        else:
+            self.check_handovers()
+        self.check_no_recovery()
+        self.finish()
+
+    def check_refusal(self) -> None:
+        """Release 0.1.0 has no handover, and its mount continues."""
+        done = run(tool("corral"), "upgrade", "--program", NEW, self.nodes[0].root, check=False)
+        self.assertEqual(done.returncode, 8, done.stderr)
+        self.check_program(self.nodes[0], OLD)
+        self.check_coherence()
+
+    def incarnations(self) -> list[int]:
+        return [node["incarnation"] for node in status(self.nodes[0].root)[1]["cluster"]["nodes"]]
+
+    def check_handovers(self) -> None:
+        one, two, three = self.nodes
+        for name, contents in (("file", bytes(8192)), ("unlinked", b"still here"), ("lock", b"")):
+            write(one.path(name), contents)
+        holder, waiter, rival = (self.lock_user(node) for node in self.nodes)
+        self.assertEqual((holder.ask("set process write 0 10"), holder.ask("flock exclusive")), ("ok", "ok"))
+        waiter.begin("wait process write 0 5")
+        self.assertTrue(waiter.waits())
+        incarnations = self.incarnations()
+        with contextlib.ExitStack() as files:
+            file = files.enter_context(open(one.path("file"), "r+b", buffering=0))
+            mapped = files.enter_context(mmap.mmap(file.fileno(), 8192))
+            unlinked = files.enter_context(open(one.path("unlinked"), "rb", buffering=0))
+            os.unlink(two.path("unlinked"))
+            files.enter_context(counting([node.path("log") for node in self.nodes]))
+            for program in (NEW, OLD):
+                for node in self.nodes:
+                    stored, written = os.urandom(8), os.urandom(8)
+                    mapped[:8] = stored
+                    upgrade(node.root, "--program", program)
+                    self.check_program(node, program)
+                    os.pwrite(file.fileno(), written, 8)
+                    self.assertEqual(read(three.path("file"))[:16], stored + written)
+                    self.assertEqual(os.pread(unlinked.fileno(), 20, 0), b"still here")
+                    self.assertEqual(rival.ask("flock shared now"), "EAGAIN")
+                    self.assertEqual(rival.ask("set process read 9 1"), "EAGAIN")
+                    self.assertTrue(waiter.waits())
+                    self.check_coherence()
+        self.assertEqual(self.incarnations(), incarnations)
+        holder.end()
+        self.assertEqual((waiter.answer(), rival.ask("flock shared")), ("ok", "ok"))
+        waiter.end()
+        rival.end()
+
+
+class OnLun(OnFile, LunTest):
+    pass
+
+
+if __name__ == "__main__":
+    support.main()
