@@ -1,3 +1,7 @@
+# ASan and UBSan take three times as long to compile with optimization. It pays only in these small libraries, in which
+# the simulations spend most of their time.
+set(CORRAL_HOT_MODULES base ondisk simulated)
+
 # corral_module(NAME [SOURCES source...] USES module... LINKS library...): the static library corral_NAME. Its sources
 # are by default those of the directory NAME and its subdirectories.
 function(corral_module name)
@@ -10,7 +14,12 @@ function(corral_module name)
   corral_unity(${name} sources)
   add_library(corral_${name} STATIC ${sources})
   target_link_libraries(corral_${name} PUBLIC corral_options ${ARG_LINKS})
-  target_precompile_headers(corral_${name} REUSE_FROM corral_precompiled_common)
+  if(CORRAL_SANITIZE MATCHES address AND name IN_LIST CORRAL_HOT_MODULES)
+    # The precompiled header is valid only without optimization.
+    target_compile_options(corral_${name} PRIVATE -O1)
+  else()
+    target_precompile_headers(corral_${name} REUSE_FROM corral_precompiled_common)
+  endif()
   foreach(used ${ARG_USES})
     if(TARGET corral_${used})
       target_link_libraries(corral_${name} PUBLIC corral_${used})
@@ -53,8 +62,8 @@ function(corral_test name folder)
 endfunction()
 
 # corral_add_test(NAME PROGRAM ARGUMENT...): a test for ctest. PROGRAM is a target or a path.
-# Exit status 77 means that it could not run (test/support/skip.h). Each test has a mount namespace of its own: a
-# namespace that one test creates would otherwise copy the mounts of the tests beside it, and keep them alive.
+# Exit status 77 means that it could not run (test/support/skip.h). It runs through test/support/isolated, whose
+# options may precede a PROGRAM that is a path.
 function(corral_add_test name program)
   if(TARGET ${program})
     set(program $<TARGET_FILE:${program}>)

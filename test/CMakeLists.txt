@@ -171,7 +171,12 @@ foreach(block_size ${round_trip_block_sizes})
     LABELS interop TIMEOUT 1800)
 endforeach()
 
-# What test/run builds without sanitizers: the programs, and the tests that use them or many seeds.
-add_custom_target(release_suites DEPENDS mkfs.corral fsck.corral mount.corral corral corral-csi
-  test_programs test_interop test_iscsi test_front kernel_reservations test_cluster test_sim test_dlm_sim
-  test_simulation test_kernel_model corral-sim mount-history mixed-writers failing-calls differential)
+# What the suite asan runs. It needs no benchmark and no helper of the tests with real mounts.
+get_directory_property(sanitized_tests BUILDSYSTEM_TARGETS)
+list(FILTER sanitized_tests INCLUDE REGEX "^test_")
+list(REMOVE_ITEM sanitized_tests test_front test_interop test_iscsi)
+add_custom_target(sanitized_tests DEPENDS ${sanitized_tests})
+# What the tests with real mounts need. test/run builds the rest while they run.
+add_custom_target(programs DEPENDS mkfs.corral fsck.corral mount.corral corral)
+add_custom_target(e2e_programs DEPENDS programs corral-csi test_iscsi test_front kernel_reservations mount-history
+  mixed-writers failing-calls differential)

@@ -1,0 +1,211 @@
+# shellcheck shell=bash
+# The suites of test/run. Each is a function suite_NAME, and is named in one of these lists. Cheap suites come first.
+
+# These two groups have names on the command line.
+lint=(format perl docs python)
+default=(e2e unit release interop)
+# What .ci/run adds to them.
+thorough=(page model tidy-changed asan)
+# Only the release check runs these.
+heavy=(upgrades tsan package cockpit story load systemd guests fileservers kubernetes kernel coherence multipath fuzz
+  tidy planted)
+endurance=(killloop images handover)
+# These run parts of other suites.
+selections=(changed smoke)
+
+# A suite that cannot run at all exits with this status. Like a single test that cannot run, it prints "SKIPPED: why".
+readonly SKIPPED=77
+readonly NOT_SIMULATED='e2e|interop|kernel|multipath|story|killloop'
+jobs=$(nproc)
+last_release=$(awk 'END {print $1}' test/releases)
+
+# Once per run: a suite in the background may be reading the files that CMake writes.
+configure() {  # PRESET
+  [ -e "$work/configured-$1" ] || { cmake --preset "$1" >/dev/null && touch "$work/configured-$1"; }
+}
+
+# Shows compiler errors at once, and every tenth step.
+build() {  # PRESET [TARGET...]
+  configure "$1" || return
+  ninja -C "build/$1" -j "$jobs" "${@:2}" | sed -uE '/^\[([0-9]*[1-9]|0)\/|^ninja: (Entering|no work)/d'
+}
+build_release() { build release e2e_programs; }
+
+run_ctest() {  # DIRECTORY-BELOW-BUILD ARGUMENT...
+  local junit=$work/junit-$BASHPID.xml status=0
+  # ctest shows nothing of a test that passes, but the JUnit file has all of its output.
+  ctest --test-dir "build/$1" --output-on-failure --no-tests=error -j "$jobs" --output-junit "$junit" \
+    --test-output-size-passed 10000000 "${@:2}" | sed -uE '/^ +Start +[0-9]+: /d' || status=1
+  test/skipped_tests.py "$junit" || status=$((status ? status : $?))
+  return $status
+}
+
+with_programs() {  # COMMAND...
+  CORRAL_TOOLS=$PWD/build/release/tools CORRAL_BUILD=$PWD/build/release "$@"
+}
+
+check_format() { xargs -r -P "$jobs" -n 100 clang-format-19 --dry-run --Werror; }
+suite_format() { git ls-files '*.cpp' '*.h' | check_format; }
+# The tests that are closest to the changed files.
+suite_changed() {
+  local scripts targets tests
+  configure release && test/select_changed.py "$work" || return
+  mapfile -t scripts <"$work/python"
+  mapfile -t targets <"$work/targets"
+  tests=$(paste -sd '|' "$work/tests")
+  check_format <"$work/sources" && suite_docs || return
+  [ ${#scripts[@]} -eq 0 ] || test/lint-python "${scripts[@]}" || return
+  [ ${#targets[@]} -eq 0 ] || build release "${targets[@]}" || return
+  [ -z "$tests" ] || run_ctest release -j "$((2 * jobs))" -R "^($tests)\$"
+}
+# The unit tests, the tools, a few simulated clusters and one real mount.
+suite_smoke() {
+  build release && run_ctest release -LE "sim|golden|$NOT_SIMULATED" &&
+    run_ctest release -R '^(fresh_seeds|e2e_operations)$'
+}
+suite_unit() { build release && run_ctest release -LE "sim|programs|$NOT_SIMULATED"; }
+# The simulations, and the programs' command lines.
+suite_release() { build release && run_ctest release -L 'sim|programs'; }
+# The tests of unit and release under AddressSanitizer and UndefinedBehaviorSanitizer, with fewer seeds.
+suite_asan() { build asan sanitized_tests && run_ctest asan -LE "$NOT_SIMULATED"; }
+# ThreadSanitizer on the code that has threads.
+suite_tsan() {
+  build_release && build tsan test_base test_disk test_control mount.corral corral-csi &&
+    run_ctest tsan -R '^test_(base|disk|disk_threads|control)$' && test/tsan-mounts build/tsan build/release
+}
+# The kernel's GFS2 and gfs2-utils as judges.
+suite_interop() { build release programs test_interop && run_ctest release -L interop; }
+# Real mounts, which mostly wait: for failures to be detected, for nodes to rejoin. test/run builds their programs.
+# This ctest starts one directory lower, so that it does not share its log files with the ctest that runs beside it.
+suite_e2e() { run_ctest release/test -j "$((4 * jobs))" -L e2e; }
+# Clusters that mix this build with each earlier release.
+suite_upgrades() {
+  local commit tools status=0
+  build release programs || return
+  for commit in $(cut -d ' ' -f 1 test/releases); do
+    echo "release $commit"
+    tools=$(test/build-release "$commit") && CORRAL_RELEASE_TOOLS=$tools \
+      with_programs test/support/isolated --own-network --in-memory test/e2e/release_upgrade.py || status=1
+  done
+  # This release keeps services in files, and knows no directory quotas.
+  tools=$(test/build-release a9f3277) &&
+    CORRAL_OLDER_TOOLS=$tools run_ctest release -R '^e2e_(service_upgrade|directory_quotas)$' || status=1
+  return $status
+}
+# The differential tester under Linux 5.10, 6.1 and 6.12, for CORRAL_COHERENCE_SECONDS each.
+suite_coherence() {
+  build release programs differential || return
+  local kernel status=0
+  for kernel in bullseye bookworm bookworm-backports; do
+    with_programs test/kernel/coherence.py "${CORRAL_COHERENCE_SECONDS:-120}" "$kernel"
+    case $? in
+      0) ;;
+      "$SKIPPED") status=$((status ? status : SKIPPED)) ;;
+      *) status=1 ;;
+    esac
+  done
+  return $status
+}
+# Five nodes on one LUN: what the documentation promises, one loss after the other.
+suite_story() { build_release && run_ctest release -j 1 -L story; }
+# Five nodes on one LUN, of which something fails every few seconds, for CORRAL_KILL_SECONDS.
+suite_killloop() { build_release && run_ctest release -j 1 -V -L killloop; }
+# The kernel's own disks, in a guest.
+suite_kernel() { build_release && run_ctest release -j 1 -L kernel; }
+# Paths that fail and logical volumes that move, in guests.
+suite_multipath() { tools/install-dependencies --multipath && build_release && run_ctest release -j 1 -L multipath; }
+# What users install, in systems that hold nothing of this machine's.
+suite_package() { tools/make-packages && tools/make-pve-package build/proxmox-package && test/package/roots.py build/package/packages; }
+# Units, PostgreSQL and Pacemaker, on hosts with a systemd of their own.
+suite_systemd() {
+  tools/install-dependencies --systemd && build release mkfs.corral mount.corral corral || return
+  local script
+  for script in boot units pacemaker; do
+    with_programs python3 test/e2e/own_mounts.py "test/systemd/$script.py" || return
+  done
+  build release corral-csi fsck.corral && CORRAL_TOOLS=$PWD/build/release/tools PYTHONPATH=test/e2e:test/systemd \
+    /usr/bin/python3 test/e2e/own_mounts.py /usr/bin/python3 test/kubernetes/under_systemd.py
+}
+# A guest of libvirt on two hosts.
+suite_guests() {
+  tools/install-dependencies --guests && build release mkfs.corral mount.corral corral || return
+  with_programs python3 test/e2e/own_mounts.py test/guests/guests.py
+}
+# Samba and NFS-Ganesha on three hosts, as the manual sets them up, with real clients.
+suite_fileservers() {
+  tools/install-dependencies --systemd && build release mkfs.corral mount.corral corral || return
+  local script
+  for script in smb nfs; do
+    with_programs python3 test/e2e/own_mounts.py "test/fileservers/$script.py" || return
+  done
+}
+# The CSI driver in a real Kubernetes of three nodes, installed from the shipped manifests and image.
+suite_kubernetes() {
+  tools/install-dependencies --kubernetes && test/kubernetes/programs && tools/make-image || return
+  CORRAL_TOOLS=$PWD/build/image/tools test/kubernetes/run build/image/corral-csi.tar
+}
+# Programs that people run on filesystems.
+suite_load() {
+  build_release && test/load/run build/release/tools &&
+    with_programs test/load/nodes.py &&
+    with_programs test/load/beside_reader.py
+}
+# qcow2 images on three nodes, of which one is killed, for CORRAL_IMAGES_SECONDS.
+suite_images() {
+  build release programs &&
+    with_programs python3 test/e2e/own_mounts.py test/load/images.py
+}
+# CORRAL_HANDOVERS upgrades and as many kills of one node, under a database, a guest and the differential tester.
+suite_handover() {
+  build_release && with_programs python3 test/e2e/own_mounts.py test/load/handovers.py
+}
+suite_fuzz() { build fuzz && test/fuzz/run "${CORRAL_FUZZ_SECONDS:-5}"; }
+suite_tidy() { build release corral_precompiled_{common,cli,tests} && test/tidy; }
+# The last release has passed clang-tidy, so only later lines are new.
+suite_tidy-changed() {
+  build release corral_precompiled_{common,cli,tests} && CORRAL_SINCE=${CORRAL_SINCE:-$last_release} test/tidy changed
+}
+suite_python() { test/lint-python; }
+suite_perl() { perlcritic --quiet --profile proxmox/perlcriticrc proxmox test/proxmox; }
+# Membership as spin tries it out: every order of steps. CORRAL_MODEL=all: for longer.
+suite_model() { docs/model/run; }
+# Bugs on purpose, each of which the simulator must find.
+suite_planted() {
+  cmake --preset release -B build/planted -DCORRAL_PLANT_BUGS=ON >/dev/null || return 1
+  cmake --build build/planted -j "$jobs" --target corral-sim | tail -n 20 || return 1
+  build/planted/test/corral-sim --planted --seeds 1..60 --jobs "$jobs"
+}
+suite_docs() {
+  local page metric bad=0
+  for page in docs/man/*.[1-8]; do mandoc -T lint -W warning "$page" || bad=1; done
+  for metric in $(jq -r '.. | .expr? // empty' docs/grafana-dashboard.json | grep -o 'corral_[a-z_]*' | sort -u); do
+    grep -qE "\"${metric%%_@(total|bucket|count|info)}\"" mount/mount_metrics.cpp ||
+      { echo "docs/grafana-dashboard.json: there is no $metric"; bad=1; }
+  done
+  test/documented_messages.py || bad=1
+  test/documented_links.py || bad=1
+  test/planted/plant "$work/planted" >/dev/null || bad=1
+  return $bad
+}
+
+# The page's libraries. Where they cannot be had that is no fault of Corral's, unless its own lists of them disagree: the
+# summary tells of it.
+install_page_libraries() {
+  local said status=0
+  said=$(cd cockpit && timeout 300 npm ci 2>&1) || status=$?
+  [ "$status" -ne 0 ] || return 0
+  echo "$said"
+  if grep -q 'code EUSAGE' <<<"$said"; then return 1; fi
+  echo "SKIPPED: npm cannot install what cockpit/package-lock.json names"
+  return "$SKIPPED"
+}
+# The page for Cockpit: types, its logic on made-up answers, and whether it can be built.
+suite_page() {
+  tools/install-dependencies --page && install_page_libraries || return
+  (cd cockpit && npm run --silent check && npm test --silent && npm run --silent build)
+}
+# The page in a browser, before three nodes.
+suite_cockpit() {
+  tools/install-dependencies --browser && suite_page && build release programs || return
+  cockpit/test/browser/run build/release/tools
+}
