@@ -139,11 +139,6 @@ Front::Front(EventLoop& loop, const std::shared_ptr<const FuseDevice>& device, F
 }
 
 Front::Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::unique_ptr<KernelControl> control,
-             Filesystem& filesystem, FrontSettings settings, Logger log)
-    : Front(executor, std::move(kernel), std::move(control), &filesystem, VolumeFacts::of(filesystem), settings,
-            std::move(log)) {}
-
-Front::Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::unique_ptr<KernelControl> control,
              Filesystem* filesystem, const VolumeFacts& volume, FrontSettings settings, Logger log)
     : control_(std::move(control)),
       context_(executor, std::move(kernel), *control_, filesystem, volume, settings, std::move(log)),

@@ -71,7 +71,7 @@ class Front {
         const VolumeFacts& volume, FrontSettings settings, Logger log);
   /// For a modelled kernel.
   Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::unique_ptr<KernelControl> control,
-        Filesystem& filesystem, FrontSettings settings, Logger log);
+        Filesystem* filesystem, const VolumeFacts& volume, FrontSettings settings, Logger log);
   ~Front();
 
   /// `locks` grants file locks from now on. Call this before start() and again before each attach(). It is not called
@@ -158,9 +158,6 @@ class Front {
   std::string statistics() const;
 
  private:
-  Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::unique_ptr<KernelControl> control,
-        Filesystem* filesystem, const VolumeFacts& volume, FrontSettings settings, Logger log);
-
   struct Handler {
     Task<void> (*run)(Front& front, Request request) = nullptr;
     std::size_t fixed_bytes = 0;  ///< of the structure that the arguments begin with

@@ -55,7 +55,7 @@ set_tests_properties(test_sim test_sim_crash test_sim_cuts PROPERTIES LABELS sim
 
 # Whole clusters as a program; see docs/TESTING.md.
 file(GLOB simulation_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/sim/cluster/*.cpp
-  ${CMAKE_CURRENT_SOURCE_DIR}/sim/kernel/*.cpp)
+  ${CMAKE_CURRENT_SOURCE_DIR}/sim/kernel/*.cpp ${CMAKE_CURRENT_SOURCE_DIR}/sim/rejoin/*.cpp)
 list(FILTER simulation_sources EXCLUDE REGEX "(corral_sim|_test)\\.cpp$")
 file(GLOB planted_bugs CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/planted/*.patch)
 list(LENGTH planted_bugs planted_bugs)

@@ -9,7 +9,7 @@ thorough=(page model tidy-changed asan)
 # Only the release check runs these.
 heavy=(upgrades tsan package cockpit story load systemd guests fileservers kubernetes kernel coherence multipath fuzz
   tidy planted)
-endurance=(killloop images handover)
+endurance=(killloop images handover databases)
 # These run parts of other suites.
 selections=(changed smoke)
 
@@ -158,6 +158,11 @@ suite_images() {
 # CORRAL_HANDOVERS upgrades and as many kills of one node, under a database, a guest and the differential tester.
 suite_handover() {
   build_release && with_programs python3 test/e2e/own_mounts.py test/load/handovers.py
+}
+# Three databases on a node that is fenced CORRAL_LOSSES times, and crashes as often.
+suite_databases() {
+  tools/install-dependencies --databases && build release programs &&
+    with_programs test/support/isolated --own-network --in-memory test/load/databases.py
 }
 suite_fuzz() { build fuzz && test/fuzz/run "${CORRAL_FUZZ_SECONDS:-5}"; }
 suite_tidy() { build release corral_precompiled_{common,cli,tests} && test/tidy; }

@@ -12,6 +12,7 @@
 #include "test/sim/cluster/path_simulation.h"
 #include "test/sim/cluster/user.h"
 #include "test/sim/kernel/kernel_simulation.h"
+#include "test/sim/rejoin/rejoin_simulation.h"
 #include "test/support/format_image.h"
 
 namespace corral::sim {
@@ -76,6 +77,11 @@ SimulatedNetworkOptions network_options(const Swarm& swarm) {
 
 Result<SimulationReport> simulate(const SimulationOptions& options) {
   if (options.scenario == "paths") return SimulationReport{.wrong = simulate_paths(options.seed).wrong};
+  if (options.scenario == "rejoin") {
+    constexpr std::uint32_t kJournals = 3;
+    TRY(DiskImage plain, volume_with(kJournals, kDiskMebibytes));
+    return simulate_rejoins(options, kJournals, std::move(plain));
+  }
   Random random(options.seed);
   const bool has_kernels = std::ranges::count(kKernelScenarios, options.scenario) != 0;
   TRY(Swarm swarm, draw_swarm(has_kernels ? "calm" : options.scenario, random));

@@ -135,7 +135,7 @@ void draw_more(Swarm& swarm, Random random) {
 }  // namespace
 
 std::string scenario_names() {
-  return fmt::format("{}, paths, {}", fmt::join(kScenarios, ", "), fmt::join(kKernelScenarios, ", "));
+  return fmt::format("{}, paths, rejoin, {}", fmt::join(kScenarios, ", "), fmt::join(kKernelScenarios, ", "));
 }
 
 Result<Swarm> draw_swarm(std::string_view scenario, Random& random) {

@@ -156,9 +156,9 @@ Task<Result<>> KernelSimulation::mount(std::uint32_t number) {
   }
   FrontSettings settings;
   settings.strict = random_.chance(1, 10);
-  host.front = std::make_unique<Front>(executor_, host.kernel->connection.end(),
-                                       std::make_unique<ModelControl>(*host.kernel, draw_pace(false)),
-                                       *host.node->filesystem, settings, Logger(host.node->log));
+  host.front = std::make_unique<Front>(
+      executor_, host.kernel->connection.end(), std::make_unique<ModelControl>(*host.kernel, draw_pace(false)),
+      host.node->filesystem.get(), VolumeFacts::of(*host.node->filesystem), settings, Logger(host.node->log));
   host.front->set_file_locks(host.node->node->file_locks());
   CO_TRY_VOID(host.front->start());
   Thread thread(host.kernel->threads, {});

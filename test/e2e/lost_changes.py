@@ -1,0 +1,276 @@
+#!/usr/bin/env python3
+"""What applications see that outlive a fence or a crash of their node: fsync, identities, locks and mounts."""
+
+import contextlib
+import ctypes
+import errno
+import json
+import mmap
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from typing import Any
+
+import support
+from cluster import RECOVERY_SECONDS, LunTest, Node, read, status, write
+from handover import process_of, upgrade
+from support import run, tool, wait_until
+
+OLD, NEW = b"o" * 65536, b"n" * 65536
+REJOINED = "rejoined the cluster"
+
+
+def error_of(call, *arguments) -> int:
+    try:
+        call(*arguments)
+    except OSError as error:
+        return error.errno
+    return 0
+
+
+def fsync_error(path: str, flags: int = os.O_RDONLY) -> int:
+    descriptor = os.open(path, flags)
+    try:
+        return error_of(os.fsync, descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def overwrite(path: str, contents: bytes, sync=None) -> None:
+    with open(path, "r+b", buffering=0) as file:
+        file.write(contents)
+        if sync:
+            sync(file.fileno())
+
+
+def requests(node: Node, name: str) -> int:
+    return int(json.loads(os.getxattr(node.root, "corral.statistics"))["requests"].get(name, 0))
+
+
+def lost(node: Node) -> dict[str, bool]:
+    """Whether each listed path exists."""
+    listed = json.loads(run(tool("corral"), "lost", "--json", node.root).stdout)["list"]
+    return {file["path"]: file["exists"] for file in listed}
+
+
+class LossTest(LunTest):
+    """`victim` commits only when it must."""
+
+    nodes_count = 2
+    spare_journals = 1
+    crashes = False
+    options: Any = ()
+
+    def start(self, *options: str) -> tuple[Node, Node]:
+        self.other = self.new_node()
+        self.options = ("commit=600", *(["oncrash=restart"] if self.crashes else []), *options)
+        self.victim = self.new_node()
+        for node in self.nodes:
+            node.start()
+            wait_until(node.ready, f"{node.name} mounts", 90)
+        self.files = self.enterContext(contextlib.ExitStack())
+        return self.victim, self.other
+
+    def finish(self) -> None:
+        self.files.close()
+        self.umount_all()
+
+    def open(self, path: str, flags: int = os.O_RDONLY) -> int:
+        descriptor = os.open(path, flags)
+        self.files.callback(error_of, os.close, descriptor)
+        return descriptor
+
+    def application(self, code: str) -> subprocess.Popen:
+        """Runs the code in the victim's root, and keeps running."""
+        script = f"import fcntl, os, sys\nos.chdir(sys.argv[1])\n{code}\nprint(flush=True)\nsys.stdin.read()"
+        process = subprocess.Popen([sys.executable, "-c", script, self.victim.root], stdin=subprocess.PIPE,
+                                   stdout=subprocess.PIPE)
+        self.files.enter_context(process)
+        assert process.stdout and process.stdout.readline()
+        return process
+
+    @contextlib.contextmanager
+    def rejoining(self) -> Iterator[None]:
+        before = self.victim.said().count(REJOINED)
+        yield
+        wait_until(lambda: self.victim.said().count(REJOINED) > before, "the rejoin", 90)
+
+    def strike(self, crashes: bool) -> None:
+        process = process_of(self.victim.root)
+        self.assertNotEqual(process, 0, self.victim.said()[-3000:])
+        before = self.other.said().count("recovered node")
+        os.kill(process, signal.SIGKILL if crashes else signal.SIGSTOP)
+        try:
+            wait_until(lambda: self.other.said().count("recovered node") > before, "recovery", RECOVERY_SECONDS)
+        finally:
+            if not crashes:
+                os.kill(process, signal.SIGCONT)
+
+    def lose(self) -> None:
+        with self.rejoining():
+            self.strike(self.crashes)
+
+
+class Fence(LossTest):
+    def test_fsync_reports_each_loss(self):
+        victim, other = self.start()
+        for name in ("from", "to", "quiet"):
+            os.mkdir(victim.path(name))
+        for name in ("data", "mode", "xattr", "mapped", "log", "synced", "read", "from/new", "to/file"):
+            write(victim.path(name), OLD, sync=True)
+        overwrite(victim.path("synced"), NEW, os.fdatasync)
+        read(victim.path("read"))
+        for name in ("data", "log"):
+            overwrite(victim.path(name), NEW)
+        os.chmod(victim.path("mode"), 0o600)
+        os.setxattr(victim.path("xattr"), "user.a", b"b")
+        os.rename(victim.path("from/new"), victim.path("to/file"))
+        write(victim.path("to/appended"), b"first")
+        self.files.enter_context(mmap.mmap(self.open(victim.path("mapped"), os.O_RDWR), 0))[:3] = b"new"
+        self.lose()
+
+        self.assertEqual(read(other.path("data")), OLD)
+        changed = ["mode", "xattr", "mapped", "from", "to", "from/new", "to/file"]
+        self.assertEqual(lost(victim), {"/to/appended": False, **{f"/{n}": True for n in ["data", "log", *changed]}})
+        self.assertIn("10 files may have lost changes", run(tool("corral"), "events", victim.root).stdout)
+        self.assertEqual(status(victim.root)[1]["mount"]["lost_changes"]["files"], 10)
+        # The record outlives the program and a further loss.
+        upgrade(victim.root)
+        self.lose()
+        for name in ("synced", "read", "quiet", "."):
+            self.assertEqual(fsync_error(victim.path(name)), 0, name)
+        self.assertEqual(fsync_error(other.path("data")), 0)
+        for name in changed:
+            self.assertEqual([fsync_error(victim.path(name)) for _ in range(2)], [errno.EIO, 0], name)
+        both = [self.open(victim.path("data")) for _ in range(2)]
+        self.assertEqual([error_of(os.fdatasync, file) for file in both * 2], [errno.EIO, errno.EIO, 0, 0])
+        log = self.open(victim.path("log"), os.O_WRONLY | os.O_APPEND | os.O_DSYNC)
+        self.assertEqual([error_of(os.write, log, b"x") for _ in range(2)], [errno.EIO, 0])
+        self.assertEqual(fsync_error(victim.path("to/appended"), os.O_WRONLY | os.O_CREAT | os.O_APPEND), errno.EIO)
+        syncfs = [ctypes.CDLL(None).syncfs(both[0]) for _ in range(2)]
+        self.assertEqual(syncfs, [-1, 0] if requests(victim, "SYNCFS") else [0, 0])
+        run(tool("corral"), "lost", "--clear", victim.root)
+        self.assertEqual(lost(victim), {})
+        self.finish()
+
+    def test_an_identity_is_never_reused(self):
+        victim, other = self.start()
+        os.mkdir(victim.path("d"))
+        fsync_error(victim.root)
+        write(victim.path("d/file"), b"mine")
+        os.mkdir(victim.path("d/directory"))
+        held = [self.open(victim.path("d", name)) for name in ("file", "directory")]
+        blocks = [os.fstat(file).st_ino for file in held]
+        self.lose()
+        write(other.path("d/secret"), b"secret")
+        os.mkdir(other.path("d/private"))
+        for _ in range(2):
+            self.assertIn(error_of(os.pread, held[0], 9, 0), (errno.EIO, errno.ESTALE))
+            self.assertIn(error_of(lambda: os.mkdir("x", dir_fd=held[1])), (errno.EIO, errno.ESTALE))
+            self.assertEqual([os.stat(victim.path("d", name)).st_ino for name in ("secret", "private")], blocks)
+        secret = self.open(victim.path("d/secret"))
+        upgrade(victim.root)
+        write(other.path("d/secret"), b"changed")
+        self.assertEqual(os.pread(secret, 9, 0), b"changed")
+        self.assertEqual(error_of(os.fstat, held[1]), errno.ESTALE)
+        self.assertEqual(os.listdir(victim.path("d/private")), [])
+        self.finish()
+
+    def test_the_holder_of_a_read_lock_is_killed(self):
+        victim, _ = self.start("lockholders=kill", "onloss=wait")
+        write(victim.path("lock"), b"", sync=True)
+        holder = self.application("file = open('lock'); fcntl.lockf(file, fcntl.LOCK_SH)")
+        self.lose()
+        self.assertEqual(holder.wait(10), -signal.SIGKILL)
+        self.finish()
+
+    def test_mounts_stay(self):
+        victim, _ = self.start()
+        os.makedirs(victim.path("app/config"))
+        for name in ("app/config/c", "app/file"):
+            write(victim.path(name), OLD, sync=True)
+        writer = self.open(victim.path("app/file"), os.O_RDWR)
+        script = """for name in config file; do mount --bind -o ro $1/$name $1/$name; done
+                    echo; while :; do test -e $1/config/c; test -e $1/file; sleep .05; done"""
+        container = subprocess.Popen(["unshare", "-m", "sh", "-c", script, "sh", victim.path("app")],
+                                     stdout=subprocess.PIPE, start_new_session=True)
+        self.files.enter_context(container)
+        self.files.callback(os.killpg, container.pid, signal.SIGKILL)
+        assert container.stdout and container.stdout.readline()
+        self.lose()
+        for name in ("config/c", "file"):
+            inside = f"/proc/{container.pid}/root" + victim.path("app", name)
+            self.assertEqual(error_of(write, inside, NEW), errno.EROFS, name)
+            self.assertEqual(read(inside), OLD)
+        self.assertEqual(error_of(os.pread, writer, 1, 0), errno.EIO)
+        self.finish()
+
+    def test_writers_of_lost_changes_are_killed(self):
+        victim, _ = self.start("lostwriters=kill")
+        careful = self.application("file = open('safe', 'wb', 0); file.write(b'x'); os.fsync(file); file.close()")
+        writer = self.application("open('file', 'w').write('x')")
+        server = self.application("if os.fork() == 0: os.mkdir('by-a-worker'); os._exit(0)\nos.wait()")
+        reader = self.application("open('file').read()")
+        self.lose()
+        self.assertEqual([process.poll() for process in (careful, writer, server, reader)],
+                         [None, -signal.SIGKILL, -signal.SIGKILL, None])
+        self.finish()
+
+    def test_the_rejoin_waits_for_writers(self):
+        victim, _ = self.start("lostwriters=wait")
+        writer = self.application("open('file', 'w').write('x')")
+        with self.rejoining():
+            self.strike(self.crashes)
+            wait_until(lambda: f"{writer.pid} (python" in run(tool("corral"), "status", victim.root, check=False).stdout,
+                       "the status names the writer", 30)
+            time.sleep(3)
+            self.assertNotIn(REJOINED, victim.said())
+            writer.kill()
+        self.finish()
+
+
+class Crash(Fence):
+    crashes = True
+
+    def test_later_opens_are_cheap(self):
+        victim, _ = self.start()
+        write(victim.path("file"), OLD, sync=True)
+        self.open(victim.path("file"), os.O_PATH)
+        self.lose()
+        read(victim.path("file"))
+        before = requests(victim, "OPENDIR")
+        for _ in range(20):
+            read(victim.path("file"))
+        self.assertEqual(requests(victim, "OPENDIR"), before)
+        self.finish()
+
+    def test_requests_wait_while_a_large_cache_is_dropped(self):
+        victim, _ = self.start()
+        run("truncate", "-s", "2G", victim.path("sparse"))
+        run("dd", f"if={victim.path('sparse')}", "of=/dev/null", "bs=1M")
+        process = process_of(victim.root)
+        with self.rejoining():
+            os.kill(process, signal.SIGKILL)
+            wait_until(lambda: not os.path.exists(f"/proc/{process}"), "the exit", 30)
+            os.mkdir(victim.path("new"))
+        self.finish()
+
+
+class Expulsion(LossTest):
+    def test_an_expelled_node_flushes_first(self):
+        run(tool("corral"), "config", "set", self.bystander(), "failure-timeout", "10s")
+        victim, other = self.start()
+        write(victim.path("file"), NEW)
+        with self.rejoining():
+            run(tool("corral"), "node", "expel", "--yes", other.root, victim.name)
+            self.assertEqual(read(other.path("file")), NEW)
+            run(tool("corral"), "node", "admit", other.root, victim.name)
+        self.assertEqual(lost(victim), {})
+        self.finish()
+
+
+if __name__ == "__main__":
+    support.main()
