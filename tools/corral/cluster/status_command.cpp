@@ -9,6 +9,8 @@
 
 #include "base/event_loop.h"
 #include "cluster/access/volume_gate.h"
+#include "control/control_socket.h"
+#include "control/mount_process.h"
 #include "disk/open_device.h"
 #include "journal/log_head.h"
 #include "offline/journals.h"
@@ -41,6 +43,8 @@ std::map<Member, std::vector<std::string>> ask_mounts(StatusReport& report, cons
     auto answer = mount.ask({{"command", "status"}});
     if (own && !answer) {
       report.mount_error = answer.error().describe();
+      if (answer.error().code() == ETIMEDOUT)
+        report.hung_pid = find_mount_process(control_socket_path(mount.device_major, mount.device_minor));
       report.absence = mount.absence(answer.error());
       if (report.absence.is_object()) report.device = report.absence.value("device", report.device);
     }

@@ -147,6 +147,7 @@ json StatusReport::to_json() const {
   report["own_slot"] = own ? json(own->node.value) : json();
   report["mount"] = mount;
   if (!mount_error.empty()) report["mount_error"] = mount_error;
+  if (hung_pid) report["hung_pid"] = *hung_pid;
   if (absence.is_object()) report["absence"] = absence;
   return report;
 }
@@ -298,7 +299,8 @@ std::string StatusReport::text() const {
   std::string text = fmt::format("Cluster status for {}: {}\n\n", lock_table.empty() ? device : lock_table, summary());
   text += line("Device", directory.empty() ? device : fmt::format("{} on {}", device, directory));
   if (mount.is_object()) text += describe_mount(mount, cluster);
-  if (!mount_error.empty()) text += line("Mount process", mount_error);
+  if (!mount_error.empty())
+    text += line("Mount process", hung_pid ? fmt::format("{} ({})", *hung_pid, mount_error) : mount_error);
   if (absence.is_object()) text += describe_poor_links(absence);
   for (const std::string& problem : service_problems)
     text += line("Failover", problem);

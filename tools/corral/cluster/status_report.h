@@ -47,6 +47,7 @@ struct StatusReport {
   /// The mount's own word (mount/mount_report.h), or why there is none.
   nlohmann::json mount;
   std::string mount_error;
+  std::optional<int> hung_pid;  ///< of a mount process that does not respond
   /// Why services do not run or could not fail over, as a mount of this volume on this host says.
   std::vector<std::string> service_problems;
   nlohmann::json absence;  ///< CorralMount::absence()
