@@ -56,6 +56,11 @@ void MountConsole::open_metrics_endpoint() {
   }
 }
 
+std::string MountConsole::why_absent() const {
+  if (!parts_.waits_for_thaw()) return why_none_;
+  return why_none_ + "; the volume is frozen, and the rejoin waits for corral thaw on another node";
+}
+
 std::string MountConsole::metrics() const {
   if (!report_) return open_metrics_of_lost_life();
   nlohmann::json status = report_->status();
@@ -102,9 +107,9 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
   if (command_of(request) == "events") co_return history_.answer();
   if (!report_ && command_of(request) == "absence")
     co_return nlohmann::json{
-        {"device", parts_.arguments.device}, {"reason", why_none_}, {"poor_links", describe_links(poor_links_)}};
+        {"device", parts_.arguments.device}, {"reason", why_absent()}, {"poor_links", describe_links(poor_links_)}};
   if (!report_)
-    co_return fail(ESHUTDOWN, "{}: the cluster has lost this node: {}", parts_.arguments.directory, why_none_);
+    co_return fail(ESHUTDOWN, "{}: the cluster has lost this node: {}", parts_.arguments.directory, why_absent());
   if (MountCommands::knows(request)) co_return co_await commands_->run(std::move(request), std::move(stop));
   const std::string command = command_of(request);
   if (command == "services") co_return co_await parts_.services.answer(std::move(request), std::move(stop));

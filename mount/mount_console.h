@@ -45,6 +45,8 @@ class MountConsole {
     Logger log;
     /// Serves the commands "upgrade" and "upgrade-result".
     std::function<Task<Result<nlohmann::json>>(nlohmann::json request)> upgrade;
+    /// MountLife::waits_for_thaw() of the next incarnation.
+    std::function<bool()> waits_for_thaw;
   };
   /// All parts must outlive this object.
   explicit MountConsole(Parts parts);
@@ -82,6 +84,7 @@ class MountConsole {
 
  private:
   void open_control_socket(KernelMount::DeviceNumber mount, FileDescriptor listener);
+  std::string why_absent() const;
   std::string metrics() const;
   Task<Result<nlohmann::json>> answer(nlohmann::json request, std::stop_token stop);
   Task<void> report_waits();

@@ -6,6 +6,8 @@
 #include "base/system_random.h"
 #include "cluster/access/vacancy_watch.h"
 #include "cluster/access/volume_gate.h"
+#include "disk/iscsi/iscsi_device.h"
+#include "fs/space/shared_totals.h"
 #include "fuse/kernel/caller_groups.h"
 
 namespace corral {
@@ -134,14 +136,32 @@ Task<Result<>> MountLife::join() {
   node.events().on_event = on_event;
   node.events().on_sight = on_sight;
   if (given_up_) co_return Result<>{};
-  if (inherited_) {
-    inherited_->before_first_change();
-    co_return co_await node.resume(*inherited_->node);
-  }
+  if (inherited_) co_return co_await resume_node();
   joining_ = true;
   Result<> joined = co_await node.join();
   joining_ = false;
   co_return joined;
+}
+
+Task<Result<>> MountLife::resume_node() {
+  inherited_->before_first_change();
+  CO_TRY_VOID(co_await cluster_->node().resume(*inherited_->node));
+  if (auto* lun = dynamic_cast<IscsiDevice*>(device_.get())) {
+    // They do no harm, because fencing removes all registrations of a key.
+    if (const Result<> removed = co_await lun->remove_stale_registrations(ReservationKey(inherited_->node->key));
+        !removed)
+      Logger(log_).warning("cannot remove the registrations of earlier iSCSI sessions: {}", removed.error().describe());
+  }
+  co_return Result<>{};
+}
+
+/// There is no filesystem to ask yet. Only a freeze conflicts with the mode in which a mount requests the freeze glock.
+bool MountLife::waits_for_thaw() const {
+  if (!beginning_ || joining_ || inherited_ || given_up_ || loss_ || filesystem_ || !cluster_) return false;
+  const dlm::LockManager& locks = cluster_->node().lock_manager();
+  return locks.running() && std::ranges::any_of(locks.dump(dlm::DumpScope::waited_for).resources, [](const auto& one) {
+           return one.name == glock_resource(kFreezeGlock) && one.blocked_by.empty();
+         });
 }
 
 Device& MountLife::device_of_filesystem() {
@@ -167,6 +187,8 @@ Task<Result<>> MountLife::mount() {
   cluster_->node().set_filesystem(*filesystem_);
   // The node may have lost its membership before there was a filesystem to withdraw.
   if (loss_) filesystem_->volume().withdraw(loss_->reason);
+  // After an upgrade or a rejoin, this node's statfs_change file has deltas that df on other nodes must ask for.
+  if (filesystem_->volume().writable()) filesystem_->allocator().totals().counted();
   co_return Result<>{};
 }
 

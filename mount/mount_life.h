@@ -63,6 +63,8 @@ class MountLife {
   Task<void> close_device();
 
   bool is_mounted() const { return filesystem_ != nullptr; }
+  /// True while begin() waits until another node thaws the volume.
+  bool waits_for_thaw() const;
   int watchdog() const { return watchdog_.descriptor(); }
   Filesystem& filesystem() { return *filesystem_; }
   StorageDevice& device() { return *device_; }
@@ -100,6 +102,7 @@ class MountLife {
   Task<Result<>> cancellation_scope(Task<Result<>> step);
   Task<void> stop_beginning();
   Task<Result<>> join();
+  Task<Result<>> resume_node();
   Task<Result<>> mount();
   Device& device_of_filesystem();
   void note_loss(const Error& reason, bool may_rejoin);

@@ -321,6 +321,19 @@ Task<Result<>> IscsiDevice::refresh_size() {
   co_return Result<>{};
 }
 
+/// tgt's PREEMPT spares the sender's registration, and moves a reservation of that key to it (spc_pr_preempt() in
+/// usr/spc.c). Another target may remove the sender's too, which would fence this node.
+Task<Result<>> IscsiDevice::remove_stale_registrations(ReservationKey own_key) {
+  std::optional<Gate::Pass> pass = gate_.enter();
+  if (!pass) co_return closed();
+  CO_TRY(const auto data, co_await session_->query(scsi::inquiry(scsi::kInquiryBytes)));
+  CO_TRY(const scsi::Inquiry target, scsi::decode_inquiry(data));
+  if (target.vendor != "IET" || target.product != "VIRTUAL-DISK") co_return Result<>{};
+  CO_TRY(const RegisteredKeys registered, co_await reservations_.read_keys());
+  if (std::ranges::count(registered.keys, own_key) < 2) co_return Result<>{};
+  co_return co_await reservations_.preempt(own_key, own_key);
+}
+
 Task<void> IscsiDevice::close() {
   co_await gate_.close();
   co_await session_->close();

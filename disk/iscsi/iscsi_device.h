@@ -39,6 +39,10 @@ class IscsiDevice final : public StorageDevice {
   DeviceInheritance inheritance() const override { return {.nexus = session_->nexus()}; }
   Task<void> close() override;
 
+  /// tgt keeps a registration for each earlier session of this nexus. This removes those of `own_key`, under which the
+  /// nexus is registered. It does nothing on other targets.
+  Task<Result<>> remove_stale_registrations(ReservationKey own_key);
+
   /// Connections made so far, the first included.
   std::uint64_t connections() const { return session_->connections(); }
 

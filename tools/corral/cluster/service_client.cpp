@@ -70,7 +70,15 @@ Result<bool> ServiceClient::replace_file(const std::string& name, const Change& 
   return true;
 }
 
+/// Definitions are stored on the volume, so a change waits like any other write.
+void ServiceClient::tell_of_freeze() const {
+  const Result<json> status = mount_.ask({{"command", "status"}});
+  if (status && status->value("frozen", json()).is_object())
+    fmt::print(stderr, "corral: the volume is frozen; this change waits for corral thaw {}\n", mount_.directory);
+}
+
 Result<> ServiceClient::replace(const std::string& name, const Change& change) const {
+  tell_of_freeze();
   for (bool done = false; !done;) {
     TRY(const json reply, read());
     if (!reply.value("runs_services", true))
@@ -100,6 +108,7 @@ Result<> ServiceClient::modify(const std::string& name, const std::function<Resu
 }
 
 Result<> ServiceClient::repair() const {
+  tell_of_freeze();
   TRY_VOID(mount_.command({{"command", "services"}, {"repair", true}}));
   return {};
 }

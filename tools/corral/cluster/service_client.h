@@ -38,6 +38,7 @@ class ServiceClient {
  private:
   explicit ServiceClient(CorralMount mount) : mount_(std::move(mount)) {}
   Result<nlohmann::json> read() const;
+  void tell_of_freeze() const;
   Result<bool> replace_file(const std::string& name, const Change& change) const;
 
   CorralMount mount_;
