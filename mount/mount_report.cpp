@@ -12,6 +12,9 @@
 #include "base/parse_number.h"
 #include "base/process_state.h"
 #include "control/control_socket.h"
+#include "fs/space/quota_table.h"
+#include "fs/space/statfs_counters.h"
+#include "mount/handover/this_program.h"
 #include "node/wait_reasons.h"
 
 namespace corral {
@@ -170,6 +173,19 @@ json requests_of(const Front& front) {
   return requests;
 }
 
+/// A node holds the glocks of its statfs_change and quota_change files until it unmounts. Other nodes probe them with
+/// try-locks, which leave a demote request for which no node waits.
+std::vector<std::string> changing_glocks(Filesystem& filesystem) {
+  LogHeaderExtras own{};
+  filesystem.allocator().statfs().add_to(own);
+  filesystem.allocator().quota().add_to(own);
+  std::vector<std::string> lines = filesystem.glocks().waiting();
+  for (const BlockNo file : {own.statfs_inode, own.quota_inode}) {
+    const std::string name = fmt::format("type {} number {},", static_cast<int>(GlockType::inode), file.value);
+    std::erase_if(lines, [&](const std::string& line) { return line.contains(name); });
+  }
+  return lines;
+}
 }  // namespace
 
 json describe_links(const std::vector<cluster::PoorLink>& links) {
@@ -206,6 +222,8 @@ json MountReport::status() const {
   return {{"device", parts_.device},
           {"directory", parts_.directory},
           {"pid", getpid()},
+          {"program", running_program()},
+          {"commit", source_commit()},
           {"lock_table", superblock.lock_table},
           {"lock_protocol", superblock.lock_protocol},
           {"read_only", volume.options.read_only},
@@ -296,7 +314,7 @@ json MountReport::membership() const {
 }
 
 json MountReport::locks(bool all) const {
-  json answer = {{"glocks_waited_for", parts_.filesystem.glocks().waiting()}, {"resources", json::array()}};
+  json answer = {{"glocks_waited_for", changing_glocks(parts_.filesystem)}, {"resources", json::array()}};
   if (parts_.node == nullptr) return answer;
   const dlm::Dump dump = parts_.node->lock_manager().dump(all ? dlm::DumpScope::all : dlm::DumpScope::waited_for);
   answer["slot"] = dump.self.node.value;

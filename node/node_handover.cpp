@@ -19,9 +19,9 @@ class Handover {
 
   Task<Result<>> run(Duration limit) {
     const Time give_up = executor_.now() + limit;
-    for (Duration patience = kFirstPatience;; patience = std::min(2 * patience, kLongestPatience)) {
+    for (Duration patience = kFirstPatience;;) {
       // The bulk is written while the applications still run.
-      CO_TRY_VOID(co_await write_everything());
+      if (fs_.volume().withdrawn || user_.lasting_obstacle().empty()) CO_TRY_VOID(co_await write_everything());
       obstacle_ = lasting_obstacle();
       if (obstacle_.empty()) {
         set_paused(true);
@@ -29,6 +29,7 @@ class Handover {
         if (handed_over == true) co_return Result<>{};
         set_paused(false);
         CO_TRY_VOID(handed_over);
+        patience = std::min(2 * patience, kLongestPatience);
       }
       if (executor_.now() >= give_up) co_return fail(EBUSY, "{}", obstacle_);
       co_await executor_.sleep_for(kBetweenPauses);
@@ -44,6 +45,7 @@ class Handover {
   /// What a pause would not end.
   std::string lasting_obstacle() const {
     if (fs_.freezer().frozen()) return "the volume is frozen";
+    if (std::string found = user_.lasting_obstacle(); !found.empty()) return found;
     return node_ != nullptr ? node_->lasting_obstacle_to_handover() : "";
   }
 

@@ -21,6 +21,8 @@ class HandoverUser {
   virtual ~HandoverUser() = default;
   /// While paused, they start no new work.
   virtual void set_paused(bool paused) = 0;
+  /// What a pause would not end, or nothing. No pause begins while there is such an obstacle.
+  virtual std::string lasting_obstacle() { return {}; }
   /// What is still at work, or nothing.
   virtual std::string obstacle() = 0;
   /// Called at the moment of rest. On success the process must not use the disk or the network again. After an error

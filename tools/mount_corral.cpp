@@ -11,6 +11,7 @@
 #include <CLI/CLI.hpp>
 #include <fcntl.h>
 #include <nlohmann/json.hpp>
+#include <sys/auxv.h>
 #include <sys/mount.h>
 #include <sys/prctl.h>
 #include <sys/stat.h>
@@ -24,6 +25,8 @@
 #include "control/control_socket.h"
 #include "disk/dm/device_mapper.h"
 #include "disk/open_device.h"
+#include "mount/handover/this_program.h"
+#include "mount/handover/upgrade_check.h"
 #include "mount/lock_holders.h"
 #include "mount/mount_service.h"
 #include "services/guard_process.h"
@@ -310,8 +313,13 @@ int take_over(CommandLine line, std::unique_ptr<Inheritance> inheritance) {
 
 int main(int argc, char** argv) {
   if (argc == 2 && std::strcmp(argv[1], kServiceGuard) == 0) return run_service_guard();
+  if (argc == 2 && std::strcmp(argv[1], kCheckUpgrade) == 0) return run_upgrade_check();
   if (argc > 1 && std::strcmp(argv[1], kCheckHandover) == 0) {
     parse(argc - 1, argv + 1);
+    if (getauxval(AT_SECURE) != 0) {
+      complain("starting this program changes the credentials or the security domain, so it ignores a handover");
+      return kFailed;
+    }
     fmt::print("{}", describe_this_program());
     return 0;
   }

@@ -4,17 +4,24 @@
 #include <filesystem>
 #include <fstream>
 
-#include <fcntl.h>
 #include <nlohmann/json.hpp>
+#include <sys/sysmacros.h>
 
 #include "base/cpu_affinity.h"
+#include "base/host_names.h"
 #include "cluster/program_version.h"
+#include "mount/handover/this_program.h"
+#include "mount/handover/upgrade_check.h"
+#include "ondisk/field_table.h"
 
 namespace corral {
 
 namespace {
 /// For so long an upgrade looks for a moment of rest.
 constexpr Duration kLongestUpgrade = std::chrono::seconds(20);
+constexpr Duration kObstaclePoll = std::chrono::milliseconds(20);
+/// For speed only. After two pauses in vain for one request, applications run so many times longer than they paused.
+constexpr int kRunPerPause = 8;
 
 std::vector<pid_t> own_children() {
   std::vector<pid_t> children;
@@ -36,10 +43,8 @@ std::vector<cluster::Speaker> other_members(const ClusterNode* node) {
 }
 }  // namespace
 
-MountUpgrade::MountUpgrade(Parts parts) : parts_(std::move(parts)), running_(parts_.loop.executor()) {
-  std::error_code ignored;
-  program_ = std::filesystem::read_symlink("/proc/self/exe", ignored);
-}
+MountUpgrade::MountUpgrade(Parts parts)
+    : parts_(std::move(parts)), program_(started_program()), running_(parts_.loop.executor()) {}
 
 Task<void> MountUpgrade::finished() {
   static_cast<void>(co_await running_.lock());
@@ -54,7 +59,8 @@ Result<std::string> MountUpgrade::conclude(Inheritance& inheritance, const Resul
     last_.error =
         "the mount was interrupted during the upgrade, and open files fail with EIO: " + resumed.error().describe();
   if (!last_.error.empty()) return fail(EIO, "{}", last_.error);
-  return fmt::format("from {} to {}, with a pause of {} ms", saved.version, cluster::program_version("mount.corral"),
+  return fmt::format("from {} to {}, {}, commit {}, with a pause of {} ms", saved.version,
+                     cluster::program_version("mount.corral"), running_program(), source_commit(),
                      last_.pause / std::chrono::milliseconds(1));
 }
 
@@ -85,13 +91,15 @@ Task<Result<nlohmann::json>> MountUpgrade::answer(nlohmann::json request) {
     if (!last_.error.empty()) co_return fail(EIO, "{}", last_.error);
     co_return nlohmann::json{{"from", last_.from},
                              {"to", cluster::program_version("mount.corral")},
+                             {"program", running_program()},
+                             {"commit", source_commit()},
                              {"pause_ms", last_.pause / std::chrono::milliseconds(1)}};
   }
   CO_TRY_VOID(check_upgradable());
   parts_.state.enter(MountPhase::upgrading);
   const Mutex::Guard alone = co_await running_.lock();
   attempt_.emplace().id = text("id");
-  const Result<> tried = co_await try_upgrade(text("program").empty() ? program_ : text("program"));
+  const Result<> tried = co_await try_upgrade(text("program"), text("stamp"));
   attempt_.reset();
   // The incarnation or the mount may have ended meanwhile.
   if (parts_.state.is(MountPhase::upgrading)) parts_.state.enter(MountPhase::serving);
@@ -99,25 +107,72 @@ Task<Result<nlohmann::json>> MountUpgrade::answer(nlohmann::json request) {
   co_return std::unexpected(tried.error().within("not upgraded"));
 }
 
-Task<Result<>> MountUpgrade::try_upgrade(std::string path) {
-  CO_TRY(attempt_->program,
-         co_await check_new_program(parts_.loop, path, parts_.command_line, other_members(parts_.life->node())));
-  parts_.log.info("{}: upgrading to {}, {}", parts_.arguments.directory, path, attempt_->program.version);
-  co_return co_await hand_over_when_at_rest(parts_.life->filesystem(), parts_.life->node(), *this, kLongestUpgrade);
+/// The new program derives the name again, but fence agents and services know this incarnation by its present one.
+Result<> MountUpgrade::check_node_name() const {
+  const ClusterNode* node = parts_.life->node();
+  if (!parts_.arguments.node.name.empty() || node == nullptr || node->membership() == nullptr) return {};
+  const std::string& name = node->membership()->core().node().options.name;
+  TRY(const std::string host, host_name());
+  if (host == name) return {};
+  return fail(ESTALE,
+              "the host was renamed from {} to {}, which would rename the node; unmount and mount again instead", name,
+              host);
+}
+
+Task<Result<>> MountUpgrade::try_upgrade(std::string path, std::string stamp) {
+  Executor& executor = parts_.loop.executor();
+  MountLife& life = *parts_.life;
+  const auto is_wanted = [this] { return parts_.state.is(MountPhase::upgrading); };
+  CO_TRY_VOID(check_node_name());
+  // This wait comes first, so that the result of the check is fresh at the pause.
+  for (const Time give_up = executor.now() + kLongestUpgrade; is_wanted() && !lasting_obstacle().empty();) {
+    if (executor.now() >= give_up) co_return fail(EBUSY, "{}; try again later", lasting_obstacle());
+    co_await executor.sleep_for(kObstaclePoll);
+  }
+  const KernelMount::DeviceNumber mount = parts_.kernel_mount.device_number();
+  UpgradeCheck check{
+      .process = {.pid = getpid(), .mount = makedev(mount.major, mount.minor), .command_line = parts_.command_line},
+      .volume = {.device = parts_.arguments.device,
+                 .uuid = ondisk::describe_uuid(std::as_bytes(std::span(life.filesystem().superblock().uuid))),
+                 .clustered = life.node() != nullptr,
+                 .read_only = parts_.arguments.filesystem.read_only},
+      .program = std::move(path),
+      .stamp = std::move(stamp),
+      .started = program_};
+  NewProgram& program = attempt_->program;
+  CO_TRY(program, co_await check_upgrade(executor, std::move(check), is_wanted));
+  for (const cluster::Speaker& member : other_members(life.node()))
+    if (!cluster::common_version(program.protocols, member.versions))
+      co_return fail(EPROTONOSUPPORT, "{} supports protocol {}, and node {} supports {}; upgrade that node first",
+                     program.path, program.protocols.describe(), member.name, member.versions.describe());
+  parts_.log.info("{}: upgrading to {}, {}", parts_.arguments.directory, program.path, program.version);
+  co_return co_await hand_over_when_at_rest(life.filesystem(), life.node(), *this, kLongestUpgrade);
 }
 
 void MountUpgrade::set_paused(bool paused) {
-  if (paused) attempt_->paused_at = parts_.loop.executor().now();
+  Attempt& attempt = *attempt_;
+  const Time now = parts_.loop.executor().now();
+  if (paused) {
+    attempt.paused_at = now;
+    attempt.obstacle_before = std::exchange(attempt.obstacle, {});
+  } else if (!attempt.obstacle.empty() && attempt.obstacle == attempt.obstacle_before) {
+    attempt.next_pause = now + kRunPerPause * (now - attempt.paused_at);
+  }
   parts_.front->set_paused(paused);
 }
 
-std::string MountUpgrade::obstacle() {
+std::string MountUpgrade::lasting_obstacle() {
   if (parts_.is_unmounting()) return "it is being unmounted";
   if (!parts_.console.is_idle()) return "a command or an event hook is running";
   if (!parts_.maps.is_idle()) return "a mapped device is changing";
   if (!parts_.services.is_idle()) return "a service is changing";
   if (parts_.life->paths() != nullptr && !parts_.life->paths()->is_idle()) return "the disk's paths are being probed";
-  return parts_.front->obstacle_to_handover();
+  return parts_.loop.executor().now() < attempt_->next_pause ? attempt_->obstacle : "";
+}
+
+std::string MountUpgrade::obstacle() {
+  attempt_->obstacle = parts_.front->obstacle_to_handover();
+  return attempt_->obstacle;
 }
 
 Result<> MountUpgrade::hand_over(std::optional<SavedNode> node) {
@@ -150,6 +205,8 @@ Result<> MountUpgrade::hand_over(std::optional<SavedNode> node) {
   }
   TRY(const FileDescriptor stored, store_saved_mount(encode_saved_mount(saved)));
   descriptors["state"] = stored.get();
+  if (file_stamp(attempt_->program.file.get()) != attempt_->program.stamp)
+    return fail(EAGAIN, "{} has just been replaced; try again", attempt_->program.path);
   unpin_thread();
   const int error = ProcessExec(attempt_->program.file.get(), parts_.command_line, std::move(descriptors)).run();
   return fail(error, "cannot run the new program: {}", std::strerror(error));

@@ -56,8 +56,10 @@ class MountUpgrade final : private HandoverUser {
 
  private:
   Result<> check_upgradable() const;
-  Task<Result<>> try_upgrade(std::string path);
+  Result<> check_node_name() const;
+  Task<Result<>> try_upgrade(std::string path, std::string stamp);
   void set_paused(bool paused) override;
+  std::string lasting_obstacle() override;
   std::string obstacle() override;
   Result<> hand_over(std::optional<SavedNode> node) override;
 
@@ -65,6 +67,9 @@ class MountUpgrade final : private HandoverUser {
     std::string id;
     NewProgram program;
     Time paused_at;
+    std::string obstacle;         ///< the latest in this pause
+    std::string obstacle_before;  ///< the one that outlasted the previous pause
+    Time next_pause;              ///< at the earliest
   };
   struct Outcome {
     std::string id;

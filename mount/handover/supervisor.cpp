@@ -186,7 +186,10 @@ class Supervisor {
 };
 }  // namespace
 
-SupervisorLink::SupervisorLink(FileDescriptor socket) : socket_(std::move(socket)), process_(socket_ ? getppid() : 0) {}
+SupervisorLink::SupervisorLink(FileDescriptor socket) : socket_(std::move(socket)), process_(socket_ ? getppid() : 0) {
+  // The exec of a program with file capabilities may have cleared the signal (prctl(2)).
+  if (socket_) die_with(process_);
+}
 
 void SupervisorLink::mounted(KernelMount::DeviceNumber mount) const {
   send_line(socket_.get(), fmt::format("mounted {} {}", mount.major, mount.minor));

@@ -2,13 +2,20 @@
 
 #include <chrono>
 #include <filesystem>
+#include <fstream>
+#include <set>
 #include <thread>
 
+#include <fcntl.h>
 #include <fmt/format.h>
+#include <sys/sysmacros.h>
 
 #include "base/system_random.h"
 #include "control/control_client.h"
 #include "control/control_socket.h"
+#include "control/mount_process.h"
+#include "mount/handover/device_check.h"
+#include "mount/handover/this_program.h"
 #include "tools/corral/outcome.h"
 
 namespace corral {
@@ -17,27 +24,67 @@ namespace {
 /// The new program replies only when it serves. That may have to wait for the recovery of another node.
 constexpr std::chrono::minutes kLongestResult{2};
 constexpr std::chrono::milliseconds kBetweenQuestions{50};
-}  // namespace
 
-UpgradeCommand::UpgradeCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("upgrade", "Switch a running mount to the installed program");
-  CLI::Option* directory = command->add_option("directory", directory_, "Mount point, if this host has several");
-  command->add_flag("--all", all_, "Upgrade all mounts of this host, one after the other")->excludes(directory);
-  command->add_option("--program", program_,
-                      "Run this mount.corral (default: the path that the mount was started from)");
-  command->add_flag("--json", json_, "Report as JSON, one object for each mount");
-  command->callback([this, &status] { status = run(); });
+bool shares_namespace(pid_t process, const char* kind) {
+  std::error_code ignored;
+  return std::filesystem::equivalent(fmt::format("/proc/{}/ns/{}", process, kind),
+                                     fmt::format("/proc/self/ns/{}", kind), ignored);
+}
+
+std::string stamp_at(const std::string& path) {
+  return file_stamp(FileDescriptor(open(path.c_str(), O_PATH | O_CLOEXEC)).get());
+}
+
+std::vector<std::string> words_of_process(pid_t process, const char* file) {
+  std::ifstream text(fmt::format("/proc/{}/{}", process, file));
+  std::vector<std::string> words;
+  for (std::string word; std::getline(text, word, '\0');)
+    words.push_back(word);
+  return words;
+}
+
+/// A path means the file that this command sees, also if the mount process has another mount namespace.
+void name_program(const std::string& given, pid_t process, nlohmann::json& request) {
+  std::error_code error;
+  request["program"] = given;
+  if (shares_namespace(process, "mnt")) return;
+  const std::string path = std::filesystem::canonical(given, error);
+  if (error) return;
+  const std::string stamp = stamp_at(path);
+  const bool is_hidden =
+      shares_namespace(process, "pid") && stamp_at(fmt::format("/proc/{}/root{}", process, path)) != stamp;
+  request["program"] = is_hidden ? fmt::format("/proc/{}/root{}", getpid(), path) : path;
+  request["stamp"] = stamp;
+}
+
+/// A mount of release 0.2.0 lacks these checks, and does not follow a switched symlink. Returns the path for the
+/// request.
+Result<std::string> check_for_older_mount(const CorralMount& mount, pid_t pid, const nlohmann::json& status,
+                                          std::string path) {
+  const UpgradedProcess process{.pid = pid,
+                                .mount = makedev(mount.device_major, mount.device_minor),
+                                .command_line = words_of_process(pid, "cmdline"),
+                                .environment = words_of_process(pid, "environ")};
+  // The device's name may contain the relative path of a CHAP secret.
+  if (process.command_line.empty() || chdir(fmt::format("/proc/{}/cwd", pid).c_str()) != 0)
+    return fail(ESRCH, "cannot inspect its process {}", pid);
+  if (shares_namespace(pid, "net") && shares_namespace(pid, "uts"))
+    TRY_VOID(check_device_opens_again(process, {.device = status.value("device", mount.device),
+                                                .uuid = {},
+                                                .clustered = status.value("cluster", nlohmann::json()).is_object(),
+                                                .read_only = status.value("read_only", false)}));
+  if (path.empty()) path = find_installed_program(process, {});
+  if (path.empty()) return path;
+  TRY(const NewProgram program, check_new_program(process, path));
+  return program.path;
 }
 
 /// The old program replies only if it continues. Otherwise the connection closes, and the new one has the result.
-Result<nlohmann::json> UpgradeCommand::upgrade(const CorralMount& mount) const {
+Result<nlohmann::json> request_upgrade(const CorralMount& mount, nlohmann::json request) {
   const std::string id = fmt::format("{:016x}", random_seed());
-  nlohmann::json request{{"command", "upgrade"}, {"id", id}};
-  if (!program_.empty()) request["program"] = std::filesystem::absolute(program_).string();
-  // Once the request is sent, silence does not mean failure: no process replies while the programs change.
-  Result<nlohmann::json> result = mount.ask({{"command", "status"}});
-  if (!result && result.error().code() == ETIMEDOUT) return result;
-  result = ask_mount(control_socket_path(mount.device_major, mount.device_minor), request, kLongestResult);
+  request["id"] = id;
+  Result<nlohmann::json> result =
+      ask_mount(control_socket_path(mount.device_major, mount.device_minor), request, kLongestResult);
   if (!result && result.error().describe().contains("\"upgrade\" is not known"))
     return fail(EOPNOTSUPP, "its program is a release without upgrades; unmount it and mount it again");
   if (!result && result.error().code() != EPROTO && result.error().code() != ECONNRESET) return result;
@@ -49,8 +96,61 @@ Result<nlohmann::json> UpgradeCommand::upgrade(const CorralMount& mount) const {
   }
 }
 
+void print_upgrade(const nlohmann::json& reply) {
+  std::string program = reply.value("to", "");
+  if (reply.contains("program")) program += ", " + reply.value("program", "");
+  if (reply.contains("commit")) program += ", commit " + reply.value("commit", "");
+  fmt::print("{}: now served by {}, after a pause of {} ms{}\n", reply.value("directory", ""), program,
+             reply.value("pause_ms", 0), reply.value("same_program", false) ? "; this is the same file as before" : "");
+}
+}  // namespace
+
+UpgradeCommand::UpgradeCommand(CLI::App& app, int& status) {
+  CLI::App* command = app.add_subcommand("upgrade", "Switch a running mount to the installed program");
+  CLI::Option* directory = command->add_option("directory", directory_, "Mount point, if this host has several");
+  command->add_flag("--all", all_, "Upgrade all mounts of this host, one after the other")->excludes(directory);
+  command->add_option("--program", program_,
+                      "Run this mount.corral (default: the path that the mount was started from)");
+  command->add_flag("--json", json_, "Report as JSON, one object for each mount");
+  command->callback([this, &status] {
+    // A check may change the working directory.
+    std::error_code error;
+    if (const auto path = std::filesystem::absolute(program_, error); !error) program_ = path;
+    status = run();
+  });
+}
+
+Result<nlohmann::json> UpgradeCommand::upgrade(const CorralMount& mount) const {
+  // Once the request is sent, silence does not mean failure: no process replies while the programs change.
+  Result<nlohmann::json> status = mount.ask({{"command", "status"}});
+  if (!status && status.error().code() == ETIMEDOUT) return status;
+  const pid_t process = find_mount_process(control_socket_path(mount.device_major, mount.device_minor),
+                                           status ? status->value("pid", 0) : 0)
+                            .value_or(0);
+  nlohmann::json request{{"command", "upgrade"}};
+  if (!program_.empty()) name_program(program_, process, request);
+  if (status && !status->contains("commit") && shares_namespace(process, "mnt")) {
+    const Result<std::string> checked = check_for_older_mount(mount, process, *status, request.value("program", ""));
+    if (!checked) return std::unexpected(checked.error().within("not upgraded"));
+    if (!checked->empty()) request["program"] = *checked;
+  }
+  const std::string program = fmt::format("/proc/{}/exe", process);
+  const std::string before = stamp_at(program);
+  TRY(nlohmann::json result, request_upgrade(mount, std::move(request)));
+  if (before.empty()) return result;
+  result["same_program"] = stamp_at(program) == before;
+  result.emplace("program", running_program(std::to_string(process)));
+  return result;
+}
+
 Result<std::vector<CorralMount>> UpgradeCommand::selected() const {
-  if (all_) return corral_mounts();
+  TRY(const std::vector<CorralMount> mounts, corral_mounts());
+  // One process serves a mount and all its bind mounts.
+  std::vector<CorralMount> distinct;
+  std::set<dev_t> seen;
+  for (const CorralMount& mount : mounts)
+    if (seen.insert(makedev(mount.device_major, mount.device_minor)).second) distinct.push_back(mount);
+  if (all_ || (directory_.empty() && distinct.size() == 1)) return distinct;
   const Result<CorralMount> one = mount_at_or_only(directory_, "specify one, or --all");
   if (!one) return std::unexpected(one.error());
   return std::vector{*one};
@@ -67,10 +167,7 @@ int UpgradeCommand::run() const {
       continue;
     }
     (*result)["directory"] = mount.directory;
-    report_answer(result, json_, [&](const nlohmann::json& reply) {
-      fmt::print("{}: now served by {}, after a pause of {} ms\n", mount.directory, reply.value("to", ""),
-                 reply.value("pause_ms", 0));
-    });
+    report_answer(result, json_, print_upgrade);
   }
   return status;
 }
