@@ -5,6 +5,7 @@
 
 #include <nlohmann/json.hpp>
 
+#include "mount/loss_report.h"
 #include "mount/mount_metrics.h"
 
 namespace corral {
@@ -61,10 +62,16 @@ std::string MountConsole::why_absent() const {
   return why_none_ + "; the volume is frozen, and the rejoin waits for corral thaw on another node";
 }
 
+/// Adds what outlives an incarnation.
+void MountConsole::complete_status(nlohmann::json& status) const {
+  parts_.services.add_to(status);
+  status["lost_changes"] = summarize_losses(parts_.front->losses());
+}
+
 std::string MountConsole::metrics() const {
   if (!report_) return open_metrics_of_lost_life();
   nlohmann::json status = report_->status();
-  parts_.services.add_to(status);
+  complete_status(status);
   return open_metrics(status, report_->counters());
 }
 
@@ -105,6 +112,7 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
     co_return co_await parts_.upgrade(std::move(request));
   // This also works between incarnations, which is when operators need it.
   if (command_of(request) == "events") co_return history_.answer();
+  if (command_of(request) == "lost") co_return answer_about_losses(parts_.front->losses(), request);
   if (!report_ && command_of(request) == "absence")
     co_return nlohmann::json{
         {"device", parts_.arguments.device}, {"reason", why_absent()}, {"poor_links", describe_links(poor_links_)}};
@@ -114,7 +122,7 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
   const std::string command = command_of(request);
   if (command == "services") co_return co_await parts_.services.answer(std::move(request), std::move(stop));
   CO_TRY(nlohmann::json answer, report_->answer(request));
-  if (command == "status") parts_.services.add_to(answer);
+  if (command == "status") complete_status(answer);
   co_return answer;
 }
 

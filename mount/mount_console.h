@@ -47,6 +47,7 @@ class MountConsole {
     std::function<Task<Result<nlohmann::json>>(nlohmann::json request)> upgrade;
     /// MountLife::waits_for_thaw() of the next incarnation.
     std::function<bool()> waits_for_thaw;
+    const std::unique_ptr<Front>& front;  ///< set from open() to close()
   };
   /// All parts must outlive this object.
   explicit MountConsole(Parts parts);
@@ -85,6 +86,7 @@ class MountConsole {
  private:
   void open_control_socket(KernelMount::DeviceNumber mount, FileDescriptor listener);
   std::string why_absent() const;
+  void complete_status(nlohmann::json& status) const;
   std::string metrics() const;
   Task<Result<nlohmann::json>> answer(nlohmann::json request, std::stop_token stop);
   Task<void> report_waits();

@@ -11,6 +11,8 @@
 
 #include "base/first_line.h"
 #include "mount/lock_holders.h"
+#include "mount/loss_report.h"
+#include "mount/mounted_paths.h"
 #include "node/recovery_hook.h"
 #include "ondisk/field_table.h"
 
@@ -26,6 +28,7 @@ constexpr std::uint64_t kReadAheadBytes = 4 << 20;
 
 /// The polling interval for stale lock holders. A close is noticed at once.
 constexpr Duration kLookAtLockHolders = 5s;
+constexpr Duration kLookAtWriters = 50ms;
 
 /// With a single CPU, spinning would only delay the applications.
 Duration spin_time(const MountArguments& arguments) {
@@ -45,10 +48,17 @@ FrontSettings front_settings(const MountArguments& arguments, bool clustered) {
   settings.strict = arguments.strict_coherence;
   settings.follows_client = arguments.follows_client;
   settings.files_survive = arguments.files_survive && clustered;
+  settings.tracks_writers = arguments.lost_writers != MountArguments::LostWriters::keep && clustered;
   // Their buffers take at most a quarter of cache=.
   settings.background_requests = static_cast<std::uint16_t>(std::clamp<std::uint64_t>(
       arguments.filesystem.cache_bytes / 4 / Front::kMaxTransferBytes, settings.background_requests, 1024));
   return settings;
+}
+
+std::vector<std::uint32_t> processes_of(const std::vector<FileUser>& users) {
+  std::vector<std::uint32_t> processes(users.size());
+  std::ranges::transform(users, processes.begin(), &FileUser::process);
+  return processes;
 }
 
 AbortGuard guard_for(Inheritance* inheritance, const SupervisorLink& supervisor) {
@@ -79,7 +89,8 @@ MountService::MountService(MountArguments arguments, LogSink& log, Origin origin
                 .services = services_,
                 .log = log_,
                 .upgrade = [this](nlohmann::json request) { return upgrade_.answer(std::move(request)); },
-                .waits_for_thaw = [this] { return life_ && life_->waits_for_thaw(); }}),
+                .waits_for_thaw = [this] { return life_ && life_->waits_for_thaw(); },
+                .front = front_}),
       upgrade_({.loop = loop_,
                 .arguments = arguments_,
                 .command_line = std::move(origin.command_line),
@@ -148,7 +159,10 @@ std::unique_ptr<MountLife> MountService::new_life() {
   life->on_uncertain = [this] {
     if (front_) front_->drop_kernel_caches();
   };
-  life->on_doubt = [this](bool doubt) { maps_.set_doubt(doubt); };
+  life->on_doubt = [this](bool doubt) {
+    maps_.set_doubt(doubt);
+    if (front_) front_->set_endangered(doubt);
+  };
   // The last incarnation may have ended while it held them. They stay held until this one has claimed them.
   maps_.release();
   life->hold_kernel_writes = [this] { return maps_.hold(); };
@@ -254,7 +268,10 @@ Task<void> MountService::replace_lost_lives() {
     co_await console_.detach();
     co_await services_.end();
     static_cast<void>(co_await life_->end());
+    // A process may be both a writer and a lock holder, so killing comes before waiting.
+    if (arguments_.lost_writers == MountArguments::LostWriters::kill) co_await outlast_writers(why);
     co_await outlast_lock_holders(why);
+    co_await outlast_writers(why);
     co_await (restart_ ? keep_port_closed() : pause(pace_.lost(served)));
     co_await rejoin(why);
   }
@@ -272,10 +289,7 @@ Task<void> MountService::outlast_lock_holders(std::string lost) {
       *users = users_of_files(mount, inodes);
       if (kills) kill_holders(*users);
     });
-    std::vector<std::uint32_t> processes;
-    for (const FileUser& user : *users)
-      processes.push_back(static_cast<std::uint32_t>(user.process));
-    front_->waiting_requests().set_awaited(std::move(processes));
+    front_->waiting_requests().set_awaited(processes_of(*users));
     const std::string names = describe_holders(*users);
     const char* what = arguments_.end_lock_holders ? "killed" : "waiting until they have closed these files or exited";
     if (names != said)
@@ -288,6 +302,27 @@ Task<void> MountService::outlast_lock_holders(std::string lost) {
       static_cast<void>(co_await changed_.wait_until(loop_.executor().now() + kLookAtLockHolders));
   }
   front_->waiting_requests().set_awaited({});
+  console_.explain(std::move(lost));
+}
+
+Task<void> MountService::outlast_writers(std::string lost) {
+  LostWriters& writers = front_->losses().writers();
+  const bool kills = arguments_.lost_writers == MountArguments::LostWriters::kill;
+  for (std::string said; !state_.is_ending() && !writers.awaited().empty();) {
+    std::vector<FileUser> running;
+    co_await helpers_.run([&running, kills, awaited = writers.awaited()] {
+      running = running_writers(awaited);
+      if (kills) kill_holders(running);
+    });
+    front_->waiting_requests().set_awaited(processes_of(running));
+    if (running.empty()) break;
+    if (const std::string names = describe_holders(running); std::exchange(said, names) != names)
+      log_.warning("{}: local processes have made changes that may be lost; {}: {}", arguments_.directory,
+                   kills ? "killed" : "waiting until they have exited", names);
+    console_.explain(fmt::format("{}, when the processes whose changes may be lost have exited: {}", lost, said));
+    co_await pause(kLookAtWriters);
+  }
+  writers.stop_awaiting();
   console_.explain(std::move(lost));
 }
 
@@ -307,6 +342,8 @@ void MountService::share_file_locks() {
 Task<void> MountService::rejoin(std::string lost) {
   if (state_.is_ending()) co_return;
   state_.enter(MountPhase::rejoining);
+  std::vector<std::string> mounted;
+  co_await helpers_.run([&mounted, mount = kernel_mount_.device_number()] { mounted = mounted_paths(mount); });
   std::string said;
   while (!state_.is_ending()) {
     life_ = new_life();
@@ -315,7 +352,7 @@ Task<void> MountService::rejoin(std::string lost) {
     if (begun) co_await outlast_leases_of_predecessor();
     if (begun && !state_.is_ending()) {
       share_file_locks();
-      begun = co_await life_->go_on_beginning(front_->attach(life_->filesystem()));
+      begun = co_await life_->go_on_beginning(front_->attach(life_->filesystem(), mounted));
     }
     if (begun && !state_.is_ending()) {
       state_.enter(MountPhase::serving);
@@ -324,7 +361,7 @@ Task<void> MountService::rejoin(std::string lost) {
       serves_since_ = loop_.executor().now();
       restart_.reset();
       supervisor_.serving();
-      log_.info("{}: rejoined the cluster", arguments_.directory);
+      report_rejoin();
       co_return;
     }
     if (state_.is_ending()) co_return;
@@ -336,6 +373,14 @@ Task<void> MountService::rejoin(std::string lost) {
     if (!front_->files_locked_in_lost_life().empty()) co_await outlast_lock_holders(lost);
     co_await pause(pace_.refused());
   }
+}
+
+void MountService::report_rejoin() {
+  const LostChanges::Summary summary = front_->losses().summary();
+  if (summary.latest != 0) log_.warning("{}: {}", arguments_.directory, describe_latest_losses(summary));
+  tell_own_event("rejoined", describe_latest_losses(summary));
+  front_->losses().rejoined();
+  log_.info("{}: rejoined the cluster", arguments_.directory);
 }
 
 /// The kernel's cached inodes belong to the volume that was mounted first.
@@ -359,12 +404,13 @@ KernelMount::Request MountService::mount_request() const {
 }
 
 void MountService::make_front(FileDescriptor channel, Filesystem* filesystem, std::optional<RequestsInFlight> in_flight,
-                              std::optional<SharedTable> ledger) {
+                              std::optional<SharedTable> ledger, SharedTable losses) {
   const auto device = std::make_shared<const FuseDevice>(loop_, std::move(channel), std::move(in_flight));
   fuse_device_ = device;
   front_ = std::make_unique<Front>(loop_, device, filesystem, facts_, front_settings(arguments_, is_clustered()), log_);
   front_->on_lost_locks_gone = [this] { changed_.notify_all(); };
   if (ledger) front_->ledger().use(*std::move(ledger));
+  front_->use_loss_record(std::move(losses));
 }
 
 Task<Result<>> MountService::mount_in_kernel() {
@@ -377,6 +423,7 @@ Task<Result<>> MountService::mount_in_kernel() {
     CO_TRY(CrashReport report, CrashReport::create());
     crash_report_.emplace(std::move(report)).start_recording();
   }
+  CO_TRY(SharedTable losses, SharedTable::create("corral-losses"));
   Result<FileDescriptor> opened = fail(ENODEV);
   co_await helpers_.run([&] { opened = kernel_mount_.open_channel(request); });
   CO_TRY(FileDescriptor channel, std::move(opened));
@@ -385,7 +432,7 @@ Task<Result<>> MountService::mount_in_kernel() {
     log_.warning(
         "sysctl fs.fuse.max_request_timeout is set: the kernel aborts this mount when any request, even one for a file "
         "lock, waits longer; set it to 0 and mount again");
-  make_front(std::move(channel), &life_->filesystem(), std::move(in_flight), std::move(ledger));
+  make_front(std::move(channel), &life_->filesystem(), std::move(in_flight), std::move(ledger), std::move(losses));
   share_file_locks();
 
   life_->device().release_claim();

@@ -69,7 +69,7 @@ class MountService {
   Task<Result<>> mount_in_kernel();
   KernelMount::Request mount_request() const;
   void make_front(FileDescriptor channel, Filesystem* filesystem, std::optional<RequestsInFlight> in_flight,
-                  std::optional<SharedTable> ledger);
+                  std::optional<SharedTable> ledger, SharedTable losses);
   void begin_lock_note();
   std::string volume_uuid() const;
   Task<Result<>> unmount_volume();
@@ -77,6 +77,8 @@ class MountService {
   Task<void> replace_lost_lives();
   Task<void> pause(Duration time);
   Task<void> outlast_lock_holders(std::string lost);
+  Task<void> outlast_writers(std::string lost);
+  void report_rejoin();
   void share_file_locks();
   void attach_life();
   Task<void> rejoin(std::string lost);
@@ -101,6 +103,7 @@ class MountService {
   Result<> open_after_takeover(MountPhase phase, FileDescriptor control);
   Result<> restart();
   Task<void> withdraw_inherited();
+  Task<void> outlast_predecessor();
   Task<void> keep_port_closed();
   Task<void> outlast_leases_of_predecessor();
 

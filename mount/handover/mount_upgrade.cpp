@@ -41,6 +41,20 @@ std::vector<cluster::Speaker> other_members(const ClusterNode* node) {
     if (slot->member() != node->self()) members.push_back({slot->name, slot->protocols()});
   return members;
 }
+
+Result<> check_losses_are_kept(const NewProgram& program, const Front& front) {
+  if (program.keeps_losses) return {};
+  if (const LostChanges::Summary lost = front.losses().summary(); lost.unreported != 0 || lost.overflowed)
+    return fail(
+        EBUSY,
+        "{} would not report the changes that this mount has lost; see corral lost, and then run corral lost --clear",
+        program.path);
+  if (front.needs_loss_record())
+    return fail(EBUSY,
+                "{} would confuse files that were in use at the last fence or crash; unmount and mount again instead",
+                program.path);
+  return {};
+}
 }  // namespace
 
 MountUpgrade::MountUpgrade(Parts parts)
@@ -176,6 +190,7 @@ std::string MountUpgrade::obstacle() {
 }
 
 Result<> MountUpgrade::hand_over(std::optional<SavedNode> node) {
+  TRY_VOID(check_losses_are_kept(attempt_->program, *parts_.front));
   const FileDescriptor previous = open_own_program();
   if (!previous) return fail(errno, "/proc/self/exe: {}", std::strerror(errno));
   const DeviceInheritance device = parts_.life->device().inheritance();

@@ -27,6 +27,7 @@ struct NewProgram {
   std::string stamp{};  ///< file_stamp() from before the check
   std::string version{};
   cluster::ProtocolVersions protocols{};
+  bool keeps_losses = false;  ///< it understands fuse/loss/loss_record.h
 };
 
 /// A text that differs for another file, and after any change to this one. It reads only cached attributes.

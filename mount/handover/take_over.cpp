@@ -43,6 +43,7 @@ NamedDescriptors MountService::lasting_descriptors() const {
           {"claim", kernel_mount_.claim()},
           {"control", console_.listener()},
           {"ledger", front_->ledger().descriptor()},
+          {"losses", front_->loss_record()},
           {"requests", fuse->in_flight() ? fuse->in_flight()->descriptor() : -1},
           {"crash", crash_report_ ? crash_report_->descriptor() : -1}};
 }
@@ -109,7 +110,10 @@ Result<> MountService::adopt_connection() {
     TRY(CrashReport report, CrashReport::open(inheritance_->descriptor("crash")));
     crash_report_.emplace(std::move(report));
   }
-  make_front(inheritance_->descriptor("fuse"), nullptr, std::move(in_flight), std::move(ledger));
+  // Release 0.2.0 keeps no such record.
+  FileDescriptor record = inheritance_->descriptor("losses");
+  TRY(SharedTable losses, record ? SharedTable::open(std::move(record)) : SharedTable::create("corral-losses"));
+  make_front(inheritance_->descriptor("fuse"), nullptr, std::move(in_flight), std::move(ledger), std::move(losses));
   const std::optional<Inheritance::Crash>& crash = inheritance_->crash();
   front_->restore(crash ? front_->ledger().read(facts_.root, crash->restarts) : inheritance_->saved().upgrade->front);
   maps_.restore(saved.maps, !crash, arguments_.directory, inheritance_->descriptor("in_use"));
@@ -191,21 +195,21 @@ Result<> MountService::restart() {
 
 /// The kernel's caches go first, because the other nodes will soon change what they hold.
 Task<void> MountService::withdraw_inherited() {
-  Scope maps(loop_.executor());
-  maps.spawn(restart_ ? maps_.lose_after_crash() : maps_.lose());
-  if (restart_) {
-    front_->waiting_requests().set_predecessor_exiting(true);
-    co_await front_->withdraw_after_crash();
-    for (pollfd exited{restart_->predecessor.get(), POLLIN, 0};
-         exited.fd >= 0 && poll(&exited, 1, 0) == 0 && !state_.is_ending();)
-      co_await loop_.executor().sleep_for(kExitPoll);
-    front_->waiting_requests().set_predecessor_exiting(false);
-    restart_->exited = loop_.executor().now();
-    console_.open_metrics_endpoint();
-  } else {
-    co_await front_->withdraw_inherited();
-  }
-  co_await maps.join();
+  Scope beside(loop_.executor());
+  beside.spawn(restart_ ? maps_.lose_after_crash() : maps_.lose());
+  if (restart_) beside.spawn(outlast_predecessor());
+  co_await (restart_ ? front_->withdraw_after_crash() : front_->withdraw_inherited());
+  co_await beside.join();
+}
+
+Task<void> MountService::outlast_predecessor() {
+  front_->waiting_requests().set_predecessor_exiting(true);
+  for (pollfd exited{restart_->predecessor.get(), POLLIN, 0};
+       exited.fd >= 0 && poll(&exited, 1, 0) == 0 && !state_.is_ending();)
+    co_await loop_.executor().sleep_for(kExitPoll);
+  front_->waiting_requests().set_predecessor_exiting(false);
+  restart_->exited = loop_.executor().now();
+  console_.open_metrics_endpoint();
 }
 
 Task<void> MountService::keep_port_closed() {

@@ -251,6 +251,11 @@ std::string describe_mount(const json& mount, const std::optional<cluster::Obser
   };
   std::string text = line("Mount process", fmt::format("{}", mount.value("pid", 0)));
   if (mount.value("withdrawn", false)) text += line("Withdrawn", mount.value("withdraw_reason", ""));
+  if (const json lost = mount.value("lost_changes", json::object());
+      lost.value("files", 0) != 0 || lost.value("overflowed", false))
+    text +=
+        line("Lost changes", fmt::format("{}{} file(s) may have lost changes; see corral lost",
+                                         lost.value("overflowed", false) ? "more than " : "", lost.value("files", 0)));
   text += describe_paths(mount);
   if (const auto frozen = mount.find("frozen"); frozen != mount.end() && frozen->is_object())
     text += line("Frozen", describe_freeze(*frozen));
