@@ -8,6 +8,7 @@
 #include "fs/space/quota_table.h"
 #include "fs/space/shared_totals.h"
 #include "fs/space/statfs_counters.h"
+#include "fs/unsynced_inodes.h"
 #include "offline/totals.h"
 #include "offline/volume_reader.h"
 

@@ -25,7 +25,6 @@
 #include "fs/reclaimer.h"
 #include "fs/recovery_work.h"
 #include "fs/space/allocator.h"
-#include "fs/unsynced_inodes.h"
 #include "fs/volume.h"
 #include "offline/journals.h"
 #include "ondisk/validate.h"
@@ -34,6 +33,7 @@ namespace corral {
 
 class FileMaps;
 class Projects;
+class UnsyncedWatcher;
 
 class Filesystem {
  public:

@@ -23,16 +23,16 @@ class LockedInode;
 struct Volume;
 
 /// No two inodes of a volume ever have the same identity (fs/space/formal_numbers.h).
-struct InodeIdentity {
+struct UniqueInode {
   BlockNo address;
   std::uint64_t formal_number = 0;
-  auto operator<=>(const InodeIdentity&) const = default;
+  auto operator<=>(const UniqueInode&) const = default;
 };
 
 class UnsyncedWatcher {
  public:
   virtual ~UnsyncedWatcher() = default;
-  virtual void unsynced(InodeIdentity inode) = 0;
+  virtual void unsynced(UniqueInode inode) = 0;
   virtual void durable(BlockNo inode) = 0;
   /// An unsynced inode was created with this name, or renamed to it.
   virtual void named(BlockNo inode, BlockNo directory, std::string_view name) = 0;

@@ -11,6 +11,7 @@
 #include "fs/filesystem.h"
 #include "fs/names/symlink_target.h"
 #include "fs/space/quota_table.h"
+#include "fs/unsynced_inodes.h"
 #include "ondisk/dinode_times.h"
 
 namespace corral {

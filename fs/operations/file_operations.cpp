@@ -10,6 +10,7 @@
 #include "fs/file_maps.h"
 #include "fs/file_stamps.h"
 #include "fs/filesystem.h"
+#include "fs/unsynced_inodes.h"
 
 namespace corral {
 

@@ -6,7 +6,7 @@
 namespace corral {
 
 namespace {
-LossRecord::Key file_key(LossRecord::Kind kind, InodeIdentity inode) {
+LossRecord::Key file_key(LossRecord::Kind kind, UniqueInode inode) {
   return {kind, inode.address.value, inode.formal_number};
 }
 }  // namespace
@@ -26,7 +26,7 @@ void LostChanges::restore() {
     unsynced_[BlockNo(key.first)] = {key.second, std::bit_cast<Name>(value)};
   });
   record_.read(lost, [this](LossRecord::Key key, const LossRecord::Value& value) {
-    const InodeIdentity inode{BlockNo(key.first), key.second};
+    const UniqueInode inode{BlockNo(key.first), key.second};
     const Name& name = lost_[inode].name = std::bit_cast<Name>(value);
     if (name.directory != 0) by_name_[name] = inode;
   });
@@ -53,7 +53,7 @@ void LostChanges::store(BlockNo inode, const Unsynced& file) {
               std::bit_cast<LossRecord::Value>(file.name));
 }
 
-void LostChanges::unsynced(InodeIdentity inode) {
+void LostChanges::unsynced(UniqueInode inode) {
   const auto [place, is_new] = unsynced_.try_emplace(inode.address, Unsynced{inode.formal_number, {}});
   if (is_new) store(inode.address, place->second);
 }
@@ -78,7 +78,7 @@ void LostChanges::deleted(BlockNo inode) {
     remove_lost({inode, found->second.formal_number});
 }
 
-void LostChanges::add_lost(InodeIdentity inode, const Name& name) {
+void LostChanges::add_lost(UniqueInode inode, const Name& name) {
   if (lost_.size() >= most_files_ && !lost_.contains(inode)) {
     overflowed_ = true;
     unlisted_.erase(inode);
@@ -90,7 +90,7 @@ void LostChanges::add_lost(InodeIdentity inode, const Name& name) {
   record_.put(file_key(LossRecord::Kind::lost, inode), std::bit_cast<LossRecord::Value>(name));
 }
 
-void LostChanges::remove_lost(InodeIdentity inode) {
+void LostChanges::remove_lost(UniqueInode inode) {
   const auto file = lost_.extract(inode);
   if (!file) return;
   if (const auto name = by_name_.find(file.mapped().name); name != by_name_.end() && name->second == inode)
@@ -121,25 +121,25 @@ void LostChanges::lose() {
   }
 }
 
-LostChanges::Reports& LostChanges::unlisted(InodeIdentity inode) {
+LostChanges::Reports& LostChanges::unlisted(UniqueInode inode) {
   if (unlisted_.size() >= most_files_ && !unlisted_.contains(inode)) unlisted_.erase(unlisted_.begin());
   return unlisted_[inode];
 }
 
-void LostChanges::created(InodeIdentity inode, BlockNo directory, std::string_view name, bool continues) {
+void LostChanges::created(UniqueInode inode, BlockNo directory, std::string_view name, bool continues) {
   if (overflowed_) unlisted(inode).first_at = 0;
   if (by_name_.empty()) return;
   const auto earlier = by_name_.extract(name_of(directory, name));
   if (earlier && continues && !lost_.at(earlier.mapped()).reports.first_at) add_lost(inode, {});
 }
 
-bool LostChanges::owes_error(InodeIdentity inode, std::uint64_t handle) const {
+bool LostChanges::owes_error(UniqueInode inode, std::uint64_t handle) const {
   if (const auto found = lost_.find(inode); found != lost_.end()) return found->second.reports.owes(handle, handle);
   const auto found = unlisted_.find(inode);
   return overflowed_ && (found == unlisted_.end() || found->second.owes(handle, handle));
 }
 
-void LostChanges::reported(InodeIdentity inode, std::uint64_t handle, std::uint64_t latest_handle) {
+void LostChanges::reported(UniqueInode inode, std::uint64_t handle, std::uint64_t latest_handle) {
   if (!owes_error(inode, handle)) return;
   const auto found = lost_.find(inode);
   Reports& reports = found != lost_.end() ? found->second.reports : unlisted(inode);
@@ -167,7 +167,7 @@ void LostChanges::rejoined() {
   store_summary();
 }
 
-std::vector<LostChanges::Listed> LostChanges::list(InodeIdentity after, std::size_t most) const {
+std::vector<LostChanges::Listed> LostChanges::list(UniqueInode after, std::size_t most) const {
   std::vector<Listed> files;
   for (auto file = lost_.upper_bound(after); file != lost_.end() && files.size() < most; ++file) {
     const Name& name = file->second.name;

@@ -29,7 +29,7 @@ class LostChanges final : public UnsyncedWatcher {
       : record_(record), writers_(record), most_files_(most_files) {}
   void restore();
 
-  void unsynced(InodeIdentity inode) override;
+  void unsynced(UniqueInode inode) override;
   void durable(BlockNo inode) override;
   void named(BlockNo inode, BlockNo directory, std::string_view name) override;
   void deleted(BlockNo inode) override;
@@ -41,14 +41,14 @@ class LostChanges final : public UnsyncedWatcher {
   void lose();
   /// A new inode has this name. If its creator would have continued an existing file, as `>>` does, the inode inherits
   /// the error of a file that was rolled back together with that name.
-  void created(InodeIdentity inode, BlockNo directory, std::string_view name, bool continues);
+  void created(UniqueInode inode, BlockNo directory, std::string_view name, bool continues);
 
   /// False if no file can owe an error.
   bool any() const { return !lost_.empty() || overflowed_; }
   /// Handles are numbered in the order of their opens.
-  bool owes_error(InodeIdentity inode, std::uint64_t handle) const;
+  bool owes_error(UniqueInode inode, std::uint64_t handle) const;
   /// Call this after the reply, so that a crash in between repeats the error.
-  void reported(InodeIdentity inode, std::uint64_t handle, std::uint64_t latest_handle);
+  void reported(UniqueInode inode, std::uint64_t handle, std::uint64_t latest_handle);
   bool may_owe_syncfs_error() const { return syncfs_.has_value(); }
   /// Times are in clock ticks since the boot.
   bool owes_syncfs_error(std::uint32_t process, std::uint64_t started) const;
@@ -63,13 +63,13 @@ class LostChanges final : public UnsyncedWatcher {
   Summary summary() const;
   void rejoined();
   struct Listed {
-    InodeIdentity inode;
+    UniqueInode inode;
     bool reported = false;
     BlockNo directory;  ///< 0 unless the file was created or renamed shortly before the loss
     std::string name;   ///< in that directory; a long one is cut and ends with "..."
   };
   /// At most `most` files that sort after `after`.
-  std::vector<Listed> list(InodeIdentity after, std::size_t most) const;
+  std::vector<Listed> list(UniqueInode after, std::size_t most) const;
   /// An administrator accepts the losses, so no call owes an error any more.
   void clear();
 
@@ -104,21 +104,21 @@ class LostChanges final : public UnsyncedWatcher {
   static Name name_of(BlockNo directory, std::string_view name);
   void store(BlockNo inode, const Unsynced& file);
   void store_summary();
-  void add_lost(InodeIdentity inode, const Name& name);
-  void remove_lost(InodeIdentity inode);
+  void add_lost(UniqueInode inode, const Name& name);
+  void remove_lost(UniqueInode inode);
   void make_room(std::size_t files);
-  Reports& unlisted(InodeIdentity inode);
+  Reports& unlisted(UniqueInode inode);
 
   LossRecord& record_;
   LostWriters writers_;
   const std::size_t most_files_;
   std::unordered_map<BlockNo, Unsynced> unsynced_;
-  std::map<InodeIdentity, Lost> lost_;
-  std::map<Name, InodeIdentity> by_name_;
+  std::map<UniqueInode, Lost> lost_;
+  std::map<Name, UniqueInode> by_name_;
   std::optional<Reports> syncfs_;
   std::uint64_t latest_ = 0;
   bool overflowed_ = false;
-  std::map<InodeIdentity, Reports> unlisted_;  ///< after an overflow; forgetting one repeats its error
+  std::map<UniqueInode, Reports> unlisted_;  ///< after an overflow; forgetting one repeats its error
 };
 
 }  // namespace corral

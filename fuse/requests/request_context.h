@@ -69,7 +69,7 @@ struct RequestContext {
     return !handles.is_of_this_incarnation(handle) && !survivors.is_open(inode, handle);
   }
   Operations& operations() const { return filesystem->operations(); }
-  InodeIdentity identity_of(BlockNo inode) const { return {inode, references.formal_number(filesystem, inode)}; }
+  UniqueInode identity_of(BlockNo inode) const { return {inode, references.formal_number(filesystem, inode)}; }
   /// Makes it the current filesystem, which gets the kernel's references.
   void use(Filesystem& next);
 

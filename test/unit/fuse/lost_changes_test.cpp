@@ -13,7 +13,7 @@ namespace corral::lost_changes_test {
 
 using test::must;
 
-InodeIdentity file(std::uint64_t address) {
+UniqueInode file(std::uint64_t address) {
   return {BlockNo(address), 1000 + address};
 }
 
