@@ -282,7 +282,8 @@ class Reports(ServiceTest):
     options: Any = ("services", "oncrash=restart")
 
     def test_status_names_a_hung_successor_with_a_full_backlog(self):
-        one, _ = self.mount_all()
+        """It is the only node, because another one on the same image file would send it SIGCONT."""
+        one = self.mount(self.new_node())
         crash(one)
         server, device = process_of(one.root), os.stat(one.root).st_dev
         with stopped(server), contextlib.ExitStack() as clients:
