@@ -315,6 +315,10 @@ class OnTarget(unittest.TestCase):
         node.umount()
 
     def test_a_part_that_cannot_be_read(self):
+        # Each sector of the lost resource group is tried alone. Sectors of 512 bytes would take 70,000 commands.
+        lun = ("--mode", "logicalunit", "--tid", "1", "--lun", "1")
+        self.target.administer("--op", "delete", *lun)
+        self.target.administer("--op", "new", *lun, "-b", self.image, "--blocksize", "4096")
         with open(self.image, "r+b") as image:
             image.truncate(150 << 20)
         self.refuses("blocks could not be read, and are zeros in the image", tool("corral"), "image", "save", self.url,

@@ -167,7 +167,7 @@ class GoldenVolume(Volume):
         self.make_folder()
         with lzma.open(packed) as source, open(self.image, "wb") as image:
             while part := source.read(1 << 20):
-                if any(part):
+                if part != bytes(len(part)):
                     image.write(part)
                 else:
                     image.seek(len(part), os.SEEK_CUR)
