@@ -383,6 +383,8 @@ void KernelCaches::notices_missed() {
   for (const auto& [inode, file] : open_) {
     file->size().distrust_notices();
     file->size().settle_in_background();
+    // The lost node may have stamped the file, and the next file lock must then remove that stamp (fs/file_stamps.h).
+    if (const InodeRef known = context_.filesystem->inodes().find(inode)) known->seen_stamped = true;
   }
   if (context_.any_older_peer() != had_older_peer_) context_.spawn(change_covering_glock());
 }

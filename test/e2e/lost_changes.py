@@ -60,9 +60,14 @@ class LossTest(LunTest):
     """`victim` commits only when it must."""
 
     nodes_count = 2
-    spare_journals = 1
     crashes = False
     options: Any = ()
+
+    def prepare(self) -> None:
+        """With one resource group for files, every node reuses the blocks that a replay has freed."""
+        run(tool("mkfs.corral"), "-q", "-O", "-t", "test:cluster", "-j", "3", "-J", "8", "-r", "1024", self.image)
+        run(tool("corral"), "config", "set", self.image, "failure-timeout", "2s")
+        super().prepare()
 
     def start(self, *options: str) -> tuple[Node, Node]:
         self.other = self.new_node()

@@ -81,7 +81,7 @@ void print_lost_files(const json& reply) {
     rows.push_back({std::to_string(block_in(file, "inode").value), file.value("exists", true) ? report : "gone",
                     file.value("path", "-")});
   }
-  std::ranges::stable_sort(rows.begin() + 1, rows.end(), [](const auto& a, const auto& b) { return a[2] < b[2]; });
+  std::ranges::sort(rows.begin() + 1, rows.end(), [](const auto& a, const auto& b) { return a[2] < b[2]; });
   const bool overflowed = reply.value("overflowed", false);
   fmt::print("{}", rows.size() > 1 || overflowed ? text_table(rows) : "No file has lost changes on this node.\n");
   if (overflowed) fmt::print("The record has overflowed, so any other file may have lost changes too.\n");
