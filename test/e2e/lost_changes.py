@@ -60,14 +60,9 @@ class LossTest(LunTest):
     """`victim` commits only when it must."""
 
     nodes_count = 2
+    spare_journals = 1
     crashes = False
     options: Any = ()
-
-    def prepare(self) -> None:
-        """With one resource group for files, every node reuses the blocks that a replay has freed."""
-        run(tool("mkfs.corral"), "-q", "-O", "-t", "test:cluster", "-j", "3", "-J", "8", "-r", "1024", self.image)
-        run(tool("corral"), "config", "set", self.image, "failure-timeout", "2s")
-        super().prepare()
 
     def start(self, *options: str) -> tuple[Node, Node]:
         self.other = self.new_node()
@@ -164,14 +159,18 @@ class Fence(LossTest):
     def test_an_identity_is_never_reused(self):
         victim, other = self.start()
         os.mkdir(victim.path("d"))
+        holder = self.application("file = open('lock', 'w'); fcntl.flock(file, fcntl.LOCK_EX)")
         fsync_error(victim.root)
         write(victim.path("d/file"), b"mine")
         os.mkdir(victim.path("d/directory"))
         held = [self.open(victim.path("d", name)) for name in ("file", "directory")]
         blocks = [os.fstat(file).st_ino for file in held]
-        self.lose()
-        write(other.path("d/secret"), b"secret")
-        os.mkdir(other.path("d/private"))
+        # The lock delays the rejoin. The other node would avoid a resource group that the victim holds again.
+        with self.rejoining():
+            self.strike(self.crashes)
+            write(other.path("d/secret"), b"secret")
+            os.mkdir(other.path("d/private"))
+            holder.kill()
         for _ in range(2):
             self.assertIn(error_of(os.pread, held[0], 9, 0), (errno.EIO, errno.ESTALE))
             self.assertIn(error_of(lambda: os.mkdir("x", dir_fd=held[1])), (errno.EIO, errno.ESTALE))

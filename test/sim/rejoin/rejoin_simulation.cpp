@@ -72,6 +72,8 @@ class RejoinSimulation {
       if (!fenced) CO_TRY_VOID(co_await host_.crash());
       if (random_.chance(1, 6)) CO_TRY_VOID(co_await host_.crash());
       CO_TRY_VOID(co_await host_.rejoin());
+      ++report_.deaths;
+      ++report_.recoveries;
       deadline_ = executor_.now() + kLongestLoss;
     }
     scene_.ends = true;
