@@ -45,6 +45,9 @@ class MountConsole {
     Logger log;
     /// Serves the commands "upgrade" and "upgrade-result".
     std::function<Task<Result<nlohmann::json>>(nlohmann::json request)> upgrade;
+    /// MountLife::waits_for_thaw() of the next incarnation.
+    std::function<bool()> waits_for_thaw;
+    const std::unique_ptr<Front>& front;  ///< set from open() to close()
   };
   /// All parts must outlive this object.
   explicit MountConsole(Parts parts);
@@ -69,7 +72,6 @@ class MountConsole {
 
   // Upgrades.
 
-  bool is_attached() const { return report_ != nullptr; }
   bool is_idle() const { return hooks_.is_idle() && (!commands_ || commands_->is_idle()); }
   int listener() const { return control_ ? control_->listener() : -1; }
   std::string save_events() const;
@@ -83,6 +85,8 @@ class MountConsole {
 
  private:
   void open_control_socket(KernelMount::DeviceNumber mount, FileDescriptor listener);
+  std::string why_absent() const;
+  void complete_status(nlohmann::json& status) const;
   std::string metrics() const;
   Task<Result<nlohmann::json>> answer(nlohmann::json request, std::stop_token stop);
   Task<void> report_waits();

@@ -147,6 +147,7 @@ json StatusReport::to_json() const {
   report["own_slot"] = own ? json(own->node.value) : json();
   report["mount"] = mount;
   if (!mount_error.empty()) report["mount_error"] = mount_error;
+  if (hung_pid) report["hung_pid"] = *hung_pid;
   if (absence.is_object()) report["absence"] = absence;
   return report;
 }
@@ -250,6 +251,11 @@ std::string describe_mount(const json& mount, const std::optional<cluster::Obser
   };
   std::string text = line("Mount process", fmt::format("{}", mount.value("pid", 0)));
   if (mount.value("withdrawn", false)) text += line("Withdrawn", mount.value("withdraw_reason", ""));
+  if (const json lost = mount.value("lost_changes", json::object());
+      lost.value("files", 0) != 0 || lost.value("overflowed", false))
+    text +=
+        line("Lost changes", fmt::format("{}{} file(s) may have lost changes; see corral lost",
+                                         lost.value("overflowed", false) ? "more than " : "", lost.value("files", 0)));
   text += describe_paths(mount);
   if (const auto frozen = mount.find("frozen"); frozen != mount.end() && frozen->is_object())
     text += line("Frozen", describe_freeze(*frozen));
@@ -298,7 +304,8 @@ std::string StatusReport::text() const {
   std::string text = fmt::format("Cluster status for {}: {}\n\n", lock_table.empty() ? device : lock_table, summary());
   text += line("Device", directory.empty() ? device : fmt::format("{} on {}", device, directory));
   if (mount.is_object()) text += describe_mount(mount, cluster);
-  if (!mount_error.empty()) text += line("Mount process", mount_error);
+  if (!mount_error.empty())
+    text += line("Mount process", hung_pid ? fmt::format("{} ({})", *hung_pid, mount_error) : mount_error);
   if (absence.is_object()) text += describe_poor_links(absence);
   for (const std::string& problem : service_problems)
     text += line("Failover", problem);
