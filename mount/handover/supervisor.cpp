@@ -15,6 +15,7 @@
 #include <sys/wait.h>
 
 #include "base/descriptor_message.h"
+#include "base/process_state.h"
 #include "mount/abort_guard.h"
 
 namespace corral {
@@ -49,6 +50,14 @@ void send_line(int socket, const std::string& text, int descriptor = -1) {
 void die_with(pid_t supervisor) {
   prctl(PR_SET_PDEATHSIG, SIGKILL);
   if (getppid() != supervisor) _exit(kMountFailed);
+}
+
+/// The signal that has killed the main thread of a process that cannot be reaped yet. SIGKILL if /proc does not say.
+int fatal_signal_of(pid_t process) {
+  constexpr std::size_t kExitCode = 49;  // field 52 in proc_pid_stat(5)
+  const std::vector<std::string> fields = process_stat(std::to_string(process));
+  const int status = fields.size() > kExitCode ? std::stoi(fields[kExitCode]) : 0;
+  return WIFSIGNALED(status) ? WTERMSIG(status) : SIGKILL;
 }
 
 class Supervisor {
@@ -133,7 +142,7 @@ class Supervisor {
     } else if (main_thread_died) {
       // Another thread waits in the kernel for a reply, which only the successor can give.
       exiting_.insert(child_);
-      crashed(SIGKILL);
+      crashed(fatal_signal_of(child_));
     }
   }
 
