@@ -1,5 +1,5 @@
-# ASan and UBSan take three times as long to compile with optimization. It pays only in these small libraries, in which
-# the simulations spend most of their time.
+# ASan and UBSan take three times as long to compile with optimization. Only these small libraries get it: they
+# have the scheduler, the checksums and the simulated disks, which every step of a simulation uses.
 set(CORRAL_HOT_MODULES base ondisk simulated)
 
 # corral_module(NAME [SOURCES source...] USES module... LINKS library...): the static library corral_NAME. Its sources
