@@ -1,6 +1,7 @@
 #include "base/companion_process.h"
 
 #include <csignal>
+#include <initializer_list>
 
 #include <fcntl.h>
 #include <sys/prctl.h>

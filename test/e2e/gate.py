@@ -58,6 +58,7 @@ ROWS = {
     "corral journals add": [("alone", "DEVICE")],
     "corral journals list": [("beside", "DEVICE")],
     "corral locks": [("mount",)],
+    "corral lost": [("mount",)],
     "corral map": [("mount",)],
     "corral node admit": [("beside", "DEVICE", "nobody")],
     "corral node expel": [("mount",)],  # of an existing node
@@ -97,7 +98,7 @@ def programs():
 
 def first_line(path):
     try:
-        with open(path, encoding="ascii") as file:
+        with open(path, encoding="ascii", errors="replace") as file:
             return file.readline().strip()
     except OSError:  # it has exited
         return ""

@@ -228,7 +228,8 @@ class Fence(LossTest):
         writer = self.application("open('file', 'w').write('x')")
         with self.rejoining():
             self.strike(self.crashes)
-            wait_until(lambda: f"{writer.pid} (python" in run(tool("corral"), "status", victim.root, check=False).stdout,
+            named = f"{writer.pid} (python"
+            wait_until(lambda: named in run(tool("corral"), "status", victim.root, check=False).stdout,
                        "the status names the writer", 30)
             time.sleep(3)
             self.assertNotIn(REJOINED, victim.said())

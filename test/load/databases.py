@@ -88,7 +88,8 @@ class Database:
         while not stop.wait(0.3):
             self.keep_running()
             with contextlib.suppress(BrokenPipeError), subprocess.Popen(
-                    self.client(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log, bufsize=0) as session:
+                    self.client(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log,
+                    bufsize=0) as session:
                 assert session.stdin and session.stdout
                 for _ in range(40):
                     number += 1
@@ -110,7 +111,8 @@ class PostgreSql(Database):
         run(*AS_NOBODY, f"{self.programs}/initdb", "-A", "trust", "-N", "-U", "u", "--wal-segsize=1", "-D", self.data)
 
     def server(self) -> list[str]:
-        return [f"{self.programs}/postgres", "-D", self.data, "-k", self.scratch, "-h", "", "-c", "shared_buffers=256kB"]
+        return [f"{self.programs}/postgres", "-D", self.data, "-k", self.scratch, "-h", "",
+                "-c", "shared_buffers=256kB"]
 
     def client(self) -> list[str]:
         return [f"{self.programs}/psql", "-h", self.scratch, "-U", "u", "-AtqX", "-v", "ON_ERROR_STOP=1", "postgres"]

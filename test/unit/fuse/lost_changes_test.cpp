@@ -104,8 +104,10 @@ TEST_CASE("a file that does not count as unsynced survives a power failure") {
       const std::uint64_t next = random.below(5);
       if (next == 0) must(volume.run(files.fsync(inode, true)));
       if (next == 1)
-        volume.run(
-            [](Executor& in) -> Task<void> { co_await in.sleep_for(std::chrono::seconds(32)); }(volume.executor));
+        must(volume.run([](Executor& in) -> Task<Result<void>> {
+          co_await in.sleep_for(std::chrono::seconds(32));
+          co_return Result<void>{};
+        }(volume.executor)));
       if (next <= 1) CHECK_FALSE(losses.is_unsynced(inode));
       if (next >= 3) must(volume.run(volume.filesystem->journal()->flush()));
       if (next == 4) must(volume.run(volume.data().write_back_all()));
