@@ -22,6 +22,18 @@ std::string unescape(const std::string& field) {
 }
 }  // namespace
 
+std::vector<std::string> MountEntry::overlay_layers() const {
+  std::vector<std::string> layers;
+  std::istringstream words(type == "overlay" ? options : "");
+  for (std::string word; std::getline(words, word, ',');) {
+    if (!word.starts_with("lowerdir") && !word.starts_with("upperdir") && !word.starts_with("datadir")) continue;
+    std::istringstream paths(word.substr(word.find('=') + 1));
+    for (std::string path; std::getline(paths, path, ':');)
+      if (!path.empty()) layers.push_back(path);
+  }
+  return layers;
+}
+
 std::vector<MountEntry> parse_mount_table(const std::string& mountinfo) {
   std::vector<MountEntry> mounts;
   std::istringstream lines(mountinfo);

@@ -21,6 +21,8 @@ struct MountEntry {
 
   /// A whole Corral filesystem, or a folder of one that is bound somewhere.
   bool is_corral() const { return type == "fuseblk.corral" || type == "fuse.corral"; }
+  /// The directories of an overlay as they were typed, so perhaps relative. Empty for other filesystems.
+  std::vector<std::string> overlay_layers() const;
 };
 
 /// Of a text in the form of mountinfo, oldest first; lines of another form are left out.

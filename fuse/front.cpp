@@ -335,7 +335,8 @@ Task<Result<>> Front::attach(Filesystem& filesystem, std::vector<std::string> mo
   // The kernel may have sent further write-back since the withdraw.
   context_.losses.lose();
   const std::set<BlockNo> obsolete = context_.lost_handles.decide(
-      [this](BlockNo inode) { return context_.survivors.may_survive(inode); }, mounted_inodes);
+      [this](BlockNo inode) { return context_.survivors.may_survive(inode); },
+      [&](BlockNo inode) { return mounted_inodes.contains(inode) || mounted_inodes.contains(volume_.root); });
   for (const BlockNo inode : obsolete)
     context_.references.make_obsolete(inode);
   context_.caches.leases().revoke([&obsolete](BlockNo inode) { return obsolete.contains(inode); });

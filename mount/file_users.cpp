@@ -34,14 +34,6 @@ std::uint64_t place_of_descriptor(const files::path& process, const std::string&
   return 0;
 }
 
-/// Uses the kernel's cached attributes: AT_STATX_DONT_SYNC sends no FUSE request (fuse_update_get_attr() in
-/// fs/fuse/dir.c).
-std::uint64_t inode_behind(const files::path& link, KernelMount::DeviceNumber mount) {
-  struct statx status{};
-  const int failed = statx(AT_FDCWD, link.c_str(), AT_STATX_DONT_SYNC, STATX_INO, &status);
-  return failed == 0 && status.stx_dev_major == mount.major && status.stx_dev_minor == mount.minor ? status.stx_ino : 0;
-}
-
 bool has_open(const files::path& process, KernelMount::DeviceNumber mount, const std::vector<std::uint64_t>& inodes) {
   const std::set<std::uint64_t> others = places_beside(mount, process);
   std::error_code error;
@@ -64,7 +56,23 @@ bool has_mapped(const files::path& process, KernelMount::DeviceNumber mount, con
   }
   return false;
 }
+
+/// After pthread_exit() in the main thread, only the other threads show the process's files.
+files::path live_thread_of(const files::path& process) {
+  std::error_code error;
+  for (files::directory_iterator at(process / "task", error), end; !error && at != end; at.increment(error))
+    if (std::error_code exited; !files::read_symlink(at->path() / "root", exited).empty()) return at->path();
+  return process;
+}
 }  // namespace
+
+/// Uses the kernel's cached attributes: AT_STATX_DONT_SYNC sends no FUSE request (fuse_update_get_attr() in
+/// fs/fuse/dir.c).
+std::uint64_t inode_behind(const files::path& link, KernelMount::DeviceNumber mount) {
+  struct statx status{};
+  const int failed = statx(AT_FDCWD, link.c_str(), AT_STATX_DONT_SYNC, STATX_INO, &status);
+  return failed == 0 && status.stx_dev_major == mount.major && status.stx_dev_minor == mount.minor ? status.stx_ino : 0;
+}
 
 std::vector<FileUser> users_of_files(KernelMount::DeviceNumber mount, const std::vector<std::uint64_t>& inodes) {
   std::vector<FileUser> users;
@@ -72,7 +80,8 @@ std::vector<FileUser> users_of_files(KernelMount::DeviceNumber mount, const std:
   for (files::directory_iterator at("/proc", error), end; !error && at != end; at.increment(error)) {
     const auto process = parse_number<std::uint32_t>(at->path().filename().string());
     if (!process) continue;
-    if (has_open(at->path(), mount, inodes) || has_mapped(at->path(), mount, inodes))
+    const files::path thread = live_thread_of(at->path());
+    if (has_open(thread, mount, inodes) || has_mapped(thread, mount, inodes))
       users.push_back({static_cast<pid_t>(*process), first_line(at->path() / "comm")});
   }
   return users;

@@ -1,9 +1,11 @@
 #include "mount/mounted_paths.h"
 
+#include <algorithm>
 #include <filesystem>
 #include <map>
 
 #include "base/parse_number.h"
+#include "mount/file_users.h"
 
 namespace corral {
 
@@ -22,6 +24,11 @@ std::set<std::string> mounted_paths_in(const std::vector<MountEntry>& table, Ker
                  std::filesystem::path(entry.directory).lexically_relative(parent->second->directory));
   }
   paths.erase("/");
+  // An overlay pins the dentries of its layers, and never looks them up again.
+  for (const MountEntry& entry : table)
+    for (const std::string& layer : entry.overlay_layers())
+      for (const auto& [id, below] : own)
+        if ((layer + "/").starts_with(below->directory + "/")) paths.insert("/");
   return paths;
 }
 
@@ -39,6 +46,9 @@ std::vector<std::string> mounted_paths(KernelMount::DeviceNumber mount) {
     const std::vector<MountEntry> table = read_mount_table(at->path() / "mountinfo");
     if (!table.empty() && !view.first.empty()) views.insert(view);
     paths.merge(mounted_paths_in(table, mount));
+    // After chroot(2) the table omits the mount that holds the root.
+    const bool is_chrooted = !table.empty() && std::ranges::find(table, "/", &MountEntry::directory) == table.end();
+    if (is_chrooted && inode_behind(at->path() / "root", mount) != 0) paths.insert("/");
   }
   return {paths.begin(), paths.end()};
 }

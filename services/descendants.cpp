@@ -2,6 +2,7 @@
 
 #include <csignal>
 #include <cstdlib>
+#include <functional>
 #include <map>
 #include <optional>
 #include <string>
@@ -12,6 +13,7 @@
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
+#include "base/first_line.h"
 #include "base/process_state.h"
 
 namespace corral {
@@ -45,17 +47,24 @@ std::map<pid_t, Process> all_processes() {
 }
 
 /// The roots and their descendants, in breadth-first order.
-std::vector<pid_t> families_among(const std::map<pid_t, Process>& all, std::vector<pid_t> found, pid_t spared) {
+std::vector<pid_t> families_among(const std::map<pid_t, Process>& all, std::vector<pid_t> found,
+                                  const std::function<bool(pid_t)>& is_spared) {
   std::multimap<pid_t, pid_t> children;
   for (const auto& [pid, process] : all)
     children.emplace(process.parent, pid);
   for (std::size_t next = 0; next < found.size(); ++next) {
     const auto [begin, end] = children.equal_range(found[next]);
     for (auto child = begin; child != end; ++child)
-      if (child->second != spared) found.push_back(child->second);
+      if (!is_spared(child->second)) found.push_back(child->second);
     children.erase(begin, end);  // one root may descend from another
   }
   return found;
+}
+
+/// A script that has started `mount.corral -f` may be among the killed processes.
+bool serves_a_mount(pid_t pid) {
+  const std::string name = first_line("/proc/" + std::to_string(pid) + "/comm");
+  return pid == getpid() || name == "corral-restart" || name == "mount.corral";
 }
 
 /// Does not signal a later process that has reused the PID.
@@ -69,7 +78,7 @@ void send_signal(pid_t pid, const Process& process, int signal) {
 
 void signal_descendants(int signal, pid_t spared) {
   const auto all = all_processes();
-  for (const pid_t pid : families_among(all, {getpid()}, spared))
+  for (const pid_t pid : families_among(all, {getpid()}, [spared](pid_t child) { return child == spared; }))
     if (pid != getpid()) send_signal(pid, all.at(pid), signal);
 }
 
@@ -82,7 +91,7 @@ void kill_with_descendants(std::vector<pid_t> roots) {
   for (int look = 0; found_more && look < kMostLooks; ++look) {
     found_more = false;
     const auto all = all_processes();
-    for (const pid_t pid : families_among(all, roots, getpid())) {
+    for (const pid_t pid : families_among(all, roots, serves_a_mount)) {
       if (!all.contains(pid) || !stopped.emplace(pid, all.at(pid)).second) continue;
       send_signal(pid, all.at(pid), SIGSTOP);
       found_more = true;

@@ -11,7 +11,7 @@ namespace corral {
 /// Signals every descendant, parents first, except that child's subtree.
 void signal_descendants(int signal, pid_t spared = 0);
 
-/// Kills these processes and their descendants, except this process and its own. A process that was orphaned earlier is
+/// Kills these processes and their descendants, except Corral mounts and theirs. A process that was orphaned earlier is
 /// not found.
 void kill_with_descendants(std::vector<pid_t> roots);
 

@@ -25,6 +25,8 @@ class LossRecord {
     node,
     retired_node,
     lost_handles,
+    opener,
+    told,
   };
   struct Key {
     Kind kind;

@@ -33,6 +33,9 @@ void LostChanges::restore() {
   record_.read(reported, [this](LossRecord::Key key, const LossRecord::Value& value) {
     lost_[{BlockNo(key.first), key.second}].reports.first_at = value[0];
   });
+  record_.read(told, [this](LossRecord::Key key, const LossRecord::Value& value) {
+    lost_[{BlockNo(value[0]), value[1]}].reports.told.insert(key.first);
+  });
   record_.read(summary, [this](LossRecord::Key, const LossRecord::Value& value) {
     overflowed_ = value[0] != 0;
     latest_ = value[1];
@@ -78,15 +81,21 @@ void LostChanges::deleted(BlockNo inode) {
     remove_lost({inode, found->second.formal_number});
 }
 
+void LostChanges::erase_reports(UniqueInode inode, const Reports& reports) {
+  for (const std::uint64_t handle : reports.told)
+    record_.erase({LossRecord::Kind::told, handle});
+  record_.erase(file_key(LossRecord::Kind::reported, inode));
+}
+
 void LostChanges::add_lost(UniqueInode inode, const Name& name) {
   if (lost_.size() >= most_files_ && !lost_.contains(inode)) {
     overflowed_ = true;
     unlisted_.erase(inode);
     return store_summary();
   }
+  erase_reports(inode, lost_[inode].reports);
   by_name_.erase(std::exchange(lost_[inode], {name, {}}).name);
   if (name.directory != 0) by_name_[name] = inode;
-  record_.erase(file_key(LossRecord::Kind::reported, inode));
   record_.put(file_key(LossRecord::Kind::lost, inode), std::bit_cast<LossRecord::Value>(name));
 }
 
@@ -95,7 +104,7 @@ void LostChanges::remove_lost(UniqueInode inode) {
   if (!file) return;
   if (const auto name = by_name_.find(file.mapped().name); name != by_name_.end() && name->second == inode)
     by_name_.erase(name);
-  record_.erase(file_key(LossRecord::Kind::reported, inode));
+  erase_reports(inode, file.mapped().reports);
   record_.erase(file_key(LossRecord::Kind::lost, inode));
 }
 
@@ -144,7 +153,9 @@ void LostChanges::reported(UniqueInode inode, std::uint64_t handle, std::uint64_
   const auto found = lost_.find(inode);
   Reports& reports = found != lost_.end() ? found->second.reports : unlisted(inode);
   reports.add(handle, latest_handle + 1);
-  if (found != lost_.end()) record_.put(file_key(LossRecord::Kind::reported, inode), {*reports.first_at});
+  if (found == lost_.end()) return;
+  record_.put(file_key(LossRecord::Kind::reported, inode), {reports.first_at.value_or(0)});
+  record_.put({LossRecord::Kind::told, handle}, {inode.address.value, inode.formal_number});
 }
 
 bool LostChanges::owes_syncfs_error(std::uint32_t process, std::uint64_t started) const {

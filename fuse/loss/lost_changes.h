@@ -104,6 +104,7 @@ class LostChanges final : public UnsyncedWatcher {
   static Name name_of(BlockNo directory, std::string_view name);
   void store(BlockNo inode, const Unsynced& file);
   void store_summary();
+  void erase_reports(UniqueInode inode, const Reports& reports);
   void add_lost(UniqueInode inode, const Name& name);
   void remove_lost(UniqueInode inode);
   void make_room(std::size_t files);

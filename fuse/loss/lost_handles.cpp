@@ -35,12 +35,13 @@ void LostHandles::released(BlockNo inode, bool serving) {
     keep(inode, {found->second.handles - 1, found->second.writing});
 }
 
-std::set<BlockNo> LostHandles::decide(const std::function<bool(BlockNo)>& survives, const std::set<BlockNo>& mounted) {
+std::set<BlockNo> LostHandles::decide(const std::function<bool(BlockNo)>& survives,
+                                      const std::function<bool(BlockNo)>& is_mounted) {
   std::set<BlockNo> obsolete;
   for (const auto& [inode, open] : std::exchange(undecided_, {})) {
     if (survives(inode)) {
       released_.erase(inode);
-    } else if (mounted.contains(inode)) {
+    } else if (is_mounted(inode)) {
       const Open earlier = kept_[inode];
       keep(inode, {earlier.handles + open.handles, earlier.writing || open.writing});
     } else {
@@ -66,7 +67,7 @@ Task<std::set<BlockNo>> inodes_at(Filesystem& filesystem, std::vector<std::strin
       exists = entry.has_value();
       if (exists) walked.push_back(entry->attributes.inode);
     }
-    if (exists && !walked.empty()) inodes.insert(walked.back());
+    if (exists) inodes.insert(walked.empty() ? filesystem.root() : walked.back());
     for (const BlockNo inode : walked)
       operations.inodes.forget(inode, 1);
   }

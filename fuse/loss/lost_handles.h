@@ -32,7 +32,8 @@ class LostHandles {
   void released(BlockNo inode, bool serving);
   bool any_undecided() const { return !undecided_.empty(); }
   /// Before the next incarnation serves. Returns the files that need a new generation.
-  std::set<BlockNo> decide(const std::function<bool(BlockNo)>& survives, const std::set<BlockNo>& mounted);
+  std::set<BlockNo> decide(const std::function<bool(BlockNo)>& survives,
+                           const std::function<bool(BlockNo)>& is_mounted);
   /// The kernel no longer has the inode.
   void forget(BlockNo inode);
 

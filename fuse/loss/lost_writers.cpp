@@ -4,10 +4,18 @@
 
 namespace corral {
 
+namespace {
+CallerProcess recorded_caller(const LossRecord::Value& value) {
+  return {static_cast<std::uint32_t>(value[0]), static_cast<std::uint32_t>(value[1]), value[2]};
+}
+}  // namespace
+
 void LostWriters::restore() {
   record_.read(LossRecord::Kind::writer, [this](LossRecord::Key key, const LossRecord::Value& value) {
-    writers_[{BlockNo(key.first), static_cast<std::uint32_t>(key.second)}].caller = {
-        static_cast<std::uint32_t>(value[0]), static_cast<std::uint32_t>(value[1]), value[2]};
+    writers_[{BlockNo(key.first), static_cast<std::uint32_t>(key.second)}].caller = recorded_caller(value);
+  });
+  record_.read(LossRecord::Kind::opener, [this](LossRecord::Key key, const LossRecord::Value& value) {
+    openers_[key.first] = recorded_caller(value);
   });
   record_.read(LossRecord::Kind::awaited, [this](LossRecord::Key key, const LossRecord::Value& value) {
     awaited_[static_cast<std::uint32_t>(key.first)] = value[0];
@@ -40,6 +48,20 @@ void LostWriters::drop(BlockNo inode, std::uint64_t mark) {
 
 void LostWriters::drop_all(std::uint64_t mark) {
   drop_between(writers_.begin(), writers_.end(), mark);
+}
+
+void LostWriters::opened(std::uint64_t handle, const CallerProcess& opener) {
+  openers_[handle] = opener;
+  record_.put({LossRecord::Kind::opener, handle}, {opener.process, opener.main_process, opener.seen_at});
+}
+
+void LostWriters::closed(std::uint64_t handle) {
+  if (openers_.erase(handle) != 0) record_.erase({LossRecord::Kind::opener, handle});
+}
+
+const CallerProcess* LostWriters::opener_of(std::uint64_t handle) const {
+  const auto found = openers_.find(handle);
+  return found != openers_.end() ? &found->second : nullptr;
 }
 
 void LostWriters::lose() {

@@ -28,6 +28,11 @@ class LostWriters {
   void drop(BlockNo inode, std::uint64_t mark = std::numeric_limits<std::uint64_t>::max());
   void drop_all(std::uint64_t mark);
 
+  /// The opener of a handle stands in where a request does not identify its caller.
+  void opened(std::uint64_t handle, const CallerProcess& opener);
+  void closed(std::uint64_t handle);
+  const CallerProcess* opener_of(std::uint64_t handle) const;
+
   /// All writers on record have lost changes.
   void lose();
   /// By PID, a time at which the process existed (CallerProcess::seen_at).
@@ -45,6 +50,7 @@ class LostWriters {
 
   LossRecord& record_;
   Writers writers_;
+  std::map<std::uint64_t, CallerProcess> openers_;
   std::uint64_t changes_ = 0;
   std::map<std::uint32_t, std::uint64_t> awaited_;
 };

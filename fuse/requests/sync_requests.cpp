@@ -107,8 +107,17 @@ void SyncRequests::note_writer(const Message& request) {
   if (write != nullptr && (write->write_flags & FUSE_WRITE_CACHE) != 0)
     note_mapper(inode, write->fh);
   else if (!writers.renew(inode, thread))
-    writers.add(inode, thread, find_caller_process(thread, write == nullptr || (write->flags & O_DIRECT) == 0));
+    writers.add(inode, thread, writer_of(thread, write));
   if (has_old_writers && !context_.caches.context().cut_off) context_.caches.context().spawn(drop_old_writers());
+}
+
+/// A direct write may be asynchronous, so its open has told more about the process.
+CallerProcess SyncRequests::writer_of(std::uint32_t thread, const fuse_write_in* write) const {
+  if (write == nullptr || (write->flags & O_DIRECT) == 0) return find_caller_process(thread, true);
+  CallerProcess caller = find_caller_process(thread, false);
+  const CallerProcess* opener = context_.losses.writers().opener_of(write->fh);
+  if (opener != nullptr && opener->process == caller.process && opener->main_process == 0) caller.main_process = 0;
+  return caller;
 }
 
 /// A file that changes all the time is never durable as a whole, and would keep its former writers for good.
@@ -117,13 +126,13 @@ Task<void> SyncRequests::drop_old_writers() {
 }
 
 void SyncRequests::opened(std::uint64_t handle, std::uint32_t flags, std::uint32_t thread) {
-  if (context_.settings.tracks_writers && (flags & O_ACCMODE) == O_RDWR)
-    mappers_[handle] = find_caller_process(thread, true);
+  if (context_.settings.tracks_writers && ((flags & O_ACCMODE) == O_RDWR || (flags & O_DIRECT) != 0))
+    context_.losses.writers().opened(handle, find_caller_process(thread, true));
 }
 
 void SyncRequests::note_mapper(BlockNo inode, std::uint64_t handle) {
-  if (const auto found = mappers_.find(handle); found != mappers_.end())
-    context_.losses.writers().add(inode, found->second.process, found->second);
+  LostWriters& writers = context_.losses.writers();
+  if (const CallerProcess* opener = writers.opener_of(handle)) writers.add(inode, opener->process, *opener);
 }
 
 void SyncRequests::lose_stores(BlockNo inode, std::uint64_t handle) {

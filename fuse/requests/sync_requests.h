@@ -3,7 +3,6 @@
 #pragma once
 
 #include <cstdint>
-#include <map>
 
 #include "fuse/requests/request_context.h"
 
@@ -24,17 +23,17 @@ class SyncRequests {
   void note_writer(const Message& request);
   /// The write-back of a mapping names no thread, so the process that has opened its handle counts as the writer.
   void opened(std::uint64_t handle, std::uint32_t flags, std::uint32_t thread);
-  void closed(std::uint64_t handle) { mappers_.erase(handle); }
+  void closed(std::uint64_t handle) { context_.losses.writers().closed(handle); }
   /// The kernel discards the pages whose write-back a lost incarnation has refused.
   void lose_stores(BlockNo inode, std::uint64_t handle);
 
  private:
+  CallerProcess writer_of(std::uint32_t thread, const fuse_write_in* write) const;
   void note_mapper(BlockNo inode, std::uint64_t handle);
   Task<Result<>> sync_volume();
   Task<void> drop_old_writers();
 
   RequestContext& context_;
-  std::map<std::uint64_t, CallerProcess> mappers_;  ///< by handle
   Time next_drop_{};
 };
 

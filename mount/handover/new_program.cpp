@@ -48,7 +48,9 @@ Result<NewProgram> open_program(const std::string& path, const PathDependence& c
   program.path = std::filesystem::read_symlink(path_of(program.file), ignored);
   program.stamp = file_stamp(program.file.get());
   if (corral.includes_filesystem(status.st_dev) || corral.includes_path(program.path))
-    return fail(EDEADLK, "{} is stored on a Corral volume, so the mount would deadlock; copy it to a local filesystem",
+    return fail(EDEADLK,
+                "{} is stored on a Corral volume, or on an overlay that may use one, so the mount would deadlock; copy "
+                "it to a local filesystem",
                 path);
   if (struct statvfs mount{}; fstatvfs(program.file.get(), &mount) == 0 && (mount.f_flag & ST_NOEXEC) != 0)
     return fail(EACCES, "{} is on a filesystem that is mounted with noexec; copy it to another one", path);

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <fstream>
-#include <sstream>
 
 #include <fmt/format.h>
 #include <sys/stat.h>
@@ -44,12 +43,10 @@ bool PathDependence::includes_disk(const std::filesystem::path& sysfs, int depth
 }
 
 bool PathDependence::includes_layer(const MountEntry& overlay, int depth) const {
-  std::string options = overlay.options;
-  std::ranges::replace_if(options, [](char c) { return c == '=' || c == ':'; }, ',');
-  std::istringstream words(options);
-  for (std::string word; std::getline(words, word, ',');)
-    if (word.starts_with('/') && includes_path(word, depth)) return true;
-  return false;
+  // The directory from which a relative path started is unknown.
+  return std::ranges::any_of(overlay.overlay_layers(), [&](const std::string& layer) {
+    return !layer.starts_with('/') || includes_path(layer, depth);
+  });
 }
 
 bool PathDependence::includes_path(const std::filesystem::path& path, int depth) const {

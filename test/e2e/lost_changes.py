@@ -10,6 +10,7 @@ import os
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Iterator
 from typing import Any
@@ -20,6 +21,7 @@ from handover import process_of, upgrade
 from support import run, tool, wait_until
 
 OLD, NEW = b"o" * 65536, b"n" * 65536
+IMPORTS = "import ctypes, fcntl, mmap, os, subprocess, sys, threading"
 REJOINED = "rejoined the cluster"
 
 
@@ -85,7 +87,7 @@ class LossTest(LunTest):
 
     def application(self, code: str) -> subprocess.Popen:
         """Runs the code in the victim's root, and keeps running."""
-        script = f"import fcntl, os, sys\nos.chdir(sys.argv[1])\n{code}\nprint(flush=True)\nsys.stdin.read()"
+        script = f"{IMPORTS}\nos.chdir(sys.argv[1])\n{code}\nprint(flush=True)\nsys.stdin.read()"
         process = subprocess.Popen([sys.executable, "-c", script, self.victim.root], stdin=subprocess.PIPE,
                                    stdout=subprocess.PIPE)
         self.files.enter_context(process)
@@ -147,6 +149,8 @@ class Fence(LossTest):
             self.assertEqual([fsync_error(victim.path(name)) for _ in range(2)], [errno.EIO, 0], name)
         both = [self.open(victim.path("data")) for _ in range(2)]
         self.assertEqual([error_of(os.fdatasync, file) for file in both * 2], [errno.EIO, errno.EIO, 0, 0])
+        upgrade(victim.root)
+        self.assertEqual(error_of(os.fsync, both[0]), 0)
         log = self.open(victim.path("log"), os.O_WRONLY | os.O_APPEND | os.O_DSYNC)
         self.assertEqual([error_of(os.write, log, b"x") for _ in range(2)], [errno.EIO, 0])
         self.assertEqual(fsync_error(victim.path("to/appended"), os.O_WRONLY | os.O_CREAT | os.O_APPEND), errno.EIO)
@@ -187,8 +191,11 @@ class Fence(LossTest):
         victim, _ = self.start("lockholders=kill", "onloss=wait")
         write(victim.path("lock"), b"", sync=True)
         holder = self.application("file = open('lock'); fcntl.lockf(file, fcntl.LOCK_SH)")
+        headless = self.application("file = open('lock'); fcntl.lockf(file, fcntl.LOCK_SH); print(flush=True)\n"
+                                    "threading.Thread(target=sys.stdin.read).start()\n"
+                                    "ctypes.CDLL(None).pthread_exit(0)")
         self.lose()
-        self.assertEqual(holder.wait(10), -signal.SIGKILL)
+        self.assertEqual([holder.wait(10), headless.wait(10)], [-signal.SIGKILL] * 2)
         self.finish()
 
     def test_mounts_stay(self):
@@ -214,13 +221,17 @@ class Fence(LossTest):
 
     def test_writers_of_lost_changes_are_killed(self):
         victim, _ = self.start("lostwriters=kill")
+        write(victim.path("mapped"), OLD, sync=True)
+        mapper = self.application("pages = mmap.mmap(os.open('mapped', os.O_RDWR), 0); pages[0] = 1")
         careful = self.application("file = open('safe', 'wb', 0); file.write(b'x'); os.fsync(file); file.close()")
         writer = self.application("open('file', 'w').write('x')")
         server = self.application("if os.fork() == 0: os.mkdir('by-a-worker'); os._exit(0)\nos.wait()")
+        direct = "os.write(os.open('direct', os.O_CREAT | os.O_WRONLY | os.O_DIRECT), mmap.mmap(-1, 4096))"
+        parent = self.application(f'subprocess.check_call([sys.executable, "-c", "{IMPORTS}; {direct}"])')
         reader = self.application("open('file').read()")
         self.lose()
-        self.assertEqual([process.poll() for process in (careful, writer, server, reader)],
-                         [None, -signal.SIGKILL, -signal.SIGKILL, None])
+        self.assertEqual([process.poll() for process in (careful, parent, reader)], [None] * 3)
+        self.assertEqual([process.poll() for process in (writer, server, mapper)], [-signal.SIGKILL] * 3)
         self.finish()
 
     def test_the_rejoin_waits_for_writers(self):
@@ -239,6 +250,44 @@ class Fence(LossTest):
 
 class Crash(Fence):
     crashes = True
+
+    def test_a_mount_in_a_chroot_stays(self):
+        victim, _ = self.start()
+        os.mkdir(victim.path("jail"))
+        write(victim.path("jail/file"), OLD, sync=True)
+        self.open(victim.path("jail/file"), os.O_RDWR)
+        jailed = self.application("assert ctypes.CDLL(None).unshare(0x20000) == 0\n"
+                                  "os.system('mount --make-rprivate / && mount --bind /dev/null jail/file')\n"
+                                  "os.chroot('jail')")
+        self.lose()
+        self.assertEqual(read(victim.path("jail/file")), OLD)
+        self.assertEqual(read(f"/proc/{jailed.pid}/root/file"), b"")
+        self.finish()
+
+    def test_an_overlay_opens_its_files_again(self):
+        victim, _ = self.start()
+        run("mkdir", *(victim.path(name) for name in ("lower", "upper", "work")))
+        write(victim.path("upper/file"), OLD, sync=True)
+        merged = self.files.enter_context(tempfile.TemporaryDirectory())
+        layers = ",".join(f"{name}dir={victim.path(name)}" for name in ("lower", "upper", "work"))
+        run("mount", "-t", "overlay", "-o", layers, "overlay", merged)
+        self.files.callback(run, "umount", merged)
+        self.open(f"{merged}/file", os.O_RDWR)
+        self.lose()
+        self.assertEqual(read(f"{merged}/file"), OLD)
+        self.finish()
+
+    def test_a_mount_outlives_the_writer_that_started_it(self):
+        self.start("lostwriters=kill")
+        bystander = os.path.join(self.files.enter_context(tempfile.TemporaryDirectory()), "corral-restart")
+        os.symlink("/bin/cat", bystander)
+        script = self.application(f"subprocess.Popen([{bystander!r}]); os.mkdir('lost')")
+        self.lose()
+        self.assertEqual(script.wait(10), -signal.SIGKILL)
+        assert script.stdin and script.stdout
+        os.write(script.stdin.fileno(), b"alive\n")
+        self.assertEqual(script.stdout.readline(), b"alive\n")
+        self.finish()
 
     def test_later_opens_are_cheap(self):
         victim, _ = self.start()

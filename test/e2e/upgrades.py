@@ -155,6 +155,10 @@ class Installations(UpgradeTest):
         for directory in (one.path("bin"), two.path("bin"), self.place("current"), self.place("overlay")):
             self.assert_refuses(one, "on a Corral volume", "--program", f"{directory}/mount.corral")
         run("umount", self.place("overlay"))
+        run("env", "-C", one.root, "mount", "-t", "overlay", "-o", f"lowerdir=bin:{self.place('bin')}", "overlay",
+            self.place("overlay"))
+        self.assert_refuses(one, "on an overlay", "--program", self.place("overlay") + "/mount.corral")
+        run("umount", self.place("overlay"))
         os.symlink(local, one.path("link"))
         self.assert_upgrades(one, local, "--program", one.path("link"))
         self.umount_all()
