@@ -86,7 +86,10 @@ Result<> LockNote::grow() {
   const std::size_t bytes = 2 * before * sizeof(std::uint64_t);
   if (const int error = posix_fallocate(file_.get(), 0, static_cast<off_t>(bytes)); error != 0)
     return fail(error, "{}: {}", path_, strerror(error));
-  void* mapped = mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, file_.get(), 0);
+  // A mapping holds its open file, with that file's lock. It may outlive this process, in a child or for a reader of
+  // /proc/PID/maps.
+  const FileDescriptor unlocked(open(fmt::format("/proc/self/fd/{}", file_.get()).c_str(), O_RDWR | O_CLOEXEC));
+  void* mapped = mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, unlocked.get(), 0);
   if (mapped == MAP_FAILED) return fail(errno, "{}: {}", path_, strerror(errno));
   if (!words_.empty()) munmap(words_.data(), words_.size_bytes());
   words_ = {static_cast<std::uint64_t*>(mapped), 2 * before};
