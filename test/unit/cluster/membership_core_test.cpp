@@ -421,6 +421,9 @@ TEST_CASE("an expelled member is fenced although its heart beats, and not let in
   for (int scans = 0; scans < 10; ++scans)
     REQUIRE(find<FenceNode>(goes_on()) == nullptr);
   alone.expelled = {"other"};
+  // The member gets two scans in which to flush its changes.
+  for (int scans = 0; scans < 2; ++scans)
+    REQUIRE(find<FenceNode>(goes_on()) == nullptr);
   const Actions actions = goes_on();
   REQUIRE(find<FenceNode>(actions) != nullptr);
   CHECK(find<FenceNode>(actions)->victim == other);

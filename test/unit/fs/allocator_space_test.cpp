@@ -2,6 +2,7 @@
 #include <map>
 #include <set>
 
+#include "fs/space/formal_numbers.h"
 #include "fs/space/shared_totals.h"
 #include "fs/space/statfs_counters.h"
 #include "test/support/allocator_volume.h"
@@ -330,7 +331,7 @@ TEST_CASE("allocator: dinodes get generations that are never the same twice and 
   AllocatorMount mount(under, image);
   auto scenario = [](AllocatorMount& m) -> Task<Result<>> {
     CO_TRY_VOID(co_await m.open());
-    std::uint64_t before = 0;
+    std::uint64_t before = choose_formal_number(0, 0).number - 1;
     for (int i = 0; i < 50; ++i) {
       CO_TRY(const auto made, co_await take_dinode(m, {.goal = m.layout.groups[1].first}));
       CHECK(made.generation == before + 1);
