@@ -9,6 +9,17 @@
 
 namespace corral {
 
+std::thread start_helper_thread(std::function<void()> work) {
+  unpin_thread();
+  sigset_t all;
+  sigset_t before;
+  sigfillset(&all);
+  pthread_sigmask(SIG_SETMASK, &all, &before);
+  std::thread thread(std::move(work));
+  pthread_sigmask(SIG_SETMASK, &before, nullptr);
+  return thread;
+}
+
 HelperThreads::HelperThreads(EventLoop& loop, std::size_t most_threads) : loop_(loop), most_threads_(most_threads) {
   CHECK_INVARIANT(most_threads > 0);
 }
@@ -41,13 +52,7 @@ void HelperThreads::start(std::function<void()> call) {
     wake_.notify_one();
     return;
   }
-  unpin_thread();
-  // Signals are for the loop's thread.
-  sigset_t all, before;
-  sigfillset(&all);
-  pthread_sigmask(SIG_SETMASK, &all, &before);
-  threads_.emplace_back([this] { work(); });
-  pthread_sigmask(SIG_SETMASK, &before, nullptr);
+  threads_.push_back(start_helper_thread([this] { work(); }));
 }
 
 void HelperThreads::work() {

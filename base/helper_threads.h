@@ -14,6 +14,9 @@
 
 namespace corral {
 
+/// The thread may run on any CPU, and leaves all signals to the event loop.
+std::thread start_helper_thread(std::function<void()> work);
+
 class HelperThreads {
  public:
   /// At most `most_threads` calls run at a time, the rest wait in order. Threads start when first needed.

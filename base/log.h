@@ -1,6 +1,8 @@
 /// Messages for operators: one event, one line. The core writes to a LogSink that it is given; no globals.
 #pragma once
 
+#include <chrono>
+#include <cstdint>
 #include <memory>
 #include <string>
 #include <string_view>
@@ -18,6 +20,9 @@ class LogSink {
   virtual ~LogSink() = default;
   virtual bool enabled(LogLevel level) const = 0;
   virtual void write(LogLevel level, std::string_view line) = 0;
+  /// Before an exit or exec: blocks until all lines are written. Returns false after `limit`.
+  virtual bool flush(std::chrono::milliseconds /*limit*/) { return true; }
+  virtual std::uint64_t dropped_lines() const { return 0; }
 };
 
 /// A sink with a prefix that names the source of the lines, e.g. "fsid=my-cluster:storage.0: ".
@@ -25,6 +30,7 @@ class Logger {
  public:
   explicit Logger(LogSink& sink, std::string prefix = {}) : sink_(&sink), prefix_(std::move(prefix)) {}
 
+  LogSink& sink() const { return *sink_; }
   /// The same sink with `more` added to the prefix.
   Logger with(std::string_view more) const { return Logger(*sink_, prefix_ + std::string(more)); }
 

@@ -22,6 +22,7 @@ bool move_descriptor(int from, int to) {
 
 /// Runs in the child of vfork(), with all signals blocked: system calls only. Writes errno to `failure`.
 [[noreturn]] void execute(char* const* arguments, char* const* environment, const ProcessStart& how, int failure) {
+  if (how.starting != nullptr) *how.starting = getpid();
   struct sigaction by_default{};
   for (int signal = 1; signal < NSIG; ++signal)
     sigaction(signal, &by_default, nullptr);
@@ -81,6 +82,7 @@ Result<pid_t> start_process(const std::string& path, const ProcessStart& how) {
   const pid_t child = spawn(arguments.data(), how.environment ? environment.data() : environ, how, failure.get());
   int error = errno;
   pthread_sigmask(SIG_SETMASK, &before, nullptr);
+  if (how.starting != nullptr) *how.starting = 0;
   // vfork() returns after the child has executed the program or has exited.
   if (child > 0 && read(failures.get(), &error, sizeof(error)) != sizeof(error)) return child;
   if (child > 0) waitpid(child, nullptr, 0);

@@ -1,6 +1,7 @@
 /// Starting another program of the host. What becomes of it is the caller's to watch.
 #pragma once
 
+#include <atomic>
 #include <optional>
 #include <string>
 #include <vector>
@@ -23,6 +24,7 @@ struct ProcessStart {
   std::optional<int> output{};                            ///< becomes standard output and standard error; none: as here
   bool own_group = false;                                 ///< in a process group of its own
   bool privileged = false;                                ///< without drop_memory_privileges()
+  std::atomic<pid_t>* starting = nullptr;  ///< holds the PID during exec(2), so that another thread can kill it
 };
 
 /// As exec(2) wants them, with a null at the end. The texts must outlive the result.

@@ -69,7 +69,9 @@ bool shows_fatal_signal(const std::string& status) {
 }
 
 bool is_ending(const std::string& process) {
-  return shows_exiting(contents_of("/proc/" + process + "/stat"));
+  // Reading stat may wait for an exec(2), which may wait for this mount. An exiting thread gives up its memory before
+  // it closes its files (do_exit() in kernel/exit.c).
+  return !process_status(process).contains("\nVmSize:") && shows_exiting(contents_of("/proc/" + process + "/stat"));
 }
 
 bool shows_exiting(const std::string& stat) {

@@ -23,6 +23,8 @@ std::unexpected<Error> detail::fail_formatted(int code, ErrorKind kind, fmt::str
 }
 
 std::string Error::describe() const {
+  // The block layer reports this SCSI status as EBADE (blk_errors in block/blk-core.c).
+  if (message_.empty() && code_ == EBADE) return "reservation conflict";
   return message_.empty() ? std::generic_category().message(code_) : escaped(message_);
 }
 

@@ -67,6 +67,7 @@ class Fencer {
     std::vector<std::uint64_t> others;   ///< those of all other slots in use
     /// False where other nodes may have fenced this life by now. Asked anew after every answer of the disk's.
     std::function<bool()> certain;
+    Duration failure_timeout{};
   };
   /// To be called now and then while this process is a member: keeps the way of fencing in force although nodes come
   /// and go. EBADE as above.

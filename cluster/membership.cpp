@@ -21,6 +21,10 @@ const char* words_for(MembershipEnded::Why why) {
   }
   return "";
 }
+
+std::uint32_t slot_milliseconds(Duration time) {
+  return static_cast<std::uint32_t>(std::chrono::ceil<std::chrono::milliseconds>(time).count());
+}
 }  // namespace
 
 Membership::Membership(Environment environment, Header header, NodeOptions options, Random random)
@@ -165,6 +169,8 @@ Task<void> Membership::scan_loop() {
     const bool newer = !seen && seen.error().code() == EPROTONOSUPPORT;
     if (newer) perform(core_.refuse(seen.error().within(environment_.area.device().name())));
     if (seen) {
+      for (const Peer& peer : peers_)
+        core_.link_sampled(seen->ended, peer.member, environment_.links.quality(peer.member));
       perform(core_.scanned(*seen));
       fencing_.scanned();
       warnings_.scanned();
@@ -200,18 +206,25 @@ Task<void> Membership::look_first() {
   }
 }
 
+/// A heartbeat may come earlier than its predecessor has announced, but never later.
 Task<void> Membership::heartbeat_loop() {
-  while (core_.phase() != MembershipCore::Phase::ended) {
-    const Time next = environment_.executor.now() + core_.timing().heartbeat_interval;
+  Executor& executor = environment_.executor;
+  for (Time due = executor.now(); core_.phase() != MembershipCore::Phase::ended;) {
+    const Time began = executor.now();
+    const Duration interval = core_.heartbeat_interval();
     if (core_.has_heartbeat())
-      co_await beat();
+      co_await beat(due, interval);
     else if (!core_.is_resuming())
       environment_.fencer.keep_alive();
-    co_await environment_.executor.sleep_until(next);
+    due = executor.now();
+    while (due < began + std::min(interval, core_.heartbeat_interval())) {
+      due = std::min(due + core_.timing().heartbeat_interval, began + interval);
+      co_await executor.sleep_until(due);
+    }
   }
 }
 
-Task<void> Membership::beat() {
+Task<void> Membership::beat(Time due, Duration interval) {
   co_await look_first();
   const Mutex::Guard guard = co_await own_slot_.lock();
   const Time began = environment_.executor.now();
@@ -219,12 +232,16 @@ Task<void> Membership::beat() {
   if (!slot) co_return;
   const Member written = slot->member();
   slot->key = environment_.fencer.key_of(written);
-  slot->cycle_ms = cycle_ms_;
+  slot->interval_ms = slot_milliseconds(interval);
+  slot->cycle_ms = slot_milliseconds(latency_.latest());
+  slot->recent_worst_ms = slot_milliseconds(latency_.recent_worst());
+  slot->worst_ms = slot_milliseconds(latency_.worst());
   slot->wall_ms = milliseconds_of(environment_.executor.clock().wall());
   slot->disk_bytes = environment_.area.device().geometry().size_bytes;
   const Result<> result = co_await environment_.area.write_slot(*std::move(slot));
   const Time ended = environment_.executor.now();
-  cycle_ms_ = static_cast<std::uint32_t>((ended - began) / std::chrono::milliseconds(1));
+  latency_.add(due, ended);
+  if (result) warnings_.heartbeat_took(latency_.latest());
   if (core_.self() == written) perform(core_.heartbeat_written(began, ended, result));
   if (!result && core_.phase() != MembershipCore::Phase::ended)
     warnings_.warn(fmt::format("membership cannot write this node's heartbeat: {}", result.error().describe()));

@@ -1,6 +1,6 @@
 /// A node's membership: carries out what MembershipCore decides, with the area on the disk, the links and the fencer.
 ///
-/// Two coroutines go on: one reads the area, one writes the own slot, both every heartbeat interval; a slow read does
+/// Two coroutines go on: one reads the area, one writes the own slot; a slow read does
 /// not delay a heartbeat. Everything else follows from what they and the links bring. One life of the node: after
 /// ended() it does nothing more; a node that comes back makes another one.
 ///
@@ -16,6 +16,7 @@
 #include "cluster/area/area.h"
 #include "cluster/area/area_scanner.h"
 #include "cluster/fencer.h"
+#include "cluster/membership/heartbeat_latency.h"
 #include "cluster/membership/membership_core.h"
 #include "cluster/membership/membership_warnings.h"
 #include "cluster/membership/node_fencing.h"
@@ -71,6 +72,7 @@ class Membership final : private LinkUser {
   const MembershipCore& core() const { return core_; }
   const NodeFencing& fencing() const { return fencing_; }
   const MembershipWarnings& warnings() const { return warnings_; }
+  const HeartbeatLatency& heartbeat_latency() const { return latency_; }
 
  private:
   void received(Member from, std::span<const std::byte> message) override;
@@ -82,7 +84,7 @@ class Membership final : private LinkUser {
   void perform_one(Action action);
   Task<void> scan_loop();
   Task<void> heartbeat_loop();
-  Task<void> beat();
+  Task<void> beat(Time due, Duration interval);
   bool stood_still(std::optional<Time> since) const;
   Task<void> look_first();
   Task<Result<>> give_key_up();
@@ -106,8 +108,8 @@ class Membership final : private LinkUser {
   std::vector<Peer> peers_;
   Event look_again_;
   Signal scanned_;
-  std::uint32_t cycle_ms_ = 0;  ///< how long the last heartbeat took
-  Time looked_{};               ///< begin of the last scan that was taken in
+  HeartbeatLatency latency_;
+  Time looked_{};  ///< begin of the last scan that was taken in
   bool looks_at_size_ = false;
   /// A slot has one writer at a time: heartbeats, claim and freeing of the own slot take turns.
   Mutex own_slot_;

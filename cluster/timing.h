@@ -11,7 +11,7 @@ namespace corral::cluster {
 
 struct Timing {
   Duration failure_timeout;       ///< a node silent for so long is dead
-  Duration heartbeat_interval;    ///< from one writing of the own slot to the next
+  Duration heartbeat_interval;    ///< from one writing of the own slot to the next, while the cluster changes
   Duration scan_interval;         ///< from one reading of the others' to the next
   Duration hurried_scan;          ///< the same while there is a death to deal with that is known of already
   Duration ended_after;           ///< a node whose host refuses connections, and that is silent for so long, has ended
@@ -23,6 +23,15 @@ struct Timing {
   Duration election_wait;         ///< from there to looking whether it held; more than the window
   std::chrono::seconds watchdog;  ///< a host whose node is not well any more is reset so long after it last was
   Duration reset_after;           ///< a node silent for so long was reset by its host's watchdog, if it has one
+
+  /// While nothing changes. A longer interval delays the recovery after a process has exited.
+  Duration steady_heartbeat_interval(std::size_t members) const {
+    const Duration wanted =
+        std::max<Duration>(failure_timeout / 50, heartbeat_interval * static_cast<int>(members) / 5);
+    return std::max(heartbeat_interval, std::min<Duration>({wanted, failure_timeout / 20, std::chrono::seconds(1)}));
+  }
+  /// A lease needs two successive scans, of two reads each. It starts to lapse at 1.5 times this latency.
+  Duration slow_heartbeat() const { return failure_timeout / 8; }
 
   static Timing of(const Settings& settings) {
     const Duration timeout = std::chrono::milliseconds(settings.failure_timeout_ms);

@@ -39,6 +39,8 @@ struct DeviceGeometry {
   std::uint32_t discard_granularity_bytes = 0;  ///< 0: the device cannot discard
   bool volatile_write_cache = true;             ///< false: every completed write is stable, flush() has nothing to do
   bool read_only = false;
+  /// With so many commands in flight, the back end still takes those of the cluster area at once. It may change.
+  std::uint32_t queue_depth = 128;
 };
 
 /// How a write must land.
@@ -81,6 +83,9 @@ class Device {
   /// Makes the range read as zeros, without their being sent: as a write() of zeros would, also where it is cut off or
   /// meets others. EOPNOTSUPP where the device cannot; then zeros must be written.
   virtual Task<Result<>> write_zeros(std::uint64_t offset_bytes, std::uint64_t length_bytes);
+
+  /// The same device, for reads and writes that no caller waits for yet (io_scheduler.h).
+  virtual Device& background() { return *this; }
 
   /// Looks again how large the device is: geometry().size_bytes follows a device that has grown, and never one that has
   /// become smaller. What cannot grow need not look.

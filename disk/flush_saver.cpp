@@ -2,10 +2,23 @@
 
 namespace corral {
 
-Task<Result<>> FlushSaver::read(std::uint64_t offset_bytes, std::span<const ReadSpan> spans) {
-  Result<> result = co_await device_.read(offset_bytes, spans);
+Task<Result<>> FlushSaver::counted(Task<Result<>> operation) {
+  Result<> result = co_await operation;
   ++ended_;
   co_return result;
+}
+
+Task<Result<>> FlushSaver::Background::read(std::uint64_t offset_bytes, std::span<const ReadSpan> spans) {
+  return saver_.counted(saver_.device_.background().read(offset_bytes, spans));
+}
+
+Task<Result<>> FlushSaver::Background::write(std::uint64_t offset_bytes, std::span<const WriteSpan> spans,
+                                             WriteMode mode) {
+  return saver_.counted(saver_.device_.background().write(offset_bytes, spans, mode));
+}
+
+Task<Result<>> FlushSaver::read(std::uint64_t offset_bytes, std::span<const ReadSpan> spans) {
+  return counted(device_.read(offset_bytes, spans));
 }
 
 Task<Result<>> FlushSaver::write(std::uint64_t offset_bytes, std::span<const WriteSpan> spans, WriteMode mode) {
@@ -24,15 +37,11 @@ Task<Result<>> FlushSaver::carry(Transfer transfer) {
 }
 
 Task<Result<>> FlushSaver::discard(std::uint64_t offset_bytes, std::uint64_t length_bytes) {
-  Result<> result = co_await device_.discard(offset_bytes, length_bytes);
-  ++ended_;
-  co_return result;
+  return counted(device_.discard(offset_bytes, length_bytes));
 }
 
 Task<Result<>> FlushSaver::write_zeros(std::uint64_t offset_bytes, std::uint64_t length_bytes) {
-  Result<> result = co_await device_.write_zeros(offset_bytes, length_bytes);
-  ++ended_;
-  co_return result;
+  return counted(device_.write_zeros(offset_bytes, length_bytes));
 }
 
 Task<Result<>> FlushSaver::flush() {

@@ -26,6 +26,7 @@ class FlushSaver final : public ForwardingDevice {
   Task<Result<>> write_zeros(std::uint64_t offset_bytes, std::uint64_t length_bytes) override;
   /// Queued callers share one flush. Linux also issues one flush at a time (block/blk-flush.c).
   Task<Result<>> flush() override;
+  Device& background() override { return background_; }
 
   /// Stands for all writes that have completed so far.
   std::uint64_t mark() const { return ended_; }
@@ -37,6 +38,18 @@ class FlushSaver final : public ForwardingDevice {
   std::uint64_t flushes() const { return flushes_; }
 
  private:
+  class Background final : public ForwardingDevice {
+   public:
+    explicit Background(FlushSaver& saver) : ForwardingDevice(static_cast<Device&>(saver)), saver_(saver) {}
+    Task<Result<>> read(std::uint64_t offset_bytes, std::span<const ReadSpan> spans) override;
+    Task<Result<>> write(std::uint64_t offset_bytes, std::span<const WriteSpan> spans, WriteMode mode) override;
+
+   private:
+    FlushSaver& saver_;
+  };
+  Task<Result<>> counted(Task<Result<>> operation);
+
+  Background background_{*this};
   Mutex turn_;
   std::uint64_t ended_ = 1;    ///< completed transfers; starts at 1 to represent all earlier I/O
   std::uint64_t stable_ = 0;   ///< how many of those a flush has covered

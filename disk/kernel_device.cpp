@@ -227,7 +227,9 @@ KernelDevice::KernelDevice(EventLoop& loop, std::string name, FileDescriptor cla
       queue_(std::move(queue)),
       helper_(loop, 1),
       reservations_(open_kernel_reservations(loop, file_.get(), name_)),
-      life_locks_(FileLifeLocks::of(file_.get(), name_)) {}
+      life_locks_(FileLifeLocks::of(file_.get(), name_)) {
+  if (dynamic_cast<IoThreads*>(queue_.get()) != nullptr) geometry_.queue_depth = IoThreads::kQueueDepth;
+}
 
 KernelDevice::~KernelDevice() = default;
 
@@ -288,7 +290,7 @@ Task<Result<>> KernelDevice::transfer(IoRequest::Kind kind, std::uint64_t offset
     }
     if (moved < 0) {
       co_return fail_device(-moved, "{}: {} of {} bytes at offset {} failed: {}", name_, verb_of(kind),
-                            length_bytes - done, offset_bytes + done, std::strerror(-moved));
+                            length_bytes - done, offset_bytes + done, Error(-moved).describe());
     }
     // What is left over of a sector cannot be continued from; it is transferred again.
     std::uint64_t whole = static_cast<std::uint64_t>(moved) / geometry_.sector_bytes * geometry_.sector_bytes;
@@ -309,7 +311,7 @@ Task<Result<>> KernelDevice::flush() {
   int result = -EINTR;
   while (is_to_be_repeated(result))
     result = co_await queue_->perform({.kind = IoRequest::Kind::sync, .descriptor = file_.get()});
-  if (result < 0) co_return fail_device(-result, "{}: flush failed: {}", name_, std::strerror(-result));
+  if (result < 0) co_return fail_device(-result, "{}: flush failed: {}", name_, Error(-result).describe());
   co_return Result<>{};
 }
 
@@ -333,7 +335,7 @@ Task<Result<>> KernelDevice::discard(std::uint64_t offset_bytes, std::uint64_t l
   });
   if (*error != 0) {
     co_return fail_device(*error, "{}: discard of {} bytes at offset {} failed: {}", name_, length_bytes, offset_bytes,
-                          std::strerror(*error));
+                          Error(*error).describe());
   }
   co_return Result<>{};
 }
@@ -363,7 +365,7 @@ Task<Result<>> KernelDevice::write_zeros(std::uint64_t offset_bytes, std::uint64
   // EBUSY: a program of this host has the range in its cache of the device. EINVAL: io_uring does not know the call.
   if (result == -EBUSY || result == -EINVAL || result == -ENOSYS) result = -EOPNOTSUPP;
   co_return fail_device(-result, "{}: zeroing of {} bytes at offset {} failed: {}", name_, length_bytes, offset_bytes,
-                        std::strerror(-result));
+                        Error(-result).describe());
 }
 
 Task<Result<>> KernelDevice::refresh_size() {

@@ -27,8 +27,8 @@ struct StorageOptions {
   /// An image file that other processes of this host, nodes of the same cluster, use at the same time: refused only
   /// where another process uses it alone.
   bool shared_file = false;
-  /// Operations with the device at a time; more wait their turn.
-  unsigned queue_depth = 128;
+  /// Operations with the device at a time; more wait their turn. This exceeds DeviceGeometry::queue_depth.
+  unsigned queue_depth = 144;
   DeviceInheritance inherited{};
 };
 
@@ -38,6 +38,8 @@ class StorageDevice : public Device {
   virtual void release_claim() {}
   /// From now on so many threads share the work of carry() while there is much of it, where the kind of device can.
   virtual Result<> carry_on_threads(EventLoop&, unsigned /*threads*/) { return {}; }
+  /// Commands wait at least so long for a lost connection, unless the user has set that time.
+  virtual void outlast_outages(Duration) {}
   /// For what must outlast the device's last operation: it is destroyed when the device was.
   void accompany(std::shared_ptr<void> companion) { companion_ = std::move(companion); }
   /// What an operator should know of the way in which the device is served; empty where there is nothing to tell.

@@ -182,11 +182,13 @@ Task<Result<>> PartFencer::verify(Member victim) {
   co_return Result<>{};
 }
 
-Result<> PartFencer::judge(Disk& disk, Result<> done) const {
-  if (done || is_disk_reply(done.error())) disk.reached = executor_.now();
-  if (done || executor_.now() - disk.reached < kOutOfReach) return done;
+/// Without a lease the heartbeats' disk is away too. The whole array may be, and then the heartbeats decide.
+Result<> PartFencer::judge(Disk& disk, Result<> done, const Users& users) const {
+  const Duration limit = std::max(kOutOfReach, users.failure_timeout);
+  if (done || is_disk_reply(done.error()) || !users.certain()) disk.reached = executor_.now();
+  if (done || executor_.now() - disk.reached < limit) return done;
   return fail_device(ENODEV, "{}, which underlies the volume, has been unreachable from this host for {} s: {}",
-                     disk.joined.name(), kOutOfReach / 1s, done.error().describe());
+                     disk.joined.name(), limit / 1s, done.error().describe());
 }
 
 Task<Result<>> PartFencer::maintain(Users users) {
@@ -195,7 +197,7 @@ Task<Result<>> PartFencer::maintain(Users users) {
   // A table that is being reloaded may briefly be unavailable.
   Result<> trouble = co_await look();
   for (const auto& disk : disks_) {
-    const Result<> done = judge(*disk, co_await disk->joined.maintain(users.members, users.certain));
+    const Result<> done = judge(*disk, co_await disk->joined.maintain(users.members, users.certain), users);
     if (!done && (done.error().code() == EBADE || done.error().code() == ENODEV)) co_return done;
     if (!done && trouble) trouble = done;
   }

@@ -64,7 +64,7 @@ class PartFencer final : public cluster::Fencer {
   Task<Result<ReservationKey>> key_of_host(std::vector<bool>& registered);
   Task<Result<ReservationKey>> key_of_incarnation(Member incarnation);
   Task<Result<ReservationKey>> key_of_program(cluster::Slot slot);
-  Result<> judge(Disk& disk, Result<> done) const;
+  Result<> judge(Disk& disk, Result<> done, const Users& users) const;
 
   Executor& executor_;
   SharedDisks& found_;

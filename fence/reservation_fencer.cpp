@@ -41,7 +41,7 @@ Task<Result<>> ReservationFencer::fence(Member victim, std::optional<Duration>) 
 }
 
 Task<Result<>> ReservationFencer::maintain(Users users) {
-  const auto& [members, others, certain] = users;
+  const auto& [members, others, certain, failure_timeout] = users;
   Mutex::Guard turn = co_await turn_.lock();
   if (!disk_.own()) co_return Result<>{};
   CO_TRY(const ReservationState state,

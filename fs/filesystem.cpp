@@ -225,6 +225,7 @@ void Filesystem::withdrawn(const Error& reason) {
   volume_.log.error("{}: {}", environment_.device.name(), reason.describe());
   if (options_.errors == ErrorPolicy::panic) {
     volume_.log.error("errors=panic: giving up");
+    environment_.log.flush(std::chrono::seconds(1));
     std::abort();
   }
   volume_.log.error("about to withdraw this filesystem: nothing more is written, every operation fails with EIO");

@@ -28,7 +28,7 @@ bool changes_nothing(std::uint32_t opcode) {
 
 /// A thread that has submitted an asynchronous request may exit before the reply, while its process continues.
 bool is_dying(std::uint32_t thread, std::uint32_t process) {
-  const std::string asking = std::to_string(process_stat(std::to_string(thread)).empty() ? process : thread);
+  const std::string asking = std::to_string(process_status(std::to_string(thread)).empty() ? process : thread);
   return is_being_killed(asking) || is_ending(asking);
 }
 }  // namespace

@@ -229,7 +229,7 @@ Task<void> BlockCache::fill_run(std::vector<BlockRef> blocks, BlockCheck check_b
   spans.reserve(blocks.size());
   for (const BlockRef& block : blocks)
     spans.push_back(block->bytes_->buffer.span());
-  Result<> result = co_await device_.read(geometry_.offset_bytes(blocks.front()->number_), spans);
+  Result<> result = co_await device_.background().read(geometry_.offset_bytes(blocks.front()->number_), spans);
   for (const BlockRef& block : blocks) {
     block->reading_ = false;
     // An error is not reported here: a later read() of the block meets it again and reports it.

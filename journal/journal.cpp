@@ -222,7 +222,7 @@ Task<Result<>> Journal::write_ordered() {
 /// are in the newer half. Writing them would free no log space, and would delay every fsync meanwhile.
 Task<Result<>> Journal::make_space() {
   const std::uint64_t newer_sets = (committed_set_ - write_back_.oldest_set().value_or(committed_set_)) / 2;
-  Result<> written = co_await write_back_.write(committed_set_ - newer_sets);
+  Result<> written = co_await write_back_.write_in_background(committed_set_ - newer_sets);
   check_failure(written);
   CO_TRY_VOID(written);
   Mutex::Guard guard = co_await flushing_.lock();
@@ -279,7 +279,7 @@ Task<void> Journal::run_committer() {
     bool stopping = co_await stop_.wait_until(executor_.now() + options_.commit_interval);
     if (stopping || failed_) co_return;
     Result<> flushed = co_await flush();
-    if (flushed) check_failure(co_await write_back_.write(committed_set_));
+    if (flushed) check_failure(co_await write_back_.write_in_background(committed_set_));
   }
 }
 

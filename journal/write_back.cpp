@@ -71,7 +71,20 @@ std::vector<WriteBack::Write> WriteBack::next_batch(std::uint64_t last_set) {
   return batch;
 }
 
-Task<Result<>> WriteBack::write(std::uint64_t last_set) {
+/// Takes adjacent blocks from the batch. It skips those that were freed, committed again or started meanwhile.
+std::vector<WriteBack::Write> WriteBack::next_run(std::span<Write>& batch) {
+  std::vector<Write> run;
+  for (; !batch.empty() && run.size() < kRunBlocks; batch = batch.subspan(1)) {
+    if (!run.empty() && batch.front().block->number() != run.back().block->number() + 1) break;
+    Write write = std::move(batch.front());
+    if (write.block->committed_ != write.state || write.block->writing_ != 0) continue;
+    ++write.block->writing_;
+    run.push_back(std::move(write));
+  }
+  return run;
+}
+
+Task<Result<>> WriteBack::write_to(Device& device, std::uint64_t last_set) {
   Result<> result;
   for (;;) {
     pop_done();
@@ -85,15 +98,12 @@ Task<Result<>> WriteBack::write(std::uint64_t last_set) {
       continue;
     }
     Scope writes(executor_);
-    for (std::size_t i = 0; i < batch.size();) {
-      std::vector<Write> run;
-      do {
-        run.push_back(batch[i++]);
-      } while (i < batch.size() && run.size() < kRunBlocks &&
-               batch[i].block->number() == run.back().block->number() + 1);
-      for (const Write& write : run)
-        ++write.block->writing_;
-      writes.spawn(write_run(std::move(run), result));
+    for (std::span<Write> rest = batch; !rest.empty() && result;) {
+      // A commit waits for started writes of freed blocks, and its own writes queue behind these.
+      if (writes.running() >= device.geometry().queue_depth)
+        co_await progress_.wait();
+      else if (std::vector<Write> run = next_run(rest); !run.empty())
+        writes.spawn(write_run(device, std::move(run), result));
     }
     batch.clear();
     co_await writes.join();
@@ -101,13 +111,13 @@ Task<Result<>> WriteBack::write(std::uint64_t last_set) {
   }
 }
 
-Task<void> WriteBack::write_run(std::vector<Write> run, Result<>& result) {
+Task<void> WriteBack::write_run(Device& device, std::vector<Write> run, Result<>& result) {
   std::vector<WriteSpan> spans;
   spans.reserve(run.size());
   for (const Write& write : run)
     spans.push_back(write.state->buffer.span());
   std::uint64_t offset = cache_.geometry().offset_bytes(run.front().block->number());
-  Result<> written = co_await cache_.device().write(offset, spans, WriteMode::cached);
+  Result<> written = co_await device.write(offset, spans, WriteMode::cached);
   for (Write& write : run) {
     Block& block = *write.block;
     --block.writing_;

@@ -42,7 +42,11 @@ class WriteBack {
   std::optional<std::uint64_t> oldest_set();
   /// Writes the states of checkpoints up to `last_set`, oldest first, in disk order within a batch; those being written
   /// already are waited for. Not flushed. The first device error ends it.
-  Task<Result<>> write(std::uint64_t last_set);
+  Task<Result<>> write(std::uint64_t last_set) { return write_to(cache_.device(), last_set); }
+  /// The same while nobody waits for it. A concurrent write() takes over the blocks that have not been started.
+  Task<Result<>> write_in_background(std::uint64_t last_set) {
+    return write_to(cache_.device().background(), last_set);
+  }
   /// Waits until no freed block is being written: before a commit that lets freed blocks be used again.
   Task<void> freed_written();
   /// Forgets everything, unwritten (the journal has failed).
@@ -58,7 +62,9 @@ class WriteBack {
     BlockBytesRef state;
   };
   std::vector<Write> next_batch(std::uint64_t last_set);
-  Task<void> write_run(std::vector<Write> run, Result<>& result);
+  Task<Result<>> write_to(Device& device, std::uint64_t last_set);
+  static std::vector<Write> next_run(std::span<Write>& batch);
+  Task<void> write_run(Device& device, std::vector<Write> run, Result<>& result);
   void in_place(Block& block, const BlockBytesRef& state);
   void pop_done();
 

@@ -108,7 +108,9 @@ Task<Result<>> MountLife::open_join_and_mount(bool clustered, bool device_claime
          co_await cluster::open_volume(loop_, arguments_.device, purpose, device_claimed,
                                        inherited_ ? inherited_->device : DeviceInheritance()));
   device_ = std::move(opened.device);
-  if (purpose == cluster::Purpose::read) in_memory_ = std::make_unique<fsck::WorkingCopy>(loop_.executor(), *device_);
+  if (!clustered) sole_devices_ = std::make_unique<SoleDevices>(loop_.executor(), *device_);
+  if (purpose == cluster::Purpose::read)
+    in_memory_ = std::make_unique<fsck::WorkingCopy>(loop_.executor(), sole_devices_->scheduled);
   if (opened.watch != nullptr)
     opened.watch->on_arrival = [this](const Error& reason) {
       note_loss(reason, false);
@@ -130,6 +132,7 @@ Task<Result<>> MountLife::join() {
          co_await ClusterMount::prepare(loop_, *node_devices_, watchdog_, arguments_.node, log_, random_seed(),
                                         inherited_ ? std::move(inherited_->listener) : FileDescriptor()));
   ClusterNode& node = cluster_->node();
+  device_->outlast_outages(node.failure_timeout());
   node.on_lost = [this](const Error& reason) { node_lost(reason); };
   node.lease().on_uncertain = on_uncertain;
   node.lease().on_doubt = on_doubt;
@@ -165,9 +168,9 @@ bool MountLife::waits_for_thaw() const {
 }
 
 Device& MountLife::device_of_filesystem() {
-  if (node_devices_) return node_devices_->writes;
+  if (node_devices_) return node_devices_->scheduled;
   if (in_memory_) return *in_memory_;
-  return *device_;
+  return sole_devices_->scheduled;
 }
 
 Task<Result<>> MountLife::mount() {
@@ -210,12 +213,13 @@ Task<void> MountLife::stop_beginning() {
 
 void MountLife::note_loss(const Error& reason, bool may_rejoin) {
   if (loss_) return;
-  loss_ = Loss{reason, may_rejoin};
+  loss_ = Loss{reason, may_rejoin, cluster_ && cluster_->node().is_losing_partition()};
   if (on_loss) on_loss();
 }
 
 /// The next incarnation would hit the same corruption.
 void MountLife::withdrew(const Error& reason) {
+  if (sole_devices_) sole_devices_->writes.shut(Error(EIO, "the filesystem has withdrawn: " + reason.message()));
   // The filesystem may be the first to notice that its locks are void.
   if (cluster_ && cluster_->node().end_reason()) return node_lost(*cluster_->node().end_reason());
   note_loss(reason, cluster_ != nullptr && reason.kind() == ErrorKind::device);
@@ -247,6 +251,7 @@ Task<Result<>> MountLife::end() {
   co_await close_device();
   node_devices_.reset();
   in_memory_.reset();
+  sole_devices_.reset();
   device_.reset();
   co_return unmounted;
 }

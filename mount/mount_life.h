@@ -81,6 +81,7 @@ class MountLife {
   struct Loss {
     Error reason;
     bool may_rejoin;  ///< the cluster has taken this node for dead, or the disk has failed it: the volume is sound
+    bool by_partition = false;
   };
   const std::optional<Loss>& loss() const { return loss_; }
   /// Told when there is one.
@@ -115,6 +116,13 @@ class MountLife {
   HostWatchdog watchdog_;  ///< runs from joining until nothing of this life can reach the disk any more
   std::unique_ptr<StorageDevice> device_;
   std::unique_ptr<NodeDevices> node_devices_;  ///< the same; where the volume is a cluster's
+  /// In their place without a cluster. The gate stops queued writes after a withdraw.
+  struct SoleDevices {
+    SoleDevices(Executor& executor, Device& device) : writes(executor, device), scheduled(executor, writes) {}
+    WriteGate writes;
+    IoScheduler scheduled;
+  };
+  std::unique_ptr<SoleDevices> sole_devices_;
   /// The same; for a read-only mount without a cluster, which replays journals in memory.
   std::unique_ptr<fsck::WorkingCopy> in_memory_;
   std::unique_ptr<ClusterMount> cluster_;  ///< the same

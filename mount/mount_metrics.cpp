@@ -59,7 +59,17 @@ constexpr Family kStates[] = {
     {"corral_view", "/cluster/view", "Number of the view"},
     {"corral_slot", "/cluster/slot", "Number of the node's slot and journal"},
     {"corral_lost_files", "/lost_changes/files", "Files that may have lost changes in a fence or crash"},
+    {"corral_heartbeat_seconds", "/cluster/heartbeat/seconds", "Latency of the last heartbeat"},
+    {"corral_heartbeat_recent_worst_seconds", "/cluster/heartbeat/recent_worst_seconds",
+     "Worst heartbeat latency of the last one to two minutes"},
+    {"corral_heartbeat_worst_seconds", "/cluster/heartbeat/worst_seconds",
+     "Worst heartbeat latency since the join or upgrade"},
+    {"corral_heartbeat_slow", "/cluster/heartbeat/slow",
+     "1 if a recent heartbeat took an eighth of the failure timeout"},
 };
+
+constexpr Family kDroppedLines{"corral_log_lines_dropped", "/log_lines_dropped",
+                               "Lines that a stalled log did not take"};
 
 /// Backslashes, quotes and line ends are written as OpenMetrics wants them in labels.
 std::string label(std::string_view text) {
@@ -145,6 +155,7 @@ std::string open_metrics(const json& status, const json& counters) {
                      label(status.at("lock_table").get<std::string>()),
                      label(status.at("lock_protocol").get<std::string>()));
   add_values(out, kStates, "gauge", status);
+  add_values(out, {&kDroppedLines, 1}, "counter", status);
   const json::json_pointer unrecovered("/cluster/not_recovered");
   if (status.contains(unrecovered)) {
     head(out, "corral_nodes_not_recovered", "gauge", "Dead nodes whose journals are not replayed yet");

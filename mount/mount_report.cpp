@@ -230,6 +230,7 @@ json MountReport::status() const {
           {"withdrawn", volume.withdrawn},
           {"withdraw_reason", volume.withdraw_reason},
           {"requests_running", parts_.front.running()},
+          {"log_lines_dropped", volume.log.sink().dropped_lines()},
           {"frozen", frozen()},
           {"paths", describe_paths(parts_.paths)},
           {"waiting", std::move(named)},
@@ -304,6 +305,12 @@ json MountReport::membership() const {
     shown["serving"] = membership->may_serve();
     shown["view"] = core.view().number.value;
     shown["leader"] = core.is_leader();
+    const auto seconds = [](Duration time) { return std::chrono::duration<double>(time).count(); };
+    const cluster::HeartbeatLatency& latency = membership->heartbeat_latency();
+    shown["heartbeat"] = {{"seconds", seconds(latency.latest())},
+                          {"recent_worst_seconds", seconds(latency.recent_worst())},
+                          {"worst_seconds", seconds(latency.worst())},
+                          {"slow", latency.recent_worst() >= core.timing().slow_heartbeat()}};
     json not_fenced = json::array();
     for (const auto& [victim, reason] : membership->fencing().not_fenced())
       not_fenced.push_back({{"slot", victim.node.value}, {"reason", reason}});

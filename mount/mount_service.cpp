@@ -272,7 +272,7 @@ Task<void> MountService::replace_lost_lives() {
     if (arguments_.lost_writers == MountArguments::LostWriters::kill) co_await outlast_writers(why);
     co_await outlast_lock_holders(why);
     co_await outlast_writers(why);
-    co_await (restart_ ? keep_port_closed() : pause(pace_.lost(served)));
+    co_await (restart_ ? keep_port_closed() : delay_rejoin(loss, served, why));
     co_await rejoin(why);
   }
 }
@@ -323,6 +323,18 @@ Task<void> MountService::outlast_writers(std::string lost) {
     co_await pause(kLookAtWriters);
   }
   writers.stop_awaiting();
+  console_.explain(std::move(lost));
+}
+
+Task<void> MountService::delay_rejoin(MountLife::Loss loss, Duration served, std::string lost) {
+  const Duration delay = loss.by_partition ? pace_.lost_partition(served) : pace_.lost(served);
+  if (delay >= 2s) {
+    const std::string reason = fmt::format(
+        "this node keeps failing, so it waits {} s; after a repair, unmount and mount to rejoin at once", delay / 1s);
+    log_.warning("{}: {}", arguments_.directory, reason);
+    console_.explain(fmt::format("{}; {}", lost, reason));
+  }
+  co_await pause(delay);
   console_.explain(std::move(lost));
 }
 

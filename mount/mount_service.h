@@ -77,6 +77,7 @@ class MountService {
   Task<void> replace_lost_lives();
   Task<void> pause(Duration time);
   Task<void> outlast_lock_holders(std::string lost);
+  Task<void> delay_rejoin(MountLife::Loss loss, Duration served, std::string lost);
   Task<void> outlast_writers(std::string lost);
   void report_rejoin();
   void share_file_locks();

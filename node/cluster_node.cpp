@@ -59,7 +59,7 @@ Task<Result<>> ClusterNode::resume(const SavedNode& saved) {
 
 /// The kernel's caches are not invalidated while no request is served, so they must not outlast the lease for long.
 Task<void> ClusterNode::limit_resuming() {
-  const Duration timeout = cluster::Timing::of(header_.settings).failure_timeout;
+  const Duration timeout = failure_timeout();
   for (Time certain_at = environment_.executor.now(); resumed_ != nullptr && !incarnation_.ended;) {
     co_await environment_.executor.sleep_for(timeout / 10);
     if (lease_.certain() || resumed_ == nullptr)
@@ -306,6 +306,11 @@ std::vector<cluster::PoorLink> ClusterNode::poor_links() const {
                                                         : last_poor_links_;
 }
 
+bool ClusterNode::is_losing_partition() const {
+  return incarnation_.membership && !incarnation_.ended ? incarnation_.membership->core().is_losing_partition()
+                                                        : lost_partition_;
+}
+
 void ClusterNode::fail(const Error& reason) {
   end(reason);
 }
@@ -314,6 +319,7 @@ void ClusterNode::fail(const Error& reason) {
 void ClusterNode::end(const Error& reason) {
   if (incarnation_.ended) return;
   last_poor_links_ = poor_links();
+  lost_partition_ = is_losing_partition();
   incarnation_.ended = reason;
   environment_.writes.shut(fail_device(EBADE, "this node is no longer a cluster member: {}", reason.message()).error());
   close();

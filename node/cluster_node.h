@@ -95,6 +95,9 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   const std::set<Member>& unrecovered() const { return incarnation_.unrecovered; }
   /// Links that lose large packets; after the membership's end, as it knew them last.
   std::vector<cluster::PoorLink> poor_links() const;
+  /// After the membership's end, this is what it knew last.
+  bool is_losing_partition() const;
+  Duration failure_timeout() const { return cluster::Timing::of(header_.settings).failure_timeout; }
   /// To be told of what they see.
   NodeLease& lease() { return lease_; }
   NodeEvents& events() { return events_; }
@@ -136,6 +139,7 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   void set_peers(std::vector<cluster::Peer> peers) override { environment_.links.set_peers(std::move(peers)); }
   void close() override;
   std::uint32_t packet_bytes(Member peer) const override { return environment_.links.packet_bytes(peer); }
+  cluster::LinkQuality quality(Member peer) override { return environment_.links.quality(peer); }
 
   Task<Result<>> start_membership();
   Task<void> limit_resuming();
@@ -160,6 +164,7 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   View view_;                  ///< the newest that was installed
   bool fencing_kept_ = false;  ///< fencing_.maintain() runs
   bool left_ = false;
+  bool lost_partition_ = false;
   const SavedNode* resumed_ = nullptr;  ///< during resume()
   std::vector<cluster::PoorLink> last_poor_links_;
   Link* link_ = nullptr;

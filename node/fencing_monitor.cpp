@@ -42,9 +42,10 @@ Task<Result<>> FencingMonitor::maintain() {
   while (incarnation_.membership && !incarnation_.ended) {
     maintaining_ = true;
     const Result<> done =
-        co_await fencer_.maintain({.members = keys_of_slots(true), .others = keys_of_slots(false), .certain = [this] {
-                                     return lease_.certain();
-                                   }});
+        co_await fencer_.maintain({.members = keys_of_slots(true),
+                                   .others = keys_of_slots(false),
+                                   .certain = [this] { return lease_.certain(); },
+                                   .failure_timeout = incarnation_.membership->core().timing().failure_timeout});
     maintaining_ = false;
     const int code = done ? 0 : done.error().code();
     // If the disk is gone for good, only a new incarnation can reopen it.

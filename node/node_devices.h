@@ -2,6 +2,7 @@
 #pragma once
 
 #include "disk/dm/mapping_guard.h"
+#include "disk/io_scheduler.h"
 #include "disk/kept_memory_device.h"
 #include "disk/multipath/path_gate.h"
 #include "disk/scsi/identity_guard.h"
@@ -17,7 +18,8 @@ struct NodeDevices {
         paths(executor, mapping),
         area(executor, paths),
         writes(executor, paths),
-        volume(executor, writes) {}
+        scheduled(executor, writes),
+        volume(executor, scheduled) {}
 
   /// Beneath all others: fails when a LUN is replaced.
   IdentityGuard identity;
@@ -27,9 +29,11 @@ struct NodeDevices {
   PathGate paths;
   /// For heartbeats, views and reservations, which need no lease.
   KeptMemoryDevice area;
-  /// For the filesystem: held back while the node's lease has run out, shut when the node is lost.
+  /// Holds writes back while the node's lease has run out, and is shut when the node is lost.
   WriteGate writes;
-  /// For replaying journals: as `writes`, for coroutines that end with the node while they wait for the device.
+  /// For the filesystem.
+  IoScheduler scheduled;
+  /// For replaying journals: as `scheduled`, for coroutines that end with the node while they wait for the device.
   KeptMemoryDevice volume;
 };
 

@@ -19,7 +19,6 @@ Result<> check_recovery_hook(const std::string& path) {
     return fail(errno, "option recovery_hook={}: {}", path, std::strerror(errno));
   if (!S_ISREG(file.st_mode) || access(path.c_str(), X_OK) != 0)
     return fail(EACCES, "option recovery_hook={}: not an executable file", path);
-  // The event loop waits in vfork() until the file is loaded, and writes no heartbeat meanwhile.
   if (filesystem.f_type == FUSE_SUPER_MAGIC)
     return fail(EINVAL,
                 "option recovery_hook={}: the file is on a FUSE filesystem, which may block during a recovery; copy "

@@ -28,6 +28,14 @@ Duration RejoinPace::lost(Duration served) {
   return pause;
 }
 
+Duration RejoinPace::lost_partition(Duration served) {
+  constexpr Duration kLongestAfterPartition = 10min;
+  constexpr Duration kHalfLife = 5min;
+  const Duration pause = after_partition_ / (std::int64_t{1} << std::min<std::int64_t>(served / kHalfLife, 62));
+  after_partition_ = longer(pause, kLongestAfterPartition);
+  return std::max(pause, lost(served));
+}
+
 Duration RejoinPace::refused() {
   after_refusal_ = longer(after_refusal_, kLongestAfterRefusal);
   return after_refusal_;

@@ -13,11 +13,15 @@ class RejoinPace {
  public:
   /// The life that has been lost served for so long; returns how long to wait before the first attempt.
   Duration lost(Duration served);
+  /// The same after a network partition. A bad link stalls all members each time that its host is readmitted, so this
+  /// pause grows further and is forgotten more slowly.
+  Duration lost_partition(Duration served);
   /// An attempt failed; returns how long to wait before the next.
   Duration refused();
 
  private:
   Duration after_loss_{};
+  Duration after_partition_{};
   Duration after_refusal_{};
 };
 

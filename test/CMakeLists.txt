@@ -52,10 +52,12 @@ corral_add_test(test_sim_crash test_sim "[crash]~[cuts]")
 corral_add_test(test_sim_cuts test_sim "[cuts]")
 # The longest of all begin first, so that the others run beside them.
 set_tests_properties(test_sim test_sim_crash test_sim_cuts PROPERTIES LABELS sim TIMEOUT 1800 COST 1000)
+set_tests_properties(test_sim_cuts PROPERTIES COST 2000)
 
 # Whole clusters as a program; see docs/TESTING.md.
 file(GLOB simulation_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/sim/cluster/*.cpp
-  ${CMAKE_CURRENT_SOURCE_DIR}/sim/kernel/*.cpp ${CMAKE_CURRENT_SOURCE_DIR}/sim/rejoin/*.cpp)
+  ${CMAKE_CURRENT_SOURCE_DIR}/sim/kernel/*.cpp ${CMAKE_CURRENT_SOURCE_DIR}/sim/rejoin/*.cpp
+  ${CMAKE_CURRENT_SOURCE_DIR}/sim/liveness/*.cpp)
 list(FILTER simulation_sources EXCLUDE REGEX "(corral_sim|_test)\\.cpp$")
 file(GLOB planted_bugs CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/planted/*.patch)
 list(LENGTH planted_bugs planted_bugs)

@@ -9,7 +9,7 @@ thorough=(page model tidy-changed asan)
 # Only the release check runs these.
 heavy=(upgrades tsan package cockpit story load systemd guests fileservers kubernetes kernel coherence multipath fuzz
   tidy planted)
-endurance=(killloop images handover databases)
+endurance=(killloop images handover databases gray)
 # These run parts of other suites.
 selections=(changed smoke)
 
@@ -163,6 +163,11 @@ suite_handover() {
 suite_databases() {
   tools/install-dependencies --databases && build release programs &&
     with_programs test/support/isolated --own-network --in-memory test/load/databases.py
+}
+# Slow disks of several kinds, and each of three hosts as the lossy one, CORRAL_GRAY_ROUNDS times.
+suite_gray() {
+  build release programs && CORRAL_GRAY_ROUNDS=${CORRAL_GRAY_ROUNDS:-10} \
+    with_programs test/support/isolated --own-network --in-memory test/e2e/gray.py
 }
 suite_fuzz() { build fuzz && test/fuzz/run "${CORRAL_FUZZ_SECONDS:-5}"; }
 suite_tidy() { build release corral_precompiled_{common,cli,tests} && test/tidy; }

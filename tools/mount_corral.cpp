@@ -10,8 +10,10 @@
 
 #include <CLI/CLI.hpp>
 #include <fcntl.h>
+#include <link.h>
 #include <nlohmann/json.hpp>
 #include <sys/auxv.h>
+#include <sys/mman.h>
 #include <sys/mount.h>
 #include <sys/prctl.h>
 #include <sys/stat.h>
@@ -20,6 +22,8 @@
 #include <sys/xattr.h>
 #include <unistd.h>
 
+#include "base/queued_log_sink.h"
+#include "base/sanitizers.h"
 #include "cluster/program_version.h"
 #include "control/control_client.h"
 #include "control/control_socket.h"
@@ -42,6 +46,9 @@ constexpr int kSystem = 2;
 constexpr int kFailed = 32;
 
 constexpr const char* kProgram = "mount.corral";
+/// The longest waits for a stalled log. The first is well below the shortest lease.
+constexpr std::chrono::milliseconds kLastWordsOnTerminal{100};
+constexpr std::chrono::milliseconds kLastWords{2000};
 
 void complain(const std::string& message) {
   fmt::print(stderr, "{}: {}\n", kProgram, message);
@@ -54,6 +61,20 @@ void stay_alive() {
   prctl(PR_SET_IO_FLUSHER, 1, 0, 0, 0);
 #endif
   std::ofstream("/proc/self/oom_score_adj") << -1000;
+}
+
+/// A page fault in the program or a library would make the event loop wait for the root filesystem. Without the
+/// privilege, the pages stay unlocked.
+void lock_program_in_memory() {
+  if (CORRAL_SANITIZED) return;
+  dl_iterate_phdr(
+      [](dl_phdr_info* object, std::size_t, void*) {
+        for (const auto& segment : std::span(object->dlpi_phdr, object->dlpi_phnum))
+          if (segment.p_type == PT_LOAD)
+            mlock(std::bit_cast<void*>(object->dlpi_addr + segment.p_vaddr), segment.p_filesz);
+        return 0;
+      },
+      nullptr);
 }
 
 /// For the handler of signals in the process that has started the daemon.
@@ -147,7 +168,7 @@ void Starter::succeeded() {
 
 void Starter::failed(int code) {
   report(code);
-  std::exit(code);
+  _exit(code);
 }
 
 struct CommandLine {
@@ -274,31 +295,39 @@ int remount(const CommandLine& line) {
 int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheritance> inheritance = nullptr) {
   stay_alive();
   LogLevel level = line.verbose || line.arguments.filesystem.debug ? LogLevel::debug : LogLevel::info;
-  SystemLogSink log(kProgram, level, true, !line.foreground);
+  QueuedLogSink log(std::make_unique<SystemLogSink>(kProgram, level, true, !line.foreground));
   bool usable = false;
+  const auto finish = [&](int status) {
+    const bool is_flushed = log.flush(kLastWords);
+    if (starter && !usable) starter->failed(status);
+    // exit() would wait for the lock of stderr, which the stalled thread may hold.
+    if (!is_flushed) _exit(status);
+    return status;
+  };
   std::function<void()> ready = [&] {
     usable = true;
+    log.flush(kLastWordsOnTerminal);
     if (starter) starter->succeeded();
   };
   SupervisorLink supervisor(inheritance ? inheritance->descriptor("supervisor") : FileDescriptor());
   if (line.arguments.restarts && !inheritance) {
     if (const std::optional<int> status = supervise(line.words, Logger(log), ready, supervisor)) {
-      if (starter && !usable) starter->failed(*status);
-      return *status;
+      return finish(*status);
     }
     if (starter) std::exchange(starter, std::nullopt)->forget();
     ready = [&] {
       usable = true;
+      log.flush(kLastWordsOnTerminal);
       if (!line.foreground) leave_terminal();
     };
   }
+  if (geteuid() == 0) lock_program_in_memory();
   if (supervisor) set_map_owner(supervisor.process());
   Result<> done =
       MountService(std::move(line.arguments), log, {line.words, std::move(supervisor), std::move(inheritance)})
           .run(ready);
   if (!done && !usable) log.write(LogLevel::error, done.error().describe());
-  if (starter && !usable) starter->failed(kFailed);
-  return done ? 0 : kFailed;
+  return finish(done ? 0 : kFailed);
 }
 
 /// The paths were resolved when the volume was first mounted.

@@ -114,8 +114,15 @@ struct SlotBytes {
   be64 disk_bytes;
   be64 mapping_bytes;
   be64 mapping_digest;
+  be32 interval_ms;
+  be32 recent_worst_ms;
+  be32 worst_ms;
+  be64 lossy;  ///< bit n stands for slot n
+  be64 evicted;
+  be64 disputed;
+  std::uint8_t unplugged;
 };
-static_assert(sizeof(SlotBytes) == 274 && sizeof(SlotBytes) <= kSlotRecordBytes);
+static_assert(sizeof(SlotBytes) == 311 && sizeof(SlotBytes) <= kSlotRecordBytes);
 
 std::uint32_t crc_of(std::span<const std::byte> bytes) {
   std::vector<std::byte> copy(bytes.begin(), bytes.end());
@@ -373,6 +380,13 @@ void encode_slot(const Slot& slot, std::span<std::byte> record) {
   bytes.disk_bytes = slot.disk_bytes;
   bytes.mapping_bytes = slot.mapping.bytes;
   bytes.mapping_digest = slot.mapping.digest;
+  bytes.interval_ms = slot.interval_ms;
+  bytes.recent_worst_ms = slot.recent_worst_ms;
+  bytes.worst_ms = slot.worst_ms;
+  bytes.lossy = slot.evidence.lossy.to_ullong();
+  bytes.evicted = slot.evidence.evicted.to_ullong();
+  bytes.disputed = slot.evidence.disputed.to_ullong();
+  bytes.unplugged = slot.evidence.unplugged ? 1 : 0;
   bytes.address_count = static_cast<std::uint8_t>(slot.addresses.size());
   std::ranges::copy(slot.addresses, bytes.addresses.begin());
   bytes.name_bytes = static_cast<std::uint8_t>(slot.name.size());
@@ -409,7 +423,11 @@ Result<Slot> decode_slot(std::span<const std::byte> record, NodeId id) {
             .device = bytes.device,
             .wall_ms = static_cast<std::int64_t>(bytes.wall_ms.value()),
             .disk_bytes = bytes.disk_bytes,
-            .mapping = {bytes.mapping_bytes, bytes.mapping_digest}};
+            .mapping = {bytes.mapping_bytes, bytes.mapping_digest},
+            .interval_ms = bytes.interval_ms,
+            .recent_worst_ms = bytes.recent_worst_ms,
+            .worst_ms = bytes.worst_ms,
+            .evidence = {bytes.unplugged != 0, bytes.lossy.value(), bytes.evicted.value(), bytes.disputed.value()}};
   if (bytes.slot != id.value) return fail_corrupt("cluster area: {}: carries number {}", what, bytes.slot.value());
   if (bytes.state > static_cast<std::uint32_t>(SlotState::member))
     return fail_corrupt("cluster area: {}: state {} is not known", what, bytes.state.value());

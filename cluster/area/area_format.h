@@ -44,7 +44,9 @@ constexpr std::size_t kNameMostBytes = 64;
 constexpr std::uint8_t kRulesOfProofs = 1;
 /// From this version on, nodes understand the message `recovered`.
 constexpr std::uint8_t kRulesOfRecovered = 2;
-constexpr std::uint8_t kRules = kRulesOfRecovered;
+/// From this version on, nodes weigh SlotEvidence in a partition, and respect Slot::interval_ms.
+constexpr std::uint8_t kRulesOfEvidence = 3;
+constexpr std::uint8_t kRules = kRulesOfEvidence;
 constexpr std::size_t kMostAddresses = 4;
 constexpr std::size_t kMostAgentNameBytes = 64;
 constexpr std::size_t kMostAgentOptionsBytes = 864;
@@ -155,6 +157,15 @@ struct SlotMapping {
   bool operator==(const SlotMapping&) const = default;
 };
 
+/// What a node knows about the causes of partitions (cluster/membership/link_evidence.h). The sets hold slots.
+struct SlotEvidence {
+  bool unplugged = false;          ///< its interface to another member has lost its carrier
+  std::bitset<kSlots> lossy{};     ///< its link to these nodes loses packets
+  std::bitset<kSlots> evicted{};   ///< these nodes have lost a recent partition
+  std::bitset<kSlots> disputed{};  ///< these nodes have won one by their name alone
+  bool operator==(const SlotEvidence&) const = default;
+};
+
 /// What a node says of itself, and its heartbeat.
 struct Slot {
   NodeId id{};
@@ -165,7 +176,7 @@ struct Slot {
   std::uint64_t heartbeat = 0;  ///< rises with every write of this incarnation
   ViewNumber view{};
   std::uint32_t protocol_version = 0;  ///< the newest that it speaks
-  std::uint32_t cycle_ms = 0;          ///< how long the heartbeat's last reading and writing took, in all
+  std::uint32_t cycle_ms = 0;          ///< the latency of the last heartbeat
   std::uint8_t health = 0;             ///< 0 to 100: 100 is sound
   FencedLife fenced = FencedLife::none;
   std::uint8_t rules = 0;            ///< see kRules
@@ -180,6 +191,10 @@ struct Slot {
   std::int64_t wall_ms = 0;      ///< its host's clock at the heartbeat, since 1970; 0: it does not say
   std::uint64_t disk_bytes = 0;  ///< how large its host takes the disk to be; 0: it does not say
   SlotMapping mapping{};
+  std::uint32_t interval_ms = 0;  ///< the next heartbeat is due so long after this one; 0: Timing::heartbeat_interval
+  std::uint32_t recent_worst_ms = 0;  ///< see HeartbeatLatency
+  std::uint32_t worst_ms = 0;
+  SlotEvidence evidence{};
 
   bool operator==(const Slot&) const = default;
   Member member() const { return {id, incarnation}; }

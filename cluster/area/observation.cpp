@@ -132,6 +132,8 @@ Observation Observer::conclude() const {
     if (slot.alone && slot.state != SlotState::free) node.admitted = !is_acknowledged(header_, slot);
     if (monitor_->life(slot.id) == Life::alive)
       node.clock_ahead_s = clock_difference(slot, monitor_->silence(slot.id), read_at_);
+    node.has_slow_heartbeats = node.alive() && std::chrono::milliseconds(slot.recent_worst_ms) >=
+                                                   Timing::of(header_.settings).slow_heartbeat();
     const bool votes = node.alive() && record_.view.contains(slot.member());
     voters += votes ? 1 : 0;
     if (votes && !observation.leader) observation.leader = slot.id;

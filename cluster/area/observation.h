@@ -40,6 +40,7 @@ struct ObservedNode {
   std::optional<bool> admitted;
   /// clock_difference() of a node that is alive.
   std::optional<std::int64_t> clock_ahead_s{};
+  bool has_slow_heartbeats = false;  ///< lately; see Timing::slow_heartbeat()
 
   /// It may read and write the volume at this moment.
   bool alive() const {

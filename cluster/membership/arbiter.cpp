@@ -17,6 +17,12 @@ bool must_end_by_itself(const ThisNode& node) {
 }  // namespace
 
 void Arbiter::view_installed() {
+  std::erase_if(losers_, [this](const auto& loser) { return node_.view.find(loser.first).has_value(); });
+  if (losers_.empty()) winners_by_name_.clear();
+  for (const auto& [slot, name] : std::exchange(losers_, {}))
+    node_.evidence.evicted(node_.installed, name);
+  for (const std::string& name : std::exchange(winners_by_name_, {}))
+    node_.evidence.disputed(node_.installed, name);
   outvoted_ = false;
   split_since_.reset();
 }
@@ -46,7 +52,9 @@ std::vector<NodeId> Arbiter::remaining(Time now) {
   nodes.reserve(voters.size());
   for (const Voter& voter : voters)
     nodes.push_back(voter.node);
+  is_ambiguous_ = broken_links(voters) + 1 < voters.size();
   if (all_hear_each_other(voters)) {
+    node_.evidence.forget_old(now);
     split_since_.reset();
   } else if (!split_since_) {
     split_since_ = now;
@@ -57,10 +65,22 @@ std::vector<NodeId> Arbiter::remaining(Time now) {
   endangered_ = std::ranges::find(staying, node_.self.node) == staying.end();
   // The connectivity of a node with a late heartbeat is unknown. It will resume or be declared dead.
   const bool split = split_since_ && apart >= node_.timing.link_grace && !any_late();
+  if (split) note_verdict(voters, staying);
   return split ? staying : nodes;
 }
 
-/// The members that still write heartbeats, with the peers they reach. This node's own entry comes from memory.
+/// A fenced node closes all its links, so only the first verdict against it shows what has decided.
+void Arbiter::note_verdict(const std::vector<Voter>& voters, const std::vector<NodeId>& staying) {
+  bool is_new = false;
+  for (const Voter& voter : voters)
+    if (!std::ranges::binary_search(staying, voter.node)) is_new |= losers_.emplace(voter.node, voter.name).second;
+  if (!is_new) return;
+  for (const NodeId winner : survivors_by_name(voters, node_.header.settings.quorum))
+    winners_by_name_.push_back(std::ranges::find(voters, winner, &Voter::node)->name);
+}
+
+/// The members that still write heartbeats, with the peers they reach. This node's own entry comes from memory, except
+/// for its evidence, which counts only once the others can read it.
 std::vector<Voter> Arbiter::living_voters() const {
   std::vector<Voter> voters;
   for (const Member& member : node_.view.members) {
@@ -69,12 +89,13 @@ std::vector<Voter> Arbiter::living_voters() const {
       voters.push_back({.node = node_.self.node,
                         .name = node_.options.name,
                         .health = node_.options.health,
-                        .hears = node_.incarnations.heard()});
+                        .hears = node_.incarnations.heard(),
+                        .evidence = node_.incarnations.holds(member) ? slot->evidence : SlotEvidence()});
     } else if (!node_.incarnations.is_dead(member) && !node_.incarnations.is_expelled(member) &&
                !node_.incarnations.has_left(member)) {
       // If another node overwrote its slot, its connectivity is unknown until its next heartbeat.
       voters.push_back(node_.incarnations.holds(member)
-                           ? Voter{member.node, slot->name, slot->health, slot->hears, slot->rules}
+                           ? Voter{member.node, slot->name, slot->health, slot->hears, slot->rules, slot->evidence}
                            : Voter{member.node});
     }
   }

@@ -3,7 +3,9 @@
 /// and fences the other members.
 #pragma once
 
+#include <map>
 #include <optional>
+#include <string>
 #include <vector>
 
 #include "cluster/membership/arbitration.h"
@@ -34,11 +36,14 @@ class Arbiter {
   /// True during a partition that this node will lose if it lasts. It turns true early enough to stop I/O before the
   /// fence.
   bool is_endangered() const { return endangered_; }
+  /// True while too few links are broken to single out one node. An idle link hides its faults, so all are loaded then.
+  bool wants_probes() const { return sees_split() && is_ambiguous_; }
 
  private:
   std::vector<NodeId> remaining(Time now);
   std::vector<Voter> living_voters() const;
   bool any_late() const;
+  void note_verdict(const std::vector<Voter>& voters, const std::vector<NodeId>& staying);
   bool too_few() const;
   std::size_t returned_nodes() const;
 
@@ -50,6 +55,10 @@ class Arbiter {
   bool leads_ = false;
   bool outvoted_ = false;
   bool endangered_ = false;
+  bool is_ambiguous_ = false;
+  /// The last verdict becomes evidence only with the next view, because it would change itself.
+  std::map<NodeId, std::string> losers_;
+  std::vector<std::string> winners_by_name_;
 };
 
 }  // namespace corral::cluster

@@ -18,6 +18,31 @@ Mask bit(std::size_t index) {
   return Mask{1} << index;
 }
 
+bool are_linked(const Voter& a, const Voter& b) {
+  return a.hears[b.node.value] && b.hears[a.node.value];
+}
+
+bool all_follow(std::span<const Voter> voters, std::uint8_t rules) {
+  return std::ranges::all_of(voters, [rules](const Voter& voter) { return voter.rules >= rules; });
+}
+
+/// The evidence against a voter. Each kind outweighs any sum of the following kinds. A lossy link counts against both
+/// ends, so the node that all bad links have in common stands out.
+std::uint64_t suspicion_of(const Voter& voter, std::span<const Voter> voters) {
+  const std::uint32_t slot = voter.node.value;
+  std::uint64_t bad_links = 0;
+  bool evicted = false;
+  bool disputed = false;
+  for (const Voter& other : voters) {
+    const bool is_bad =
+        !are_linked(voter, other) || voter.evidence.lossy[other.node.value] || other.evidence.lossy[slot];
+    if (is_bad && other.node != voter.node) ++bad_links;
+    evicted = evicted || other.evidence.evicted[slot];
+    disputed = disputed || other.evidence.disputed[slot];
+  }
+  return (voter.evidence.unplugged ? bit(32) : 0) + (bad_links << 16) + (evicted ? 2 : 0) + (disputed ? 1 : 0);
+}
+
 /// Finds the best set of voters that are all joined to each other (Bron and Kerbosch, with a pivot). Voters are
 /// indexes; of two equal sets the one with the first voter wins.
 class CliqueSearch {
@@ -25,9 +50,9 @@ class CliqueSearch {
   CliqueSearch(std::span<const Voter> voters, QuorumPolicy policy) : voters_(voters), joined_(voters.size(), 0) {
     for (std::size_t a = 0; a < voters.size(); ++a) {
       if (voters[a].health != 0 || policy == QuorumPolicy::majority) counting_ |= bit(a);
+      suspicions_.push_back(all_follow(voters, kRulesOfEvidence) ? suspicion_of(voters[a], voters) : 0);
       for (std::size_t b = 0; b < voters.size(); ++b) {
-        if (a != b && voters[a].hears[voters[b].node.value] && voters[b].hears[voters[a].node.value])
-          joined_[a] |= bit(b);
+        if (a != b && are_linked(voters[a], voters[b])) joined_[a] |= bit(b);
       }
     }
   }
@@ -70,36 +95,62 @@ class CliqueSearch {
     return sum;
   }
 
+  std::uint64_t suspicion(Mask set) const {
+    std::uint64_t sum = 0;
+    for (; set != 0; set &= set - 1)
+      sum += suspicions_[static_cast<std::size_t>(std::countr_zero(set))];
+    return sum;
+  }
+
   bool is_better(Mask a, Mask b) const {
     if (rank(a) != rank(b)) return rank(a) > rank(b);
     if (health(a) != health(b)) return health(a) > health(b);
+    if (suspicion(a) != suspicion(b)) return suspicion(a) < suspicion(b);
     const Mask differing = a ^ b;
     return differing != 0 && (a & differing & -differing) != 0;
   }
 
   std::span<const Voter> voters_;
   std::vector<Mask> joined_;
+  std::vector<std::uint64_t> suspicions_;
   Mask counting_ = 0;  ///< voters that do not yield
   Mask best_ = 0;
 };
 
-}  // namespace
-
-bool all_hear_each_other(std::span<const Voter> voters) {
-  return std::ranges::all_of(voters, [&](const Voter& a) {
-    return std::ranges::all_of(voters, [&](const Voter& b) { return a.node == b.node || a.hears[b.node.value]; });
-  });
-}
-
-std::vector<NodeId> survivors(std::span<const Voter> voters, QuorumPolicy policy) {
+std::vector<NodeId> best_set(std::span<const Voter> voters, QuorumPolicy policy, bool reverses_ties) {
   CHECK_INVARIANT(std::ranges::is_sorted(voters, {}, &Voter::node) && voters.size() <= kSlots);
   std::vector<Voter> ordered(voters.begin(), voters.end());
-  const bool by_name = std::ranges::all_of(voters, [](const Voter& voter) { return voter.rules >= kRulesOfProofs; });
+  const bool by_name = all_follow(voters, kRulesOfProofs);
   if (by_name) std::ranges::sort(ordered, {}, [](const Voter& voter) { return std::tie(voter.name, voter.node); });
+  if (reverses_ties) std::ranges::reverse(ordered);
   std::vector<NodeId> nodes;
   for (Mask set = CliqueSearch(ordered, policy).best(); set != 0; set &= set - 1)
     nodes.push_back(ordered[static_cast<std::size_t>(std::countr_zero(set))].node);
   std::ranges::sort(nodes);
+  return nodes;
+}
+
+}  // namespace
+
+std::size_t broken_links(std::span<const Voter> voters) {
+  std::size_t broken = 0;
+  for (std::size_t i = 0; i < voters.size(); ++i)
+    broken += std::ranges::count_if(voters.first(i), [&](const Voter& other) { return !are_linked(voters[i], other); });
+  return broken;
+}
+
+bool all_hear_each_other(std::span<const Voter> voters) {
+  return broken_links(voters) == 0;
+}
+
+std::vector<NodeId> survivors(std::span<const Voter> voters, QuorumPolicy policy) {
+  return best_set(voters, policy, false);
+}
+
+std::vector<NodeId> survivors_by_name(std::span<const Voter> voters, QuorumPolicy policy) {
+  std::vector<NodeId> nodes;
+  std::ranges::set_difference(best_set(voters, policy, false), best_set(voters, policy, true),
+                              std::back_inserter(nodes));
   return nodes;
 }
 

@@ -19,18 +19,20 @@ struct Voter {
   std::uint32_t health = 0;     ///< 0 to 100; at 0 it yields to sound ones
   std::bitset<kSlots> hears{};  ///< as its slot says
   std::uint8_t rules = kRules;  ///< version of the rules that it goes by
+  SlotEvidence evidence{};
 };
 
 /// True if all hear each other, both ways.
 bool all_hear_each_other(std::span<const Voter> voters);
 
-/// The set in which all hear each other that has the most sound nodes (health above 0); of several the largest, then
-/// the one with the best health in sum, then the one with the first name that is not in the other. Names, unlike slots,
-/// do not depend on the order of mounting: of two volumes on the same hosts the same host keeps both. (Where a node of
-/// an older version takes part, which cannot know this, the lowest slot decides for all.) Where a majority must go on,
-/// health does not stand above size: sound nodes that are no majority could not go on. Every node that sees the same
-/// slots gets the same answer. Ascending.
+/// The pairs that do not hear each other both ways.
+std::size_t broken_links(std::span<const Voter> voters);
+
+/// The best set in which all hear each other, ascending. "Network partitions" in docs/DESIGN.md lists the criteria.
+/// Every node that sees the same slots gets the same result, so a criterion counts only if all voters' rules have it.
 std::vector<NodeId> survivors(std::span<const Voter> voters, QuorumPolicy policy = QuorumPolicy::last_man_standing);
+/// The survivors that would have lost with the reverse order of names.
+std::vector<NodeId> survivors_by_name(std::span<const Voter> voters, QuorumPolicy policy);
 
 /// The votes as clusters with a quorum disk count them: a vote for each node, and, where the last node may go on alone,
 /// one less than the nodes for the disk.

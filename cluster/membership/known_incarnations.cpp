@@ -78,8 +78,12 @@ std::bitset<kSlots> KnownIncarnations::heard() const {
 }
 
 bool KnownIncarnations::process_ended(Member member) const {
-  return refused_.contains(member) && !peers_.connected_to(member) && monitor_.holds(member) &&
-         !monitor_.slot(member.node)->outlasted && monitor_.silence(member.node) >= timing_.ended_after;
+  if (!refused_.contains(member) || peers_.connected_to(member) || !monitor_.holds(member)) return false;
+  const Slot& slot = *monitor_.slot(member.node);
+  const Duration interval = std::chrono::milliseconds(slot.interval_ms);
+  const Duration latency = std::chrono::milliseconds(slot.cycle_ms);
+  return !slot.outlasted &&
+         monitor_.silence(member.node) >= std::max(timing_.ended_after, interval / 4 * 5) + 2 * latency;
 }
 
 bool KnownIncarnations::is_dead(Member member) const {

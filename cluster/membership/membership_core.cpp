@@ -101,6 +101,7 @@ void MembershipCore::continue_as_member(const Scan& scan) {
   arbiter_.judge(scan);
   if (node_.ended) return;
   notify_members();
+  if (arbiter_.wants_probes()) probe_links(scan.began);
   leader_.scanned(scan);
 }
 
@@ -134,6 +135,25 @@ bool MembershipCore::is_due(Time& next) const {
   if (now < next) return false;
   next = now + node_.timing.scan_interval / 2;
   return true;
+}
+
+/// Only the links of a node that has lost another link can decide anything.
+void MembershipCore::probe_links(Time now) {
+  if (now < next_probe_) return;
+  next_probe_ = now + node_.timing.scan_interval / 5;
+  const auto misses = [this](Member one, Member other) {
+    return one != other && node_.incarnations.holds(one) && !node_.incarnations.slot(one.node)->hears[other.node.value];
+  };
+  const auto is_suspect = [&](Member one) {
+    return std::ranges::any_of(node_.view.members,
+                               [&](Member other) { return misses(one, other) || misses(other, one); });
+  };
+  const bool probes_all = is_suspect(node_.self);
+  for (const Member& member : node_.view.members) {
+    if (!node_.incarnations.hears(member) || !(probes_all || is_suspect(member))) continue;
+    for (MembershipMessage& message : proof_of_link())
+      node_.send(member, std::move(message));
+  }
 }
 
 /// Sends every member what the leader needs to know, because any of them may be the leader.
@@ -346,7 +366,17 @@ Duration MembershipCore::scan_interval() const {
   // A joining node waits for information that the other nodes publish in their heartbeats.
   const bool is_joining = phase() == Phase::claiming || phase() == Phase::asking;
   if (is_joining) return node_.timing.heartbeat_interval;
-  return has_exit || monitor().last_scan() < hurried_until_ ? node_.timing.hurried_scan : node_.timing.scan_interval;
+  if (has_exit || monitor().last_scan() < hurried_until_) return node_.timing.hurried_scan;
+  return arbiter_.wants_probes() ? node_.timing.scan_interval / 4 : node_.timing.scan_interval;
+}
+
+/// A joining node waits for heartbeats, and an older release takes a longer pause for the end of the process.
+Duration MembershipCore::heartbeat_interval() const {
+  const bool may_relax = is_steady() && std::ranges::all_of(monitor().occupied(), [this](const Slot* slot) {
+                           return slot->rules >= kRulesOfEvidence && node_.view.contains(slot->member());
+                         });
+  return may_relax ? node_.timing.steady_heartbeat_interval(node_.view.members.size())
+                   : node_.timing.heartbeat_interval;
 }
 
 bool MembershipCore::has_heartbeat() const {

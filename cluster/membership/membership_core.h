@@ -66,6 +66,10 @@ class MembershipCore {
   /// Sets the health that the next heartbeat reports.
   void set_health(std::uint8_t health) { node_.options.health = health; }
 
+  void link_sampled(Time now, Member peer, const LinkQuality& quality) { node_.evidence.sampled(now, peer, quality); }
+
+  /// The time from the start of one heartbeat to the start of the next.
+  Duration heartbeat_interval() const;
   /// The time from the start of one scan of the area to the start of the next.
   Duration scan_interval() const;
   /// True while this node has a slot, and so a heartbeat.
@@ -82,6 +86,7 @@ class MembershipCore {
   bool is_leader() const { return node_.is_member() && arbiter_.leads(); }
   /// True while the slots show a network partition among the members. Some of them may be evicted.
   bool sees_split() const { return arbiter_.sees_split(); }
+  bool is_losing_partition() const { return arbiter_.is_endangered(); }
   /// True if this node is being expelled, or will be evicted unless the partition heals. It turns true early enough to
   /// stop the work that fencing would cut off.
   bool may_be_evicted() const {
@@ -105,6 +110,7 @@ class MembershipCore {
   void check_record(const Scan& scan);
   bool is_due(Time& next) const;
   void notify_members();
+  void probe_links(Time now);
   void install(Time now, View view, bool first);
 
   ThisNode node_;
@@ -116,6 +122,7 @@ class MembershipCore {
   std::optional<JoinProtocol> join_protocol_;  ///< until this node is in a view
   Time hurried_until_{};                       ///< for speed only: after an upgrade, all nodes wait for the next view
   Time next_ping_{};
+  Time next_probe_{};
   Time next_reform_{};  ///< reset by a new view or connection, which earlier messages have not reached
 };
 

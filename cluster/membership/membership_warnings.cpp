@@ -25,6 +25,14 @@ void MembershipWarnings::warn(const std::string& text) {
   if (warned_.try_emplace(text, now).second) log_.warning("{}", text);
 }
 
+void MembershipWarnings::heartbeat_took(Duration latency) {
+  constexpr std::chrono::milliseconds kUnit(1);
+  if (latency < core_.timing().slow_heartbeat() || executor_.now() < next_latency_warning_) return;
+  next_latency_warning_ = executor_.now() + kWarningInterval;
+  log_.warning("a heartbeat took {} ms, and the failure timeout is {} ms: {}", latency / kUnit,
+               core_.timing().failure_timeout / kUnit, kSlowHeartbeatAdvice);
+}
+
 void MembershipWarnings::scanned() {
   look_for_slots();
   look_at_clocks();
@@ -50,8 +58,15 @@ void MembershipWarnings::look_at_clocks() {
   const SlotMonitor& monitor = core_.monitor();
   for (const Slot* slot : monitor.occupied()) {
     if (monitor.life(slot->id) != Life::alive || slot->member() == core_.self()) continue;
-    const auto seconds = clock_difference(*slot, monitor.silence(slot->id), executor_.clock().wall());
-    if (!seconds || !clocks_told_.insert(slot->member()).second) continue;
+    SeenHeartbeat& seen = seen_[slot->id];
+    if (seen.member == slot->member() && slot->heartbeat < seen.heartbeat + 2) continue;
+    const SeenHeartbeat before = std::exchange(seen, {slot->member(), slot->heartbeat, monitor.last_scan()});
+    if (before.member != slot->member()) continue;
+    // A stalled write or read makes a heartbeat old, so the difference must hold for its least and its greatest age.
+    const WallTime now = executor_.clock().wall();
+    const auto seconds = clock_difference(*slot, Duration::zero(), now);
+    const auto if_old = clock_difference(*slot, executor_.now() - before.scan_began, now);
+    if (!seconds || !if_old || (*seconds < 0) != (*if_old < 0) || !clocks_told_.insert(slot->member()).second) continue;
     log_.warning("the clock of node {}'s host is {} this host's: one of them is wrong", slot->name,
                  describe_clock_difference(*seconds));
   }

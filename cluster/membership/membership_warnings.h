@@ -26,6 +26,9 @@ struct PoorLink {
   std::string describe() const;
 };
 
+inline constexpr const char* kSlowHeartbeatAdvice =
+    "reduce the load on the disk and the host, or raise the failure timeout (corral config)";
+
 class MembershipWarnings {
  public:
   /// All arguments must outlive this object.
@@ -35,6 +38,7 @@ class MembershipWarnings {
   void warn(const std::string& text);
   /// Called after each scan of the area.
   void scanned();
+  void heartbeat_took(Duration latency);
   /// Reports two nodes that have no protocol version in common.
   void note_foreigner(const Slot& slot);
 
@@ -49,7 +53,15 @@ class MembershipWarnings {
   const LinkProvider& links_;
   Executor& executor_;
   Logger log_;
-  std::map<std::string, Time> warned_;                 ///< recent warnings and their times
+  std::map<std::string, Time> warned_;  ///< recent warnings and their times
+  /// A heartbeat that is two later than this one has read its clock after the scan began.
+  struct SeenHeartbeat {
+    Member member;
+    std::uint64_t heartbeat = 0;
+    Time scan_began;
+  };
+  std::map<NodeId, SeenHeartbeat> seen_;
+  Time next_latency_warning_{};
   std::set<Member> clocks_told_;                       ///< incarnations whose clocks were reported
   std::map<std::string, std::uint32_t> packet_bytes_;  ///< link warnings, by node name
 };

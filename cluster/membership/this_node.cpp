@@ -111,7 +111,8 @@ Slot ThisNode::next_slot(SlotState state) {
             .name = options.name,
             .hears = incarnations.heard(),
             .device = options.device,
-            .mapping = options.mapping};
+            .mapping = options.mapping,
+            .evidence = evidence.published(incarnations.monitor())};
   return slot;
 }
 

@@ -10,6 +10,7 @@
 #include "base/random.h"
 #include "cluster/membership/known_incarnations.h"
 #include "cluster/membership/lease.h"
+#include "cluster/membership/link_evidence.h"
 #include "cluster/membership/saved_membership.h"
 
 namespace corral::cluster {
@@ -91,6 +92,7 @@ struct ThisNode {
   Timing timing;
   KnownIncarnations incarnations;
   Lease lease;
+  LinkEvidence evidence{timing};
   Actions actions;
   bool ended = false;
 

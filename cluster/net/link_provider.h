@@ -21,6 +21,13 @@ struct Peer {
   bool operator==(const Peer&) const = default;
 };
 
+/// The counters cover all connections to one peer.
+struct LinkQuality {
+  std::uint64_t segments = 0;  ///< sent
+  std::uint64_t retransmitted = 0;
+  bool has_carrier = true;  ///< on this host's interface of the last connection
+};
+
 class LinkProvider {
  public:
   virtual ~LinkProvider() = default;
@@ -31,6 +38,7 @@ class LinkProvider {
   virtual void close() = 0;
   /// The path MTU of the last connection to the peer, or 0 if unknown.
   virtual std::uint32_t packet_bytes(Member peer) const = 0;
+  virtual LinkQuality quality(Member peer) = 0;
 };
 
 }  // namespace corral::cluster

@@ -39,12 +39,33 @@ std::uint16_t port_of(int socket) {
   return ntohs(address.sin6_port);  // same offset in both address families
 }
 
-std::optional<Address> peer_address_of(int socket) {
+namespace {
+std::optional<Address> address_from(decltype(getpeername)* get_name, int socket) {
   sockaddr_in6 six{};
   socklen_t length = sizeof(six);
-  if (getpeername(socket, reinterpret_cast<sockaddr*>(&six), &length) != 0) return std::nullopt;
+  if (get_name(socket, reinterpret_cast<sockaddr*>(&six), &length) != 0) return std::nullopt;
   if (six.sin6_family == AF_INET6) return address_of(six.sin6_addr);
   return address_of(reinterpret_cast<const sockaddr_in&>(six).sin_addr);
+}
+}  // namespace
+
+std::optional<Address> peer_address_of(int socket) {
+  return address_from(getpeername, socket);
+}
+
+std::optional<Address> local_address_of(int socket) {
+  return address_from(getsockname, socket);
+}
+
+SegmentCounts segment_counts_of(int socket) {
+  // These are the offsets of tcpi_total_retrans and tcpi_segs_out in <linux/tcp.h>. glibc's structure lacks the second.
+  constexpr std::size_t kRetransmitted = 100;
+  constexpr std::size_t kSent = 136;
+  static_assert(offsetof(tcp_info, tcpi_total_retrans) == kRetransmitted);
+  std::array<std::uint32_t, (kSent / 4) + 1> info{};
+  socklen_t length = sizeof(info);
+  getsockopt(socket, IPPROTO_TCP, TCP_INFO, info.data(), &length);
+  return {info[kSent / 4], info[kRetransmitted / 4]};
 }
 
 // tcp_get_info() in net/ipv4/tcp.c: tcpi_pmtu is icsk_pmtu_cookie.

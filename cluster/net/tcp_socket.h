@@ -23,5 +23,13 @@ std::optional<Address> peer_address_of(int socket);
 
 /// The connection's path MTU as the kernel knows it, or 0 if unknown.
 std::uint32_t packet_bytes_of(int socket);
+std::optional<Address> local_address_of(int socket);
+
+/// Both wrap around.
+struct SegmentCounts {
+  std::uint32_t sent = 0;
+  std::uint32_t retransmitted = 0;
+};
+SegmentCounts segment_counts_of(int socket);
 
 }  // namespace corral::cluster

@@ -73,15 +73,18 @@ struct TlsLinks::Connection {
   std::vector<std::byte> received;  ///< plain bytes that are no whole frame yet
   std::vector<std::byte> output;
   std::size_t output_sent = 0;
+  SegmentCounts counted;
 };
 
 struct TlsLinks::PeerState {
   Peer peer;
   std::size_t next_address = 0;
   Time next_attempt{};
-  std::uint64_t connection = 0;       ///< established, or (client's side) on its way; 0: none
-  std::optional<Address> reached_at;  ///< of the last connection that was established
-  std::uint32_t packet_bytes = 0;     ///< of the same
+  std::uint64_t connection = 0;         ///< established, or (client's side) on its way; 0: none
+  std::optional<Address> reached_at;    ///< of the last connection that was established
+  std::uint32_t packet_bytes = 0;       ///< of the same
+  std::optional<Address> reached_from;  ///< of the same
+  LinkQuality quality;
 };
 
 Result<std::unique_ptr<TlsLinks>> TlsLinks::listen(EventLoop& loop, LinkOptions options, Logger log) {
@@ -159,6 +162,24 @@ void TlsLinks::set_peers(std::vector<Peer> peers) {
 std::uint32_t TlsLinks::packet_bytes(Member peer) const {
   const auto found = peers_.find(peer);
   return found != peers_.end() ? found->second.packet_bytes : 0;
+}
+
+LinkQuality TlsLinks::quality(Member peer) {
+  const auto known = peers_.find(peer);
+  if (known == peers_.end()) return {};
+  PeerState& state = known->second;
+  bool is_well = false;
+  if (const auto found = connections_.find(state.connection); found != connections_.end() && found->second->told) {
+    const SegmentCounts now = segment_counts_of(found->second->socket.get());
+    const SegmentCounts before = std::exchange(found->second->counted, now);
+    state.quality.segments += now.sent - before.sent;
+    state.quality.retransmitted += now.retransmitted - before.retransmitted;
+    is_well = now.retransmitted == before.retransmitted && state.quality.has_carrier;
+  }
+  if (!state.reached_from) return state.quality;
+  state.quality.has_carrier = carriers_.has_carrier(*state.reached_from);
+  if (!is_well) carriers_.check(*state.reached_from);
+  return state.quality;
 }
 
 std::size_t TlsLinks::strangers() const {
@@ -366,6 +387,8 @@ void TlsLinks::establish(Connection& connection, Member peer) {
   }
   state.connection = connection.number;
   state.reached_at = peer_address_of(connection.socket.get());
+  state.reached_from = local_address_of(connection.socket.get());
+  if (state.reached_from) carriers_.check(*state.reached_from);
   state.packet_bytes = packet_bytes_of(connection.socket.get());
   connection.told = true;
   tell_users(&LinkUser::connected, peer);

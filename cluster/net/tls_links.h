@@ -23,6 +23,7 @@
 #include "base/log.h"
 #include "base/sync.h"
 #include "cluster/area/area.h"
+#include "cluster/net/carrier.h"
 #include "cluster/net/link.h"
 #include "cluster/net/link_provider.h"
 #include "cluster/net/tls_stream.h"
@@ -62,6 +63,7 @@ class TlsLinks final : public LinkProvider, private Link {
   void set_peers(std::vector<Peer> peers) override;
   void close() override;
   std::uint32_t packet_bytes(Member peer) const override;
+  LinkQuality quality(Member peer) override;
 
   /// Reads a slot from this node's disk, for programs that ask what it sees there (clone_detector.h).
   std::function<Task<Result<FoundSlot>>(NodeId slot)> read_slot;
@@ -118,6 +120,7 @@ class TlsLinks final : public LinkProvider, private Link {
   std::map<std::uint64_t, std::unique_ptr<Connection>> connections_;  ///< by number, as epoll names them
   std::uint64_t next_number_ = 1;
   std::map<Member, PeerState> peers_;
+  CarrierWatch carriers_;
   Signal work_;
   std::unique_ptr<EventLoop::Watch> watch_;
   Scope scope_;

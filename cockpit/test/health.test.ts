@@ -45,6 +45,7 @@ describe("a volume's health", () => {
     ["success: Quorate", () => {}],
     ["warning: Recovering", (reply) => Object.assign(reply.cluster.nodes[1]!, { state: "silent" })],
     ["warning: Node unhealthy", (reply) => Object.assign(reply.cluster.nodes[1]!, { health: 0 })],
+    ["warning: Slow heartbeats", (reply) => Object.assign(reply.cluster.nodes[1]!, { heartbeat_slow: true })],
     ["danger: Needs manual fencing", (reply) => Object.assign(reply.cluster.nodes[1]!, { waits_for_operator: true })],
     ["danger: Not quorate", (reply) => (reply.cluster.votes.quorate = false)],
     [

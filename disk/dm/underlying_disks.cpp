@@ -128,6 +128,20 @@ bool is_on_multipath(const std::string& device) {
   });
 }
 
+bool is_paravirtual(const std::string& disk, const files::path& sys) {
+  constexpr std::array<std::string_view, 5> kDrivers{"hv_storvsc", "virtio_scsi", "virtio_blk", "vmw_pvscsi", "vbd"};
+  std::error_code none;
+  for (files::path above = files::canonical(sys / "block" / disk, none); above.has_relative_path();
+       above = above.parent_path())
+    if (std::ranges::count(kDrivers, files::read_symlink(above / "driver", none).filename().string()) != 0) return true;
+  return false;
+}
+
+bool may_fail_over(const std::string& device) {
+  return is_on_multipath(device) ||
+         std::ranges::any_of(disks_under(device), [](const UnderlyingDisk& disk) { return is_paravirtual(disk.name); });
+}
+
 bool is_part_of_disks(dev_t device, const files::path& sys) {
   const files::path directory = sysfs_directory_of(device, sys);
   return has(directory, "partition") || (has(directory, "dm") && !is_multipath(directory));

@@ -10,8 +10,8 @@
 namespace corral {
 
 namespace {
-/// The queue depth. Doubling it gained nothing on a local disk.
-constexpr std::size_t kMostThreads = 16;
+/// The further threads are for heartbeats, the cluster area and flushes.
+constexpr std::size_t kMostThreads = IoThreads::kQueueDepth + 8;
 
 ssize_t call_kernel(const IoRequest& request) {
   const int count = static_cast<int>(request.vectors.size());

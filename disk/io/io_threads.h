@@ -13,6 +13,9 @@ namespace corral {
 
 class IoThreads final : public ThreadedQueue {
  public:
+  /// Doubling it gained nothing on a local disk.
+  static constexpr std::uint32_t kQueueDepth = 16;
+
   /// `refusal` is the errno with which io_uring setup failed.
   IoThreads(EventLoop& loop, unsigned depth, int refusal);
 

@@ -190,6 +190,7 @@ Task<Result<>> IscsiDevice::send(scsi::Command command, IscsiData data, std::uin
   co_await free_.acquire();
   auto outcome = co_await session_->perform(command, std::move(data));
   free_.release();
+  geometry_.queue_depth = session_->queue_depth();
   if (!outcome) co_return std::unexpected(std::move(outcome).error());
   if (outcome->status != Status::good) {
     co_return fail_device(scsi::error_code(*outcome), "{}: {} of {} bytes at offset {} failed: {}", name_, command.name,

@@ -37,6 +37,7 @@ class IscsiDevice final : public StorageDevice {
   Task<Result<>> write_zeros(std::uint64_t offset_bytes, std::uint64_t length_bytes) override;
   Task<Result<>> refresh_size() override;
   DeviceInheritance inheritance() const override { return {.nexus = session_->nexus()}; }
+  void outlast_outages(Duration time) override { session_->outlast_outages(time); }
   Task<void> close() override;
 
   /// tgt keeps a registration for each earlier session of this nexus. This removes those of `own_key`, under which the

@@ -311,15 +311,30 @@ bool IscsiSession::meet_obstacle(const scsi::Outcome& outcome) {
   return true;
 }
 
+void IscsiSession::outlast_outages(Duration time) {
+  if (target_.recovery == IscsiName().recovery) target_.recovery = std::max(target_.recovery, time);
+}
+
+std::uint32_t IscsiSession::queue_depth() const {
+  const std::int64_t risen = lowered_depth_ + ((executor_.recent() - lowered_at_) / 1s);
+  return static_cast<std::uint32_t>(std::clamp<std::int64_t>(risen, 1, DeviceGeometry().queue_depth));
+}
+
 /// Once, when the connection takes one more.
 Task<Result<IscsiConnection::Answer>> IscsiSession::send(scsi::Command command, IscsiData data) {
   CO_TRY_VOID(co_await connected());
   Start start(starts_);
   co_await start.of->acquire(1);
   start.given_back = 1;
+  const std::optional<Gate::Pass> sent = sent_.enter();
   IscsiConnection::Answer answer;
   if (connection_ && start.of == starts_) answer = co_await connection_->perform(command, std::move(data));
   if (answer.answered) start.given_back = 2;
+  if (answer.answered && (answer.outcome.status == Status::task_set_full || answer.outcome.status == Status::busy)) {
+    // Half of what the target has taken leaves room for the heartbeats of all hosts.
+    lowered_depth_ = std::min(queue_depth(), static_cast<std::uint32_t>(sent_.inside() / 2));
+    lowered_at_ = executor_.recent();
+  }
   co_return answer;
 }
 

@@ -39,6 +39,7 @@
 #include "base/helper_threads.h"
 #include "base/result.h"
 #include "base/sync.h"
+#include "disk/device.h"
 #include "disk/iscsi/iscsi_connection.h"
 #include "disk/iscsi/iscsi_name.h"
 #include "disk/scsi/scsi.h"
@@ -73,6 +74,10 @@ class IscsiSession final : public scsi::Transport {
 
   WriteCacheState& write_cache() { return write_cache_; }
 
+  void outlast_outages(Duration time);
+  /// Falls when the target replies TASK SET FULL or BUSY, and rises by one each second.
+  std::uint32_t queue_depth() const;
+
   /// Connections made so far, the first included.
   std::uint64_t connections() const { return connections_; }
   /// Logs out. No coroutine may be waiting for a command.
@@ -101,7 +106,7 @@ class IscsiSession final : public scsi::Transport {
 
   EventLoop& loop_;
   Executor& executor_;
-  const IscsiName target_;
+  IscsiName target_;
   const std::string shown_name_;
   const bool writes_;
   IscsiIdentity identity_;
@@ -115,6 +120,9 @@ class IscsiSession final : public scsi::Transport {
   PowerWitness witness_;
   ReservationKey own_key_{};  ///< that this nexus has registered last; 0: none
   bool own_key_persists_ = false;
+  std::uint32_t lowered_depth_ = DeviceGeometry().queue_depth;
+  Time lowered_at_{};
+  Gate sent_{executor_};  ///< counts the commands that the target has
   Time down_since_{};
   Error last_error_{EIO};
   bool power_on_seen_ = false;  ///< by a command of the connection that has just broken

@@ -139,9 +139,8 @@ bool DirtyData::under_way(const Choice& choice) const {
 void DirtyData::start(const Choice& choice) {
   const std::uint32_t block_size = write_out_.block_size();
   Use use(*this);
-  std::vector<FileRange> writes;
+  std::vector<WriteOut::DataWrite> writes;
   BlockNo continues;
-  std::size_t spans = 0;
   std::uint64_t started_blocks = 0;
   auto place = waiting_.begin();
   if (auto first = first_touching(waiting_, choice.range); first != waiting_.end()) place = waiting_.find(first->first);
@@ -149,24 +148,21 @@ void DirtyData::start(const Choice& choice) {
     auto here = place++;
     const DirtyChunk& chunk = here->second;
     if (!chosen(chunk, choice) || touches(writing_, chunk.range())) continue;
-    const bool joins = !writes.empty() && writes.back().end == chunk.first && continues == chunk.start &&
-                       spans < WriteOut::kWriteSpans &&
-                       (chunk.end() - writes.back().first) * block_size <= WriteOut::kWriteBytes;
-    if (!joins) {
-      writes.push_back(chunk.range());
-      spans = 0;
-    }
-    writes.back().end = chunk.end();
+    const bool joins = !writes.empty() && writes.back().range.end == chunk.first && continues == chunk.start &&
+                       writes.back().buffered_chunks < WriteOut::kWriteSpans &&
+                       (chunk.end() - writes.back().range.first) * block_size <= WriteOut::kWriteBytes;
+    if (!joins) writes.push_back({.range = chunk.range(), .is_awaited = choice.is_awaited});
+    writes.back().range.end = chunk.end();
     continues = chunk.start + chunk.blocks;
-    ++spans;
+    ++writes.back().buffered_chunks;
     started_blocks += chunk.blocks;
     writing_.insert(waiting_.extract(here));
   }
   count_waiting(0, started_blocks);
   write_out_.dirty_bytes_ += started_blocks * block_size;
   // Only now: a write that ends at once changes both sets.
-  for (FileRange range : writes)
-    write_out_.spawn_write(*this, range, (range.end - range.first) * block_size);
+  for (const WriteOut::DataWrite& write : writes)
+    write_out_.spawn_write(*this, write);
 }
 
 void DirtyData::write_through(FileBlock first, BlockNo start, std::uint64_t blocks, const std::byte* contents,
@@ -194,7 +190,7 @@ void DirtyData::write_through(FileBlock first, BlockNo start, std::uint64_t bloc
     writing_.emplace(chunk.first, std::move(chunk));
   }
   for (FileRange range : writes)
-    write_out_.spawn_write(*this, range, (range.end - range.first) * block_size);
+    write_out_.spawn_write(*this, {.range = range, .is_awaited = contents != nullptr});
 }
 
 std::vector<WriteSpan> DirtyData::spans(FileRange range) const {
@@ -266,6 +262,7 @@ void DirtyData::keep_failed(const DirtyChunk& chunk) {
 Task<void> DirtyData::write(Choice choice) {
   Use use(*this);
   choice.number_below = write_out_.next_number_;
+  choice.is_awaited = true;
   for (;;) {
     start(choice);
     if (!under_way(choice)) break;
@@ -305,7 +302,6 @@ void DirtyData::cut(Chunks::iterator place, FileRange range) {
   const std::uint32_t block_size = write_out_.block_size();
   DirtyChunk& chunk = place->second;
   const FileRange gone = intersection(chunk.range(), range);
-  count_waiting(0, gone.end - gone.first);
   if (gone.end < chunk.end()) {
     auto blocks = static_cast<std::uint32_t>(chunk.end() - gone.end);
     DirtyChunk& rest = add_chunk(gone.end, chunk.start + (gone.end - chunk.first), blocks, blocks, chunk.allocated_in);
@@ -317,6 +313,7 @@ void DirtyData::cut(Chunks::iterator place, FileRange range) {
   }
   chunk.blocks = static_cast<std::uint32_t>(gone.first - chunk.first);
   if (chunk.blocks == 0) waiting_.erase(place);
+  count_waiting(0, gone.end - gone.first);
 }
 
 Task<void> DirtyData::drop(FileRange range) {
@@ -340,10 +337,10 @@ Task<void> DirtyData::drop(FileRange range) {
 
 void DirtyData::abandon() {
   Use use(*this);
+  waiting_.clear();
   count_waiting(0, waiting_bytes_ / write_out_.block_size());
   for (auto& [first, chunk] : writing_)
     write_out_.dirty_bytes_ -= std::uint64_t{chunk.blocks} * write_out_.block_size();
-  waiting_.clear();
   writing_.clear();
   names_ = 0;
   unlink();
@@ -353,6 +350,7 @@ void DirtyData::count_waiting(std::uint64_t more_blocks, std::uint64_t less_bloc
   const std::uint64_t before = waiting_bytes_;
   waiting_bytes_ += (more_blocks - less_blocks) * write_out_.block_size();
   write_out_.dirty_bytes_ += waiting_bytes_ - before;
+  write_out_.waiting_chunks_ += waiting_.size() - std::exchange(counted_chunks_, waiting_.size());
   if (before == 0 && waiting_bytes_ != 0) ++write_out_.waiting_inodes_;
   if (before != 0 && waiting_bytes_ == 0) --write_out_.waiting_inodes_;
 }

@@ -115,6 +115,7 @@ class DirtyData final
     Time since_before = Time::max();
     bool only_ordered = false;
     bool only_full = false;  ///< those that will not grow any more
+    bool is_awaited = false;
   };
   void start(const Choice& choice);
 
@@ -171,6 +172,7 @@ class DirtyData final
   Chunks waiting_;
   Chunks writing_;
   std::uint64_t waiting_bytes_ = 0;
+  std::uint64_t counted_chunks_ = 0;    ///< its part of WriteOut::waiting_chunks_
   std::uint64_t stream_at_bytes_ = 0;   ///< waiting bytes at which WriteOut starts writing of this inode
   std::optional<Error> error_;          ///< of the last write that failed
   std::optional<Error> ordered_error_;  ///< since write_ordered() began, of the last that a commit needs

@@ -54,6 +54,7 @@ class FileWrite {
     const std::uint64_t stuffed_bytes = parts_.volume.geometry.stuffed_bytes();
     if (inode_.is_stuffed() && data.size() <= stuffed_bytes && offset <= stuffed_bytes - data.size())
       co_return co_await write_stuffed(offset, data);
+    if (!options_.direct && parts_.write_out.is_behind()) co_await parts_.write_out.catch_up();
     // A patch of the last block itself clears what it does not cover.
     if (parts_.block_of(offset) > parts_.block_of(inode_.size_bytes()))
       CO_TRY_VOID(co_await clear_behind_end(parts_, inode_));

@@ -6,7 +6,6 @@
 namespace corral {
 
 namespace {
-constexpr std::uint64_t kWritesInFlight = 32;
 /// An inode with so much waiting data has its finished chunks written.
 constexpr std::uint64_t kStreamBytes = 8u << 20;
 /// So many inodes with waiting data make a commit long, and each takes memory while it is written.
@@ -20,10 +19,8 @@ constexpr std::size_t kKeptBytes = 64u << 20;
 WriteOut::WriteOut(Volume& volume, std::uint64_t limit_bytes)
     : volume_(volume),
       limit_bytes_(limit_bytes),
-      relieve_at_bytes_(limit_bytes / 2),
       buffers_(kKeptBytes),
       zeros_(kZeroBytes),
-      slots_(volume.executor, kWritesInFlight),
       progress_(volume.executor),
       tasks_(volume.executor) {}
 
@@ -45,31 +42,39 @@ Result<> WriteOut::may_write() const {
   return {};
 }
 
-void WriteOut::spawn_write(DirtyData& dirty, FileRange range, std::uint64_t bytes) {
+Task<void> WriteOut::write(DirtyData& dirty, DataWrite what) {
+  const DirtyData::Use use(dirty);
+  const std::uint64_t bytes = bytes_in(what.range);
+  const bool is_buffered = what.buffered_chunks != 0;
   in_flight_bytes_ += bytes;
-  tasks_.spawn(write(dirty, range, bytes));
-}
-
-Task<void> WriteOut::write(DirtyData& dirty, FileRange range, std::uint64_t bytes) {
-  DirtyData::Use use(dirty);
-  co_await slots_.acquire();
+  chunks_in_flight_ += what.buffered_chunks;
+  if (is_buffered)
+    rate_.began(volume_.executor.now());
+  else
+    unbuffered_bytes_ += bytes;
   Result<> result = may_write();
-  if (result) result = co_await write_to_device(dirty, range, bytes);
-  slots_.release();
+  if (result) result = co_await write_to_device(dirty, what);
+  if (is_buffered)
+    rate_.ended(volume_.executor.now(), bytes, what.buffered_chunks);
+  else
+    unbuffered_bytes_ -= bytes;
+  chunks_in_flight_ -= what.buffered_chunks;
   in_flight_bytes_ -= bytes;
-  dirty.finish(range, result);
+  dirty.finish(what.range, result);
   progress_.notify_all();
 }
 
-Task<Result<>> WriteOut::write_to_device(DirtyData& dirty, FileRange range, std::uint64_t bytes) {
+Task<Result<>> WriteOut::write_to_device(DirtyData& dirty, DataWrite what) {
+  const FileRange range = what.range;
   const std::uint64_t offset = volume_.geometry.offset_bytes(dirty.device_block(range));
   if (device_zeroes_ && dirty.is_zeros(range)) {
-    Result<> zeroed = co_await volume_.device.write_zeros(offset, bytes);
+    Result<> zeroed = co_await volume_.device.write_zeros(offset, bytes_in(range));
     if (zeroed || zeroed.error().code() != EOPNOTSUPP) co_return zeroed;
     device_zeroes_ = false;
   }
   const std::vector<WriteSpan> spans = dirty.spans(range);
-  co_return co_await volume_.device.write(offset, spans, WriteMode::cached);
+  Device& device = what.is_awaited ? volume_.device : volume_.device.background();
+  co_return co_await device.write(offset, spans, WriteMode::cached);
 }
 
 Task<Result<>> WriteOut::make_room() {
@@ -84,14 +89,24 @@ Task<Result<>> WriteOut::make_room() {
   co_return Result<>{};
 }
 
+Task<void> WriteOut::catch_up() {
+  while (is_behind()) {
+    if (!rate_.is_writing()) start_all();
+    // Data whose write has failed waits for an fsync, and make_room() bounds it.
+    if (!rate_.is_writing()) break;
+    co_await progress_.wait();
+  }
+}
+
 void WriteOut::relieve() {
-  if (idle_bytes() < limit_bytes_ / 2) relieve_at_bytes_ = limit_bytes_ / 2;
-  if (idle_bytes() < relieve_at_bytes_ && waiting_inodes_ < kManyInodes) return;
+  const std::uint64_t limit = std::min(limit_bytes_, paced_limit());
+  if (idle_bytes() < limit / 2) relieve_at_bytes_ = 0;
+  if (idle_bytes() < std::max(limit / 2, relieve_at_bytes_) && waiting_inodes_ < kManyInodes) return;
   std::vector<std::shared_ptr<DirtyData>> oldest;
   std::uint64_t bytes_left = idle_bytes();
   std::uint64_t inodes_left = waiting_inodes_;
   for (DirtyData& dirty : dirty_) {
-    if (bytes_left <= limit_bytes_ / 4 && inodes_left <= kManyInodes / 2) break;
+    if (bytes_left <= limit / 4 && inodes_left <= kManyInodes / 2) break;
     if (dirty.waiting_bytes() == 0) continue;
     oldest.push_back(dirty.shared_from_this());
     bytes_left -= std::min(bytes_left, dirty.waiting_bytes());
@@ -100,7 +115,7 @@ void WriteOut::relieve() {
   for (auto& dirty : oldest)
     dirty->start({});
   // What could not be started now, because older writes of the same blocks are in flight, is not tried at every turn.
-  relieve_at_bytes_ = std::max(limit_bytes_ / 2, idle_bytes() + limit_bytes_ / 16);
+  relieve_at_bytes_ = idle_bytes() + limit / 16;
 }
 
 std::vector<std::shared_ptr<DirtyData>> WriteOut::all_dirty() {

@@ -2,6 +2,7 @@
 ///
 /// Background writing begins for an inode with a long stretch of finished chunks, for the oldest inodes when half the
 /// limit is reached or there are very many of them, and for what has grown old. At the limit, writers wait.
+/// The limit is the memory for dirty data, or what the disk writes in a few seconds (write_rate.h), whichever is less.
 #pragma once
 
 #include <cstdint>
@@ -16,6 +17,7 @@
 #include "base/sync.h"
 #include "base/task.h"
 #include "fs/data/dirty_data.h"
+#include "fs/data/write_rate.h"
 #include "fs/volume.h"
 
 namespace corral {
@@ -34,6 +36,9 @@ class WriteOut {
 
   /// Waits until there is room for more dirty data. EIO if there is none because nothing can be written.
   Task<Result<>> make_room();
+  /// Buffered writers wait while the disk is too far behind.
+  bool is_behind() const { return buffered_bytes() >= paced_limit(); }
+  Task<void> catch_up();
   /// To be called after data was added: begins background writing where it is due.
   void data_added(DirtyData& dirty);
   /// Writes what is dirty now, of all inodes; the first error.
@@ -54,9 +59,17 @@ class WriteOut {
   friend class DirtyData;
   using DirtyList = boost::intrusive::list<DirtyData, boost::intrusive::constant_time_size<false>>;
 
-  void spawn_write(DirtyData& dirty, FileRange range, std::uint64_t bytes);
-  Task<void> write(DirtyData& dirty, FileRange range, std::uint64_t bytes);
-  Task<Result<>> write_to_device(DirtyData& dirty, FileRange range, std::uint64_t bytes);
+  struct DataWrite {
+    FileRange range;
+    std::uint64_t buffered_chunks = 0;  ///< 0 for zeros, and for a write from the caller's memory
+    bool is_awaited = false;
+  };
+  std::uint64_t bytes_in(FileRange range) const { return (range.end - range.first) * block_size(); }
+  std::uint64_t buffered_bytes() const { return dirty_bytes_ - std::min(dirty_bytes_, unbuffered_bytes_); }
+  std::uint64_t paced_limit() const { return rate_.limit_bytes(buffered_bytes(), waiting_chunks_ + chunks_in_flight_); }
+  void spawn_write(DirtyData& dirty, DataWrite what) { tasks_.spawn(write(dirty, what)); }
+  Task<void> write(DirtyData& dirty, DataWrite what);
+  Task<Result<>> write_to_device(DirtyData& dirty, DataWrite what);
   Result<> may_write() const;
   Task<void> write_aged();
   void relieve();
@@ -67,17 +80,20 @@ class WriteOut {
 
   Volume& volume_;
   std::uint64_t limit_bytes_;
-  std::uint64_t relieve_at_bytes_;  ///< idle bytes at which relieve() does something
+  std::uint64_t relieve_at_bytes_ = 0;  ///< with fewer idle bytes, relieve() would find nothing to start
   DataBuffers buffers_;
   AlignedBuffer zeros_;
   DirtyList dirty_;  ///< inodes with dirty data, the earliest to become so first
   std::uint64_t dirty_bytes_ = 0;
   std::uint64_t in_flight_bytes_ = 0;
+  std::uint64_t unbuffered_bytes_ = 0;  ///< among those in flight
+  std::uint64_t chunks_in_flight_ = 0;
+  std::uint64_t waiting_chunks_ = 0;
   std::uint64_t waiting_inodes_ = 0;  ///< with data whose writing has not begun
   std::uint64_t next_number_ = 1;
   bool aging_ = false;
   bool device_zeroes_ = true;  ///< until it says otherwise
-  Semaphore slots_;
+  WriteRate rate_;
   Signal progress_;
   Scope tasks_;
 };

@@ -14,13 +14,16 @@ constexpr Duration kPeriod = std::chrono::milliseconds(10);
 constexpr std::uint32_t kLeastRequests = 20;
 /// A pinned thread cannot migrate away from other work, so following must be clearly faster.
 constexpr double kLeastGain = 1.1;
+constexpr int kNotToBeFollowed = -1;
+constexpr int kCpuNotKnownYet = -2;
 
-bool follow(std::uint32_t thread) {
+int cpu_to_follow(std::uint32_t thread) {
   const std::vector<std::string> stat = process_stat(std::to_string(thread));
   // A client with a real-time policy could starve this thread, and with it the heartbeats.
-  if (stat.size() <= process_field::kRealTimePriority || stat[process_field::kRealTimePriority] != "0") return false;
+  if (stat.size() <= process_field::kRealTimePriority || stat[process_field::kRealTimePriority] != "0")
+    return kNotToBeFollowed;
   const auto cpu = parse_number<unsigned>(stat[process_field::kLastCpu]);
-  return cpu && pin_thread(*cpu);
+  return cpu ? static_cast<int>(*cpu) : kNotToBeFollowed;
 }
 }  // namespace
 
@@ -41,16 +44,29 @@ void ClientFollower::note(std::uint32_t thread) {
     watch_.spawn(watch());
   }
   if (thread != client_) client_ = 0;
+  if (!client_cpu_ || *client_cpu_ == kCpuNotKnownYet) return;
+  const int cpu = *std::exchange(client_cpu_, nullptr);
+  if (cpu == kNotToBeFollowed || !pin_thread(cpu)) unpin_thread();
+}
+
+void ClientFollower::look_for_client() {
+  if (reader_.pending() != 0) return;
+  client_cpu_ = std::make_shared<std::atomic<int>>(kCpuNotKnownYet);
+  reader_.post([cpu = client_cpu_, client = client_] { *cpu = cpu_to_follow(client); });
 }
 
 Task<void> ClientFollower::watch() {
   Executor& executor = watch_.executor();
   FollowChoice choice;
   do {
-    if (!choice.follows() || !follow(client_)) unpin_thread();
+    if (choice.follows())
+      look_for_client();
+    else
+      unpin_thread();
     const Time begun = executor.now();
     requests_ = 0;
     co_await executor.sleep_until(begun + kPeriod);
+    client_cpu_.reset();
     choice.period_ended(requests_ / std::chrono::duration<double>(executor.now() - begun).count());
   } while (client_ != 0 && requests_ >= kLeastRequests);
   unpin_thread();

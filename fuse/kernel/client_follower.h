@@ -5,8 +5,11 @@
 /// both placements are measured periodically, and the faster one is kept.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
+#include <memory>
 
+#include "base/detached_worker.h"
 #include "base/task.h"
 
 namespace corral {
@@ -34,9 +37,13 @@ class ClientFollower {
 
  private:
   Task<void> watch();
+  void look_for_client();
 
   std::uint32_t client_ = 0;    ///< 0 if there are several clients
   std::uint32_t requests_ = 0;  ///< in this period
+  /// Reading /proc/PID/stat may wait for the client's exec(2), so a thread does it.
+  DetachedWorker reader_;
+  std::shared_ptr<std::atomic<int>> client_cpu_;  ///< null unless its result is awaited
   Scope watch_;
 };
 

@@ -222,6 +222,7 @@ Result<> MountUpgrade::hand_over(std::optional<SavedNode> node) {
   descriptors["state"] = stored.get();
   if (file_stamp(attempt_->program.file.get()) != attempt_->program.stamp)
     return fail(EAGAIN, "{} has just been replaced; try again", attempt_->program.path);
+  parts_.log.sink().flush(std::chrono::milliseconds(50));
   unpin_thread();
   const int error = ProcessExec(attempt_->program.file.get(), parts_.command_line, std::move(descriptors)).run();
   return fail(error, "cannot run the new program: {}", std::strerror(error));

@@ -188,7 +188,7 @@ class ClusterTest(unittest.TestCase):
 
     nodes_count = NODES
     spare_journals = 0
-    options = ()  # of each mount
+    options: tuple[str, ...] = ()  # of each mount
 
     def setUp(self):
         self.folder = tempfile.mkdtemp(prefix="corral-e2e-cluster-")

@@ -9,6 +9,7 @@ itself, the file locks of a recovered node are free within a second, and the vol
 """
 
 import collections
+import contextlib
 import json
 import os
 import random
@@ -22,6 +23,7 @@ import time
 import cluster
 import kill_loop_user
 import support
+from impairments import SlowTarget, at_random, dropping
 from iscsi import TARGET
 from kill_loop_user import KINDS, NODES, Board
 from support import run, tool, wait_until
@@ -99,6 +101,8 @@ class KillLoop(cluster.ClusterTest):
         self.addCleanup(self.network.end)
         self.target = cluster.Target(self.image, f"{self.network.subnet}.1")
         self.addCleanup(lambda: self.target.stop())
+        self.slow = SlowTarget(self.target.address, self.target.port)
+        self.addCleanup(self.slow.stop)
         self.target_in_work = threading.Lock()
         self.board = Board.make(os.path.join(self.folder, "board"))
         self.notes = os.path.join(self.folder, "notes")
@@ -116,7 +120,7 @@ class KillLoop(cluster.ClusterTest):
     # What is mounted, and which processes use it.
 
     def url(self, initiator):
-        return (f"iscsi://{self.target.address}:{self.target.port}/{TARGET}/1?timeout=2&"
+        return (f"iscsi://{self.target.address}:{self.slow.port}/{TARGET}/1?timeout=2&"
                 f"recovery={DISK_RECOVERY_SECONDS}&initiator=iqn.2026-11.corral.test:{initiator}")
 
     def bystander(self):
@@ -209,6 +213,32 @@ class KillLoop(cluster.ClusterTest):
         for rule in rules:
             run("ip", "-n", self.network.names[number], "rule", "del", *rule)
 
+    def fail_lossy(self, number, seconds):
+        packets = self.random.choice(("meta length > 1200", at_random(10), at_random(50)))
+        with self.sparing_all_but(number), dropping(self.network.inside(number + 1), packets):
+            time.sleep(seconds)
+
+    def fail_throttle(self, _, seconds):
+        with self.sparing_all_but(None), self.slow.limited(*self.random.choice(((1000, 1e9), (3000, 50e6)))):
+            time.sleep(seconds)
+
+    @contextlib.contextmanager
+    def sparing_all_but(self, faulty):
+        """No other node may be lost, unless a second failure strikes."""
+        def losses():
+            return [node.said().count("no longer a cluster member") for number, node in enumerate(self.nodes)
+                    if number != faulty]
+
+        is_alone = len(self.failing) == 1
+        if is_alone:
+            # The last round's failure may still be taking effect.
+            time.sleep(2 * cluster.FAILURE_TIMEOUT_SECONDS)
+            self.wait_until_all_are_in()
+        before = losses()
+        yield
+        if is_alone:
+            self.assertEqual(losses(), before)
+
     def fail_target(self, _, seconds):
         with self.target_in_work:
             self.target.stop()
@@ -236,7 +266,8 @@ class KillLoop(cluster.ClusterTest):
         self.board.rest(number, 0)
 
     KINDS_OF_FAILURE = {"kill": fail_kill, "stop": fail_stop, "network": fail_network, "link": fail_link,
-                        "port": fail_port, "target": fail_target, "protect": fail_protect, "leave": fail_leave}
+                        "port": fail_port, "target": fail_target, "protect": fail_protect, "leave": fail_leave,
+                        "lossy": fail_lossy, "throttle": fail_throttle}
 
     # Judges.
 

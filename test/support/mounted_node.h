@@ -79,7 +79,7 @@ class MountedNode {
     CO_TRY_VOID(co_await (saved != nullptr ? node->resume(*saved) : node->join()));
     if (watch_locks) lock_space = watch_locks(node->lock_space());
     Filesystem::Environment environment{.executor = world_.node,
-                                        .device = devices.writes,
+                                        .device = devices.scheduled,
                                         .log = sink_,
                                         .random_seed = random.next(),
                                         .lock_space = lock_space ? lock_space.get() : &node->lock_space(),

@@ -210,6 +210,8 @@ Task<std::optional<Result<>>> SimulatedDevice::attempt(std::shared_ptr<Request> 
                                                        std::shared_ptr<ActiveFault> active) {
   using Effect = SimulatedFault::Effect;
   InFlight in_flight(*this, request);
+  for (SimulatedThrottle* throttle : options_.throttles)
+    co_await throttle->pass(executor_, request->kind == SimulatedFault::discards ? 0 : request->length_bytes);
   Duration latency = draw_latency(*request->latency);
   Duration travel = draw_travel(latency);
   if (travel > Duration::zero()) co_await executor_.sleep_for(travel);
@@ -281,6 +283,8 @@ Task<void> SimulatedDevice::carry_command(const char* verb, ReservationCommand c
 
 Task<Result<>> SimulatedDevice::execute_command(const char* verb, std::shared_ptr<Travelling> travelling) {
   auto request = make_request(SimulatedFault::reservations, verb, options_.reservation_latency);
+  for (SimulatedThrottle* throttle : options_.throttles)
+    co_await throttle->pass(executor_, 0);
   std::shared_ptr<ActiveFault> active = draw_fault(*request);
   Duration latency = draw_latency(*request->latency);
   Duration travel = draw_travel(latency);

@@ -25,6 +25,7 @@
 #include "disk/device.h"
 #include "test/support/simulated_disk.h"
 #include "test/support/simulated_reservations.h"
+#include "test/support/simulated_throttle.h"
 
 namespace corral {
 
@@ -47,6 +48,8 @@ struct SimulatedDeviceOptions {
   SimulatedLatency flush_latency{};
   SimulatedLatency discard_latency{};
   SimulatedLatency reservation_latency{};
+  /// Every command passes these in turn. They outlive the device.
+  std::vector<SimulatedThrottle*> throttles{};
 
   /// Virtual microseconds as of a good SSD, now and then slow.
   static SimulatedDeviceOptions realistic();

@@ -45,6 +45,7 @@ class SimulatedLinks final : public cluster::LinkProvider, private Link {
   void set_peers(std::vector<cluster::Peer>) override {}
   void close() override { drop(false); }
   std::uint32_t packet_bytes(Member) const override { return 1500; }
+  cluster::LinkQuality quality(Member peer) override { return network_.quality(self_.node, peer.node); }
   /// The process is gone or, `silent`, its host.
   void drop(bool silent) {
     for (Receiver& receiver : receivers_)

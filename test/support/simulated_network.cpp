@@ -7,6 +7,11 @@
 
 namespace corral {
 
+namespace {
+/// TCP_RTO_MIN
+constexpr Duration kRetransmissionTimeout = std::chrono::milliseconds(200);
+}  // namespace
+
 class SimulatedNetwork::End final : public Link {
  public:
   /// 0: none.
@@ -127,13 +132,38 @@ bool SimulatedNetwork::send(End& from, Member to, LinkChannel channel, std::vect
   if (connection.number == 0 || connection.peer != to) return false;
   const NodeId source = from.self().node;
   Path& path = paths_[{source, to.node}];
-  path.last_due = std::max(path.last_due, executor_.now() + latency() + path.slower);
+  const Duration lost = retransmit_lost(path, message.size());
+  if (lost >= options_.stall_timeout)
+    later(options_.stall_timeout, [this, source, to, connection] { give_up(source, to.node, connection.number); });
+  path.last_due = std::max(path.last_due, executor_.now() + latency() + path.slower + lost);
   path.bytes += message.size();
   path.packets.push_back({path.last_due, connection.number, channel, std::move(message)});
   if (path.stuck()) watch_for_stall(source, to.node);
   if (path.bytes > kLinkQueueBytesMax) give_up(source, to.node, connection.number);
   later(path.last_due - executor_.now(), [this, source, target = to.node] { deliver_due(source, target); });
   return true;
+}
+
+/// Returns how long the message's unluckiest segment is delayed.
+Duration SimulatedNetwork::retransmit_lost(Path& path, std::size_t bytes) {
+  constexpr std::size_t kSegmentBytes = 1448;
+  Duration longest{};
+  for (std::size_t sent = 0; sent < bytes; sent += kSegmentBytes) {
+    ++path.counted.segments;
+    for (Duration delay{};
+         path.lost_percent != 0 && delay < options_.stall_timeout && random_.chance(path.lost_percent, 100);) {
+      delay = 2 * delay + kRetransmissionTimeout;
+      longest = std::max(longest, delay);
+      later(delay, [&path] { ++path.counted.retransmitted; });
+    }
+  }
+  return longest;
+}
+
+cluster::LinkQuality SimulatedNetwork::quality(NodeId from, NodeId to) {
+  cluster::LinkQuality quality = paths_[{from, to}].counted;
+  quality.has_carrier = !unplugged.contains(from);
+  return quality;
 }
 
 void SimulatedNetwork::deliver_due(NodeId from, NodeId to) {
@@ -162,6 +192,8 @@ void SimulatedNetwork::watch_for_stall(NodeId from, NodeId to) {
   Path& path = paths_[{from, to}];
   if (path.stalling || path.packets.empty()) return;
   path.stalling = true;
+  for (const int timeouts : {1, 3, 7})
+    later(timeouts * kRetransmissionTimeout, [&path] { path.counted.retransmitted += path.stuck() ? 1 : 0; });
   later(options_.stall_timeout, [this, from, to, number = path.packets.front().connection] {
     Path& stalled = paths_[{from, to}];
     stalled.stalling = false;

@@ -21,6 +21,7 @@
 #include "base/sync.h"
 #include "base/task.h"
 #include "cluster/net/link.h"
+#include "cluster/net/link_provider.h"
 
 namespace corral {
 
@@ -59,6 +60,11 @@ class SimulatedNetwork {
   /// Of what two nodes send each other only packets of so many bytes arrive from now on, until heal_all(). Messages
   /// behind a longer one wait with it.
   void lose_larger(NodeId a, NodeId b, std::size_t bytes);
+  /// The same in one direction.
+  void drop_larger(NodeId from, NodeId to, std::size_t bytes) { paths_[{from, to}].longest = bytes; }
+  /// So many of a hundred segments are lost for good, and sent again after a timeout that doubles.
+  void lose(NodeId from, NodeId to, std::uint32_t percent) { paths_[{from, to}].lost_percent = percent; }
+  cluster::LinkQuality quality(NodeId from, NodeId to);
   /// Something on the way to this node answers connections in its host's place, refusing them, and breaks those there
   /// are, until heal_all().
   void refuse(NodeId node);
@@ -70,6 +76,8 @@ class SimulatedNetwork {
 
   /// The nodes whose ports stay open between two processes, as in an upgrade.
   std::set<NodeId> listening;
+  /// The nodes that report no carrier.
+  std::set<NodeId> unplugged;
   /// Called when an end has learnt that its connection to a peer broke: (the end, the peer).
   std::function<void(Member, Member)> on_disconnect;
   /// Called for every message as it is delivered.
@@ -89,6 +97,8 @@ class SimulatedNetwork {
     bool cut = false;
     std::size_t longest = kLinkMessageBytesMax;  ///< that arrives
     Duration slower{};
+    std::uint32_t lost_percent = 0;
+    cluster::LinkQuality counted{};
     bool stalling = false;  ///< the agenda has a check for it
     std::deque<Packet> packets;
     std::size_t bytes = 0;
@@ -109,6 +119,7 @@ class SimulatedNetwork {
   void learn_broken(NodeId at, NodeId peer, std::uint64_t connection);
   void later(Duration delay, std::function<void()> action);
   Duration latency();
+  Duration retransmit_lost(Path& path, std::size_t bytes);
   bool cut_between(NodeId from, NodeId to) { return paths_[{from, to}].cut; }
   End* end_of(NodeId node);
 

@@ -16,6 +16,7 @@
 #include "cluster/area/observation.h"
 #include "cluster/membership/clock_difference.h"
 #include "cluster/membership/membership_message.h"
+#include "cluster/membership/membership_warnings.h"
 #include "disk/dm/underlying_disks.h"
 #include "disk/open_device.h"
 #include "fence/disk_fencing.h"
@@ -211,9 +212,10 @@ Task<std::optional<ClusterFacts>> DiskLook::look_at_cluster(const VolumeReader& 
   warn_of_other_checker(device_.name(), findings_);
   // A lease lasts three quarters of the timeout, and must outlast the 15 s in which a path fails by default.
   constexpr std::uint32_t kLeastForMultipathMs = 20'000;
-  if (facts.failure_timeout_ms < kLeastForMultipathMs && is_on_multipath(device_.name()))
+  if (facts.failure_timeout_ms < kLeastForMultipathMs && may_fail_over(device_.name()))
     findings_.warn("paths",
-                   fmt::format("the failure timeout of {} ms may be shorter than a path failover, during which the "
+                   fmt::format("the failure timeout of {} ms may be shorter than a path failover here or in a "
+                               "hypervisor, during which the "
                                "node would be fenced",
                                facts.failure_timeout_ms),
                    "unmount the volume everywhere, and run corral config set DEVICE failure-timeout 30s");
@@ -396,18 +398,35 @@ void tell_clocks(const cluster::Observation& seen, Findings& findings) {
       "synchronise the clocks of these hosts and of this one (chrony, systemd-timesyncd)");
 }
 
+void tell_heartbeats(const cluster::Observation& seen, Findings& findings) {
+  for (const cluster::ObservedNode& node : seen.nodes) {
+    if (!node.alive() || node.slot.rules < cluster::kRulesOfEvidence || node.slot.alone) continue;
+    const std::string text =
+        fmt::format("node {}: {} ms; at worst {} ms lately, and {} ms since it joined", node.slot.name,
+                    node.slot.cycle_ms, node.slot.recent_worst_ms, node.slot.worst_ms);
+    if (node.has_slow_heartbeats)
+      findings.warn("heartbeat", text, cluster::kSlowHeartbeatAdvice);
+    else
+      findings.good("heartbeat", text);
+  }
+}
+
 Task<void> look_at_members(Executor& executor, Device& device, Findings& findings, std::vector<Peer>& living) {
   const auto volume = co_await VolumeReader::open(device);
   Result<cluster::ClusterArea> area = fail(ENOENT);
   if (volume) area = co_await cluster::ClusterArea::find(*volume);
   if (!area) co_return;
   cluster::Observer observer(executor, *area);
-  const auto seen = co_await observer.look();
+  auto seen = co_await observer.look();
+  // A heartbeat that has stalled on its way carries an old time, and the next one does not.
+  if (seen && std::ranges::any_of(seen->nodes, [](const auto& node) { return node.clock_ahead_s.has_value(); }))
+    seen = co_await cluster::Observer(executor, *area).look();
   if (!seen) {
     findings.problem("members", seen.error().describe(), "see corral status");
     co_return;
   }
   tell_clocks(*seen, findings);
+  tell_heartbeats(*seen, findings);
   std::vector<std::string> lost;
   for (const cluster::ObservedNode& node : seen->nodes) {
     if (node.alive())

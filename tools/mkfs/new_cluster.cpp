@@ -9,7 +9,7 @@ namespace corral::mkfs {
 
 cluster::Header new_cluster(const std::string& device) {
   cluster::Header header;
-  if (is_on_multipath(device)) header.settings.failure_timeout_ms = kMultipathFailureTimeoutMs;
+  if (may_fail_over(device)) header.settings.failure_timeout_ms = kMultipathFailureTimeoutMs;
   // Fails for more than 256 bytes at a time only.
   CHECK_INVARIANT(getentropy(header.cluster.data(), header.cluster.size()) == 0);
   CHECK_INVARIANT(getentropy(header.secret.data(), header.secret.size()) == 0);

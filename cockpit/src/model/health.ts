@@ -205,6 +205,14 @@ function nodeProblems({ cluster, mount, lostNodes }: Evidence): Problem[] {
       label: "Node unhealthy",
       title: `${subject(unhealthy)} failed the health check`,
     });
+  const slow = nodes.filter((node) => node.hasSlowHeartbeats).map((node) => node.name);
+  if (slow.length > 0)
+    problems.push({
+      severity: "warning",
+      label: "Slow heartbeats",
+      title: `${subject(slow)} slow heartbeats`,
+      advice: "Reduce the load on the disk and the host, or raise the failure timeout.",
+    });
   for (const title of cluster.problems) problems.push({ severity: "warning", label: "Warning", title });
   if (cluster.journals.includes("damaged"))
     problems.push({

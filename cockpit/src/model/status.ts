@@ -11,6 +11,10 @@ export interface Node {
   isLeader: boolean;
   journal: string;
   heartbeatAgeMs: number;
+  heartbeatLatencyMs: number;
+  /** 0 for a release that does not say. */
+  worstHeartbeatMs: number;
+  hasSlowHeartbeats: boolean;
   address: string;
   key: string;
   /** Undefined if the disk's reservations were not queried. */
@@ -91,6 +95,9 @@ function readNode(status: unknown, node: unknown): Node {
     isLeader: at(status, "cluster", "leader") === slot,
     journal: text(status, "journals", slot) || "none",
     heartbeatAgeMs: number(node, "heartbeat_age_ms"),
+    heartbeatLatencyMs: number(node, "cycle_ms"),
+    worstHeartbeatMs: number(node, "heartbeat_worst_ms"),
+    hasSlowHeartbeats: isTrue(node, "heartbeat_slow"),
     address: address && `${address.includes(":") ? `[${address}]` : address}:${number(node, "port")}`,
     key: text(node, "key").replace(/^0x(0+$)?/, ""),
     mayWrite: at(node, "may_write") as boolean | undefined,
@@ -178,7 +185,7 @@ export function readStatus(status: unknown): Status {
     absent: texts(cluster, "absent"),
     journals: texts(status, "journals"),
     expelled: texts(cluster, "expelled"),
-    problems: texts(cluster, "problems"),
+    problems: [...texts(cluster, "problems"), ...texts(cluster, "network_warnings")],
   };
 }
 

@@ -71,6 +71,9 @@ function NodeRow({ target, node, expelled }: { target: string; node: Node; expel
       <Td dataLabel="Journal" modifier="nowrap">{`${node.slot}: ${node.journal}`}</Td>
       <Td dataLabel="Heartbeat" modifier="nowrap">
         {gone ? "-" : `${duration(node.heartbeatAgeMs)} ago`}
+        {!gone && node.worstHeartbeatMs > 0 && (
+          <div>{`${node.heartbeatLatencyMs} ms, worst ${node.worstHeartbeatMs} ms`}</div>
+        )}
       </Td>
       <Td dataLabel="Address">{node.address || "-"}</Td>
       <Td dataLabel="Key">

@@ -12,6 +12,7 @@
 #include "test/sim/cluster/path_simulation.h"
 #include "test/sim/cluster/user.h"
 #include "test/sim/kernel/kernel_simulation.h"
+#include "test/sim/liveness/liveness_simulation.h"
 #include "test/sim/rejoin/rejoin_simulation.h"
 #include "test/support/format_image.h"
 
@@ -81,6 +82,10 @@ Result<SimulationReport> simulate(const SimulationOptions& options) {
     constexpr std::uint32_t kJournals = 3;
     TRY(DiskImage plain, volume_with(kJournals, kDiskMebibytes));
     return simulate_rejoins(options, kJournals, std::move(plain));
+  }
+  if (std::ranges::count(kLivenessScenarios, options.scenario) != 0) {
+    TRY(DiskImage plain, volume_with(kLivenessJournals, kDiskMebibytes));
+    return simulate_liveness(options, std::move(plain));
   }
   Random random(options.seed);
   const bool has_kernels = std::ranges::count(kKernelScenarios, options.scenario) != 0;

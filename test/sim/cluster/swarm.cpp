@@ -135,7 +135,8 @@ void draw_more(Swarm& swarm, Random random) {
 }  // namespace
 
 std::string scenario_names() {
-  return fmt::format("{}, paths, rejoin, {}", fmt::join(kScenarios, ", "), fmt::join(kKernelScenarios, ", "));
+  return fmt::format("{}, paths, rejoin, slow-disk, bad-link, gray, {}", fmt::join(kScenarios, ", "),
+                     fmt::join(kKernelScenarios, ", "));
 }
 
 Result<Swarm> draw_swarm(std::string_view scenario, Random& random) {

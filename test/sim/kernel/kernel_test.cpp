@@ -46,6 +46,18 @@ TEST_CASE("applications that outlive their node are told what they have lost", "
   }
 }
 
+TEST_CASE("faults that never heal cost no healthy host", "[simulation][kernel]") {
+  const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
+  for (const char* scenario : {"slow-disk", "bad-link", "gray"}) {
+    for (std::uint64_t left = test::number_from_environment("CORRAL_SEEDS", 6); left-- != 0;) {
+      INFO("replay with: corral-sim --seed " << first + left << " --time 30 --scenario " << scenario);
+      const SimulationReport report = run_kernels(first + left, scenario);
+      CHECK(report.wrong.value_or("").empty());
+      CHECK(report.deeds > 5);
+    }
+  }
+}
+
 TEST_CASE("a page that is filled during a raise keeps the other node's bytes", "[simulation][kernel]") {
   const SimulationReport report = run_kernels(424, "kernel-c");
   if (report.wrong) FAIL(*report.wrong);

@@ -33,3 +33,16 @@ TEST_CASE("a first loss is answered at once, later ones of short lives ever slow
   CHECK(pace.lost(60s) == 0s);
   CHECK(pace.lost(10s) == 500ms);
 }
+
+TEST_CASE("a node that keeps losing partitions waits ever longer, even if it lasts for minutes") {
+  RejoinPace pace;
+  Duration before = pace.lost_partition(2min);
+  CHECK(before == 0s);
+  while (before < 10min) {
+    const Duration pause = pace.lost_partition(2min);
+    REQUIRE(pause > before);
+    before = pause;
+  }
+  CHECK(pace.lost_partition(2min) == 10min);
+  CHECK(pace.lost_partition(1h) < 1s);
+}

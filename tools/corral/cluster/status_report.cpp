@@ -53,6 +53,9 @@ json to_json(const ObservedNode& node, bool local) {
                 {"heartbeat", slot.heartbeat},
                 {"heartbeat_age_ms", ms_of(node.silence)},
                 {"cycle_ms", slot.cycle_ms},
+                {"heartbeat_recent_worst_ms", slot.recent_worst_ms},
+                {"heartbeat_worst_ms", slot.worst_ms},
+                {"heartbeat_slow", node.has_slow_heartbeats},
                 {"health", slot.health},
                 {"view", slot.view.value},
                 {"protocol_version", slot.protocol_version},
@@ -88,6 +91,38 @@ json to_json(const cluster::Observation& seen, const std::vector<Member>& local)
           {"expelled", seen.header.expelled},
           {"absent", seen.absent_voters()},
           {"problems", seen.problems}};
+}
+
+std::string describe_latency(const ObservedNode& node) {
+  if (!node.alive() || node.slot.alone) return "-";
+  if (node.slot.rules < cluster::kRulesOfEvidence) return fmt::format("{} ms", node.slot.cycle_ms);
+  return fmt::format("{} ms ({})", node.slot.cycle_ms, node.slot.worst_ms);
+}
+
+/// A link to a node that has died loses packets too, and that is no news.
+std::vector<std::string> network_warnings(const cluster::Observation& seen) {
+  std::vector<std::string> warnings;
+  for (const ObservedNode& node : seen.nodes) {
+    if (!node.alive()) continue;
+    if (node.slot.evidence.unplugged)
+      warnings.push_back(fmt::format("node {} has lost its network carrier", node.slot.name));
+    for (const ObservedNode& other : seen.nodes)
+      if (other.alive() && node.slot.evidence.lossy[other.slot.id.value])
+        warnings.push_back(
+            fmt::format("the link from node {} to node {} loses packets", node.slot.name, other.slot.name));
+  }
+  return warnings;
+}
+
+std::string describe_warnings(const cluster::Observation& seen) {
+  std::string text;
+  for (const ObservedNode& node : seen.nodes)
+    if (node.has_slow_heartbeats)
+      text += fmt::format("Warning: heartbeats of node {} have lately taken up to {} ms: {}\n", node.slot.name,
+                          node.slot.recent_worst_ms, cluster::kSlowHeartbeatAdvice);
+  for (const std::string& warning : network_warnings(seen))
+    text += fmt::format("Warning: {}\n", warning);
+  return text;
 }
 
 std::string words_for(NodeState state) {
@@ -142,6 +177,7 @@ json StatusReport::to_json() const {
                  {"journals", std::move(states)},
                  {"service_problems", service_problems},
                  {"exit_code", exit_code()}};
+  if (cluster) report["cluster"]["network_warnings"] = network_warnings(*cluster);
   if (directory.empty()) return report;
   report["directory"] = directory;
   report["own_slot"] = own ? json(own->node.value) : json();
@@ -256,6 +292,8 @@ std::string describe_mount(const json& mount, const std::optional<cluster::Obser
     text +=
         line("Lost changes", fmt::format("{}{} file(s) may have lost changes; see corral lost",
                                          lost.value("overflowed", false) ? "more than " : "", lost.value("files", 0)));
+  if (const auto dropped = mount.value("log_lines_dropped", std::uint64_t{0}); dropped != 0)
+    text += line("Log", fmt::format("{} lines were dropped, because the log was not being read", dropped));
   text += describe_paths(mount);
   if (const auto frozen = mount.find("frozen"); frozen != mount.end() && frozen->is_object())
     text += line("Frozen", describe_freeze(*frozen));
@@ -312,7 +350,7 @@ std::string StatusReport::text() const {
   if (!cluster) return text;
   text += describe_cluster(*cluster) + '\n';
   std::vector<std::vector<std::string>> rows{
-      {"Slot", "Member Name", "Status", "Journal", "Heartbeat", "Incarnation", "Address"}};
+      {"Slot", "Member Name", "Status", "Journal", "Heartbeat", "Incarnation", "Address", "Latency (worst)"}};
   for (const ObservedNode& node : cluster->nodes) {
     std::string status = words_for(node.state);
     if (std::ranges::find(local, node.slot.member()) != local.end() && node.alive()) status += ", Local";
@@ -324,9 +362,10 @@ std::string StatusReport::text() const {
     rows.push_back({fmt::format("{}", id), node.slot.name.empty() ? "-" : node.slot.name, status,
                     id < journals.size() ? std::string(name_of(journals[id])) : "none",
                     in_slot ? fmt::format("{:.1f}s", std::chrono::duration<double>(node.silence).count()) : "-",
-                    fmt::format("{:x}", node.slot.incarnation.value), describe_endpoint(node.slot)});
+                    fmt::format("{:x}", node.slot.incarnation.value), describe_endpoint(node.slot),
+                    describe_latency(node)});
   }
-  text += text_table(rows) + describe_absent_voters(*cluster);
+  text += text_table(rows) + describe_absent_voters(*cluster) + describe_warnings(*cluster);
   if (!cluster->header.expelled.empty())
     text += fmt::format("Expelled, until corral node admit: {}\n", fmt::join(cluster->header.expelled, ", "));
   for (const ObservedNode& node : cluster->nodes)

@@ -1,0 +1,31 @@
+/// Measures how fast dirty data reaches the disk, to bound that data by the time that it takes to write. Only the time
+/// with writes outstanding counts, so the estimate outlasts a pause. This class does no I/O.
+#pragma once
+
+#include <cstdint>
+
+#include "base/clock.h"
+
+namespace corral {
+
+class WriteRate {
+ public:
+  /// An fsync, a commit or another node waits about this long for older data.
+  static constexpr Duration kLongestBacklog = std::chrono::seconds(3);
+
+  void began(Time now);
+  void ended(Time now, std::uint64_t bytes, std::uint64_t chunks);
+  bool is_writing() const { return outstanding_ != 0; }
+  /// How many bytes may be dirty, if they are as scattered as these bytes in these chunks.
+  std::uint64_t limit_bytes(std::uint64_t bytes, std::uint64_t chunks) const;
+
+ private:
+  /// These sums decay together. They start as a short sample of a slow disk: 8 MiB and 500 chunks a second.
+  double seconds_ = 0.01;
+  double bytes_ = 0.01 * (8 << 20);
+  double chunks_ = 0.01 * 500;
+  std::uint64_t outstanding_ = 0;
+  Time counted_until_{};
+};
+
+}  // namespace corral
