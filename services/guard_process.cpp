@@ -133,6 +133,7 @@ class Guard {
   bool childless_ = false;
   pid_t unit_ender_ = 0;     ///< the command that stops the unit
   bool unit_ended_ = false;  ///< confirmed by systemd
+  Time unit_kill_due_{};
   pid_t checking_ = -1;
   Time check_due_{};  ///< the next check, or the running check's deadline
   Time started_{};
@@ -349,7 +350,11 @@ void Guard::kill_all(const std::string& reason, bool failed) {
     failed_ = failed;
   }
   // The command that stops the unit runs outside the service's cgroup.
-  if (!service_.unit.empty() && !unit_ended_ && unit_ender_ <= 0) end_unit(command_to_kill_unit(service_.unit));
+  if (!service_.unit.empty() && !unit_ended_ && unit_ender_ <= 0 && now() >= unit_kill_due_) {
+    // A systemctl that fails at once would otherwise keep this real-time process busy.
+    unit_kill_due_ = now() + kLookAtKept;
+    end_unit(command_to_kill_unit(service_.unit));
+  }
   if (service_.unit.empty()) group_.kill_all();
   signal_descendants(SIGKILL, unit_ender_);
   if (addresses_) addresses_->remove();

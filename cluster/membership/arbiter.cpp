@@ -52,7 +52,9 @@ std::vector<NodeId> Arbiter::remaining(Time now) {
   nodes.reserve(voters.size());
   for (const Voter& voter : voters)
     nodes.push_back(voter.node);
-  is_ambiguous_ = broken_links(voters) + 1 < voters.size();
+  // When a process exits, its links break at once, but the slots show that one after the other.
+  const auto has_exited = [this](Member member) { return node_.incarnations.is_refused(member); };
+  is_ambiguous_ = broken_links(voters) + 1 < voters.size() && std::ranges::none_of(node_.view.members, has_exited);
   if (all_hear_each_other(voters)) {
     node_.evidence.forget_old(now);
     split_since_.reset();

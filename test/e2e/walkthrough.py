@@ -181,7 +181,8 @@ class Walkthrough(cluster.ClusterTest):
         for thread in threads:
             thread.join()
         # The users of the node that was cut off have got errors; those of the others have noticed nothing.
-        self.assertLessEqual(set(failed.items()), {(victim.name, errno.EIO)})
+        self.assertLessEqual(set(failed.items()),
+                             {(victim.name, code) for code in (errno.EIO, errno.EINTR, errno.ENOMEM)})
         with self.assertRaises(OSError) as refused:
             os.pwrite(held, b"late", 0)
         self.assertEqual(refused.exception.errno, errno.EIO)

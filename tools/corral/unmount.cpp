@@ -134,12 +134,16 @@ std::string other_places(const CorralMount& mount) {
 }  // namespace
 
 Result<> wait_for_end(const FileDescriptor& process, const CorralMount& mount, Duration limit) {
-  if (const std::string places = other_places(mount); !places.empty())
+  constexpr Duration kTimeToExit = std::chrono::seconds(3);
+  const std::string places = other_places(mount);
+  const std::string holders = name_processes([&](const files::path& other) { return sees(other, mount); });
+  // A new mount may already have reused the device number. The old process then only has to exit.
+  if (!holders.empty() && process && ends_within(process, std::min(limit, kTimeToExit))) return {};
+  if (!places.empty())
     return fail(EBUSY,
                 "{}: unmounted, but the volume or one of its directories is also mounted on {}: the node stays in the "
                 "cluster until that is unmounted, too",
                 mount.directory, places);
-  const std::string holders = name_processes([&](const files::path& other) { return sees(other, mount); });
   if (!holders.empty())
     return fail(EBUSY,
                 "{}: unmounted here, but still mounted in another mount namespace, of {}: the node stays in the "

@@ -60,6 +60,10 @@ Slot sample_slot() {
   slot.wall_ms = 1'700'000'000'000;
   slot.disk_bytes = 0x0123456789ABCDEF;
   slot.mapping = {.bytes = 1 << 30, .digest = 0x1122334455667788};
+  slot.interval_ms = 250;
+  slot.recent_worst_ms = 7;
+  slot.worst_ms = 9;
+  slot.evidence = {.unplugged = true, .lossy = 1, .evicted = 2, .disputed = 4};
   return slot;
 }
 
@@ -109,10 +113,12 @@ TEST_CASE("the records' bytes are those of the specification") {
   encode_slot(sample_slot(), record.span());
   CHECK((byte(7) == 3 && byte(43) == 3 && byte(47) == 2 && byte(54) == 0xFE && byte(56) == 0x12 && byte(71) == 17));
   CHECK((byte(79) == 12 && byte(83) == 1 && byte(87) == 4 && byte(88) == 0x1B && byte(89) == 0x5F));
-  CHECK((byte(90) == 100 && byte(91) == 2 && byte(92) == 14 && byte(94) == 2 && byte(96) == 0xFE && byte(127) == 1));
+  CHECK((byte(90) == 100 && byte(91) == 2 && byte(92) == 14 && byte(94) == 3 && byte(96) == 0xFE && byte(127) == 1));
   CHECK(std::memcmp(record.data() + 160, "node-a.example", 15) == 0);
   CHECK((byte(224) == 1 && byte(225) == 2 && byte(231) == 0x80 && byte(232) == 0xFE && byte(239) == 0x10));
   CHECK((byte(242) == 0x01 && byte(243) == 0x8B && byte(246) == 0x68 && byte(248) == 1 && byte(249) == 0));
+  CHECK((byte(277) == 250 && byte(281) == 7 && byte(285) == 9));
+  CHECK((byte(293) == 1 && byte(301) == 2 && byte(309) == 4 && byte(310) == 1));
 }
 
 TEST_CASE("a flipped bit of a record is noticed, wherever it is") {
