@@ -31,6 +31,11 @@ bool move_descriptor(int from, int to) {
       move_descriptor(how.input, STDIN_FILENO) &&
       (!how.output || (move_descriptor(*how.output, STDOUT_FILENO) && move_descriptor(*how.output, STDERR_FILENO))) &&
       (!how.own_group || setpgid(0, 0) == 0);
+  if (prepared && how.starting != nullptr) {
+    // An exec(2) that hangs would keep the mount's sockets and locks from its successor.
+    close_range(STDERR_FILENO + 1, failure - 1, 0);
+    close_range(failure + 1, ~0U, 0);
+  }
   sigset_t none;
   sigemptyset(&none);
   if (prepared && sigprocmask(SIG_SETMASK, &none, nullptr) == 0) execve(arguments[0], arguments, environment);

@@ -11,7 +11,7 @@ namespace {
 constexpr double kForegroundWeight = 4;
 /// So many bytes count as one further command.
 constexpr std::uint64_t kSmallCommandBytes = 128 << 10;
-/// A command may exceed the window by its own size. Larger ones than these are therefore cut into pieces.
+/// One command may exceed the window, so larger ones than these are cut into pieces.
 constexpr std::uint64_t kUncutBytesWhenSlow = 1 << 20;
 constexpr std::uint64_t kUncutBytesWhenFast = 4 << 20;
 
@@ -74,7 +74,7 @@ class IoScheduler::Turn : public Waiter {
     scheduler_.decay();
     // A queue saves up no credit while it is empty, and runs up no debt while nobody waits.
     queue_.start = std::max(queue_.start, scheduler_.virtual_time_);
-    if (scheduler_.may_start(queue_)) start();
+    if (may_start()) start();
     return started_;
   }
   void await_suspend(std::coroutine_handle<> waiting) {
@@ -83,6 +83,11 @@ class IoScheduler::Turn : public Waiter {
   }
   void await_resume() const { CHECK_INVARIANT(started_); }
 
+  /// Only a queue's sole command may exceed the window.
+  bool may_start() const {
+    return scheduler_.may_start(queue_) &&
+           (queue_.in_flight == 0 || static_cast<double>(queue_.bytes.in_flight + bytes_) <= queue_.bytes.size());
+  }
   void start() {
     started_ = true;
     ++queue_.in_flight;
@@ -104,7 +109,7 @@ IoScheduler::IoScheduler(Executor& executor, Device& device)
       executor_(executor),
       geometry_(device.geometry()),
       commands_{.floor = 4, .ceiling = 128},
-      transferred_{.floor = 1 << 20, .ceiling = 16 << 20},
+      transferred_{.floor = 512 << 10, .ceiling = 16 << 20},
       zeroed_{.floor = 1 << 20, .ceiling = 64 << 20},
       discarded_{.floor = 32 << 20, .ceiling = 1 << 30},
       high_{{transferred_, kForegroundWeight}, {transferred_, kForegroundWeight}, {transferred_, kForegroundWeight}},
@@ -148,7 +153,7 @@ void IoScheduler::dispatch() {
     double earliest = std::numeric_limits<double>::max();
     for (Queue* queue : queues_) {
       if (queue->waiting.empty()) continue;
-      if (may_start(*queue) && queue->start < earliest) {
+      if (queue->start < earliest && static_cast<const Turn*>(queue->waiting.first())->may_start()) {
         next = queue;
         earliest = queue->start;
       }
@@ -170,9 +175,10 @@ Task<Result<>> IoScheduler::transfer(Priority& priority, std::uint64_t offset_by
                                      WriteMode mode) {
   const std::uint64_t bytes = total_size(spans);
   Queue& queue = priority.queue_for(std::is_same_v<Span, WriteSpan>, bytes);
-  if (bytes > kUncutBytesWhenSlow) decay();
+  if (bytes > kSmallCommandBytes) decay();
   const std::uint64_t uncut = transferred_.size() < transferred_.ceiling ? kUncutBytesWhenSlow : kUncutBytesWhenFast;
-  if (bytes <= uncut) {
+  // A background command delays the others, and nobody waits for its own latency.
+  if (bytes <= (&priority == &low_ ? uncut / 2 : uncut)) {
     Turn turn(*this, queue, bytes);
     co_await turn;
     co_return co_await issue(device_, offset_bytes, spans, mode);

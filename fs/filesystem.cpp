@@ -326,6 +326,8 @@ Task<void> Filesystem::abandon_mount() {
     co_await data_->discard(*inode);
   co_await cache_.quiesce();
   co_await allocator_->close();
+  // The allocator may have started further readahead, whose buffers go with the cache.
+  co_await cache_.quiesce();
   root_ = nullptr;
   volume_.journal = nullptr;
   journal_ = nullptr;

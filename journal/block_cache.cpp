@@ -22,6 +22,10 @@ std::size_t used_bytes(std::span<const std::byte> block) {
     end -= kZeros.size();
   return end;
 }
+
+Task<void> complete_fill(Task<Result<>> fill, std::shared_ptr<Completion<Result<>>> filled) {
+  filled->set(co_await fill);
+}
 }  // namespace
 
 void intrusive_ptr_add_ref(Block* block) {
@@ -157,7 +161,11 @@ Task<Result<BlockRef>> BlockCache::read(BlockOwner& owner, BlockNo number, Block
     auto found = blocks_.find(number);
     if (found == blocks_.end()) {
       BlockRef block(&insert(owner, number));
-      CO_TRY_VOID(co_await fill(block, check_block));
+      // The cache owns the read. A prefetch may be destroyed while it waits, and the device still fills the buffer.
+      const auto filled = std::make_shared<Completion<Result<>>>(background_.executor());
+      background_.spawn(complete_fill(fill(block, check_block), filled));
+      CO_TRY_VOID(co_await filled->wait());
+      CO_TRY_VOID(check(*block, owner, check_block));
       co_return block;
     }
     BlockRef block(found->second);

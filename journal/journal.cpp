@@ -331,6 +331,8 @@ void Journal::abandon() {
 
 Task<void> Journal::stopped() {
   co_await background_.join();
+  // A demote may be writing in place, from buffers that are freed when it is destroyed.
+  const Mutex::Guard moving = co_await moving_tail_.lock();
   Mutex::Guard guard = co_await flushing_.lock();
 }
 

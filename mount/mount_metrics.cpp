@@ -172,7 +172,7 @@ std::string open_metrics(const json& status, const json& counters) {
 
 std::string open_metrics_of_lost_life() {
   std::string out;
-  add_values(out, kStates, "gauge", {{"cluster", {{"member", false}, {"serving", false}}}});
+  add_values(out, kStates, "gauge", {{"withdrawn", true}, {"cluster", {{"member", false}, {"serving", false}}}});
   return out + "# EOF\n";
 }
 

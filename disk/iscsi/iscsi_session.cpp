@@ -10,6 +10,7 @@
 #include <sys/socket.h>
 
 #include "base/host_names.h"
+#include "base/random.h"
 #include "disk/reservation_format.h"
 #include "disk/scsi/scsi_reservations.h"
 
@@ -86,6 +87,37 @@ Result<std::string> look_up(const std::string& host, std::uint16_t port) {
   numeric.port = port;
   return numeric.portal();
 }
+
+/// After a reset all hosts restore their registrations at once, and each takes its own back when it sees another's. A
+/// slow disk keeps them in step, so a host then pauses for a random number of round trips.
+class BackingOff final : public scsi::Transport {
+ public:
+  BackingOff(Executor& executor, scsi::Transport& transport, std::uint64_t seed)
+      : executor_(executor), transport_(transport), random_(seed) {}
+
+  const std::string& name() const override { return transport_.name(); }
+  Task<Result<>> reset_logical_unit() override { return transport_.reset_logical_unit(); }
+  Task<Result<scsi::Outcome>> execute(scsi::Command command, std::span<std::byte> data) override {
+    using namespace reservation_format;
+    // The service action reservation key is in bytes 8 to 15 of the parameter list.
+    const bool unregisters = command.cdb == reserve_out(Action::register_key).cdb &&
+                             std::ranges::count(data.subspan(8, 8), std::byte{0}) == 8;
+    const Time began = executor_.now();
+    Result<scsi::Outcome> outcome = co_await transport_.execute(command, data);
+    if (unregisters && outcome && outcome->status == Status::good) {
+      most_trips_ += 8;
+      const Duration pause = (executor_.now() - began) * static_cast<int>(random_.below(most_trips_));
+      co_await executor_.sleep_for(std::min(pause, kLongestPause));
+    }
+    co_return outcome;
+  }
+
+ private:
+  Executor& executor_;
+  scsi::Transport& transport_;
+  Random random_;
+  std::uint64_t most_trips_ = 0;
+};
 }  // namespace
 
 IscsiSession::IscsiSession(EventLoop& loop, IscsiName name, std::string shown_name, bool writes)
@@ -221,7 +253,8 @@ Task<void> IscsiSession::look_for_power_loss(IscsiConnection& connection, bool p
 Task<Result<>> IscsiSession::restore_own_registration(IscsiConnection& connection) {
   if (own_key_.value == 0 || connections_ == 0) co_return Result<>{};
   FreshConnection transport(connection, shown_name_);
-  ScsiReservations reservations(executor_, transport);
+  BackingOff backing_off(executor_, transport, nexus() + connections_);
+  ScsiReservations reservations(executor_, backing_off);
   CO_TRY_VOID(co_await restore_registration(reservations, own_key_, own_key_persists_));
   CO_TRY(RegisteredKeys keys, co_await read_keys_on(connection));
   witness_.generation = keys.generation;

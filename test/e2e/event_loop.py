@@ -118,6 +118,7 @@ class Blocking(LunTest):
                             hung], stdin=connection, check=True)
             self.addCleanup(run, "umount", "-cl", hung)
             wait_until(lambda: "did not start in time" in one.said(), "the failed check", 60)
+            run(tool("corral"), "upgrade", one.root)
             self.assert_stays_member(one)
             self.umount_all()
 

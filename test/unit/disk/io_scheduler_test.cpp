@@ -25,7 +25,8 @@ struct ScheduledDisk {
   }
   Duration time_of(Task<Result<>> operation) {
     const Time began = clock.now();
-    REQUIRE(run_to_end(clock, executor, std::move(operation)));
+    const Result<> done = run_to_end(clock, executor, std::move(operation));
+    REQUIRE(done);
     return clock.now() - began;
   }
 

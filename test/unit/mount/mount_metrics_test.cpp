@@ -8,7 +8,10 @@ using namespace corral;
 using nlohmann::json;
 
 TEST_CASE("a node that was lost is no member") {
-  CHECK(open_metrics_of_lost_life() == R"(# TYPE corral_member gauge
+  CHECK(open_metrics_of_lost_life() == R"(# TYPE corral_withdrawn gauge
+# HELP corral_withdrawn 1 if the mount has withdrawn and fails all requests
+corral_withdrawn 1
+# TYPE corral_member gauge
 # HELP corral_member 1 while the node is a member of its cluster
 corral_member 0
 # TYPE corral_serving gauge

@@ -306,6 +306,9 @@ std::string describe_mount(const json& mount, const std::optional<cluster::Obser
   if (!ended.empty()) text += line("Membership", "ended: " + ended);
   if (member->value("member", false))
     text += line("Lease", member->value("serving", false) ? "held" : "expired: requests are blocked");
+  if (const auto beat = member->find("heartbeat"); beat != member->end())
+    text += line("Own heartbeat", fmt::format("{:.0f} ms, at worst {:.0f} ms", 1000 * beat->value("seconds", 0.0),
+                                              1000 * beat->value("worst_seconds", 0.0)));
   text += line("Lock manager", member->value("lock_manager", "-"));
   const auto not_fenced = member->find("not_fenced");
   if (not_fenced != member->end())
