@@ -45,7 +45,7 @@ with_programs() {  # COMMAND...
 }
 
 check_format() { xargs -r -P "$jobs" -n 100 clang-format-19 --dry-run --Werror; }
-suite_format() { git ls-files '*.cpp' '*.h' | check_format; }
+suite_format() { git ls-files '*.cpp' '*.h' | check_format && test/duplicate_types.py; }
 # The tests that are closest to the changed files.
 suite_changed() {
   local scripts targets tests

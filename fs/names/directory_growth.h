@@ -41,7 +41,7 @@ class DirectoryGrowth {
                          std::uint32_t table_depth);
   std::uint32_t new_leaves() const { return plan_.splits + plan_.chains + becomes_hashed_; }
 
-  GrowthPlan plan_;
+  DirectoryGrowthPlan plan_;
   bool becomes_hashed_ = false;
   BlockRef first_leaf_;
   BlockRef last_leaf_;

@@ -5,10 +5,10 @@
 
 namespace corral {
 
-GrowthPlan plan_growth(std::vector<DirentDemand> others, DirentDemand wanted, std::uint32_t capacity_bytes,
-                       std::uint32_t leaf_depth, std::uint32_t table_depth) {
+DirectoryGrowthPlan plan_growth(std::vector<DirentDemand> others, DirentDemand wanted, std::uint32_t capacity_bytes,
+                                std::uint32_t leaf_depth, std::uint32_t table_depth) {
   CHECK_INVARIANT(wanted.bytes <= capacity_bytes);
-  GrowthPlan plan;
+  DirectoryGrowthPlan plan;
   for (;;) {
     std::uint64_t bytes = wanted.bytes;
     for (const DirentDemand& other : others)

@@ -6,7 +6,7 @@ using namespace corral;
 
 TEST_CASE("a leaf splits as often as the name needs, the table doubles only if it must") {
   // Two names that differ in the uppermost bit.
-  GrowthPlan plan = plan_growth({{0x00000000, 300}}, {0x80000000, 200}, 408, 0, 5);
+  DirectoryGrowthPlan plan = plan_growth({{0x00000000, 300}}, {0x80000000, 200}, 408, 0, 5);
   CHECK(plan.splits == 1);
   CHECK(plan.doublings == 0);
   CHECK_FALSE(plan.chains);
@@ -24,7 +24,7 @@ TEST_CASE("a leaf splits as often as the name needs, the table doubles only if i
 }
 
 TEST_CASE("names whose upper 17 bits agree are chained") {
-  GrowthPlan plan = plan_growth({{0xabcd8000, 300}, {0x00000000, 40}}, {0xabcdffff, 200}, 408, 0, 5);
+  DirectoryGrowthPlan plan = plan_growth({{0xabcd8000, 300}, {0x00000000, 40}}, {0xabcdffff, 200}, 408, 0, 5);
   CHECK(plan.splits == 17);
   CHECK(plan.doublings == 12);
   CHECK(plan.chains);
@@ -36,7 +36,7 @@ TEST_CASE("names whose upper 17 bits agree are chained") {
 }
 
 TEST_CASE("no growth where the name fits") {
-  GrowthPlan plan = plan_growth({{1, 208}}, {1, 200}, 408, 3, 5);
+  DirectoryGrowthPlan plan = plan_growth({{1, 208}}, {1, 200}, 408, 3, 5);
   CHECK(plan.splits == 0);
   CHECK(plan.doublings == 0);
   CHECK_FALSE(plan.chains);
