@@ -28,6 +28,7 @@ Attributes attributes_of(const ondisk::Dinode& dinode, const ondisk::Geometry& g
   attributes.mtime = wall_time(dinode.mtime, dinode.mtime_nanoseconds);
   attributes.ctime = wall_time(dinode.ctime, dinode.ctime_nanoseconds);
   attributes.flags = dinode.flags;
+  if (S_ISDIR(dinode.mode)) attributes.entries = dinode.entries;
   return attributes;
 }
 

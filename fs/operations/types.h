@@ -33,7 +33,8 @@ struct Attributes {
   WallTime atime;
   WallTime mtime;
   WallTime ctime;
-  std::uint32_t flags = 0;  ///< di_flags
+  std::uint32_t flags = 0;    ///< di_flags
+  std::uint32_t entries = 0;  ///< of a directory, with "." and ".."
 };
 Attributes attributes_of(const ondisk::Dinode& dinode, const ondisk::Geometry& geometry);
 

@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include <sys/stat.h>
+
 namespace corral {
 
 namespace {
@@ -10,20 +12,26 @@ constexpr Duration kLeaseWithRounding = DentryLeases::kLongestLease;
 static_assert(kLeaseWithRounding > kLease);
 /// The lease of a reply that is proved within this time counts from its end. Later proofs are recorded one by one.
 constexpr Duration kPromptProof = std::chrono::milliseconds(50);
-/// For speed only: after a comparison that took this long, the node keeps the glock so that the work pays.
-constexpr Duration kCostlyComparison = std::chrono::milliseconds(1);
+constexpr Duration kBetweenSweeps = std::chrono::seconds(1);
 /// For speed only: a directory that other nodes have just changed gets no leases for this long.
 constexpr Duration kContention = std::chrono::seconds(1);
 /// For speed only: a lease that has expired still gives the notification this long.
 constexpr Duration kLeastWait = std::chrono::milliseconds(10);
 /// At about 160 bytes each, leases take at most a twelfth of cache=.
 constexpr std::size_t kCacheBytesPerLease = 2048;
+
+/// For speed only: a directory with at most one file may be a mkdir(2) lock, which another node is about to remove.
+bool is_worth_a_lease(const Attributes& found) {
+  return S_ISDIR(found.mode) && (found.nlink > 2 || found.entries > 3);
+}
 }  // namespace
 
 DentryLeases::DentryLeases(CacheContext& context)
-    : context_(context), most_(context.cache_bytes / kCacheBytesPerLease) {}
+    : context_(context), most_(context.cache_bytes / kCacheBytesPerLease), watch_(context.executor) {}
 
-std::uint64_t DentryLeases::grant(BlockNo directory, std::string_view name, BlockNo inode, std::uint32_t thread) {
+std::uint64_t DentryLeases::grant(BlockNo directory, std::string_view name, const Attributes& found,
+                                  std::uint32_t thread) {
+  if (!is_worth_a_lease(found)) return 0;
   const Time now = context_.executor.recent();
   forget_expired(now);
   // A thread outside this process's PID namespace has the ID 0, so its lease could never be seen to start.
@@ -39,10 +47,11 @@ std::uint64_t DentryLeases::grant(BlockNo directory, std::string_view name, Bloc
   }
   Lease& lease = place->second;
   start_applied(lease);
-  lease.inode = inode;
+  lease.inode = found.inode;
   lease.number = ++numbers_;
   lease.unapplied.push_back(applying_[thread] = {.thread = thread, .number = lease.number, .prepared = now});
-  context_.ledger.note_lease(thread, directory, name, inode);
+  context_.ledger.note_lease(thread, directory, name, found.inode);
+  if (watch_.running() == 0) watch_.spawn(watch_threads());
   return kLease.count();
 }
 
@@ -67,9 +76,17 @@ void DentryLeases::start_applied(Lease& lease) const {
   }
 }
 
-void DentryLeases::forget_exited_threads() {
+/// A lease starts no earlier than its thread is seen elsewhere, so an idle node must look too.
+Task<void> DentryLeases::watch_threads() {
+  while (!applying_.empty()) {
+    co_await context_.executor.sleep_for(kBetweenSweeps);
+    forget_expired(context_.executor.now());
+  }
+}
+
+void DentryLeases::look_for_threads() {
   std::erase_if(applying_, [this](const auto& entry) {
-    if (!context_.control.has_exited(entry.first)) return false;
+    if (!context_.control.is_elsewhere(entry.first)) return false;
     applied_late_.insert(entry.second.number);
     context_.ledger.drop_leases(entry.first);
     return true;
@@ -79,8 +96,8 @@ void DentryLeases::forget_exited_threads() {
 void DentryLeases::forget_expired(Time now) {
   if (now < next_sweep_) return;
   now = context_.executor.now();
-  next_sweep_ = now + std::chrono::seconds(1);
-  forget_exited_threads();
+  next_sweep_ = now + kBetweenSweeps;
+  look_for_threads();
   count_ = 0;
   for (auto& [address, directory] : directories_) {
     for (auto entry = directory.names.begin(); entry != directory.names.end();) {
@@ -157,7 +174,7 @@ Task<Result<>> DentryLeases::confirm(BlockNo directory) {
     co_return Result<>{};
   }
   CO_TRY(Directory changed, co_await find_changed(directory));
-  if (!changed.names.empty()) forget_exited_threads();
+  if (!changed.names.empty()) look_for_threads();
   const Time now = executor.now();
   Time expired = now + kLeastWait;
   bool all_started = true;
@@ -178,7 +195,6 @@ Task<Result<>> DentryLeases::confirm(BlockNo directory) {
 Task<Result<DentryLeases::Directory>> DentryLeases::find_changed(BlockNo directory) {
   Filesystem& filesystem = *context_.filesystem;
   CO_TRY(const LockedInode locked, co_await filesystem.operations().inodes.lock(directory, GlockMode::shared));
-  const Time begun = context_.executor.now();
   Directory changed = directories_[directory];
   if (!locked.is_directory() || locked.dinode().nlink == 0) co_return changed;
   for (auto entry = changed.names.begin(); entry != changed.names.end();) {
@@ -187,17 +203,7 @@ Task<Result<DentryLeases::Directory>> DentryLeases::find_changed(BlockNo directo
     const bool same = (found ? found->address : BlockNo(0)) == entry->second.inode;
     entry = same ? changed.names.erase(entry) : std::next(entry);
   }
-  if (const Duration taken = context_.executor.now() - begun; taken > kCostlyComparison)
-    context_.spawn(keep_glock(directory, 2 * taken));
   co_return changed;
-}
-
-/// The dentries are used without requests, so the glock would look idle. Its usual hold time still limits this.
-Task<void> DentryLeases::keep_glock(BlockNo directory, Duration duration) {
-  const GlockRef glock = context_.filesystem->glocks().get(GlockType::inode, directory.value);
-  glock->begin_finishing();
-  co_await context_.executor.sleep_for(duration);
-  glock->end_finishing();
 }
 
 Task<void> DentryLeases::invalidate(BlockNo directory, Directory changed, std::shared_ptr<Event> done) {

@@ -1,5 +1,7 @@
 /// The dentries that the kernel may use without asking, on a cluster mount.
 ///
+/// Only existing directories get leases. Every other name costs a LOOKUP at each use, and never has to be invalidated.
+///
 /// The kernel invalidates a dentry only under its directory's lock (fuse_reverse_inval_entry()), which a thread may
 /// hold while it waits for the glock. But before the kernel uses any dentry it checks the search permission of the
 /// directory, and sends a GETATTR if the directory's attributes were invalidated (may_lookup(), fuse_permission()).
@@ -8,7 +10,8 @@
 /// dentry that is still true is never invalidated, because that would detach what is mounted on it.
 ///
 /// That GETATTR may itself come from under the directory's lock. It then waits until the leases of the changed names
-/// have expired. A lease starts when its thread applies the reply, which that thread's next request or its exit proves.
+/// have expired. A lease starts when its thread applies the reply, which that thread's next request proves, or its
+/// being seen elsewhere (KernelControl::is_elsewhere()).
 #pragma once
 
 #include <cstdint>
@@ -37,8 +40,8 @@ class DentryLeases {
   void restore(const SavedFront& saved);
 
   /// Returns the dentry timeout in seconds for a reply to `thread`. It is called without suspending after the name was
-  /// read or made. `inode` is 0 for a negative dentry.
-  std::uint64_t grant(BlockNo directory, std::string_view name, BlockNo inode, std::uint32_t thread);
+  /// read or made.
+  std::uint64_t grant(BlockNo directory, std::string_view name, const Attributes& found, std::uint32_t thread);
   /// The thread has sent a synchronous request, so it has applied its earlier replies.
   void heard_from(std::uint32_t thread);
   /// This node has removed the name.
@@ -69,7 +72,7 @@ class DentryLeases {
     Time prepared;
   };
   struct Lease {
-    BlockNo inode;
+    BlockNo inode;             ///< 0 for a negative dentry, which an upgrade from release 0.2.0 may bring
     std::uint64_t number = 0;  ///< of the last reply
     Time until{};              ///< for the replies that are known to be applied
     boost::container::small_vector<Reply, 1> unapplied;
@@ -81,12 +84,12 @@ class DentryLeases {
   };
 
   Task<Result<Directory>> find_changed(BlockNo directory);
-  Task<void> keep_glock(BlockNo directory, Duration duration);
   Task<void> invalidate(BlockNo directory, Directory changed, std::shared_ptr<Event> done);
   Names::node_type take(BlockNo directory, std::string_view name);
   void put(BlockNo directory, const std::string& name, Lease lease);
   void start_applied(Lease& lease) const;
-  void forget_exited_threads();
+  void look_for_threads();
+  Task<void> watch_threads();
   void forget_expired(Time now);
 
   CacheContext& context_;
@@ -98,6 +101,7 @@ class DentryLeases {
   std::size_t count_ = 0;  ///< at least the number of leases
   std::uint64_t numbers_ = 0;
   Time next_sweep_{};
+  Scope watch_;
 };
 
 }  // namespace corral

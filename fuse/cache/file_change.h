@@ -28,6 +28,7 @@ class FileChange {
   /// begin(), which also returns the file's size.
   Task<Result<std::uint64_t>> begin_with_size();
   void resized(std::uint64_t before, std::uint64_t after);
+  void release_data() { data_.release(); }
   /// Returns when the other nodes have the new size, and the kernel has any growth by other nodes.
   Task<void> publish();
 
@@ -43,7 +44,6 @@ class FileChange {
   void enter(InodeLock::Holder holder) { holder_ = file_->lock().enter(holder); }
   /// The reply will leave i_size below the file's size.
   void note_grown_elsewhere() { grown_elsewhere_ = true; }
-  void release_data() { data_.release(); }
   bool holds_lock() const { return holder_ != nullptr; }
 
  private:

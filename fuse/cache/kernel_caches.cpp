@@ -310,8 +310,9 @@ std::uint64_t KernelCaches::tell_unconditionally(const Attributes& attributes, S
   return context_.recent_kernel && read_at == now() ? seconds : 0;
 }
 
-std::uint64_t KernelCaches::tell_name(BlockNo directory, std::string_view name, BlockNo inode, std::uint32_t thread) {
-  return context_.shared ? leases_.grant(directory, name, inode, thread) : kForeverSeconds;
+std::uint64_t KernelCaches::tell_name(BlockNo directory, std::string_view name, const Attributes& found,
+                                      std::uint32_t thread) {
+  return context_.shared ? leases_.grant(directory, name, found, thread) : kForeverSeconds;
 }
 
 /// A reply that makes the kernel know the inode may not be applied yet. The kernel then either comes to know the inode,

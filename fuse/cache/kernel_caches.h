@@ -4,7 +4,7 @@
 /// |---|---|---|
 /// | attributes | the node holds the inode glock | tell() |
 /// | i_nlink | the same; the kernel also counts removals itself | link_counts.h |
-/// | dentries | their lease lasts and their directory is not in doubt | dentry_leases.h |
+/// | dentries of directories | their lease lasts and their directory is not in doubt | dentry_leases.h |
 /// | listings | the node holds the directory's glock | listings.h |
 /// | pages | the node holds the data glock | cached_file.h, page_cache.h |
 /// | i_size of an open file | always: other nodes push their changes | size_sync.h |
@@ -91,8 +91,8 @@ class KernelCaches final : public PeerListener {
   /// Before tell_unconditionally(), for an inode that the kernel does not know yet.
   void note_created(const Attributes& attributes, BlockNo directory);
   bool is_known(BlockNo inode) const { return known_.contains(inode); }
-  /// Returns the dentry timeout in seconds. See DentryLeases::grant().
-  std::uint64_t tell_name(BlockNo directory, std::string_view name, BlockNo inode, std::uint32_t thread);
+  /// Returns the dentry timeout in seconds. `found` is empty for a negative dentry. See DentryLeases::grant().
+  std::uint64_t tell_name(BlockNo directory, std::string_view name, const Attributes& found, std::uint32_t thread);
 
   void noticed(NodeSet sender, const FileNotice& notice, Acknowledge acknowledge) override;
   void notices_missed() override;

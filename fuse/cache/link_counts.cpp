@@ -72,11 +72,10 @@ void LinkCounts::prove_in_background() {
   if (!context_.cut_off && !std::exchange(proving_, true)) context_.spawn(prove());
 }
 
-/// The name "." has no dentry, so the notification only takes the directory's lock (fuse_reverse_inval_entry()).
 Task<void> LinkCounts::prove() {
   for (const std::uint64_t last = removals_; !unapplied_.empty() && unapplied_.front().number <= last;) {
     const Removal oldest = unapplied_.front();
-    co_await context_.control.invalidate_entries(context_.numbers.to_node(oldest.directory), {"."});
+    co_await context_.control.pass_directory_lock(context_.numbers.to_node(oldest.directory));
     std::erase_if(unapplied_, [&oldest](const Removal& removal) { return removal.number == oldest.number; });
   }
   proving_ = false;

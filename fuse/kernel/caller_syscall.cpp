@@ -1,5 +1,6 @@
 #include "fuse/kernel/caller_syscall.h"
 
+#include <algorithm>
 #include <array>
 #include <bit>
 #include <sstream>
@@ -45,6 +46,43 @@ bool is_wait_for_open_file_lock(std::string_view line) {
   // flight.
   const std::optional<Syscall> call = parse(line);
   return call && call->arguments[1] == F_OFD_SETLKW;
+}
+
+/// Unlike stat and syscall, this file does not wait for an exec(2) (proc_pid_wchan() in fs/proc/base.c). The thread's
+/// state would prove nothing: wait_event() sets it once more after the reply has woken the thread.
+bool sleeps_outside_filesystems(std::uint32_t thread) {
+  return is_wait_outside_filesystems(first_line(fmt::format("/proc/{}/wchan", thread)));
+}
+
+bool is_wait_outside_filesystems(std::string_view function) {
+  static constexpr auto kWaits = std::to_array<std::string_view>({"anon_pipe_read",
+                                                                  "anon_pipe_write",
+                                                                  "core_sys_select",
+                                                                  "do_epoll_wait",
+                                                                  "do_nanosleep",
+                                                                  "do_poll",
+                                                                  "do_select",
+                                                                  "do_signal_stop",
+                                                                  "do_sigtimedwait",
+                                                                  "do_sys_poll",
+                                                                  "do_wait",
+                                                                  "ep_poll",
+                                                                  "futex_do_wait",
+                                                                  "futex_wait",
+                                                                  "futex_wait_queue",
+                                                                  "futex_wait_queue_me",
+                                                                  "hrtimer_nanosleep",
+                                                                  "inet_csk_accept",
+                                                                  "pipe_read",
+                                                                  "pipe_write",
+                                                                  "poll_schedule_timeout",
+                                                                  "sigsuspend",
+                                                                  "unix_stream_data_wait",
+                                                                  "unix_stream_read_generic",
+                                                                  "__do_sys_pause",
+                                                                  "__skb_wait_for_more_packets"});
+  // The compiler appends suffixes such as ".constprop.0".
+  return std::ranges::find(kWaits, function.substr(0, function.find('.'))) != kWaits.end();
 }
 
 std::optional<std::uint32_t> read_memory(std::uint32_t thread, std::uint64_t address) {

@@ -14,6 +14,13 @@ bool waits_for_open_file_lock(std::uint32_t thread);
 /// The same check on a line of that file: the system call number, then the arguments in hexadecimal (proc(5)).
 bool is_wait_for_open_file_lock(std::string_view line);
 
+/// Whether the thread sleeps in a wait that no filesystem call makes, such as poll(2). Reads /proc/THREAD/wchan, and
+/// returns false if that file does not tell.
+bool sleeps_outside_filesystems(std::uint32_t thread);
+
+/// The same check on the contents of that file: the name of a kernel function, or "0".
+bool is_wait_outside_filesystems(std::string_view function);
+
 /// Reads four bytes of the process's memory. Returns nullopt if the address is unmapped or inaccessible.
 std::optional<std::uint32_t> read_memory(std::uint32_t thread, std::uint64_t address);
 

@@ -7,6 +7,7 @@
 /// back.
 #pragma once
 
+#include <climits>
 #include <cstdint>
 #include <string>
 #include <vector>
@@ -46,6 +47,12 @@ class KernelControl {
   virtual Task<bool> raise_size(std::uint64_t node, std::uint64_t size) = 0;
   /// NOTIFY_INVAL_ENTRY for each name. The kernel takes the directory's lock for each, whether or not it has a dentry.
   virtual Task<void> invalidate_entries(std::uint64_t directory, std::vector<std::string> names) = 0;
+  /// Returns when the directory's lock was free, so that its earlier holders have applied their replies. No dentry can
+  /// have a name above NAME_MAX, so none is invalidated. "." would not do: since commit c9ba789dad15 and until its
+  /// revert, Linux 6.19 to 7.1 refuse that name before they take the lock (start_removing_noperm() in fs/namei.c).
+  Task<void> pass_directory_lock(std::uint64_t directory) {
+    return invalidate_entries(directory, {std::string(NAME_MAX + 1, '-')});
+  }
   /// NOTIFY_PRUNE (Linux 6.18): the kernel evicts the inode if it is unused. It may do so after the call has returned.
   virtual Task<void> prune(std::uint64_t node) = 0;
   /// The same for all inodes that the kernel has.
@@ -87,8 +94,8 @@ class KernelControl {
   /// Which of the calls above has caused a request with this thread ID.
   enum class Origin { application, refresh, lock_inode, other_call };
   virtual Origin origin(std::uint32_t thread) const = 0;
-  /// True if no thread with this ID exists.
-  virtual bool has_exited(std::uint32_t thread) const = 0;
+  /// True only if the thread has left the system call of its last request: it has exited, or sleeps in another call.
+  virtual bool is_elsewhere(std::uint32_t thread) const = 0;
   /// See find_sync_caller(). Without /proc, the first SYNCFS counts as the syncfs(2) of all processes.
   virtual std::optional<SyncCaller> sync_caller(std::uint32_t /*thread*/) const { return SyncCaller{}; }
 

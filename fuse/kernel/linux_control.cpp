@@ -13,6 +13,7 @@
 #include <unistd.h>
 
 #include "base/descriptor_message.h"
+#include "fuse/kernel/caller_syscall.h"
 #include "fuse/kernel/page_probe.h"
 #include "fuse/kernel/protocol.h"
 
@@ -437,8 +438,8 @@ KernelControl::Origin LinuxControl::origin(std::uint32_t thread) const {
   return mount_->origin(thread);
 }
 
-bool LinuxControl::has_exited(std::uint32_t thread) const {
-  return kill(static_cast<pid_t>(thread), 0) != 0 && errno == ESRCH;
+bool LinuxControl::is_elsewhere(std::uint32_t thread) const {
+  return (kill(static_cast<pid_t>(thread), 0) != 0 && errno == ESRCH) || sleeps_outside_filesystems(thread);
 }
 
 }  // namespace corral

@@ -18,8 +18,8 @@ Task<Result<Entry>> NameRequests::look_up(BlockNo directory, std::string name) {
   return context_.operations().names.lookup(directory, std::move(name));
 }
 
-std::uint64_t NameRequests::lease(const Request& request, std::string_view name, BlockNo inode) {
-  return context_.caches.tell_name(context_.inode_of(request), name, inode, request.header().pid);
+std::uint64_t NameRequests::lease(const Request& request, std::string_view name, const Attributes& found) {
+  return context_.caches.tell_name(context_.inode_of(request), name, found, request.header().pid);
 }
 
 void NameRequests::take_back(const Entry& entry) {
@@ -43,11 +43,10 @@ Task<void> NameRequests::lookup(Request request) {
   Result<Entry> entry = co_await look_up(context_.inode_of(request), name);
   scans_.looked_up(context_.filesystem->glocks(), context_.inode_of(request));
   if (!entry && entry.error().code() == ENOENT)
-    co_return request.succeed_with(
-        encode_absent({.names_seconds = lease(request, name, BlockNo(0)), .attributes_seconds = 0}));
+    co_return request.succeed_with(encode_absent({.names_seconds = lease(request, name, {}), .attributes_seconds = 0}));
   if (!entry && entry.error().kind() == ErrorKind::device && context_.caches.shared()) co_await outlive_lease();
   if (!entry) co_return context_.refuse(request, entry.error());
-  Validity validity{.names_seconds = lease(request, name, entry->attributes.inode), .attributes_seconds = 0};
+  Validity validity{.names_seconds = lease(request, name, entry->attributes), .attributes_seconds = 0};
   if (context_.caches.needs_preparing(entry->attributes)) {
     // After an error the reply still confirms the dentry. An error reply would invalidate it.
     const Result<Attributes> prepared = co_await context_.caches.prepare(entry->attributes, false);
@@ -63,7 +62,7 @@ Task<void> NameRequests::lookup(Request request) {
 Task<void> NameRequests::reply_new_entry(Request request, std::string name, Result<Entry> entry) {
   if (!entry) co_return context_.refuse(request, entry.error());
   const BlockNo directory = context_.inode_of(request);
-  const std::uint64_t names_seconds = lease(request, name, entry->attributes.inode);
+  const std::uint64_t names_seconds = lease(request, name, entry->attributes);
   const KernelCaches::Stamp stamp = context_.caches.now();
   context_.caches.note_created(entry->attributes, directory);
   context_.losses.created({entry->attributes.inode, entry->attributes.generation}, directory, name, false);
@@ -115,7 +114,7 @@ Task<void> NameRequests::make_link(Request request) {
   if (auto file = context_.caches.shared_file(inode))
     change.emplace(std::move(file), InodeLock::Holder{.unique = request.header().unique, .locked_page = {}});
   Result<Entry> entry = co_await context_.operations().names.link(inode, context_.inode_of(request), name);
-  const std::uint64_t names_seconds = entry ? lease(request, name, inode) : 0;
+  const std::uint64_t names_seconds = entry ? lease(request, name, entry->attributes) : 0;
   Result<> done = entry ? co_await context_.stable_names(context_.inode_of(request)) : std::unexpected(entry.error());
   if (change && done) {
     const Result<Attributes> attributes = co_await change->finish_with_attributes();
@@ -139,7 +138,7 @@ Task<void> NameRequests::reply_created(Request request, std::string_view name, R
   if (!entry) co_return context_.refuse(request, entry.error());
   const BlockNo inode = entry->attributes.inode;
   const BlockNo directory = context_.inode_of(request);
-  const std::uint64_t names_seconds = name.empty() ? 0 : lease(request, name, inode);
+  const std::uint64_t names_seconds = name.empty() ? 0 : lease(request, name, entry->attributes);
   const KernelCaches::Stamp stamp = context_.caches.now();
   context_.caches.note_created(entry->attributes, directory);
   Result<fuse_open_out> opened =
@@ -163,16 +162,40 @@ Task<void> NameRequests::reply_created(Request request, std::string_view name, R
 /// permissions, and applies the attributes without the inode lock. ESTALE makes it repeat the path walk and open the
 /// file normally, but only once (do_filp_open()). So the simple case, a race between two creators, is handled here.
 Task<Result<Entry>> NameRequests::find_created_elsewhere(const Request& request, const std::string& name) {
-  const auto& in = request.fixed<fuse_create_in>();
-  Result<Entry> entry = co_await context_.operations().names.lookup(context_.inode_of(request), name);
-  if (!entry) co_return entry.error().code() == ENOENT ? fail(ESTALE) : std::unexpected(entry.error());
-  const Attributes& found = entry->attributes;
+  const BlockNo directory = context_.inode_of(request);
+  CO_TRY(const Entry entry, co_await context_.operations().names.lookup(directory, name));
+  const Attributes& found = entry.attributes;
   const std::uint32_t uid = request.header().uid;
   const bool permitted = uid == 0 || (uid == found.uid && (found.mode & 0600) == 0600);
-  const bool truncates = (in.flags & O_TRUNC) != 0 && found.size_bytes != 0;
-  if (S_ISREG(found.mode) && permitted && !truncates && !context_.caches.is_known(found.inode)) co_return entry;
-  take_back(*entry);
+  if (S_ISREG(found.mode) && permitted && !context_.caches.is_known(found.inode)) {
+    if ((request.fixed<fuse_create_in>().flags & O_TRUNC) == 0 || found.size_bytes == 0) co_return entry;
+    if (const Result<Attributes> truncated = co_await truncate_unknown(directory, found)) co_return Entry{*truncated};
+  }
+  take_back(entry);
   co_return fail(ESTALE);
+}
+
+/// O_TRUNC for a file of which this kernel caches nothing, so that only the other nodes have to follow.
+Task<Result<Attributes>> NameRequests::truncate_unknown(BlockNo directory, Attributes found) {
+  // The kernel decides whether a truncate clears these bits.
+  if ((found.mode & (S_ISUID | S_ISGID)) != 0) co_return fail(ESTALE);
+  context_.caches.note_created(found, directory);
+  const std::shared_ptr<CachedFile> file = context_.caches.file(found.inode);
+  {
+    FileChange change(file, std::nullopt);
+    CO_TRY_VOID(co_await change.begin());
+    AttributeChange to_empty;
+    to_empty.size_bytes = 0;
+    // A truncate that fails halfway has still set the size.
+    const Result<Attributes> changed = co_await context_.operations().attributes.set(found.inode, to_empty, Caller{});
+    change.release_data();
+    co_await file->announce(FileNotice::Kind::truncated, 0);
+    CO_TRY_VOID(changed);
+  }
+  CO_TRY(found, co_await file->attributes());
+  // The kernel may have found the file meanwhile, by another name.
+  if (context_.filesystem->inodes().find(found.inode)->lookups != 1) co_return fail(ESTALE);
+  co_return found;
 }
 
 Task<void> NameRequests::create(Request request) {
@@ -180,14 +203,19 @@ Task<void> NameRequests::create(Request request) {
   const std::string name(request.name(sizeof(in)));
   NewNode node;
   node.mode = in.mode;
-  Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), name, std::move(node),
-                                                                    caller_of(request, in.umask));
-  const bool is_new = entry.has_value();
+  Result<Entry> entry;
+  bool is_new = false;
+  // Another node may remove its file again before this one has found it.
+  do {
+    entry = co_await context_.operations().names.create(context_.inode_of(request), name, node,
+                                                        caller_of(request, in.umask));
+    is_new = entry.has_value();
+    if (is_new || entry.error().code() != EEXIST || (in.flags & O_EXCL) != 0) break;
+    entry = co_await find_created_elsewhere(request, name);
+  } while (!entry && entry.error().code() == ENOENT);
   if (is_new)
     context_.losses.created({entry->attributes.inode, entry->attributes.generation}, context_.inode_of(request), name,
                             (in.flags & (O_TRUNC | O_EXCL)) == 0);
-  if (!is_new && entry.error().code() == EEXIST && (in.flags & O_EXCL) == 0)
-    entry = co_await find_created_elsewhere(request, name);
   in.flags &= ~static_cast<std::uint32_t>(O_TRUNC);
   co_await reply_created(std::move(request), name, std::move(entry), in, is_new);
 }
@@ -293,7 +321,7 @@ Task<void> NameRequests::list_plus(Request request) {
   const BlockNo directory = context_.inode_of(request);
   // Only single-node mounts get this request, and their dentries and attributes never expire.
   auto add = [this, directory, &listing](std::string_view name, Entry entry, DirectoryCookie next) {
-    fuse_entry_out head = context_.encode(entry, {context_.caches.tell_name(directory, name, entry.attributes.inode, 0),
+    fuse_entry_out head = context_.encode(entry, {context_.caches.tell_name(directory, name, entry.attributes, 0),
                                                   context_.caches.tell(entry.attributes)});
     bool known = entry.attributes.generation != 0;
     auto type = static_cast<std::uint8_t>(IFTODT(entry.attributes.mode));

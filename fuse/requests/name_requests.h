@@ -36,7 +36,8 @@ class NameRequests {
   Task<void> reply_created(Request request, std::string_view name, Result<Entry> entry, fuse_create_in how,
                            bool is_new);
   Task<Result<Entry>> find_created_elsewhere(const Request& request, const std::string& name);
-  std::uint64_t lease(const Request& request, std::string_view name, BlockNo inode);
+  Task<Result<Attributes>> truncate_unknown(BlockNo directory, Attributes found);
+  std::uint64_t lease(const Request& request, std::string_view name, const Attributes& found);
   /// Rolls back the lookup count of an entry that is not sent to the kernel.
   void take_back(const Entry& entry);
   Task<void> reply_listing(Request request, const DirectoryListing& listing);

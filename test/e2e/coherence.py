@@ -236,7 +236,6 @@ class Coherence(cluster.ClusterTest):
 
         makers = (lambda path: write(path, b"x"), os.mkfifo)
         for number, (make, remove, names) in enumerate(itertools.product(makers, (os.unlink, replace), (1, 3))):
-            # Separate directories keep the leases, so that no LOOKUP brings the new count.
             directory = f"removal-{number}"
             os.mkdir(one.path(directory))
             os.mkdir(one.path(directory + "-kept"))

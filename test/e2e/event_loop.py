@@ -31,8 +31,8 @@ GUARDED = {
     "ioctl": r"FIONBIO|FIONREAD",
     "newfstatat": r'<(anon_inode|pipe|socket):.*, "",',
     "ftruncate": r"</memfd:",
-    # A file of /proc/PID that needs ptrace access waits for that process's exec(2).
-    "openat newfstatat statx access readlink": r'["<]/(sys/|run/corral/|memfd:|proc/(self/|sys/|\d+/(status|comm)))',
+    # Other files of /proc/PID may wait for that process's exec(2).
+    "openat newfstatat statx access readlink": r'["<]/(sys/|run/corral/|memfd:|proc/(self/|sys/|\d+/(status|comm|wchan)))',
 }
 TRANSFERS = set("read readv write writev sendto sendmsg recvfrom recvmsg connect".split())
 

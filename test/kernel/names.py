@@ -16,7 +16,8 @@ STORIES = (("test ! -e $b/x", ": >$a/x", "test -e $b/x"),
            (": >$b/x && test -e $b/x", "rm $a/x", "test ! -e $b/x"),
            (": >$b/x && echo new >$b/y && test ! -s $b/x", "mv $a/y $a/x", "test -s $b/x"),
            (": >$b/x && test -e $b/x && mv $b/x $b/y", "mv $a/y $a/z", "test ! -e $b/y"),
-           ("cd $b && test ! -e x", ": >$a/x", "chmod 700 $b && test -e x"))
+           ("cd $b && test ! -e x", ": >$a/x", "chmod 700 $b && test -e x"),
+           ("mkdir -p $b/x/inner && test -e $b/x", "mv $a/x $a/y", "test ! -e $b/x"))
 
 
 class Names(unittest.TestCase):
@@ -35,11 +36,11 @@ class Names(unittest.TestCase):
         return host
 
     def check(self, host):
-        host.run("mkdir -p /b/deep/below && for i in $(seq 300); do test ! -e /b/deep/below/absent; done")
+        host.run("mkdir -p /b/deep/below/inner && for i in $(seq 300); do test -e /b/deep/below; done")
         said = host.run("getfattr --absolute-names --only-values -n corral.statistics /b; echo")
         lookups = json.loads(said)["requests"]["LOOKUP"]
-        print(f"Linux {host.run('uname -r')}: {lookups} requests for 900 names")
-        self.assertLess(lookups, 90)
+        print(f"Linux {host.run('uname -r')}: {lookups} requests for 600 names")
+        self.assertLess(lookups, 60)
         for number, story in enumerate(STORIES):
             host.run(f"(a=/a/{number} b=/b/{number}; mkdir $b && {' && '.join(story)})")
         host.run("umount /a /b")

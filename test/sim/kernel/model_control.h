@@ -29,7 +29,7 @@ class ModelControl final : public KernelControl {
   Task<Result<bool>> drop_if_unused(Target target, std::uint64_t offset) override;
   Task<void> release_mount() override { co_return; }
   Origin origin(std::uint32_t thread) const override;
-  bool has_exited(std::uint32_t thread) const override { return !kernel_.threads.living.contains(thread); }
+  bool is_elsewhere(std::uint32_t thread) const override { return !kernel_.threads.living.contains(thread); }
   /// The model loses no node, and unmounts only when no call is in flight.
   void abandon_system_calls() override {}
   void stop() override {}

@@ -23,7 +23,7 @@ class UncachedKernel final : public KernelControl {
   Task<Result<bool>> drop_if_unused(Target, std::uint64_t) override { co_return fail(ENOTCONN); }
   Task<void> release_mount() override { co_return; }
   Origin origin(std::uint32_t) const override { return Origin::application; }
-  bool has_exited(std::uint32_t) const override { return false; }
+  bool is_elsewhere(std::uint32_t) const override { return false; }
   void abandon_system_calls() override {}
   void stop() override {}
 };

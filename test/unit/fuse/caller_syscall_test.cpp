@@ -17,6 +17,14 @@ TEST_CASE("a process that waits for an open file description lock is told by its
     CHECK_FALSE(is_wait_for_open_file_lock(other));
 }
 
+TEST_CASE("only known waits prove that a thread is outside the filesystem") {
+  for (const char* wait : {"hrtimer_nanosleep", "do_wait", "poll_schedule_timeout.constprop.0"})
+    CHECK(is_wait_outside_filesystems(wait));
+  for (const char* other : {"", "0", "request_wait_answer", "fuse_lock_inode", "do_wait_intr", "d_alloc_parallel"})
+    CHECK_FALSE(is_wait_outside_filesystems(other));
+  CHECK_FALSE(sleeps_outside_filesystems(static_cast<std::uint32_t>(gettid())));
+}
+
 TEST_CASE("a process's memory is read where it has any") {
   const std::uint32_t number = 12345;
   const auto self = static_cast<std::uint32_t>(getpid());
