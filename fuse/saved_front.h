@@ -109,10 +109,11 @@ void fields(auto& visit, SavedFront::Reference& it) {
 }
 void fields(auto& visit, SavedFront::Cached& it) {
   KnownToKernel& known = it.known;
-  KernelSize& size = known.size;
+  KernelSize::Saved size = known.size.save();
   visit(it.inode, size.low, size.expected, size.high, size.exposed, size.lowering, size.overwritten,
         size.truncates_pages, size.unsure, known.cached_end, known.created_in, known.permissions.mode,
         known.permissions.uid, known.permissions.gid, known.attributes);
+  known.size = KernelSize::restore(size);
 }
 void fields(auto& visit, SavedFront::OpenFile& it) {
   HandleCounts& handles = it.handles;

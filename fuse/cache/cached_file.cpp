@@ -115,17 +115,17 @@ Task<Result<>> CachedFile::prepare_handle(std::uint64_t size, bool writes_pages)
   handles_.upgrading -= writes_pages ? 1 : 0;
   if (!prepared) co_return prepared;
   const KernelSize& kernel = known_->size;
-  if (kernel.expected != size || kernel.high != size || kernel.unsure || kernel.changing)
-    CO_TRY_VOID(co_await size_.settle(SizeSync::Goal::exact));
+  if (!kernel.is_heading_for(size) || kernel.is_changing()) CO_TRY_VOID(co_await size_.settle(SizeSync::Goal::exact));
   if (handles_.all == 1) size_.forget_stale_eof();
   co_return Result<>{};
 }
 
 /// Lowering i_size may wait for the inode lock or for an eviction, and either may wait for this READ's page.
 bool CachedFile::may_be_deadlocked(const PageCache::Span& fill) const {
-  const bool waits_for_unseen_holder = lock_.is_awaited() && lock_.holder() == nullptr && !known_->size.lowering;
-  const bool holder_may_need_page = handles_.writing != 0 || known_->size.truncates_pages;
-  return pages_.blocks_eviction(fill) || known_->size.changing || (holder_may_need_page && waits_for_unseen_holder);
+  const bool waits_for_unseen_holder = lock_.is_awaited() && lock_.holder() == nullptr && !known_->size.reply_lowers();
+  const bool holder_may_need_page = handles_.writing != 0 || known_->size.reply_drops_pages();
+  return pages_.blocks_eviction(fill) || known_->size.is_changing() ||
+         (holder_may_need_page && waits_for_unseen_holder);
 }
 
 /// The file has grown, and i_size is about to follow by the reply to a direct write or by a raise that has already
@@ -135,10 +135,10 @@ bool CachedFile::may_be_deadlocked(const PageCache::Span& fill) const {
 bool CachedFile::passes_growth(const PageCache::Span& fill, std::uint64_t end) const {
   const KernelSize& kernel = known_->size;
   const InodeLock::Holder* holder = lock_.holder();
-  const bool is_direct = holder != nullptr ? holder->is_direct_write() : kernel.exposed;
-  const bool is_due = is_direct || (size_.is_raising() && kernel.changing);
-  return context_.recent_kernel && is_due && handles_.dirtying != 0 && std::min(end, kernel.high) > kernel.low &&
-         !kernel.unsure && !pages_.blocks_eviction(fill) && context_.control.reaches_mount();
+  const bool is_direct = holder != nullptr ? holder->is_direct_write() : kernel.trust() == KernelSize::Trust::exposed;
+  const bool is_due = is_direct || kernel.call() == KernelSize::Call::raising;
+  return context_.recent_kernel && is_due && handles_.dirtying != 0 && std::min(end, kernel.high()) > kernel.low() &&
+         !kernel.is_lost() && !pages_.blocks_eviction(fill) && context_.control.reaches_mount();
 }
 
 /// After a truncate the node has no pages, so a second truncate cannot hold a demotion up, and with it the READs on
@@ -183,25 +183,25 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
     const bool too_weak = data.held() && must_exclude_readers() && data.glock().node_mode() != GlockMode::exclusive;
     if (too_weak || !pages_.may_fill(fill)) continue;
     // The kernel pads a short reply with zeros, and may discard the EOF that it implies (fuse_read_update_size()).
-    const bool invents_zeros = context_.shared && length < buffer.size() && known_->size.high > offset + length;
+    const bool invents_zeros = context_.shared && length < buffer.size() && known_->size.high() > offset + length;
     const bool passes_size = length != 0 && passes_growth(fill, offset + length);
     if (!invents_zeros && !passes_size) {
       pages_.note_filled(fill);
       co_return length;
     }
     data.release();
-    if (known_->size.lowering || passes_size) co_await size_.look();
+    if (known_->size.reply_lowers() || passes_size) co_await size_.look();
     if (passes_size && !passes_growth(fill, offset + length)) continue;
     const Time now = context_.executor.now();
     // A raise sets i_size before it locks a page.
-    const bool awaits_raise = !invents_zeros && size_.is_raising() && known_->size.changing;
+    const bool awaits_raise = !invents_zeros && known_->size.call() == KernelSize::Call::raising;
     stuck_since = !awaits_raise && may_be_deadlocked(fill) ? std::optional(stuck_since.value_or(now)) : std::nullopt;
     if (stuck_since && pages_.ends_deadlock(fill, now - *stuck_since)) co_return fail(EIO);
     size_.settle_in_background();
     // Two such READs must not keep waking each other.
-    const bool was_lowering = known_->size.lowering;
+    const bool was_lowering = known_->size.reply_lowers();
     if (!invents_zeros) co_await context_.executor.sleep_for(kFirstPatience);
-    while (invents_zeros && known_->size.high > offset + length && known_->size.lowering == was_lowering &&
+    while (invents_zeros && known_->size.high() > offset + length && known_->size.reply_lowers() == was_lowering &&
            co_await size_.changed().wait_until(now + (was_lowering ? kFirstPatience : kBetweenSizeChecks))) {
     }
   }
@@ -246,7 +246,7 @@ Task<Result<>> CachedFile::write_back_own_stores() {
   const InodeLock::Pin pin = co_await lock_.pin(InodeLock::Wanted::for_eviction);
   const Result<> written = co_await pages_.write_back(ByteRange::kNoEnd);
   if (pin.holder() != nullptr && pin.holder()->offset)
-    co_await pages_.evict({.begin = context_.pages_of(std::min(seen.size, known_->size.expected), 1).begin}, pin);
+    co_await pages_.evict({.begin = context_.pages_of(std::min(seen.size, known_->size.expected()), 1).begin}, pin);
   co_return written;
 }
 
@@ -308,8 +308,8 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   // A node that holds the data glock shared must not wait for the inode lock: its holder may wait for a READ that needs
   // the glock exclusively.
   const bool may_wait = glock.name().type == GlockType::data ? glock.node_mode() == GlockMode::exclusive : others_write;
-  const bool truncates_pages = may_wait && known_->size.truncates_pages;
-  if (truncates_pages && handles_.all == 0) known_->size.lose_track(known_->size.expected);
+  const bool truncates_pages = may_wait && known_->size.reply_drops_pages();
+  if (truncates_pages && handles_.all == 0) known_->size.lose_track(known_->size.expected());
   // During a freeze the rest of a write(2) waits for the thaw, and readers must not wait with it.
   const bool may_write = glock.name().type != GlockType::data || may_wait;
   const bool within_write = may_write && handles_.buffered_writing != 0 && lock_.may_be_within_write() &&

@@ -36,12 +36,12 @@ void FileChange::resized(std::uint64_t before, std::uint64_t after) {
   KernelSize& kernel = file_->known().size;
   file_->size().observe(before);
   file_->size().set_own_size(after);
-  grown_elsewhere_ |= !new_size_ && before > kernel.expected;
+  grown_elsewhere_ |= !new_size_ && before > kernel.expected();
   if (after == before) return;
   new_size_ = after;
   file_->size().distrust_notices();
   // Another node may truncate the file before the reply raises i_size.
-  kernel.high = std::max(kernel.high, after);
+  kernel.may_reach(after);
 }
 
 Task<void> FileChange::publish() {
@@ -68,7 +68,7 @@ Task<void> FileChange::finish(std::uint64_t end, bool guarded, bool truncates_pa
       co_await publish();
     else if (holder_ && holder_->pins != 0)
       co_await file_->lock().wait_until_unpinned(*holder_);
-    else if (size.is_raising())
+    else if (file_->known().size.is_raising())
       co_await size.changed().wait();
     else
       break;
@@ -76,12 +76,11 @@ Task<void> FileChange::finish(std::uint64_t end, bool guarded, bool truncates_pa
   KernelSize& kernel = file_->known().size;
   if (!holder_) {
     // The kernel raises i_size after a synchronous write only, and the request does not say which kind it is.
-    if (end > kernel.expected) kernel.lose_track(end);
+    if (end > kernel.expected()) kernel.lose_track(end);
     co_return;
   }
   file_->lock().leave(*holder_);
-  kernel.will_raise(end, guarded);
-  kernel.truncates_pages |= truncates_pages;
+  kernel.will_raise(end, guarded, truncates_pages);
 }
 
 Task<Result<Attributes>> FileChange::finish_with_attributes() {
@@ -97,18 +96,17 @@ Task<Result<Attributes>> FileChange::finish_with_attributes() {
     Result<Attributes> attributes = co_await file_->attributes();
     if (attributes) file_->size().observe(attributes->size_bytes);
     // A reply that raises i_size makes the kernel zero the new range, which is right for a new hole only.
-    if (attributes && attributes->size_bytes > kernel.low && attributes->size_bytes != own_size)
+    if (attributes && attributes->size_bytes > kernel.low() && attributes->size_bytes != own_size)
       co_await file_->size().raise(attributes->size_bytes, pin_self());
     if (holder_->pins != 0) continue;
     file_->lock().leave(*holder_);
     // A reply that lowers i_size keeps the inode lock while it waits for a READ's page. That READ may wait for the node
     // that truncates, and that node for a barrier here. So the lowering is left to SizeSync.
-    tells_former_size_ =
-        attributes && !truncates && !kernel.unsure && kernel.low == kernel.high && attributes->size_bytes < kernel.low;
-    if (tells_former_size_) attributes->size_bytes = kernel.low;
+    tells_former_size_ = attributes && !truncates && kernel.is_exact() && attributes->size_bytes < kernel.low();
+    if (tells_former_size_) attributes->size_bytes = kernel.low();
     // Having changed i_size, the kernel writes back and drops all pages (fuse_do_setattr()).
-    file_->pages().expect_drop_of_all(attributes && truncates &&
-                                      (attributes->size_bytes < kernel.low || attributes->size_bytes > kernel.high));
+    file_->pages().expect_drop_of_all(
+        attributes && truncates && (attributes->size_bytes < kernel.low() || attributes->size_bytes > kernel.high()));
     if (attributes) kernel.will_overwrite(attributes->size_bytes, truncates);
     file_->size().changed().notify_all();
     co_return attributes;
@@ -123,7 +121,7 @@ FileWrite::FileWrite(std::shared_ptr<CachedFile> the_file, What what)
   span_.range = context.pages_of(what.offset, what.bytes);
   if (what.buffered) file().pages().add_buffered_write(span_);
   // Direct AIO releases the inode lock before the reply, unless it extends i_size (fuse_direct_IO()).
-  const bool holds = what.buffered || what.appends || what.offset + what.bytes > file().known().size.high;
+  const bool holds = what.buffered || what.appends || what.offset + what.bytes > file().known().size.high();
   if (holds && context.shared) enter(as_holder());
   // The kernel invalidates the times when it submits AIO, not when that completes (fuse_direct_IO()). It may have
   // cached the old ones again since. KernelCaches::tell() lets it cache none until the reply.
@@ -184,7 +182,7 @@ Task<Result<>> FileWrite::begin_direct() {
 }
 
 bool FileWrite::may_reply_early() const {
-  const bool within_size = !file().context().shared || what_.offset + what_.bytes <= file().known().size.low;
+  const bool within_size = !file().context().shared || what_.offset + what_.bytes <= file().known().size.low();
   return !holds_lock() && within_size;
 }
 
@@ -193,7 +191,7 @@ bool FileWrite::keeps_offset(std::uint64_t size) {
   SizeSync& sync = file().size();
   sync.observe(size);
   const KernelSize& kernel = file().known().size;
-  if (what_.offset == size && kernel.expected == size && !kernel.unsure) sync.forget_stale_eof();
+  if (what_.offset == size && kernel.expected() == size && !kernel.is_lost()) sync.forget_stale_eof();
   return !sync.may_be_stale_eof(what_.offset);
 }
 
@@ -231,8 +229,7 @@ Task<void> FileWrite::finish_write(std::size_t replied) {
     // The reply raises i_size past the EOF. The padding of a page that was filled meanwhile must not come into view.
     co_await publish();
     co_await pages.evict({.begin = context.pages_of(*placed_at_, 1).begin}, pin_self());
-    KernelSize& kernel = file().known().size;
-    kernel.high = std::max(kernel.high, what_.offset + replied);
+    file().known().size.may_reach(what_.offset + replied);
   }
   co_await finish(replied != 0 ? what_.offset + replied : 0, what_.buffered, false);
   // An append at an i_size past the EOF has raised i_size further.

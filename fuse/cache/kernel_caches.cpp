@@ -75,7 +75,7 @@ Task<void> KernelCaches::detach() {
     file->handles() = {};
     file->note_inode_glock_demoted();
     file->size().distrust_notices();
-    file->known().size.lose_track(file->known().size.expected);
+    file->known().size.lose_track(file->known().size.expected());
   }
   context_.filesystem = nullptr;
 }
@@ -160,7 +160,7 @@ void KernelCaches::remove_handle(CachedFile& file) {
   if (--file.handles().all != 0) return;
   // A system call holds its file open, so every write has raised i_size by now.
   KernelSize& size = file.known().size;
-  if (size.is_quiet() && file.lock().holder() == nullptr) size.lock_was_taken(false);
+  if (size.reply() == KernelSize::Reply::none && file.lock().holder() == nullptr) size.lock_was_taken(false);
   if (!context_.shared && file.known().cached_end == 0) known_.erase(file.inode());
   open_.erase(file.inode());
 }
@@ -280,14 +280,15 @@ bool KernelCaches::tell_size(Attributes& attributes) {
   }
   const std::shared_ptr<CachedFile> file = known->file.lock();
   const bool is_open = file && file->handles().all > file->handles().opening;
-  if (context_.any_older_peer() && is_open && !size.changing) {
+  if (context_.any_older_peer() && is_open && !size.is_changing()) {
     // The change may have returned long ago, and lseek(2) goes by i_size.
     size.lose_track(attributes.size_bytes);
-  } else if (is_open && attributes.size_bytes > size.expected && size.is_harmless(size.expected)) {
+  } else if (is_open && attributes.size_bytes > size.expected() && size.is_harmless(size.expected())) {
     // The write has not returned yet. An application that is shown its size could not map the new bytes.
-    attributes.size_bytes = size.expected;
-  } else if (!context_.channel.invalidate_attributes(context_.numbers.to_node(attributes.inode)) && !size.changing) {
-    size = KernelSize(attributes.size_bytes);
+    attributes.size_bytes = size.expected();
+  } else if (!context_.channel.invalidate_attributes(context_.numbers.to_node(attributes.inode)) &&
+             !size.is_changing()) {
+    size.will_instantiate(attributes.size_bytes);
   }
   // After that invalidation stat(2) shows the reply, and the kernel discards it (fuse_change_attributes()).
   return false;
@@ -297,7 +298,7 @@ void KernelCaches::note_created(const Attributes& attributes, BlockNo directory)
   if (!context_.shared) return;
   std::shared_ptr<KnownToKernel>& known = known_[attributes.inode];
   if (!known) known = std::make_shared<KnownToKernel>();
-  known->size = KernelSize(attributes.size_bytes);
+  known->size.will_instantiate(attributes.size_bytes);
   known->permissions = permissions_of(attributes);
   if (S_ISREG(attributes.mode)) known->created_in = directory;
 }

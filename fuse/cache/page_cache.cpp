@@ -164,7 +164,7 @@ Task<void> PageCache::look_at_locked_page(ByteRange range, InodeLock::Holder& ho
 /// one that is being read, so the wait has a limit, which is short once it has been reached.
 Task<void> PageCache::let_readers_leave_eof_page(const Span& gate, const InodeLock::Pin& pin) {
   CacheContext& context = file_.context();
-  const std::uint64_t size = file_.known().size.expected;
+  const std::uint64_t size = file_.known().size.expected();
   const ByteRange page = context.pages_of(size, 1);
   const bool held_by_writer = pin.holder() != nullptr && pin.holder()->offset;
   if (size == page.begin || !page.overlaps(gate.range) || !may_be_cached(page) ||

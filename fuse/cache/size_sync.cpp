@@ -25,8 +25,8 @@ Duration next_poll(Duration last) {
 
 void SizeSync::observe(std::uint64_t size) {
   const KernelSize& kernel = file_.known().size;
-  if (size != last_size_.value_or(kernel.expected)) {
-    note_stale_eof(std::min(size, kernel.low));
+  if (size != last_size_.value_or(kernel.expected())) {
+    note_stale_eof(std::min(size, kernel.low()));
     resized_elsewhere_ = true;
   }
   last_size_ = size;
@@ -36,33 +36,25 @@ void SizeSync::observe(std::uint64_t size) {
 /// one that follows the barrier reads the i_size that is known here.
 Task<void> SizeSync::outwait_stale_appends() {
   const KernelSize& kernel = file_.known().size;
-  const auto is_current = [&] { return !kernel.unsure && !kernel.changing && is_own_size(kernel.expected); };
+  const auto is_current = [&] { return !kernel.is_lost() && !kernel.is_changing() && is_own_size(kernel.expected()); };
   if (!stale_eof_ || file_.handles().writing == 0 || !is_current()) co_return;
   const InodeLock::Pin pin = co_await file_.lock().pin(InodeLock::Wanted::for_lowering);
   const bool is_barrier = pin.holder() != nullptr && pin.holder()->kind == InodeLock::Kind::passive;
-  if (is_barrier && is_current() && kernel.low == kernel.high) forget_stale_eof();
+  if (is_barrier && is_current() && kernel.is_exact()) forget_stale_eof();
 }
 
-bool SizeSync::needs_lowering(std::uint64_t size) const {
-  const KernelSize& kernel = file_.known().size;
-  return kernel.unsure || kernel.high > size;
-}
-
-bool SizeSync::needs_pin(std::uint64_t size, bool lowers) const {
-  const KernelSize& kernel = file_.known().size;
-  const bool reply_may_reach_size = kernel.unsure || size <= kernel.expected;
+KernelSize::Plan SizeSync::plan(std::uint64_t size, Goal goal) const {
   const HandleCounts& handles = file_.handles();
-  // truncate(2) needs no handle. The kernel discards every attribute reply until it has applied the truncate's.
   const InodeLock::Holder* holder = file_.lock().holder();
-  if (lowers && holder != nullptr && holder->kind == InodeLock::Kind::truncate) return true;
-  // A raise evicts a page. An unseen truncate would hold its write-back, and then wait for the mutex.
-  if (handles.dirtying != 0 && file_.known().cached_end != 0) return true;
-  return !kernel.is_quiet() || (lowers || reply_may_reach_size ? handles.writing : handles.buffered_writing) != 0;
+  return file_.known().size.plan(size, goal,
+                                 {.any = handles.writing != 0,
+                                  .buffered = handles.buffered_writing != 0,
+                                  .dirty_pages = handles.dirtying != 0 && file_.known().cached_end != 0,
+                                  .truncate = holder != nullptr && holder->kind == InodeLock::Kind::truncate});
 }
 
 bool SizeSync::needs_inode_lock(std::uint64_t size) const {
-  const bool lowers = needs_lowering(size);
-  return (lowers || size > file_.known().size.low) && needs_pin(size, lowers);
+  return plan(size, Goal::exact).needs_pin;
 }
 
 /// A notice spares this node the glock, which the sender would have to flush its journal to give up. Its size is
@@ -104,7 +96,8 @@ Task<void> SizeSync::follow_truncate(std::uint64_t size) {
     // A direct write within i_size may hold it too, and does not count as the holder.
     if (holder == nullptr && file_.lock().is_awaited() && file_.handles().pending_writes != 0) break;
     // The server's call, or the reply to a chmod or link, has set i_size and waits for a READ's page.
-    const bool is_setting = kernel.changing ? kernel.high == size : kernel.overwritten && kernel.expected == size;
+    const bool is_setting =
+        kernel.is_changing() ? kernel.high() == size : kernel.reply_sets_size() && kernel.expected() == size;
     if (is_setting && (file_.pages().has_waiting_fills() || file_.handles().pending_writes != 0)) {
       const auto seen = co_await context.control.peek(file_.target());
       if (seen && seen->size == size) break;
@@ -112,8 +105,8 @@ Task<void> SizeSync::follow_truncate(std::uint64_t size) {
     // The call for an earlier size may wait for a READ's page. So may a write that holds the lock and has sent no
     // request yet.
     const bool unseen_holder =
-        (file_.handles().writing != 0 || kernel.truncates_pages) && file_.lock().is_awaited() && holder == nullptr;
-    const bool behind_earlier = kernel.changing && kernel.low == kernel.high && kernel.high != size;
+        (file_.handles().writing != 0 || kernel.reply_drops_pages()) && file_.lock().is_awaited() && holder == nullptr;
+    const bool behind_earlier = kernel.is_changing() && kernel.low() == kernel.high() && kernel.high() != size;
     const Time now = context.executor.now();
     if (!(behind_earlier || unseen_holder) || file_.pages().fail_waiting_fills(now - stuck_since)) stuck_since = now;
   }
@@ -134,7 +127,7 @@ Task<Result<std::uint64_t>> SizeSync::target_size(Hint hint) {
 
 Task<Result<>> SizeSync::settle(Goal goal, Hint hint, InodeLock::Pin pin) {
   CacheContext& context = file_.context();
-  KernelSize& kernel = file_.known().size;
+  const KernelSize& kernel = file_.known().size;
   if (const BlockNo directory = file_.known().created_in; directory != BlockNo{}) {
     // The creating thread holds the directory's lock until it has applied its reply.
     co_await context.control.pass_directory_lock(context.numbers.to_node(directory));
@@ -149,17 +142,17 @@ Task<Result<>> SizeSync::settle(Goal goal, Hint hint, InodeLock::Pin pin) {
     Mutex::Guard guard = co_await mutex_.lock();
     CO_TRY(std::uint64_t size, co_await target_size(hint));
     timer.reset();
-    if (!pinned && (kernel.lowering ? goal == Goal::exact : kernel.exposed && size == kernel.expected)) {
+    if (!pinned && kernel.may_be_settled_by_reply(size, goal)) {
       co_await read_back();
       CO_TRY(size, co_await target_size(hint));
     }
     observe(size);
-    const bool lowers = goal == Goal::exact && needs_lowering(size);
-    if (!lowers && size <= kernel.low) co_return Result<>{};
+    const KernelSize::Plan next = plan(size, goal);
+    if (next.step == KernelSize::Plan::Step::none) co_return Result<>{};
+    const bool lowers = next.step == KernelSize::Plan::Step::lower;
 
     const auto wanted = lowers ? InodeLock::Wanted::for_lowering : InodeLock::Wanted::any_holder;
-    if (needs_pin(size, lowers) &&
-        (!pinned || (pin.holder() != nullptr && !file_.lock().suits(*pin.holder(), wanted)))) {
+    if (next.needs_pin && (!pinned || (pin.holder() != nullptr && !file_.lock().suits(*pin.holder(), wanted)))) {
       // The present holder may need the mutex for its own reply.
       guard.release();
       pin = {};
@@ -170,7 +163,7 @@ Task<Result<>> SizeSync::settle(Goal goal, Hint hint, InodeLock::Pin pin) {
     const bool truncate_pending = pin.holder() != nullptr && pin.holder()->kind == InodeLock::Kind::truncate;
     if (lowers && !truncate_pending) {
       if (!co_await lower(size)) continue;
-    } else if (size > kernel.low) {
+    } else if (size > kernel.low()) {
       co_await raise(size, pin);
     }
     co_return Result<>{};
@@ -202,7 +195,7 @@ Task<void> SizeSync::read_back() {
   for (Duration interval = kFirstPoll;; interval = next_poll(interval)) {
     const auto seen = co_await context.control.peek(file_.target());
     if (seen) kernel.saw(seen->size);
-    if (!seen || !kernel.lowering || context.cut_off) break;
+    if (!seen || !kernel.reply_lowers() || context.cut_off) break;
     co_await context.executor.sleep_for(interval);
   }
   changed_.notify_all();
@@ -213,12 +206,12 @@ Task<std::uint64_t> SizeSync::look() {
   const std::uint32_t holders = file_.lock().holders_seen();
   const auto seen = co_await file_.context().control.peek(file_.target());
   KernelSize& kernel = file_.known().size;
-  if (seen && !kernel.changing && holders == file_.lock().holders_seen()) kernel.saw(seen->size);
+  if (seen && !kernel.is_changing() && holders == file_.lock().holders_seen()) kernel.saw(seen->size);
   co_return seen ? seen->size : 0;
 }
 
 Task<void> SizeSync::show(std::uint64_t size) {
-  if (size <= file_.known().size.low) co_return;
+  if (size <= file_.known().size.low()) co_return;
   // Usually the kernel has applied the write's reply, and the read need not wait for the inode lock.
   if (file_.context().control.reaches_mount()) {
     if (co_await look() >= size) co_return;
@@ -261,14 +254,13 @@ Task<void> SizeSync::poll_until(std::uint64_t size, Event& returned) {
 Task<void> SizeSync::raise(std::uint64_t size, const InodeLock::Pin& pin) {
   CacheContext& context = file_.context();
   KernelSize& kernel = file_.known().size;
-  const bool may_be_raised = kernel.high >= size;
-  kernel.high = std::max(kernel.high, size);
-  raising_ = true;
+  const bool may_be_raised = kernel.high() >= size;
+  kernel.prepare_raise(size);
   // The kernel zeroes the last page past i_size at various times. Those zeros must not come into view.
   const bool can_evict = pin.holder() == nullptr || file_.lock().suits(*pin.holder(), InodeLock::Wanted::for_eviction);
-  if (size > kernel.expected && kernel.expected % context.page_bytes != 0 && can_evict)
-    co_await file_.pages().evict(context.pages_of(kernel.expected, 1), pin);
-  kernel.changing = true;
+  if (size > kernel.expected() && kernel.expected() % context.page_bytes != 0 && can_evict)
+    co_await file_.pages().evict(context.pages_of(kernel.expected(), 1), pin);
+  kernel.begin_raise();
   const auto returned = std::make_shared<Event>(context.executor);
   // The notification raises i_size and then waits for the last page, which the pinned write or a READ may keep locked.
   // A peek proves that it has run: no reply in flight reaches this size, and further replies are withheld.
@@ -281,19 +273,12 @@ Task<void> SizeSync::raise(std::uint64_t size, const InodeLock::Pin& pin) {
     file_.spawn(store(size, returned));
     co_await poll_until(size, *returned);
   }
-  kernel.changing = false;
-  kernel.low = std::max(kernel.low, size);
-  if (size >= kernel.expected) {
-    kernel.expected = size;
-    kernel.exposed = false;
-  }
-  raising_ = false;
+  kernel.end_raise(size);
   changed_.notify_all();
 }
 
 Task<void> SizeSync::store(std::uint64_t size, std::shared_ptr<Event> returned) {
-  // If the kernel has evicted the inode, the next reply that names it gives it this size.
-  if (!co_await file_.context().control.raise_size(file_.node(), size)) file_.known().size = KernelSize(size);
+  if (!co_await file_.context().control.raise_size(file_.node(), size)) file_.known().size.will_instantiate(size);
   returned->set();
 }
 
@@ -308,7 +293,7 @@ Task<std::optional<std::uint64_t>> SizeSync::truncated_before(std::list<Event>& 
   for (Event& returned : returns) {
     while (!returned.is_set() && !co_await returned.wait_until(file_.context().executor.now() + kLongestPoll)) {
       const Result<Attributes> attributes = co_await file_.attributes();
-      if (attributes && attributes->size_bytes < file_.known().size.high) co_return attributes->size_bytes;
+      if (attributes && attributes->size_bytes < file_.known().size.high()) co_return attributes->size_bytes;
     }
   }
   co_return std::nullopt;
@@ -318,8 +303,7 @@ Task<std::optional<std::uint64_t>> SizeSync::truncated_before(std::list<Event>& 
 Task<bool> SizeSync::lower(std::uint64_t size) {
   CacheContext& context = file_.context();
   KernelSize& kernel = file_.known().size;
-  kernel.high = std::max(kernel.high, size);
-  kernel.changing = true;
+  kernel.begin_lowering(size);
   // Without the mount the next attribute reply lowers i_size.
   bool done = !context.control.reaches_mount();
   if (!done) {
@@ -333,19 +317,14 @@ Task<bool> SizeSync::lower(std::uint64_t size) {
       // Having set i_size, the kernel waits for the pages past it, and their READs wait for `high`.
       co_await poll_until(size, returned);
       if (returned.is_set()) continue;
-      kernel.low = kernel.expected = kernel.high = size;
+      kernel.saw_lowered(size);
       changed_.notify_all();
     }
     const auto seen = refreshed ? co_await context.control.peek(file_.target()) : std::unexpected(refreshed.error());
     done = seen ? seen->size == size : !co_await file_.should_retry(seen.error());
   }
   refresh_size_.reset();
-  if (done) {
-    kernel = KernelSize(size);
-  } else {
-    kernel.changing = false;
-    kernel.lose_track(size);
-  }
+  kernel.end_lowering(size, done);
   changed_.notify_all();
   co_return done;
 }

@@ -14,6 +14,7 @@
 #include "fs/locks/peers.h"
 #include "fs/operations/types.h"
 #include "fuse/cache/inode_lock.h"
+#include "fuse/cache/kernel_size.h"
 #include "fuse/kernel/kernel_control.h"
 
 namespace corral {
@@ -25,19 +26,14 @@ class SizeSync {
   SizeSync(CachedFile& file, Executor& executor)
       : file_(file), mutex_(executor), showing_(executor), changed_(executor) {}
 
-  enum class Goal {
-    /// i_size is not below the size. This never waits for a request that is itself waiting for other nodes.
-    at_least,
-    exact,
-  };
+  using Goal = KernelSize::Goal;
   /// Returns when i_size has been at the goal, or a pending truncate will set it. A caller that holds the inode lock
   /// passes a pin of itself, and the goal at_least.
   Task<Result<>> settle(Goal goal, InodeLock::Pin pin = {}) { return settle(goal, {}, std::move(pin)); }
   /// Starts settle(exact), unless it is running. changed() is signalled at its end.
   void settle_in_background();
   bool is_settling() const { return settling_; }
-  /// No reply may raise i_size meanwhile. changed() is signalled at its end.
-  bool is_raising() const { return raising_; }
+  /// It is also signalled at the end of a raise.
   Signal& changed() { return changed_; }
   /// True if settling to this size would wait for the inode lock.
   bool needs_inode_lock(std::uint64_t size) const;
@@ -99,8 +95,7 @@ class SizeSync {
   };
   Task<Result<>> settle(Goal goal, Hint hint, InodeLock::Pin pin);
   Task<Result<std::uint64_t>> target_size(Hint hint);
-  bool needs_lowering(std::uint64_t size) const;
-  bool needs_pin(std::uint64_t size, bool lowers) const;
+  KernelSize::Plan plan(std::uint64_t size, Goal goal) const;
   Task<void> read_back();
   Task<std::optional<std::uint64_t>> truncated_before(std::list<Event>& returns);
   Task<bool> lower(std::uint64_t size);
@@ -114,7 +109,6 @@ class SizeSync {
   Mutex mutex_;
   Mutex showing_;  ///< for speed only: concurrent reads share one notice
   Signal changed_;
-  bool raising_ = false;
   bool growth_deferred_ = false;
   bool settling_ = false;
   bool settle_again_ = false;

@@ -75,7 +75,7 @@ Task<Result<>> FileRequests::prepare_handle(CachedFile& file, std::uint32_t flag
     co_return prepared;
   }
   // Another node has resized the file before it counted as open here. The size cannot be settled before this reply.
-  if (size != file.known().size.expected) file.size().settle_in_background();
+  if (size != file.known().size.expected()) file.size().settle_in_background();
   co_return Result<>{};
 }
 
@@ -353,7 +353,7 @@ Task<void> FileRequests::write(Request request) {
   if (goes_past_pages(in) && context_.settings.follows_client) follower_.note(request.header().pid);
   const CountedTransfer counted(context_.caches.context());
   const std::shared_ptr<CachedFile> file = context_.caches.file(context_.inode_of(request));
-  const std::uint64_t least_size = file->known().size.low;
+  const std::uint64_t least_size = file->known().size.low();
   // A direct write carries its lock owner (fuse_send_write()). O_DIRECT falls back to buffered writes at times.
   FileWrite change(file, {.unique = request.header().unique,
                           .offset = in.offset,
@@ -404,7 +404,7 @@ Task<void> FileRequests::allocate(Request request) {
   // The kernel zeroes the range's pages after the reply, so the data glock must be held from the zeroing to the reply.
   // Growing the file releases it, and therefore comes first.
   const bool grows_first =
-      context_.caches.shared() && mode == FALLOC_FL_ZERO_RANGE && end > change.file().known().size.low;
+      context_.caches.shared() && mode == FALLOC_FL_ZERO_RANGE && end > change.file().known().size.low();
   Result<> done = grows_first ? co_await allocate_step(request, change, 0) : Result<>{};
   if (done) done = co_await allocate_step(request, change, mode);
   if (done && FileHandles::is_synchronous(in.fh)) done = co_await context_.operations().files.fsync(inode, true);
