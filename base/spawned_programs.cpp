@@ -9,15 +9,13 @@
 #include <utility>
 
 #include <fcntl.h>
-#include <sys/eventfd.h>
 #include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include "base/check.h"
-#include "base/detached_worker.h"
 #include "base/file_descriptor.h"
-#include "base/process_start.h"
+#include "base/process_launcher.h"
 #include "base/sync.h"
 
 namespace corral {
@@ -33,66 +31,6 @@ Result<Pipe> make_pipe() {
   if (pipe2(ends.data(), O_CLOEXEC) != 0) return fail(errno, "cannot make a pipe: {}", std::strerror(errno));
   return Pipe{FileDescriptor(ends[0]), FileDescriptor(ends[1])};
 }
-
-/// exec(2) waits for the program's filesystem, so a thread starts the program.
-struct Launch {
-  void start(const std::string& path, ProcessStart how) {
-    how.input = input.get();
-    how.output = output.get();
-    how.starting = &starting;
-    child = start_process(path, how);
-    input = FileDescriptor();
-    output = FileDescriptor();
-    is_over = true;
-    eventfd_write(over.get(), 1);
-  }
-
-  FileDescriptor input;
-  FileDescriptor output;
-  FileDescriptor over{eventfd(0, EFD_CLOEXEC)};
-  std::atomic<pid_t> starting = 0;
-  std::atomic<bool> is_over = false;
-  Result<pid_t> child = 0;
-};
-
-/// Kills the program, unless start() has returned its PID.
-class Launcher {
- public:
-  Launcher(FileDescriptor input, FileDescriptor output) : launch_(std::make_shared<Launch>()) {
-    launch_->input = std::move(input);
-    launch_->output = std::move(output);
-  }
-  Launcher(const Launcher&) = delete;
-  Launcher& operator=(const Launcher&) = delete;
-  ~Launcher() {
-    if (is_taken_) return;
-    if (const pid_t starting = launch_->starting; starting != 0) kill(starting, SIGKILL);
-    worker_.post([launch = launch_] {
-      const pid_t child = launch->child.value_or(0);
-      if (child == 0) return;
-      kill(-child, SIGKILL);
-      waitpid(child, nullptr, 0);
-    });
-  }
-
-  Task<Result<pid_t>> start(EventLoop& loop, std::string path, ProcessStart how, Time due) {
-    Event over(loop.executor());
-    CO_TRY(const auto watch, loop.watch_readable(launch_->over.get(), [&over] {
-      over.set();
-      return EventLoop::Drained::all;
-    }));
-    worker_.post([launch = launch_, path, how] { launch->start(path, how); });
-    static_cast<void>(co_await over.wait_until(due));
-    if (!launch_->is_over) co_return fail(ETIMEDOUT, "{}: did not start in time; its filesystem may hang", path);
-    is_taken_ = true;
-    co_return launch_->child;
-  }
-
- private:
-  std::shared_ptr<Launch> launch_;
-  DetachedWorker worker_;
-  bool is_taken_ = false;
-};
 }  // namespace
 
 /// A child that runs; destroying it kills it.
@@ -198,7 +136,7 @@ Task<Result<ProgramRun>> SpawnedPrograms::run(std::string path, std::vector<std:
   if (write(to.in.get(), input.data(), input.size()) != static_cast<ssize_t>(input.size()))
     co_return fail(errno, "{}: cannot hand over its input: {}", path, std::strerror(errno));
   to.in = FileDescriptor();
-  Launcher launcher(std::move(to.out), std::move(from.in));
+  ProcessLauncher launcher(std::move(to.out), std::move(from.in));
   const ProcessStart how{.arguments = std::move(arguments),
                          .environment = {{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}},
                          .own_group = true};

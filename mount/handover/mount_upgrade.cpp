@@ -5,6 +5,7 @@
 #include <fstream>
 
 #include <nlohmann/json.hpp>
+#include <sys/resource.h>
 #include <sys/sysmacros.h>
 
 #include "base/cpu_affinity.h"
@@ -40,6 +41,20 @@ std::vector<cluster::Speaker> other_members(const ClusterNode* node) {
   for (const cluster::Slot* slot : node->membership()->core().monitor().occupied())
     if (slot->member() != node->self()) members.push_back({slot->name, slot->protocols()});
   return members;
+}
+
+/// The new program opens its own descriptors beside those that it inherits, and cannot give the mount back by then.
+Result<> check_spare_descriptors() {
+  constexpr rlim_t kSpare = 32;
+  std::error_code error;
+  rlim_t used = 0;
+  for (std::filesystem::directory_iterator at("/proc/self/fd", error), end; !error && at != end; at.increment(error))
+    ++used;
+  rlimit limit{};
+  getrlimit(RLIMIT_NOFILE, &limit);
+  if (!error && used + kSpare <= limit.rlim_cur) return {};
+  return fail(EMFILE, "the mount process has too few file descriptors left; raise its limit of {} (prlimit --nofile)",
+              limit.rlim_cur);
 }
 
 Result<> check_losses_are_kept(const NewProgram& program, const Front& front) {
@@ -138,6 +153,7 @@ Task<Result<>> MountUpgrade::try_upgrade(std::string path, std::string stamp) {
   MountLife& life = *parts_.life;
   const auto is_wanted = [this] { return parts_.state.is(MountPhase::upgrading); };
   CO_TRY_VOID(check_node_name());
+  CO_TRY_VOID(check_spare_descriptors());
   // This wait comes first, so that the result of the check is fresh at the pause.
   for (const Time give_up = executor.now() + kLongestUpgrade; is_wanted() && !lasting_obstacle().empty();) {
     if (executor.now() >= give_up) co_return fail(EBUSY, "{}; try again later", lasting_obstacle());
@@ -154,7 +170,7 @@ Task<Result<>> MountUpgrade::try_upgrade(std::string path, std::string stamp) {
       .stamp = std::move(stamp),
       .started = program_};
   NewProgram& program = attempt_->program;
-  CO_TRY(program, co_await check_upgrade(executor, std::move(check), is_wanted));
+  CO_TRY(program, co_await check_upgrade(parts_.loop, std::move(check), is_wanted));
   for (const cluster::Speaker& member : other_members(life.node()))
     if (!cluster::common_version(program.protocols, member.versions))
       co_return fail(EPROTONOSUPPORT, "{} supports protocol {}, and node {} supports {}; upgrade that node first",

@@ -10,7 +10,7 @@
 
 #include "base/archive.h"
 #include "base/descriptor_message.h"
-#include "base/process_start.h"
+#include "base/process_launcher.h"
 
 namespace corral {
 
@@ -80,19 +80,21 @@ Result<NewProgram> read_reports(int socket, bool exited) {
 }
 }  // namespace
 
-Task<Result<NewProgram>> check_upgrade(Executor& executor, UpgradeCheck check, std::function<bool()> is_wanted) {
+Task<Result<NewProgram>> check_upgrade(EventLoop& loop, UpgradeCheck check, std::function<bool()> is_wanted) {
+  Executor& executor = loop.executor();
+  const Time due = executor.now() + kLongestCheck;
   std::array<int, 2> ends{-1, -1};
   const bool connected = socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends.data()) == 0;
   const FileDescriptor socket(ends[0]);
-  const FileDescriptor childs_end(ends[1]);
+  ProcessLauncher launcher{FileDescriptor(ends[1])};
   if (!connected || !send_archive(socket.get(), check))
     co_return fail(errno, "cannot start the check: {}", std::strerror(errno));
   const Result<pid_t> started =
-      start_process("/proc/self/exe", {.arguments = {kCheckUpgrade}, .input = childs_end.get(), .own_group = true});
+      co_await launcher.start(loop, "/proc/self/exe", {.arguments = {kCheckUpgrade}, .own_group = true}, due);
   if (!started) co_return std::unexpected(started.error().within("cannot start the running program again"));
   const pid_t child = *started;
   bool exited = false;
-  for (const Time due = executor.now() + kLongestCheck; !exited && is_wanted() && executor.now() < due;) {
+  while (!exited && is_wanted() && executor.now() < due) {
     co_await executor.sleep_for(kCheckPoll);
     exited = waitpid(child, nullptr, WNOHANG) != 0;
   }

@@ -8,7 +8,7 @@
 #include <functional>
 #include <string>
 
-#include "base/task.h"
+#include "base/event_loop.h"
 #include "mount/handover/device_check.h"
 #include "mount/handover/new_program.h"
 
@@ -23,7 +23,7 @@ struct UpgradeCheck {
 };
 
 /// Kills the child if it takes too long, or once `is_wanted` returns false.
-Task<Result<NewProgram>> check_upgrade(Executor& executor, UpgradeCheck check, std::function<bool()> is_wanted);
+Task<Result<NewProgram>> check_upgrade(EventLoop& loop, UpgradeCheck check, std::function<bool()> is_wanted);
 
 /// The only argument of mount.corral in the child, which then calls run_upgrade_check().
 inline constexpr const char* kCheckUpgrade = "--check-upgrade";

@@ -180,6 +180,27 @@ class Installations(UpgradeTest):
             self.assert_upgrades(node, tool("mount.corral"))
         self.umount_all()
 
+    def test_the_running_program_on_a_hung_filesystem_costs_no_heartbeat(self):
+        hung = support.Volume(size_mib=256)
+        self.addCleanup(hung.remove)
+        hung.mount()
+        program = shutil.copy(tool("mount.corral"), hung.root)
+        node = self.start(self.new_node(), program)
+        with stopped(hung.server()):
+            self.assert_refuses(node, "did not (start|finish)", "--program", tool("mount.corral"))
+        report = json.loads(run(tool("corral"), "status", "--json", node.root, check=False).stdout)
+        self.assertLess(report["mount"]["cluster"]["heartbeat"]["worst_seconds"], 10)
+        self.umount_all()
+
+    def test_too_few_descriptors_are_refused(self):
+        node = self.start(self.new_node())
+        process = process_of(node.root)
+        run("prlimit", f"--pid={process}", f"--nofile={len(os.listdir(f'/proc/{process}/fd')) + 8}:")
+        self.assert_refuses(node, "too few file descriptors")
+        run("prlimit", f"--pid={process}", "--nofile=1024:")
+        self.assert_upgrades(node, tool("mount.corral"))
+        self.umount_all()
+
     @unittest.skipUnless(OTHER_TOOLS, "CORRAL_OTHER_TOOLS is not set")
     def test_from_another_release_and_back(self):
         other, own = self.install("other", OTHER_TOOLS), self.install("own")
