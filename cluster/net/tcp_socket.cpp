@@ -57,6 +57,13 @@ std::optional<Address> local_address_of(int socket) {
   return address_from(getsockname, socket);
 }
 
+std::optional<Address> local_address_towards(const Address& remote, std::uint16_t port) {
+  const SocketAddress to(remote, port);
+  const FileDescriptor probe(socket(to.family(), SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
+  if (!probe || connect(probe.get(), to.get(), to.size()) != 0) return std::nullopt;
+  return local_address_of(probe.get());
+}
+
 SegmentCounts segment_counts_of(int socket) {
   // These are the offsets of tcpi_total_retrans and tcpi_segs_out in <linux/tcp.h>. glibc's structure lacks the second.
   constexpr std::size_t kRetransmitted = 100;

@@ -24,6 +24,8 @@ std::optional<Address> peer_address_of(int socket);
 /// The connection's path MTU as the kernel knows it, or 0 if unknown.
 std::uint32_t packet_bytes_of(int socket);
 std::optional<Address> local_address_of(int socket);
+/// The address that a connection to `remote` would get, or nothing if there is no route. No packet is sent.
+std::optional<Address> local_address_towards(const Address& remote, std::uint16_t port);
 
 /// Both wrap around.
 struct SegmentCounts {

@@ -164,6 +164,18 @@ std::uint32_t TlsLinks::packet_bytes(Member peer) const {
   return found != peers_.end() ? found->second.packet_bytes : 0;
 }
 
+/// For a peer to which this process has had no connection, as after an upgrade with the cable pulled.
+bool TlsLinks::has_carrier_towards(const Peer& peer) {
+  bool has_carrier = peer.addresses.empty();
+  for (const Address& remote : peer.addresses) {
+    const std::optional<Address> local = local_address_towards(remote, peer.port);
+    if (!local) continue;
+    has_carrier = carriers_.has_carrier(*local) || has_carrier;
+    carriers_.check(*local);
+  }
+  return has_carrier;
+}
+
 LinkQuality TlsLinks::quality(Member peer) {
   const auto known = peers_.find(peer);
   if (known == peers_.end()) return {};
@@ -176,7 +188,10 @@ LinkQuality TlsLinks::quality(Member peer) {
     state.quality.retransmitted += now.retransmitted - before.retransmitted;
     is_well = now.retransmitted == before.retransmitted && state.quality.has_carrier;
   }
-  if (!state.reached_from) return state.quality;
+  if (!state.reached_from) {
+    state.quality.has_carrier = has_carrier_towards(state.peer);
+    return state.quality;
+  }
   state.quality.has_carrier = carriers_.has_carrier(*state.reached_from);
   if (!is_well) carriers_.check(*state.reached_from);
   return state.quality;

@@ -92,6 +92,7 @@ class TlsLinks final : public LinkProvider, private Link {
   void take_question(Connection& connection, std::span<const std::byte> frame);
   Task<void> answer(std::uint64_t connection, NodeId slot);
   void establish(Connection& connection, Member peer);
+  bool has_carrier_towards(const Peer& peer);
   void tell_users(void (LinkUser::*event)(Member), Member peer);
   bool is_ours_to_try(Member member, const PeerState& state) const;
   void connect_to(PeerState& peer);

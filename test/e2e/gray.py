@@ -14,7 +14,7 @@ from impairments import SlowTarget, at_random, dropping
 from support import run, tool, wait_until
 
 ROUNDS = int(os.environ.get("CORRAL_GRAY_ROUNDS", "0"))
-LOST = "no longer a cluster member"
+LOST = "membership lost"
 LOAD = """cd $1; mkdir -p $2/tree; cd $2; truncate -s 20G thin
     head -c $(($3 * 4096)) /dev/zero | split -a 4 -b 4096 - tree/f; sync tree
     job="fio --ioengine=libaio --direct=1 --fallocate=none --iodepth=128 --name=job"
@@ -108,9 +108,10 @@ class BadLink(GrayTest):
 class PulledCable(GrayTest):
     nodes_count = 2
 
-    def test_the_host_without_carrier_leaves(self):
+    def pull_first_cable(self) -> None:
         """The cluster's address is on a bridge, which a guest keeps up."""
         run("sh", "-ec", "ip link add switch up type bridge")
+        self.addCleanup(run, "sh", "-c", "for link in switch port1 port2; do ip link delete $link; done", check=False)
         for number, name in enumerate(self.network.names[:2], 1):
             run("sh", "-ec", f"""ip link add port{number} up master switch type veth peer name eno1 netns {name}
                 ip="ip -n {name}"; $ip link add vmbr0 up type bridge; $ip link set eno1 up master vmbr0
@@ -121,6 +122,17 @@ class PulledCable(GrayTest):
             wait_until(self.nodes[-1].ready, "the mount", 90)
         time.sleep(1)
         run("ip", "link", "set", "port1", "down")
+
+    def test_the_host_without_carrier_leaves(self):
+        self.pull_first_cable()
+        self.assert_first_leaves()
+
+    def test_it_leaves_also_if_it_is_upgraded(self):
+        self.pull_first_cable()
+        run(tool("corral"), "upgrade", self.nodes[0].root, check=False)
+        self.assert_first_leaves()
+
+    def assert_first_leaves(self) -> None:
         self.assert_only_loses(self.nodes[0])
         run("ip", "link", "set", "port1", "up")
         self.finish_after_rejoin(self.nodes[0])
