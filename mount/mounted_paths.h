@@ -12,7 +12,7 @@ namespace corral {
 
 /// The paths start at the volume's root. "/" is among them if any file may belong to a mount.
 std::set<std::string> mounted_paths_in(const std::vector<MountEntry>& table, KernelMount::DeviceNumber mount);
-/// The same for every mount namespace that has a process. This scans /proc, so call it on a helper thread.
+/// The same for every mount namespace that has a thread. This scans /proc, so call it on a helper thread.
 std::vector<std::string> mounted_paths(KernelMount::DeviceNumber mount);
 
 }  // namespace corral

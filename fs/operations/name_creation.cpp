@@ -274,7 +274,7 @@ Task<Result<Entry>> NameOperations::add_link(BlockNo target, BlockNo directory, 
   dinode.nlink = dinode.nlink + 1;
   set_ctime(dinode, fs_.volume().clock.wall());
   inode.inode().unlinked = false;
-  if (was_unnamed) inode.note_named(directory, name);
+  inode.note_named(directory, name);
   co_return inodes_.entered(inode);
 }
 

@@ -264,6 +264,39 @@ class Crash(Fence):
         self.assertEqual(read(f"/proc/{jailed.pid}/root/file"), b"")
         self.finish()
 
+    def check_hidden_mount(self, code: str) -> None:
+        """The code calls cover(), and defines later() to run a function in the same mount namespace."""
+        victim, _ = self.start()
+        write(victim.path("file"), OLD, sync=True)
+        self.open(victim.path("file"), os.O_RDWR)
+        user = self.application(f"""
+def cover():
+    assert ctypes.CDLL(None).unshare(0x20000) == 0
+    os.system('mount --make-rprivate / && mount --bind /dev/null file')
+{code}
+print(flush=True)
+sys.stdin.readline()
+print(later(lambda: os.stat('file').st_size), flush=True)""")
+        self.lose()
+        self.assertEqual(user.communicate(b"\n", 30)[0].split(), [b"0"])
+        self.finish()
+
+    def test_a_mount_in_the_namespace_of_a_thread_stays(self):
+        self.check_hidden_mount("import concurrent.futures\n"
+                                "thread = concurrent.futures.ThreadPoolExecutor(1)\n"
+                                "later = lambda call: thread.submit(call).result()\n"
+                                "later(cover)")
+
+    def test_a_mount_outside_a_chroot_stays(self):
+        self.check_hidden_mount("cover(); os.chroot('/usr'); later = lambda call: call()")
+
+    def test_a_file_that_was_published_by_link(self):
+        victim, _ = self.start()
+        run("sh", "-ec", "cd $0; echo first >new; ln new log; rm new", victim.root)
+        self.lose()
+        self.assertEqual(fsync_error(victim.path("log"), os.O_WRONLY | os.O_CREAT | os.O_APPEND), errno.EIO)
+        self.finish()
+
     def test_an_overlay_opens_its_files_again(self):
         victim, _ = self.start()
         run("mkdir", *(victim.path(name) for name in ("lower", "upper", "work")))
