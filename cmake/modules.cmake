@@ -1,6 +1,6 @@
-# ASan and UBSan take three times as long to compile with optimization. Only these small libraries get it: they
-# have the scheduler, the checksums and the simulated disks, which every step of a simulation uses.
-set(CORRAL_HOT_MODULES base ondisk simulated)
+# With optimization, ASan and UBSan take twice as long to compile. Only the libraries in which the simulations spend their
+# time get it.
+set(CORRAL_HOT_MODULES base ondisk disk journal cluster dlm fs fsck simulated)
 
 # corral_module(NAME [SOURCES source...] USES module... LINKS library...): the static library corral_NAME. Its sources
 # are by default those of the directory NAME and its subdirectories.
