@@ -149,6 +149,11 @@ class Front {
   Task<void> withdraw_after_crash();
 
   const FrontCounters& counters() const { return context_.counters; }
+  /// The reads that have failed with EIO to end a deadlock (docs/consistency.md). The watcher gets a sentence on each.
+  std::uint64_t deadlocks() const { return context_.caches.context().deadlocks; }
+  void watch_deadlocks(std::function<void(const std::string&)> watcher) {
+    context_.caches.context().on_deadlock = std::move(watcher);
+  }
   const std::array<LatencyHistogram, protocol::kOpcodes>& latencies() const { return latencies_.of; }
   /// Requests that have not been answered.
   std::size_t running() const { return requests_.running(); }

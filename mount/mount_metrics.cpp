@@ -22,6 +22,7 @@ struct Family {
 
 constexpr Family kCounters[] = {
     {"corral_errors", "/errors", "FUSE requests that failed"},
+    {"corral_deadlocks", "/deadlocks", "Reads that failed with EIO to end a deadlock in the kernel"},
     {"corral_read_bytes", "/bytes_read", "Bytes of file data read through FUSE"},
     {"corral_written_bytes", "/bytes_written", "Bytes of file data written through FUSE"},
     {"corral_glock_hits", "/glocks/hits", "Glock acquisitions served from the cache"},

@@ -350,6 +350,7 @@ json MountReport::counters() const {
                  {"requests", requests_of(parts_.front)},
                  {"running", parts_.front.running()},
                  {"errors", front.errors},
+                 {"deadlocks", parts_.front.deadlocks()},
                  {"bytes_read", front.bytes_read},
                  {"bytes_written", front.bytes_written},
                  {"glocks",

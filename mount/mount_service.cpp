@@ -420,6 +420,7 @@ void MountService::make_front(FileDescriptor channel, Filesystem* filesystem, st
   const auto device = std::make_shared<const FuseDevice>(loop_, std::move(channel), std::move(in_flight));
   fuse_device_ = device;
   front_ = std::make_unique<Front>(loop_, device, filesystem, facts_, front_settings(arguments_, is_clustered()), log_);
+  front_->watch_deadlocks([this](const std::string& what) { tell_own_event("deadlock", what); });
   front_->on_lost_locks_gone = [this] { changed_.notify_all(); };
   if (ledger) front_->ledger().use(*std::move(ledger));
   front_->use_loss_record(std::move(losses));

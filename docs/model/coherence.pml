@@ -9,6 +9,7 @@
 #define BOTH 3   /* for the reader */
 byte writer_on, truncator_on, stat_on, chmod_on, reader_on, writes;
 bit turns; /* the writer and the truncator take turns */
+bit maps;  /* the writer's handle can be mapped writable */
 byte mistake;
 #define NO_NOTICE 1
 #define NO_PIN 2
@@ -17,6 +18,7 @@ byte mistake;
 #define NO_BARRIER 5
 #define NO_EVICTION 6
 #define PINNED_TRUNCATE 7
+#define PINNED_SHRINK 8
 
 /* A page of the file is 0 for a hole, or the number of the call that wrote it. */
 byte size = 1, file[2];
@@ -45,6 +47,7 @@ typedef Node {
   byte low = 1, expected = 1, high = 1;
   bit unapplied, lowering, exposed, changing, mutex;
   byte holder, pins; /* the pending request that holds the inode lock */
+  bit shrinks;       /* it is a truncate that may lower i_size */
   bit unwritten[2];  /* a WRITE has arrived and is not carried out */
   byte glock, users;
   bit idle; /* no request has entered the data glock since its demotion began */
@@ -102,10 +105,11 @@ inline unpin(x) {
   :: else
   fi
 }
+/* The notification leaves out the READs that are known when it is sent, and waits for the pages of later ones. */
 inline evict_page(x, p) {
   if
-  :: atomic { can_launder(x, p) -> move_version(x); launder(x, p) }
   :: x.lock[p] == FILLING
+  :: else -> atomic { can_launder(x, p) -> move_version(x); launder(x, p) }
   fi
 }
 inline raise(x, to) {
@@ -179,7 +183,9 @@ proctype follow_truncate(bit n) {
 #define MAY_FAIL (!turns && writer_on == n && truncator_on == 1 - n)
 
 /* The data glock. A request that the node's mode covers is served during a demotion, which is then repeated. */
-#define SUITS_EVICTION (O.holder != TRUNCATE || writer_on != 1 - n || mistake == PINNED_TRUNCATE)
+#define HOLDS_WRITE_BACK (writer_on == 1 - n && maps && mistake != PINNED_TRUNCATE)
+#define MAY_HOLD_READ (O.shrinks && mistake != PINNED_SHRINK)
+#define SUITS_EVICTION (O.holder != TRUNCATE || !(HOLDS_WRITE_BACK || MAY_HOLD_READ))
 inline take_glock(mode, is_read) {
   do
   :: failed -> break
@@ -301,7 +307,7 @@ proctype writer(bit n) {
           N.holder = NOBODY; N.high = max(N.high, page + 1); N.expected = max(N.expected, page + 1); target = 0
         }
         atomic { N.i_size = max(N.i_size, page + 1); move_version(N); N.unstable = 0; N.inode_lock = 0 }
-     :: atomic { !truncating && page < size -> storing = 1; assert(page < N.i_size) } /* a store through a mapping */
+     :: atomic { maps && !truncating && page < size -> storing = 1; assert(page < N.i_size) } /* a store through a mapping */
         get_page();
         atomic { assert(N.uptodate[page]); N.value[page] = 1 + left; truth[page] = 1 + left; N.dirty[page] = 1; N.lock[page] = FREE }
      fi;
@@ -314,7 +320,7 @@ proctype truncator(bit n) {
   bit pinned, failed;
   atomic { !storing -> truncating = 1; changing_calls++; select(to : 0 .. 2) }
   atomic { !N.inode_lock -> N.inode_lock = 1; N.no_write = 1; N.unstable = 1 }
-  atomic { enter(N, TRUNCATE) }
+  atomic { enter(N, TRUNCATE); N.shrinks = to < N.high }
   take_glock(EXCLUSIVE, 0);
   atomic { target = size; resize(to); N.high = (to != target -> max(N.high, to) : N.high); N.users-- }
   if
@@ -386,6 +392,7 @@ init {
       now.reader_on = roles[4]; now.writes = roles[5]; now.turns = roles[6]; now.mistake = roles[7];
     };
     file[0] = 1; truth[0] = 1;
+    if :: maps = writer_on != ABSENT :: skip fi;
     start(writer, writer_on); start(truncator, truncator_on); start(stat, stat_on); start(chmod, chmod_on);
     if
     :: reader_on == BOTH -> run reader(0); run reader(1)

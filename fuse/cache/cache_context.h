@@ -4,6 +4,7 @@
 #include <cstdint>
 #include <functional>
 #include <list>
+#include <string>
 
 #include "base/cancellation_token.h"
 #include "fs/filesystem.h"
@@ -73,6 +74,9 @@ struct CacheContext {
   bool maps_direct_handles = false;
   /// Dispatches every request that the kernel has queued.
   std::function<void()> receive_requests;
+  /// Counts the reads that the deadlock timer has failed (PageCache::ends_deadlock()), and describes each.
+  std::uint64_t deadlocks = 0;
+  std::function<void(const std::string&)> on_deadlock;
   /// READs and WRITEs without a reply, and the number at which the kernel holds further background requests back.
   std::size_t transfers = 0;
   std::size_t max_background = 0;

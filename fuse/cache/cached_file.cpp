@@ -98,13 +98,16 @@ GlockMode CachedFile::mode_to_read(const Glock& glock) const {
 
 /// The pages that a new handle could write must be covered by the exclusive data glock.
 Task<Result<>> CachedFile::prepare_pages(bool writes_pages) {
-  // An eviction that began without a writer has not pinned the inode lock.
-  while (handles_.buffered_writing != 0 && pages_.is_evicting()) {
-    if (CancellationToken::is_cancelled()) co_return fail(EINTR);
-    co_await pages_.wait();
-  }
-  if (writes_pages && known_->cached_end != 0 && context_.filesystem->volume().writable())
-    CO_TRY_VOID(co_await own_data());
+  // An eviction that began without a writer has not pinned the inode lock. One may begin during the wait for the glock.
+  const auto is_in_the_way = [this] { return handles_.buffered_writing != 0 && pages_.is_evicting(); };
+  do {
+    while (is_in_the_way()) {
+      if (CancellationToken::is_cancelled()) co_return fail(EINTR);
+      co_await pages_.wait();
+    }
+    if (writes_pages && known_->cached_end != 0 && context_.filesystem->volume().writable())
+      CO_TRY_VOID(co_await own_data());
+  } while (is_in_the_way());
   co_return Result<>{};
 }
 
@@ -116,6 +119,8 @@ Task<Result<>> CachedFile::prepare_handle(std::uint64_t size, bool writes_pages)
   if (!prepared) co_return prepared;
   const KernelSize& kernel = known_->size;
   if (!kernel.is_heading_for(size) || kernel.is_changing()) CO_TRY_VOID(co_await size_.settle(SizeSync::Goal::exact));
+  // The last direct write did not know of this handle.
+  if (kernel.trust() == KernelSize::Trust::exposed && must_raise_before_reply()) co_await size_.show(kernel.expected());
   if (handles_.all == 1) size_.forget_stale_eof();
   co_return Result<>{};
 }
@@ -139,6 +144,14 @@ bool CachedFile::passes_growth(const PageCache::Span& fill, std::uint64_t end) c
   const bool is_due = is_direct || kernel.call() == KernelSize::Call::raising;
   return context_.recent_kernel && is_due && handles_.dirtying != 0 && std::min(end, kernel.high()) > kernel.low() &&
          !kernel.is_lost() && !pages_.blocks_eviction(fill) && context_.control.reaches_mount();
+}
+
+/// A write through a direct handle waits for the written pages before it raises i_size (fuse_direct_io(), from commit
+/// b359af8275a9, which stable kernels have too). A READ of such a page must not wait for that (passes_growth()).
+bool CachedFile::must_raise_before_reply() const {
+  // Any readable handle can be mapped. A lone one is spared the cost until that shows (docs/consistency.md).
+  const bool may_fill = handles_.reading > 1 || pages_.has_had_fill();
+  return context_.recent_kernel && handles_.dirtying != 0 && handles_.writing > handles_.buffered_writing && may_fill;
 }
 
 /// After a truncate the node has no pages, so a second truncate cannot hold a demotion up, and with it the READs on
@@ -235,13 +248,13 @@ Task<Result<>> CachedFile::write_back_own_stores() {
   // buffered write that has yet to raise i_size. Without such a page the reader need not wait for a stalled write.
   CO_TRY(const KernelControl::Seen seen, co_await context_.control.peek(target()));
   const ByteRange eof_page = context_.pages_of(seen.size, 1);
-  const bool endangered =
-      handles_.buffered_writing != 0 && seen.size != eof_page.begin && pages_.may_be_cached(eof_page);
+  // A page that is not cached yet is left out, because it could be filled, dirtied and written to before the call runs.
+  const bool covers_eof_page = seen.size != eof_page.begin && pages_.may_be_cached(eof_page);
+  const bool endangered = handles_.buffered_writing != 0 && covers_eof_page;
   // An older kernel does not wait for what it holds back, and may do so before the truncate's request has arrived.
   const bool held_back =
       !context_.recent_kernel || (lock_.holder() != nullptr && lock_.holder()->kind == InodeLock::Kind::truncate);
-  if (!endangered && !held_back)
-    co_return co_await pages_.write_back(seen.size == eof_page.begin ? seen.size : eof_page.end);
+  if (!endangered && !held_back) co_return co_await pages_.write_back(covers_eof_page ? eof_page.end : eof_page.begin);
   // Under a pin that write's bytes have arrived, and the page is dropped afterwards.
   const InodeLock::Pin pin = co_await lock_.pin(InodeLock::Wanted::for_eviction);
   const Result<> written = co_await pages_.write_back(ByteRange::kNoEnd);

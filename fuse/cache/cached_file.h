@@ -69,6 +69,8 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
 
   /// Before the reply to an OPEN whose handle is counted. `size` was read under the inode glock.
   Task<Result<>> prepare_handle(std::uint64_t size, bool writes_pages);
+  /// Whether the server must raise i_size itself, before it replies to a direct write that extends the file.
+  bool must_raise_before_reply() const;
   /// Reads for a READ that fills pages. The caller replies without suspending.
   Task<Result<std::size_t>> read_into_pages(PageCache::Span& fill, std::uint64_t offset, std::span<std::byte> buffer);
   /// Before a read that bypasses the page cache: what was stored through mappings on any node is in the file.

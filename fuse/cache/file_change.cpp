@@ -62,7 +62,9 @@ Task<void> FileChange::publish() {
 
 Task<void> FileChange::finish(std::uint64_t end, bool guarded, bool truncates_pages) {
   if (!file_->context().shared) co_return;
+  bool may_raise_first = holder_ && !guarded && end > file_->known().size.low();
   for (SizeSync& size = file_->size();;) {
+    if (may_raise_first && file_->must_raise_before_reply()) grown_elsewhere_ |= std::exchange(may_raise_first, false);
     if (holder_) grown_elsewhere_ |= size.take_deferred_growth();
     if (new_size_ || (holder_ && grown_elsewhere_))
       co_await publish();

@@ -38,16 +38,19 @@ void InodeLock::set_continuation(std::optional<std::uint64_t> offset) {
   if (!offset) changed_.notify_all();
 }
 
+bool InodeLock::holds_write_back(const Holder& holder) const {
+  return holder.kind == Kind::truncate && file_.handles().dirtying != 0 && file_.known().cached_end != 0;
+}
+
 bool InodeLock::suits(const Holder& holder, Wanted wanted) const {
-  const bool blocks_write_back =
-      holder.kind == Kind::truncate && file_.handles().dirtying != 0 && file_.known().cached_end != 0;
+  const bool blocks_eviction = holds_write_back(holder) || (holder.shrinks && file_.known().cached_end != 0);
   switch (wanted) {
     case Wanted::for_lowering:
       return holder.kind == Kind::passive || holder.kind == Kind::truncate;
     case Wanted::for_eviction:
-      return !blocks_write_back;
+      return !blocks_eviction;
     case Wanted::between_writes:
-      return !blocks_write_back && !continuation_;
+      return !blocks_eviction && !continuation_;
     case Wanted::any_holder:
       break;
   }

@@ -32,6 +32,7 @@ class InodeLock {
     /// The page that a buffered write keeps locked until its reply, unless it was up to date (fuse_fill_write_pages()).
     std::optional<std::uint64_t> locked_page;
     std::optional<std::uint64_t> offset{};  ///< of a buffered write
+    bool shrinks = false;                   ///< a truncate whose reply may lower i_size
     std::uint32_t pins = 0;
 
     bool is_direct_write() const { return kind == Kind::write && !offset; }
@@ -74,12 +75,14 @@ class InodeLock {
     any_holder,
     /// A passive holder, or a truncate, whose reply sets i_size anyway. The other replies can raise i_size again.
     for_lowering,
-    /// Not a truncate if pages may be dirty. The kernel holds all write-back until its reply (fuse_set_nowrite()).
+    /// Not a truncate whose reply the eviction could wait for: through write-back, or through a READ past the new EOF.
     for_eviction,
     /// for_eviction, and no write(2) is half done.
     between_writes,
   };
   bool suits(const Holder& holder, Wanted wanted) const;
+  /// Pages may be dirty, and the kernel holds all write-back until this truncate's reply (fuse_set_nowrite()).
+  bool holds_write_back(const Holder& holder) const;
   /// The kernel splits a buffered write after each page that it has to keep locked, and where the source buffer faults.
   /// No WRITE says that more follow. This records the offset at which the system call of the present holder may
   /// continue.

@@ -34,6 +34,7 @@ class KernelCaches final : public PeerListener {
   ~KernelCaches() override;
 
   CacheContext& context() { return context_; }
+  const CacheContext& context() const { return context_; }
   bool shared() const { return context_.shared; }
   DentryLeases& leases() { return leases_; }
   LinkCounts& links() { return links_; }

@@ -60,10 +60,14 @@ bool PageCache::ends_deadlock(const Span& fill, Duration stuck_for) {
   const bool continues = last_deadlock_ && now - stuck_for < *last_deadlock_ + kShortDeadlock;
   if (stuck_for <= (continues ? kShortDeadlock : kLongestDeadlock)) return false;
   last_deadlock_ = now;
-  if (Filesystem* filesystem = file_.context().filesystem; filesystem != nullptr && !continues)
-    filesystem->volume().log.warning(
-        "inode {}: a read at offset {} fails with EIO, to end a deadlock with a concurrent resize or write; repeat it",
-        file_.inode().value, fill.range.begin);
+  CacheContext& context = file_.context();
+  if (continues || context.filesystem == nullptr) return true;
+  const std::string what = fmt::format(
+      "inode {}: a read at offset {} fails with EIO, to end a deadlock with a concurrent resize or write; repeat it",
+      file_.inode().value, fill.range.begin);
+  context.filesystem->volume().log.warning("{}", what);
+  ++context.deadlocks;
+  if (context.on_deadlock) context.on_deadlock(what);
   return true;
 }
 

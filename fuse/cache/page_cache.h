@@ -36,7 +36,11 @@ class PageCache {
   PageCache(CachedFile& file, Executor& executor) : file_(file), changed_(executor) {}
 
   /// A READ that fills pages, until its reply.
-  void add_fill(Span& fill) { add(fills_, fill); }
+  void add_fill(Span& fill) {
+    has_had_fill_ = true;
+    add(fills_, fill);
+  }
+  bool has_had_fill() const { return has_had_fill_; }
   /// A buffered WRITE, until its bytes are in the file. A page that is filled or written back before that lacks them.
   /// Sets `refilled` if that may have happened since the kernel copied the bytes.
   void add_buffered_write(Span& write);
@@ -111,6 +115,7 @@ class PageCache {
   std::uint64_t last_before_truncate_ = 0;  ///< a serial
   std::uint32_t evictions_ = 0;
   std::optional<Time> last_deadlock_;
+  bool has_had_fill_ = false;
   bool has_silent_drops_ = false;
   std::optional<ByteRange> filled_;  ///< since the last buffered WRITE, if pages may be dropped silently
   bool eof_page_stays_in_use_ = false;

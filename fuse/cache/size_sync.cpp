@@ -257,7 +257,7 @@ Task<void> SizeSync::raise(std::uint64_t size, const InodeLock::Pin& pin) {
   const bool may_be_raised = kernel.high() >= size;
   kernel.prepare_raise(size);
   // The kernel zeroes the last page past i_size at various times. Those zeros must not come into view.
-  const bool can_evict = pin.holder() == nullptr || file_.lock().suits(*pin.holder(), InodeLock::Wanted::for_eviction);
+  const bool can_evict = pin.holder() == nullptr || !file_.lock().holds_write_back(*pin.holder());
   if (size > kernel.expected() && kernel.expected() % context.page_bytes != 0 && can_evict)
     co_await file_.pages().evict(context.pages_of(kernel.expected(), 1), pin);
   kernel.begin_raise();

@@ -96,7 +96,10 @@ Task<void> AttributeRequests::set_attributes(Request request) {
   bool is_current = true;
   if (file) {
     const auto kind = change.size_bytes ? InodeLock::Kind::truncate : InodeLock::Kind::attributes;
-    FileChange file_change(file, InodeLock::Holder{.unique = request.header().unique, .kind = kind, .locked_page = {}});
+    const bool shrinks = change.size_bytes && *change.size_bytes < file->known().size.high();
+    FileChange file_change(
+        file,
+        InodeLock::Holder{.unique = request.header().unique, .kind = kind, .locked_page = {}, .shrinks = shrinks});
     changed = co_await change_file(request, file_change, change, caller);
     if (changed) {
       changed = co_await file_change.finish_with_attributes();

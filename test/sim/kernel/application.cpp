@@ -152,6 +152,7 @@ Task<void> Application::resize(CellChange change, std::string call, Task<Result<
 Task<void> Application::truncate() {
   const std::size_t size = random_.below(std::min(shared_.oracle.greatest_size() + 6, kMostCells));
   ++shared_.recent_truncates;
+  shared_.truncaters.insert(kernel_.threads.host);
   const bool by_path = random_.chance(1, 4);
   return resize({.kind = CellChange::Kind::truncate, .at = size},
                 fmt::format("{} to {}", by_path ? "truncate" : "ftruncate", size),
@@ -218,8 +219,9 @@ Task<void> Application::look() {
 /// docs/consistency.md: a READ fails after ten seconds if it is deadlocked with another node's truncate. Without racing
 /// writers, that takes two truncates in a row. The READs that take its place fail sooner.
 bool Application::may_have_ended_deadlock() const {
-  return shared_.recent_truncates >= (shared_.writers_race ? 1 : 2) && shared_.last_deadlock &&
-         last_begun_ < *shared_.last_deadlock + std::chrono::milliseconds(100);
+  const bool is_truncated_elsewhere = shared_.truncaters.size() > shared_.truncaters.count(kernel_.threads.host);
+  return is_truncated_elsewhere && shared_.recent_truncates >= (shared_.writers_race ? 1 : 2) &&
+         shared_.last_deadlock && last_begun_ < *shared_.last_deadlock + std::chrono::milliseconds(100);
 }
 
 Task<void> Application::read_all() {

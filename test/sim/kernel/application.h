@@ -44,6 +44,7 @@ struct ContendedFile {
   std::uint64_t last_value = 0;
   std::uint64_t last_link = 0;
   std::uint32_t recent_truncates = 0;  ///< in this round of writes, and the last one before it
+  std::set<std::string> truncaters;    ///< the hosts that have truncated
   std::multiset<Time> calls_begun;     ///< of the calls in flight
   std::optional<Time> last_deadlock;   ///< when a call was last seen to have lasted for ten seconds
   /// The calls in flight that no store may race with, and the stores in flight.

@@ -30,11 +30,17 @@ struct KernelRules {
   bool has_zero_range = false;
 };
 
-inline constexpr std::array<KernelRules, 3> kKernelRules{{
+inline constexpr std::array<KernelRules, 4> kKernelRules{{
     {.name = "5.10", .minor = 32, .writes_back_copies = true},
     {.name = "6.12",
      .minor = 41,
      .writes_back_copies = true,
+     .maps_direct_handles = true,
+     .skips_flush = true,
+     .expires_late_setattr = true,
+     .has_zero_range = true},
+    {.name = "6.18",
+     .minor = 45,
      .maps_direct_handles = true,
      .skips_flush = true,
      .expires_late_setattr = true,
