@@ -2,7 +2,7 @@
 """Checks that no two C++ files define a type of the same qualified name.
 
 No compiler or linker reports that violation of the one-definition rule. The linker keeps one type's constructors and
-destructor for both, which corrupts memory wherever they are not inlined. This script relies on clang-format's layout."""
+destructor for both, which corrupts memory wherever they are not inlined. The search relies on the format."""
 
 import collections
 import pathlib

@@ -74,7 +74,7 @@ class Names(cluster.ClusterTest):
     def changed_beside_a_creator(self, one, two):
         """The process that creates files holds the directory's lock nearly all the time."""
         os.mkdir(two.path("busy"))
-        done = []
+        done: list[bool] = []
 
         def work(node):
             while node is two and not done:
@@ -123,7 +123,7 @@ class Names(cluster.ClusterTest):
         time.sleep(LEASE_SECONDS + 0.2)
         with subprocess.Popen([sys.executable, "-c", program, two.path("slept", "flag")], stdin=subprocess.PIPE,
                               stdout=subprocess.PIPE) as sleeper:
-            sleeper.stdout.readline()
+            assert sleeper.stdout and sleeper.stdout.readline()
             time.sleep(LEASE_SECONDS + 2.5)
             end = time.monotonic() + 1
 
@@ -163,7 +163,7 @@ class Names(cluster.ClusterTest):
                     if os.fstat(file.fileno()).st_nlink:
                         self.assertEqual(os.fstat(file.fileno()).st_size, 0)
                         file.write(b"holder")
-                        os.unlink(file.name)
+                        os.unlink(node.path("race", "lock"))
 
         together(work, (one, two))
 

@@ -32,7 +32,8 @@ GUARDED = {
     "newfstatat": r'<(anon_inode|pipe|socket):.*, "",',
     "ftruncate": r"</memfd:",
     # Other files of /proc/PID may wait for that process's exec(2).
-    "openat newfstatat statx access readlink": r'["<]/(sys/|run/corral/|memfd:|proc/(self/|sys/|\d+/(status|comm|wchan)))',
+    "openat newfstatat statx access readlink":
+        r'["<]/(sys/|run/corral/|memfd:|proc/(self/|sys/|\d+/(status|comm|wchan)))',
 }
 TRANSFERS = set("read readv write writev sendto sendmsg recvfrom recvmsg connect".split())
 
