@@ -14,7 +14,7 @@ from impairments import SlowTarget, at_random, dropping
 from support import run, tool, wait_until
 
 ROUNDS = int(os.environ.get("CORRAL_GRAY_ROUNDS", "0"))
-LOST = "membership lost"
+LOST = "fail with EIO until they are closed"
 LOAD = """cd $1; mkdir -p $2/tree; cd $2; truncate -s 20G thin
     head -c $(($3 * 4096)) /dev/zero | split -a 4 -b 4096 - tree/f; sync tree
     job="fio --ioengine=libaio --direct=1 --fallocate=none --iodepth=128 --name=job"
