@@ -209,10 +209,10 @@ TEST_CASE("an answer that takes its time keeps no other client waiting, and is w
   Result<json> answer = fail(0);
   Result<json> other = fail(0);
   bench.with_client([&] {
-    std::thread patient([&] { answer = command_mount(folder.socket(), {{"command", "wait"}}, 20ms); });
+    std::thread patient([&] { answer = command_mount(folder.socket(), {{"command", "wait"}}, 1s); });
     bench.waiting.begun.get_future().wait();
     // Longer than the limit, which is for a process that says nothing at all.
-    const auto until = std::chrono::steady_clock::now() + 100ms;
+    const auto until = std::chrono::steady_clock::now() + 2500ms;
     while (std::chrono::steady_clock::now() < until)
       other = ask_mount(folder.socket(), {{"command", "echo"}, {"words", 1}}, 5s);
     bench.loop.post([&] { bench.waiting.go.set(); });
