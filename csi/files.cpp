@@ -18,8 +18,14 @@ Result<FileDescriptor> open_below(const FileDescriptor& directory, const std::st
                .mode = mode,
                .resolve = RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS | RESOLVE_NO_XDEV};
   FileDescriptor file(static_cast<int>(syscall(SYS_openat2, directory.get(), path.c_str(), &how, sizeof(how))));
-  if (!file) return fail_errno("opening {}", path);
-  return file;
+  if (file) return file;
+  if (errno != EXDEV) return fail_errno("opening {}", path);
+  // RESOLVE_BENEATH gives that error too if the file is moved away meanwhile (complete_walk() in fs/namei.c). Without
+  // that flag only a mount point gives it.
+  how = {.flags = O_PATH | O_NOFOLLOW | O_CLOEXEC, .mode = 0, .resolve = RESOLVE_NO_SYMLINKS | RESOLVE_NO_XDEV};
+  const FileDescriptor again(static_cast<int>(syscall(SYS_openat2, directory.get(), path.c_str(), &how, sizeof(how))));
+  if (again || errno != EXDEV) errno = ESTALE;
+  return fail_errno("opening {}", path);
 }
 
 Result<FileDescriptor> open_directory(const FileDescriptor& directory, const std::string& path) {

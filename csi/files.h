@@ -12,7 +12,8 @@
 
 namespace corral::csi {
 
-/// Opens a path below `directory`. It fails at a symlink (ELOOP) or a mount point (EXDEV) on the way.
+/// Opens a path below `directory`. It fails at a symlink (ELOOP) or a mount point (EXDEV) on the way,
+/// and with ESTALE if the file does not lie below `directory` any more.
 Result<FileDescriptor> open_below(const FileDescriptor& directory, const std::string& path, int flags, mode_t mode = 0);
 Result<FileDescriptor> open_directory(const FileDescriptor& directory, const std::string& path);
 /// Opens the subdirectory, and creates it with mode 0700 if it is missing.
