@@ -273,7 +273,7 @@ class Names {
   static InodeTag tag(const struct stat& found) {
     const auto made = static_cast<std::uint64_t>(found.st_mtim.tv_sec) * 1'000'000'000 +
                       static_cast<std::uint64_t>(found.st_mtim.tv_nsec);
-    return found.st_ino << 20 | Random(made).below(1 << 20);
+    return found.st_ino << kGenerationBits | Random(made).below(InodeTag{1} << kGenerationBits);
   }
   static InodeTag tag(const FileDescriptor& file) {
     struct stat found{};

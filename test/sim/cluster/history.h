@@ -25,6 +25,8 @@ inline constexpr SlotValue kMixed = 0x8000'0000;
 /// An inode as a name leads to it: address and generation. 0: none. Above kUnknown: of an operation whose answer never
 /// came.
 using InodeTag = std::uint64_t;
+/// Each mount draws its generations at random (formal_numbers.h), so few bits would give two files the same tag.
+inline constexpr unsigned kGenerationBits = 32;
 inline constexpr InodeTag kUnknown = std::uint64_t{1} << 63;
 
 struct Operation {

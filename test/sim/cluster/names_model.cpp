@@ -16,7 +16,7 @@ std::uint64_t NamesModel::State::fingerprint() const {
 /// The addresses as they were listed, one for each name, 0 where a name was not there.
 bool NamesModel::lists(const Names& names, const std::vector<InodeTag>& seen) {
   for (std::size_t i = 0; i < names.size(); ++i) {
-    const bool fits = names[i] >= kUnknown ? seen[i] != 0 : names[i] >> 20 == seen[i];
+    const bool fits = names[i] >= kUnknown ? seen[i] != 0 : names[i] >> kGenerationBits == seen[i];
     if (!fits) return false;
   }
   return true;

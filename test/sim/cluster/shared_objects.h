@@ -29,7 +29,7 @@ struct SharedDirectory {
 
 /// Address and generation of an inode as one number.
 inline InodeTag tag_of(const Attributes& attributes) {
-  return attributes.inode.value << 20 | (attributes.generation & 0xFFFFF);
+  return attributes.inode.value << kGenerationBits | attributes.generation % (InodeTag{1} << kGenerationBits);
 }
 
 class SharedObjects {
