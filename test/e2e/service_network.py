@@ -70,8 +70,9 @@ class Addresses(ServiceTest, cluster.LunTest):
         self.umount_all()
 
     def test_link(self):
-        self.add_public_network()
         one, two = self.mount_all()
+        # It comes later, so that the cluster's own connection cannot use the link that is taken down.
+        self.add_public_network()
         self.service(one, "add", "app", "-c", self.command(), "--prefer", one.name, "--address", "192.0.2.100/24")
         self.ip(2, "link", "set", "port0", "down")
         self.runs_on(two)
