@@ -12,6 +12,7 @@ byte variant;
 #define DIRECT 1 /* the writer's handle is direct, and the reader may use one */
 #define TWICE 2  /* there are two truncates */
 #define DEATH 3  /* the truncator's node dies */
+#define AIO 4    /* the writer makes one asynchronous direct write */
 bit turns; /* the writer and the truncator take turns */
 bit maps;  /* the writer's handle can be mapped writable */
 byte mistake;
@@ -28,6 +29,7 @@ byte mistake;
 #define EARLY_DIRECT_READ 11
 #define NO_REGROWTH 12
 #define UNNOTICED_DEATH 13
+#define NO_DRAINING 14
 
 /* A page of the file is 0 for a hole, or the number of the call that wrote it. */
 byte size = 1, file[2];
@@ -62,6 +64,7 @@ typedef Node {
   bit overtaking;    /* a NOTIFY_STORE without a pin is in flight */
   byte refreshes;    /* the lowerings that still wait for pages */
   bit unwritten[2];  /* a WRITE has arrived and is not carried out */
+  bit aio;           /* a WRITE is pending that does not hold the inode lock */
   byte glock, users;
   bit idle; /* no request has entered the data glock since its demotion began */
 }
@@ -375,6 +378,18 @@ proctype writer(bit n) {
   od
 }
 
+/* Within i_size such a write releases the inode lock when it is submitted, and its reply cannot raise i_size. */
+proctype aio_writer(bit n) {
+  bit pinned;
+  if
+  :: atomic { !N.inode_lock && N.i_size == 0 }
+  :: atomic { !N.inode_lock && N.i_size != 0 -> changing_calls++; N.aio = 1; N.unwritten[0] = 1 }
+     atomic { N.lock[0] != LOCKED -> drop(N, 0) }
+     take_glock(EXCLUSIVE);
+     atomic { assert(size != 0); file[0] = 2; truth[0] = 2; N.unwritten[0] = 0; N.users--; N.aio = 0; changing_calls-- }
+  fi
+}
+
 /* FileChange::prepare_others() and Shrinks::hold(). Where writers take turns it may always fail. */
 inline empty_page(p) { atomic { N.lock[p] != LOCKED && !N.dirty[p] -> drop(N, p) } }
 inline prepare_other() {
@@ -383,7 +398,9 @@ inline prepare_other() {
   :: mistake != NO_ADVANCE_NOTICE && !N.dirty[0] && !N.dirty[1] ->
      empty_page(0); empty_page(1);
      N.yields = 1;
+     !N.aio || mistake == NO_DRAINING;
      pin(O, O.holder == BARRIER, prepared);
+     !O.aio || mistake == NO_DRAINING;
      !O.overtaking
   :: turns || mistake == NO_ADVANCE_NOTICE -> N.gate = 0
   fi
@@ -515,7 +532,11 @@ init {
     };
     file[0] = 1; truth[0] = 1;
     if :: maps = writer_on != ABSENT :: skip fi;
-    start(writer, writer_on); start(truncator, truncator_on); start(stat, stat_on); start(chmod, chmod_on);
+    if
+    :: variant == AIO -> run aio_writer(writer_on)
+    :: else -> start(writer, writer_on)
+    fi;
+    start(truncator, truncator_on); start(stat, stat_on); start(chmod, chmod_on);
     if
     :: reader_on == BOTH -> run reader(0); run reader(1)
     :: reader_on != BOTH -> start(reader, reader_on)

@@ -50,7 +50,8 @@ Task<Result<std::uint64_t>> FileChange::begin_truncate(std::uint64_t size) {
     const Time still_pinned = executor.now() + Shrinks::kLongestPin / 2;
     co_await prepare_others(size);
     CO_TRY(data_, co_await file_->own_data());
-    if (volume.try_change() && (prepared_ == 0 || executor.now() < still_pinned)) break;
+    const bool relies_on_limit = prepared_ != 0 || (gate_.is_linked() && file_->handles().pending_writes != 0);
+    if (volume.try_change() && (!relies_on_limit || executor.now() < still_pinned)) break;
     data_.release();
     co_await undo_preparation();
   }
@@ -71,12 +72,15 @@ Task<void> FileChange::undo_preparation() {
 /// this node must be able to give it up until the reply.
 Task<void> FileChange::prepare_others(std::uint64_t size) {
   const NodeSet nodes = co_await file_->possible_audience();
-  if (nodes == 0 || !file_->context().control.reaches_mount()) co_return;
+  const bool has_writes = file_->handles().pending_writes != 0 && file_->context().uses_data_glocks();
+  if ((nodes == 0 && !has_writes) || !file_->context().control.reaches_mount()) co_return;
   if (holder_) {
     file_->pages().add_gate(gate_);
     if (!co_await file_->pages().empty_during_truncate(gate_, pin_self())) co_return file_->pages().remove(gate_);
     file_->lock().let_yield(*holder_);
+    co_await file_->pages().drain_writes(file_->context().executor.now() + Shrinks::kLongestPin);
   }
+  if (nodes == 0) co_return;
   prepared_ = co_await file_->context().peers()->notify(
       nodes, {.kind = FileNotice::Kind::truncated, .inode = file_->inode().value, .size = size, .in_advance = true});
 }
@@ -191,7 +195,7 @@ FileWrite::FileWrite(std::shared_ptr<CachedFile> the_file, What what)
 }
 
 FileWrite::~FileWrite() {
-  --file().handles().pending_writes;
+  file().pages().note_write_done();
   if (span_.is_linked()) file().pages().remove(span_);
   if (part_.is_linked()) file().pages().remove(part_);
 }

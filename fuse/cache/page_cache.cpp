@@ -272,6 +272,16 @@ Task<bool> PageCache::empty_during_truncate(Span& gate, const InodeLock::Pin& pi
   co_return true;
 }
 
+/// Such a WRITE has arrived before the pinned request, unless max_background requests were pending (flush_bg_queue()).
+Task<void> PageCache::drain_writes(Time limit) {
+  while (file_.handles().pending_writes != 0)
+    if (!co_await changed_.wait_until(limit)) break;
+}
+
+void PageCache::note_write_done() {
+  if (--file_.handles().pending_writes == 0) changed_.notify_all();
+}
+
 void PageCache::note_shrink() {
   KnownToKernel& known = file_.known();
   if (file_.handles().reading != 0 && known.size.high() < kLastByte)

@@ -106,6 +106,11 @@ class PageCache {
   /// Empties the whole cache behind this gate, under the pin of a truncate. The kernel holds write-back until the
   /// truncate's reply, so this fails if a page may be dirty.
   Task<bool> empty_during_truncate(Span& gate, const InodeLock::Pin& pin);
+  /// Under a pin of the inode lock: returns when no WRITE of an application is in flight, or at `limit`. Direct AIO
+  /// within i_size runs without that lock (fuse_direct_IO()), and would extend a file that has shrunk meanwhile.
+  Task<void> drain_writes(Time limit);
+  /// A WRITE has its reply.
+  void note_write_done();
   bool is_evicting() const { return evictions_ != 0; }
   /// Returns when what was dirty before `end` is in the file. The pages stay.
   Task<Result<>> write_back(std::uint64_t end);

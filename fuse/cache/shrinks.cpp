@@ -31,12 +31,15 @@ std::shared_ptr<Shrinks::Shrink> Shrinks::take(Key key) {
 
 Task<void> Shrinks::hold(Key key, std::shared_ptr<Shrink> shrink) {
   InodeLock::Pin pin;
+  if (shrink->file) pin = co_await shrink->file->lock().pin(InodeLock::Wanted::for_shrink);
+  const Time limit = context_.executor.now() + kLongestPin;
   if (shrink->file) {
-    pin = co_await shrink->file->lock().pin(InodeLock::Wanted::for_shrink);
+    // A sender that has waited until the limit prepares again.
+    co_await shrink->file->pages().drain_writes(limit);
     co_await shrink->file->size().outwait_overtaking();
   }
   shrink->prepared.set();
-  co_await shrink->over.wait_until(context_.executor.now() + kLongestPin);
+  co_await shrink->over.wait_until(limit);
   if (const auto found = announced_.find(key); found != announced_.end() && found->second == shrink) take(key);
 }
 
