@@ -30,6 +30,7 @@ byte mistake;
 #define NO_REGROWTH 12
 #define UNNOTICED_DEATH 13
 #define NO_DRAINING 14
+#define UNPREPARED_GROWTH 15
 
 /* A page of the file is 0 for a hole, or the number of the call that wrote it. */
 byte size = 1, file[2];
@@ -221,9 +222,10 @@ proctype follow_truncate(bit n) {
 #define ACKNOWLEDGES (!following || O.holder == WRITE || (IS_SETTING && O.i_size == to && IS_READING))
 
 /* The data glock. A request that the node's mode covers is served during a demotion, which is then repeated. */
-#define HOLDS_WRITE_BACK (writer_on == 1 - n && maps && mistake != PINNED_TRUNCATE)
+/* A racing truncator's handle could be mapped too, although it is not. */
+#define HOLDS_WRITE_BACK ((writer_on == 1 - n || (truncator_on == 1 - n && !turns)) && maps && mistake != PINNED_TRUNCATE)
 #define MAY_HOLD_READ (O.shrinks && mistake != PINNED_SHRINK)
-#define SUITS_EVICTION (O.holder != TRUNCATE || O.yields || !(HOLDS_WRITE_BACK || MAY_HOLD_READ))
+#define SUITS_EVICTION (O.holder != TRUNCATE || O.yields || !(HOLDS_WRITE_BACK || MAY_HOLD_READ || O.gate))
 inline take_glock(mode) {
   do
   :: atomic { N.glock >= mode -> N.users++; N.idle = 0 }
@@ -234,7 +236,7 @@ inline take_glock(mode) {
         break
      :: atomic { O.glock + mode > EXCLUSIVE && O.users == 0 -> O.idle = 1 }
         if
-        :: (writer_on == 1 - n && mistake != NO_PIN) || (O.unapplied && mode == EXCLUSIVE) ->
+        :: ((writer_on == 1 - n || HOLDS_WRITE_BACK) && mistake != NO_PIN) || (O.unapplied && mode == EXCLUSIVE) ->
            pin(O, SUITS_EVICTION, pinned)
         :: else
         fi;
@@ -393,7 +395,7 @@ proctype aio_writer(bit n) {
 /* FileChange::prepare_others() and Shrinks::hold(). Where writers take turns it may always fail. */
 inline empty_page(p) { atomic { N.lock[p] != LOCKED && !N.dirty[p] -> drop(N, p) } }
 inline prepare_other() {
-  N.gate = 1;
+  atomic { N.pins == 0 -> N.gate = 1 } /* it lets a running eviction finish */
   if
   :: mistake != NO_ADVANCE_NOTICE && !N.dirty[0] && !N.dirty[1] ->
      empty_page(0); empty_page(1);
@@ -418,6 +420,7 @@ inline die_or_not() {
   fi
 }
 
+#define MUST_PREPARE(from) (to < from || (to > from && mistake != UNPREPARED_GROWTH))
 proctype truncator(bit n) {
   byte to, target, left = (variant == TWICE -> 2 : 1);
   bit pinned, prepared, exact = 1;
@@ -428,11 +431,11 @@ proctype truncator(bit n) {
      atomic { enter(N, TRUNCATE); N.shrinks = to < N.high }
      !N.overtaking;
      if
-     :: N.shrinks -> prepare_other(); die_or_not(); take_glock(EXCLUSIVE)
+     :: MUST_PREPARE(N.high) -> prepare_other(); die_or_not(); take_glock(EXCLUSIVE)
      :: else ->
         take_glock(EXCLUSIVE);
         if
-        :: to < size -> N.users--; prepare_other(); take_glock(EXCLUSIVE)
+        :: MUST_PREPARE(size) -> N.users--; prepare_other(); take_glock(EXCLUSIVE)
         :: else
         fi
      fi;

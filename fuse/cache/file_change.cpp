@@ -38,9 +38,9 @@ Task<Result<std::uint64_t>> FileChange::begin_truncate(std::uint64_t size) {
   truncates_ = true;
   co_await file_->size().outwait_overtaking();
   // The kernel's i_size is only a hint, because another node may be appending.
-  if (size >= file_->known().size.high()) {
+  if (size == file_->known().size.high()) {
     CO_TRY(const std::uint64_t before, co_await begin_with_size());
-    if (size >= before) co_return before;
+    if (size == before) co_return before;
     data_.release();
   }
   Volume& volume = file_->context().filesystem->volume();

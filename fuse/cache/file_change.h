@@ -27,7 +27,7 @@ class FileChange {
   Task<Result<>> begin();
   /// begin(), which also returns the file's size.
   Task<Result<std::uint64_t>> begin_with_size();
-  /// begin_with_size() for a truncate. If the file shrinks, the other nodes are prepared first (shrinks.h).
+  /// begin_with_size() for a truncate. If the size changes, the other nodes are prepared first (shrinks.h).
   Task<Result<std::uint64_t>> begin_truncate(std::uint64_t size);
   void resized(std::uint64_t before, std::uint64_t after);
   void release_data() { data_.release(); }

@@ -5,6 +5,9 @@
 /// Each receiver pins its inode lock while READs can still be served, and keeps the pin until i_size has followed. A
 /// receiver that does not have the file open delays its OPENs instead. FileChange::begin_truncate() is the sender's
 /// side.
+///
+/// A truncate that extends the file is prepared too. Raising i_size needs the same lock, and the READ needs the data
+/// glock, which an unprepared truncate may be unable to give up.
 #pragma once
 
 #include <cstdint>
