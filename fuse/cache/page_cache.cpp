@@ -272,7 +272,7 @@ Task<bool> PageCache::empty_during_truncate(Span& gate, const InodeLock::Pin& pi
   co_return true;
 }
 
-/// Such a WRITE has arrived before the pinned request, unless max_background requests were pending (flush_bg_queue()).
+/// An asynchronous WRITE arrives before the pinned request, unless max_background delays it (flush_bg_queue()).
 Task<void> PageCache::drain_writes(Time limit) {
   while (file_.handles().pending_writes != 0)
     if (!co_await changed_.wait_until(limit)) break;

@@ -31,7 +31,10 @@ std::shared_ptr<Shrinks::Shrink> Shrinks::take(Key key) {
 
 Task<void> Shrinks::hold(Key key, std::shared_ptr<Shrink> shrink) {
   InodeLock::Pin pin;
-  if (shrink->file) pin = co_await shrink->file->lock().pin(InodeLock::Wanted::for_shrink);
+  if (shrink->file) {
+    co_await shrink->file->size().outwait_creation();
+    pin = co_await shrink->file->lock().pin(InodeLock::Wanted::for_shrink);
+  }
   const Time limit = context_.executor.now() + kLongestPin;
   if (shrink->file) {
     // A sender that has waited until the limit prepares again.

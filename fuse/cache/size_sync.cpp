@@ -176,14 +176,18 @@ Task<Result<std::uint64_t>> SizeSync::target_size(Hint hint) {
   co_return attributes.size_bytes;
 }
 
+/// The creating thread holds the directory's lock until it has applied its reply.
+Task<void> SizeSync::outwait_creation() {
+  const BlockNo directory = file_.known().created_in;
+  if (directory == BlockNo{}) co_return;
+  co_await file_.context().pass_directory_lock(directory);
+  file_.known().created_in = {};
+}
+
 Task<Result<>> SizeSync::settle(Goal goal, Hint hint, InodeLock::Pin pin) {
   CacheContext& context = file_.context();
   const KernelSize& kernel = file_.known().size;
-  if (const BlockNo directory = file_.known().created_in; directory != BlockNo{}) {
-    // The creating thread holds the directory's lock until it has applied its reply.
-    co_await context.pass_directory_lock(directory);
-    file_.known().created_in = {};
-  }
+  co_await outwait_creation();
   const bool is_holder = pin.holder() != nullptr;
   // An empty pin that pin() has returned shows that the lock can have no holder.
   for (bool pinned = is_holder; !context.cut_off;) {

@@ -55,6 +55,8 @@ class SizeSync {
   void overtake_write();
   /// Such a notification must not land after a lowering.
   Task<void> outwait_overtaking();
+  /// The reply to a CREATE sets i_size without the inode lock, so a pin does not exclude it. This must precede the pin.
+  Task<void> outwait_creation();
   /// A READ is about to fill these bytes in. A lowering that is still in flight zeroes the rest of its last page.
   /// Returns false if that could destroy bytes below i_size.
   bool admit_fill(std::uint64_t offset, std::span<const std::byte> bytes);
