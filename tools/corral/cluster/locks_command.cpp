@@ -5,8 +5,8 @@
 #include <fmt/format.h>
 
 #include "base/quoted.h"
+#include "offline/find_paths.h"
 #include "tools/corral/cluster/watched_volume.h"
-#include "tools/corral/inspect/find_paths.h"
 #include "tools/corral/outcome.h"
 
 namespace corral {

@@ -5,8 +5,8 @@
 #include <nlohmann/json.hpp>
 
 #include "base/quoted.h"
+#include "offline/find_paths.h"
 #include "tools/corral/cluster/watched_volume.h"
-#include "tools/corral/inspect/find_paths.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/text_table.h"

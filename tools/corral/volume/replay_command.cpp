@@ -10,11 +10,11 @@
 #include "base/event_loop.h"
 #include "base/log.h"
 #include "cluster/access/volume_gate.h"
+#include "fsck/block_owners.h"
 #include "offline/journals.h"
 #include "offline/totals.h"
 #include "offline/volume_reader.h"
 #include "ondisk/type_names.h"
-#include "tools/corral/inspect/block_owners.h"
 #include "tools/corral/outcome.h"
 
 namespace corral {

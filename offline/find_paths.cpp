@@ -1,4 +1,4 @@
-#include "tools/corral/inspect/find_paths.h"
+#include "offline/find_paths.h"
 
 #include <deque>
 

@@ -1,4 +1,4 @@
-#include "tools/corral/inspect/block_owners.h"
+#include "fsck/block_owners.h"
 
 #include "base/log.h"
 #include "fsck/group_pass.h"
