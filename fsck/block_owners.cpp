@@ -38,9 +38,9 @@ Task<Result<>> walk_inodes(fsck::Volume& volume, const std::set<BlockNo>& wanted
       const BlockNo inode = group.data0 + i;
       const BlockState state = states.at(i);
       if (state != BlockState::dinode && state != BlockState::unlinked) continue;
+      if (wanted.contains(inode)) owners[inode] = inode;
       CO_TRY(fsck::BlockBytes block, co_await volume.read(inode));
       if (!check_dinode(block, inode, volume.geometry)) continue;
-      if (wanted.contains(inode)) owners[inode] = inode;
       NoteOwner note(volume, inode, wanted, owners);
       fsck::InodeWalk walk(volume, inode, block, note);
       CO_TRY_VOID(co_await walk.run());

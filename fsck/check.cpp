@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "fsck/bad_sector_pass.h"
 #include "fsck/cluster_area_pass.h"
 #include "fsck/directory_pass.h"
 #include "fsck/directory_rebuild.h"
@@ -69,7 +70,7 @@ class Check {
         findings_(findings),
         options_(options),
         log_(std::move(log)),
-        disk_(executor, device) {}
+        disk_(executor, device_) {}
 
   Task<Result<CheckReport>> run();
 
@@ -80,12 +81,13 @@ class Check {
   Task<Result<>> commit();
 
   Executor& executor_;
-  Device& device_;
+  SalvageDevice device_;
   Findings& findings_;
   CheckOptions& options_;
   Logger log_;
   WorkingCopy disk_;
   std::optional<Volume> volume_;  ///< once there is a superblock
+  std::vector<BadRange> to_rewrite_;
   bool replayed_ = false;
   CheckReport report_;
 };
@@ -126,13 +128,15 @@ Task<Result<>> Check::passes() {
   CO_TRY(std::vector<OfflineJournal> found, co_await find_sound_journals(reader, all_named));
   if (!all_named) CO_TRY_VOID(co_await find_nameless_journals(superblock, found));
   CO_TRY(JournalOutcome journals, co_await replay_journals(executor_, disk_, options_.write ? &device_ : nullptr,
-                                                           findings_, log_, std::move(found)));
+                                                           findings_, log_, std::move(found), &device_));
   replayed_ = journals.replayed;
+  // Zeros in place of a bad sector of that journal would later be replayed as if they were intact.
+  if (journals.declined && !device_.bad_sectors().empty()) co_return fail(ECANCELED);
   if (journals.dirty) CO_TRY_VOID(co_await check_size());
   volume_.emplace(disk_, findings_, options_.progress ? options_.progress : [](auto, auto, auto) {}, superblock);
   Volume& volume = *volume_;
   report_.blocks = volume.blocks;
-  const bool at_ease = findings_.count() == 0 || journals.to_clear.empty();
+  const bool at_ease = (findings_.count() == 0 || journals.to_clear.empty()) && device_.bad_sectors().empty();
   if (options_.only_journals && !journals.dirty && all_named && at_ease) co_return Result<>{};
   CO_TRY_VOID(co_await check_structures(volume, {.index = {}, .journals_to_clear = std::move(journals.to_clear)},
                                         options_.list_inodes));
@@ -141,6 +145,8 @@ Task<Result<>> Check::passes() {
   CO_TRY_VOID(co_await check_links(volume));
   CO_TRY_VOID(co_await check_groups(volume));
   CO_TRY_VOID(co_await check_statfs(volume));
+  co_await disk_.close();
+  CO_TRY(to_rewrite_, co_await report_bad_sectors(executor_, device_, volume));
   report_.inodes = volume.map.count(Use::dinode);
   report_.directories = volume.inodes.directories().size();
   co_return Result<>{};
@@ -154,6 +160,8 @@ Task<Result<>> Check::commit() {
     auto behind = std::ranges::upper_bound(groups, block, {}, &Group::addr);
     return behind != groups.begin() && block < (behind - 1)->data0;
   };
+  CO_TRY_VOID(co_await device_.check_still_bad());
+  CO_TRY_VOID(co_await rewrite_bad_sectors(device_, std::move(to_rewrite_), findings_, log_));
   CO_TRY_VOID(co_await disk_.commit(in_header));
   co_return replayed_ ? co_await settle_replayed(executor_, device_, log_) : Result<>{};
 }

@@ -39,7 +39,8 @@ struct CheckReport {
   std::uint64_t bytes_read = 0;
 };
 
-/// Checks the volume on the device. Errors: the device's, or EINVAL where it is no GFS2 volume; damage is no error.
+/// Checks the volume on the device. Errors: the device's, or EINVAL where it is no GFS2 volume; damage is no error,
+/// and neither are a few bad sectors (bad_sector_pass.h).
 Task<Result<CheckReport>> check_volume(Executor& executor, Device& device, Findings& findings, CheckOptions options,
                                        Logger log);
 

@@ -40,6 +40,8 @@ std::string_view name_of(Kind kind) {
       return "quota";
     case Kind::cluster_area:
       return "cluster-area";
+    case Kind::bad_sector:
+      return "bad-sector";
   }
   return "unknown";
 }

@@ -31,6 +31,7 @@ enum class Kind : std::uint8_t {
   statfs,
   quota,
   cluster_area,
+  bad_sector,
 };
 std::string_view name_of(Kind kind);
 

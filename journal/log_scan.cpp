@@ -168,6 +168,8 @@ Result<LogPlan> LogScan::finish(const WritableBlocks& writable) && {
   CHECK_INVARIANT(next_ == active_ && left_ == 0);
   compact_revokes();
   plan_.revokes = revokes_.size();
+  for (const Revoke& revoke : revokes_)
+    plan_.revoked.push_back(revoke.block);
   settle_fates();
   TRY_VOID(check_places(writable));
   return std::move(plan_);

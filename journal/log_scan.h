@@ -2,7 +2,7 @@
 ///
 /// Pure: no I/O, bytes in, plan or error out. Every byte is checked before it is used; a log that contradicts itself is
 /// a corruption (the volume must not be mounted, fsck is to decide), as for the kernel. Memory: 16 bytes for each
-/// logged block and for each different revoke, which the journal's size bounds.
+/// logged block and 24 for each different revoke, which the journal's size bounds.
 #pragma once
 
 #include <cstdint>
@@ -36,6 +36,7 @@ struct LoggedBlock {
 /// All that the log holds, in order of place, then of log position.
 struct LogPlan {
   std::vector<LoggedBlock> blocks;
+  std::vector<BlockNo> revoked;           ///< the blocks that revokes name
   std::uint64_t replayed_blocks = 0;      ///< not revoked; superseded ones count, as in the kernel's messages
   std::uint64_t written_blocks = 0;       ///< different places among them
   std::uint64_t revokes = 0;              ///< different blocks named by revokes

@@ -122,7 +122,11 @@ Task<Result<ReplayReport>> look_and_replay(const ReplayJob& job) {
   job.log.info("jid={}: {} journal...{:#x} to {:#x}", id, job.dry_run ? "Would replay" : "Replaying", report.head.tail,
                report.head.block);
   const WritableBlocks writable(job.volume_blocks, job.journal.geometry, job.journals);
-  CO_TRY(report.plan, co_await scan_log(job.journal, report.head, writable));
+  if (job.salvaged != nullptr) {
+    report.plan = *job.salvaged;
+  } else {
+    CO_TRY(report.plan, co_await scan_log(job.journal, report.head, writable));
+  }
   const Time scanned = executor.now();
   report.times.scan = scanned - head_found;
   if (report.plan.unknown_descriptors > 0)

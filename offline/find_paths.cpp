@@ -24,11 +24,9 @@ Task<Result<std::vector<OfflineDirent>>> entries_of(const VolumeReader& volume, 
   co_return entries;
 }
 
-}  // namespace
-
-Task<Result<std::map<BlockNo, std::string>>> find_paths(const VolumeReader& volume, std::set<BlockNo> wanted,
-                                                        std::map<BlockNo, std::uint64_t>* formal_numbers) {
-  const BlockNo root(volume.superblock().root_dir.addr);
+Task<Result<std::map<BlockNo, std::string>>> find_paths_below(const VolumeReader& volume, BlockNo root,
+                                                              std::set<BlockNo> wanted,
+                                                              std::map<BlockNo, std::uint64_t>* formal_numbers) {
   std::map<BlockNo, std::string> found;
   const auto add = [&](BlockNo inode, std::uint64_t formal_number, std::string path) {
     found[inode] = std::move(path);
@@ -49,6 +47,17 @@ Task<Result<std::map<BlockNo, std::string>>> find_paths(const VolumeReader& volu
     }
   }
   co_return found;
+}
+
+}  // namespace
+
+Task<Result<std::map<BlockNo, std::string>>> find_paths(const VolumeReader& volume, std::set<BlockNo> wanted,
+                                                        std::map<BlockNo, std::uint64_t>* formal_numbers) {
+  return find_paths_below(volume, BlockNo(volume.superblock().root_dir.addr), std::move(wanted), formal_numbers);
+}
+
+Task<Result<std::map<BlockNo, std::string>>> find_system_paths(const VolumeReader& volume, std::set<BlockNo> wanted) {
+  return find_paths_below(volume, BlockNo(volume.superblock().master_dir.addr), std::move(wanted), nullptr);
 }
 
 }  // namespace corral

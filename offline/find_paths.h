@@ -18,4 +18,7 @@ namespace corral {
 Task<Result<std::map<BlockNo, std::string>>> find_paths(const VolumeReader& volume, std::set<BlockNo> wanted,
                                                         std::map<BlockNo, std::uint64_t>* formal_numbers = nullptr);
 
+/// The same for system files, with paths from the master directory.
+Task<Result<std::map<BlockNo, std::string>>> find_system_paths(const VolumeReader& volume, std::set<BlockNo> wanted);
+
 }  // namespace corral
