@@ -30,13 +30,15 @@ std::uint32_t slot_milliseconds(Duration time) {
 Membership::Membership(Environment environment, Header header, NodeOptions options, Random random)
     : environment_(std::move(environment)),
       core_(std::move(header), std::move(options), random),
-      scanner_(core_, environment_.area, environment_.executor),
+      healer_(core_, environment_.area, environment_.executor, environment_.log),
+      scanner_(core_, environment_.area, environment_.executor, healer_),
       warnings_(core_, environment_.links, environment_.executor, environment_.log),
       fencing_(core_, environment_.fencer, environment_.executor, environment_.log),
       look_again_(environment_.executor),
       scanned_(environment_.executor),
       own_slot_(environment_.executor),
       view_record_(environment_.executor),
+      healing_(environment_.executor),
       scope_(environment_.executor) {
   scope_.spawn(scan_loop());
   scope_.spawn(heartbeat_loop());
@@ -150,6 +152,13 @@ Task<void> Membership::tell(MembershipEnded event) {
 /// finds itself alone.
 Task<Result<>> Membership::give_key_up() {
   auto slots = co_await environment_.area.read_slots(kSlots);
+  // A damaged slot keeps the reservation in force only if a node is known to have used it.
+  for (NodeId id(0); slots && id.value < kSlots; ++id) {
+    FoundSlot& found = (*slots)[id.value];
+    if (found.slot || found.newer || core_.node().record.view.find(id)) continue;
+    const Slot* known = core_.monitor().slot(id);
+    found.slot = known != nullptr ? *known : Slot{.id = id};
+  }
   const bool alone =
       slots && std::ranges::none_of(*slots, [this](const FoundSlot& found) {
         return !found.slot || (found.slot->state != SlotState::free && found.slot->member() != core_.self());
@@ -162,18 +171,26 @@ Task<Result<>> Membership::give_key_up() {
 }
 
 Task<void> Membership::scan_loop() {
+  Time last_intact = environment_.executor.now();
   while (core_.phase() != MembershipCore::Phase::ended) {
     const Time begin = environment_.executor.now();
     look_again_.reset();
     Result<Scan> seen = co_await scanner_.scan();
     const bool newer = !seen && seen.error().code() == EPROTONOSUPPORT;
     if (newer) perform(core_.refuse(seen.error().within(environment_.area.device().name())));
+    if (seen || seen.error().kind() != ErrorKind::corrupt) {
+      last_intact = environment_.executor.now();
+    } else if (begin - last_intact > 2 * core_.timing().failure_timeout) {
+      // A live member would have recorded the view again by now.
+      perform(core_.refuse(Error(EIO, seen.error().describe() + ": run fsck.corral")));
+    }
     if (seen) {
       for (const Peer& peer : peers_)
         core_.link_sampled(seen->ended, peer.member, environment_.links.quality(peer.member));
       perform(core_.scanned(*seen));
       fencing_.scanned();
       warnings_.scanned();
+      if (!healing_.locked() && healer_.due_record()) scope_.spawn(heal_area());
       note_disk_size();
       update_peers();
       looked_ = begin;
@@ -185,6 +202,15 @@ Task<void> Membership::scan_loop() {
     co_await look_again_.wait_until(begin + core_.scan_interval());
   }
   scanned_.notify_all();
+}
+
+Task<void> Membership::heal_area() {
+  const Mutex::Guard guard = co_await healing_.lock();
+  const std::optional<std::uint64_t> record = healer_.due_record();
+  if (!record) co_return;
+  if (const Result<> healed = co_await healer_.heal(*record); !healed)
+    warnings_.warn(
+        fmt::format("membership cannot rewrite a damaged record of the cluster area: {}", healed.error().describe()));
 }
 
 /// Others may have fenced this node if it has been silent since then.
@@ -325,6 +351,8 @@ Task<void> Membership::carry_out(RecordView action) {
 
 Task<Result<>> Membership::free_slot(FreeSlot action) {
   const Member member = action.member;
+  Mutex::Guard healing;
+  if (member.node != core_.self().node) healing = co_await healing_.lock();
   Mutex::Guard guard = co_await own_slot_.lock();
   CO_TRY(FoundSlot found, co_await environment_.area.read_slot(member.node));
   // A later life's slot is not touched. One that was freed late for an earlier life, over this one's, is put right.

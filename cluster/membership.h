@@ -65,8 +65,8 @@ class Membership final : private LinkUser {
   void leave();
   void leave_without_view();
   void give_recovery_up(Member dead) { core_.recoveries().give_up(dead); }
-  /// False while a write to this node's slot or to the view is in flight.
-  bool is_idle() const { return !own_slot_.locked() && !view_record_.locked(); }
+  /// False while a write to the cluster area is in flight.
+  bool is_idle() const { return !own_slot_.locked() && !view_record_.locked() && !healing_.locked(); }
   bool may_serve() const { return core_.may_serve(environment_.executor.now()); }
   bool might_serve() const { return core_.may_serve(environment_.executor.recent()); }  ///< at Clock::recent()
   Time lease_end() const { return core_.node().lease.end(); }
@@ -96,6 +96,7 @@ class Membership final : private LinkUser {
   Task<void> carry_out(RecordView action);
   Task<void> carry_out(FreeSlot action);
   Task<Result<>> free_slot(FreeSlot action);
+  Task<void> heal_area();
   void update_peers();
   void note_disk_size();
   Task<void> look_at_size();
@@ -103,6 +104,7 @@ class Membership final : private LinkUser {
 
   Environment environment_;
   MembershipCore core_;
+  AreaHealer healer_;
   AreaScanner scanner_;
   MembershipWarnings warnings_;
   NodeFencing fencing_;
@@ -120,6 +122,8 @@ class Membership final : private LinkUser {
   /// So have views: a member may find a view on the disk, and go on to the next, while the disk has not answered the
   /// write yet. Two writes on their way would be torn together by a power cut, and with them both copies.
   Mutex view_record_;
+  /// A slot that is restored just after it was freed would bring its dead owner back.
+  Mutex healing_;
   Scope scope_;
 };
 

@@ -4,6 +4,7 @@
 #include <map>
 #include <utility>
 
+#include "cluster/area/stand_in.h"
 #include "cluster/membership/membership_core.h"
 #include "fence/part_fencer.h"
 #include "offline/volume_reader.h"
@@ -74,6 +75,12 @@ Task<Result<DiskFencing>> DiskFencing::open_at(Executor& executor, cluster::Clus
 
 Task<Result<std::vector<cluster::Slot>>> DiskFencing::occupied_slots() {
   CO_TRY(std::vector<cluster::FoundSlot> found, co_await area_.read_slots(cluster::kSlots));
+  // The key of a member whose slot is damaged is not stale.
+  for (NodeId id(0); id.value < found.size(); ++id) {
+    if (found[id.value].slot) continue;
+    CO_TRY(const cluster::ViewRecord record, co_await area_.read_view());
+    found[id.value].slot = cluster::stand_in_slot(*device_, header_, record.view, id);
+  }
   std::vector<cluster::Slot> slots;
   for (cluster::FoundSlot& one : found)
     if (one.slot && one.slot->state != cluster::SlotState::free) slots.push_back(*std::move(one.slot));
@@ -246,7 +253,10 @@ Task<Result<cluster::ObservedNode>> DiskFencing::find_dead(std::string node) {
 
 Task<Result<>> DiskFencing::acknowledge(cluster::ObservedNode dead) {
   CO_TRY(const cluster::FoundSlot now, co_await area_.read_slot(dead.slot.id));
-  if (!now.slot || now.slot->member() != dead.slot.member() || now.slot->heartbeat != dead.slot.heartbeat)
+  const bool unchanged = now.slot
+                             ? now.slot->member() == dead.slot.member() && now.slot->heartbeat == dead.slot.heartbeat
+                             : dead.state == cluster::NodeState::unknown;
+  if (!unchanged)
     co_return fail(EBUSY, "node {} is alive again, or was recovered meanwhile: nothing was recorded", dead.slot.name);
   CO_TRY(cluster::Header header, co_await area_.read_header());
   header.acknowledged[dead.slot.id.value] = {dead.slot.incarnation, dead.slot.heartbeat};

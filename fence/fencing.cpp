@@ -1,8 +1,5 @@
 #include "fence/fencing.h"
 
-#include <cstring>
-
-#include "base/random.h"
 #include "fence/agent_fencer.h"
 #include "fence/life_fencer.h"
 #include "fence/manual_fencer.h"
@@ -19,20 +16,6 @@ using Chosen = std::unique_ptr<cluster::Fencer>;
 
 constexpr const char* kNoReservations =
     "it has no persistent reservations of type \"write exclusive, registrants only\"";
-
-std::uint64_t bits_of(FencingWay way) {
-  switch (way) {
-    case FencingWay::reservations:
-      break;
-    case FencingWay::life_locks:
-      return cluster::kWayHighBit;
-    case FencingWay::host:
-      return cluster::kWayLowBit;
-    case FencingWay::manual:
-      return cluster::kWayHighBit | cluster::kWayLowBit;
-  }
-  return 0;
-}
 
 /// EOPNOTSUPP, with the reason, where the disk cannot fence.
 Task<Result<Chosen>> fencer_on(Reservations& reservations, FencingParts& parts, cluster::Uuid cluster) {
@@ -63,17 +46,6 @@ Task<Result<Chosen>> reservation_fencer(FencingParts parts, cluster::Uuid cluste
                  device.name(), reason, device.name(), device.name(), device.name());
 }
 }  // namespace
-
-std::uint64_t fencing_key(const cluster::Uuid& cluster, Member member, FencingWay way) {
-  std::uint64_t mixed = member.incarnation.value;
-  for (std::size_t at = 0; at < cluster.size(); at += sizeof(std::uint64_t)) {
-    std::uint64_t part = 0;
-    std::memcpy(&part, cluster.data() + at, sizeof(part));
-    mixed = Random(mixed ^ part).next();
-  }
-  mixed &= ~(cluster::kWayHighBit | 0xFF);
-  return mixed | bits_of(way) | (member.node.value + 1);
-}
 
 Task<Result<Chosen>> choose_fencer(FencingParts parts, cluster::Header header) {
   if (LifeLocks* locks = parts.area.device().life_locks())

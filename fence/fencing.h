@@ -17,17 +17,14 @@
 #include "cluster/access/clone_detector.h"
 #include "cluster/area/area.h"
 #include "cluster/fencer.h"
+#include "cluster/fencing_key.h"
 #include "disk/device.h"
 #include "disk/write_gate.h"
 
 namespace corral {
 
+using cluster::fencing_key;
 using cluster::FencingWay;
-
-/// The key of a member's life, for the disk and for its slot in the cluster area; never 0. The lowest seven bits are
-/// the node's number plus one; two bits tell the way (cluster::way_of_key), so that nodes that fence in different ways
-/// notice it.
-std::uint64_t fencing_key(const cluster::Uuid& cluster, Member member, FencingWay way);
 
 /// A host's key on a disk that volumes of several clusters share, when none of its mounts uses the disk any more: it
 /// stays registered, as others may need the reservation.

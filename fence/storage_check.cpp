@@ -8,6 +8,7 @@
 #include "base/aligned_buffer.h"
 #include "cluster/timing.h"
 #include "disk/shared_disks.h"
+#include "offline/bad_sectors.h"
 
 namespace corral {
 
@@ -101,12 +102,12 @@ Task<Result<StorageChecker::Probe>> StorageChecker::probe_write() {
   const std::uint64_t offset = parts_.area.offset_bytes() + cluster::kAreaBytes - bytes;
   AlignedBuffer sector(bytes);
   AlignedBuffer found(bytes);
-  CO_TRY_VOID(co_await device_.read(offset, sector.span()));
+  CO_TRY_VOID(co_await read_sector(device_, offset, sector.span()));
   const std::span<std::byte> mark = sector.span().last(sizeof(check_.nonce));
   std::memcpy(mark.data(), &check_.nonce, mark.size());
   const Result<> written = check_.write_quietly ? co_await check_.write_quietly(offset, sector.span())
                                                 : co_await device_.write(offset, sector.span(), WriteMode::cached);
-  CO_TRY_VOID(co_await device_.read(offset, found.span()));
+  CO_TRY_VOID(co_await read_sector(device_, offset, found.span()));
   if (std::ranges::equal(found.span(), sector.span())) {
     std::ranges::fill(mark, std::byte{0});
     static_cast<void>(co_await device_.write(offset, sector.span(), WriteMode::cached));

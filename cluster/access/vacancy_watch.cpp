@@ -16,6 +16,8 @@ Duration least_warning() {
 
 /// Operator commands change other slot fields, but not the filesystem.
 bool is_unchanged(const FoundSlot& before, const FoundSlot& now) {
+  // A claim would have rewritten the sector, and fails if it cannot be read back.
+  if (!now.slot && now.bad_sector) return true;
   if (!before.slot || !now.slot) return !before.slot && !now.slot;
   return before.slot->cluster == now.slot->cluster && before.slot->incarnation == now.slot->incarnation &&
          (now.slot->state == SlotState::free || before.slot->heartbeat == now.slot->heartbeat);

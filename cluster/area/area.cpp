@@ -1,8 +1,10 @@
 #include "cluster/area/area.h"
 
+#include <algorithm>
 #include <utility>
 
 #include "base/check.h"
+#include "offline/bad_sectors.h"
 
 namespace corral::cluster {
 
@@ -13,18 +15,13 @@ auto record_of(auto& records, std::uint64_t index) {
   return records.span().subspan(index * kRecordBytes, kRecordBytes);
 }
 
-FoundSlot found_slot(std::span<const std::byte> record, NodeId id) {
-  Result<Slot> slot = decode_slot(record, id);
-  if (slot) return {.slot = *std::move(slot), .problem = {}};
-  return {.slot = {}, .problem = slot.error().describe(), .newer = slot.error().code() == EPROTONOSUPPORT};
-}
+/// With more unreadable records than this, the disk has failed.
+constexpr std::size_t kMostUnreadableRecords = 16;
 
-/// Of the two copies from record `at` on, the usable one with the higher generation; the first one's error where there
+/// Of two copies, the usable one with the higher generation; the first one's error where there
 /// is none. A copy of a newer version is an error whatever the other one is: it may be the one in force.
 template <class T>
-Result<T> newest(const AlignedBuffer& records, std::uint64_t at, Result<T> (*decode)(std::span<const std::byte>)) {
-  Result<T> first = decode(record_of(records, at));
-  Result<T> second = decode(record_of(records, at + 1));
+Result<T> newest(Result<T> first, Result<T> second) {
   if (!second) return second.error().code() == EPROTONOSUPPORT ? second : first;
   if (!first) return first.error().code() == EPROTONOSUPPORT ? first : second;
   return first->generation >= second->generation ? first : second;
@@ -62,10 +59,57 @@ Task<Result<ClusterArea>> ClusterArea::find(const VolumeReader& volume) {
   co_return ClusterArea(volume.device(), area_offset_in(geometry.offset_bytes(extents[0].start)));
 }
 
-Task<Result<AlignedBuffer>> ClusterArea::read_records(std::uint64_t first, std::uint64_t count) const {
-  AlignedBuffer buffer(count * kRecordBytes, false);
-  CO_TRY_VOID(co_await device_->read(offset_bytes_ + first * kRecordBytes, buffer.span()));
-  co_return buffer;
+/// Consecutive records. The indexes count from the first of them.
+struct ClusterArea::Records {
+  AlignedBuffer bytes;
+  std::bitset<kSlots> bad_sector{};
+  std::bitset<kSlots> invalid{};  ///< among those that were decoded
+
+  template <class T>
+  Result<T> judge(std::uint64_t at, Result<T> decoded, std::string_view what, std::uint64_t number) {
+    invalid[at] = !decoded && decoded.error().code() != EPROTONOSUPPORT;
+    if (invalid[at] && bad_sector[at]) return fail_corrupt("cluster area: {} {} has a bad sector", what, number);
+    return decoded;
+  }
+  template <class T>
+  Result<T> newest_at(std::uint64_t at, Result<T> (*decode)(std::span<const std::byte>), std::string_view what) {
+    return newest(judge(at, decode(record_of(bytes, at)), what, 0),
+                  judge(at + 1, decode(record_of(bytes, at + 1)), what, 1));
+  }
+  Result<Header> header(std::uint64_t at) { return newest_at(at, decode_header, "header copy"); }
+  Result<ViewRecord> view(std::uint64_t at) { return newest_at(at, decode_view, "view copy"); }
+  FoundSlot slot(std::uint64_t at, NodeId id) {
+    Result<Slot> found = judge(at, decode_slot(record_of(bytes, at), id), "slot", id.value);
+    if (found) return {.slot = *std::move(found), .problem = {}, .bad_sector = bad_sector[at]};
+    return {.slot = {}, .problem = found.error().describe(), .newer = !invalid[at], .bad_sector = bad_sector[at]};
+  }
+};
+
+/// Returns false if the record has a bad sector. It then reads as zeros from that sector on, and its checksum tells
+/// whether anything was lost.
+Task<Result<bool>> ClusterArea::salvage_record(std::uint64_t index, ReadSpan record) const {
+  const std::uint64_t offset = offset_bytes_ + index * kRecordBytes;
+  if (const Result<> whole = co_await device_->read(offset, record); whole) co_return true;
+  std::ranges::fill(record, std::byte{0});
+  const std::size_t sector_bytes = device_->geometry().sector_bytes;
+  for (std::size_t at = 0; at < record.size(); at += sector_bytes) {
+    CO_TRY(const bool readable, co_await read_sector(*device_, offset + at, record.subspan(at, sector_bytes)));
+    if (!readable) co_return false;
+  }
+  co_return true;
+}
+
+Task<Result<ClusterArea::Records>> ClusterArea::read_records(std::uint64_t first, std::uint64_t count) const {
+  Records records{.bytes = AlignedBuffer(count * kRecordBytes, false)};
+  const Result<> whole = co_await device_->read(offset_bytes_ + first * kRecordBytes, records.bytes.span());
+  if (whole) co_return records;
+  if (!may_be_bad_sector(whole.error())) co_return std::unexpected(whole.error());
+  for (std::uint64_t i = 0; i < count; ++i) {
+    CO_TRY(const bool readable, co_await salvage_record(first + i, record_of(records.bytes, i)));
+    records.bad_sector[i] = !readable;
+    if (records.bad_sector.count() > kMostUnreadableRecords) co_return std::unexpected(whole.error());
+  }
+  co_return records;
 }
 
 template <class T>
@@ -77,8 +121,8 @@ Task<Result<>> ClusterArea::write_record(std::uint64_t index, void (*encode)(con
 }
 
 Task<Result<Header>> ClusterArea::read_header() const {
-  CO_TRY(AlignedBuffer copies, co_await read_records(kHeaderRecord, 2));
-  co_return newest<Header>(copies, 0, decode_header);
+  CO_TRY(Records copies, co_await read_records(kHeaderRecord, 2));
+  co_return copies.header(0);
 }
 
 Task<Result<Header>> ClusterArea::write_header(Header header) const {
@@ -92,15 +136,17 @@ Task<Result<Header>> ClusterArea::write_header(Header header) const {
 }
 
 Task<Result<ViewRecord>> ClusterArea::read_view() const {
-  CO_TRY(AlignedBuffer copies, co_await read_records(kViewRecord, 2));
-  co_return newest<ViewRecord>(copies, 0, decode_view);
+  CO_TRY(Records copies, co_await read_records(kViewRecord, 2));
+  co_return copies.view(0);
 }
 
 Task<Result<ClusterArea::HeaderAndView>> ClusterArea::read_header_and_view() const {
   static_assert(kViewRecord == kHeaderRecord + 2);
-  CO_TRY(AlignedBuffer copies, co_await read_records(kHeaderRecord, 4));
-  co_return HeaderAndView{newest<Header>(copies, kHeaderRecord, decode_header),
-                          newest<ViewRecord>(copies, kViewRecord, decode_view)};
+  CO_TRY(Records copies, co_await read_records(kHeaderRecord, 4));
+  HeaderAndView read{copies.header(kHeaderRecord), copies.view(kViewRecord)};
+  read.invalid = copies.invalid.to_ullong();
+  read.bad_sector = copies.bad_sector.to_ullong();
+  co_return read;
 }
 
 Task<Result<ViewRecord>> ClusterArea::write_view(ViewRecord view) const {
@@ -115,23 +161,38 @@ Task<Result<ViewRecord>> ClusterArea::write_view(ViewRecord view) const {
 
 Task<Result<std::vector<FoundSlot>>> ClusterArea::read_slots(std::uint32_t count) const {
   CHECK_INVARIANT(count <= kSlots);
-  CO_TRY(AlignedBuffer records, co_await read_records(kFirstSlotRecord, count));
+  CO_TRY(Records records, co_await read_records(kFirstSlotRecord, count));
   std::vector<FoundSlot> slots;
   slots.reserve(count);
   for (std::uint32_t i = 0; i < count; ++i) {
-    slots.push_back(found_slot(record_of(records, i), NodeId(i)));
+    slots.push_back(records.slot(i, NodeId(i)));
   }
   co_return slots;
 }
 
 Task<Result<FoundSlot>> ClusterArea::read_slot(NodeId id) const {
   CHECK_INVARIANT(id.value < kSlots);
-  CO_TRY(AlignedBuffer record, co_await read_records(kFirstSlotRecord + id.value, 1));
-  co_return found_slot(record.span(), id);
+  CO_TRY(Records record, co_await read_records(kFirstSlotRecord + id.value, 1));
+  co_return record.slot(0, id);
 }
 
 Task<Result<>> ClusterArea::write_slot(Slot slot) const {
   co_return co_await write_record(kFirstSlotRecord + slot.id.value, encode_slot, slot);
+}
+
+Task<Result<>> ClusterArea::restore_header(Header header, std::uint64_t copy) const {
+  CHECK_INVARIANT(copy < 2);
+  // A new area has the generations 0 and 1.
+  if (copy_of(header.generation) != copy) header.generation = header.generation == 0 ? 1 : header.generation - 1;
+  co_return co_await write_record(kHeaderRecord + copy, encode_header, header);
+}
+
+Task<Result<>> ClusterArea::clear_slot_padding(NodeId id) const {
+  const std::uint64_t used = device_->geometry().sector_bytes;
+  CHECK_INVARIANT(id.value < kSlots && used >= kSlotRecordBytes && used < kRecordBytes);
+  const AlignedBuffer zeros(kRecordBytes - used);
+  co_return co_await device_->write(offset_bytes_ + (kFirstSlotRecord + id.value) * kRecordBytes + used, zeros.span(),
+                                    WriteMode::write_through);
 }
 
 AlignedBuffer ClusterArea::new_contents(const Header& header) {

@@ -4,6 +4,8 @@
 /// past every cache and without locks. Writes are write-through. A slot is written by the node that has it, and by the
 /// leader that frees it once that node is fenced and its journal replayed. The leader writes the view. Operators'
 /// commands write the header. Errors are the device's, or corrupt ones with what is wrong.
+///
+/// A bad sector damages only its own record, and AreaHealer rewrites that record.
 #pragma once
 
 #include <cstdint>
@@ -24,8 +26,9 @@ namespace corral::cluster {
 /// slot writes it anew.
 struct FoundSlot {
   std::optional<Slot> slot;
-  std::string problem;  ///< why there is none
-  bool newer = false;   ///< it is of a version that this program does not know
+  std::string problem;      ///< why there is none
+  bool newer = false;       ///< it is of a version that this program does not know
+  bool bad_sector = false;  ///< the record has one; `slot` is still set if that is in the unused part
 };
 
 class ClusterArea {
@@ -50,6 +53,9 @@ class ClusterArea {
   struct HeaderAndView {
     Result<Header> header;
     Result<ViewRecord> view;
+    /// By record number. A copy with a bad sector in its unused part is still valid.
+    std::bitset<kFirstSlotRecord> invalid{};
+    std::bitset<kFirstSlotRecord> bad_sector{};
   };
   Task<Result<HeaderAndView>> read_header_and_view() const;
   /// As write_header(). `view.generation` is that of the record it is to follow.
@@ -60,11 +66,18 @@ class ClusterArea {
   Task<Result<FoundSlot>> read_slot(NodeId id) const;
   Task<Result<>> write_slot(Slot slot) const;
 
+  /// Overwrites one copy with `header`, and leaves the highest generation as it is.
+  Task<Result<>> restore_header(Header header, std::uint64_t copy) const;
+  /// Zeroes the sectors of a slot's record that hold none of its fields.
+  Task<Result<>> clear_slot_padding(NodeId id) const;
+
   /// Header, empty view and free slots of a new area, as mkfs.corral writes them: kAreaBytes.
   static AlignedBuffer new_contents(const Header& header);
 
  private:
-  Task<Result<AlignedBuffer>> read_records(std::uint64_t first, std::uint64_t count) const;
+  struct Records;
+  Task<Result<bool>> salvage_record(std::uint64_t index, ReadSpan record) const;
+  Task<Result<Records>> read_records(std::uint64_t first, std::uint64_t count) const;
   template <class T>
   Task<Result<>> write_record(std::uint64_t index, void (*encode)(const T&, std::span<std::byte>), T contents) const;
 

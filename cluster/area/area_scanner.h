@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "cluster/area/area.h"
+#include "cluster/area/area_healer.h"
 #include "cluster/membership/membership_core.h"
 
 namespace corral::cluster {
@@ -12,8 +13,8 @@ namespace corral::cluster {
 class AreaScanner {
  public:
   /// All arguments must outlive this object.
-  AreaScanner(const MembershipCore& core, ClusterArea area, Executor& executor)
-      : core_(core), area_(area), executor_(executor) {}
+  AreaScanner(const MembershipCore& core, ClusterArea area, Executor& executor, AreaHealer& healer)
+      : core_(core), area_(area), executor_(executor), healer_(healer) {}
 
   /// Fails with EPROTONOSUPPORT if this node is not a member yet and the cluster has a node that is too new for it.
   Task<Result<Scan>> scan();
@@ -24,6 +25,7 @@ class AreaScanner {
   const MembershipCore& core_;
   ClusterArea area_;
   Executor& executor_;
+  AreaHealer& healer_;
   std::uint32_t scans_ = 0;
 };
 

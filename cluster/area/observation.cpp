@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "cluster/area/stand_in.h"
 #include "cluster/membership/clock_difference.h"
 #include "disk/life_locks.h"
 #include "disk/reservation.h"
@@ -42,6 +43,8 @@ std::string_view name_of(NodeState state) {
       return "not recovered";
     case NodeState::alone:
       return "alone";
+    case NodeState::unknown:
+      return "unknown";
   }
   return "";
 }
@@ -57,10 +60,12 @@ bool Observation::any_node_alive() const {
 
 /// Damage is reported, and does not hide which nodes are alive.
 Task<Result<>> Observer::look_at_header() {
-  auto header = co_await area_.read_header();
+  CO_TRY(const ClusterArea::HeaderAndView read, co_await area_.read_header_and_view());
+  const Result<Header>& header = read.header;
+  bad_copies_ = read.bad_sector;
   if (!header && header.error().kind() != ErrorKind::corrupt) co_return std::unexpected(header.error());
   header_problem_ = header ? "" : header.error().describe();
-  header_ = header.value_or(Header());
+  header_ = header.value_or(Header{.cluster = read.view ? read.view->cluster : Uuid()});
   co_return Result<>{};
 }
 
@@ -78,7 +83,13 @@ Task<Result<>> Observer::scan() {
   co_return Result<>{};
 }
 
-bool Observer::certain() const {
+/// A live owner rewrites a damaged slot with its next heartbeat, so that is waited for.
+bool Observer::certain(Duration watched) const {
+  const Timing timing = Timing::of(header_.settings);
+  for (NodeId id(0); id.value < kSlots; ++id) {
+    const Duration wait = record_.view.find(id) ? timing.failure_timeout : timing.late_after;
+    if (monitor_->is_damaged(id) && watched < wait) return false;
+  }
   return std::ranges::all_of(monitor_->occupied(), [this](const Slot* slot) {
     const Life life = monitor_->life(slot->id);
     return life == Life::alive || life == Life::dead;
@@ -104,12 +115,13 @@ Task<Result<Observation>> Observer::look() {
   // Silence counts from the end of a reading to the begin of another one.
   const Time give_up = executor_.now() + timing.failure_timeout + 5 * timing.heartbeat_interval;
   CO_TRY_VOID(co_await scan());
+  const Time began = executor_.now();
   // What was seen alive by an earlier look may have died since.
   do {
-    if (monitor_->occupied().empty()) break;
+    if (monitor_->occupied().empty() && certain({})) break;
     co_await executor_.sleep_for(timing.heartbeat_interval);
     CO_TRY_VOID(co_await scan());
-  } while (!certain() && executor_.now() < give_up);
+  } while (!certain(monitor_->last_scan() - began) && executor_.now() < give_up);
   Observation observation = conclude();
   CO_TRY_VOID(co_await note_admitted_nodes(observation));
   co_return observation;
@@ -120,8 +132,21 @@ Observation Observer::conclude() const {
   for (const std::string& problem : {header_problem_, view_problem_})
     if (!problem.empty()) observation.problems.push_back(problem);
   std::uint32_t voters = 0;
-  for (const FoundSlot& found : slots_) {
+  for (std::uint64_t record = 0; record < kFirstSlotRecord; ++record) {
+    const bool is_header = record < kViewRecord;
+    if (bad_copies_[record] && (is_header ? header_problem_ : view_problem_).empty())
+      observation.problems.push_back(
+          fmt::format("cluster area: {} copy {} has a bad sector", is_header ? "header" : "view", record % 2));
+  }
+  for (NodeId id(0); id.value < slots_.size(); ++id) {
+    const FoundSlot& found = slots_[id.value];
     if (!found.slot) observation.problems.push_back(found.problem);
+    if (found.slot && found.bad_sector)
+      observation.problems.push_back(fmt::format("cluster area: slot {} has a bad sector", id.value));
+    if (!found.slot && record_.view.find(id))
+      observation.nodes.push_back({.slot = stand_in_slot(area_.device(), header_, record_.view, id),
+                                   .state = NodeState::unknown,
+                                   .admitted = {}});
     if (!found.slot || !found.slot->incarnation) continue;
     const Slot& slot = *found.slot;
     ObservedNode node{.slot = slot,

@@ -27,6 +27,7 @@ enum class NodeState : std::uint8_t {
   leaving,        ///< its heart beats, and the view goes on without it
   not_recovered,  ///< was a member and is silent: its journal has to be replayed
   alone,          ///< a program of its host has the volume for itself
+  unknown,        ///< a member whose slot is damaged; ObservedNode::slot is a stand-in (stand_in.h)
 };
 std::string_view name_of(NodeState state);
 
@@ -84,7 +85,7 @@ class Observer {
  private:
   Task<Result<>> look_at_header();
   Task<Result<>> scan();
-  bool certain() const;
+  bool certain(Duration watched) const;
   Observation conclude() const;
   Task<Result<>> note_admitted_nodes(Observation& observation) const;
 
@@ -94,6 +95,7 @@ class Observer {
   ViewRecord record_;
   std::string header_problem_;
   std::string view_problem_;
+  std::bitset<kFirstSlotRecord> bad_copies_;  ///< header and view records with a bad sector
   std::vector<FoundSlot> slots_;
   WallTime read_at_;  ///< when the slots were
   std::optional<SlotMonitor> monitor_;

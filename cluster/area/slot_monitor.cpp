@@ -15,8 +15,16 @@ void SlotMonitor::scanned(Time began, Time ended, const std::vector<FoundSlot>& 
   const Time last_scan = std::exchange(last_scan_, began);
   for (std::size_t i = 0; i < slots.size(); ++i) {
     Observed& observed = observed_[i];
-    // What cannot be read tells nothing new.
-    const bool same = !slots[i].slot || slots[i].slot == observed.slot;
+    if (!slots[i].slot || observed.damaged) {
+      // The first valid record after the damage is no heartbeat either: another node may have restored it.
+      observed = {.slot = slots[i].slot ? slots[i].slot : observed.slot,
+                  .first_seen = ended,
+                  .changed_after = {},
+                  .damaged = !slots[i].slot,
+                  .was_damaged = true};
+      continue;
+    }
+    const bool same = slots[i].slot == observed.slot;
     if (same && observed.first_seen != Time{}) {
       ++observed.repeats;
       observed.silence = std::max(Duration{}, began - observed.first_seen);
@@ -74,10 +82,16 @@ std::string SlotMonitor::describe(Member member) const {
   return member.describe(found != nullptr && found->incarnation == member.incarnation ? found->name : "");
 }
 
+bool SlotMonitor::is_damaged(NodeId node) const {
+  const Observed* observed = find(node);
+  return observed != nullptr && observed->damaged;
+}
+
 Life SlotMonitor::life(NodeId node) const {
   const Observed* observed = find(node);
   if (observed == nullptr) return Life::unknown;
   if (observed->silence >= timing_.failure_timeout && observed->repeats >= kRepeatsOfTheDead) return Life::dead;
+  if (observed->was_damaged) return Life::late;
   if (!observed->changed_after) return Life::unknown;
   return observed->silence >= timing_.late_after ? Life::late : Life::alive;
 }

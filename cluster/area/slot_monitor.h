@@ -2,6 +2,7 @@
 ///
 /// A slot that reads the same twice was not written between the end of the first reading and the begin of the second.
 /// That is all that counts as silence, so neither a slow disk nor a pause of the reader makes others look dead.
+/// A damaged slot is never silent, because it may hide heartbeats. Its silence starts when it has been rewritten.
 #pragma once
 
 #include <map>
@@ -16,7 +17,7 @@ namespace corral::cluster {
 enum class Life {
   unknown,  ///< not seen to change yet, nor silent for the failure timeout
   alive,    ///< seen to change lately
-  late,     ///< silent, but not for the failure timeout
+  late,     ///< silent, but not for the failure timeout; or no heartbeat was seen since its slot was damaged
   dead,     ///< silent for the failure timeout
 };
 
@@ -34,6 +35,8 @@ class SlotMonitor {
   /// Those that are not free, as last read, in order of their numbers; valid until the next reading.
   std::vector<const Slot*> occupied() const;
   Life life(NodeId node) const;
+  /// True if the last reading found no valid record. slot() is then out of date.
+  bool is_damaged(NodeId node) const;
   /// How long the slot has been silent for certain.
   Duration silence(NodeId node) const;
   /// True if the life that has the slot has written a heartbeat since then for certain.
@@ -52,6 +55,8 @@ class SlotMonitor {
     Duration silence{};
     std::uint32_t repeats = 0;          ///< readings since that gave the same
     std::optional<Time> changed_after;  ///< seen to change within one life; begin of the last reading before that
+    bool damaged = false;
+    bool was_damaged = false;  ///< and not seen to change since
   };
   const Observed* find(NodeId node) const;
 

@@ -87,6 +87,7 @@ struct Scan {
   std::vector<FoundSlot> slots;
   /// The names of expelled nodes. Absent if the header could not be read.
   std::optional<std::vector<std::string>> expelled{};
+  bool rewrite_view = false;  ///< a copy of the view is damaged
 };
 
 }  // namespace corral::cluster

@@ -29,9 +29,14 @@ void JoinProtocol::restart() {
 void JoinProtocol::look_for_slot(const Scan& scan) {
   std::vector<NodeId> free;
   std::vector<NodeId> dead;
+  std::uint32_t damaged = 0;
   for (std::uint32_t i = 0; i < node_.options.journals; ++i) {
     const NodeId node(i);
     const Slot* slot = node_.incarnations.slot(node);
+    if (node_.incarnations.monitor().is_damaged(node)) {
+      ++damaged;
+      continue;
+    }
     if (slot == nullptr) continue;
     if (slot->state == SlotState::free) free.push_back(node);
     if (slot->state != SlotState::free && node_.incarnations.life(node) == Life::dead) dead.push_back(node);
@@ -43,10 +48,13 @@ void JoinProtocol::look_for_slot(const Scan& scan) {
     std::erase_if(free, [&](NodeId node) { return cost(node) != least; });
     return claim(free[claims_ == 0 ? 0 : random_.below(free.size())], std::nullopt);
   }
-  if (dead.size() == node_.options.journals) {
+  // The owner of a damaged slot is not taken for dead: may_live() makes this node wait for it after the claim.
+  if (!dead.empty() && dead.size() + damaged == node_.options.journals) {
     const NodeId node = dead[random_.below(dead.size())];
     return claim(node, node_.incarnations.slot(node)->member());
   }
+  if (damaged == node_.options.journals && scan.began - *first_scan_ > node_.timing.failure_timeout)
+    node_.end(MembershipEnded::Why::refused, Error(EIO, "all slots of the cluster area are damaged: run fsck.corral"));
   if (scan.began - *first_scan_ > 3 * node_.timing.failure_timeout && dead.empty())
     node_.end(MembershipEnded::Why::refused,
               Error(ENOSPC, fmt::format("all {} journals are in use: unmount the volume on a node, or add a journal "
@@ -184,6 +192,10 @@ bool JoinProtocol::is_in_vain(const Scan& scan, Member unheard) const {
 
 /// The error for that timeout.
 Error JoinProtocol::unreachable(Member member) const {
+  if (node_.incarnations.monitor().is_damaged(member.node))
+    return Error(EIO, fmt::format("slot {} of the cluster area is damaged, and its node may be alive: unmount the "
+                                  "volume everywhere and run fsck.corral",
+                                  member.node.value));
   const Slot* slot = node_.incarnations.slot(member.node);
   const std::string name = slot != nullptr ? slot->name : "?";
   if (!node_.version_with(member.node))
@@ -251,10 +263,6 @@ bool JoinProtocol::fence_all_dead() {
   std::set<Member> dead;
   for (const Slot* slot : node_.incarnations.occupied()) {
     if (slot->member() != node_.self && node_.incarnations.life(slot->id) == Life::dead) dead.insert(slot->member());
-  }
-  for (const Member& member : node_.record.view.members) {
-    // Its slot is no longer readable.
-    if (node_.incarnations.slot(member.node) == nullptr) dead.insert(member);
   }
   bool all = true;
   for (const Member& member : dead) {

@@ -30,6 +30,7 @@ void Leader::lead(const Scan& scan) {
   }
   if (is_unrecorded(scan)) return record_again();
   if (settling_ == Settling::under_way) return;
+  if (scan.rewrite_view && !change_) return record_again();
   const std::vector<Member> wanted = wanted_members();
   if (wanted.empty() && settling_ == Settling::not_yet && all_gone_but(wanted)) {
     settling_ = Settling::under_way;

@@ -69,6 +69,8 @@ Task<Result<>> change_setting(Device& device, std::string name, std::string valu
   const cluster::Settings before = header.settings;
   CO_TRY(header.settings, cluster::with_setting(header.settings, name, value));
   if (header.settings.fence != before.fence) CO_TRY_VOID(co_await check_all_recovered(area));
+  // Both copies get the setting. Otherwise the loss of one would give the next node another timeout or fencing method.
+  CO_TRY(header, co_await area.write_header(header));
   CO_TRY_VOID(co_await area.write_header(header));
   co_return Result<>{};
 }
