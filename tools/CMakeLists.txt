@@ -53,7 +53,7 @@ corral_tool(mount.corral SOURCES mount_corral.cpp USES input mount LINKS CLI11::
 file(GLOB fsck_corral_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/fsck_corral/*.cpp)
 corral_tool(fsck.corral
   SOURCES fsck_corral.cpp ${fsck_corral_sources}
-  USES input fsck cluster offline journal disk ondisk base
+  USES input fsck fence cluster offline journal disk ondisk base
   LINKS CLI11::CLI11 nlohmann_json::nlohmann_json)
 
 file(GLOB_RECURSE corral_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/corral/*.cpp)

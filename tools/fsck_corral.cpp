@@ -12,6 +12,7 @@
 #include "base/event_loop.h"
 #include "cluster/access/vacancy_watch.h"
 #include "cluster/access/volume_gate.h"
+#include "fence/tool_fencer.h"
 #include "fsck/check.h"
 #include "tools/fsck_corral/command_line.h"
 #include "tools/fsck_corral/terminal.h"
@@ -121,8 +122,9 @@ int Run::sum_up(const fsck::CheckReport& report) {
 }
 
 int Run::main() {
-  const cluster::Purpose purpose = writes() ? cluster::Purpose::repair : cluster::Purpose::read;
-  const auto opened = loop_.run_until_done(cluster::open_volume(loop_, command_.device, purpose));
+  const auto opened =
+      loop_.run_until_done(writes() ? cluster::open_for_repair(loop_, command_.device, make_tool_fencer)
+                                    : cluster::open_volume(loop_, command_.device, cluster::Purpose::read));
   if (!opened) {
     fmt::print(stderr, "fsck.corral: {}\n", opened.error().describe());
     return fsck_exit::kFailed;

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "cluster/area/stand_in.h"
 #include "cluster/membership/clock_difference.h"
 #include "cluster/membership/membership_core.h"
 #include "cluster/protocol_versions.h"
@@ -20,7 +21,7 @@ bool ExclusiveClaim::is_silent(const Slot& slot) const {
 
 /// Picks a free slot, or else a dead node's, which is restored afterwards. The choice is random, so that two tools that
 /// start together rarely collide.
-Result<Slot> ExclusiveClaim::choose(const std::vector<FoundSlot>& slots) {
+Result<Slot> ExclusiveClaim::choose(const std::vector<FoundSlot>& slots, const Header& header) {
   std::vector<const Slot*> free;
   std::vector<const Slot*> silent;
   for (const FoundSlot& found : slots) {
@@ -29,6 +30,12 @@ Result<Slot> ExclusiveClaim::choose(const std::vector<FoundSlot>& slots) {
     if (is_silent(*found.slot)) silent.push_back(&*found.slot);
   }
   const std::vector<const Slot*>& usable = free.empty() ? silent : free;
+  if (usable.empty() && !slots.front().slot && !slots.front().newer) {
+    // Only damaged slots are left. If this one had a member, that still needs its recovery afterwards.
+    const auto owner = std::ranges::find(options_.silent, NodeId(0), &Slot::id);
+    if (owner != options_.silent.end() && !uses_host_keys(area_.device(), header)) return *owner;
+    return Slot{.cluster = header.cluster};
+  }
   if (usable.empty()) return fail(EBUSY, "{}: all slots of the cluster area are in use", area_.device().name());
   return *usable[random_.below(usable.size())];
 }
@@ -37,7 +44,7 @@ Result<Slot> ExclusiveClaim::choose(const std::vector<FoundSlot>& slots) {
 Result<> ExclusiveClaim::check_no_node_came(const std::vector<FoundSlot>& slots) const {
   for (const FoundSlot& found : slots) {
     if (!found.slot || is_own(found) || is_silent(*found.slot)) continue;
-    if (found.slot->state == SlotState::free && found.slot->id != own_.id) continue;
+    if (found.slot->state == SlotState::free && (found.slot->id != own_.id || own_.state == SlotState::free)) continue;
     return fail(EBUSY, "{}: in use: node {} (slot {}) started to use the volume at the same time",
                 area_.device().name(), found.slot->name, found.slot->id.value);
   }
@@ -45,10 +52,13 @@ Result<> ExclusiveClaim::check_no_node_came(const std::vector<FoundSlot>& slots)
 }
 
 Task<Result<>> ExclusiveClaim::begin() {
-  CO_TRY(const Header header, co_await area_.read_header());
+  // The tools that replace a lost header need a claim too.
+  CO_TRY(const ClusterArea::HeaderAndView read, co_await area_.read_header_and_view());
+  if (!read.header && read.header.error().kind() != ErrorKind::corrupt) co_return std::unexpected(read.header.error());
+  const Header header = read.header.value_or(Header{.cluster = read.view ? read.view->cluster : Uuid()});
   interval_ = Timing::of(header.settings).heartbeat_interval;
   CO_TRY(const std::vector<FoundSlot> slots, co_await area_.read_slots(kSlots));
-  CO_TRY(before_, choose(slots));
+  CO_TRY(before_, choose(slots, header));
   const Incarnation incarnation = std::max(new_incarnation(executor_.clock().wall(), random_), before_.incarnation + 1);
   own_ = {.id = before_.id,
           .cluster = header.cluster,
@@ -65,24 +75,46 @@ Task<Result<>> ExclusiveClaim::begin() {
   co_return claimed;
 }
 
+/// This precedes the claim, which may overwrite the slot of a silent node.
+Task<Result<>> ExclusiveClaim::fence_silent_nodes() {
+  CO_TRY(const std::vector<FoundSlot> before, co_await area_.read_slots(kSlots));
+  CO_TRY_VOID(check_no_node_came(before));
+  CO_TRY_VOID(co_await options_.fencer->admit(self()));
+  own_.key = options_.fencer->key_of(self());
+  for (const Slot& silent : options_.silent)
+    CO_TRY_VOID(co_await options_.fencer->fence(silent.member(), {}));
+  // A node whose heartbeat has landed just before the fence still has a lease.
+  CO_TRY(const std::vector<FoundSlot> after, co_await area_.read_slots(kSlots));
+  co_return check_no_node_came(after);
+}
+
 /// Nodes and tools both write their claim before they read the other slots, so at least one side sees the other. The
 /// claim starts in the joining state, because a member that backs off would need a recovery.
 Task<Result<>> ExclusiveClaim::claim() {
+  if (options_.fencer != nullptr) CO_TRY_VOID(co_await fence_silent_nodes());
   own_.state = SlotState::joining;
   CO_TRY_VOID(co_await area_.write_slot(own_));
   // By now, any node or tool that races for the same slot has written to it.
   co_await executor_.sleep_for(interval_);
   CO_TRY(const std::vector<FoundSlot> slots, co_await area_.read_slots(kSlots));
   CO_TRY_VOID(check_no_node_came(slots));
+  if (const FoundSlot& found = slots[own_.id.value]; !found.slot)
+    co_return fail(EIO, "{}: {}, even after a write: copy the volume to a healthy disk", area_.device().name(),
+                   found.problem);
   own_.state = SlotState::member;
   ++own_.heartbeat;
   co_return co_await area_.write_slot(own_);
 }
 
-/// Returns false if the slot was taken over or is no longer valid.
+/// Returns false if the slot was taken over or the cluster area is gone. A damaged slot is rewritten.
 Task<Result<bool>> ExclusiveClaim::beat() {
   CO_TRY(const FoundSlot found, co_await area_.read_slot(own_.id));
-  if (!is_own(found)) co_return false;
+  if (!found.slot && !found.newer) {
+    CO_TRY(const Header header, co_await area_.read_header());
+    if (header.cluster != own_.cluster) co_return false;
+  } else if (!is_own(found)) {
+    co_return false;
+  }
   ++own_.heartbeat;
   own_.wall_ms = milliseconds_of(executor_.clock().wall());
   CO_TRY_VOID(co_await area_.write_slot(own_));
@@ -93,7 +125,7 @@ Task<void> ExclusiveClaim::stay(Event& over) {
   for (;;) {
     // Retry while the disk does not respond.
     const Result<bool> beaten = co_await beat();
-    if (beaten && !*beaten) co_return;
+    if (beaten && !*beaten) break;
     if (co_await over.wait_until(executor_.now() + interval_)) break;
   }
   co_await leave();
@@ -101,9 +133,9 @@ Task<void> ExclusiveClaim::stay(Event& over) {
 
 Task<void> ExclusiveClaim::leave() {
   const Result<FoundSlot> found = co_await area_.read_slot(own_.id);
-  if (!found || !is_own(*found)) co_return;
   // If this fails, the heartbeat just stops, and the next node recovers the slot.
-  [[maybe_unused]] const Result<> restored = co_await area_.write_slot(before_);
+  if (found && is_own(*found)) static_cast<void>(co_await area_.write_slot(before_));
+  if (options_.fencer != nullptr) static_cast<void>(co_await options_.fencer->leave_in_force());
 }
 
 }  // namespace corral::cluster

@@ -2,8 +2,11 @@
 /// mount. The tool claims a slot of the cluster area and writes heartbeats like a node. Nodes of every release treat it
 /// as an unreachable member and do not form a cluster. Releases that know Slot::alone also report that it is a tool.
 ///
-/// The tool registers no reservation key. If its host dies, the next node fences it like a node and replays its
+/// Usually the tool registers no reservation key. If its host dies, the next node fences it like a node and replays its
 /// journal. That node's reservation blocks every host without a key.
+///
+/// With a fencer, the tool registers the key that a node in its slot would have, and fences the silent nodes. It leaves
+/// the reservation in force, because their commands may still arrive.
 #pragma once
 
 #include <cstdint>
@@ -14,6 +17,7 @@
 #include "base/random.h"
 #include "base/sync.h"
 #include "cluster/area/area.h"
+#include "cluster/fencer.h"
 
 namespace corral::cluster {
 
@@ -21,6 +25,7 @@ struct ExclusiveClaimOptions {
   std::string name;            ///< the host's node name
   std::uint32_t journals = 1;  ///< slots below this number can be taken
   std::vector<Slot> silent{};  ///< occupied slots without a heartbeat, as last read
+  Fencer* fencer = nullptr;    ///< must outlive the claim
 };
 
 class ExclusiveClaim {
@@ -34,14 +39,17 @@ class ExclusiveClaim {
   /// Writes heartbeats until `over` is set, and then restores the slot. Returns early if another node has taken the
   /// slot over.
   Task<void> stay(Event& over);
+  /// The incarnation that holds the claim, after begin().
+  Member self() const { return own_.member(); }
 
  private:
-  Result<Slot> choose(const std::vector<FoundSlot>& slots);
+  Result<Slot> choose(const std::vector<FoundSlot>& slots, const Header& header);
   bool is_silent(const Slot& slot) const;
   bool is_own(const FoundSlot& found) const {
     return found.slot && found.slot->state != SlotState::free && found.slot->member() == own_.member();
   }
   Result<> check_no_node_came(const std::vector<FoundSlot>& slots) const;
+  Task<Result<>> fence_silent_nodes();
   Task<Result<>> claim();
   Task<Result<bool>> beat();
   Task<void> leave();

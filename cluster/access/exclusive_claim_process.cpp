@@ -26,11 +26,12 @@ constexpr std::size_t kMostTextBytes = 4096;
 /// The helper's only message: the result of begin().
 struct ClaimReply {
   std::int32_t code = 0;
+  Member member{};
   std::array<char, kMostTextBytes> text{};
 };
 
-void tell(int line, const Result<>& begun) {
-  ClaimReply reply;
+void tell(int line, const Result<>& begun, Member member = {}) {
+  ClaimReply reply{.member = member};
   if (!begun) {
     reply.code = begun.error().code();
     const std::string text = begun.error().message();
@@ -45,24 +46,40 @@ std::string name_here() {
   return is_valid_node_name(name) ? name : "unnamed-host";
 }
 
-Task<Result<>> use_alone(EventLoop& loop, StorageDevice& device, std::vector<Slot> silent, int line, Event& over) {
-  CO_TRY(const VolumeReader volume, co_await VolumeReader::open(device));
-  CO_TRY(const ClusterArea area, co_await ClusterArea::find(volume));
+/// Slot 0 is usable even if no journal can be found or read, as before a repair.
+Task<std::uint32_t> count_claimable_slots(Device& device) {
+  const Result<VolumeReader> volume = co_await VolumeReader::open(device);
+  if (!volume) co_return 1;
   bool all = false;
-  CO_TRY(const std::vector<OfflineJournal> journals, co_await find_sound_journals(volume, all));
-  ExclusiveClaimOptions options{.name = name_here(), .silent = std::move(silent)};
-  // Slot 0 is usable even if no journal can be found, as before a repair.
-  for (const OfflineJournal& journal : journals)
-    options.journals = std::max(options.journals, journal.id.value + 1);
+  const auto journals = co_await find_sound_journals(*volume, all);
+  co_return journals && !journals->empty() ? journals->back().id.value + 1 : 1;
+}
+
+Task<Result<>> use_alone(EventLoop& loop, StorageDevice& device, ClaimRequest request, int line, Event& over) {
+  const ClusterArea area(device, request.area_offset_bytes);
+  // The volume may have been formatted since the access check.
+  if (const Result<VolumeReader> volume = co_await VolumeReader::open(device); volume) {
+    const Result<ClusterArea> now = co_await ClusterArea::find(*volume);
+    if (now ? now->offset_bytes() != area.offset_bytes() : now.error().code() == ENOENT)
+      co_return fail(EBUSY, "{}: another tool has just changed the volume: try again", device.name());
+  } else if (request.make_fencer == nullptr) {
+    co_return std::unexpected(volume.error());
+  }
+  std::unique_ptr<Fencer> fencer;
+  if (request.make_fencer != nullptr) {
+    CO_TRY(fencer, co_await request.make_fencer(loop.executor(), area, request.silent));
+  }
+  ExclusiveClaimOptions options{.name = name_here(), .silent = std::move(request.silent), .fencer = fencer.get()};
+  options.journals = co_await count_claimable_slots(device);
   ExclusiveClaim user(loop.executor(), area, std::move(options), Random(random_seed()));
   CO_TRY_VOID(co_await user.begin());
-  tell(line, {});
+  tell(line, {}, user.self());
   co_await user.stay(over);
   co_return Result<>{};
 }
 
 /// `line` becomes readable when the parent closes its end or dies.
-Task<void> accompany(EventLoop& loop, std::string name, std::vector<Slot> silent, int line) {
+Task<void> accompany(EventLoop& loop, std::string name, ClaimRequest request, int line) {
   Event over(loop.executor());
   std::unique_ptr<EventLoop::Watch> watch;
   auto watched = loop.watch_readable(line, [&] {
@@ -76,28 +93,28 @@ Task<void> accompany(EventLoop& loop, std::string name, std::vector<Slot> silent
   const auto volume = co_await open_volume(loop, std::move(name), Purpose::manage);
   if (!volume) co_return tell(line, std::unexpected(volume.error()));
   StorageDevice& device = *volume->device;
-  if (const Result<> used = co_await use_alone(loop, device, std::move(silent), line, over); !used) tell(line, used);
+  if (const Result<> used = co_await use_alone(loop, device, std::move(request), line, over); !used) tell(line, used);
   co_await device.close();
 }
 
-[[noreturn]] void live(const std::string& device, std::vector<Slot> silent, int line) {
+[[noreturn]] void live(const std::string& device, ClaimRequest request, int line) {
   line = become_companion("corral-alone", line);
   EventLoop loop;
-  loop.run_until_done(accompany(loop, device, std::move(silent), line));
+  loop.run_until_done(accompany(loop, device, std::move(request), line));
   _exit(0);
 }
 
-Result<> read_reply(int line) {
+Result<Member> read_reply(int line) {
   ClaimReply reply;
   if (recv(line, &reply, sizeof(reply), 0) != sizeof(reply))
     return fail(ECHILD, "the process that holds the exclusive claim on the volume has exited");
-  if (reply.code == 0) return {};
+  if (reply.code == 0) return reply.member;
   return fail(reply.code, "{}", reply.text.data());
 }
 }  // namespace
 
 Task<Result<std::unique_ptr<ExclusiveClaimProcess>>> ExclusiveClaimProcess::start(EventLoop& loop, std::string device,
-                                                                                  std::vector<Slot> silent) {
+                                                                                  ClaimRequest request) {
   std::array<int, 2> ends{};
   if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends.data()) != 0)
     co_return fail(errno, "cannot start a process: {}", std::strerror(errno));
@@ -105,7 +122,7 @@ Task<Result<std::unique_ptr<ExclusiveClaimProcess>>> ExclusiveClaimProcess::star
   FileDescriptor there(ends[1]);
   const pid_t process = fork();
   if (process < 0) co_return fail(errno, "cannot start a process: {}", std::strerror(errno));
-  if (process == 0) live(device, std::move(silent), there.get());
+  if (process == 0) live(device, std::move(request), there.get());
   there = FileDescriptor();
   std::unique_ptr<ExclusiveClaimProcess> user(new ExclusiveClaimProcess(process, std::move(here)));
   Event answered(loop.executor());
@@ -114,7 +131,7 @@ Task<Result<std::unique_ptr<ExclusiveClaimProcess>>> ExclusiveClaimProcess::star
     return EventLoop::Drained::all;
   }));
   co_await answered.wait();
-  CO_TRY_VOID(read_reply(user->line_.get()));
+  CO_TRY(user->member_, read_reply(user->line_.get()));
   co_return std::move(user);
 }
 

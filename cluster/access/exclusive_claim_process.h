@@ -14,24 +14,35 @@
 #include "base/file_descriptor.h"
 #include "base/result.h"
 #include "base/task.h"
-#include "cluster/area/area_format.h"
+#include "cluster/access/tool_fencing.h"
 
 namespace corral::cluster {
 
+/// What the access check has found.
+struct ClaimRequest {
+  std::uint64_t area_offset_bytes = 0;
+  std::vector<Slot> silent{};            ///< see ExclusiveClaimOptions
+  MakeToolFencer make_fencer = nullptr;  ///< set if the claim needs a reservation key
+};
+
 class ExclusiveClaimProcess {
  public:
-  /// Returns when other nodes and tools are locked out. See ExclusiveClaimOptions for `silent`. Fails like
+  /// Returns when other nodes and tools are locked out. Fails like
   /// ExclusiveClaim::begin(), or if the device cannot be opened.
   static Task<Result<std::unique_ptr<ExclusiveClaimProcess>>> start(EventLoop& loop, std::string device,
-                                                                    std::vector<Slot> silent);
+                                                                    ClaimRequest request);
   /// Blocks until the slot is restored, or for a few seconds if the disk does not respond.
   ~ExclusiveClaimProcess();
   ExclusiveClaimProcess(const ExclusiveClaimProcess&) = delete;
   ExclusiveClaimProcess& operator=(const ExclusiveClaimProcess&) = delete;
 
+  /// The incarnation that holds the claim.
+  Member member() const { return member_; }
+
  private:
   ExclusiveClaimProcess(pid_t process, FileDescriptor line) : process_(process), line_(std::move(line)) {}
 
+  Member member_{};
   pid_t process_;
   FileDescriptor line_;  ///< closing it stops the helper
 };

@@ -22,7 +22,7 @@ std::string describe(const ObservedNode& node, const char* more) {
 /// True if the node is known to write to this very device, under whatever name. A clone of the disk inherits neither
 /// registrations nor locks.
 bool is_admitted_here(const ObservedNode& node) {
-  if (node.slot.alone) return false;
+  if (node.slot.key == 0) return false;
   const FencingWay way = way_of_key(node.slot.key);
   return node.admitted.value_or(false) && (way == FencingWay::reservations || way == FencingWay::life_locks);
 }
@@ -36,9 +36,14 @@ bool is_over(const ObservedNode& silent) {
 std::string advice_for(const std::vector<const ObservedNode*>& hanging, const std::string& device) {
   for (const ObservedNode* node : hanging) {
     const FencingWay way = way_of_key(node->slot.key);
-    if (way == FencingWay::host || way == FencingWay::manual || node->slot.alone)
+    if (way == FencingWay::host || way == FencingWay::manual || node->slot.key == 0)
       return fmt::format(
           "; if the host of node {0} is off, or this is a copy of its disk, confirm that: corral fence ack {1} {0}",
+          node->slot.name, device);
+    if (way == FencingWay::reservations)
+      return fmt::format(
+          "; if no mount works and node {0} is off or unmounted, run corral fence node {1} {0} on another host, and "
+          "then corral fence clear --stale {1}",
           node->slot.name, device);
   }
   return {};
@@ -56,7 +61,7 @@ Task<Result<NoLiveNode>> check_no_node_lives(Executor& executor, ClusterArea are
   NoLiveNode vacancy;
   for (const ObservedNode& node : seen.nodes) {
     if (node.alive()) in_the_way.push_back(describe(node, ""));
-    if (node.state == NodeState::not_recovered) silent.push_back(&node);
+    if (node.state == NodeState::not_recovered || node.state == NodeState::unknown) silent.push_back(&node);
     if (node.slot.state != SlotState::free) vacancy.silent.push_back(node.slot);
   }
   std::vector<std::string> elsewhere;
@@ -72,6 +77,12 @@ Task<Result<NoLiveNode>> check_no_node_lives(Executor& executor, ClusterArea are
     if (other_device && !contains(elsewhere, node->slot.name)) elsewhere.push_back(node->slot.name);
     const bool is_elsewhere = !here && contains(elsewhere, node->slot.name);
     if (use == SoleUse::reading || !node->admitted.value_or(false) || is_elsewhere || is_over(*node)) continue;
+    if (use == SoleUse::fencing && here && way_of_key(node->slot.key) == FencingWay::reservations) {
+      // A node that still replies has only lost its disk for a while.
+      const SameDisk reply = co_await clone_detector.ask(area, node->slot, node->slot.id);
+      vacancy.needs_fencing = true;
+      if (reply == SameDisk::no_reply) continue;
+    }
     in_the_way.push_back(describe(*node, ", but the disk still lets it write"));
     hanging.push_back(node);
   }

@@ -12,6 +12,7 @@ namespace corral::cluster {
 enum class SoleUse : std::uint8_t {
   reading,  ///< silent nodes are ignored
   writing,  ///< a silent node that could still write also prevents access
+  fencing,  ///< like writing, for a tool that removes the reservation keys of silent nodes
 };
 
 /// The result if no node prevents access.
@@ -19,6 +20,7 @@ struct NoLiveNode {
   /// If this disk is a clone, the names of the original's nodes. They are alive there, or have died there.
   std::vector<std::string> copied_from{};
   std::vector<Slot> silent{};  ///< slots that are still occupied, as they were read
+  bool needs_fencing = false;  ///< with SoleUse::fencing: the key of a silent node is still registered
 };
 
 /// Fails with EBUSY if nodes, or tools with exclusive access, use the volume. The message names them. Returns at once

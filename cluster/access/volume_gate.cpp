@@ -6,6 +6,7 @@
 #include "cluster/access/vacancy_watch.h"
 #include "cluster/area/lost_area.h"
 #include "disk/open_device.h"
+#include "disk/reservation.h"
 #include "offline/journals.h"
 #include "offline/volume_size.h"
 
@@ -36,8 +37,8 @@ StorageOptions options_for(Purpose purpose, bool claimed) {
 /// The result of check_use() for a volume that may be opened.
 struct Opening {
   NoLiveNode vacancy{};
-  /// Nodes on other hosts could mount the volume meanwhile. This is false for a local image file.
-  bool others_may_come = false;
+  /// Set if nodes on other hosts could mount the volume meanwhile, and so not for a local image file.
+  std::optional<ClaimRequest> claim{};
   /// Set if a read-only tool must watch for nodes. That includes an image file, which it shares with them.
   std::optional<VacancyWatch::Vacancy> to_watch{};
 };
@@ -75,7 +76,20 @@ Task<std::uint32_t> count_usable_slots(const VolumeReader& volume) {
   co_return journals && !journals->empty() ? std::min<std::size_t>(journals->size(), kSlots) : kSlots;
 }
 
-Task<Result<Opening>> check_use(EventLoop& loop, Device& device, Purpose purpose) {
+/// The disk's reservation, if a tool can fence on this disk. On a partition or logical volume it cannot, because it
+/// would fence the other volumes of that host too.
+Task<std::optional<ReservationType>> reservation_for_fencing(ClusterArea area) {
+  Reservations* reservations = area.device().reservations();
+  if (reservations == nullptr || reservations->shared_disks() != nullptr) co_return std::nullopt;
+  const Result<Header> header = co_await area.read_header();
+  if (!header || header->settings.fence != FencePolicy::scsi_pr) co_return std::nullopt;
+  const Result<ReservationState> state = co_await reservations->read_reservation();
+  co_return state ? std::optional(state->type) : std::nullopt;
+}
+
+Task<Result<Opening>> check_use(EventLoop& loop, Device& device, Purpose purpose,
+                                MakeToolFencer make_fencer = nullptr) {
+  std::optional<ReservationType> reservation;
   Opening opening;
   const auto volume = co_await VolumeReader::open(device);
   if (!volume && volume.error().code() == EPROTONOSUPPORT) co_return std::unexpected(volume.error());
@@ -83,8 +97,12 @@ Task<Result<Opening>> check_use(EventLoop& loop, Device& device, Purpose purpose
     const auto area = co_await ClusterArea::find(*volume);
     const SoleUse use = purpose == Purpose::read ? SoleUse::reading : SoleUse::writing;
     if (area) {
-      CO_TRY(opening.vacancy, co_await check_use(loop, device, *area, use));
-      opening.others_may_come = device.life_locks() == nullptr;
+      if (make_fencer != nullptr) reservation = co_await reservation_for_fencing(*area);
+      CO_TRY(opening.vacancy, co_await check_use(loop, device, *area, reservation ? SoleUse::fencing : use));
+      const bool needs_key =
+          opening.vacancy.needs_fencing || reservation == ReservationType::write_exclusive_registrants_only;
+      if (device.life_locks() == nullptr)
+        opening.claim = {area->offset_bytes(), opening.vacancy.silent, needs_key ? make_fencer : nullptr};
       if (purpose == Purpose::read)
         opening.to_watch = {area->offset_bytes(), co_await count_usable_slots(*volume), opening.vacancy.silent};
       co_return opening;
@@ -95,33 +113,56 @@ Task<Result<Opening>> check_use(EventLoop& loop, Device& device, Purpose purpose
   // the area may belong to an erased volume.
   const auto lost = co_await find_lost_area(loop.executor(), device);
   if (lost) {
-    CO_TRY(opening.vacancy, co_await check_use(loop, device, *lost, SoleUse::reading));
+    if (make_fencer != nullptr) reservation = co_await reservation_for_fencing(*lost);
+    const bool reserved = reservation == ReservationType::write_exclusive_registrants_only;
+    CO_TRY(opening.vacancy, co_await check_use(loop, device, *lost, reserved ? SoleUse::fencing : SoleUse::reading));
+    // A registered key proves that the area is this disk's own.
+    if (opening.vacancy.needs_fencing) opening.claim = {lost->offset_bytes(), opening.vacancy.silent, make_fencer};
   }
   co_return opening;
 }
 
-}  // namespace
+/// With an iscsi:// address, the tool and its claim process have an I_T nexus each, and both need the key.
+Task<Result<>> share_key(EventLoop& loop, Device& device, const ClaimRequest& claim, Member member) {
+  CO_TRY(const auto fencer,
+         co_await claim.make_fencer(loop.executor(), ClusterArea(device, claim.area_offset_bytes), {}));
+  co_return co_await fencer->resume(member, fencer->key_of(member));
+}
 
-Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpose purpose, bool claimed,
-                                       DeviceInheritance inherited) {
+Task<Result<OpenedVolume>> check_and_open(EventLoop& loop, std::string name, Purpose purpose, bool claimed,
+                                          DeviceInheritance inherited, MakeToolFencer make_fencer) {
+  std::optional<ClaimRequest> claim;
   OpenedVolume opened;
   std::shared_ptr<ExclusiveClaimProcess> sign;
   std::optional<VacancyWatch::Vacancy> to_watch;
   if (wants_it_alone(purpose)) {
     CO_TRY(auto looked_at, co_await open_device(loop, name, options_for(Purpose::look, false)));
-    auto alone = co_await check_use(loop, *looked_at, purpose);
+    auto alone = co_await check_use(loop, *looked_at, purpose, make_fencer);
     co_await looked_at->close();
     looked_at.reset();
     if (!alone) co_return std::unexpected(alone.error());
     opened.copied_from = std::move(alone->vacancy.copied_from);
     to_watch = std::move(alone->to_watch);
-    if (changes_it_alone(purpose) && alone->others_may_come) {
-      CO_TRY(sign, co_await ExclusiveClaimProcess::start(loop, name, std::move(alone->vacancy.silent)));
-    }
+    if (changes_it_alone(purpose)) claim = std::move(alone->claim);
   }
   StorageOptions options = options_for(purpose, claimed);
   options.inherited = inherited;
+  const bool registers = claim && claim->make_fencer != nullptr;
+  if (registers) {
+    // A hung mount on this host would write under the new key. The exclusive open fails while there is one.
+    CO_TRY(const auto unused, co_await open_device(loop, name, options));
+    co_await unused->close();
+  }
+  if (claim) {
+    CO_TRY(sign, co_await ExclusiveClaimProcess::start(loop, name, *claim));
+  }
   CO_TRY(opened.device, co_await open_device(loop, std::move(name), options));
+  if (registers) {
+    if (const Result<> shared = co_await share_key(loop, *opened.device, *claim, sign->member()); !shared) {
+      co_await opened.device->close();
+      co_return std::unexpected(shared.error());
+    }
+  }
   opened.device->accompany(std::move(sign));
   if (purpose == Purpose::write || purpose == Purpose::join) {
     if (const Result<> holds = co_await check_size_after_refresh(*opened.device); !holds) {
@@ -138,6 +179,17 @@ Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpos
   opened.watch = watch.get();
   opened.device = std::move(watch);
   co_return opened;
+}
+
+}  // namespace
+
+Task<Result<OpenedVolume>> open_volume(EventLoop& loop, std::string name, Purpose purpose, bool claimed,
+                                       DeviceInheritance inherited) {
+  return check_and_open(loop, std::move(name), purpose, claimed, inherited, nullptr);
+}
+
+Task<Result<OpenedVolume>> open_for_repair(EventLoop& loop, std::string name, MakeToolFencer make_fencer) {
+  return check_and_open(loop, std::move(name), Purpose::repair, false, {}, make_fencer);
 }
 
 Task<Result<>> check_still_unused(EventLoop& loop, const OpenedVolume& volume) {
