@@ -1,7 +1,6 @@
 #include "fs/space/allocator.h"
 
 #include <algorithm>
-#include <limits>
 #include <utility>
 
 #include "fs/space/allocator_impl.h"
@@ -234,14 +233,23 @@ std::size_t Allocator::Impl::first_candidate(const AllotmentRequest& request) {
 Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::find_group(AllotmentRequest request,
                                                                     std::span<const GroupExtents> extents,
                                                                     Choice choice) {
+  if (request.blocks > groups.most_free()) co_return fail(ENOSPC);
   const bool picky = choice != Choice::any;
   const std::size_t start = first_candidate(request);
+  // Counting first costs a second lock request if the group has space, so it needs a reason.
+  bool expects_full = !picky;
   for (std::size_t i = 0; i < groups.count(); ++i) {
     const std::size_t index = (start + i) % groups.count();
     ResourceGroup& group = groups.at(index);
     if (!group.may_allocate(volume.clock.recent()) || group.room_bound() < request.blocks) continue;
     if (picky && !is_roomy(group, request, volume.clock.recent())) continue;
     if (choice == Choice::apart && group.lately_given_up(volume.clock.recent())) continue;
+    if (!group.is_counted() && (expects_full || group.was_short_of(request.blocks))) {
+      const Result<> counted = co_await groups.count_free(index);
+      if (!counted && counted.error().kind() == ErrorKind::expected) co_return std::unexpected(counted.error());
+      if (!group.may_allocate(volume.clock.recent()) || group.room_bound() < request.blocks) continue;
+    }
+    expects_full = true;
     CO_TRY(Locked locked, co_await lock_groups(extents, index, request.blocks));
     if (!locked.candidate.held() || !group.loaded() || !group.may_allocate(volume.clock.recent())) continue;
     if (group.available() < request.blocks || (picky && !is_roomy(group, request, volume.clock.recent()))) continue;
@@ -258,10 +266,12 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::find_group(AllotmentReq
     if (!groups.at(index).contains(request.goal)) recent = index;
     co_return prepared;
   }
+  if (!picky) groups.tighten_most_free();
   co_return fail(ENOSPC);
 }
 
 Result<> Allocator::Impl::room_is_out_of_reach(std::uint32_t blocks) {
+  if (blocks > groups.most_free()) return {};
   for (std::size_t index = 0; index < groups.count(); ++index) {
     const ResourceGroup& group = groups.at(index);
     if (group.out_of_reach(volume.clock.recent()) && group.room_bound() >= blocks)
@@ -357,7 +367,7 @@ Task<Result<>> Allocator::for_each_unlinked(std::function<Task<Result<>>(BlockNo
     std::vector<BlockNo> found;
     {
       // Most groups of a large volume hold no dinodes: their headers say so.
-      CO_TRY(GroupUse use, co_await impl_->groups.use(index, std::numeric_limits<std::uint32_t>::max()));
+      CO_TRY(GroupUse use, co_await impl_->groups.use(index, ResourceGroups::kHeaderOnly));
       if (use->known_without_dinodes()) continue;
       CO_TRY(GroupUse loaded, co_await impl_->groups.use(index, 0, true));
       for (std::uint32_t at = 0; at < loaded->blocks(); ++at) {

@@ -65,6 +65,7 @@ Task<Result<>> ResourceGroup::read(BlockCache& cache, BlockOwner& owner, std::ui
   CO_TRY_VOID(ondisk::check_rgrp(first->bytes(), entry));
   const auto& disk = first->as<ondisk::ResourceGroup>();
   last_free_ = disk.free;
+  counted_ = true;
   last_dinodes_ = disk.dinodes;
   no_allocate_ = (disk.flags & ondisk::kRgrpNoAllocate) != 0;
   if (last_free_ < least_free) co_return Result<>{};
@@ -113,6 +114,7 @@ void ResourceGroup::forget(Time now) {
   ++times_forgotten_;
   loaded_.reset();
   last_free_ = blocks();
+  counted_ = false;
   last_dinodes_ = blocks();
   no_allocate_ = false;
 }

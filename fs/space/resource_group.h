@@ -40,6 +40,12 @@ class ResourceGroup : public GroupArea {
   void set_unreadable(Time until) { unreadable_until_ = until; }
   /// An upper bound of the blocks that an allotment can have here, as far as is known without reading.
   std::uint32_t room_bound() const;
+  /// The same for the header's free count, which includes held and reserved blocks.
+  std::uint32_t free_bound() const { return loaded_ ? header().free.value() : last_free_; }
+  /// True if the header was read since another node last had the glock in EX. free_bound() is then exact.
+  bool is_counted() const { return counted_; }
+  /// A hint: the group had fewer free blocks when this node last gave it up.
+  bool was_short_of(std::uint32_t blocks) const { return times_forgotten_ != 0 && remembered_.free < blocks; }
   /// True if the group was looked at and had no dinodes (unlinked ones included).
   bool known_without_dinodes() const;
 
@@ -47,7 +53,7 @@ class ResourceGroup : public GroupArea {
 
   bool loaded() const { return loaded_ != nullptr; }
   /// Reads the header, and the bitmaps too if at least `least_free` blocks are free; loaded() tells. The group's glock
-  /// is held exclusively from now until unload().
+  /// is held, and whatever was read stays valid until forget().
   Task<Result<>> load(BlockCache& cache, BlockOwner& owner, std::uint32_t least_free);
   /// Lets go of the cached blocks. Nothing may be reserved or held.
   void unload();
@@ -139,6 +145,7 @@ class ResourceGroup : public GroupArea {
   Remembered remembered_;
   std::uint64_t times_freed_ = 0;
   std::uint64_t times_forgotten_ = 0;
+  bool counted_ = false;
   bool no_allocate_ = false;
   bool damaged_ = false;
   Time unreadable_until_{};

@@ -84,6 +84,7 @@ Result<> ResourceGroups::add(std::span<const ondisk::ResourceGroupIndexEntry> en
     TRY_VOID(ondisk::check_rindex_entry(entry, slots_.size(), volume_.geometry, volume_blocks));
     slots_.push_back({ResourceGroup(entry), nullptr});
     total_blocks_ += entry.data;
+    most_free_.reset();
   }
   const auto address = [](const Slot& slot) { return slot.group.address(); };
   if (!std::ranges::is_sorted(slots_, {}, address)) std::ranges::sort(slots_, {}, address);
@@ -144,6 +145,15 @@ Task<Result<GroupUse>> ResourceGroups::use(std::size_t index, std::uint32_t leas
     if (CancellationToken::is_cancelled()) co_return fail(EINTR);
     co_await changed_.wait_interruptibly();
   }
+  GroupUse use = enter(index);
+  if (!slot.active->holder.held() || !slot.group.loaded()) CO_TRY_VOID(co_await bring_up(index, least_free));
+  if (slot.group.loaded()) settle(index);
+  co_return use;
+}
+
+/// Counts a user, which has no glock yet.
+GroupUse ResourceGroups::enter(std::size_t index) {
+  Slot& slot = slots_[index];
   if (slot.active == nullptr) {
     slot.active = std::make_unique<Active>();
     slot.active->index = index;
@@ -152,18 +162,51 @@ Task<Result<GroupUse>> ResourceGroups::use(std::size_t index, std::uint32_t leas
     unused_.erase(unused_.iterator_to(*slot.active));
   }
   ++slot.active->users;
-  GroupUse use(this, index);
-  if (!slot.active->holder.held() || !slot.group.loaded()) CO_TRY_VOID(co_await bring_up(index, least_free));
-  if (slot.group.loaded()) settle(index);
-  co_return use;
+  return GroupUse(this, index);
+}
+
+Task<Result<>> ResourceGroups::wait_while_busy(const Active& active) {
+  while (active.busy) {
+    if (CancellationToken::is_cancelled()) co_return fail(EINTR);
+    co_await changed_.wait_interruptibly();
+  }
+  co_return Result<>{};
+}
+
+Task<Result<>> ResourceGroups::load(Slot& slot, std::uint32_t least_free) {
+  const Result<> loaded = co_await slot.group.load(volume_.cache, slot.active->glock->blocks(), least_free);
+  if (slot.group.loaded()) {
+    loaded_bytes_ += bytes_of(slot.group);
+    note_unlinked(slot.group);
+  }
+  co_return loaded;
+}
+
+Task<Result<>> ResourceGroups::count_free(std::size_t index) {
+  Slot& slot = slots_[index];
+  const GroupUse entered = enter(index);
+  CO_TRY_VOID(co_await wait_while_busy(*slot.active));
+  if (slot.group.is_counted()) co_return Result<>{};
+  CHECK_INVARIANT(!slot.group.loaded());
+  slot.active->busy = true;
+  Result<GlockHolder> shared;
+  if (!slot.active->holder.held()) shared = co_await slot.active->glock->acquire(GlockMode::shared);
+  const Result<> counted = shared ? co_await load(slot, kHeaderOnly) : std::unexpected(shared.error());
+  slot.active->busy = false;
+  changed_.notify_all();
+  co_return counted;
+}
+
+void ResourceGroups::tighten_most_free() {
+  std::uint32_t most = 0;
+  for (const Slot& slot : slots_)
+    most = std::max(most, slot.group.free_bound());
+  most_free_ = most;
 }
 
 Task<Result<>> ResourceGroups::bring_up(std::size_t index, std::uint32_t least_free) {
   Slot& slot = slots_[index];
-  while (slot.active->busy) {
-    if (CancellationToken::is_cancelled()) co_return fail(EINTR);
-    co_await changed_.wait_interruptibly();
-  }
+  CO_TRY_VOID(co_await wait_while_busy(*slot.active));
   if (slot.active->holder.held() && slot.group.loaded()) co_return Result<>{};
   slot.active->busy = true;
   Result<> result;
@@ -174,13 +217,7 @@ Task<Result<>> ResourceGroups::bring_up(std::size_t index, std::uint32_t least_f
     else
       result = std::unexpected(std::move(holder).error());
   }
-  if (result && !slot.group.loaded()) {
-    result = co_await slot.group.load(volume_.cache, slot.active->glock->blocks(), least_free);
-    if (slot.group.loaded()) {
-      loaded_bytes_ += bytes_of(slot.group);
-      note_unlinked(slot.group);
-    }
-  }
+  if (result && !slot.group.loaded()) result = co_await load(slot, least_free);
   slot.active->busy = false;
   changed_.notify_all();
   co_return result;
@@ -235,6 +272,7 @@ void ResourceGroups::forget(BlockNo address) {
   awaiting_.erase(static_cast<std::size_t>(place - slots_.begin()));
   if (place->group.loaded()) loaded_bytes_ -= bytes_of(place->group);
   place->group.forget(volume_.clock.now());
+  most_free_.reset();
   if (place->active == nullptr || place->active->users != 0) return;
   if (place->active->is_linked()) unused_.erase(unused_.iterator_to(*place->active));
   place->active.reset();

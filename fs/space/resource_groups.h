@@ -10,6 +10,7 @@
 #include <deque>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <set>
 #include <span>
 #include <utility>
@@ -84,10 +85,21 @@ class ResourceGroups {
   /// waited for it long enough, does not join this node's users but queues behind the other nodes; `again`: the caller
   /// uses it already.
   Task<Result<GroupUse>> use(std::size_t index, std::uint32_t least_free, bool again = false);
+  /// Reads the group's header under a shared glock (ResourceGroup::is_counted). All nodes can cache that mode at once,
+  /// so full groups do not travel between them. A node that frees a block needs EX, which invalidates the counts.
+  Task<Result<>> count_free(std::size_t index);
+  /// No group has more free blocks than this. tighten_most_free() visits all groups in memory to lower the bound.
+  std::uint32_t most_free() const { return most_free_.value_or(kHeaderOnly); }
+  void tighten_most_free();
+  /// A `least_free` that no group has.
+  static constexpr std::uint32_t kHeaderOnly = ~std::uint32_t{0};
   /// The glock of the group whose header is at `address` is given up to another node; the group is not in use.
   void forget(BlockNo address);
   /// Blocks of the group were freed; they can be used again when that has committed.
-  void note_freed(std::size_t index) { awaiting_.insert(index); }
+  void note_freed(std::size_t index) {
+    awaiting_.insert(index);
+    most_free_.reset();
+  }
   /// True if some group may hold blocks whose freeing has not committed or was not noticed to have.
   bool awaits_commit() const { return !awaiting_.empty(); }
   /// Lets go of everything whose freeing has committed.
@@ -118,6 +130,9 @@ class ResourceGroups {
 
   Task<Result<std::vector<ondisk::ResourceGroupIndexEntry>>> read_index(const LockedInode& rindex);
   Result<> check_device_has(const ondisk::ResourceGroupIndexEntry& last) const;
+  GroupUse enter(std::size_t index);
+  Task<Result<>> wait_while_busy(const Active& active);
+  Task<Result<>> load(Slot& slot, std::uint32_t least_free);
   Task<Result<>> bring_up(std::size_t index, std::uint32_t least_free);
   void settle(std::size_t index);
   void note_unlinked(const ResourceGroup& group);
@@ -132,6 +147,7 @@ class ResourceGroups {
   Mutex refreshing_;
   std::deque<Slot> slots_;  ///< which requests refer to while others are added
   std::uint64_t total_blocks_ = 0;
+  std::optional<std::uint32_t> most_free_;
   std::uint64_t loaded_bytes_ = 0;
   boost::intrusive::list<Active> unused_;  ///< active, but without users; least recently used first
   std::set<std::size_t> awaiting_;         ///< groups with blocks held for a commit
