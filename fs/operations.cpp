@@ -17,6 +17,7 @@ Task<Result<>> Operations::sync() {
 
 Task<Result<Operations::Statistics>> Operations::statistics() {
   CO_TRY(SpaceFigures figures, co_await fs_.allocator().totals().figures());
+  figures.free_blocks = fs_.allocator().usable_of(figures.free_blocks);
   co_return Statistics{.blocks = figures.total_blocks,
                        .free_blocks = figures.free_blocks,
                        .inodes = figures.dinodes + figures.free_blocks,

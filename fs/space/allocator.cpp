@@ -12,8 +12,6 @@ namespace {
 /// Requests of at least so many blocks look for a group where they are likely to get a good part of them in one run.
 constexpr std::uint32_t kLargeRequest = 16;
 constexpr std::uint32_t kGoodRun = 128;
-/// How long allocations leave a group alone that the device could not read.
-constexpr Duration kUnreadableFor = std::chrono::seconds(5);
 
 template <class T>
 bool is_no_space(const Result<T>& result) {
@@ -205,15 +203,10 @@ Task<Result<Allocator::Impl::Locked>> Allocator::Impl::lock_groups(std::span<con
   co_return locked;
 }
 
-/// A group that the device cannot read is passed over for a while; a damaged one is an error, once.
 Task<Result<GroupUse>> Allocator::Impl::use_candidate(std::size_t index, std::uint32_t least_free) {
   auto use = co_await groups.use(index, least_free);
-  if (use || use.error().kind() != ErrorKind::device) co_return use;
-  ResourceGroup& group = groups.at(index);
-  group.set_unreadable(volume.clock.recent() + kUnreadableFor);
-  volume.log.warning("resource group {} is not used for allocation for {} s: {}", group.address().value,
-                     kUnreadableFor / std::chrono::seconds(1), use.error().describe());
-  co_return GroupUse();
+  if (is_unusable_group(use)) co_return GroupUse();
+  co_return use;
 }
 
 std::size_t Allocator::Impl::first_candidate(const AllotmentRequest& request) {
@@ -246,7 +239,7 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::find_group(AllotmentReq
     if (choice == Choice::apart && group.lately_given_up(volume.clock.recent())) continue;
     if (!group.is_counted() && (expects_full || group.was_short_of(request.blocks))) {
       const Result<> counted = co_await groups.count_free(index);
-      if (!counted && counted.error().kind() == ErrorKind::expected) co_return std::unexpected(counted.error());
+      if (!is_unusable_group(counted)) CO_TRY_VOID(counted);
       if (!group.may_allocate(volume.clock.recent()) || group.room_bound() < request.blocks) continue;
     }
     expects_full = true;
@@ -274,7 +267,7 @@ Result<> Allocator::Impl::room_is_out_of_reach(std::uint32_t blocks) {
   if (blocks > groups.most_free()) return {};
   for (std::size_t index = 0; index < groups.count(); ++index) {
     const ResourceGroup& group = groups.at(index);
-    if (group.out_of_reach(volume.clock.recent()) && group.room_bound() >= blocks)
+    if (!group.is_damaged() && group.out_of_reach(volume.clock.recent()) && group.room_bound() >= blocks)
       return fail_device(EIO, "{}: the only free space is in unusable resource groups, such as {}",
                          volume.device.name(), group.address().value);
   }
@@ -367,9 +360,11 @@ Task<Result<>> Allocator::for_each_unlinked(std::function<Task<Result<>>(BlockNo
     std::vector<BlockNo> found;
     {
       // Most groups of a large volume hold no dinodes: their headers say so.
-      CO_TRY(GroupUse use, co_await impl_->groups.use(index, ResourceGroups::kHeaderOnly));
-      if (use->known_without_dinodes()) continue;
-      CO_TRY(GroupUse loaded, co_await impl_->groups.use(index, 0, true));
+      CO_TRY(GroupUse use, co_await impl_->use_candidate(index, ResourceGroups::kHeaderOnly));
+      if (!use.held() || use->known_without_dinodes()) continue;
+      auto with_bitmaps = co_await impl_->groups.use(index, 0, true);
+      if (is_unusable_group(with_bitmaps)) continue;
+      CO_TRY(const GroupUse loaded, std::move(with_bitmaps));
       for (std::uint32_t at = 0; at < loaded->blocks(); ++at) {
         at = loaded->bitmap().find_state(ondisk::BlockState::unlinked, at);
         if (at < loaded->blocks()) found.push_back(loaded->block_at(at));
@@ -379,6 +374,10 @@ Task<Result<>> Allocator::for_each_unlinked(std::function<Task<Result<>>(BlockNo
       CO_TRY_VOID(co_await visit(block));
   }
   co_return Result<>{};
+}
+
+std::uint64_t Allocator::usable_of(std::uint64_t free_blocks) const {
+  return impl_->groups.usable_of(free_blocks);
 }
 
 QuotaTable& Allocator::quota() {

@@ -178,6 +178,9 @@ class Allocator {
   /// State of one block, read under the resource group's glock. For file handles and for checks.
   Task<Result<ondisk::BlockState>> state_of(BlockNo block);
 
+  /// Reduces the free blocks of the statfs counters by those in groups that this node has found corrupt or unreadable.
+  std::uint64_t usable_of(std::uint64_t free_blocks) const;
+
   /// What counts along with every change here.
   QuotaTable& quota();
   StatfsCounters& statfs();
@@ -186,7 +189,7 @@ class Allocator {
   LogHeaderExtras header_extras() const;
 
   /// Calls `visit` for every dinode in state unlinked of the resource groups, to free what a crash left (at mount, and
-  /// for a dead node). `visit` may allocate and free.
+  /// for a dead node). `visit` may allocate and free. Corrupt and unreadable groups are skipped.
   Task<Result<>> for_each_unlinked(std::function<Task<Result<>>(BlockNo)> visit);
   /// FITRIM: discards free extents of at least `minimum_bytes` within the byte range; returns bytes discarded. One
   /// resource group at a time, which is let go between two extents where another node waits for it. EOPNOTSUPP where

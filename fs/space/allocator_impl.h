@@ -95,11 +95,11 @@ struct Allocator::Impl {
     any,
   };
   Task<Result<Prepared>> find_group(AllotmentRequest request, std::span<const GroupExtents> extents, Choice choice);
-  /// EIO if the room that is wanted may be in groups that are damaged or cannot be read: the volume is not full.
+  /// EIO if the room that is wanted may be in groups that cannot be read just now: the volume may not be full.
   Result<> room_is_out_of_reach(std::uint32_t blocks);
   struct Locked {
     std::vector<Release::State::Part> parts;
-    GroupUse candidate;  ///< not held if the group cannot be read
+    GroupUse candidate;  ///< not held if the group is corrupt or unreadable
   };
   Task<Result<Locked>> lock_groups(std::span<const GroupExtents> extents, std::size_t candidate,
                                    std::uint32_t least_free);

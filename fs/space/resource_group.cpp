@@ -50,6 +50,7 @@ bool ResourceGroup::known_without_dinodes() const {
 Task<Result<>> ResourceGroup::load(BlockCache& cache, BlockOwner& owner, std::uint32_t least_free) {
   auto result = co_await read(cache, owner, least_free);
   if (!result && result.error().kind() == ErrorKind::corrupt) damaged_ = true;
+  if (result && (loaded_ || last_free_ == 0)) unreadable_until_ = {};
   co_return result;
 }
 
@@ -64,7 +65,7 @@ Task<Result<>> ResourceGroup::read(BlockCache& cache, BlockOwner& owner, std::ui
   entry.bitmap_bytes = blocks() / ondisk::kBlocksPerBitmapByte;
   CO_TRY_VOID(ondisk::check_rgrp(first->bytes(), entry));
   const auto& disk = first->as<ondisk::ResourceGroup>();
-  last_free_ = disk.free;
+  last_free_ = free_as_read_ = disk.free;
   counted_ = true;
   last_dinodes_ = disk.dinodes;
   no_allocate_ = (disk.flags & ondisk::kRgrpNoAllocate) != 0;

@@ -36,8 +36,13 @@ class ResourceGroup : public GroupArea {
   /// Damaged, or unreadable for the time being.
   bool out_of_reach(Time now) const { return damaged_ || now < unreadable_until_; }
   void set_damaged() { damaged_ = true; }
+  bool is_damaged() const { return damaged_; }
   /// The device could not read it; it may have been its way to the disk, and pass.
   void set_unreadable(Time until) { unreadable_until_ = until; }
+  /// Damaged, or the last attempt to read it has failed.
+  bool is_unusable() const { return damaged_ || unreadable_until_ != Time{}; }
+  /// The free count of the last valid header that this node has read, or 0.
+  std::uint32_t free_as_read() const { return free_as_read_; }
   /// An upper bound of the blocks that an allotment can have here, as far as is known without reading.
   std::uint32_t room_bound() const;
   /// The same for the header's free count, which includes held and reserved blocks.
@@ -142,6 +147,7 @@ class ResourceGroup : public GroupArea {
 
   std::uint32_t last_free_;     ///< as last seen; all blocks before the first look
   std::uint32_t last_dinodes_;  ///< likewise
+  std::uint32_t free_as_read_ = 0;
   Remembered remembered_;
   std::uint64_t times_freed_ = 0;
   std::uint64_t times_forgotten_ = 0;

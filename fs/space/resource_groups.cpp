@@ -12,6 +12,8 @@ namespace {
 /// Share of the block cache's memory that groups out of use may keep, and how many are looked at to get below it.
 constexpr std::uint64_t kLoadedShare = 8;
 constexpr std::size_t kUnloadAttempts = 8;
+/// How long allocations leave a group alone that the device could not read.
+constexpr Duration kUnreadableFor = std::chrono::seconds(5);
 }  // namespace
 
 GroupUse::~GroupUse() {
@@ -174,12 +176,39 @@ Task<Result<>> ResourceGroups::wait_while_busy(const Active& active) {
 }
 
 Task<Result<>> ResourceGroups::load(Slot& slot, std::uint32_t least_free) {
+  const bool was_left_out = slot.group.out_of_reach(volume_.clock.recent());
   const Result<> loaded = co_await slot.group.load(volume_.cache, slot.active->glock->blocks(), least_free);
   if (slot.group.loaded()) {
     loaded_bytes_ += bytes_of(slot.group);
     note_unlinked(slot.group);
   }
+  if (is_unusable_group(loaded) && !was_left_out) leave_out(slot.group, loaded.error());
   co_return loaded;
+}
+
+void ResourceGroups::leave_out(ResourceGroup& group, const Error& error) {
+  any_left_out_ = true;
+  if (group.is_damaged()) {
+    volume_.log.error("resource group {} is damaged, and its free space is not used: {}", group.address().value,
+                      error.describe());
+  } else {
+    group.set_unreadable(volume_.clock.recent() + kUnreadableFor);
+    volume_.log.warning("resource group {} is not used for allocation for {} s: {}", group.address().value,
+                        kUnreadableFor / std::chrono::seconds(1), error.describe());
+  }
+}
+
+/// The free count of a destroyed header is unknown. The other groups bound the result, exactly once all were read.
+std::uint64_t ResourceGroups::usable_of(std::uint64_t free_blocks) const {
+  if (!any_left_out_) return free_blocks;
+  std::uint64_t in_others = 0;
+  for (const Slot& slot : slots_) {
+    if (slot.group.is_unusable())
+      free_blocks -= std::min<std::uint64_t>(free_blocks, slot.group.free_as_read());
+    else
+      in_others += slot.group.free_bound();
+  }
+  return std::min(free_blocks, in_others);
 }
 
 Task<Result<>> ResourceGroups::count_free(std::size_t index) {
@@ -200,7 +229,7 @@ Task<Result<>> ResourceGroups::count_free(std::size_t index) {
 void ResourceGroups::tighten_most_free() {
   std::uint32_t most = 0;
   for (const Slot& slot : slots_)
-    most = std::max(most, slot.group.free_bound());
+    if (!slot.group.is_damaged()) most = std::max(most, slot.group.free_bound());
   most_free_ = most;
 }
 

@@ -29,6 +29,12 @@ namespace corral {
 
 class ResourceGroups;
 
+/// True if ResourceGroups::use() or count_free() has failed because the group is corrupt or unreadable.
+template <class T>
+bool is_unusable_group(const Result<T>& result) {
+  return !result && result.error().kind() != ErrorKind::expected;
+}
+
 /// A resource group held exclusively by this node; movable, lets go when destroyed.
 class [[nodiscard]] GroupUse {
  public:
@@ -80,6 +86,8 @@ class ResourceGroups {
   /// Number of the group whose data area the block lies in; count() if there is none.
   std::size_t find(BlockNo block) const;
   std::uint64_t total_blocks() const { return total_blocks_; }
+  /// See Allocator::usable_of().
+  std::uint64_t usable_of(std::uint64_t free_blocks) const;
 
   /// Has the group for use; it is loaded, unless fewer than `least_free` blocks are free in it. Where other nodes have
   /// waited for it long enough, does not join this node's users but queues behind the other nodes; `again`: the caller
@@ -88,7 +96,8 @@ class ResourceGroups {
   /// Reads the group's header under a shared glock (ResourceGroup::is_counted). All nodes can cache that mode at once,
   /// so full groups do not travel between them. A node that frees a block needs EX, which invalidates the counts.
   Task<Result<>> count_free(std::size_t index);
-  /// No group has more free blocks than this. tighten_most_free() visits all groups in memory to lower the bound.
+  /// No undamaged group has more free blocks than this. tighten_most_free() visits all groups in memory to lower the
+  /// bound.
   std::uint32_t most_free() const { return most_free_.value_or(kHeaderOnly); }
   void tighten_most_free();
   /// A `least_free` that no group has.
@@ -134,6 +143,7 @@ class ResourceGroups {
   Task<Result<>> wait_while_busy(const Active& active);
   Task<Result<>> load(Slot& slot, std::uint32_t least_free);
   Task<Result<>> bring_up(std::size_t index, std::uint32_t least_free);
+  void leave_out(ResourceGroup& group, const Error& error);
   void settle(std::size_t index);
   void note_unlinked(const ResourceGroup& group);
   void leave(std::size_t index);
@@ -144,6 +154,7 @@ class ResourceGroups {
   MetadataTree* tree_ = nullptr;
   InodeRef rindex_;
   bool index_stale_ = false;
+  bool any_left_out_ = false;
   Mutex refreshing_;
   std::deque<Slot> slots_;  ///< which requests refer to while others are added
   std::uint64_t total_blocks_ = 0;

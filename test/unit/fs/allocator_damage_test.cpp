@@ -50,7 +50,7 @@ bool contains(const std::string& text, const std::string& part) {
 
 }  // namespace
 
-TEST_CASE("allocator: a damaged group is an error once, and passed over from then on", "[fs][allocator]") {
+TEST_CASE("allocator: a damaged group is logged once, and left out", "[fs][allocator]") {
   AllocatorImage image(1024, {40, 40});
   const std::string group = std::to_string(image.layout.groups[1].address.value);
   std::string expected;
@@ -83,16 +83,21 @@ TEST_CASE("allocator: a damaged group is an error once, and passed over from the
   auto scenario = [](AllocatorMount& m, std::string name, std::string text) -> Task<Result<>> {
     CO_TRY_VOID(co_await m.open());
     const BlockNo goal = m.layout.groups[1].first;
-    const auto first = co_await take(m, {.goal = goal, .blocks = 5});
-    CHECK_FALSE(first);
-    if (!first) {
-      CHECK(first.error().kind() == ErrorKind::corrupt);
-      CHECK(contains(first.error().message(), name));
-      CHECK(contains(first.error().message(), text));
-    }
+    CO_TRY(const auto first, co_await take(m, {.goal = goal, .blocks = 5}));
+    CHECK(first.front() >= m.layout.groups[2].first);
     CO_TRY(const auto second, co_await take(m, {.goal = goal, .blocks = 5}));
     CHECK(second.front() >= m.layout.groups[2].first);
     CHECK_FALSE(co_await m.allocator->prepare_release(std::vector<BlockNo>{goal}));
+    CO_TRY_VOID(co_await m.allocator->for_each_unlinked([](BlockNo) -> Task<Result<>> { co_return Result<>{}; }));
+    auto more = co_await take(m, {.blocks = 1});
+    while (more)
+      more = co_await take(m, {.blocks = 1});
+    CHECK(more.error().code() == ENOSPC);
+    CO_TRY(const SpaceFigures figures, co_await m.allocator->totals().figures());
+    CHECK(m.allocator->usable_of(figures.free_blocks) == 0);
+    REQUIRE(m.under.log.lines.size() == 1);
+    CHECK(contains(m.under.log.lines.front(), name));
+    CHECK(contains(m.under.log.lines.front(), text));
     co_return co_await m.unmount();
   };
   require(under.run(scenario(mount, group, expected)));
@@ -106,8 +111,8 @@ TEST_CASE("allocator: a damaged bitmap block is noticed before anything is alloc
   auto scenario = [](AllocatorMount& m) -> Task<Result<>> {
     CO_TRY_VOID(co_await m.open());
     const auto taken = co_await take(m, {.goal = m.layout.groups[1].first, .blocks = 5});
-    CHECK((!taken && taken.error().kind() == ErrorKind::corrupt));
-    CHECK(contains(taken.error().message(), std::to_string(m.layout.groups[1].address.value + 2)));
+    CHECK((!taken && taken.error().code() == ENOSPC));
+    CHECK(contains(m.under.log.lines.at(0), std::to_string(m.layout.groups[1].address.value + 2)));
     co_return co_await m.unmount();
   };
   require(under.run(scenario(mount)));
