@@ -183,6 +183,20 @@ Release Allocator::Impl::make_release(std::vector<Release::State::Part> parts, s
   return release;
 }
 
+Allotment Allocator::Impl::make_allotment(GroupUse use, const AllotmentRequest& request) {
+  ResourceGroup& group = use.group();
+  CHECK_INVARIANT(group.available() >= request.blocks);
+  auto state = std::make_unique<Allotment::State>(*this, request);
+  state->reserved = request.blocks + std::min(request.wished, group.available() - request.blocks);
+  group.reserve(state->reserved);
+  state->use = std::move(use);
+  state->log_blocks =
+      1 + std::min(state->reserved, group.length_blocks() - 1) + StatfsCounters::kLogBlocks + quota.log_blocks();
+  Allotment allotment;
+  allotment.state_ = std::move(state);
+  return allotment;
+}
+
 /// `candidate` is an additional group to be tried for an allocation; groups.count() for none.
 Task<Result<Allocator::Impl::Locked>> Allocator::Impl::lock_groups(std::span<const GroupExtents> extents,
                                                                    std::size_t candidate, std::uint32_t least_free) {
@@ -249,13 +263,7 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::find_group(AllotmentReq
 
     Prepared prepared;
     prepared.second = make_release(std::move(locked.parts), extents);
-    auto state = std::make_unique<Allotment::State>(*this, request);
-    state->reserved = request.blocks + std::min(request.wished, group.available() - request.blocks);
-    group.reserve(state->reserved);
-    state->use = std::move(locked.candidate);
-    state->log_blocks =
-        1 + std::min(state->reserved, group.length_blocks() - 1) + StatfsCounters::kLogBlocks + quota.log_blocks();
-    prepared.first.state_ = std::move(state);
+    prepared.first = make_allotment(std::move(locked.candidate), request);
     if (!groups.at(index).contains(request.goal)) recent = index;
     co_return prepared;
   }

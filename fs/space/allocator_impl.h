@@ -104,6 +104,7 @@ struct Allocator::Impl {
   Task<Result<Locked>> lock_groups(std::span<const GroupExtents> extents, std::size_t candidate,
                                    std::uint32_t least_free);
   Task<Result<GroupUse>> use_candidate(std::size_t index, std::uint32_t least_free);
+  Allotment make_allotment(GroupUse use, const AllotmentRequest& request);
   Release make_release(std::vector<Release::State::Part> parts, std::span<const GroupExtents> extents);
   std::size_t first_candidate(const AllotmentRequest& request);
   void change_statfs(Transaction& transaction, std::int64_t free, std::int64_t dinodes);
@@ -134,7 +135,9 @@ struct Allocator::Impl {
   GrowthPlan plan();
   Task<Result<>> write_groups(std::span<const PlannedGroup> planned, std::stop_token stop);
   Task<Result<>> add_to_index(std::vector<ondisk::ResourceGroupIndexEntry> entries);
-  Task<Result<>> unstuff_index(const LockedInode& inode);
+  Task<Result<Allotment>> allot_for_index(const LockedInode& inode, std::uint32_t blocks,
+                                          ondisk::ResourceGroupIndexEntry first_new);
+  Task<Result<BlockRef>> unstuff_index(Transaction& transaction, Allotment& allotment, const LockedInode& inode);
   Task<Result<>> append_to_index(const LockedInode& inode, std::span<const std::byte> added, std::uint64_t new_blocks);
   void note_index_growth(Transaction& transaction, const LockedInode& inode, std::uint64_t size_bytes,
                          std::uint64_t new_blocks);

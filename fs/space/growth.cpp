@@ -91,26 +91,40 @@ Task<Result<>> Allocator::Impl::add_to_index(std::vector<ResourceGroupIndexEntry
   std::uint64_t blocks = 0;
   for (const ResourceGroupIndexEntry& entry : entries)
     blocks += entry.data;
-  if (inode.is_stuffed() && size + added.size() > volume.geometry.stuffed_bytes())
-    CO_TRY_VOID(co_await unstuff_index(inode));
-  if (inode.is_stuffed()) {
+  if (inode.is_stuffed() && size + added.size() <= volume.geometry.stuffed_bytes()) {
     CO_TRY(Transaction transaction, co_await volume.journal->begin({.blocks = 1 + StatfsCounters::kLogBlocks}));
     std::ranges::copy(added, transaction.modify(inode.block()).subspan(sizeof(ondisk::Dinode) + size).begin());
     note_index_growth(transaction, inode, size + added.size(), blocks);
-  } else {
-    CO_TRY_VOID(co_await append_to_index(inode, added, blocks));
+  } else if (const Result<> appended = co_await append_to_index(inode, added, blocks); !appended) {
+    co_await groups.unstage();
+    co_return appended;
   }
   co_return groups.add(entries);
 }
 
-Task<Result<>> Allocator::Impl::unstuff_index(const LockedInode& inode) {
-  CO_TRY(Allotment allotment, co_await self.allot({.goal = inode.address(), .blocks = 1, .owner = {.charged = false}}));
-  CO_TRY(Transaction transaction, co_await volume.journal->begin({.blocks = allotment.log_blocks() + 2}));
-  co_return co_await tree.unstuff(transaction, allotment, inode,
-                                  [&](BlockNo block, std::span<const std::byte> contents) {
-                                    BlockRef created = volume.cache.create(inode.owner(), block);
-                                    std::ranges::copy(contents, transaction.modify_data(*created).begin());
-                                  });
+/// A full volume has space only in the new groups. The transaction that takes blocks there also adds their entries.
+Task<Result<Allotment>> Allocator::Impl::allot_for_index(const LockedInode& inode, std::uint32_t blocks,
+                                                         ResourceGroupIndexEntry first_new) {
+  const AllotmentRequest request{.goal = MetadataTree::goal(inode), .blocks = blocks, .owner = {.charged = false}};
+  auto in_old_group = co_await self.allot(request);
+  if (in_old_group || in_old_group.error().code() != ENOSPC) co_return in_old_group;
+  groups.stage(first_new);
+  CO_TRY(GroupUse use, co_await groups.use(groups.count(), 0));
+  co_return make_allotment(std::move(use), request);
+}
+
+/// Returns the block that has the entries now.
+Task<Result<BlockRef>> Allocator::Impl::unstuff_index(Transaction& transaction, Allotment& allotment,
+                                                      const LockedInode& inode) {
+  const auto log_contents = [&](BlockNo block, std::span<const std::byte> contents) {
+    const BlockRef created = volume.cache.create(inode.owner(), block);
+    std::ranges::copy(contents, transaction.modify_data(*created).begin());
+  };
+  CO_TRY_VOID(co_await tree.unstuff(transaction, allotment, inode, log_contents));
+  CO_TRY(const MappedRun run, co_await tree.map(inode, FileBlock(0), 1));
+  BlockRef block = volume.cache.find(inode.owner(), run.start);
+  CHECK_INVARIANT(block != nullptr);
+  co_return block;
 }
 
 Task<Result<>> Allocator::Impl::append_to_index(const LockedInode& inode, std::span<const std::byte> added,
@@ -122,13 +136,11 @@ Task<Result<>> Allocator::Impl::append_to_index(const LockedInode& inode, std::s
   CO_TRY(const MetadataTree::Cost cost, co_await tree.allocation_cost(inode, first, count));
   Allotment allotment;
   if (cost.new_blocks > 0) {
-    CO_TRY(allotment,
-           co_await self.allot(
-               {.goal = BlockNo(inode.dinode().goal_data), .blocks = cost.new_blocks, .owner = {.charged = false}}));
+    CO_TRY(allotment, co_await allot_for_index(inode, cost.new_blocks, ondisk::view<ResourceGroupIndexEntry>(added)));
   }
   // The entries that are there already; so that no read can fail halfway through the transaction.
   std::vector<BlockRef> blocks(count);
-  for (std::uint32_t i = 0; i < count; ++i) {
+  for (std::uint32_t i = 0; i < count && !inode.is_stuffed(); ++i) {
     CO_TRY(const MappedRun run, co_await tree.map(inode, first + i, 1));
     if (run.is_hole()) continue;
     CO_TRY(blocks[i], co_await volume.cache.read(inode.owner(), run.start, accept_data));
@@ -136,6 +148,9 @@ Task<Result<>> Allocator::Impl::append_to_index(const LockedInode& inode, std::s
   CO_TRY(Transaction transaction,
          co_await volume.journal->begin(
              {.blocks = cost.log_blocks + count + allotment.log_blocks() + 1 + StatfsCounters::kLogBlocks}));
+  if (inode.is_stuffed()) {
+    CO_TRY(blocks.front(), co_await unstuff_index(transaction, allotment, inode));
+  }
   CO_TRY_VOID(co_await tree.allocate(transaction, allotment, inode, first, count, [&](FileBlock at, Extent extent) {
     for (std::uint32_t i = 0; i < extent.length; ++i) {
       BlockRef& block = blocks[at + i - first];

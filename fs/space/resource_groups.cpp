@@ -83,8 +83,9 @@ Task<Result<std::vector<ondisk::ResourceGroupIndexEntry>>> ResourceGroups::read_
 Result<> ResourceGroups::add(std::span<const ondisk::ResourceGroupIndexEntry> entries) {
   const std::uint64_t volume_blocks = volume_.device.geometry().size_bytes >> volume_.geometry.block_shift();
   for (const ondisk::ResourceGroupIndexEntry& entry : entries) {
-    TRY_VOID(ondisk::check_rindex_entry(entry, slots_.size(), volume_.geometry, volume_blocks));
-    slots_.push_back({ResourceGroup(entry), nullptr});
+    TRY_VOID(ondisk::check_rindex_entry(entry, count(), volume_.geometry, volume_blocks));
+    if (!std::exchange(staged_, false)) slots_.push_back({ResourceGroup(entry), nullptr});
+    CHECK_INVARIANT(slots_.back().group.address().value == entry.addr);
     total_blocks_ += entry.data;
     most_free_.reset();
   }
@@ -97,6 +98,24 @@ Result<> ResourceGroups::add(std::span<const ondisk::ResourceGroupIndexEntry> en
                           slots_[i].group.address().value);
   }
   return {};
+}
+
+void ResourceGroups::stage(const ondisk::ResourceGroupIndexEntry& entry) {
+  CHECK_INVARIANT(!staged_ && !index_stale_);
+  slots_.push_back({ResourceGroup(entry), nullptr});
+  staged_ = true;
+}
+
+Task<void> ResourceGroups::unstage() {
+  if (!staged_) co_return;
+  const BlockNo address = slots_.back().group.address();
+  forget(address);
+  CHECK_INVARIANT(slots_.back().active == nullptr);
+  slots_.pop_back();
+  staged_ = false;
+  // The next attempt writes the group past the cache again, perhaps with another size.
+  const GlockRef glock = volume_.glocks.get(GlockType::resource_group, address.value);
+  if (!volume_.withdrawn) co_await volume_.cache.release(glock->blocks());
 }
 
 bool ResourceGroups::forget_index(BlockNo inode) {
@@ -136,9 +155,9 @@ Task<Result<>> ResourceGroups::refresh(const LockedInode& rindex) {
 
 std::size_t ResourceGroups::find(BlockNo block) const {
   auto behind = std::ranges::upper_bound(slots_, block, {}, [](const Slot& slot) { return slot.group.address(); });
-  if (behind == slots_.begin()) return slots_.size();
+  if (behind == slots_.begin()) return count();
   const auto slot = std::prev(behind);
-  return slot->group.contains(block) ? static_cast<std::size_t>(slot - slots_.begin()) : slots_.size();
+  return slot->group.contains(block) ? static_cast<std::size_t>(slot - slots_.begin()) : count();
 }
 
 Task<Result<GroupUse>> ResourceGroups::use(std::size_t index, std::uint32_t least_free, bool again) {

@@ -77,11 +77,16 @@ class ResourceGroups {
   const InodeRef& index() const { return rindex_; }
   /// The index has these entries now, behind all others. EIO where groups overlap.
   Result<> add(std::span<const ondisk::ResourceGroupIndexEntry> entries);
+  /// Lets use(count()) reach the group that add() will get first, so that the index can take its own new blocks there.
+  /// No search finds the group. The caller holds the index exclusively until add() or unstage().
+  void stage(const ondisk::ResourceGroupIndexEntry& entry);
+  /// Drops the staged group, if any. It is not in use.
+  Task<void> unstage();
   /// Lets go of every group. No GroupUse may be left.
   void close();
 
   /// Groups are numbered in order of address.
-  std::size_t count() const { return slots_.size(); }
+  std::size_t count() const { return slots_.size() - (staged_ ? 1 : 0); }
   ResourceGroup& at(std::size_t index) { return slots_[index].group; }
   /// Number of the group whose data area the block lies in; count() if there is none.
   std::size_t find(BlockNo block) const;
@@ -154,6 +159,7 @@ class ResourceGroups {
   MetadataTree* tree_ = nullptr;
   InodeRef rindex_;
   bool index_stale_ = false;
+  bool staged_ = false;  ///< the last slot is not in the index yet
   bool any_left_out_ = false;
   Mutex refreshing_;
   std::deque<Slot> slots_;  ///< which requests refer to while others are added
