@@ -48,6 +48,7 @@ Task<Result<Operations::Statistics>> Operations::statistics(BlockNo inode) {
 Task<Result<std::uint64_t>> Operations::trim(std::uint64_t start_bytes, std::uint64_t length_bytes,
                                              std::uint64_t minimum_bytes) {
   CO_TRY_VOID(fs_.volume().check_writable());
+  CO_TRY_VOID(co_await fs_.journal()->flush());
   co_return co_await fs_.allocator().trim(start_bytes, length_bytes, minimum_bytes);
 }
 

@@ -146,10 +146,13 @@ Task<Result<json>> MountCommands::trim(const json& request, std::stop_token stop
   CO_TRY(const auto start, number_in(request, "start"));
   CO_TRY(const auto length, number_in(request, "length"));
   CO_TRY(const auto minimum, number_in(request, "minimum"));
+  // The blocks of a file that was just deleted can be discarded only after a commit.
+  if (filesystem_.volume().writable()) CO_TRY_VOID(co_await filesystem_.journal()->flush());
+  SkippedGroups skipped;
   CO_TRY(const std::uint64_t bytes,
          co_await filesystem_.allocator().trim(start.value_or(0), length.value_or(kEverything), minimum.value_or(0),
-                                               std::move(stop)));
-  co_return json{{"bytes_trimmed", bytes}};
+                                               std::move(stop), &skipped));
+  co_return json{{"bytes_trimmed", bytes}, {"groups_blocked", skipped.blocked}, {"groups_damaged", skipped.damaged}};
 }
 
 Task<Result<json>> MountCommands::report_quotas() {

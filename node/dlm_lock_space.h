@@ -55,6 +55,7 @@ class Lease {
   virtual bool was_certain() const = 0;              ///< at Clock::recent()
   virtual Time certain_until() const { return {}; }  ///< see LockSpace
   virtual Task<bool> wait_until_certain() = 0;
+  virtual bool awaits_recovery() const { return false; }  ///< see LockSpace
 };
 
 class DlmLockSpace final : public LockSpace {
@@ -73,6 +74,7 @@ class DlmLockSpace final : public LockSpace {
   Time certain_until() const override { return lease_.certain_until(); }
   bool was_certain() const override { return lease_.was_certain(); }
   Task<bool> wait_until_certain() override { return lease_.wait_until_certain(); }
+  bool awaits_recovery() const override { return lease_.awaits_recovery(); }
   std::uint64_t memory_bytes() const override;
   Task<void> leave() override;
   Peers* peers() override { return peers_; }

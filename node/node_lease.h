@@ -26,6 +26,7 @@ class NodeLease final : public Lease {
   bool was_certain() const override;
   Time certain_until() const override { return was_certain() ? incarnation_.membership->lease_end() : Time{}; }
   Task<bool> wait_until_certain() override;
+  bool awaits_recovery() const override { return !incarnation_.unrecovered.empty(); }
 
   /// Runs until the node ends.
   Task<void> watch();

@@ -127,6 +127,8 @@ class LockSpace {
   virtual Time certain_until() const { return {}; }
   /// Returns when certain() again, or with false when the lock space is gone for this node.
   virtual Task<bool> wait_until_certain() = 0;
+  /// True while the locks of a dead node are blocked, until its journal is replayed.
+  virtual bool awaits_recovery() const { return false; }
   /// Null where no other node can have a file open.
   virtual Peers* peers() { return nullptr; }
   /// What the node's locks take of this process's memory.

@@ -130,6 +130,12 @@ struct VolumeGrowth {
   std::uint64_t spare_blocks = 0;  ///< of the device behind the last group, too few for a group of their own
 };
 
+/// The resource groups that a trim has left out.
+struct SkippedGroups {
+  std::uint64_t blocked = 0;  ///< until a dead node is recovered
+  std::uint64_t damaged = 0;  ///< corrupt or unreadable
+};
+
 class Allocator {
  public:
   explicit Allocator(Volume& volume);
@@ -194,8 +200,9 @@ class Allocator {
   /// FITRIM: discards free extents of at least `minimum_bytes` within the byte range; returns bytes discarded. One
   /// resource group at a time, which is let go between two extents where another node waits for it. EOPNOTSUPP where
   /// the device cannot discard, EINVAL for a range with no block in it, ECANCELED when it was stopped before its end.
+  /// It does not wait for a replay, which may itself be waiting for space in a thin pool.
   Task<Result<std::uint64_t>> trim(std::uint64_t start_bytes, std::uint64_t length_bytes, std::uint64_t minimum_bytes,
-                                   std::stop_token stop = {});
+                                   std::stop_token stop = {}, SkippedGroups* skipped = nullptr);
   /// Makes the volume as large as the device, whose size is looked at anew; with `dry_run` only says what it would do.
   /// New resource groups are laid out and made stable before the resource index has them, so a crash at any moment
   /// leaves a sound volume, and growing again goes on where it stopped. One node grows the volume at a time; the others

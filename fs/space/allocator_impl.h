@@ -127,7 +127,9 @@ struct Allocator::Impl {
     bool thorough;  ///< every free block of the range that can be discarded is
     std::stop_token stop;
   };
-  Task<Result<std::uint64_t>> trim_group(std::size_t index, Trim what);
+  Task<Result<GroupUse>> use_unless_blocked(std::size_t index);
+  enum class Trimmed : std::uint8_t { done, blocked, damaged };
+  Task<Result<Trimmed>> trim_group(std::size_t index, Trim what, std::uint64_t& discarded_blocks);
   Task<Result<>> discard_held(ResourceGroup& group, BlockRun run);
   Task<Result<>> mark_trimmed(ResourceGroup& group, std::uint64_t frees);
 

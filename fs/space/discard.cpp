@@ -6,6 +6,20 @@
 
 namespace corral {
 
+namespace {
+/// How often a trim that waits for a glock checks whether a node has died.
+constexpr Duration kBetweenRecoveryChecks = std::chrono::milliseconds(100);
+/// A failed try-lock makes a live holder demote, so blocked groups are tried once more after this time.
+constexpr Duration kBeforeSecondTry = std::chrono::seconds(1);
+
+Task<void> use_group_until_cancelled(ResourceGroups& groups, std::size_t index, CancellationToken& token,
+                                     Result<GroupUse>& use, Event& ended) {
+  const CancellationScope cancellable(token);
+  use = co_await groups.use(index, 0);
+  ended.set();
+}
+}  // namespace
+
 void Allocator::Impl::discard_later(std::size_t index, std::vector<BlockRun> runs) {
   discards.push_back({index, std::move(runs), groups.at(index).times_forgotten()});
   work.set();
@@ -46,7 +60,7 @@ Task<void> Allocator::Impl::discards_finished() {
 }
 
 Task<Result<std::uint64_t>> Allocator::trim(std::uint64_t start_bytes, std::uint64_t length_bytes,
-                                            std::uint64_t minimum_bytes, std::stop_token stop) {
+                                            std::uint64_t minimum_bytes, std::stop_token stop, SkippedGroups* skipped) {
   Volume& volume = impl_->volume;
   CO_TRY_VOID(volume.check_writable());
   CO_TRY_VOID(co_await impl_->groups.refresh());
@@ -61,7 +75,7 @@ Task<Result<std::uint64_t>> Allocator::trim(std::uint64_t start_bytes, std::uint
   if (end <= start || start >= last.first_block().value + last.blocks())
     co_return fail(EINVAL, "{}: the range to trim contains no block of the volume", volume.device.name());
 
-  std::uint64_t discarded_blocks = 0;
+  std::vector<std::pair<std::size_t, BlockRun>> left;
   for (std::size_t index = 0; index < impl_->groups.count(); ++index) {
     const ResourceGroup& group = impl_->groups.at(index);
     const std::uint64_t first = group.first_block().value;
@@ -69,22 +83,60 @@ Task<Result<std::uint64_t>> Allocator::trim(std::uint64_t start_bytes, std::uint
     const std::uint64_t to = std::min(end, first + group.blocks());
     if (from >= to) continue;
     const BlockRun range{static_cast<std::uint32_t>(from - first), static_cast<std::uint32_t>(to - from)};
-    CO_TRY(const std::uint64_t blocks,
-           co_await impl_->trim_group(
-               index, {.range = range, .minimum_blocks = minimum, .thorough = minimum == least, .stop = stop}));
-    discarded_blocks += blocks;
+    left.emplace_back(index, range);
   }
+  std::uint64_t discarded_blocks = 0;
+  std::uint64_t damaged = 0;
+  for (const bool is_second_try : {false, true}) {
+    if (is_second_try && !left.empty()) co_await volume.executor.sleep_for(kBeforeSecondTry);
+    for (const auto& [index, range] : std::exchange(left, {})) {
+      const Impl::Trim what{.range = range, .minimum_blocks = minimum, .thorough = minimum == least, .stop = stop};
+      CO_TRY(const Impl::Trimmed outcome, co_await impl_->trim_group(index, what, discarded_blocks));
+      if (outcome == Impl::Trimmed::blocked) left.emplace_back(index, range);
+      if (outcome == Impl::Trimmed::damaged) ++damaged;
+    }
+  }
+  if (skipped != nullptr) *skipped = {.blocked = left.size(), .damaged = damaged};
   co_return discarded_blocks << shift;
 }
 
-Task<Result<std::uint64_t>> Allocator::Impl::trim_group(std::size_t index, Trim what) {
+/// The result is not held if the glock would have to be waited for during a recovery.
+Task<Result<GroupUse>> Allocator::Impl::use_unless_blocked(std::size_t index) {
+  const LockSpace& locks = volume.glocks.lock_space();
+  const GlockRef glock = volume.glocks.get(GlockType::resource_group, groups.at(index).address().value);
+  const auto may_be_blocked = [&] { return locks.awaits_recovery() && glock->node_mode() != GlockMode::exclusive; };
+  if (may_be_blocked()) {
+    CO_TRY(const auto holder, co_await glock->attempt(GlockMode::exclusive));
+    if (!holder) co_return GroupUse();
+  }
+  Result<GroupUse> use;
+  CancellationToken token(volume.executor);
+  Event ended(volume.executor);
+  Scope waiting(volume.executor);
+  waiting.spawn(use_group_until_cancelled(groups, index, token, use, ended));
+  while (!co_await ended.wait_until(volume.executor.now() + kBetweenRecoveryChecks))
+    if (may_be_blocked() || CancellationToken::is_abandoned()) token.cancel();
+  if (CancellationToken::is_abandoned()) co_return fail(EINTR);
+  if (!use && use.error().code() == EINTR) co_return GroupUse();
+  co_return use;
+}
+
+Task<Result<Allocator::Impl::Trimmed>> Allocator::Impl::trim_group(std::size_t index, Trim what,
+                                                                   std::uint64_t& discarded_blocks) {
   if (what.stop.stop_requested()) co_return fail(ECANCELED, "{}: trimming was interrupted", volume.device.name());
-  CO_TRY(GroupUse use, co_await groups.use(index, 0));
-  ResourceGroup& group = use.group();
-  if ((group.header().flags & ondisk::kRgrpTrimmed) != 0) co_return std::uint64_t{0};
+  ResourceGroup& group = groups.at(index);
+  Result<GroupUse> use = co_await use_unless_blocked(index);
+  // The free blocks of a damaged bitmap may hold data.
+  const auto is_usable = [&] { return use && use->held() && !group.is_damaged(); };
+  const auto why_not = [&]() -> Result<Trimmed> {
+    if (group.is_damaged() || is_unusable_group(use)) return Trimmed::damaged;
+    if (!use) return std::unexpected(use.error());
+    return Trimmed::blocked;
+  };
+  if (!is_usable()) co_return why_not();
+  if ((group.header().flags & ondisk::kRgrpTrimmed) != 0) co_return Trimmed::done;
   const std::uint64_t frees = group.times_freed();
   bool all = what.thorough && what.range.length == group.blocks() && !group.awaits_commit();
-  std::uint64_t discarded_blocks = 0;
   for (std::uint32_t at = what.range.first; at < what.range.end();) {
     BlockRun run = group.bitmap().next_free_run(at);
     if (run.length == 0 || run.first >= what.range.end()) break;
@@ -98,14 +150,15 @@ Task<Result<std::uint64_t>> Allocator::Impl::trim_group(std::size_t index, Trim 
     CO_TRY_VOID(co_await discard_held(group, run));
     discarded_blocks += run.length;
     if (what.stop.stop_requested()) co_return fail(ECANCELED, "{}: trimming was interrupted", volume.device.name());
-    if (!use.overdue()) continue;
+    if (!use->overdue()) continue;
     // A device takes its time for many extents. What the others free meanwhile is not seen here.
     all = false;
     use = GroupUse();
-    CO_TRY(use, co_await groups.use(index, 0));
+    use = co_await use_unless_blocked(index);
+    if (!is_usable()) co_return why_not();
   }
   if (all) CO_TRY_VOID(co_await mark_trimmed(group, frees));
-  co_return discarded_blocks;
+  co_return Trimmed::done;
 }
 
 /// The blocks are out of play meanwhile; the caller uses the group.

@@ -45,6 +45,7 @@ class WatchedLockSpace final : public LockSpace {
   void cancel(GlockName name) override { real_.cancel(name); }
   bool certain() const override { return real_.certain(); }
   Task<bool> wait_until_certain() override { return real_.wait_until_certain(); }
+  bool awaits_recovery() const override { return real_.awaits_recovery(); }
   Task<void> leave() override;
 
  private:

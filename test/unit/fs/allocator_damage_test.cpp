@@ -89,6 +89,10 @@ TEST_CASE("allocator: a damaged group is logged once, and left out", "[fs][alloc
     CHECK(second.front() >= m.layout.groups[2].first);
     CHECK_FALSE(co_await m.allocator->prepare_release(std::vector<BlockNo>{goal}));
     CO_TRY_VOID(co_await m.allocator->for_each_unlinked([](BlockNo) -> Task<Result<>> { co_return Result<>{}; }));
+    SkippedGroups skipped;
+    CO_TRY(const std::uint64_t trimmed, co_await m.allocator->trim(0, 1 << 30, 0, {}, &skipped));
+    CHECK(trimmed == 30 << 10);
+    CHECK(skipped.damaged == 1);
     auto more = co_await take(m, {.blocks = 1});
     while (more)
       more = co_await take(m, {.blocks = 1});

@@ -28,6 +28,12 @@ int TrimCommand::run() const {
   return report_answer(answer, json_, [this](const nlohmann::json& trimmed) {
     const auto bytes = trimmed.value("bytes_trimmed", std::uint64_t{0});
     fmt::print("{}: {} ({} bytes) trimmed\n", target_, describe_bytes(bytes), bytes);
+    if (const auto groups = trimmed.value("groups_blocked", std::uint64_t{0}); groups != 0)
+      fmt::print("{} resource group(s) were skipped, because a dead node is not recovered: see corral status\n",
+                 groups);
+    if (const auto groups = trimmed.value("groups_damaged", std::uint64_t{0}); groups != 0)
+      fmt::print("{} resource group(s) were skipped, because they are corrupt or unreadable: see the mount's log\n",
+                 groups);
   });
 }
 
