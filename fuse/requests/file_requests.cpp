@@ -419,6 +419,14 @@ Task<void> FileRequests::allocate(Request request) {
   Result<> done = grows_first ? co_await allocate_step(request, change, 0) : Result<>{};
   if (done) done = co_await allocate_step(request, change, mode);
   if (done && FileHandles::is_synchronous(in.fh)) done = co_await context_.operations().files.fsync(inode, true);
+  if (!done && (mode & (FALLOC_FL_ZERO_RANGE | FALLOC_FL_PUNCH_HOLE)) != 0) {
+    // Part of the range may be zeroed, but the kernel drops its pages only after a success (fuse_file_fallocate()). The
+    // eviction may wait for a READ, and that READ for the data glock.
+    change.release_data();
+    const ByteRange pages = context_.caches.context().pages_of(in.offset, in.length);
+    if (!context_.caches.shared()) change.file().pages().note_cached(pages);
+    co_await change.file().pages().evict(pages, InodeLock::Pin());
+  }
   co_await change.finish(done ? end : 0, true, done.has_value());
   if (!done) co_return context_.refuse(request, done.error());
   request.succeed();

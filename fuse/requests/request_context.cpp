@@ -7,6 +7,23 @@ namespace corral {
 namespace {
 /// The limit on distinct error messages. Further messages are not logged.
 constexpr std::size_t kMostLogged = 256;
+
+/// These requests take several transactions, so a failure can leave the inode changed. The kernel then keeps its cached
+/// attributes (see fuse_file_fallocate()). Returns the node ID, or 0 for other requests.
+std::uint64_t partly_changed_node(const Request& request) {
+  switch (request.header().opcode) {
+    case FUSE_WRITE:
+    case FUSE_FALLOCATE:
+    case FUSE_SETATTR:
+    case FUSE_SETXATTR:
+    case FUSE_REMOVEXATTR:
+      return request.header().nodeid;
+    case FUSE_COPY_FILE_RANGE:
+      return request.fixed<fuse_copy_file_range_in>().nodeid_out;
+    default:
+      return 0;
+  }
+}
 }  // namespace
 
 RequestContext::RequestContext(Executor& the_executor, std::shared_ptr<const KernelEnd> kernel,
@@ -58,6 +75,9 @@ void RequestContext::refuse(Request& request, const Error& error) {
   if (error.kind() != ErrorKind::expected && logged_.size() < kMostLogged && logged_.insert(error.describe()).second)
     log.error("{} of inode {}: {}", protocol::opcode_name(request.header().opcode), inode_of(request).value,
               error.describe());
+  // Other errors come from checks that precede the first change.
+  if (error.code() == ENOSPC || error.code() == EDQUOT || error.code() == EINTR || error.kind() != ErrorKind::expected)
+    if (const std::uint64_t node = partly_changed_node(request); node != 0) channel.invalidate_attributes(node);
   request.fail(encode_error(error));
 }
 
