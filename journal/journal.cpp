@@ -2,11 +2,15 @@
 
 #include <algorithm>
 
+#include "disk/thin_pool.h"
+
 namespace corral {
 
 namespace {
 /// Log blocks never given to transactions, so that a header that moves the tail always fits.
 constexpr std::uint32_t kSpareLogBlocks = 8;
+/// Refused blocks are in the log twice while they are relogged, and the largest transaction must still fit.
+constexpr std::uint32_t kRefusedLogShare = 3;
 }  // namespace
 
 Journal::Journal(Executor& executor, BlockCache& cache, JournalMap map, Options options, Logger logger)
@@ -55,6 +59,7 @@ std::uint32_t Journal::free_log_blocks() const {
 }
 
 bool Journal::fits(TransactionSize size) const {
+  size.blocks += refused_blocks();
   return log_.used_blocks() + committing_log_blocks_ + running_.log_blocks(cache_.geometry(), size) + kSpareLogBlocks <
          log_.size_blocks();
 }
@@ -125,10 +130,10 @@ Task<Result<>> Journal::flush_with_device(std::uint64_t set) {
 }
 
 /// The caller holds flushing_.
-Task<Result<>> Journal::commit_running_set(std::uint32_t header_flags) {
+Task<Result<>> Journal::commit_running_set(std::uint32_t header_flags, Refused refused) {
   if (failed_) co_return fail(EIO);
-  Commit commit = co_await set_aside();
-  Result<> result = co_await write_commit(commit, header_flags);
+  Commit commit = co_await set_aside(refused);
+  Result<> result = failed_ ? fail(EIO) : co_await write_commit(commit, header_flags);
   for (const LoggedState& state : commit.states)
     --state.block->logging_;
   committing_log_blocks_ = 0;
@@ -145,9 +150,25 @@ Task<Result<>> Journal::commit_running_set(std::uint32_t header_flags) {
   co_return result;
 }
 
-Task<Journal::Commit> Journal::set_aside() {
+/// Adds the refused blocks to the running set, which is about to be set aside. One header then commits their new copies
+/// and moves the tail past the old ones.
+Result<> Journal::relog_refused() {
+  const TransactionSize size{.blocks = refused_blocks()};
+  if (!fits({}) || log_blocks_for(cache_.geometry(), 0, size.blocks, 0) > log_.size_blocks() / kRefusedLogShare)
+    return fail_device(ENOSPC, "{}: the thin pool is full, and the journal cannot keep {} blocks until it is enlarged",
+                       cache_.device().name(), size.blocks);
+  running_.begin_transaction(size);
+  Transaction transaction(*this, size);
+  for (const auto& [number, block] : write_back_.refused())
+    transaction.add(*block, block->journaled_data_, /*times_only=*/true);
+  write_back_.relogged(running_.number(), log_.head());
+  return {};
+}
+
+Task<Journal::Commit> Journal::set_aside(Refused refused) {
   setting_aside_ = true;
   co_await running_.wait_until_ended();
+  if (refused == Refused::relog && write_back_.refused_hold_tail()) check_failure(relog_refused());
   committing_log_blocks_ = running_.log_blocks(cache_.geometry());
   RunningSet::Changes changes = running_.set_aside();
   Commit commit;
@@ -218,33 +239,61 @@ Task<Result<>> Journal::write_ordered() {
   co_return result;
 }
 
+/// Follows each write-back. If blocks were refused, all others are written too, so that relogging frees the whole log.
+Task<Result<>> Journal::finish_write_back(Result<> written) {
+  if (written && has_refused_blocks() && !failed_) {
+    if (!stopped_ && !std::exchange(retrying_, true)) background_.spawn(run_retries());
+    written = co_await write_back_.write(committed_set_);
+  }
+  check_failure(written);
+  co_return written;
+}
+
+Task<void> Journal::run_retries() {
+  logger_.warning("jid={}: the thin pool is full: new metadata stays in the journal", options_.id.value);
+  while (has_refused_blocks() && !co_await stop_.wait_until(executor_.now() + kPoolRetryInterval) && !failed_)
+    check_failure(co_await write_back_.retry_refused());
+  retrying_ = false;
+}
+
+Task<Result<>> Journal::write_all_in_place() {
+  Result<> written = co_await write_back_.retry_refused();
+  if (written) written = co_await write_back_.write(committed_set_);
+  CO_TRY_VOID(co_await finish_write_back(std::move(written)));
+  if (has_refused_blocks()) co_return fail_pool_full(cache_.device().name());
+  co_return Result<>{};
+}
+
 /// Writes the older half of the committed sets in place, then moves the tail past it. Blocks that change all the time
 /// are in the newer half. Writing them would free no log space, and would delay every fsync meanwhile.
 Task<Result<>> Journal::make_space() {
   const std::uint64_t newer_sets = (committed_set_ - write_back_.oldest_set().value_or(committed_set_)) / 2;
-  Result<> written = co_await write_back_.write_in_background(committed_set_ - newer_sets);
-  check_failure(written);
-  CO_TRY_VOID(written);
+  CO_TRY_VOID(co_await finish_write_back(co_await write_back_.write_in_background(committed_set_ - newer_sets)));
   Mutex::Guard guard = co_await flushing_.lock();
   const bool tail_can_move = write_back_.tail().value_or(log_.head()) != log_.tail().block;
-  if (running_.empty() && !tail_can_move) co_return Result<>{};
-  co_return co_await commit_running_set(ondisk::kLogHeadFlushNormal);
+  if (running_.empty() && !tail_can_move && !write_back_.refused_hold_tail()) co_return Result<>{};
+  co_return co_await commit_running_set(ondisk::kLogHeadFlushNormal, Refused::relog);
 }
 
 Task<Result<>> Journal::empty_log() {
   CO_TRY_VOID(co_await flush());
-  Result<> written = co_await write_back_.write(committed_set_);
-  check_failure(written);
-  CO_TRY_VOID(written);
+  CO_TRY_VOID(co_await write_all_in_place());
   co_return co_await make_space();
 }
 
 Task<Result<>> Journal::sync(const BlockOwner& owner) {
   // The owner may be changed again, or go, while this waits: what matters is what was changed before the call.
-  const std::uint64_t set = owner.logged_in_;
+  std::uint64_t set = owner.logged_in_;
   if (set < log_.tail().set) co_return Result<>{};
-  CO_TRY_VOID(co_await commit_up_to(set));
-  co_return co_await move_tail_past(set);
+  const BlockOwner* const identity = &owner;
+  while (!write_back_.has_refused(identity)) {
+    // A refused block of the owner may have been relogged, and then accepted, while this waited.
+    set = std::max(set, write_back_.accepted_in());
+    if (set < log_.tail().set) co_return Result<>{};
+    CO_TRY_VOID(co_await commit_up_to(set));
+    CO_TRY_VOID(co_await move_tail_past(set));
+  }
+  co_return fail_pool_full(cache_.device().name());
 }
 
 /// One caller does it for all that have come meanwhile: glocks come down by the hundred.
@@ -252,12 +301,10 @@ Task<Result<>> Journal::move_tail_past(std::uint64_t set) {
   Mutex::Guard moving = co_await moving_tail_.lock();
   while (log_.tail().set <= set) {
     if (failed_) co_return fail(EIO);
-    Result<> written = co_await write_back_.write(set);
-    check_failure(written);
-    CO_TRY_VOID(written);
+    CO_TRY_VOID(co_await finish_write_back(co_await write_back_.write(set)));
     Mutex::Guard guard = co_await flushing_.lock();
     // Another coroutine's commit may have moved the tail while this one waited for its turn.
-    if (log_.tail().set <= set) CO_TRY_VOID(co_await commit_running_set(ondisk::kLogHeadFlushNormal));
+    if (log_.tail().set <= set) CO_TRY_VOID(co_await commit_running_set(ondisk::kLogHeadFlushNormal, Refused::relog));
   }
   co_return Result<>{};
 }
@@ -279,7 +326,8 @@ Task<void> Journal::run_committer() {
     bool stopping = co_await stop_.wait_until(executor_.now() + options_.commit_interval);
     if (stopping || failed_) co_return;
     Result<> flushed = co_await flush();
-    if (flushed) check_failure(co_await write_back_.write_in_background(committed_set_));
+    if (flushed)
+      static_cast<void>(co_await finish_write_back(co_await write_back_.write_in_background(committed_set_)));
   }
 }
 
@@ -304,6 +352,7 @@ Task<Result<>> Journal::freeze() {
   if (failed_) co_return fail(EIO);
   if (frozen_) co_return Result<>{};
   CHECK_INVARIANT(running_.empty() && !running_.any_open());
+  CO_TRY_VOID(co_await write_all_in_place());
   frozen_ = true;
   co_return co_await end_log(ondisk::kLogHeadFlushFreeze | ondisk::kLogHeadUnmount);
 }
@@ -311,7 +360,7 @@ Task<Result<>> Journal::freeze() {
 /// With nothing to commit: writes everything in place, then the header behind which the log goes on empty. The caller
 /// holds flushing_.
 Task<Result<>> Journal::end_log(std::uint32_t header_flags) {
-  Result<> result = co_await write_back_.write(committed_set_);
+  Result<> result = co_await write_all_in_place();
   if (result) result = co_await cache_.device().flush();
   if (result) {
     const LogHeaderExtras extras = options_.header_extras ? options_.header_extras() : LogHeaderExtras{};

@@ -16,6 +16,9 @@
 ///
 /// Failure: if the log cannot be written the journal fails for good: failed() is set, every later begin() and flush()
 /// returns EIO, `on_failure` is told once (the filesystem withdraws).
+///
+/// Blocks that a full thin pool refuses in place stay in the log (write_back.h). Meanwhile empty_log(), freeze() and
+/// the sync() of their owners return ENOSPC. The journal fails if it has no space to log them again.
 #pragma once
 
 #include <cstdint>
@@ -158,6 +161,7 @@ class Journal {
   JournalId id() const { return options_.id; }
   const JournalCounters& counters() const { return counters_; }
   std::uint32_t free_log_blocks() const;
+  bool has_refused_blocks() const { return !write_back_.refused().empty(); }
 
  private:
   friend class Transaction;
@@ -171,11 +175,19 @@ class Journal {
     LogWriter::Tail tail;  ///< after this commit
   };
 
+  /// What a commit does with refused blocks that hold the tail.
+  enum class Refused : std::uint8_t { stay, relog };
+
   bool fits(TransactionSize size) const;
   void end(Transaction& transaction);
   Task<Result<>> commit_up_to(std::uint64_t set);
-  Task<Result<>> commit_running_set(std::uint32_t header_flags);
-  Task<Commit> set_aside();
+  Task<Result<>> commit_running_set(std::uint32_t header_flags, Refused refused = Refused::stay);
+  Task<Commit> set_aside(Refused refused);
+  std::uint32_t refused_blocks() const { return static_cast<std::uint32_t>(write_back_.refused().size()); }
+  Result<> relog_refused();
+  Task<Result<>> finish_write_back(Result<> written);
+  Task<Result<>> write_all_in_place();
+  Task<void> run_retries();
   Task<Result<>> write_commit(Commit& commit, std::uint32_t header_flags);
   Task<Result<>> write_ordered();
   Task<Result<>> make_space();
@@ -210,6 +222,7 @@ class Journal {
   bool failed_ = false;
   bool stopped_ = false;
   bool frozen_ = false;
+  bool retrying_ = false;  ///< run_retries() is running
   JournalCounters counters_;
   Scope background_;
 };

@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include "disk/thin_pool.h"
+
 namespace corral {
 
 namespace {
@@ -22,9 +24,10 @@ void WriteBack::add(std::uint64_t set, std::uint32_t log_block, std::vector<Logg
   for (LoggedState& state : states) {
     Block& block = *state.block;
     if (block.owner_ == nullptr) continue;  // freed meanwhile: its revoke is in the running set
+    block.committed_ = std::move(state.state);
+    if (block.checkpoint_ == &refused_) continue;
     if (block.checkpoint_ != nullptr) --block.checkpoint_->outstanding;
     block.checkpoint_ = checkpoint.get();
-    block.committed_ = std::move(state.state);
     ++checkpoint->outstanding;
     checkpoint->blocks.push_back(std::move(state.block));
   }
@@ -33,24 +36,76 @@ void WriteBack::add(std::uint64_t set, std::uint32_t log_block, std::vector<Logg
 }
 
 void WriteBack::forget(Block& block) {
-  if (block.checkpoint_ != nullptr) {
-    --block.checkpoint_->outstanding;
-    block.checkpoint_ = nullptr;
-    block.committed_ = nullptr;
-  }
+  if (block.checkpoint_ != nullptr) leave_checkpoint(block);
   freed_writing_ += block.writing_;
 }
 
+/// The caller has a reference to the block.
+void WriteBack::leave_checkpoint(Block& block) {
+  if (block.checkpoint_ == &refused_) {
+    refused_blocks_.erase(block.number());
+    accepted_in_ = relogged_in_;
+  }
+  --block.checkpoint_->outstanding;
+  block.checkpoint_ = nullptr;
+  block.committed_ = nullptr;
+}
+
+const Checkpoint* WriteBack::oldest() {
+  if (refused_hold_tail()) return &refused_;
+  return checkpoints_.empty() ? nullptr : checkpoints_.front().get();
+}
+
 std::optional<std::uint32_t> WriteBack::tail() {
-  pop_done();
-  if (checkpoints_.empty()) return std::nullopt;
-  return checkpoints_.front()->log_block;
+  const Checkpoint* checkpoint = oldest();
+  return checkpoint != nullptr ? std::optional(checkpoint->log_block) : std::nullopt;
 }
 
 std::optional<std::uint64_t> WriteBack::oldest_set() {
+  const Checkpoint* checkpoint = oldest();
+  return checkpoint != nullptr ? std::optional(checkpoint->set) : std::nullopt;
+}
+
+bool WriteBack::refused_hold_tail() {
   pop_done();
-  if (checkpoints_.empty()) return std::nullopt;
-  return checkpoints_.front()->set;
+  CHECK_INVARIANT(refused_.outstanding == refused_blocks_.size());
+  return !refused_blocks_.empty() && (checkpoints_.empty() || refused_.set < checkpoints_.front()->set);
+}
+
+bool WriteBack::has_refused(const BlockOwner* owner) const {
+  return std::ranges::any_of(refused_blocks_, [&](const auto& entry) { return entry.second->owner_ == owner; });
+}
+
+void WriteBack::relogged(std::uint64_t set, std::uint32_t log_block) {
+  relogged_in_ = refused_.set = set;
+  refused_.log_block = log_block;
+}
+
+void WriteBack::refuse(Block& block, const BlockBytesRef& state) {
+  if (block.committed_ != state || block.checkpoint_ == &refused_) return;
+  if (refused_blocks_.empty() || block.checkpoint_->set < refused_.set) {
+    refused_.set = block.checkpoint_->set;
+    refused_.log_block = block.checkpoint_->log_block;
+  }
+  --block.checkpoint_->outstanding;
+  ++refused_.outstanding;
+  block.checkpoint_ = &refused_;
+  refused_blocks_.emplace(block.number(), &block);
+}
+
+Task<Result<>> WriteBack::retry_refused() {
+  Result<> result;
+  while (result && !refused_blocks_.empty()) {
+    if (refused_blocks_.begin()->second->writing_ != 0) {
+      co_await progress_.wait();
+      continue;
+    }
+    const BlockRef block = refused_blocks_.begin()->second;
+    ++block->writing_;
+    co_await write_run(cache_.device(), {Write{block, block->committed_}}, result);
+    if (block->checkpoint_ == &refused_) break;
+  }
+  co_return result;
 }
 
 void WriteBack::pop_done() {
@@ -118,23 +173,28 @@ Task<void> WriteBack::write_run(Device& device, std::vector<Write> run, Result<>
     spans.push_back(write.state->buffer.span());
   std::uint64_t offset = cache_.geometry().offset_bytes(run.front().block->number());
   Result<> written = co_await device.write(offset, spans, WriteMode::cached);
+  if (is_pool_full(written) && run.size() > 1) {
+    // A new block must not hold back its neighbours, which have their space.
+    for (Write& write : run)
+      co_await write_run(device, {std::move(write)}, result);
+    co_return;
+  }
   for (Write& write : run) {
     Block& block = *write.block;
     --block.writing_;
     if (block.owner_ == nullptr && freed_writing_ > 0) --freed_writing_;
     if (written) in_place(block, write.state);
+    if (is_pool_full(written)) refuse(block, write.state);
     write.state = nullptr;
   }
-  if (!written && result) result = std::move(written);
+  if (!written && !is_pool_full(written) && result) result = std::move(written);
   progress_.notify_all();
 }
 
 void WriteBack::in_place(Block& block, const BlockBytesRef& state) {
   ++written_;
   if (block.committed_ != state) return;  // committed anew, or freed, while it was being written
-  --block.checkpoint_->outstanding;
-  block.checkpoint_ = nullptr;
-  block.committed_ = nullptr;
+  leave_checkpoint(block);
 }
 
 Task<void> WriteBack::freed_written() {
@@ -143,6 +203,10 @@ Task<void> WriteBack::freed_written() {
 }
 
 void WriteBack::abandon() {
+  while (!refused_blocks_.empty()) {
+    const BlockRef block = refused_blocks_.begin()->second;
+    leave_checkpoint(*block);
+  }
   for (auto& checkpoint : checkpoints_) {
     for (const BlockRef& block : checkpoint->blocks) {
       if (block->checkpoint_ != checkpoint.get()) continue;

@@ -3,10 +3,14 @@
 /// Every flush that committed states makes a Checkpoint. A state that is committed again before it was written in place
 /// moves to the newer checkpoint. A checkpoint whose states are all in place is done; the tail may move to the oldest
 /// one that is not done once the device was flushed.
+///
+/// A state that a full thin pool refuses leaves its checkpoint, and holds the tail together with all other refused
+/// states. The journal logs them again when the tail must pass, so they block only the glocks that they belong to.
 #pragma once
 
 #include <cstdint>
 #include <deque>
+#include <map>
 #include <memory>
 #include <optional>
 #include <vector>
@@ -41,7 +45,7 @@ class WriteBack {
   /// Set of the oldest checkpoint that is not done, or nullopt if all are.
   std::optional<std::uint64_t> oldest_set();
   /// Writes the states of checkpoints up to `last_set`, oldest first, in disk order within a batch; those being written
-  /// already are waited for. Not flushed. The first device error ends it.
+  /// already are waited for. Not flushed. The first device error ends it, unless that is a full pool.
   Task<Result<>> write(std::uint64_t last_set) { return write_to(cache_.device(), last_set); }
   /// The same while nobody waits for it. A concurrent write() takes over the blocks that have not been started.
   Task<Result<>> write_in_background(std::uint64_t last_set) {
@@ -51,6 +55,17 @@ class WriteBack {
   Task<void> freed_written();
   /// Forgets everything, unwritten (the journal has failed).
   void abandon();
+
+  const std::map<BlockNo, BlockRef>& refused() const { return refused_blocks_; }
+  bool has_refused(const BlockOwner* owner) const;
+  /// True if only refused states keep the tail from moving.
+  bool refused_hold_tail();
+  /// The commit of this set will contain all refused blocks.
+  void relogged(std::uint64_t set, std::uint32_t log_block);
+  /// Writes refused states until the pool refuses one again, which is no error.
+  Task<Result<>> retry_refused();
+  /// The newest set that may have relogged a block that is no longer refused.
+  std::uint64_t accepted_in() const { return accepted_in_; }
 
   std::uint64_t written() const { return written_; }
   /// Checkpoints that are not done.
@@ -67,10 +82,17 @@ class WriteBack {
   Task<void> write_run(Device& device, std::vector<Write> run, Result<>& result);
   void in_place(Block& block, const BlockBytesRef& state);
   void pop_done();
+  void refuse(Block& block, const BlockBytesRef& state);
+  void leave_checkpoint(Block& block);
+  const Checkpoint* oldest();
 
   Executor& executor_;
   BlockCache& cache_;
   std::deque<std::unique_ptr<Checkpoint>> checkpoints_;
+  Checkpoint refused_;  ///< the oldest place in the log that a refused state needs; its `blocks` stay empty
+  std::map<BlockNo, BlockRef> refused_blocks_;
+  std::uint64_t relogged_in_ = 0;
+  std::uint64_t accepted_in_ = 0;
   Signal progress_;
   std::uint64_t freed_writing_ = 0;
   std::uint64_t written_ = 0;

@@ -256,7 +256,7 @@ void Glock::advance() {
 }
 
 Time Glock::kept_until() const {
-  return use_.kept_until(now(), table_.hand_over_, contended());
+  return std::max(demote_retry_at_, use_.kept_until(now(), table_.hand_over_, contended()));
 }
 
 }  // namespace corral

@@ -187,6 +187,7 @@ class Glock : public boost::intrusive::list_base_hook<> {
   bool exclusive_wanted_ = false;       ///< since the node gave the glock up last
   bool exclusive_expected_ = false;     ///< was wanted before that
   std::optional<GlockMode> demote_to_;  ///< what others leave to this node
+  Time demote_retry_at_{};              ///< after a full thin pool has refused the write-back
   LockValue value_{};
   Signal change_ended_;  ///< or need not wait for the hold time any more
 };

@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <functional>
 
+#include "disk/thin_pool.h"
+
 namespace corral {
 
 Task<void> ModeChange::run(GlockRef glock) {
@@ -38,6 +40,10 @@ Task<void> ModeChange::attempt(GlockRef glock, std::shared_ptr<Attempt> attempt,
 }
 
 Task<void> ModeChange::change_once() {
+  if (glock_.now() < glock_.demote_retry_at_) {
+    co_await glock_.change_ended_.wait_until(glock_.demote_retry_at_);
+    co_return;
+  }
   if (!glock_.demote_to_) {
     co_return co_await promote(glock_.first_waiting().mode);
   }
@@ -119,6 +125,12 @@ Task<void> ModeChange::demote(GlockMode to) {
   const bool must_write = may_have_changed && operations_.write != nullptr;
   if (must_write) {
     Result<> written = co_await std::invoke(operations_.write, table_.keeper_, glock_);
+    if (is_pool_full(written) && !table_.refusing_) {
+      // The node keeps the glock and serves its own requests, which may delete the file.
+      glock_.demote_retry_at_ = glock_.now() + kPoolRetryInterval;
+      glock_.changing_ = false;
+      co_return;
+    }
     if (!written && !table_.refusing_) table_.keeper_->glock_failed(written.error().within(glock_.describe()));
   }
   if (to == GlockMode::unlocked && !table_.refusing_) {
