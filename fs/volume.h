@@ -42,6 +42,8 @@ struct Volume {
   Journal* journal = nullptr;
   /// Null if nobody watches, and after a withdraw, when nothing becomes durable any more.
   UnsyncedInodes* unsynced = nullptr;
+  /// Counts the signs of a full thin pool. The allocator provisions new blocks after each (fs/space/provisioning.cpp).
+  std::uint64_t pool_refusals = 0;
   /// Set once by withdraw(): nothing may be written any more.
   bool withdrawn = false;
   std::string withdraw_reason;

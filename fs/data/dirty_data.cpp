@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cstring>
 
+#include "disk/thin_pool.h"
 #include "fs/data/write_out.h"
 #include "fs/unsynced_inodes.h"
 
@@ -210,11 +211,22 @@ std::vector<WriteSpan> DirtyData::spans(FileRange range) const {
   return spans;
 }
 
+bool DirtyData::is_ordered(FileRange range) const {
+  return std::any_of(writing_.find(range.first), writing_.lower_bound(range.end),
+                     [](const auto& entry) { return entry.second.allocated_in != 0; });
+}
+
+void DirtyData::release_commit(FileRange range) {
+  for (auto place = writing_.find(range.first); place != writing_.end() && place->first < range.end; ++place)
+    place->second.allocated_in = 0;
+}
+
 void DirtyData::finish(FileRange range, const Result<>& result) {
   if (!result) {
     error_ = result.error().within(
         fmt::format("inode {}, file blocks {} to {}", inode_.address().value, range.first, range.end - 1));
-    if (!write_out_.volume().withdrawn) write_out_.volume().log.error("{}", error_->describe());
+    if (!write_out_.volume().withdrawn && !is_pool_full(result))
+      write_out_.volume().log.error("{}", error_->describe());
   }
   for (auto place = writing_.find(range.first); place != writing_.end() && place->first < range.end;) {
     DirtyChunk chunk = std::move(writing_.extract(place++).mapped());
@@ -228,6 +240,7 @@ void DirtyData::finish(FileRange range, const Result<>& result) {
     bool told = chunk.pending && chunk.allocated_in == 0;
     if (!result && chunk.allocated_in != 0) ordered_error_ = error_;
     if (!result && !told) keep_failed(chunk);
+    if (is_pool_full(result) && !told) refused_ = true;
   }
   changed_.notify_all();
 }
@@ -272,6 +285,19 @@ Task<void> DirtyData::write(Choice choice) {
 
 Task<Result<>> DirtyData::write_back(FileRange range) {
   Use use(*this);
+  if (!refused_) co_return co_await write_with_failed(range);
+  // One chunk shows whether the pool is still full.
+  const auto has_failed = [&](const auto& entry) {
+    return entry.second.failed && !intersection(entry.second.range(), range).empty();
+  };
+  if (const auto first = std::ranges::find_if(waiting_, has_failed); first != waiting_.end())
+    CO_TRY_VOID(co_await write_with_failed(first->second.range()));
+  CO_TRY_VOID(co_await write_with_failed(range));
+  refused_ = std::ranges::any_of(waiting_, [](const auto& entry) { return entry.second.failed; });
+  co_return Result<>{};
+}
+
+Task<Result<>> DirtyData::write_with_failed(FileRange range) {
   for (auto& [first, chunk] : waiting_)
     if (!intersection(chunk.range(), range).empty()) chunk.failed = false;
   co_await write({.range = range});

@@ -12,6 +12,7 @@
 /// brought within the file's size, is written before they commit. Where that fails, also when tried once more, the
 /// commit fails and the filesystem withdraws: the file would show, to other nodes and after a crash to this one, what
 /// the device held there before, which may have been another user's data.
+/// Blocks that a full thin pool refuses are the exception, if they read as zeros (WriteOut::cover_stale_blocks()).
 ///
 /// Shared by the Inode, which stays in memory as long as it has one, and by the coroutines at work on it. The Inode
 /// lets go of it when it is empty and no commit to come names it.
@@ -94,6 +95,10 @@ class DirtyData final
 
   /// The transaction, still open, points to data here that it allocated blocks for.
   void order(Transaction& transaction);
+  /// That set moves committed contents from the dinode to block 0, so it must not commit unless the block is written.
+  void note_unstuffed(std::uint64_t set) { unstuffed_in_ = set; }
+  /// Data waits here for space in the thin pool.
+  bool is_refused() const { return refused_ && !empty(); }
 
   /// What is known here of 1 to `wanted` blocks: their bytes (until the next co_await), or null if the disk has them.
   struct Piece {
@@ -163,6 +168,10 @@ class DirtyData final
   /// Nothing but zeros that write_through() was asked for: those are written one chunk at a time.
   bool is_zeros(FileRange range) const { return writing_.at(range.first).contents == nullptr; }
   void finish(FileRange range, const Result<>& result);
+  /// Whether a commit needs chunks that are being written in the range, and the end of that need.
+  bool is_ordered(FileRange range) const;
+  void release_commit(FileRange range);
+  Task<Result<>> write_with_failed(FileRange range);
 
   void keep_failed(const DirtyChunk& chunk);
   void leave_if_done();
@@ -171,6 +180,8 @@ class DirtyData final
   Inode& inode_;
   Chunks waiting_;
   Chunks writing_;
+  bool refused_ = false;
+  std::uint64_t unstuffed_in_ = 0;
   std::uint64_t waiting_bytes_ = 0;
   std::uint64_t counted_chunks_ = 0;    ///< its part of WriteOut::waiting_chunks_
   std::uint64_t stream_at_bytes_ = 0;   ///< waiting bytes at which WriteOut starts writing of this inode

@@ -7,6 +7,7 @@
 #include <linux/falloc.h>
 
 #include "base/cancellation_token.h"
+#include "disk/thin_pool.h"
 #include "fs/data/file_patch.h"
 #include "fs/data/file_size.h"
 #include "fs/data/file_write.h"
@@ -181,7 +182,8 @@ Task<Result<>> preallocate_for_a_while(FileParts& parts, const LockedInode& inod
         std::min(allocation.offset + allocation.length, begin - parts.offset_in_block(begin) + allocation.step_bytes);
     const auto next = co_await preallocate(parts, inode, {begin, end}, (allocation.mode & FALLOC_FL_ZERO_RANGE) != 0);
     if (!next) {
-      CO_TRY_VOID(co_await free_behind_end(parts, inode, {allocation.offset, begin}));
+      // A full pool may refuse the zeros after the step has allocated its blocks.
+      CO_TRY_VOID(co_await free_behind_end(parts, inode, {allocation.offset, is_pool_full(next) ? end : begin}));
       co_return std::unexpected(next.error());
     }
     allocation.done_bytes = *next - allocation.offset;

@@ -132,6 +132,10 @@ std::uint64_t FileData::dirty_bytes() const {
   return impl_->write_out.dirty_bytes();
 }
 
+bool FileData::has_refused_data() const {
+  return impl_->write_out.has_refused_data();
+}
+
 std::uint64_t FileData::max_file_bytes() const {
   return kMaxFileBytes;
 }

@@ -89,6 +89,8 @@ class FileData {
   Task<Result<>> set_journaled_data(const LockedInode& inode, bool on);
 
   std::uint64_t dirty_bytes() const;
+  /// True while written data waits for space in the thin pool.
+  bool has_refused_data() const;
   /// Greatest file size in bytes for this block size.
   std::uint64_t max_file_bytes() const;
 

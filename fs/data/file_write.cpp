@@ -79,6 +79,7 @@ class FileWrite {
     CO_TRY(Transaction transaction, co_await parts_.volume.journal->begin({.blocks = 1, .revokes = 0}));
     auto contents = transaction.modify(inode_.block()).subspan(sizeof(ondisk::Dinode));
     const std::uint64_t size = std::min<std::uint64_t>(inode_.size_bytes(), contents.size());
+    if (size == 0) inode_.inode().stuffed_in = parts_.volume.journal->running_set();
     if (offset > size) std::memset(contents.data() + size, 0, offset - size);
     std::memcpy(contents.data() + offset, data.data(), data.size());
     end_write(transaction, offset + data.size());
@@ -206,6 +207,7 @@ Task<Result<>> unstuff_file(FileParts& parts, Transaction& transaction, Allotmen
                             const LockedInode& inode) {
   const bool ordered = parts.volume.options.data == DataMode::ordered;
   const std::uint64_t allocated_in = ordered ? parts.volume.journal->running_set() : 0;
+  const bool was_committed = has_committed_stuffing(parts.volume, inode);
   co_return co_await parts.tree.unstuff(transaction, allotment, inode,
                                         [&](BlockNo block, std::span<const std::byte> contents) {
                                           DirtyData& dirty = parts.write_out.of(inode.inode());
@@ -214,6 +216,7 @@ Task<Result<>> unstuff_file(FileParts& parts, Transaction& transaction, Allotmen
                                           std::ranges::copy(contents, slot.bytes.begin());
                                           std::ranges::fill(slot.bytes.subspan(contents.size()), std::byte{0});
                                           if (ordered) dirty.order(transaction);
+                                          if (was_committed) dirty.note_unstuffed(allocated_in);
                                         });
 }
 
@@ -224,11 +227,18 @@ Task<Result<std::size_t>> write_file(FileParts& parts, const LockedInode& inode,
   if (offset >= kMaxFileBytes) co_return fail(EFBIG);
   data = data.first(std::min<std::uint64_t>(data.size(), kMaxFileBytes - offset));
   FileWrite write(parts, inode, options);
+  const std::uint64_t size_before = inode.size_bytes();
   auto written = co_await write.run(offset, data);
-  if (!written || !options.direct) co_return written;
+  if (!options.direct) co_return written;
   // What could not go straight to the disk follows it there.
-  if (DirtyData* dirty = inode.inode().dirty.get(); dirty != nullptr && write.has_buffered())
-    CO_TRY_VOID(co_await dirty->write_back(parts.blocks_of(offset, *written)));
+  if (DirtyData* dirty = inode.inode().dirty.get(); written && dirty != nullptr && write.has_buffered()) {
+    if (const Result<> stored = co_await dirty->write_back(parts.blocks_of(offset, *written)); !stored)
+      written = std::unexpected(stored.error());
+  }
+  // The size was raised before the device failed. It must not cover bytes that the caller is told were not written.
+  if (const std::uint64_t size = std::max(size_before, written ? offset + *written : 0); inode.size_bytes() > size)
+    CO_TRY_VOID(co_await set_file_size(parts, inode, size));
+  if (!written) co_return written;
   if (inode.is_stuffed() || inode.is_journaled_data()) CO_TRY_VOID(co_await parts.volume.journal->flush());
   co_return written;
 }

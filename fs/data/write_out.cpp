@@ -1,7 +1,10 @@
 #include "fs/data/write_out.h"
 
 #include <algorithm>
+#include <cstring>
 #include <vector>
+
+#include "disk/thin_pool.h"
 
 namespace corral {
 
@@ -54,6 +57,11 @@ Task<void> WriteOut::write(DirtyData& dirty, DataWrite what) {
     unbuffered_bytes_ += bytes;
   Result<> result = may_write();
   if (result) result = co_await write_to_device(dirty, what);
+  if (is_pool_full(result)) {
+    ++volume_.pool_refusals;
+    if (dirty.is_ordered(what.range) && co_await cover_stale_blocks(dirty, what.range))
+      dirty.release_commit(what.range);
+  }
   if (is_buffered)
     rate_.ended(volume_.executor.now(), bytes, what.buffered_chunks);
   else
@@ -61,6 +69,7 @@ Task<void> WriteOut::write(DirtyData& dirty, DataWrite what) {
   chunks_in_flight_ -= what.buffered_chunks;
   in_flight_bytes_ -= bytes;
   dirty.finish(what.range, result);
+  if (dirty.is_refused() && !std::exchange(retrying_, true)) tasks_.spawn(retry_refused());
   progress_.notify_all();
 }
 
@@ -77,10 +86,51 @@ Task<Result<>> WriteOut::write_to_device(DirtyData& dirty, DataWrite what) {
   co_return co_await device.write(offset, spans, WriteMode::cached);
 }
 
+/// After a refused write, makes sure that each block holds its new data or zeros. A commit may then point to the blocks
+/// without exposing a deleted file. Blocks with old contents have their space in the pool, so they can be written.
+Task<Result<>> WriteOut::cover_stale_blocks(DirtyData& dirty, FileRange range) {
+  CO_TRY_VOID(volume_.check_writable());
+  const std::uint64_t start = volume_.geometry.offset_bytes(dirty.device_block(range));
+  const bool needs_first = range.first == 0 && dirty.unstuffed_in_ > volume_.journal->committed_set();
+  const std::size_t size = block_size();
+  AlignedBuffer on_disk(std::min<std::uint64_t>(kZeroBytes, bytes_in(range)), false);
+  std::uint64_t offset = start;
+  for (WriteSpan rest : dirty.spans(range)) {
+    while (!rest.empty()) {
+      const WriteSpan data = rest.first(std::min(rest.size(), on_disk.size()));
+      CO_TRY_VOID(co_await volume_.device.read(offset, on_disk.span().first(data.size())));
+      for (std::size_t at = 0; at < data.size(); at += size, offset += size) {
+        const auto holds = [&](const std::byte* bytes) { return std::memcmp(on_disk.data() + at, bytes, size) == 0; };
+        if (holds(data.data() + at) || (holds(zeros_.data()) && !(needs_first && offset == start))) continue;
+        CO_TRY_VOID(may_write());
+        CO_TRY_VOID(co_await volume_.device.write(offset, data.subspan(at, size), WriteMode::cached));
+      }
+      rest = rest.subspan(data.size());
+    }
+  }
+  co_return Result<>{};
+}
+
+bool WriteOut::has_refused_data() const {
+  return retrying_ &&
+         std::any_of(dirty_.begin(), dirty_.end(), [](const DirtyData& dirty) { return dirty.is_refused(); });
+}
+
+Task<void> WriteOut::retry_refused() {
+  volume_.log.warning("{}: the thin pool is full: file data stays in memory", volume_.device.name());
+  while (volume_.writable() && has_refused_data()) {
+    co_await volume_.executor.sleep_for(kPoolRetryInterval);
+    for (const auto& dirty : all_dirty())
+      if (dirty->is_linked() && dirty->is_refused() && is_pool_full(co_await dirty->write_back())) break;
+  }
+  retrying_ = false;
+}
+
 Task<Result<>> WriteOut::make_room() {
   while (dirty_bytes_ >= limit_bytes_) {
     if (in_flight_bytes_ == 0) start_all();
     if (dirty_bytes_ < limit_bytes_) break;
+    if (in_flight_bytes_ == 0 && has_refused_data()) co_return fail_pool_full(volume_.device.name());
     if (in_flight_bytes_ == 0)
       co_return fail_device(EIO, "{}: {} bytes of file data cannot be written, and the cache is full",
                             volume_.device.name(), dirty_bytes_);

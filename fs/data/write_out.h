@@ -34,7 +34,7 @@ class WriteOut {
   /// Dirty data of an inode, made if there is none.
   DirtyData& of(Inode& inode);
 
-  /// Waits until there is room for more dirty data. EIO if there is none because nothing can be written.
+  /// Waits until there is room for more dirty data. EIO or ENOSPC if there is none because nothing can be written.
   Task<Result<>> make_room();
   /// Buffered writers wait while the disk is too far behind.
   bool is_behind() const { return buffered_bytes() >= paced_limit(); }
@@ -45,6 +45,8 @@ class WriteOut {
   Task<Result<>> write_back_all();
   /// Waiting and being written.
   std::uint64_t dirty_bytes() const { return dirty_bytes_; }
+  /// True while data waits for space in the thin pool. It is retried in the background.
+  bool has_refused_data() const;
 
   /// One device write carries at most this much.
   static constexpr std::uint64_t kWriteBytes = 4u << 20;
@@ -70,6 +72,8 @@ class WriteOut {
   void spawn_write(DirtyData& dirty, DataWrite what) { tasks_.spawn(write(dirty, what)); }
   Task<void> write(DirtyData& dirty, DataWrite what);
   Task<Result<>> write_to_device(DirtyData& dirty, DataWrite what);
+  Task<Result<>> cover_stale_blocks(DirtyData& dirty, FileRange range);
+  Task<void> retry_refused();
   Result<> may_write() const;
   Task<void> write_aged();
   void relieve();
@@ -92,6 +96,7 @@ class WriteOut {
   std::uint64_t waiting_inodes_ = 0;  ///< with data whose writing has not begun
   std::uint64_t next_number_ = 1;
   bool aging_ = false;
+  bool retrying_ = false;
   bool device_zeroes_ = true;  ///< until it says otherwise
   WriteRate rate_;
   Signal progress_;

@@ -9,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/aligned_buffer.h"
 #include "base/sync.h"
 #include "fs/data/metadata_tree.h"
 #include "fs/space/allocator.h"
@@ -40,12 +41,15 @@ struct Allotment::State {
 
   std::unexpected<Error> none_found() const;
   void take_from_aside();
+  /// Makes up to `wanted` blocks of the first provisioned run allocatable again.
+  BlockRun next_provisioned(std::uint32_t wanted);
 
   Allocator::Impl& impl;
   AllotmentRequest request;
   GroupUse use;
-  std::uint32_t reserved = 0;     ///< blocks of the group that may still be taken
-  std::optional<BlockRun> aside;  ///< held in the group for a dinode
+  std::uint32_t reserved = 0;         ///< blocks of the group that may still be taken
+  std::optional<BlockRun> aside;      ///< held in the group for a dinode
+  std::vector<BlockRun> provisioned;  ///< among `reserved`, but held in the group; they are taken first
   std::uint32_t log_blocks = 0;
   QuotaTable::Room room;
   QuotaTable::Promise promise;
@@ -110,6 +114,10 @@ struct Allocator::Impl {
   void change_statfs(Transaction& transaction, std::int64_t free, std::int64_t dinodes);
   Task<void> run_worker();
 
+  // provisioning.cpp
+  std::uint32_t blocks_to_provision(const Allotment::State& allotment);
+  Task<Result<>> provision(Allotment::State& allotment, std::uint32_t blocks);
+
   // discard.cpp
   struct Discard {
     std::size_t group;
@@ -152,6 +160,10 @@ struct Allocator::Impl {
   SharedTotals totals;
   QuotaTable quota;
   std::optional<std::size_t> recent;  ///< group of the last allotment without a goal
+
+  std::uint64_t pool_refusals_seen = 0;
+  std::uint64_t probation_blocks = 0;  ///< to be provisioned before the pool is trusted again
+  AlignedBuffer zeros;                 ///< allocated on first use
 
   bool closing = false;
   bool statfs_sync_wanted = false;

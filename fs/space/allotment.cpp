@@ -22,6 +22,8 @@ Allotment::~Allotment() = default;
 
 Allotment::State::~State() {
   if (aside) take_from_aside();
+  while (!provisioned.empty())
+    next_provisioned(reserved);
   if (use.held()) use->unreserve(reserved);
 }
 
@@ -82,6 +84,7 @@ Result<Allotment::NewDinode> Allotment::take_dinode(Transaction& transaction, on
 }
 
 BlockRun Allotment::State::choose(std::uint32_t wanted, const AllocationWindow* window) {
+  if (!provisioned.empty()) return next_provisioned(wanted);
   BlockRun run = choose(wanted, window, false);
   if (run.length == 0) run = choose(wanted, window, true);
   return run;
