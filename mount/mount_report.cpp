@@ -27,6 +27,8 @@ namespace {
 constexpr std::size_t kMostResources = 100'000;
 /// A shorter wait is not worth a word.
 constexpr Duration kLongWait = std::chrono::seconds(2);
+/// A wait for a glock that lasts this long is reported as a stall, whatever its cause.
+constexpr Duration kStalledWait = std::chrono::seconds(60);
 
 std::int64_t milliseconds(Duration duration) {
   return duration / std::chrono::milliseconds(1);
@@ -232,10 +234,23 @@ json MountReport::status() const {
           {"requests_running", parts_.front.running()},
           {"log_lines_dropped", volume.log.sink().dropped_lines()},
           {"frozen", frozen()},
+          {"stalls", stalls()},
           {"paths", describe_paths(parts_.paths)},
           {"waiting", std::move(named)},
           {"waiting_left_out", left_out},
           {"cluster", parts_.node == nullptr ? json() : membership()}};
+}
+
+std::vector<std::string> MountReport::stalls() const {
+  if (parts_.node == nullptr) return {};
+  std::vector<std::string> found = stalls_of(*parts_.node);
+  // Applications may wait for a thaw or a file lock for any time. fallocate(2) and FITRIM may work that long.
+  if (!found.empty() || parts_.filesystem.freezer().frozen()) return found;
+  for (const RunningRequests::Waiting& one : parts_.front.running_requests().waiting(kStalledWait))
+    if (one.opcode != FUSE_SETLKW && one.opcode != FUSE_FALLOCATE && one.opcode != FUSE_IOCTL && !one.what.empty())
+      return {fmt::format("a request has been waiting for {} s, now for {}", one.since / std::chrono::seconds(1),
+                          one.what)};
+  return {};
 }
 
 json MountReport::waiting(Duration longer_than) const {

@@ -292,6 +292,27 @@ Task<Result<>> ClusterNode::wait_until_all_see(std::uint64_t bytes) {
   }
 }
 
+Obstacle ClusterNode::own_obstacle() const {
+  if (!recovery_.failures().empty()) {
+    const Error& error = recovery_.failures().begin()->second;
+    if (error.kind() == ErrorKind::corrupt) return Obstacle::replay_corrupt;
+    return error.code() == ENOSPC ? Obstacle::replay_pool_full : Obstacle::replay_failed;
+  }
+  Filesystem* mounted = recovery_.filesystem();
+  if (mounted == nullptr || !mounted->volume().writable()) return Obstacle::none;
+  return mounted->journal()->has_refused_blocks() || mounted->data().has_refused_data() ? Obstacle::pool_full
+                                                                                        : Obstacle::none;
+}
+
+void ClusterNode::share_obstacles() {
+  notices_->announce(own_obstacle());
+  Filesystem* mounted = recovery_.filesystem();
+  if (mounted == nullptr) return;
+  // All nodes write to the same pool, so this node need not run into it too.
+  for (const auto& [member, obstacle] : obstacles())
+    if (obstacle == Obstacle::pool_full || obstacle == Obstacle::replay_pool_full) ++mounted->volume().pool_refusals;
+}
+
 void ClusterNode::lease_renewed() {
   const bool missing =
       incarnation_.membership && (incarnation_.membership->core().misses_member() || !incarnation_.unrecovered.empty());
@@ -300,6 +321,7 @@ void ClusterNode::lease_renewed() {
   else if (!incarnation_.missing_since)
     incarnation_.missing_since = environment_.executor.now();
   lease_.look_for_doubt();
+  if (notices_ && !incarnation_.ended) share_obstacles();
   incarnation_.changed.notify_all();
   environment_.writes.look_again();
 }

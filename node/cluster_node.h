@@ -93,6 +93,10 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   /// Null while the node is not (or no more) in the cluster.
   const cluster::Membership* membership() const { return incarnation_.membership.get(); }
   const std::set<Member>& unrecovered() const { return incarnation_.unrecovered; }
+  /// True if another node has been unreachable or unrecovered for a failure timeout.
+  bool is_waiting_too_long() const { return incarnation_.is_waiting_too_long(); }
+  const std::map<Member, Error>& replay_failures() const { return recovery_.failures(); }
+  const std::map<Member, Obstacle>& obstacles() const { return notices_->obstacles(); }
   /// Links that lose large packets; after the membership's end, as it knew them last.
   std::vector<cluster::PoorLink> poor_links() const;
   /// After the membership's end, this is what it knew last.
@@ -148,6 +152,8 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   bool needs_recovery_hook(Member gone) const;
   Task<void> run_hook_and_enter_view(Member dead);
   void enter_view();
+  Obstacle own_obstacle() const;
+  void share_obstacles();
   Task<void> depend_on(Task<Result<>> work);
   Task<void> end_vain_waits();
   Task<void> settle_volume();

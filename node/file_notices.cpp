@@ -13,7 +13,8 @@ struct NoticeMessage {
   std::uint8_t type = 0;  ///< FileNotice::Kind, or kAcknowledgement
   std::uint8_t concerned = 0;
   std::uint8_t in_advance = 0;
-  std::array<std::uint8_t, 5> unused{};
+  Obstacle obstacle = Obstacle::none;
+  std::array<std::uint8_t, 4> unused{};
   ondisk::be64 number;
   ondisk::be64 inode;
   ondisk::be64 size;
@@ -60,6 +61,7 @@ void FileNotices::enter_view(const View& view, NodeSet older) {
   const bool older_joined = (older & ~older_) != 0;
   view_ = view;
   older_ = older;
+  std::erase_if(obstacles_, [this](const auto& entry) { return entry.first != link_.self(); });
   for (Outstanding& outstanding : outstanding_) {
     outstanding.awaited &= ~gone;
     send(outstanding);
@@ -69,6 +71,24 @@ void FileNotices::enter_view(const View& view, NodeSet older) {
     gone_while_paused_ = gone_while_paused_.value_or(0) | gone;
   else if (listener_ != nullptr)
     listener_->notices_missed(gone);
+}
+
+/// No notice has the number 0, so release 0.2.0 ignores this acknowledgement.
+void FileNotices::announce(Obstacle obstacle) {
+  if (stopped_ || (obstacle == Obstacle::none && !obstacles_.contains(link_.self()))) return;
+  note_obstacle(link_.self(), obstacle);
+  const NoticeMessage message{
+      .type = NoticeMessage::kAcknowledgement, .obstacle = obstacle, .number = {}, .inode = {}, .size = {}};
+  const NodeSet others = reachable();
+  for (const Member& member : view_.members)
+    if ((others & set_of(member)) != 0) link_.send(member, LinkChannel::filesystem, message.bytes());
+}
+
+void FileNotices::note_obstacle(Member member, Obstacle obstacle) {
+  if (obstacle == Obstacle::none)
+    obstacles_.erase(member);
+  else if (view_.contains(member))
+    obstacles_[member] = obstacle;
 }
 
 void FileNotices::set_paused(bool paused) {
@@ -139,6 +159,7 @@ void FileNotices::received(Member from, std::span<const std::byte> message) {
     log_.error("{} sent a malformed file notice of {} bytes; it is ignored", from.describe(), message.size());
     return;
   }
+  if (in.type == NoticeMessage::kAcknowledgement && in.number == 0) return note_obstacle(from, in.obstacle);
   if (in.type == NoticeMessage::kAcknowledgement) return acknowledged(set_of(from), in.number, in.concerned != 0);
   if (paused_) return kept_back_.push_back({from, {message.begin(), message.end()}});
   auto acknowledge = [this, from, number = in.number](bool concerned) {

@@ -6,6 +6,7 @@
 
 #include <cstdint>
 #include <list>
+#include <map>
 #include <optional>
 
 #include "base/log.h"
@@ -13,6 +14,7 @@
 #include "cluster/net/link.h"
 #include "fs/locks/peers.h"
 #include "node/dlm_lock_space.h"
+#include "node/obstacle.h"
 
 namespace corral {
 
@@ -37,6 +39,11 @@ class FileNotices final : public Peers, public LinkUser {
   void set_paused(bool paused);
   bool is_idle() const { return outstanding_.empty(); }
 
+  /// Call this regularly, because a new view clears what the other members have announced.
+  void announce(Obstacle obstacle);
+  /// Includes this node's own.
+  const std::map<Member, Obstacle>& obstacles() const { return obstacles_; }
+
   void set_listener(PeerListener* listener) override { listener_ = listener; }
   Task<NodeSet> holders(GlockName name, GlockMode mode) override;
   Task<NodeSet> notify(NodeSet nodes, FileNotice notice) override;
@@ -58,6 +65,7 @@ class FileNotices final : public Peers, public LinkUser {
   /// The other members that understand notices.
   NodeSet reachable() const;
   void send(Outstanding& outstanding);
+  void note_obstacle(Member member, Obstacle obstacle);
   void acknowledged(NodeSet sender, std::uint64_t number, bool concerned);
 
   Executor& executor_;
@@ -73,6 +81,7 @@ class FileNotices final : public Peers, public LinkUser {
   std::vector<std::pair<Member, std::vector<std::byte>>> kept_back_;
   std::uint64_t last_number_ = 0;
   std::list<Outstanding> outstanding_;
+  std::map<Member, Obstacle> obstacles_;
 };
 
 }  // namespace corral

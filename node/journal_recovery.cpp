@@ -86,6 +86,7 @@ Task<Result<>> JournalRecovery::recover(Member dead) {
   while (true) {
     auto report = co_await replay_for_filesystem(dead);
     if (report) {
+      failures_.erase(dead);
       events_.replayed(dead, *report);
       break;
     }
@@ -97,6 +98,7 @@ Task<Result<>> JournalRecovery::recover(Member dead) {
       incarnation_.membership->give_recovery_up(dead);
       co_return Result<>{};
     }
+    failures_.insert_or_assign(dead, report.error());
     incarnation_.log.error("cannot replay the journal of {}: {}; its locks stay blocked, trying again",
                            incarnation_.describe(dead), report.error().describe());
     co_await incarnation_.executor.sleep_for(incarnation_.membership->core().timing().failure_timeout);

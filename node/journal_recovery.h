@@ -6,6 +6,8 @@
 /// node can restart it at any point.
 #pragma once
 
+#include <map>
+
 #include "cluster/fencer.h"
 #include "fs/filesystem.h"
 #include "node/node_events.h"
@@ -27,6 +29,8 @@ class JournalRecovery {
   /// Returns when the dead node's journal is replayed and membership knows it, or when this node leaves the work to
   /// others. Fails if this node has ended or was fenced.
   Task<Result<>> recover(Member dead);
+  /// The last error of each replay that this node is retrying.
+  const std::map<Member, Error>& failures() const { return failures_; }
   /// Call this on the last member. Merges dead nodes' statfs deltas.
   Task<void> settle_volume();
 
@@ -48,6 +52,7 @@ class JournalRecovery {
   Device& volume_;
   cluster::Fencer& fencer_;
   Event all_replayed_;
+  std::map<Member, Error> failures_;
   Filesystem* filesystem_ = nullptr;
   Gate filesystem_stays_;      ///< closed before the unmount starts
   bool orphans_left_ = false;  ///< a journal was replayed while no filesystem was mounted

@@ -24,19 +24,14 @@ std::optional<GlockName> glock_called(std::string_view words) {
   return std::nullopt;
 }
 
-}  // namespace
-
-WaitReasons::WaitReasons(const ClusterNode& node)
-    : node_(node), of_node_(find_trouble()), waited_for_(node.lock_manager().dump(dlm::DumpScope::waited_for)) {}
-
-std::string WaitReasons::name_of(NodeId id) const {
-  const cluster::Membership* membership = node_.membership();
+std::string name_in_slot(const ClusterNode& node, NodeId id) {
+  const cluster::Membership* membership = node.membership();
   const cluster::Slot* slot = membership != nullptr ? membership->core().monitor().slot(id) : nullptr;
   return slot != nullptr && !slot->name.empty() ? "node " + slot->name : fmt::format("the node in slot {}", id.value);
 }
 
-std::string WaitReasons::find_trouble() const {
-  const cluster::Membership* membership = node_.membership();
+std::string find_trouble(const ClusterNode& node) {
+  const cluster::Membership* membership = node.membership();
   if (membership == nullptr) return "the cluster has lost this node";
   const cluster::MembershipCore& core = membership->core();
   // A dead node stays in the view until it is fenced, and for as long as there is no quorum.
@@ -46,19 +41,41 @@ std::string WaitReasons::find_trouble() const {
     if (member == core.self()) continue;
     if (!core.monitor().holds(member) || core.monitor().life(member.node) == cluster::Life::dead) {
       --votes.nodes;
-      missing.push_back(name_of(member.node) + " has died and is not recovered yet");
+      missing.push_back(name_in_slot(node, member.node) + " has died and is not recovered yet");
     } else if (!core.node().incarnations.hears(member)) {
-      missing.push_back(name_of(member.node) + " is unreachable");
+      missing.push_back(name_in_slot(node, member.node) + " is unreachable");
     }
   }
-  for (const Member& member : node_.unrecovered())
-    if (!core.view().contains(member)) missing.push_back(name_of(member.node) + " has died and is not recovered yet");
-  if (node_.runs_recovery_hook()) missing.emplace_back("this node's recovery hook is running");
+  for (const Member& member : node.unrecovered())
+    if (!core.view().contains(member))
+      missing.push_back(name_in_slot(node, member.node) + " has died and is not recovered yet");
+  if (node.runs_recovery_hook()) missing.emplace_back("this node's recovery hook is running");
   if (!votes.quorate())
     missing.insert(missing.begin(), fmt::format("no quorum ({} of the {} votes needed)", votes.total(), votes.quorum));
   if (!membership->may_serve()) missing.emplace_back("this node's lease has expired");
   return fmt::format("{}", fmt::join(missing, ", "));
 }
+
+std::string_view explain_obstacle(Obstacle obstacle) {
+  switch (obstacle) {
+    case Obstacle::pool_full:
+      return "cannot write some files, because the thin pool is full, and other nodes block on them: enlarge the pool, "
+             "or delete files and run corral trim";
+    case Obstacle::replay_pool_full:
+      return "cannot replay a journal, because the thin pool is full: enlarge the pool, or run corral trim";
+    case Obstacle::replay_corrupt:
+      return "cannot replay a journal, because it is corrupt: unmount the volume everywhere and run fsck.corral";
+    case Obstacle::replay_failed:
+      return "cannot replay a journal: see its log, and check the disk";
+    default:
+      return "reports a fault: run corral status there";
+  }
+}
+
+}  // namespace
+
+WaitReasons::WaitReasons(const ClusterNode& node)
+    : node_(node), of_node_(find_trouble(node)), waited_for_(node.lock_manager().dump(dlm::DumpScope::waited_for)) {}
 
 std::string WaitReasons::of_lock(std::string_view awaited) const {
   const std::optional<GlockName> glock = glock_called(awaited);
@@ -74,11 +91,23 @@ std::string WaitReasons::of_lock(std::string_view awaited) const {
     for (const dlm::DumpedLock& lock : resource.locks) {
       if (lock.owner.node != node_.self()) continue;
       for (const dlm::LockOwner& other : lock.waits_for)
-        in_the_way.insert(name_of(other.node.node));
+        in_the_way.insert(name_in_slot(node_, other.node.node));
     }
   }
   if (!in_the_way.empty()) return fmt::format("blocked by {}", fmt::join(in_the_way, ", "));
-  return master ? name_of(master->node) + " masters the lock" : "";
+  return master ? name_in_slot(node_, master->node) + " masters the lock" : "";
+}
+
+std::vector<std::string> stalls_of(const ClusterNode& node) {
+  std::vector<std::string> stalls;
+  if (node.end_reason()) return stalls;
+  if (node.is_waiting_too_long())
+    if (std::string trouble = find_trouble(node); !trouble.empty()) stalls.push_back(std::move(trouble));
+  for (const auto& [member, obstacle] : node.obstacles())
+    stalls.push_back(fmt::format("{} {}", name_in_slot(node, member.node), explain_obstacle(obstacle)));
+  for (const auto& [dead, error] : node.replay_failures())
+    stalls.push_back(fmt::format("the replay for {} fails: {}", name_in_slot(node, dead.node), error.describe()));
+  return stalls;
 }
 
 }  // namespace corral

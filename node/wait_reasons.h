@@ -3,6 +3,7 @@
 
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "dlm/dump.h"
 #include "node/cluster_node.h"
@@ -20,12 +21,13 @@ class WaitReasons {
   std::string of_lock(std::string_view awaited) const;
 
  private:
-  std::string name_of(NodeId id) const;
-  std::string find_trouble() const;
-
   const ClusterNode& node_;
   std::string of_node_;
   dlm::Dump waited_for_;
 };
+
+/// Why the cluster, or a part of the volume, is stalled, with remedies. A recovery that takes its usual time is no
+/// stall.
+std::vector<std::string> stalls_of(const ClusterNode& node);
 
 }  // namespace corral

@@ -120,8 +120,9 @@ class Manual(FencingTest):
         three.kill()
         self.waits_for_operator(three, one, two)
         wait_until(lambda: self.node_on_disk(three)["waits_for_operator"], "the wait shows", 60)
-        self.assertIn(f"corral fence ack {self.bystander()} {three.name}",
-                      run(tool("corral"), "status", self.bystander()).stdout)
+        done = run(tool("corral"), "status", self.bystander(), check=False)
+        self.assertIn(f"corral fence ack {self.bystander()} {three.name}", done.stdout)
+        self.assertEqual([done.returncode, status(one.root)[0], status(two.root)[0]], [7, 7, 7])
         self.assertIn("Cannot fence", run(tool("corral"), "status", one.root, check=False).stdout +
                       run(tool("corral"), "status", two.root, check=False).stdout)
         # What the dead node did not have goes on.

@@ -101,6 +101,9 @@ bool check_mount(const CorralMount& mount, const std::string& device, Findings& 
   if (status)
     for (const std::string& problem : status->value("service_problems", std::vector<std::string>()))
       findings.problem("services", problem, "corral service list -m " + mount.directory);
+  if (status)
+    for (const std::string& stall : status->value("stalls", std::vector<std::string>()))
+      findings.problem("mount", stall, advice);
   const json node = status ? told.value("cluster", json()) : told;
   if (node.is_object()) tell_poor_links(node, findings);
   return node.is_object();

@@ -51,6 +51,7 @@ std::map<Member, std::vector<std::string>> ask_mounts(StatusReport& report, cons
     if (!answer) continue;
     const std::optional<Member> member = member_of(*answer);
     if (member) report.local.push_back(*member);
+    if (member) report.local_stalls[*member] = answer->value("stalls", std::vector<std::string>());
     if (member) problems[*member] = answer->value("service_problems", std::vector<std::string>());
     if (!own) continue;
     if (member) report.service_problems = problems[*member];

@@ -157,9 +157,24 @@ bool StatusReport::mount_is_well() const {
          (member->value("member", false) && member->value("serving", false));
 }
 
+std::vector<std::string> StatusReport::stalls() const {
+  std::vector<std::string> found;
+  if (own) found = local_stalls.at(*own);
+  if (!found.empty() || !cluster || !cluster->any_node_alive()) return found;
+  for (const ObservedNode& node : cluster->nodes) {
+    const auto told = local_stalls.find(node.slot.member());
+    if (!own && told != local_stalls.end() && !told->second.empty()) return told->second;
+    if (node.state == NodeState::not_recovered)
+      found.push_back(fmt::format("node {} has died and is not recovered yet", node.slot.name));
+  }
+  return found;
+}
+
 int StatusReport::exit_code() const {
   const bool by_mount = !directory.empty();
   if (by_mount && !mount_is_well()) return status_exit::kNotMember;
+  if ((!cluster || (cluster->any_node_alive() && cluster->votes.quorate())) && !stalls().empty())
+    return status_exit::kStalled;
   const int of_services = service_problems.empty() ? status_exit::kWell : status_exit::kServices;
   if (!cluster) return by_mount ? of_services : status_exit::kNoneAlive;
   if (!cluster->any_node_alive()) return status_exit::kNoneAlive;
@@ -175,6 +190,7 @@ json StatusReport::to_json() const {
                  {"lock_protocol", lock_protocol},
                  {"cluster", cluster ? corral::to_json(*cluster, local) : json()},
                  {"journals", std::move(states)},
+                 {"stalls", stalls()},
                  {"service_problems", service_problems},
                  {"exit_code", exit_code()}};
   if (cluster) report["cluster"]["network_warnings"] = network_warnings(*cluster);
@@ -338,12 +354,15 @@ std::string StatusReport::summary() const {
   if (alone != cluster->nodes.end())
     return fmt::format("A tool on {} has exclusive access to the volume", alone->slot.name);
   if (!cluster->any_node_alive()) return "No node is alive";
-  return cluster->votes.quorate() ? "Quorate" : "Not quorate";
+  if (!cluster->votes.quorate()) return "Not quorate";
+  return stalls().empty() ? "Quorate" : "Quorate, but stalled";
 }
 
 std::string StatusReport::text() const {
   std::string text = fmt::format("Cluster status for {}: {}\n\n", lock_table.empty() ? device : lock_table, summary());
   text += line("Device", directory.empty() ? device : fmt::format("{} on {}", device, directory));
+  for (const std::string& stall : stalls())
+    text += line("Stalled", stall);
   if (mount.is_object()) text += describe_mount(mount, cluster);
   if (!mount_error.empty())
     text += line("Mount process", hung_pid ? fmt::format("{} ({})", *hung_pid, mount_error) : mount_error);

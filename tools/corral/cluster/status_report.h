@@ -2,6 +2,7 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -22,6 +23,7 @@ constexpr int kNotMember = 3;   ///< this mount is no member (withdrawn, fenced,
 constexpr int kNotQuorate = 4;  ///< nodes live, but have no quorum
 constexpr int kNoAnswer = 5;    ///< the disk did not answer in time
 constexpr int kServices = 6;    ///< all else is well, but a service does not run or could not fail over
+constexpr int kStalled = 7;     ///< the cluster is quorate, but requests block: see StatusReport::stalls()
 constexpr int kFailed = 8;      ///< the state could not be found out
 }  // namespace status_exit
 
@@ -51,7 +53,11 @@ struct StatusReport {
   /// Why services do not run or could not fail over, as a mount of this volume on this host says.
   std::vector<std::string> service_problems;
   nlohmann::json absence;  ///< CorralMount::absence()
+  /// The "stalls" of each mount of this host.
+  std::map<Member, std::vector<std::string>> local_stalls;
 
+  /// Why requests block, as a mount of this volume on this host says, or else the disk.
+  std::vector<std::string> stalls() const;
   int exit_code() const;
   nlohmann::json to_json() const;
   std::string text() const;
