@@ -13,7 +13,7 @@ set(CORRAL_UNITY_CUTS
   mount/handover mount/k mount/mount_c
   tools/corral/cluster/n tools/corral/co tools/corral/v
   test/front/model test/sim/cluster/s test/sim/g test/sim/kernel/kernel_s test/sim/kernel/m test/sim/liveness
-  test/unit/fs/f)
+  test/sim/sp test/unit/fs/f)
 
 # corral_unity(TARGET LIST): replaces the sources in the variable LIST by their units. A source with compile definitions
 # of its own, or with the property SKIP_UNITY_BUILD_INCLUSION, stays alone.

@@ -214,8 +214,10 @@ Task<Result<>> Client::write_through() {
   if (!file) co_return co_await make_file();
   const Bytes data = random_bytes(random_.between(1, 9'000));
   begin({*file});
-  CO_TRY(const std::size_t written,
-         co_await operations_.files.write(tree_[*file].inode, 0, data, {.flags = O_APPEND | O_SYNC}));
+  const auto done = co_await operations_.files.write(tree_[*file].inode, 0, data, {.flags = O_APPEND | O_SYNC});
+  // A thin pool may refuse the data after it was appended.
+  if (!done && done.error().code() == ENOSPC && may_be_full_) co_return co_await take_contents(*file);
+  CO_TRY(const std::size_t written, done);
   Bytes contents = *tree_[*file].contents;
   contents.insert(contents.end(), data.begin(), data.begin() + static_cast<std::ptrdiff_t>(written));
   tree_[*file].contents = std::make_shared<Bytes>(std::move(contents));

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "disk/transfer_check.h"
+#include "test/support/simulated_pool.h"
 
 namespace corral {
 
@@ -223,6 +224,11 @@ Task<std::optional<Result<>>> SimulatedDevice::attempt(std::shared_ptr<Request> 
     in_flight.ended = true;
     co_return powered ? failure(*request, EBADE, "reservation conflict")
                       : failure(*request, EIO, "the storage lost power");
+  }
+  if (pool_ && request->kind == SimulatedFault::writes &&
+      !pool_->admit_write(request->offset_bytes, request->length_bytes)) {
+    in_flight.ended = true;
+    co_return failure(*request, ENOSPC, "the thin pool is full");
   }
   begin(*request);
   if (latency > travel) co_await executor_.sleep_for(latency - travel);

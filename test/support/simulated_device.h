@@ -29,6 +29,8 @@
 
 namespace corral {
 
+class SimulatedPool;
+
 /// How long operations take: uniform in [least, most], and a few of them `slow` more.
 struct SimulatedLatency {
   Duration least = Duration::zero();
@@ -98,6 +100,7 @@ class SimulatedDevice final : public Device {
   /// From now on the device reaches the disk through a controller with registrations of its own. They outlive it.
   void use_controller(ReservationTable& table) { table_ = &table; }
   ReservationTable& table() { return *table_; }
+  void use_pool(std::shared_ptr<SimulatedPool> pool) { pool_ = std::move(pool); }
 
   /// The faults are tried in the order of their adding; the first that strikes counts. The number names it for
   /// remove().
@@ -161,6 +164,7 @@ class SimulatedDevice final : public Device {
   Executor& node_executor_;
   SimulatedDisk& disk_;
   ReservationTable* table_ = &disk_.reservations();
+  std::shared_ptr<SimulatedPool> pool_;
   SimulatedDeviceOptions options_;
   DeviceGeometry geometry_;
   Random latency_random_;

@@ -1,0 +1,70 @@
+#!/usr/bin/env python3
+"""Tests full volumes, and a full thin pool: a sparse image file on a small tmpfs."""
+
+import os
+
+import cluster
+import support
+from cluster import read, status, write
+from support import run, tool, wait_until
+
+STALLED = 7
+
+
+class FullVolume(cluster.ClusterTest):
+    nodes_count = 2
+
+    def fail_halfway(self, path):
+        write(path, b"x" * 8192, sync=True)
+        os.truncate(path, 1 << 30)
+        with open(path, "rb", buffering=0) as file:
+            self.assertEqual(file.read(4), b"xxxx")
+            before = os.stat(path).st_blocks
+            self.assertIn("No space", run("fallocate", "--zero-range", "-l", "1G", path, check=False).stderr)
+            self.assertGreater(os.fstat(file.fileno()).st_blocks, before)
+            self.assertEqual(os.pread(file.fileno(), 4, 0), bytes(4))
+
+    def test_failed_call_in_a_cluster(self):
+        self.fail_halfway(self.mount_all()[0].path("file"))
+        self.umount_all()
+
+    def test_failed_call_on_one_node(self):
+        volume = support.Volume(size_mib=128)
+        self.addCleanup(volume.remove)
+        volume.mount()
+        self.fail_halfway(os.path.join(volume.root, "file"))
+        volume.umount()
+
+
+class FullPool(cluster.ClusterTest):
+    nodes_count = 2
+
+    def prepare(self):
+        pool = os.path.join(self.folder, "pool")
+        os.mkdir(pool)
+        run("mount", "-t", "tmpfs", "-o", "size=100M", "tmpfs", pool)
+        self.addCleanup(run, "umount", "-l", pool)
+        self.image = os.path.join(pool, "volume.img")
+        run("truncate", "-s", "1G", self.image)
+        run(tool("mkfs.corral"), "-q", "-O", "-t", "test:cluster", "-j", "2", "-J", "8", self.image)
+
+    def test_deleting_and_trimming_end_the_stall(self):
+        one, two = self.mount_all()
+        write(two.path("old"), b"o" * (60 << 20), sync=True)
+        write(one.path("kept"), b"kept", sync=True)
+        self.assertEqual(read(two.path("kept")), b"kept")
+        done = run("dd", "if=/dev/urandom", f"of={one.path('new')}", "bs=1M", "count=50", "conv=fsync", check=False)
+        self.assertIn("No space", done.stderr)
+        for target in (one.root, two.root, self.image):
+            wait_until(lambda: status(target)[0] == STALLED, "status shows the stall")
+            self.assertIn("the thin pool is full", status(target)[1]["stalls"][0])
+        self.assertEqual(sorted(os.listdir(two.root)), ["kept", "new", "old"])
+        os.truncate(two.path("old"), 0)
+        run(tool("corral"), "trim", two.root)
+        self.assertTrue(read(one.path("new")) == read(two.path("new")))
+        wait_until(lambda: status(two.root)[0] == 0, "the stall ends")
+        self.umount_all()
+
+
+if __name__ == "__main__":
+    support.main()
