@@ -1,5 +1,6 @@
 #include "fs/filesystem_callbacks.h"
 
+#include "disk/thin_pool.h"
 #include "fs/filesystem.h"
 #include "fs/space/quota_table.h"
 #include "fs/space/shared_totals.h"
@@ -18,10 +19,17 @@ Task<Result<>> FilesystemCallbacks::write_blocks(Glock& glock) {
 
 Task<Result<>> FilesystemCallbacks::write_inode(Glock& glock) {
   if (!fs_.volume().writable()) co_return nothing_written();
+  const BlockNo address(glock.name().number);
+  Result<> written;
   // Write the data first, because the commit would wait for it anyway.
-  if (InodeRef inode = fs_.inodes().find(BlockNo(glock.name().number)))
-    CO_TRY_VOID(co_await fs_.data().write_back(*inode));
-  co_return co_await write_blocks(glock);
+  if (InodeRef inode = fs_.inodes().find(address)) written = co_await fs_.data().write_back(*inode);
+  if (written) written = co_await write_blocks(glock);
+  // The waiting node may be the one that is to free this inode. It cannot get the glock, so this node tries again.
+  if (is_pool_full(written)) {
+    const BlockRef dinode = fs_.volume().cache.find(glock.blocks(), address);
+    if (dinode != nullptr && dinode->as<ondisk::Dinode>().nlink == 0) fs_.reclaimer().found({&address, 1});
+  }
+  co_return written;
 }
 
 Task<Result<>> FilesystemCallbacks::write_everything(Glock&) {
