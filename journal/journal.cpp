@@ -320,14 +320,22 @@ Task<void> Journal::run_write_back() {
   }
 }
 
+void Journal::start_write_back() {
+  if (!stopped_ && !failed_) background_.spawn(write_committed());
+}
+
+Task<void> Journal::write_committed() {
+  // A failure is remembered by the journal itself.
+  static_cast<void>(co_await finish_write_back(co_await write_back_.write_in_background(committed_set_)));
+}
+
 Task<void> Journal::run_committer() {
   while (!stopped_ && !failed_) {
     co_await work_.wait();
     bool stopping = co_await stop_.wait_until(executor_.now() + options_.commit_interval);
     if (stopping || failed_) co_return;
     Result<> flushed = co_await flush();
-    if (flushed)
-      static_cast<void>(co_await finish_write_back(co_await write_back_.write_in_background(committed_set_)));
+    if (flushed) co_await write_committed();
   }
 }
 

@@ -133,6 +133,8 @@ class Journal {
   /// Commits, writes everything committed in place and moves the tail past it: a replay would find nothing of what was
   /// changed before the call.
   Task<Result<>> empty_log();
+  /// Starts to write in place what is committed, ahead of the commit interval.
+  void start_write_back();
   /// The same for what was changed under one owner (a glock): its blocks are stable in their places, and no replay of
   /// this journal would touch them, so another node may change them. The caller keeps them unchanged meanwhile. Older
   /// changes of other owners go along, for the log is emptied from its old end. Revokes of the owner's blocks alone
@@ -187,6 +189,7 @@ class Journal {
   Result<> relog_refused();
   Task<Result<>> finish_write_back(Result<> written);
   Task<Result<>> write_all_in_place();
+  Task<void> write_committed();
   Task<void> run_retries();
   Task<Result<>> write_commit(Commit& commit, std::uint32_t header_flags);
   Task<Result<>> write_ordered();

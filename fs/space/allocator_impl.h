@@ -115,6 +115,7 @@ struct Allocator::Impl {
   Task<void> run_worker();
 
   // provisioning.cpp
+  void put_dinodes_first(const AllotmentRequest& request);
   std::uint32_t blocks_to_provision(const Allotment::State& allotment);
   Task<Result<>> provision(Allotment::State& allotment, std::uint32_t blocks);
 
@@ -161,6 +162,12 @@ struct Allocator::Impl {
   QuotaTable quota;
   std::optional<std::size_t> recent;  ///< group of the last allotment without a goal
 
+  /// New dinodes that may have no space in the pool yet.
+  struct NewDinodes {
+    std::uint64_t first_set = 0;  ///< 0 if there are none
+    std::uint64_t last_set = 0;
+    std::uint64_t blocks_since = 0;  ///< allocated since `first_set` has committed
+  } new_dinodes;
   std::uint64_t pool_refusals_seen = 0;
   std::uint64_t probation_blocks = 0;  ///< to be provisioned before the pool is trusted again
   AlignedBuffer zeros;                 ///< allocated on first use

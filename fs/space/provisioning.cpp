@@ -14,6 +14,7 @@ namespace {
 /// Provisioning doubles the writes, so it ends when the pool has accepted this much since its last refusal.
 constexpr std::uint64_t kProbationBytes = 256u << 20;
 constexpr std::size_t kProvisionStepBytes = 1u << 20;
+constexpr std::uint64_t kBytesAheadOfDinodes = 4u << 20;
 }  // namespace
 
 BlockRun Allotment::State::next_provisioned(std::uint32_t wanted) {
@@ -25,6 +26,23 @@ BlockRun Allotment::State::next_provisioned(std::uint32_t wanted) {
   use->unhold(run);
   use->reserve(run.length);
   return run;
+}
+
+/// A committed dinode is not written in place for a commit interval. A bulk writer could fill the pool meanwhile, and
+/// other nodes would then block on files that were synced before it began.
+void Allocator::Impl::put_dinodes_first(const AllotmentRequest& request) {
+  Journal& journal = *volume.journal;
+  if (request.dinodes != 0) {
+    new_dinodes.last_set = journal.running_set();
+    if (new_dinodes.first_set == 0) new_dinodes.first_set = new_dinodes.last_set;
+    return;
+  }
+  if (new_dinodes.first_set == 0 || new_dinodes.first_set > journal.committed_set()) return;
+  new_dinodes.blocks_since += request.blocks + request.wished;
+  if (new_dinodes.blocks_since < volume.geometry.blocks_for(kBytesAheadOfDinodes)) return;
+  new_dinodes.blocks_since = 0;
+  new_dinodes.first_set = new_dinodes.last_set > journal.committed_set() ? new_dinodes.last_set : 0;
+  if (volume.device.geometry().discard_granularity_bytes != 0) journal.start_write_back();
 }
 
 std::uint32_t Allocator::Impl::blocks_to_provision(const Allotment::State& allotment) {
