@@ -263,7 +263,7 @@ Task<Result<>> Filesystem::write_what_is_waiting() {
 /// What this node has counted may stay in its own files, for the next mount with this journal.
 Result<> Filesystem::unless_unreachable(Result<> synced) {
   if (!synced && is_left_to_others(synced.error())) return {};
-  if (synced || synced.error().kind() != ErrorKind::device) return synced;
+  if (synced || synced.error().kind() == ErrorKind::expected) return synced;
   volume_.log.warning("cannot update the statfs counters, which the next mount will correct: {}",
                       synced.error().describe());
   return {};

@@ -66,6 +66,7 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   /// On clustered mounts, the inode's iopen glock, shared from the first reference on (InodeTable::pin) for as long as
   /// the inode is in memory: no other node frees the inode meanwhile.
   GlockHolder iopen;
+  BlockNo found_in{};  ///< the directory of its last lookup, from which a report of damage gets its path
   AllocationWindow window;
   /// The Journal::running_set() in which the empty file got stuffed contents, or 0.
   std::uint64_t stuffed_in = 0;

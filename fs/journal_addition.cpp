@@ -243,12 +243,12 @@ Task<Result<>> JournalAddition::switch_names(const LockedInode& master, const st
   CO_TRY(Transaction transaction, co_await volume_.journal->begin({.blocks = log_blocks}));
   Result<> changed;
   for (const LockedInode& inode : made) {
-    if (changed) changed = release.set_linked(transaction, inode.address());
+    if (changed) release.set_linked(transaction, inode.address());
     inode.modify(transaction).nlink = inode.is_directory() ? 2u : 1u;
     inode.inode().unlinked = false;
   }
   for (const LockedInode& inode : old) {
-    if (changed) changed = release.set_unlinked(transaction, inode.address());
+    if (changed) release.set_unlinked(transaction, inode.address());
     inode.modify(transaction).nlink = 0u;
     inode.inode().unlinked = true;
   }

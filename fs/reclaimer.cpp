@@ -39,6 +39,7 @@ Task<void> Reclaimer::reclaim(InodeRef inode) {
   co_await slots_.acquire();
   Result<> freed = co_await free_inode(inode);
   slots_.release();
+  if (volume_.damage.on_shrunk) volume_.damage.on_shrunk(inode->address());
   if (freed || is_left_to_others(freed.error())) co_return;
   if (freed.error().code() == ESTALE) {
     // Another node has freed and reused the block, and may rely on this node to free the new inode.
@@ -47,7 +48,11 @@ Task<void> Reclaimer::reclaim(InodeRef inode) {
     co_return co_await reclaim_left_over(inode->address());
   }
   volume_.log.error("inode {}: cannot free it: {}", inode->address().value, freed.error().describe());
-  if (freed.error().kind() != ErrorKind::expected) volume_.withdraw(freed.error());
+  if (freed.error().kind() == ErrorKind::device) volume_.withdraw(freed.error());
+  if (!is_damage(freed)) co_return;
+  // Every other node would meet the same damage, so the inode stays allocated.
+  inode->unlinked = inode->free_wanted = false;
+  volume_.damage.add({DamageReport::Kind::leak, inode->address(), freed.error()});
 }
 
 Task<Result<>> Reclaimer::free_inode(InodeRef inode) {
@@ -83,18 +88,26 @@ Task<Result<>> Reclaimer::free_inode(InodeRef inode) {
 
 Task<Result<>> Reclaimer::free_contents(const LockedInode& inode) {
   co_await fs_.data().discard(inode.inode());
-  if (inode.is_directory()) {
-    CO_TRY_VOID(co_await fs_.directories().free_contents(inode));
-  }
+  // The blocks of a damaged part stay allocated, and the other parts are still freed.
+  const auto unless_damaged = [&](const Result<>& freed) -> Result<> {
+    if (!is_damage(freed)) return freed;
+    volume_.damage.add({DamageReport::Kind::cut, inode.address(), freed.error()});
+    return {};
+  };
+  if (inode.is_directory()) CO_TRY_VOID(unless_damaged(co_await fs_.directories().free_contents(inode)));
   // A directory's hash table is freed like a file's blocks.
   CO_TRY_VOID(co_await fs_.data().free_contents(inode));
-  co_return co_await fs_.attributes().free_all(inode);
+  co_return unless_damaged(co_await fs_.attributes().free_all(inode));
 }
 
 /// True if no other node has the inode in memory and it was not freed yet. The caller holds its glock exclusively, and
 /// `iopen` then keeps other nodes out. Otherwise those nodes were notified, and the last to release the inode retries.
 Task<Result<bool>> Reclaimer::may_free(Inode& inode, GlockHolder& iopen) {
-  if (!volume_.glocks.clustered()) co_return inode.unlinked;
+  if (!volume_.glocks.clustered()) {
+    // In a damaged group the dinode must keep its link count of 0, which freeing it would revoke.
+    CO_TRY(const ondisk::BlockState state, co_await fs_.allocator().state_of(inode.address()));
+    co_return inode.unlinked && state == ondisk::BlockState::unlinked;
+  }
   inode.iopen.release();
   GlockRef glock = volume_.glocks.get(GlockType::iopen, inode.address().value);
   // Only a live holder may deny this try-lock, because a dead node would never retry the free.

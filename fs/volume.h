@@ -11,6 +11,7 @@
 #include "base/random.h"
 #include "base/task.h"
 #include "disk/device.h"
+#include "fs/damage_reports.h"
 #include "fs/locks/glock.h"
 #include "fs/mount_options.h"
 #include "journal/block_cache.h"
@@ -49,6 +50,7 @@ struct Volume {
   std::string withdraw_reason;
   /// Installed by Filesystem: reacts to the withdraw (errors=panic, log, glock refusal).
   std::function<void(const Error&)> on_withdraw;
+  DamageReports damage{};
 
   bool writable() const { return journal != nullptr && !withdrawn; }
   /// Metadata can no longer be trusted or written: stop all writing, fail what follows with EIO, say why. Idempotent.

@@ -3,7 +3,7 @@
 #include <algorithm>
 
 #include "base/aligned_buffer.h"
-#include "offline/bad_sectors.h"
+#include "disk/bad_sectors.h"
 
 namespace corral::fsck {
 

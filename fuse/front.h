@@ -113,6 +113,8 @@ class Front {
   Task<Result<GlockHolder>> own_data(BlockNo inode);
   /// Makes this node's kernel write back the file's dirty pages and invalidate all of its pages.
   Task<void> drop_pages(BlockNo inode);
+  /// The inode was changed without a request.
+  void invalidate_attributes(BlockNo inode) { context_.channel.invalidate_attributes(context_.numbers.to_node(inode)); }
   /// Stops taking requests although the mount still exists, because files remain open.
   void disconnect();
   /// After ended(): lets go of the kernel; umount(2) returns now.

@@ -4,6 +4,8 @@
 #include <array>
 #include <cstring>
 
+#include "disk/bad_sectors.h"
+
 namespace corral {
 
 namespace {
@@ -190,7 +192,7 @@ Task<Result<>> BlockCache::fill(BlockRef block, BlockCheck check_block) {
                            device_.name());
   }
   block->reading_ = true;
-  Result<> result = co_await device_.read(geometry_.offset_bytes(block->number_), block->bytes_->buffer.span());
+  Result<> result = co_await read_volume_block(device_, block->number_.value, block->bytes_->buffer.span());
   if (result) result = check_block(block->bytes(), block->number_, geometry_);
   block->reading_ = false;
   if (block->owner_ == nullptr) {

@@ -65,6 +65,8 @@ class Block : public boost::intrusive::list_base_hook<boost::intrusive::tag<Owne
   bool pinned() const { return pinned_; }
   /// True while the log holds a state of it that is not yet in its place.
   bool in_log() const { return committed_ != nullptr; }
+  /// True if its place on the disk has its present state.
+  bool clean() const { return !pinned_ && committed_ == nullptr && logging_ == 0 && writing_ == 0; }
 
  private:
   friend class BlockCache;
@@ -75,7 +77,6 @@ class Block : public boost::intrusive::list_base_hook<boost::intrusive::tag<Owne
   friend void intrusive_ptr_release(Block* block);
 
   Block(BlockCache& cache, BlockNo number) : cache_(cache), number_(number) {}
-  bool clean() const { return !pinned_ && committed_ == nullptr && logging_ == 0 && writing_ == 0; }
 
   BlockCache& cache_;
   BlockNo number_;

@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "offline/bad_sectors.h"
+#include "disk/bad_sectors.h"
 
 namespace corral::cluster {
 

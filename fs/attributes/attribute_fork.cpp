@@ -215,10 +215,8 @@ Result<> AttributeUpdate::apply(Transaction& transaction) {
   if (in_new_block_) TRY_VOID(add_block(transaction));
 
   const Ownership owner = ownership_of(inode_.dinode());
-  for (BlockNo block : freed_) {
-    TRY_VOID(groups_.release->free_blocks(transaction, {block, 1}, owner));
-    transaction.free_block(block);
-  }
+  for (BlockNo block : freed_)
+    TRY_VOID(groups_.release->free_logged(transaction, {block, 1}, owner));
   Dinode& dinode = inode_.modify(transaction);
   dinode.blocks = dinode.blocks + blocks_added_ - freed_.size();
   set_ctime(dinode, volume_.clock.wall());

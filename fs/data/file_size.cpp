@@ -68,6 +68,8 @@ Task<Result<>> clear_block_from(FileParts& parts, const LockedInode& inode, std:
 }
 
 Task<Result<>> shrink(FileParts& parts, const LockedInode& inode, std::uint64_t size) {
+  // A damaged node at the new EOF cannot be cut off, and a truncate that has begun must be able to finish.
+  if (size != 0) CO_TRY_VOID(co_await parts.tree.map(inode, FileBlock(parts.block_of(size - 1)), 1));
   // The rest of the last block must read as zeros if the file grows again.
   std::optional<FilePatch> tail;
   CO_TRY_VOID(co_await clear_block_from(parts, inode, size, tail));
@@ -124,6 +126,7 @@ Task<Result<>> finish_truncate(FileParts& parts, const LockedInode& inode) {
   auto& dinode = inode.modify(transaction);
   dinode.flags = dinode.flags & ~ondisk::kDinodeTruncateInProgress;
   touch(parts.volume, dinode);
+  if (parts.volume.damage.on_shrunk) parts.volume.damage.on_shrunk(inode.address());
   if (dinode.size != 0) co_return Result<>{};
   // An empty file is stuffed again.
   dinode.height = 0;

@@ -2,7 +2,8 @@
 ///
 /// Nodes on the way to the range are gathered in batches. Each transaction of a batch frees the data blocks that lie in
 /// a few bitmap blocks, and the nodes that become empty thereby, and takes the pointers to them out of the nodes that
-/// stay. So each block is at any time either reachable and used, or free.
+/// stay. So each block is at any time either reachable and used, or free. The exception is a damaged node: its pointer
+/// is cut off, and the node and the blocks below it stay allocated until fsck finds that nothing refers to them.
 #include <algorithm>
 #include <array>
 #include <optional>
@@ -110,7 +111,12 @@ class Shrinking {
         if (node.pointers()[index] == 0) continue;
         batch_.next = std::max(batch_.next, node.range_of(index).first);
         if (full()) co_return false;
-        CO_TRY(TreeNode child, co_await nodes_.child(node, index, last));
+        Result<TreeNode> read = co_await nodes_.child(node, index, last);
+        if (is_damage(read) && frees_all_of(node.range_of(index))) {
+          CO_TRY_VOID(co_await cut_off(node, index, read.error()));
+          continue;
+        }
+        CO_TRY(TreeNode child, std::move(read));
         batch_.nodes.push_back({std::move(child), place, index});
         CO_TRY(bool complete, co_await gather(batch_.nodes.size() - 1));
         if (!complete) co_return false;
@@ -120,11 +126,23 @@ class Shrinking {
     co_return true;
   }
 
+  bool frees_all_of(FileRange range) const { return batch_.range.first <= range.first && range.end <= batch_.range.end; }
+
+  Task<Result<>> cut_off(const TreeNode& node, std::uint32_t index, const Error& damage) {
+    CO_TRY(Transaction transaction, co_await volume_.journal->begin({.blocks = 1}));
+    ondisk::pointers(transaction.modify(*node.block), node.header_bytes())[index] = 0;
+    report_cut(damage);
+    co_return Result<>{};
+  }
+
+  void report_cut(const Error& damage) const {
+    volume_.damage.add({DamageReport::Kind::cut, inode_.address(), damage, inode_.inode().found_in});
+  }
+
   /// True if nothing will hold the node once the range is freed.
   bool to_be_freed(const FreeNode& entry) const {
     if (entry.freed || entry.node.level == 0 || !entry.complete) return false;
-    FileRange range = entry.node.range();
-    return (batch_.range.first <= range.first && range.end <= batch_.range.end) || entry.node.all_null();
+    return frees_all_of(entry.node.range()) || entry.node.all_null();
   }
 
   /// The first block that the batch can still free and that `release` does not cover.
@@ -176,10 +194,8 @@ class Shrinking {
     size.blocks = log_blocks(release);
     size.revokes = static_cast<std::uint32_t>(batch_.nodes.size() + (logs_data() ? batch_.data_blocks : 0));
     CO_TRY(Transaction transaction, co_await volume_.journal->begin(size));
-    auto freed = free_covered(transaction, release);
-    if (freed) co_return true;
-    volume_.withdraw(freed.error());
-    co_return std::unexpected(freed.error());
+    CO_TRY_VOID(free_covered(transaction, release));
+    co_return true;
   }
 
   Result<> free_covered(Transaction& transaction, Release& release) {
@@ -203,7 +219,8 @@ class Shrinking {
     }
     TRY_VOID(give_back(transaction, release, data, logs_data()));
     TRY_VOID(give_back(transaction, release, metadata, true));
-    return account(transaction, data.blocks() + metadata.blocks());
+    account(transaction, data.blocks() + metadata.blocks());
+    return {};
   }
 
   void collect_data(FreeNode& entry, const Release& release, Extents& data) const {
@@ -224,22 +241,17 @@ class Shrinking {
 
   Result<> give_back(Transaction& transaction, Release& release, const Extents& extents, bool logged) const {
     const Ownership owner = ownership_of(inode_.dinode());
-    for (const Extent& extent : extents.all()) {
-      if (auto freed = release.free_blocks(transaction, extent, owner); !freed)
-        return std::unexpected(freed.error().within(fmt::format("inode {}", inode_.address().value)));
-      for (std::uint32_t i = 0; logged && i < extent.length; ++i)
-        transaction.free_block(extent.start + i);
-    }
+    for (const Extent& extent : extents.all())
+      TRY_VOID(logged ? release.free_logged(transaction, extent, owner) : release.free_blocks(transaction, extent, owner));
     return {};
   }
 
-  Result<> account(Transaction& transaction, std::uint64_t freed) const {
-    std::uint64_t held = inode_.dinode().blocks;
+  void account(Transaction& transaction, std::uint64_t freed) const {
+    const std::uint64_t held = inode_.dinode().blocks;
     if (freed >= held)
-      return fail_corrupt("inode {}: di_blocks is {}, but {} blocks were found besides the dinode",
-                          inode_.address().value, held, freed);
-    inode_.modify(transaction).blocks = held - freed;
-    return {};
+      report_cut(fail_corrupt("inode {}: di_blocks is {}, but {} blocks were found besides the dinode",
+                              inode_.address().value, held, freed).error());
+    inode_.modify(transaction).blocks = freed < held ? held - freed : 1;
   }
 
   Volume& volume_;

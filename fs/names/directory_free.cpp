@@ -79,10 +79,8 @@ Task<Result<>> Directories::free_contents(const LockedInode& directory) {
     const auto leaves = static_cast<std::uint32_t>(step.leaves.size());
     CO_TRY(Transaction transaction,
            co_await volume_.journal->begin({.blocks = 1 + range.blocks() + release.log_blocks(), .revokes = leaves}));
-    for (BlockNo leaf : step.leaves) {
-      CO_TRY_VOID(in_directory(directory, release.free_blocks(transaction, Extent{leaf, 1}, owner)));
-      transaction.free_block(leaf);
-    }
+    for (BlockNo leaf : step.leaves)
+ CO_TRY_VOID(release.free_logged(transaction, {leaf, 1}, owner));
     for (const FreeStep::Change& change : step.changes)
       range.set(transaction, change.span.first, change.span.count, change.leaf);
     auto& dinode = directory.modify(transaction);

@@ -185,6 +185,7 @@ Task<Result<Entry>> NameOperations::make(BlockNo directory, std::string name, Ne
     if (!inserted) co_return std::unexpected(fs_.volume().broken(inserted.error()));
     inode->note_named(directory, name);
   }
+  inode->inode().found_in = parent.address();
   co_return inodes_.entered(*inode);
 }
 
@@ -262,8 +263,7 @@ Task<Result<Entry>> NameOperations::add_link(BlockNo target, BlockNo directory, 
       1 + insertion.log_blocks() + (allotment ? allotment->log_blocks() : 0) + (release ? release->log_blocks() : 0);
   CO_TRY(Transaction transaction, co_await fs_.volume().journal->begin(size));
   if (was_unnamed) {
-    Result<> linked = release->set_linked(transaction, inode.address());
-    if (!linked) co_return std::unexpected(fs_.volume().broken(linked.error()));
+    release->set_linked(transaction, inode.address());
   }
   const DirectoryEntry entry{inode.address(), inode.inode().formal_number(),
                              static_cast<std::uint8_t>(IFTODT(inode.mode_bits()))};

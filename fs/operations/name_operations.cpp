@@ -28,8 +28,15 @@ Task<Result<Entry>> NameOperations::lookup(BlockNo directory, std::string name) 
   if (found.address == locked.address()) co_return co_await inodes_.enter(locked);
   co_await fs_.ahead().looked_up(locked, name, found.address);
   CO_TRY(InodeRef inode, fs_.inodes().get(found.address, found.formal_number));
-  CO_TRY(LockedInode child, co_await inodes_.lock(std::move(inode), GlockMode::shared));
-  co_return co_await inodes_.enter(child);
+  inode->found_in = directory;
+  Result<LockedInode> child = co_await inodes_.lock(std::move(inode), GlockMode::shared);
+  if (child) co_return co_await inodes_.enter(*child);
+  // The directory is locked, so the inode cannot have been replaced.
+  if (child.error().code() == ESTALE)
+    child = fail_corrupt("inode {}: its entry in directory {} has another formal number", found.address.value,
+                         directory.value);
+  fs_.volume().damage.add({DamageReport::Kind::inode, found.address, child.error(), directory});
+  co_return std::unexpected(child.error());
 }
 
 Task<Result<Entry>> NameOperations::lookup_handle(BlockNo address, std::optional<std::uint64_t> generation) {
@@ -121,6 +128,7 @@ Task<Result<>> NameOperations::list_plus(BlockNo directory, DirectoryCookie cook
       entry.attributes.inode = listed.entry.address;
       entry.attributes.mode = static_cast<std::uint32_t>(DTTOIF(listed.entry.type));
       if (inode != nullptr) {
+        inode->found_in = directory;
         // A corrupt inode must not hide the other entries.
         auto child = co_await inodes_.lock(inode, GlockMode::shared);
         if (child && co_await fs_.inodes().pin(inode)) {
@@ -168,8 +176,7 @@ Task<Result<>> NameOperations::remove(BlockNo directory, std::string name, bool 
     size.blocks = Directories::kRemoveLogBlocks + 1 + (release ? release->log_blocks() : 0);
     CO_TRY(Transaction transaction, co_await fs_.volume().journal->begin(size));
     if (release) {
-      Result<> marked = release->set_unlinked(transaction, child.address());
-      if (!marked) co_return std::unexpected(fs_.volume().broken(marked.error()));
+      release->set_unlinked(transaction, child.address());
     }
     fs_.directories().remove(transaction, parent, location, name);
     child.inode().unlinked = drop_link(transaction, child, fs_.volume().clock.wall());

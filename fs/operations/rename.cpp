@@ -170,7 +170,7 @@ Task<Result<>> Rename::prepare() {
 Task<Result<>> Rename::vacate(Transaction& transaction, WallTime time) {
   Directories& directories = fs_.directories();
   if (!whiteout_.held()) co_return co_await directories.remove(transaction, old_directory_, names_.old_name);
-  CO_TRY_VOID(release_->set_linked(transaction, whiteout_.address()));
+  release_->set_linked(transaction, whiteout_.address());
   const DirectoryEntry whiteout{whiteout_.address(), whiteout_.inode().formal_number(), DT_CHR};
   CO_TRY_VOID(co_await directories.replace(transaction, old_directory_, names_.old_name, whiteout));
   Dinode& dinode = whiteout_.modify(transaction);
@@ -191,8 +191,7 @@ Task<Result<>> Rename::carry_out() {
   CO_TRY(Transaction transaction, co_await fs_.volume().journal->begin(size));
   const WallTime time = fs_.volume().clock.wall();
   if (replaced_.held() && names_.mode != RenameMode::exchange && has_one_name(replaced_)) {
-    Result<> marked = release_->set_unlinked(transaction, replaced_.address());
-    if (!marked) co_return std::unexpected(fs_.volume().broken(marked.error()));
+    release_->set_unlinked(transaction, replaced_.address());
   }
   const DirectoryEntry moved = source_.entry;
   if (target_) {
@@ -220,6 +219,7 @@ Task<Result<>> Rename::carry_out() {
                         {old_directory_.address(), old_directory_.inode().formal_number(), DT_DIR});
   }
   set_ctime(moved_.modify(transaction), time);
+  moved_.inode().found_in = to.address();
   moved_.note_named(to.address(), names_.new_name);
   if (replaced_.held()) set_ctime(replaced_.modify(transaction), time);
   co_return Result<>{};

@@ -140,7 +140,7 @@ Task<Result<Release>> Allocator::prepare_release(std::vector<Extent> extents) {
   CO_TRY_VOID(impl_->volume.check_writable());
   if (!impl_->totals.noticed()) co_await impl_->totals.have_noticed();
   CO_TRY_VOID(co_await impl_->groups.refresh());
-  CO_TRY(const auto sorted, impl_->sort_extents(extents));
+  const auto sorted = impl_->sort_extents(extents);
   CO_TRY(QuotaTable::Room room, co_await impl_->quota.prepare());
   CO_TRY(Impl::Locked locked, co_await impl_->lock_groups(sorted, impl_->groups.count(), 0));
   Release release = impl_->make_release(std::move(locked.parts), sorted);
@@ -148,14 +148,13 @@ Task<Result<Release>> Allocator::prepare_release(std::vector<Extent> extents) {
   co_return release;
 }
 
-Result<std::vector<Allocator::Impl::GroupExtents>> Allocator::Impl::sort_extents(
+std::vector<Allocator::Impl::GroupExtents> Allocator::Impl::sort_extents(
     std::span<const Extent> extents) const {
   std::vector<GroupExtents> sorted;
   for (const Extent& extent : extents) {
     const std::size_t index = groups.find(extent.start);
-    if (index == groups.count() || groups.find(extent.start + (extent.length - 1)) != index)
-      return fail_corrupt("blocks {} to {}, to be freed, are not in a resource group", extent.start.value,
-                          extent.start.value + extent.length - 1);
+    if (index == groups.count()) continue;
+    CHECK_INVARIANT(groups.find(extent.start + (extent.length - 1)) == index);
     auto place = std::ranges::lower_bound(sorted, index, {}, &GroupExtents::index);
     if (place == sorted.end() || place->index != index) place = sorted.insert(place, {index, {}});
     place->extents.push_back(extent);
@@ -167,6 +166,10 @@ Release Allocator::Impl::make_release(std::vector<Release::State::Part> parts, s
   Release release;
   release.state_ = std::make_unique<Release::State>(*this);
   for (std::size_t i = 0; i < parts.size(); ++i) {
+    if (!parts[i].use.held()) {
+      release.state_->damaged_groups.push_back(extents[i].index);
+      continue;
+    }
     auto& blocks = parts[i].bitmap_blocks;
     blocks.push_back(0);  // the header
     for (const Extent& extent : extents[i].extents) {
@@ -179,6 +182,7 @@ Release Allocator::Impl::make_release(std::vector<Release::State::Part> parts, s
     const auto repeated = std::ranges::unique(blocks);
     blocks.erase(repeated.begin(), repeated.end());
   }
+  std::erase_if(parts, [](const Release::State::Part& part) { return !part.use.held(); });
   release.state_->parts = std::move(parts);
   return release;
 }
@@ -208,8 +212,9 @@ Task<Result<Allocator::Impl::Locked>> Allocator::Impl::lock_groups(std::span<con
       wanted = false;
     }
     const bool again = locked.candidate.held() && locked.candidate.index() == part.index;
-    CO_TRY(GroupUse use, co_await groups.use(part.index, 0, again));
-    locked.parts.push_back({std::move(use), {}});
+    Result<GroupUse> use = co_await groups.use(part.index, 0, again);
+    if (!use && !is_damage(use)) co_return std::unexpected(use.error());
+    locked.parts.push_back({use ? *std::move(use) : GroupUse(), {}});
   }
   if (wanted) {
     CO_TRY(locked.candidate, co_await use_candidate(candidate, least_free));
@@ -297,7 +302,7 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::prepare(AllotmentReques
   CO_TRY_VOID(volume.check_writable());
   if (!totals.noticed()) co_await totals.have_noticed();
   CO_TRY_VOID(co_await groups.refresh());
-  CO_TRY(const auto sorted, sort_extents(extents));
+  const auto sorted = sort_extents(extents);
   QuotaTable::Room room;
   QuotaTable::Room release_room;
   QuotaTable::Promise promise;
@@ -389,6 +394,10 @@ Task<Result<>> Allocator::for_each_unlinked(std::function<Task<Result<>>(BlockNo
 
 std::uint64_t Allocator::usable_of(std::uint64_t free_blocks) const {
   return impl_->groups.usable_of(free_blocks);
+}
+
+ResourceGroups& Allocator::groups() {
+  return impl_->groups;
 }
 
 QuotaTable& Allocator::quota() {

@@ -28,6 +28,7 @@
 namespace corral {
 
 class QuotaTable;
+class ResourceGroups;
 class SharedTotals;
 class StatfsCounters;
 
@@ -99,6 +100,9 @@ class [[nodiscard]] Allotment {
 };
 
 /// Resource groups held exclusively for giving blocks back.
+///
+/// Damage fails none of these calls, because their transaction cannot be undone. A block that is in no sound group, or
+/// has an unexpected state, stays as it is and is reported (fs/damage_reports.h). After an error the mount has withdrawn.
 class [[nodiscard]] Release {
  public:
   Release();
@@ -110,14 +114,16 @@ class [[nodiscard]] Release {
   /// True if the block may be given back under this release without more log blocks: it lies in a bitmap block of
   /// those that prepare_release() was given.
   bool covers(BlockNo block) const;
-  /// Used blocks become free. Metadata blocks must also be given to Transaction::free_block by the caller.
+  /// Used blocks become free.
   Result<> free_blocks(Transaction& transaction, Extent extent, Ownership owner);
+  /// The same for logged blocks, each of which takes a revoke.
+  Result<> free_logged(Transaction& transaction, Extent extent, Ownership owner);
   /// The dinode (in state unlinked) becomes free.
   Result<> free_dinode(Transaction& transaction, BlockNo block, Ownership owner);
   /// The dinode lost its last link: bitmap state unlinked.
-  Result<> set_unlinked(Transaction& transaction, BlockNo block);
+  void set_unlinked(Transaction& transaction, BlockNo block);
   /// An unlinked dinode got a link again (O_TMPFILE then linkat): bitmap state dinode.
-  Result<> set_linked(Transaction& transaction, BlockNo block);
+  void set_linked(Transaction& transaction, BlockNo block);
 
  private:
   friend class Allocator;
@@ -178,7 +184,7 @@ class Allocator {
   /// and for unlinked inodes that are being freed); EDQUOT.
   Task<Result<Allotment>> allot(AllotmentRequest request);
   /// Locks the resource groups of these blocks, in order. Every block to be given back must be named (log_blocks counts
-  /// the bitmap blocks they lie in). A corrupt error if a block is in no resource group.
+  /// the bitmap blocks they lie in).
   Task<Result<Release>> prepare_release(std::vector<BlockNo> blocks);
   Task<Result<Release>> prepare_release(std::vector<Extent> extents);
   /// Both at once, for operations that need both: the resource groups are locked in order, whatever they are.
@@ -189,6 +195,9 @@ class Allocator {
 
   /// Reduces the free blocks of the statfs counters by those in groups that this node has found corrupt or unreadable.
   std::uint64_t usable_of(std::uint64_t free_blocks) const;
+
+  /// For checks.
+  ResourceGroups& groups();
 
   /// What counts along with every change here.
   QuotaTable& quota();

@@ -66,16 +66,18 @@ struct Release::State {
 
   const Part* part_of(BlockNo block) const;
   bool covers(const Part& part, BlockRun run) const;
-  /// The group of an extent that is covered.
-  struct Place {
-    ResourceGroup& group;
-    BlockRun run;
-  };
-  Place place_of(Extent extent) const;
-  void note_freed(BlockNo block);
+  /// True if the block is in no group, or in a damaged one.
+  bool leaves(BlockNo block) const;
+  /// Applies `change(group, run)` to a covered extent within one group. Returns false if the extent is left as it is.
+  template <class Change>
+  bool try_change(Extent extent, Change change);
+  Result<> free(Transaction& transaction, Extent extent, Ownership owner, bool logged);
+  Result<> count_freed(Transaction& transaction, Extent extent, Ownership owner, std::int64_t dinodes);
 
   Allocator::Impl& impl;
   std::vector<Part> parts;  ///< in order of address
+  std::vector<std::size_t> damaged_groups;
+  bool has_reported = false;
   QuotaTable::Room room;
 };
 
@@ -92,7 +94,7 @@ struct Allocator::Impl {
   // allocator.cpp
   Task<Result<Prepared>> prepare(AllotmentRequest request, std::vector<Extent> extents);
   Task<Result<ProjectPromises>> promise_project(const AllotmentRequest& request);
-  Result<std::vector<GroupExtents>> sort_extents(std::span<const Extent> extents) const;
+  std::vector<GroupExtents> sort_extents(std::span<const Extent> extents) const;
   enum class Choice : std::uint8_t {
     apart,  ///< roomy, and no other node has lately wanted it: where each node has its own, none waits
     roomy,

@@ -31,51 +31,84 @@ bool Release::State::covers(const Part& part, BlockRun run) const {
   return true;
 }
 
+bool Release::State::leaves(BlockNo block) const {
+  const std::size_t index = impl.groups.find(block);
+  return index == impl.groups.count() || std::ranges::find(damaged_groups, index) != damaged_groups.end();
+}
+
 bool Release::covers(BlockNo block) const {
-  const State::Part* part = state_ ? state_->part_of(block) : nullptr;
-  return part != nullptr && state_->covers(*part, {part->use->index_of(block), 1});
+  if (!state_) return false;
+  const State::Part* part = state_->part_of(block);
+  return part != nullptr ? state_->covers(*part, {part->use->index_of(block), 1}) : state_->leaves(block);
 }
 
-Release::State::Place Release::State::place_of(Extent extent) const {
+template <class Change>
+bool Release::State::try_change(Extent extent, Change change) {
+  Result<> changed;
   const Part* part = part_of(extent.start);
-  CHECK_INVARIANT(part != nullptr && extent.length > 0);
-  const BlockRun run{part->use->index_of(extent.start), extent.length};
-  CHECK_INVARIANT(run.end() <= part->use->blocks() && covers(*part, run));
-  return {part->use.group(), run};
+  if (part != nullptr) {
+    const BlockRun run{part->use->index_of(extent.start), extent.length};
+    CHECK_INVARIANT(run.length > 0 && run.end() <= part->use->blocks() && covers(*part, run));
+    changed = change(part->use.group(), run);
+    if (changed) return true;
+  }
+  if (std::exchange(has_reported, true)) return false;
+  const std::size_t index = impl.groups.find(extent.start);
+  if (part == nullptr && index != impl.groups.count()) return false;  // The damaged group has its own report.
+  if (part == nullptr) changed = fail_corrupt("block {}, to be freed, is in no resource group", extent.start.value);
+  impl.volume.damage.add({DamageReport::Kind::leak, extent.start, changed.error()});
+  return false;
 }
 
-void Release::State::note_freed(BlockNo block) {
-  impl.groups.note_freed(part_of(block)->use.index());
+Result<> Release::State::count_freed(Transaction& transaction, Extent extent, Ownership owner, std::int64_t dinodes) {
+  impl.groups.note_freed(part_of(extent.start)->use.index());
+  impl.change_statfs(transaction, extent.length, -dinodes);
+  const Result<> charged = impl.quota.charge(transaction, owner, -std::int64_t{extent.length}, -dinodes);
+  return charged ? charged : std::unexpected(impl.volume.broken(charged.error()));
+}
+
+Result<> Release::State::free(Transaction& transaction, Extent extent, Ownership owner, bool logged) {
+  // Only a bad pointer can continue an extent past the end of its group.
+  if (extent.length > 1 && part_of(extent.start) != part_of(extent.start + (extent.length - 1))) {
+    for (std::uint32_t i = 0; i < extent.length; ++i)
+      TRY_VOID(free(transaction, {extent.start + i, 1}, owner, logged));
+    return {};
+  }
+  const std::uint64_t set = impl.volume.journal->running_set();
+  // A block that is left may be another inode's, whose logged changes must not be revoked.
+  if (!try_change(extent, [&](ResourceGroup& group, BlockRun run) { return group.give_back(transaction, run, set); }))
+    return {};
+  for (std::uint32_t i = 0; logged && i < extent.length; ++i)
+    transaction.free_block(extent.start + i);
+  return count_freed(transaction, extent, owner, 0);
 }
 
 Result<> Release::free_blocks(Transaction& transaction, Extent extent, Ownership owner) {
-  const auto [group, run] = state_->place_of(extent);
-  auto& impl = state_->impl;
-  TRY_VOID(impl.quota.charge(transaction, owner, -std::int64_t{extent.length}));
-  TRY_VOID(group.give_back(transaction, run, impl.volume.journal->running_set()));
-  state_->note_freed(extent.start);
-  impl.change_statfs(transaction, extent.length, 0);
-  return {};
+  return state_->free(transaction, extent, owner, false);
+}
+
+Result<> Release::free_logged(Transaction& transaction, Extent extent, Ownership owner) {
+  return state_->free(transaction, extent, owner, true);
 }
 
 Result<> Release::free_dinode(Transaction& transaction, BlockNo block, Ownership owner) {
-  const auto [group, run] = state_->place_of({block, 1});
-  auto& impl = state_->impl;
-  TRY_VOID(impl.quota.charge(transaction, owner, -1, -1));
-  TRY_VOID(group.give_back_dinode(transaction, run.first, impl.volume.journal->running_set()));
-  state_->note_freed(block);
-  impl.change_statfs(transaction, 1, -1);
-  return {};
+  const std::uint64_t set = state_->impl.volume.journal->running_set();
+  const bool freed = state_->try_change({block, 1}, [&](ResourceGroup& group, BlockRun run) {
+    return group.give_back_dinode(transaction, run.first, set);
+  });
+  return freed ? state_->count_freed(transaction, {block, 1}, owner, 1) : Result<>{};
 }
 
-Result<> Release::set_unlinked(Transaction& transaction, BlockNo block) {
-  const auto [group, run] = state_->place_of({block, 1});
-  return group.change_dinode(transaction, run.first, ondisk::BlockState::dinode, ondisk::BlockState::unlinked);
+void Release::set_unlinked(Transaction& transaction, BlockNo block) {
+  state_->try_change({block, 1}, [&](ResourceGroup& group, BlockRun run) {
+    return group.change_dinode(transaction, run.first, ondisk::BlockState::dinode, ondisk::BlockState::unlinked);
+  });
 }
 
-Result<> Release::set_linked(Transaction& transaction, BlockNo block) {
-  const auto [group, run] = state_->place_of({block, 1});
-  return group.change_dinode(transaction, run.first, ondisk::BlockState::unlinked, ondisk::BlockState::dinode);
+void Release::set_linked(Transaction& transaction, BlockNo block) {
+  state_->try_change({block, 1}, [&](ResourceGroup& group, BlockRun run) {
+    return group.change_dinode(transaction, run.first, ondisk::BlockState::unlinked, ondisk::BlockState::dinode);
+  });
 }
 
 }  // namespace corral

@@ -207,6 +207,7 @@ Task<Result<>> ResourceGroups::load(Slot& slot, std::uint32_t least_free) {
 
 void ResourceGroups::leave_out(ResourceGroup& group, const Error& error) {
   any_left_out_ = true;
+  volume_.damage.add({DamageReport::Kind::group, group.address(), error});
   if (group.is_damaged()) {
     volume_.log.error("resource group {} is damaged, and its free space is not used: {}", group.address().value,
                       error.describe());

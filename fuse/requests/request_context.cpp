@@ -24,6 +24,22 @@ std::uint64_t partly_changed_node(const Request& request) {
       return 0;
   }
 }
+
+void report_damage(Filesystem& filesystem, const Request& request, BlockNo inode, const Error& error) {
+  if (filesystem.volume().withdrawn) return;
+  DamageReport report{DamageReport::Kind::inode, inode, error};
+  if (const InodeRef known = filesystem.inodes().find(inode)) report.directory = known->found_in;
+  const auto covers = [&report](std::uint64_t offset, std::uint64_t length) {
+    report.offset_bytes = offset;
+    report.length_bytes = length;
+  };
+  const std::uint32_t opcode = request.header().opcode;
+  if (opcode == FUSE_READ) covers(request.fixed<fuse_read_in>().offset, request.fixed<fuse_read_in>().size);
+  if (opcode == FUSE_WRITE) covers(request.fixed<fuse_write_in>().offset, request.fixed<fuse_write_in>().size);
+  if (opcode == FUSE_COPY_FILE_RANGE)
+    covers(request.fixed<fuse_copy_file_range_in>().off_in, request.fixed<fuse_copy_file_range_in>().len);
+  filesystem.volume().damage.add(std::move(report));
+}
 }  // namespace
 
 RequestContext::RequestContext(Executor& the_executor, std::shared_ptr<const KernelEnd> kernel,
@@ -72,6 +88,8 @@ fuse_entry_out RequestContext::encode(const Entry& entry, const Validity& validi
 
 void RequestContext::refuse(Request& request, const Error& error) {
   ++counters.errors;
+  if (error.kind() != ErrorKind::expected && filesystem != nullptr)
+    report_damage(*filesystem, request, inode_of(request), error);
   if (error.kind() != ErrorKind::expected && logged_.size() < kMostLogged && logged_.insert(error.describe()).second)
     log.error("{} of inode {}: {}", protocol::opcode_name(request.header().opcode), inode_of(request).value,
               error.describe());

@@ -1,4 +1,4 @@
-#include "offline/bad_sectors.h"
+#include "disk/bad_sectors.h"
 
 #include <algorithm>
 
@@ -43,6 +43,25 @@ Task<Result<bool>> read_sector(Device& device, std::uint64_t offset_bytes, ReadS
   }
   std::ranges::fill(sector, std::byte{0});
   co_return false;
+}
+
+/// A mount acts on the result at once, and its path may be failing at random. So it wants more evidence than a tool.
+Task<Result<>> read_volume_block(Device& device, std::uint64_t block, ReadSpan bytes) {
+  constexpr int kVerdicts = 3;
+  const Result<> read = co_await device.read(block * bytes.size(), bytes);
+  if (read || !may_be_bad_sector(read.error())) co_return read;
+  AlignedBuffer sector(device.geometry().sector_bytes, false);
+  int verdicts = 0;
+  for (std::size_t at = 0; at < bytes.size() && verdicts < kVerdicts;) {
+    const Result<bool> good = co_await read_sector(device, block * bytes.size() + at, sector.span());
+    if (!good || (*good && verdicts != 0)) co_return read;
+    if (*good)
+      at += sector.size();
+    else
+      ++verdicts;
+  }
+  if (verdicts == 0) co_return read;
+  co_return fail_corrupt("block {} has a bad sector: {}", block, read.error().describe());
 }
 
 }  // namespace corral

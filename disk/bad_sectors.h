@@ -14,4 +14,7 @@ bool may_be_bad_sector(const Error& error);
 /// repeatedly while the device serves reads near it. Any other failure is returned as the device's error.
 Task<Result<bool>> read_sector(Device& device, std::uint64_t offset_bytes, ReadSpan sector);
 
+/// Reads one block of a mounted volume. A bad sector gives an error of kind corrupt, and a failed path the device's.
+Task<Result<>> read_volume_block(Device& device, std::uint64_t block, ReadSpan bytes);
+
 }  // namespace corral
