@@ -82,7 +82,7 @@ Task<Result<bool>> InodeWalk::walk_ea_record(std::span<std::byte> bytes, std::si
 /// One block of attributes. `keep` becomes false where nothing of it is of use.
 Task<Result<>> InodeWalk::walk_ea_block(Pointer pointer, Ruling ruling, bool& keep) {
   CO_TRY(BlockBytes bytes, co_await content(pointer, ruling));
-  EaWalker walker(bytes, pointer.block, volume_.superblock.fs_format);
+  EaWalker walker(bytes, pointer.block, volume_.fs_format());
   std::size_t before = 0;
   std::size_t good = 0;
   bool changed = false;

@@ -23,7 +23,7 @@ bool is_file_type(std::uint32_t mode) {
 }
 
 /// Of what a dinode must be whatever the inode is, how much is right.
-std::size_t signs_of_dinode(const Dinode& dinode, BlockNo inode, const Volume& volume) {
+std::size_t signs_of_dinode(const Dinode& dinode, BlockNo inode, const BlockSource& volume) {
   const std::uint64_t blocks = dinode.blocks;
   return (dinode.header.magic == kMagic ? 1u : 0u) + (dinode.header.meta_type() == MetaType::dinode ? 1u : 0u) +
          (dinode.header.format == format_of(MetaType::dinode) ? 1u : 0u) + (dinode.num.addr == inode.value ? 1u : 0u) +
@@ -46,7 +46,7 @@ std::uint32_t likely_mode(const Dinode& dinode, std::span<const std::byte> block
 }
 
 /// One repair, in words; empty if there is none.
-std::string mend_identity(Volume& volume, BlockNo inode, std::span<std::byte> block) {
+std::string mend_identity(BlockSource& volume, BlockNo inode, std::span<std::byte> block) {
   auto& dinode = view<Dinode>(block);
   if (!has_meta_type(block, MetaType::dinode)) {
     dinode.header.set(MetaType::dinode);
@@ -67,7 +67,7 @@ std::string mend_identity(Volume& volume, BlockNo inode, std::span<std::byte> bl
   return {};
 }
 
-std::string mend_directory(Volume& volume, std::span<std::byte> block) {
+std::string mend_directory(BlockSource& volume, std::span<std::byte> block) {
   auto& dinode = view<Dinode>(block);
   if ((dinode.flags & kDinodeHashedDirectory) == 0) {
     // It is not hashed as far as one can see, and has a tree: its names are gathered from its leaves.
@@ -94,7 +94,7 @@ std::string mend_directory(Volume& volume, std::span<std::byte> block) {
   return fmt::format("set the height to {}", dinode.height.value());
 }
 
-std::string mend_shape(Volume& volume, std::span<std::byte> block) {
+std::string mend_shape(BlockSource& volume, std::span<std::byte> block) {
   auto& dinode = view<Dinode>(block);
   const Geometry& geometry = volume.geometry;
   const bool tree_allowed = S_ISREG(dinode.mode) || S_ISDIR(dinode.mode);
@@ -127,7 +127,7 @@ std::string mend_shape(Volume& volume, std::span<std::byte> block) {
 
 }  // namespace
 
-bool mend_dinode(Volume& volume, BlockNo inode, std::span<std::byte> block) {
+bool mend_dinode(BlockSource& volume, BlockNo inode, std::span<std::byte> block) {
   if (signs_of_dinode(view<Dinode>(block), inode, volume) + kMostMissingSigns < kSigns) return false;
   struct Repair {
     std::string problem;

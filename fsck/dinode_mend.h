@@ -7,6 +7,6 @@ namespace corral::fsck {
 
 /// Makes the block pass check_dinode() if so little of it is damaged that it clearly is an inode; each repair is a
 /// finding. False where it is none, or a repair was declined. Writes what it changes.
-bool mend_dinode(Volume& volume, BlockNo inode, std::span<std::byte> block);
+bool mend_dinode(BlockSource& volume, BlockNo inode, std::span<std::byte> block);
 
 }  // namespace corral::fsck

@@ -28,22 +28,6 @@ DirectoryPlan plan_directory(const Geometry& geometry, std::vector<NameEntry> en
   return {geometry, std::move(entries)};
 }
 
-/// Writes `blocks`: the leaves, then the table's data blocks, then its indirect blocks. The dinode is only filled in.
-void write_hashed(Volume& volume, BlockNo directory, const DirectoryPlan& plan, std::span<const BlockNo> blocks,
-                  std::span<std::byte> dinode) {
-  const auto leaves = blocks.first(plan.leaves());
-  const auto table = blocks.subspan(leaves.size(), plan.table_blocks());
-  const WallTime changed{static_cast<std::int64_t>(view<Dinode>(dinode).mtime.value()), 0};
-  for (std::size_t i = 0; i < leaves.size(); ++i)
-    volume.write(leaves[i], plan.make_leaf(i, leaves, directory, changed));
-  plan.fill_dinode(dinode, leaves);
-  if (table.empty()) return;
-  const std::vector<BlockBytes> contents = plan.make_table_blocks(leaves);
-  for (std::size_t i = 0; i < table.size(); ++i)
-    volume.write(table[i], contents[i]);
-  write_tree(volume, table, blocks.subspan(leaves.size() + table.size()), dinode);
-}
-
 /// New blocks, or old ones where there are not enough: `old_blocks` have been given up.
 Task<Result<std::optional<std::vector<BlockNo>>>> blocks_for(Volume& volume, std::uint64_t count,
                                                              std::span<const BlockNo> old_blocks) {
@@ -67,6 +51,25 @@ class Gather final : public FollowBlocks {
 
 }  // namespace
 
+std::uint64_t blocks_of(const Geometry& geometry, const DirectoryPlan& plan) {
+  return plan.leaves() + plan.table_blocks() + indirect_blocks(geometry, plan.table_blocks());
+}
+
+void write_directory(BlockSource& volume, BlockNo directory, const DirectoryPlan& plan, std::span<const BlockNo> blocks,
+                  std::span<std::byte> dinode) {
+  const auto leaves = blocks.first(plan.leaves());
+  const auto table = blocks.subspan(leaves.size(), plan.table_blocks());
+  const WallTime changed{static_cast<std::int64_t>(view<Dinode>(dinode).mtime.value()), 0};
+  for (std::size_t i = 0; i < leaves.size(); ++i)
+    volume.write(leaves[i], plan.make_leaf(i, leaves, directory, changed));
+  plan.fill_dinode(dinode, leaves);
+  if (table.empty()) return;
+  const std::vector<BlockBytes> contents = plan.make_table_blocks(leaves);
+  for (std::size_t i = 0; i < table.size(); ++i)
+    volume.write(table[i], contents[i]);
+  write_tree(volume, table, blocks.subspan(leaves.size() + table.size()), dinode);
+}
+
 Task<Result<>> lay_out_directory(Volume& volume, BlockNo directory, std::vector<NameEntry> entries,
                                  std::span<const BlockNo> old_blocks) {
   CO_TRY(BlockBytes block, co_await volume.read(directory));
@@ -80,15 +83,14 @@ Task<Result<>> lay_out_directory(Volume& volume, BlockNo directory, std::vector<
   if (plan.leaves() == 0) {
     plan.fill_dinode(block, {});
   } else {
-    const std::uint64_t count =
-        plan.leaves() + plan.table_blocks() + indirect_blocks(volume.geometry, plan.table_blocks());
+    const std::uint64_t count = blocks_of(volume.geometry, plan);
     CO_TRY(const auto blocks, co_await blocks_for(volume, count, given_up));
     if (!blocks) {
       for (BlockNo old : given_up)
         volume.map.set_use(old, Use::metadata);
       co_return fail(ENOSPC, "directory {}: no {} free blocks to rebuild it", directory.value, count);
     }
-    write_hashed(volume, directory, plan, *blocks, block);
+    write_directory(volume, directory, plan, *blocks, block);
   }
   // Extended attributes stay where they are and count, too.
   FollowBlocks follow(volume);

@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "fsck/walk_policies.h"
+#include "fsck/inode_walk.h"
 #include "ondisk/validate.h"
 
 namespace corral::fsck {
@@ -13,11 +13,22 @@ namespace {
 
 constexpr std::size_t kPointersTried = 8;
 
+class FollowTree final : public WalkPolicy {
+ public:
+  explicit FollowTree(const BlockSource& volume) : volume_(volume) {}
+  Ruling rule(const Pointer& pointer) override {
+    return {volume_.contains(pointer.block) ? Ruling::Verdict::keep : Ruling::Verdict::drop};
+  }
+
+ private:
+  const BlockSource& volume_;
+};
+
 /// Levels of indirect blocks, one below the other, that a pointer leads to, up to `most`.
-Task<Result<std::uint32_t>> indirect_levels(Volume& volume, BlockNo first, std::uint32_t most) {
+Task<Result<std::uint32_t>> indirect_levels(BlockSource& volume, BlockNo first, std::uint32_t most) {
   BlockNo block = first;
   for (std::uint32_t levels = 0; levels < most; ++levels) {
-    if (!volume.map.contains(block)) co_return levels;
+    if (!volume.contains(block)) co_return levels;
     CO_TRY(const BlockBytes bytes, co_await volume.read(block));
     if (!has_meta_type(bytes, MetaType::indirect)) co_return levels;
     auto all = pointers(std::span<const std::byte>(bytes), sizeof(MetaHeader));
@@ -29,7 +40,7 @@ Task<Result<std::uint32_t>> indirect_levels(Volume& volume, BlockNo first, std::
 }
 
 /// The greatest number of levels that one of the first pointers shows.
-Task<Result<std::uint32_t>> greatest_levels(Volume& volume, std::span<const std::byte> dinode, std::uint32_t most) {
+Task<Result<std::uint32_t>> greatest_levels(BlockSource& volume, std::span<const std::byte> dinode, std::uint32_t most) {
   std::uint32_t levels = 0;
   std::size_t tried = 0;
   for (const be64& pointer : pointers(dinode, sizeof(Dinode))) {
@@ -43,7 +54,7 @@ Task<Result<std::uint32_t>> greatest_levels(Volume& volume, std::span<const std:
 
 }  // namespace
 
-Task<Result<std::uint32_t>> likely_height(Volume& volume, std::span<const std::byte> block) {
+Task<Result<std::uint32_t>> likely_height(BlockSource& volume, std::span<const std::byte> block) {
   const auto& dinode = view<Dinode>(block);
   const std::uint32_t height = dinode.height;
   auto all = pointers(block, sizeof(Dinode));
@@ -56,14 +67,14 @@ Task<Result<std::uint32_t>> likely_height(Volume& volume, std::span<const std::b
   co_return levels + 1;
 }
 
-Task<Result<std::optional<std::uint32_t>>> greater_height(Volume& volume, BlockNo inode,
+Task<Result<std::optional<std::uint32_t>>> greater_height(BlockSource& volume, BlockNo inode,
                                                           std::span<const std::byte> block) {
   const std::uint32_t height = view<Dinode>(block).height;
   CO_TRY(const std::uint32_t levels, co_await greatest_levels(volume, block, volume.geometry.max_height() - 1));
   if (levels + 1 <= height) co_return std::nullopt;
   BlockBytes higher(block.begin(), block.end());
   view<Dinode>(higher).height = static_cast<std::uint16_t>(levels + 1);
-  FollowBlocks follow(volume);
+  FollowTree follow(volume);
   InodeWalk walk(volume, inode, higher, follow);
   CO_TRY_VOID(co_await walk.run());
   if (walk.bad_pointers() > 0 || walk.blocks() != view<Dinode>(higher).blocks) co_return std::nullopt;

@@ -8,10 +8,9 @@
 #include "fsck/dinode_mend.h"
 #include "fsck/directory_layout.h"
 #include "fsck/group_states.h"
-#include "fsck/height_probe.h"
+#include "fsck/inode_checks.h"
 #include "fsck/inode_walk.h"
 #include "fsck/walk_policies.h"
-#include "ondisk/checksum.h"
 #include "ondisk/dirent_walker.h"
 #include "ondisk/validate.h"
 
@@ -97,10 +96,6 @@ class InodePass {
   Task<Result<>> look_at_state(BlockNo inode, BlockState state);
   Task<Result<>> look_for_lost(BlockNo inode);
   Task<Result<>> look_for_unmarked();
-  void check_type(BlockNo inode, BlockBytes& block);
-  bool found_height(BlockNo inode, const Dinode& dinode, std::uint32_t right);
-  Task<Result<>> check_height(BlockNo inode, BlockBytes& block);
-  void check_blocks(BlockNo inode, BlockBytes& block, const InodeWalk& walk);
   void record(BlockNo inode, const Dinode& dinode, bool unlinked, const InodeWalk& walk, ClaimBlocks& claims);
 
   Volume& volume_;
@@ -169,62 +164,6 @@ Task<Result<>> InodePass::look_for_unmarked() {
   co_return Result<>{};
 }
 
-/// A directory is known by its flag for hashed ones, or by beginning with a name that leads to itself. What else the
-/// volume has of its own are files.
-void InodePass::check_type(BlockNo inode, BlockBytes& block) {
-  auto& dinode = view<Dinode>(block);
-  if (S_ISDIR(dinode.mode)) return;
-  const auto& dirent = view<Dirent>(block, sizeof(Dinode));
-  const bool dot = dinode.height == 0 && dirent.inum.addr == inode.value && dirent.name_length == 1 &&
-                   name_of(dirent) == "." && dirent.hash == name_hash(".");
-  const bool hashed =
-      (dinode.flags & kDinodeHashedDirectory) != 0 && dinode.depth > 0 && dinode.size == sizeof(be64) << dinode.depth;
-  const bool directory = dot || hashed;
-  if (!directory && ((dinode.flags & kDinodeSystem) == 0 || S_ISREG(dinode.mode))) return;
-  BlockBytes better = block;
-  view<Dinode>(better).mode = (dinode.mode & 07777u) | (directory ? S_IFDIR : S_IFREG);
-  // A directory has more to be right than a file.
-  if (!check_dinode(better, inode, volume_.geometry)) return;
-  if (!volume_.found(Kind::dinode, inode,
-                     fmt::format("inode {}: mode {:#o}, but it {}", inode.value, dinode.mode.value(),
-                                 directory ? "holds a directory" : "is a system file"),
-                     fmt::format("set it to {:#o}", view<Dinode>(better).mode.value())))
-    return;
-  block = std::move(better);
-  volume_.write(inode, block);
-}
-
-bool InodePass::found_height(BlockNo inode, const Dinode& dinode, std::uint32_t right) {
-  return volume_.found(
-      Kind::dinode, inode,
-      fmt::format("inode {}: height {}, but its tree has height {}", inode.value, dinode.height.value(), right),
-      fmt::format("set the height to {}", right));
-}
-
-Task<Result<>> InodePass::check_height(BlockNo inode, BlockBytes& block) {
-  auto& dinode = view<Dinode>(block);
-  if (dinode.height < 2) co_return Result<>{};
-  CO_TRY(const std::uint32_t likely, co_await likely_height(volume_, block));
-  if (likely == dinode.height || !found_height(inode, dinode, likely)) co_return Result<>{};
-  dinode.height = static_cast<std::uint16_t>(likely);
-  volume_.write(inode, block);
-  co_return Result<>{};
-}
-
-void InodePass::check_blocks(BlockNo inode, BlockBytes& block, const InodeWalk& walk) {
-  auto& dinode = view<Dinode>(block);
-  bool changed = walk.dinode_changed();
-  if (!walk.stopped() && !walk.directory_fault() && dinode.blocks != walk.blocks() &&
-      volume_.found(Kind::dinode, inode,
-                    fmt::format("inode {}: says that it has {} blocks, expected {}", inode.value, dinode.blocks.value(),
-                                walk.blocks()),
-                    fmt::format("set it to {}", walk.blocks()))) {
-    dinode.blocks = walk.blocks();
-    changed = true;
-  }
-  if (changed) volume_.write(inode, block);
-}
-
 /// Of most inodes nothing is kept but their part in the balance: list_all_inodes() reads them again where it is uneven.
 void InodePass::record(BlockNo inode, const Dinode& dinode, bool unlinked, const InodeWalk& walk, ClaimBlocks& claims) {
   volume_.name_balance.add_inode(inode, dinode);
@@ -254,26 +193,23 @@ void InodePass::record(BlockNo inode, const Dinode& dinode, bool unlinked, const
 Task<Result<>> InodePass::take(BlockNo inode, BlockBytes block, bool unlinked) {
   if (volume_.map.use(inode) != Use::none) volume_.duplicates.insert(inode);
   volume_.map.set_use(inode, Use::dinode);
-  check_type(inode, block);
-  CO_TRY_VOID(co_await check_height(inode, block));
+  check_file_type(volume_, inode, block);
+  CO_TRY_VOID(co_await check_height(volume_, inode, block));
   ClaimBlocks claims(volume_, inode, view<Dinode>(block));
   InodeWalk walk(volume_, inode, block, claims);
   CO_TRY_VOID(co_await walk.run());
   auto& dinode = view<Dinode>(block);
-  if (dinode.blocks != walk.blocks() && dinode.height > 0 && S_ISREG(dinode.mode) && !walk.stopped() &&
-      walk.bad_pointers() == 0) {
-    CO_TRY(const std::optional<std::uint32_t> height, co_await greater_height(volume_, inode, block));
-    if (height && found_height(inode, dinode, *height)) {
-      ReleaseBlocks release(volume_);
-      InodeWalk back(volume_, inode, block, release);
-      CO_TRY_VOID(co_await back.run());
-      dinode.height = static_cast<std::uint16_t>(*height);
-      volume_.write(inode, block);
-      volume_.map.set_use(inode, Use::none);
-      co_return co_await take(inode, std::move(block), unlinked);
-    }
+  CO_TRY(const std::optional<std::uint16_t> height, co_await find_greater_height(volume_, inode, block, walk));
+  if (height) {
+    ReleaseBlocks release(volume_);
+    InodeWalk back(volume_, inode, block, release);
+    CO_TRY_VOID(co_await back.run());
+    dinode.height = *height;
+    volume_.write(inode, block);
+    volume_.map.set_use(inode, Use::none);
+    co_return co_await take(inode, std::move(block), unlinked);
   }
-  check_blocks(inode, block, walk);
+  check_block_count(volume_, inode, block, walk);
   record(inode, dinode, unlinked, walk, claims);
   co_return Result<>{};
 }

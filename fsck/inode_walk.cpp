@@ -4,7 +4,6 @@
 
 #include <sys/stat.h>
 
-#include "fsck/group_states.h"
 #include "ondisk/validate.h"
 
 namespace corral::fsck {
@@ -75,8 +74,8 @@ Task<Result<BlockBytes>> InodeWalk::content(const Pointer& pointer, const Ruling
 Task<Result<bool>> InodeWalk::mend_header(BlockBytes& bytes, BlockNo block, PointerKind kind) {
   if (kind != PointerKind::indirect && kind != PointerKind::table) co_return false;
   if (!policy_.repairs()) co_return false;
-  CO_TRY_VOID(co_await load_states(volume_));
-  if (volume_.map.on_disk(block) != BlockState::used) co_return false;
+  CO_TRY(const bool allocated, co_await volume_.is_used(block));
+  if (!allocated) co_return false;
   const auto& header = view<MetaHeader>(bytes);
   const auto wanted = static_cast<std::uint32_t>(type_of(kind));
   // One of three fields may be wrong: more is no damaged header but another block.
@@ -86,7 +85,7 @@ Task<Result<bool>> InodeWalk::mend_header(BlockBytes& bytes, BlockNo block, Poin
   std::size_t used = 0;
   for (const be64& pointer : pointers(std::span<const std::byte>(bytes), sizeof(MetaHeader))) {
     if (pointer == 0) continue;
-    if (!volume_.map.contains(BlockNo(pointer))) co_return false;
+    if (!volume_.contains(BlockNo(pointer))) co_return false;
     ++used;
   }
   if (used == 0) co_return false;
@@ -127,7 +126,7 @@ Task<Result<bool>> InodeWalk::follow(Pointer pointer, Ruling ruling, std::uint32
   }
   const bool copied = ruling.verdict == Verdict::copy;
   const BlockNo place = copied ? ruling.place : pointer.block;
-  const Holder holder{place, bytes, sizeof(MetaHeader), copied};
+  const Holder holder{place, bytes, sizeof(MetaHeader), copied, pointer.first};
   CO_TRY(const bool changed, co_await walk_pointers(holder, height - 1));
   if (changed) volume_.write(place, bytes);
   co_return true;
@@ -139,12 +138,17 @@ Task<Result<bool>> InodeWalk::walk_pointers(Holder holder, std::uint32_t height)
   const PointerKind last = directory ? PointerKind::table : PointerKind::data;
   const PointerKind kind = height == 1 ? last : PointerKind::indirect;
   auto all = pointers(holder.bytes, holder.header_bytes);
+  std::uint64_t span = 1;
+  for (std::uint32_t level = 1; level < height; ++level)
+    span *= volume_.geometry.indirect_pointers();
   std::vector<std::size_t> dropped;
   bool changed = false;
   for (std::size_t i = 0; i < all.size(); ++i) {
     if (all[i] == 0) continue;
-    const Pointer pointer{BlockNo(all[i]), kind, holder.below_copy};
+    const Pointer pointer{BlockNo(all[i]), kind, holder.below_copy, holder.first + i * span, span};
     const Ruling ruling = policy_.rule(pointer);
+    stopped_ |= ruling.verdict == Verdict::skip;
+    if (ruling.verdict == Verdict::skip) continue;
     bool good = ruling.verdict != Verdict::drop;
     if (good) {
       CO_TRY(good, co_await follow(pointer, ruling, height));

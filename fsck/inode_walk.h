@@ -23,12 +23,16 @@ struct Pointer {
   PointerKind kind;
   /// The block that holds it is a copy made by this walk.
   bool below_copy = false;
+  /// In the tree: the file blocks behind it.
+  std::uint64_t first = 0;
+  std::uint64_t span = 0;
 };
 
 struct Ruling {
   enum class Verdict : std::uint8_t {
     keep,
     stop,  ///< keep, but look at nothing below it
+    skip,  ///< in the tree: the same, and do not read it
     drop,  ///< it cannot be right
     copy,  ///< the inode gets a copy of the block at `place`
   };
@@ -56,7 +60,7 @@ class WalkPolicy {
 class InodeWalk {
  public:
   /// `dinode` passed check_dinode(); the walk may change it and says so. All outlive the walk.
-  InodeWalk(Volume& volume, BlockNo inode, std::span<std::byte> dinode, WalkPolicy& policy)
+  InodeWalk(BlockSource& volume, BlockNo inode, std::span<std::byte> dinode, WalkPolicy& policy)
       : volume_(volume), inode_(inode), dinode_(dinode), policy_(policy) {}
 
   /// Fails only where the device does.
@@ -80,6 +84,7 @@ class InodeWalk {
     std::span<std::byte> bytes;
     std::size_t header_bytes;
     bool below_copy;
+    std::uint64_t first = 0;
   };
   struct LeafPlace {
     BlockNo block;
@@ -106,7 +111,7 @@ class InodeWalk {
   Task<Result<>> walk_ea_block(Pointer pointer, Ruling ruling, bool& keep);
   Task<Result<bool>> walk_ea_record(std::span<std::byte> bytes, std::size_t place, bool below_copy, bool& changed);
 
-  Volume& volume_;
+  BlockSource& volume_;
   BlockNo inode_;
   std::span<std::byte> dinode_;
   WalkPolicy& policy_;

@@ -35,7 +35,7 @@ std::uint64_t indirect_blocks(const Geometry& geometry, std::uint64_t data_block
   return sum;
 }
 
-void write_tree(Volume& volume, std::span<const BlockNo> data, std::span<const BlockNo> indirects,
+void write_tree(BlockSource& volume, std::span<const BlockNo> data, std::span<const BlockNo> indirects,
                 std::span<std::byte> dinode) {
   std::vector<BlockNo> level(data.begin(), data.end());
   std::uint16_t height = 1;

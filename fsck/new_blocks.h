@@ -17,7 +17,7 @@ std::uint64_t indirect_blocks(const ondisk::Geometry& geometry, std::uint64_t da
 
 /// Writes the tree of a file whose blocks are `data`, in order and without holes: `indirects` are as many as
 /// indirect_blocks() says. Sets the pointers and the height in `dinode`; what lies behind its header is lost.
-void write_tree(Volume& volume, std::span<const BlockNo> data, std::span<const BlockNo> indirects,
+void write_tree(BlockSource& volume, std::span<const BlockNo> data, std::span<const BlockNo> indirects,
                 std::span<std::byte> dinode);
 
 /// A dinode's block for a new inode, without contents, whose links are those of one name and, of a directory, its own

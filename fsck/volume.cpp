@@ -1,5 +1,7 @@
 #include "fsck/volume.h"
 
+#include "fsck/group_states.h"
+
 namespace corral::fsck {
 
 Task<Result<BlockBytes>> Volume::read(BlockNo block) {
@@ -7,6 +9,11 @@ Task<Result<BlockBytes>> Volume::read(BlockNo block) {
   BlockBytes bytes(geometry.block_size());
   CO_TRY_VOID(co_await disk.fetch(geometry.offset_bytes(block), bytes));
   co_return bytes;
+}
+
+Task<Result<bool>> Volume::is_used(BlockNo block) {
+  CO_TRY_VOID(co_await load_states(*this));
+  co_return map.on_disk(block) == ondisk::BlockState::used;
 }
 
 Result<> Volume::excuse(Result<> done) {

@@ -1,0 +1,51 @@
+/// What the checks of one inode need of a volume. fsck provides a working copy of the device (volume.h), and scrub the
+/// blocks of a mounted inode under its glock.
+#pragma once
+
+#include <cstdint>
+#include <span>
+#include <string>
+#include <vector>
+
+#include <fmt/format.h>
+
+#include "base/result.h"
+#include "base/task.h"
+#include "fsck/findings.h"
+#include "ondisk/geometry.h"
+#include "ondisk/layout.h"
+
+namespace corral::fsck {
+
+using BlockBytes = std::vector<std::byte>;
+
+/// No volume has seen so many inodes.
+constexpr std::uint64_t kFormalInoLimit = std::uint64_t{1} << 56;
+
+class BlockSource {
+ public:
+  BlockSource(const ondisk::Geometry& shape, std::uint64_t device_bytes)
+      : geometry(shape), blocks(device_bytes >> shape.block_shift()) {}
+  virtual ~BlockSource() = default;
+
+  /// Any block within the volume (checked).
+  virtual Task<Result<BlockBytes>> read(BlockNo block) = 0;
+  /// It will be read soon, and by itself.
+  virtual void expect(BlockNo) {}
+  /// Later reads see the change. The disk does not, until the repairs are committed.
+  virtual void write(BlockNo block, std::span<const std::byte> bytes) = 0;
+  /// The finding's words in one go; true if it is to be repaired.
+  virtual bool found(Kind kind, BlockNo block, std::string problem, std::string repair) = 0;
+  /// False for what is no data block of a resource group.
+  virtual bool contains(BlockNo block) const = 0;
+  /// Whether the bitmap has such a block in the state "used".
+  virtual Task<Result<bool>> is_used(BlockNo block) = 0;
+  /// A formal number for an inode that has lost its own.
+  virtual std::uint64_t new_formal_ino() = 0;
+  virtual std::uint32_t fs_format() const = 0;
+
+  ondisk::Geometry geometry;
+  std::uint64_t blocks;
+};
+
+}  // namespace corral::fsck
