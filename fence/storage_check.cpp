@@ -7,8 +7,8 @@
 
 #include "base/aligned_buffer.h"
 #include "cluster/timing.h"
-#include "disk/shared_disks.h"
 #include "disk/bad_sectors.h"
+#include "disk/shared_disks.h"
 
 namespace corral {
 

@@ -4,6 +4,7 @@
 
 #include "fsck/bad_sector_pass.h"
 #include "fsck/cluster_area_pass.h"
+#include "fsck/damage_pass.h"
 #include "fsck/directory_pass.h"
 #include "fsck/directory_rebuild.h"
 #include "fsck/duplicate_pass.h"
@@ -137,7 +138,9 @@ Task<Result<>> Check::passes() {
   Volume& volume = *volume_;
   report_.blocks = volume.blocks;
   const bool at_ease = (findings_.count() == 0 || journals.to_clear.empty()) && device_.bad_sectors().empty();
-  if (options_.only_journals && !journals.dirty && all_named && at_ease) co_return Result<>{};
+  if (options_.only_journals && !journals.dirty && all_named && at_ease) {
+    if (!co_await has_recorded_damage(reader)) co_return Result<>{};
+  }
   CO_TRY_VOID(co_await check_structures(volume, {.index = {}, .journals_to_clear = std::move(journals.to_clear)},
                                         options_.list_inodes));
   CO_TRY_VOID(co_await check_cluster_area(volume));
@@ -173,6 +176,8 @@ Task<Result<CheckReport>> Check::run() {
     done = {};
   }
   if (done && options_.write && volume_) done = co_await commit();
+  if (done && options_.write && report_.complete && findings_.remaining() == 0)
+    done = co_await clear_recorded_damage(device_);
   co_await disk_.close();
   if (!done) co_return std::unexpected(done.error());
   report_.findings = findings_.count();

@@ -56,7 +56,7 @@ std::uint64_t blocks_of(const Geometry& geometry, const DirectoryPlan& plan) {
 }
 
 void write_directory(BlockSource& volume, BlockNo directory, const DirectoryPlan& plan, std::span<const BlockNo> blocks,
-                  std::span<std::byte> dinode) {
+                     std::span<std::byte> dinode) {
   const auto leaves = blocks.first(plan.leaves());
   const auto table = blocks.subspan(leaves.size(), plan.table_blocks());
   const WallTime changed{static_cast<std::int64_t>(view<Dinode>(dinode).mtime.value()), 0};

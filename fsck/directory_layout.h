@@ -14,7 +14,8 @@ using ondisk::NameEntry;
 /// The blocks that the plan needs besides the dinode.
 std::uint64_t blocks_of(const ondisk::Geometry& geometry, const ondisk::DirectoryPlan& plan);
 /// Writes `blocks`: the leaves, then the table's data blocks, then its indirect blocks. The dinode is only filled in.
-void write_directory(BlockSource& volume, BlockNo directory, const ondisk::DirectoryPlan& plan, std::span<const BlockNo> blocks, std::span<std::byte> dinode);
+void write_directory(BlockSource& volume, BlockNo directory, const ondisk::DirectoryPlan& plan,
+                     std::span<const BlockNo> blocks, std::span<std::byte> dinode);
 
 /// Makes `directory` (its dinode passes check_dinode() except for what is set here) hold the entries, "." and ".."
 /// among them, in new blocks; writes them and the dinode. `old_blocks`, the blocks of its old table and leaves, are

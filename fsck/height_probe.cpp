@@ -40,7 +40,8 @@ Task<Result<std::uint32_t>> indirect_levels(BlockSource& volume, BlockNo first, 
 }
 
 /// The greatest number of levels that one of the first pointers shows.
-Task<Result<std::uint32_t>> greatest_levels(BlockSource& volume, std::span<const std::byte> dinode, std::uint32_t most) {
+Task<Result<std::uint32_t>> greatest_levels(BlockSource& volume, std::span<const std::byte> dinode,
+                                            std::uint32_t most) {
   std::uint32_t levels = 0;
   std::size_t tried = 0;
   for (const be64& pointer : pointers(dinode, sizeof(Dinode))) {

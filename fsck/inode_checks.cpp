@@ -37,9 +37,9 @@ void check_file_type(BlockSource& volume, BlockNo inode, BlockBytes& block) {
   // A directory has more to be right than a file.
   if (!check_dinode(better, inode, volume.geometry)) return;
   if (!volume.found(Kind::dinode, inode,
-                     fmt::format("inode {}: mode {:#o}, but it {}", inode.value, dinode.mode.value(),
-                                 directory ? "holds a directory" : "is a system file"),
-                     fmt::format("set it to {:#o}", view<Dinode>(better).mode.value())))
+                    fmt::format("inode {}: mode {:#o}, but it {}", inode.value, dinode.mode.value(),
+                                directory ? "holds a directory" : "is a system file"),
+                    fmt::format("set it to {:#o}", view<Dinode>(better).mode.value())))
     return;
   block = std::move(better);
   volume.write(inode, block);
@@ -60,18 +60,20 @@ void check_block_count(BlockSource& volume, BlockNo inode, BlockBytes& block, co
   bool changed = walk.dinode_changed();
   if (!walk.stopped() && !walk.directory_fault() && dinode.blocks != walk.blocks() &&
       volume.found(Kind::dinode, inode,
-                    fmt::format("inode {}: says that it has {} blocks, expected {}", inode.value, dinode.blocks.value(),
-                                walk.blocks()),
-                    fmt::format("set it to {}", walk.blocks()))) {
+                   fmt::format("inode {}: says that it has {} blocks, expected {}", inode.value, dinode.blocks.value(),
+                               walk.blocks()),
+                   fmt::format("set it to {}", walk.blocks()))) {
     dinode.blocks = walk.blocks();
     changed = true;
   }
   if (changed) volume.write(inode, block);
 }
 
-Task<Result<std::optional<std::uint16_t>>> find_greater_height(BlockSource& volume, BlockNo inode, const BlockBytes& block, const InodeWalk& walk) {
+Task<Result<std::optional<std::uint16_t>>> find_greater_height(BlockSource& volume, BlockNo inode,
+                                                               const BlockBytes& block, const InodeWalk& walk) {
   const auto& dinode = view<Dinode>(block);
-  if (dinode.blocks == walk.blocks() || dinode.height == 0 || !S_ISREG(dinode.mode) || walk.stopped() || walk.bad_pointers() != 0)
+  if (dinode.blocks == walk.blocks() || dinode.height == 0 || !S_ISREG(dinode.mode) || walk.stopped() ||
+      walk.bad_pointers() != 0)
     co_return std::nullopt;
   CO_TRY(const std::optional<std::uint32_t> height, co_await greater_height(volume, inode, block));
   if (!height || !found_height(volume, inode, dinode, *height)) co_return std::nullopt;

@@ -13,7 +13,8 @@ Task<Result<>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& bloc
 
 // After the walk.
 /// Returns the height that explains a wrong block count. The caller sets it, and walks again.
-Task<Result<std::optional<std::uint16_t>>> find_greater_height(BlockSource& volume, BlockNo inode, const BlockBytes& block, const InodeWalk& walk);
+Task<Result<std::optional<std::uint16_t>>> find_greater_height(BlockSource& volume, BlockNo inode,
+                                                               const BlockBytes& block, const InodeWalk& walk);
 /// It also writes what the walk has changed in the dinode.
 void check_block_count(BlockSource& volume, BlockNo inode, BlockBytes& block, const InodeWalk& walk);
 

@@ -46,7 +46,9 @@ class Volume final : public BlockSource {
   void expect(BlockNo block) override {
     if (block && block.value < blocks) disk.expect(geometry.offset_bytes(block), geometry.block_size());
   }
-  void write(BlockNo block, std::span<const std::byte> bytes) override { disk.put(geometry.offset_bytes(block), bytes); }
+  void write(BlockNo block, std::span<const std::byte> bytes) override {
+    disk.put(geometry.offset_bytes(block), bytes);
+  }
   bool found(Kind kind, BlockNo block, std::string problem, std::string repair) override {
     return findings.add({kind, block, std::move(problem), std::move(repair)});
   }

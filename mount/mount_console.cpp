@@ -7,6 +7,7 @@
 
 #include "mount/loss_report.h"
 #include "mount/mount_metrics.h"
+#include "mount/mount_scrub.h"
 
 namespace corral {
 
@@ -66,6 +67,7 @@ std::string MountConsole::why_absent() const {
 void MountConsole::complete_status(nlohmann::json& status) const {
   parts_.services.add_to(status);
   status["lost_changes"] = summarize_losses(parts_.front->losses());
+  status["damage"] = summarize_damage(scrub_->damage());
 }
 
 std::string MountConsole::metrics() const {
@@ -85,12 +87,20 @@ void MountConsole::attach(MountLife& life, Front& front) {
                                                              .node = life.node(),
                                                              .paths = life.paths()});
   commands_ = std::make_unique<MountCommands>(life.filesystem(), directory, life.node());
+  scrub_ = std::make_unique<MountScrub>(life.filesystem(), parts_.tell_own_event,
+                                        [&front](BlockNo inode) { front.invalidate_attributes(inode); });
+}
+
+bool MountConsole::is_idle() const {
+  return hooks_.is_idle() && (!commands_ || commands_->is_idle()) && (!scrub_ || scrub_->is_idle());
 }
 
 Task<void> MountConsole::detach() {
   report_.reset();
   if (commands_) co_await commands_->end();
   commands_.reset();
+  if (scrub_) co_await scrub_->end();
+  scrub_.reset();
 }
 
 void MountConsole::tell_event(std::string event, std::string json) {
@@ -120,6 +130,7 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
     co_return fail(ESHUTDOWN, "{}: the cluster has lost this node: {}", parts_.arguments.directory, why_absent());
   if (MountCommands::knows(request)) co_return co_await commands_->run(std::move(request), std::move(stop));
   const std::string command = command_of(request);
+  if (command == "scrub") co_return co_await scrub_->answer(std::move(request), std::move(stop));
   if (command == "services") co_return co_await parts_.services.answer(std::move(request), std::move(stop));
   CO_TRY(nlohmann::json answer, report_->answer(request));
   if (command == "status") complete_status(answer);

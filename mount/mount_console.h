@@ -35,6 +35,8 @@
 
 namespace corral {
 
+class MountScrub;
+
 class MountConsole {
  public:
   struct Parts {
@@ -48,6 +50,7 @@ class MountConsole {
     /// MountLife::waits_for_thaw() of the next incarnation.
     std::function<bool()> waits_for_thaw;
     const std::unique_ptr<Front>& front;  ///< set from open() to close()
+    std::function<void(const std::string& event, const std::string& detail)> tell_own_event;
   };
   /// All parts must outlive this object.
   explicit MountConsole(Parts parts);
@@ -72,7 +75,7 @@ class MountConsole {
 
   // Upgrades.
 
-  bool is_idle() const { return hooks_.is_idle() && (!commands_ || commands_->is_idle()); }
+  bool is_idle() const;
   int listener() const { return control_ ? control_->listener() : -1; }
   std::string save_events() const;
   void restore_events(const std::string& saved) { history_.restore(saved); }
@@ -98,6 +101,7 @@ class MountConsole {
   std::vector<cluster::PoorLink> poor_links_;
   std::unique_ptr<MountReport> report_;      ///< for the current incarnation
   std::unique_ptr<MountCommands> commands_;  ///< for that incarnation, until its last command has finished
+  std::unique_ptr<MountScrub> scrub_;        ///< likewise
   std::unique_ptr<ControlSocket> control_;
   std::unique_ptr<MetricsEndpoint> metrics_;
   Event closing_;

@@ -59,6 +59,8 @@ constexpr Family kStates[] = {
     {"corral_leader", "/cluster/leader", "1 if the node is the leader"},
     {"corral_view", "/cluster/view", "Number of the view"},
     {"corral_slot", "/cluster/slot", "Number of the node's slot and journal"},
+    {"corral_damaged_objects", "/damage/count", "Entries in the volume's record of damage that fail calls"},
+    {"corral_damage_leftovers", "/damage/has_leftovers", "1 if damage has left blocks or inodes for fsck"},
     {"corral_lost_files", "/lost_changes/files", "Files that may have lost changes in a fence or crash"},
     {"corral_heartbeat_seconds", "/cluster/heartbeat/seconds", "Latency of the last heartbeat"},
     {"corral_heartbeat_recent_worst_seconds", "/cluster/heartbeat/recent_worst_seconds",

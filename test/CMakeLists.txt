@@ -78,6 +78,8 @@ corral_test(test_simulation sim/cluster ONLY "_test\\.cpp$" ${found_seeds} USES 
 set_tests_properties(test_simulation PROPERTIES LABELS sim TIMEOUT 1800 COST 500)
 corral_test(test_kernel_model sim/kernel ONLY "_test\\.cpp$" USES simulation)
 set_tests_properties(test_kernel_model PROPERTIES LABELS sim TIMEOUT 300)
+corral_test(test_scrub sim/scrub GOLDEN USES simulation scrub)
+set_tests_properties(test_scrub PROPERTIES LABELS sim TIMEOUT 900)
 if(NOT CORRAL_SANITIZE)
   corral_add_test(fresh_seeds corral-sim --fresh 60 --quiet)
   set_tests_properties(fresh_seeds PROPERTIES LABELS sim TIMEOUT 900)

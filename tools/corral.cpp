@@ -26,6 +26,7 @@
 #include "tools/corral/volume/map_command.h"
 #include "tools/corral/volume/quota_command.h"
 #include "tools/corral/volume/replay_command.h"
+#include "tools/corral/volume/scrub_command.h"
 #include "tools/corral/volume/trim_command.h"
 #include "tools/corral/volume/tune_command.h"
 #include "tools/corral/volume/volume_commands.h"
@@ -48,6 +49,7 @@ int main(int argc, char** argv) {
   corral::AddJournalsCommand add_journals(*app.get_subcommand("journals"), status);
   corral::DumpCommand dump(app, status);
   corral::ImageCommand image(app, status);
+  corral::ScrubCommand scrub(app, status);
   corral::TrimCommand trim(app, status);
   corral::QuotaCommand quota(app, status);
   corral::GrowCommand grow(app, status);

@@ -52,6 +52,11 @@ describe("a volume's health", () => {
       "danger: Fencing fails",
       (reply) => Object.assign(reply.mount.cluster, { not_fenced: [{ slot: 2, reason: "no reply" }] }),
     ],
+    ["danger: Damaged", (reply) => Object.assign(reply, { damage: { entries: [{ kind: "inode", path: "/a" }] } })],
+    [
+      "info: Needs fsck",
+      (reply) => Object.assign(reply, { damage: { entries: [{ kind: "leftover", problem: "x" }] } }),
+    ],
     ["danger: Blocked", (reply) => (reply.mount.cluster.serving = false)],
     ["danger: Withdrawn", (reply) => (reply.mount.withdrawn = true)],
     ["danger: Rejoining", (reply) => Object.assign(reply, { mount_error: "lost", absence: { reason: "fenced" } })],

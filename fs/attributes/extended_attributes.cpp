@@ -200,7 +200,7 @@ Task<Result<>> ExtendedAttributes::free_value_blocks(const LockedInode& inode, B
                {.blocks = 2 + release.log_blocks(), .revokes = static_cast<std::uint32_t>(freed.size())}));
     const Ownership owner = ownership_of(inode.dinode());
     for (BlockNo number : freed)
- CO_TRY_VOID(release.free_logged(transaction, {number, 1}, owner));
+      CO_TRY_VOID(release.free_logged(transaction, {number, 1}, owner));
     write_attributes(transaction.modify(*block), left);
     Dinode& dinode = inode.modify(transaction);
     dinode.blocks = dinode.blocks - freed.size();
@@ -217,7 +217,7 @@ Task<Result<>> ExtendedAttributes::free_blocks(const LockedInode& inode, std::ve
              {.blocks = 2 + release.log_blocks(), .revokes = static_cast<std::uint32_t>(blocks.size())}));
   const Ownership owner = ownership_of(inode.dinode());
   for (BlockNo number : blocks)
- CO_TRY_VOID(release.free_logged(transaction, {number, 1}, owner));
+    CO_TRY_VOID(release.free_logged(transaction, {number, 1}, owner));
   Dinode& dinode = inode.modify(transaction);
   dinode.blocks = dinode.blocks - blocks.size();
   if (indirect != nullptr && place != 0) {

@@ -126,7 +126,9 @@ class Shrinking {
     co_return true;
   }
 
-  bool frees_all_of(FileRange range) const { return batch_.range.first <= range.first && range.end <= batch_.range.end; }
+  bool frees_all_of(FileRange range) const {
+    return batch_.range.first <= range.first && range.end <= batch_.range.end;
+  }
 
   Task<Result<>> cut_off(const TreeNode& node, std::uint32_t index, const Error& damage) {
     CO_TRY(Transaction transaction, co_await volume_.journal->begin({.blocks = 1}));
@@ -242,7 +244,8 @@ class Shrinking {
   Result<> give_back(Transaction& transaction, Release& release, const Extents& extents, bool logged) const {
     const Ownership owner = ownership_of(inode_.dinode());
     for (const Extent& extent : extents.all())
-      TRY_VOID(logged ? release.free_logged(transaction, extent, owner) : release.free_blocks(transaction, extent, owner));
+      TRY_VOID(logged ? release.free_logged(transaction, extent, owner)
+                      : release.free_blocks(transaction, extent, owner));
     return {};
   }
 
@@ -250,7 +253,8 @@ class Shrinking {
     const std::uint64_t held = inode_.dinode().blocks;
     if (freed >= held)
       report_cut(fail_corrupt("inode {}: di_blocks is {}, but {} blocks were found besides the dinode",
-                              inode_.address().value, held, freed).error());
+                              inode_.address().value, held, freed)
+                     .error());
     inode_.modify(transaction).blocks = freed < held ? held - freed : 1;
   }
 

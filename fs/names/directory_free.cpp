@@ -80,7 +80,7 @@ Task<Result<>> Directories::free_contents(const LockedInode& directory) {
     CO_TRY(Transaction transaction,
            co_await volume_.journal->begin({.blocks = 1 + range.blocks() + release.log_blocks(), .revokes = leaves}));
     for (BlockNo leaf : step.leaves)
- CO_TRY_VOID(release.free_logged(transaction, {leaf, 1}, owner));
+      CO_TRY_VOID(release.free_logged(transaction, {leaf, 1}, owner));
     for (const FreeStep::Change& change : step.changes)
       range.set(transaction, change.span.first, change.span.count, change.leaf);
     auto& dinode = directory.modify(transaction);

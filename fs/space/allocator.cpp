@@ -148,8 +148,7 @@ Task<Result<Release>> Allocator::prepare_release(std::vector<Extent> extents) {
   co_return release;
 }
 
-std::vector<Allocator::Impl::GroupExtents> Allocator::Impl::sort_extents(
-    std::span<const Extent> extents) const {
+std::vector<Allocator::Impl::GroupExtents> Allocator::Impl::sort_extents(std::span<const Extent> extents) const {
   std::vector<GroupExtents> sorted;
   for (const Extent& extent : extents) {
     const std::size_t index = groups.find(extent.start);

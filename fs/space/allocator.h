@@ -102,7 +102,8 @@ class [[nodiscard]] Allotment {
 /// Resource groups held exclusively for giving blocks back.
 ///
 /// Damage fails none of these calls, because their transaction cannot be undone. A block that is in no sound group, or
-/// has an unexpected state, stays as it is and is reported (fs/damage_reports.h). After an error the mount has withdrawn.
+/// has an unexpected state, stays as it is and is reported (fs/damage_reports.h). After an error the mount has
+/// withdrawn.
 class [[nodiscard]] Release {
  public:
   Release();

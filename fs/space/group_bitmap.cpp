@@ -40,6 +40,16 @@ GroupBitmap::~GroupBitmap() {
   windows_.clear_and_dispose([](AllocationWindow* window) { window->length = 0; });
 }
 
+std::vector<std::byte> GroupBitmap::copy() const {
+  std::vector<std::byte> all;
+  for (std::uint32_t i = 0; i < segments_.size(); ++i) {
+    const auto bytes =
+        blocks_[i]->bytes().subspan(ondisk::bitmap_offset(i), segments_[i].blocks / ondisk::kBlocksPerBitmapByte);
+    all.insert(all.end(), bytes.begin(), bytes.end());
+  }
+  return all;
+}
+
 std::uint32_t GroupBitmap::longest_run() const {
   return std::ranges::max_element(segments_, {}, &Segment::longest)->longest;
 }

@@ -28,6 +28,8 @@ class GroupBitmap {
 
   /// The number of blocks in each state when the bitmap was read.
   const StateCounts& counts_as_read() const { return counts_as_read_; }
+  /// All states in one piece, for a BitmapView.
+  std::vector<std::byte> copy() const;
   ondisk::BlockState state_of(std::uint32_t index) const;
   bool all_in(ondisk::BlockState state, BlockRun run) const;
   /// First block in that state at or after `from`; the area's blocks() if there is none.

@@ -71,6 +71,7 @@ ROWS = {
     "corral quota set": [("alone", "DEVICE", "user", "0", "--limit", "1G")],
     "corral release": [("alone", "DEVICE")],
     "corral replay": [("alone", "DEVICE"), ("alone", "-n", "DEVICE")],
+    "corral scrub": [("mount",)],
     **{f"corral service {part}": [("mount",)]
        for part in ("add", "edit", "export", "import", "list", "logs", "move", "remove", "show", "start", "stop")},
     "corral status": [("beside", "DEVICE")],

@@ -91,7 +91,8 @@ inline Task<Result<Allotment::NewDinode>> take_dinode(AllocatorMount& mount, All
 inline Task<Result<>> unlink(AllocatorMount& mount, BlockNo block) {
   CO_TRY(Release release, co_await mount.allocator->prepare_release(std::vector<BlockNo>{block}));
   CO_TRY(Transaction transaction, co_await mount.journal->begin({.blocks = release.log_blocks()}));
-  co_return release.set_unlinked(transaction, block);
+  release.set_unlinked(transaction, block);
+  co_return Result<>{};
 }
 
 inline Task<Result<>> free_dinode(AllocatorMount& mount, BlockNo block) {

@@ -25,6 +25,7 @@
 #include "fence/disk_fencing.h"
 #include "journal/log_head.h"
 #include "offline/journals.h"
+#include "offline/recorded_damage.h"
 #include "offline/volume_size.h"
 #include "tools/adopt/group_blocks.h"
 
@@ -72,6 +73,7 @@ class DiskLook {
   void look_at_geometry();
   void look_at_blocks(const VolumeReader& volume);
   Task<void> look_at_size(const VolumeReader& volume);
+  Task<void> look_at_damage(const VolumeReader& volume);
   Task<std::optional<ClusterFacts>> look_at_cluster(const VolumeReader& volume);
   Task<void> look_at_journals(const VolumeReader& volume, std::optional<std::size_t> slots_in_use);
 
@@ -114,6 +116,16 @@ void DiskLook::look_at_blocks(const VolumeReader& volume) {
         "use mkfs.corral -b 4096 when you next format it");
   else
     findings_.good("block size", fmt::format("{} bytes", block));
+}
+
+Task<void> DiskLook::look_at_damage(const VolumeReader& volume) {
+  const ondisk::DamageList list = co_await read_recorded_damage(volume);
+  for (const auto& [key, damage] : list.entries()) {
+    if (damage.kind == ondisk::DamageKind::leftover)
+      findings_.warn("damage", damage.describe(), "run fsck.corral when no node has the volume mounted");
+    else
+      findings_.problem("damage", damage.describe(), "corral status names the remedy");
+  }
 }
 
 Task<void> DiskLook::look_at_size(const VolumeReader& volume) {
@@ -245,6 +257,7 @@ Task<std::optional<ClusterFacts>> DiskLook::run() {
   }
   look_at_blocks(*volume);
   co_await look_at_size(*volume);
+  co_await look_at_damage(*volume);
   std::optional<ClusterFacts> facts = co_await look_at_cluster(*volume);
   co_await look_at_journals(*volume, facts ? std::optional(facts->occupied.size()) : std::nullopt);
   co_return facts;

@@ -27,6 +27,8 @@ const KINDS: Record<string, { severity: Severity; describe: Describe }> = {
     severity: "success",
     describe: (event, about, by) => `${about} was recovered by ${by}${recovery(event)}`,
   },
+  damage: { severity: "danger", describe: () => "The volume is damaged" },
+  repaired: { severity: "warning", describe: (_, about) => `${about} repaired damage` },
   "node-joined": { severity: "success", describe: (_, about) => `${about} joined the cluster` },
   "node-left": { severity: "info", describe: (_, about) => `${about} left the cluster` },
   "node-lost": { severity: "danger", describe: (_, about) => `${about} was declared dead` },

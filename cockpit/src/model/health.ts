@@ -136,6 +136,28 @@ function mountProblems({ volume, mount }: Evidence): Problem[] {
   return problems;
 }
 
+function damageProblems({ cluster }: Evidence): Problem[] {
+  const describe = (isLeftover: boolean) =>
+    (cluster?.damage ?? []).flatMap((one) => (one.isLeftover === isLeftover ? [one.description] : [])).join("\n");
+  const problems: Problem[] = [
+    {
+      severity: "danger",
+      label: "Damaged",
+      title: "The volume is damaged",
+      detail: describe(false),
+      advice: "Calls that need these blocks fail. corral scrub says what a repair would lose.",
+    },
+    {
+      severity: "info",
+      label: "Needs fsck",
+      title: "Earlier damage has left space or files to recover",
+      detail: describe(true),
+      advice: "Run fsck.corral when no node has the volume mounted.",
+    },
+  ];
+  return problems.filter((problem) => problem.detail);
+}
+
 /** The names are listed only if there are few. */
 function subject(names: string[], total = names.length): string {
   const named = names.length === total && total <= 3;
@@ -240,7 +262,8 @@ export function problemsOf(evidence: Evidence): Problem[] {
   const outage = outageProblems(evidence);
   // An unreadable disk causes other problems, while a late reply is caused by them.
   const [first, last] = evidence.outage?.error ? [outage, []] : [[], outage];
-  const problems = [...first, ...mountProblems(evidence), ...nodeProblems(evidence), ...last];
+  const found = [mountProblems, nodeProblems, damageProblems].flatMap((find) => find(evidence));
+  const problems = [...first, ...found, ...last];
   return problems.sort((one, other) => RANK.indexOf(one.severity) - RANK.indexOf(other.severity));
 }
 

@@ -76,6 +76,8 @@ export interface Status {
   journals: string[];
   expelled: string[];
   problems: string[];
+  /** The record of damage. Leftovers fail no call, and wait for fsck.corral. */
+  damage: { description: string; isLeftover: boolean }[];
 }
 
 export type Severity = "success" | "warning" | "danger" | "info";
@@ -186,6 +188,10 @@ export function readStatus(status: unknown): Status {
     journals: texts(status, "journals"),
     expelled: texts(cluster, "expelled"),
     problems: [...texts(cluster, "problems"), ...texts(cluster, "network_warnings")],
+    damage: list(status, "damage", "entries").map((entry) => ({
+      description: [text(entry, "path"), text(entry, "problem")].filter(Boolean).join(": "),
+      isLeftover: text(entry, "kind") === "leftover",
+    })),
   };
 }
 

@@ -364,7 +364,7 @@ TEST_CASE("allocator: unlinked dinodes are found, by a sweep and when their grou
     {  // linked again
       CO_TRY(Release release, co_await m.allocator->prepare_release(std::vector<BlockNo>{left.back()}));
       CO_TRY(Transaction transaction, co_await m.journal->begin({.blocks = release.log_blocks()}));
-      CO_TRY_VOID(release.set_linked(transaction, left.back()));
+      release.set_linked(transaction, left.back());
       left.pop_back();
     }
     std::ranges::sort(left);

@@ -13,7 +13,9 @@
 #include "control/mount_process.h"
 #include "disk/open_device.h"
 #include "journal/log_head.h"
+#include "mount/mount_scrub.h"
 #include "offline/journals.h"
+#include "offline/recorded_damage.h"
 #include "tools/corral/answer_deadline.h"
 #include "tools/corral/cluster/status_report.h"
 #include "tools/corral/mounts.h"
@@ -56,6 +58,7 @@ std::map<Member, std::vector<std::string>> ask_mounts(StatusReport& report, cons
     if (!own) continue;
     if (member) report.service_problems = problems[*member];
     report.own = member;
+    report.damage = answer->value("damage", nlohmann::json());
     report.device = answer->value("device", report.device);
     report.mount = *std::move(answer);
   }
@@ -87,6 +90,7 @@ Task<Result<>> look_at_volume(Executor& executor, Device& device, StatusReport& 
   CO_TRY(VolumeReader volume, co_await VolumeReader::open(device));
   report.lock_table = volume.superblock().lock_table;
   report.lock_protocol = volume.superblock().lock_protocol;
+  if (report.damage.is_null()) report.damage = summarize_damage(co_await read_recorded_damage(volume));
   auto area = co_await cluster::ClusterArea::find(volume);
   if (!area && area.error().code() != ENOENT) co_return std::unexpected(area.error());
   if (area) {

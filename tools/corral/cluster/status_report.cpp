@@ -13,6 +13,7 @@
 #include "cluster/net/address.h"
 #include "mount/mount_report.h"
 #include "ondisk/field_table.h"
+#include "tools/corral/damage_text.h"
 #include "tools/corral/text_table.h"
 
 namespace corral {
@@ -176,9 +177,10 @@ int StatusReport::exit_code() const {
   if ((!cluster || (cluster->any_node_alive() && cluster->votes.quorate())) && !stalls().empty())
     return status_exit::kStalled;
   const int of_services = service_problems.empty() ? status_exit::kWell : status_exit::kServices;
-  if (!cluster) return by_mount ? of_services : status_exit::kNoneAlive;
+  const int when_serving = damage.is_object() && damage.value("count", 0) != 0 ? status_exit::kDamaged : of_services;
+  if (!cluster) return by_mount ? when_serving : status_exit::kNoneAlive;
   if (!cluster->any_node_alive()) return status_exit::kNoneAlive;
-  return cluster->votes.quorate() ? of_services : status_exit::kNotQuorate;
+  return cluster->votes.quorate() ? when_serving : status_exit::kNotQuorate;
 }
 
 json StatusReport::to_json() const {
@@ -191,6 +193,7 @@ json StatusReport::to_json() const {
                  {"cluster", cluster ? corral::to_json(*cluster, local) : json()},
                  {"journals", std::move(states)},
                  {"stalls", stalls()},
+                 {"damage", damage},
                  {"service_problems", service_problems},
                  {"exit_code", exit_code()}};
   if (cluster) report["cluster"]["network_warnings"] = network_warnings(*cluster);
@@ -369,6 +372,12 @@ std::string StatusReport::text() const {
   if (absence.is_object()) text += describe_poor_links(absence);
   for (const std::string& problem : service_problems)
     text += line("Failover", problem);
+  const std::vector<DamageText> damages = describe_damage(damage, directory);
+  for (std::size_t i = 0; i < damages.size(); ++i) {
+    text += line(damages[i].fails_calls ? "Damage" : "Left for fsck", damages[i].found);
+    if (i + 1 == damages.size() || damages[i + 1].advice != damages[i].advice)
+      text += line("Remedy", damages[i].advice);
+  }
   if (!cluster) return text;
   text += describe_cluster(*cluster) + '\n';
   std::vector<std::vector<std::string>> rows{

@@ -25,6 +25,7 @@ constexpr int kNoAnswer = 5;    ///< the disk did not answer in time
 constexpr int kServices = 6;    ///< all else is well, but a service does not run or could not fail over
 constexpr int kStalled = 7;     ///< the cluster is quorate, but requests block: see StatusReport::stalls()
 constexpr int kFailed = 8;      ///< the state could not be found out
+constexpr int kDamaged = 9;     ///< the nodes serve, but the volume's record lists damage
 }  // namespace status_exit
 
 enum class JournalState : std::uint8_t {
@@ -52,6 +53,7 @@ struct StatusReport {
   std::optional<int> hung_pid;  ///< of a mount process that does not respond
   /// Why services do not run or could not fail over, as a mount of this volume on this host says.
   std::vector<std::string> service_problems;
+  nlohmann::json damage;   ///< summarize_damage(), from the mount or else from the disk
   nlohmann::json absence;  ///< CorralMount::absence()
   /// The "stalls" of each mount of this host.
   std::map<Member, std::vector<std::string>> local_stalls;

@@ -1,0 +1,220 @@
+#include "tools/corral/volume/scrub_command.h"
+
+#include <filesystem>
+#include <fstream>
+#include <thread>
+
+#include <fmt/format.h>
+#include <nlohmann/json.hpp>
+#include <unistd.h>
+
+#include "base/clock.h"
+#include "base/quoted.h"
+#include "base/system_random.h"
+#include "ondisk/crc.h"
+#include "tools/corral/byte_size.h"
+#include "tools/corral/damage_text.h"
+#include "tools/corral/mounts.h"
+#include "tools/corral/outcome.h"
+#include "tools/fsck_corral/terminal.h"
+#include "tools/input/typed_input.h"
+
+namespace corral {
+
+using nlohmann::json;
+
+namespace {
+
+constexpr int kScrubRepaired = 1;
+constexpr int kScrubDamaged = 4;
+constexpr std::size_t kMostKeptFindings = 1000;
+constexpr auto kBetweenSaves = std::chrono::seconds(1);
+
+/// Empty where the user has no home.
+std::filesystem::path scrub_state_directory() {
+  if (const char* given = std::getenv("XDG_STATE_HOME")) return std::filesystem::path(given) / "corral/scrub";
+  if (geteuid() == 0) return "/var/lib/corral/scrub";
+  const char* home = std::getenv("HOME");
+  return home != nullptr ? std::filesystem::path(home) / ".local/state/corral/scrub" : "";
+}
+
+/// Takes a path below the mount point, or one from the volume's root. The kernel may be unable to look it up.
+Result<std::string> path_in_volume(const std::string& directory, const ScrubCommand::Arguments& typed) {
+  const std::string& given = typed.path;
+  std::filesystem::path path = std::filesystem::path(given).lexically_normal();
+  const auto below = path.lexically_relative(
+      std::filesystem::path(path.is_absolute() ? directory : typed.directory).lexically_normal());
+  path = !below.empty() && *below.begin() != ".." ? below : path.relative_path();
+  if (!path.empty() && *path.begin() == "..") return fail(EINVAL, "{}: not on the volume", escaped(given));
+  return path == "." ? "" : path.string();
+}
+
+/// What an interrupted scrub continues from.
+struct ScrubState {
+  std::uint64_t run = 0;
+  json position;
+  std::vector<json> findings;
+  std::uint64_t found = 0;
+  std::uint64_t repaired = 0;
+};
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(ScrubState, run, position, findings, found, repaired)
+
+class ScrubRun {
+ public:
+  ScrubRun(const ScrubCommand::Arguments& arguments, CorralMount mount)
+      : arguments_(arguments), mount_(std::move(mount)), bar_(clock_, isatty(STDERR_FILENO) != 0) {}
+
+  Result<int> run() {
+    TRY(const std::string path, path_in_volume(mount_.directory, arguments_));
+    json request{{"command", "scrub"},
+                 {"path", std::vector<std::uint8_t>(path.begin(), path.end())},
+                 {"data", arguments_.data},
+                 {"repair", arguments_.repair}};
+    TRY(const json start, mount_.command(request));
+    begin(start, request.dump());
+    const std::uint64_t total = path.empty() ? start.value("inodes", std::uint64_t{0}) : 0;
+    for (Time saved = clock_.now();;) {
+      const Time begun = clock_.now();
+      request.update({{"run", state_.run}, {"position", state_.position}});
+      TRY(const json reply, mount_.command(request));
+      state_.position = reply.at("position");
+      if (reply.at("finding").is_object()) take(reply.at("finding"));
+      if (reply.at("stage") == "done") return finish(reply, path.empty());
+      if (begun - saved >= kBetweenSaves || (arguments_.repair && reply.at("finding").is_object())) {
+        save();
+        saved = begun;
+      }
+      const auto checked = reply.value("checked", std::uint64_t{0});
+      bar_.update(reply.value("stage", ""), checked, checked <= total ? total : 0);
+      if (arguments_.rate_bytes == 0) continue;
+      const std::chrono::duration<double> due(reply.value("cost_bytes", 0.0) /
+                                              static_cast<double>(arguments_.rate_bytes));
+      std::this_thread::sleep_for(due - (clock_.now() - begun));
+    }
+  }
+
+ private:
+  void begin(const json& start, const std::string& options) {
+    state_.run = random_seed();
+    state_.position = start.at("position");
+    if (scrub_state_directory().empty()) return;
+    file_ = scrub_state_directory() /
+            fmt::format("{}-{:08x}", start.value("volume", ""), ondisk::crc32(std::as_bytes(std::span(options))));
+    std::ifstream saved(file_);
+    if (arguments_.restart || !saved) return;
+    try {
+      auto state = json::parse(saved).get<ScrubState>();
+      fmt::print(stderr, "corral: continuing an interrupted scrub (--restart starts over)\n");
+      for (const json& finding : state.findings)
+        show(finding);
+      state_ = std::move(state);
+    } catch (const json::exception&) {
+      fmt::print(stderr, "corral: {} is not a saved position, so the scrub starts over\n", escaped(file_.string()));
+    }
+  }
+
+  void save() {
+    if (file_.empty()) return;
+    std::error_code error;
+    // The findings name other users' files.
+    if (std::filesystem::create_directories(file_.parent_path(), error))
+      std::filesystem::permissions(file_.parent_path(), std::filesystem::perms::owner_all, error);
+    const std::string next = fmt::format("{}.{}", file_.string(), getpid());
+    const bool written = static_cast<bool>(std::ofstream(next) << json(state_).dump() << std::flush);
+    if (written) std::filesystem::rename(next, file_, error);
+    if (written && !error) return;
+    bar_.clear();
+    fmt::print(stderr, "corral: cannot write {}, so an interrupted scrub will start over\n", escaped(file_.string()));
+    for (const std::string& useless : {next, std::exchange(file_, {}).string()})
+      std::filesystem::remove(useless, error);
+  }
+
+  void take(const json& finding) {
+    // After a restart of the mount, the stage of the resource groups meets the same inodes without their paths.
+    const auto is_same = [&finding](const json& other) {
+      return other.value("problems", json()) == finding.at("problems");
+    };
+    if (finding.at("path").is_null() && std::ranges::any_of(state_.findings, is_same)) return;
+    ++state_.found;
+    state_.repaired += finding.at("remedy") == "repaired" ? 1 : 0;
+    if (state_.findings.size() < kMostKeptFindings) state_.findings.push_back(finding);
+    show(finding);
+  }
+
+  void show(const json& finding) {
+    const std::string remedy = finding.at("remedy");
+    if (arguments_.json) return;
+    bar_.clear();
+    for (const json& problem : finding.at("problems")) {
+      fmt::print("{}{}\n", damaged_path(finding, mount_.directory), escaped(problem.value("problem", "")));
+      if (const std::string repair = problem.value("repair", ""); !repair.empty())
+        fmt::print("  {}: {}\n", remedy == "repaired" ? "repair" : "--repair would", escaped(repair));
+    }
+    for (const json& loss : finding.at("losses"))
+      fmt::print("  {}: {}\n", remedy == "repaired" ? "lost" : "--repair would lose", escaped(loss.get<std::string>()));
+    if (remedy == "fsck") fmt::print("  This needs fsck.corral, while no node has the volume mounted.\n");
+    if (remedy == "restore") fmt::print("  Delete the file, or restore it from a backup.\n");
+    std::fflush(stdout);
+  }
+
+  int finish(const json& reply, bool is_whole_volume) {
+    std::error_code ignored;
+    std::filesystem::remove(file_, ignored);
+    bar_.clear();
+    const json& damage = reply.at("damage");
+    const bool found_damage = state_.found != state_.repaired;
+    int code = state_.found != 0 ? kScrubRepaired : 0;
+    if (found_damage || (is_whole_volume && damage.at("count") != 0)) code = kScrubDamaged;
+    if (arguments_.json) {
+      const json all{{"directory", escaped(mount_.directory)},
+                     {"inodes", reply.at("checked")},
+                     {"found", state_.found},
+                     {"repaired", state_.repaired},
+                     {"findings", state_.findings},
+                     {"damage", damage},
+                     {"exit_code", code}};
+      fmt::print("{}\n", all.dump(2));
+      return code;
+    }
+    for (const DamageText& text : describe_damage(damage, mount_.directory))
+      if (text.fails_calls ? is_whole_volume && !found_damage : is_whole_volume || state_.found != 0)
+        fmt::print("On record: {}; {}\n", text.found, text.advice);
+    fmt::print("{}: {} inodes checked, {} errors found, {} repaired\n", escaped(mount_.directory),
+               reply.value("checked", std::uint64_t{0}), state_.found, state_.repaired);
+    return code;
+  }
+
+  const ScrubCommand::Arguments& arguments_;
+  const CorralMount mount_;
+  SystemClock clock_;
+  ProgressBar bar_;
+  std::filesystem::path file_;
+  ScrubState state_;
+};
+
+int run_scrub(const ScrubCommand::Arguments& arguments) {
+  const Result<CorralMount> mount = mount_at(arguments.directory);
+  if (!mount)
+    return report(arguments.directory,
+                  fail(ENOENT, "{}; name the mount point, or check an unmounted volume with fsck.corral",
+                       mount.error().describe()));
+  const Result<int> code = ScrubRun(arguments, *mount).run();
+  return code ? *code : report(arguments.directory, std::unexpected(code.error()));
+}
+
+}  // namespace
+
+ScrubCommand::ScrubCommand(CLI::App& app, int& status) {
+  CLI::App* command = app.add_subcommand("scrub", "Check and repair a mounted volume");
+  command->add_option("directory", arguments_.directory, "Mount point")->required();
+  command->add_option("path", arguments_.path, "Check only this file or tree");
+  command->add_flag("--data", arguments_.data, "Also read the files' data");
+  command->add_flag("--repair", arguments_.repair, "Repair what is safe, and say what is lost");
+  command->add_option("--rate", arguments_.rate_bytes, "Bytes to read per second (default 64M; 0: no limit)")
+      ->transform(byte_size());
+  command->add_flag("--restart", arguments_.restart, "Do not continue an interrupted scrub");
+  command->add_flag("--json", arguments_.json, "Report as JSON");
+  command->callback([this, &status] { status = run_scrub(arguments_); });
+}
+
+}  // namespace corral
