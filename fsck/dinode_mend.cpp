@@ -98,6 +98,16 @@ std::string mend_shape(BlockSource& volume, std::span<std::byte> block) {
   auto& dinode = view<Dinode>(block);
   const Geometry& geometry = volume.geometry;
   const bool tree_allowed = S_ISREG(dinode.mode) || S_ISDIR(dinode.mode);
+  // Dropping the tree would lose a file whose only damage is in its type.
+  const auto all = pointers(block, sizeof(Dinode));
+  const bool has_tree = dinode.height > 0 && dinode.blocks > 1 && std::ranges::all_of(all, [&](be64 pointer) {
+                          return pointer == 0 || volume.contains(BlockNo(pointer));
+                        });
+  if (has_tree && dinode.size != 0 && !S_ISREG(dinode.mode) && dinode.depth == 0 &&
+      (dinode.flags & kDinodeHashedDirectory) == 0) {
+    dinode.mode = S_IFREG | (dinode.mode & 0777u);
+    return "make it a regular file";
+  }
   if (dinode.height > 0 && !tree_allowed) {
     dinode.height = 0;
     return "set the height to 0";

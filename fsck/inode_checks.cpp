@@ -18,12 +18,26 @@ bool found_height(BlockSource& volume, BlockNo inode, const Dinode& dinode, std:
       fmt::format("inode {}: height {}, but its tree has height {}", inode.value, dinode.height.value(), right),
       fmt::format("set the height to {}", right));
 }
+
+/// True if the type says otherwise. A special file has no size, and a directory counts its entries.
+bool holds_stuffed_file(const Dinode& dinode) {
+  return !S_ISREG(dinode.mode) && !S_ISLNK(dinode.mode) && dinode.size != 0 && dinode.entries == 0 &&
+         dinode.depth == 0 && dinode.payload_format == 0 &&
+         (dinode.flags & (kDinodeJournaledData | kDinodeHashedDirectory)) == 0;
+}
 }  // namespace
 
 /// A directory is known by its flag for hashed ones, or by beginning with a name that leads to itself. What else the
 /// volume has of its own are files.
 void check_file_type(BlockSource& volume, BlockNo inode, BlockBytes& block) {
   auto& dinode = view<Dinode>(block);
+  if (holds_stuffed_file(dinode) &&
+      volume.found(Kind::dinode, inode,
+                   fmt::format("inode {}: mode {:#o}, but it holds a file's data", inode.value, dinode.mode.value()),
+                   "make it a regular file")) {
+    dinode.mode = S_IFREG | (dinode.mode & 0777u);
+    return volume.write(inode, block);
+  }
   if (S_ISDIR(dinode.mode)) return;
   const auto& dirent = view<Dirent>(block, sizeof(Dinode));
   const bool dot = dinode.height == 0 && dirent.inum.addr == inode.value && dirent.name_length == 1 &&

@@ -10,6 +10,7 @@
 
 #include <sys/stat.h>
 
+#include "cluster/area/area.h"
 #include "ondisk/text_field.h"
 #include "ondisk/validate.h"
 
@@ -157,6 +158,18 @@ Result<Superblock> mended(const Superblock& old, const Search& search, bool keep
   return superblock;
 }
 
+/// A cluster's volume must not become lock_nolock, which each of its hosts would then mount alone.
+Task<void> keep_in_cluster(WorkingCopy& disk, std::vector<std::byte> block, Superblock& guessed) {
+  view<Superblock>(block) = guessed;
+  disk.put(kSuperblockOffsetBytes, block);
+  const auto reader = co_await VolumeReader::open(disk);
+  const bool has_area = reader && co_await cluster::ClusterArea::find(*reader);
+  disk.drop_changes();
+  if (!has_area) co_return;
+  set_text(guessed.lock_protocol, "lock_corral");
+  if (guessed.lock_table[0] == '\0') set_text(guessed.lock_table, "unknown:unknown");
+}
+
 }  // namespace
 
 Task<Result<Superblock>> check_superblock(WorkingCopy& disk, Findings& findings) {
@@ -194,9 +207,10 @@ Task<Result<Superblock>> check_superblock(WorkingCopy& disk, Findings& findings)
     CO_TRY(master_found, co_await leads_to_directory(disk, superblock.master_dir, block_size, true));
     CO_TRY(root_found, co_await leads_to_directory(disk, superblock.root_dir, block_size, false));
   }
-  CO_TRY(const Superblock better, mended(superblock, search, master_found, root_found, disk.name()));
+  CO_TRY(Superblock better, mended(superblock, search, master_found, root_found, disk.name()));
   if (lost && (search.system_directories.empty() || search.directories.empty())) co_return not_only_ours;
   if (std::memcmp(&better, &superblock, sizeof(better)) == 0) co_return superblock;
+  if (better.lock_protocol != superblock.lock_protocol) co_await keep_in_cluster(disk, block, better);
   const bool accepted = findings.add(
       {Kind::superblock, BlockNo(kSuperblockOffsetBytes / better.block_size), problem,
        fmt::format("write a superblock with block size {}, master directory {}, root directory {}, lock protocol {}",

@@ -326,13 +326,16 @@ Task<Result<>> SystemPass::check_inum(BlockNo inum) {
 
 Task<Result<>> SystemPass::check_journals(BlockNo jindex, BlockNo per_node) {
   CO_TRY(Names journals, co_await names_in(jindex));
-  const std::uint32_t count = std::max(count_journals(journals), 1u);
+  std::uint32_t count = std::max(count_journals(journals), 1u);
   for (const NameEntry& entry : journals) {
     if (!number_behind(entry.name, "journal")) continue;
     auto inode = co_await reader_->read_inode(BlockNo(entry.inode.addr));
     if (inode && co_await map_journal(*reader_, *inode)) journal_bytes_ = inode->size_bytes();
   }
   CO_TRY(Names locals, co_await names_in(per_node));
+  // The last journal's dinode may be destroyed. fsck.gfs2 then misses it by these names.
+  while (std::ranges::count(locals, fmt::format("quota_change{}", count), &NameEntry::name) != 0)
+    ++count;
   for (std::uint32_t i = 0;; ++i) {
     if (i >= count) {
       // The names of the last ones may be what is lost.

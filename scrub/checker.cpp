@@ -1,6 +1,7 @@
 #include "scrub/checker.h"
 
 #include <dirent.h>
+#include <sys/stat.h>
 
 #include "base/aligned_buffer.h"
 #include "disk/bad_sectors.h"
@@ -116,14 +117,19 @@ Task<Result<>> Checker::examine_locked(Locked& locked, InodeBlocks& blocks, Repa
         locked, fmt::format("its entry points to block {}, which cannot be its inode", address.value), repairs,
         verdict);
   CO_TRY(fsck::BlockBytes block, co_await blocks.read(address));
+  const ondisk::Dinode as_read = ondisk::view<ondisk::Dinode>(block);
   if (const Result<> valid = ondisk::check_dinode(block, address, blocks.geometry);
       !valid && !fsck::mend_dinode(blocks, address, block))
     co_return co_await judge_destroyed(locked, "its dinode is destroyed: " + valid.error().describe(), repairs,
                                        verdict);
   // A file may hold any bytes, even those of a directory, so this check needs the entry's word too.
-  if (!locked.parent.held() ? locked.is_top : locked.location.entry.type == DT_DIR)
+  if (!S_ISREG(as_read.mode) || locked.is_top || locked.location.entry.type == DT_DIR)
     fsck::check_file_type(blocks, address, block);
   const ondisk::Dinode dinode = ondisk::view<ondisk::Dinode>(block);
+  // The mended dinode has dropped a tree that may be intact.
+  if (dinode.height == 0 && (as_read.height != 0 || dinode.size.value() < as_read.size) &&
+      as_read.blocks > (as_read.eattr != 0 ? 2 : 1))
+    verdict.remedy = Remedy::fsck;
   CO_TRY_VOID(co_await blocks.expect_state(ondisk::BlockState::dinode, {address, 1}));
   InodeExamination::Options options{.for_repair = repairs != Repairs::none, .from = from};
   if (locked.is_top) options.parent = dinode.num;

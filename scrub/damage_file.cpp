@@ -4,6 +4,7 @@
 
 #include "base/aligned_buffer.h"
 #include "base/quoted.h"
+#include "disk/bad_sectors.h"
 
 namespace corral::scrub {
 
@@ -56,7 +57,16 @@ Task<Result<LockedInode>> DamageFile::lock(GlockMode mode) {
 
 Task<Result<>> DamageFile::load(const LockedInode& file) {
   AlignedBuffer bytes(ondisk::kDamageFileBytes);
-  CO_TRY_VOID(co_await fs_.data().read(file, 0, bytes.span()));
+  const std::size_t step = fs_.volume().geometry.block_size();
+  for (FileBlock at; !file.is_stuffed() && at.value * step < bytes.size(); ++at) {
+    CO_TRY(const MappedRun run, co_await fs_.tree().map(file, at, 1));
+    if (run.is_hole()) continue;
+    const auto block = bytes.span().subspan(at.value * step, step);
+    const Result<> read = co_await read_volume_block(fs_.volume().device, run.start.value, block);
+    if (!read && !is_damage(read)) co_return read;
+    // The entries of a bad sector then have a wrong checksum, and the next write heals it.
+    if (!read) std::ranges::fill(block, std::byte{0xFF});
+  }
   list_ = ondisk::DamageList::decode(bytes.span());
   // Removals come first, because they make room.
   for (const auto& [key, change] : changes_)
@@ -69,11 +79,13 @@ Task<Result<>> DamageFile::load(const LockedInode& file) {
 }
 
 Task<Result<>> DamageFile::write(const LockedInode& file, const ondisk::DamageList& list) {
-  const std::vector<std::byte> bytes = list.encode();
-  CO_TRY(const std::size_t written, co_await fs_.data().write(file, 0, bytes, {.exempt_from_limits = true}));
+  AlignedBuffer bytes(ondisk::kDamageFileBytes, false);
+  std::ranges::copy(list.encode(), bytes.span().begin());
+  // Tools read the file without a replay. A direct write that a full thin pool refuses also holds no glock up.
+  CO_TRY(const std::size_t written,
+         co_await fs_.data().write(file, 0, bytes.span(), {.direct = true, .keep_times = true}));
   if (written != bytes.size()) co_return fail(ENOSPC);
-  // Tools read the file without a replay.
-  co_return co_await fs_.journal()->empty_log();
+  co_return co_await fs_.journal()->flush_with_device(file.owner(), true);
 }
 
 Task<Result<>> DamageFile::fill_and_link(InodeRef file) {
@@ -84,18 +96,20 @@ Task<Result<>> DamageFile::fill_and_link(InodeRef file) {
   }
   const BlockNo master(fs_.superblock().master_dir.addr);
   const auto linked = co_await fs_.operations().names.link(file->address(), master, ondisk::kDamageFileName);
-  if (linked) fs_.operations().inodes.forget(file->address(), 1);
-  co_return linked || linked.error().code() == EEXIST ? Result<>{} : std::unexpected(linked.error());
+  if (!linked) co_return linked.error().code() == EEXIST ? Result<>{} : std::unexpected(linked.error());
+  fs_.operations().inodes.forget(file->address(), 1);
+  co_return co_await fs_.journal()->empty_log();
 }
 
 /// The file gets all its blocks before its name, so no later change needs space. If another node is faster, it is
 /// freed.
 Task<Result<>> DamageFile::create() {
+  if (fs_.journal()->has_refused_blocks()) co_return fail(ENOSPC);
   CO_TRY(GlockHolder changing, co_await fs_.volume().change());
   CO_TRY(LockedInode locked, co_await lock_master(fs_));
   const InodeRef master = locked.reference();
-  CO_TRY(const InodeRef file, co_await fs_.operations().names.create_system_inode(
-                                  locked, S_IFREG | 0600, ondisk::kDinodeSystem | ondisk::kDinodeJournaledData, 0));
+  CO_TRY(const InodeRef file,
+         co_await fs_.operations().names.create_system_inode(locked, S_IFREG | 0600, ondisk::kDinodeSystem, 0));
   locked.release();
   changing.release();
   const Result<> linked = co_await fill_and_link(file);

@@ -39,7 +39,7 @@ Task<Result<>> commit_repair(Filesystem& filesystem, InodeBlocks& blocks, fsck::
                       (groups.allotment ? groups.allotment->log_blocks() : 0) +
                       (groups.release ? groups.release->log_blocks() : 0);
   if (logged > volume.journal->max_transaction_blocks())
-    co_return fail(ENOSPC, "its {} blocks do not fit into one transaction", logged);
+    co_return fail(EFBIG, "its {} blocks do not fit into one transaction", logged);
   CO_TRY(Transaction transaction,
          co_await volume.journal->begin({.blocks = logged, .revokes = static_cast<std::uint32_t>(freed.size())}));
   blocks.write(inode, block);
@@ -68,8 +68,9 @@ Task<Result<>> repair_inode(Filesystem& filesystem, InodeBlocks& blocks, fsck::B
   CHECK_INVARIANT(verdict.remedy == Remedy::repair && !verdict.resume);
   const Result<> done = co_await commit_repair(filesystem, blocks, dinode, std::move(directory), verdict.object);
   const int code = done ? 0 : done.error().code();
-  if (code == ENOSPC || code == EDQUOT || code == EBUSY) {
-    verdict.leave_to_fsck(verdict.object, "the repair is not possible now: " + done.error().describe());
+  if (code == ENOSPC || code == EDQUOT || code == EBUSY || code == EFBIG) {
+    verdict.add({verdict.object, "the repair is not possible now: " + done.error().describe()});
+    if (code == EBUSY || code == EFBIG) verdict.remedy = Remedy::fsck;
     co_return Result<>{};
   }
   if (done) verdict.remedy = Remedy::repaired;

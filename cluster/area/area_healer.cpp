@@ -75,7 +75,12 @@ Task<Result<bool>> AreaHealer::heal_header(std::uint64_t copy) {
   CO_TRY(const ClusterArea::HeaderAndView read, co_await area_.read_header_and_view());
   note(read);
   const bool newer = !read.header && read.header.error().code() == EPROTONOSUPPORT;
-  const bool ours = read.view && read.view->cluster == header_.cluster;
+  bool ours = read.view && read.view->cluster == header_.cluster;
+  if (!read.view) {
+    // The damage may span both kinds of record. The last slot then shows that the disk still holds this area.
+    CO_TRY(const FoundSlot last, co_await area_.read_slot(NodeId(kSlots - 1)));
+    ours = last.slot && last.slot->cluster == header_.cluster;
+  }
   if (newer || !ours || !damaged_since_[kHeaderRecord + copy] || !is_healer()) co_return false;
   CO_TRY_VOID(co_await area_.restore_header(header_, copy));
   co_return true;

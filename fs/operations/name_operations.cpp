@@ -30,11 +30,11 @@ Task<Result<Entry>> NameOperations::lookup(BlockNo directory, std::string name) 
   CO_TRY(InodeRef inode, fs_.inodes().get(found.address, found.formal_number));
   inode->found_in = directory;
   Result<LockedInode> child = co_await inodes_.lock(std::move(inode), GlockMode::shared);
+  // The directory is locked, so the inode cannot have been removed or replaced.
+  if (name != ".." && (child ? child->dinode().nlink == 0 : child.error().code() == ESTALE))
+    child = fail_corrupt("inode {}: its formal number or link count does not fit its entry in directory {}",
+                         found.address.value, directory.value);
   if (child) co_return co_await inodes_.enter(*child);
-  // The directory is locked, so the inode cannot have been replaced.
-  if (child.error().code() == ESTALE)
-    child = fail_corrupt("inode {}: its entry in directory {} has another formal number", found.address.value,
-                         directory.value);
   fs_.volume().damage.add({DamageReport::Kind::inode, found.address, child.error(), directory});
   co_return std::unexpected(child.error());
 }

@@ -17,7 +17,7 @@ std::vector<DamageText> describe_damage(const nlohmann::json& damage, const std:
   for (const nlohmann::json& entry : damage.value("entries", nlohmann::json::array())) {
     const std::string kind = entry.value("kind", "");
     std::string advice = scrub + " says what a repair would lose";
-    if (kind == "data") advice = "delete the file, or restore it from a backup";
+    if (kind == "data") advice = scrub + " --data gives the file's present path; delete or restore that file";
     if (kind == "resource-group" || kind == "leftover") advice = "run fsck.corral when no node has the volume mounted";
     texts.push_back({damaged_path(entry, directory) + escaped(entry.value("problem", "")), advice, kind != "leftover"});
   }

@@ -101,7 +101,7 @@ class VolumeFiller {
         {"bitmap", group + 1},
         {"journal's tree", below(system_file("jindex/journal1"), indirect)}};
     for (const char* path :
-         {"statfs", "quota", "rindex", "inum", "jindex", "jindex/journal1", "per_node", "per_node/inum_range1"})
+         {"statfs", "quota", "rindex", "inum", "jindex", "jindex/journal2", "per_node", "per_node/inum_range1"})
       targets.push_back({path, system_file(path)});
     return targets;
   }

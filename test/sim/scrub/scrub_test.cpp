@@ -2,6 +2,7 @@
 #include "base/sanitizers.h"
 #include "test/sim/scrub/damaged_cluster.h"
 #include "test/support/environment.h"
+#include "test/support/fsck_corral.h"
 #include "test/support/golden_cases.h"
 #include "test/support/golden_disk.h"
 #include "test/support/must.h"
@@ -147,6 +148,43 @@ TEST_CASE("the mask of a lost ACL does not become the group's rights", "[scrub]"
   CHECK(cluster.scrub(0, {.repair = true}).size() == 1);
   CHECK(cluster.must(cluster[0].attributes.get(file)).mode == (S_IFREG | 0644));
   cluster.stop();
+}
+
+TEST_CASE("a file with a wrong type keeps its data", "[scrub]") {
+  const std::string path = GENERATE("/v/file", "/v/small/a");
+  const std::uint32_t type = GENERATE(S_IFDIR, S_IFCHR);
+  DamagedCluster cluster(2, 1);
+  const std::uint64_t offset = cluster.must(resolve(cluster.filesystem(1), path)).value * 1024;
+  AlignedBuffer block(1024);
+  cluster.disk.contents().read(offset, block.span());
+  ondisk::view<ondisk::Dinode>(block.span()).mode = type | 0644;
+  cluster.must(cluster.nodes[0]->device.write(offset, block.span(), WriteMode::write_through));
+  CHECK(cluster.scrub(0, {.repair = true}).size() == 1);
+  CHECK((cluster.must(read_all(cluster[0], cluster.must(resolve(cluster.filesystem(0), path)))) ==
+         filled_volume().files.at(path)));
+  cluster.stop();
+  cluster.check_volume();
+}
+
+TEST_CASE("a cluster's volume stays one when fsck rebuilds its superblock", "[damage]") {
+  DiskImage image = filled_volume().image;
+  image.fill(ondisk::kSuperblockOffsetBytes, 1024, std::byte{0});
+  DamagedCluster cluster(2, 1, after_fsck(image, true));
+  CHECK(cluster.filesystem(0).superblock().lock_protocol == "lock_corral");
+  cluster.stop();
+}
+
+TEST_CASE("running nodes rewrite a cluster area that has lost its headers, views and slots at once", "[damage]") {
+  DamagedCluster cluster(2, 1);
+  const VolumeReader reader = cluster.must(VolumeReader::open(cluster.nodes[0]->device));
+  const auto area = cluster.must(corral::cluster::ClusterArea::find(reader));
+  const AlignedBuffer zeros(12 * corral::cluster::kRecordBytes);
+  cluster.must(area.device().write(area.offset_bytes(), zeros.span(), WriteMode::write_through));
+  cluster.pass(30s);
+  for (std::uint32_t node = 0; node < 2; ++node)
+    cluster.must(create(cluster[node], cluster.root(), std::to_string(node), regular()));
+  cluster.stop();
+  CHECK(fsck_corral(cluster.disk.contents()).empty());
 }
 
 TEST_CASE("a failing path is no damage, and nothing is repaired", "[scrub]") {
