@@ -68,8 +68,6 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   GlockHolder iopen;
   BlockNo found_in{};  ///< the directory of its last lookup, from which a report of damage gets its path
   AllocationWindow window;
-  /// The Journal::running_set() in which the empty file got stuffed contents, or 0.
-  std::uint64_t stuffed_in = 0;
   std::unique_ptr<LookupAhead> lookup_ahead;  ///< of a directory in which names were looked up
   /// File data written but not yet on the disk; made on the first write. Owned here, defined in fs/data/file_data.
   std::shared_ptr<DirtyData> dirty;

@@ -19,7 +19,8 @@ struct MountOptions {
   bool debug = false;
   bool acl = true;
   bool discard = false;
-  bool suiddir = false;  ///< in folders with the setuid bit new files belong to the folder's owner
+  bool provision = false;  ///< see fs/space/provisioning.cpp
+  bool suiddir = false;    ///< in folders with the setuid bit new files belong to the folder's owner
   AtimePolicy atime = AtimePolicy::relatime;
   bool lazytime = false;
   DataMode data = DataMode::ordered;

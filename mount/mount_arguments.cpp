@@ -214,10 +214,12 @@ bool MountArguments::set_kernel_flag(std::string_view name) {
 }
 
 bool MountArguments::set_switch(std::string_view name) {
-  static const std::array<std::pair<std::string_view, void (*)(MountArguments&)>, 26> kSwitches{{
+  static const std::array<std::pair<std::string_view, void (*)(MountArguments&)>, 28> kSwitches{{
       {"remount", [](MountArguments& a) { a.remount = true; }},
       {"acl", [](MountArguments& a) { a.filesystem.acl = true; }},
       {"noacl", [](MountArguments& a) { a.filesystem.acl = false; }},
+      {"provision", [](MountArguments& a) { a.filesystem.provision = true; }},
+      {"noprovision", [](MountArguments& a) { a.filesystem.provision = false; }},
       {"discard", [](MountArguments& a) { a.filesystem.discard = true; }},
       {"nodiscard", [](MountArguments& a) { a.filesystem.discard = false; }},
       {"suiddir", [](MountArguments& a) { a.filesystem.suiddir = true; }},

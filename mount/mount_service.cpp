@@ -293,6 +293,8 @@ Task<void> MountService::replace_lost_lives() {
     co_await outlast_writers(why);
     co_await (restart_ ? keep_port_closed() : delay_rejoin(loss, served, why));
     co_await rejoin(why);
+    // The pool may still be full, and the next buffered write would end this incarnation too.
+    if (loss.reason.code() == ENOSPC && state_.is(MountPhase::serving)) ++life_->filesystem().volume().pool_refusals;
   }
 }
 

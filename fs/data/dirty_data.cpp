@@ -211,9 +211,9 @@ std::vector<WriteSpan> DirtyData::spans(FileRange range) const {
   return spans;
 }
 
-bool DirtyData::is_ordered(FileRange range) const {
-  return std::any_of(writing_.find(range.first), writing_.lower_bound(range.end),
-                     [](const auto& entry) { return entry.second.allocated_in != 0; });
+bool DirtyData::is_ordered_and_awaited(FileRange range) const {
+  return std::all_of(writing_.find(range.first), writing_.lower_bound(range.end),
+                     [](const auto& entry) { return entry.second.allocated_in != 0 && entry.second.pending; });
 }
 
 void DirtyData::release_commit(FileRange range) {

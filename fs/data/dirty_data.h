@@ -12,7 +12,7 @@
 /// brought within the file's size, is written before they commit. Where that fails, also when tried once more, the
 /// commit fails and the filesystem withdraws: the file would show, to other nodes and after a crash to this one, what
 /// the device held there before, which may have been another user's data.
-/// Blocks that a full thin pool refuses are the exception, if they read as zeros (WriteOut::cover_stale_blocks()).
+/// A direct write that a full thin pool refuses gives the file no data (WriteOut::cover_stale_blocks()).
 ///
 /// Shared by the Inode, which stays in memory as long as it has one, and by the coroutines at work on it. The Inode
 /// lets go of it when it is empty and no commit to come names it.
@@ -95,8 +95,6 @@ class DirtyData final
 
   /// The transaction, still open, points to data here that it allocated blocks for.
   void order(Transaction& transaction);
-  /// That set moves committed contents from the dinode to block 0, so it must not commit unless the block is written.
-  void note_unstuffed(std::uint64_t set) { unstuffed_in_ = set; }
   /// Data waits here for space in the thin pool.
   bool is_refused() const { return refused_ && !empty(); }
 
@@ -168,8 +166,8 @@ class DirtyData final
   /// Nothing but zeros that write_through() was asked for: those are written one chunk at a time.
   bool is_zeros(FileRange range) const { return writing_.at(range.first).contents == nullptr; }
   void finish(FileRange range, const Result<>& result);
-  /// Whether a commit needs chunks that are being written in the range, and the end of that need.
-  bool is_ordered(FileRange range) const;
+  /// True if a commit needs the chunks that are being written in the range, and their callers still await the result.
+  bool is_ordered_and_awaited(FileRange range) const;
   void release_commit(FileRange range);
   Task<Result<>> write_with_failed(FileRange range);
 
@@ -181,7 +179,6 @@ class DirtyData final
   Chunks waiting_;
   Chunks writing_;
   bool refused_ = false;
-  std::uint64_t unstuffed_in_ = 0;
   std::uint64_t waiting_bytes_ = 0;
   std::uint64_t counted_chunks_ = 0;    ///< its part of WriteOut::waiting_chunks_
   std::uint64_t stream_at_bytes_ = 0;   ///< waiting bytes at which WriteOut starts writing of this inode

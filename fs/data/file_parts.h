@@ -40,9 +40,6 @@ Task<Result<>> read_blocks(FileParts& parts, const LockedInode& inode, FileBlock
 /// mtime and ctime become now.
 void touch(const Volume& volume, ondisk::Dinode& dinode);
 
-/// True if unstuffing would move contents that may have been synced out of the journal's protection.
-bool has_committed_stuffing(const Volume& volume, const LockedInode& inode);
-
 /// Blocks to be allocated for a part of a file: as many as the volume and the quota have room for.
 struct FileRoom {
   Allotment allotment;

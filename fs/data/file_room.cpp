@@ -12,11 +12,6 @@ void touch(const Volume& volume, ondisk::Dinode& dinode) {
   set_ctime(dinode, now);
 }
 
-bool has_committed_stuffing(const Volume& volume, const LockedInode& inode) {
-  return inode.is_stuffed() && inode.size_bytes() != 0 && !inode.is_journaled_data() &&
-         inode.inode().stuffed_in != volume.journal->running_set();
-}
-
 Task<Result<FileRoom>> find_room(FileParts& parts, const LockedInode& inode, FileRange blocks, MetadataTree::Cost cost,
                                  bool exempt_from_limits) {
   const FileBlock first(blocks.first);
@@ -27,7 +22,6 @@ Task<Result<FileRoom>> find_room(FileParts& parts, const LockedInode& inode, Fil
   request.owner = ownership_of(inode.dinode());
   request.exempt_from_limits = exempt_from_limits;
   request.window = &inode.inode().window;
-  request.provisioned = has_committed_stuffing(parts.volume, inode) ? 1 : 0;
   // A project decides how much of a larger request it grants at once, because that bounds the overshoot.
   if (request.owner.project == 0 || count == 1 || cost.new_blocks <= 1) {
     auto whole = co_await parts.allocator.allot(request);

@@ -41,7 +41,6 @@ Task<Result<>> grow_unstuffing(FileParts& parts, const LockedInode& inode, std::
     request.blocks = 1;
     request.owner = ownership_of(inode.dinode());
     request.window = &inode.inode().window;
-    request.provisioned = has_committed_stuffing(parts.volume, inode) ? 1 : 0;
     CO_TRY(allotment, co_await parts.allocator.allot(request));
     log.blocks += 1 + allotment.log_blocks();
   }

@@ -79,7 +79,6 @@ class FileWrite {
     CO_TRY(Transaction transaction, co_await parts_.volume.journal->begin({.blocks = 1, .revokes = 0}));
     auto contents = transaction.modify(inode_.block()).subspan(sizeof(ondisk::Dinode));
     const std::uint64_t size = std::min<std::uint64_t>(inode_.size_bytes(), contents.size());
-    if (size == 0) inode_.inode().stuffed_in = parts_.volume.journal->running_set();
     if (offset > size) std::memset(contents.data() + size, 0, offset - size);
     std::memcpy(contents.data() + offset, data.data(), data.size());
     end_write(transaction, offset + data.size());
@@ -207,7 +206,6 @@ Task<Result<>> unstuff_file(FileParts& parts, Transaction& transaction, Allotmen
                             const LockedInode& inode) {
   const bool ordered = parts.volume.options.data == DataMode::ordered;
   const std::uint64_t allocated_in = ordered ? parts.volume.journal->running_set() : 0;
-  const bool was_committed = has_committed_stuffing(parts.volume, inode);
   co_return co_await parts.tree.unstuff(transaction, allotment, inode,
                                         [&](BlockNo block, std::span<const std::byte> contents) {
                                           DirtyData& dirty = parts.write_out.of(inode.inode());
@@ -216,7 +214,6 @@ Task<Result<>> unstuff_file(FileParts& parts, Transaction& transaction, Allotmen
                                           std::ranges::copy(contents, slot.bytes.begin());
                                           std::ranges::fill(slot.bytes.subspan(contents.size()), std::byte{0});
                                           if (ordered) dirty.order(transaction);
-                                          if (was_committed) dirty.note_unstuffed(allocated_in);
                                         });
 }
 

@@ -59,7 +59,7 @@ Task<void> WriteOut::write(DirtyData& dirty, DataWrite what) {
   if (result) result = co_await write_to_device(dirty, what);
   if (is_pool_full(result)) {
     ++volume_.pool_refusals;
-    if (dirty.is_ordered(what.range) && co_await cover_stale_blocks(dirty, what.range))
+    if (dirty.is_ordered_and_awaited(what.range) && co_await cover_stale_blocks(dirty, what.range))
       dirty.release_commit(what.range);
   }
   if (is_buffered)
@@ -86,22 +86,21 @@ Task<Result<>> WriteOut::write_to_device(DirtyData& dirty, DataWrite what) {
   co_return co_await device.write(offset, spans, WriteMode::cached);
 }
 
-/// After a refused write, makes sure that each block holds its new data or zeros. A commit may then point to the blocks
-/// without exposing a deleted file. Blocks with old contents have their space in the pool, so they can be written.
+/// Makes sure that each block of a refused direct write holds its new data or zeros. The caller gets ENOSPC, so those
+/// are the file's final contents, and the commit may point to them. Blocks with old contents have their space in the
+/// pool, so they can be written.
 Task<Result<>> WriteOut::cover_stale_blocks(DirtyData& dirty, FileRange range) {
   CO_TRY_VOID(volume_.check_writable());
-  const std::uint64_t start = volume_.geometry.offset_bytes(dirty.device_block(range));
-  const bool needs_first = range.first == 0 && dirty.unstuffed_in_ > volume_.journal->committed_set();
   const std::size_t size = block_size();
   AlignedBuffer on_disk(std::min<std::uint64_t>(kZeroBytes, bytes_in(range)), false);
-  std::uint64_t offset = start;
+  std::uint64_t offset = volume_.geometry.offset_bytes(dirty.device_block(range));
   for (WriteSpan rest : dirty.spans(range)) {
     while (!rest.empty()) {
       const WriteSpan data = rest.first(std::min(rest.size(), on_disk.size()));
       CO_TRY_VOID(co_await volume_.device.read(offset, on_disk.span().first(data.size())));
       for (std::size_t at = 0; at < data.size(); at += size, offset += size) {
         const auto holds = [&](const std::byte* bytes) { return std::memcmp(on_disk.data() + at, bytes, size) == 0; };
-        if (holds(data.data() + at) || (holds(zeros_.data()) && !(needs_first && offset == start))) continue;
+        if (holds(data.data() + at) || holds(zeros_.data())) continue;
         CO_TRY_VOID(may_write());
         CO_TRY_VOID(co_await volume_.device.write(offset, data.subspan(at, size), WriteMode::cached));
       }

@@ -352,8 +352,7 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::prepare(AllotmentReques
   if (is_no_space(prepared)) CO_TRY_VOID(room_is_out_of_reach(request.blocks));
   if (!prepared) co_return prepared;
   put_dinodes_first(request);
-  if (const std::uint32_t blocks = blocks_to_provision(*prepared->first.state_); blocks != 0)
-    CO_TRY_VOID(co_await provision(*prepared->first.state_, blocks));
+  if (must_provision()) CO_TRY_VOID(co_await provision(*prepared->first.state_));
   prepared->first.state_->room = std::move(room);
   prepared->first.state_->promise = std::move(promise);
   prepared->first.state_->project = *std::move(project);

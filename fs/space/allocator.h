@@ -60,9 +60,6 @@ struct AllotmentRequest {
   /// Before ENOSPC or a project's EDQUOT, wait for inodes that are being freed. False for a caller with a glock that
   /// freeing one may need. It then also gets ENOSPC instead of waiting for other allocations in its project.
   bool may_wait_for_frees = true;
-  /// On a thin device, so many blocks that are taken first get their space in the pool beforehand, at the cost of a
-  /// write.
-  std::uint32_t provisioned = 0;
 };
 
 /// A resource group held exclusively with `blocks` free for the caller. Blocks not taken stay free.

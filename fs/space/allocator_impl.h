@@ -118,8 +118,8 @@ struct Allocator::Impl {
 
   // provisioning.cpp
   void put_dinodes_first(const AllotmentRequest& request);
-  std::uint32_t blocks_to_provision(const Allotment::State& allotment);
-  Task<Result<>> provision(Allotment::State& allotment, std::uint32_t blocks);
+  bool must_provision();
+  Task<Result<>> provision(Allotment::State& allotment);
 
   // discard.cpp
   struct Discard {

@@ -2,7 +2,7 @@
 ///
 /// A transaction cannot be rolled back. After a refused write, the allocator therefore writes zeros to new blocks
 /// before it hands them out. Either the pool then has space for them, or the caller gets ENOSPC before it has changed
-/// anything.
+/// anything. With -o provision it always does so.
 #include <algorithm>
 
 #include "disk/thin_pool.h"
@@ -45,20 +45,18 @@ void Allocator::Impl::put_dinodes_first(const AllotmentRequest& request) {
   if (volume.device.geometry().discard_granularity_bytes != 0) journal.start_write_back();
 }
 
-std::uint32_t Allocator::Impl::blocks_to_provision(const Allotment::State& allotment) {
+bool Allocator::Impl::must_provision() {
   if (std::exchange(pool_refusals_seen, volume.pool_refusals) != volume.pool_refusals ||
       volume.journal->has_refused_blocks())
     probation_blocks = volume.geometry.blocks_for(kProbationBytes);
-  if (probation_blocks != 0) return allotment.reserved;
-  const std::uint32_t wanted = std::min(allotment.request.provisioned, allotment.reserved);
-  return wanted != 0 && volume.device.geometry().discard_granularity_bytes != 0 ? wanted : 0;
+  return probation_blocks != 0 || volume.options.provision;
 }
 
-Task<Result<>> Allocator::Impl::provision(Allotment::State& allotment, std::uint32_t blocks) {
+Task<Result<>> Allocator::Impl::provision(Allotment::State& allotment) {
   if (zeros.size() == 0) zeros = AlignedBuffer(kProvisionStepBytes);
   ResourceGroup& group = allotment.use.group();
   const ondisk::Geometry& geometry = volume.geometry;
-  while (blocks != 0) {
+  for (std::uint32_t blocks = allotment.reserved; blocks != 0;) {
     const auto wanted = std::min(blocks, static_cast<std::uint32_t>(geometry.blocks_for(kProvisionStepBytes)));
     BlockRun run = allotment.choose(wanted, allotment.request.window, false);
     if (run.length == 0) run = allotment.choose(wanted, allotment.request.window, true);

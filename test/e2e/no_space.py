@@ -48,21 +48,49 @@ class FullPool(cluster.ClusterTest):
         run("truncate", "-s", "1G", self.image)
         run(tool("mkfs.corral"), "-q", "-O", "-t", "test:cluster", "-j", "2", "-J", "8", self.image)
 
-    def test_deleting_and_trimming_end_the_stall(self):
-        one, two = self.mount_all()
+    def mount_and_fill(self, *options, dd="conv=fsync"):
+        one, two = self.new_node(*options), self.new_node()
+        for node in (one, two):
+            node.start()
+            wait_until(node.ready, "the node mounts", 90)
         write(two.path("old"), b"o" * (60 << 20), sync=True)
         write(one.path("kept"), b"kept", sync=True)
-        done = run("dd", "if=/dev/urandom", f"of={one.path('new')}", "bs=1M", "count=50", "conv=fsync", check=False)
+        done = run("dd", "if=/dev/urandom", f"of={one.path('new')}", "bs=1M", "count=50", dd, check=False)
         self.assertIn("No space", done.stderr)
-        for target in (one.root, two.root, self.image):
-            wait_until(lambda: status(target)[0] == STALLED, "status shows the stall")
-            self.assertIn("the thin pool is full", status(target)[1]["stalls"][0])
-        self.assertEqual(sorted(os.listdir(two.root)), ["kept", "new", "old"])
+        return one, two
+
+    def free_space(self, one, two):
         self.assertEqual(run("cat", two.path("kept"), timeout=30).stdout, "kept")
         os.truncate(two.path("old"), 0)
         run(tool("corral"), "trim", two.root)
+        wait_until(lambda: status(one.root)[0] == status(two.root)[0] == 0, "the stall ends")
+        write(one.path("later"), b"later" * 9000, sync=True)
+        self.assertEqual(read(two.path("later")), b"later" * 9000)
+
+    def check_node_stays(self, one, two):
+        self.free_space(one, two)
         self.assertTrue(read(one.path("new")) == read(two.path("new")))
-        wait_until(lambda: status(two.root)[0] == 0, "the stall ends")
+        self.assertNotIn("withdraw", one.said())
+        self.umount_all()
+
+    def test_direct_writer(self):
+        self.check_node_stays(*self.mount_and_fill(dd="oflag=direct"))
+
+    def test_buffered_writer_with_provision(self):
+        self.check_node_stays(*self.mount_and_fill("provision"))
+
+    def test_buffered_writer_withdraws_once(self):
+        one, two = self.mount_and_fill("commit=600")
+        for target in (one.root, two.root, self.image):
+            wait_until(lambda: status(target)[0] == STALLED, "status shows the stall")
+            self.assertIn("the thin pool is full", status(target)[1]["stalls"][0])
+        self.assertIn("the thin pool is full", run(tool("corral"), "doctor", two.root, check=False).stdout)
+        self.assertEqual(sorted(os.listdir(two.root)), ["kept", "old"])
+        wait_until(lambda: "rejoined the cluster" in one.said(), "the node rejoins", 60)
+        done = run("dd", "if=/dev/urandom", f"of={one.path('again')}", "bs=1M", "count=50", check=False)
+        self.assertIn("No space", done.stderr)
+        self.free_space(one, two)
+        self.assertEqual(one.said().count("about to withdraw"), 1)
         self.umount_all()
 
 

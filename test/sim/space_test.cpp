@@ -33,8 +33,15 @@ Task<Result<BlockNo>> use_up(Operations& operations, BlockNo root, std::string n
   co_return file;
 }
 
+MountOptions provisioning(bool always) {
+  MountOptions options;
+  options.provision = always;
+  return options;
+}
+
 struct ThinCluster : MountedCluster {
-  explicit ThinCluster(std::uint64_t seed) : MountedCluster(3, seed) {}
+  explicit ThinCluster(std::uint64_t seed, bool provision = false)
+      : MountedCluster(3, seed, shared_volume(3), provisioning(provision)) {}
 
   BlockNo put(std::uint32_t node, const std::string& name, const std::string& text) {
     const BlockNo file = must(create((*this)[node], root(), name, regular()));
@@ -138,7 +145,7 @@ TEST_CASE("a writer that fills the thin pool gets ENOSPC, and the cluster contin
   const std::uint64_t seed = fresh_seed();
   for (const int flags : {0, O_DIRECT}) {
     INFO("CORRAL_SEED=" << seed << ", flags " << flags);
-    ThinCluster cluster(seed);
+    ThinCluster cluster(seed, flags == 0);
     cluster[1].inodes.forget(cluster.put(1, "old", std::string(1 << 20, 'o')), 1);
     const BlockNo kept = cluster.put(0, "kept", "kept");
     cluster.limit_pool(4 << 20);
@@ -153,7 +160,7 @@ TEST_CASE("a writer that fills the thin pool gets ENOSPC, and the cluster contin
     }
     CHECK(errno_of(written) == ENOSPC);
     CHECK(cluster.must(cluster[0].attributes.get(file)).size_bytes == size);
-    CHECK(errno_of(cluster.run(cluster[0].files.fsync(file, false))) == (flags == 0 ? ENOSPC : 0));
+    CHECK(errno_of(cluster.run(cluster[0].files.fsync(file, false))) == 0);
 
     cluster.must(write(cluster[0], kept, 0, "KEPT"));
     CHECK(cluster.get(2, "kept") == "KEPT");
@@ -203,7 +210,8 @@ TEST_CASE("a file that the thin pool refuses blocks only itself, and all nodes s
   SECTION("a freeze fails") {
     for (std::uint32_t node = 0; node < 2; ++node)
       CHECK_FALSE(cluster.run(cluster.nodes[node]->filesystem->freezer().freeze(5s, {}, {})));
-    cluster.must(write(cluster[0], shared, 0, "after"));
+    for (std::uint32_t node = 0; node < 3; ++node)
+      cluster.must(write(cluster[node], cluster.must(find(cluster[node], cluster.root(), "shared")), 0, "after"));
     cluster.enlarge_pool();
   }
   SECTION("trim does not wait for the replay") {
@@ -222,29 +230,38 @@ TEST_CASE("a file that the thin pool refuses blocks only itself, and all nodes s
   cluster.finish();
 }
 
-TEST_CASE("a crash on a full thin pool exposes no deleted data, and keeps stuffed contents", "[space]") {
+TEST_CASE("no commit points to buffered data that the thin pool has refused", "[space]") {
   const std::uint64_t seed = fresh_seed();
   INFO("CORRAL_SEED=" << seed);
   ThinCluster cluster(seed);
   const BlockNo small = cluster.put(0, "small", "synced");
-  SECTION("unstuffing") {
-    cluster.limit_pool(0);
-    CHECK(errno_of(cluster.run(write(cluster[0], small, 6, std::string(9000, 'n')))) == ENOSPC);
-  }
-  SECTION("reused blocks") {
-    const BlockNo secret = cluster.put(0, "secret", std::string(100'000, '!'));
-    cluster.must(cluster.nodes[0]->filesystem->journal()->empty_log());
-    cluster[0].inodes.forget(secret, 1);
-    cluster.must(cluster[0].names.unlink(cluster.root(), "secret"));
-    cluster.pass(1s);
-    cluster.limit_pool(0);
-    cluster.must(write(cluster[0], small, 6, std::string(500'000, 'n')));
-  }
-  cluster.must(cluster[0].files.fsync_directory(cluster.root()));
+  cluster.limit_pool(0);
+  cluster.must(write(cluster[0], small, 6, std::string(9000, 'n')));
+  CHECK(errno_of(cluster.run(cluster[0].files.fsync(small, false))) != 0);
+  cluster.pass(1s);
+  CHECK(cluster.nodes[0]->filesystem->volume().withdrawn);
   cluster.kill(0);
-  cluster.enlarge_pool();
-  const std::string left = cluster.get(1, "small");
-  CHECK(left.starts_with("synced"));
+  CHECK(cluster.get(1, "small") == "synced");
+  cluster.finish();
+}
+
+TEST_CASE("a direct write that the thin pool refuses exposes no deleted data", "[space]") {
+  const std::uint64_t seed = fresh_seed();
+  INFO("CORRAL_SEED=" << seed);
+  ThinCluster cluster(seed);
+  AlignedBuffer piece(1 << 20);
+  const BlockNo image = cluster.put(0, "image", "");
+  cluster.must(write(cluster[0], image, piece.size(), "end"));
+  const BlockNo secret = cluster.put(0, "secret", std::string(100'000, '!'));
+  cluster.must(cluster.nodes[0]->filesystem->journal()->empty_log());
+  cluster[0].inodes.forget(secret, 1);
+  cluster.must(cluster[0].names.unlink(cluster.root(), "secret"));
+  cluster.pass(1s);
+  cluster.limit_pool(0);
+  std::ranges::fill(piece.span(), std::byte{'n'});
+  CHECK(errno_of(cluster.run(cluster[0].files.write(image, 0, piece.span(), {.flags = O_DIRECT}))) == ENOSPC);
+  const std::string left = cluster.get(1, "image");
+  CHECK(left.contains('n'));
   CHECK_FALSE(left.contains('!'));
   cluster.finish();
 }
@@ -261,7 +278,9 @@ TEST_CASE("a thin pool that fills under random work loses nothing that was synce
     SimulatedDisk disk(formatted_volume(format, 96));
     sim::World world(disk, seed, SimulatedDeviceOptions::realistic());
     MountOptions options = sim::small_mount(random);
-    options.data = DataMode::ordered;
+    // In both modes no commit depends on refused data.
+    options.provision = seed % 2 == 0;
+    options.data = options.provision ? DataMode::ordered : DataMode::writeback;
     options.discard = false;
     REQUIRE(world.mount(options, seed));
     Filesystem& filesystem = *world.filesystem;

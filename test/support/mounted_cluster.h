@@ -40,8 +40,12 @@ class MountedCluster {
  public:
   MountedCluster(std::uint32_t count, std::uint64_t seed) : MountedCluster(count, seed, shared_volume(count)) {}
   /// On a volume with as many journals.
-  MountedCluster(std::uint32_t count, std::uint64_t seed, DiskImage volume)
-      : journals(count), disk(std::move(volume)), random(seed), network(executor, random.next()) {
+  MountedCluster(std::uint32_t count, std::uint64_t seed, DiskImage volume, MountOptions options = {})
+      : base_options(std::move(options)),
+        journals(count),
+        disk(std::move(volume)),
+        random(seed),
+        network(executor, random.next()) {
     clock.advance_to(Time(1h));
     for (std::uint32_t i = 0; i < count; ++i)
       mount(i);
@@ -54,7 +58,7 @@ class MountedCluster {
     nodes[number] = std::make_unique<MountedNode>(MountedNode::World{executor, executor, disk, network, ends},
                                                   random.next(), SimulatedDeviceOptions::realistic());
     if (prepare) prepare(*nodes[number]);
-    MountOptions options;
+    MountOptions options = base_options;
     options.commit_interval = std::chrono::milliseconds(random.between(5, 500));
     options.quota = QuotaMode::account;
     must(nodes[number]->start(fmt::format("node-{}", number), journals, options, random.split()));
@@ -158,6 +162,7 @@ class MountedCluster {
     co_return 0;
   }
 
+  MountOptions base_options;
   std::uint32_t journals;
   ManualClock clock;
   Executor executor{clock};
