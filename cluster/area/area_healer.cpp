@@ -71,15 +71,18 @@ std::optional<std::uint64_t> AreaHealer::due_record() const {
   return std::nullopt;
 }
 
+Task<Result<bool>> AreaHealer::last_slot_is_ours() {
+  CO_TRY(const FoundSlot last, co_await area_.read_slot(NodeId(kSlots - 1)));
+  co_return last.slot&& last.slot->cluster == header_.cluster;
+}
+
 Task<Result<bool>> AreaHealer::heal_header(std::uint64_t copy) {
   CO_TRY(const ClusterArea::HeaderAndView read, co_await area_.read_header_and_view());
   note(read);
   const bool newer = !read.header && read.header.error().code() == EPROTONOSUPPORT;
   bool ours = read.view && read.view->cluster == header_.cluster;
   if (!read.view) {
-    // The damage may span both kinds of record. The last slot then shows that the disk still holds this area.
-    CO_TRY(const FoundSlot last, co_await area_.read_slot(NodeId(kSlots - 1)));
-    ours = last.slot && last.slot->cluster == header_.cluster;
+    CO_TRY(ours, co_await last_slot_is_ours());
   }
   if (newer || !ours || !damaged_since_[kHeaderRecord + copy] || !is_healer()) co_return false;
   CO_TRY_VOID(co_await area_.restore_header(header_, copy));

@@ -28,6 +28,8 @@ class AreaHealer {
   void note(const ClusterArea::HeaderAndView& read);
   void note(const std::vector<FoundSlot>& slots);
   const Header& newest_header() const { return header_; }
+  /// If the headers and the views are lost together, this shows that the disk still holds the area.
+  Task<Result<bool>> last_slot_is_ours();
 
   /// Returns true if the view should be recorded again now, and restarts the wait.
   bool take_view_request();

@@ -40,9 +40,13 @@ Task<Result<Scan>> AreaScanner::scan() {
   if (read.header) scan.expelled = healer_.newest_header().expelled;
   CO_TRY(scan.slots, co_await read_slots(scan.record.view));
   if (node.is_member() && (view_lost || read.bad_sector[kViewRecord] || read.bad_sector[kViewRecord + 1])) {
+    bool is_ours = !view_lost || read.header;
+    if (!is_ours) {
+      CO_TRY(is_ours, co_await healer_.last_slot_is_ours());
+    }
     // The missing copy may be the one that has removed this node.
     const std::optional<Slot>& own = scan.slots[node.self.node.value].slot;
-    if (!own || own->state == SlotState::free || own->member() != node.self || (view_lost && !read.header))
+    if (!own || own->state == SlotState::free || own->member() != node.self || !is_ours)
       co_return fail_corrupt(
           "cluster area: the view is damaged, and the other records do not show that this node is a member");
   }
