@@ -129,6 +129,12 @@ void add_paths(std::string& out, const json& paths) {
                        label(path.value("path", "")), path.value("up", false) ? 1 : 0);
 }
 
+void add_stalls(std::string& out, const json& status) {
+  if (!status.contains("stalls")) return;
+  head(out, "corral_stalls", "gauge", "Reasons why requests block");
+  out += fmt::format("corral_stalls {}\n", status.at("stalls").size());
+}
+
 void add_services(std::string& out, const json& status) {
   if (status.contains("service_problems")) {
     head(out, "corral_service_problems", "gauge", "Reasons why a service does not run or could not fail over");
@@ -165,6 +171,7 @@ std::string open_metrics(const json& status, const json& counters) {
     out += fmt::format("corral_nodes_not_recovered {}\n", status.at(unrecovered).size());
   }
   add_paths(out, status.value("paths", json::array()));
+  add_stalls(out, status);
   add_services(out, status);
   add_values(out, kGauges, "gauge", counters);
   add_values(out, kCounters, "counter", counters);

@@ -52,6 +52,7 @@ describe("a volume's health", () => {
       "danger: Fencing fails",
       (reply) => Object.assign(reply.mount.cluster, { not_fenced: [{ slot: 2, reason: "no reply" }] }),
     ],
+    ["danger: Stalled", (reply) => Object.assign(reply.mount, { stalls: ["the thin pool is full"] })],
     ["danger: Damaged", (reply) => Object.assign(reply, { damage: { entries: [{ kind: "inode", path: "/a" }] } })],
     [
       "info: Needs fsck",

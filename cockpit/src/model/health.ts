@@ -136,6 +136,11 @@ function mountProblems({ volume, mount }: Evidence): Problem[] {
   return problems;
 }
 
+function stallProblems({ mount }: Evidence): Problem[] {
+  if (!mount?.stalls.length) return [];
+  return [{ severity: "danger", label: "Stalled", title: "Requests are blocked", detail: mount.stalls.join("\n") }];
+}
+
 function damageProblems({ cluster }: Evidence): Problem[] {
   const describe = (isLeftover: boolean) =>
     (cluster?.damage ?? []).flatMap((one) => (one.isLeftover === isLeftover ? [one.description] : [])).join("\n");
@@ -262,7 +267,7 @@ export function problemsOf(evidence: Evidence): Problem[] {
   const outage = outageProblems(evidence);
   // An unreadable disk causes other problems, while a late reply is caused by them.
   const [first, last] = evidence.outage?.error ? [outage, []] : [[], outage];
-  const found = [mountProblems, nodeProblems, damageProblems].flatMap((find) => find(evidence));
+  const found = [mountProblems, nodeProblems, stallProblems, damageProblems].flatMap((find) => find(evidence));
   const problems = [...first, ...found, ...last];
   return problems.sort((one, other) => RANK.indexOf(one.severity) - RANK.indexOf(other.severity));
 }

@@ -58,6 +58,7 @@ export interface MountState {
   notFenced: { slot: number; reason: string }[];
   poorLinks: string[];
   serviceProblems: string[];
+  stalls: string[];
 }
 
 /** The state that is stored on the disk. */
@@ -172,6 +173,7 @@ export function readMountState(status: unknown, nowMs = Date.now()): MountState 
     })),
     poorLinks: poorLinks.map((link) => text(link, "trouble")),
     serviceProblems: texts(mount, "service_problems"),
+    stalls: texts(mount, "stalls"),
   };
 }
 
@@ -198,7 +200,7 @@ export function readStatus(status: unknown): Status {
 export function severityOf(node: Node): Severity {
   if (node.state === "online") return node.health < 100 ? "warning" : "success";
   if (node.state === "not recovered" || node.state === "failed") return "danger";
-  return node.state === "silent" || node.state === "alone" ? "warning" : "info";
+  return ["silent", "alone", "unknown"].includes(node.state) ? "warning" : "info";
 }
 
 /** Counts each word, in order of first appearance. */
