@@ -11,6 +11,7 @@
 #include "fs/unsynced_inodes.h"
 #include "offline/totals.h"
 #include "offline/volume_reader.h"
+#include "ondisk/cluster_file.h"
 
 namespace corral {
 
@@ -21,6 +22,15 @@ constexpr std::uint64_t kRenameGlock = 1;
 std::string fsid(const ondisk::SuperblockInfo& superblock, const MountOptions& options, JournalId journal) {
   const std::string& table = options.lock_table.empty() ? superblock.lock_table : options.lock_table;
   return fmt::format("fsid={}.{}: ", table.empty() ? "corral" : table, journal.value);
+}
+
+Task<Result<>> add_cluster_area(const VolumeReader& reader, SystemExtents& system) {
+  const Result<OfflineInode> file = co_await reader.system_file(std::string(ondisk::kClusterFileName));
+  if (!file) co_return file.error().code() == ENOENT ? Result<>{} : std::unexpected(file.error());
+  CO_TRY(const auto extents, co_await reader.map(*file, FileBlock(reader.geometry().blocks_for(file->size_bytes()))));
+  for (const FileExtent& extent : extents)
+    system.add(extent.start, extent.length);
+  co_return Result<>{};
 }
 }  // namespace
 
@@ -149,6 +159,11 @@ Task<Result<Filesystem::Replayed>> Filesystem::replay_journals() {
   how.dry_run = environment_.device.geometry().read_only;
   if (!environment_.first_mounter) how.only = environment_.journal;
   if (!options_.read_only) how.own = environment_.journal;
+  how.on_mapped = [this](const JournalMap& map) {
+    for (const JournalMap::Extent& extent : map.extents())
+      volume_.system_extents.add(extent.start, extent.length);
+  };
+  if (glocks_.clustered()) CO_TRY_VOID(co_await add_cluster_area(reader, volume_.system_extents));
   CO_TRY(std::vector<OfflineReplay> replays, co_await replay_offline(environment_.executor, reader, how, volume_.log));
   for (OfflineReplay& replay : replays) {
     const bool dirty = !replay.report.head.clean();

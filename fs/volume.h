@@ -14,6 +14,7 @@
 #include "fs/damage_reports.h"
 #include "fs/locks/glock.h"
 #include "fs/mount_options.h"
+#include "fs/system_extents.h"
 #include "journal/block_cache.h"
 #include "journal/journal.h"
 #include "ondisk/geometry.h"
@@ -51,6 +52,7 @@ struct Volume {
   /// Installed by Filesystem: reacts to the withdraw (errors=panic, log, glock refusal).
   std::function<void(const Error&)> on_withdraw;
   DamageReports damage{};
+  SystemExtents system_extents{};
 
   bool writable() const { return journal != nullptr && !withdrawn; }
   /// Metadata can no longer be trusted or written: stop all writing, fail what follows with EIO, say why. Idempotent.

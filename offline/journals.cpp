@@ -169,6 +169,7 @@ Task<Result<std::vector<OfflineReplay>>> replay_offline(Executor& executor, cons
   if (options.only && options.only->value >= journals.size())
     co_return fail(ENOENT, "no journal {}: the volume has {}, numbered from 0", options.only->value, journals.size());
   const std::vector<JournalMap> maps = maps_of(journals);
+  if (options.on_mapped) std::ranges::for_each(maps, options.on_mapped);
   ReplayOfAll all{executor, volume, options, log, journals, maps};
   for (const OfflineJournal& journal : journals) {
     if ((options.only && journal.id != *options.only) || all.reports.contains(journal.id)) continue;

@@ -50,6 +50,8 @@ struct OfflineReplayOptions {
   std::function<Task<Result<>>(JournalId)> before_reading = {};
   /// The replayed journals say that what dead nodes left is still to be cleared away: JournalEnd::work_left.
   bool leave_work = false;
+  /// Called for every journal of the volume.
+  std::function<void(const JournalMap&)> on_mapped = {};
 };
 
 struct OfflineReplay {

@@ -24,6 +24,17 @@ template <class T>
 bool says_gone(const Result<T>& result) {
   return !result && (result.error().code() == ENOENT || result.error().code() == ESTALE);
 }
+
+/// A mount never reads the superblock again, so only the next mount would notice its loss.
+Task<Result<>> check_superblock_on_disk(const Volume& volume, Verdict& verdict) {
+  const BlockNo block = volume.geometry.superblock();
+  AlignedBuffer buffer(volume.geometry.block_size(), false);
+  Result<> sound = co_await read_volume_block(volume.device.background(), block.value, buffer.span());
+  if (sound) sound = ondisk::check_meta_header(buffer.span(), block, ondisk::MetaType::superblock);
+  if (!is_damage(sound)) co_return sound;
+  verdict.leave_to_fsck(block, "the superblock is damaged, so no further node can mount: " + sound.error().describe());
+  co_return Result<>{};
+}
 }  // namespace
 
 struct Checker::Locked {
@@ -162,6 +173,7 @@ Task<Result<Verdict>> Checker::examine(const Subject& subject, Repairs repairs, 
   if (uses_groups) CO_TRY_VOID(co_await fs_.allocator().groups().refresh());
   InodeBlocks blocks(fs_, *locked->glock, uses_groups ? &bitmaps_ : nullptr, verdict);
   CO_TRY_VOID(co_await examine_locked(*locked, blocks, repairs, from, verdict));
+  if (locked->is_top && locked->is_system) CO_TRY_VOID(co_await check_superblock_on_disk(fs_.volume(), verdict));
   cost_bytes_ += (std::max<std::uint64_t>(blocks.reads(), 1) - 1) * kLeastCostBytes;
   // What a fenced node has read may have been another node's change.
   if (!co_await fs_.glocks().lock_space().wait_until_certain() || fs_.volume().withdrawn) co_return fail(EIO);

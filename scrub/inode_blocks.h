@@ -32,6 +32,7 @@ class InodeBlocks final : public fsck::BlockSource {
   bool suspects_index(BlockNo block);
   /// Adds a finding unless the bitmap has the blocks in this state.
   Task<Result<>> expect_state(ondisk::BlockState state, Extent extent);
+  bool is_system(Extent extent) const { return fs_.volume().system_extents.overlap(extent.start, extent.length); }
   bool loses_attributes() const { return loses_attributes_; }
   std::uint64_t reads() const { return reads_; }
   /// True if a check has held the glock for long enough, or for longer than its waiters should wait.

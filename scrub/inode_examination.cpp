@@ -169,8 +169,13 @@ std::optional<DirectoryRemains> InodeExamination::judge_directory(const fsck::In
 Task<Result<>> InodeExamination::check_allocation() {
   for (const BlockNo block : metadata_)
     CO_TRY_VOID(co_await blocks_.expect_state(ondisk::BlockState::used, {block, 1}));
-  for (const Extent& extent : data_)
+  for (const Extent& extent : data_) {
+    if ((dinode().flags & ondisk::kDinodeSystem) == 0 && blocks_.is_system(extent))
+      verdict_.leave_to_fsck(extent.start,
+                             fmt::format("inode {}: its extent at block {} overlaps a journal or the cluster area",
+                                         verdict_.object.value, extent.start.value));
     CO_TRY_VOID(co_await blocks_.expect_state(ondisk::BlockState::used, extent));
+  }
   co_return Result<>{};
 }
 
@@ -186,9 +191,13 @@ Task<Result<std::optional<DirectoryRemains>>> InodeExamination::run() {
     InodeExamination again(blocks_, dinode_, verdict_, options_);
     co_return co_await again.run();
   }
+  const std::uint64_t counted = dinode().blocks;
   fsck::check_block_count(blocks_, inode, dinode_, walk);
   list_lost_data();
   if (blocks_.loses_attributes()) lose_attributes();
+  // A zeroed pointer looks like a hole, and only the block count shows it.
+  if (verdict_.losses.empty() && S_ISREG(dinode().mode) && counted > dinode().blocks)
+    verdict_.losses.push_back(fmt::format("up to {} blocks, which have become holes", counted - dinode().blocks));
   CO_TRY_VOID(co_await check_allocation());
   verdict_.has_data = S_ISREG(dinode().mode) && dinode().height != 0;
   co_return S_ISDIR(dinode().mode) ? judge_directory(walk) : std::nullopt;

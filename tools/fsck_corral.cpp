@@ -14,6 +14,7 @@
 #include "cluster/access/volume_gate.h"
 #include "fence/tool_fencer.h"
 #include "fsck/check.h"
+#include "offline/recorded_damage.h"
 #include "tools/fsck_corral/command_line.h"
 #include "tools/fsck_corral/terminal.h"
 
@@ -121,6 +122,16 @@ int Run::sum_up(const fsck::CheckReport& report) {
   return code;
 }
 
+/// No repair can bring such data back, so these entries of the record stay.
+Task<void> name_unreadable_files(Device& device) {
+  const Result<VolumeReader> volume = co_await VolumeReader::open(device);
+  if (!volume) co_return;
+  const ondisk::DamageList list = co_await read_recorded_damage(*volume);
+  for (const auto& [key, damage] : list.entries())
+    if (damage.kind == ondisk::DamageKind::data)
+      fmt::print(stderr, "fsck.corral: {}; restore or delete that file\n", damage.describe());
+}
+
 int Run::main() {
   const auto opened =
       loop_.run_until_done(writes() ? cluster::open_for_repair(loop_, command_.device, make_tool_fencer)
@@ -131,6 +142,7 @@ int Run::main() {
   }
   fsck::Findings findings([this](const fsck::Finding& finding) { return decide(finding); });
   auto report = check(*opened->device, findings);
+  if (report) loop_.run_until_done(name_unreadable_files(*opened->device));
   const Result<> stood_still = opened->watch != nullptr ? loop_.run_until_done(opened->watch->check()) : Result<>{};
   loop_.run_until_done(opened->device->close());
   if (!stood_still && stood_still.error().code() == EBUSY)

@@ -18,6 +18,7 @@
 #include "base/result.h"
 #include "cluster/member.h"
 #include "cluster/protocol_versions.h"
+#include "ondisk/cluster_file.h"
 
 namespace corral::cluster {
 
@@ -27,7 +28,7 @@ using Secret = std::array<std::uint8_t, 32>;
 using Address = std::array<std::uint8_t, 16>;
 
 /// Name of the area's file in the master directory.
-constexpr std::string_view kAreaFileName = "corral_cluster";
+constexpr std::string_view kAreaFileName = ondisk::kClusterFileName;
 
 constexpr std::uint64_t kRecordBytes = 4096;
 constexpr std::uint32_t kSlotRecordBytes = 512;  ///< what is used of a slot's record

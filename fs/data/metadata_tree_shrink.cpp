@@ -243,9 +243,14 @@ class Shrinking {
 
   Result<> give_back(Transaction& transaction, Release& release, const Extents& extents, bool logged) const {
     const Ownership owner = ownership_of(inode_.dinode());
-    for (const Extent& extent : extents.all())
+    for (const Extent& extent : extents.all()) {
+      if (const Result<> own = nodes_.check_not_system(extent.start, extent.length); !own) {
+        volume_.damage.add({DamageReport::Kind::leak, extent.start, own.error()});
+        continue;
+      }
       TRY_VOID(logged ? release.free_logged(transaction, extent, owner)
                       : release.free_blocks(transaction, extent, owner));
+    }
     return {};
   }
 

@@ -73,11 +73,17 @@ Result<BlockNo> TreeNodes::pointer(const TreeNode& node, std::uint32_t index) co
   return block;
 }
 
+Result<> TreeNodes::check_not_system(BlockNo start, std::uint64_t length) const {
+  if ((inode_.dinode().flags & ondisk::kDinodeSystem) != 0 || !volume_.system_extents.overlap(start, length)) return {};
+  return fail_corrupt("{}: pointers to blocks {} to {}, expected none in a bitmap, a journal or the cluster area",
+                      place(shape_.lowest_level()), start.value, start.value + length - 1);
+}
+
 Result<> TreeNodes::check_data(BlockNo start, std::uint64_t length) const {
   BlockNo address = inode_.address();
   if (start > volume_.geometry.superblock() && start.value < volume_blocks_ && length <= volume_blocks_ - start.value &&
       (address < start || address - start >= length))
-    return {};
+    return check_not_system(start, length);
   return fail_corrupt("{}: pointers to blocks {} to {}, expected blocks from {} to {} other than the dinode",
                       place(shape_.lowest_level()), start.value, start.value + length - 1,
                       volume_.geometry.superblock().value + 1, volume_blocks_ - 1);

@@ -84,6 +84,8 @@ class TreeNodes {
   bool is_lowest(const TreeNode& node) const { return node.level == shape_.lowest_level(); }
   /// A run of data pointers lies within the volume and does not hit the dinode.
   Result<> check_data(BlockNo start, std::uint64_t length) const;
+  /// The part of that check which consults fs/system_extents.h.
+  Result<> check_not_system(BlockNo start, std::uint64_t length) const;
   /// The node that a pointer (not null) of a node leads to; `last` is the index of the last pointer of this node that
   /// the caller will follow: nodes up to there are read ahead.
   Task<Result<TreeNode>> child(TreeNode node, std::uint32_t index, std::uint32_t last) const;

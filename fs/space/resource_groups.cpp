@@ -86,6 +86,7 @@ Result<> ResourceGroups::add(std::span<const ondisk::ResourceGroupIndexEntry> en
     TRY_VOID(ondisk::check_rindex_entry(entry, count(), volume_.geometry, volume_blocks));
     if (!std::exchange(staged_, false)) slots_.push_back({ResourceGroup(entry), nullptr});
     CHECK_INVARIANT(slots_.back().group.address().value == entry.addr);
+    volume_.system_extents.add(BlockNo(entry.addr), entry.length);
     total_blocks_ += entry.data;
     most_free_.reset();
   }

@@ -17,6 +17,15 @@ const Target& target_named(std::string_view what) {
   return *std::ranges::find(filled_volume().targets, what, &Target::what);
 }
 
+/// Sets the first pointer of the indirect block of /v/file.
+void redirect_pointer(DamagedCluster& cluster, std::uint64_t target) {
+  const std::uint64_t offset = target_named("indirect block").block.value * 1024;
+  AlignedBuffer block(1024);
+  cluster.disk.contents().read(offset, block.span());
+  ondisk::view<ondisk::be64>(block.span(), sizeof(ondisk::MetaHeader)) = target;
+  cluster.must(cluster.nodes[0]->device.write(offset, block.span(), WriteMode::write_through));
+}
+
 Task<void> scrub_beside_clients(DamagedCluster& cluster, std::uint32_t node, std::string& found) {
   do {
     const scrub::Options options{.data = cluster.random.chance(1, 2), .repair = cluster.random.chance(1, 2)};
@@ -164,6 +173,42 @@ TEST_CASE("a file with a wrong type keeps its data", "[scrub]") {
          filled_volume().files.at(path)));
   cluster.stop();
   cluster.check_volume();
+}
+
+TEST_CASE("a pointer into a system file or a group's header is neither written nor freed", "[damage]") {
+  const std::string name = GENERATE("corral_cluster", "jindex/journal1", "");
+  DamagedCluster cluster(1, 1);
+  const VolumeReader reader = cluster.must(VolumeReader::open(cluster.nodes[0]->device));
+  Allocator& allocator = cluster.filesystem(0).allocator();
+  BlockNo target = allocator.groups().at(1).address();
+  if (!name.empty())
+    target = cluster.must(reader.map(cluster.must(reader.system_file(name)), FileBlock(1))).at(0).start;
+  redirect_pointer(cluster, target.value);
+  CHECK(cluster.scrub(0).size() == 1);
+  const BlockNo file = cluster.must(resolve(cluster.filesystem(0), "/v/file"));
+  const std::vector bytes(filled_volume().files.at("/v/file").size(), std::byte{1});
+  CHECK(cluster.run(cluster[0].files.write(file, 0, bytes, {})).value_or(0) < bytes.size());
+  cluster.must(cluster[0].files.fallocate(file, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, 0, 1 << 30));
+  if (!name.empty()) CHECK(cluster.must(allocator.state_of(target)) == ondisk::BlockState::used);
+  CHECK(cluster.scrub(0).empty());
+  cluster.stop();
+  CHECK(fsck_gfs2(after_fsck(cluster.disk.contents(), true)).empty());
+}
+
+TEST_CASE("a zeroed pointer is reported as a loss, and its block is left to fsck", "[scrub]") {
+  DamagedCluster cluster(1, 1);
+  redirect_pointer(cluster, 0);
+  CHECK(cluster.scrub(0, {.repair = true}).at(0).losses.size() == 1);
+  cluster.stop();
+  CHECK(fsck_gfs2(after_fsck(cluster.disk.contents(), true)).empty());
+}
+
+TEST_CASE("a scrub finds a superblock that was lost after the mount", "[scrub]") {
+  DamagedCluster cluster(1, 1);
+  cluster.harm(cluster.filesystem(0).volume().geometry.superblock(), Harm::zeros);
+  CHECK(describe(cluster.scrub(0)).contains("superblock"));
+  CHECK(cluster.monitors.at(0).file().list().entries().size() == 1);
+  cluster.stop();
 }
 
 TEST_CASE("a cluster's volume stays one when fsck rebuilds its superblock", "[damage]") {
