@@ -1,4 +1,5 @@
-/// A compact encoding of plain structures, for state that one process leaves to the next (docs/SPEC.md, "Handover").
+/// A compact encoding of plain structures, for state that one process leaves to the next (docs/internals/SPEC.md,
+/// "Handover").
 ///
 /// A structure takes part through a function `void fields(auto& visit, Type& value)` in its namespace, which calls
 /// `visit` with its members. Every number is an unsigned LEB128 integer. A sequence starts with its length.

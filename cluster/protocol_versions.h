@@ -1,4 +1,4 @@
-/// Cluster protocol versions and their negotiation. See "Versions" in docs/SPEC.md.
+/// Cluster protocol versions and their negotiation. See "Versions" in docs/internals/SPEC.md.
 #pragma once
 
 #include <cstdint>

@@ -1,4 +1,4 @@
-option(CORRAL_PLANT_BUGS "Compile bugs in that the simulator must find (docs/TESTING.md)" OFF)
+option(CORRAL_PLANT_BUGS "Compile bugs in that the simulator must find (docs/internals/TESTING.md)" OFF)
 
 set(CORRAL_PLANTED_SOURCES "")  # with bugs, relative to CORRAL_PLANTED_FOLDER
 if(CORRAL_PLANT_BUGS)

@@ -1,4 +1,4 @@
-/// What lock managers say to each other, and its bytes on the wire: docs/SPEC.md, "Lock manager messages".
+/// What lock managers say to each other, and its bytes on the wire: docs/internals/SPEC.md, "Lock manager messages".
 ///
 /// Every message is a struct whose fields() lists what is sent, in order. A frame holds messages of one view from one
 /// life of a node to one life of another.

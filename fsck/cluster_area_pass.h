@@ -1,4 +1,4 @@
-/// The records of the cluster area (docs/SPEC.md), on a volume whose nodes are all gone.
+/// The records of the cluster area (docs/internals/SPEC.md), on a volume whose nodes are all gone.
 #pragma once
 
 #include "fsck/volume.h"

@@ -151,7 +151,8 @@ class Front {
   Task<void> withdraw_after_crash();
 
   const FrontCounters& counters() const { return context_.counters; }
-  /// The reads that have failed with EIO to end a deadlock (docs/consistency.md). The watcher gets a sentence on each.
+  /// The reads that have failed with EIO to end a deadlock (docs/guide/consistency.md). The watcher gets a sentence on
+  /// each.
   std::uint64_t deadlocks() const { return context_.caches.context().deadlocks; }
   void watch_deadlocks(std::function<void(const std::string&)> watcher) {
     context_.caches.context().on_deadlock = std::move(watcher);

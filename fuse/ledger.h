@@ -1,6 +1,6 @@
 /// Records in shared memory what a successor must know if this process crashes (mount option oncrash=restart): the
 /// inodes that the kernel refers to, the open files, the file locks, the dentry leases that may not have started, and
-/// the calls into the kernel that have not returned. docs/SPEC.md has the records.
+/// the calls into the kernel that have not returned. docs/internals/SPEC.md has the records.
 ///
 /// A record is written before the reply that it describes. After a crash the kernel may therefore have less than the
 /// ledger says, but never more. A ledger without a table records nothing.

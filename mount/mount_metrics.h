@@ -1,6 +1,6 @@
 /// A mount's report (mount_report.h) in OpenMetrics' text format. Pure.
 ///
-/// Every family begins with corral_ and is described where it is made; docs/operations.md lists what to watch.
+/// Every family begins with corral_ and is described where it is made; docs/guide/operations.md lists what to watch.
 #pragma once
 
 #include <string>

@@ -15,7 +15,7 @@
 ///       family until the journal of a dead node that had it is replayed, whether that node had locks of single glocks
 ///       or had granted them to itself.
 ///
-/// docs/LOCKING.md tells how a family goes from one to the other.
+/// docs/internals/LOCKING.md tells how a family goes from one to the other.
 #pragma once
 
 #include <functional>

@@ -1,4 +1,5 @@
-/// Carries file notices (fs/locks/peers.h) over the links' filesystem channel. docs/SPEC.md defines the message format.
+/// Carries file notices (fs/locks/peers.h) over the links' filesystem channel. docs/internals/SPEC.md defines the
+/// message format.
 ///
 /// A link loses messages only when it breaks, and membership installs a new view after each break. Unacknowledged
 /// notices are therefore retransmitted, with a new number, in each view and on each new connection.

@@ -1,4 +1,5 @@
-/// The record of damage: a system file that lists what mounts have found and nobody has repaired (docs/SPEC.md).
+/// The record of damage: a system file that lists what mounts have found and nobody has repaired
+/// (docs/internals/SPEC.md).
 #pragma once
 
 #include <cstdint>

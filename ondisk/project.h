@@ -1,4 +1,4 @@
-/// The on-disk format of directory quotas. See "Directory quotas" in docs/SPEC.md.
+/// The on-disk format of directory quotas. See "Directory quotas" in docs/internals/SPEC.md.
 ///
 /// A *project* is a directory tree with a quota. Each of its inodes carries the project's ID, and the project file has
 /// a record with its limits and usage. An ID is never reused, so an ID without a matching record means "no project".

@@ -1,5 +1,5 @@
 /// The name of the system file with the definitions of services, in the master directory. See "Service definitions" in
-/// docs/SPEC.md.
+/// docs/internals/SPEC.md.
 #pragma once
 
 namespace corral::ondisk {

@@ -1,5 +1,5 @@
 /// The system file "corral_services" in the master directory, which holds the definitions of all services. No path
-/// leads to it, so nothing that users do with their files affects it. docs/SPEC.md has the format.
+/// leads to it, so nothing that users do with their files affects it. docs/internals/SPEC.md has the format.
 ///
 /// The file has two copies, which are written one after the other. A crash leaves the old or the new contents, and a
 /// damaged copy loses nothing.

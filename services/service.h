@@ -1,5 +1,5 @@
-/// The definition of a failover service. docs/services.md explains the fields, and service_definitions.h where they are
-/// stored.
+/// The definition of a failover service. docs/guide/services.md explains the fields, and service_definitions.h where
+/// they are stored.
 #pragma once
 
 #include <cstdint>

@@ -1,5 +1,5 @@
 /// Exchanges the nodes' reports on services (placement.h), and their logs, over the links' services channel.
-/// docs/SPEC.md has the messages.
+/// docs/internals/SPEC.md has the messages.
 ///
 /// A node sends its whole report whenever it changes, and on each new connection. A link loses messages only when it
 /// breaks, so the last report from a connected node is its current one. Nothing is sent to older nodes.

@@ -54,7 +54,7 @@ corral_add_test(test_sim_cuts test_sim "[cuts]")
 set_tests_properties(test_sim test_sim_crash test_sim_cuts PROPERTIES LABELS sim TIMEOUT 1800 COST 1000)
 set_tests_properties(test_sim_cuts PROPERTIES COST 2000)
 
-# Whole clusters as a program; see docs/TESTING.md.
+# Whole clusters as a program; see docs/internals/TESTING.md.
 file(GLOB simulation_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/sim/cluster/*.cpp
   ${CMAKE_CURRENT_SOURCE_DIR}/sim/kernel/*.cpp ${CMAKE_CURRENT_SOURCE_DIR}/sim/rejoin/*.cpp
   ${CMAKE_CURRENT_SOURCE_DIR}/sim/liveness/*.cpp)

@@ -11,7 +11,7 @@ import re
 import sys
 
 TREE = pathlib.Path(__file__).resolve().parent.parent
-PAGES = sorted(TREE.glob("docs/*.md"))
+PAGES = sorted(TREE.glob("docs/**/*.md"))
 FOLDERS = ("base", "cluster", "control", "disk", "dlm", "fence", "fs", "fsck", "fuse", "journal", "mount", "node", "offline",
            "ondisk", "services", "tools")
 

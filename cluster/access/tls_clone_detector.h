@@ -1,4 +1,4 @@
-/// Sends clone detection queries over TLS. See "Links" in docs/SPEC.md.
+/// Sends clone detection queries over TLS. See "Links" in docs/internals/SPEC.md.
 #pragma once
 
 #include <memory>

@@ -1,5 +1,5 @@
-/// The cluster area's records, byte for byte: section "Cluster area" of docs/SPEC.md. Pure: bytes in, values or an
-/// error out. All integers are big-endian, as everywhere on a GFS2 volume.
+/// The cluster area's records, byte for byte: section "Cluster area" of docs/internals/SPEC.md. Pure: bytes in, values
+/// or an error out. All integers are big-endian, as everywhere on a GFS2 volume.
 ///
 /// Every record is 4096 bytes long and aligned to 4096 bytes on the device. Header and view exist twice: a write goes
 /// to the copy that is not in force, so one that is torn leaves the other. A slot exists once, and all that it says

@@ -28,8 +28,9 @@ bool all_hear_each_other(std::span<const Voter> voters);
 /// The pairs that do not hear each other both ways.
 std::size_t broken_links(std::span<const Voter> voters);
 
-/// The best set in which all hear each other, ascending. "Network partitions" in docs/DESIGN.md lists the criteria.
-/// Every node that sees the same slots gets the same result, so a criterion counts only if all voters' rules have it.
+/// The best set in which all hear each other, ascending. "Network partitions" in docs/internals/DESIGN.md lists the
+/// criteria. Every node that sees the same slots gets the same result, so a criterion counts only if all voters' rules
+/// have it.
 std::vector<NodeId> survivors(std::span<const Voter> voters, QuorumPolicy policy = QuorumPolicy::last_man_standing);
 /// The survivors that would have lost with the reverse order of names.
 std::vector<NodeId> survivors_by_name(std::span<const Voter> voters, QuorumPolicy policy);

@@ -1,4 +1,5 @@
-/// What nodes say to each other about membership, and its bytes: section "Membership messages" of docs/SPEC.md. Pure.
+/// What nodes say to each other about membership, and its bytes: section "Membership messages" of
+/// docs/internals/SPEC.md. Pure.
 #pragma once
 
 #include <cstdint>

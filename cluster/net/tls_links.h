@@ -3,7 +3,7 @@
 /// Of two nodes the one with the higher number connects, to the addresses that the other's slot gives, one after the
 /// other, again and again until there is a connection. Each side then greets: it names itself and the life that it
 /// wants. Only lives that set_peers() names come through, a newer connection of a peer in place of the older. Section
-/// "Links" of docs/SPEC.md has the bytes.
+/// "Links" of docs/internals/SPEC.md has the bytes.
 ///
 /// When a connection has broken, either node asks the address that the peer was connected from whether a process
 /// listens at the peer's port, and tells users if the host says no.

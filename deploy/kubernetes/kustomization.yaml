@@ -1,4 +1,4 @@
-# Installs corral-csi. Name your disk in volumes.json and your image below, as docs/kubernetes.md describes.
+# Installs corral-csi. Name your disk in volumes.json and your image below, as docs/integrations/kubernetes.md describes.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: corral-csi

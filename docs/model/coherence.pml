@@ -1,4 +1,4 @@
-/* The cache coherence protocol of docs/COHERENCE.md: two nodes, and one file of up to two pages that both have open.
+/* The cache coherence protocol of docs/internals/COHERENCE.md: two nodes, and one file of up to two pages that both have open.
  *
  * A process is a kernel thread together with the server's handler of its request. A notice and a demotion run in the
  * process that waits for them. Any other process may run between two steps, for any time. README.md has the rest.

@@ -17,7 +17,7 @@
 /// Order, to be free of deadlock: directories before what they contain (two directories: an ancestor first, else by
 /// block number), inodes of one kind by block number, then resource groups by block number, then quota. A transaction
 /// is begun only when all glocks it needs are held: a glock that comes down needs a commit, and a commit waits for open
-/// transactions. docs/LOCKING.md has the table.
+/// transactions. docs/internals/LOCKING.md has the table.
 #pragma once
 
 #include <cstdint>

@@ -1,5 +1,5 @@
 /// The table of type-specific glock behaviour, like GFS2's glops.c. The glock code itself only looks up its row.
-/// docs/LOCKING.md describes the table.
+/// docs/internals/LOCKING.md describes the table.
 #pragma once
 
 #include "base/result.h"

@@ -1,5 +1,5 @@
 /// A glock's state transition: it promotes through the lockspace, and demotes for other nodes. The object exists for
-/// the duration of the transition and keeps the glock alive. docs/LOCKING.md lists the steps.
+/// the duration of the transition and keeps the glock alive. docs/internals/LOCKING.md lists the steps.
 #pragma once
 
 #include <memory>

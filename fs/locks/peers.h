@@ -1,7 +1,7 @@
 /// The interface through which a node notifies the other nodes that have a file open.
 ///
 /// A demote invalidates a cache once. The kernel's i_size cannot be invalidated, only overwritten, so a node that
-/// resizes a file sends a notice to the other nodes and waits for their acknowledgements (docs/COHERENCE.md).
+/// resizes a file sends a notice to the other nodes and waits for their acknowledgements (docs/internals/COHERENCE.md).
 #pragma once
 
 #include <cstdint>

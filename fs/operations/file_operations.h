@@ -2,7 +2,7 @@
 ///
 /// On a cluster mount, a file that is open for writing on this node is opened and read under the exclusive glock. An
 /// application can dirty a mapped page without a request, and a node of protocol version 4 learns of such pages only by
-/// requesting that glock (docs/COHERENCE.md).
+/// requesting that glock (docs/internals/COHERENCE.md).
 #pragma once
 
 #include <cstddef>

@@ -11,7 +11,8 @@ using ondisk::ProjectRecord;
 
 namespace {
 
-/// A node's unmerged usage is at most this share of the limit, or the minimum below. docs/quotas.md states the bound.
+/// A node's unmerged usage is at most this share of the limit, or the minimum below. docs/guide/quotas.md states the
+/// bound.
 constexpr std::uint64_t kUnmergedShare = 100;
 constexpr std::uint64_t kLeastUnmergedBytes = 1 << 20;
 constexpr std::uint64_t kLeastUnmergedInodes = 16;

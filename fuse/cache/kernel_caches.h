@@ -1,4 +1,5 @@
-/// Everything that the kernel caches of a mount, and what keeps it true. docs/COHERENCE.md describes the protocol.
+/// Everything that the kernel caches of a mount, and what keeps it true. docs/internals/COHERENCE.md describes the
+/// protocol.
 ///
 /// | the kernel caches | valid while | see |
 /// |---|---|---|

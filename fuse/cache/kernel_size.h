@@ -3,7 +3,7 @@
 /// The kernel applies a reply when the requesting thread next runs, which may be at any later time. The server
 /// therefore knows bounds, and narrows them only on evidence: a later request under the inode lock, or a read-back.
 /// The state is these bounds and one value each of Trust, Reply and Call. Only the events change it, and SizeSync
-/// carries out the plans. docs/COHERENCE.md has the table of transitions.
+/// carries out the plans. docs/internals/COHERENCE.md has the table of transitions.
 #pragma once
 
 #include <cstdint>

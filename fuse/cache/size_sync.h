@@ -1,7 +1,7 @@
 /// Brings the kernel's i_size of one file to the file's size, by means whose completion the server can see.
 ///
 /// NOTIFY_STORE raises i_size. A GETATTR that the server causes lowers it. Both are read back, and run under a pin of
-/// the inode lock if a write or a reply in flight could interfere. docs/COHERENCE.md has the reasoning.
+/// the inode lock if a write or a reply in flight could interfere. docs/internals/COHERENCE.md has the reasoning.
 #pragma once
 
 #include <algorithm>

@@ -1,7 +1,7 @@
 /// What a cluster mount assumes about the kernel's FUSE, and a test of it that takes milliseconds.
 ///
 /// Stable updates and vendors change this behaviour without a new protocol version. So each mount, and `corral doctor`,
-/// try it on a small filesystem of their own (trial_server.h). docs/COHERENCE.md lists what cannot be tried.
+/// try it on a small filesystem of their own (trial_server.h). docs/internals/COHERENCE.md lists what cannot be tried.
 #pragma once
 
 #include <cstdint>

@@ -1,5 +1,6 @@
 /// Replaces this process's program and passes descriptors on by name, in the environment variable CORRAL_HANDOVER.
-/// This envelope has no version, because programs of any two releases must understand it (docs/SPEC.md, "Handover").
+/// This envelope has no version, because programs of any two releases must understand it (docs/internals/SPEC.md,
+/// "Handover").
 #pragma once
 
 #include <map>

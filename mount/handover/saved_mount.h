@@ -1,4 +1,4 @@
-/// The state with which a process continues another one's mount. docs/SPEC.md, "Handover", has the format.
+/// The state with which a process continues another one's mount. docs/internals/SPEC.md, "Handover", has the format.
 #pragma once
 
 #include <cstdint>

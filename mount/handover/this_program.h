@@ -8,7 +8,7 @@ namespace corral {
 /// As the first argument of mount.corral, before those of a mount: it parses them, prints describe_this_program(), and
 /// exits. A release without upgrades refuses the option.
 inline constexpr const char* kCheckHandover = "--check-handover";
-/// docs/SPEC.md, "Handover", has the format.
+/// docs/internals/SPEC.md, "Handover", has the format.
 std::string describe_this_program();
 
 /// The abbreviated commit, with "-dirty" after uncommitted changes, or "unknown" (cmake/commit.cmake).

@@ -50,8 +50,8 @@ class Actor {
   void poll();
   void unmap_all();
   void truncate_to(uint64_t size);
-  /// An exception of docs/consistency.md: after a race the server may still wait for the inode lock to lower i_size.
-  /// This waits for that without sending a request, so a server that never does it counts as hung.
+  /// An exception of docs/guide/consistency.md: after a race the server may still wait for the inode lock to lower
+  /// i_size. This waits for that without sending a request, so a server that never does it counts as hung.
   void await_lowering();
   void reopen();
   void close_writable();

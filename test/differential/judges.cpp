@@ -92,8 +92,8 @@ class OrderSearch {
     return {first, last};
   }
 
-  /// An exception of docs/consistency.md: the reply to an append adds its length to i_size, even if another node has
-  /// truncated the file during that append. So do the appends that follow before i_size can be lowered.
+  /// An exception of docs/guide/consistency.md: the reply to an append adds its length to i_size, even if another node
+  /// has truncated the file during that append. So do the appends that follow before i_size can be lowered.
   bool is_size_before_truncate(const Burst::Observed& one, size_t last) const {
     for (size_t cut = 0; cut < last; ++cut) {
       const Burst::Span& truncate = burst_.changed[order_[cut]].span;
@@ -110,8 +110,8 @@ class OrderSearch {
     return false;
   }
 
-  /// An exception of docs/consistency.md: a direct read may stop at the EOF from before another node's write that has
-  /// not returned, if a change of the reader's node overlaps that write.
+  /// An exception of docs/guide/consistency.md: a direct read may stop at the EOF from before another node's write that
+  /// has not returned, if a change of the reader's node overlaps that write.
   bool stops_at_former_eof(const Burst::Observed& one, const Observation& observation, size_t state) const {
     for (size_t place = 0; place < state; ++place) {
       const Burst::Span& growth = burst_.changed[order_[place]].span;
@@ -128,8 +128,8 @@ class OrderSearch {
     return false;
   }
 
-  /// An exception of docs/consistency.md: a cached read can see a write of its own node that is in the page cache, but
-  /// takes effect later.
+  /// An exception of docs/guide/consistency.md: a cached read can see a write of its own node that is in the page
+  /// cache, but takes effect later.
   std::vector<Change> visible_changes(const Burst::Observed& one, size_t first, size_t last) const {
     std::vector<Change> visible;
     for (size_t place = first; place < order_.size(); ++place) {

@@ -1,5 +1,6 @@
 // The differential tester: random system calls through several mounts of one volume, compared with an exact oracle.
-// This file reads the options and supervises the processes of each round. docs/TESTING.md describes the patterns.
+// This file reads the options and supervises the processes of each round. docs/internals/TESTING.md describes the
+// patterns.
 #include <charconv>
 #include <csignal>
 #include <cstdio>
@@ -30,7 +31,7 @@ Each DIRECTORY is the same directory of one volume, on another node.
   --without LIST     leave out these of {}
   --only LIST        leave out all other kinds
   --with LIST        add rwf-noappend or split-write (a racing buffered write that starts within a page and
-                     crosses its end, or whose source faults). docs/consistency.md names both as exceptions, so they
+                     crosses its end, or whose source faults). docs/guide/consistency.md names both as exceptions, so they
                      are left out by default
   --files N          test that many files at once, each with the next seed (2)
   --round N          run only this round

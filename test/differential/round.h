@@ -68,7 +68,7 @@ struct Round {
   Clock::time_point deadline;
   SharedMemory<Board> board;
 
-  /// docs/consistency.md: a node that has the file mapped must not shrink it beside another node's write.
+  /// docs/guide/consistency.md: a node that has the file mapped must not shrink it beside another node's write.
   bool forbids_racing_mappings() const;
   size_t nodes() const { return options.directories.size(); }
   std::string path(size_t node, std::string_view name) const;

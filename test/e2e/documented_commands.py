@@ -138,7 +138,7 @@ class DocumentedCommands(unittest.TestCase):
         self.run_page("README.md")
         self.hosts[0].run("echo written > /mydata/file")
         self.assertEqual(self.hosts[1].run("cat /mydata/file"), "written\n")
-        self.run_page("docs/tutorial.md")
+        self.run_page("docs/guide/tutorial.md")
         status = self.said["corral status /mydata"]
         self.assertIn("Quorate", status)
         self.assertEqual(status.count("Online"), len(HOSTS))
@@ -146,8 +146,8 @@ class DocumentedCommands(unittest.TestCase):
         self.assertIn("write exclusive, registrants only", keys)
         for host in HOSTS:
             self.assertIn(f"node {host}", keys)
-        self.run_page("docs/storage.md")
-        self.run_page("docs/gfs2.md")
+        self.run_page("docs/guide/storage.md")
+        self.run_page("docs/guide/gfs2.md")
         run("fsck.gfs2", "-n", self.lab.disk)
 
 

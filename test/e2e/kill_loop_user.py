@@ -23,7 +23,7 @@ KINDS = ("append", "append-shared", "replace", "in-place", "names", "count", "re
 # What the loss of a node's life, of its disk or of its mount gives to those that use it. The write that meets a
 # write-protected disk gets EROFS (encode_error()).
 ERRORS_OF_LOSS = {errno.EIO, errno.ENOTCONN, errno.ECONNABORTED, errno.ESTALE, errno.ESHUTDOWN, errno.EROFS}
-# EIO from a lookup would detach mounts (docs/fence-and-crash.md).
+# EIO from a lookup would detach mounts (docs/guide/fence-and-crash.md).
 ERRORS_OF_LOSS |= {errno.EINTR, errno.ENOMEM}
 BLOCK = 4096
 RECORD = 128
@@ -97,7 +97,7 @@ class Wrong(Exception):
 
 
 class Stale(Exception):
-    """Something older than what was synced before; a standing process' kernel may show that (see docs/limits.md)."""
+    """Something older than what was synced before; a standing process' kernel may show that (see docs/reference/limits.md)."""
 
 
 def payload(name, version, index):

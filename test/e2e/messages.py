@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Messages of docs/messages.md that tell what to do about a wrong word, a device or a host, each provoked as a user would
+"""Messages of docs/reference/messages.md that tell what to do about a wrong word, a device or a host, each provoked as a user would
 come upon it. Others are provoked where the tests of what they are about do so."""
 
 import contextlib

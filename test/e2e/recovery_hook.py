@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The recovery hook (docs/operations.md): no node gets a dead node's locks before every node's hook has ended."""
+"""The recovery hook (docs/guide/operations.md): no node gets a dead node's locks before every node's hook has ended."""
 
 import json
 import os

@@ -208,7 +208,7 @@ class Endings(cluster.ClusterTest):
         self.assertEqual(set(read(one.path("log"))), {RECORD[0]})
 
     def test_killing_the_reader_ends_the_remaining_deadlock(self):
-        # docs/consistency.md: a truncate with a dirty mapping, beside another node's writer and cached reader.
+        # docs/guide/consistency.md: a truncate with a dirty mapping, beside another node's writer and cached reader.
         one, two = self.mount_all()
         write(one.path("log"), RECORD)
         poller = self.start(POLLER, one.path("log"))

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""NFS-Ganesha on three nodes, set up by docs/nfs.md, with libnfs and the kernel's client.
+"""NFS-Ganesha on three nodes, set up by docs/integrations/nfs.md, with libnfs and the kernel's client.
 
 The page's device is replaced by an iSCSI LUN. Three more exports, with the settings of the page's, are on a block
 device, on an image file and on ext4."""

@@ -145,7 +145,7 @@ class BootAndShutdown(unittest.TestCase):
             self.fail(f"the host does not power off:\n{(hang.stdout or b'').decode(errors='replace')}")
 
     def install(self, host):
-        """As docs/storage.md and docs/hosts.md say."""
+        """As docs/guide/storage.md and docs/guide/hosts.md say."""
         for target, port in ((TARGET, self.target.port), (TARGET, self.second_port), (PLAIN_TARGET, self.target.port)):
             node = f"iscsiadm -m node -T {target} -p {GATEWAY}:{port}"
             host.run(f"{node} -o new && {node} --op update -n node.startup -v automatic && {node} --login")

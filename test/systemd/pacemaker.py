@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Tests the resource agent under Debian's Pacemaker, on three hosts that each run a real systemd. The commands of
-docs/services.md set up a web server whose files are on the volume."""
+docs/guide/services.md set up a web server whose files are on the volume."""
 
 import os
 import re
@@ -30,7 +30,7 @@ NODE = """  node {{
 
 
 def documented_commands():
-    with open(os.path.join(SOURCES, "docs/services.md")) as page:
+    with open(os.path.join(SOURCES, "docs/guide/services.md")) as page:
         return re.findall(r"^ {4}(pcs .*)$", page.read(), re.MULTILINE)
 
 

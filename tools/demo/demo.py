@@ -18,7 +18,7 @@ TABLE = "my-cluster:storage"
 RECOVERY_SECONDS = 60
 
 # What setting such a cluster up with RHCS and GFS2 takes by hand, and what stood for it in this story. The whole list,
-# with the counting: docs/gfs2.md.
+# with the counting: docs/guide/gfs2.md.
 BY_HAND = (
     ("cluster.conf, ricci, luci, a browser", "the disk itself: mkfs.corral wrote it there"),
     ("cman, modclusterd, rgmanager, their start and status", "the mount is the node"),
@@ -175,7 +175,7 @@ class Story:
         self.tell.chapter("The equivalent steps with RHCS and GFS2")
         for there, here in BY_HAND:
             self.tell.say(f"  {there:54} {here}")
-        self.tell.good(f"To set up five nodes: 100 commands and 5 reboots there (docs/gfs2.md). Here, for "
+        self.tell.good(f"To set up five nodes: 100 commands and 5 reboots there (docs/guide/gfs2.md). Here, for "
                        f"{len(self.hosts)} nodes: {1 + len(self.hosts)} commands, no reboot.")
 
     def summary(self):

@@ -317,7 +317,7 @@ Task<bool> look_at_capabilities(Device& device, Findings& findings) {
                 "corral qualify tests fencing from two hosts, on an empty LUN of the same storage");
   if (!can->persist_through_power_loss)
     findings.note("reservations", "keys do not survive a power loss of the disk (no APTPL)",
-                  "nodes register again automatically; see docs/limits.md");
+                  "nodes register again automatically; see docs/reference/limits.md");
   if (can->preempt_and_abort == false && !can->logical_unit_reset)
     findings.warn("reservations",
                   "a fenced node's in-flight commands cannot be aborted (no PREEMPT AND ABORT, no reset)",
@@ -360,7 +360,7 @@ Task<cluster::Settings> settings_of(Device& device) {
 void look_at_fallback(const cluster::Settings& settings, Findings& findings) {
   if (settings.fence == cluster::FencePolicy::manual) {
     findings.note("fencing", "manual: when a node dies, the others wait until an operator confirms that it is off",
-                  "see docs/fencing.md");
+                  "see docs/guide/fencing.md");
     return;
   }
   if (settings.fence == cluster::FencePolicy::watchdog) {

@@ -1,5 +1,5 @@
-/// A metadata image's header and frames, byte for byte: section "Metadata image" of docs/SPEC.md. Pure: bytes in,
-/// values or an error out. All integers are big-endian.
+/// A metadata image's header and frames, byte for byte: section "Metadata image" of docs/internals/SPEC.md. Pure: bytes
+/// in, values or an error out. All integers are big-endian.
 #pragma once
 
 #include <cstddef>

@@ -5,7 +5,7 @@ imagePullSecrets: []
 provisionerImage: registry.k8s.io/sig-storage/csi-provisioner:v6.3.0
 resizerImage: registry.k8s.io/sig-storage/csi-resizer:v2.2.1
 
-# The contents of volumes.json, which docs/kubernetes.md describes. For example:
+# The contents of volumes.json, which docs/integrations/kubernetes.md describes. For example:
 #   shared: {device: /dev/disk/by-id/wwn-0x6001405..., formatOn: my-vm1}
 volumes: {}
 

@@ -1,4 +1,4 @@
-// corral-sim: simulates whole clusters in one process. docs/TESTING.md tells how to use it.
+// corral-sim: simulates whole clusters in one process. docs/internals/TESTING.md tells how to use it.
 #include <array>
 #include <atomic>
 #include <cinttypes>

@@ -12,7 +12,7 @@
 
 namespace corral::sim {
 
-/// The directory that clients fill. Its usage must stay within the bound of docs/quotas.md.
+/// The directory that clients fill. Its usage must stay within the bound of docs/guide/quotas.md.
 inline constexpr const char* kLimitedName = "limited";
 inline constexpr std::uint64_t kLimitedBlocks = 2048;
 inline constexpr std::uint64_t kLimitedInodes = 40;

@@ -104,7 +104,7 @@ Task<void> Application::change() {
   if (kind == Calls::fallocates) return fallocate();
   if (kind == Calls::truncates || (is_full && shared_.uses(Calls::truncates) && random_.chance(1, 2)))
     return truncate();
-  // docs/consistency.md: the server cannot tell a racing RWF_APPEND from a write at that offset.
+  // docs/guide/consistency.md: the server cannot tell a racing RWF_APPEND from a write at that offset.
   return write(has_flag(O_APPEND) || (kind == Calls::appends && !shared_.writers_race));
 }
 
@@ -133,7 +133,7 @@ Task<void> Application::write(bool appends) {
   shared_.oracle.end(id);
   shared_.excluding_stores -= excludes;
   if (!position) co_return complain("fails: " + position.error().describe());
-  // docs/consistency.md: the reply cannot say where a racing append went.
+  // docs/guide/consistency.md: the reply cannot say where a racing append went.
   if (appends && !shared_.writers_race && !observation.size(*position / kCellBytes))
     complain(fmt::format("leaves the position at {}, but {}", *position / kCellBytes, observation.describe()));
 }
@@ -216,7 +216,7 @@ Task<void> Application::look() {
   return read(at, random_.between(1, kMostCells), kind);
 }
 
-/// docs/consistency.md: a READ fails after ten seconds if it is deadlocked with a local write and another node's
+/// docs/guide/consistency.md: a READ fails after ten seconds if it is deadlocked with a local write and another node's
 /// truncate. The READs that take its place fail sooner.
 bool Application::may_have_ended_deadlock() const {
   const bool is_truncated_elsewhere = shared_.truncaters.size() > shared_.truncaters.count(kernel_.threads.host);

@@ -1,6 +1,6 @@
 /// The scenarios of corral-sim in which whole nodes serve modelled kernels, and processes on all of them use one file.
 ///
-/// | scenario | who writes (docs/consistency.md) |
+/// | scenario | who writes (docs/guide/consistency.md) |
 /// |---|---|
 /// | kernel-a | several processes of one node |
 /// | kernel-b | one process at a time on any node, by a file lock or by close and open |

@@ -1,5 +1,5 @@
 /// The applications of the scenario `rejoin`. They keep running while their node is fenced or crashes, and each judges
-/// one invariant of docs/DESIGN.md by what its own calls return.
+/// one invariant of docs/internals/DESIGN.md by what its own calls return.
 #pragma once
 
 #include <functional>
