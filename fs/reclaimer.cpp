@@ -106,7 +106,7 @@ Task<Result<bool>> Reclaimer::may_free(Inode& inode, GlockHolder& iopen) {
   if (!volume_.glocks.clustered()) {
     // In a damaged group the dinode must keep its link count of 0, which freeing it would revoke.
     CO_TRY(const ondisk::BlockState state, co_await fs_.allocator().state_of(inode.address()));
-    co_return inode.unlinked&& state == ondisk::BlockState::unlinked;
+    co_return state == ondisk::BlockState::unlinked&& inode.unlinked;
   }
   inode.iopen.release();
   GlockRef glock = volume_.glocks.get(GlockType::iopen, inode.address().value);
