@@ -14,7 +14,14 @@ using namespace ondisk;
 namespace {
 
 constexpr std::uint64_t kLargestWriteBytes = 1 << 20;
-constexpr std::uint64_t kWritesInFlight = 8;
+/// Most runs are single blocks, so the queue's depth decides how long a replay takes. A large write takes several
+/// slots, because a tool has no I/O scheduler to protect its heartbeat.
+constexpr std::uint64_t kWriteSlots = 128;
+constexpr std::size_t kBytesPerSlot = std::size_t{64} << 10;
+
+std::size_t slots_for(std::size_t bytes) {
+  return (bytes + kBytesPerSlot - 1) / kBytesPerSlot;
+}
 
 /// Some blocks of the plan in order of place, and their states, which stand in that order in `bytes`.
 struct Batch {
@@ -69,21 +76,23 @@ Task<void> write_run(JournalAccess journal, BlockNo place, WriteSpan bytes, Sema
   if (!written && result)
     result = std::unexpected(written.error().within(
         fmt::format("writing blocks from {} on of {} in place", place.value, journal.device.name())));
-  slots.release();
+  for (std::size_t left = slots_for(bytes.size()); left > 0; --left)
+    slots.release();
 }
 
 Task<Result<>> store(JournalAccess journal, Batch& batch) {
   const std::uint32_t block_size = journal.geometry.block_size();
   const std::size_t most = std::max<std::size_t>(1, kLargestWriteBytes / block_size);
   Result<> result;
-  Semaphore slots(journal.executor, kWritesInFlight);
+  Semaphore slots(journal.executor, kWriteSlots);
   Scope writes(journal.executor);
   for (std::size_t i = 0; i < batch.blocks.size() && result;) {
     std::size_t count = 1;
     while (count < most && i + count < batch.blocks.size() &&
            batch.blocks[i + count].place == batch.blocks[i].place + count)
       ++count;
-    co_await slots.acquire();
+    for (std::size_t left = slots_for(count * block_size); left > 0; --left)
+      co_await slots.acquire();
     writes.spawn(write_run(journal, batch.blocks[i].place,
                            batch.bytes.span().subspan(i * block_size, count * block_size), slots, result));
     i += count;

@@ -50,6 +50,14 @@ class HeadSearch {
 
  private:
   static constexpr std::size_t kReadBytes = 64 << 10;
+  static constexpr std::size_t kLongestReadBytes = std::size_t{4} << 20;
+
+  /// One commit may be a third of the journal long. The reads grow with what they have crossed in vain.
+  void note_no_header(std::uint32_t blocks) {
+    crossed_bytes_ += std::size_t{blocks} << journal_.geometry.block_shift();
+    if (crossed_bytes_ >= 4 * buffer_.size() && buffer_.size() < kLongestReadBytes)
+      buffer_ = AlignedBuffer(2 * buffer_.size(), false);
+  }
 
   /// Reads on from `begin` to the first header behind it: either it is the newest now, or nothing newer comes behind
   /// `begin`.
@@ -68,6 +76,7 @@ class HeadSearch {
       }
       at += count;
       if (newest_.found && newest_.block >= begin && at < end_) co_return Result<>();
+      note_no_header(count);
     }
     end_ = std::max(begin, newest_.block + 1);
     co_return Result<>();
@@ -84,6 +93,7 @@ class HeadSearch {
 
   JournalAccess journal_;
   AlignedBuffer buffer_;
+  std::size_t crossed_bytes_ = 0;
   JournalHead newest_;
   std::uint32_t end_;  ///< nothing newer lies from this journal block on
 };

@@ -68,7 +68,7 @@ class LogReader {
     bool done = false;
     Result<> result;
   };
-  static constexpr std::size_t kReadsAhead = 4;
+  static constexpr std::size_t kReadsAhead = 32;
 
   void run_ahead();
   Task<void> fetch(Slot& slot);

@@ -15,6 +15,14 @@ namespace {
 
 constexpr std::uint64_t kLargestReadBytes = 1 << 20;
 
+/// mkfs puts a journal's indirect blocks side by side, so one read brings many.
+std::size_t count_adjacent(std::span<const be64> pointers, std::uint64_t most) {
+  std::size_t count = 1;
+  while (count < most && count < pointers.size() && pointers[count] == pointers[0] + count)
+    ++count;
+  return count;
+}
+
 Result<> add_dirents(std::span<const std::byte> block, BlockNo address, std::vector<OfflineDirent>& entries) {
   DirentWalker walker(block, address);
   for (;;) {
@@ -87,8 +95,10 @@ Task<Result<>> VolumeReader::walk_tree(TreeWalk& walk, BlockNo holder, std::span
   for (std::uint32_t level = 1; level < height; ++level)
     step = step > kFar / geometry().indirect_pointers() ? kFar : step * geometry().indirect_pointers();
   std::uint64_t position = first;
-  for (const be64& pointer : pointers) {
-    if (position >= walk.end) break;
+  AlignedBuffer run;
+  std::span<const std::byte> unvisited;  // of `run`
+  for (std::size_t i = 0; i < pointers.size() && position < walk.end; ++i) {
+    const be64& pointer = pointers[i];
     if (pointer != 0) {
       const BlockNo block(pointer);
       CO_TRY_VOID(check_pointer(block, holder, "block pointer", geometry(), volume_blocks()));
@@ -97,10 +107,18 @@ Task<Result<>> VolumeReader::walk_tree(TreeWalk& walk, BlockNo holder, std::span
       if (height == 1) {
         walk.add(FileBlock(position), block);
       } else {
-        CO_TRY(AlignedBuffer indirect, co_await read_block(block));
-        CO_TRY_VOID(check_meta_header(indirect.span(), block, MetaType::indirect));
-        CO_TRY_VOID(co_await walk_tree(walk, block, ondisk::pointers(indirect.span(), sizeof(MetaHeader)), height - 1,
-                                       position));
+        if (unvisited.empty()) {
+          const std::uint64_t most = std::min({(walk.end - position - 1) / step + 1, volume_blocks() - block.value,
+                                               kLargestReadBytes >> geometry().block_shift()});
+          run = AlignedBuffer(count_adjacent(pointers.subspan(i), most) << geometry().block_shift(), false);
+          CO_TRY_VOID(co_await device_->read(geometry().offset_bytes(block), run.span()));
+          unvisited = run.span();
+        }
+        const std::span<const std::byte> indirect = unvisited.first(geometry().block_size());
+        unvisited = unvisited.subspan(indirect.size());
+        CO_TRY_VOID(check_meta_header(indirect, block, MetaType::indirect));
+        CO_TRY_VOID(
+            co_await walk_tree(walk, block, ondisk::pointers(indirect, sizeof(MetaHeader)), height - 1, position));
       }
     }
     position += step;
