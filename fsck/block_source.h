@@ -22,6 +22,14 @@ using BlockBytes = std::vector<std::byte>;
 /// No volume has seen so many inodes.
 constexpr std::uint64_t kFormalInoLimit = std::uint64_t{1} << 56;
 
+constexpr std::size_t kReadsAhead = 128;
+
+/// For a loop that has reached `index` of `count` items: calls `expect` for those that have just come within `window`.
+void slide_window(std::size_t index, std::size_t count, const auto& expect, std::size_t window = kReadsAhead) {
+  for (std::size_t next = index == 0 ? 0 : index + window - 1; next < count && next < index + window; ++next)
+    expect(next);
+}
+
 class BlockSource {
  public:
   BlockSource(const ondisk::Geometry& shape, std::uint64_t device_bytes)

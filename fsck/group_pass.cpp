@@ -116,8 +116,12 @@ Task<Result<>> GroupFinder::read_index() {
   expected_ = contents->size() / sizeof(ResourceGroupIndexEntry);
   if (contents->size() % sizeof(ResourceGroupIndexEntry) != 0)
     note(fmt::format("the file rindex is {} bytes long, which is not a whole number of entries", contents->size()));
+  const auto entry_at = [&](std::size_t index) {
+    return view<ResourceGroupIndexEntry>(*contents, index * sizeof(ResourceGroupIndexEntry));
+  };
   for (std::uint64_t i = 0; i < expected_; ++i) {
-    const auto& entry = view<ResourceGroupIndexEntry>(*contents, i * sizeof(ResourceGroupIndexEntry));
+    slide_window(i, expected_, [&](std::size_t next) { volume_.expect(BlockNo(entry_at(next).addr)); });
+    const ResourceGroupIndexEntry entry = entry_at(i);
     if (i > 0 && !groups_.empty() && entry.addr < groups_.back().addr.value)
       note(fmt::format("rindex entry {}: resource group {} is out of order", i, entry.addr.value()));
     CO_TRY_VOID(co_await take_entry(entry, i));

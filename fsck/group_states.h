@@ -21,6 +21,8 @@ struct GroupStates {
   }
 };
 
+/// Reads ahead of a pass that visits all groups in order, and has reached this one.
+void expect_bitmaps(Volume& volume, std::size_t index);
 Task<Result<GroupStates>> read_states(Volume& volume, const Group& group);
 
 /// Brings the states of all groups into volume.map; does nothing the second time.

@@ -115,20 +115,36 @@ Task<Result<>> InodePass::look_for_lost(BlockNo inode) {
   co_return co_await take(inode, std::move(block), false);
 }
 
+bool is_dinode_state(BlockState state) {
+  return state == BlockState::dinode || state == BlockState::unlinked;
+}
+
+/// The indexes of the group's blocks that may be dinodes.
+std::vector<std::uint32_t> possible_dinodes(const Group& group, const GroupStates& states) {
+  std::vector<std::uint32_t> found;
+  for (std::uint32_t i = 0; i < group.data; i += kBlocksPerBitmapByte) {
+    if ((states.bytes[i / kBlocksPerBitmapByte] & 0xAAu) == 0 && !states.lost) continue;
+    for (std::uint32_t index = i; index < i + kBlocksPerBitmapByte; ++index)
+      if (states.lost || is_dinode_state(states.at(index))) found.push_back(index);
+  }
+  return found;
+}
+
 Task<Result<>> InodePass::scan_group(const Group& group) {
   CO_TRY(const GroupStates states, co_await read_states(volume_, group));
-  for (std::uint64_t i = 0; i < group.data; i += kBlocksPerBitmapByte) {
-    const unsigned byte = states.bytes[i / kBlocksPerBitmapByte];
-    if ((byte & 0xAAu) == 0 && !states.lost) continue;
-    for (std::uint64_t within = 0; within < kBlocksPerBitmapByte; ++within) {
-      const auto state = static_cast<BlockState>(byte >> (within * 2) & 3u);
-      const BlockNo block = group.data0 + i + within;
-      if (state == BlockState::dinode || state == BlockState::unlinked) {
-        CO_TRY_VOID(co_await look_at_state(block, state));
-      } else if (states.lost) {
-        CO_TRY_VOID(co_await look_for_lost(block));
-      }
-    }
+  const std::vector<std::uint32_t> indexes = possible_dinodes(group, states);
+  // Dinodes that lie closer together come with the sequential readahead.
+  const std::uint64_t far = volume_.geometry.blocks_for(std::uint64_t{64} << 10);
+  const auto expect = [&](std::size_t next) {
+    if (next + 1 == indexes.size() || indexes[next + 1] - indexes[next] > far)
+      volume_.expect(group.data0 + indexes[next]);
+  };
+  for (std::size_t i = 0; i < indexes.size(); ++i) {
+    slide_window(i, indexes.size(), expect);
+    const BlockState state = states.at(indexes[i]);
+    const BlockNo block = group.data0 + indexes[i];
+    Task<Result<>> look = is_dinode_state(state) ? look_at_state(block, state) : look_for_lost(block);
+    CO_TRY_VOID(co_await look);
   }
   co_return Result<>{};
 }
@@ -218,6 +234,7 @@ Task<Result<>> InodePass::run() {
   const std::size_t count = volume_.map.groups().size();
   for (std::size_t i = 0; i < count; ++i) {
     volume_.progress("inodes", i, count);
+    expect_bitmaps(volume_, i);
     CO_TRY_VOID(co_await scan_group(volume_.map.groups()[i]));
   }
   CO_TRY_VOID(co_await look_for_unmarked());

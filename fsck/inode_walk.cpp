@@ -144,6 +144,8 @@ Task<Result<bool>> InodeWalk::walk_pointers(Holder holder, std::uint32_t height)
   std::vector<std::size_t> dropped;
   bool changed = false;
   for (std::size_t i = 0; i < all.size(); ++i) {
+    if (kind != PointerKind::data)
+      slide_window(i, all.size(), [&](std::size_t next) { volume_.expect(BlockNo(all[next])); });
     if (all[i] == 0) continue;
     const Pointer pointer{BlockNo(all[i]), kind, holder.below_copy, holder.first + i * span, span};
     const Ruling ruling = policy_.rule(pointer);

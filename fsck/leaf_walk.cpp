@@ -39,7 +39,7 @@ Task<Result<>> InodeWalk::walk_leaves() {
   std::uint32_t expected_slot = 0;
   std::size_t expected_leaves = 0;
   for (std::uint32_t slot = 0; slot < count; slot += run) {
-    for (; expected_leaves < WorkingCopy::kMostExpected && expected_slot < count; ++expected_leaves) {
+    for (; expected_leaves < kReadsAhead && expected_slot < count; ++expected_leaves) {
       volume_.expect(BlockNo(table[expected_slot]));
       expected_slot += run_length(table, expected_slot);
     }

@@ -183,6 +183,7 @@ Task<Result<>> check_groups(Volume& volume) {
   const std::size_t count = volume.map.groups().size();
   for (std::size_t i = 0; i < count; ++i) {
     volume.progress("bitmaps", i, count);
+    expect_bitmaps(volume, i);
     CO_TRY_VOID(co_await GroupCheck(volume, i).run());
   }
   co_return Result<>{};

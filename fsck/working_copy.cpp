@@ -106,28 +106,38 @@ std::shared_ptr<WorkingCopy::Chunk> WorkingCopy::chunk_for(std::uint64_t number)
 void WorkingCopy::expect(std::uint64_t offset_bytes, std::size_t size_bytes) {
   const std::uint64_t unit = geometry_.sector_bytes;
   if (offset_bytes % unit != 0 || size_bytes % unit != 0 || offset_bytes + size_bytes > geometry_.size_bytes) return;
-  if (chunks_.contains(offset_bytes / kChunkBytes)) return;
-  if (expected_.size() == kMostExpected) expected_.erase(expected_.begin());
-  expected_.push_back(std::make_shared<Arrival>(*this, offset_bytes, size_bytes));
-  scope_.spawn(load(expected_.back()));
+  if (size_bytes > kExpectedBytes || chunks_.contains(offset_bytes / kChunkBytes) ||
+      find_expected(offset_bytes, size_bytes))
+    return;
+  forget_expected(kExpectedBytes - size_bytes);
+  const auto arrival = std::make_shared<Arrival>(*this, offset_bytes, size_bytes);
+  expected_order_.push_back(expected_.emplace(offset_bytes, arrival));
+  expected_bytes_ += size_bytes;
+  scope_.spawn(load(arrival));
 }
 
-std::shared_ptr<WorkingCopy::Arrival> WorkingCopy::take_expected(std::uint64_t offset_bytes, std::size_t size_bytes) {
-  const auto found = std::ranges::find_if(expected_, [=](const auto& arrival) {
-    return arrival->offset_bytes == offset_bytes && arrival->bytes.size() == size_bytes;
-  });
-  if (found == expected_.end()) return nullptr;
-  std::shared_ptr<Arrival> arrival = std::move(*found);
-  expected_.erase(found);
-  return arrival;
+void WorkingCopy::forget_expected(std::size_t kept_bytes) {
+  for (; expected_bytes_ > kept_bytes; expected_order_.pop_front()) {
+    expected_bytes_ -= expected_order_.front()->second->bytes.size();
+    expected_.erase(expected_order_.front());
+  }
+}
+
+std::shared_ptr<WorkingCopy::Arrival> WorkingCopy::find_expected(std::uint64_t offset_bytes,
+                                                                 std::size_t size_bytes) const {
+  const auto behind = expected_.upper_bound(offset_bytes);
+  if (behind == expected_.begin()) return nullptr;
+  const auto& [begin, arrival] = *std::prev(behind);
+  return offset_bytes + size_bytes <= begin + arrival->bytes.size() ? arrival : nullptr;
 }
 
 void WorkingCopy::read_ahead(std::uint64_t number) {
   if (number == last_chunk_) return;
-  const bool sequential = number == last_chunk_ + 1;
+  sequential_chunks_ = number == last_chunk_ + 1 ? sequential_chunks_ + 1 : 0;
   last_chunk_ = number;
-  if (!sequential) return;
-  for (std::uint64_t ahead = number + 1; ahead <= number + kChunksAhead; ++ahead) {
+  if (sequential_chunks_ == 0) return;
+  const std::uint64_t count = std::min(kLeastChunksAhead + sequential_chunks_ - 1, kCachedChunks - 2);
+  for (std::uint64_t ahead = number + 1; ahead <= number + count; ++ahead) {
     if ((ahead + 1) * kChunkBytes > geometry_.size_bytes) return;
     chunk_for(ahead);
   }
@@ -135,9 +145,9 @@ void WorkingCopy::read_ahead(std::uint64_t number) {
 
 Task<Result<>> WorkingCopy::fetch(std::uint64_t offset_bytes, std::span<std::byte> into) {
   CHECK_INVARIANT(offset_bytes + into.size() <= geometry_.size_bytes);
-  if (const std::shared_ptr<Arrival> expected = take_expected(offset_bytes, into.size())) {
+  if (const std::shared_ptr<Arrival> expected = find_expected(offset_bytes, into.size())) {
     if (!expected->loaded) co_await expected->ready.wait();
-    std::memcpy(into.data(), expected->bytes.data(), into.size());
+    std::memcpy(into.data(), expected->bytes.data() + (offset_bytes - expected->offset_bytes), into.size());
     overlay(offset_bytes, into);  // what was put() since it arrived
     co_return expected->outcome;
   }
@@ -192,13 +202,13 @@ Task<Result<>> WorkingCopy::commit(std::function<bool(std::uint64_t)> is_derived
   CO_TRY_VOID(co_await write_sectors([&is_derived](std::uint64_t offset) { return !is_derived(offset); }));
   CO_TRY_VOID(co_await write_sectors(is_derived));
   changes_.clear();
-  expected_.clear();  // from before
+  forget_expected(0);  // from before
   co_return Result<>{};
 }
 
 void WorkingCopy::drop_changes() {
   changes_.clear();
-  expected_.clear();
+  forget_expected(0);
   chunks_.clear();
   ages_.clear();
 }

@@ -21,7 +21,7 @@
 namespace corral::fsck {
 
 /// Memory: 512 bytes for each changed sector until commit(), a cache of kCachedChunks chunks for fetch(), and
-/// kMostExpected blocks.
+/// kExpectedBytes.
 class WorkingCopy final : public Device {
  public:
   /// The device outlives the copy. Join close() before destroying it.
@@ -40,10 +40,10 @@ class WorkingCopy final : public Device {
 
   /// Like read(), through a cache of large chunks that runs ahead of sequential use. Any memory will do.
   Task<Result<>> fetch(std::uint64_t offset_bytes, std::span<std::byte> into);
-  /// Begins to read what fetch() will be asked for soon, by itself: blocks that lie far apart come at the same time. Of
-  /// more than kMostExpected the first ones are forgotten.
+  /// Begins to read what fetch() will be asked for soon, by itself: blocks that lie far apart come at the same time.
+  /// The last kExpectedBytes are kept.
   void expect(std::uint64_t offset_bytes, std::size_t size_bytes);
-  static constexpr std::size_t kMostExpected = 16;
+  static constexpr std::size_t kExpectedBytes = std::size_t{4} << 20;
   /// Like write(), at once and from any memory.
   void put(std::uint64_t offset_bytes, std::span<const std::byte> bytes);
 
@@ -62,8 +62,9 @@ class WorkingCopy final : public Device {
  private:
   static constexpr std::size_t kSectorBytes = 512;
   static constexpr std::uint64_t kChunkBytes = 64 << 10;
-  static constexpr std::size_t kCachedChunks = 7;
-  static constexpr std::uint64_t kChunksAhead = 5;
+  static constexpr std::size_t kCachedChunks = 128;
+  /// Readahead begins with this, and grows by one chunk for each that is used.
+  static constexpr std::uint64_t kLeastChunksAhead = 5;
   using Sector = std::array<std::byte, kSectorBytes>;
   /// Bytes that are being read, or were. Their buffers are used again: so memory does not fall to pieces.
   struct Arrival {
@@ -85,7 +86,8 @@ class WorkingCopy final : public Device {
   void overlay(std::uint64_t offset_bytes, std::span<std::byte> bytes) const;
   std::shared_ptr<Chunk> chunk_for(std::uint64_t number);
   Task<void> load(std::shared_ptr<Arrival> arrival);
-  std::shared_ptr<Arrival> take_expected(std::uint64_t offset_bytes, std::size_t size_bytes);
+  std::shared_ptr<Arrival> find_expected(std::uint64_t offset_bytes, std::size_t size_bytes) const;
+  void forget_expected(std::size_t kept_bytes);
   void read_ahead(std::uint64_t number);
   Task<Result<>> write_run(std::uint64_t first_sector, std::uint64_t sectors);
   Task<Result<>> write_sectors(std::function<bool(std::uint64_t)> wanted);
@@ -96,8 +98,12 @@ class WorkingCopy final : public Device {
   std::map<std::uint64_t, std::unique_ptr<Sector>> changes_;  ///< by sector number
   std::vector<AlignedBuffer> spare_;                          ///< those of arrivals that are gone
   std::unordered_map<std::uint64_t, std::shared_ptr<Chunk>> chunks_;
-  std::list<std::uint64_t> ages_;                   ///< least recently used first
-  std::vector<std::shared_ptr<Arrival>> expected_;  ///< first the one that was expected first
+  std::list<std::uint64_t> ages_;  ///< least recently used first
+  using Expected = std::multimap<std::uint64_t, std::shared_ptr<Arrival>>;
+  Expected expected_;  ///< by offset
+  std::list<Expected::iterator> expected_order_;
+  std::size_t expected_bytes_ = 0;
+  std::uint64_t sequential_chunks_ = 0;
   std::uint64_t last_chunk_ = 0;
   std::uint64_t bytes_read_ = 0;
   Scope scope_;
