@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Tests the rules of docs/internals/COHERENCE.md that the differential tester cannot observe: which caches survive, which
-submounts stay mounted, and that nothing depends on the location of the mount point."""
+"""Tests the rules of docs/internals/COHERENCE.md that the differential tester cannot observe: which caches survive,
+which submounts stay mounted, and that nothing depends on the location of the mount point."""
 
 import concurrent.futures
 import contextlib

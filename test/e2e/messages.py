@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Messages of docs/reference/messages.md that tell what to do about a wrong word, a device or a host, each provoked as a user would
-come upon it. Others are provoked where the tests of what they are about do so."""
+"""Messages of docs/reference/messages.md that tell what to do about a wrong word, a device or a host, each provoked as
+a user would come upon it. Others are provoked where the tests of what they are about do so."""
 
 import contextlib
 import json

@@ -1,4 +1,4 @@
-"""Reads the section "Setup" of a page of the manual as a list of steps.
+"""Reads the section "Setup" of a page in docs/integrations as a list of steps.
 
 A step is a paragraph that starts with "On every node" or "On one node", and the block after it. An indented block holds
 commands. A fenced block holds the file that the paragraph names last."""
@@ -7,7 +7,7 @@ import collections
 import pathlib
 import re
 
-DOCS = pathlib.Path(__file__).resolve().parent.parent.parent / "docs"
+DOCS = pathlib.Path(__file__).resolve().parent.parent.parent / "docs" / "integrations"
 BLOCK = re.compile(r"^```\w*\n(?P<file>(?s:.*?))^```\n|(?P<commands>(?:^ {4}.*\n)+)", re.MULTILINE)
 
 # `path` is None for commands.

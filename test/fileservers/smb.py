@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Samba with CTDB on three nodes, set up by docs/integrations/samba.md, with smbtorture, smbclient and the kernel's client.
+"""Samba with CTDB on three nodes, set up by docs/integrations/samba.md, with smbtorture, smbclient and the kernel's
+client.
 
 One more share, with the settings of the page's first, is on ext4."""
 

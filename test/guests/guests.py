@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Runs a libvirt guest on two hosts that mount one LUN, set up as in docs/integrations/virtual-machines.md. The guest is emulated,
-and continuously writes and verifies its disk (guest-init). CORRAL_TOOLS is the directory of the binaries.
+"""Runs a libvirt guest on two hosts that mount one LUN, set up as in docs/integrations/virtual-machines.md. The guest
+is emulated, and continuously writes and verifies its disk (guest-init). CORRAL_TOOLS is the directory of the binaries.
 
     test/e2e/own_mounts.py test/guests/guests.py [Debian12 | Debian13 | LostHost]"""
 

@@ -43,8 +43,8 @@ def wait_until(condition, what, seconds=240):
 
 def documented_objects():
     """The claim and the pods of the manual's example."""
-    [example] = re.findall(r"```yaml\n(apiVersion.*?kind: Deployment.*?)```", (TREE / "docs/integrations/kubernetes.md").read_text(),
-                           re.DOTALL)
+    page = (TREE / "docs/integrations/kubernetes.md").read_text()
+    [example] = re.findall(r"```yaml\n(apiVersion.*?kind: Deployment.*?)```", page, re.DOTALL)
     return example
 
 
