@@ -126,7 +126,8 @@ Task<void> ModeChange::demote(GlockMode to) {
   if (must_write) {
     Result<> written = co_await std::invoke(operations_.write, table_.keeper_, glock_);
     // After a failed freeze the node stays among those that make changes, so the others need not wait for its writes.
-    if (is_pool_full(written) && operations_.changed_together && to == kChangeMode) written = {};
+    if (is_pool_full(written) && operations_.changed_together && glock_.node_mode_ == GlockMode::exclusive)
+      co_return co_await demote(kChangeMode);
     if (is_pool_full(written) && !table_.refusing_) {
       // The node keeps the glock and serves its own requests, which may delete the file.
       glock_.demote_retry_at_ = glock_.now() + kPoolRetryInterval;

@@ -6,6 +6,7 @@
 #include <limits>
 #include <vector>
 
+#include "disk/thin_pool.h"
 #include "fs/system_inode.h"
 
 namespace corral {
@@ -286,7 +287,9 @@ Task<Result<>> QuotaTable::sync() {
     if (auto merged = co_await sync_projects(); !merged) updated = std::move(merged);
   }
   if (updated || updated.error().code() != ENOSPC) co_return updated;
-  volume_.log.warning("no space for the quota file to grow; quota changes stay in this node's own file");
+  // A demote retries every second on a full thin pool, which has its own warning.
+  if (!is_pool_full(updated))
+    volume_.log.warning("no space for the quota file to grow; quota changes stay in this node's own file");
   co_return Result<>{};
 }
 
