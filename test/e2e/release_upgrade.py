@@ -98,6 +98,27 @@ class OnFile(ClusterTest):
         self.check_coherence()
         self.finish()
 
+    def test_record_of_damage(self) -> None:
+        new = self.mount(self.new_node(), NEW)
+        write(new.path("victim"), b"lost")
+        inode = os.stat(new.path("victim")).st_ino
+        new.umount()
+        with open(self.image, "r+b") as image:
+            os.pwrite(image.fileno(), bytes(4096), inode * 4096)
+        old = self.mount(self.new_node(), OLD)
+        self.mount(new, NEW)
+        run(tool("corral"), "scrub", "--repair", new.root, check=False)
+        self.assertEqual(os.listdir(old.root), [])
+        self.assertTrue(status(new.root)[1]["damage"]["has_leftovers"])
+        old.umount()
+        self.mount(old, OLD)
+        self.check_coherence()
+        self.check_no_recovery()
+        for node in self.nodes:
+            node.umount()
+        self.assertEqual(run(released("fsck.corral"), "-f", "-y", self.image, check=False).returncode, 1)
+        self.finish()
+
     def test_upgrade_without_unmounting(self) -> None:
         self.mount_old_cluster()
         if " 0.1.0" in run(OLD, "--version").stdout.splitlines()[0]:

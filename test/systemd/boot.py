@@ -116,6 +116,17 @@ class BootAndShutdown(unittest.TestCase):
         self.host.start()
         self.work_and_power_off()
 
+    def test_scrub_timer(self):
+        self.host.write("etc/fstab", f"{self.url} /mydata corral _netdev,services 0 0\n")
+        self.host.start()
+        # A persistent timer fires at once if its stamp shows a missed run.
+        self.host.run("mkdir", "-p", "/var/lib/systemd/timers", "/etc/systemd/system/corral-scrub@.timer.d")
+        self.host.run("touch", "-d", "-8 days", "/var/lib/systemd/timers/stamp-corral-scrub@mydata.timer")
+        self.host.write("etc/systemd/system/corral-scrub@.timer.d/now.conf", "[Timer]\nRandomizedDelaySec=0\n")
+        self.host.run("systemctl", "enable", "--now", "corral-scrub@mydata.timer")
+        wait_until(lambda: "Finished corral-scrub@mydata" in self.journal(), "the scrub succeeds", 60)
+        self.work_and_power_off()
+
     def test_oom_kill_and_journal(self):
         """The OOM killer takes one process of a service, in the cgroup of corral@.service."""
         self.host.write("etc/fstab", f"{self.url} /mydata corral noauto,services 0 0\n")
