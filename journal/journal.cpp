@@ -284,12 +284,18 @@ Task<Result<>> Journal::empty_log() {
 Task<Result<>> Journal::sync(const BlockOwner& owner) {
   // The owner may be changed again, or go, while this waits: what matters is what was changed before the call.
   std::uint64_t set = owner.logged_in_;
-  if (set < log_.tail().set) co_return Result<>{};
+  const auto is_behind_tail = [&] {
+    // If the newest header were damaged, a replay would use an older tail, and overwrite the next node's changes. So
+    // the committer writes another header, even with nothing to commit.
+    if (set != 0 && set < log_.tail().set) work_.set();
+    return set < log_.tail().set;
+  };
+  if (is_behind_tail()) co_return Result<>{};
   const BlockOwner* const identity = &owner;
   while (!write_back_.has_refused(identity)) {
     // A refused block of the owner may have been relogged, and then accepted, while this waited.
     set = std::max(set, write_back_.accepted_in());
-    if (set < log_.tail().set) co_return Result<>{};
+    if (is_behind_tail()) co_return Result<>{};
     CO_TRY_VOID(co_await commit_up_to(set));
     CO_TRY_VOID(co_await move_tail_past(set));
   }
@@ -334,6 +340,13 @@ Task<void> Journal::run_committer() {
     co_await work_.wait();
     bool stopping = co_await stop_.wait_until(executor_.now() + options_.commit_interval);
     if (stopping || failed_) co_return;
+    if (running_.empty()) {
+      const Mutex::Guard guard = co_await flushing_.lock();
+      if (frozen_) work_.reset();
+      // sync() has asked for a header. A failure is remembered by the journal itself.
+      if (work_.is_set() && !stopped_ && fits({}))
+        static_cast<void>(co_await commit_running_set(ondisk::kLogHeadFlushNormal));
+    }
     Result<> flushed = co_await flush();
     if (flushed) co_await write_committed();
   }
@@ -373,6 +386,8 @@ Task<Result<>> Journal::end_log(std::uint32_t header_flags) {
   if (result) {
     const LogHeaderExtras extras = options_.header_extras ? options_.header_extras() : LogHeaderExtras{};
     result = co_await log_.write_end(running_.number(), header_flags, extras);
+    // With a single header, one damaged sector would bring the old log back, over what other nodes have written since.
+    if (result) result = co_await log_.write_end(running_.number(), header_flags, extras);
   }
   check_failure(result);
   co_return result;

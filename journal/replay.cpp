@@ -84,7 +84,9 @@ Task<Result<>> check_order(const ReplayJob& job, std::uint64_t written) {
 Task<Result<>> end_log(const ReplayJob& job, ReplayReport& report) {
   LogEnd end{report.next_block, report.next_sequence};
   const std::uint32_t work_left = job.afterwards == JournalEnd::done ? 0 : kLogHeadFlushFreeze;
-  CO_TRY_VOID(co_await write_header(job, end, kLogHeadUnmount | kLogHeadRecovery | work_left));
+  // As in Journal::end_log(), the log stays empty if either copy is damaged.
+  for (int copy = 0; copy < 2; ++copy)
+    CO_TRY_VOID(co_await write_header(job, end, kLogHeadUnmount | kLogHeadRecovery | work_left));
   report.next_block = end.block;
   report.next_sequence = end.sequence;
   co_return co_await check_order(job, end.sequence - 1);

@@ -211,6 +211,33 @@ TEST_CASE("a scrub finds a superblock that was lost after the mount", "[scrub]")
   cluster.stop();
 }
 
+TEST_CASE("the loss of a journal's newest header does not undo another node's changes", "[damage]") {
+  const std::string state = GENERATE("unmounted", "replayed", "idle");
+  CAPTURE(state);
+  DamagedCluster cluster(2, 1);
+  const VolumeReader reader = cluster.must(VolumeReader::open(cluster.nodes[1]->device));
+  const JournalMap map = cluster.must(find_journals(reader)).at(cluster.nodes[0]->node->journal().value).map;
+  cluster.pass(2s);
+  cluster.monitors.erase(0);
+  const BlockNo file = cluster.must(resolve(cluster.filesystem(0), "/v/small/a"));
+  cluster.must(write(cluster[0], file, 0, "old"));
+  cluster.must(cluster[0].files.fsync(file, false));
+  if (state == "unmounted") cluster.unmount(0);
+  if (state == "replayed") cluster.kill(0);
+  cluster.must(write(cluster[1], cluster.must(resolve(cluster.filesystem(1), "/v/small/a")), 0, "new"));
+  cluster.must(cluster.filesystem(1).journal()->empty_log());
+  cluster.pass(2s);
+  const JournalHead head = cluster.must(find_head({cluster.executor, reader.device(), reader.geometry(), map}));
+  const AlignedBuffer zeros(1024);
+  cluster.must(reader.device().write(map.block_at(head.block).value * 1024, zeros.span(), WriteMode::write_through));
+  if (state == "idle") cluster.kill(0);
+  cluster.pass(20s);
+  cluster.mount(0);
+  CHECK(cluster.must(read_all(cluster[0], cluster.must(resolve(cluster.filesystem(0), "/v/small/a"))))
+            .starts_with("new"));
+  cluster.stop();
+}
+
 TEST_CASE("a cluster's volume stays one when fsck rebuilds its superblock", "[damage]") {
   DiskImage image = filled_volume().image;
   image.fill(ondisk::kSuperblockOffsetBytes, 1024, std::byte{0});

@@ -162,7 +162,7 @@ TEST_CASE("a log that fails its checks is not replayed in part") {
 
 TEST_CASE("headers out of order, which would hide what is written next, are found") {
   TestJournal journal = dirty_journal();
-  const std::uint32_t hidden = journal.position + 1;
+  const std::uint32_t hidden = journal.position + 2;  // just behind the two headers of the replay
   journal.put_log_block(hidden, TestJournal::header(hidden, 5000, 0, ondisk::kLogHeadUnmount));
   SimulatedVolume bench(journal.image);
   auto report = bench.run(replay_journal(journal.job(bench)));
@@ -201,7 +201,7 @@ TEST_CASE("adjacent blocks are written in one go") {
   journal.log_header(2);
   SimulatedVolume bench(journal.image);
   REQUIRE(bench.run(replay_journal(journal.job(bench))));
-  CHECK(bench.device.counters().writes == 3);
+  CHECK(bench.device.counters().writes == 4);  // two runs and two headers
   CHECK(bench.device.counters().flushes == 1);
   for (std::uint64_t place : {500, 501, 502, 503, 600})
     CHECK(TestJournal::read(bench.disk.contents(), BlockNo(place)) == TestJournal::metadata(1));
