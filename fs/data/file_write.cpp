@@ -54,6 +54,7 @@ class FileWrite {
     const std::uint64_t stuffed_bytes = parts_.volume.geometry.stuffed_bytes();
     if (inode_.is_stuffed() && data.size() <= stuffed_bytes && offset <= stuffed_bytes - data.size())
       co_return co_await write_stuffed(offset, data);
+    if (options_.direct && inode_.is_stuffed() && inode_.size_bytes() == 0) CO_TRY_VOID(co_await unstuff_empty());
     if (!options_.direct && parts_.write_out.is_behind()) co_await parts_.write_out.catch_up();
     // A patch of the last block itself clears what it does not cover.
     if (parts_.block_of(offset) > parts_.block_of(inode_.size_bytes()))
@@ -73,6 +74,13 @@ class FileWrite {
     }
     if (DirtyData* dirty = inode_.inode().dirty.get()) parts_.write_out.data_added(*dirty);
     co_return patch.length();
+  }
+
+  /// The first write can then bypass memory too, where a commit would depend on it although the caller gets an error.
+  Task<Result<>> unstuff_empty() {
+    CO_TRY(Transaction transaction, co_await parts_.volume.journal->begin({.blocks = 1}));
+    Allotment nothing;
+    co_return co_await unstuff_file(parts_, transaction, nothing, inode_);
   }
 
   Task<Result<std::size_t>> write_stuffed(std::uint64_t offset, std::span<const std::byte> data) {

@@ -76,7 +76,8 @@ Task<void> WriteOut::write(DirtyData& dirty, DataWrite what) {
 Task<Result<>> WriteOut::write_to_device(DirtyData& dirty, DataWrite what) {
   const FileRange range = what.range;
   const std::uint64_t offset = volume_.geometry.offset_bytes(dirty.device_block(range));
-  if (device_zeroes_ && dirty.is_zeros(range)) {
+  // The device may unmap what it zeroes.
+  if (device_zeroes_ && !volume_.options.provision && dirty.is_zeros(range)) {
     Result<> zeroed = co_await volume_.device.write_zeros(offset, bytes_in(range));
     if (zeroed || zeroed.error().code() != EOPNOTSUPP) co_return zeroed;
     device_zeroes_ = false;

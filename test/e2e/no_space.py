@@ -79,6 +79,15 @@ class FullPool(cluster.ClusterTest):
     def test_buffered_writer_with_provision(self):
         self.check_node_stays(*self.mount_and_fill("provision"))
 
+    def test_preallocated_blocks_have_their_space(self):
+        node = self.new_node("provision")
+        node.start()
+        wait_until(node.ready, "the node mounts", 90)
+        run("fallocate", "-l", "20M", node.path("image"))
+        self.assertIn("No space", run("fallocate", "-l", "100M", node.path("filler"), check=False).stderr)
+        run("dd", "if=/dev/urandom", f"of={node.path('image')}", "bs=1M", "count=20", "conv=notrunc,fsync")
+        self.umount_all()
+
     def test_buffered_writer_withdraws_once(self):
         one, two = self.mount_and_fill("commit=600")
         for target in (one.root, two.root, self.image):

@@ -245,6 +245,25 @@ TEST_CASE("no commit points to buffered data that the thin pool has refused", "[
   cluster.finish();
 }
 
+TEST_CASE("a commit beside a file's first direct write survives a full thin pool", "[space]") {
+  ThinCluster cluster(1);
+  const BlockNo file = cluster.put(0, "new", "");
+  cluster.limit_pool(0);
+  const AlignedBuffer piece(65536);
+  const auto write_directly = [&]() -> Task<void> {
+    CHECK(errno_of(co_await cluster[0].files.write(file, 0, piece.span(), {.flags = O_DIRECT})) == ENOSPC);
+  };
+  Journal& journal = *cluster.nodes[0]->filesystem->journal();
+  const std::uint64_t writes = cluster.nodes[0]->device.counters().writes;
+  Scope writer(cluster.executor);
+  writer.spawn(write_directly());
+  cluster.clock.run_until(cluster.executor, [&] { return cluster.nodes[0]->device.counters().writes != writes; });
+  cluster.must(journal.flush());
+  cluster.enlarge_pool();
+  CHECK(cluster.get(1, "new").empty());
+  cluster.finish();
+}
+
 TEST_CASE("a direct write that the thin pool refuses exposes no deleted data", "[space]") {
   const std::uint64_t seed = fresh_seed();
   INFO("CORRAL_SEED=" << seed);
