@@ -3,6 +3,8 @@
 
 #include "base/random.h"
 #include "fs/data/tree_node.h"
+#include "fs/space/resource_groups.h"
+#include "fs/space/shared_totals.h"
 #include "test/support/mounted_volume.h"
 
 using namespace corral;
@@ -283,7 +285,7 @@ class Damage {
     image_.write(geometry_.offset_bytes(file_), bytes);
   }
 
-  /// Reading all of the damaged file, and freeing it, fails with a message that names the inode.
+  /// Reading all of the damaged file fails with a message that names the inode.
   void must_be_found() {
     SimulatedDisk disk(image_);
     MountedVolume volume(disk);
@@ -291,15 +293,22 @@ class Damage {
     AlignedBuffer buffer(geometry_.block_size() * 600);
     must_name_inode(volume.run(volume.operations().files.read(file_, 0, buffer.span())));
     end(volume);
-    must_not_be_freed();
+    must_be_freed_safely();
   }
-  void must_not_be_freed() {
+  /// A truncate succeeds and reports the damage. The blocks that it counts as freed are those that the bitmap gains.
+  void must_be_freed_safely() {
     SimulatedDisk disk(image_);
     MountedVolume volume(disk);
     file_ = volume.find("file");
     AttributeChange change;
     change.size_bytes = 0;
-    must_name_inode(volume.run(volume.operations().attributes.set(file_, change, {})));
+    const std::uint64_t drift = free_count_drift(volume);
+    CHECK(must(volume.run(volume.operations().attributes.set(file_, change, {}))).size_bytes == 0);
+    CHECK(free_count_drift(volume) == drift);
+    CHECK(must(volume.run(volume.filesystem->allocator().state_of(file_))) == ondisk::BlockState::dinode);
+    std::size_t reports = 0;
+    volume.filesystem->volume().damage.set_reader([&reports](const DamageReport&) { ++reports; });
+    CHECK(reports != 0);
     end(volume);
   }
 
@@ -312,11 +321,17 @@ class Damage {
     REQUIRE(result.error().kind() == ErrorKind::corrupt);
     REQUIRE(result.error().message().find(fmt::format("inode {}", file_.value)) != std::string::npos);
   }
-  /// Unmounting tells of a withdraw, or is clean.
-  void end(MountedVolume& volume) {
-    auto ended = volume.run(volume.filesystem->unmount());
-    REQUIRE(ended.has_value() != volume.filesystem->volume().withdrawn);
+  static std::uint64_t free_count_drift(MountedVolume& volume) {
+    Allocator& allocator = volume.filesystem->allocator();
+    std::uint64_t drift = must(volume.run(allocator.totals().figures())).free_blocks;
+    for (std::size_t index = 0; index < allocator.groups().count(); ++index) {
+      const GroupUse group = must(volume.run(allocator.groups().use(index, 0)));
+      for (std::uint32_t at = 0; at < group->blocks(); ++at)
+        drift -= group->bitmap().state_of(at) == ondisk::BlockState::free ? 1 : 0;
+    }
+    return drift;
   }
+  static void end(MountedVolume& volume) { REQUIRE(volume.run(volume.filesystem->unmount())); }
 
   std::vector<std::byte> load(BlockNo block) const {
     std::vector<std::byte> bytes(geometry_.block_size());
@@ -382,5 +397,5 @@ TEST_CASE("a block that is used twice is not freed twice", "[metadata_tree]") {
   SECTION("an indirect block") {
     damage.set_pointer(damage.file(), 1, first.value);
   }
-  damage.must_not_be_freed();
+  damage.must_be_freed_safely();
 }

@@ -194,5 +194,7 @@ TEST_CASE("what is stored to mapped memory is written whole, or the kernel hears
     error = failed;
     if (error == 0) REQUIRE(part_of<fuse_write_out>(answer).size == sizeof(Pages));
   }
-  CHECK(error == ENOSPC);
+  // A part of that request was written, so the attributes are invalidated before the reply.
+  REQUIRE(-error == FUSE_NOTIFY_INVAL_INODE);
+  CHECK(kernel.answer().first == ENOSPC);
 }
