@@ -245,7 +245,13 @@ Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_h
     co_await size.refresh_attributes();
     co_await stale->release_mount_if_closing();
   }
-  co_return co_await stale->attributes();
+  // tell() invalidates the attributes. Steady callers would make the kernel discard every reply that lowers i_size.
+  for (;;) {
+    CO_TRY(attributes, co_await stale->attributes());
+    if (!size.awaits_refresh()) co_return attributes;
+    if (CancellationToken::is_cancelled()) co_return fail(EINTR);
+    co_await size.changed().wait_interruptibly();
+  }
 }
 
 std::uint64_t KernelCaches::tell(Attributes& attributes) {

@@ -381,12 +381,14 @@ Task<bool> SizeSync::lower(std::uint64_t size) {
       size = *next;
       kernel.may_reach(size);
       file_.pages().note_shrink();
+      // Otherwise a demotion would invalidate them during the call.
+      if (bool& cached = file_.known().attributes) cached = !context.channel.invalidate_attributes(file_.node());
       Event& returned = refreshes_.emplace_back(context.executor, size).returned;
       calls.spawn(refresh(refreshed, returned));
       // Having set i_size, the kernel waits for the pages past it, and their READs wait for `high`.
       co_await poll_until(size, returned);
-      if (returned.is_set()) continue;
-      kernel.saw_lowered(size);
+      refreshes_.back().is_decided = true;
+      if (!returned.is_set()) kernel.saw_lowered(size);
       changed_.notify_all();
     }
     const std::uint64_t least = std::ranges::min_element(refreshes_, {}, &Refresh::size)->size;

@@ -36,6 +36,9 @@ class SizeSync {
   bool is_settling() const { return settling_; }
   /// It is also signalled at the end of a raise.
   Signal& changed() { return changed_; }
+  /// True while an invalidation of the attributes would make the kernel discard the reply that lowers i_size. That
+  /// time depends on no lock of the kernel. changed() is signalled at its end.
+  bool awaits_refresh() const { return !refreshes_.empty() && !refreshes_.back().is_decided; }
   /// True if settling to this size would wait for the inode lock.
   bool needs_inode_lock(std::uint64_t size) const;
   /// Reads i_size back once, to see whether the kernel has applied the last reply. Returns 0 if that fails.
@@ -109,6 +112,7 @@ class SizeSync {
     Refresh(Executor& executor, std::uint64_t to) : size(to), returned(executor) {}
     std::uint64_t size;
     Event returned;
+    bool is_decided = false;  ///< the kernel has applied or discarded its reply
     bool hides_data = false;  ///< it may zero bytes of the file, so i_size must not rise before it has returned
   };
   Task<Result<>> settle(Goal goal, Hint hint, InodeLock::Pin pin);

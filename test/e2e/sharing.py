@@ -207,6 +207,23 @@ class Endings(cluster.ClusterTest):
         self.assertIsNone(poller.poll())
         self.assertEqual(set(read(one.path("log"))), {RECORD[0]})
 
+    def test_truncate_beside_readers_at_eof_on_a_slow_node(self):
+        # Each read costs a GETATTR while i_size is too high, and the slow server always has one pending.
+        one, two = self.mount_all()
+        write(one.path("log"), RECORD)
+        for _ in range(8):
+            self.start(POLLER.replace("1 << 20, 0", "1, 1 << 20"), one.path("log")).stdout.readline()
+        with subprocess.Popen(["strace", "-o", os.devnull, "-e", "trace=writev", "-e", "inject=writev:delay_enter=3000",
+                               "-p", str(one.process.pid)], stderr=subprocess.PIPE) as brake:
+            try:
+                self.assertIn(b"attached", brake.stderr.readline())
+                for size in range(90, 0, -10):
+                    truncater = self.start(f"import os, sys; os.truncate(sys.argv[1], {size})", two.path("log"))
+                    self.assertEqual(truncater.wait(LONGEST_CALL_SECONDS), 0)
+                    self.assertEqual(read(one.path("log")), RECORD[:size])
+            finally:
+                brake.terminate()
+
     def test_killing_the_reader_ends_the_remaining_deadlock(self):
         # docs/guide/consistency.md: a truncate with a dirty mapping, beside another node's writer and cached reader.
         one, two = self.mount_all()
