@@ -132,11 +132,12 @@ TEST_CASE("a full volume grows, and a power failure meanwhile leaves it consiste
     CHECK(must(world.run(filesystem.allocator().grow(false))).groups > 8);
     must(world.run(create(filesystem.operations(), filesystem.root(), "new", regular())));
     must(world.run(filesystem.unmount()));
-    CHECK(fsck_gfs2(disk.contents()) == "");
+    CHECK(fsck_gfs2(disk.contents()).empty());
     for (std::uint64_t event = 0; event <= disk.event_count(); event += CORRAL_SANITIZED ? 15 : 1) {
       INFO("cut after event " << event);
-      CHECK(sim::examine(disk.after({.event = event, .seed = event}), event, {}, QuotaMode::off, false).value_or("") ==
-            "");
+      CHECK(sim::examine(disk.after({.event = event, .seed = event}), event, {}, QuotaMode::off, false)
+                .value_or("")
+                .empty());
     }
   }
 }
@@ -316,7 +317,7 @@ TEST_CASE("a thin pool that fills under random work loses nothing that was synce
       }
       world.run(sim::run_clients(world.executor, clients, 100));
       for (auto& client : clients) {
-        CHECK(client->disagreement().value_or("") == "");
+        CHECK(client->disagreement().value_or("").empty());
         all.push_back(std::move(client));
       }
       // This relogs the refused blocks, as a demote would.
@@ -324,8 +325,9 @@ TEST_CASE("a thin pool that fills under random work loses nothing that was synce
       CHECK(errno_of(world.run(filesystem.journal()->sync(root->blocks()))) != EIO);
       REQUIRE(filesystem.volume().withdraw_reason == "");
       const std::uint64_t event = disk.event_count() - random.below(std::min<std::uint64_t>(20, disk.event_count()));
-      CHECK(sim::examine(disk.after({.event = event, .seed = seed}), event, all, options.quota, false).value_or("") ==
-            "");
+      CHECK(sim::examine(disk.after({.event = event, .seed = seed}), event, all, options.quota, false)
+                .value_or("")
+                .empty());
     }
     pool->enlarge(1 << 30);
     must(world.run(filesystem.unmount()));

@@ -31,6 +31,7 @@ class DiskWatch final : public DiskWatcher {
 
   /// Where the journals lie.
   void set_journals(const std::vector<OfflineJournal>& journals, std::uint32_t block_shift) {
+    block_bytes_ = 1U << block_shift;
     log_watch_.set_journals(maps_of(journals), ondisk::Geometry(1u << block_shift));
   }
   void add_nexus(NexusId nexus, LifeId life, std::string node);
@@ -73,6 +74,7 @@ class DiskWatch final : public DiskWatcher {
   std::map<JournalId, NexusId> owners_;       ///< the last to mount with each journal
   std::optional<Duration> unreserved_since_;  ///< the target has forgotten all keys
   std::uint64_t writes_ = 0;
+  std::uint32_t block_bytes_ = 0;
 };
 
 }  // namespace corral::sim
