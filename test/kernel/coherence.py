@@ -115,6 +115,11 @@ def check_no_deadlock(guest: Machine, roots: list[str]) -> None:
             raise RuntimeError(events)
 
 
+def describe_nodes(guest: Machine, roots: list[str]) -> str:
+    questions = [f"corral {command} {root}" for root in roots for command in ("status", "events", "locks")]
+    return str(guest.run("; ".join([*questions, "cat /proc/net/tcp /proc/net/tcp6", "dmesg | tail -n 20"])))
+
+
 def kernels_by_series() -> dict[str, tuple[str, str]]:
     """The suite and the package of each."""
     found = {}
@@ -148,7 +153,10 @@ def test_kernel(series: str, kernel: Kernel, known: argparse.Namespace, argument
         roots = mount_nodes(guest, known.options)
         check_listing(guest)
         check_link_count(guest)
-        run_tester(guest, known.seconds, known.seed, [*arguments, *roots])
+        try:
+            run_tester(guest, known.seconds, known.seed, [*arguments, *roots])
+        except RuntimeError as error:
+            raise RuntimeError(f"{error}\n{describe_nodes(guest, roots)}") from error
         check_no_deadlock(guest, roots)
         guest.run(f"umount {' '.join(roots)} && while pidof mount.corral; do sleep 1; done && fsck.corral -n image")
 
