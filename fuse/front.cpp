@@ -157,11 +157,7 @@ Front::Front(Executor& executor, std::shared_ptr<const KernelEnd> kernel, std::u
       requests_(executor) {
   context_.channel.on_unwanted = [this](const Channel::Unwanted& answer) { take_back(answer); };
   context_.caches.context().max_background = settings.background_requests;
-  context_.caches.context().receive_requests = [this] {
-    serve_suspended();
-    while (!ended_ && drain() == EventLoop::Drained::more) {
-    }
-  };
+  context_.caches.context().receive_requests = [this] { return receive_queued(); };
   context_.locks.on_suspended = [this](Message request) {
     suspended_.push_back(std::move(request));
     if (!paused_) serve_suspended();
@@ -270,6 +266,29 @@ EventLoop::Drained Front::drain() {
   return EventLoop::Drained::more;
 }
 
+/// No reply is given until the queue is empty. Otherwise busy clients could refill it without end, and the event loop
+/// would serve neither the other nodes nor the heartbeat.
+bool Front::receive_queued() {
+  serve_suspended();
+  for (std::optional<Message> message; !ended_;) {
+    const Channel::Received received = context_.channel.receive(message);
+    if (received == Channel::Received::ended) end();
+    if (received != Channel::Received::message) break;
+    received_.push_back(*std::exchange(message, std::nullopt));
+  }
+  const CacheContext& caches = context_.caches.context();
+  std::size_t background = caches.transfers;
+  for (const Message& message : received_)
+    background += is_background(message.header().opcode) ? 1 : 0;
+  // A request may call this function again.
+  while (!received_.empty()) {
+    Message message = std::move(received_.front());
+    received_.pop_front();
+    if (!ended_) dispatch(std::move(message));
+  }
+  return background < caches.max_background;
+}
+
 /// Request::answer() has just read the clock.
 Channel::Verdict Front::judge_answer() const {
   // After a withdraw, changes are no longer recorded as unsynced.
@@ -319,7 +338,8 @@ Task<void> Front::withdraw_inherited() {
   context_.survivors.lose(context_.settings.files_survive);
   context_.caches.cut_off();
   // Queued READs have locked their pages, which the invalidation must leave out.
-  context_.caches.context().receive_requests();
+  while (!context_.caches.context().receive_requests())
+    co_await context_.executor.yield();
   co_await context_.caches.drop_all();
   co_await context_.caches.detach();
   context_.losses.lose();

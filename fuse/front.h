@@ -32,6 +32,7 @@
 
 #include <array>
 #include <cstdint>
+#include <deque>
 #include <functional>
 #include <memory>
 #include <optional>
@@ -178,6 +179,7 @@ class Front {
   void serve_suspended();
   bool is_lost(const Request& request, std::uint64_t handle) const;
   EventLoop::Drained drain();
+  bool receive_queued();
   void dispatch(Message message);
   void serve(Request request);
   Task<void> run_or_wait(const Handler& handler, Message request);
@@ -214,6 +216,7 @@ class Front {
   std::uint32_t minor_ = 0;  ///< of the kernel's protocol
   bool paused_ = false;
   bool released_for_pause_ = false;
+  std::deque<Message> received_;    ///< empty outside receive_queued()
   std::vector<Message> suspended_;  ///< the requests for file locks that a pause has set aside
   bool serving_;                    ///< false from withdraw() to attach()
   std::uint64_t life_ = 0;

@@ -82,8 +82,8 @@ struct CacheContext {
   bool notification_locks = true;
   /// FUSE_DIRECT_IO_ALLOW_MMAP (Linux 6.6).
   bool maps_direct_handles = false;
-  /// Dispatches every request that the kernel has queued.
-  std::function<void()> receive_requests;
+  /// Dispatches every request that the kernel has queued. Returns false if max_background may have held others back.
+  std::function<bool()> receive_requests;
   /// Counts the reads that the deadlock timer has failed (PageCache::ends_deadlock()), and describes each.
   std::uint64_t deadlocks = 0;
   std::function<void(const std::string&)> on_deadlock;

@@ -359,11 +359,8 @@ Task<Result<>> PageCache::write_back(std::uint64_t end) {
 Task<void> PageCache::wait_for_copies() {
   CacheContext& context = file_.context();
   if (context.recent_kernel || file_.handles().dirtying == 0 || context.cut_off) co_return;
-  context.receive_requests();
-  while (context.transfers >= context.max_background && !context.cut_off) {
+  while (!context.cut_off && !context.receive_requests())
     co_await context.executor.sleep_for(std::chrono::milliseconds(1));
-    context.receive_requests();
-  }
   const std::uint64_t last = serial_;
   while (!write_backs_.empty() && write_backs_.front().serial <= last)
     co_await changed_.wait();

@@ -1,6 +1,8 @@
 // Preloaded into a program (LD_PRELOAD), makes those library calls fail that CORRAL_FAILING names.
+#include <algorithm>
 #include <cerrno>
 #include <cstdarg>
+#include <cstddef>
 #include <cstdlib>
 #include <cstring>
 
@@ -54,6 +56,19 @@ int getifaddrs(ifaddrs** list) noexcept {
 
 int blkid_do_wipe(blkid_probe probe, int dry_run) {
   return fails("blkid_do_wipe") ? refuse(EIO) : next<int(blkid_probe, int)>("blkid_do_wipe")(probe, dry_run);
+}
+
+/// Plays a slow host with Linux 6.12, by the minor version in INIT.
+ssize_t readv(int file, const iovec* parts, int count) {
+  const ssize_t length = next<ssize_t(int, const iovec*, int)>("readv")(file, parts, count);
+  constexpr std::size_t kInspected = sizeof(fuse_in_header) + offsetof(fuse_init_in, flags);
+  if (!fails("slow-and-old") || length <= 0 || parts[0].iov_len < kInspected) return length;
+  auto* header = static_cast<fuse_in_header*>(parts[0].iov_base);
+  if (header->len != length) return length;
+  auto* init = reinterpret_cast<fuse_init_in*>(header + 1);
+  if (header->opcode == FUSE_INIT) init->minor = std::min(init->minor, 41U);
+  usleep(2000);
+  return length;
 }
 
 ssize_t writev(int file, const iovec* parts, int count) {

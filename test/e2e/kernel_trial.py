@@ -4,6 +4,7 @@ swallows one kind of FUSE notification."""
 
 import json
 import os
+import subprocess
 
 import cluster
 import support
@@ -57,6 +58,26 @@ class KernelTrial(cluster.ClusterTest):
     def test_no_leases(self):
         self.check_slower_mode("notify-short-name", "keeps a dentry after NOTIFY_INVAL_ENTRY")
         self.umount_all()
+
+    def test_older_kernel_beside_busy_clients(self):
+        # An eviction then takes in the kernel's queued requests, and these clients never leave the queue empty.
+        # The expiry of the node's lease would stop them, so the lease outlasts the wait below.
+        run(tool("corral"), "config", "set", self.image, "failure-timeout", "30s")
+        node, other = self.node_with("slow-and-old"), self.new_node()
+        for one in (node, other):
+            one.start()
+            support.wait_until(one.ready, "the node mounts", 90)
+        for name in ("polled", "shared"):
+            cluster.write(node.path(name), b"old")
+        for _ in range(8):
+            client = subprocess.Popen(["sh", "-c", 'while test -e "$0"; do :; done', node.path("polled")])
+            self.addCleanup(client.wait)
+            self.addCleanup(client.kill)
+        with open(node.path("shared"), "r+b", buffering=0) as cached:
+            self.assertEqual(os.pread(cached.fileno(), 3, 0), b"old")
+            writer = subprocess.Popen(["sh", "-c", 'printf new 1<>"$0"', other.path("shared")])
+            self.assertEqual(writer.wait(10), 0)
+            self.assertEqual(os.pread(cached.fileno(), 3, 0), b"new")
 
     def test_own_barrier(self):
         node = self.check_slower_mode("notify-long-name", "takes no directory lock for NOTIFY_INVAL_ENTRY")

@@ -216,7 +216,7 @@ class Endings(cluster.ClusterTest):
         with subprocess.Popen(["strace", "-o", os.devnull, "-e", "trace=writev", "-e", "inject=writev:delay_enter=3000",
                                "-p", str(one.process.pid)], stderr=subprocess.PIPE) as brake:
             try:
-                self.assertIn(b"attached", brake.stderr.readline())
+                assert brake.stderr and b"attached" in brake.stderr.readline()
                 for size in range(90, 0, -10):
                     truncater = self.start(f"import os, sys; os.truncate(sys.argv[1], {size})", two.path("log"))
                     self.assertEqual(truncater.wait(LONGEST_CALL_SECONDS), 0)
