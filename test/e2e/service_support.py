@@ -75,10 +75,10 @@ class ServiceTest(cluster.ClusterTest):
         self.assertIs(self.starts(name)[-1], node)
         self.assertTrue(self.runs(name))
 
-    def status_says(self, words, target):
+    def status_says(self, words, target, exit_status=PROBLEMS):
         wait_until(lambda: words in run(tool("corral"), "status", target, check=False).stdout, f"status says: {words}")
         code, report = cluster.status(target)
-        self.assertEqual(code, PROBLEMS, report)
+        self.assertEqual(code, exit_status, report)
         self.assertIn(words, "\n".join(report["service_problems"]))
 
     def status_is_well(self, node):
