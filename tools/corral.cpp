@@ -1,6 +1,9 @@
 // corral: the administrator's commands.
+#include <algorithm>
 #include <cstdio>
 #include <memory>
+#include <string_view>
+#include <vector>
 
 #include <CLI/CLI.hpp>
 #include <fmt/format.h>
@@ -69,8 +72,16 @@ int main(int argc, char** argv) {
   corral::DoctorCommand doctor(app, status);
   corral::QualifyCommand qualify(app, status);
   corral::normalize_input(app);
+  std::vector<const char*> words(argv, argv + argc);
+  if (argc > 1 && std::string_view(words[1]) == "help") {
+    // Only the names of commands stay, because an option could take --help as its value.
+    words.erase(std::find_if(words.begin() + 2, words.end(), [](const char* word) { return *word == '-'; }),
+                words.end());
+    words.erase(words.begin() + 1);
+    words.push_back("--help");
+  }
   try {
-    app.parse(argc, argv);
+    app.parse(static_cast<int>(words.size()), words.data());
   } catch (const CLI::ParseError& error) {
     // --help and --version end here too, with 0.
     return app.exit(error) == 0 ? 0 : 2;

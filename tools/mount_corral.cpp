@@ -195,6 +195,13 @@ CommandLine parse(int argc, char** argv) {
   app.add_flag("-v", line.verbose, "log more messages");
   app.add_flag("-n,-s", ignored, "ignored, for mount(8)");
   app.add_option("-t", unused, "ignored, for mount(8)");
+  app.footer(
+      "Common mount options (man mount.corral has all):\n"
+      "  node=NAME, addr=ADDRESS, port=NUMBER   how the other nodes know this one\n"
+      "  lockproto=lock_nolock                  mount alone, without a cluster\n"
+      "  lostwriters=kill, lockholders=kill     end applications that a fence has hit\n"
+      "  onloss=wait, oncrash=restart           let VM disks survive a fence or crash\n"
+      "  cache=SIZE, metrics=ADDRESS, quota=on, services, map, discard, noatime, ro");
   normalize_input(app);
   try {
     app.parse(argc, argv);

@@ -178,7 +178,8 @@ class Commands(QuotaTest):
         self.assertIn("no quota of its own", corral("quota", "remove", one.root, "directory", "claim/plain", code=8))
 
         odd = os.fsdecode(b"odd \x1b[2J\xff")
-        self.project(one, odd, "--inodes", "5")
+        self.project(one, odd, "--inodes", "5k")
+        self.assertIn("5120", corral("quota", "report", one.root))
         self.assertNotIn("\x1b", corral("quota", "report", one.root))
 
         # The owner of the directory cannot change its quota, not even as root of a user namespace.

@@ -59,7 +59,7 @@ class ServiceTest(cluster.ClusterTest):
         self.assertIn(words, done.stderr)
 
     def report(self, node):
-        return json.loads(self.service(node, "list", "--json").stdout)
+        return json.loads(run(tool("corral"), "service", "list", node.root, "--json").stdout)
 
     def shown(self, node, name="app"):
         return next((one for one in self.report(node)["services"] if one["name"] == name), {})

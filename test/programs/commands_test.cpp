@@ -138,6 +138,18 @@ TEST_CASE("a user who mistypes a command is told which word is wrong, and where 
   CHECK(said(" journals list") == "corral journals list: target is required; see corral journals list --help\n");
 }
 
+TEST_CASE("corral help shows each command's help, in the user's terms") {
+  for (const std::string& command : all_commands()) {
+    const CommandResult help = run_command(kCorral + " help" + command.substr(kCorral.size()));
+    INFO(command << "\n" << help.output);
+    CHECK(help.exit_code == 0);
+    CHECK(help.output == run_command(command + " --help").output);
+    for (const char* type : {"UINT", "FLOAT", "TEXT:", "POSITIVE"})
+      CHECK_FALSE(help.output.contains(type));
+  }
+  CHECK(run_command(kCorral + " help").output == run_command(kCorral + " --help").output);
+}
+
 TEST_CASE("bash completes every command, and every option of it") {
   const std::string script = kSource + "/tools/package/completions/corral.bash";
   const auto complete = [&](const std::string& words, const std::string& word) {

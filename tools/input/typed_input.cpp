@@ -40,6 +40,18 @@ std::string to_device_name(std::string& value) {
   return {};
 }
 
+/// What the help shows after an option's name, in place of the parser's types and validators.
+std::string describe_value(const CLI::Option& option, bool is_number) {
+  const std::string type = option.get_type_name();
+  std::string text = is_number ? "NUMBER" : type.substr(0, type.find(':'));
+  if (type.contains(":SIZE")) text = "SIZE";
+  if (type.contains(":TIME")) text = "TIME";
+  if (const std::size_t choices = type.find('{'); choices != std::string::npos)
+    text = type.substr(choices, type.find('}') + 1 - choices);
+  if (!option.get_default_str().empty()) text += fmt::format(" (default: {})", option.get_default_str());
+  return option.get_required() ? text + " (required)" : text;
+}
+
 }  // namespace
 
 CLI::Validator byte_size() {
@@ -49,7 +61,7 @@ CLI::Validator byte_size() {
             value = std::to_string(*bytes);
             return std::string();
           },
-          ""};
+          "SIZE"};
 }
 
 CLI::Validator time_in_seconds() {
@@ -59,15 +71,16 @@ CLI::Validator time_in_seconds() {
             value = fmt::format("{}", std::chrono::duration<double>(*time).count());
             return std::string();
           },
-          ""};
+          "TIME"};
 }
 
 void normalize_input(CLI::App& app) {
   for (CLI::Option* option : app.get_options()) {
     const std::string type = option->get_type_name();
     const bool takes_value = option->get_items_expected_max() > 0;
-    if (takes_value && (type.starts_with("UINT") || type.starts_with("INT") || type.starts_with("FLOAT")))
-      option->transform(CLI::Validator(to_unsigned_decimal, ""));
+    const bool is_number = type.starts_with("UINT") || type.starts_with("INT") || type.starts_with("FLOAT");
+    if (takes_value && option->get_option_text().empty()) option->option_text(describe_value(*option, is_number));
+    if (takes_value && is_number) option->transform(CLI::Validator(to_unsigned_decimal, ""));
     if (option->get_name() == "device" || option->get_name() == "target")
       option->transform(CLI::Validator(to_device_name, ""));
   }

@@ -125,7 +125,9 @@ ServiceCommand::ServiceCommand(CLI::App& app, int& status) {
     return made;
   };
   add_options_of_service(*waiting("add", "Define a service and start it", &ServiceCommand::add));
-  with_json(add_part(*command, "list", "List the services and where they run", &ServiceCommand::list, status));
+  with_json(add_part(*command, "list", "List the services and where they run", &ServiceCommand::list, status))
+      ->add_option("directory", mount_point_, "The same as --mount")
+      ->excludes("--mount");
   with_json(named("show", "Show a service's state and definition", &ServiceCommand::show));
   CLI::App* edit = with_json(waiting("edit", "Change a service's definition", &ServiceCommand::edit));
   add_options_of_service(*edit);

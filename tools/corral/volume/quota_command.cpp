@@ -101,7 +101,10 @@ QuotaCommand::QuotaCommand(CLI::App& app, int& status) {
   remove_command->add_option("path", account_, "Path of the directory")->required();
   set_command->add_option("-l,--limit", limit_, "Hard limit; 0 for unlimited")->transform(byte_size());
   set_command->add_option("-w,--warn", warn_, "Log a warning above this usage; 0 for never")->transform(byte_size());
-  set_command->add_option("-i,--inodes", inodes_, "Most inodes in a directory's tree; 0 for unlimited");
+  set_command
+      ->add_option("-i,--inodes", inodes_, "Most inodes in a directory's tree, where 1k is 1024; 0 for unlimited")
+      ->transform(byte_size())
+      ->option_text("NUMBER");
   for (CLI::App* part : {report_command, check_command, set_command})
     part->add_flag("--json", json_, "Report as JSON");
   report_command->callback([this, &status] { status = report(); });
