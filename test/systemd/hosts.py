@@ -60,6 +60,7 @@ class Host:
         self.namespace = namespace
         self.process = None
         self.leader = None
+        os.makedirs(CACHE, exist_ok=True)
         self.directory = tempfile.mkdtemp(prefix=f"corral-{name}-", dir=CACHE)
         upper, work, self.root = (os.path.join(self.directory, part) for part in ("upper", "work", "root"))
         for part in (upper, work, self.root):
