@@ -48,14 +48,24 @@ class Projects {
   // Administration. `directory` must be referenced. These are durable when they return.
 
   /// Sets the limits of the directory's project. If it has none, creates one and moves the directory's contents into
-  /// it. After a crash or ECANCELED the project is marked incomplete, and the next call completes it.
-  Task<Result<ondisk::ProjectRecord>> set(BlockNo directory, ProjectLimits limits, std::stop_token stop = {});
+  /// it. After a crash or ECANCELED the project is marked incomplete, and the next call completes it. A call that
+  /// changes no limit walks the tree too, and so finds what other software has created. After a walk, `linked_outside`
+  /// is the number of files that have a name outside the project too.
+  Task<Result<ondisk::ProjectRecord>> set(BlockNo directory, ProjectLimits limits, std::stop_token stop = {},
+                                          std::uint64_t* linked_outside = nullptr);
   /// Releases the directory's project. Its inodes move to the enclosing project, if there is one.
   Task<Result<>> remove(BlockNo directory, std::stop_token stop = {});
   /// Every project whose top directory has a name.
   Task<Result<std::vector<NamedProject>>> list();
   /// move() for an inode that is not referenced. It is for `corral quota check`.
   Task<Result<>> reassign(DirectoryEntry inode, std::uint32_t project);
+
+  /// True if a member neither counts nor enforces directory quotas.
+  bool has_older_nodes() const;
+  /// Whether mark_all_incomplete() is due, because such a node is a member or has been one since the last marking.
+  bool met_older_nodes() { return met_older_ |= has_older_nodes(); }
+  /// The mark outlasts the older node, whose new inodes are in no project. After a failure, the marking stays due.
+  Task<void> mark_all_incomplete();
 
   // For other operations
 
@@ -88,13 +98,14 @@ class Projects {
   Task<Result<std::uint32_t>> enclosing_project(BlockNo directory, std::optional<std::uint64_t> formal_number = {});
   Task<Result<LockedInode>> lock_top(BlockNo directory);
   Task<Result<>> add_entries(const LockedInode& directory, std::vector<DirectoryEntry>& entries);
-  Task<Result<>> move_contents(LockedInode top, std::uint32_t enclosing, std::stop_token stop);
+  Task<Result<std::uint64_t>> move_contents(LockedInode top, std::uint32_t enclosing, std::stop_token stop);
   Task<Result<>> complete(const ondisk::ProjectRecord& record);
   Task<Result<>> mark_complete(std::uint32_t project);
   Task<Result<std::string>> path_of(DirectoryEntry directory, Listings& listings);
 
   Filesystem& fs_;
   Mutex opening_;
+  bool met_older_ = false;
   std::set<std::uint32_t> seen_incomplete_;
 };
 

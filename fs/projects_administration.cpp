@@ -8,6 +8,7 @@
 #include <sys/stat.h>
 
 #include "fs/filesystem.h"
+#include "fs/locks/peers.h"
 #include "fs/projects.h"
 #include "fs/space/quota_table.h"
 #include "fs/space/shared_totals.h"
@@ -24,9 +25,12 @@ void count_inode(ProjectRecord& record, const LockedInode& inode, int sign) {
   record.inodes = record.inodes + factor;
 }
 
-void apply_limits(ProjectRecord& record, const ProjectLimits& limits) {
+/// Returns whether a limit has changed.
+bool apply_limits(ProjectRecord& record, const ProjectLimits& limits) {
+  const std::pair before(record.block_limit.value(), record.inode_limit.value());
   if (limits.blocks) record.block_limit = *limits.blocks;
   if (limits.inodes) record.inode_limit = *limits.inodes;
+  return before != std::pair(record.block_limit.value(), record.inode_limit.value());
 }
 }  // namespace
 
@@ -121,11 +125,13 @@ Task<Result<>> Projects::add_entries(const LockedInode& directory, std::vector<D
 }
 
 /// Moves everything below `top` into the project that `top` is in. A directory is moved and listed under one hold of
-/// its glock, so each entry is either in the listing or inherits the project.
-Task<Result<>> Projects::move_contents(LockedInode top, std::uint32_t enclosing, std::stop_token stop) {
+/// its glock, so each entry is either in the listing or inherits the project. Returns the number of files
+/// with more links than the walk has seen.
+Task<Result<std::uint64_t>> Projects::move_contents(LockedInode top, std::uint32_t enclosing, std::stop_token stop) {
   const std::uint32_t project = ondisk::project_of(top.dinode());
   std::vector<DirectoryEntry> pending;
   std::set<std::pair<BlockNo, std::uint64_t>> listed;  // a corrupt tree may have cycles
+  std::map<BlockNo, std::uint32_t> unseen_links;
   CO_TRY_VOID(co_await add_entries(top, pending));
   top.release();
   while (!pending.empty()) {
@@ -138,15 +144,43 @@ Task<Result<>> Projects::move_contents(LockedInode top, std::uint32_t enclosing,
     if (!inode) co_return std::unexpected(inode.error());
     CO_TRY(const auto owner, co_await record_of(*inode));
     if (owner && owner->has_top(inode->dinode())) continue;
+    if (!inode->is_directory() && inode->dinode().nlink > 1) {
+      const auto links = unseen_links.try_emplace(entry.address, inode->dinode().nlink).first;
+      if (--links->second == 0) unseen_links.erase(links);
+    }
     // A file with names in several projects stays in the first one.
-    if (owner && owner->id != enclosing && !inode->is_directory() && inode->dinode().nlink > 1) continue;
+    if (owner && owner->id != enclosing && owner->id != project && !inode->is_directory() && inode->dinode().nlink > 1)
+      continue;
     CO_TRY_VOID(co_await move(*inode, project));
     if (inode->is_directory() && listed.emplace(entry.address, entry.formal_number).second)
       CO_TRY_VOID(co_await add_entries(*inode, pending));
     // A tree that is entirely cached must not keep the event loop from sending heartbeats.
     co_await fs_.volume().executor.yield();
   }
-  co_return Result<>{};
+  co_return unseen_links.size();
+}
+
+bool Projects::has_older_nodes() const {
+  const Peers* peers = fs_.glocks().lock_space().peers();
+  return peers != nullptr && peers->any_older();
+}
+
+Task<void> Projects::mark_all_incomplete() {
+  if (!fs_.volume().writable()) co_return;
+  const auto changing = fs_.volume().try_change();
+  if (!changing || !co_await open()) co_return;
+  const bool still_there = has_older_nodes();
+  if (QuotaTable& quota = fs_.allocator().quota(); quota.has_projects()) {
+    const auto records = co_await quota.project_records();
+    if (!records) co_return;
+    const auto mark = [](Transaction&, std::uint32_t id, ProjectRecord& record) {
+      if (record.is_of(id)) record.flags = record.flags | ondisk::kProjectIncomplete;
+    };
+    for (const auto& [number, record] : *records)
+      if (record.in_use() && record.is_complete() && !co_await quota.update_projects({record.id.value()}, mark))
+        co_return;
+  }
+  met_older_ = still_there;
 }
 
 Task<Result<>> Projects::mark_complete(std::uint32_t project) {
@@ -178,7 +212,8 @@ Task<Result<bool>> Projects::complete_interrupted() {
   co_return any;
 }
 
-Task<Result<ProjectRecord>> Projects::set(BlockNo directory, ProjectLimits limits, std::stop_token stop) {
+Task<Result<ProjectRecord>> Projects::set(BlockNo directory, ProjectLimits limits, std::stop_token stop,
+                                          std::uint64_t* linked_outside) {
   if (directory == fs_.root()) co_return fail(EINVAL, "the volume's root directory cannot have a quota");
   CO_TRY_VOID(fs_.volume().check_writable());
   QuotaTable& quota = fs_.allocator().quota();
@@ -211,15 +246,16 @@ Task<Result<ProjectRecord>> Projects::set(BlockNo directory, ProjectLimits limit
       count_inode(record, top, 1);
       ondisk::set_project(top.modify(transaction), project);
     }
-    apply_limits(record, limits);
-    counted = record.is_complete();
+    const bool changed = apply_limits(record, limits);
+    counted = record.is_complete() && changed;
   };
   CO_TRY_VOID(co_await quota.update_projects({before, project}, change));
   if (counted) {
     top.release();
   } else {
-    CO_TRY_VOID(co_await move_contents(std::move(top), enclosing, std::move(stop)));
-    CO_TRY_VOID(co_await mark_complete(project));
+    CO_TRY(const std::uint64_t linked, co_await move_contents(std::move(top), enclosing, std::move(stop)));
+    if (linked_outside != nullptr) *linked_outside = linked;
+    if (!has_older_nodes()) CO_TRY_VOID(co_await mark_complete(project));
   }
   CO_TRY_VOID(co_await fs_.journal()->flush());
   // Other nodes may have more unmerged usage than a lower limit allows them.

@@ -4,6 +4,7 @@
 
 #include "fs/filesystem.h"
 #include "fs/projects.h"
+#include "fs/space/shared_totals.h"
 
 namespace corral {
 
@@ -128,6 +129,7 @@ void Reclaimer::leave_to_others(BlockNo address) {
          (left_to_others_.front().when + kTellingTakes < now || left_to_others_.size() >= kMostLeftToOthers))
     left_to_others_.pop_front();
   left_to_others_.push_back({address, now});
+  fs_.allocator().totals().expect_free(address);
 }
 
 /// False for an inode that is only incidentally cached, because it may be the block's previous inode.
@@ -152,7 +154,9 @@ void Reclaimer::found(std::span<const BlockNo> unlinked) {
 
 void Reclaimer::wanted_by_another(BlockNo address) {
   if (!volume_.writable() || closed_) return;
-  if (InodeRef inode = fs_.inodes().find(address); is_looked_after(inode))
+  const InodeRef inode = fs_.inodes().find(address);
+  if (inode == nullptr || inode->opens == 0) fs_.allocator().totals().expect_free(address);
+  if (is_looked_after(inode))
     another_node_left(inode);
   else
     reclaims_.spawn(reclaim_left_over(address));

@@ -11,7 +11,6 @@
 
 #include "control/control_socket.h"
 #include "fs/journal_addition.h"
-#include "fs/locks/peers.h"
 #include "fs/projects.h"
 #include "fs/space/quota_table.h"
 
@@ -66,12 +65,6 @@ json describe_project(const ondisk::ProjectRecord& record) {
           {"used_inodes", static_cast<std::int64_t>(record.inodes.value())},
           {"limit_inodes", record.inode_limit.value()},
           {"complete", record.is_complete()}};
-}
-
-/// True if a member neither counts nor enforces directory quotas.
-bool has_older_nodes(Filesystem& filesystem) {
-  const Peers* peers = filesystem.glocks().lock_space().peers();
-  return peers != nullptr && peers->any_older();
 }
 
 /// Increments the inode's lookup count. A path is resolved without following symlinks.
@@ -174,7 +167,7 @@ Task<Result<json>> MountCommands::report_quotas() {
                  {"quota", name_of(filesystem_.volume().options.quota)},
                  {"records", std::move(list)},
                  {"directories", std::move(directories)},
-                 {"older_nodes", has_older_nodes(filesystem_)}};
+                 {"older_nodes", filesystem_.projects().has_older_nodes()}};
 }
 
 Task<Result<json>> MountCommands::change_directory_quota(const json& request, std::stop_token stop) {
@@ -189,11 +182,14 @@ Task<Result<json>> MountCommands::change_directory_quota(const json& request, st
     const Result<> removed = co_await filesystem_.projects().remove(directory, std::move(stop));
     if (!removed) reply = std::unexpected(removed.error());
   } else {
-    const auto record = co_await filesystem_.projects().set(directory, limits, std::move(stop));
+    std::uint64_t linked_outside = 0;
+    const auto record = co_await filesystem_.projects().set(directory, limits, std::move(stop), &linked_outside);
     reply = record ? Result<json>(describe_project(*record)) : std::unexpected(record.error());
+    if (reply) (*reply)["linked_outside"] = linked_outside;
   }
   filesystem_.operations().inodes.forget(directory, 1);
-  if (reply) reply->update({{"block_size", geometry.block_size()}, {"older_nodes", has_older_nodes(filesystem_)}});
+  if (reply)
+    reply->update({{"block_size", geometry.block_size()}, {"older_nodes", filesystem_.projects().has_older_nodes()}});
   co_return reply;
 }
 

@@ -318,6 +318,7 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::prepare(AllotmentReques
     if (!project && project.error().code() == EDQUOT && request.may_wait_for_frees) {
       // Deleted files may still be counted, here or in other nodes' unmerged changes.
       if (self.before_no_space) co_await self.before_no_space();
+      co_await totals.await_expected_frees(std::bind_front(&Allocator::state_of, &self));
       co_await totals.gather();
       project = co_await promise_project(request);
     }
@@ -344,6 +345,7 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::prepare(AllotmentReques
   // Inodes being freed may themselves wait for the sync that lets the quota file grow.
   if (is_no_space(prepared) && self.before_no_space && request.owner.charged && request.may_wait_for_frees) {
     co_await self.before_no_space();
+    co_await totals.await_expected_frees(std::bind_front(&Allocator::state_of, &self));
     CO_TRY_VOID(co_await volume.journal->flush());
     groups.settle_all();
     co_await discards_finished();

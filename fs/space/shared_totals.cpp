@@ -12,6 +12,8 @@ constexpr Duration kNoticeTakes = std::chrono::milliseconds(10);
 /// Ten questions a second, and ten more after a second without any.
 constexpr Duration kBetweenQuestions = std::chrono::milliseconds(100);
 constexpr Duration kSaved = std::chrono::seconds(1);
+/// Dropping a cached inode takes milliseconds. One that stays this long is open.
+constexpr Duration kDropTakes = std::chrono::seconds(2);
 }  // namespace
 
 SharedTotals::SharedTotals(Volume& volume, StatfsCounters& counters)
@@ -56,6 +58,33 @@ Task<void> SharedTotals::gather() {
   Scope asking(volume_.executor);  // asks no more when it goes
   asking.spawn(ask(answered));
   static_cast<void>(co_await answered.wait_until(now + kAnswerTakes));
+}
+
+void SharedTotals::expect_free(BlockNo inode) {
+  const Time now = volume_.executor.now();
+  while (!expected_.empty() && expected_.front().until < now)
+    expected_.pop_front();
+  expected_.push_back({inode, now + kDropTakes});
+}
+
+/// An entry stays until it is decided, so that concurrent callers wait for it too. Later entries are not waited for.
+Task<void> SharedTotals::await_expected_frees(std::function<Task<Result<ondisk::BlockState>>(BlockNo)> state_of) {
+  const Time last = volume_.executor.now() + kDropTakes;
+  Duration pause = std::chrono::milliseconds(1);
+  while (!expected_.empty() && expected_.front().until <= last && !CancellationToken::is_cancelled()) {
+    const ExpectedFree first = expected_.front();
+    if (volume_.executor.now() < first.until) {
+      const Result<ondisk::BlockState> state = co_await state_of(first.inode);
+      if (state && *state == ondisk::BlockState::unlinked) {
+        // Each look takes the resource group's glock from the node that is freeing.
+        co_await volume_.executor.sleep_for(pause);
+        pause = std::min(2 * pause, kBetweenQuestions);
+        continue;
+      }
+    }
+    if (!expected_.empty() && expected_.front().inode == first.inode) expected_.pop_front();
+    next_question_ = std::min(next_question_, volume_.executor.now());
+  }
 }
 
 Task<void> SharedTotals::ask(Event& answered) {

@@ -7,6 +7,8 @@
 /// nothing.
 #pragma once
 
+#include <deque>
+#include <functional>
 #include <memory>
 
 #include "base/sync.h"
@@ -30,6 +32,11 @@ class SharedTotals {
   /// Returns when the others have added what they had counted. Does without them if one does not answer soon, and where
   /// they were asked very often lately: each time costs them a commit.
   Task<void> gather();
+  /// An unlinked inode is cached on several nodes, and the last to drop it will free it.
+  void expect_free(BlockNo inode);
+  /// Call this before refusing an allocation. Waits until those inodes are freed, and lets the next gather() see that.
+  /// A node does not tell whether it has a file open or only cached, so each inode is given up after a while.
+  Task<void> await_expected_frees(std::function<Task<Result<ondisk::BlockState>>(BlockNo)> state_of);
   /// GlockKeeper's: the glock is about to be given up.
   Task<Result<>> giving_up();
   /// Asks for nothing any more.
@@ -44,6 +51,11 @@ class SharedTotals {
   GlockRef glock_;
   Time next_question_{};  ///< if they were asked at an even pace
   bool slow_ = false;     ///< other nodes are slow to notice: have_noticed() does not wait for them
+  struct ExpectedFree {
+    BlockNo inode;
+    Time until;
+  };
+  std::deque<ExpectedFree> expected_;  ///< oldest first
   Signal taken_;
   std::unique_ptr<Scope> taking_;  ///< null after close()
 };

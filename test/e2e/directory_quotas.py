@@ -280,6 +280,21 @@ class OtherSoftware(QuotaTest):
         run(os.path.join(OLDER, "fsck.corral"), "-n", self.image)
         self.repair()
 
+    @unittest.skipUnless(OLDER, "CORRAL_OLDER_TOOLS is not set")
+    def test_the_report_remembers_an_older_release(self) -> None:
+        node = self.new_node()
+        node.start()
+        wait_until(node.ready, "mounting", 90)
+        self.project(node, "claim", "--limit", "10M")
+        older = self.older_node()
+        os.mkdir(older.path("claim", "sub"))
+        older.umount()
+        wait_until(lambda: "older release" not in corral("quota", "report", node.root), "the older node has left")
+        self.assertIn("not fully counted", corral("quota", "report", node.root))
+        self.project(node, "claim", "--limit", "11M")
+        fill(node.path("claim", "sub", "file"))
+        self.finish()
+
     def test_the_kernel_replays_and_writes(self) -> None:
         self.die_with_unmerged_usage()
         script = os.path.join(self.folder, "script")

@@ -177,6 +177,42 @@ TEST_CASE("one node reaches a limit exactly, and can use what another has freed"
   cluster.finish();
 }
 
+TEST_CASE("an allocation waits for a deleted file that another node still caches", "[projects]") {
+  ProjectCluster cluster(2, 2);
+  const BlockNo top = cluster.make_project(cluster.root(), "top", {.blocks = 300});
+  // There are more rounds than SharedTotals allows questions.
+  for (int round = 0; round < 30; ++round) {
+    const BlockNo file = cluster.make(top, "file", regular());
+    REQUIRE(cluster.error_of(cluster[0].files.fallocate(file, 0, 0, 1 << 20)) == 0);
+    cluster.must(find(cluster[1], top, "file"));
+    cluster.must(cluster[0].names.unlink(top, "file"));
+    cluster[0].inodes.forget(file, 1);
+    cluster.pass(20ms);
+    cluster[1].inodes.forget(file, 1);
+  }
+  cluster.finish();
+}
+
+TEST_CASE("setting the same limits again finds strays and outside links", "[projects]") {
+  ProjectCluster cluster(1, 1);
+  const BlockNo top = cluster.make(cluster.root(), "top");
+  cluster.must(cluster[0].names.link(cluster.make(top, "inside", regular()), top, "again"));
+  cluster.must(cluster[0].names.link(cluster.make(top, "outside", regular()), cluster.root(), "outside"));
+  std::uint64_t linked = 0;
+  cluster.must(cluster.projects(0).set(top, {.blocks = 300}, {}, &linked));
+  CHECK(linked == 1);
+
+  // Other software creates its inodes in no project.
+  const BlockNo stray = cluster.make(top, "stray");
+  const std::uint64_t formal_number = cluster.must(cluster[0].attributes.get(stray)).generation;
+  cluster.must(cluster.projects(0).reassign({.address = stray, .formal_number = formal_number}, 0));
+  cluster.must(cluster.projects(0).set(top, {.blocks = 400}));
+  CHECK(cluster.usage(0, top).inodes == 3);
+  cluster.must(cluster.projects(0).set(top, {.blocks = 400}));
+  CHECK(cluster.usage(0, top).inodes == 4);
+  cluster.finish();
+}
+
 TEST_CASE("writers on all nodes exceed a limit by no more than the bound", "[projects]") {
   const std::uint64_t seed = fresh_seed();
   INFO("CORRAL_SEED=" << seed);

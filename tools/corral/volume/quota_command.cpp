@@ -167,6 +167,11 @@ int QuotaCommand::set_directory() const {
   if (!reply) return failed(reply.error());
   fmt::print("{}\n", json_ ? reply->dump(2) : describe_directory_limits(account_, *reply));
   warn_of_older_nodes(*reply);
+  if (const auto files = reply->value("linked_outside", std::uint64_t{0}); files != 0)
+    fmt::print(stderr,
+               "corral: warning: files with a hard link outside the directory: {}; such a file stays in its first "
+               "project, under all its names; replace them with copies, then run corral quota remove and set\n",
+               files);
   return 0;
 }
 
