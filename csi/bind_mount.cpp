@@ -19,7 +19,9 @@ namespace {
 constexpr unsigned long kStatfsNoSymfollow = 0x2000;
 
 void remove_staging(const std::string& staging) {
-  umount2(staging.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH);
+  // The keeper may have covered the mount of a driver that was killed.
+  while (umount2(staging.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH) == 0) {
+  }
   rmdir(staging.c_str());
 }
 

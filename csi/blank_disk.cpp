@@ -51,6 +51,18 @@ Result<bool> needs_format(const std::string& name, const Logger& log) {
 
 }  // namespace
 
+Result<bool> holds_volume(const std::string& device) {
+  EventLoop loop;
+  TRY(const cluster::OpenedVolume opened,
+      loop.run_until_done(cluster::open_volume(loop, device, cluster::Purpose::look)));
+  AlignedBuffer start(4096);
+  const Result<> readable = loop.run_until_done(opened.device->read(0, start.span()));
+  const bool has_volume = readable && loop.run_until_done(VolumeReader::open(*opened.device)).has_value();
+  loop.run_until_done(opened.device->close());
+  TRY_VOID(readable);
+  return has_volume;
+}
+
 Result<> format_if_blank(const Host& host, const VolumeSettings& volume, const Logger& log) {
   const std::string lock_path = host.path("volumes/" + volume.name + ".format");
   const FileDescriptor lock(open(lock_path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0600));

@@ -16,4 +16,7 @@ namespace corral::csi {
 /// fails with FAILED_PRECONDITION if the device holds anything else. After another error it may be called again.
 Result<> format_if_blank(const Host& host, const VolumeSettings& volume, const Logger& log);
 
+/// Whether the device has a volume. It fails if this host cannot read the device.
+Result<bool> holds_volume(const std::string& device);
+
 }  // namespace corral::csi

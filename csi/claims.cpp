@@ -2,6 +2,7 @@
 
 #include <array>
 #include <cstdio>
+#include <filesystem>
 
 #include <fcntl.h>
 #include <fmt/ranges.h>
@@ -28,32 +29,62 @@ bool is_claim_name(std::string_view name) {
   return is_plain_name(name.substr(name.starts_with('_') ? 1 : 0), kMostClaimNameBytes);
 }
 
-Result<ClaimRecord> read_record(const FileDescriptor& claim, const std::string& name) {
-  TRY(const FileDescriptor file, open_below(claim, kRecordFile, O_RDONLY));
-  TRY(const std::string text, read_all(file));
-  try {
-    const nlohmann::json fields = nlohmann::json::parse(text);
-    return ClaimRecord{fields.at("capacity_bytes").get<std::int64_t>(), fields.at("source").get<std::string>()};
-  } catch (const nlohmann::json::exception& error) {
-    return fail(EINVAL, "kubernetes/claims/{}/{} is damaged: {}", name, kRecordFile, error.what());
-  }
+/// A directory has one spelling, because its lock is named after it.
+bool is_static_path(const std::string& path) {
+  const std::string ended = path + "/";
+  return !ended.contains("//") && !ended.contains("/./") && !ended.contains("/../") && !path.contains('\0') &&
+         !ended.starts_with("/kubernetes/");
 }
 
 Result<> write_record(const FileDescriptor& claim, const ClaimRecord& record) {
-  const nlohmann::json fields{{"capacity_bytes", record.capacity_bytes}, {"source", record.source}};
+  const nlohmann::json fields{{"capacity_bytes", record.capacity_bytes},
+                              {"source", record.source},
+                              {"name", record.name},
+                              {"namespace", record.name_space},
+                              {"access_modes", record.access_modes},
+                              {"mount_options", record.mount_options}};
   return replace_file(claim, kRecordFile, fields.dump() + "\n", 0600);
 }
 
 }  // namespace
 
-ClaimId ClaimId::for_request(std::string volume, const std::string& requested) {
-  if (is_plain_name(requested, kMostClaimNameBytes)) return {std::move(volume), requested};
+Result<ClaimRecord> read_record(const FileDescriptor& claim, const std::string& name) {
+  TRY(const FileDescriptor file, open_below(claim, kRecordFile, O_RDONLY));
+  TRY(const std::string text, read_all(file));
+  try {
+    const nlohmann::json fields = nlohmann::json::parse(text);
+    return ClaimRecord{fields.at("capacity_bytes").get<std::int64_t>(),
+                       fields.at("source").get<std::string>(),
+                       fields.value("name", ""),
+                       fields.value("namespace", ""),
+                       fields.value("access_modes", std::vector<std::string>()),
+                       fields.value("mount_options", std::vector<std::string>())};
+  } catch (const nlohmann::json::exception& error) {
+    return fail(EINVAL, "kubernetes/claims/{}/{} is damaged: {}", name, kRecordFile, error.what());
+  }
+}
+
+std::string file_name_for(const std::string& text) {
+  if (is_plain_name(text, kMostClaimNameBytes)) return text;
   std::array<unsigned char, SHA256_DIGEST_LENGTH> digest{};
-  SHA256(reinterpret_cast<const unsigned char*>(requested.data()), requested.size(), digest.data());
-  return {std::move(volume), fmt::format("_{:02x}", fmt::join(digest, ""))};
+  SHA256(reinterpret_cast<const unsigned char*>(text.data()), text.size(), digest.data());
+  return fmt::format("_{:02x}", fmt::join(digest, ""));
+}
+
+std::string data_path(const std::string& name) {
+  return name.starts_with('/') ? name : "/kubernetes/claims/" + name + "/data";
+}
+
+ClaimId ClaimId::for_request(std::string volume, const std::string& requested) {
+  return {std::move(volume), file_name_for(requested)};
 }
 
 std::optional<ClaimId> ClaimId::parse(const std::string& text) {
+  if (const std::size_t colon = text.find(":/"); colon != std::string::npos) {
+    ClaimId id{text.substr(0, colon), text.substr(colon + 1)};
+    if (!is_plain_name(id.volume, kMostVolumeNameBytes) || !is_static_path(id.name)) return std::nullopt;
+    return id;
+  }
   const std::size_t slash = text.find('/');
   if (slash == std::string::npos) return std::nullopt;
   ClaimId id{text.substr(0, slash), text.substr(slash + 1)};
@@ -69,16 +100,36 @@ ClaimLock::~ClaimLock() {
 }
 
 Result<Claims> Claims::open(SharedVolume& volume) {
+  TRY_VOID(volume.open_root());
+  return open_mounted(volume);
+}
+
+Result<Claims> Claims::open_mounted(SharedVolume& volume) {
   Claims claims(volume);
-  TRY(const FileDescriptor root, volume.open_root());
-  TRY(claims.top_, make_directory(root, "kubernetes"));
+  TRY(claims.root_, volume.open_if_mounted());
+  TRY(claims.top_, make_directory(claims.root_, "kubernetes"));
   TRY(claims.claims_, make_directory(claims.top_, "claims"));
   TRY(claims.unfinished_, make_directory(claims.top_, "unfinished"));
   return claims;
 }
 
+Result<FileDescriptor> Claims::open_lock_file() const {
+  return open_below(top_, "lock", O_RDWR | O_CREAT, 0600);
+}
+
+Result<FileDescriptor> Claims::open_owner(const std::string& name, int flags) const {
+  const mode_t mode = (flags & O_CREAT) != 0 ? 0600 : 0;
+  if (!name.starts_with('/')) return open_below(claims_, name + "/owner", flags, mode);
+  if (mode != 0) TRY_VOID(make_directory(top_, "static"));
+  return open_below(top_, "static/" + file_name_for(name), flags, mode);
+}
+
 Result<ClaimLock> Claims::take_lock(const std::string& name, short type) const {
-  TRY(FileDescriptor file, open_below(top_, "lock", O_RDWR | O_CREAT, 0600));
+  // Every change takes this lock, so none reaches a directory that the driver has not made.
+  if (name.starts_with('/'))
+    return refuse(Status::invalid_argument, "{} is a static volume, which the driver does not delete, resize or clone",
+                  name);
+  TRY(FileDescriptor file, open_lock_file());
   struct flock byte{};
   byte.l_type = type;
   byte.l_start = static_cast<off_t>(fnv1a(name) >> 2);
@@ -104,6 +155,12 @@ Result<ClaimRecord> Claims::record(const std::string& name) const {
 }
 
 Result<FileDescriptor> Claims::open_data(const std::string& name) const {
+  if (name.starts_with('/')) {
+    Result<FileDescriptor> data = open_directory(root_, name.substr(1));
+    if (data || (!is_gone(data.error()) && data.error().code() != ENOTDIR && data.error().code() != ELOOP)) return data;
+    return refuse(Status::not_found, "volume {} has no directory {}; symlinks are not followed",
+                  volume_->settings().name, name);
+  }
   TRY(const FileDescriptor claim, open_claim(name));
   return open_directory(claim, "data");
 }
@@ -190,11 +247,19 @@ Result<Claims::Space> Claims::space() const {
                static_cast<std::int64_t>(counters.f_bavail * counters.f_frsize)};
 }
 
+std::optional<std::string> claim_shown_by(const MountEntry& mount) {
+  std::string name = std::filesystem::path(mount.root).parent_path().filename();
+  if (!is_claim_name(name) || !shows_live_claim(mount, name)) return std::nullopt;
+  return name;
+}
+
 bool shows_live_claim(const MountEntry& mount, const std::string& name) {
-  return mount.is_corral() && mount.root == "/kubernetes/claims/" + name + "/data";
+  return mount.is_corral() && mount.root == data_path(name);
 }
 
 bool shows_claim(const MountEntry& mount, const std::string& name) {
+  // A static volume may have been renamed to anything.
+  if (name.starts_with('/')) return mount.is_corral() && mount.root != "/" && !mount.root.starts_with("/kubernetes/");
   // The kernel appends "//deleted" to a root whose dentry is no longer valid.
   return mount.is_corral() && mount.root.starts_with("/kubernetes/") &&
          (mount.root + "/").contains("/" + name + "/data/");

@@ -1,9 +1,11 @@
 /// The claims on one volume. CSI calls a claim a volume.
 ///
 ///     kubernetes/claims/NAME/data         what pods see: a directory with a quota
-///     kubernetes/claims/NAME/claim.json   the size, and the source of a clone
+///     kubernetes/claims/NAME/claim.json   the size, the name in Kubernetes, and the source of a clone
+///     kubernetes/claims/NAME/owner        the last node that has had the claim to itself (ownership.h)
+///     kubernetes/static/HASH              the same for a static volume, which is any directory outside `kubernetes`
 ///     kubernetes/unfinished/NAME          a claim that is being created or deleted
-///     kubernetes/lock                     a byte of this file is locked for each claim that is being changed
+///     kubernetes/lock                     a byte of this file is locked for each claim that is being changed or owned
 ///
 /// One rename between the two directories creates or deletes a claim, so a claim is never seen incomplete. Whatever is
 /// in `unfinished` without a lock is garbage. The locks are cluster-wide, and a fenced node rejoins only after their
@@ -13,27 +15,42 @@
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <vector>
 
 #include "csi/shared_volume.h"
 
 namespace corral::csi {
 
-/// The CSI volume ID, "VOLUME/NAME".
+/// The CSI volume ID, "VOLUME/NAME", or "VOLUME:/PATH" for a static volume.
 struct ClaimId {
   std::string volume;
-  std::string name;  ///< safe as a file name
+  std::string name;  ///< safe as a file name, or "/PATH"
 
   /// `requested` is any text. Unless it is plain, the name is its hash.
   static ClaimId for_request(std::string volume, const std::string& requested);
-  /// None for a text that for_request() cannot have made.
+  /// None for a text that has neither form.
   static std::optional<ClaimId> parse(const std::string& text);
-  std::string text() const { return volume + "/" + name; }
+  bool is_static() const { return name.starts_with('/'); }
+  std::string text() const { return volume + (is_static() ? ":" : "/") + name; }
 };
+
+/// The text itself if it is plain, or else its hash.
+std::string file_name_for(const std::string& text);
+/// What the pods of the claim with this ClaimId::name see, as a path from the volume's root.
+std::string data_path(const std::string& name);
 
 struct ClaimRecord {
   std::int64_t capacity_bytes = 0;
   std::string source;  ///< the ID of the cloned claim, or empty
+  // The rest is in the words of Kubernetes. Release 0.2.0 did not record it.
+  std::string name{};
+  std::string name_space{};
+  std::vector<std::string> access_modes{};
+  std::vector<std::string> mount_options{};
 };
+
+/// `claim` is the directory kubernetes/claims/NAME.
+Result<ClaimRecord> read_record(const FileDescriptor& claim, const std::string& name);
 
 /// Holds the lock of one claim. A command that inherits the descriptor holds it on if the driver dies.
 class ClaimLock {
@@ -59,6 +76,7 @@ class Claims {
  public:
   /// Mounts the volume if need be.
   static Result<Claims> open(SharedVolume& volume);
+  static Result<Claims> open_mounted(SharedVolume& volume);
 
   /// Fails with ABORTED if another request holds the lock, on any node.
   Result<ClaimLock> lock(const std::string& name) const;
@@ -66,6 +84,8 @@ class Claims {
   Result<ClaimRecord> record(const std::string& name) const;
   Result<FileDescriptor> open_data(const std::string& name) const;
   Result<CloneSource> open_source(const std::string& name) const;
+  Result<FileDescriptor> open_owner(const std::string& name, int flags) const;
+  Result<FileDescriptor> open_lock_file() const;
 
   /// The claim must not exist. These three changes are durable when they return, and can be repeated after a failure.
   Result<> create(const ClaimLock& lock, const std::string& name, const ClaimRecord& record,
@@ -94,11 +114,14 @@ class Claims {
                  const CloneSource* source) const;
 
   SharedVolume* volume_;
+  FileDescriptor root_;
   FileDescriptor top_;
   FileDescriptor claims_;
   FileDescriptor unfinished_;
 };
 
+/// The name of the provisioned claim whose whole data the mount shows.
+std::optional<std::string> claim_shown_by(const MountEntry& mount);
 /// Whether the mount shows the claim's data, also if the claim has been deleted since.
 bool shows_claim(const MountEntry& mount, const std::string& name);
 /// Whether the claim that the mount shows has not been deleted.

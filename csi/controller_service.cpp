@@ -75,9 +75,29 @@ Result<> check_create(const v1::CreateVolumeRequest& request) {
   return check_capabilities(request.volume_capabilities());
 }
 
+const char* name_of_mode(v1::VolumeCapability::AccessMode::Mode mode) {
+  using Mode = v1::VolumeCapability::AccessMode;
+  if (mode == Mode::MULTI_NODE_MULTI_WRITER) return "ReadWriteMany";
+  if (mode == Mode::MULTI_NODE_READER_ONLY) return "ReadOnlyMany";
+  return mode == Mode::SINGLE_NODE_SINGLE_WRITER ? "ReadWriteOncePod" : "ReadWriteOnce";
+}
+
+/// The provisioner sends the names with --extra-create-metadata.
+ClaimRecord record_for(const v1::CreateVolumeRequest& request) {
+  ClaimRecord record{0, request.volume_content_source().volume().volume_id()};
+  for (const auto& [key, value] : request.parameters()) {
+    if (key == "csi.storage.k8s.io/pvc/name") record.name = value;
+    if (key == "csi.storage.k8s.io/pvc/namespace") record.name_space = value;
+  }
+  for (const v1::VolumeCapability& capability : request.volume_capabilities())
+    record.access_modes.emplace_back(name_of_mode(capability.access_mode().mode()));
+  record.mount_options = mount_options_of(request.volume_capabilities(0));
+  return record;
+}
+
 Result<ClaimRecord> create_claim(Driver& driver, const Claims& claims, const ClaimLock& lock, const ClaimId& id,
                                  const v1::CreateVolumeRequest& request) {
-  ClaimRecord record{0, request.volume_content_source().volume().volume_id()};
+  ClaimRecord record = record_for(request);
   std::optional<CloneSource> source;
   if (!record.source.empty()) {
     TRY(const ClaimId source_id, claim_id_of(record.source));
@@ -162,7 +182,7 @@ Result<v1::ValidateVolumeCapabilitiesResponse> validate_capabilities(
     return refuse(Status::invalid_argument, "the volume capabilities are missing");
   TRY(const ClaimId id, claim_id_of(request.volume_id()));
   TRY(const Claims claims, driver.open_claims(id.volume));
-  if (const auto record = claims.record(id.name); !record) return std::unexpected(record.error());
+  TRY_VOID(claims.open_data(id.name));
   v1::ValidateVolumeCapabilitiesResponse reply;
   if (const Result<> supported = check_capabilities(request.volume_capabilities()); !supported) {
     reply.set_message(supported.error().describe());

@@ -22,10 +22,14 @@ Result<unsigned long> bind_flag_named(const std::string& option) {
                                                                               {"nosymfollow", MS_NOSYMFOLLOW}}};
   for (const auto& [name, flag] : kFlags)
     if (name == option) return flag;
+  // The FUSE server updates atime and discards for the whole volume, and the next ones name defaults. The node service
+  // handles multinode.
+  for (const char* name : {"noatime", "nodiratime", "relatime", "lazytime", "discard", "nodiscard", "defaults", "async",
+                           "atime", "diratime", "exec", "suid", "dev", "_netdev", "nofail", "multinode"})
+    if (name == option) return 0;
   // The specification says that mount flags may hold secrets, so the value is left out.
   return refuse(Status::invalid_argument,
-                "a claim cannot have the mount option {}, only ro, rw, nosuid, nodev, noexec and nosymfollow; options "
-                "of the whole volume belong in volumes.json",
+                "a claim cannot have the mount option {}; options of the whole volume belong in volumes.json",
                 option.substr(0, option.find('=')));
 }
 
@@ -41,7 +45,20 @@ Result<Claims> Driver::open_claims(const std::string& volume) {
 Result<ClaimId> claim_id_of(const std::string& volume_id) {
   if (volume_id.empty()) return refuse(Status::invalid_argument, "the volume ID is missing");
   if (const std::optional<ClaimId> id = ClaimId::parse(volume_id)) return *id;
-  return refuse(Status::not_found, "{} is not the ID of a claim, which has the form VOLUME/NAME", volume_id);
+  return refuse(Status::not_found,
+                "{} is not the ID of a claim, which has the form VOLUME/NAME, or VOLUME:/PATH for a subdirectory "
+                "outside /kubernetes",
+                volume_id);
+}
+
+std::vector<std::string> mount_options_of(const v1::VolumeCapability& capability) {
+  std::vector<std::string> all;
+  for (const std::string& options : capability.mount().mount_flags()) {
+    std::istringstream list(options);
+    for (std::string option; std::getline(list, option, ',');)
+      all.push_back(option);
+  }
+  return all;
 }
 
 Result<unsigned long> bind_flags_of(const v1::VolumeCapability& capability) {
@@ -53,17 +70,14 @@ Result<unsigned long> bind_flags_of(const v1::VolumeCapability& capability) {
   if (const std::string& type = capability.mount().fs_type(); !type.empty() && type != "corral")
     return refuse(Status::invalid_argument, "the filesystem type must be corral or empty, not {}", type);
   unsigned long flags = mode == Mode::SINGLE_NODE_READER_ONLY || mode == Mode::MULTI_NODE_READER_ONLY ? MS_RDONLY : 0;
-  for (const std::string& options : capability.mount().mount_flags()) {
-    std::istringstream list(options);
-    for (std::string option; std::getline(list, option, ',');) {
-      TRY(const unsigned long flag, bind_flag_named(option));
-      flags |= flag;
-    }
+  for (const std::string& option : mount_options_of(capability)) {
+    TRY(const unsigned long flag, bind_flag_named(option));
+    flags |= flag;
   }
   return flags;
 }
 
-Methods identity_service() {
+Methods identity_service(Health& health) {
   const auto info = [](const v1::Empty&) -> Result<v1::GetPluginInfoResponse> {
     v1::GetPluginInfoResponse reply;
     reply.set_name(kDriverName);
@@ -76,8 +90,12 @@ Methods identity_service() {
     reply.add_capabilities()->mutable_volume_expansion()->set_type(v1::PluginCapability::VolumeExpansion::ONLINE);
     return reply;
   };
-  // A reply without the field "ready" means ready. Restarting the driver would not help a mount that fails.
-  const auto probe = [](const v1::Empty&) -> Result<v1::Empty> { return v1::Empty(); };
+  // An error would ask for a restart of the driver, which does not bring a disk back.
+  const auto probe = [&health](const v1::Empty&) -> Result<v1::ProbeResponse> {
+    v1::ProbeResponse reply;
+    reply.mutable_ready()->set_value(health.may_provision());
+    return reply;
+  };
   return {{"/csi.v1.Identity/GetPluginInfo", unary<v1::Empty>(info)},
           {"/csi.v1.Identity/GetPluginCapabilities", unary<v1::Empty>(capabilities)},
           {"/csi.v1.Identity/Probe", unary<v1::Empty>(probe)}};

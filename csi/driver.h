@@ -8,6 +8,8 @@
 
 #include "csi/claims.h"
 #include "csi/grpc_server.h"
+#include "csi/health.h"
+#include "csi/ownership.h"
 
 namespace corral::csi {
 
@@ -19,6 +21,8 @@ struct Driver {
   std::string node;
   Logger log;
   std::map<std::string, SharedVolume> volumes{};
+  std::map<std::string, Ownership> ownerships{};  ///< by volume
+  Health health{};
 
   /// Fails with FAILED_PRECONDITION if the volume is not configured. Its claims may well exist.
   Result<Claims> open_claims(const std::string& volume);
@@ -27,10 +31,11 @@ struct Driver {
 /// Fails with INVALID_ARGUMENT if the ID is missing, and with NOT_FOUND if it is not one of this driver's.
 Result<ClaimId> claim_id_of(const std::string& volume_id);
 
+std::vector<std::string> mount_options_of(const v1::VolumeCapability& capability);
 /// The MS_ flags of a bind mount with this capability. Fails with INVALID_ARGUMENT if it is incomplete or unsupported.
 Result<unsigned long> bind_flags_of(const v1::VolumeCapability& capability);
 
-Methods identity_service();
+Methods identity_service(Health& health);
 Methods controller_service(Driver& driver);
 Methods node_service(Driver& driver);
 /// Tells kubelet the path of the socket with the node service.

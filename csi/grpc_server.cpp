@@ -37,6 +37,7 @@ struct Endpoint {
   FileDescriptor listener;
   Methods methods;
   Logger log;
+  const std::atomic<unsigned>* epoch;
   std::atomic<int> calls = 0;
 };
 
@@ -85,9 +86,12 @@ class GrpcConnection : public std::enable_shared_from_this<GrpcConnection> {
 
   void serve(const FileDescriptor& socket) {
     if (!wake_ || !start_session()) return;
+    const std::atomic<unsigned>* epoch = endpoint_->epoch;
+    const unsigned opened_in = epoch != nullptr ? epoch->load() : 0;
     while (flush(socket) && nghttp2_session_want_read(session_) != 0) {
       std::array<pollfd, 2> events{{{socket.get(), POLLIN, 0}, {wake_.get(), POLLIN, 0}}};
-      if (poll(events.data(), events.size(), -1) < 0 && errno != EINTR) return;
+      if (poll(events.data(), events.size(), epoch != nullptr ? 1000 : -1) < 0 && errno != EINTR) return;
+      if (epoch != nullptr && *epoch != opened_in) return;
       if (events[0].revents != 0 && !receive(socket)) return;
       if (events[1].revents != 0) submit_finished();
     }
@@ -259,7 +263,7 @@ Result<> accept_one(const std::shared_ptr<Endpoint>& endpoint) {
 
 }  // namespace
 
-Result<> serve_grpc(const std::string& path, Methods methods, const Logger& log) {
+Result<> serve_grpc(const std::string& path, Methods methods, const Logger& log, const std::atomic<unsigned>* epoch) {
   TRY(const UnixAddress address, UnixAddress::of(path));
   FileDescriptor listener(socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0));
   unlink(path.c_str());
@@ -267,7 +271,7 @@ Result<> serve_grpc(const std::string& path, Methods methods, const Logger& log)
   if (!listener || bind(listener.get(), address.get(), address.length()) != 0 || chmod(path.c_str(), 0600) != 0 ||
       listen(listener.get(), SOMAXCONN) != 0)
     return fail_errno("listening on {}", path);
-  std::thread([endpoint = std::make_shared<Endpoint>(std::move(listener), std::move(methods), log)] {
+  std::thread([endpoint = std::make_shared<Endpoint>(std::move(listener), std::move(methods), log, epoch)] {
     for (;;) {
       if (const Result<> accepted = accept_one(endpoint); !accepted) {
         endpoint->log.warning("{}", accepted.error().describe());

@@ -5,6 +5,7 @@
 /// to its end even if the client cancels it or disconnects. A long clone thus outlasts the provisioner's timeout.
 #pragma once
 
+#include <atomic>
 #include <functional>
 #include <map>
 #include <string>
@@ -33,6 +34,8 @@ Method unary(Function function) {
 }
 
 /// Replaces the socket at `path`, and serves the methods there until the process exits. Failed calls are logged.
-Result<> serve_grpc(const std::string& path, Methods methods, const Logger& log);
+/// If `epoch` changes, the open connections are closed within a second.
+Result<> serve_grpc(const std::string& path, Methods methods, const Logger& log,
+                    const std::atomic<unsigned>* epoch = nullptr);
 
 }  // namespace corral::csi

@@ -11,7 +11,10 @@
 #include <sched.h>
 #include <sys/file.h>
 #include <sys/mman.h>
+#include <sys/mount.h>
 #include <sys/prctl.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <sys/wait.h>
 
 #include "base/mount_table.h"
@@ -46,6 +49,18 @@ Result<> install_program(const FileDescriptor& from, const FileDescriptor& to, c
   // An unchanged program keeps its inode, which tells that a running mount needs no upgrade.
   if (const auto installed = open_below(to, name, O_RDONLY); installed && read_all(*installed) == contents) return {};
   return replace_file(to, name, contents, 0700);
+}
+
+/// Hardened hosts mount /var with noexec. The exception is this one directory, which only root can enter.
+Result<> allow_execution(const std::string& directory) {
+  const char* path = directory.c_str();
+  struct statvfs status{};
+  if ((mkdir(path, 0700) != 0 && errno != EEXIST) || statvfs(path, &status) != 0) return fail_errno("{}", path);
+  if ((status.f_flag & ST_NOEXEC) == 0) return {};
+  if (mount(path, path, nullptr, MS_BIND, nullptr) != 0 ||
+      mount(nullptr, path, nullptr, MS_REMOUNT | MS_BIND | MS_NOSUID | MS_NODEV, nullptr) != 0)
+    return fail_errno("choose a --state-directory without noexec: remounting {}", path);
+  return {};
 }
 
 [[noreturn]] void exit_child(std::string_view message) {
@@ -97,11 +112,18 @@ Result<> Host::prepare(const FileDescriptor& programs) {
   if (!lock_) return fail_errno("{}", state_directory_);
   if (flock(lock_.get(), LOCK_EX | LOCK_NB) != 0)
     return fail(EBUSY, "{}: another corral-csi is running on this host", state_directory_);
-  for (const char* name : {"volumes", "staging", "controller"})
+  for (const char* name : {"volumes", "staging", "controller", "published"})
     if (const auto made = make_directory(lock_, name); !made) return std::unexpected(made.error());
-  TRY(const FileDescriptor bin, make_directory(lock_, "bin"));
-  for (const char* name : {"mount.corral", "corral", "mkfs.corral", "fsck.corral"})
+  TRY_VOID(allow_execution(path("bin")));
+  const FileDescriptor bin(open(path("bin").c_str(), O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC));
+  if (!bin) return fail_errno("{}", path("bin"));
+  for (const char* name : {"mount.corral", "corral", "mkfs.corral", "fsck.corral", "corral-csi"})
     TRY_VOID(install_program(programs, bin, name));
+  // The keeper has a name of its own, so that nobody kills it in place of the driver.
+  if (symlinkat("corral-csi", bin.get(), "corral-keeper") != 0 && errno != EEXIST)
+    return fail_errno("creating {}", program("corral-keeper"));
+  if (const Result<> tried = run({.words = {program("mount.corral"), "--version"}}); !tried)
+    return std::unexpected(tried.error().within("choose another --state-directory: " + path("bin")));
   return {};
 }
 

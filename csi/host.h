@@ -37,7 +37,7 @@ class Host {
   /// `init` is the process whose cgroups are the host's, or 0 if the driver does not run in a pod.
   Host(std::string state_directory, pid_t init) : state_directory_(std::move(state_directory)), init_(init) {}
 
-  /// Creates the state directory, locks it against a second driver, and copies the four tools from `programs` into it.
+  /// Creates the state directory, locks it against a second driver, and copies the programs from `programs` into it.
   Result<> prepare(const FileDescriptor& programs);
 
   /// A path in the state directory.

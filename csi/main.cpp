@@ -12,8 +12,11 @@
 
 #include "base/parse_number.h"
 #include "csi/bind_mount.h"
+#include "csi/claim_list.h"
 #include "csi/driver.h"
 #include "csi/files.h"
+#include "csi/keeper.h"
+#include "csi/shutdown.h"
 #include "csi/upkeep.h"
 #include "csi/version.h"
 
@@ -22,12 +25,14 @@ namespace corral::csi {
 namespace {
 
 constexpr const char* kDriverUsage = R"(Usage: corral-csi --node NAME --volumes FILE [OPTION...]
+       corral-csi claims [--json | --manifests] [--volume NAME] [--storage-class NAME] MOUNTPOINT
 The CSI driver for Kubernetes. More: man corral-csi
   --node NAME               this node's name in Kubernetes
   --volumes FILE            the volumes, in JSON
   --host-pid PID            work in the namespaces and cgroups of this process (1 in a pod with hostPID)
   --kubelet-directory PATH  kubelet's root directory on the host (/var/lib/kubelet)
   --state-directory PATH    for the tools, the mounts and the controller's socket (/var/lib/corral-csi)
+  --health-port PORT        reply to kubelet's readiness probe on this port of 127.0.0.1
   --upgrade-mounts          switch running mounts to this driver's mount.corral
   --version
 )";
@@ -52,6 +57,7 @@ struct DriverOptions {
   pid_t host_pid = 0;
   std::string kubelet_directory = "/var/lib/kubelet";
   std::string state_directory = "/var/lib/corral-csi";
+  std::uint16_t health_port = 0;
   bool upgrade_mounts = false;
 };
 
@@ -61,15 +67,16 @@ struct DriverOptions {
 }
 
 DriverOptions parse_driver_options(int argc, char** argv) {
-  constexpr std::array<option, 9> kOptions{{{"node", required_argument, nullptr, 'n'},
-                                            {"volumes", required_argument, nullptr, 'v'},
-                                            {"host-pid", required_argument, nullptr, 'p'},
-                                            {"kubelet-directory", required_argument, nullptr, 'k'},
-                                            {"state-directory", required_argument, nullptr, 's'},
-                                            {"upgrade-mounts", no_argument, nullptr, 'u'},
-                                            {"version", no_argument, nullptr, 'V'},
-                                            {"help", no_argument, nullptr, 'h'},
-                                            {}}};
+  constexpr std::array<option, 10> kOptions{{{"node", required_argument, nullptr, 'n'},
+                                             {"volumes", required_argument, nullptr, 'v'},
+                                             {"host-pid", required_argument, nullptr, 'p'},
+                                             {"kubelet-directory", required_argument, nullptr, 'k'},
+                                             {"state-directory", required_argument, nullptr, 's'},
+                                             {"health-port", required_argument, nullptr, 'r'},
+                                             {"upgrade-mounts", no_argument, nullptr, 'u'},
+                                             {"version", no_argument, nullptr, 'V'},
+                                             {"help", no_argument, nullptr, 'h'},
+                                             {}}};
   DriverOptions options;
   for (int letter = 0; (letter = getopt_long(argc, argv, "hV", kOptions.data(), nullptr)) != -1;) {
     switch (letter) {
@@ -89,6 +96,10 @@ DriverOptions parse_driver_options(int argc, char** argv) {
       case 's':
         options.state_directory = optarg;
         break;
+      case 'r':
+        options.health_port = parse_number<std::uint16_t>(optarg).value_or(0);
+        if (options.health_port == 0) exit_with_usage("corral-csi: --health-port needs a port from 1 to 65535\n");
+        break;
       case 'u':
         options.upgrade_mounts = true;
         break;
@@ -105,7 +116,8 @@ DriverOptions parse_driver_options(int argc, char** argv) {
   if (optind != argc) exit_with_usage("corral-csi: there are no arguments besides the options\n");
   if (options.node.empty() || options.volumes_file.empty())
     exit_with_usage("corral-csi: --node and --volumes are required\n");
-  if (options.node.contains(',')) exit_with_usage("corral-csi: a node name cannot contain a comma\n");
+  if (options.node.find_first_of(", \t\n") != std::string::npos)
+    exit_with_usage("corral-csi: a node name cannot contain a comma or a space\n");
   if (!options.kubelet_directory.starts_with('/') || !options.state_directory.starts_with('/'))
     exit_with_usage("corral-csi: the directories must be absolute paths\n");
   return options;
@@ -141,20 +153,23 @@ void reset_process() {
 
 /// The sidecars' socket lacks the node service, so their pod cannot mount anything over the host's directories.
 /// Returns the socket that makes kubelet register the driver.
-Result<std::string> serve_sockets(Driver& driver, const std::string& kubelet) {
+Result<std::string> serve_sockets(Driver& driver, const DriverOptions& options) {
+  if (options.health_port != 0) TRY_VOID(driver.health.serve_http(options.health_port));
+  const std::string& kubelet = options.kubelet_directory;
   const std::string registry = kubelet + "/plugins_registry";
   if (access(registry.c_str(), F_OK) != 0)
     return fail_errno("--kubelet-directory must name kubelet's root directory on the host: {}", registry);
   const std::string plugin = fmt::format("{}/plugins/{}", kubelet, kDriverName);
   std::error_code error;
   std::filesystem::create_directories(plugin, error);
-  const auto with_identity = [](Methods methods) {
-    methods.merge(identity_service());
+  const auto with_identity = [&driver](Methods methods) {
+    methods.merge(identity_service(driver.health));
     return methods;
   };
   const std::string endpoint = plugin + "/csi.sock";
   std::string registration = fmt::format("{}/{}-reg.sock", registry, kDriverName);
-  TRY_VOID(serve_grpc(driver.host.path("controller/csi.sock"), with_identity(controller_service(driver)), driver.log));
+  TRY_VOID(serve_grpc(driver.host.path("controller/csi.sock"), with_identity(controller_service(driver)), driver.log,
+                      &driver.health.step_downs()));
   TRY_VOID(serve_grpc(endpoint, with_identity(node_service(driver)), driver.log));
   TRY_VOID(serve_grpc(registration, registration_service(endpoint, driver.log), driver.log));
   return registration;
@@ -168,13 +183,15 @@ Result<std::string> serve_sockets(Driver& driver, const std::string& kubelet) {
   sigaddset(&signals, SIGTERM);
   sigaddset(&signals, SIGINT);
   pthread_sigmask(SIG_BLOCK, &signals, nullptr);
-  const Result<std::string> registration = serve_sockets(driver, options.kubelet_directory);
+  driver.health.watch(driver.volumes, driver.log);
+  const Result<std::string> registration = serve_sockets(driver, options);
   if (!registration) {
     driver.log.error("{}", registration.error().describe());
     _exit(1);
   }
   for (auto& [name, volume] : driver.volumes)
-    start_upkeep(volume, volume.settings().format_on == driver.node, options.upgrade_mounts);
+    start_upkeep(volume, driver.ownerships.at(name), volume.settings().format_on == driver.node,
+                 options.upgrade_mounts);
   driver.log.info("version {} is serving on node {}", driver_version(), driver.node);
   for (int received = 0; sigwait(&signals, &received) != 0;) {
   }
@@ -196,7 +213,28 @@ Result<> run_driver(const DriverOptions& options, const Logger& log) {
   Driver driver{host, options.node, log};
   for (const VolumeSettings& volume : volumes)
     driver.volumes.try_emplace(volume.name, host, volume, options.node, log);
+  for (auto& [name, volume] : driver.volumes)
+    driver.ownerships.try_emplace(name, volume);
+  if (const Result<> ordered = order_shutdown(host); !ordered)
+    log.warning("drain this node before a reboot, because the mounts may stop before the pods: {}",
+                ordered.error().describe());
   serve_until_signal(driver, options);
+}
+
+/// Returns only if the first word is no subcommand.
+void run_subcommand(const std::vector<std::string>& words) {
+  if (words.empty()) return;
+  const auto command = words[0] == "claims"      ? list_claims
+                       : words[0] == "keep"      ? run_keeper
+                       : words[0] == "stop-pods" ? stop_pods
+                                                 : nullptr;
+  if (command == nullptr) return;
+  const Result<> done = command(std::span(words).subspan(1));
+  if (done) std::exit(0);
+  const std::string problem = fmt::format("corral-csi: {}\n", done.error().describe());
+  if (status_of(done.error()) == Status::invalid_argument) exit_with_usage(problem);
+  fmt::print(stderr, "{}", problem);
+  std::exit(1);
 }
 
 }  // namespace
@@ -204,6 +242,7 @@ Result<> run_driver(const DriverOptions& options, const Logger& log) {
 }  // namespace corral::csi
 
 int main(int argc, char** argv) {
+  corral::csi::run_subcommand({argv + 1, argv + argc});
   const auto options = corral::csi::parse_driver_options(argc, argv);
   corral::csi::SharedLogSink sink;
   const corral::Logger log(sink);

@@ -2,23 +2,30 @@
 #include <algorithm>
 #include <filesystem>
 #include <functional>
+#include <future>
 #include <memory>
 #include <mutex>
 #include <set>
+#include <thread>
 
 #include <sys/mount.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
-#include <sys/sysmacros.h>
 
+#include "base/parse_number.h"
 #include "base/quoted.h"
 #include "csi/bind_mount.h"
+#include "csi/claim_mounts.h"
 #include "csi/driver.h"
 #include "csi/files.h"
+#include "csi/fs_group.h"
 
 namespace corral::csi {
 
 namespace {
+
+/// An allocation needs several blocks in one resource group, so a full volume may show a few free ones.
+constexpr std::uint64_t kFullBelowBytes = 1 << 20;
 
 /// Lets one call at a time work on a key. Calls that hang on a mount then do not pile up.
 class RunningCalls {
@@ -50,7 +57,7 @@ Result<std::string> canonical_target(const std::string& text) {
   return (parent / name).string();
 }
 
-Result<dev_t> device_of(const FileDescriptor& file) {
+Result<dev_t> device_of_file(const FileDescriptor& file) {
   struct stat status{};
   if (fstat(file.get(), &status) != 0) return fail_errno("stat of the claim");
   return status.st_dev;
@@ -61,6 +68,42 @@ bool allows_one_target(const v1::VolumeCapability& capability) {
   const Mode::Mode mode = capability.access_mode().mode();
   return mode == Mode::SINGLE_NODE_WRITER || mode == Mode::SINGLE_NODE_READER_ONLY ||
          mode == Mode::SINGLE_NODE_SINGLE_WRITER;
+}
+
+/// kubelet sends only the first of a volume's access modes (SetUpAt() in pkg/volume/csi/csi_mounter.go), so the others
+/// come from the claim's record.
+Result<bool> allows_one_node(const Claims& claims, const ClaimId& id, const v1::VolumeCapability& capability,
+                             bool read_only) {
+  using Mode = v1::VolumeCapability::AccessMode;
+  const Mode::Mode mode = capability.access_mode().mode();
+  if (mode == Mode::MULTI_NODE_MULTI_WRITER || mode == Mode::MULTI_NODE_READER_ONLY) return false;
+  if (mode == Mode::MULTI_NODE_SINGLE_WRITER) return !read_only;
+  if (std::ranges::count(mount_options_of(capability), "multinode") != 0) return false;
+  if (id.is_static()) return true;
+  TRY(const ClaimRecord record, claims.record(id.name));
+  const auto has = [&record](const char* name) { return std::ranges::count(record.access_modes, name) != 0; };
+  return !has("ReadWriteOnce") || !(has("ReadWriteMany") || (read_only && has("ReadOnlyMany")));
+}
+
+Result<std::optional<gid_t>> fs_group_of(const v1::VolumeCapability& capability) {
+  const std::string& text = capability.mount().volume_mount_group();
+  const std::optional<gid_t> group = parse_number<gid_t>(text);
+  if (!text.empty() && (!group || *group == static_cast<gid_t>(-1)))
+    return refuse(Status::invalid_argument, "the volume mount group {} is not a group ID", text);
+  return group;
+}
+
+/// The topmost mount on the directory that is no cover.
+std::optional<MountEntry> mount_under_covers(const std::string& directory) {
+  std::optional<MountEntry> found;
+  for (const MountEntry& mount : read_mount_table())
+    if (mount.directory == directory && cover_of(mount) == Cover::none) found = mount;
+  return found;
+}
+
+Cover cover_on(const std::string& directory) {
+  const std::optional<MountEntry> top = mount_on(directory);
+  return top ? cover_of(*top) : Cover::none;
 }
 
 void add_usage(v1::NodeGetVolumeStatsResponse& reply, v1::VolumeUsage::Unit unit, std::uint64_t total,
@@ -74,6 +117,9 @@ void add_usage(v1::NodeGetVolumeStatsResponse& reply, v1::VolumeUsage::Unit unit
 
 /// Adds the usage to the reply, or returns why the claim does not work.
 std::string measure(const MountEntry& mount, const ClaimId& id, v1::NodeGetVolumeStatsResponse& reply) {
+  if (const Cover cover = cover_on(mount.directory); cover != Cover::none)
+    return cover == Cover::moved ? "the claim has moved to another node while this node was fenced; delete the pod"
+                                 : "this node was fenced, and has not got the claim's lock back yet";
   if (std::string problem = mount_problem(mount); !problem.empty()) return problem;
   struct stat status{};
   struct statvfs counters{};
@@ -102,32 +148,22 @@ class NodeService {
     if (request.readonly()) flags |= MS_RDONLY;
     TRY(const ClaimId id, claim_id_of(request.volume_id()));
     TRY(const auto at_target, changes_.enter(target));
+    TRY(const std::optional<gid_t> group, fs_group_of(request.volume_capability()));
     TRY_VOID(detach_if_dead(target, id));
     TRY(const Claims claims, driver_.open_claims(id.volume));
     TRY(const FileDescriptor data, claims.open_data(id.name));
-    TRY(const dev_t device, device_of(data));
     // A claim cannot lift a restriction of the volume's mount, such as nosuid.
     TRY(const unsigned long restrictions, mount_flags_at(path_of(data)));
     flags |= restrictions;
-    const auto is_this_claim = [&](const MountEntry& mount) {
-      return shows_live_claim(mount, id.name) && makedev(mount.device_major, mount.device_minor) == device;
-    };
-
-    if (const std::optional<MountEntry> mount = mount_on(target)) {
-      if (!is_this_claim(*mount)) return refuse(Status::already_exists, "something else is mounted on {}", target);
-      TRY(const unsigned long mounted_with, mount_flags_at(target));
-      if (mounted_with != flags) return refuse(Status::already_exists, "{} is mounted with other options", target);
-      return v1::Empty();
-    }
-    std::shared_ptr<void> alone;
-    if (allows_one_target(request.volume_capability())) {
-      TRY(alone, changes_.enter(id.text()));
-      if (std::ranges::any_of(read_mount_table(), is_this_claim))
-        return refuse(Status::failed_precondition, "{} is in use on this node, and its access mode allows one user",
-                      id.text());
-    }
-    TRY_VOID(bind_directory(driver_.host, data, target, flags));
-    driver_.log.info("published {} at {}", id.text(), target);
+    const bool read_only = (flags & MS_RDONLY) != 0;
+    TRY(const bool exclusive, allows_one_node(claims, id, request.volume_capability(), read_only));
+    TRY_VOID(driver_.ownerships.at(id.volume).publish(id.name, exclusive, [&] {
+      return bind_claim(id, data, target, flags, allows_one_target(request.volume_capability()));
+    }));
+    // The walk goes through the target, so a fence stops it like a pod. After ABORTED, kubelet assumes that the target
+    // may be mounted, and repeats the call or unpublishes.
+    if (const Result<> given = group && !read_only ? apply_fs_group(target, *group) : Result<>(); !given)
+      return refuse(Status::aborted, "applying fsGroup to {}: {}", id.text(), given.error().describe());
     return v1::Empty();
   }
 
@@ -136,13 +172,19 @@ class NodeService {
     TRY(const std::string target, canonical_target(request.target_path()));
     TRY(const ClaimId id, claim_id_of(request.volume_id()));
     TRY(const auto at_target, changes_.enter(target));
-    if (const std::optional<MountEntry> mount = mount_on(target)) {
-      if (!shows_claim(*mount, id.name))
-        return refuse(Status::not_found, "the mount on {} is not that of {}", target, id.text());
-      if (umount2(target.c_str(), UMOUNT_NOFOLLOW) != 0) return fail_errno("unmounting {}", target);
+    const std::optional<MountEntry> mount = mount_under_covers(target);
+    if (mount && !shows_claim(*mount, id.name))
+      return refuse(Status::not_found, "the mount on {} is not that of {}", target, id.text());
+    // A mount that was covered has no lock, so it must go even if it is busy.
+    const int how = UMOUNT_NOFOLLOW | (cover_on(target) != Cover::none ? MNT_DETACH : 0);
+    while (cover_on(target) != Cover::none)
+      if (umount2(target.c_str(), how) != 0) return fail_errno("removing the cover of {}", target);
+    if (mount) {
+      if (umount2(target.c_str(), how) != 0) return fail_errno("unmounting {}", target);
       driver_.log.info("unpublished {} from {}", id.text(), target);
     }
     if (rmdir(target.c_str()) != 0 && errno != ENOENT) return fail_errno("removing {}", target);
+    release_unused(id.volume);
     return v1::Empty();
   }
 
@@ -150,18 +192,63 @@ class NodeService {
     if (request.volume_path().empty()) return refuse(Status::invalid_argument, "the volume path is missing");
     TRY(const ClaimId id, claim_id_of(request.volume_id()));
     const Result<std::string> path = canonical_target(request.volume_path());
-    const std::optional<MountEntry> mount = path ? mount_on(*path) : std::nullopt;
+    const std::optional<MountEntry> mount = path ? mount_under_covers(*path) : std::nullopt;
     if (!mount || !shows_claim(*mount, id.name))
       return refuse(Status::not_found, "{} is not published at {}", id.text(), request.volume_path());
     TRY(const auto at_path, measurements_.enter(*path));
     v1::NodeGetVolumeStatsResponse reply;
-    const std::string problem = measure(*mount, id, reply);
+    std::string problem = measure(*mount, id, reply);
+    if (problem.empty()) problem = warning_about(id);
     reply.mutable_volume_condition()->set_abnormal(!problem.empty());
     reply.mutable_volume_condition()->set_message(problem.empty() ? "the claim is healthy" : escaped(problem));
     return reply;
   }
 
  private:
+  Result<> bind_claim(const ClaimId& id, const FileDescriptor& data, const std::string& target, unsigned long flags,
+                      bool one_target) const {
+    TRY(const dev_t device, device_of_file(data));
+    const Subtree claim{device, data_path(id.name)};
+    const std::optional<MountEntry> mount = mount_under_covers(target);
+    if (mount && !(claim.contains(*mount) && shows_live_claim(*mount, id.name)))
+      return refuse(Status::already_exists, "something else is mounted on {}", target);
+    if (one_target && (!mount || cover_on(target) == Cover::moved) && !mounts_of(claim).empty())
+      return refuse(Status::failed_precondition, "{} is in use on this node, and its access mode allows one user",
+                    id.text());
+    TRY_VOID(uncover(target));
+    if (mount) {
+      TRY(const unsigned long mounted_with, mount_flags_at(target));
+      if (mounted_with != flags) return refuse(Status::already_exists, "{} is mounted with other options", target);
+      return {};
+    }
+    TRY_VOID(bind_directory(driver_.host, data, target, flags));
+    driver_.log.info("published {} at {}", id.text(), target);
+    return {};
+  }
+
+  /// The next node should find the lock free, but a hung or frozen volume must not keep the pod from being deleted.
+  /// The upkeep repeats a release that fails, and logs the error.
+  void release_unused(const std::string& volume) const {
+    const auto found = driver_.ownerships.find(volume);
+    if (found == driver_.ownerships.end()) return;
+    std::packaged_task<Result<>()> release([&ownership = found->second] { return ownership.reconcile(); });
+    const std::future<Result<>> released = release.get_future();
+    std::thread(std::move(release)).detach();
+    released.wait_for(std::chrono::seconds(10));
+  }
+
+  /// What is wrong with a claim whose mount works, or empty.
+  std::string warning_about(const ClaimId& id) const {
+    const auto volume = driver_.volumes.find(id.volume);
+    if (volume == driver_.volumes.end()) return {};
+    if (driver_.ownerships.at(id.volume).is_contested(id.name))
+      return fmt::format("the claim is ReadWriteOnce, but is in use on another node too; {}", kContestedAdvice);
+    const Result<FileDescriptor> root = volume->second.open_if_mounted();
+    if (struct statvfs all{}; root && fstatvfs(root->get(), &all) == 0 && all.f_bavail * all.f_frsize < kFullBelowBytes)
+      return fmt::format("the volume {} is full; delete files or claims, or run corral grow", id.volume);
+    return {};
+  }
+
   /// A mount whose supervisor was killed never works again, so the claim is published again from a new one.
   static Result<> detach_if_dead(const std::string& target, const ClaimId& id) {
     const std::optional<MountEntry> mount = mount_on(target);
@@ -179,7 +266,8 @@ class NodeService {
 Result<v1::NodeGetCapabilitiesResponse> node_capabilities(const v1::Empty&) {
   using Rpc = v1::NodeServiceCapability::RPC;
   v1::NodeGetCapabilitiesResponse reply;
-  for (const Rpc::Type type : {Rpc::GET_VOLUME_STATS, Rpc::VOLUME_CONDITION, Rpc::SINGLE_NODE_MULTI_WRITER})
+  for (const Rpc::Type type :
+       {Rpc::GET_VOLUME_STATS, Rpc::VOLUME_CONDITION, Rpc::SINGLE_NODE_MULTI_WRITER, Rpc::VOLUME_MOUNT_GROUP})
     reply.add_capabilities()->mutable_rpc()->set_type(type);
   return reply;
 }

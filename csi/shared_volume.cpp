@@ -11,6 +11,7 @@
 #include "base/fnv.h"
 #include "control/control_client.h"
 #include "control/control_socket.h"
+#include "csi/blank_disk.h"
 #include "csi/status.h"
 
 namespace corral::csi {
@@ -53,6 +54,15 @@ std::string mount_problem(const MountEntry& mount) {
     return "the mount has withdrawn: " + field_at(*status, "/withdraw_reason").dump();
   if (field_at(*status, "/cluster/serving") != true) return "this node is not a serving member of the volume's cluster";
   return {};
+}
+
+bool has_lost_incarnation(dev_t device) {
+  MountEntry mount;
+  mount.device_major = major(device);
+  mount.device_minor = minor(device);
+  // A mount refuses this command only while it has no incarnation (MountConsole::answer()).
+  const Result<nlohmann::json> status = status_of_mount(mount);
+  return status ? field_at(*status, "/withdrawn") == true : status.error().code() == EINVAL;
 }
 
 SharedVolume::SharedVolume(const Host& host, VolumeSettings settings, std::string node, const Logger& log)
@@ -114,6 +124,7 @@ Result<FileDescriptor> SharedVolume::open_root() {
   lock.unlock();
   const Result<>& mounted = attempt.get();
   if (first) {
+    mount_failed_ = !mounted;
     lock.lock();
     mounting_ = {};
     lock.unlock();
@@ -126,6 +137,40 @@ nlohmann::json SharedVolume::local_status() const {
   const std::optional<MountEntry> mount = mount_on(mount_point_);
   if (!mount || !mount->is_corral()) return nlohmann::json::object();
   return status_of_mount(*mount).value_or(nlohmann::json::object());
+}
+
+std::string SharedVolume::problem() {
+  if (const std::optional<MountEntry> mount = mount_on(mount_point_)) {
+    if (!mount->is_corral()) return "something else is mounted on " + mount_point_;
+    // The next request replaces a dead mount, so only the disk matters then.
+    const Result<nlohmann::json> status = status_of_mount(*mount);
+    if (status || (status.error().code() != ENOENT && status.error().code() != ECONNREFUSED))
+      return mount_problem(*mount);
+  }
+  const Result<bool> formatted = holds_volume(settings_.device);
+  if (!formatted) return formatted.error().describe();
+  // No other node would do better with a disk that is not formatted yet.
+  if (!*formatted) mount_failed_ = false;
+  if (!mount_failed_) return {};
+  const Result<FileDescriptor> root = open_root();
+  return root ? "" : root.error().describe();
+}
+
+Result<std::uint64_t> SharedVolume::incarnation() const {
+  const nlohmann::json number = field_at(local_status(), "/cluster/incarnation");
+  if (!number.is_number_unsigned()) return fail(EIO, "the mount on {} is not a member of its cluster", mount_point_);
+  return number.get<std::uint64_t>();
+}
+
+Result<bool> SharedVolume::is_member(std::uint64_t incarnation) const {
+  TRY(const CommandOutput done, host_.capture({.words = {host_.program("corral"), "status", "--json", mount_point_}}));
+  const nlohmann::json nodes =
+      field_at(nlohmann::json::parse(done.output, nullptr, /*allow_exceptions=*/false), "/cluster/nodes");
+  if (!nodes.is_array()) return fail(EIO, "cannot list the nodes of {}: {}", mount_point_, done.errors);
+  return std::ranges::any_of(nodes, [incarnation](const nlohmann::json& node) {
+    const nlohmann::json state = field_at(node, "/state");
+    return field_at(node, "/incarnation") == incarnation && (state == "online" || state == "silent");
+  });
 }
 
 bool SharedVolume::leads() const {

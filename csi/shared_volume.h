@@ -2,6 +2,7 @@
 /// The mount table is the only state, so a new driver finds the mounts of the last one.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 #include <future>
 #include <mutex>
@@ -23,17 +24,29 @@ std::optional<MountEntry> mount_on(const std::string& directory);
 /// Why the process of a Corral mount cannot serve requests. It is empty for a healthy mount. This never hangs.
 std::string mount_problem(const MountEntry& mount);
 
+/// Whether the mount with this device number says that its file locks are void. False if it does not reply.
+bool has_lost_incarnation(dev_t device);
+
 class SharedVolume {
  public:
   SharedVolume(const Host& host, VolumeSettings settings, std::string node, const Logger& log);
 
   const VolumeSettings& settings() const { return settings_; }
   const std::string& mount_point() const { return mount_point_; }
+  const std::string& node() const { return node_; }
   const Host& host() const { return host_; }
   const Logger& log() const { return log_; }
 
   /// Opens the volume's root directory, and mounts the volume first if need be. Any thread may call it.
   Result<FileDescriptor> open_root();
+  Result<FileDescriptor> open_if_mounted() const;
+
+  /// Why this node cannot use the volume, or empty. It repeats a mount that has failed, and may hang with the disk.
+  std::string problem();
+
+  Result<std::uint64_t> incarnation() const;
+  /// Whether a node with this incarnation may still write to the volume.
+  Result<bool> is_member(std::uint64_t incarnation) const;
 
   /// Whether the volume is mounted here and this node leads its cluster. The leader does the periodic work, which is
   /// harmless if two nodes do it.
@@ -47,7 +60,6 @@ class SharedVolume {
   Result<> upgrade_mount() const;
 
  private:
-  Result<FileDescriptor> open_if_mounted() const;
   Result<> mount() const;
   /// The mount's reply on its control socket, or an empty object.
   nlohmann::json local_status() const;
@@ -59,6 +71,7 @@ class SharedVolume {
   Logger log_;
   std::mutex mutex_;
   std::shared_future<Result<>> mounting_;  ///< valid while an attempt runs; all callers share its outcome
+  std::atomic<bool> mount_failed_ = false;
   std::uint64_t view_with_spares_ = 0;
 };
 

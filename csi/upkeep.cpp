@@ -30,9 +30,10 @@ void start_job(const Logger& log, Repeat repeat, std::chrono::seconds pause, std
 
 }  // namespace
 
-void start_upkeep(SharedVolume& volume, bool format, bool upgrade) {
+void start_upkeep(SharedVolume& volume, Ownership& ownership, bool format, bool upgrade) {
   using std::chrono::seconds;
   const Logger& log = volume.log();
+  start_job(log, Repeat::always, seconds(1), [&ownership] { return ownership.reconcile(); });
   if (format)
     start_job(log, Repeat::until_done, seconds(10),
               [&volume] { return format_if_blank(volume.host(), volume.settings(), volume.log()); });

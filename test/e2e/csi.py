@@ -3,6 +3,7 @@
 
 import concurrent.futures
 import errno
+import http.client
 import json
 import os
 import pathlib
@@ -11,13 +12,15 @@ import shutil
 import signal
 import socket
 import stat
+import subprocess
 import threading
 import time
 from typing import Any
 
 import support
 from csi_client import Client
-from csi_support import MIB, Code, Driver, DriverTest, capability, descriptor, unless_aborted
+from csi_support import MIB, ONCE, Code, Driver, DriverTest, TwoNodes, capability, descriptor, unless_aborted
+from iscsi import free_port
 from support import run, tool, wait_until
 
 DEPTH = 1100  # with names of four bytes, this exceeds PATH_MAX
@@ -59,27 +62,6 @@ def fill(path, until=errno.EDQUOT):
     raise AssertionError(f"{path} has no limit")
 
 
-class TwoNodes(DriverTest):
-    disk: str
-    one: Driver
-    two: Driver
-
-    @classmethod
-    def setUpClass(cls):
-        super().setUpClass()
-        cls.disk = cls.blank_disk("disk")
-        cls.one, cls.two = (Driver(cls.directory, name, {"shared": {"device": cls.disk, "formatOn": "one"}})
-                            for name in ("one", "two"))
-        cls.addClassCleanup(run, "fsck.gfs2", "-n", cls.disk)
-        for driver in (cls.two, cls.one):
-            driver.start()
-            cls.addClassCleanup(driver.end)
-        cls.one.wait_for_log("formatted")
-
-    def unfinished(self):
-        return os.listdir(self.one.root / "kubernetes/unfinished")
-
-
 class Protocol(TwoNodes):
     def test_identity_and_registration(self):
         kubelet = Client(descriptor(), self.one.kubelet / "plugins_registry/corral.csi-reg.sock")
@@ -92,7 +74,7 @@ class Protocol(TwoNodes):
         self.assertEqual([(one.service.type, one.volume_expansion.type)
                           for one in controller.GetPluginCapabilities().capabilities], [(1, 0), (0, 1)])
         self.assertEqual({one.rpc.Type.Name(one.rpc.type) for one in node.NodeGetCapabilities().capabilities},
-                         {"GET_VOLUME_STATS", "VOLUME_CONDITION", "SINGLE_NODE_MULTI_WRITER"})
+                         {"GET_VOLUME_STATS", "VOLUME_CONDITION", "SINGLE_NODE_MULTI_WRITER", "VOLUME_MOUNT_GROUP"})
         offered = controller.ControllerGetCapabilities().capabilities
         self.assertEqual({one.rpc.Type.Name(one.rpc.type) for one in offered},
                          {"CREATE_DELETE_VOLUME", "GET_CAPACITY", "CLONE_VOLUME", "EXPAND_VOLUME",
@@ -194,6 +176,45 @@ class Protocol(TwoNodes):
             driver.unpublish(claim, target)
             self.assertFalse(target.exists())
             self.refused(Code.NOT_FOUND, driver.statistics, claim, target)
+
+    def test_claims_are_listed(self):
+        use = capability("SINGLE_NODE_MULTI_WRITER", mount_flags=["noatime,nodiratime", "defaults"])
+        names = {"volume": "shared", "csi.storage.k8s.io/pvc/name": "db", "csi.storage.k8s.io/pvc/namespace": "shop"}
+        claim = self.one.create("listed", parameters=names, volume_capabilities=[use]).volume_id
+        target = self.one.publish(claim, "listed", volume_capability=use)
+        (target / "file").write_bytes(bytes(MIB))
+        self.one.unpublish(claim, target)
+        self.two.controller.ControllerExpandVolume(volume_id=claim, capacity_range={"required_bytes": 9 * MIB})
+        self.one.create("older")
+        (self.one.root / "kubernetes/claims/older/claim.json").write_text('{"capacity_bytes":8388608,"source":""}')
+
+        def listed(*options):
+            return run(str(self.one.state / "bin/corral-csi"), "claims", *options, str(self.one.root)).stdout
+
+        self.assertRegex(listed(), r"(?s)shared/listed +1 +9 +2  shop/db\n.*shared/older +0 +8 +1  -\n")
+        self.assertEqual([one["id"] for one in json.loads(listed("--json")) if one["name"] == "db"], [claim])
+        objects = {one["metadata"]["name"]: one["spec"] for one in json.loads(listed("--manifests"))["items"]}
+        self.assertEqual((objects["db"]["volumeName"], objects["db"]["accessModes"]), ("listed", ["ReadWriteOnce"]))
+        self.assertEqual(objects["older"]["csi"]["volumeHandle"], "shared/older")
+
+    def test_fs_group_is_applied_once(self):
+        def start_pod(pod, group, **fields):
+            self.one.publish(claim, pod, volume_capability=capability(volume_mount_group=group), **fields)
+            return [(path.stat().st_gid, stat.S_IMODE(path.stat().st_mode)) for path in (top, file.parent, file)]
+
+        claim, outside = self.one.create("grouped").volume_id, self.outside("outside-group")
+        top = self.one.publish(claim, "grouped")
+        file = top / "directory/file"
+        file.parent.mkdir(0o700)
+        file.touch(0o400)
+        (top / "link").symlink_to(outside)
+        self.assertEqual(start_pod("group-1", "2000"), [(2000, 0o2777), (2000, 0o2770), (2000, 0o660)])
+        self.assertEqual(outside.stat().st_gid, 0)
+        file.chmod(0o600)
+        self.assertEqual(start_pod("group-2", "2000")[2], (2000, 0o600))
+        self.assertEqual(start_pod("group-3", "3000", readonly=True)[2], (2000, 0o600))
+        self.assertEqual(start_pod("group-4", "3000")[2], (3000, 0o660))
+        self.refused(Code.INVALID_ARGUMENT, start_pod, "group-5", "staff")
 
     def test_size_is_enforced_and_expanded(self):
         def free():
@@ -400,6 +421,17 @@ class Mounts(TwoNodes):
         wait_until(lambda: not self.condition().abnormal, "the mount has restarted", 60)
         (self.target / "after").write_text("the crash")
 
+    def test_pods_are_stopped_for_a_shutdown(self):
+        inside = self.directory / "inside"
+        inside.mkdir()
+        script = (f"mount --bind {self.target} {inside}; trap 'echo saved > {inside}/last; exit' TERM; echo; "
+                  "while :; do sleep 0.1; done")
+        with subprocess.Popen(["unshare", "-m", "sh", "-c", script], stdout=subprocess.PIPE) as container:
+            assert container.stdout and container.stdout.readline()
+            run(tool("corral-csi"), "stop-pods", str(self.two.root.parent))
+            container.kill()
+        self.assertEqual((self.target / "last").read_text(), "saved\n")
+
     def test_dead_mount(self):
         second = self.two.publish(self.claim, "second")
         pid = self.two.mount_status()["pid"]
@@ -454,6 +486,8 @@ class Refusals(DriverTest):
                 (second / str(number)).touch()
         self.refused(Code.RESOURCE_EXHAUSTED, driver.create, "third")
         self.assertEqual(driver.statistics(claims[1], second).usage[0].available, 0)
+        self.assertIn("is full", driver.statistics(claims[1], second).volume_condition.message)
+        driver.unpublish(claims[0], driver.publish(claims[0], "cleaner", volume_capability=ONCE))
         driver.unpublish(claims[0], first)
         driver.controller.DeleteVolume(volume_id=claims[0])
         wait_until(lambda: driver.controller.GetCapacity().available_capacity > 40 * MIB, "the space is free")
@@ -461,6 +495,35 @@ class Refusals(DriverTest):
         self.refused(Code.RESOURCE_EXHAUSTED, driver.create, "third", 48 * MIB, source=claims[1])
         self.assertEqual(os.listdir(driver.root / "kubernetes/unfinished"), [])
         driver.create("third")
+
+    def test_a_hardened_node_without_the_disk(self):
+        def readiness():
+            connection = http.client.HTTPConnection("127.0.0.1", port)
+            connection.request("GET", "/")
+            with connection.getresponse() as reply:
+                return reply.status, reply.read().decode()
+
+        disk, link, port = self.blank_disk("late", 96 * MIB), self.directory / "by-id", free_port()
+        run(tool("mkfs.corral"), "-q", "-t", "test:late", "-j", "3", "-J", "8", disk)
+        driver = Driver(self.directory, "four", {"shared": {"device": str(link)}})
+        driver.state.mkdir()
+        run("mount", "-t", "tmpfs", "-o", "noexec", "tmpfs", str(driver.state))
+        driver.start(f"--health-port={port}")
+        self.addCleanup(run, "umount", "-l", str(driver.state))
+        self.addCleanup(driver.kill)
+        with socket.socket(socket.AF_UNIX) as sidecar:
+            sidecar.settimeout(60)
+            sidecar.connect(str(driver.state / "controller/csi.sock"))
+            while sidecar.recv(4096):
+                pass
+        self.assertFalse(driver.controller.Probe().ready.value)
+        self.assertEqual(readiness()[0], 503)
+        self.assertIn(str(link), readiness()[1])
+        link.symlink_to(disk)
+        wait_until(driver.controller.is_ready, "the node is ready")
+        self.assertEqual(readiness()[0], 200)
+        driver.create("claim")
+        run("umount", str(driver.root))
 
     def test_bad_configuration(self):
         driver = Driver(self.directory, "two", {})

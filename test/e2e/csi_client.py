@@ -34,7 +34,7 @@ class Client:
 
     def is_ready(self):
         try:
-            self.Probe()
+            reply = self.Probe()
         except grpc.RpcError:
             return False
-        return True
+        return not reply.HasField("ready") or reply.ready.value

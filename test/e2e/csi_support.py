@@ -25,6 +25,9 @@ def capability(mode="MULTI_NODE_MULTI_WRITER", **mount):
     return {"mount": {"fs_type": "corral", **mount}, "access_mode": {"mode": mode}}
 
 
+ONCE = capability("SINGLE_NODE_MULTI_WRITER")  # as kubelet sends ReadWriteOnce
+
+
 @functools.cache
 def own_descriptor():
     with tempfile.NamedTemporaryFile() as file:
@@ -130,12 +133,41 @@ class DriverTest(unittest.TestCase):
         return caught.exception.details()
 
 
+class TwoNodes(DriverTest):
+    disk: str
+    one: Driver
+    two: Driver
+
+    @classmethod
+    def devices(cls):
+        return [cls.disk] * 2
+
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.disk = cls.blank_disk("disk")
+        cls.addClassCleanup(run, "fsck.gfs2", "-n", cls.disk)
+        cls.one, cls.two = (Driver(cls.directory, name, {"shared": {"device": device, "formatOn": "one"}})
+                            for name, device in zip(("one", "two"), cls.devices()))
+        for driver in (cls.two, cls.one):
+            driver.start()
+            cls.addClassCleanup(driver.end)
+        cls.one.wait_for_log("formatted")
+
+    def unfinished(self):
+        return os.listdir(self.one.root / "kubernetes/unfinished")
+
+
 def unless_aborted(call, *arguments, **fields):
-    """Returns False for ABORTED, after which the caller is to repeat the call."""
+    return unless_refused(Code.ABORTED, call, *arguments, **fields)
+
+
+def unless_refused(code, call, *arguments, **fields):
+    """Returns False for that status, after which the caller is to repeat the call."""
     try:
         call(*arguments, **fields)
     except grpc.RpcError as error:
-        if error.code() != Code.ABORTED:
+        if error.code() != code:
             raise
         return False
     return True

@@ -24,6 +24,10 @@ RemainAfterExit=yes
 ExecStart=true
 ExecStop=ip link set eth0 down
 """
+CONTAINER = """trap 'sleep 2; echo last words >> /mnt/file; exit' TERM
+touch /mnt/started
+while :; do sleep 0.1; done
+"""
 
 
 class UnderSystemd(unittest.TestCase):
@@ -58,6 +62,11 @@ class UnderSystemd(unittest.TestCase):
         host.run("systemctl", "kill", "--signal=KILL", "pod")
         host.run("systemctl", "stop", "pod")
         host.run("sh", "-c", "echo not synced > /k/target/file")
+        # Like a container's scope, this unit is not stopped by the shutdown.
+        host.write("opt/container", CONTAINER)
+        host.run("systemd-run", "--property=DefaultDependencies=no", "--property=BindPaths=/k/target:/mnt", "sh",
+                 "/opt/container")
+        wait_until(lambda: "started" in host.run("ls", "/k/target").stdout, "the container runs")
         host.run("systemctl", "poweroff", check=False)
         host.process.wait(timeout=120)
         host.process = None
@@ -69,7 +78,7 @@ class UnderSystemd(unittest.TestCase):
         os.mkdir(root)
         run(tool("mount.corral"), "-o", "ro,lockproto=lock_nolock", image, root)
         self.addCleanup(run, "umount", root)
-        self.assertEqual(run("cat", f"{root}/kubernetes/claims/claim/data/file").stdout, "not synced\n")
+        self.assertEqual(run("cat", f"{root}/kubernetes/claims/claim/data/file").stdout, "not synced\nlast words\n")
 
 
 if __name__ == "__main__":

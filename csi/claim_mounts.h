@@ -1,0 +1,57 @@
+/// Finds the mounts and processes through which this host can reach a claim, and takes their access away.
+///
+/// Access is revoked by mounting a *cover*, an empty read-only tmpfs, on each of the host's mounts of the claim, and by
+/// killing the processes that have got past that point. Unmounting would not do: kubelet restarts a container without
+/// calling the driver, and the container would write to the host's disk. Nor would a read-only remount, which fails
+/// while a file is open for writing.
+///
+/// Nothing here sends a request to the volume, so all of it works between two incarnations.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include <sys/types.h>
+
+#include "base/log.h"
+#include "base/mount_table.h"
+#include "base/result.h"
+
+namespace corral::csi {
+
+/// A directory of a filesystem, with all that is below it.
+struct Subtree {
+  dev_t device = 0;
+  std::string root;  ///< the path from the filesystem's root; empty for the whole filesystem
+
+  bool contains(const MountEntry& mount) const;
+};
+
+dev_t device_of(const MountEntry& mount);
+
+enum class Cover {
+  none,
+  fenced,  ///< the node has lost the claim's lock, and may get it back
+  moved,   ///< another node has had the claim since
+};
+/// Which cover this mount is.
+Cover cover_of(const MountEntry& mount);
+
+struct ClaimMount {
+  MountEntry mount;
+  MountEntry top;  ///< the topmost mount on its directory: itself or a cover
+};
+/// The targets and kubelet's subPath mounts in this mount table, except those from which the claim has moved away.
+std::vector<ClaimMount> mounts_of(const Subtree& claim, const std::vector<MountEntry>& table = read_mount_table());
+
+/// The processes of containers that have mounted the subtree.
+std::vector<pid_t> containers_using(const Subtree& claim);
+/// Whether the host or a container has mounted it.
+bool is_in_use(const Subtree& claim, const std::vector<MountEntry>& table = read_mount_table());
+
+/// Returns when no pod can reach the claim any more. `cover` says why.
+Result<> revoke_access(const Subtree& claim, Cover cover, const Logger& log);
+/// Removes the covers on the directory. Containers that were started on them are killed, so that they start again.
+Result<> uncover(const std::string& directory);
+
+}  // namespace corral::csi

@@ -1,0 +1,267 @@
+#include "csi/ownership.h"
+
+#include <algorithm>
+#include <sstream>
+
+#include <fcntl.h>
+
+#include "base/check.h"
+#include "base/fnv.h"
+#include "csi/claim_mounts.h"
+#include "csi/claims.h"
+#include "csi/files.h"
+#include "csi/keeper.h"
+#include "csi/status.h"
+
+namespace corral::csi {
+
+namespace {
+
+/// The bytes below are those of Claims::lock(). Every keeper has a read lock on this one, so its mount waits for it
+/// even if it has got no claim's lock.
+constexpr off_t kKeeperByte = off_t{1} << 62;
+/// A record of fixed size is overwritten in place, in its dinode. That is atomic, and works on a full volume.
+constexpr std::size_t kOwnerBytes = 276;
+
+off_t byte_of_claim(const std::string& name) {
+  return kKeeperByte + 1 + static_cast<off_t>(fnv1a(name) >> 3);
+}
+
+/// Returns false on a conflict, which leaves the earlier lock as it was.
+Result<bool> lock_byte(const FileDescriptor& file, int command, off_t offset, short type) {
+  struct flock byte{};
+  byte.l_type = type;
+  byte.l_start = offset;
+  byte.l_len = 1;
+  if (fcntl(file.get(), command, &byte) == 0) return command == F_OFD_SETLK || byte.l_type == F_UNLCK;
+  if (errno == EAGAIN || errno == EACCES) return false;
+  return fail_errno("locking kubernetes/lock");
+}
+
+struct Owner {
+  std::string node;               ///< empty if no node has ever had the claim
+  std::uint64_t incarnation = 0;  ///< 0 after the node has released it
+};
+
+}  // namespace
+
+/// The work under one hold of the PublishedClaims, during which the keeper neither revokes nor exits.
+class Ownership::Pass {
+ public:
+  static Result<> run(Ownership& ownership, const std::function<Result<>(Pass&)>& work) {
+    const std::lock_guard alone(ownership.passing_);
+    SharedVolume& volume = ownership.volume_;
+    const std::optional<MountEntry> mount = mount_on(volume.mount_point());
+    if (!mount) return refuse(Status::unavailable, "{} has just been unmounted", volume.mount_point());
+    TRY(PublishedClaims published, PublishedClaims::lock(directory_of(volume), PublishedClaims::Wait::yes));
+    Pass pass(ownership, published, device_of(*mount));
+    TRY(pass.keeper_, Keeper::find(published, pass.device_));
+    if (!pass.keeper_ || pass.keeper_->identity() != ownership.keeper_) ownership.locked_.clear();
+    TRY_VOID(pass.inherit());
+    Result<> done = work(pass);
+    if (pass.keeper_) ownership.keeper_ = pass.keeper_->identity();
+    if (pass.keeper_ && !published.any_locked()) pass.keeper_->dismiss(published, pass.device_);
+    return done;
+  }
+
+  Result<> settle_all() {
+    Result<> outcome;
+    for (const auto& [name, use] : std::map(published_.all()))
+      if (const Result<> settled = settle(name); !settled) outcome = std::unexpected(settled.error().within(name));
+    return outcome;
+  }
+
+  Result<> publish(const std::string& name, bool exclusive, const std::function<Result<>()>& bind) {
+    TRY_VOID(settle(name));
+    // The entry comes first, so that a lock is released even if the driver dies right after taking it.
+    if (!published_.all().contains(name)) TRY_VOID(published_.set(name, Use::shared));
+    Result<> done = exclusive ? make_exclusive(name) : make_shared(name);
+    if (done) done = bind();
+    // If this fails too, reconcile() tries again.
+    if (!done && !is_in_use(subtree(name))) static_cast<void>(release(name));
+    return done;
+  }
+
+ private:
+  Pass(Ownership& ownership, PublishedClaims& published, dev_t device)
+      : ownership_(ownership), volume_(ownership.volume_), published_(published), device_(device) {}
+
+  static std::string directory_of(const SharedVolume& volume) {
+    return volume.host().path("published/" + volume.settings().name);
+  }
+  Subtree subtree(const std::string& name) const { return {device_, data_path(name)}; }
+  Use use_of(const std::string& name) const { return published_.all().at(name); }
+  bool is_inherited(const std::string& name) const {
+    return use_of(name) == Use::inherited || use_of(name) == Use::contested;
+  }
+  bool is_other(const Owner& owner) const { return !owner.node.empty() && owner.node != volume_.node(); }
+
+  Result<> inherit() {
+    for (const MountEntry& mount : table_) {
+      const std::optional<std::string> name = device_of(mount) == device_ ? claim_shown_by(mount) : std::nullopt;
+      if (name && !published_.all().contains(*name) && !mounts_of(subtree(*name), table_).empty())
+        TRY_VOID(published_.set(*name, Use::inherited));
+    }
+    return {};
+  }
+
+  Result<bool> lock(const std::string& name, short type, int command = F_OFD_SETLK) {
+    if (!keeper_) {
+      TRY(const Claims claims, Claims::open_mounted(volume_));
+      TRY(const FileDescriptor file, claims.open_lock_file());
+      TRY(const bool locked, lock_byte(file, F_OFD_SETLK, kKeeperByte, F_RDLCK));
+      if (!locked) return refuse(Status::aborted, "another program has locked all of kubernetes/lock");
+      TRY(keeper_, Keeper::start(volume_.host(), directory_of(volume_), device_, file));
+    }
+    TRY(const FileDescriptor file, keeper_->borrow());
+    return lock_byte(file, command, byte_of_claim(name), type);
+  }
+
+  Result<> unlock(const std::string& name) {
+    ownership_.locked_.erase(name);
+    ownership_.set_contested(name, false);
+    if (keeper_) TRY_VOID(lock(name, F_UNLCK));
+    return {};
+  }
+
+  Result<Owner> read_owner(const std::string& name) const {
+    TRY(const Claims claims, Claims::open_mounted(volume_));
+    const Result<FileDescriptor> file = claims.open_owner(name, O_RDONLY);
+    if (!file) return is_gone(file.error()) ? Result<Owner>() : std::unexpected(file.error());
+    TRY(const std::string text, read_all(*file));
+    Owner owner;
+    std::istringstream(text) >> owner.node >> owner.incarnation;
+    return owner;
+  }
+
+  Result<> write_owner(const std::string& name, std::uint64_t incarnation) const {
+    TRY(const Claims claims, Claims::open_mounted(volume_));
+    const Result<FileDescriptor> file = claims.open_owner(name, O_WRONLY | O_CREAT);
+    // Pods must start on a full volume, to free space. The lock alone protects the claim then.
+    if (!file) return file.error().code() == ENOSPC ? Result<>() : std::unexpected(file.error());
+    const std::string text = fmt::format("{} {}", volume_.node(), incarnation);
+    TRY_VOID(write_at(*file, fmt::format("{:{}}\n", text, kOwnerBytes - 1), 0));
+    return sync_file(*file);
+  }
+
+  /// The caller has the write lock.
+  Result<> become_owner(const std::string& name) {
+    TRY(const std::uint64_t incarnation, volume_.incarnation());
+    TRY_VOID(write_owner(name, incarnation));
+    ownership_.set_contested(name, false);
+    return published_.set(name, Use::exclusive);
+  }
+
+  Result<> make_exclusive(const std::string& name) {
+    if (use_of(name) == Use::exclusive) {
+      CHECK_INVARIANT(ownership_.locked_.contains(name));
+      return {};
+    }
+    TRY(bool free, lock(name, F_WRLCK));
+    TRY(const Owner owner, read_owner(name));
+    const bool is_taken = is_other(owner) && owner.incarnation != 0;
+    if (free && is_taken) {
+      const Result<bool> alive = volume_.is_member(owner.incarnation);
+      free = !alive.value_or(true);
+      if (!free) TRY_VOID(lock(name, is_inherited(name) ? F_RDLCK : F_UNLCK));
+      TRY_VOID(alive);
+    }
+    if (free) {
+      TRY_VOID(become_owner(name));
+      ownership_.locked_.insert(name);
+      return {};
+    }
+    if (!is_inherited(name))
+      return refuse(Status::failed_precondition,
+                    "{} is in use on {}, and its access mode allows one node; it is free when the pods there have "
+                    "stopped or that node is fenced",
+                    name, is_taken ? "node " + owner.node : "another node");
+    if (ownership_.set_contested(name, true))
+      volume_.log().warning("{} is ReadWriteOnce, but is in use on another node too; {}", name, kContestedAdvice);
+    return published_.set(name, Use::contested);
+  }
+
+  Result<> make_shared(const std::string& name) {
+    if (!is_inherited(name)) return {};
+    TRY_VOID(unlock(name));
+    return published_.set(name, Use::shared);
+  }
+
+  Result<> release(const std::string& name) {
+    // No other node writes the file while it has the incarnation of a member.
+    TRY(const Owner owner, read_owner(name));
+    if (owner.node == volume_.node()) {
+      TRY(const std::uint64_t incarnation, volume_.incarnation());
+      if (owner.incarnation == incarnation) TRY_VOID(write_owner(name, 0));
+    }
+    TRY_VOID(unlock(name));
+    return published_.remove(name);
+  }
+
+  Result<> settle(const std::string& name) {
+    if (!published_.all().contains(name)) return {};
+    if (!is_in_use(subtree(name), table_)) return release(name);
+    if (use_of(name) == Use::shared) return {};
+    if (!ownership_.locked_.contains(name)) return lock_again(name);
+    return use_of(name) == Use::contested ? make_exclusive(name) : Result<>();
+  }
+
+  /// The claim is mounted, but this driver has not locked it through this keeper.
+  Result<> lock_again(const std::string& name) {
+    const std::vector<ClaimMount> mounts = mounts_of(subtree(name));
+    const bool inherited = is_inherited(name);
+    const bool needs_lock =
+        !inherited || std::ranges::any_of(mounts, [](const auto& one) { return cover_of(one.top) != Cover::none; });
+    TRY(const bool locked, lock(name, inherited ? F_RDLCK : F_WRLCK));
+    TRY(const Owner owner, read_owner(name));
+    if (needs_lock && is_other(owner)) {
+      TRY_VOID(revoke_access(subtree(name), Cover::moved, volume_.log()));
+      volume_.log().warning("{} has moved to node {}; delete its pods on this node", name, owner.node);
+      return release(name);
+    }
+    if (needs_lock && !locked) return refuse(Status::aborted, "another node has the lock of {}; trying again", name);
+    TRY_VOID(inherited ? warn_of_others(name, locked) : become_owner(name));
+    for (const ClaimMount& one : mounts)
+      TRY_VOID(uncover(one.mount.directory));
+    if (locked) ownership_.locked_.insert(name);
+    return {};
+  }
+
+  /// Only a claim for one node is ever locked for writing.
+  Result<> warn_of_others(const std::string& name, bool has_read_lock) {
+    if (!has_read_lock) return make_exclusive(name);
+    TRY(const bool alone, lock(name, F_WRLCK, F_OFD_GETLK));
+    if (!alone)
+      volume_.log().warning("{} is in use on another node too; if it is ReadWriteOnce, {}", name, kContestedAdvice);
+    return {};
+  }
+
+  Ownership& ownership_;
+  SharedVolume& volume_;
+  PublishedClaims& published_;
+  dev_t device_;
+  std::vector<MountEntry> table_ = read_mount_table();
+  std::optional<Keeper> keeper_;
+};
+
+Result<> Ownership::publish(const std::string& name, bool exclusive, const std::function<Result<>()>& bind) {
+  return Pass::run(*this, [&](Pass& pass) { return pass.publish(name, exclusive, bind); });
+}
+
+Result<> Ownership::reconcile() {
+  const std::optional<MountEntry> mount = mount_on(volume_.mount_point());
+  if (!mount || !mount->is_corral() || !mount_problem(*mount).empty()) return {};
+  return Pass::run(*this, &Pass::settle_all);
+}
+
+bool Ownership::is_contested(const std::string& name) const {
+  const std::lock_guard lock(contested_mutex_);
+  return contested_.contains(name);
+}
+
+bool Ownership::set_contested(const std::string& name, bool contested) {
+  const std::lock_guard lock(contested_mutex_);
+  return contested ? contested_.insert(name).second : contested_.erase(name) != 0;
+}
+
+}  // namespace corral::csi

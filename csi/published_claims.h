@@ -1,0 +1,43 @@
+/// The claims of one volume that are published on this host, and how. The mount table does not show an access mode, so
+/// each claim has a file in the state directory. The driver writes them, and the keeper reads them.
+#pragma once
+
+#include <map>
+#include <string>
+
+#include "base/file_descriptor.h"
+#include "base/result.h"
+
+namespace corral::csi {
+
+enum class Use : char {
+  shared = 's',     ///< any number of nodes may publish the claim
+  exclusive = 'x',  ///< only this node may
+  inherited = 'i',  ///< release 0.2.0 has published it, in an unknown mode
+  contested = 'c',  ///< it is inherited and for one node, but another node has it too
+};
+
+/// An object holds a lock that excludes the keeper and the driver's other threads.
+class PublishedClaims {
+ public:
+  enum class Wait { no, yes };
+  /// Without waiting, it fails with EWOULDBLOCK.
+  static Result<PublishedClaims> lock(const std::string& directory, Wait wait);
+  PublishedClaims(PublishedClaims&&) = default;
+  ~PublishedClaims();
+
+  const FileDescriptor& directory() const { return directory_; }
+  /// The key is ClaimId::name.
+  const std::map<std::string, Use>& all() const { return uses_; }
+  bool any_locked() const;
+  Result<> set(const std::string& name, Use use);
+  Result<> remove(const std::string& name);
+
+ private:
+  PublishedClaims() = default;
+
+  FileDescriptor directory_;
+  std::map<std::string, Use> uses_;
+};
+
+}  // namespace corral::csi
