@@ -28,6 +28,7 @@ spec:
             - --node=$(NODE_NAME)
             - --volumes=/etc/corral-csi/volumes.json
             - --host-pid=1
+            - --health-port=9847
             - --kubelet-directory=/var/lib/kubelet
             - --state-directory=/var/lib/corral-csi
             - --upgrade-mounts
@@ -36,6 +37,13 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
+          # The pod is not ready while its node cannot use a volume. A restart would not help, so nothing probes liveness.
+          readinessProbe:
+            httpGet:
+              host: 127.0.0.1
+              port: 9847
+            periodSeconds: 5
+            timeoutSeconds: 3
           securityContext:
             privileged: true
           resources:

@@ -9,7 +9,8 @@ resizerImage: registry.k8s.io/sig-storage/csi-resizer:v2.2.1
 #   shared: {device: /dev/disk/by-id/wwn-0x6001405..., formatOn: my-vm1}
 volumes: {}
 
-# Each class has a volume, and may have reclaimPolicy, mountOptions and default. Set a class to null to omit it.
+# Each class has a volume, and may have reclaimPolicy, volumeBindingMode, mountOptions and default.
+# Set a class to null to omit it.
 storageClasses:
   corral:
     volume: shared
@@ -23,6 +24,9 @@ controllerTolerations: []
 # Paths on the hosts.
 kubeletDirectory: /var/lib/kubelet
 stateDirectory: /var/lib/corral-csi
+
+# A free port on each host's 127.0.0.1, for the readiness probe.
+healthPort: 9847
 
 # A new driver switches the running mounts to its own mount.corral.
 upgradeMounts: true

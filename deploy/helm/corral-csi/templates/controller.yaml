@@ -1,4 +1,4 @@
-# The standard sidecars. They call the driver of the node that they run on, which must see the disk.
+# The standard sidecars. They call the driver of the node that they run on, and lead only while it sees the disk.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -46,6 +46,7 @@ spec:
             - --csi-address=/csi/csi.sock
             - --leader-election
             - --timeout=60s
+            - --extra-create-metadata
             - --kube-api-qps=100
             - --kube-api-burst=200
             - --snapshot-orphan-sweep-interval=0

@@ -34,6 +34,7 @@ spec:
             - --node=$(NODE_NAME)
             - --volumes=/etc/corral-csi/volumes.json
             - --host-pid=1
+            - --health-port={{ int (default 9847 .Values.healthPort) }}
             - {{ print "--kubelet-directory=" .Values.kubeletDirectory | quote }}
             - {{ print "--state-directory=" .Values.stateDirectory | quote }}
             {{- if .Values.upgradeMounts }}
@@ -44,6 +45,13 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
+          # The pod is not ready while its node cannot use a volume. A restart would not help, so nothing probes liveness.
+          readinessProbe:
+            httpGet:
+              host: 127.0.0.1
+              port: {{ int (default 9847 .Values.healthPort) }}
+            periodSeconds: 5
+            timeoutSeconds: 3
           securityContext:
             privileged: true
           resources:

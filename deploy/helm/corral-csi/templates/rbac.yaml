@@ -26,6 +26,12 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create, patch]
+  {{- if contains "WaitForFirstConsumer" (toJson .Values.storageClasses) }}
+  # The provisioner may look up the node that the scheduler has selected.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [get]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

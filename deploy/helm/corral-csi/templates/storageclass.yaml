@@ -17,6 +17,9 @@ parameters:
   volume: {{ quote $class.volume }}
 allowVolumeExpansion: true
 reclaimPolicy: {{ default "Delete" $class.reclaimPolicy | quote }}
+{{- with $class.volumeBindingMode }}
+volumeBindingMode: {{ quote . }}
+{{- end }}
 {{- with $class.mountOptions }}
 mountOptions: {{ toJson . }}
 {{- end }}
