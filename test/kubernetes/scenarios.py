@@ -11,6 +11,7 @@ import sys
 import tempfile
 import time
 import unittest
+import urllib.parse
 
 import yaml  # type: ignore
 
@@ -41,10 +42,10 @@ def wait_until(condition, what, seconds=240):
         time.sleep(0.5)
 
 
-def documented_objects():
-    """The claim and the pods of the manual's example."""
+def documented_objects(kind="Deployment"):
+    """The manual's example that has an object of this kind."""
     page = (TREE / "docs/integrations/kubernetes.md").read_text()
-    [example] = re.findall(r"```yaml\n(apiVersion.*?kind: Deployment.*?)```", page, re.DOTALL)
+    [example] = [text for text in re.findall(r"```yaml\n(.*?)```", page, re.DOTALL) if f"kind: {kind}\n" in text]
     return example
 
 
@@ -312,7 +313,71 @@ class Story(unittest.TestCase):
         self.kube.api.call("DELETE", CLAIMS)
         self.wait_until_all_is_free()
 
-    def test_14_helm_installs_the_same(self):
+    def test_14_a_drain_has_one_writer(self):
+        # The old pod writes through its grace period, while the Deployment has already started the new one.
+        spec = pod_spec("once", "while :; do echo $HOSTNAME >> /data/log; sleep 0.2; done",
+                        terminationGracePeriodSeconds=15)
+        self.apply(claim("once", "8Mi", accessModes=["ReadWriteOnce"]),
+                   {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "db"}, "spec": {
+                       "selector": {"matchLabels": {"app": "db"}},
+                       "template": {"metadata": {"labels": {"app": "db"}}, "spec": spec}}})
+        wait_until(lambda: self.pods("app=db"), "the pod runs")
+        [(old, place)] = self.pods("app=db").items()
+        self.kube.kubectl("drain", place, "--pod-selector=app=db")
+        wait_until(lambda: self.pods("app=db"), "the pod runs elsewhere")
+        self.kube.kubectl("uncordon", place)
+        [(new, place)] = self.pods("app=db").items()
+        self.assertEqual(self.shell(new, "sleep 1; uniq /data/log").split(), [old, new])
+
+        # After a crash the container restarts in place. After a fence and a move, it stays out.
+        [node] = [node for node in self.kube.nodes if node.name == place]
+        node.run("kill", "-KILL", str(self.mount_process(node)))
+        wait_until(lambda: self.kube.kubectl("get", "pod", new, "-o", "jsonpath={..restartCount}") != "0" and
+                   old in self.shell(new, "head -n 1 /data/log", False), "the container has its claim again")
+        mount = str(self.mount_process(node))
+        node.run("kill", "-STOP", mount)
+        self.start_pod("heir", min({"node1", "node2"} - {place}), "once")
+        self.shell("heir", "echo heir > /data/log")
+        node.run("kill", "-CONT", mount)
+        wait_until(lambda: "corral-moved" in node.run("cat", "/proc/mounts").stdout, "the node rejoins")
+        wait_until(lambda: "Read-only" in self.shell(new, "touch /data/log", False), "the container restarts")
+        self.assertEqual(self.shell("heir", "cat /data/log"), "heir\n")
+        self.kube.kubectl("delete", "deployment/db", "pod/heir", "--cascade=foreground")
+
+    def test_15_claims_come_back_without_etcd(self):
+        volume = self.kube.api.call("GET", f"{CLAIMS}/once")["spec"]["volumeName"]
+        self.kube.kubectl("patch", "pv", volume, "--type=merge", "-p", json.dumps(
+            {"metadata": {"finalizers": None}, "spec": {"persistentVolumeReclaimPolicy": "Retain"}}))
+        self.kube.kubectl("delete", "pvc/once", f"pv/{volume}")
+        node = next(node for node in self.kube.nodes if self.mount_process(node))
+        self.kube.kubectl("apply", "-f", "-", input=node.run(f"{CORRAL}-csi", "claims", "--manifests", MOUNT).stdout)
+        self.start_pod("restored", "node3", "once")
+        self.assertEqual(self.shell("restored", "cat /data/log"), "heir\n")
+        self.kube.kubectl("delete", "pod/restored")
+
+    def test_16_the_static_volume_of_the_manual(self):
+        self.kube.nodes[2].run("sh", "-c", f"mkdir {MOUNT}/www; echo old > {MOUNT}/www/file")
+        self.kube.kubectl("apply", "-f", "-", input=documented_objects("PersistentVolume"))
+        self.apply(claim("www", "1Gi", storageClassName="", volumeName="www"))
+        self.start_pod("www", "node2", "www")
+        self.assertEqual(self.shell("www", "cat /data/file"), "old\n")
+        self.kube.kubectl("delete", "pod/www")
+
+    def test_17_the_leader_loses_the_lun(self):
+        holder = self.kube.kubectl("-n", "corral-csi", "get", "lease", "corral-csi", "-o",
+                                   "jsonpath={.spec.holderIdentity}")
+        place = self.pods("app.kubernetes.io/name=corral-csi-controller", "corral-csi")[holder]
+        [node] = [node for node in self.kube.nodes if node.name == place]
+        rule = ("to", BRIDGE, "ipproto", "tcp", "dport", str(urllib.parse.urlsplit(self.url).port), "prohibit")
+        node.run("ip", "rule", "add", *rule)
+        self.kube.kubectl("-n", "corral-csi", "wait", "--for=condition=Ready=false", "--timeout=120s", "pods", "-l",
+                          "app.kubernetes.io/name=corral-csi-node", f"--field-selector=spec.nodeName={place}")
+        self.apply(claim("elsewhere", "8Mi"))
+        self.kube.kubectl("wait", "--for=jsonpath={.status.phase}=Bound", "--timeout=240s", "pvc/elsewhere")
+        node.run("ip", "rule", "del", *rule)
+        self.wait_for_driver()
+
+    def test_18_helm_installs_the_same(self):
         def objects(text):
             """Kustomize and Helm restart the driver for new volumes in different ways."""
             text = re.sub(r"corral-csi-volumes-\w+", "corral-csi-volumes", text)
@@ -327,6 +392,10 @@ class Story(unittest.TestCase):
                    "--set", f"volumes.shared.device={self.url}", "--set", "volumes.shared.formatOn=node1"]
         self.assertEqual(objects(self.kube.run("helm", "template", *options).stdout),
                          objects(self.kube.kubectl("kustomize", self.directory / "deploy")))
+        for mistake in ("upgradeMount=true", "volumes.shared.format=node1", "storageClasses.corral.reclaimPolicy=Keep"):
+            self.assertIn("schema", self.kube.run("helm", "template", *options, "--set", mistake, check=False).stderr)
+        options += ["--set", "storageClasses.corral.volumeBindingMode=WaitForFirstConsumer"]
+        self.assertIn("WaitForFirstConsumer", self.kube.run("helm", "template", *options).stdout)
         self.kube.kubectl("delete", "-k", self.directory / "deploy")
         self.kube.run("helm", "install", *options, "--create-namespace")
         self.wait_for_driver()
@@ -335,7 +404,7 @@ class Story(unittest.TestCase):
         self.shell("by-helm", "echo works > /data/file")
         self.kube.kubectl("delete", "pod/by-helm")
 
-    def test_15_the_volume_is_consistent(self):
+    def test_19_the_volume_is_consistent(self):
         self.kube.run("helm", "uninstall", "corral-csi", "--namespace", "corral-csi", "--wait")
         for node in self.kube.nodes:
             if self.mount_process(node):

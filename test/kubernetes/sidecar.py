@@ -66,6 +66,9 @@ class Sidecar:
                              int(options.timeout.removesuffix("s")))
         while not self.driver.is_ready():
             time.sleep(1)
+        self.sends_names = options.extra_create_metadata
+        # The upstream programs exit when they have lost the connection.
+        self.driver.channel.subscribe(lambda state: state.name == "READY" or os._exit(1))
         self.name = self.driver.GetPluginInfo().name
         self.driver.GetPluginCapabilities()
         self.driver.ControllerGetCapabilities()
@@ -168,8 +171,9 @@ class Sidecar:
         options, source = kind.get("mountOptions", []), self.content_source(claim)
         size = bytes_of(spec["resources"]["requests"]["storage"])
         self.event(claim, "Provisioning")
+        names = {f"csi.storage.k8s.io/pvc/{key}": metadata[key] for key in ("name", "namespace") if self.sends_names}
         created = self.driver.CreateVolume(
-            name=name, parameters=kind["parameters"], capacity_range={"required_bytes": size},
+            name=name, parameters=kind["parameters"] | names, capacity_range={"required_bytes": size},
             volume_capabilities=capabilities(spec["accessModes"], options), volume_content_source=source).volume
         assert created.capacity_bytes >= size and created.HasField("content_source") == bool(source), created
         self.api.call("POST", VOLUMES, {
@@ -214,6 +218,7 @@ def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--csi-address")
     parser.add_argument("--timeout")
+    parser.add_argument("--extra-create-metadata", action="store_true")
     sidecar = Sidecar(parser.parse_known_args(sys.argv[2:])[0])
     lease = sidecar.name.replace(".", "-")
     jobs: dict = {CLASSES: None, VOLUMES: sidecar.delete, CLAIMS: sidecar.provision}
