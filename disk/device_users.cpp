@@ -109,9 +109,16 @@ bool is_locked_by_nobody_alive(int descriptor) {
 std::string find_loop_device(int descriptor) {
   struct stat wanted{};
   if (fstat(descriptor, &wanted) != 0) return {};
+  const std::vector<MountEntry> mounts = read_mount_table();
   std::error_code ignored;
   for (const auto& entry : filesystem::directory_iterator("/sys/block", ignored)) {
     std::string backing = first_line(entry.path() / "loop/backing_file");
+    // A mount that rejoins would deadlock in the stat of a file that it serves itself.
+    const auto is_on_other_volume = [&](const MountEntry& mount) {
+      return mount.is_corral() && makedev(mount.device_major, mount.device_minor) != wanted.st_dev &&
+             backing.starts_with(mount.directory + "/");
+    };
+    if (std::ranges::any_of(mounts, is_on_other_volume)) continue;
     struct stat status{};
     if (backing.empty() || stat(backing.c_str(), &status) != 0) continue;
     if (status.st_dev == wanted.st_dev && status.st_ino == wanted.st_ino)
