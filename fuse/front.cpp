@@ -500,7 +500,9 @@ int Front::note_failure(const fuse_in_header& request, std::span<const std::byte
   if (request.opcode == FUSE_WRITE) {
     fuse_write_in in{};
     std::memcpy(&in, arguments.data(), std::min(sizeof(in), arguments.size()));
-    if ((in.write_flags & FUSE_WRITE_CACHE) != 0) syncs_.lose_stores(context_.numbers.to_inode(request.nodeid), in.fh);
+    if ((in.write_flags & FUSE_WRITE_CACHE) == 0) return error;
+    syncs_.lose_stores(context_.numbers.to_inode(request.nodeid), in.fh);
+    context_.survivors.give_up(context_.numbers.to_inode(request.nodeid));
     return error;
   }
   // These names come from file handles, and revalidate no dentry.

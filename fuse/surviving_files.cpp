@@ -18,18 +18,37 @@ bool spoils(std::uint32_t flags) {
   return writes(flags) && !SurvivingFiles::needs_stamp(flags);
 }
 
+/// See hold-lock.pl in the Proxmox VE plugin.
+bool reserves_image(const FileLock& lock) {
+  return lock.kind == FileLockKind::record && lock.mode == FileLockMode::read && lock.first == 1000 &&
+         lock.last == 1000;
+}
+
 /// qemu and the Proxmox VE plugin announce their use of an image with read locks on these bytes (RAW_LOCK_PERM_BASE in
 /// qemu's block/file-posix.c; hold-lock.pl). Such a lock protects only the image, whose ctime shows a change. Any other
 /// lock may protect other files, and another node may have held it in the meantime without leaving a trace.
 bool announces_image(const FileLock& lock) {
-  const bool in_range = (lock.first >= 100 && lock.last < 300) || (lock.first == 1000 && lock.last == 1000);
-  return lock.kind == FileLockKind::record && lock.mode == FileLockMode::read && in_range;
+  const bool in_range = lock.first >= 100 && lock.last < 300;
+  return (lock.kind == FileLockKind::record && lock.mode == FileLockMode::read && in_range) || reserves_image(lock);
 }
 }  // namespace
 
 /// An append cannot be repeated.
 bool SurvivingFiles::needs_stamp(std::uint32_t flags) {
   return writes(flags) && (flags & (O_DIRECT | O_APPEND)) == O_DIRECT;
+}
+
+bool SurvivingFiles::is_reserved_image(BlockNo inode) const {
+  return std::ranges::any_of(locks_.held().on(inode), reserves_image);
+}
+
+void SurvivingFiles::record_stamp(BlockNo inode, Ledger& ledger) const {
+  const File& file = files_.at(inode);
+  const Identity& identity = file.identity;
+  CHECK_INVARIANT(identity.stamp != 0);
+  for (const auto& [handle, flags] : file.flags)
+    ledger.note_opened(
+        {inode, handle, flags, file.opener, identity.formal_number, identity.stamp, identity.changed_at});
 }
 
 void SurvivingFiles::opened(const Ledger::OpenFile& opened) {

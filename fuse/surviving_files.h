@@ -6,7 +6,9 @@
 /// - Files written only with O_DIRECT. Such a file has a stamp, and all its changes are durable (fs/file_stamps.h).
 /// - Files only read, such as backing files, with no locks but qemu's. The ctime must be unchanged since the open.
 ///
-/// A file written through the page cache does not survive, because the kernel may have held dirty pages of it.
+/// A file written through the page cache does not survive, because the kernel may have held dirty pages of it. Proxmox
+/// VE writes EFI, cloud-init and container disks without O_DIRECT, and a storage plugin cannot change that. The writers
+/// of an image that the plugin has reserved therefore get direct handles, and are recorded as if they had O_DIRECT.
 ///
 /// The call order is lose(), take_back(), resume(). Requests for these files wait in the meantime (waiting_requests.h).
 #pragma once
@@ -26,6 +28,10 @@ class SurvivingFiles {
 
   /// Whether a file that is opened with these flags (O_*) needs a stamp to survive.
   static bool needs_stamp(std::uint32_t flags);
+  /// Whether a local process holds the Proxmox VE plugin's lock on the file.
+  bool is_reserved_image(BlockNo inode) const;
+  /// Copies the file's stamp to the ledger's records of all its handles, because the stamp outlives its writer.
+  void record_stamp(BlockNo inode, Ledger& ledger) const;
   void opened(const Ledger::OpenFile& opened);
   void closed(BlockNo inode, std::uint64_t handle);
   bool is_open(BlockNo inode, std::uint64_t handle) const;

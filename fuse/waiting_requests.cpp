@@ -64,7 +64,8 @@ bool WaitingRequests::may_wait(const Request& request) const {
       return true;
     case FUSE_WRITE: {
       const auto& in = request.fixed<fuse_write_in>();
-      return SurvivingFiles::needs_stamp(in.flags) && (in.write_flags & FUSE_WRITE_CACHE) == 0;
+      const std::uint32_t flags = in.flags | (FileHandles::is_direct(in.fh) ? O_DIRECT : 0);
+      return SurvivingFiles::needs_stamp(flags) && (in.write_flags & FUSE_WRITE_CACHE) == 0;
     }
     case FUSE_GETATTR:
     case FUSE_SETATTR:

@@ -93,7 +93,12 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
     context_.caches.remove_handle(*file);
     co_return std::unexpected(opened.error());
   }
-  const bool direct = co_await bypasses_page_cache(*file, flags, opening);
+  // See surviving_files.h. Before Linux 6.6, a direct handle would make a shared mapping fail.
+  const bool writes_image = context_.settings.files_survive && SurvivingFiles::needs_stamp(flags | O_DIRECT) &&
+                            context_.caches.context().maps_direct_handles &&
+                            context_.survivors.is_reserved_image(inode);
+  if (writes_image) flags |= O_DIRECT;
+  const bool direct = writes_image || co_await bypasses_page_cache(*file, flags, opening);
   const bool keeps_pages = may_keep_pages(*opened, flags);
   // The kernel would invalidate the pages without the inode lock, at any later time.
   if (context_.caches.shared() && !keeps_pages && !direct && file->handles().buffered_writing == 0)
@@ -120,7 +125,9 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
                                 .stamp = SurvivingFiles::needs_stamp(flags) ? known->stamp : 0,
                                 .changed_at = opened->changed_at};
   context_.ledger.note_opened(record);
-  if (context_.settings.files_survive && !context_.filesystem->volume().withdrawn) context_.survivors.opened(record);
+  if (!context_.settings.files_survive || context_.filesystem->volume().withdrawn) co_return out;
+  context_.survivors.opened(record);
+  if (record.stamp != 0 && context_.ledger.is_kept()) context_.survivors.record_stamp(inode, context_.ledger);
   co_return out;
 }
 
