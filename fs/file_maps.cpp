@@ -4,6 +4,8 @@
 #include <cstring>
 #include <span>
 
+#include <linux/falloc.h>
+
 #include "fs/data/file_parts.h"
 #include "fs/file_stamps.h"
 #include "fs/filesystem.h"
@@ -31,6 +33,20 @@ Task<void> wait_for_mapping_nodes(Filesystem& filesystem, BlockNo inode) {
   if (peers == nullptr || peers->any_older()) co_return;
   const NodeSet nodes = co_await peers->holders({GlockType::flock, inode.value}, GlockMode::exclusive);
   if (nodes != 0) co_await peers->notify(nodes, {.kind = FileNotice::Kind::write_back, .inode = inode.value});
+}
+
+/// No user could free the blocks of a partial allocation, because a mapped file cannot be truncated.
+Task<Result<>> extend_or_undo(Filesystem& filesystem, const LockedInode& inode, std::uint64_t size_bytes) {
+  const std::uint64_t before = inode.size_bytes();
+  const Result<> extended = co_await filesystem.data().allocate(inode, 0, before, size_bytes - before);
+  if (extended) co_return extended;
+  // A truncate would rewrite a partial last block, and race with writes through the device.
+  const auto& geometry = filesystem.volume().geometry;
+  const std::uint64_t first = geometry.blocks_for(before) * geometry.block_size();
+  const std::uint64_t end = geometry.blocks_for(size_bytes) * geometry.block_size();
+  constexpr int kPunch = FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE;
+  if (first < end) CO_TRY_VOID(co_await filesystem.data().allocate(inode, kPunch, first, end - first));
+  co_return extended;
 }
 }  // namespace
 
@@ -231,7 +247,7 @@ Task<Result<>> FileMaps::grow(BlockNo address, std::uint64_t size_bytes) {
   CO_TRY(const bool elsewhere, co_await is_mapped_elsewhere(inode));
   Result<> grown;
   if (elsewhere) grown = fail(EBUSY, "another node has it mapped, too");
-  if (grown && size_bytes > before) grown = co_await fs_.data().allocate(inode, 0, before, size_bytes - before);
+  if (grown && size_bytes > before) grown = co_await extend_or_undo(fs_, inode, size_bytes);
   const GlockRef map_lock = fs_.glocks().get(GlockType::flock, address.value);
   CO_TRY(GlockHolder holder, co_await map_lock->acquire(GlockMode::deferred));
   const auto still = own_.find(address);

@@ -193,6 +193,19 @@ TEST_CASE("a mapped file grows where no other node has it mapped", "[maps]") {
   cluster.check_volume();
 }
 
+TEST_CASE("a mapped file that cannot grow gives the space back", "[maps]") {
+  TwoNodes cluster;
+  const std::vector<Extent> extents = cluster.map(0);
+  CHECK(cluster.code(cluster.maps(0).grow(cluster.file, std::uint64_t{1} << 30)) == ENOSPC);
+  CHECK(cluster.must(cluster[0].attributes.get(cluster.file)).size_bytes == kBytes);
+  CHECK(cluster.must(cluster.maps(0).extents(cluster.file)).front().start == extents.front().start);
+  const BlockNo other = cluster.must(create(cluster[1], cluster.root(), "other", regular()));
+  cluster.must(cluster[1].files.fallocate(other, 0, 0, kBytes));
+  cluster.must(cluster.maps(0).end(cluster.file));
+  cluster.unmount_all();
+  cluster.check_volume();
+}
+
 TEST_CASE("a file with holes, an immutable one and one that is mapped already are not mapped", "[maps]") {
   TwoNodes cluster;
   cluster.must(cluster[0].files.fallocate(cluster.file, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, 8192, 4096));

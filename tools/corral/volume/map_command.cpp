@@ -9,6 +9,7 @@
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
@@ -58,18 +59,36 @@ Result<MountedFile> find_mapped(const std::string& device) {
   return fail(ENOENT, "not the device of a file that is mapped on this host");
 }
 
+/// An allocation that cannot succeed would first fill the volume, and make other files' writes fail.
+Result<> check_file_fits(int file, std::uint64_t size_bytes) {
+  struct stat status{};
+  struct statvfs volume{};
+  if (fstat(file, &status) != 0 || fstatvfs(file, &volume) != 0) return fail(errno, "{}", std::strerror(errno));
+  const std::uint64_t free_bytes = volume.f_bavail * volume.f_frsize;
+  if (size_bytes <= static_cast<std::uint64_t>(status.st_size) + free_bytes) return {};
+  return fail(ENOSPC, "allocating {}: {}: only {} are free", describe_bytes(size_bytes), std::strerror(ENOSPC),
+              describe_bytes(free_bytes));
+}
+
 /// Creates a preallocated file, and removes it again if that fails.
 Result<> create_file(const std::string& path, std::uint64_t bytes) {
   const FileDescriptor file(open(path.c_str(), O_CREAT | O_EXCL | O_RDWR | O_CLOEXEC, 0600));
   if (!file) return fail(errno, "{}", std::strerror(errno));
-  if (fallocate(file.get(), 0, 0, static_cast<off_t>(bytes)) == 0) return {};
-  const int error = errno;
-  unlink(path.c_str());
-  return fail(error, "allocating {}: {}", describe_bytes(bytes), std::strerror(error));
+  Result<> allocated = check_file_fits(file.get(), bytes);
+  if (allocated && fallocate(file.get(), 0, 0, static_cast<off_t>(bytes)) != 0) {
+    const int error = errno;
+    allocated = fail(error, "allocating {}: {}", describe_bytes(bytes), std::strerror(error));
+  }
+  if (!allocated) unlink(path.c_str());
+  return allocated;
 }
 
 Result<json> command_file(const std::string& path, json request) {
   TRY(const MountedFile file, path.starts_with("/dev/mapper/") ? find_mapped(path) : find_file(path));
+  if (request.contains("size_bytes")) {
+    const FileDescriptor grown(open(file.path.c_str(), O_PATH | O_CLOEXEC));
+    if (grown) TRY_VOID(check_file_fits(grown.get(), request["size_bytes"].get<std::uint64_t>()));
+  }
   request["inode"] = file.inode;
   request["file"] = file.path;
   return file.mount.command(request);
