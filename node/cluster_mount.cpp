@@ -18,6 +18,7 @@
 #include "node/host_addresses.h"
 #include "node/mapping_check.h"
 #include "node/recovery_hook.h"
+#include "node/tiebreaker.h"
 #include "offline/journals.h"
 
 namespace corral {
@@ -126,9 +127,21 @@ Result<std::vector<Address>> parse_addresses(const std::vector<std::string>& tex
 }
 
 void ClusterMount::check_health(Executor& executor, const cluster::HealthSettings& settings, const Logger& log) {
-  auto tell = [node = node_.get()](std::uint8_t health) { node->set_health(health); };
-  health_ = std::make_unique<HealthCheck>(executor, *programs_, settings, tell, log);
+  const auto standing = std::make_shared<NodeStanding>();
   health_runs_ = std::make_unique<Scope>(executor);
+  if (std::string tiebreaker = find_tiebreaker(); !tiebreaker.empty()) {
+    auto tell_tie = [standing, node = node_.get()](bool yields) {
+      standing->yields_ties = yields;
+      node->set_health(standing->health());
+    };
+    health_runs_->spawn(follow_tiebreaker(executor, *programs_, std::move(tiebreaker), tell_tie, log));
+  }
+  if (settings.program.empty()) return;
+  auto tell = [standing, node = node_.get()](std::uint8_t health) {
+    standing->checked_health = health;
+    node->set_health(standing->health());
+  };
+  health_ = std::make_unique<HealthCheck>(executor, *programs_, settings, tell, log);
   health_runs_->spawn(health_->run());
 }
 
@@ -189,7 +202,7 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
                                       std::string dead, std::string json) {
       return run_recovery_hook(*programs, hook, std::move(dead), std::move(json), logger);
     };
-  if (!header.settings.health.program.empty()) mount->check_health(loop.executor(), header.settings.health, logger);
+  mount->check_health(loop.executor(), header.settings.health, logger);
   co_return std::move(mount);
 }
 

@@ -4,6 +4,7 @@
 #include <deque>
 #include <vector>
 
+#include "node/tiebreaker.h"
 #include "test/support/catch.h"
 #include "test/support/manual_clock.h"
 
@@ -20,7 +21,7 @@ class ScriptedRuns final : public ProgramRunner {
   Task<Result<ProgramRun>> run(std::string path, std::string input, Duration limit) override {
     CHECK(path == "/sbin/look");
     CHECK(input.empty());
-    CHECK(limit == 5s);
+    CHECK(limit == expected_limit);
     began.push_back(executor_.now());
     co_await executor_.sleep_for(300ms);
     Result<ProgramRun> answer = answers.front();
@@ -30,6 +31,7 @@ class ScriptedRuns final : public ProgramRunner {
 
   std::deque<Result<ProgramRun>> answers;
   std::vector<Time> began;
+  Duration expected_limit = 5s;
 
  private:
   Executor& executor_;
@@ -70,4 +72,26 @@ TEST_CASE("only failures in a row make a node yield, and one success ends that")
   CHECK(told == std::vector<int>{0, 40, 100});
   REQUIRE(runs.began.size() == 11);
   CHECK(runs.began[10] - runs.began[0] == 50s);
+}
+
+TEST_CASE("a tiebreaker's failure or timeout counts at once, but never makes a node unhealthy") {
+  ManualClock clock;
+  Executor executor(clock);
+  ScriptedRuns runs(executor);
+  runs.expected_limit = 2s;
+  const ProgramRun quorate{0, ""};
+  const Result<ProgramRun> late = fail(ETIMEDOUT, "late");
+  runs.answers = {quorate, ProgramRun{1, "no quorum"}, late, quorate, late, quorate};
+  std::vector<int> told;
+  NullLogSink sink;
+  const auto tell = [&](bool yields) { told.push_back(NodeStanding{100, yields}.health()); };
+  Scope scope(executor);
+  scope.spawn(follow_tiebreaker(executor, runs, "/sbin/look", tell, Logger(sink)));
+  run_to_end(clock, executor, [](Executor& in) -> Task<int> {
+    co_await in.sleep_for(10s);
+    co_return 0;
+  }(executor));
+  CHECK(told == std::vector<int>{50, 100, 50, 100});
+  CHECK(NodeStanding{1, true}.health() == 1);
+  CHECK(NodeStanding{0, true}.health() == 0);
 }
