@@ -1,10 +1,14 @@
 #include "services/service_definitions.h"
 
+#include <algorithm>
+#include <utility>
+
 #include "base/fnv.h"
 #include "services/definition_file.h"
 #include "services/json_fields.h"
 #include "services/service_files.h"
 #include "services/service_lock.h"
+#include "services/shared_addresses.h"
 
 namespace corral {
 
@@ -13,6 +17,8 @@ using nlohmann::json;
 namespace {
 /// Held while the definitions are changed. No service can have this name.
 constexpr const char* kDefinitionsLock = "/definitions";
+/// The entry with the times of removals. Every release keeps and ignores an entry that is not a service's name.
+constexpr const char* kRemovalsEntry = "/removed";
 
 json entry_of(const Result<Service>& service) {
   return service ? json::parse(service->text()) : json{{"refused", service.error().describe()}};
@@ -21,6 +27,21 @@ json entry_of(const Result<Service>& service) {
 Result<Service> service_in(const std::string& name, const json& entry) {
   if (entry.contains("refused")) return fail(EINVAL, "{}", json_fields::text(entry, "refused"));
   return Service::parse(name, json_fields::dump(entry));
+}
+
+Services services_in(const json& entries) {
+  Services services;
+  for (const auto& [name, entry] : entries.items())
+    if (is_service_name(name)) services.emplace(name, service_in(name, entry));
+  return services;
+}
+
+std::map<std::string, std::uint64_t> removals_in(const json& entries) {
+  std::map<std::string, std::uint64_t> removals;
+  const json& stored = json_fields::field(entries, kRemovalsEntry);
+  for (const auto& [name, time] : stored.items())
+    removals[name] = json_fields::number(stored, name);
+  return removals;
 }
 
 json entries_of(const Services& services) {
@@ -61,6 +82,11 @@ std::uint64_t ServiceDefinitions::revision_of(const std::string& name) const {
   return found == services_.end() ? 0 : revision_of_entry(found->second);
 }
 
+bool ServiceDefinitions::was_removed_since(const std::string& name, WallTime time) const {
+  const auto found = removals_.find(name);
+  return found != removals_.end() && std::cmp_greater_equal(found->second, time.seconds);
+}
+
 Task<Result<Services>> ServiceDefinitions::load(bool with_files) {
   // The files come first. A migration renames them only after it has created the system file.
   Result<Services> files;
@@ -71,10 +97,8 @@ Task<Result<Services>> ServiceDefinitions::load(bool with_files) {
   if (entries || code == EBADMSG || code == EPROTO) is_migrated_ = true;
   if (code == EBADMSG) co_return fail(code, "{}: run corral service import --replace", entries.error().describe());
   CO_TRY_VOID(entries);
-  Services services;
-  for (const auto& [name, entry] : entries->items())
-    if (is_service_name(name)) services.emplace(name, service_in(name, entry));
-  co_return services;
+  removals_ = removals_in(*entries);
+  co_return services_in(*entries);
 }
 
 Task<Result<>> ServiceDefinitions::read(bool with_files) {
@@ -135,12 +159,21 @@ Task<Result<bool>> ServiceDefinitions::replace(std::string name, std::uint64_t r
   CO_TRY(const auto lock, co_await take_named_lock(filesystem_.volume().executor, node_, kDefinitionsLock, true));
   CO_TRY(json entries, co_await read_entries(filesystem_));
   if (revision != (entries.contains(name) ? revision_of_entry(service_in(name, entries[name])) : 0)) co_return false;
+  std::map<std::string, std::uint64_t> removals = removals_in(entries);
+  entries.erase(kRemovalsEntry);
   if (service) {
+    CO_TRY_VOID(check_no_new_shared_address(*service, services_in(entries)));
     entries[name] = entry_of(*service);
+    removals.erase(name);
   } else {
     entries.erase(name);
+    if (removals.size() >= kMostServices)
+      removals.erase(std::ranges::min_element(removals, {}, [](const auto& removal) { return removal.second; }));
+    removals[name] = static_cast<std::uint64_t>(filesystem_.volume().clock.wall().seconds);
   }
   if (entries.size() > kMostServices) co_return fail(ENOSPC, "a volume has at most {} services", kMostServices);
+  // Release 0.2.0 counts this entry as a service.
+  if (!removals.empty() && entries.size() < kMostServices) entries[kRemovalsEntry] = removals;
   CO_TRY_VOID(co_await write_entries(filesystem_, std::move(entries)));
   CO_TRY_VOID(co_await read(false));
   co_return true;

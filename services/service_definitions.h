@@ -42,6 +42,8 @@ class ServiceDefinitions {
   /// Rewrites a damaged system file with the definitions that this node has last read.
   Task<Result<>> repair();
 
+  /// Whether the service was removed at or after that time.
+  bool was_removed_since(const std::string& name, WallTime time) const;
   /// The revision for replace(). It is 0 if there is no such service.
   std::uint64_t revision_of(const std::string& name) const;
 
@@ -54,6 +56,7 @@ class ServiceDefinitions {
   Logger log_;
   std::function<void()> on_read_;
   Services services_;
+  std::map<std::string, std::uint64_t> removals_;  ///< seconds since 1970, by name
   std::uint64_t digest_ = 0;
   bool is_read_ = false;
   bool is_migrated_ = false;

@@ -5,7 +5,9 @@
 #include <fmt/ranges.h>
 #include <nlohmann/json.hpp>
 
+#include "base/mount_table.h"
 #include "ondisk/field_table.h"
+#include "services/shared_addresses.h"
 
 namespace corral {
 
@@ -21,6 +23,14 @@ constexpr Duration kPollInterval = 1s;
 constexpr Duration kVerifyInterval = 60s;
 /// An older node could start a service as soon as its files are restored.
 constexpr Duration kPollBesideOlderNodes = 100ms;
+
+/// The kernel does not tell a FUSE server of a remount.
+bool has_read_only_mount(const std::string& directory) {
+  bool read_only = false;
+  for (const MountEntry& mount : read_mount_table())
+    if (mount.directory == directory) read_only = mount.options.starts_with("ro,");
+  return read_only;
+}
 }  // namespace
 
 ServiceManager::ServiceManager(Parts parts, std::vector<InheritedService> inherited)
@@ -57,7 +67,7 @@ ServiceManager::ServiceManager(Parts parts, std::vector<InheritedService> inheri
   followers_.spawn(follow_files());
   followers_.spawn(keep_time());
   if (!runs_services()) return;
-  followers_.spawn(follow_network());
+  followers_.spawn(follow_host());
   followers_.spawn(keep_migrating());
 }
 
@@ -200,24 +210,43 @@ Task<Result<>> ServiceManager::look_at_files() {
   for (const auto& [name, runner] : runners)
     if (beside_older || runner->runs_here() || runner->lock().older_holder())
       CO_TRY_VOID(co_await runner->lock().look());
-  Services files;
-  if (beside_older && definitions_.is_migrated()) {
-    CO_TRY(files, co_await read_service_files(parts_.filesystem));
-  }
-  stray_files_.clear();
-  for (const auto& [name, service] : files)
-    if (service && service->enabled) stray_files_.push_back(name);
+  if (definitions_.is_migrated() && (beside_older || no_stray_files_at_ != definitions_.digest()))
+    CO_TRY_VOID(co_await find_stray_files(beside_older));
   co_return Result<>{};
 }
 
-Task<void> ServiceManager::follow_network() {
+/// A service that was defined during a downgrade stops with the last older node, because the migration happens once.
+/// Without older members a file is harmless if its service runs anyway, or if it predates the service's removal.
+Task<Result<>> ServiceManager::find_stray_files(bool beside_older) {
+  const std::uint64_t digest = definitions_.digest();
+  CO_TRY(const Services files, co_await read_service_files(parts_.filesystem));
+  std::vector<std::string> strays;
+  for (const auto& [name, service] : files) {
+    if (!service || !service->enabled) continue;
+    CO_TRY(const FoundFile file, co_await find_service_file(parts_.filesystem, name + kDefinitionEnding));
+    const auto own = definitions_.services().find(name);
+    const bool runs = own != definitions_.services().end() && own->second && own->second->enabled;
+    if (beside_older || (!runs && !definitions_.was_removed_since(name, file.attributes().mtime)))
+      strays.push_back(name);
+  }
+  stray_files_ = std::move(strays);
+  no_stray_files_at_ = beside_older || !stray_files_.empty() ? std::nullopt : std::optional(digest);
+  co_return Result<>{};
+}
+
+Task<void> ServiceManager::follow_host() {
   while (!ending_) {
     const auto read = std::make_shared<Result<HostNetwork>>();
-    co_await helpers_.run([read] { *read = HostNetwork::read(); });
+    const auto read_only = std::make_shared<bool>();
+    co_await helpers_.run([read, read_only, directory = parts_.directory] {
+      *read = HostNetwork::read();
+      *read_only = has_read_only_mount(directory);
+    });
+    is_mounted_read_only_ = *read_only || parts_.filesystem.volume().journal == nullptr;
     // A host whose interfaces cannot be listed can still run services without addresses.
     if (*read || !network_) network_ = read->value_or(HostNetwork());
     for (const auto& [name, runner] : runners_)
-      runner->see_network(*network_);
+      runner->see_host(*network_, is_mounted_read_only_);
     reconsider();
     co_await sleep(kPollInterval);
   }
@@ -228,12 +257,14 @@ void ServiceManager::take_definitions() {
   const Services& services = definitions_.services();
   std::vector<std::shared_ptr<ServiceRunner>> added;
   revisions_.clear();
+  shared_addresses_.clear();
   for (const auto& [name, service] : services) {
     revisions_[name] = definitions_.revision_of(name);
     std::shared_ptr<ServiceRunner>& runner = runners_[name];
     if (!runner || runner->has_ended()) added.push_back(runner = std::make_shared<ServiceRunner>(host_, name));
     runner->define(&service, revisions_[name]);
-    if (network_) runner->see_network(*network_);
+    if (network_) runner->see_host(*network_, is_mounted_read_only_);
+    if (service) shared_addresses_[name] = shared_addresses(*service, services);
   }
   for (const auto& [name, runner] : runners_)
     if (!services.contains(name)) runner->define(nullptr, 0);
@@ -290,6 +321,9 @@ std::map<std::string, ServiceState> ServiceManager::states() const {
   for (const auto& [name, service] : definitions_.services())
     if (const auto revision = revisions_.find(name); revision != revisions_.end())
       states.emplace(name, ServiceState::of(name, service, revision->second, all, older_nodes_count));
+  for (auto& [name, state] : states)
+    if (const auto shared = shared_addresses_.find(name); shared != shared_addresses_.end())
+      state.problems.insert(state.problems.end(), shared->second.begin(), shared->second.end());
   // A removed service is listed until it has stopped.
   for (const ServiceNode& node : all) {
     for (const auto& [name, report] : node.report.services) {

@@ -75,7 +75,8 @@ class ServiceManager {
   Task<void> follow_definitions();
   Task<void> follow_files();
   Task<Result<>> look_at_files();
-  Task<void> follow_network();
+  Task<Result<>> find_stray_files(bool beside_older);
+  Task<void> follow_host();
   Task<void> keep_migrating();
   Task<void> sleep(Duration time);
   Task<void> supervise(std::shared_ptr<ServiceRunner> runner);
@@ -109,8 +110,11 @@ class ServiceManager {
   std::map<std::string, std::shared_ptr<ServiceRunner>> runners_;
   std::map<std::string, std::uint64_t> revisions_;  ///< of the definitions, because hashing them takes time
   std::optional<HostNetwork> network_;
+  bool is_mounted_read_only_ = false;
+  std::map<std::string, std::vector<std::string>> shared_addresses_;  ///< problems, by service
   std::string migration_trouble_;
-  std::vector<std::string> stray_files_;  ///< definitions that older members see, but that are not the cluster's
+  std::vector<std::string> stray_files_;  ///< definitions that older nodes see, but that are not the cluster's
+  std::optional<std::uint64_t> no_stray_files_at_;  ///< the digest with which the last search has found none
   bool ending_ = false;
   Signal changed_;
   Gate requests_;

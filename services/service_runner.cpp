@@ -68,9 +68,10 @@ void ServiceRunner::define(const Result<Service>* service, std::uint64_t revisio
   service_ = latest;
 }
 
-void ServiceRunner::see_network(const HostNetwork& network) {
+void ServiceRunner::see_host(const HostNetwork& network, bool is_mounted_read_only) {
   if (obstacle_.empty()) obstacle_since_ = now();
   obstacle_ = service_ ? network.obstacle_for(*service_) : "";
+  if (obstacle_.empty() && is_mounted_read_only) obstacle_ = "the volume is mounted read-only";
 }
 
 void ServiceRunner::steer(const std::vector<ServiceNode>& nodes) {

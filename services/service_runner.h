@@ -62,7 +62,7 @@ class ServiceRunner {
 
   /// Takes the latest definition, which is null if it was removed.
   void define(const Result<Service>* service, std::uint64_t revision);
-  void see_network(const HostNetwork& network);
+  void see_host(const HostNetwork& network, bool is_mounted_read_only);
   /// Starts, stops or moves the service as the nodes' reports require. It never waits.
   void steer(const std::vector<ServiceNode>& nodes);
   /// Extends the guard's deadline.

@@ -26,6 +26,21 @@ def copies_in(image):
 class Definitions(ServiceTest):
     nodes_count = 2
 
+    def test_nodes_that_cannot_take_over(self):
+        one, reader = self.mount(self.new_node()), self.mount(self.new_node("ro"))
+        added = self.service(one, "add", "app", "-c", self.command(), "--prefer", f"{reader.name},typo,{one.name}")
+        self.assertEqual(added.stderr.count("is not in the cluster"), 1, added.stderr)
+        self.assertIn("node tpyo is not in the cluster", self.service(one, "edit", "app", "--prefer", "tpyo").stderr)
+        self.status_says(f"node {reader.name}: the volume is mounted read-only", one.root)
+        reader.umount()
+        two = self.mount(self.new_node())
+        self.wait_for(one, node=one.name, standby=[two.name])
+        run("mount", "-i", "-o", "remount,ro", two.root)
+        self.status_says(f"node {two.name}: the volume is mounted read-only", one.root)
+        run("mount", "-i", "-o", "remount,rw", two.root)
+        self.status_is_well(one)
+        self.umount_all()
+
     @unittest.skipUnless(shutil.which("rsync"), "there is no rsync")
     def test_files_do_not_matter(self):
         one, two = self.mount_all()

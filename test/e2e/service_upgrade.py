@@ -57,6 +57,47 @@ class Migration(ServiceTest):
         self.assertEqual(json.loads(self.service(one, "export").stdout)["services"], [foreign])
         self.umount_all()
 
+    def test_second_upgrade(self):
+        one = self.mount(self.new_node())
+        for name, verb in (("stopped", "stop"), ("removed", "remove")):
+            self.service(one, "add", name, "-c", self.command())
+            self.service(one, verb, name)
+        one.umount()
+        downgraded = self.mount(self.plain_node())
+        names = ("new", "stopped", "removed")
+        for name in names:
+            self.store(downgraded, name)
+        run("touch", "-d", "1 minute", downgraded.path(".corral/services/removed.json"))
+        downgraded.umount()
+        self.mount(one)
+        self.mount(self.new_node())
+        for name in names:
+            self.status_says(f"/.corral/services/{name}.json", one.root)
+            self.service(one, "import", "--replace", one.path(f".corral/services/{name}.json"))
+            self.wait_for(one, name, state="running")
+        self.status_is_well(one)
+        self.umount_all()
+
+    def test_shared_address(self):
+        """An older release accepts it, and this one only reports what it finds."""
+        plain = self.mount(self.plain_node())
+        for name, address in (("app", "2001:db8::5/64"), ("twin", "2001:db8:0::5/128")):
+            self.store(plain, name, addresses=[address])
+        one = self.mount(self.new_node())
+        self.status_says("service twin has the address 2001:db8::5 too", one.root)
+        self.service(one, "edit", "twin", "--prefer", one.name)
+        self.service(one, "stop", "twin")
+        self.assertNotIn("has the address", str(self.report(one)["problems"]))
+        self.service(one, "add", "other", "-c", self.command())
+        exported = self.service(one, "export").stdout
+        copy = os.path.join(self.folder, "copy")
+        cluster.write(copy, self.service(one, "export", "app").stdout.replace('"app"', '"copy"').encode())
+        for change in (("start", "twin"), ("add", "new", "-c", "true", "-a", "2001:db8::5/96"),
+                       ("edit", "other", "-a", "2001:db8::5/64"), ("import", copy)):
+            self.refused("service app has the address", one, *change)
+        self.assertEqual(self.service(one, "export").stdout, exported)
+        self.umount_all()
+
 
 @unittest.skipUnless(OLDER, "CORRAL_OLDER_TOOLS is not set")
 class BesideOlderNodes(ServiceTest):

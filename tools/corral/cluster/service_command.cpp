@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #include "base/quoted.h"
+#include "services/shared_addresses.h"
 #include "tools/corral/cluster/service_documents.h"
 #include "tools/corral/cluster/service_text.h"
 #include "tools/corral/outcome.h"
@@ -73,6 +74,18 @@ Result<> check_move(const json& report, const json& service, const std::string& 
     reasons.push_back(fmt::format("node {}: {}", node, obstacle));
   }
   return fail(EHOSTUNREACH, "service {} cannot move, and stays on {}: {}", name, holder, fmt::join(reasons, "; "));
+}
+
+/// This is no error, because the node may be down, or not installed yet.
+void warn_of_unknown_nodes(const ServiceClient& client, const Service& service) {
+  if (service.prefer.empty()) return;
+  const Result<json> report = client.report();
+  if (!report) return;
+  const auto living = report->value("living", std::vector<std::string>());
+  for (const std::string& node : service.prefer)
+    if (std::ranges::count(living, node) == 0)
+      fmt::print(stderr, "corral: warning: service {}: its preferred node {} is not in the cluster, which has {}\n",
+                 service.name, escaped(node), escaped(fmt::format("{}", fmt::join(living, ", "))));
 }
 
 Result<Services> read_exports(const std::vector<std::string>& paths) {
@@ -195,6 +208,7 @@ Result<> ServiceCommand::add(const ServiceClient& client) const {
     if (stored != nullptr) return fail(EEXIST, "service {} already exists", service.name);
     return service;
   }));
+  warn_of_unknown_nodes(client, service);
   return print_location(client);
 }
 
@@ -225,6 +239,7 @@ Result<> ServiceCommand::edit(const ServiceClient& client) const {
     service = after;
     return {};
   }));
+  if (after.prefer != before.prefer) warn_of_unknown_nodes(client, after);
   std::string outcome = fmt::format("{} is {}", service_.name, before == after ? "unchanged" : "changed");
   if (before.enabled && !after.enabled) TRY_VOID(client.wait_until_stopped(service_.name, seconds(timeout_seconds_)));
   if (after.enabled && (!before.enabled || !before.runs_like(after))) {
@@ -372,8 +387,10 @@ Result<> ServiceCommand::import_services(const ServiceClient& client) const {
   TRY(Services all, client.definitions());
   for (auto& [name, service] : imported) {
     if (stopped_) service->enabled = false;
+    TRY_VOID(check_no_new_shared_address(*service, all));
     const auto [stored, is_new] = all.emplace(name, service);
     TRY_VOID(effect_of_import(*service, is_new ? nullptr : &stored->second, replace_));
+    stored->second = service;
   }
   if (all.size() > kMostServices) return fail(ENOSPC, "a volume has at most {} services", kMostServices);
   json effects = {{"added", json::array()}, {"replaced", json::array()}, {"unchanged", json::array()}};
@@ -383,6 +400,7 @@ Result<> ServiceCommand::import_services(const ServiceClient& client) const {
       TRY(effect, effect_of_import(*service, stored, replace_));
       return stored != nullptr && *stored ? with_fields(**stored, document_of(*service)) : service;
     }));
+    warn_of_unknown_nodes(client, *service);
     effects[effect].push_back(name);
     if (!json_) fmt::print("{} is {}\n", name, effect);
   }
