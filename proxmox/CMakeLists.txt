@@ -7,7 +7,8 @@ project(corral-pve VERSION ${version} LANGUAGES NONE DESCRIPTION "Corral storage
 set(CORRAL_PACKAGE ON)
 include(../cmake/version.cmake)
 
-install(DIRECTORY PVE DESTINATION share/perl5)
+install(DIRECTORY PVE DESTINATION share/perl5
+  PATTERN *.sh PERMISSIONS OWNER_READ OWNER_WRITE OWNER_EXECUTE GROUP_READ GROUP_EXECUTE WORLD_READ WORLD_EXECUTE)
 install(FILES ../LICENSE DESTINATION share/doc/corral-pve RENAME copyright)
 
 set(CPACK_GENERATOR DEB)
@@ -28,5 +29,6 @@ set(CPACK_DEBIAN_PACKAGE_SECTION admin)
 # Older builds of corral cannot map files on logical volumes.
 set(CPACK_DEBIAN_PACKAGE_DEPENDS
   "corral (>= 0.2.0), libpve-storage-perl (>= 9.0), libfilesys-df-perl, perl (>= 5.36)")
-set(CPACK_DEBIAN_PACKAGE_CONTROL_EXTRA ${CMAKE_SOURCE_DIR}/triggers)
+set(CPACK_DEBIAN_PACKAGE_CONTROL_EXTRA ${CMAKE_SOURCE_DIR}/triggers ${CMAKE_SOURCE_DIR}/postinst)
+set(CPACK_DEBIAN_PACKAGE_CONTROL_STRICT_PERMISSION ON)
 include(CPack)

@@ -8,7 +8,7 @@ package PVE::Storage::Custom::CorralPlugin;
 use v5.36;
 
 use File::Basename qw(basename dirname);
-use List::Util qw(min);
+use List::Util qw(min sum0);
 
 use PVE::Cluster;
 use PVE::INotify;
@@ -17,15 +17,25 @@ use PVE::Storage::Custom::Corral::Activation;
 use PVE::Storage::Custom::Corral::Format qw(prepare_device);
 use PVE::Storage::Custom::Corral::Mapping;
 use PVE::Storage::Custom::Corral::Mount;
+use PVE::Storage::Custom::Corral::Space qw(check_fits unallocated_bytes warn_unless_fits);
 
 use parent qw(PVE::Storage::DirPlugin);
 
 my $NEWEST_API = 15;
 
+# Saved memory and cloud-init images are written once, and templates are read by many hosts.
+my $MAPPABLE_NAME = qr/\Avm-\d+-disk-.+[.]raw\z/;
+
+# TPMSTATE_DISK_SIZE in qemu-server. Proxmox does not tell a plugin what a disk is for.
+my $TPM_STATE_BYTES = 4 << 20;
+
 # How long a caller waits for the mount. pvestatd polls all storages in turn, so it must not wait long. A task, such as
 # the start of a guest after a power failure, waits for fencing and journal replay. "pvesm add" holds a cluster lock
 # that expires after 60 s.
 my %WAIT_SECONDS = (status => 5, add => 40, task => 600);
+
+# The data disks that this process has allocated, and not yet activated.
+my %is_new_disk;
 
 # Proxmox rejects a plugin that is newer than itself, and warns about one that is older.
 sub api ($class) {
@@ -97,9 +107,7 @@ my sub mount_of ($storeid, $scfg) {
 
 my sub is_mappable ($class, $scfg, $volname) {
     my ($type, $name) = $class->parse_volname($volname);
-
-    # Saved memory and cloud-init images are written once, and templates are read by many hosts.
-    return $scfg->{'map-raw'} && $type eq 'images' && $name =~ /\Avm-\d+-disk-.+[.]raw\z/;
+    return $scfg->{'map-raw'} && $type eq 'images' && $name =~ $MAPPABLE_NAME;
 }
 
 # The file under the name that the kernel and "corral map --list" show. This does not touch the mount.
@@ -142,6 +150,9 @@ sub on_delete_hook ($class, $storeid, $scfg) {
 
 sub activate_storage ($class, $storeid, $scfg, $cache = {}) {
     my $seconds = $WAIT_SECONDS{ PVE::RESTEnvironment->is_worker() ? 'task' : 'status' };
+
+    # pvestatd does not call status() if this call fails, and a container may keep a dead mount from being replaced.
+    mount_of($storeid, $scfg)->stop_failed_containers();
     mount_of($storeid, $scfg)->activate($seconds, sub { $class->SUPER::activate_storage($storeid, $scfg, $cache) });
     return;
 }
@@ -156,17 +167,29 @@ sub deactivate_storage ($class, $storeid, $scfg, @) {
 # pvestatd calls this every 10 s on every host, which makes it the place for the periodic cleanup too.
 sub status ($class, $storeid, $scfg, @) {
     my $mount = mount_of($storeid, $scfg);
+    $mount->stop_failed_containers();
     my @space = $mount->space($WAIT_SECONDS{status}) or return;
     $mount->release_idle_volumes(0);
     return (@space, 1);
 }
 
+my sub mode_of_activation ($class, $storeid, $scfg, $volname) {
+    my $is_new = delete $is_new_disk{"$$ $storeid:$volname"};
+
+    # vm_start_nolock() in qemu-server sets this before it activates the disks of an incoming live migration.
+    return 'shared' if $ENV{PVE_MIGRATED_FROM};
+    return 'alone' if !$is_new || is_mappable($class, $scfg, $volname);
+
+    # A restore, clone or import follows. A start activates the disk again, but a running VM may attach it at once.
+    my $vmid = ($class->parse_volname($volname))[2];
+    return -e "/run/qemu-server/$vmid.pid" ? 'alone' : 'loading';
+}
+
 sub activate_volume ($class, $storeid, $scfg, $volname, @rest) {
     $class->SUPER::activate_volume($storeid, $scfg, $volname, @rest);
     my $activation = activation_of($class, $storeid, $scfg, $volname) or return;
-
-    # vm_start_nolock() in qemu-server sets this before it activates the disks of an incoming live migration.
-    $activation->activate(shared => !!$ENV{PVE_MIGRATED_FROM});
+    my $mode = mode_of_activation($class, $storeid, $scfg, $volname);
+    $activation->activate(mode => $mode, by_task => !!PVE::RESTEnvironment->is_worker());
     return;
 }
 
@@ -230,15 +253,49 @@ sub list_images ($class, $storeid, $scfg, $vmid = undef, $vollist = undef, @) {
     return [grep { $wanted{ $_->{volid} } } @images];
 }
 
-sub alloc_image ($class, $storeid, $scfg, $vmid, $format, @rest) {
+# A thin disk may overcommit the volume, as on Proxmox's other storages.
+my sub check_space ($class, $scfg, $what, $bytes, $is_thick) {
+    return warn_unless_fits($scfg->{path}, $what, $bytes) if !$is_thick;
+    my @files = $scfg->{'map-raw'} ? glob $class->get_subdir($scfg, 'images') . '/[0-9]*/*.raw' : ();
+    my $promised = sum0 map { unallocated_bytes($_) } grep { basename($_) =~ $MAPPABLE_NAME } @files;
+    return check_fits($scfg->{path}, $what, $bytes, $promised);
+}
+
+sub alloc_image ($class, $storeid, $scfg, $vmid, $format, $name, $kibibytes, @rest) {
     die "storage '$storeid' keeps a container's filesystem in a raw disk; give it a size above 0\n"
         if $format eq 'subvol';
-    return $class->SUPER::alloc_image($storeid, $scfg, $vmid, $format, @rest);
+
+    # Proxmox's default, "metadata", fragments an image, and takes long for a large one.
+    $scfg = { preallocation => 'off', $scfg->%* };
+    my ($what, $bytes) = ("the new disk on storage '$storeid'", $kibibytes * 1024);
+    my $is_raw_disk = $format eq 'raw' && (!$name || $name =~ $MAPPABLE_NAME);
+    my $is_preallocated = $format ne 'vmdk' && $scfg->{preallocation} =~ /\A(?:falloc|full)\z/;
+    check_space($class, $scfg, $what, $bytes, $is_preallocated || ($is_raw_disk && $scfg->{'map-raw'}));
+
+    # qcow2 has 10 bytes of tables for each cluster of 64 KiB.
+    check_space($class, $scfg, $what, $bytes * 10 / 65_536, 1)
+        if $format eq 'qcow2' && $scfg->{preallocation} eq 'metadata';
+
+    # swtpm stores to a mapping of a raw file (swtpm_nvstore_linear_file.c), and a fence loses dirty pages.
+    warn "WARNING: if $what is a TPM state, use the format qcow2; a raw one may not survive a fence\n"
+        if $is_raw_disk && !$scfg->{'map-raw'} && $bytes == $TPM_STATE_BYTES;
+    my $volname = $class->SUPER::alloc_image($storeid, $scfg, $vmid, $format, $name, $kibibytes, @rest);
+    $is_new_disk{"$$ $storeid:$volname"} = 1 if $bytes > $TPM_STATE_BYTES && PVE::RESTEnvironment->is_worker();
+    return $volname;
+}
+
+# A linked clone is always thin.
+sub clone_image ($class, $scfg, @rest) {
+    return $class->SUPER::clone_image({ $scfg->%*, preallocation => 'off' }, @rest);
 }
 
 sub volume_resize ($class, $scfg, $storeid, $volname, $bytes, @rest) {
+    my $growth = $bytes - ($class->volume_size_info($scfg, $storeid, $volname) // 0);
+    check_space($class, $scfg, "$storeid:$volname", $growth, scalar is_mappable($class, $scfg, $volname));
+
+    # The base class kills qemu-img after 10 s, in the middle of any preallocation.
     my $mapping = mapping_of($class, $storeid, $scfg, $volname)
-        or return $class->SUPER::volume_resize($scfg, $storeid, $volname, $bytes, @rest);
+        or return $class->SUPER::volume_resize({ $scfg->%*, preallocation => 'off' }, $storeid, $volname, $bytes, @rest);
     $mapping->grow($bytes);
     return;
 }

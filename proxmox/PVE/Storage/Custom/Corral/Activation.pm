@@ -5,19 +5,29 @@ package PVE::Storage::Custom::Corral::Activation;
 #
 # Proxmox also activates the disks of stopped guests, to resize or back them up, and does not deactivate them. They
 # could then not be used on another host. So a disk is also released when it is idle: no process has it open, and all
-# processes that activated it have exited.
+# processes that activated it are done. A task is done when it exits, but an API daemon serves requests for hours.
+#
+# A container is killed if its disk has failed. It would otherwise run on, perhaps beside its successor.
 #
 # Each disk has a record under /run. It lists the disk's file, the kind of reservation and the activating processes, one
-# on each line. It is empty while the disk is inactive. Its flock serializes all changes to the disk's reservation.
+# on each line, and perhaps "loading". It is empty while the disk is inactive. Its flock serializes all changes to the
+# disk's reservation.
 
 use v5.36;
 
+use Cwd qw(realpath);
 use Digest::SHA qw(sha256_hex);
 use Fcntl qw(:DEFAULT :flock);
-use List::Util qw(any uniq);
+use List::Util qw(any);
+use Time::HiRes qw(clock_gettime CLOCK_MONOTONIC);
 
 use PVE::Storage::Custom::Corral::ImageLock;
+use PVE::Storage::Custom::Corral::LoopDevice;
 use PVE::Storage::Custom::Corral::Mapping;
+use PVE::Storage::Custom::Corral::Process qw(attempt lines_of);
+
+# How long a process that is no task, and does not lock the guest, has to open the disk.
+my $SECONDS_TO_OPEN = 15;
 
 # $kind is "map" or "lock".
 sub new ($class, $state_directory, $file, $kind) {
@@ -26,15 +36,8 @@ sub new ($class, $state_directory, $file, $kind) {
         $kind eq 'map'
         ? PVE::Storage::Custom::Corral::Mapping->new($file)
         : PVE::Storage::Custom::Corral::ImageLock->new($file, "$name.fifo");
-    return bless { record => "$name.disk", file => $file, kind => $kind, reservation => $reservation }, $class;
-}
-
-# No lines if the file is gone, as those of a process may be at any time.
-my sub lines_of ($path) {
-    open my $file, '<', $path or return;
-    my @lines = map { /\A(.*)/ } readline $file;
-    close $file;
-    return @lines;
+    my %paths = (record => "$name.disk", link => "$name.link", file => $file);
+    return bless { %paths, kind => $kind, reservation => $reservation }, $class;
 }
 
 # The PID with its start time (proc_pid_stat(5)), since PIDs are reused. Empty if the process has exited.
@@ -43,9 +46,22 @@ my sub identity ($pid) {
     return @fields && $fields[0] ne 'Z' ? "$pid $fields[19]" : q{};
 }
 
+# A request that attaches or rewrites a disk holds this lock (config_file_lock() in qemu-server and pve-container).
+my sub locks_a_guest ($pid) {
+    my @paths = map { readlink($_) // () } glob "/proc/$pid/fd/*";
+    return any { m{/(?:lock-\d+[.]conf|pve-config-\d+[.]lock)\z} } @paths;
+}
+
+# An activator is an identity(), followed by a deadline unless it is a task.
+my sub is_at_work ($activator) {
+    my ($process, $pid, $deadline) = $activator =~ /\A((\d+) \d+)(?: (\d+))?\z/ or return 0;
+    return 0 if identity($pid) ne $process;
+    return !defined $deadline || clock_gettime(CLOCK_MONOTONIC) < $deadline || locks_a_guest($pid);
+}
+
 my sub live_activators ($self) {
     my (undef, undef, @activators) = lines_of($self->{record});
-    return grep { /\A(\d+) / && identity($1) eq $_ } @activators;
+    return grep { is_at_work($_) } @activators;
 }
 
 # The paths that processes and loop devices have open. Reading the links sends no request to the mount.
@@ -57,13 +73,12 @@ my sub open_paths () {
         $paths{ readlink("$process/fd/$_") // q{} } = 1 for readdir $descriptors;
         closedir $descriptors;
     }
-    return { by_processes => \%paths, by_loops => [map { lines_of($_) } glob '/sys/block/loop*/loop/backing_file'] };
+    return { by_processes => \%paths, by_loops => [PVE::Storage::Custom::Corral::LoopDevice->all()] };
 }
 
-# A container's loop device was set up in another mount namespace, so its path may lack the mount point.
 my sub is_open ($self, $open) {
     my $path = $self->{reservation}->opened_as();
-    return $open->{by_processes}->{$path} || any { substr($path, -length) eq $_ } $open->{by_loops}->@*;
+    return $open->{by_processes}->{$path} || any { $_->may_be_on($path) } $open->{by_loops}->@*;
 }
 
 my sub lock_record ($self, $mode) {
@@ -82,24 +97,67 @@ my sub write_record ($self, $file, @lines) {
     return;
 }
 
+# A failed mapping is no longer listed, so a link remembers its device. The link's mtime is that of the reservation.
+my sub note_reservation ($self) {
+    unlink $self->{link};
+    symlink $self->{reservation}->path(), $self->{link} or die "$self->{link}: $!\n";
+    return;
+}
+
+# None unless this host has reserved the disk.
+my sub loops_on_disk ($self) {
+    my $path = readlink($self->{link}) // return;
+    $path = realpath($path) // return if $path ne $self->{file};
+    return grep { $_->may_be_on($path) } PVE::Storage::Custom::Corral::LoopDevice->all();
+}
+
+# Returns the loop devices that have failed for good. Only an I/O error proves that, because a mapping also seems to be
+# gone while its mount does not reply.
+my sub kill_users_if_failed ($self) {
+    my @loops = loops_on_disk($self) or return;
+    my ($is_held, $since) = ($self->{reservation}->is_held(), (lstat $self->{link})[9] || time);
+    my @failed = grep { $_->has_lost_metadata_since($since) || (!$is_held && $_->fails_io()) } @loops;
+    if (my @killed = map { $_->kill_users() } @failed) {
+        my $message = "$self->{file} has failed; killed the container or the processes that used it: @killed";
+        attempt(qw(logger -t corral-pve -p daemon.err), $message);
+    }
+    return @failed;
+}
+
 my sub release_unless_open ($self, $file) {
     if ($self->{reservation}->is_held()) {
         return if is_open($self, open_paths());
         $self->{reservation}->release();
+    } elsif (loops_on_disk($self)) {
+
+        # The record stays for stop_failed_containers().
+        return;
     }
+    unlink $self->{link};
     write_record($self, $file);
     return;
 }
 
-# Dies if another host has the disk, unless "shared" is true.
+# Dies if another host has the disk, unless the "mode" is "shared". With "loading" instead of "alone", writes are
+# faster, but do not survive a fence until the next activation. "by_task" says that the caller exits when it is done.
 sub activate ($self, %how) {
     my $file = lock_record($self, LOCK_EX);
     my @activators = live_activators($self);
 
+    # pve-container would mount the same loop device again (run_with_loopdev() in PVE/LXC.pm).
+    if (my @failed = map { $_->path() } kill_users_if_failed($self)) {
+        die "$self->{file} has failed under @failed; try again when its container has stopped, or unmount it\n";
+    }
+
     # An idle reservation proves nothing, because it may be left from a migration and shared with the guest's host.
-    release_unless_open($self, $file) if !@activators;
-    write_record($self, $file, $self->@{qw(file kind)}, uniq(@activators, identity($$)));
-    $self->{reservation}->acquire($how{shared}) if !$self->{reservation}->is_held();
+    my $was_loading = any { $_ eq 'loading' } lines_of($self->{record});
+    release_unless_open($self, $file) if !@activators || $was_loading;
+    my $own = join q{ }, identity($$), $how{by_task} ? () : int(clock_gettime(CLOCK_MONOTONIC) + $SECONDS_TO_OPEN);
+    my @loading = $how{mode} eq 'loading' || ($was_loading && $self->{reservation}->is_held()) ? 'loading' : ();
+    write_record($self, $file, $self->@{qw(file kind)}, (grep { !/\A$$ / } @activators), $own, @loading);
+    return if $self->{reservation}->is_held();
+    $self->{reservation}->acquire($how{mode});
+    note_reservation($self);
     return;
 }
 
@@ -109,12 +167,28 @@ sub deactivate ($self) {
     return;
 }
 
+my sub active_disks ($class, $state_directory) {
+    my @records = grep { $_->@* >= 2 } map { [lines_of($_)] } glob "$state_directory/*.disk";
+    return map { $class->new($state_directory, $_->@[0, 1]) } @records;
+}
+
+sub stop_failed_containers ($class, $state_directory) {
+    for my $self (grep { $_->{file} =~ /[.]raw\z/ } active_disks($class, $state_directory)) {
+
+        # The plugin of release 0.2.0 has made no link.
+        if (!-l $self->{link}) {
+            my $file = lock_record($self, LOCK_EX | LOCK_NB) or next;
+            note_reservation($self) if $self->{reservation}->is_held();
+        }
+        kill_users_if_failed($self);
+    }
+    return;
+}
+
 # A failure affects no other disk, and the next call tries again.
 sub release_idle ($class, $state_directory) {
     my $open;
-    for my $path (glob "$state_directory/*.disk") {
-        my ($name, $kind) = lines_of($path) or next;
-        my $self = $class->new($state_directory, $name, $kind // next);
+    for my $self (active_disks($class, $state_directory)) {
 
         # One scan rules out the disks of running guests. It is repeated under the lock for the others.
         next if live_activators($self) || is_open($self, $open //= open_paths());

@@ -34,14 +34,18 @@ sub is_held ($self) {
     return defined scalar connect_to_holder($self);
 }
 
+sub path ($self) {
+    return $self->{file};
+}
+
 sub opened_as ($self) {
     return $self->{file};
 }
 
-sub acquire ($self, $shared) {
+sub acquire ($self, $mode) {
     mkfifo($self->{fifo}, oct 600) or $!{EEXIST} or die "$self->{fifo}: $!\n";
     sysopen my $fifo, $self->{fifo}, O_RDWR or die "$self->{fifo}: $!\n";
-    my @holder = ('/usr/bin/perl', $HOLDER, process_name(), $self->{file}, $shared ? 'shared' : 'alone');
+    my @holder = ('/usr/bin/perl', $HOLDER, process_name(), $self->{file}, $mode);
     run($fifo, in_own_scope("Lock on $self->{file}", [], @holder));
     return;
 }

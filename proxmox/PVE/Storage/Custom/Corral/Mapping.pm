@@ -8,6 +8,7 @@ use Cwd qw(realpath);
 use JSON::PP qw(decode_json);
 
 use PVE::Storage::Custom::Corral::Process qw(attempt run);
+use PVE::Storage::Custom::Corral::Space qw(fill_holes);
 
 sub new ($class, $file) {
     return bless { file => $file }, $class;
@@ -34,17 +35,16 @@ sub opened_as ($self) {
     return $path eq $self->{file} ? $path : realpath($path) // $path;
 }
 
-sub acquire ($self, $shared) {
+sub acquire ($self, $mode) {
     my $file = $self->{file};
-    my @map = (qw(corral map --on-loss wait), $shared ? '--shared' : (), $file);
+    my @map = (qw(corral map --on-loss wait), $mode eq 'shared' ? '--shared' : (), $file);
     my ($mapped, undef, $error) = attempt(@map);
     return if $mapped;
     die "$file is in use on another host; is the guest running there?\n" if $error =~ /another node has it mapped/;
     die $error if $error !~ /has a hole/;
 
     # Not at the disk's creation, which runs under a cluster lock that expires after 60 s. Zeroing can take longer.
-    run('fallocate', '-l', -s $file, $file);
-    run(@map);
+    fill_holes($file, sub { run(@map) });
     return;
 }
 

@@ -17,6 +17,10 @@ use PVE::Storage::Custom::Corral::Process qw(run in_own_scope run_detached);
 # lockholders=kill: a guest that cannot continue is killed, because the host's other guests would wait for it.
 my @GUEST_OPTIONS = qw(noatime _netdev onloss=wait lockholders=kill);
 
+# See FILES in mount.corral(8).
+my $TIEBREAKER_LINK = '/run/corral/tiebreaker';
+my ($TIEBREAKER) = (realpath(dirname(__FILE__)) . '/corosync-tiebreaker.sh') =~ /\A(.*)\z/s;
+
 sub new ($class, $storeid, $scfg) {
     return bless { storeid => $storeid, scfg => $scfg }, $class;
 }
@@ -69,6 +73,13 @@ my sub mount_unit ($self) {
     return ($escaped =~ tr{/}{-}r) . '.mount';
 }
 
+my sub follow_corosync () {
+    return if !-x $TIEBREAKER;
+    make_path(dirname($TIEBREAKER_LINK));
+    symlink $TIEBREAKER, $TIEBREAKER_LINK or $!{EEXIST} or die "$TIEBREAKER_LINK: $!\n";
+    return;
+}
+
 # mount.corral replaces a dead mount.
 my sub mount ($self) {
     my ($scfg, $link) = ($self->{scfg}, device_link($self));
@@ -99,6 +110,7 @@ sub activate ($self, $seconds, $code) {
     within(
         $self, $seconds,
         sub {
+            follow_corosync();
             mount($self) if !is_mounted($self) || is_dead($self);
             statfs($self);
             $code->();
@@ -117,6 +129,14 @@ sub deactivate ($self, $seconds) {
 sub space ($self, $seconds) {
     my @bytes = within($self, $seconds, sub { is_mounted($self) ? statfs($self)->@{qw(blocks bavail used)} : () });
     return map { /\A([\d.e+]+)\z/ } @bytes;
+}
+
+# Runs in the background, and also while the mount hangs.
+sub stop_failed_containers ($self) {
+    my $state = $self->state_directory();
+    my $stop = sub { PVE::Storage::Custom::Corral::Activation->stop_failed_containers($state) };
+    run_detached("$state/containers.lock", 0, $stop);
+    return;
 }
 
 # Continues in the background after $seconds.

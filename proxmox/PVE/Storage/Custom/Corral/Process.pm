@@ -11,7 +11,15 @@ use JSON::PP qw(decode_json encode_json);
 use POSIX ();
 use Time::HiRes qw(clock_gettime CLOCK_MONOTONIC);
 
-our @EXPORT_OK = qw(attempt run in_own_scope run_detached);
+our @EXPORT_OK = qw(attempt run in_own_scope lines_of run_detached);
+
+# No lines if the file is gone, as those of a process may be at any time.
+sub lines_of ($path) {
+    open my $file, '<', $path or return;
+    my @lines = map { /\A(.*)/ } readline $file;
+    close $file;
+    return @lines;
+}
 
 my sub contents ($file) {
     seek $file, 0, 0;

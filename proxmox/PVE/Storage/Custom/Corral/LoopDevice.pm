@@ -1,0 +1,109 @@
+package PVE::Storage::Custom::Corral::LoopDevice;
+
+# A loop device with a container's filesystem. pve-container uses one for every raw disk of a storage that has a path,
+# even if the disk is a block device (__mountpoint_mount() in PVE/LXC.pm). The kernel then has the disk open and no
+# process has, so lockholders=kill does not find the container.
+
+use v5.36;
+
+use IO::Handle;
+use List::Util qw(any first);
+use POSIX ();
+
+use PVE::Storage::Custom::Corral::Process qw(attempt lines_of);
+
+my $O_PATH = oct 10_000_000;
+
+# EXT4_ERR_EIO and EXT4_ERR_EROFS in fs/ext4/ext4.h. The second follows an aborted journal.
+my %IS_IO_ERROR = (2 => 1, 8 => 1);
+
+sub all ($class) {
+    my @loops;
+    for my $name (map { m{/(loop\d+)/} } glob '/sys/block/loop*/loop') {
+        my ($backing) = lines_of("/sys/block/$name/loop/backing_file") or next;
+        push @loops, bless { name => $name, backing => $backing =~ s/ [(]deleted[)]\z//r }, $class;
+    }
+    return @loops;
+}
+
+sub path ($self) {
+    return "/dev/$self->{name}";
+}
+
+# The kernel's path lacks the mount point if that mount is detached, so a disk of another storage may match too.
+sub may_be_on ($self, $path) {
+    return substr($path, -length $self->{backing}) eq $self->{backing};
+}
+
+# A flush reaches a backing file whatever is cached. A failed mapping accepts flushes, but no reads. Both may block.
+sub fails_io ($self) {
+    if ($self->{backing} =~ m{\A/dev/}) {
+        my @read = (qw(env LC_ALL=C dd iflag=direct bs=4096 count=1 of=/dev/null), "if=$self->{backing}");
+        return (attempt(@read))[2] =~ m{Input/output error};
+    }
+    open my $device, '<', $self->path() or return 0;
+    my $fails = !$device->sync() && $!{EIO};
+    close $device;
+    return $fails;
+}
+
+# A disk that works again does not revive an aborted journal. The superblock also has the errors of earlier mounts.
+sub has_lost_metadata_since ($self, $time) {
+    my ($when, $code) = map { lines_of("/sys/fs/ext4/$self->{name}/last_error_$_") } qw(time errcode);
+    return defined $code && $when > $time && $IS_IO_ERROR{$code};
+}
+
+# The lines of proc_pid_mountinfo(5), split into fields.
+my sub mounts_of ($pid) {
+    return map { [split] } lines_of("/proc/$pid/mountinfo");
+}
+
+my sub root_of (@mounts) {
+    my $root = first { $_->[4] eq q{/} } reverse @mounts;
+    return $root ? "@$root[2, 3]" : q{};
+}
+
+my sub mount_id_in ($fdinfo) {
+    return map { /\Amnt_id:\s*(\d+)/ } lines_of($fdinfo);
+}
+
+# Without a stat(2), which could hang on any other filesystem.
+my sub mounts_used_by ($pid) {
+    my @ids = map { mount_id_in($_) } glob "/proc/$pid/fdinfo/*";
+    for my $link (qw(root cwd exe)) {
+        my $descriptor = 0 + (POSIX::open("/proc/$pid/$link", $O_PATH) // next);
+        push @ids, mount_id_in("/proc/self/fdinfo/$descriptor");
+        POSIX::close($descriptor);
+    }
+    return @ids;
+}
+
+# All processes of a container that has the filesystem mounted, and any other process that uses it. A process with the
+# host's root directory may merely have inherited the mount.
+my sub users ($self) {
+    my ($number) = lines_of("/sys/block/$self->{name}/dev") or return;
+    my @pids = grep { $_ != 1 && $_ != $$ } map { /(\d+)\z/ } glob '/proc/[0-9]*';
+    my ($own_root, $own_pids) = (root_of(mounts_of('self')), readlink '/proc/self/ns/pid');
+    my (%is_its_mount, %is_contained);
+    for my $pid (@pids) {
+        my @mounts = mounts_of($pid);
+        my @ids = map { $_->[0] } grep { $_->[2] eq $number } @mounts or next;
+        $is_its_mount{$_} = 1 for @ids;
+        my $has_own_pids = (readlink("/proc/$pid/ns/pid") // $own_pids) ne $own_pids;
+        $is_contained{$pid} = $has_own_pids && root_of(@mounts) ne $own_root;
+    }
+    return if !%is_its_mount;
+    return grep { $is_contained{$_} || any { $is_its_mount{$_} } mounts_used_by($_) } @pids;
+}
+
+# Returns the killed processes. lxc-start exits with its container, and must clean up first.
+sub kill_users ($self) {
+    my @killed = grep { join(q{}, lines_of("/proc/$_/comm")) ne 'lxc-start' } users($self);
+
+    # The device of a container that has just stopped may belong to another by now.
+    return if !any { $_->{name} eq $self->{name} && $_->{backing} eq $self->{backing} } ref($self)->all();
+    kill 'KILL', @killed;
+    return @killed;
+}
+
+1;
