@@ -38,9 +38,9 @@ def block(byte):
     return memory
 
 
-def lock(file, kind):
+def lock(file, kind, byte=100):
     """Takes an OFD lock on one byte, as qemu does."""
-    fcntl.fcntl(file, fcntl.F_OFD_SETLK, struct.pack("hhqqi", kind, os.SEEK_SET, 100, 1, 0))
+    fcntl.fcntl(file, fcntl.F_OFD_SETLK, struct.pack("hhqqi", kind, os.SEEK_SET, byte, 1, 0))
 
 
 def close(file):
@@ -132,6 +132,29 @@ class Survival(cluster.LunTest):
                 self.assertRaises(BlockingIOError, lock, file, fcntl.F_WRLCK)
                 holder.close()
                 lock(file, fcntl.F_WRLCK)
+        self.umount_all()
+
+    def test_reserved_images(self):
+        """Under the Proxmox VE plugin's lock, buffered writes in flight survive. Dirty mapped pages do not."""
+        one, two = self.mount_all()
+        holders = [self.open(two, name, os.O_RDONLY) for name in ("busy", "mapped")]
+        for holder in holders:
+            lock(holder, fcntl.F_RDLCK, 1000)
+        mapped = self.open(two, "mapped", os.O_RDWR)
+        holders.pop().close()
+        os.truncate(two.path("busy"), 24 << 20)
+        command = guest(two.path("busy"), "--direct=0", "--fsync=16")
+        writer = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+        self.addCleanup(writer.kill)
+        wait_until(lambda: statistics(two)["bytes_written"] > 1 << 20, "the guest writes", 60)
+        with mmap.mmap(mapped.fileno(), BLOCK) as memory:
+            memory[0] = 0
+            with self.fenced(two, one):
+                self.assertIsNone(writer.poll())
+            self.assertEqual(writer.wait(300), 0)
+        self.check_lost(mapped)
+        run(*guest(one.path("busy"), "--verify_only"))
+        holders.pop().close()
         self.umount_all()
 
     def test_guest_started_elsewhere(self):

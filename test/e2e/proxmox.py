@@ -2,6 +2,7 @@
 """The Proxmox VE plugin on a stand-in for its base class (test/proxmox), with real mounts of an image file. Each host
 has its own name, processes, /run and /mnt. test/kernel/maps.py tests raw disks through corral map."""
 
+import contextlib
 import json
 import os
 import shutil
@@ -30,15 +31,16 @@ for line in sys.stdin:
 
 
 class Host:
-    def __init__(self, test, name):
+    def __init__(self, test, name, *namespaces):
         self.test = test
         self.started = []
+        self.variables = {}
         script = f"hostname {name} && mount -t tmpfs none /run && mount -t tmpfs none /mnt && echo up && read end"
-        command = in_own_mounts("unshare", "--uts", "--pid", "--fork", "--mount-proc", "sh", "-c", script)
+        command = in_own_mounts("unshare", *namespaces, "--uts", "--pid", "--fork", "--mount-proc", "sh", "-c", script)
         self.keeper = subprocess.Popen(command, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert self.keeper.stdout and self.keeper.stdout.readline() == "up\n"
         self.namespace = os.readlink(f"/proc/{self.keeper.pid}/ns/uts")
-        self.enter = ["nsenter", f"--target={self.keeper.pid}", "--mount", "--uts",
+        self.enter = ["nsenter", f"--target={self.keeper.pid}", "--mount", "--uts", *namespaces,
                       f"--pid=/proc/{self.keeper.pid}/ns/pid_for_children"]
         test.addCleanup(self.power_off)
 
@@ -46,7 +48,7 @@ class Host:
         return run(*self.enter, *command, **how)
 
     def environment(self, variables):
-        return {**os.environ, "STORAGE": json.dumps(self.test.storage), **variables}
+        return {**os.environ, "STORAGE": json.dumps(self.test.storage), **self.variables, **variables}
 
     def call(self, *arguments, **variables):
         return json.loads(self.run(CALL, *map(str, arguments), env=self.environment(variables)).stdout)
@@ -65,7 +67,7 @@ class Host:
         return process
 
     def start_guest(self, **variables):
-        task = self.start(CALL, "activate_volume", "san", "SCFG", DISK, LINGER="1", **variables)
+        task = self.start(CALL, "activate_volume", "san", "SCFG", DISK, LINGER="1", IS_TASK="1", **variables)
         # lockholders=kill stops a process first, and nsenter would stop itself for good if that were its own child.
         guest = self.start("sh", "-c", '"$@"; exit $?', "sh", "python3", "-c", GUEST, FILE)
         stop(task)
@@ -86,12 +88,13 @@ class Host:
         """What pvestatd does periodically, to its end."""
         tasks = self.processes("call")
         self.call("status", "san", "SCFG")
-        wait_until(lambda: self.processes("call") == tasks, "the cleanup ends")
+        wait_until(lambda: set(self.processes("call")) <= set(tasks), "the cleanup ends")
 
     def power_off(self):
         # The guard must outlive its mount process, to abort the requests that are in flight.
-        for pid in self.processes("mount.corral"):
-            os.kill(pid, signal.SIGKILL)
+        for pid in self.processes("corral-restart") + self.processes("mount.corral"):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
         wait_until(lambda: not self.processes("corral-guard"), "the guard exits")
         for process in (*self.started, self.keeper):
             stop(process)
@@ -103,7 +106,10 @@ def stop(process):
         process.communicate(timeout=60)
 
 
-class Storage(unittest.TestCase):
+class StorageTest(unittest.TestCase):
+    namespaces: tuple[str, ...] = ()
+    failure_timeout = "2s"
+
     def setUp(self):
         scratch = tempfile.mkdtemp(prefix="corral-e2e-proxmox-")
         self.addCleanup(shutil.rmtree, scratch)
@@ -111,12 +117,12 @@ class Storage(unittest.TestCase):
         with open(self.image, "wb") as image:
             image.truncate(256 << 20)
         self.storage = {"device": self.image, "options": "addr=127.0.0.1"}
-        self.one, self.two = Host(self, "host-1"), Host(self, "host-2")
+        self.one, self.two = (Host(self, name, *self.namespaces) for name in ("host-1", "host-2"))
 
     def add(self, *hosts):
         """With a short failure timeout, and a disk."""
         run(tool("mkfs.corral"), "-q", "-t", "pve:san", "-j", "3", "-J", "8", self.image)
-        run(tool("corral"), "config", "set", self.image, "failure-timeout", "2s")
+        run(tool("corral"), "config", "set", self.image, "failure-timeout", self.failure_timeout)
         self.one.call("on_add_hook", "san", "SCFG")
         for host in hosts:
             host.call("activate_storage", "san", "SCFG", IS_TASK="1")
@@ -128,6 +134,8 @@ class Storage(unittest.TestCase):
             self.assertEqual(host.call("status", "san", "SCFG"), [])
         run("fsck.gfs2", "-n", self.image)
 
+
+class Storage(StorageTest):
     def test_blank_disk(self):
         one = self.one
         self.assertEqual([one.call("api", API_VERSION=version) for version in ("12", "16")], [["12"], [15]])
@@ -181,7 +189,7 @@ class Storage(unittest.TestCase):
     def test_stopped_guests(self):
         one, two = self.one, self.two
         self.add(one, two)
-        task = one.start(CALL, "activate_volume", "san", "SCFG", DISK, LINGER="1")
+        task = one.start(CALL, "activate_volume", "san", "SCFG", DISK, LINGER="1", IS_TASK="1")
         one.clean_up()
         two.refuses(ELSEWHERE, "activate_volume", "san", "SCFG", DISK)
         stop(task)

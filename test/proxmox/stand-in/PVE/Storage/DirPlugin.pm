@@ -52,6 +52,10 @@ my sub qemu_img (@arguments) {
     return $output;
 }
 
+my sub preallocation ($scfg, $format) {
+    return 'preallocation=' . ($scfg->{preallocation} // ($format eq 'qcow2' ? 'metadata' : 'off'));
+}
+
 my sub move ($class, $scfg, $from, $to) {
     make_path(dirname(file($class, $scfg, $to)));
     rename file($class, $scfg, $from), file($class, $scfg, $to) or die "rename: $!\n";
@@ -76,7 +80,7 @@ sub alloc_image ($class, $storeid, $scfg, $owner, $format, $name, $kibibytes) {
         truncate $image, $kibibytes * 1024 or die "$path: $!\n";
         close $image;
     } else {
-        qemu_img('create', '-f', $format, $path, "${kibibytes}K");
+        qemu_img('create', '-f', $format, '-o', preallocation($scfg, $format), $path, "${kibibytes}K");
     }
     return "$owner/$name";
 }
@@ -88,7 +92,8 @@ sub volume_size_info ($class, $scfg, $storeid, $volname, @) {
 
 sub volume_resize ($class, $scfg, $storeid, $volname, $bytes, $running, @) {
     my $format = ($class->parse_volname($volname))[6];
-    qemu_img('resize', '-f', $format, file($class, $scfg, $volname), $bytes) if !$running;
+    my @options = ('-f', $format, q{--} . preallocation($scfg, $format));
+    qemu_img('resize', @options, file($class, $scfg, $volname), $bytes) if !$running;
     return;
 }
 
