@@ -43,7 +43,7 @@ std::string to_device_name(std::string& value) {
 /// What the help shows after an option's name, in place of the parser's types and validators.
 std::string describe_value(const CLI::Option& option, bool is_number) {
   const std::string type = option.get_type_name();
-  std::string text = is_number ? "NUMBER" : type.substr(0, type.find(':'));
+  std::string text = is_number ? "NUM" : type.substr(0, type.find(':'));
   if (type.contains(":SIZE")) text = "SIZE";
   if (type.contains(":TIME")) text = "TIME";
   if (const std::size_t choices = type.find('{'); choices != std::string::npos)

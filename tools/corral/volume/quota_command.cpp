@@ -104,7 +104,7 @@ QuotaCommand::QuotaCommand(CLI::App& app, int& status) {
   set_command
       ->add_option("-i,--inodes", inodes_, "Most inodes in a directory's tree, where 1k is 1024; 0 for unlimited")
       ->transform(byte_size())
-      ->option_text("NUMBER");
+      ->option_text("NUM");
   for (CLI::App* part : {report_command, check_command, set_command})
     part->add_flag("--json", json_, "Report as JSON");
   report_command->callback([this, &status] { status = report(); });
