@@ -77,8 +77,9 @@ class Ownership::Pass {
     if (!published_.all().contains(name)) TRY_VOID(published_.set(name, Use::shared));
     Result<> done = exclusive ? make_exclusive(name) : make_shared(name);
     if (done) done = bind();
-    // If this fails too, reconcile() tries again.
-    if (!done && !is_in_use(subtree(name))) static_cast<void>(release(name));
+    if (done || is_in_use(subtree(name))) return done;
+    if (const Result<> released = release(name); !released)
+      volume_.log().warning("cannot release {} yet: {}", name, released.error().describe());
     return done;
   }
 

@@ -323,7 +323,7 @@ TEST_CASE("a thin pool that fills under random work loses nothing that was synce
       // This relogs the refused blocks, as a demote would.
       const GlockRef root = filesystem.glocks().get(GlockType::inode, filesystem.root().value);
       CHECK(errno_of(world.run(filesystem.journal()->sync(root->blocks()))) != EIO);
-      REQUIRE(filesystem.volume().withdraw_reason == "");
+      REQUIRE(filesystem.volume().withdraw_reason.empty());
       const std::uint64_t event = disk.event_count() - random.below(std::min<std::uint64_t>(20, disk.event_count()));
       CHECK(sim::examine(disk.after({.event = event, .seed = seed}), event, all, options.quota, false)
                 .value_or("")
@@ -331,7 +331,7 @@ TEST_CASE("a thin pool that fills under random work loses nothing that was synce
     }
     pool->enlarge(1 << 30);
     must(world.run(filesystem.unmount()));
-    CHECK(fsck_corral(disk.contents()) == "");
+    CHECK(fsck_corral(disk.contents()).empty());
   }
 }
 
