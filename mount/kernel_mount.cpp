@@ -4,6 +4,7 @@
 #include <cerrno>
 #include <cstring>
 #include <filesystem>
+#include <tuple>
 
 #include <fcntl.h>
 #include <fmt/format.h>
@@ -59,12 +60,12 @@ std::string stable_device_path(const std::string& path) {
   return std::filesystem::canonical(named, error) == path ? named : path;
 }
 
-/// The kernel's dirty pages.
-Result<> write_pages(const std::string& place) {
+/// Writes the kernel's dirty pages. An error must not stop the unmount: syncfs(2) has written what it could, and also
+/// reports changes that an earlier incarnation has lost.
+void write_pages(const std::string& place, const Logger& log) {
   const FileDescriptor directory(open(place.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
   if (directory && syncfs(directory.get()) != 0)
-    return fail(errno, "writing the pages of {}: {}", place, strerror(errno));
-  return {};
+    log.error("syncing {}: {}; changes that were not synced may be lost", place, strerror(errno));
 }
 
 Result<LoopDevice> attach_loop_device(const KernelMount::Request& request) {
@@ -194,9 +195,16 @@ void KernelMount::remember_mount() {
   Result<struct statx> status = look_at(request_.directory);
   if (!status) return;
   device_number_ = {status->stx_dev_major, status->stx_dev_minor};
+  // These are an earlier mount's. One that cannot be removed shows in the status when it matters.
+  for (const MountHold kind : {MountHold::rejoin, MountHold::binds})
+    std::ignore = release_hold(makedev(device_number_.major, device_number_.minor), kind);
   std::string number = fmt::format("/sys/class/bdi/{}:{}", status->stx_dev_major, status->stx_dev_minor);
   // Mounts of type fuseblk have one of their own beside the device's.
   backing_device_info_ = access((number + "-fuseblk").c_str(), F_OK) == 0 ? number + "-fuseblk" : number;
+}
+
+std::optional<std::string> KernelMount::hold(MountHold kind) const {
+  return read_hold(makedev(device_number_.major, device_number_.minor), kind);
 }
 
 void KernelMount::restore(const Saved& saved, Request request, FileDescriptor claim) {
@@ -215,30 +223,41 @@ void KernelMount::set_read_ahead(std::uint64_t bytes) const {
   [[maybe_unused]] ssize_t written = write(setting.get(), text.data(), text.size());
 }
 
-Result<KernelMount::Unmounted> KernelMount::unmount() const {
+Result<KernelMount::Unmounted> KernelMount::unmount(const Logger& log) const {
   if (user_mount_) {
-    TRY_VOID(write_pages(request_.directory));
+    write_pages(request_.directory, log);
     user_mount_->unmount();
     return Unmounted::unseen;
   }
   Unmounted outcome = Unmounted::not_ours;
   std::vector<MountEntry> mounts = read_mount_table();
   std::ranges::reverse(mounts);  // one may be mounted in another
+  std::erase_if(mounts, [this](const MountEntry& mount) {
+    return mount.device_major != device_number_.major || mount.device_minor != device_number_.minor ||
+           !mount.is_corral();
+  });
+  const bool keeps_binds =
+      hold(MountHold::binds) && std::ranges::any_of(mounts, [](const MountEntry& mount) { return mount.root != "/"; });
   for (const MountEntry& mount : mounts) {
-    const bool ours = mount.device_major == device_number_.major && mount.device_minor == device_number_.minor;
-    if (!ours || !mount.is_corral() || !is_in_sight(mount)) continue;
-    TRY(const Unmounted one, unmount_from(mount.directory));
+    if (!is_in_sight(mount)) continue;
+    if (keeps_binds) {
+      // The superblock outlives the unmount, so the kernel neither writes its pages nor disconnects.
+      write_pages(mount.directory, log);
+      outcome = Unmounted::detached;
+      if (mount.root != "/") continue;
+    }
+    TRY(const Unmounted one, unmount_from(mount.directory, log));
     if (outcome != Unmounted::detached && one != Unmounted::not_ours) outcome = one;
   }
   return outcome;
 }
 
-Result<KernelMount::Unmounted> KernelMount::unmount_from(const std::string& place) {
+Result<KernelMount::Unmounted> KernelMount::unmount_from(const std::string& place, const Logger& log) {
   if (umount2(place.c_str(), UMOUNT_NOFOLLOW) == 0) return Unmounted::completely;
   if (errno == EINVAL) return Unmounted::not_ours;
   if (errno != EBUSY) return fail(errno, "unmounting {}: {}", place, strerror(errno));
 
-  TRY_VOID(write_pages(place));
+  write_pages(place, log);
   if (umount2(place.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH) != 0)
     return fail(errno, "detaching {}: {}", place, strerror(errno));
   return Unmounted::detached;

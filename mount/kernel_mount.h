@@ -13,11 +13,13 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 
 #include "base/file_descriptor.h"
 #include "base/log.h"
 #include "base/result.h"
+#include "control/mount_holds.h"
 #include "mount/loop_device.h"
 #include "mount/user_mount.h"
 #include "mount/utab_entry.h"
@@ -66,6 +68,8 @@ class KernelMount {
     std::uint32_t minor = 0;
   };
   DeviceNumber device_number() const { return device_number_; }
+  /// The reason of this hold on the mount, if it has one.
+  std::optional<std::string> hold(MountHold kind) const;
   /// The source of the kernel's mount, or empty if its type is not fuseblk.
   const std::string& block_device() const { return block_device_; }
 
@@ -89,8 +93,8 @@ class KernelMount {
     unseen,    ///< the same, but whether files are open is not told to an ordinary user
     not_ours,  ///< something else is mounted there by now, or nothing
   };
-  /// Unmounts wherever it is mounted, if need be with files still open.
-  Result<Unmounted> unmount() const;
+  /// Unmounts wherever it is mounted, if need be with files still open. MountHold::binds exempts bind mounts.
+  Result<Unmounted> unmount(const Logger& log) const;
 
   /// MS_REMOUNT with generic flags (ro, nodev, ...): the front is not asked.
   static Result<> remount(const std::string& directory, unsigned long flags);
@@ -103,7 +107,7 @@ class KernelMount {
   Result<> mount_plain(const std::string& options);
   void note_netdev(const std::string& source);
   void remember_mount();
-  static Result<Unmounted> unmount_from(const std::string& place);
+  static Result<Unmounted> unmount_from(const std::string& place, const Logger& log);
 
   Request request_;
   std::unique_ptr<UserMount> user_mount_;  ///< where the process is an ordinary user's

@@ -46,7 +46,7 @@ std::vector<FileUser> earlier_holders(const std::string& device, const std::stri
 }  // namespace
 
 std::string describe_holders(const std::vector<FileUser>& holders) {
-  if (holders.empty()) return "none that are visible from here, perhaps an NFS server on this host";
+  if (holders.empty()) return "none that are visible from here, perhaps an NFS server on this host, or corral-keeper";
   std::string text;
   for (std::size_t i = 0; i < std::min(holders.size(), kMostNamed); ++i)
     text += fmt::format("{}{} ({})", i == 0 ? "" : ", ", holders[i].process, holders[i].name);

@@ -29,6 +29,7 @@ constexpr std::uint64_t kReadAheadBytes = 4 << 20;
 /// The polling interval for stale lock holders. A close is noticed at once.
 constexpr Duration kLookAtLockHolders = 5s;
 constexpr Duration kLookAtWriters = 50ms;
+constexpr Duration kLookAtHold = 100ms;
 
 /// With a single CPU, spinning would only delay the applications.
 Duration spin_time(const MountArguments& arguments) {
@@ -290,6 +291,7 @@ Task<void> MountService::replace_lost_lives() {
     // A process may be both a writer and a lock holder, so killing comes before waiting.
     if (arguments_.lost_writers == MountArguments::LostWriters::kill) co_await outlast_writers(why);
     co_await outlast_lock_holders(why);
+    co_await outlast_hold(why);
     co_await outlast_writers(why);
     co_await (restart_ ? keep_port_closed() : delay_rejoin(loss, served, why));
     co_await rejoin(why);
@@ -313,16 +315,39 @@ Task<void> MountService::outlast_lock_holders(std::string lost) {
     front_->waiting_requests().set_awaited(processes_of(*users));
     const std::string names = describe_holders(*users);
     const char* what = arguments_.end_lock_holders ? "killed" : "waiting until they have closed these files or exited";
-    if (names != said)
-      log_.warning("{}: other nodes may now hold the file locks that local processes held; {}: {}",
-                   arguments_.directory, what, names);
-    said = names;
-    console_.explain(
-        fmt::format("{}, when the processes that held file locks have closed those files or exited: {}", lost, names));
+    // The owner of a hold may keep its locked file where no scan finds it.
+    bool is_held = false;
+    if (users->empty()) is_held = co_await explain_hold(lost);
+    if (!is_held) {
+      if (std::exchange(said, names) != names)
+        log_.warning("{}: other nodes may now hold the file locks that local processes held; {}: {}",
+                     arguments_.directory, what, names);
+      console_.explain(fmt::format("{}, when the processes that held file locks have closed those files or exited: {}",
+                                   lost, names));
+    }
     if (!front_->files_locked_in_lost_life().empty())
       static_cast<void>(co_await changed_.wait_until(loop_.executor().now() + kLookAtLockHolders));
   }
   front_->waiting_requests().set_awaited({});
+  console_.explain(std::move(lost));
+}
+
+/// Returns whether the rejoin is held.
+Task<bool> MountService::explain_hold(std::string lost) {
+  std::optional<std::string> reason;
+  co_await helpers_.run([&] { reason = kernel_mount_.hold(MountHold::rejoin); });
+  if (reason && reason != logged_hold_) log_.warning("{}: the rejoin is held: {}", arguments_.directory, *reason);
+  logged_hold_ = reason;
+  if (reason) console_.explain(fmt::format("{}, when this hold is released: {}", lost, *reason));
+  co_return reason.has_value();
+}
+
+/// This must follow outlast_lock_holders(); see MountHold::rejoin.
+Task<void> MountService::outlast_hold(std::string lost) {
+  while (!state_.is_ending()) {
+    if (!co_await explain_hold(lost)) break;
+    co_await pause(kLookAtHold);
+  }
   console_.explain(std::move(lost));
 }
 
@@ -503,7 +528,7 @@ Task<Result<>> MountService::mount_in_kernel() {
     front_->disconnect();
     co_await front_->ended();
     front_->finish();
-    co_await helpers_.run([this] { [[maybe_unused]] auto undone = kernel_mount_.unmount(); });
+    co_await helpers_.run([this] { [[maybe_unused]] auto undone = kernel_mount_.unmount(log_); });
     co_return started;
   }
   state_.enter(MountPhase::serving);
@@ -550,7 +575,7 @@ Task<void> MountService::leave() {
   // Services may be using the volume.
   co_await services_.end();
   std::optional<Result<KernelMount::Unmounted>> unmounted;
-  co_await helpers_.run([&] { unmounted = kernel_mount_.unmount(); });
+  co_await helpers_.run([&] { unmounted = kernel_mount_.unmount(log_); });
   if (!*unmounted) {
     log_.error("{}; still mounted", unmounted->error().describe());
     services_.begin();

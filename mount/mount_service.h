@@ -8,6 +8,7 @@
 /// process on another node may hold that lock by now. The mount waits until such processes have closed the file or
 /// exited, or kills them with -o lockholders=kill. With -o norejoin, or if the volume is damaged, the node does not
 /// rejoin. A new mount applies the same rule to the locks of earlier mounts (mount/lock_holders.h).
+/// Another process can also hold the rejoin (control/mount_holds.h).
 ///
 /// Another process can continue the mount: after `corral upgrade`, and with -o oncrash=restart after a crash. The
 /// members for that are in mount/handover/.
@@ -78,6 +79,8 @@ class MountService {
   Task<void> replace_lost_lives();
   Task<void> pause(Duration time);
   Task<void> outlast_lock_holders(std::string lost);
+  Task<bool> explain_hold(std::string lost);
+  Task<void> outlast_hold(std::string lost);
   Task<void> delay_rejoin(MountLife::Loss loss, Duration served, std::string lost);
   Task<void> outlast_writers(std::string lost);
   void report_rejoin();
@@ -143,6 +146,7 @@ class MountService {
   Scope leave_;
   Signal changed_;  ///< an incarnation or the mount has ended
   RejoinPace pace_;
+  std::optional<std::string> logged_hold_;
   Time serves_since_{};  ///< when the latest incarnation began to serve
   Scope lives_;
 };

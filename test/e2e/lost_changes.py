@@ -234,6 +234,15 @@ class Fence(LossTest):
         self.assertEqual([process.poll() for process in (writer, server, mapper)], [-signal.SIGKILL] * 3)
         self.finish()
 
+    def test_sigterm_ends_a_busy_mount(self):
+        victim, _ = self.start()
+        write(victim.path("file"), NEW)
+        self.lose()
+        self.open(victim.root)
+        victim.process.terminate()
+        self.assertEqual(victim.process.wait(60), 0)
+        self.finish()
+
     def test_the_rejoin_waits_for_writers(self):
         victim, _ = self.start("lostwriters=wait")
         writer = self.application("open('file', 'w').write('x')")
