@@ -26,8 +26,14 @@ namespace {
 using std::filesystem::directory_iterator;
 using ProcPath = std::filesystem::path;
 
-constexpr const char* kFencedSource = "corral-fenced";
-constexpr const char* kMovedSource = "corral-moved";
+const char* source_of(Cover cover) {
+  if (cover == Cover::dead) return "corral-dead";
+  return cover == Cover::moved ? "corral-moved" : "corral-fenced";
+}
+
+bool mount_cover(const std::string& directory, Cover cover) {
+  return mount(source_of(cover), directory.c_str(), "tmpfs", MS_RDONLY, "mode=0") == 0;
+}
 
 struct DescriptorInfo {
   unsigned flags = 0;
@@ -53,10 +59,17 @@ class UserSearch {
     note_host();
     views_.clear();
     std::vector<pid_t> users;
-    std::error_code error;
-    for (directory_iterator at("/proc", error), end; !error && at != end; at.increment(error)) {
-      const auto pid = static_cast<pid_t>(parse_number<std::uint32_t>(at->path().filename().string()).value_or(0));
-      if (pid > 1 && pid != getpid() && is_user(at->path())) users.push_back(pid);
+    // A process may fork and exit between the listing and its turn. The next listing then has its child.
+    std::set<pid_t> seen;
+    for (bool again = true; again && users.empty();) {
+      again = false;
+      std::error_code error;
+      for (directory_iterator at("/proc", error), end; !error && at != end; at.increment(error)) {
+        const auto pid = static_cast<pid_t>(parse_number<std::uint32_t>(at->path().filename().string()).value_or(0));
+        if (pid <= 1 || pid == getpid() || !seen.insert(pid).second) continue;
+        again = scope_ == Scope::all;
+        if (is_user(at->path())) users.push_back(pid);
+      }
     }
     return users;
   }
@@ -144,14 +157,18 @@ std::vector<pid_t> kill_users(UserSearch& search) {
 /// Returns whether any mount lacked this cover.
 Result<bool> cover_one(const Subtree& claim, Cover cover) {
   for (const ClaimMount& found : mounts_of(claim)) {
-    const char* directory = found.mount.directory.c_str();
+    const std::string& directory = found.mount.directory;
     if (cover_of(found.top) == cover) continue;
-    if (mount(cover == Cover::moved ? kMovedSource : kFencedSource, directory, "tmpfs", MS_RDONLY, "mode=0") == 0)
-      return true;
-    // A subPath may be a file, or may have been deleted. kubelet mounts it again for the next container.
-    if ((errno == ENOTDIR || errno == ENOENT) && umount2(directory, UMOUNT_NOFOLLOW | MNT_DETACH) == 0) return true;
-    // The path leads to no mount: it was just unpublished, or is hidden.
-    if (errno != ENOENT && errno != EINVAL) return fail_errno("covering {}", directory);
+    // kubelet removes a subPath itself, with one unmount (doCleanSubPath() in
+    // pkg/volume/util/subpath/subpath_linux.go).
+    const bool is_sub_path = found.mount.root != claim.root || directory.contains("/volume-subpaths/");
+    if (cover != Cover::moved || !is_sub_path) {
+      if (mount_cover(directory, cover)) return true;
+      // Neither a file nor a deleted directory can be covered.
+      if (errno != ENOTDIR && errno != ENOENT && errno != EINVAL) return fail_errno("covering {}", directory);
+    }
+    TRY(const bool replaced, replace_with_cover(directory, cover));
+    if (replaced) return true;
   }
   return false;
 }
@@ -168,7 +185,16 @@ bool Subtree::contains(const MountEntry& mount) const {
 
 Cover cover_of(const MountEntry& mount) {
   if (mount.type != "tmpfs") return Cover::none;
-  return mount.source == kFencedSource ? Cover::fenced : mount.source == kMovedSource ? Cover::moved : Cover::none;
+  for (const Cover cover : {Cover::fenced, Cover::moved, Cover::dead})
+    if (mount.source == source_of(cover)) return cover;
+  return Cover::none;
+}
+
+std::optional<MountEntry> mount_under_covers(const std::string& directory) {
+  std::optional<MountEntry> found;
+  for (const MountEntry& mount : read_mount_table())
+    if (mount.directory == directory && cover_of(mount) == Cover::none) found = mount;
+  return found;
 }
 
 std::vector<ClaimMount> mounts_of(const Subtree& claim, const std::vector<MountEntry>& table) {
@@ -205,6 +231,29 @@ Result<> revoke_access(const Subtree& claim, Cover cover, const Logger& log) {
     if (!killed.empty()) std::this_thread::sleep_for(std::chrono::milliseconds(20));
   }
   return {};
+}
+
+void restart_containers(const Subtree& subtree) {
+  UserSearch search(subtree, UserSearch::Scope::containers);
+  kill_users(search);
+}
+
+Result<bool> replace_with_cover(const std::string& directory, Cover cover) {
+  bool detached = false;
+  while (umount2(directory.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH) == 0)
+    detached = true;
+  if (errno != ENOENT && errno != EINVAL) return fail_errno("unmounting {}", directory);
+  if (!detached) return false;
+  // A subPath may be a file. kubelet mounts it again for the next container.
+  if (!mount_cover(directory, cover) && errno != ENOTDIR && errno != ENOENT)
+    return fail_errno("covering {}", directory);
+  // Linux 5.10 cannot exchange two mounts, so a container may just have got the host's directory.
+  const std::optional<MountEntry> top = mount_on(directory);
+  for (const MountEntry& host : read_mount_table())
+    if (top && host.id == top->parent)
+      restart_containers(
+          {device_of(host), host.root / std::filesystem::path(directory).lexically_relative(host.directory)});
+  return true;
 }
 
 Result<> uncover(const std::string& directory) {

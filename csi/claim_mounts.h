@@ -8,6 +8,7 @@
 /// Nothing here sends a request to the volume, so all of it works between two incarnations.
 #pragma once
 
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -32,10 +33,13 @@ dev_t device_of(const MountEntry& mount);
 enum class Cover {
   none,
   fenced,  ///< the node has lost the claim's lock, and may get it back
-  moved,   ///< another node has had the claim since
+  moved,   ///< another node has had the claim since, or has deleted it
+  dead,    ///< it replaces a mount whose process has exited
 };
 /// Which cover this mount is.
 Cover cover_of(const MountEntry& mount);
+/// The topmost mount on the directory that is no cover.
+std::optional<MountEntry> mount_under_covers(const std::string& directory);
 
 struct ClaimMount {
   MountEntry mount;
@@ -51,6 +55,11 @@ bool is_in_use(const Subtree& claim, const std::vector<MountEntry>& table = read
 
 /// Returns when no pod can reach the claim any more. `cover` says why.
 Result<> revoke_access(const Subtree& claim, Cover cover, const Logger& log);
+/// Detaches the mounts on the directory, and leaves a cover in their place. Returns false if the path leads to no
+/// mount.
+Result<bool> replace_with_cover(const std::string& directory, Cover cover);
+/// Kills the containers that have mounted the subtree, so that kubelet starts them again.
+void restart_containers(const Subtree& subtree);
 /// Removes the covers on the directory. Containers that were started on them are killed, so that they start again.
 Result<> uncover(const std::string& directory);
 

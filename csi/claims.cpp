@@ -143,6 +143,14 @@ Result<ClaimLock> Claims::lock(const std::string& name) const {
   return take_lock(name, F_WRLCK);
 }
 
+Result<ClaimLock> Claims::lock_shared(const std::string& name) const {
+  return take_lock(name, F_RDLCK);
+}
+
+Result<FileDescriptor> Claims::open_records(const std::string& name) const {
+  return name.starts_with('/') ? make_directory(top_, "static") : open_claim(name);
+}
+
 Result<FileDescriptor> Claims::open_claim(const std::string& name) const {
   Result<FileDescriptor> claim = open_directory(claims_, name);
   if (claim || !is_gone(claim.error())) return claim;
@@ -166,7 +174,7 @@ Result<FileDescriptor> Claims::open_data(const std::string& name) const {
 }
 
 Result<CloneSource> Claims::open_source(const std::string& name) const {
-  TRY(ClaimLock shared, take_lock(name, F_RDLCK));
+  TRY(ClaimLock shared, lock_shared(name));
   TRY(FileDescriptor claim, open_claim(name));
   TRY(ClaimRecord found, read_record(claim, name));
   return CloneSource{std::move(shared), std::move(claim), std::move(found)};

@@ -3,7 +3,8 @@
 ///     kubernetes/claims/NAME/data         what pods see: a directory with a quota
 ///     kubernetes/claims/NAME/claim.json   the size, the name in Kubernetes, and the source of a clone
 ///     kubernetes/claims/NAME/owner        the last node that has had the claim to itself (ownership.h)
-///     kubernetes/static/HASH              the same for a static volume, which is any directory outside `kubernetes`
+///     kubernetes/claims/NAME/user.NODE    that node has published the claim (claim_users.h)
+///     kubernetes/static/HASH[.user.NODE]  the same for a static volume, which is any directory outside `kubernetes`
 ///     kubernetes/unfinished/NAME          a claim that is being created or deleted
 ///     kubernetes/lock                     a byte of this file is locked for each claim that is being changed or owned
 ///
@@ -80,12 +81,15 @@ class Claims {
 
   /// Fails with ABORTED if another request holds the lock, on any node.
   Result<ClaimLock> lock(const std::string& name) const;
+  Result<ClaimLock> lock_shared(const std::string& name) const;
 
   Result<ClaimRecord> record(const std::string& name) const;
   Result<FileDescriptor> open_data(const std::string& name) const;
   Result<CloneSource> open_source(const std::string& name) const;
   Result<FileDescriptor> open_owner(const std::string& name, int flags) const;
   Result<FileDescriptor> open_lock_file() const;
+  /// The directory with the files of the claim's owner and users.
+  Result<FileDescriptor> open_records(const std::string& name) const;
 
   /// The claim must not exist. These three changes are durable when they return, and can be repeated after a failure.
   Result<> create(const ClaimLock& lock, const std::string& name, const ClaimRecord& record,

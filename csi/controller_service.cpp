@@ -3,6 +3,7 @@
 #include <functional>
 #include <limits>
 
+#include "csi/claim_users.h"
 #include "csi/driver.h"
 
 namespace corral::csi {
@@ -148,6 +149,7 @@ Result<v1::Empty> delete_volume(Driver& driver, const v1::DeleteVolumeRequest& r
   if (!id) return std::unexpected(id.error());
   TRY(const Claims claims, driver.open_claims(id->volume));
   TRY(const ClaimLock lock, claims.lock(id->name));
+  TRY(const ClaimLock unused, ClaimUsers(driver.volumes.at(id->volume), claims, id->name).lock_unused());
   TRY_VOID(claims.remove(lock, id->name));
   driver.log.info("deleted {}", id->text());
   return v1::Empty();

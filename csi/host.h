@@ -40,6 +40,7 @@ class Host {
   /// Creates the state directory, locks it against a second driver, and copies the programs from `programs` into it.
   Result<> prepare(const FileDescriptor& programs);
 
+  const std::string& state_directory() const { return state_directory_; }
   /// A path in the state directory.
   std::string path(const std::string& name) const { return state_directory_ + "/" + name; }
   std::string program(const std::string& name) const { return path("bin/" + name); }

@@ -1,30 +1,33 @@
 /// corral-keeper: a process of the host that keeps a mount's claim locks (ownership.h) while the driver is restarted.
 ///
 /// The locks belong to one open file description. A fenced mount does not rejoin until that is closed (invariant 13),
-/// and the keeper closes it only after it has revoked all access to the locked claims. So no pod writes without a lock.
+/// and the keeper closes it only after it has revoked all access to the exclusive claims. A killed keeper closes it too
+/// early, so the mount also has a rejoin hold (control/mount_holds.h) while a pod can reach such a claim.
 ///
 /// lockholders=kill would kill a process that has the file open, and rejoin too early. The description is therefore
 /// parked in the queue of a socket (SCM_RIGHTS in unix(7)), where it is in no descriptor table. The keeper only holds
-/// that socket, and never touches the volume. The driver borrows the description to lock and unlock.
+/// that socket, and does not touch the volume meanwhile. The driver borrows the description to lock and unlock.
 #pragma once
 
 #include <optional>
-#include <span>
 #include <string>
 
-#include "csi/host.h"
+#include "base/descriptor_message.h"
 #include "csi/published_claims.h"
+#include "csi/shared_volume.h"
 
 namespace corral::csi {
+
+using OneDescriptor = DescriptorMessage<char, 1>;
 
 /// The driver's end. An object keeps the locks too, so it must not outlive the PublishedClaims.
 class Keeper {
  public:
   /// Finds the keeper of the mount with this device number.
-  static Result<std::optional<Keeper>> find(const PublishedClaims& published, dev_t device);
-  /// `directory` is that of `published`.
-  static Result<Keeper> start(const Host& host, const std::string& directory, dev_t device,
-                              const FileDescriptor& locks);
+  static Result<std::optional<Keeper>> find(const PublishedClaims& published, dev_t device, const Logger& log);
+  static Result<Keeper> start(const SharedVolume& volume, dev_t device, const FileDescriptor& locks);
+  /// `directory` is that of the PublishedClaims.
+  static std::string socket_path(const FileDescriptor& directory, dev_t device);
 
   /// Differs between any two keepers.
   std::uint64_t identity() const;
@@ -37,7 +40,9 @@ class Keeper {
   FileDescriptor queue_;
 };
 
-/// `corral-keeper keep DIRECTORY DEVICE DESCRIPTOR`. It returns in the parent when the daemon is listening.
-Result<> run_keeper(std::span<const std::string> arguments);
+/// Call this before a pod can reach an exclusive claim. The caller has a Keeper, so the mount has not rejoined yet.
+Result<> hold_rejoin(dev_t device);
+/// Revokes all access to the exclusive claims, and then releases the hold.
+Result<> allow_rejoin(const PublishedClaims& published, dev_t device, const Logger& log);
 
 }  // namespace corral::csi

@@ -15,7 +15,7 @@
 #include "csi/claim_list.h"
 #include "csi/driver.h"
 #include "csi/files.h"
-#include "csi/keeper.h"
+#include "csi/keeper_process.h"
 #include "csi/shutdown.h"
 #include "csi/upkeep.h"
 #include "csi/version.h"

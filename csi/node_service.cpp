@@ -93,17 +93,16 @@ Result<std::optional<gid_t>> fs_group_of(const v1::VolumeCapability& capability)
   return group;
 }
 
-/// The topmost mount on the directory that is no cover.
-std::optional<MountEntry> mount_under_covers(const std::string& directory) {
-  std::optional<MountEntry> found;
-  for (const MountEntry& mount : read_mount_table())
-    if (mount.directory == directory && cover_of(mount) == Cover::none) found = mount;
-  return found;
-}
-
 Cover cover_on(const std::string& directory) {
   const std::optional<MountEntry> top = mount_on(directory);
   return top ? cover_of(*top) : Cover::none;
+}
+
+Result<> remove_covers(const std::string& target) {
+  while (cover_on(target) != Cover::none)
+    if (umount2(target.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH) != 0)
+      return fail_errno("removing the cover of {}", target);
+  return {};
 }
 
 void add_usage(v1::NodeGetVolumeStatsResponse& reply, v1::VolumeUsage::Unit unit, std::uint64_t total,
@@ -117,10 +116,12 @@ void add_usage(v1::NodeGetVolumeStatsResponse& reply, v1::VolumeUsage::Unit unit
 
 /// Adds the usage to the reply, or returns why the claim does not work.
 std::string measure(const MountEntry& mount, const ClaimId& id, v1::NodeGetVolumeStatsResponse& reply) {
-  if (const Cover cover = cover_on(mount.directory); cover != Cover::none)
-    return cover == Cover::moved ? "the claim has moved to another node while this node was fenced; delete the pod"
-                                 : "this node was fenced, and has not got the claim's lock back yet";
+  const Cover cover = cover_on(mount.directory);
+  if (cover == Cover::moved)
+    return "the claim has moved to another node, or was deleted, while this node was fenced; delete the pod";
+  if (!mount.is_corral()) return "the claim's mount is gone; delete the pod";
   if (std::string problem = mount_problem(mount); !problem.empty()) return problem;
+  if (cover == Cover::fenced) return "this node was fenced, and has not got the claim's lock back yet";
   struct stat status{};
   struct statvfs counters{};
   if (stat(mount.directory.c_str(), &status) != 0 || statvfs(mount.directory.c_str(), &counters) != 0)
@@ -157,9 +158,8 @@ class NodeService {
     flags |= restrictions;
     const bool read_only = (flags & MS_RDONLY) != 0;
     TRY(const bool exclusive, allows_one_node(claims, id, request.volume_capability(), read_only));
-    TRY_VOID(driver_.ownerships.at(id.volume).publish(id.name, exclusive, [&] {
-      return bind_claim(id, data, target, flags, allows_one_target(request.volume_capability()));
-    }));
+    const Publication wanted{id.name, target, exclusive, allows_one_target(request.volume_capability())};
+    TRY_VOID(driver_.ownerships.at(id.volume).publish(wanted, [&] { return bind_claim(id, data, target, flags); }));
     // The walk goes through the target, so a fence stops it like a pod. After ABORTED, kubelet assumes that the target
     // may be mounted, and repeats the call or unpublishes.
     if (const Result<> given = group && !read_only ? apply_fs_group(target, *group) : Result<>(); !given)
@@ -177,11 +177,11 @@ class NodeService {
       return refuse(Status::not_found, "the mount on {} is not that of {}", target, id.text());
     // A mount that was covered has no lock, so it must go even if it is busy.
     const int how = UMOUNT_NOFOLLOW | (cover_on(target) != Cover::none ? MNT_DETACH : 0);
-    while (cover_on(target) != Cover::none)
-      if (umount2(target.c_str(), how) != 0) return fail_errno("removing the cover of {}", target);
+    TRY_VOID(remove_covers(target));
     if (mount) {
       if (umount2(target.c_str(), how) != 0) return fail_errno("unmounting {}", target);
       driver_.log.info("unpublished {} from {}", id.text(), target);
+      TRY_VOID(remove_covers(target));
     }
     if (rmdir(target.c_str()) != 0 && errno != ENOENT) return fail_errno("removing {}", target);
     release_unused(id.volume);
@@ -192,8 +192,9 @@ class NodeService {
     if (request.volume_path().empty()) return refuse(Status::invalid_argument, "the volume path is missing");
     TRY(const ClaimId id, claim_id_of(request.volume_id()));
     const Result<std::string> path = canonical_target(request.volume_path());
-    const std::optional<MountEntry> mount = path ? mount_under_covers(*path) : std::nullopt;
-    if (!mount || !shows_claim(*mount, id.name))
+    const std::optional<MountEntry> mount =
+        path ? mount_under_covers(*path).or_else([&] { return mount_on(*path); }) : std::nullopt;
+    if (!mount || (cover_of(*mount) == Cover::none && !shows_claim(*mount, id.name)))
       return refuse(Status::not_found, "{} is not published at {}", id.text(), request.volume_path());
     TRY(const auto at_path, measurements_.enter(*path));
     v1::NodeGetVolumeStatsResponse reply;
@@ -205,23 +206,23 @@ class NodeService {
   }
 
  private:
-  Result<> bind_claim(const ClaimId& id, const FileDescriptor& data, const std::string& target, unsigned long flags,
-                      bool one_target) const {
+  Result<> bind_claim(const ClaimId& id, const FileDescriptor& data, const std::string& target,
+                      unsigned long flags) const {
     TRY(const dev_t device, device_of_file(data));
     const Subtree claim{device, data_path(id.name)};
     const std::optional<MountEntry> mount = mount_under_covers(target);
     if (mount && !(claim.contains(*mount) && shows_live_claim(*mount, id.name)))
       return refuse(Status::already_exists, "something else is mounted on {}", target);
-    if (one_target && (!mount || cover_on(target) == Cover::moved) && !mounts_of(claim).empty())
-      return refuse(Status::failed_precondition, "{} is in use on this node, and its access mode allows one user",
-                    id.text());
-    TRY_VOID(uncover(target));
     if (mount) {
+      TRY_VOID(uncover(target));
       TRY(const unsigned long mounted_with, mount_flags_at(target));
       if (mounted_with != flags) return refuse(Status::already_exists, "{} is mounted with other options", target);
       return {};
     }
+    // A cover stays below the new mount, so the host's directory never shows.
+    const std::optional<MountEntry> cover = mount_on(target);
     TRY_VOID(bind_directory(driver_.host, data, target, flags));
+    if (cover && cover_of(*cover) != Cover::none) restart_containers({device_of(*cover), ""});
     driver_.log.info("published {} at {}", id.text(), target);
     return {};
   }
@@ -249,12 +250,14 @@ class NodeService {
     return {};
   }
 
-  /// A mount whose supervisor was killed never works again, so the claim is published again from a new one.
+  /// A mount whose process has exited never works again, so the claim is published again from a new one. That may fail.
   static Result<> detach_if_dead(const std::string& target, const ClaimId& id) {
-    const std::optional<MountEntry> mount = mount_on(target);
+    const std::optional<MountEntry> mount = mount_under_covers(target);
     if (!mount || !shows_claim(*mount, id.name)) return {};
-    if (const auto flags = mount_flags_at(target); flags || flags.error().code() != ENOTCONN) return {};
-    if (umount2(target.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH) != 0) return fail_errno("unmounting {}", target);
+    const Result<unsigned long> flags = mount_flags_at(target);
+    const bool is_dead =
+        cover_on(target) != Cover::none ? has_exited(*mount) : !flags && flags.error().code() == ENOTCONN;
+    if (is_dead) TRY_VOID(replace_with_cover(target, Cover::dead));
     return {};
   }
 

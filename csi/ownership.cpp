@@ -7,7 +7,9 @@
 
 #include "base/check.h"
 #include "base/fnv.h"
+#include "control/mount_holds.h"
 #include "csi/claim_mounts.h"
+#include "csi/claim_users.h"
 #include "csi/claims.h"
 #include "csi/files.h"
 #include "csi/keeper.h"
@@ -53,14 +55,17 @@ class Ownership::Pass {
     SharedVolume& volume = ownership.volume_;
     const std::optional<MountEntry> mount = mount_on(volume.mount_point());
     if (!mount) return refuse(Status::unavailable, "{} has just been unmounted", volume.mount_point());
-    TRY(PublishedClaims published, PublishedClaims::lock(directory_of(volume), PublishedClaims::Wait::yes));
+    TRY(PublishedClaims published, PublishedClaims::lock(volume.published_directory(), PublishedClaims::Wait::yes));
     Pass pass(ownership, published, device_of(*mount));
-    TRY(pass.keeper_, Keeper::find(published, pass.device_));
+    TRY(pass.keeper_, Keeper::find(published, pass.device_, volume.log()));
     if (!pass.keeper_ || pass.keeper_->identity() != ownership.keeper_) ownership.locked_.clear();
+    // Unmounting a target would let its next container write to the host's disk.
+    TRY_VOID(place_hold(pass.device_, MountHold::binds, "corral-csi unmounts the claims of pods"));
     TRY_VOID(pass.inherit());
     Result<> done = work(pass);
     if (pass.keeper_) ownership.keeper_ = pass.keeper_->identity();
     if (pass.keeper_ && !published.any_locked()) pass.keeper_->dismiss(published, pass.device_);
+    if (!published.any_exclusive()) TRY_VOID(release_hold(pass.device_, MountHold::rejoin));
     return done;
   }
 
@@ -68,14 +73,28 @@ class Ownership::Pass {
     Result<> outcome;
     for (const auto& [name, use] : std::map(published_.all()))
       if (const Result<> settled = settle(name); !settled) outcome = std::unexpected(settled.error().within(name));
-    return outcome;
+    return outcome ? log_moves() : outcome;
   }
 
-  Result<> publish(const std::string& name, bool exclusive, const std::function<Result<>()>& bind) {
+  Result<> stand_in_for_keeper() {
+    if (keeper_ || !has_lost_incarnation(device_)) return {};
+    return allow_rejoin(published_, device_, volume_.log());
+  }
+
+  Result<> publish(const Publication& wanted, const std::function<Result<>()>& bind) {
+    const std::string& name = wanted.name;
     TRY_VOID(settle(name));
+    // kubelet repeats the call for running pods when it restarts.
+    const std::vector<ClaimMount> mounts = mounts_of(subtree(name));
+    const bool is_new =
+        std::ranges::none_of(mounts, [&](const auto& one) { return one.mount.directory == wanted.target; });
+    if (is_new && wanted.one_target && !mounts.empty())
+      return refuse(Status::failed_precondition, "{} is in use on this node, and its access mode allows one user",
+                    name);
     // The entry comes first, so that a lock is released even if the driver dies right after taking it.
     if (!published_.all().contains(name)) TRY_VOID(published_.set(name, Use::shared));
-    Result<> done = exclusive ? make_exclusive(name) : make_shared(name);
+    Result<> done = wanted.one_node ? make_exclusive(name) : make_shared(name);
+    if (done && is_new) done = admit(wanted);
     if (done) done = bind();
     if (done || is_in_use(subtree(name))) return done;
     if (const Result<> released = release(name); !released)
@@ -87,13 +106,10 @@ class Ownership::Pass {
   Pass(Ownership& ownership, PublishedClaims& published, dev_t device)
       : ownership_(ownership), volume_(ownership.volume_), published_(published), device_(device) {}
 
-  static std::string directory_of(const SharedVolume& volume) {
-    return volume.host().path("published/" + volume.settings().name);
-  }
   Subtree subtree(const std::string& name) const { return {device_, data_path(name)}; }
   Use use_of(const std::string& name) const { return published_.all().at(name); }
   bool is_inherited(const std::string& name) const {
-    return use_of(name) == Use::inherited || use_of(name) == Use::contested;
+    return use_of(name) != Use::shared && use_of(name) != Use::exclusive;
   }
   bool is_other(const Owner& owner) const { return !owner.node.empty() && owner.node != volume_.node(); }
 
@@ -106,13 +122,51 @@ class Ownership::Pass {
     return {};
   }
 
+  Result<> add_user(const std::string& name) {
+    TRY(const Claims claims, Claims::open_mounted(volume_));
+    TRY(const bool added, ClaimUsers(volume_, claims, name).add(ClaimUsers::Kind::any));
+    if (added) ownership_.listed_.insert(name);
+    return {};
+  }
+
+  /// Decides about a new pod.
+  Result<> admit(const Publication& wanted) {
+    using Kind = ClaimUsers::Kind;
+    const std::string& name = wanted.name;
+    if (use_of(name) == Use::contested)
+      return refuse(Status::failed_precondition, "{} is ReadWriteOnce, but is in use on another node too; {}", name,
+                    kContestedAdvice);
+    TRY_VOID(add_user(name));
+    if (!name.starts_with('/')) return {};
+    // Persistent volumes with different access modes may name one directory. Each node adds itself before it looks for
+    // the others, so two nodes cannot miss each other.
+    TRY(const Claims claims, Claims::open_mounted(volume_));
+    const ClaimUsers users(volume_, claims, name);
+    if (wanted.one_target) TRY_VOID(users.add(Kind::sole));
+    TRY(std::vector<std::string> rivals, users.list(wanted.one_target ? Kind::any : Kind::sole));
+    if (wanted.one_target) std::erase(rivals, volume_.member_name());
+    if (rivals.empty()) return {};
+    return refuse(Status::failed_precondition,
+                  "{} is in use on node {}, and one of its persistent volumes is ReadWriteOncePod; it is free when the "
+                  "pods there have stopped",
+                  name, rivals.front());
+  }
+
+  Result<bool> is_deleted(const std::string& name) const {
+    if (name.starts_with('/')) return false;
+    TRY(const Claims claims, Claims::open_mounted(volume_));
+    const Result<FileDescriptor> claim = claims.open_records(name);
+    if (!claim && status_of(claim.error()) != Status::not_found) return std::unexpected(claim.error());
+    return !claim;
+  }
+
   Result<bool> lock(const std::string& name, short type, int command = F_OFD_SETLK) {
     if (!keeper_) {
       TRY(const Claims claims, Claims::open_mounted(volume_));
       TRY(const FileDescriptor file, claims.open_lock_file());
       TRY(const bool locked, lock_byte(file, F_OFD_SETLK, kKeeperByte, F_RDLCK));
       if (!locked) return refuse(Status::aborted, "another program has locked all of kubernetes/lock");
-      TRY(keeper_, Keeper::start(volume_.host(), directory_of(volume_), device_, file));
+      TRY(keeper_, Keeper::start(volume_, device_, file));
     }
     TRY(const FileDescriptor file, keeper_->borrow());
     return lock_byte(file, command, byte_of_claim(name), type);
@@ -147,6 +201,7 @@ class Ownership::Pass {
 
   /// The caller has the write lock.
   Result<> become_owner(const std::string& name) {
+    TRY_VOID(hold_rejoin(device_));
     TRY(const std::uint64_t incarnation, volume_.incarnation());
     TRY_VOID(write_owner(name, incarnation));
     ownership_.set_contested(name, false);
@@ -162,10 +217,10 @@ class Ownership::Pass {
     TRY(const Owner owner, read_owner(name));
     const bool is_taken = is_other(owner) && owner.incarnation != 0;
     if (free && is_taken) {
-      const Result<bool> alive = volume_.is_member(owner.incarnation);
-      free = !alive.value_or(true);
+      const Result<SharedVolume::Members> members = volume_.members();
+      free = members && !members->contains(owner.incarnation);
       if (!free) TRY_VOID(lock(name, is_inherited(name) ? F_RDLCK : F_UNLCK));
-      TRY_VOID(alive);
+      TRY_VOID(members);
     }
     if (free) {
       TRY_VOID(become_owner(name));
@@ -196,12 +251,19 @@ class Ownership::Pass {
       if (owner.incarnation == incarnation) TRY_VOID(write_owner(name, 0));
     }
     TRY_VOID(unlock(name));
+    ownership_.listed_.erase(name);
+    TRY(const Claims claims, Claims::open_mounted(volume_));
+    TRY_VOID(ClaimUsers(volume_, claims, name).remove());
     return published_.remove(name);
   }
 
   Result<> settle(const std::string& name) {
     if (!published_.all().contains(name)) return {};
     if (!is_in_use(subtree(name), table_)) return release(name);
+    // The keeper may have ended the contest.
+    if (use_of(name) != Use::contested) ownership_.set_contested(name, false);
+    if (!ownership_.listed_.contains(name))
+      if (Result<> added = add_user(name); !added && status_of(added.error()) != Status::not_found) return added;
     if (use_of(name) == Use::shared) return {};
     if (!ownership_.locked_.contains(name)) return lock_again(name);
     return use_of(name) == Use::contested ? make_exclusive(name) : Result<>();
@@ -209,22 +271,43 @@ class Ownership::Pass {
 
   /// The claim is mounted, but this driver has not locked it through this keeper.
   Result<> lock_again(const std::string& name) {
-    const std::vector<ClaimMount> mounts = mounts_of(subtree(name));
+    TRY(const bool deleted, is_deleted(name));
+    if (deleted) return give_up(name, "has been deleted");
     const bool inherited = is_inherited(name);
-    const bool needs_lock =
-        !inherited || std::ranges::any_of(mounts, [](const auto& one) { return cover_of(one.top) != Cover::none; });
     TRY(const bool locked, lock(name, inherited ? F_RDLCK : F_WRLCK));
     TRY(const Owner owner, read_owner(name));
-    if (needs_lock && is_other(owner)) {
-      TRY_VOID(revoke_access(subtree(name), Cover::moved, volume_.log()));
-      volume_.log().warning("{} has moved to node {}; delete its pods on this node", name, owner.node);
-      return release(name);
-    }
+    const bool needs_lock = !inherited || use_of(name) == Use::guarded;
+    if (needs_lock && is_other(owner) && (!inherited || (!locked && owner.incarnation != 0)))
+      return give_up(name, "has moved to node " + owner.node);
     if (needs_lock && !locked) return refuse(Status::aborted, "another node has the lock of {}; trying again", name);
+    if (locked && use_of(name) == Use::inherited) TRY_VOID(published_.set(name, Use::guarded));
     TRY_VOID(inherited ? warn_of_others(name, locked) : become_owner(name));
-    for (const ClaimMount& one : mounts)
+    for (const ClaimMount& one : mounts_of(subtree(name)))
       TRY_VOID(uncover(one.mount.directory));
     if (locked) ownership_.locked_.insert(name);
+    return {};
+  }
+
+  Result<> give_up(const std::string& name, const std::string& why) {
+    TRY_VOID(revoke_access(subtree(name), Cover::moved, volume_.log()));
+    volume_.log().warning("{} {}; delete its pods on this node", name, why);
+    ownership_.moved_.insert(name);
+    return release(name);
+  }
+
+  /// The keeper may have given a claim up, and its log is not the one that kubectl shows.
+  Result<> log_moves() {
+    std::set<std::string> moved;
+    for (const MountEntry& cover : read_mount_table()) {
+      const auto mount = cover_of(cover) == Cover::moved ? mount_under_covers(cover.directory) : std::nullopt;
+      if (!mount || device_of(*mount) != device_) continue;
+      const std::string name = claim_shown_by(*mount).value_or(mount->root);
+      if (!moved.insert(name).second || ownership_.moved_.contains(name)) continue;
+      TRY(const Owner owner, read_owner(name));
+      if (is_other(owner))
+        volume_.log().warning("{} has moved to node {}; delete its pods on this node", name, owner.node);
+    }
+    ownership_.moved_ = std::move(moved);
     return {};
   }
 
@@ -245,14 +328,21 @@ class Ownership::Pass {
   std::optional<Keeper> keeper_;
 };
 
-Result<> Ownership::publish(const std::string& name, bool exclusive, const std::function<Result<>()>& bind) {
-  return Pass::run(*this, [&](Pass& pass) { return pass.publish(name, exclusive, bind); });
+Result<> Ownership::publish(const Publication& wanted, const std::function<Result<>()>& bind) {
+  return Pass::run(*this, [&](Pass& pass) { return pass.publish(wanted, bind); });
+}
+
+Result<> Ownership::settle() {
+  return Pass::run(*this, &Pass::settle_all);
 }
 
 Result<> Ownership::reconcile() {
   const std::optional<MountEntry> mount = mount_on(volume_.mount_point());
-  if (!mount || !mount->is_corral() || !mount_problem(*mount).empty()) return {};
-  return Pass::run(*this, &Pass::settle_all);
+  if (!mount || !mount->is_corral()) return {};
+  if (mount_problem(*mount).empty()) return settle();
+  const dev_t device = device_of(*mount);
+  if (!read_hold(device, MountHold::rejoin) || !has_lost_incarnation(device)) return {};
+  return Pass::run(*this, &Pass::stand_in_for_keeper);
 }
 
 bool Ownership::is_contested(const std::string& name) const {

@@ -8,7 +8,8 @@
 /// nodes out even if somebody kills the keeper.
 ///
 /// A claim that release 0.2.0 has published gets a read lock. It disturbs no node that has the claim already, and no
-/// ReadWriteMany claim, but it keeps a ReadWriteOnce claim from starting on a further node.
+/// ReadWriteMany claim, but it keeps a ReadWriteOnce claim from starting on a further node. Its access mode is unknown,
+/// so a fence does not stop its pods. They are stopped after the rejoin if another node has taken the write lock.
 #pragma once
 
 #include <functional>
@@ -20,16 +21,24 @@
 
 namespace corral::csi {
 
+struct Publication {
+  std::string name;  ///< a ClaimId::name
+  std::string target;
+  bool one_node = false;
+  bool one_target = false;
+};
+
 /// One object for each volume. Any thread may call it. Claims are named by ClaimId::name.
 class Ownership {
  public:
   explicit Ownership(SharedVolume& volume) : volume_(volume) {}
 
-  /// Calls `bind` to mount the claim. An exclusive claim that another node has gives FAILED_PRECONDITION instead.
-  Result<> publish(const std::string& name, bool exclusive, const std::function<Result<>()>& bind);
+  /// Calls `bind` to mount the claim. A conflict with the claim's other users gives FAILED_PRECONDITION instead.
+  Result<> publish(const Publication& wanted, const std::function<Result<>()>& bind);
 
-  /// Makes the locks agree with the mount table: releases unused claims, and locks again after a rejoin. It does
-  /// nothing unless the volume is mounted and serving.
+  /// Makes the locks agree with the mount table: releases unused claims, and locks again after a rejoin.
+  Result<> settle();
+  /// Calls settle() if the mount is serving. If it waits for a keeper that was killed, this does the keeper's work.
   Result<> reconcile();
 
   /// Whether a claim for one node is known to be in use on another too. This never hangs.
@@ -44,6 +53,8 @@ class Ownership {
   std::mutex passing_;
   std::uint64_t keeper_ = 0;      ///< the identity of the keeper for which `locked_` is true
   std::set<std::string> locked_;  ///< these claims need no more work
+  std::set<std::string> listed_;  ///< this node is among the ClaimUsers of these claims
+  std::set<std::string> moved_;   ///< the log has said that these claims have moved
   mutable std::mutex contested_mutex_;
   std::set<std::string> contested_;
 };

@@ -33,7 +33,7 @@ Result<PublishedClaims> PublishedClaims::lock(const std::string& directory, Wait
     if (!name->ends_with(kUseSuffix)) continue;
     TRY(const FileDescriptor file, open_below(claims.directory_, *name, O_RDONLY));
     TRY(const std::string text, read_all(file));
-    if (text.find_first_of("sxic") != 0 || file_name_for(text.substr(1)) + kUseSuffix != *name)
+    if (text.find_first_of("sxigc") != 0 || file_name_for(text.substr(1)) + kUseSuffix != *name)
       return fail(EINVAL, "{}/{} is damaged; drain this node, and remove the file", directory, *name);
     claims.uses_[text.substr(1)] = static_cast<Use>(text[0]);
   }
@@ -46,6 +46,10 @@ PublishedClaims::~PublishedClaims() {
 
 bool PublishedClaims::any_locked() const {
   return std::ranges::any_of(uses_, [](const auto& claim) { return claim.second != Use::shared; });
+}
+
+bool PublishedClaims::any_exclusive() const {
+  return std::ranges::any_of(uses_, [](const auto& claim) { return claim.second == Use::exclusive; });
 }
 
 Result<> PublishedClaims::set(const std::string& name, Use use) {

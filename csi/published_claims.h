@@ -1,5 +1,5 @@
 /// The claims of one volume that are published on this host, and how. The mount table does not show an access mode, so
-/// each claim has a file in the state directory. The driver writes them, and the keeper reads them.
+/// each claim has a file in the state directory. The driver and the keeper share them.
 #pragma once
 
 #include <map>
@@ -14,6 +14,7 @@ enum class Use : char {
   shared = 's',     ///< any number of nodes may publish the claim
   exclusive = 'x',  ///< only this node may
   inherited = 'i',  ///< release 0.2.0 has published it, in an unknown mode
+  guarded = 'g',    ///< it is inherited, and this node has had its read lock
   contested = 'c',  ///< it is inherited and for one node, but another node has it too
 };
 
@@ -30,6 +31,7 @@ class PublishedClaims {
   /// The key is ClaimId::name.
   const std::map<std::string, Use>& all() const { return uses_; }
   bool any_locked() const;
+  bool any_exclusive() const;
   Result<> set(const std::string& name, Use use);
   Result<> remove(const std::string& name);
 

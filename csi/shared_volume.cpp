@@ -22,8 +22,8 @@ constexpr std::size_t kSpareJournals = 2;
 constexpr std::size_t kMostJournals = 64;
 constexpr std::size_t kMostNodeNameBytes = 64;
 
-Result<nlohmann::json> status_of_mount(const MountEntry& mount) {
-  return ask_mount(control_socket_path(mount.device_major, mount.device_minor), {{"command", "status"}},
+Result<nlohmann::json> ask(const MountEntry& mount, const char* command) {
+  return ask_mount(control_socket_path(mount.device_major, mount.device_minor), {{"command", command}},
                    std::chrono::seconds(3));
 }
 
@@ -33,10 +33,10 @@ nlohmann::json field_at(const nlohmann::json& object, const char* pointer) {
   return object.contains(where) ? object[where] : nlohmann::json();
 }
 
-/// Kubernetes allows longer node names than Corral does.
-std::string member_name(const std::string& node) {
-  if (node.size() <= kMostNodeNameBytes) return node;
-  return fmt::format("{}-{:016x}", node.substr(0, kMostNodeNameBytes - 17), fnv1a(node));
+/// A mount accepts this command only while it has no incarnation (MountConsole::answer()).
+std::optional<std::string> absence_of(const MountEntry& mount) {
+  const nlohmann::json reason = field_at(ask(mount, "absence").value_or(nlohmann::json::object()), "/reason");
+  return reason.is_string() ? std::optional(reason.get<std::string>()) : std::nullopt;
 }
 
 }  // namespace
@@ -48,7 +48,10 @@ std::optional<MountEntry> mount_on(const std::string& directory) {
 }
 
 std::string mount_problem(const MountEntry& mount) {
-  const Result<nlohmann::json> status = status_of_mount(mount);
+  const Result<nlohmann::json> status = ask(mount, "status");
+  if (!status && status.error().code() != ETIMEDOUT)
+    if (const std::optional<std::string> reason = absence_of(mount))
+      return "the cluster has lost this node: " + *reason;
   if (!status) return "the mount process does not reply: " + status.error().describe();
   if (field_at(*status, "/withdrawn") == true)
     return "the mount has withdrawn: " + field_at(*status, "/withdraw_reason").dump();
@@ -60,9 +63,13 @@ bool has_lost_incarnation(dev_t device) {
   MountEntry mount;
   mount.device_major = major(device);
   mount.device_minor = minor(device);
-  // A mount refuses this command only while it has no incarnation (MountConsole::answer()).
-  const Result<nlohmann::json> status = status_of_mount(mount);
-  return status ? field_at(*status, "/withdrawn") == true : status.error().code() == EINVAL;
+  if (const Result<nlohmann::json> status = ask(mount, "status")) return field_at(*status, "/withdrawn") == true;
+  return absence_of(mount).has_value();
+}
+
+bool has_exited(const MountEntry& mount) {
+  const Result<nlohmann::json> status = ask(mount, "status");
+  return !status && (status.error().code() == ENOENT || status.error().code() == ECONNREFUSED);
 }
 
 SharedVolume::SharedVolume(const Host& host, VolumeSettings settings, std::string node, const Logger& log)
@@ -71,6 +78,12 @@ SharedVolume::SharedVolume(const Host& host, VolumeSettings settings, std::strin
       node_(std::move(node)),
       mount_point_(host.path("volumes/" + settings_.name)),
       log_(log.with("volume " + settings_.name + ": ")) {}
+
+/// Kubernetes allows longer node names than Corral does.
+std::string SharedVolume::member_name() const {
+  if (node_.size() <= kMostNodeNameBytes) return node_;
+  return fmt::format("{}-{:016x}", node_.substr(0, kMostNodeNameBytes - 17), fnv1a(node_));
+}
 
 Result<FileDescriptor> SharedVolume::open_if_mounted() const {
   FileDescriptor root(open(mount_point_.c_str(), O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC));
@@ -101,7 +114,7 @@ Result<> SharedVolume::mount() const {
                      "--property=Before=remote-fs.target kubelet.service",
                      "--property=TimeoutStopSec=10min"};
   // Without lockholders=kill, one pod's file lock would keep a fenced node from rejoining, for all pods.
-  std::string options = "oncrash=restart,lockholders=kill,node=" + member_name(node_);
+  std::string options = "oncrash=restart,lockholders=kill,node=" + member_name();
   if (!settings_.options.empty()) options += "," + settings_.options;
   command.words.insert(command.words.end(),
                        {host_.program("mount.corral"), "-o", options, settings_.device, mount_point_});
@@ -136,16 +149,14 @@ Result<FileDescriptor> SharedVolume::open_root() {
 nlohmann::json SharedVolume::local_status() const {
   const std::optional<MountEntry> mount = mount_on(mount_point_);
   if (!mount || !mount->is_corral()) return nlohmann::json::object();
-  return status_of_mount(*mount).value_or(nlohmann::json::object());
+  return ask(*mount, "status").value_or(nlohmann::json::object());
 }
 
 std::string SharedVolume::problem() {
   if (const std::optional<MountEntry> mount = mount_on(mount_point_)) {
     if (!mount->is_corral()) return "something else is mounted on " + mount_point_;
     // The next request replaces a dead mount, so only the disk matters then.
-    const Result<nlohmann::json> status = status_of_mount(*mount);
-    if (status || (status.error().code() != ENOENT && status.error().code() != ECONNREFUSED))
-      return mount_problem(*mount);
+    if (!has_exited(*mount)) return mount_problem(*mount);
   }
   const Result<bool> formatted = holds_volume(settings_.device);
   if (!formatted) return formatted.error().describe();
@@ -162,15 +173,21 @@ Result<std::uint64_t> SharedVolume::incarnation() const {
   return number.get<std::uint64_t>();
 }
 
-Result<bool> SharedVolume::is_member(std::uint64_t incarnation) const {
+Result<SharedVolume::Members> SharedVolume::members() const {
   TRY(const CommandOutput done, host_.capture({.words = {host_.program("corral"), "status", "--json", mount_point_}}));
   const nlohmann::json nodes =
       field_at(nlohmann::json::parse(done.output, nullptr, /*allow_exceptions=*/false), "/cluster/nodes");
   if (!nodes.is_array()) return fail(EIO, "cannot list the nodes of {}: {}", mount_point_, done.errors);
-  return std::ranges::any_of(nodes, [incarnation](const nlohmann::json& node) {
-    const nlohmann::json state = field_at(node, "/state");
-    return field_at(node, "/incarnation") == incarnation && (state == "online" || state == "silent");
-  });
+  Members members;
+  for (const nlohmann::json& node : nodes) {
+    if (const nlohmann::json state = field_at(node, "/state"); state != "online" && state != "silent") continue;
+    const nlohmann::json number = field_at(node, "/incarnation");
+    const nlohmann::json name = field_at(node, "/name");
+    if (!number.is_number_unsigned() || !name.is_string())
+      return fail(EIO, "cannot identify a node of {}: {}", mount_point_, node.dump());
+    members[number.get<std::uint64_t>()] = name.get<std::string>();
+  }
+  return members;
 }
 
 bool SharedVolume::leads() const {

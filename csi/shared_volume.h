@@ -5,6 +5,7 @@
 #include <atomic>
 #include <cstdint>
 #include <future>
+#include <map>
 #include <mutex>
 #include <optional>
 #include <string>
@@ -26,6 +27,8 @@ std::string mount_problem(const MountEntry& mount);
 
 /// Whether the mount with this device number says that its file locks are void. False if it does not reply.
 bool has_lost_incarnation(dev_t device);
+/// Whether no process serves the mount any more. This does not touch the mount.
+bool has_exited(const MountEntry& mount);
 
 class SharedVolume {
  public:
@@ -36,6 +39,10 @@ class SharedVolume {
   const std::string& node() const { return node_; }
   const Host& host() const { return host_; }
   const Logger& log() const { return log_; }
+  /// This node's name in the volume's cluster.
+  std::string member_name() const;
+  /// The directory of the volume's PublishedClaims.
+  std::string published_directory() const { return host_.path("published/" + settings_.name); }
 
   /// Opens the volume's root directory, and mounts the volume first if need be. Any thread may call it.
   Result<FileDescriptor> open_root();
@@ -45,8 +52,9 @@ class SharedVolume {
   std::string problem();
 
   Result<std::uint64_t> incarnation() const;
-  /// Whether a node with this incarnation may still write to the volume.
-  Result<bool> is_member(std::uint64_t incarnation) const;
+  /// The names of the nodes that may still write to the volume, by incarnation.
+  using Members = std::map<std::uint64_t, std::string>;
+  Result<Members> members() const;
 
   /// Whether the volume is mounted here and this node leads its cluster. The leader does the periodic work, which is
   /// harmless if two nodes do it.

@@ -169,7 +169,8 @@ class Protocol(TwoNodes):
                      volume_capability=capability("SINGLE_NODE_SINGLE_WRITER"))
         self.refused(Code.NOT_FOUND, self.one.statistics, other, writer)
         self.assertFalse(self.two.statistics(claim, reader).volume_condition.abnormal)
-        self.one.controller.DeleteVolume(volume_id=claim)
+        self.refused(Code.FAILED_PRECONDITION, self.one.controller.DeleteVolume, volume_id=claim)
+        shutil.rmtree(self.one.root / "kubernetes/claims/published")
         for driver, target in ((self.one, writer), (self.two, reader)):
             self.assertTrue(driver.statistics(claim, target).volume_condition.abnormal)
             driver.unpublish(claim, target)
@@ -295,7 +296,7 @@ class Protocol(TwoNodes):
         outside = self.outside("outside-renames")
         claim, neighbour = (self.one.create(name).volume_id for name in ("moving", "neighbour"))
         (self.one.publish(neighbour, "neighbour") / "secret").write_text("of the neighbour")
-        source = self.one.publish(claim, "moving")
+        source = self.one.root / "kubernetes/claims/moving/data"  # a published claim cannot be deleted
         (source / "a/b/c").mkdir(parents=True)
         (source / "link").symlink_to(outside)
         for number in range(30):

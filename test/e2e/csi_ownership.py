@@ -1,9 +1,12 @@
 #!/usr/bin/python3
 """ReadWriteOnce claims through drains, restarts and fences, with the calls in kubelet's order."""
 
+import contextlib
+import fcntl
 import os
 import pathlib
 import signal
+import socket
 import subprocess
 import sys
 
@@ -12,6 +15,7 @@ from csi_support import ONCE, Code, TwoNodes, capability, unless_refused
 from iscsi import TARGET, Target
 from support import run, tool, wait_until
 
+ONE_POD = capability("SINGLE_NODE_SINGLE_WRITER")
 # A container has its own mount of the target. This one keeps no file open, and ignores errors.
 CONTAINER = """import os, sys, time
 print(flush=True)
@@ -31,6 +35,7 @@ class Ownership(TwoNodes):
     @classmethod
     def devices(cls):
         """An image file cannot fence a stopped node. Each node has a portal of its own."""
+        run("mount", "--make-shared", str(cls.directory))  # as under systemd
         target = Target(cls.disk)
         cls.addClassCleanup(target.stop)
         target.administer("--op", "new", "--mode", "portal", "--param", f"portal=127.0.0.2:{target.port}")
@@ -41,6 +46,7 @@ class Ownership(TwoNodes):
         self.name = self.id().rpartition(".")[2].replace("_", "-")[:60]
         self.claim = self.one.create(self.name, volume_capabilities=[ONCE]).volume_id
         self.two.create("any")
+        wait_until(lambda: not self.keeper(), "the keepers of the last test exit", 60)
 
     def publish(self, driver, pod="pod", use=ONCE):
         target = driver.publish(self.claim, pod, volume_capability=use)
@@ -73,19 +79,66 @@ class Ownership(TwoNodes):
         return driver.statistics(self.claim, target).volume_condition
 
     def keeper(self):
-        [pid] = run("pgrep", "-nf", f"^{self.two.state}/bin/corral-keeper").stdout.split()
-        return int(pid)
+        found = run("pgrep", "-nf", f"^{self.two.state}/bin/corral-keeper", check=False).stdout
+        return int(found) if found else None
+
+    def kill_keeper(self):
+        keeper = self.keeper()
+        os.kill(keeper, signal.SIGKILL)
+        wait_until(lambda: not pathlib.Path(f"/proc/{keeper}/exe").exists(), "the keeper exits")
+        return keeper
+
+    @contextlib.contextmanager
+    def without_driver(self):
+        self.two.kill()
+        try:
+            yield
+        finally:
+            self.two.start()
+
+    @contextlib.contextmanager
+    def stopped(self, pid):
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.kill(pid, signal.SIGCONT)
+
+    @contextlib.contextmanager
+    def rejoining(self):
+        """Gives the mount's process, and waits for the next incarnation at the end."""
+        before = self.two.mount_status()
+        old = before["cluster"]["incarnation"]
+        yield before["pid"]
+        wait_until(lambda: self.two.mount_status().get("cluster", {}).get("incarnation", old) != old,
+                   "the node rejoins", 90)
+
+    def wait_for_hold(self):
+        wait_until(lambda: "corral-keeper must stop the pods" in
+                   run(tool("corral"), "status", "--json", str(self.two.root), check=False).stdout, "the hold", 60)
 
     def fence_and_move(self):
-        before = self.two.mount_status()
-        os.kill(before["pid"], signal.SIGSTOP)
-        try:
+        with self.rejoining() as mount, self.stopped(mount):
             return self.take_over()
-        finally:
-            os.kill(before["pid"], signal.SIGCONT)
-            old = before["cluster"]["incarnation"]
-            wait_until(lambda: self.two.mount_status().get("cluster", {}).get("incarnation", old) != old,
-                       "the node rejoins", 90)
+
+    def sub_path(self, target):
+        """kubelet unmounts it once."""
+        place = self.two.kubelet / "pods/volume-subpaths" / self.name
+        for directory in (place, target / "sub"):
+            directory.mkdir(parents=True)
+        run("sync", str(target))
+        run("mount", "--bind", str(target / "sub"), str(place))
+        self.addCleanup(place.rmdir)
+        self.addCleanup(run, "umount", str(place))
+        return place
+
+    def assert_unwritable(self, *places):
+        for place in places:
+            self.assertIn(str(place), self.two.mounts())
+            self.assertRaises(OSError, (place / "late").touch)
+
+    def delete(self):
+        self.one.controller.DeleteVolume(volume_id=self.claim)
 
     def publish_as_old_release(self, driver):
         """Release 0.2.0 leaves only a bind mount."""
@@ -134,12 +187,10 @@ class Ownership(TwoNodes):
 
     def test_killed_keeper(self):
         target = self.publish(self.two)
-        self.two.kill()
-        keeper = self.keeper()
-        os.kill(keeper, signal.SIGKILL)
-        wait_until(lambda: not pathlib.Path(f"/proc/{keeper}/exe").exists(), "the keeper exits")
-        self.must_wait(self.one)
-        self.two.start()
+        with self.without_driver():
+            keeper = self.kill_keeper()
+            self.must_wait(self.one)
+        self.two.wait_for_log("corral-keeper was killed")
         self.publish(self.two)
         self.assertNotEqual(self.keeper(), keeper)
         (target / "file").touch()
@@ -148,12 +199,7 @@ class Ownership(TwoNodes):
         target = self.publish(self.two)
         shared = self.two.publish("shared/any", "bystander")
         self.addCleanup(self.two.unpublish, "shared/any", shared)
-        sub_path = self.two.kubelet / "pods/sub-path"
-        for directory in (sub_path, target / "sub"):
-            directory.mkdir()
-        run("sync", str(target))
-        run("mount", "--bind", str(target / "sub"), str(sub_path))
-        self.addCleanup(run, "sh", "-c", f"while umount {sub_path}; do :; done")
+        sub_path = self.sub_path(target)
         users = [self.container(target), self.container(sub_path),
                  self.start(sys.executable, "-c", CONTAINER, ".", cwd=target / "sub")]
         bystander = self.container(shared)
@@ -162,8 +208,10 @@ class Ownership(TwoNodes):
             new = self.fence_and_move()
             self.assertEqual([user.wait(10) for user in users], [-signal.SIGKILL] * 3)
             self.assertIsNone(bystander.poll())
-            for place in (target, sub_path):
-                self.assertRaises(OSError, (place / "late").touch)
+            self.assert_unwritable(target)
+            wait_until(lambda: run("findmnt", "-no", "SOURCE", str(sub_path), check=False).stdout == "corral-moved\n",
+                       "one cover replaces the subPath", 60)
+            self.assert_unwritable(target, sub_path)
             (shared / "late").touch()
         finally:
             self.two.start()
@@ -177,19 +225,105 @@ class Ownership(TwoNodes):
 
     def test_crash_without_a_move(self):
         target = self.publish(self.two)
-        container = self.container(target)
-        self.two.kill()
-        try:
-            os.kill(self.two.mount_status()["pid"], signal.SIGKILL)
-            self.assertEqual(container.wait(20), -signal.SIGKILL)
-            wait_until(lambda: self.two.mount_status().get("pid"), "the node rejoins", 60)
-            too_early = self.container(target)
-        finally:
-            self.two.start()
-        self.assertEqual(too_early.wait(20), -signal.SIGKILL)
+        sub_path = self.sub_path(target)
+        with self.without_driver():
+            for _ in range(2):
+                container = self.container(target)
+                sender, queue = socket.socketpair()
+                with self.rejoining() as mount, sender, queue:
+                    # A lock that no process has open delays the rejoin.
+                    with open(self.two.root / "delay", "w") as file:
+                        fcntl.flock(file, fcntl.LOCK_EX)
+                        socket.send_fds(sender, [b"x"], [file.fileno()])
+                    os.kill(mount, signal.SIGKILL)
+                    self.assertEqual(container.wait(60), -signal.SIGKILL)
+                    wait_until(lambda: not list(self.two.state.glob("published/shared/keeper-*")), "the covers", 60)
+                    self.assert_unwritable(target, sub_path)
+                    too_early = self.container(target)
+                self.assertEqual(too_early.wait(60), -signal.SIGKILL)
+                run("flock", str(self.two.state / "published/shared"), "true")  # the keeper has finished
+                for place in (target, sub_path):
+                    (place / "file").touch()
+                (target / "sub/through-the-target").touch()
+                self.must_wait(self.one)
         self.assertFalse(self.condition(self.two, target).abnormal)
+
+    def test_fence_after_the_keeper_was_killed(self):
+        target = self.publish(self.two)
+        container = self.container(target)
+        with self.rejoining() as mount, self.without_driver():
+            self.kill_keeper()
+            with self.stopped(mount):
+                log = self.take_over() / "log"
+                log.write_text("moved")
+            self.wait_for_hold()
+            self.assert_unwritable(target)
+        self.assertEqual(container.wait(10), -signal.SIGKILL)
+        self.two.wait_for_log(f"{self.name} has moved")
+        self.assert_unwritable(target)
+        self.assertEqual(log.read_text(), "moved")
+
+    def test_stopped_keeper(self):
+        target = self.publish(self.two)
+        with self.rejoining() as mount, self.without_driver(), self.stopped(self.keeper()):
+            os.kill(mount, signal.SIGKILL)
+            self.wait_for_hold()
+        wait_until(lambda: not self.condition(self.two, target).abnormal, "the claim is back", 60)
+
+    def test_delete_in_use(self):
+        for driver, use in ((self.two, ONCE), (self.two, capability()), (self.one, capability())):
+            target = self.publish(driver, use=use)
+            self.assertIn(f"node {driver.name}; delete its pods", self.refused(Code.FAILED_PRECONDITION, self.delete))
+            (target / "file").touch()
+            driver.unpublish(self.claim, target)
+        self.delete()
+
+    def test_delete_during_a_fence(self):
+        target = self.publish(self.two)
+        sub_path = self.sub_path(target)
+        with self.rejoining() as mount, self.stopped(mount):
+            wait_until(lambda: unless_refused(Code.FAILED_PRECONDITION, self.delete), "the claim is deleted", 60)
+        wait_until(lambda: not (self.two.state / f"published/shared/{self.name}.use").exists(), "the release", 60)
+        self.refused(Code.NOT_FOUND, self.publish, self.two)
+        self.assert_unwritable(target, sub_path)
+        self.assertIn("deleted", self.condition(self.two, target).message)
+
+    def check_end_of_mount(self, end):
+        target = self.publish(self.two)
+        shared = self.two.publish("shared/any", "bystander")
+        self.addCleanup(self.two.unpublish, "shared/any", shared)
+        mount = self.two.mount_status()["pid"]
+        end(mount)
+        wait_until(lambda: not pathlib.Path(f"/proc/{mount}/exe").exists(), "the mount process exits", 45)
+        self.assert_unwritable(target, shared)
+        new = self.take_over()
+        self.refused(Code.FAILED_PRECONDITION, self.publish, self.two)
+        self.assert_unwritable(target)
+        self.assertTrue(self.condition(self.two, target).abnormal)
+        self.one.unpublish(self.claim, new)
+        (self.publish(self.two) / "file").touch()
+
+    def test_terminated_mount(self):
+        self.check_end_of_mount(lambda mount: os.kill(mount, signal.SIGTERM))
+
+    def test_aborted_mount(self):
+        self.check_end_of_mount(lambda _: run("umount", "-f", str(self.two.root), check=False))
+
+    def test_inherited_through_a_fence(self):
+        target = self.publish_as_old_release(self.two)
+        container = self.container(target)
+        with self.rejoining() as mount:
+            os.kill(mount, signal.SIGKILL)
+        self.two.unpublish(self.claim, self.two.kubelet / "pods/none")
         (target / "file").touch()
         self.must_wait(self.one)
+        self.refused(Code.FAILED_PRECONDITION, self.delete)
+        self.assertIsNone(container.poll())
+        # The move shows that the claim is for one node.
+        self.fence_and_move()
+        self.assertEqual(container.wait(60), -signal.SIGKILL)
+        self.two.wait_for_log(f"{self.name} has moved")
+        self.assert_unwritable(target)
 
     def test_inherited_on_one_node(self):
         target = self.publish_as_old_release(self.two)
@@ -205,6 +339,7 @@ class Ownership(TwoNodes):
             target = self.publish(driver)
             (target / driver.name).touch()
             self.assertIn("multinode", self.condition(driver, target).message)
+            self.assertIn("multinode", self.must_wait(driver, "new"))
         self.one.unpublish(self.claim, first)
         wait_until(lambda: not self.condition(self.two, second).abnormal, "the warning ends")
         self.must_wait(self.one)
@@ -214,6 +349,16 @@ class Ownership(TwoNodes):
         self.claim = self.one.create("both", volume_capabilities=[ONCE, capability()]).volume_id
         self.publish(self.one)
         self.publish(self.two)
+
+    def test_one_directory_in_two_modes(self):
+        (self.one.root / "twice").mkdir()
+        self.claim = "shared:/twice"
+        for first, second in ((ONE_POD, capability()), (ONE_POD, ONCE), (capability(), ONE_POD)):
+            target = self.publish(self.two, use=first)
+            for driver in (self.one, self.two):
+                self.must_wait(driver, "second", second)
+            self.publish(self.two, use=first)
+            self.two.unpublish(self.claim, target)
 
     def test_static_volume(self):
         directory = self.one.root / "Old data/db"
