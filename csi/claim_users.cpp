@@ -13,15 +13,37 @@ namespace corral::csi {
 
 namespace {
 
+constexpr const char* kUser = "user.";
+constexpr const char* kSole = "sole.";
+
 /// The claim has been deleted, or kubernetes/static does not fit on the volume.
 bool has_no_records(const Result<FileDescriptor>& directory) {
   return !directory && (status_of(directory.error()) == Status::not_found || directory.error().code() == ENOSPC);
 }
 
+Result<std::set<std::string>> names_in(const FileDescriptor& parent, const std::string& directory) {
+  std::set<std::string> names;
+  Result<TreeCursor> cursor = TreeCursor::open(parent, directory);
+  if (!cursor && !is_gone(cursor.error())) return std::unexpected(cursor.error());
+  while (cursor) {
+    TRY(const std::optional<std::string> name, cursor->next());
+    if (!name) break;
+    names.insert(*name);
+  }
+  return names;
+}
+
+Result<> remove_if_present(const FileDescriptor& root, const std::string& directory, const std::string& file) {
+  const Result<FileDescriptor> opened = open_directory(root, directory);
+  if (!opened) return is_gone(opened.error()) ? Result<>() : std::unexpected(opened.error());
+  if (unlinkat(opened->get(), file.c_str(), 0) == 0) return sync_file(*opened);
+  return errno == ENOENT ? Result<>() : fail_errno("removing {}/{}", directory, file);
+}
+
 }  // namespace
 
 std::string ClaimUsers::prefix(Kind kind) const {
-  return (is_static() ? file_name_for(name_) + "." : "") + (kind == Kind::sole ? "sole." : "user.");
+  return (is_static() ? file_name_for(name_) + "." : "") + (kind == Kind::sole ? kSole : kUser);
 }
 
 Result<bool> ClaimUsers::add(Kind kind) const {
@@ -50,13 +72,8 @@ Result<std::vector<std::string>> ClaimUsers::list(Kind kind) const {
   const Result<FileDescriptor> directory = claims_.open_records(name_);
   if (has_no_records(directory)) return nodes;
   if (!directory) return std::unexpected(directory.error());
-  TRY(TreeCursor cursor, TreeCursor::open(*directory, "."));
-  std::set<std::string> files;
-  for (const std::string wanted = prefix(kind);;) {
-    TRY(const std::optional<std::string> file, cursor.next());
-    if (!file) break;
-    if (file->starts_with(wanted)) files.insert(*file);
-  }
+  TRY(std::set<std::string> files, names_in(*directory, "."));
+  std::erase_if(files, [wanted = prefix(kind)](const std::string& file) { return !file.starts_with(wanted); });
   if (files.empty()) return nodes;
   TRY(const SharedVolume::Members members, volume_.members());
   for (const auto& [incarnation, node] : members)
@@ -72,6 +89,25 @@ Result<ClaimLock> ClaimUsers::lock_unused() const {
                 "{} is in use on node {}; delete its pods there, and check that kubelet and the driver run there to "
                 "unpublish it",
                 name_, fmt::join(nodes, " and node "));
+}
+
+Result<> remove_stale_uses(const SharedVolume& volume, const PublishedClaims& published) {
+  const std::string node = file_name_for(volume.member_name());
+  TRY(const FileDescriptor root, volume.open_if_mounted());
+  TRY(const std::set<std::string> claims, names_in(root, "kubernetes/claims"));
+  for (const std::string& name : claims)
+    if (!published.all().contains(name)) TRY_VOID(remove_if_present(root, "kubernetes/claims/" + name, kUser + node));
+  std::set<std::string> in_use;
+  for (const auto& [name, use] : published.all())
+    in_use.insert(file_name_for(name) + ".");
+  TRY(const std::set<std::string> files, names_in(root, "kubernetes/static"));
+  for (const std::string& file : files) {
+    const std::string hash = file.substr(0, file.find('.') + 1);
+    const std::string rest = file.substr(hash.size());
+    if (!in_use.contains(hash) && (rest == kUser + node || rest == kSole + node))
+      TRY_VOID(remove_if_present(root, "kubernetes/static", file));
+  }
+  return {};
 }
 
 }  // namespace corral::csi

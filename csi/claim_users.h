@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "csi/claims.h"
+#include "csi/published_claims.h"
 
 namespace corral::csi {
 
@@ -45,5 +46,8 @@ class ClaimUsers {
   const Claims& claims_;
   std::string name_;
 };
+
+/// Removes this node from the claims that it has not published. A reinstalled host does not know which it had.
+Result<> remove_stale_uses(const SharedVolume& volume, const PublishedClaims& published);
 
 }  // namespace corral::csi

@@ -5,6 +5,7 @@
 #include <thread>
 
 #include "csi/blank_disk.h"
+#include "csi/claim_users.h"
 #include "csi/claims.h"
 #include "csi/status.h"
 
@@ -39,6 +40,15 @@ void start_upkeep(SharedVolume& volume, Ownership& ownership, bool format, bool 
               [&volume] { return format_if_blank(volume.host(), volume.settings(), volume.log()); });
   if (upgrade) start_job(log, Repeat::until_done, seconds(300), [&volume] { return volume.upgrade_mount(); });
   start_job(log, Repeat::always, seconds(2), [&volume] { return volume.keep_spare_journals(); });
+  start_job(log, Repeat::always, seconds(60), [&volume, &ownership, done = false]() mutable -> Result<> {
+    if (done || !mount_on(volume.mount_point())) return {};
+    // This enters the claims that are mounted, but were not on record.
+    TRY_VOID(ownership.reconcile());
+    TRY(const auto published, PublishedClaims::lock(volume.published_directory(), PublishedClaims::Wait::yes));
+    TRY_VOID(remove_stale_uses(volume, published));
+    done = true;
+    return {};
+  });
   start_job(log, Repeat::always, seconds(60), [&volume]() -> Result<> {
     if (!volume.leads()) return {};
     TRY(const Claims claims, Claims::open(volume));

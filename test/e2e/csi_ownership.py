@@ -278,6 +278,14 @@ class Ownership(TwoNodes):
             driver.unpublish(self.claim, target)
         self.delete()
 
+    def test_delete_after_a_reinstallation(self):
+        target = self.publish(self.two, use=capability())
+        with self.without_driver():
+            run("umount", str(target))
+            (self.two.state / f"published/shared/{self.name}.use").unlink()
+            self.refused(Code.FAILED_PRECONDITION, self.delete)
+        wait_until(lambda: unless_refused(Code.FAILED_PRECONDITION, self.delete), "the claim is deleted", 90)
+
     def test_delete_during_a_fence(self):
         target = self.publish(self.two)
         sub_path = self.sub_path(target)

@@ -239,6 +239,7 @@ class Fence(LossTest):
         write(victim.path("file"), NEW)
         self.lose()
         self.open(victim.root)
+        assert victim.process
         victim.process.terminate()
         self.assertEqual(victim.process.wait(60), 0)
         self.finish()
