@@ -18,6 +18,8 @@ namespace corral {
 namespace {
 /// GFS2_RENAME_LOCK
 constexpr std::uint64_t kRenameGlock = 1;
+/// Other nodes wait for a replay, which may need one command for each block: 3.4 s at 3,000 IOPS.
+constexpr std::uint32_t kMostReplayedBlocks = 10'240;
 
 std::string fsid(const ondisk::SuperblockInfo& superblock, const MountOptions& options, JournalId journal) {
   const std::string& table = options.lock_table.empty() ? superblock.lock_table : options.lock_table;
@@ -190,6 +192,7 @@ void Filesystem::open_journal(const OfflineReplay& own) {
   options.head_block = own.report.next_block;
   options.next_sequence = own.report.next_sequence;
   options.commit_interval = options_.commit_interval;
+  if (glocks_.clustered()) options.most_replayed_blocks = kMostReplayedBlocks;
   options.header_extras = [this] { return allocator_->header_extras(); };
   options.on_failure = [this](const Error& error) { volume_.withdraw(error); };
   options.on_commit = [this] {

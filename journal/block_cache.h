@@ -29,6 +29,7 @@
 #include "base/task.h"
 #include "disk/device.h"
 #include "journal/block_buffer.h"
+#include "journal/live_blocks.h"
 #include "ondisk/geometry.h"
 #include "ondisk/layout.h"
 
@@ -120,9 +121,11 @@ class BlockOwner {
  private:
   friend class BlockCache;
   friend class Journal;
+  friend class LiveBlocks;
   friend class Transaction;
-  std::uint64_t logged_in_ = 0;           ///< last set of transactions that changed one of the blocks; 0: none
-  std::uint64_t contents_logged_in_ = 0;  ///< the same, changes of times left out
+  std::uint64_t logged_in_ = 0;           ///< last set of transactions that changed or revoked a block; 0: none
+  std::uint64_t contents_logged_in_ = 0;  ///< last set that changed more than times
+  LiveBlock::List<&LiveBlock::by_owner> live_;
   boost::intrusive::list<
       Block, boost::intrusive::base_hook<boost::intrusive::list_base_hook<boost::intrusive::tag<OwnerTag>, BlockHook>>>
       blocks_;

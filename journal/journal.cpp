@@ -27,7 +27,7 @@ Journal::Journal(Executor& executor, BlockCache& cache, JournalMap map, Options 
       running_(executor),
       begin_turn_(executor),
       flushing_(executor),
-      moving_tail_(executor),
+      handing_over_(executor),
       may_begin_(executor),
       work_(executor),
       space_wanted_(executor),
@@ -64,6 +64,15 @@ bool Journal::fits(TransactionSize size) const {
          log_.size_blocks();
 }
 
+/// Blocks that a thin pool has refused may need the whole log.
+std::uint32_t Journal::usable_blocks() const {
+  return has_refused_blocks() ? log_.size_blocks() : std::min(log_.size_blocks(), options_.most_replayed_blocks);
+}
+
+bool Journal::is_replay_too_long() const {
+  return log_.used_blocks() + committing_log_blocks_ + running_.log_blocks(cache_.geometry()) > usable_blocks();
+}
+
 Task<Result<Transaction>> Journal::begin(TransactionSize size) {
   if (log_blocks_for(cache_.geometry(), 0, size.blocks, size.revokes) > max_transaction_blocks()) {
     co_return fail(ENOSPC, "journal {}: a transaction of {} blocks and {} revokes does not fit its {} blocks",
@@ -74,7 +83,7 @@ Task<Result<Transaction>> Journal::begin(TransactionSize size) {
     if (failed_ || stopped_) co_return fail(EIO);
     if (CancellationToken::is_cancelled()) co_return fail(EINTR);
     if (!setting_aside_) {
-      if (fits(size)) break;
+      if (fits(size) && !is_replay_too_long()) break;
       ++counters_.waits_for_space;
       space_wanted_.set();
     }
@@ -91,7 +100,7 @@ void Journal::end(Transaction& transaction) {
   running_.end_transaction(transaction.unused_);
   if (running_.empty()) return;
   if (!work_.is_set()) work_.set();
-  if (running_.log_blocks(cache_.geometry()) > log_.size_blocks() / 3) space_wanted_.set();
+  if (running_.log_blocks(cache_.geometry()) > usable_blocks() / 3) space_wanted_.set();
 }
 
 Task<Result<>> Journal::flush() {
@@ -133,6 +142,7 @@ Task<Result<>> Journal::flush_with_device(std::uint64_t set) {
 Task<Result<>> Journal::commit_running_set(std::uint32_t header_flags, Refused refused) {
   if (failed_) co_return fail(EIO);
   Commit commit = co_await set_aside(refused);
+  if (commit.tail.block != log_.tail().block) revoking_commits_ = 0;
   Result<> result = failed_ ? fail(EIO) : co_await write_commit(commit, header_flags);
   for (const LoggedState& state : commit.states)
     --state.block->logging_;
@@ -140,6 +150,7 @@ Task<Result<>> Journal::commit_running_set(std::uint32_t header_flags, Refused r
   committing_ordered_.clear();
   if (result) {
     committed_set_ = commit.set;
+    live_.tail_moved(log_.tail().set);
     ++counters_.flushes;
     counters_.logged_blocks += commit.states.size();
     counters_.revokes += commit.revokes.size();
@@ -216,7 +227,7 @@ Task<Result<>> Journal::write_commit(Commit& commit, std::uint32_t header_flags)
   CO_TRY_VOID(co_await cache_.device().flush());
   CO_TRY_VOID(co_await log_.write_header(log_blocks, commit.tail, header_flags, commit.extras));
   if (log_blocks != 0) write_back_.add(commit.set, start, commit.states);
-  if (log_.used_blocks() > log_.size_blocks() / 2) space_wanted_.set();
+  if (log_.used_blocks() > usable_blocks() / 2) space_wanted_.set();
   co_return Result<>{};
 }
 
@@ -281,40 +292,6 @@ Task<Result<>> Journal::empty_log() {
   co_return co_await make_space();
 }
 
-Task<Result<>> Journal::sync(const BlockOwner& owner) {
-  // The owner may be changed again, or go, while this waits: what matters is what was changed before the call.
-  std::uint64_t set = owner.logged_in_;
-  const auto is_behind_tail = [&] {
-    // If the newest header were damaged, a replay would use an older tail, and overwrite the next node's changes. So
-    // the committer writes another header, even with nothing to commit.
-    if (set != 0 && set < log_.tail().set) work_.set();
-    return set < log_.tail().set;
-  };
-  if (is_behind_tail()) co_return Result<>{};
-  const BlockOwner* const identity = &owner;
-  while (!write_back_.has_refused(identity)) {
-    // A refused block of the owner may have been relogged, and then accepted, while this waited.
-    set = std::max(set, write_back_.accepted_in());
-    if (is_behind_tail()) co_return Result<>{};
-    CO_TRY_VOID(co_await commit_up_to(set));
-    CO_TRY_VOID(co_await move_tail_past(set));
-  }
-  co_return fail_pool_full(cache_.device().name());
-}
-
-/// One caller does it for all that have come meanwhile: glocks come down by the hundred.
-Task<Result<>> Journal::move_tail_past(std::uint64_t set) {
-  Mutex::Guard moving = co_await moving_tail_.lock();
-  while (log_.tail().set <= set) {
-    if (failed_) co_return fail(EIO);
-    CO_TRY_VOID(co_await finish_write_back(co_await write_back_.write(set)));
-    Mutex::Guard guard = co_await flushing_.lock();
-    // Another coroutine's commit may have moved the tail while this one waited for its turn.
-    if (log_.tail().set <= set) CO_TRY_VOID(co_await commit_running_set(ondisk::kLogHeadFlushNormal, Refused::relog));
-  }
-  co_return Result<>{};
-}
-
 Task<void> Journal::run_write_back() {
   while (!stopped_ && !failed_) {
     co_await space_wanted_.wait();
@@ -349,6 +326,8 @@ Task<void> Journal::run_committer() {
     }
     Result<> flushed = co_await flush();
     if (flushed) co_await write_committed();
+    // Until the tail passes handed-over blocks, one damaged revoke block would let fsck replay them.
+    if (revoking_commits_ != 0 && !has_refused_blocks()) work_.set();
   }
 }
 
@@ -388,6 +367,8 @@ Task<Result<>> Journal::end_log(std::uint32_t header_flags) {
     result = co_await log_.write_end(running_.number(), header_flags, extras);
     // With a single header, one damaged sector would bring the old log back, over what other nodes have written since.
     if (result) result = co_await log_.write_end(running_.number(), header_flags, extras);
+    live_.tail_moved(log_.tail().set);
+    revoking_commits_ = 0;
   }
   check_failure(result);
   co_return result;
@@ -404,7 +385,7 @@ void Journal::abandon() {
 Task<void> Journal::stopped() {
   co_await background_.join();
   // A demote may be writing in place, from buffers that are freed when it is destroyed.
-  const Mutex::Guard moving = co_await moving_tail_.lock();
+  const Mutex::Guard handing_over = co_await handing_over_.lock();
   Mutex::Guard guard = co_await flushing_.lock();
 }
 

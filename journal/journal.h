@@ -73,6 +73,7 @@ class [[nodiscard]] Transaction {
   friend class Journal;
   Transaction(Journal& journal, TransactionSize size) : journal_(&journal), unused_(size) {}
   std::span<std::byte> add(Block& block, bool journaled_data, bool times_only = false);
+  void revoke(BlockNo number);
 
   Journal* journal_;
   TransactionSize unused_;  ///< what is left of the bounds
@@ -96,6 +97,8 @@ class Journal {
     std::uint32_t head_block = 0;  ///< journal block at which the next flush begins
     std::uint64_t next_sequence = 1;
     Duration commit_interval = std::chrono::seconds(30);  ///< longest time a change stays uncommitted (commit=)
+    /// New transactions wait while a replay would read more log blocks than this, however large the journal is.
+    std::uint32_t most_replayed_blocks = UINT32_MAX;
     /// Asked at every flush, when no transaction is open.
     std::function<LogHeaderExtras()> header_extras;
     /// Told when the journal fails.
@@ -136,9 +139,8 @@ class Journal {
   /// Starts to write in place what is committed, ahead of the commit interval.
   void start_write_back();
   /// The same for what was changed under one owner (a glock): its blocks are stable in their places, and no replay of
-  /// this journal would touch them, so another node may change them. The caller keeps them unchanged meanwhile. Older
-  /// changes of other owners go along, for the log is emptied from its old end. Revokes of the owner's blocks alone
-  /// would do, too, but cost more log blocks, and a list of all that the log holds.
+  /// this journal would touch them, so another node may change them. The caller keeps the owner alive and its
+  /// blocks unchanged meanwhile (hand_over.cpp).
   Task<Result<>> sync(const BlockOwner& owner);
   /// As GFS2 ends the journals of a frozen volume: commits, writes everything in place, then writes a header with which
   /// there is nothing to replay, in this journal or in a copy of it. No transaction may begin until thaw(). Does
@@ -180,7 +182,17 @@ class Journal {
   /// What a commit does with refused blocks that hold the tail.
   enum class Refused : std::uint8_t { stay, relog };
 
+  /// An owner whose sync() is waiting.
+  struct Leaving : boost::intrusive::list_base_hook<boost::intrusive::link_mode<boost::intrusive::auto_unlink>> {
+    const BlockOwner* owner = nullptr;
+  };
+  std::vector<BlockNo> leaving_blocks() const;
+  Task<Result<>> clear_leaving();
+  Task<Result<bool>> revoke_leaving();
+
   bool fits(TransactionSize size) const;
+  std::uint32_t usable_blocks() const;
+  bool is_replay_too_long() const;
   void end(Transaction& transaction);
   Task<Result<>> commit_up_to(std::uint64_t set);
   Task<Result<>> commit_running_set(std::uint32_t header_flags, Refused refused = Refused::stay);
@@ -207,6 +219,9 @@ class Journal {
   Logger logger_;
   LogWriter log_;
   WriteBack write_back_;
+  LiveBlocks live_;
+  boost::intrusive::list<Leaving, boost::intrusive::constant_time_size<false>> leaving_;
+  std::uint32_t revoking_commits_ = 0;  ///< for hand-overs, since the tail last moved
 
   RunningSet running_;
   std::uint64_t committed_set_ = 0;
@@ -215,11 +230,11 @@ class Journal {
   std::uint32_t committing_log_blocks_ = 0;  ///< of the set on its way to the log, header included
   std::vector<OrderedData*> committing_ordered_;
 
-  Mutex begin_turn_;   ///< coroutines that wait for log space, in order
-  Mutex flushing_;     ///< one commit at a time
-  Mutex moving_tail_;  ///< one sync() at a time writes in place for all
-  Signal may_begin_;   ///< a set was set aside, or space was freed, or the journal failed
-  Event work_;         ///< something waits to be committed
+  Mutex begin_turn_;    ///< coroutines that wait for log space, in order
+  Mutex flushing_;      ///< one commit at a time
+  Mutex handing_over_;  ///< one sync() at a time writes in place for all
+  Signal may_begin_;    ///< a set was set aside, or space was freed, or the journal failed
+  Event work_;          ///< something waits to be committed
   Event space_wanted_;
   Event stop_;
   bool failed_ = false;

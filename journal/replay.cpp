@@ -109,7 +109,11 @@ Task<Result<ReplayReport>> look_and_replay(const ReplayJob& job) {
   ReplayReport report;
   const Time begin = executor.now();
   job.log.info("jid={}: Looking at journal...", id);
-  CO_TRY(report.head, co_await find_head(job.journal));
+  if (job.head) {
+    report.head = *job.head;
+  } else {
+    CO_TRY(report.head, co_await find_head(job.journal));
+  }
   const Time head_found = executor.now();
   report.times.head = head_found - begin;
   report.next_block = job.journal.forward(report.head.block, 1);

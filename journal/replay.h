@@ -45,6 +45,7 @@ struct ReplayJob {
   BlockNo local_statfs;                  ///< dinode of the journal's statfs_changeN
   bool dry_run = false;                  ///< only look: nothing is written, the journal stays as it is
   JournalEnd afterwards = JournalEnd::done;
+  std::optional<JournalHead> head = {};  ///< if the caller has just searched for it
   /// For a damaged log: the part to replay (log_salvage.h). The rest is dropped.
   const LogPlan* salvaged = nullptr;
   /// Called once when the journal is dirty, before anything is written.

@@ -31,7 +31,7 @@ std::span<std::byte> Transaction::add(Block& block, bool journaled_data, bool ti
     CHECK_INVARIANT(unused_.blocks > 0);
     --unused_.blocks;
     block.pinned_ = true;
-    block.owner_->logged_in_ = running.number();
+    journal_->live_.logged(block.number(), *block.owner_, running.number());
     block.journaled_data_ = journaled_data;
     block.running_index_ = running.add(block, journaled_data);
   }
@@ -45,11 +45,16 @@ std::span<std::byte> Transaction::add(Block& block, bool journaled_data, bool ti
   return block.bytes_->buffer.span();
 }
 
-void Transaction::free_block(BlockNo number) {
+void Transaction::revoke(BlockNo number) {
   CHECK_INVARIANT(unused_.revokes > 0);
   --unused_.revokes;
+  journal_->running_.revoke(number);
+  journal_->live_.revoked(number, journal_->running_.number());
+}
+
+void Transaction::free_block(BlockNo number) {
+  revoke(number);
   RunningSet& running = journal_->running_;
-  running.revoke(number);
   BlockCache& cache = journal_->cache_;
   auto found = cache.blocks_.find(number);
   if (found == cache.blocks_.end()) return;

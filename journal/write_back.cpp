@@ -42,10 +42,7 @@ void WriteBack::forget(Block& block) {
 
 /// The caller has a reference to the block.
 void WriteBack::leave_checkpoint(Block& block) {
-  if (block.checkpoint_ == &refused_) {
-    refused_blocks_.erase(block.number());
-    accepted_in_ = relogged_in_;
-  }
+  if (block.checkpoint_ == &refused_) refused_blocks_.erase(block.number());
   --block.checkpoint_->outstanding;
   block.checkpoint_ = nullptr;
   block.committed_ = nullptr;
@@ -77,7 +74,7 @@ bool WriteBack::has_refused(const BlockOwner* owner) const {
 }
 
 void WriteBack::relogged(std::uint64_t set, std::uint32_t log_block) {
-  relogged_in_ = refused_.set = set;
+  refused_.set = set;
   refused_.log_block = log_block;
 }
 
@@ -140,30 +137,61 @@ std::vector<WriteBack::Write> WriteBack::next_run(std::span<Write>& batch) {
 }
 
 Task<Result<>> WriteBack::write_to(Device& device, std::uint64_t last_set) {
-  Result<> result;
   for (;;) {
     pop_done();
-    if (checkpoints_.empty() || checkpoints_.front()->set > last_set) co_return result;
+    if (checkpoints_.empty() || checkpoints_.front()->set > last_set) co_return Result<>{};
     std::vector<Write> batch = next_batch(last_set);
     if (batch.empty()) {
       bool all_in_place =
           std::ranges::all_of(checkpoints_, [&](const auto& c) { return c->set > last_set || c->outstanding == 0; });
-      if (all_in_place) co_return result;
+      if (all_in_place) co_return Result<>{};
       co_await progress_.wait();
       continue;
     }
-    Scope writes(executor_);
-    for (std::span<Write> rest = batch; !rest.empty() && result;) {
-      // A commit waits for started writes of freed blocks, and its own writes queue behind these.
-      if (writes.running() >= device.geometry().queue_depth)
-        co_await progress_.wait();
-      else if (std::vector<Write> run = next_run(rest); !run.empty())
-        writes.spawn(write_run(device, std::move(run), result));
-    }
-    batch.clear();
-    co_await writes.join();
-    if (!result) co_return result;
+    CO_TRY_VOID(co_await write_batch(device, std::move(batch)));
   }
+}
+
+Task<Result<>> WriteBack::write_only(std::vector<BlockNo> numbers) {
+  std::ranges::sort(numbers);
+  for (;;) {
+    std::erase_if(numbers, [this](BlockNo number) {
+      return is_in_place(number) || !cache_.blocks_.at(number)->in_log() || refused_blocks_.contains(number);
+    });
+    if (numbers.empty()) co_return Result<>{};
+    std::vector<Write> batch;
+    for (const BlockNo number : numbers)
+      if (Block* block = cache_.blocks_.at(number); block->writing_ == 0) batch.push_back({block, block->committed_});
+    if (batch.empty()) co_await progress_.wait();
+    CO_TRY_VOID(co_await write_batch(cache_.device(), std::move(batch)));
+  }
+}
+
+std::size_t WriteBack::unwritten_up_to(std::uint64_t last_set) const {
+  std::size_t blocks = 0;
+  for (const auto& checkpoint : checkpoints_)
+    if (checkpoint->set <= last_set) blocks += checkpoint->outstanding;
+  return blocks;
+}
+
+bool WriteBack::is_in_place(BlockNo number) const {
+  const auto found = cache_.blocks_.find(number);
+  return found == cache_.blocks_.end() || found->second->clean();
+}
+
+Task<Result<>> WriteBack::write_batch(Device& device, std::vector<Write> batch) {
+  Result<> result;
+  Scope writes(executor_);
+  for (std::span<Write> rest = batch; !rest.empty() && result;) {
+    // A commit waits for started writes of freed blocks, and its own writes queue behind these.
+    if (writes.running() >= device.geometry().queue_depth)
+      co_await progress_.wait();
+    else if (std::vector<Write> run = next_run(rest); !run.empty())
+      writes.spawn(write_run(device, std::move(run), result));
+  }
+  batch.clear();
+  co_await writes.join();
+  co_return result;
 }
 
 Task<void> WriteBack::write_run(Device& device, std::vector<Write> run, Result<>& result) {

@@ -51,6 +51,8 @@ class WriteBack {
   Task<Result<>> write_in_background(std::uint64_t last_set) {
     return write_to(cache_.device().background(), last_set);
   }
+  /// The same as write() for these blocks alone.
+  Task<Result<>> write_only(std::vector<BlockNo> numbers);
   /// Waits until no freed block is being written: before a commit that lets freed blocks be used again.
   Task<void> freed_written();
   /// Forgets everything, unwritten (the journal has failed).
@@ -64,12 +66,12 @@ class WriteBack {
   void relogged(std::uint64_t set, std::uint32_t log_block);
   /// Writes refused states until the pool refuses one again, which is no error.
   Task<Result<>> retry_refused();
-  /// The newest set that may have relogged a block that is no longer refused.
-  std::uint64_t accepted_in() const { return accepted_in_; }
 
   std::uint64_t written() const { return written_; }
-  /// Checkpoints that are not done.
-  std::size_t outstanding() const { return checkpoints_.size(); }
+  /// How many blocks write(last_set) would wait for.
+  std::size_t unwritten_up_to(std::uint64_t last_set) const;
+  /// Whether the block's place on the device has its newest state, flushed or not.
+  bool is_in_place(BlockNo number) const;
 
  private:
   struct Write {
@@ -78,6 +80,7 @@ class WriteBack {
   };
   std::vector<Write> next_batch(std::uint64_t last_set);
   Task<Result<>> write_to(Device& device, std::uint64_t last_set);
+  Task<Result<>> write_batch(Device& device, std::vector<Write> batch);
   static std::vector<Write> next_run(std::span<Write>& batch);
   Task<void> write_run(Device& device, std::vector<Write> run, Result<>& result);
   void in_place(Block& block, const BlockBytesRef& state);
@@ -91,8 +94,6 @@ class WriteBack {
   std::deque<std::unique_ptr<Checkpoint>> checkpoints_;
   Checkpoint refused_;  ///< the oldest place in the log that a refused state needs; its `blocks` stay empty
   std::map<BlockNo, BlockRef> refused_blocks_;
-  std::uint64_t relogged_in_ = 0;
-  std::uint64_t accepted_in_ = 0;
   Signal progress_;
   std::uint64_t freed_writing_ = 0;
   std::uint64_t written_ = 0;
