@@ -31,11 +31,6 @@ using cluster::NodeOptions;
 using cluster::TlsLinks;
 
 namespace {
-Task<Result<std::uint32_t>> count_journals(const VolumeReader& volume) {
-  CO_TRY(std::vector<OfflineJournal> journals, co_await find_journals(volume));
-  co_return static_cast<std::uint32_t>(journals.size());
-}
-
 Result<NodeOptions> options_of(const NodeSettings& settings, std::uint32_t journals, Incarnation incarnation) {
   NodeOptions options{
       .name = settings.name, .journals = journals, .incarnation = incarnation, .outlasted = settings.maps_files};

@@ -14,6 +14,8 @@ namespace {
 
 constexpr std::uint64_t kSmallestJournalBytes = 8 << 20;
 constexpr std::uint64_t kLargestJournalBytes = 1 << 30;
+/// Each reads up to a few MiB at a time, and a tool has no I/O scheduler to protect its heartbeat.
+constexpr std::size_t kJournalsAtOnce = 16;
 
 struct NamedFiles {
   std::vector<OfflineDirent> journals;  ///< of jindex
@@ -48,6 +50,46 @@ Task<Result<NamedFiles>> list_files(const VolumeReader& volume) {
   }
 }
 
+/// The journals without their maps.
+Task<Result<std::vector<OfflineJournal>>> name_journals(const VolumeReader& volume) {
+  CO_TRY(const NamedFiles files, co_await list_files(volume));
+  std::vector<OfflineJournal> journals;
+  for (std::uint32_t id = 0; id < files.journals.size(); ++id) {
+    const std::string name = fmt::format("journal{}", id);
+    Result<BlockNo> number = find_name(files.journals, name);
+    if (!number) co_return fail_corrupt("jindex directory: no {} among {} journals", name, files.journals.size());
+    Result<BlockNo> statfs = find_name(files.locals, fmt::format("statfs_change{}", id));
+    if (!statfs) co_return fail_corrupt("per_node directory: no statfs_change{}", id);
+    journals.push_back({JournalId(id), *number, {}, *statfs});
+  }
+  co_return journals;
+}
+
+Task<Result<JournalMap>> read_map(const VolumeReader& volume, const OfflineJournal& journal) {
+  CO_TRY(const OfflineInode inode, co_await volume.read_inode(journal.inode));
+  Result<JournalMap> map = co_await map_journal(volume, inode);
+  if (!map) co_return std::unexpected(map.error().within(fmt::format("journal{}", journal.id.value)));
+  co_return map;
+}
+
+template <class T>
+Task<void> await_into(Task<Result<T>> task, Result<T>& result) {
+  result = co_await task;
+}
+
+/// Runs `read(journal)` for several journals at a time.
+template <class T, class Read>
+Task<std::vector<Result<T>>> read_each(Executor& executor, const std::vector<OfflineJournal>& journals, Read read) {
+  std::vector<Result<T>> results(journals.size());
+  Scope reads(executor);
+  for (std::size_t i = 0; i < journals.size(); ++i) {
+    if (reads.running() == kJournalsAtOnce) co_await reads.join();
+    reads.spawn(await_into(read(journals[i]), results[i]));
+  }
+  co_await reads.join();
+  co_return results;
+}
+
 }  // namespace
 
 Task<Result<JournalMap>> map_journal(const VolumeReader& volume, const OfflineInode& inode) {
@@ -67,21 +109,18 @@ Task<Result<JournalMap>> map_journal(const VolumeReader& volume, const OfflineIn
   co_return map;
 }
 
-Task<Result<std::vector<OfflineJournal>>> find_journals(const VolumeReader& volume) {
-  CO_TRY(const NamedFiles files, co_await list_files(volume));
-  std::vector<OfflineJournal> journals;
-  for (std::uint32_t id = 0; id < files.journals.size(); ++id) {
-    const std::string name = fmt::format("journal{}", id);
-    Result<BlockNo> number = find_name(files.journals, name);
-    if (!number) co_return fail_corrupt("jindex directory: no {} among {} journals", name, files.journals.size());
-    Result<BlockNo> statfs = find_name(files.locals, fmt::format("statfs_change{}", id));
-    if (!statfs) co_return fail_corrupt("per_node directory: no statfs_change{}", id);
-    CO_TRY(OfflineInode inode, co_await volume.read_inode(*number));
-    Result<JournalMap> map = co_await map_journal(volume, inode);
-    if (!map) co_return std::unexpected(map.error().within(name));
-    journals.push_back({JournalId(id), inode.number(), *std::move(map), *statfs});
+Task<Result<std::vector<OfflineJournal>>> find_journals(Executor& executor, const VolumeReader& volume) {
+  CO_TRY(std::vector<OfflineJournal> journals, co_await name_journals(volume));
+  auto maps = co_await read_each<JournalMap>(executor, journals, std::bind_front(read_map, std::cref(volume)));
+  for (OfflineJournal& journal : journals) {
+    CO_TRY(journal.map, std::move(maps[journal.id.value]));
   }
   co_return journals;
+}
+
+Task<Result<std::uint32_t>> count_journals(const VolumeReader& volume) {
+  CO_TRY(const std::vector<OfflineJournal> journals, co_await name_journals(volume));
+  co_return static_cast<std::uint32_t>(journals.size());
 }
 
 Task<Result<std::vector<OfflineJournal>>> find_sound_journals(const VolumeReader& volume, bool& all) {
@@ -125,14 +164,31 @@ struct ReplayOfAll {
   const std::vector<OfflineJournal>& journals;
   const std::vector<JournalMap>& maps;
   std::map<JournalId, ReplayReport> reports = {};
-  bool noted = false;  ///< the own journal says that there is work left
+  bool noted = false;                                 ///< the own journal says that there is work left
+  std::map<JournalId, JournalHead> clean_heads = {};  ///< of the journals that replay() has yet to see
 
+  Task<Result<>> find_clean_heads();
   Task<Result<>> replay(const OfflineJournal& journal, JournalEnd afterwards);
   Task<Result<>> note_work();
 };
 
+/// A search takes a dozen round trips, so all run at once. replay() repeats a failed one, and reports its error.
+Task<Result<>> ReplayOfAll::find_clean_heads() {
+  for (const OfflineJournal& journal : journals)
+    if (options.before_reading) CO_TRY_VOID(co_await options.before_reading(journal.id));
+  const auto search = [this](const OfflineJournal& journal) {
+    return find_head({executor, volume.device(), volume.geometry(), journal.map});
+  };
+  const auto heads = co_await read_each<JournalHead>(executor, journals, search);
+  for (const OfflineJournal& journal : journals)
+    if (const auto& head = heads[journal.id.value]; head && head->clean()) clean_heads.emplace(journal.id, *head);
+  co_return Result<>{};
+}
+
 Task<Result<>> ReplayOfAll::replay(const OfflineJournal& journal, JournalEnd afterwards) {
-  if (options.before_reading) CO_TRY_VOID(co_await options.before_reading(journal.id));
+  const auto known = clean_heads.extract(journal.id);
+  const bool only_reports = known && afterwards != JournalEnd::work_left_always;
+  if (options.before_reading && !only_reports) CO_TRY_VOID(co_await options.before_reading(journal.id));
   ReplayJob job{.journal = {executor, volume.device(), volume.geometry(), journal.map},
                 .id = journal.id,
                 .inode = journal.inode,
@@ -142,6 +198,7 @@ Task<Result<>> ReplayOfAll::replay(const OfflineJournal& journal, JournalEnd aft
                 .dry_run = options.dry_run,
                 .afterwards = afterwards,
                 .log = log};
+  if (only_reports) job.head = known.mapped();
   if (options.own && journal.id != *options.own) job.before_writing = [this] { return note_work(); };
   CO_TRY(ReplayReport report, co_await replay_journal(std::move(job)));
   const bool work_left = report.head.has_work_left();
@@ -165,12 +222,13 @@ Task<Result<>> ReplayOfAll::note_work() {
 
 Task<Result<std::vector<OfflineReplay>>> replay_offline(Executor& executor, const VolumeReader& volume,
                                                         OfflineReplayOptions options, Logger log) {
-  CO_TRY(std::vector<OfflineJournal> journals, co_await find_journals(volume));
+  CO_TRY(std::vector<OfflineJournal> journals, co_await find_journals(executor, volume));
   if (options.only && options.only->value >= journals.size())
     co_return fail(ENOENT, "no journal {}: the volume has {}, numbered from 0", options.only->value, journals.size());
   const std::vector<JournalMap> maps = maps_of(journals);
   if (options.on_mapped) std::ranges::for_each(maps, options.on_mapped);
   ReplayOfAll all{executor, volume, options, log, journals, maps};
+  if (!options.only && journals.size() > 1) CO_TRY_VOID(co_await all.find_clean_heads());
   for (const OfflineJournal& journal : journals) {
     if ((options.only && journal.id != *options.only) || all.reports.contains(journal.id)) continue;
     const bool work_left = options.leave_work || journal.id == options.own;

@@ -26,7 +26,9 @@ struct OfflineJournal {
 
 /// All journals, in order of their numbers. Errors: corrupt where one has holes or a size that no journal has, where a
 /// number is missing, or where statfs_changeN is missing (the kernel does not mount such a volume).
-Task<Result<std::vector<OfflineJournal>>> find_journals(const VolumeReader& volume);
+Task<Result<std::vector<OfflineJournal>>> find_journals(Executor& executor, const VolumeReader& volume);
+/// Their number, from the directories alone.
+Task<Result<std::uint32_t>> count_journals(const VolumeReader& volume);
 
 /// Those of the journals that can be used, for tools that repair the others; `all` becomes false where there are such.
 /// An OfflineJournal may lack its local_statfs (0) here. Errors: the device's.
@@ -46,7 +48,7 @@ struct OfflineReplayOptions {
   /// this one says so (JournalEnd::work_left) before another becomes clean: a power cut at any moment leaves one that
   /// does.
   std::optional<JournalId> own = {};
-  /// Called before each journal is read; an error ends the replay.
+  /// Called before each journal is read, and again before a dirty one is replayed; an error ends the replay.
   std::function<Task<Result<>>(JournalId)> before_reading = {};
   /// The replayed journals say that what dead nodes left is still to be cleared away: JournalEnd::work_left.
   bool leave_work = false;

@@ -51,7 +51,7 @@ Task<Result<>> move_totals(Executor& executor, const VolumeReader& volume, const
 }  // namespace
 
 Task<Result<>> settle_totals(Executor& executor, const VolumeReader& volume, Logger log) {
-  CO_TRY(const std::vector<OfflineJournal> journals, co_await find_journals(volume));
+  CO_TRY(const std::vector<OfflineJournal> journals, co_await find_journals(executor, volume));
   Result<> moved = co_await move_totals(executor, volume, journals, log);
   if (moved || moved.error().kind() != ErrorKind::corrupt) co_return moved;
   log.warning("Cannot update master statfs: {}", moved.error().describe());

@@ -72,8 +72,8 @@ Task<Result<NoLiveNode>> check_use(EventLoop& loop, Device& device, ClusterArea 
 
 /// A node never claims a slot that has no journal.
 Task<std::uint32_t> count_usable_slots(const VolumeReader& volume) {
-  const auto journals = co_await find_journals(volume);
-  co_return journals && !journals->empty() ? std::min<std::size_t>(journals->size(), kSlots) : kSlots;
+  const std::uint32_t journals = (co_await count_journals(volume)).value_or(0);
+  co_return journals != 0 ? std::min<std::uint32_t>(journals, kSlots) : kSlots;
 }
 
 /// The disk's reservation, if a tool can fence on this disk. On a partition or logical volume it cannot, because it

@@ -27,12 +27,8 @@ Result<AddedJournals> add(World& world, std::uint64_t count, std::uint64_t mebib
 }
 
 std::size_t count_journals(World& world) {
-  auto count = [](Device& device) -> Task<Result<std::size_t>> {
-    CO_TRY(const VolumeReader reader, co_await VolumeReader::open(device));
-    CO_TRY(const std::vector<OfflineJournal> journals, co_await find_journals(reader));
-    co_return journals.size();
-  };
-  return must(world.run(count(world.device)));
+  const VolumeReader reader = must(world.run(VolumeReader::open(world.device)));
+  return must(world.run(find_journals(world.executor, reader))).size();
 }
 
 /// When nothing is being freed any more.

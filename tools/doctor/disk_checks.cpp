@@ -154,7 +154,7 @@ Task<void> DiskLook::look_at_size(const VolumeReader& volume) {
 }
 
 Task<void> DiskLook::look_at_journals(const VolumeReader& volume, std::optional<std::size_t> slots_in_use) {
-  const auto journals = co_await find_journals(volume);
+  const auto journals = co_await find_journals(executor_, volume);
   if (!journals) {
     findings_.problem("journals", journals.error().describe(), "fsck.corral, with the volume unmounted everywhere");
     co_return;

@@ -90,7 +90,7 @@ VolumeMap::VolumeMap(const DiskImage& volume) {
   auto read = [](Alone& in, VolumeMap& map) -> Task<Result<>> {
     CO_TRY(const VolumeReader reader, co_await VolumeReader::open(in.device));
     map.block_shift = reader.geometry().block_shift();
-    CO_TRY(map.journals, co_await find_journals(reader));
+    CO_TRY(map.journals, co_await find_journals(in.executor, reader));
     co_return Result<>{};
   };
   const Result<> done = alone.run(read(alone, *this));

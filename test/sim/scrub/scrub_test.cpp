@@ -216,7 +216,8 @@ TEST_CASE("the loss of a journal's newest header does not undo another node's ch
   CAPTURE(state);
   DamagedCluster cluster(2, 1);
   const VolumeReader reader = cluster.must(VolumeReader::open(cluster.nodes[1]->device));
-  const JournalMap map = cluster.must(find_journals(reader)).at(cluster.nodes[0]->node->journal().value).map;
+  const JournalMap map =
+      cluster.must(find_journals(cluster.executor, reader)).at(cluster.nodes[0]->node->journal().value).map;
   cluster.pass(2s);
   cluster.monitors.erase(0);
   const BlockNo file = cluster.must(resolve(cluster.filesystem(0), "/v/small/a"));

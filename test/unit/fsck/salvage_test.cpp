@@ -114,7 +114,7 @@ TEST_CASE("a sector that a write does not heal remains an error", "[salvage]") {
 std::vector<std::uint64_t> log_blocks(const DiskImage& image) {
   SimulatedVolume bench(image);
   const VolumeReader reader = must(bench.run(VolumeReader::open(bench.device)));
-  const JournalMap map = must(bench.run(find_journals(reader))).front().map;
+  const JournalMap map = must(bench.run(find_journals(bench.executor, reader))).front().map;
   const JournalAccess journal{bench.executor, bench.device, reader.geometry(), map};
   const JournalHead head = must(bench.run(find_head(journal)));
   std::vector<std::uint64_t> blocks;

@@ -31,7 +31,7 @@ DiskImage without_inode(DiskImage image, std::string path) {
 
 std::size_t count_journals(SimulatedVolume& bench) {
   const VolumeReader reader = must(bench.run(VolumeReader::open(bench.device)));
-  return must(bench.run(find_journals(reader))).size();
+  return must(bench.run(find_journals(bench.executor, reader))).size();
 }
 
 }  // namespace

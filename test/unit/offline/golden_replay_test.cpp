@@ -74,7 +74,8 @@ Result<std::vector<OfflineReplay>> try_replay(SimulatedVolume& bench) {
 
 std::uint32_t digest(SimulatedVolume& bench) {
   VolumeReader volume = must(bench.run(VolumeReader::open(bench.device)));
-  return digest_without_journals(bench.disk.contents(), volume.geometry(), must(bench.run(find_journals(volume))));
+  return digest_without_journals(bench.disk.contents(), volume.geometry(),
+                                 must(bench.run(find_journals(bench.executor, volume))));
 }
 
 void check_like_kernel(SimulatedVolume& bench, const std::vector<OfflineReplay>& replays, std::istream&& messages) {

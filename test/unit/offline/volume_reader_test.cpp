@@ -110,7 +110,7 @@ TEST_CASE("the journals of a golden volume are found", "[golden]") {
   if (!image) return;
   SimulatedVolume bench(*image);
   const VolumeReader volume = must(bench.run(VolumeReader::open(bench.device)));
-  const std::vector<OfflineJournal> journals = must(bench.run(find_journals(volume)));
+  const std::vector<OfflineJournal> journals = must(bench.run(find_journals(bench.executor, volume)));
   REQUIRE(journals.size() == 5);
   for (std::uint32_t id = 0; id < 5; ++id) {
     CHECK(journals[id].id.value == id);
@@ -124,7 +124,7 @@ TEST_CASE("a tree that leads into itself ends in an error", "[golden]") {
   if (!image) return;
   SimulatedVolume bench(*image);
   const VolumeReader volume = must(bench.run(VolumeReader::open(bench.device)));
-  const std::vector<OfflineJournal> journals = must(bench.run(find_journals(volume)));
+  const std::vector<OfflineJournal> journals = must(bench.run(find_journals(bench.executor, volume)));
   const BlockNo journal = journals[1].inode;
   const OfflineInode inode = must(bench.run(volume.read_inode(journal)));
   REQUIRE(inode.dinode().height == 2);

@@ -111,7 +111,7 @@ Task<Result<>> VolumeDump::add_log_blocks(JournalAccess journal, std::uint32_t f
 }
 
 Task<Result<DumpJson>> VolumeDump::journal(std::uint32_t number, bool all) const {
-  CO_TRY(const std::vector<OfflineJournal> journals, co_await find_journals(volume_));
+  CO_TRY(const std::vector<OfflineJournal> journals, co_await find_journals(executor_, volume_));
   if (number >= journals.size())
     co_return fail(ENOENT, "no journal {}: the volume has {}, numbered from 0", number, journals.size());
   const JournalMap& map = journals[number].map;

@@ -198,7 +198,7 @@ int DfCommand::run() const {
 namespace {
 
 Task<Result<>> print_journals(Executor& executor, const VolumeReader& volume, bool json) {
-  CO_TRY(const std::vector<OfflineJournal> journals, co_await find_journals(volume));
+  CO_TRY(const std::vector<OfflineJournal> journals, co_await find_journals(executor, volume));
   std::vector<cluster::FoundSlot> slots;
   if (auto area = co_await cluster::ClusterArea::find(volume)) {
     CO_TRY(slots, co_await area->read_slots(cluster::kSlots));
