@@ -109,7 +109,12 @@ void WorkingCopy::expect(std::uint64_t offset_bytes, std::size_t size_bytes) {
   if (size_bytes > kExpectedBytes || chunks_.contains(offset_bytes / kChunkBytes) ||
       find_expected(offset_bytes, size_bytes))
     return;
-  forget_expected(kExpectedBytes - size_bytes);
+  if (expected_bytes_ + size_bytes > kExpectedBytes) {
+    // The indirect blocks of a large file must not push out the bitmaps and dinodes that are needed after it.
+    expected_order_.sort(
+        [](Expected::iterator a, Expected::iterator b) { return a->second->fetched && !b->second->fetched; });
+    forget_expected(kExpectedBytes - std::max(size_bytes, kExpectedBytes / 8));
+  }
   const auto arrival = std::make_shared<Arrival>(*this, offset_bytes, size_bytes);
   expected_order_.push_back(expected_.emplace(offset_bytes, arrival));
   expected_bytes_ += size_bytes;
@@ -149,6 +154,7 @@ Task<Result<>> WorkingCopy::fetch(std::uint64_t offset_bytes, std::span<std::byt
     if (!expected->loaded) co_await expected->ready.wait();
     std::memcpy(into.data(), expected->bytes.data() + (offset_bytes - expected->offset_bytes), into.size());
     overlay(offset_bytes, into);  // what was put() since it arrived
+    expected->fetched |= offset_bytes + into.size() == expected->offset_bytes + expected->bytes.size();
     co_return expected->outcome;
   }
   while (!into.empty()) {

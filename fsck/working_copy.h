@@ -41,7 +41,7 @@ class WorkingCopy final : public Device {
   /// Like read(), through a cache of large chunks that runs ahead of sequential use. Any memory will do.
   Task<Result<>> fetch(std::uint64_t offset_bytes, std::span<std::byte> into);
   /// Begins to read what fetch() will be asked for soon, by itself: blocks that lie far apart come at the same time.
-  /// The last kExpectedBytes are kept.
+  /// At most kExpectedBytes are kept, and what has been fetched is dropped first.
   void expect(std::uint64_t offset_bytes, std::size_t size_bytes);
   static constexpr std::size_t kExpectedBytes = std::size_t{4} << 20;
   /// Like write(), at once and from any memory.
@@ -76,6 +76,7 @@ class WorkingCopy final : public Device {
     std::span<std::byte> bytes;  ///< of the buffer: the last chunk of the device may be shorter
     Event ready;
     bool loaded = false;
+    bool fetched = false;  ///< up to its end
     Result<> outcome;
   };
   struct Chunk : Arrival {
