@@ -1,5 +1,6 @@
 #include "fs/reclaimer.h"
 
+#include <algorithm>
 #include <utility>
 
 #include "fs/filesystem.h"
@@ -14,6 +15,10 @@ constexpr std::uint64_t kReclaimsAtOnce = 16;
 /// A message that has not arrived by then has broken its connection, which forces a view change.
 constexpr Duration kTellingTakes = std::chrono::seconds(60);
 constexpr std::size_t kMostLeftToOthers = 10'000;
+/// These three are for speed only.
+constexpr Duration kOthersDropWithin = std::chrono::milliseconds(50);
+constexpr Duration kRemoverPause = std::chrono::milliseconds(250);
+constexpr Duration kLongestPostponement = std::chrono::seconds(1);
 }  // namespace
 
 bool is_left_to_others(const Error& error) {
@@ -23,22 +28,58 @@ bool is_left_to_others(const Error& error) {
 Reclaimer::Reclaimer(Filesystem& filesystem)
     : fs_(filesystem),
       volume_(filesystem.volume()),
+      hurried_(volume_.executor),
       slots_(volume_.executor, kReclaimsAtOnce),
       reclaims_(volume_.executor) {}
 
 void Reclaimer::reclaim_if_unused(const InodeRef& inode) {
   if ((!inode->unlinked && !inode->free_wanted) || inode->lookups != 0 || inode->opens != 0 || !volume_.writable())
     return;
-  reclaims_.spawn(reclaim(inode));
+  if (inode->unlinked || !is_another_removing())
+    return reclaims_.spawn(reclaim(inode, inode->free_wanted ? Tries::once : Tries::twice));
+  inode->free_wanted = false;
+  inode->iopen.release();
+  look_at(inode->address());
 }
 
 Task<void> Reclaimer::finished() {
+  postponed_until_ = {};
+  hurried_.notify_all();
   co_await reclaims_.join();
 }
 
-Task<void> Reclaimer::reclaim(InodeRef inode) {
+bool Reclaimer::is_another_removing() const {
+  return volume_.executor.now() < postponed_until_;
+}
+
+void Reclaimer::look_at(BlockNo address) {
+  if (!is_another_removing()) return reclaims_.spawn(reclaim_left_over(address));
+  postponed_.push_back(address);
+  if (postponed_.size() == 1) reclaims_.spawn(look_at_postponed());
+}
+
+Task<void> Reclaimer::look_at_postponed() {
+  const Time limit = volume_.executor.now() + kLongestPostponement;
+  co_await volume_.executor.yield();  // do not re-enter the finder's operation
+  while (is_another_removing() && volume_.executor.now() < limit)
+    if (co_await hurried_.wait_until(std::min(postponed_until_, limit))) break;
+  const std::vector<BlockNo> addresses = std::exchange(postponed_, {});
+  // The remover has yet to try the last ones again.
+  if (is_another_removing()) co_await hurried_.wait_until(volume_.executor.now() + kRemoverPause);
+  for (const BlockNo address : addresses) {
+    const Result<ondisk::BlockState> state = co_await fs_.allocator().state_of(address);
+    if (!state || *state == ondisk::BlockState::unlinked) reclaims_.spawn(reclaim_left_over(address));
+  }
+}
+
+Task<void> Reclaimer::try_again(BlockNo address) {
+  co_await volume_.executor.sleep_for(kOthersDropWithin);
+  co_await reclaim_left_over(address);
+}
+
+Task<void> Reclaimer::reclaim(InodeRef inode, Tries tries) {
   co_await slots_.acquire();
-  Result<> freed = co_await free_inode(inode);
+  Result<> freed = co_await free_inode(inode, tries);
   slots_.release();
   if (volume_.damage.on_shrunk) volume_.damage.on_shrunk(inode->address());
   if (freed || is_left_to_others(freed.error())) co_return;
@@ -56,7 +97,7 @@ Task<void> Reclaimer::reclaim(InodeRef inode) {
   volume_.damage.add({DamageReport::Kind::leak, inode->address(), freed.error()});
 }
 
-Task<Result<>> Reclaimer::free_inode(InodeRef inode) {
+Task<Result<>> Reclaimer::free_inode(InodeRef inode, Tries tries) {
   CO_TRY(const GlockHolder changing, co_await volume_.join_change());
   CO_TRY(GlockHolder holder, co_await inode->glock().acquire(GlockMode::exclusive));
   if (!inode->unlinked && !inode->free_wanted) co_return Result<>{};  // it was freed meanwhile
@@ -64,7 +105,7 @@ Task<Result<>> Reclaimer::free_inode(InodeRef inode) {
   // last reference tries again.
   if (inode->lookups != 0 || inode->opens != 0) co_return Result<>{};
   GlockHolder iopen;
-  CO_TRY(const bool may, co_await may_free(*inode, iopen));
+  CO_TRY(const bool may, co_await may_free(*inode, iopen, tries));
   if (!may) {
     inode->unlinked = inode->free_wanted = false;
     co_return Result<>{};
@@ -103,7 +144,7 @@ Task<Result<>> Reclaimer::free_contents(const LockedInode& inode) {
 
 /// True if no other node has the inode in memory and it was not freed yet. The caller holds its glock exclusively, and
 /// `iopen` then keeps other nodes out. Otherwise those nodes were notified, and the last to release the inode retries.
-Task<Result<bool>> Reclaimer::may_free(Inode& inode, GlockHolder& iopen) {
+Task<Result<bool>> Reclaimer::may_free(Inode& inode, GlockHolder& iopen, Tries tries) {
   if (!volume_.glocks.clustered()) {
     // In a damaged group the dinode must keep its link count of 0, which freeing it would revoke.
     CO_TRY(const ondisk::BlockState state, co_await fs_.allocator().state_of(inode.address()));
@@ -116,6 +157,7 @@ Task<Result<bool>> Reclaimer::may_free(Inode& inode, GlockHolder& iopen) {
          co_await glock->attempt(GlockMode::exclusive, LockHow::attempt_among_living));
   if (!holder) {
     leave_to_others(inode.address());
+    if (tries == Tries::twice) reclaims_.spawn(try_again(inode.address()));
     co_return false;
   }
   iopen = *std::move(holder);
@@ -149,17 +191,18 @@ void Reclaimer::found(std::span<const BlockNo> unlinked) {
   // Other nodes free the inodes that they have open. An incidental find is not worth waiting for a thaw.
   if (closed_ || !volume_.try_join_change()) return;
   for (const BlockNo address : unlinked)
-    reclaims_.spawn(reclaim_left_over(address));
+    look_at(address);
 }
 
 void Reclaimer::wanted_by_another(BlockNo address) {
   if (!volume_.writable() || closed_) return;
+  postponed_until_ = volume_.executor.now() + kRemoverPause;
   const InodeRef inode = fs_.inodes().find(address);
   if (inode == nullptr || inode->opens == 0) fs_.allocator().totals().expect_free(address);
   if (is_looked_after(inode))
     another_node_left(inode);
   else
-    reclaims_.spawn(reclaim_left_over(address));
+    look_at(address);
 }
 
 /// Returns an unlinked dinode that a dead node or an earlier incarnation had open, or null if it is already being
@@ -180,7 +223,7 @@ Task<void> Reclaimer::reclaim_left_over(BlockNo address) {
   Result<InodeRef> found = co_await find_left_over(address);
   if (found && *found != nullptr) {
     (*found)->unlinked = true;
-    co_return co_await reclaim(*std::move(found));
+    co_return co_await reclaim(*std::move(found), Tries::once);
   }
   if (found || found.error().code() == ESTALE || volume_.withdrawn || is_left_to_others(found.error())) co_return;
   // No other node will retry, because this one was the last to release the inode.

@@ -4,12 +4,17 @@
 /// inode is in memory. To free it, a node tries that glock in EX. The holders get a callback, and each tries in turn
 /// when it drops its reference. Inodes that a dead node had open are found by their unlinked state in the bitmaps,
 /// either by a full scan or when a resource group is used.
+///
+/// A node that removes a tree needs a resource group for each unlink. If the nodes that have the inodes cached freed
+/// them at once, the group would be handed over twice for every file. So they only drop the inodes, the remover tries a
+/// second time, and they look later whether anything is left.
 #pragma once
 
 #include <cstdint>
 #include <deque>
 #include <set>
 #include <span>
+#include <vector>
 
 #include "base/result.h"
 #include "base/sync.h"
@@ -51,10 +56,15 @@ class Reclaimer {
   Task<void> reclaim_everything();
 
  private:
-  Task<void> reclaim(InodeRef inode);
-  Task<Result<>> free_inode(InodeRef inode);
+  enum class Tries : std::uint8_t { once, twice };
+  Task<void> reclaim(InodeRef inode, Tries tries);
+  Task<Result<>> free_inode(InodeRef inode, Tries tries);
+  Task<void> try_again(BlockNo address);
+  bool is_another_removing() const;
+  void look_at(BlockNo address);
+  Task<void> look_at_postponed();
   Task<Result<>> free_contents(const LockedInode& inode);
-  Task<Result<bool>> may_free(Inode& inode, GlockHolder& iopen);
+  Task<Result<bool>> may_free(Inode& inode, GlockHolder& iopen, Tries tries);
   void leave_to_others(BlockNo address);
   Task<void> reclaim_left_over(BlockNo address);
   Task<Result<>> reclaim_one_left_over(BlockNo address);
@@ -71,6 +81,9 @@ class Reclaimer {
   };
   std::deque<LeftToOthers> left_to_others_;  ///< recently
   bool closed_ = false;                      ///< other nodes free unlinked inodes from now on
+  std::vector<BlockNo> postponed_;
+  Time postponed_until_{};
+  Signal hurried_;
   Semaphore slots_;
   Scope reclaims_;
 };
