@@ -12,6 +12,9 @@ namespace {
 /// Requests of at least so many blocks look for a group where they are likely to get a good part of them in one run.
 constexpr std::uint32_t kLargeRequest = 16;
 constexpr std::uint32_t kGoodRun = 128;
+/// Each full group that a search has read lets it read so many more headers at once.
+constexpr std::size_t kHeadersAheadPerGroup = 8;
+constexpr std::size_t kMostHeadersAhead = 128;
 
 template <class T>
 bool is_no_space(const Result<T>& result) {
@@ -249,6 +252,8 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::find_group(AllotmentReq
   const std::size_t start = first_candidate(request);
   // Counting first costs a second lock request if the group has space, so it needs a reason.
   bool expects_full = !picky;
+  std::size_t headers_read = 0;
+  std::size_t ahead_until = 0;
   for (std::size_t i = 0; i < groups.count(); ++i) {
     const std::size_t index = (start + i) % groups.count();
     ResourceGroup& group = groups.at(index);
@@ -256,6 +261,11 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::find_group(AllotmentReq
     if (picky && !is_roomy(group, request, volume.clock.recent())) continue;
     if (choice == Choice::apart && group.lately_given_up(volume.clock.recent())) continue;
     if (!group.is_counted() && (expects_full || group.was_short_of(request.blocks))) {
+      if (i >= ahead_until) {
+        ahead_until = std::min(i + std::min(kHeadersAheadPerGroup * headers_read, kMostHeadersAhead), groups.count());
+        co_await groups.count_ahead(index, ahead_until - i);
+      }
+      ++headers_read;
       const Result<> counted = co_await groups.count_free(index);
       if (!is_unusable_group(counted)) CO_TRY_VOID(counted);
       if (!group.may_allocate(volume.clock.recent()) || group.room_bound() < request.blocks) continue;

@@ -54,6 +54,10 @@ Task<Result<>> ResourceGroup::load(BlockCache& cache, BlockOwner& owner, std::ui
   co_return result;
 }
 
+void ResourceGroup::read_header_ahead(BlockCache& cache, BlockOwner& owner) const {
+  cache.read_ahead({{&owner, address()}}, check_header_type);
+}
+
 Task<Result<>> ResourceGroup::read(BlockCache& cache, BlockOwner& owner, std::uint32_t least_free) {
   const ondisk::Geometry& geometry = cache.geometry();
   CO_TRY(BlockRef first, co_await cache.read(owner, address(), check_header_type));

@@ -60,6 +60,8 @@ class ResourceGroup : public GroupArea {
   /// Reads the header, and the bitmaps too if at least `least_free` blocks are free; loaded() tells. The group's glock
   /// is held, and whatever was read stays valid until forget().
   Task<Result<>> load(BlockCache& cache, BlockOwner& owner, std::uint32_t least_free);
+  /// Starts to read the header for a later load(). The glock is held.
+  void read_header_ahead(BlockCache& cache, BlockOwner& owner) const;
   /// Lets go of the cached blocks. Nothing may be reserved or held.
   void unload();
   /// The group's glock is given up to another node: everything that was known is forgotten, windows and blocks held for

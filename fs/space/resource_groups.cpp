@@ -14,6 +14,8 @@ constexpr std::uint64_t kLoadedShare = 8;
 constexpr std::size_t kUnloadAttempts = 8;
 /// How long allocations leave a group alone that the device could not read.
 constexpr Duration kUnreadableFor = std::chrono::seconds(5);
+/// For speed only: a hung node may be the master of a group that the allocation will not need.
+constexpr Duration kLongestCountAhead = std::chrono::milliseconds(20);
 }  // namespace
 
 GroupUse::~GroupUse() {
@@ -245,6 +247,25 @@ Task<Result<>> ResourceGroups::count_free(std::size_t index) {
   slot.active->busy = false;
   changed_.notify_all();
   co_return counted;
+}
+
+Task<void> ResourceGroups::read_header_ahead(const ResourceGroup& group, Signal& done) {
+  const GlockRef glock = volume_.glocks.get(GlockType::resource_group, group.address().value);
+  const auto holder = co_await glock->attempt(GlockMode::shared, LockHow::attempt_unnoticed);
+  if (holder && *holder) group.read_header_ahead(volume_.cache, glock->blocks());
+  done.notify_all();
+}
+
+Task<void> ResourceGroups::count_ahead(std::size_t first, std::size_t groups) {
+  Signal done(volume_.executor);
+  Scope attempts(volume_.executor);
+  for (std::size_t i = 0; i < groups; ++i) {
+    const ResourceGroup& group = at((first + i) % count());
+    if (!group.is_counted() && !group.is_unusable()) attempts.spawn(read_header_ahead(group, done));
+  }
+  const Time limit = volume_.executor.now() + kLongestCountAhead;
+  while (attempts.running() != 0)
+    if (!co_await done.wait_until(limit)) break;
 }
 
 void ResourceGroups::tighten_most_free() {

@@ -101,6 +101,8 @@ class ResourceGroups {
   /// Reads the group's header under a shared glock (ResourceGroup::is_counted). All nodes can cache that mode at once,
   /// so full groups do not travel between them. A node that frees a block needs EX, which invalidates the counts.
   Task<Result<>> count_free(std::size_t index);
+  /// Starts the reads of count_free() for so many groups from `first` on, except those that other nodes are using.
+  Task<void> count_ahead(std::size_t first, std::size_t groups);
   /// No undamaged group has more free blocks than this. tighten_most_free() visits all groups in memory to lower the
   /// bound.
   std::uint32_t most_free() const { return most_free_.value_or(kHeaderOnly); }
@@ -144,6 +146,7 @@ class ResourceGroups {
 
   Task<Result<std::vector<ondisk::ResourceGroupIndexEntry>>> read_index(const LockedInode& rindex);
   Result<> check_device_has(const ondisk::ResourceGroupIndexEntry& last) const;
+  Task<void> read_header_ahead(const ResourceGroup& group, Signal& done);
   GroupUse enter(std::size_t index);
   Task<Result<>> wait_while_busy(const Active& active);
   Task<Result<>> load(Slot& slot, std::uint32_t least_free);
