@@ -119,6 +119,7 @@ class [[nodiscard]] LockedInode {
     CHECK_INVARIANT(holder_.mode() != GlockMode::shared);
     return ondisk::view<ondisk::Dinode>(transaction.modify_times(*block_));
   }
+  void keep_data_version() { holder_.keep_data_version(); }
   void release() { *this = LockedInode(); }
   /// The holder makes its changes durable before it returns, so they never count as unsynced (fs/unsynced_inodes.h).
   void set_synchronous(bool synchronous) { synchronous_ = synchronous; }

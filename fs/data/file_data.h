@@ -43,6 +43,8 @@ class FileData {
     /// If set, a direct write that allocates may still be in flight on return, so that the caller can unlock the inode.
     /// The caller keeps `data` valid until finish_pending() has returned. Reads find the bytes in memory meanwhile.
     std::shared_ptr<PendingWrites> in_flight{};
+    /// So may a write past EOF. The caller keeps the inode locked, and restores the size after an error.
+    bool grows_in_flight = false;
   };
   Task<Result<std::size_t>> write(const LockedInode& inode, std::uint64_t offset, std::span<const std::byte> data,
                                   WriteOptions options);

@@ -144,9 +144,11 @@ class FileWrite {
     if (DirtyData* dirty = inode_.inode().dirty.get()) CO_TRY_VOID(co_await dirty->write_back(blocks));
     if (cost.new_blocks > 0 && options_.in_flight && offset + data.size() <= inode_.size_bytes())
       co_return co_await start_direct_new(offset, data, cost, options_.in_flight);
-    auto pending = std::make_shared<PendingWrites>(parts_.volume.executor);
+    auto pending =
+        options_.grows_in_flight ? options_.in_flight : std::make_shared<PendingWrites>(parts_.volume.executor);
     auto started = cost.new_blocks > 0 ? co_await start_direct_new(offset, data, cost, pending)
                                        : co_await start_direct_over(offset, data, pending);
+    if (options_.grows_in_flight) co_return started;
     // Whatever became of the rest: the caller's memory must not be given back while the device reads it.
     auto finished = co_await finish_pending(pending);
     CO_TRY_VOID(finished);

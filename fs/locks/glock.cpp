@@ -27,15 +27,21 @@ void intrusive_ptr_release(Glock* glock) {
   glock->forget_if_unused();
 }
 
-GlockHolder::GlockHolder(GlockHolder&& other) noexcept : glock_(std::move(other.glock_)), mode_(other.mode_) {}
+GlockHolder::GlockHolder(GlockHolder&& other) noexcept
+    : glock_(std::move(other.glock_)), mode_(other.mode_), keeps_data_version_(other.keeps_data_version_) {}
 
 GlockHolder& GlockHolder::operator=(GlockHolder&& other) noexcept {
   if (this != &other) {
     release();
     glock_ = std::move(other.glock_);
     mode_ = other.mode_;
+    keeps_data_version_ = other.keeps_data_version_;
   }
   return *this;
+}
+
+void GlockHolder::keep_data_version() {
+  if (mode_ != GlockMode::shared && !std::exchange(keeps_data_version_, true)) glock_->use_.keep_data();
 }
 
 void GlockHolder::release() {

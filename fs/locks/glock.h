@@ -57,6 +57,8 @@ class [[nodiscard]] GlockHolder {
   bool held() const { return glock_ != nullptr; }
   GlockMode mode() const { return mode_; }
   Glock& glock() const { return *glock_; }
+  /// This holder does not count in Glock::data_version(): it changes no file data, or drops the copies itself.
+  void keep_data_version();
 
  private:
   friend class Glock;
@@ -64,6 +66,7 @@ class [[nodiscard]] GlockHolder {
   GlockHolder(GlockRef glock, GlockMode mode) : glock_(std::move(glock)), mode_(mode) {}
   GlockRef glock_;
   GlockMode mode_ = GlockMode::shared;
+  bool keeps_data_version_ = false;
 };
 
 class Glock : public boost::intrusive::list_base_hook<> {
@@ -106,6 +109,10 @@ class Glock : public boost::intrusive::list_base_hook<> {
   /// For speed only: the hold time continues between these calls, as if a writer held the glock.
   void begin_finishing() { use_.begin_finishing(); }
   void end_finishing() { use_.end_finishing(now()); }
+  /// For speed only: see GlockUse::note_streaming().
+  void note_streaming() { use_.note_streaming(now()); }
+  /// A copy of a file's data is valid for a later shared holder that finds the same version.
+  std::uint64_t data_version() const { return use_.data_version(); }
   /// Other nodes wait for it: it may be on its way down.
   bool wanted_elsewhere() const { return demote_to_.has_value(); }
   /// True if other nodes have waited for longer than the hold time: a holder should let go and queue again.

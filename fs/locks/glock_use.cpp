@@ -33,6 +33,7 @@ std::uint32_t& GlockUse::holders(GlockMode mode) {
 void GlockUse::enter(GlockMode mode) {
   ++holders(mode);
   ++entries_;
+  if (mode != GlockMode::shared) ++data_version_;
 }
 
 void GlockUse::leave(GlockMode mode, Time now) {
@@ -64,8 +65,14 @@ bool GlockUse::is_changing(Time now, const HandOverTime& hand_over) const {
   return now < changed_before_ + hand_over.between_changes();
 }
 
+void GlockUse::note_streaming(Time now) {
+  if (streaming_since_ < granted_at_) streaming_since_ = now;
+  streaming_until_ = now + kMostBetweenChanges;
+}
+
 Time GlockUse::kept_until(Time now, const HandOverTime& hand_over, bool awaited) const {
   if (!operations_.has_hold_time) return granted_at_;
+  if (streaming_since_ >= granted_at_ && now < streaming_until_) return streaming_since_ + hand_over.hold_to_change();
   if (is_changing(now, hand_over)) return granted_at_ + hand_over.hold_to_change();
   const bool reads = is_held() || awaited || now < idle_since_ + kBetweenReads;
   return reads ? granted_at_ + kHoldToRead : granted_at_;

@@ -44,6 +44,11 @@ class GlockUse {
   bool is_held_exclusively() const { return exclusive_ != 0; }
   /// Counts acquisitions, so that the caller can detect new holders.
   std::uint32_t entries() const { return entries_; }
+  /// Rises with each holder that could change a file's data, and whenever other nodes could.
+  std::uint64_t data_version() const { return data_version_; }
+  void lose_data() { ++data_version_; }
+  /// Takes back what enter() has added for one holder.
+  void keep_data() { --data_version_; }
   /// True if current holders prevent a demote to `mode`.
   bool is_held_beyond(GlockMode mode) const;
   /// The lowest mode to which the node can demote now, between the current and the target mode.
@@ -62,6 +67,8 @@ class GlockUse {
     --finishing_;
     changed_before_ = now;
   }
+  /// A reader is working through a file, and has more to read. It gets a writer's hold time from its first such read.
+  void note_streaming(Time now);
   bool is_changing(Time now, const HandOverTime& hand_over) const;
   /// Returns the end of the hold time, given the current use. `awaited` means that local requests are queued.
   Time kept_until(Time now, const HandOverTime& hand_over, bool awaited) const;
@@ -75,7 +82,10 @@ class GlockUse {
   std::uint32_t exclusive_ = 0;
   std::uint32_t finishing_ = 0;
   std::uint32_t entries_ = 0;
+  std::uint64_t data_version_ = 0;
   Time granted_at_{};
+  Time streaming_since_{};
+  Time streaming_until_{};
   Time idle_since_{};      ///< when the last holder left
   Time changed_before_{};  ///< when the last possible writer left
 };

@@ -160,6 +160,7 @@ void ModeChange::note_demoted(GlockMode mode) {
   glock_.node_mode_ = mode;
   // A demote to a mode that is still held does not predict the next request.
   if (mode == GlockMode::unlocked) {
+    glock_.use_.lose_data();
     glock_.exclusive_expected_ = glock_.exclusive_wanted_;
     glock_.exclusive_wanted_ = glock_.contended() && glock_.first_waiting().mode == GlockMode::exclusive;
   }

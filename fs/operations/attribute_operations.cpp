@@ -195,7 +195,9 @@ Task<void> AttributeOperations::accessed(BlockNo inode) {
   const auto changing = fs_.volume().try_change();
   if (!changing) co_return;
   auto locked = co_await inodes_.lock_to_change(inode);
-  if (locked) co_await set_access_time(*locked);
+  if (!locked) co_return;
+  locked->keep_data_version();
+  co_await set_access_time(*locked);
 }
 
 Task<void> AttributeOperations::set_access_time(const LockedInode& inode) {

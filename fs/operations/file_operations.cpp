@@ -7,6 +7,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "fs/data/direct_growth.h"
+#include "fs/data/read_windows.h"
 #include "fs/file_maps.h"
 #include "fs/file_stamps.h"
 #include "fs/filesystem.h"
@@ -19,7 +21,10 @@ using namespace ondisk;
 namespace {
 /// The most bytes that one copy_range() call copies. The caller repeats the call.
 constexpr std::size_t kCopyLimitBytes = 16u << 20;
-constexpr std::size_t kCopyStepBytes = 1u << 20;
+/// Each step waits for one round trip to the disk.
+constexpr std::size_t kCopyStepBytes = 8u << 20;
+/// The kernel fills a request before it begins the next, so a shorter one is the last of its system call.
+constexpr std::size_t kLeastFirstPartBytes = 128u << 10;
 
 /// True if the file needs no check under the exclusive glock. Mapped files are immutable.
 bool is_plain_file(const LockedInode& inode) {
@@ -30,6 +35,11 @@ bool wants_to_write(int flags) {
   return (flags & O_ACCMODE) != O_RDONLY;
 }
 }  // namespace
+
+FileOperations::FileOperations(Filesystem& filesystem, KernelInodes& inodes, AttributeOperations& attributes)
+    : fs_(filesystem), inodes_(inodes), attributes_(attributes), windows_(std::make_unique<ReadWindows>()) {}
+
+FileOperations::~FileOperations() = default;
 
 Task<Result<FileOperations::OpenedFile>> FileOperations::open(BlockNo inode, int flags) {
   const bool writes = wants_to_write(flags);
@@ -55,6 +65,7 @@ void FileOperations::release(BlockNo inode, int flags) {
   // Release the file's reservation window for other files.
   if (--known->opens == 0) known->window.reset();
   if (known->opens == 0) known->stamp = 0;
+  if (known->opens == 0) windows_->drop(inode);
   fs_.reclaimer().reclaim_if_unused(known);
 }
 
@@ -120,12 +131,20 @@ Task<Result<std::size_t>> FileOperations::read(BlockNo inode, std::uint64_t offs
   co_return co_await fs_.data().read(locked, offset, out);
 }
 
+Task<Result<std::size_t>> FileOperations::read_with_readahead(BlockNo inode, std::uint64_t offset,
+                                                              std::span<std::byte> out) {
+  CO_TRY(const LockedInode locked, co_await lock_to_read_data(inode));
+  if (!locked.is_regular()) co_return fail(locked.is_directory() ? EISDIR : EINVAL);
+  co_return co_await windows_->read(fs_.data(), locked, offset, out, fs_.volume().options.cache_bytes);
+}
+
 Task<Result<std::size_t>> FileOperations::read_directly(BlockNo inode, Transfer transfer, bool leaves_a_time) {
   CO_TRY(const InodeRef known, co_await inodes_.find(inode));
   const GlockMode mode = known->writers != 0 ? GlockMode::deferred : GlockMode::shared;
   std::optional<std::size_t> length;
   {
-    CO_TRY(const LockedInode locked, co_await inodes_.lock(known, mode));
+    CO_TRY(LockedInode locked, co_await inodes_.lock(known, mode));
+    locked.keep_data_version();
     if (is_plain_file(locked)) {
       if (leaves_a_time && mode == GlockMode::deferred) co_await attributes_.set_access_time(locked);
       leaves_a_time = leaves_a_time && mode == GlockMode::shared && attributes_.access_is_due(locked);
@@ -144,8 +163,12 @@ struct FileOperations::Write {
   std::uint64_t offset;
   std::span<const std::byte> data;
   WriteHow how;
-  std::shared_ptr<PendingWrites> in_flight{};  ///< what write_alone() has left to the device
+  std::shared_ptr<PendingWrites> in_flight{};              ///< what write_alone() has left to the device
+  std::optional<Completion<Result<std::size_t>>> grown{};  ///< set by the Growth that it has joined
 
+  bool is_plain_direct() const {
+    return (how.flags & (O_DIRECT | O_APPEND)) == O_DIRECT && !how.from_pages && !how.write_back;
+  }
   bool appends() const { return (how.flags & O_APPEND) != 0 && !how.write_back; }
   bool is_synchronous() const { return (how.flags & (O_SYNC | O_DSYNC)) != 0 && !how.write_back; }
   /// Adds the flags that are known only once the file is locked.
@@ -155,19 +178,63 @@ struct FileOperations::Write {
   }
 };
 
+/// The writes of one DirectGrowth. The first has checked the file for all of them.
+struct FileOperations::Growth {
+  const LockedInode& locked;
+  DirectGrowth parts;
+  std::vector<Write*> writes{};
+};
+
+bool FileOperations::join_growth(BlockNo inode, Write& write) {
+  const auto found = growths_.find(inode);
+  const std::shared_ptr<Growth> growth = found != growths_.end() ? found->second.lock() : nullptr;
+  if (!growth) return false;
+  write.complete_flags(growth->locked);
+  const WriteHow& first = growth->writes.empty() ? write.how : growth->writes.front()->how;
+  if (write.how.flags != first.flags || write.how.kill_set_ids != first.kill_set_ids) return false;
+  if (!growth->parts.add(write.offset, write.data)) return false;
+  growth->writes.push_back(&write);
+  write.grown.emplace(fs_.volume().executor);
+  if (write.how.writer != nullptr) write.how.writer->queued();
+  return true;
+}
+
+Task<Result<std::size_t>> FileOperations::lead_growth(const LockedInode& locked, Write& write) {
+  const auto growth = std::make_shared<Growth>(Growth{locked, DirectGrowth(fs_.volume().executor, write.offset)});
+  growths_[locked.address()] = growth;
+  const bool joined = join_growth(locked.address(), write);
+  CHECK_INVARIANT(joined);
+  const std::vector<DirectGrowth::Part> parts = co_await growth->parts.run(fs_.data(), locked);
+  growths_.erase(locked.address());
+  for (std::size_t i = 0; i < parts.size(); ++i) {
+    const DirectGrowth::Part& part = parts[i];
+    Write& one = *growth->writes[i];
+    if (part.written != 0 && one.how.writer != nullptr)
+      one.how.writer->written(part.offset, part.written, part.size_before);
+    one.grown->set(part.error && part.written == 0 ? std::unexpected(*part.error) : Result<std::size_t>(part.written));
+  }
+  co_return co_await write.grown->wait();
+}
+
 Task<Result<std::size_t>> FileOperations::write(BlockNo inode, std::uint64_t offset, std::span<const std::byte> data,
                                                 WriteHow how) {
   Write write{.offset = offset, .data = data, .how = how};
   std::optional<std::size_t> written;
   {
     CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
-    if ((how.flags & (O_DIRECT | O_APPEND)) == O_DIRECT && !how.from_pages && !how.write_back) {
+    if (write.is_plain_direct() && join_growth(inode, write)) {
+      CancellationToken::begin_to_change();
+      CO_TRY(written, co_await write.grown->wait());
+    } else if (write.is_plain_direct()) {
       CO_TRY(written, co_await write_concurrently(inode, write));
     }
     if (!written) {
       const Result<std::size_t> placed = co_await write_alone(inode, write);
       // The inode is unlocked by now, so the allocating writes of a VM overlap on the device.
-      if (write.in_flight) CO_TRY_VOID(co_await finish_pending(write.in_flight));
+      const Result<> stored = write.in_flight ? co_await finish_pending(write.in_flight) : Result<>{};
+      // A reader may have copied the bytes from this request's memory.
+      if (!stored) windows_->drop(inode);
+      CO_TRY_VOID(stored);
       CO_TRY(written, placed);
     }
   }
@@ -177,7 +244,8 @@ Task<Result<std::size_t>> FileOperations::write(BlockNo inode, std::uint64_t off
 
 /// Returns nullopt if the write would change more than the file's data and timestamps.
 Task<Result<std::optional<std::size_t>>> FileOperations::write_concurrently(BlockNo inode, Write& write) {
-  CO_TRY(const LockedInode locked, co_await inodes_.lock(inode, GlockMode::deferred));
+  CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::deferred));
+  windows_->writing(locked, write.offset, write.data.size());
   if (!is_plain_file(locked) || write.offset >= locked.size_bytes()) co_return std::nullopt;
   if (!has_own_stamp(locked) || co_await attributes_.has_privileges(locked)) co_return std::nullopt;
   write.complete_flags(locked);
@@ -213,6 +281,9 @@ Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& writ
   if (write.appends() && !append_only && how.writer != nullptr && how.writer->keeps_offset(size_before))
     write.how.flags &= ~O_APPEND;
   if (write.appends()) write.offset = locked.size_bytes();
+  windows_->writing(locked, write.offset, data.size());
+  if (write.is_plain_direct() && write.offset >= size_before && data.size() >= kLeastFirstPartBytes)
+    co_return co_await lead_growth(locked, write);
   const bool direct = (how.flags & O_DIRECT) != 0 && !how.write_back;
   if (direct) write.in_flight = std::make_shared<PendingWrites>(fs_.volume().executor);
   const FileData::WriteOptions options{.direct = direct, .keep_times = how.write_back, .in_flight = write.in_flight};

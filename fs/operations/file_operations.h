@@ -8,6 +8,8 @@
 #include <cstddef>
 #include <cstdint>
 #include <functional>
+#include <map>
+#include <memory>
 #include <optional>
 #include <span>
 
@@ -20,10 +22,12 @@
 
 namespace corral {
 
+class ReadWindows;
+
 class FileOperations {
  public:
-  FileOperations(Filesystem& filesystem, KernelInodes& inodes, AttributeOperations& attributes)
-      : fs_(filesystem), inodes_(inodes), attributes_(attributes) {}
+  FileOperations(Filesystem& filesystem, KernelInodes& inodes, AttributeOperations& attributes);
+  ~FileOperations();
 
   struct OpenedFile {
     bool access_is_due = false;  ///< the first read will update the atime
@@ -44,6 +48,8 @@ class FileOperations {
   Task<void> note_lock(BlockNo inode);
 
   Task<Result<std::size_t>> read(BlockNo inode, std::uint64_t offset, std::span<std::byte> out);
+  /// The same for an open file whose reads the kernel does not cache (fs/data/read_windows.h).
+  Task<Result<std::size_t>> read_with_readahead(BlockNo inode, std::uint64_t offset, std::span<std::byte> out);
   /// The same for O_DIRECT, concurrently with other direct I/O. With `leaves_a_time` it updates the atime if due.
   Task<Result<std::size_t>> read_directly(BlockNo inode, Transfer transfer, bool leaves_a_time);
   /// Callbacks that write() makes while the file is locked.
@@ -52,6 +58,8 @@ class FileOperations {
     virtual ~Writer() = default;
     /// Called for an O_APPEND write to a file of this size. Returns true to write at its offset (RWF_NOAPPEND).
     virtual bool keeps_offset(std::uint64_t size) = 0;
+    /// No write that begins from now on can overtake this one.
+    virtual void queued() = 0;
     /// The data is in the file now, but not yet durable.
     virtual void written(std::uint64_t offset, std::size_t bytes, std::uint64_t size_before) = 0;
   };
@@ -71,8 +79,8 @@ class FileOperations {
   };
   Task<Result<std::size_t>> write(BlockNo inode, std::uint64_t offset, std::span<const std::byte> data, WriteHow how);
   Task<Result<>> fsync(BlockNo inode, bool data_only);
-  /// Makes all earlier changes durable along with the directory's entries. A file whose entry survives a crash
-  /// therefore also has its data.
+  /// Commits all of this node's transactions along with the directory's entries. A new file whose entry survives a
+  /// crash therefore also has its data. Overwritten blocks are not covered.
   Task<Result<>> fsync_directory(BlockNo inode);
   /// Keeps the set-ID bits, as does copy_range(). The kernel requests their removal separately
   /// (AttributeOperations::set).
@@ -87,6 +95,9 @@ class FileOperations {
   struct Write;
   Task<Result<std::optional<std::size_t>>> write_concurrently(BlockNo inode, Write& write);
   Task<Result<std::size_t>> write_alone(BlockNo inode, Write& write);
+  struct Growth;
+  Task<Result<std::size_t>> lead_growth(const LockedInode& locked, Write& write);
+  bool join_growth(BlockNo inode, Write& write);
   /// A byte range that is either all data or all hole.
   struct Extent {
     std::size_t bytes;
@@ -100,6 +111,8 @@ class FileOperations {
   Filesystem& fs_;
   KernelInodes& inodes_;
   AttributeOperations& attributes_;
+  std::unique_ptr<ReadWindows> windows_;
+  std::map<BlockNo, std::weak_ptr<Growth>> growths_;
 };
 
 }  // namespace corral

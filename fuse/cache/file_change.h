@@ -86,6 +86,7 @@ class FileWrite final : public FileChange, public FileOperations::Writer {
   Task<void> finish_write(std::size_t replied);
 
   bool keeps_offset(std::uint64_t size) override;
+  void queued() override { file().pages().remove(part_); }
   void written(std::uint64_t offset, std::size_t bytes, std::uint64_t size_before) override;
 
  private:
@@ -94,7 +95,7 @@ class FileWrite final : public FileChange, public FileOperations::Writer {
 
   const What what_;
   PageCache::Span span_;  ///< a buffered write, or the gate of a direct one
-  PageCache::Span part_;  ///< of a direct write: until it has begun, or is carried out if it extends the file
+  PageCache::Span part_;  ///< of a direct write: until no later part can overtake it
   std::optional<std::uint64_t> placed_at_;
 };
 

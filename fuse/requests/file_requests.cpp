@@ -252,7 +252,7 @@ Task<void> FileRequests::read_past_pages(Request request) {
   const Result<std::size_t> length =
       o_direct ? co_await files.read_directly(
                      inode, {.offset_bytes = in.offset, .memory = bytes, .completion_hook = &early}, leaves_a_time)
-               : co_await files.read(inode, in.offset, bytes);
+               : co_await files.read_with_readahead(inode, in.offset, bytes);
   if (!length) co_return context_.refuse(request, length.error());
   context_.counters.bytes_read += *length;
   if (early.settle()) co_return;

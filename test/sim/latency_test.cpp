@@ -1,4 +1,9 @@
 // Serial round trips to the disk. Every command takes the same virtual time, so a duration counts them.
+#include <cstring>
+
+#include <linux/falloc.h>
+#include <linux/fs.h>
+
 #include "base/sanitizers.h"
 #include "fsck/check.h"
 #include "test/sim/world.h"
@@ -17,8 +22,9 @@ struct SlowWorld : sim::World {
   Time began = clock.now();
 };
 
-DiskImage new_volume(std::uint32_t journal_mebibytes, std::uint64_t mebibytes) {
+DiskImage new_volume(std::uint32_t journal_mebibytes, std::uint64_t mebibytes, std::uint32_t journals = 1) {
   mkfs::FormatOptions options;
+  options.journals = journals;
   options.lock_protocol = mkfs::kLockNolock;
   options.journal_mebibytes = journal_mebibytes;
   options.resource_group_mebibytes = 32;
@@ -75,6 +81,203 @@ TEST_CASE("fsck reads groups, indirect blocks and dinodes ahead", "[latency]") {
     const std::int64_t after = trips_of_fsck(disk);
     CHECK(after - std::exchange(before, after) <= 15);
   }
+}
+
+TEST_CASE("a mount reads all journals at once", "[latency]") {
+  SimulatedDisk one(new_volume(8, 400));
+  SimulatedDisk many(new_volume(8, 400, 16));
+  CHECK(trips_of_mount(many) <= trips_of_mount(one) + 10);
+}
+
+constexpr std::size_t kMebibyte = std::size_t{1} << 20;
+
+/// Two nodes that commit only when they must.
+struct SlowCluster : MountedCluster {
+  explicit SlowCluster(std::uint32_t journal_mebibytes = 32)
+      : MountedCluster(2, 1, volume(journal_mebibytes), rarely_committing()) {
+    disk.keep_no_history();
+    for (const auto& node : nodes)
+      node->device.set_latency(kLatency);
+  }
+  static DiskImage volume(std::uint32_t journal_mebibytes) {
+    mkfs::FormatOptions options;
+    options.lock_table = "test:slow";
+    options.journals = 2;
+    options.journal_mebibytes = journal_mebibytes;
+    options.resource_group_mebibytes = 32;
+    return formatted_volume(options, 2048);
+  }
+  static MountOptions rarely_committing() {
+    MountOptions options;
+    options.commit_interval = 1h;
+    return options;
+  }
+  std::int64_t trips(const auto& work) {
+    const Time began = clock.now();
+    work();
+    return (clock.now() - began) / kTrip;
+  }
+  BlockNo add_file(const std::string& name, std::size_t bytes) {
+    const BlockNo file = must(create(first(), root(), name, regular()));
+    must(write(first(), file, 0, std::string(bytes, 'x')));
+    return file;
+  }
+  void add_files(int count) {
+    for (int i = 0; i < count; ++i)
+      add_file(std::to_string(i), 4096);
+    must(first().sync());
+  }
+  Operations& first() { return (*this)[0]; }
+  Operations& second() { return (*this)[1]; }
+};
+
+TEST_CASE_METHOD(SlowCluster, "a hand-over leaves unrelated blocks in the log, and a replay leaves its own alone",
+                 "[latency]") {
+  const BlockNo file = add_file("shared", 1);
+  must(find(second(), root(), "shared"));
+  add_files(1000);
+  must(write(first(), file, 0, "old"));
+  const std::uint64_t writes = nodes[0]->device.counters().writes;
+  CHECK(trips([&] { CHECK(must(second().attributes.get(file)).size_bytes == 3); }) <= 10);
+  CHECK(nodes[0]->device.counters().writes - writes <= 10);
+  must(write(second(), file, 0, "new"));
+  unmount(1);
+  kill(0);
+  mount(0);
+  CHECK(must(read_all(first(), must(find(first(), root(), "shared")))) == "new");
+  CHECK(must(read_all(first(), must(find(first(), root(), "999")))) == std::string(4096, 'x'));
+  unmount_all();
+  check_volume();
+}
+
+TEST_CASE("the size of a cluster's journal does not lengthen its replay", "[latency]") {
+  SlowCluster cluster(128);
+  const Journal& journal = *cluster.nodes[0]->filesystem->journal();
+  const std::uint32_t when_empty = journal.free_log_blocks();
+  const BlockNo file = cluster.add_file("journaled", 0);
+  cluster.must(cluster.first().attributes.set_flags(file, FS_JOURNAL_DATA_FL, kRoot));
+  for (std::uint64_t offset = 0; offset < 60 * kMebibyte; offset += kMebibyte) {
+    cluster.must(write(cluster.first(), file, offset, std::string(kMebibyte, 0)));
+    REQUIRE(when_empty - journal.free_log_blocks() < 11'000);
+  }
+}
+
+TEST_CASE_METHOD(SlowCluster, "removing another node's new files moves no glock back and forth", "[latency]") {
+  constexpr int kFiles = 400;
+  const std::uint64_t free_before = must(first().statistics()).free_blocks;
+  add_files(kFiles);
+  // The kernel drops an unused inode when it is asked to.
+  Scope forgets(executor);
+  const auto forget = [this](BlockNo inode) -> Task<void> {
+    co_await executor.sleep_for(100us);
+    first().inodes.forget(inode, 1);
+  };
+  nodes[0]->filesystem->glocks().on_free_wanted = [&](BlockNo inode) { forgets.spawn(forget(inode)); };
+  for (int i = 0; i < kFiles; ++i)
+    second().inodes.forget(must(find(second(), root(), std::to_string(i))), 1);
+  CHECK(trips([&] {
+          for (int i = 0; i < kFiles; ++i)
+            must(second().names.unlink(root(), std::to_string(i)));
+        }) <= kFiles / 4);
+  pass(5s);
+  CHECK(must(first().statistics()).free_blocks + 20 >= free_before);
+}
+
+TEST_CASE_METHOD(SlowCluster, "small sequential reads beside a writer are read ahead", "[latency]") {
+  const bool is_remote = GENERATE(false, true);
+  const BlockNo file = add_file("log", 8 * kMebibyte);
+  must(first().sync());
+  Operations& reader = is_remote ? second() : first();
+  must(reader.files.open(must(find(reader, root(), "log")), O_RDONLY));
+  bool is_done = false;
+  const auto append = [&]() -> Task<void> {
+    while (!is_done) {
+      const auto written = co_await write(first(), file, 0, "line", O_APPEND);
+      CHECK(written.has_value());
+      co_await executor.sleep_for(2ms);
+    }
+  };
+  const auto scan = [&]() -> Task<void> {
+    AlignedBuffer record(10240);
+    for (std::uint64_t offset = 0; offset < 7 * kMebibyte; offset += record.size()) {
+      const auto length = co_await reader.files.read_with_readahead(file, offset, record.span());
+      CHECK(length.value_or(0) == record.size());
+      co_await executor.sleep_for(100us);
+    }
+    is_done = true;
+  };
+  std::vector<Task<void>> tasks;
+  tasks.push_back(append());
+  tasks.push_back(scan());
+  const std::int64_t took = trips([&] { together(std::move(tasks)); });
+  CHECK((is_remote ? static_cast<std::int64_t>(nodes[0]->filesystem->glocks().counters().demotes) : took) < 70);
+}
+
+TEST_CASE_METHOD(SlowCluster, "readahead never returns bytes that have changed", "[latency]") {
+  constexpr std::uint64_t kBytes = 300'000;
+  const BlockNo file = add_file("file", kBytes);
+  must(find(second(), root(), "file"));
+  must(first().files.open(file, O_RDONLY));
+  AlignedBuffer ahead(8192);
+  AlignedBuffer plain(8192);
+  for (std::uint64_t step = 0, offset = 0; step < 3000; ++step) {
+    Operations& changer = random.below(4) == 0 ? second() : first();
+    const std::uint64_t at = std::min(offset + random.below(40'000), kBytes);
+    std::ranges::fill(plain.span(), static_cast<std::byte>(step));
+    AttributeChange resize;
+    resize.size_bytes = at;
+    switch (random.below(24)) {
+      case 0:
+        must(changer.files.write(file, at, plain.span().first(random.between(1, 8192)), {}));
+        break;
+      case 1:
+        must(changer.files.write(file, at / 4096 * 4096, plain.span(), {.flags = O_DIRECT}));
+        break;
+      case 2:
+        must(changer.files.fallocate(file, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, at, 5000));
+        break;
+      case 3:
+        must(changer.attributes.set(file, resize, kRoot));
+        must(changer.files.write(file, kBytes, plain.span(), {}));
+        break;
+      default:
+        break;
+    }
+    const std::size_t wanted = random.between(1, 8192);
+    const std::size_t length = must(first().files.read_with_readahead(file, offset, ahead.span().first(wanted)));
+    REQUIRE(must(first().files.read(file, offset, plain.span().first(wanted))) == length);
+    REQUIRE(std::memcmp(ahead.data(), plain.data(), length) == 0);
+    offset = length == 0 ? 0 : offset + length;
+  }
+}
+
+TEST_CASE_METHOD(SlowCluster, "the parts of a direct write past EOF overlap, and fail together", "[latency]") {
+  const bool fails = GENERATE(false, true);
+  const BlockNo file = add_file("file", 16 * kMebibyte);
+  must(first().sync());
+  if (fails)
+    nodes[0]->device.add_fault(
+        {.operations = SimulatedFault::writes, .begin_bytes = file.value * 4096, .skip = 3, .times = 1});
+  const AlignedBuffer part(kMebibyte);
+  const auto write_part = [&](std::uint64_t index) -> Task<void> {
+    const auto written = co_await first().files.write(file, index * kMebibyte, part.span(), {.flags = O_DIRECT});
+    CHECK(written.value_or(0) == (fails ? 0 : kMebibyte));
+  };
+  std::vector<Task<void>> parts;
+  parts.reserve(8);
+  for (std::uint64_t index = 16; index < 24; ++index)
+    parts.push_back(write_part(index));
+  CHECK(trips([&] { together(std::move(parts)); }) <= 4);
+  CHECK(must(first().attributes.get(file)).size_bytes == (fails ? 16 : 24) * kMebibyte);
+  unmount_all();
+  check_volume();
+}
+
+TEST_CASE_METHOD(SlowCluster, "a copy reads several MiB at a time", "[latency]") {
+  const BlockNo from = add_file("from", 16 * kMebibyte);
+  const BlockNo to = add_file("to", 0);
+  must(first().sync());
+  CHECK(trips([&] { CHECK(must(first().files.copy_range(from, 0, to, 0, 16 * kMebibyte)) == 16 * kMebibyte); }) <= 8);
 }
 
 }  // namespace

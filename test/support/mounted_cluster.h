@@ -39,7 +39,8 @@ inline DiskImage shared_volume(std::uint32_t journals) {
 class MountedCluster {
  public:
   MountedCluster(std::uint32_t count, std::uint64_t seed) : MountedCluster(count, seed, shared_volume(count)) {}
-  /// On a volume with as many journals.
+  /// On a volume with as many journals. Nodes commit at short random intervals, unless the options ask for over a
+  /// minute.
   MountedCluster(std::uint32_t count, std::uint64_t seed, DiskImage volume, MountOptions options = {})
       : base_options(std::move(options)),
         journals(count),
@@ -60,6 +61,7 @@ class MountedCluster {
     if (prepare) prepare(*nodes[number]);
     MountOptions options = base_options;
     options.commit_interval = std::chrono::milliseconds(random.between(5, 500));
+    if (base_options.commit_interval > 1min) options.commit_interval = base_options.commit_interval;
     options.quota = QuotaMode::account;
     must(nodes[number]->start(fmt::format("node-{}", number), journals, options, random.split()));
   }

@@ -100,6 +100,10 @@ class SimulatedDevice final : public Device {
   /// From now on the device reaches the disk through a controller with registrations of its own. They outlive it.
   void use_controller(ReservationTable& table) { table_ = &table; }
   ReservationTable& table() { return *table_; }
+  void set_latency(SimulatedLatency reads_and_writes) {
+    options_.read_latency = options_.write_latency = reads_and_writes;
+    options_.flush_latency = {};
+  }
   void use_pool(std::shared_ptr<SimulatedPool> pool) { pool_ = std::move(pool); }
 
   /// The faults are tried in the order of their adding; the first that strikes counts. The number names it for
