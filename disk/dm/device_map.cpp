@@ -69,10 +69,11 @@ MappedRun run_of(const MapTarget& target) {
 }  // namespace
 
 Result<MapTable> MapTableReader::read() {
+  thread_local std::vector<std::byte> buffer;
   if (!control_) control_ = FileDescriptor(open(kMapperControl, O_RDWR | O_CLOEXEC));
   if (!control_) return fail(errno, "{}: {}", kMapperControl, std::strerror(errno));
-  for (std::size_t room = std::max(kFirstBytes, buffer_.size()); room <= kMostBytes; room *= 4) {
-    buffer_.resize(room);
+  for (std::size_t room = std::max(kFirstBytes, buffer.size()); room <= kMostBytes; room *= 4) {
+    buffer.resize(room);
     dm_ioctl ask{};
     // The kernel accepts any request with the same major version (check_version()).
     ask.version[0] = DM_VERSION_MAJOR;
@@ -80,14 +81,14 @@ Result<MapTable> MapTableReader::read() {
     ask.data_start = sizeof(ask);
     ask.flags = DM_STATUS_TABLE_FLAG | DM_NOFLUSH_FLAG;
     ask.dev = device_;
-    std::memcpy(buffer_.data(), &ask, sizeof(ask));
-    if (ioctl(control_.get(), DM_TABLE_STATUS, buffer_.data()) != 0)
+    std::memcpy(buffer.data(), &ask, sizeof(ask));
+    if (ioctl(control_.get(), DM_TABLE_STATUS, buffer.data()) != 0)
       return fail(errno, "cannot query device-mapper device {}:{}: {}", major(device_), minor(device_),
                   std::strerror(errno));
-    std::memcpy(&ask, buffer_.data(), sizeof(ask));
+    std::memcpy(&ask, buffer.data(), sizeof(ask));
     if ((ask.flags & DM_BUFFER_FULL_FLAG) != 0) continue;
-    Result<MapTable> table = decode(buffer_);
-    explicit_bzero(buffer_.data(), buffer_.size());  // the table of an encrypted device has its key
+    Result<MapTable> table = decode(buffer);
+    explicit_bzero(buffer.data(), buffer.size());  // the table of an encrypted device has its key
     return table;
   }
   return fail(E2BIG, "device {}:{} consists of too many segments", major(device_), minor(device_));

@@ -26,13 +26,12 @@ using MapTable = std::vector<MapTarget>;
 class MapTableReader {
  public:
   explicit MapTableReader(dev_t device) : device_(device) {}
-  /// EACCES without CAP_SYS_ADMIN, ENXIO where there is no such device.
+  /// EACCES without CAP_SYS_ADMIN, ENXIO where there is no such device. After a first success, any thread may call it.
   Result<MapTable> read();
 
  private:
   dev_t device_;
   FileDescriptor control_;
-  std::vector<std::byte> buffer_;
 };
 
 /// The type of each target of the device's live table. Errors as above.

@@ -7,6 +7,7 @@
 #pragma once
 
 #include <functional>
+#include <memory>
 #include <optional>
 
 #include "disk/dm/device_map.h"
@@ -19,10 +20,10 @@ class MappingGuard final : public ForwardingDevice {
   /// The device outlives it. Everything passes until watch() is called.
   explicit MappingGuard(Device& device) : ForwardingDevice(device) {}
 
-  /// `table` is the one that was found right; `read` gives the live one.
+  /// `table` is the one that was found right; `read` gives the live one. I/O threads call it too.
   void watch(MapTable table, std::function<Result<MapTable>()> read);
   /// The last table that was found right. Empty if the device is not watched.
-  const MapTable& table() const { return table_; }
+  const MapTable& table() const { return *table_; }
 
   using Device::read;
   using Device::write;
@@ -36,8 +37,9 @@ class MappingGuard final : public ForwardingDevice {
  private:
   Result<> check();
   Task<Result<>> guarded(Task<Result<>> operation, bool writes);
+  Task<Result<>> carry_with_hook(Transfer transfer);
 
-  MapTable table_;
+  std::shared_ptr<const MapTable> table_ = std::make_shared<MapTable>();  ///< shared with the transfers in flight
   std::function<Result<MapTable>()> read_table_;
   std::optional<Error> changed_;
 };

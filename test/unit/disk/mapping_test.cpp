@@ -2,6 +2,7 @@
 #include <cstring>
 
 #include "base/aligned_buffer.h"
+#include "disk/completion_hook.h"
 #include "disk/dm/mapping_guard.h"
 #include "disk/dm/volume_mapping.h"
 #include "test/support/catch.h"
@@ -70,6 +71,31 @@ TEST_CASE_METHOD(GuardedVolume, "a write during which the table changes is not a
   changes_at_read = 2;
   CHECK(write() == ESTALE);
   CHECK(device.counters().writes == 1);
+}
+
+TEST_CASE_METHOD(GuardedVolume, "an I/O thread replies only if the table is unchanged") {
+  struct Threads final : ForwardingDevice {
+    explicit Threads(Device& below) : ForwardingDevice(below) {}
+    Task<Result<>> carry(Transfer transfer) override {
+      transfer.completion_hook->prepare();
+      transfer.completion_hook->run();
+      co_return Result<>{};
+    }
+  } threads(device);
+  struct Reply final : CompletionHook {
+    void prepare() override {}
+    void run() override { ++sent; }
+    int sent = 0;
+  } reply;
+  MappingGuard threaded(threads);
+  threaded.watch(live, [this]() -> Result<MapTable> { return live; });
+  const Transfer transfer{.memory = block.span(), .completion_hook = &reply};
+  CHECK(run_to_end(clock, executor, threaded.carry(transfer)));
+  live = {{2048, "linear", "253:7 0"}};
+  CHECK_FALSE(run_to_end(clock, executor, threaded.carry(transfer)));
+  live = usual_table();
+  CHECK_FALSE(run_to_end(clock, executor, threaded.carry(transfer)));
+  CHECK(reply.sent == 1);
 }
 
 TEST_CASE("hosts compare mappings by physical volumes, not by device numbers") {
