@@ -62,6 +62,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"ties-by-name", "bad-link", 1},
     {"trusted-link", "small-packets", 6},
     {"unblocked-dead", "any", 1},
+    {"uncommitted-revokes", "deaths", 1},
     {"unfenced-recovery", "deaths", 2},
     {"unheld-writes", "paths", 1},
     {"unkillable-wait", "killed", 1},
@@ -70,6 +71,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"unprobed-links", "bad-link", 1},
     {"unproven-path", "paths", 1},
     {"unreported-locks", "any", 2},
+    {"unrevoked-hand-over", "deaths", 1},
 }};
 }  // namespace
 
