@@ -142,6 +142,8 @@ corral_tool(device_bench SOURCES bench/device_bench.cpp USES disk base)
 corral_tool(lock_handover SOURCES bench/lock_handover.cpp USES dlm cluster disk base)
 add_executable(workload bench/workload.cpp)
 target_link_libraries(workload PRIVATE corral_options fmt::fmt)
+add_executable(slow_disk bench/slow_disk.cpp)
+target_link_libraries(slow_disk PRIVATE corral_options PkgConfig::fuse3)
 add_executable(lock_workload bench/lock_workload.cpp)
 target_link_libraries(lock_workload PRIVATE corral_options fmt::fmt)
 

@@ -34,7 +34,7 @@ class SlowTarget:
     def __init__(self, address: str, target_port: int) -> None:
         self.iops = self.bytes_per_second = float("inf")
         self.target = (address, target_port)
-        self.free_at = 0.0
+        self.latency = self.free_at = 0.0
         self.lock = threading.Lock()
         self.server = socket.create_server((address, 0))
         self.port: int = self.server.getsockname()[1]
@@ -82,7 +82,7 @@ class SlowTarget:
     def book(self, length: int) -> float:
         with self.lock:
             self.free_at = max(self.free_at, time.monotonic()) + max(1 / self.iops, length / self.bytes_per_second)
-            return self.free_at
+            return self.free_at + self.latency
 
     @staticmethod
     def reply(target: socket.socket, host: socket.socket) -> None:
