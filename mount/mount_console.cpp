@@ -80,12 +80,14 @@ std::string MountConsole::metrics() const {
 void MountConsole::attach(MountLife& life, Front& front) {
   const std::string& directory = parts_.arguments.directory;
   poor_links_.clear();
-  report_ = std::make_unique<MountReport>(MountReport::Parts{.device = parts_.arguments.device,
-                                                             .directory = directory,
-                                                             .filesystem = life.filesystem(),
-                                                             .front = front,
-                                                             .node = life.node(),
-                                                             .paths = life.paths()});
+  report_ =
+      std::make_unique<MountReport>(MountReport::Parts{.device = parts_.arguments.device,
+                                                       .directory = directory,
+                                                       .filesystem = life.filesystem(),
+                                                       .front = front,
+                                                       .node = life.node(),
+                                                       .paths = life.paths(),
+                                                       .listener = life.node() != nullptr ? life.listener() : -1});
   commands_ = std::make_unique<MountCommands>(life.filesystem(), directory, life.node());
   scrub_ = std::make_unique<MountScrub>(life.filesystem(), parts_.tell_own_event,
                                         [&front](BlockNo inode) { front.invalidate_attributes(inode); });

@@ -15,6 +15,7 @@
 #include "fs/space/quota_table.h"
 #include "fs/space/statfs_counters.h"
 #include "mount/handover/this_program.h"
+#include "mount/subleases.h"
 #include "node/wait_reasons.h"
 
 namespace corral {
@@ -210,6 +211,7 @@ Result<json> MountReport::answer(const json& request) const {
   const std::string name = command_of(request);
   if (name == "status") return status();
   if (name == "counters") return counters();
+  if (name == "lease") return describe_lease(parts_.node, parts_.listener, parts_.filesystem.volume().clock.now());
   const auto all = request.find("all");
   if (name == "locks") return locks(all != request.end() && *all == true);
   return fail(EINVAL, "command \"{}\" is not known: there are status, locks and counters", name);

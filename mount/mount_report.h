@@ -6,6 +6,7 @@
 ///                glocks of this mount that are on their way
 ///     counters   requests by kind with their latencies, and the work of glocks, locks, journal and cache, since the
 ///                mount began
+///     lease      how long the node may still rely on its locks (subleases.h)
 #pragma once
 
 #include <string>
@@ -39,6 +40,7 @@ class MountReport {
     const Front& front;
     const ClusterNode* node = nullptr;
     PathGate* paths = nullptr;
+    int listener = -1;  ///< the node's listening socket
   };
   explicit MountReport(Parts parts) : parts_(std::move(parts)) {}
 
