@@ -13,6 +13,7 @@
 #include "mount/lock_holders.h"
 #include "mount/loss_report.h"
 #include "mount/mounted_paths.h"
+#include "mount/subleases.h"
 #include "node/recovery_hook.h"
 #include "ondisk/field_table.h"
 
@@ -286,6 +287,7 @@ Task<void> MountService::replace_lost_lives() {
     const std::string why = fmt::format("{}; rejoining the cluster", loss.reason.describe());
     console_.explain(services_.begun() ? why + " when its services have stopped" : why);
     co_await console_.detach();
+    co_await revoke_subleases(loop_.executor(), helpers_, kernel_mount_.device_number(), log_);
     co_await services_.end();
     static_cast<void>(co_await life_->end());
     // A process may be both a writer and a lock holder, so killing comes before waiting.
@@ -606,6 +608,7 @@ Task<Result<>> MountService::unmount_volume() {
   // Running commands get their replies before the socket closes.
   co_await console_.detach();
   co_await services_.end();
+  co_await revoke_subleases(loop_.executor(), helpers_, kernel_mount_.device_number(), log_);
   co_await maps_.close();
   console_.close();
   Result<> unmounted = co_await life_->end();
