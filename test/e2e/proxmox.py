@@ -39,6 +39,8 @@ class Host:
         command = in_own_mounts("unshare", *namespaces, "--uts", "--pid", "--fork", "--mount-proc", "sh", "-c", script)
         self.keeper = subprocess.Popen(command, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert self.keeper.stdout and self.keeper.stdout.readline() == "up\n"
+        # The kernel reuses the number of a namespace that has ended, also for a host of another test.
+        test.addCleanup(os.close, os.open(f"/proc/{self.keeper.pid}/ns/uts", os.O_RDONLY))
         self.namespace = os.readlink(f"/proc/{self.keeper.pid}/ns/uts")
         self.enter = ["nsenter", f"--target={self.keeper.pid}", "--mount", "--uts", *namespaces,
                       f"--pid=/proc/{self.keeper.pid}/ns/pid_for_children"]

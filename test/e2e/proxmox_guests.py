@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Guests with Proxmox VE's defaults, on the hosts of proxmox.py. The plugin's calls and the commands between them are
-in the order of qemu-server 9.2 and pve-container 6.1. Each docstring names the functions that it follows."""
+"""VMs with Proxmox VE's defaults, on the hosts of proxmox.py. The plugin's calls and the commands between them are in
+the order of qemu-server 9.2. Each docstring names the functions that it follows."""
 
 import contextlib
 import json
@@ -13,17 +13,13 @@ import time
 import unittest
 
 import support
-from proxmox import CALL, DISK, ELSEWHERE, ROOT, StorageTest, stop
+from proxmox import CALL, DISK, ELSEWHERE, GUEST, ROOT, StorageTest, stop
 from support import run, tool, wait_until
 
 EFI, TPM, CLOUD_INIT = (f"100/vm-100-{name}.qcow2" for name in ("disk-1", "disk-2", "cloudinit"))
 RAW = "200/vm-200-disk-0.raw"
 MIB = 1 << 20
 POSTINST = os.path.join(os.path.dirname(CALL), "../../proxmox/postinst")
-# The shell reports the exit of a process that is stopped before it is killed, which nsenter would not.
-WAITING = ("sh", "-c", '"$@"; exit $?', "sh")
-# Runs each line of its input, and prints the exit status.
-INIT = 'echo up; while read line; do /busybox sh -c "$line" 2>&-; echo $?; done'
 # Stands in for device-mapper with a loop device, which the test provides.
 MAPPER = """#!/bin/bash
 file=${!#} device=/dev/mapper/corral-0-1
@@ -45,11 +41,6 @@ def file_of(volume):
 
 def image_options(volume):
     return f"driver=qcow2,file.driver=file,file.locking=off,file.filename={file_of(volume)}"
-
-
-def ask(process, line):
-    print(line, file=process.stdin, flush=True)
-    return process.stdout.readline().strip()
 
 
 class GuestTest(StorageTest):
@@ -78,6 +69,20 @@ class GuestTest(StorageTest):
         yield
         self.one.run(tool("corral"), "node", "admit", ROOT, "host-2")
         wait_until(lambda: self.rejoins(self.two) > before, "the rejoin", 90)
+
+    def connect(self):
+        """For hosts with their own network namespaces."""
+        one, two = self.one, self.two
+        run("ip", "link", "add", "lan", "netns", str(one.keeper.pid), "type", "veth", "peer", "name", "lan", "netns",
+            str(two.keeper.pid))
+        for number, host in enumerate((one, two), 1):
+            host.run("sh", "-ec", f"ip link set lo up; ip link set lan up; ip addr add 192.0.2.{number}/24 dev lan")
+        del self.storage["options"]
+
+    def partition(self):
+        self.one.run("nft", "add table inet cut; add chain inet cut in { type filter hook input priority 0; }; "
+                     "add chain inet cut out { type filter hook output priority 0; }; "
+                     "add rule inet cut in iif lan drop; add rule inet cut out oif lan drop")
 
     def mock_mapper(self):
         tools = os.path.dirname(self.image)
@@ -187,6 +192,18 @@ class VirtualMachines(GuestTest):
             pass
         self.check_continues(guest)
 
+    def test_raw_disk_survives_a_fence(self):
+        """Its guard expires, and a backup then activates the disk again."""
+        self.add(self.one, self.two)
+        self.two.call(*self.allocation(RAW, 8 * MIB))
+        with self.task(self.two, RAW):
+            guest = self.two.start("sh", "-c", '"$@"; exit $?', "sh", "python3", "-c", GUEST, file_of(RAW))
+        with self.fenced():
+            print(file=guest.stdin, flush=True)
+        self.assertEqual(guest.stdout.readline(), "4096\n")
+        self.two.call("activate_volume", "san", "SCFG", RAW)
+        self.one.refuses(ELSEWHERE, "activate_volume", "san", "SCFG", RAW)
+
     def test_efi_disk_written_elsewhere(self):
         self.add(self.one, self.two)
         self.create(self.two)
@@ -232,112 +249,6 @@ class VirtualMachines(GuestTest):
         two.call("activate_volume", "san", "SCFG", CLOUD_INIT)
         for volume in (EFI, DISK):
             two.refuses(ELSEWHERE, "activate_volume", "san", "SCFG", volume)
-
-
-@unittest.skipUnless(os.path.exists("/dev/loop-control"), "there are no loop devices")
-class Containers(GuestTest):
-    def setUp(self):
-        super().setUp()
-        # All tests see the same loop devices.
-        self.disk = f"{os.getpid()}/vm-{os.getpid()}-disk-0.raw"
-
-    def create(self, host):
-        """alloc_disk() and format_disk(). MMP is left out, because it delays each mount."""
-        host.call(*self.allocation(self.disk, 16 * MIB))
-        with self.task(host, self.disk):
-            host.run("mkfs.ext4", "-q", host.call("path", "SCFG", self.disk, "san")[0])
-        host.call("deactivate_volume", "san", "SCFG", self.disk)
-
-    def start(self, host, mount_point="/"):
-        """vm_start(), and then __mountpoint_mount() in the pre-start hook, which is no task."""
-        with self.task(host, self.disk):
-            host.call("activate_volume", "san", "SCFG", self.disk)
-            path = host.call("path", "SCFG", self.disk, "san")[0]
-            return host.start(*WAITING, "unshare", "--mount", "--propagation=slave", "sh", "-ec", f"""
-                mkdir -p /mnt/ct; mount -t tmpfs none /mnt/ct; mkdir -p /mnt/ct{mount_point}
-                loop=$(losetup --show -f $(realpath {path})); mount $loop /mnt/ct{mount_point}; losetup -d $loop
-                cp {shutil.which("busybox")} /mnt/ct; sync -f /mnt/ct
-                exec unshare --pid --fork chroot /mnt/ct /busybox sh -c '{INIT}' 2>/dev/null""")
-
-    def write(self, container, path):
-        return ask(container, f"/busybox dd if=/busybox of={path} count=8 conv=fsync")
-
-    def check_killed(self, container):
-        bystander = self.two.start("sh", "-c", "echo; cat")
-        self.two.clean_up()
-        self.assertNotEqual(container.wait(60), 0)
-        self.assertEqual(ask(bystander, "alive"), "alive")
-
-    def test_runs_once(self):
-        one, two = self.one, self.two
-        self.add(one, two)
-        self.create(two)
-        container = self.start(two)
-        with self.fenced():
-            print("echo kept > /during && /busybox sync /during", file=container.stdin, flush=True)
-            two.refuses("corral status", "status", "san", "SCFG")
-        self.assertEqual(container.stdout.readline(), "0\n")
-        two.clean_up()
-        self.assertEqual(self.write(container, "/after"), "0")
-        one.refuses(ELSEWHERE, "activate_volume", "san", "SCFG", self.disk)
-
-        with self.fenced():
-            successor = self.start(one)
-        self.check_killed(container)
-        self.assertEqual(ask(successor, "/busybox grep -q kept /during"), "0")
-        two.refuses(ELSEWHERE, "activate_volume", "san", "SCFG", self.disk)
-        stop(successor)
-        one.run("e2fsck", "-fn", file_of(self.disk))
-
-    def test_unused_mount_point_fails(self):
-        self.storage["options"] += ",onloss=error"
-        self.add(self.one, self.two)
-        self.create(self.two)
-        container = self.start(self.two, "/data")
-        with self.fenced():
-            pass
-        self.check_killed(container)
-        container = self.start(self.two, "/data")
-        self.two.clean_up()
-        self.assertEqual(self.write(container, "/data/again"), "0")
-
-        os.kill(self.two.processes("mount.corral")[0], signal.SIGKILL)
-        self.two.call("activate_storage", "san", "SCFG", IS_TASK="1")
-        self.check_killed(container)
-
-    def test_aborted_journal(self):
-        self.add(self.one, self.two)
-        self.create(self.two)
-        container = self.start(self.two)
-        time.sleep(1.1)  # ext4 records whole seconds
-        self.one.run("chattr", "+i", file_of(self.disk))
-        for name in ("/aborts", "/notices"):
-            self.assertNotEqual(ask(container, f"/busybox mkdir {name} && /busybox sync {name}"), "0")
-        self.one.run("chattr", "-i", file_of(self.disk))
-        self.check_killed(container)
-        container = self.start(self.two)
-        self.two.clean_up()
-        self.assertEqual(self.write(container, "/again"), "0")
-
-    def test_mapping_fails(self):
-        two = self.two
-        self.add(self.one, two)
-        self.mock_mapper()
-        device = two.run("sh", "-ec", f"truncate -s 16M {ROOT}/lun; losetup --show -f {ROOT}/lun").stdout.strip()
-        self.addCleanup(run, "losetup", "-d", device)
-        two.run("sh", "-ec", f"""mkdir -p /run/dev/mapper; cp -a /dev/null /dev/urandom /dev/loop-control /run/dev
-            for n in $(seq 0 255); do mknod /run/dev/loop$n b 7 $n; done
-            ln -s {device} /run/dev/mapper/corral-0-1; mount --bind /run/dev /dev""")
-        self.create(two)
-        container = self.start(two)
-        # The mount does not reply to the listing.
-        two.run("rm", "/run/maps")
-        two.clean_up()
-        self.assertEqual(self.write(container, "/works"), "0")
-        # The stand-in's own file does not survive this.
-        with self.fenced():
-            pass
-        self.check_killed(container)
 
 
 class Space(GuestTest):
@@ -393,18 +304,14 @@ class Tie(GuestTest):
 
     def test_quorum_beats_the_name(self):
         one, two = self.one, self.two
-        run("ip", "link", "add", "lan", "netns", str(one.keeper.pid), "type", "veth", "peer", "name", "lan", "netns",
-            str(two.keeper.pid))
-        for number, host in enumerate((one, two), 1):
-            host.run("sh", "-ec", f"""ip link set lo up; ip link set lan up; ip addr add 192.0.2.{number}/24 dev lan
+        self.connect()
+        for host in (one, two):
+            host.run("sh", "-ec", """
                 mount -t tmpfs none /dev/shm; echo "$0" | tr ';' '\\n' > /run/corosync.conf
                 corosync -f -c /run/corosync.conf > /run/corosync.log 2>&1 &""", self.configuration)
         wait_until(lambda: one.run("corosync-quorumtool", "-s", check=False).returncode == 0, "the quorum", 60)
-        del self.storage["options"]
         self.add(one, two)
-        one.run("nft", "add table inet cut; add chain inet cut in { type filter hook input priority 0; }; "
-                "add chain inet cut out { type filter hook output priority 0; }; "
-                "add rule inet cut in iif lan drop; add rule inet cut out oif lan drop")
+        self.partition()
 
         def has_recovered(host):
             return "recovered" in host.run(tool("corral"), "events", ROOT, check=False).stdout

@@ -156,6 +156,7 @@ class Multipath(Mapping):
 
 
 class WithPlugin(MappedFiles):
+    modules = (*MappedFiles.modules, "crc32c_generic", "ext4")
     programs = (*Scsi.programs, "/usr/sbin/dmsetup")
 
     @classmethod
@@ -175,7 +176,8 @@ class Proxmox(Mapping):
         loaded = run("/usr/bin/perl", "-T", *(f"-I{path}" for path in libraries), "-MPVE::Storage", "-MIO::File",
                      "-MErrno", "-MPVE::Storage::Custom::CorralPlugin", "-le",
                      "print for grep { -f } values %INC, @DynaLoader::dl_shared_objects")
-        WithPlugin.files = ("/usr/bin/perl", f"{TREE}/test/proxmox/call", *loaded.split())
+        WithPlugin.files = ("/usr/bin/perl", f"{TREE}/test/proxmox/call", *loaded.split(),
+                            f"{TREE}/proxmox/PVE/Storage/Custom/Corral/guard-container.pl")
 
     def call(self, node, arguments, variables="", after=""):
         storage = json.dumps({"device": "/dev/disk/by-id/lun"})
@@ -188,6 +190,15 @@ class Proxmox(Mapping):
         device = json.loads(self.call(node, f"path SCFG {self.DISK} san"))[0]
         node.run(f"[ -b {device} ] && exec 3<{device}")
         return device
+
+    def start_container(self, node):
+        """Returns the PID of a process that works in a loop mount of a new disk."""
+        name = "vm-200-disk-0.raw"
+        [device] = json.loads(self.call(node, f"alloc_image san SCFG 200 raw {name} 2048 THEN "
+                                        f"activate_volume san SCFG 200/{name} THEN map_volume san SCFG 200/{name}"))
+        node.run(f"[ -b {device} ] && mke2fs {device} >/dev/null && losetup /dev/loop7 $(realpath {device}) && "
+                 "mkdir /ct && mount -t ext4 /dev/loop7 /ct")
+        return node.run("(cd /ct; sleep 9999 </dev/null >/dev/null 2>&1 3<&- & echo $!)")
 
     def check_refused(self, node):
         refusal = self.call(node, f"activate_volume san SCFG {self.DISK}", after="; true")
@@ -214,9 +225,14 @@ class Proxmox(Mapping):
         self.assertEqual(one.run("corral map --list"), "")
         self.check_refused(one)
 
+        # The other host's mount process hangs. Its container is dead by the time that this host gets the disks.
+        container = self.start_container(two)
         written = self.fill(two, device)
-        two.stop()
+        is_killed = f"! grep -qs '^ShdPnd:.0*$' /proc/{container}/status"
+        two.run(f"! ({is_killed}) && killall -STOP mount.corral")
         self.assertEqual(self.digest(one, self.start_guest(one)), written)
+        two.run(is_killed)
+        two.stop()
 
         # The guest has exited, and Proxmox has not deactivated its disk.
         one.run("exec 3<&-")

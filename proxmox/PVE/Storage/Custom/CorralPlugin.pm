@@ -199,6 +199,28 @@ sub deactivate_volume ($class, $storeid, $scfg, $volname, @) {
     return;
 }
 
+# An API daemon would keep a disk open for hours. The others are a task, a hook of LXC (lxc_hook() in PVE/LXC/Tools.pm)
+# and the child of mountpoint_hotplug(), which has changed its mount namespace.
+my sub exits_when_done () {
+    my ($own, $parents) = map { readlink "/proc/$_/ns/mnt" } 'self', getppid;
+    return PVE::RESTEnvironment->is_worker() || $ENV{LXC_NAME} || ($parents // $own) ne $own;
+}
+
+# pve-container asks for a disk's path here, just before it mounts, formats or checks the disk (__mountpoint_mount() in
+# PVE/LXC.pm). The host may have been fenced since the activation, and path() would then give the unreserved file.
+sub map_volume ($class, $storeid, $scfg, $volname, @) {
+    return if $volname !~ /[.]raw\z/;
+    my $activation = activation_of($class, $storeid, $scfg, $volname) or return;
+    $class->activate_volume($storeid, $scfg, $volname) if !$activation->guarded_path();
+    my $path = exits_when_done() ? $activation->pin() : $activation->guarded_path();
+    return $path // die "$storeid:$volname is no longer reserved for this host; see corral status, and try again\n";
+}
+
+sub unmap_volume ($class, $storeid, $scfg, $volname, @) {
+    $_->unpin() for activation_of($class, $storeid, $scfg, $volname);
+    return 1;
+}
+
 # An inactive raw disk is an ordinary file. Proxmox relies on that where it treats the storage as a directory.
 sub path ($class, $scfg, $volname, $storeid, $snapname = undef) {
     my ($path, @rest) = $class->filesystem_path($scfg, $volname, $snapname);

@@ -7,7 +7,7 @@ package PVE::Storage::Custom::Corral::Activation;
 # could then not be used on another host. So a disk is also released when it is idle: no process has it open, and all
 # processes that activated it are done. A task is done when it exits, but an API daemon serves requests for hours.
 #
-# A container is killed if its disk has failed. It would otherwise run on, perhaps beside its successor.
+# A container is killed before its reservation ends (ContainerGuard.pm), and if its disk fails for any other reason.
 #
 # Each disk has a record under /run. It lists the disk's file, the kind of reservation and the activating processes, one
 # on each line, and perhaps "loading". It is empty while the disk is inactive. Its flock serializes all changes to the
@@ -15,12 +15,12 @@ package PVE::Storage::Custom::Corral::Activation;
 
 use v5.36;
 
-use Cwd qw(realpath);
 use Digest::SHA qw(sha256_hex);
 use Fcntl qw(:DEFAULT :flock);
 use List::Util qw(any);
 use Time::HiRes qw(clock_gettime CLOCK_MONOTONIC);
 
+use PVE::Storage::Custom::Corral::ContainerGuard;
 use PVE::Storage::Custom::Corral::ImageLock;
 use PVE::Storage::Custom::Corral::LoopDevice;
 use PVE::Storage::Custom::Corral::Mapping;
@@ -29,6 +29,9 @@ use PVE::Storage::Custom::Corral::Process qw(attempt lines_of);
 # How long a process that is no task, and does not lock the guest, has to open the disk.
 my $SECONDS_TO_OPEN = 15;
 
+# The handles of pin() in this process, by the disk's file.
+my %pins;
+
 # $kind is "map" or "lock".
 sub new ($class, $state_directory, $file, $kind) {
     my $name = "$state_directory/" . sha256_hex($file);
@@ -36,8 +39,9 @@ sub new ($class, $state_directory, $file, $kind) {
         $kind eq 'map'
         ? PVE::Storage::Custom::Corral::Mapping->new($file)
         : PVE::Storage::Custom::Corral::ImageLock->new($file, "$name.fifo");
-    my %paths = (record => "$name.disk", link => "$name.link", file => $file);
-    return bless { %paths, kind => $kind, reservation => $reservation }, $class;
+    my $guard = $file =~ /[.]raw\z/ && PVE::Storage::Custom::Corral::ContainerGuard->new($name, $file);
+    my %paths = (record => "$name.disk", link => "$name.link", fifo => "$name.fifo", file => $file);
+    return bless { %paths, kind => $kind, reservation => $reservation, guard => $guard }, $class;
 }
 
 # The PID with its start time (proc_pid_stat(5)), since PIDs are reused. Empty if the process has exited.
@@ -106,9 +110,17 @@ my sub note_reservation ($self) {
 
 # None unless this host has reserved the disk.
 my sub loops_on_disk ($self) {
-    my $path = readlink($self->{link}) // return;
-    $path = realpath($path) // return if $path ne $self->{file};
-    return grep { $_->may_be_on($path) } PVE::Storage::Custom::Corral::LoopDevice->all();
+    return PVE::Storage::Custom::Corral::LoopDevice->on(readlink($self->{link}) // return);
+}
+
+# The sublease covers the reservation only if the host was not fenced between the two.
+my sub start_guard ($self) {
+    if (my $path = $self->{reservation}->held_path()) {
+        $self->{guard}->start($path, $self->{kind} eq 'lock' ? $self->{fifo} : ());
+        return if $self->{reservation}->is_held();
+        $self->{guard}->stop();
+    }
+    die "$self->{file} is no longer reserved for this host; see corral status, and try again\n";
 }
 
 # Returns the loop devices that have failed for good. Only an I/O error proves that, because a mapping also seems to be
@@ -133,6 +145,7 @@ my sub release_unless_open ($self, $file) {
         # The record stays for stop_failed_containers().
         return;
     }
+    $self->{guard}->stop() if $self->{guard};
     unlink $self->{link};
     write_record($self, $file);
     return;
@@ -141,6 +154,7 @@ my sub release_unless_open ($self, $file) {
 # Dies if another host has the disk, unless the "mode" is "shared". With "loading" instead of "alone", writes are
 # faster, but do not survive a fence until the next activation. "by_task" says that the caller exits when it is done.
 sub activate ($self, %how) {
+    $self->unpin();
     my $file = lock_record($self, LOCK_EX);
     my @activators = live_activators($self);
 
@@ -155,14 +169,39 @@ sub activate ($self, %how) {
     my $own = join q{ }, identity($$), $how{by_task} ? () : int(clock_gettime(CLOCK_MONOTONIC) + $SECONDS_TO_OPEN);
     my @loading = $how{mode} eq 'loading' || ($was_loading && $self->{reservation}->is_held()) ? 'loading' : ();
     write_record($self, $file, $self->@{qw(file kind)}, (grep { !/\A$$ / } @activators), $own, @loading);
-    return if $self->{reservation}->is_held();
-    $self->{reservation}->acquire($how{mode});
-    note_reservation($self);
+    if (!$self->{reservation}->is_held()) {
+        $self->{reservation}->acquire($how{mode});
+        unlink $self->{link};
+    }
+    note_reservation($self) if !-l $self->{link};
+    start_guard($self) if $self->{guard} && !$self->{guard}->is_valid();
+    return;
+}
+
+# The file or device for a container, or nothing unless the disk is reserved and guarded.
+sub guarded_path ($self) {
+    my $path = $self->{reservation}->held_path() // return;
+    return $self->{guard}->is_valid() ? $path : ();
+}
+
+# Like guarded_path(), and keeps the disk open in this process, which may stall before it uses the path. If a fence then
+# voids the lock, the mount kills this process before it serves again. An open device fails, and keeps its number.
+sub pin ($self) {
+    my $path = $self->guarded_path() // return;
+    sysopen my $handle, $path, O_RDONLY or die "$path: $!\n";
+    $self->guarded_path() // return;
+    $pins{ $self->{file} } = $handle;
+    return $path;
+}
+
+sub unpin ($self) {
+    delete $pins{ $self->{file} };
     return;
 }
 
 # A disk that is still open is released later, when it is idle.
 sub deactivate ($self) {
+    $self->unpin();
     release_unless_open($self, lock_record($self, LOCK_EX));
     return;
 }
@@ -173,14 +212,15 @@ my sub active_disks ($class, $state_directory) {
 }
 
 sub stop_failed_containers ($class, $state_directory) {
-    for my $self (grep { $_->{file} =~ /[.]raw\z/ } active_disks($class, $state_directory)) {
+    my @disks = grep { $_->{guard} } active_disks($class, $state_directory);
+    kill_users_if_failed($_) for @disks;
 
-        # The plugin of release 0.2.0 has made no link.
-        if (!-l $self->{link}) {
-            my $file = lock_record($self, LOCK_EX | LOCK_NB) or next;
-            note_reservation($self) if $self->{reservation}->is_held();
-        }
-        kill_users_if_failed($self);
+    # A guard may have been killed, and the plugin of release 0.2.0 has made neither a guard nor a link.
+    for my $self (grep { !$_->{guard}->is_running() } @disks) {
+        my $file = lock_record($self, LOCK_EX | LOCK_NB) or next;
+        next if $self->{guard}->is_running() || !$self->{reservation}->is_held();
+        note_reservation($self) if !-l $self->{link};
+        eval { start_guard($self); 1 } or attempt(qw(logger -t corral-pve -p daemon.err), $@);
     }
     return;
 }

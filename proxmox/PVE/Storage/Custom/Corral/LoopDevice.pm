@@ -6,10 +6,12 @@ package PVE::Storage::Custom::Corral::LoopDevice;
 
 use v5.36;
 
+use Cwd qw(realpath);
 use IO::Handle;
-use List::Util qw(any first);
+use List::Util qw(any none);
 use POSIX ();
 
+use PVE::Storage::Custom::Corral::MountTable qw(corral_mount_of mounts_of root_of);
 use PVE::Storage::Custom::Corral::Process qw(attempt lines_of);
 
 my $O_PATH = oct 10_000_000;
@@ -24,6 +26,12 @@ sub all ($class) {
         push @loops, bless { name => $name, backing => $backing =~ s/ [(]deleted[)]\z//r }, $class;
     }
     return @loops;
+}
+
+# The loop devices on a file or a mapped device. The kernel reuses dm-N, so only a device's name may be remembered.
+sub on ($class, $path) {
+    $path = realpath($path) // return if $path =~ m{\A/dev/mapper/};
+    return grep { $_->may_be_on($path) } $class->all();
 }
 
 sub path ($self) {
@@ -53,16 +61,6 @@ sub has_lost_metadata_since ($self, $time) {
     return defined $code && $when > $time && $IS_IO_ERROR{$code};
 }
 
-# The lines of proc_pid_mountinfo(5), split into fields.
-my sub mounts_of ($pid) {
-    return map { [split] } lines_of("/proc/$pid/mountinfo");
-}
-
-my sub root_of (@mounts) {
-    my $root = first { $_->[4] eq q{/} } reverse @mounts;
-    return $root ? "@$root[2, 3]" : q{};
-}
-
 my sub mount_id_in ($fdinfo) {
     return map { /\Amnt_id:\s*(\d+)/ } lines_of($fdinfo);
 }
@@ -78,27 +76,49 @@ my sub mounts_used_by ($pid) {
     return @ids;
 }
 
-# All processes of a container that has the filesystem mounted, and any other process that uses it. A process with the
-# host's root directory may merely have inherited the mount.
-my sub users ($self) {
-    my ($number) = lines_of("/sys/block/$self->{name}/dev") or return;
-    my @pids = grep { $_ != 1 && $_ != $$ } map { /(\d+)\z/ } glob '/proc/[0-9]*';
-    my ($own_root, $own_pids) = (root_of(mounts_of('self')), readlink '/proc/self/ns/pid');
-    my (%is_its_mount, %is_contained);
-    for my $pid (@pids) {
-        my @mounts = mounts_of($pid);
-        my @ids = map { $_->[0] } grep { $_->[2] eq $number } @mounts or next;
-        $is_its_mount{$_} = 1 for @ids;
-        my $has_own_pids = (readlink("/proc/$pid/ns/pid") // $own_pids) ne $own_pids;
-        $is_contained{$pid} = $has_own_pids && root_of(@mounts) ne $own_root;
+# Groups the processes by their mount table. All guards of a host scan at once, so each table is read only once.
+my sub mount_views () {
+    my %views;
+    for my $pid (grep { $_ != 1 && $_ != $$ } map { /(\d+)\z/ } glob '/proc/[0-9]*') {
+        my $namespace = readlink("/proc/$pid/ns/mnt") // next;
+        my $root = readlink("/proc/$pid/root") // next;
+        my $view = $views{"$namespace $root"} //= { namespace => $namespace, mounts => [] };
+        $view->{mounts} = [mounts_of($pid)] if !$view->{mounts}->@*;
+        push $view->{pids}->@*, $pid;
     }
-    return if !%is_its_mount;
-    return grep { $is_contained{$_} || any { $is_its_mount{$_} } mounts_used_by($_) } @pids;
+    return values %views;
 }
 
-# Returns the killed processes. lxc-start exits with its container, and must clean up first.
-sub kill_users ($self) {
-    my @killed = grep { join(q{}, lines_of("/proc/$_/comm")) ne 'lxc-start' } users($self);
+# The backing file's path is that of the mount namespace that has set up the device, where it may name another mount.
+my sub see_another_mount ($views, $file, $mount) {
+    my %is_own = map { $_ => 1 } $mount, corral_mount_of($file, mounts_of('self')) // ();
+    my @seen = map { corral_mount_of($file, $_->{mounts}->@*) // () } $views->@*;
+    return @seen && none { $is_own{$_} } @seen;
+}
+
+# All processes of a container that has the filesystem mounted, and any other process that uses it. A process with the
+# host's root directory may merely have inherited the mount.
+my sub users ($self, @disk) {
+    my ($number) = lines_of("/sys/block/$self->{name}/dev") or return;
+    my ($own_root, $own_pids) = (root_of(mounts_of('self')), readlink '/proc/self/ns/pid');
+    my @views = mount_views();
+    my (%is_its_mount, %is_its_namespace, %is_contained);
+    for my $view (@views) {
+        my @ids = map { $_->[0] } grep { $_->[2] eq $number } $view->{mounts}->@* or next;
+        $is_its_mount{$_} = 1 for @ids;
+        $is_its_namespace{ $view->{namespace} } = 1;
+        next if root_of($view->{mounts}->@*) eq $own_root;
+        $is_contained{$_} = (readlink("/proc/$_/ns/pid") // $own_pids) ne $own_pids for $view->{pids}->@*;
+    }
+    @views = grep { $is_its_namespace{ $_->{namespace} } } @views;
+    return if @disk && see_another_mount(\@views, @disk);
+    return grep { $is_contained{$_} || any { $is_its_mount{$_} } mounts_used_by($_) } map { $_->{pids}->@* } @views;
+}
+
+# Returns the killed processes. lxc-start exits with its container, and must clean up first. @disk is the disk's file
+# and the device number of its mount. If it is given, a device on another mount's file is spared.
+sub kill_users ($self, @disk) {
+    my @killed = grep { join(q{}, lines_of("/proc/$_/comm")) ne 'lxc-start' } users($self, @disk);
 
     # The device of a container that has just stopped may belong to another by now.
     return if !any { $_->{name} eq $self->{name} && $_->{backing} eq $self->{backing} } ref($self)->all();

@@ -25,6 +25,11 @@ sub path ($self) {
     return $self->{file};
 }
 
+sub held_path ($self) {
+    my $path = $self->path();
+    return $path ne $self->{file} ? $path : ();
+}
+
 sub is_held ($self) {
     return $self->path() ne $self->{file};
 }

@@ -14,7 +14,8 @@ use v5.36;
 
 use Fcntl qw(F_GETLK F_RDLCK F_SETLK F_UNLCK F_WRLCK O_RDONLY SEEK_SET);
 use IO::Select;
-use POSIX ();
+
+use PVE::Storage::Custom::Corral::Daemon;
 
 # qemu locks bytes between 100 and 300, where its locking is enabled (RAW_LOCK_PERM_BASE in block/file-posix.c).
 my $BYTE = 1000;
@@ -50,23 +51,8 @@ sub lock_image ($shared) {
     return $image;
 }
 
-pipe my $from_child, my $to_parent or die "cannot create a pipe: $!\n";
-my $child = fork // die "cannot fork: $!\n";
-if ($child != 0) {
-    close $to_parent;
-    exit 0 if readline $from_child;
-
-    # The FIFO must have no reader when the failure is reported.
-    waitpid $child, 0;
-    exit 1;
-}
-
-# Proxmox kills a task's whole process group when it is stopped.
-POSIX::setsid();
 local $0 = $name;
-chdir q{/};
-my $image = lock_image($mode eq 'shared');
-syswrite $to_parent, "locked\n";
+my $image = PVE::Storage::Custom::Corral::Daemon->detach(sub { lock_image($mode eq 'shared') });
 until (IO::Select->new(\*STDIN)->can_read($RENEWAL_SECONDS)) {
     eval { check_alone($image); take_lock($image); 1 } or next;
 }

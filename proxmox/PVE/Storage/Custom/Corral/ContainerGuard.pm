@@ -1,0 +1,110 @@
+package PVE::Storage::Custom::Corral::ContainerGuard;
+
+# Kills the container on a raw disk before another host can get the disk. A container would otherwise go on serving from
+# its caches, beside its successor. Proxmox does not tell a plugin what a disk is for, so every raw disk has a guard. It
+# harms no VM, because qemu uses no loop device.
+#
+# The guard is a daemon (guard-container.pl) with a sublease. When that ends, the guard has expired for good. It goes on
+# killing until it is stopped, because a container may just be starting.
+
+use v5.36;
+
+use IO::Select;
+
+use PVE::Storage::Custom::Corral::Daemon;
+use PVE::Storage::Custom::Corral::LoopDevice;
+use PVE::Storage::Custom::Corral::MountTable qw(corral_mount_of mounts_of);
+use PVE::Storage::Custom::Corral::Process qw(attempt);
+use PVE::Storage::Custom::Corral::Sublease;
+
+my $SCAN_SECONDS = 0.5;
+my $HIGHEST_PRIORITY = -20;
+
+# $name is the prefix of the disk's files under /run.
+sub new ($class, $name, $file) {
+    my $daemon = PVE::Storage::Custom::Corral::Daemon->new("$name.guard");
+    return bless { name => $name, file => $file, daemon => $daemon, valid => "$name.valid" }, $class;
+}
+
+sub is_running ($self) {
+    return $self->{daemon}->is_running();
+}
+
+sub is_valid ($self) {
+    return $self->is_running() && -l $self->{valid};
+}
+
+# $path is the file or its mapped device. The guard also expires with the daemon of $holder_fifo, if that is given.
+sub start ($self, $path, @holder_fifo) {
+    $self->stop();
+    my @arguments = ($self->@{qw(name file)}, $path, @holder_fifo);
+    $self->{daemon}->start("Guard of $self->{file}", 'guard-container.pl', @arguments);
+    return;
+}
+
+sub stop ($self) {
+    $self->{daemon}->stop();
+    unlink $self->{valid};
+    return;
+}
+
+# The rest runs in the daemon.
+
+my sub is_stopped_within ($seconds) {
+    return IO::Select->new(\*STDIN)->can_read($seconds) && sysread STDIN, my $byte, 1;
+}
+
+# A busy container must not starve its guard. The guard also works without these privileges.
+my sub take_precedence () {
+    setpriority 0, 0, $HIGHEST_PRIORITY;
+    open my $score, '>', '/proc/self/oom_score_adj' or return;
+    print {$score} "-1000\n";
+    close $score;
+    return;
+}
+
+my sub prepare ($self) {
+    take_precedence();
+    $self->{mount} = corral_mount_of($self->{file}, mounts_of('self'))
+        // die "$self->{file} is not on a Corral mount; activate the storage\n";
+    my $sublease = eval { PVE::Storage::Custom::Corral::Sublease->acquire($self->{mount}) }
+        or die "cannot guard $self->{file} (see corral status): $@";
+    symlink $self->{mount}, $self->{valid} or die "$self->{valid}: $!\n";
+    return $sublease;
+}
+
+# Scans until no process is new, since they may fork. A killed process may wait for its disk until the rejoin, but runs
+# no more code.
+my sub kill_container ($self, $path) {
+    my @loops = PVE::Storage::Custom::Corral::LoopDevice->on($path);
+    my %killed;
+    1 while grep { !$killed{$_}++ } map { $_->kill_users($self->@{qw(file mount)}) } @loops;
+    return keys %killed;
+}
+
+sub serve ($self, $path, $holder_fifo = undef) {
+    my $holder = $holder_fifo && PVE::Storage::Custom::Corral::Daemon->new($holder_fifo);
+    my $sublease = PVE::Storage::Custom::Corral::Daemon->detach(sub { prepare($self) });
+    return if eval {
+        until (is_stopped_within($sublease->seconds_to_renewal())) {
+            die "the holder of its lock has exited\n" if $holder && !$holder->is_running();
+            $sublease->renew();
+        }
+        1;
+    };
+    chomp(my $reason = $@);
+    unlink $self->{valid};
+    my @killed = kill_container($self, $path);
+    $sublease->release();
+    my %logged;
+    while (1) {
+        if (my @new = grep { !$logged{$_}++ } @killed) {
+            attempt(qw(logger -t corral-pve -p daemon.err), "$self->{file}: $reason; killed its container: @new");
+        }
+        last if is_stopped_within($SCAN_SECONDS);
+        @killed = kill_container($self, $path);
+    }
+    return;
+}
+
+1;
