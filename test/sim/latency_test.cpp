@@ -255,9 +255,10 @@ TEST_CASE_METHOD(SlowCluster, "the parts of a direct write past EOF overlap, and
   const bool fails = GENERATE(false, true);
   const BlockNo file = add_file("file", 16 * kMebibyte);
   must(first().sync());
+  // The fourth part or so lies there. A failed write of metadata would withdraw the node.
+  const std::uint64_t bad = (file.value * 4096) + (20 * kMebibyte);
   if (fails)
-    nodes[0]->device.add_fault(
-        {.operations = SimulatedFault::writes, .begin_bytes = file.value * 4096, .skip = 3, .times = 1});
+    nodes[0]->device.add_fault({.operations = SimulatedFault::writes, .begin_bytes = bad, .end_bytes = bad + 1});
   const AlignedBuffer part(kMebibyte);
   const auto write_part = [&](std::uint64_t index) -> Task<void> {
     const auto written = co_await first().files.write(file, index * kMebibyte, part.span(), {.flags = O_DIRECT});
