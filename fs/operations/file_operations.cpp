@@ -282,7 +282,8 @@ Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& writ
     write.how.flags &= ~O_APPEND;
   if (write.appends()) write.offset = locked.size_bytes();
   windows_->writing(locked, write.offset, data.size());
-  if (write.is_plain_direct() && write.offset >= size_before && data.size() >= kLeastFirstPartBytes)
+  if (write.is_plain_direct() && !write.is_synchronous() && write.offset >= size_before &&
+      data.size() >= kLeastFirstPartBytes)
     co_return co_await lead_growth(locked, write);
   const bool direct = (how.flags & O_DIRECT) != 0 && !how.write_back;
   if (direct) write.in_flight = std::make_shared<PendingWrites>(fs_.volume().executor);

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Other programs replay a journal whose revokes stem from a hand-over. They must leave the next node's changes alone."""
+"""Other programs replay a journal whose revokes stem from a hand-over. The next node's changes must stay."""
 
 import json
 import os
@@ -30,7 +30,8 @@ class Replays(ClusterTest):
         for number in range(200):
             write(first.path("own", str(number)), b"own")
         for node, name, contents in [(first, "returned", b"old"), (second, "returned", b"new"),
-                                     (first, "returned", b"newest"), (first, "given", b"old"), (second, "given", b"new")]:
+                                     (first, "returned", b"newest"), (first, "given", b"old"),
+                                     (second, "given", b"new")]:
             write(node.path(name), contents, sync=True)
         second.umount()
         copy = os.path.join(self.folder, "crashed.img")
@@ -53,7 +54,8 @@ class Replays(ClusterTest):
         if run(UML, "/bin/true", check=False, timeout=400).returncode == 77:
             self.skipTest("User Mode Linux does not run here")
         script = os.path.join(self.folder, "replay")
-        write(script, b"mount -t gfs2 -o lockproto=lock_nolock /dev/ubda /mnt/gfs2 && cd /mnt/gfs2 && cat given returned own/199")
+        write(script, b"mount -t gfs2 -o lockproto=lock_nolock /dev/ubda /mnt/gfs2 && "
+                      b"cd /mnt/gfs2 && cat given returned own/199")
         self.assertIn("newnewestown", run(UML, "-d", self.crashed_copy(), script, timeout=400).stdout)
 
     @unittest.skipUnless(RELEASE, "CORRAL_RELEASE_TOOLS is not set")
