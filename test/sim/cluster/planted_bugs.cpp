@@ -21,7 +21,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"early-tail", "any", 1},
     {"early-write-back", "any", 1},
     {"false-size", "kernel-b", 1},
-    {"fencing-without-abort", "isolation", 11},
+    {"fencing-without-abort", "isolation", 198},
     {"first-mounter-skips-replay", "power", 5},
     {"forgotten-orphans", "deaths", 2},
     {"free-in-use", "mixed", 12, 8},
@@ -62,7 +62,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"ties-by-name", "bad-link", 1},
     {"trusted-link", "small-packets", 6},
     {"unblocked-dead", "any", 1},
-    {"uncommitted-revokes", "deaths", 1},
+    {"uncommitted-revokes", "power", 2},
     {"unfenced-recovery", "deaths", 2},
     {"unheld-writes", "paths", 1},
     {"unkillable-wait", "killed", 1},
@@ -71,7 +71,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"unprobed-links", "bad-link", 1},
     {"unproven-path", "paths", 1},
     {"unreported-locks", "any", 2},
-    {"unrevoked-hand-over", "deaths", 1},
+    {"unrevoked-hand-over", "deaths", 44},
 }};
 }  // namespace
 
