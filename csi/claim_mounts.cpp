@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <csignal>
+#include <cstdlib>
 #include <filesystem>
 #include <fstream>
 #include <map>
@@ -16,6 +17,7 @@
 
 #include "base/check.h"
 #include "base/parse_number.h"
+#include "control/control_socket.h"
 #include "csi/shared_volume.h"
 #include "csi/status.h"
 
@@ -31,8 +33,27 @@ const char* source_of(Cover cover) {
   return cover == Cover::moved ? "corral-moved" : "corral-fenced";
 }
 
-bool mount_cover(const std::string& directory, Cover cover) {
-  return mount(source_of(cover), directory.c_str(), "tmpfs", MS_RDONLY, "mode=0") == 0;
+/// Only a file can be mounted on a file, and Linux 5.10 binds only from an attached mount. The driver's staging
+/// directory will not do, because a starting driver clears it while the keeper may be here.
+Result<> mount_file_cover(const std::string& path, Cover cover) {
+  std::string staging = fmt::format("{}/cover-XXXXXX", control_folder());
+  if (mkdtemp(staging.data()) == nullptr) return fail_errno("creating {}", staging);
+  const std::string file = staging + "/cover";
+  Result<> done;
+  if (mount(source_of(cover), staging.c_str(), "tmpfs", 0, "mode=0") != 0 || mknod(file.c_str(), S_IFREG, 0) != 0 ||
+      mount(nullptr, staging.c_str(), nullptr, MS_REMOUNT | MS_RDONLY, nullptr) != 0 ||
+      mount(file.c_str(), path.c_str(), nullptr, MS_BIND, nullptr) != 0)
+    done = fail_errno("covering {}", path);
+  umount2(staging.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH);
+  rmdir(staging.c_str());
+  return done;
+}
+
+/// A subPath may be a file.
+Result<> mount_cover(const std::string& path, Cover cover) {
+  if (mount(source_of(cover), path.c_str(), "tmpfs", MS_RDONLY, "mode=0") == 0) return {};
+  if (errno == ENOTDIR) return mount_file_cover(path, cover);
+  return fail_errno("covering {}", path);
 }
 
 struct DescriptorInfo {
@@ -163,9 +184,11 @@ Result<bool> cover_one(const Subtree& claim, Cover cover) {
     // pkg/volume/util/subpath/subpath_linux.go).
     const bool is_sub_path = found.mount.root != claim.root || directory.contains("/volume-subpaths/");
     if (cover != Cover::moved || !is_sub_path) {
-      if (mount_cover(directory, cover)) return true;
-      // Neither a file nor a deleted directory can be covered.
-      if (errno != ENOTDIR && errno != ENOENT && errno != EINVAL) return fail_errno("covering {}", directory);
+      const Result<> covered = mount_cover(directory, cover);
+      if (covered) return true;
+      // Nothing can be mounted on a deleted file or directory. The cover that replaces it stays after the rejoin, until
+      // kubelet binds the subPath again for the next container (prepareSubpathTarget() in the same file).
+      if (covered.error().code() != ENOENT && covered.error().code() != EINVAL) return std::unexpected(covered.error());
     }
     TRY(const bool replaced, replace_with_cover(directory, cover));
     if (replaced) return true;
@@ -244,9 +267,8 @@ Result<bool> replace_with_cover(const std::string& directory, Cover cover) {
     detached = true;
   if (errno != ENOENT && errno != EINVAL) return fail_errno("unmounting {}", directory);
   if (!detached) return false;
-  // A subPath may be a file. kubelet mounts it again for the next container.
-  if (!mount_cover(directory, cover) && errno != ENOTDIR && errno != ENOENT)
-    return fail_errno("covering {}", directory);
+  if (const Result<> covered = mount_cover(directory, cover); !covered && covered.error().code() != ENOENT)
+    return std::unexpected(covered.error());
   // Linux 5.10 cannot exchange two mounts, so a container may just have got the host's directory.
   const std::optional<MountEntry> top = mount_on(directory);
   for (const MountEntry& host : read_mount_table())

@@ -3,7 +3,7 @@
 /// Access is revoked by mounting a *cover*, an empty read-only tmpfs, on each of the host's mounts of the claim, and by
 /// killing the processes that have got past that point. Unmounting would not do: kubelet restarts a container without
 /// calling the driver, and the container would write to the host's disk. Nor would a read-only remount, which fails
-/// while a file is open for writing.
+/// while a file is open for writing. The cover of a file is an empty file on such a tmpfs.
 ///
 /// Nothing here sends a request to the volume, so all of it works between two incarnations.
 #pragma once

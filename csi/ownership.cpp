@@ -95,6 +95,7 @@ class Ownership::Pass {
     if (!published_.all().contains(name)) TRY_VOID(published_.set(name, Use::shared));
     Result<> done = wanted.one_node ? make_exclusive(name) : make_shared(name);
     if (done && is_new) done = admit(wanted);
+    if (done) done = require_incarnation();
     if (done) done = bind();
     if (done || is_in_use(subtree(name))) return done;
     if (const Result<> released = release(name); !released)
@@ -113,6 +114,20 @@ class Ownership::Pass {
   }
   bool is_other(const Owner& owner) const { return !owner.node.empty() && owner.node != volume_.node(); }
 
+  /// After a crash, a request waits for the rejoin (fuse/waiting_requests.h), the rejoin for the keeper, and the keeper
+  /// for this pass. So a pass must end instead of sending more requests. Safety does not depend on this check: the
+  /// mount fails a request that is already waiting after 30 seconds.
+  Result<> require_incarnation() const {
+    if (!has_lost_incarnation(device_)) return {};
+    return refuse(Status::unavailable, "the cluster has lost this node; try again when {} has rejoined",
+                  volume_.mount_point());
+  }
+
+  Result<Claims> open_claims() const {
+    TRY_VOID(require_incarnation());
+    return Claims::open_mounted(volume_);
+  }
+
   Result<> inherit() {
     for (const MountEntry& mount : table_) {
       const std::optional<std::string> name = device_of(mount) == device_ ? claim_shown_by(mount) : std::nullopt;
@@ -123,7 +138,7 @@ class Ownership::Pass {
   }
 
   Result<> add_user(const std::string& name) {
-    TRY(const Claims claims, Claims::open_mounted(volume_));
+    TRY(const Claims claims, open_claims());
     TRY(const bool added, ClaimUsers(volume_, claims, name).add(ClaimUsers::Kind::any));
     if (added) ownership_.listed_.insert(name);
     return {};
@@ -140,7 +155,7 @@ class Ownership::Pass {
     if (!name.starts_with('/')) return {};
     // Persistent volumes with different access modes may name one directory. Each node adds itself before it looks for
     // the others, so two nodes cannot miss each other.
-    TRY(const Claims claims, Claims::open_mounted(volume_));
+    TRY(const Claims claims, open_claims());
     const ClaimUsers users(volume_, claims, name);
     if (wanted.one_target) TRY_VOID(users.add(Kind::sole));
     TRY(std::vector<std::string> rivals, users.list(wanted.one_target ? Kind::any : Kind::sole));
@@ -154,7 +169,7 @@ class Ownership::Pass {
 
   Result<bool> is_deleted(const std::string& name) const {
     if (name.starts_with('/')) return false;
-    TRY(const Claims claims, Claims::open_mounted(volume_));
+    TRY(const Claims claims, open_claims());
     const Result<FileDescriptor> claim = claims.open_records(name);
     if (!claim && status_of(claim.error()) != Status::not_found) return std::unexpected(claim.error());
     return !claim;
@@ -162,12 +177,13 @@ class Ownership::Pass {
 
   Result<bool> lock(const std::string& name, short type, int command = F_OFD_SETLK) {
     if (!keeper_) {
-      TRY(const Claims claims, Claims::open_mounted(volume_));
+      TRY(const Claims claims, open_claims());
       TRY(const FileDescriptor file, claims.open_lock_file());
       TRY(const bool locked, lock_byte(file, F_OFD_SETLK, kKeeperByte, F_RDLCK));
       if (!locked) return refuse(Status::aborted, "another program has locked all of kubernetes/lock");
       TRY(keeper_, Keeper::start(volume_, device_, file));
     }
+    TRY_VOID(require_incarnation());
     TRY(const FileDescriptor file, keeper_->borrow());
     return lock_byte(file, command, byte_of_claim(name), type);
   }
@@ -180,7 +196,7 @@ class Ownership::Pass {
   }
 
   Result<Owner> read_owner(const std::string& name) const {
-    TRY(const Claims claims, Claims::open_mounted(volume_));
+    TRY(const Claims claims, open_claims());
     const Result<FileDescriptor> file = claims.open_owner(name, O_RDONLY);
     if (!file) return is_gone(file.error()) ? Result<Owner>() : std::unexpected(file.error());
     TRY(const std::string text, read_all(*file));
@@ -190,7 +206,7 @@ class Ownership::Pass {
   }
 
   Result<> write_owner(const std::string& name, std::uint64_t incarnation) const {
-    TRY(const Claims claims, Claims::open_mounted(volume_));
+    TRY(const Claims claims, open_claims());
     const Result<FileDescriptor> file = claims.open_owner(name, O_WRONLY | O_CREAT);
     // Pods must start on a full volume, to free space. The lock alone protects the claim then.
     if (!file) return file.error().code() == ENOSPC ? Result<>() : std::unexpected(file.error());
@@ -252,7 +268,7 @@ class Ownership::Pass {
     }
     TRY_VOID(unlock(name));
     ownership_.listed_.erase(name);
-    TRY(const Claims claims, Claims::open_mounted(volume_));
+    TRY(const Claims claims, open_claims());
     TRY_VOID(ClaimUsers(volume_, claims, name).remove());
     return published_.remove(name);
   }

@@ -11,6 +11,7 @@
 #include "base/fnv.h"
 #include "control/control_client.h"
 #include "control/control_socket.h"
+#include "control/mount_holds.h"
 #include "csi/blank_disk.h"
 #include "csi/status.h"
 
@@ -213,6 +214,18 @@ Result<> SharedVolume::keep_spare_journals() {
   }
   view_with_spares_ = view.get<std::uint64_t>();
   return {};
+}
+
+Result<> SharedVolume::check_rejoin_hold() const {
+  const std::optional<MountEntry> mount = mount_on(mount_point_);
+  if (!mount || !read_hold(makedev(mount->device_major, mount->device_minor), MountHold::rejoin)) return {};
+  // Holds and this field came with the same release.
+  if (const nlohmann::json status = local_status(); status.empty() || status.contains("lost_changes")) return {};
+  return fail(ENOTSUP,
+              "the mount process is of release 0.2.0 or older, so a ReadWriteOnce claim can get two writers after a "
+              "fence if corral-keeper is killed; upgrade the mount: start the driver with --upgrade-mounts, or run "
+              "{} upgrade --program {} {}",
+              host_.program("corral"), host_.program("mount.corral"), mount_point_);
 }
 
 Result<> SharedVolume::upgrade_mount() const {

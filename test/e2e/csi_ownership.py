@@ -27,6 +27,19 @@ while True:
         pass
     time.sleep(0.05)
 """
+# A proxy for a mount's control socket. Like release 0.2.0, it has no lost_changes in its status.
+OLDER_SOCKET = """import contextlib, os, socket, sys
+path, real = sys.argv[1:]
+listener = socket.create_server(path + ".proxy", family=socket.AF_UNIX)
+os.rename(path + ".proxy", path)
+print(flush=True)
+while True:
+    with contextlib.suppress(OSError), listener.accept()[0] as client, socket.socket(socket.AF_UNIX) as mount:
+        mount.connect(real)
+        if request := client.makefile("rb").readline():
+            mount.sendall(request)
+            client.sendall(mount.makefile("rb").readline().replace(b'"lost_changes"', b'"other"'))
+"""
 
 
 class Ownership(TwoNodes):
@@ -129,6 +142,17 @@ class Ownership(TwoNodes):
         run("sync", str(target))
         run("mount", "--bind", str(target / "sub"), str(place))
         self.addCleanup(place.rmdir)
+        self.addCleanup(run, "umount", str(place))
+        return place
+
+    def file_sub_path(self, target):
+        place = self.two.kubelet / "pods/volume-subpaths" / f"{self.name}.file"
+        place.parent.mkdir(exist_ok=True)
+        place.touch()
+        (target / "single").write_text("before")
+        run("sync", str(target / "single"), str(target))
+        run("mount", "--bind", str(target / "single"), str(place))
+        self.addCleanup(place.unlink)
         self.addCleanup(run, "umount", str(place))
         return place
 
@@ -248,6 +272,60 @@ class Ownership(TwoNodes):
                 self.must_wait(self.one)
         self.assertFalse(self.condition(self.two, target).abnormal)
 
+    @contextlib.contextmanager
+    def crashed(self):
+        """The body runs between the keeper's covers and the rejoin, which a lock that no process has open delays."""
+        sender, queue = socket.socketpair()
+        with self.rejoining() as mount, sender, queue:
+            with open(self.two.root / "delay", "w") as file:
+                fcntl.flock(file, fcntl.LOCK_EX)
+                socket.send_fds(sender, [b"x"], [file.fileno()])
+            os.kill(mount, signal.SIGKILL)
+            wait_until(lambda: not list(self.two.state.glob("published/shared/keeper-*")), "the covers", 60)
+            yield
+
+    def test_sub_path_of_a_file(self):
+        target = self.publish(self.two)
+        place = self.file_sub_path(target)
+        with self.crashed():
+            self.assertRaisesRegex(OSError, "Read-only", place.write_text, "early")
+        wait_until(lambda: not self.condition(self.two, target).abnormal, "the claim is back", 60)
+        run("flock", str(self.two.state / "published/shared"), "true")  # all covers are gone
+        place.write_text("after")
+        run("sync", str(place))
+        self.assertEqual((target / "single").read_text(), "after")
+        new = self.fence_and_move()
+        wait_until(lambda: not (self.two.state / f"published/shared/{self.name}.use").exists(), "the release", 60)
+        self.assertRaisesRegex(OSError, "Read-only", place.write_text, "late")
+        self.assertEqual((new / "single").read_text(), "after")
+
+    def test_deleted_sub_path(self):
+        """Without the cover, the host's directory would show."""
+        target = self.publish(self.two)
+        place = self.sub_path(target)
+        (target / "sub").rmdir()
+        with self.crashed():
+            self.assert_unwritable(place)
+        wait_until(lambda: not self.condition(self.two, target).abnormal, "the claim is back", 60)
+        self.assert_unwritable(place)
+
+    def test_crash_during_a_release(self):
+        """If the driver waited in the mount, the rejoin would come only after all waiting requests had failed."""
+        target = self.publish(self.two)
+        other = self.two.publish("shared/any", "needs-the-keeper", volume_capability=ONCE)
+        self.addCleanup(self.two.unpublish, "shared/any", other)
+        run(tool("corral"), "freeze", str(self.one.root))
+        with self.rejoining() as mount:
+            try:
+                # The release blocks, and the upkeep queues up behind it.
+                self.two.unpublish(self.claim, target)
+                os.kill(mount, signal.SIGKILL)
+                wait_until(lambda: not pathlib.Path(f"/proc/{mount}/exe").exists(), "the mount process exits", 45)
+            finally:
+                run(tool("corral"), "thaw", str(self.one.root))
+            (self.two.root / "bystander").mkdir()
+        self.take_over()
+
     def test_fence_after_the_keeper_was_killed(self):
         target = self.publish(self.two)
         container = self.container(target)
@@ -262,6 +340,20 @@ class Ownership(TwoNodes):
         self.two.wait_for_log(f"{self.name} has moved")
         self.assert_unwritable(target)
         self.assertEqual(log.read_text(), "moved")
+
+    def test_mount_without_holds(self):
+        self.publish(self.two)
+        self.assertIn("lost_changes", self.two.mount_status())
+        for driver in (self.one, self.two):
+            self.assertNotIn("upgrade the mount", driver.log.read_text())
+        device = self.two.root.stat().st_dev
+        path = f"/run/corral/{os.major(device)}:{os.minor(device)}.sock"
+        os.link(path, f"{path}.real")
+        try:
+            self.start(sys.executable, "-c", OLDER_SOCKET, path, f"{path}.real")
+            self.two.wait_for_log("upgrade the mount")
+        finally:
+            os.rename(f"{path}.real", path)
 
     def test_stopped_keeper(self):
         target = self.publish(self.two)
