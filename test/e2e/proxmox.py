@@ -19,6 +19,7 @@ CALL = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../proxmox/call
 ROOT = "/mnt/pve/san"
 DISK = "100/vm-100-disk-0.qcow2"
 FILE = f"{ROOT}/images/{DISK}"
+HOLDER = "corral-pve-lock"
 ELSEWHERE = "in use on another host"
 # Opens the image as Proxmox's qemu does, without a lock, and overwrites a block for each line of input.
 GUEST = """import mmap, os, sys
@@ -86,11 +87,20 @@ class Host:
                 continue
         return found
 
+    def kill(self, *names):
+        """All are paused first, so that none reacts to the end of another."""
+        pids = [pid for name in names for pid in self.processes(name)]
+        for number in (signal.SIGSTOP, signal.SIGKILL):
+            for pid in pids:
+                os.kill(pid, number)
+        wait_until(lambda: all(map(has_exited, pids)), "the killed processes exit")
+
     def clean_up(self):
         """What pvestatd does periodically, to its end."""
         tasks = self.processes("call")
         self.call("status", "san", "SCFG")
-        wait_until(lambda: set(self.processes("call")) <= set(tasks), "the cleanup ends")
+        # One scan can miss a process that forks and exits.
+        wait_until(lambda: all(set(self.processes("call")) <= set(tasks) for _ in range(4)), "the cleanup ends")
 
     def power_off(self):
         # The guard must outlive its mount process, to abort the requests that are in flight.
@@ -100,6 +110,14 @@ class Host:
         wait_until(lambda: not self.processes("corral-guard"), "the guard exits")
         for process in (*self.started, self.keeper):
             stop(process)
+
+
+def has_exited(pid):
+    try:
+        with open(f"/proc/{pid}/status") as status:
+            return "State:\tZ" in status.read()
+    except (FileNotFoundError, ProcessLookupError):
+        return True
 
 
 def stop(process):
@@ -187,6 +205,37 @@ class Storage(StorageTest):
         stop(one.start_guest())
         one.call("deactivate_volume", "san", "SCFG", DISK)
         self.remove(one)
+
+    def test_killed_lock_holder(self):
+        one, two = self.one, self.two
+        self.add(one, two)
+        guest = one.start_guest()
+        one.kill(HOLDER)
+        one.call("deactivate_volume", "san", "SCFG", DISK)
+        one.clean_up()
+        two.refuses(ELSEWHERE, "activate_volume", "san", "SCFG", DISK)
+        print(file=guest.stdin, flush=True)
+        self.assertEqual(guest.stdout.readline(), "4096\n")
+
+        # The other host is faster than the poll.
+        one.kill(HOLDER)
+        two.start_guest()
+        one.clean_up()
+        self.assertEqual(guest.wait(60), 128 + signal.SIGKILL)
+
+    def test_sigterm_ends_a_lock_only_at_shutdown(self):
+        one, tools = self.one, os.path.dirname(self.image)
+        self.add(one, self.two)
+        with open(os.open(f"{tools}/systemctl", os.O_WRONLY | os.O_CREAT, 0o755), "w") as script:
+            script.write(f"#!/bin/sh\nmkdir {tools}/asked && echo running || echo stopping\n")
+        guest = one.start_guest(CORRAL_TOOLS=tools)
+        [holder] = one.processes(HOLDER)
+        os.kill(holder, signal.SIGTERM)
+        wait_until(lambda: os.path.exists(f"{tools}/asked"), "the holder asks systemd")
+        self.two.refuses(ELSEWHERE, "activate_volume", "san", "SCFG", DISK)
+        stop(guest)
+        os.kill(holder, signal.SIGTERM)
+        wait_until(lambda: has_exited(holder), "the holder exits")
 
     def test_stopped_guests(self):
         one, two = self.one, self.two

@@ -13,7 +13,7 @@ import unittest
 
 import support
 from iscsi import TARGET, Target
-from proxmox import CALL, ELSEWHERE, ROOT, stop
+from proxmox import CALL, ELSEWHERE, HOLDER, ROOT, stop
 from proxmox_guests import MIB, GuestTest, file_of
 from support import run, tool, wait_until
 
@@ -157,6 +157,33 @@ class Failover(ContainerTest):
         self.run_container()
         with self.fenced():
             self.take_over()
+
+    def test_fence_without_a_guard(self):
+        self.prepare()
+        container = self.run_container()
+        self.two.kill(GUARD)
+        with self.fenced():
+            self.two.refuses("corral status", "status", "san", "SCFG")
+            wait_until(lambda: is_killed(self.init), "the poll kills the container", 30)
+        self.check_killed(container)
+
+    def test_same_name_on_another_storage(self):
+        """The kernel's paths of both backing files lack the mount point."""
+        two = self.two
+        self.prepare()
+        two.run("sh", "-ec", """mkdir /mnt/other /mnt/bind; mount -t tmpfs none /mnt/other
+            mkdir -p $(dirname $0); truncate -s 16M $0; mkfs.ext4 -q $0""", f"/mnt/other/images/{self.disk}")
+        user = f"""mount --bind $0 /mnt/bind; loop=$(losetup --show -f /mnt/bind/images/{self.disk})
+            umount -l /mnt/bind; root=$(mktemp -d -p /mnt); mount $loop $root; losetup -d $loop
+            cd $root; echo; exec cat"""
+        with self.task(two, self.disk):
+            own, other = (two.start(*WAITING, "sh", "-ec", user, storage) for storage in (ROOT, "/mnt/other"))
+        two.run("umount", "-l", "/mnt/other")
+        two.clean_up()
+        two.kill(HOLDER)
+        self.check_killed(own)
+        two.clean_up()
+        self.assertEqual(ask(other, "alive"), "alive")
 
     def test_killed_mount(self):
         """The other host takes over at once if the port closes, so a slow guard must keep it open."""
@@ -309,6 +336,13 @@ class WithoutFence(ContainerTest):
         wait_until(is_replaced, "a status poll starts a new guard")
         self.assertEqual(self.write(container, "/guarded"), "0")
         os.kill(two.processes("corral-pve-lock")[0], signal.SIGKILL)
+        self.check_killed(container)
+
+    def test_guard_and_lock_holder_killed_together(self):
+        self.prepare()
+        container = self.run_container()
+        self.two.kill(GUARD, HOLDER)
+        self.two.clean_up()
         self.check_killed(container)
 
     def test_callers_that_stay(self):

@@ -152,7 +152,7 @@ sub activate_storage ($class, $storeid, $scfg, $cache = {}) {
     my $seconds = $WAIT_SECONDS{ PVE::RESTEnvironment->is_worker() ? 'task' : 'status' };
 
     # pvestatd does not call status() if this call fails, and a container may keep a dead mount from being replaced.
-    mount_of($storeid, $scfg)->stop_failed_containers();
+    mount_of($storeid, $scfg)->supervise_guests();
     mount_of($storeid, $scfg)->activate($seconds, sub { $class->SUPER::activate_storage($storeid, $scfg, $cache) });
     return;
 }
@@ -167,7 +167,7 @@ sub deactivate_storage ($class, $storeid, $scfg, @) {
 # pvestatd calls this every 10 s on every host, which makes it the place for the periodic cleanup too.
 sub status ($class, $storeid, $scfg, @) {
     my $mount = mount_of($storeid, $scfg);
-    $mount->stop_failed_containers();
+    $mount->supervise_guests();
     my @space = $mount->space($WAIT_SECONDS{status}) or return;
     $mount->release_idle_volumes(0);
     return (@space, 1);

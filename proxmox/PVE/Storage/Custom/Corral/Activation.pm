@@ -8,6 +8,7 @@ package PVE::Storage::Custom::Corral::Activation;
 # processes that activated it are done. A task is done when it exits, but an API daemon serves requests for hours.
 #
 # A container is killed before its reservation ends (ContainerGuard.pm), and if its disk fails for any other reason.
+# A status poll replaces a lock holder or a guard that was killed, or else kills the guest.
 #
 # Each disk has a record under /run. It lists the disk's file, the kind of reservation and the activating processes, one
 # on each line, and perhaps "loading". It is empty while the disk is inactive. Its flock serializes all changes to the
@@ -24,7 +25,8 @@ use PVE::Storage::Custom::Corral::ContainerGuard;
 use PVE::Storage::Custom::Corral::ImageLock;
 use PVE::Storage::Custom::Corral::LoopDevice;
 use PVE::Storage::Custom::Corral::Mapping;
-use PVE::Storage::Custom::Corral::Process qw(attempt lines_of);
+use PVE::Storage::Custom::Corral::MountTable qw(corral_mount_of mounts_of);
+use PVE::Storage::Custom::Corral::Process qw(attempt lines_of run_detached);
 
 # How long a process that is no task, and does not lock the guest, has to open the disk.
 my $SECONDS_TO_OPEN = 15;
@@ -40,7 +42,7 @@ sub new ($class, $state_directory, $file, $kind) {
         ? PVE::Storage::Custom::Corral::Mapping->new($file)
         : PVE::Storage::Custom::Corral::ImageLock->new($file, "$name.fifo");
     my $guard = $file =~ /[.]raw\z/ && PVE::Storage::Custom::Corral::ContainerGuard->new($name, $file);
-    my %paths = (record => "$name.disk", link => "$name.link", fifo => "$name.fifo", file => $file);
+    my %paths = (record => "$name.disk", file => $file, map { ($_ => "$name.$_") } qw(link mount fifo));
     return bless { %paths, kind => $kind, reservation => $reservation, guard => $guard }, $class;
 }
 
@@ -68,13 +70,13 @@ my sub live_activators ($self) {
     return grep { is_at_work($_) } @activators;
 }
 
-# The paths that processes and loop devices have open. Reading the links sends no request to the mount.
+# The paths that processes (by PID) and loop devices have open. Reading the links sends no request to the mount.
 my sub open_paths () {
     my %paths;
-    for my $process (glob '/proc/[0-9]*') {
-        next if any { $_ eq PVE::Storage::Custom::Corral::ImageLock::process_name() } lines_of("$process/comm");
-        opendir my $descriptors, "$process/fd" or next;
-        $paths{ readlink("$process/fd/$_") // q{} } = 1 for readdir $descriptors;
+    for my $pid (map { /(\d+)\z/ } glob '/proc/[0-9]*') {
+        next if any { $_ eq PVE::Storage::Custom::Corral::ImageLock::process_name() } lines_of("/proc/$pid/comm");
+        opendir my $descriptors, "/proc/$pid/fd" or next;
+        $paths{ readlink("/proc/$pid/fd/$_") // q{} }->{$pid} = 1 for readdir $descriptors;
         closedir $descriptors;
     }
     return { by_processes => \%paths, by_loops => [PVE::Storage::Custom::Corral::LoopDevice->all()] };
@@ -82,7 +84,8 @@ my sub open_paths () {
 
 my sub is_open ($self, $open) {
     my $path = $self->{reservation}->opened_as();
-    return $open->{by_processes}->{$path} || any { $_->may_be_on($path) } $open->{by_loops}->@*;
+    my $mount = readlink $self->{mount};
+    return $open->{by_processes}->{$path} || any { $_->may_be_on($path, $mount) } $open->{by_loops}->@*;
 }
 
 my sub lock_record ($self, $mode) {
@@ -102,25 +105,63 @@ my sub write_record ($self, $file, @lines) {
 }
 
 # A failed mapping is no longer listed, so a link remembers its device. The link's mtime is that of the reservation.
+# A second link has the mount's device number, since a dead mount may be replaced.
 my sub note_reservation ($self) {
-    unlink $self->{link};
+    unlink $self->@{qw(link mount)};
+    if (my ($mount) = (corral_mount_of($self->{file}, mounts_of('self')) // q{}) =~ /\A(\d+:\d+)\z/) {
+        symlink $mount, $self->{mount} or die "$self->{mount}: $!\n";
+    }
     symlink $self->{reservation}->path(), $self->{link} or die "$self->{link}: $!\n";
     return;
 }
 
 # None unless this host has reserved the disk.
 my sub loops_on_disk ($self) {
-    return PVE::Storage::Custom::Corral::LoopDevice->on(readlink($self->{link}) // return);
+    my $path = readlink($self->{link}) // return;
+    return PVE::Storage::Custom::Corral::LoopDevice->on($path, scalar readlink $self->{mount});
+}
+
+my sub is_loading ($self) {
+    return any { $_ eq 'loading' } lines_of($self->{record});
+}
+
+my sub has_lost_lock ($self) {
+    return $self->{kind} eq 'lock' && -l $self->{link} && !$self->{reservation}->is_held();
+}
+
+my sub log_error ($message) {
+    attempt(qw(logger -t corral-pve -p daemon.err), $message);
+    return;
+}
+
+my sub kill_container ($self, $reason) {
+    my @killed = map { $_->kill_users() } loops_on_disk($self) or return;
+    return log_error("$self->{file} $reason; killed its container: @killed");
+}
+
+# In another mount namespace, the same path may name another file.
+my sub kill_openers ($self) {
+    my $file = $self->{file};
+    my $mount = corral_mount_of($file, mounts_of('self')) // return;
+    my $openers = open_paths()->{by_processes}->{$file} // return;
+    my @killed = grep { (corral_mount_of($file, mounts_of($_)) // q{}) eq $mount } keys $openers->%* or return;
+    kill 'KILL', @killed;
+    return log_error("$file has lost its lock; killed the processes that had it open: @killed");
 }
 
 # The sublease covers the reservation only if the host was not fenced between the two.
 my sub start_guard ($self) {
-    if (my $path = $self->{reservation}->held_path()) {
+    return if eval {
+        my $lost = "$self->{file} is no longer reserved for this host; see corral status, and try again\n";
+        my $path = $self->{reservation}->held_path() // die $lost;
         $self->{guard}->start($path, $self->{kind} eq 'lock' ? $self->{fifo} : ());
-        return if $self->{reservation}->is_held();
+        return 1 if $self->{reservation}->is_held();
         $self->{guard}->stop();
-    }
-    die "$self->{file} is no longer reserved for this host; see corral status, and try again\n";
+        die $lost;
+    };
+    my $error = $@;
+    kill_container($self, 'has no guard');
+    die $error;
 }
 
 # Returns the loop devices that have failed for good. Only an I/O error proves that, because a mapping also seems to be
@@ -130,8 +171,7 @@ my sub kill_users_if_failed ($self) {
     my ($is_held, $since) = ($self->{reservation}->is_held(), (lstat $self->{link})[9] || time);
     my @failed = grep { $_->has_lost_metadata_since($since) || (!$is_held && $_->fails_io()) } @loops;
     if (my @killed = map { $_->kill_users() } @failed) {
-        my $message = "$self->{file} has failed; killed the container or the processes that used it: @killed";
-        attempt(qw(logger -t corral-pve -p daemon.err), $message);
+        log_error("$self->{file} has failed; killed the container or the processes that used it: @killed");
     }
     return @failed;
 }
@@ -140,13 +180,13 @@ my sub release_unless_open ($self, $file) {
     if ($self->{reservation}->is_held()) {
         return if is_open($self, open_paths());
         $self->{reservation}->release();
-    } elsif (loops_on_disk($self)) {
+    } elsif (loops_on_disk($self) || (has_lost_lock($self) && is_open($self, open_paths()))) {
 
-        # The record stays for stop_failed_containers().
+        # The record stays for replace_daemons() and stop_failed_containers().
         return;
     }
     $self->{guard}->stop() if $self->{guard};
-    unlink $self->{link};
+    unlink $self->@{qw(link mount)};
     write_record($self, $file);
     return;
 }
@@ -157,6 +197,7 @@ sub activate ($self, %how) {
     $self->unpin();
     my $file = lock_record($self, LOCK_EX);
     my @activators = live_activators($self);
+    kill_container($self, 'has lost its lock') if has_lost_lock($self);
 
     # pve-container would mount the same loop device again (run_with_loopdev() in PVE/LXC.pm).
     if (my @failed = map { $_->path() } kill_users_if_failed($self)) {
@@ -164,7 +205,7 @@ sub activate ($self, %how) {
     }
 
     # An idle reservation proves nothing, because it may be left from a migration and shared with the guest's host.
-    my $was_loading = any { $_ eq 'loading' } lines_of($self->{record});
+    my $was_loading = is_loading($self);
     release_unless_open($self, $file) if !@activators || $was_loading;
     my $own = join q{ }, identity($$), $how{by_task} ? () : int(clock_gettime(CLOCK_MONOTONIC) + $SECONDS_TO_OPEN);
     my @loading = $how{mode} eq 'loading' || ($was_loading && $self->{reservation}->is_held()) ? 'loading' : ();
@@ -212,15 +253,48 @@ my sub active_disks ($class, $state_directory) {
 }
 
 sub stop_failed_containers ($class, $state_directory) {
-    my @disks = grep { $_->{guard} } active_disks($class, $state_directory);
-    kill_users_if_failed($_) for @disks;
+    kill_users_if_failed($_) for grep { $_->{guard} } active_disks($class, $state_directory);
+    return;
+}
 
-    # A guard may have been killed, and the plugin of release 0.2.0 has made neither a guard nor a link.
-    for my $self (grep { !$_->{guard}->is_running() } @disks) {
-        my $file = lock_record($self, LOCK_EX | LOCK_NB) or next;
-        next if $self->{guard}->is_running() || !$self->{reservation}->is_held();
+# A loop device gets no new lock, because a fence may have ended the old one, and the device would then seem healthy.
+my sub replace_holder ($self, $file) {
+    if (loops_on_disk($self)) {
+        kill_container($self, 'has lost its lock');
+        return kill_openers($self);
+    }
+    return release_unless_open($self, $file) if !live_activators($self) && !is_open($self, open_paths());
+    if (eval { $self->{reservation}->acquire(is_loading($self) ? 'loading' : 'alone'); 1 }) {
+        return log_error("$self->{file} had lost its lock, and is locked again");
+    }
+    my $error = $@;
+    kill_openers($self);
+    return log_error($error);
+}
+
+my sub lacks_guard ($self) {
+    return $self->{guard} && !$self->{guard}->is_running();
+}
+
+my sub repair ($self) {
+    my $file = lock_record($self, LOCK_EX | LOCK_NB) or return;
+    replace_holder($self, $file) if has_lost_lock($self);
+    if ($self->{reservation}->is_held()) {
+
+        # The plugin of release 0.2.0 has made neither a guard nor a link.
         note_reservation($self) if !-l $self->{link};
-        eval { start_guard($self); 1 } or attempt(qw(logger -t corral-pve -p daemon.err), $@);
+        start_guard($self) if lacks_guard($self);
+    } elsif (lacks_guard($self)) {
+        kill_container($self, 'has no guard');
+    }
+    return;
+}
+
+# Each disk has its own process, because a new lock waits for the mount, and must not delay the kill of another guest.
+sub replace_daemons ($class, $state_directory) {
+    for my $self (active_disks($class, $state_directory)) {
+        next if -l $self->{link} && !has_lost_lock($self) && !lacks_guard($self);
+        run_detached("$self->{record}.repair", 0, sub { eval { repair($self); 1 } or log_error($@) });
     }
     return;
 }

@@ -20,6 +20,9 @@ use PVE::Storage::Custom::Corral::Sublease;
 my $SCAN_SECONDS = 0.5;
 my $HIGHEST_PRIORITY = -20;
 
+# A start can wait for a rejoin, but a container that already runs is unguarded meanwhile.
+my %SECONDS_TO_ACQUIRE = (stopped => 60, running => 5);
+
 # $name is the prefix of the disk's files under /run.
 sub new ($class, $name, $file) {
     my $daemon = PVE::Storage::Custom::Corral::Daemon->new("$name.guard");
@@ -54,37 +57,28 @@ my sub is_stopped_within ($seconds) {
     return IO::Select->new(\*STDIN)->can_read($seconds) && sysread STDIN, my $byte, 1;
 }
 
-# A busy container must not starve its guard. The guard also works without these privileges.
-my sub take_precedence () {
-    setpriority 0, 0, $HIGHEST_PRIORITY;
-    open my $score, '>', '/proc/self/oom_score_adj' or return;
-    print {$score} "-1000\n";
-    close $score;
-    return;
-}
+my sub prepare ($self, $path) {
 
-my sub prepare ($self) {
-    take_precedence();
+    # A busy container must not starve its guard. The guard also works without this privilege.
+    setpriority 0, 0, $HIGHEST_PRIORITY;
     $self->{mount} = corral_mount_of($self->{file}, mounts_of('self'))
         // die "$self->{file} is not on a Corral mount; activate the storage\n";
-    my $sublease = eval { PVE::Storage::Custom::Corral::Sublease->acquire($self->{mount}) }
+    my @loops = PVE::Storage::Custom::Corral::LoopDevice->on($path, $self->{mount});
+    my $seconds = $SECONDS_TO_ACQUIRE{ @loops ? 'running' : 'stopped' };
+    my $sublease = eval { PVE::Storage::Custom::Corral::Sublease->acquire($self->{mount}, $seconds) }
         or die "cannot guard $self->{file} (see corral status): $@";
     symlink $self->{mount}, $self->{valid} or die "$self->{valid}: $!\n";
     return $sublease;
 }
 
-# Scans until no process is new, since they may fork. A killed process may wait for its disk until the rejoin, but runs
-# no more code.
 my sub kill_container ($self, $path) {
-    my @loops = PVE::Storage::Custom::Corral::LoopDevice->on($path);
-    my %killed;
-    1 while grep { !$killed{$_}++ } map { $_->kill_users($self->@{qw(file mount)}) } @loops;
-    return keys %killed;
+    my @loops = PVE::Storage::Custom::Corral::LoopDevice->on($path, $self->{mount});
+    return map { $_->kill_users($self->@{qw(file mount)}) } @loops;
 }
 
 sub serve ($self, $path, $holder_fifo = undef) {
     my $holder = $holder_fifo && PVE::Storage::Custom::Corral::Daemon->new($holder_fifo);
-    my $sublease = PVE::Storage::Custom::Corral::Daemon->detach(sub { prepare($self) });
+    my $sublease = PVE::Storage::Custom::Corral::Daemon->detach(sub { prepare($self, $path) });
     return if eval {
         until (is_stopped_within($sublease->seconds_to_renewal())) {
             die "the holder of its lock has exited\n" if $holder && !$holder->is_running();

@@ -44,6 +44,14 @@ sub stop ($self) {
     return;
 }
 
+# The daemon also works without this privilege.
+my sub avoid_oom_killer () {
+    open my $score, '>', '/proc/self/oom_score_adj' or return;
+    print {$score} "-1000\n";
+    close $score;
+    return;
+}
+
 # For the script. Runs the code in a child process, and returns its result there. The parent then exits.
 sub detach ($class, $prepare) {
     pipe my $from_child, my $to_parent or die "cannot create a pipe: $!\n";
@@ -60,6 +68,7 @@ sub detach ($class, $prepare) {
     # Proxmox kills a task's whole process group when it is stopped.
     POSIX::setsid();
     chdir q{/};
+    avoid_oom_killer();
     my $result = $prepare->();
     syswrite $to_parent, "ready\n";
     return $result;

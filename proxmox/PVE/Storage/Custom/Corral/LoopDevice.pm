@@ -11,6 +11,7 @@ use IO::Handle;
 use List::Util qw(any none);
 use POSIX ();
 
+use PVE::Storage::Custom::Corral::BackingDevice qw(backing_device_of);
 use PVE::Storage::Custom::Corral::MountTable qw(corral_mount_of mounts_of root_of);
 use PVE::Storage::Custom::Corral::Process qw(attempt lines_of);
 
@@ -29,18 +30,22 @@ sub all ($class) {
 }
 
 # The loop devices on a file or a mapped device. The kernel reuses dm-N, so only a device's name may be remembered.
-sub on ($class, $path) {
+# $mount is the device number of the file's mount, or undef.
+sub on ($class, $path, $mount) {
     $path = realpath($path) // return if $path =~ m{\A/dev/mapper/};
-    return grep { $_->may_be_on($path) } $class->all();
+    return grep { $_->may_be_on($path, $mount) } $class->all();
 }
 
 sub path ($self) {
     return "/dev/$self->{name}";
 }
 
-# The kernel's path lacks the mount point if that mount is detached, so a disk of another storage may match too.
-sub may_be_on ($self, $path) {
-    return substr($path, -length $self->{backing}) eq $self->{backing};
+# The kernel's path lacks the mount point if that mount is detached, or if its namespace has ended. The rest also fits a
+# disk of another storage, so the file's filesystem decides. An unknown one may be this storage's hung or dead mount.
+sub may_be_on ($self, $path, $mount) {
+    return 0 if substr($path, -length $self->{backing}) ne $self->{backing};
+    return 1 if $path eq $self->{backing} || $path =~ m{\A/dev/} || !defined $mount;
+    return (backing_device_of($self->{name}) // $mount) eq $mount;
 }
 
 # A flush reaches a backing file whatever is cached. A failed mapping accepts flushes, but no reads. Both may block.
@@ -115,15 +120,24 @@ my sub users ($self, @disk) {
     return grep { $is_contained{$_} || any { $is_its_mount{$_} } mounts_used_by($_) } map { $_->{pids}->@* } @views;
 }
 
-# Returns the killed processes. lxc-start exits with its container, and must clean up first. @disk is the disk's file
-# and the device number of its mount. If it is given, a device on another mount's file is spared.
-sub kill_users ($self, @disk) {
+# lxc-start exits with its container, and must clean up first.
+my sub kill_once ($self, @disk) {
     my @killed = grep { join(q{}, lines_of("/proc/$_/comm")) ne 'lxc-start' } users($self, @disk);
 
     # The device of a container that has just stopped may belong to another by now.
     return if !any { $_->{name} eq $self->{name} && $_->{backing} eq $self->{backing} } ref($self)->all();
     kill 'KILL', @killed;
     return @killed;
+}
+
+# Returns the killed processes. They may wait for their disk until the rejoin, but run no more code. @disk is the disk's
+# file and the device number of its mount. If it is given, a device on another mount's file is spared.
+sub kill_users ($self, @disk) {
+
+    # The processes may fork, so this scans until none is new.
+    my %killed;
+    1 while grep { !$killed{$_}++ } kill_once($self, @disk);
+    return keys %killed;
 }
 
 1;

@@ -131,9 +131,10 @@ sub space ($self, $seconds) {
     return map { /\A([\d.e+]+)\z/ } @bytes;
 }
 
-# Runs in the background, and also while the mount hangs.
-sub stop_failed_containers ($self) {
+# Runs in the background, and also while the mount hangs. The test of a disk may block, so it has its own process.
+sub supervise_guests ($self) {
     my $state = $self->state_directory();
+    run_detached("$state/daemons.lock", 0, sub { PVE::Storage::Custom::Corral::Activation->replace_daemons($state) });
     my $stop = sub { PVE::Storage::Custom::Corral::Activation->stop_failed_containers($state) };
     run_detached("$state/containers.lock", 0, $stop);
     return;

@@ -18,7 +18,7 @@ use Time::HiRes qw(clock_gettime sleep CLOCK_MONOTONIC);
 # From include/uapi/asm-generic/unistd.h. x86-64 has the same numbers.
 my ($SYS_PIDFD_OPEN, $SYS_PIDFD_GETFD) = (434, 438);
 
-my $SECONDS_TO_ACQUIRE = 60;
+my $SECONDS_TO_REPLY = 60;
 my $RENEWAL_SECONDS = 0.5;
 my $RETRY_SECONDS = 0.05;
 
@@ -27,7 +27,7 @@ my sub now () {
 }
 
 my sub remaining ($self) {
-    return defined $self->{expiry} ? max(0, $self->{expiry} - now()) : $SECONDS_TO_ACQUIRE;
+    return defined $self->{expiry} ? max(0, $self->{expiry} - now()) : $SECONDS_TO_REPLY;
 }
 
 # Returns nothing without a reply. An upgrade closes the connections, but keeps the socket listening. Each request has
@@ -100,12 +100,12 @@ sub seconds_to_renewal ($self) {
     return min($RENEWAL_SECONDS, remaining($self) / 8);
 }
 
-# $mount is the mount's device number, as MAJOR:MINOR.
-sub acquire ($class, $mount) {
+# $mount is the mount's device number, as MAJOR:MINOR. Dies if the mount grants no sublease within $seconds.
+sub acquire ($class, $mount, $seconds) {
     my $name = "/run/corral/$mount";
     sysopen my $file, "$name.sublease", O_RDONLY | O_CREAT, oct 600 or die "$name.sublease: $!\n";
     flock $file, LOCK_SH or die "$name.sublease: $!\n";
-    my $self = bless { name => $name, file => $file, expiry => now() + $SECONDS_TO_ACQUIRE }, $class;
+    my $self = bless { name => $name, file => $file, expiry => now() + $seconds }, $class;
     sleep $RETRY_SECONDS until $self->renew();
     return $self;
 }

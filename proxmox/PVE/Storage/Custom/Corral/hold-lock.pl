@@ -16,6 +16,7 @@ use Fcntl qw(F_GETLK F_RDLCK F_SETLK F_UNLCK F_WRLCK O_RDONLY SEEK_SET);
 use IO::Select;
 
 use PVE::Storage::Custom::Corral::Daemon;
+use PVE::Storage::Custom::Corral::Process qw(attempt);
 
 # qemu locks bytes between 100 and 300, where its locking is enabled (RAW_LOCK_PERM_BASE in block/file-posix.c).
 my $BYTE = 1000;
@@ -52,6 +53,13 @@ sub lock_image ($shared) {
 }
 
 local $0 = $name;
+
+# A stray SIGTERM must not free a running guest's disk. At shutdown, systemd sends one after the guests have stopped,
+# and waits for the exit (is-system-running in systemctl(1)).
+local $SIG{TERM} = sub (@) {
+    my (undef, $state) = eval { attempt(qw(systemctl is-system-running)) };
+    exit 0 if ($state // q{}) eq "stopping\n";
+};
 my $image = PVE::Storage::Custom::Corral::Daemon->detach(sub { lock_image($mode eq 'shared') });
 until (IO::Select->new(\*STDIN)->can_read($RENEWAL_SECONDS)) {
     eval { check_alone($image); take_lock($image); 1 } or next;
