@@ -175,10 +175,11 @@ TEST_CASE_METHOD(SlowCluster, "removing another node's new files moves no glock 
   nodes[0]->filesystem->glocks().on_free_wanted = [&](BlockNo inode) { forgets.spawn(forget(inode)); };
   for (int i = 0; i < kFiles; ++i)
     second().inodes.forget(must(find(second(), root(), std::to_string(i))), 1);
-  CHECK(trips([&] {
-          for (int i = 0; i < kFiles; ++i)
-            must(second().names.unlink(root(), std::to_string(i)));
-        }) <= kFiles / 4);
+  const std::int64_t took = trips([&] {
+    for (int i = 0; i < kFiles; ++i)
+      must(second().names.unlink(root(), std::to_string(i)));
+  });
+  CHECK(took <= kFiles / 4);
   pass(5s);
   CHECK(must(first().statistics()).free_blocks + 20 >= free_before);
 }
