@@ -31,6 +31,12 @@ void PageCache::add(Spans& spans, Span& span) {
   spans.push_back(span);
 }
 
+void PageCache::add_fill(Span& fill) {
+  // A thread's READs arrive in order, unless max_background delays one (flush_bg_queue()).
+  unapplied_.erase(fill.thread);
+  add(fills_, fill);
+}
+
 void PageCache::add_buffered_write(Span& write) {
   write.refilled = filled_ && filled_->overlaps(write.range);
   filled_.reset();
@@ -127,9 +133,50 @@ void PageCache::note_filled(const Span& fill) {
   const bool will_be_dropped = file_.known().drops_all_pages && fill.serial <= last_before_truncate_;
   note_cached(range);
   file_.known().drops_all_pages = will_be_dropped;
+  note_unapplied(fill);
   if (!has_silent_drops_) return;
   const ByteRange before = filled_.value_or(range);
   filled_ = {std::min(before.begin, range.begin), std::max(before.end, range.end)};
+}
+
+/// The reply to read-ahead takes effect at once. But a READ of one page may be synchronous, and its page then stays
+/// locked and empty until the thread runs again (fuse_read_folio(), or fuse_readpage() in Linux 5.10).
+void PageCache::note_unapplied(const Span& fill) {
+  constexpr std::size_t kBetweenSweeps = 256;
+  const CacheContext& context = file_.context();
+  if (!context.shared || fill.range.end - fill.range.begin > context.page_bytes) return;
+  if (unapplied_.size() >= 2 * unapplied_after_sweep_ + kBetweenSweeps) {
+    std::erase_if(unapplied_, [&context](const auto& one) { return !context.control.cpu_time_if_runnable(one.first); });
+    unapplied_after_sweep_ = unapplied_.size();
+  }
+  unapplied_.emplace(fill.thread, fill.range.begin);
+}
+
+/// POSIX_FADV_DONTNEED spares such a page, and mincore(2) does not show it, so it would count as dropped. The reply
+/// has woken the thread, which does not sleep again before the page is up to date. Returns false at the limit.
+Task<bool> PageCache::outwait_unapplied(ByteRange range, Time limit) {
+  CacheContext& context = file_.context();
+  // A copy, because READs arrive meanwhile.
+  for (const auto replies = unapplied_; const auto& reply : replies) {
+    const ByteRange page = context.pages_of(reply.second, 1);
+    if (!page.overlaps(range)) continue;
+    for (Duration pause = std::chrono::microseconds(100);
+         unapplied_.contains(reply.first) && context.control.cpu_time_if_runnable(reply.first).has_value();
+         pause = std::min(2 * pause, kLongestGathering)) {
+      const Result<bool> uptodate = co_await context.control.is_uptodate(file_.target(), page.begin);
+      if (uptodate.value_or(false)) break;
+      if (context.cut_off || context.executor.now() >= limit) co_return false;
+      co_await context.executor.sleep_for(pause);
+    }
+  }
+  co_return true;
+}
+
+/// No page of the range is cached, or is about to be.
+void PageCache::note_emptied(ByteRange range) {
+  std::uint64_t& end = file_.known().cached_end;
+  if (range.end >= end) end = std::min(end, range.begin);
+  std::erase_if(unapplied_, [range](const auto& one) { return one.second >= range.begin && one.second < range.end; });
 }
 
 void PageCache::note_cached(ByteRange range) {
@@ -185,6 +232,7 @@ Task<void> PageCache::let_readers_leave_eof_page(const Span& gate, const InodeLo
       file_.handles().buffered_reading == 0 || held_by_writer || !context.control.reaches_mount())
     co_return;
   const Time limit = context.executor.now() + (eof_page_stays_in_use_ ? std::chrono::milliseconds(2) : kLongestReader);
+  co_await outwait_unapplied(page, limit);
   for (Duration pause = std::chrono::microseconds(100); !context.cut_off; pause += pause / 2) {
     const Result<bool> dropped = co_await context.control.drop_if_unused(file_.target(), page.begin);
     if (!dropped || *dropped || gate.refilled) co_return;
@@ -229,8 +277,7 @@ Task<void> PageCache::evict(Span& gate, const InodeLock::Pin& pin) {
     gate.serial = ++serial_;
     patience += 2 * co_await run_behind(gate, invalidate(droppable(gate.range, pin)), patience);
     if (gate.refilled) continue;
-    std::uint64_t& end = file_.known().cached_end;
-    if (gate.range.end >= end) end = std::min(end, gate.range.begin);
+    note_emptied(gate.range);
     break;
   }
   gate.evicts = false;
@@ -261,11 +308,12 @@ Task<bool> PageCache::empty_during_truncate(Span& gate, const InodeLock::Pin& pi
       co_await evict(gate, pin);
     } else {
       gate.refilled = false;
+      if (!co_await outwait_unapplied(gate.range, limit)) co_return false;
       const Dropping all{.range = {.end = file_.known().cached_end},
                          .retries_until = limit,
                          .passes_copies = !file_.context().recent_kernel};
       if (!co_await drop_unused(all, limit)) co_return false;
-      if (!gate.refilled) file_.known().cached_end = 0;
+      if (!gate.refilled) note_emptied(gate.range);
     }
   }
   gate.yields = false;

@@ -6,6 +6,7 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <set>
 #include <vector>
@@ -38,7 +39,7 @@ class PageCache {
   PageCache(CachedFile& file, Executor& executor) : file_(file), changed_(executor) {}
 
   /// A READ that fills pages, until its reply.
-  void add_fill(Span& fill) { add(fills_, fill); }
+  void add_fill(Span& fill);
   /// A buffered WRITE, until its bytes are in the file. A page that is filled or written back before that lacks them.
   /// Sets `refilled` if that may have happened since the kernel copied the bytes.
   void add_buffered_write(Span& write);
@@ -120,6 +121,9 @@ class PageCache {
   void add(Spans& spans, Span& span);
   std::vector<ByteRange> droppable(ByteRange range, const InodeLock::Pin& pin) const;
   Task<void> look_at_locked_page(ByteRange range, InodeLock::Holder& holder);
+  void note_unapplied(const Span& fill);
+  Task<bool> outwait_unapplied(ByteRange range, Time limit);
+  void note_emptied(ByteRange range);
   Task<void> let_readers_leave_eof_page(const Span& gate, const InodeLock::Pin& pin);
   Task<Duration> run_behind(Span& gate, Task<void> step, Duration patience);
   Task<void> invalidate(std::vector<ByteRange> ranges);
@@ -144,6 +148,9 @@ class PageCache {
   std::optional<Time> last_deadlock_;
   std::uint32_t last_writer_ = 0;
   std::set<std::uint32_t> padding_readers_;
+  /// By thread, the offsets of the pages whose READ has a reply that the thread may have yet to apply.
+  std::multimap<std::uint32_t, std::uint64_t> unapplied_;
+  std::size_t unapplied_after_sweep_ = 0;
   bool has_silent_drops_ = false;
   std::optional<ByteRange> filled_;  ///< since the last buffered WRITE, if pages may be dropped silently
   bool eof_page_stays_in_use_ = false;

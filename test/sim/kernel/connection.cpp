@@ -79,10 +79,14 @@ Task<Connection::Reply> Connection::call(Thread& thread, Call call) {
   co_await thread.step("send the request");
   thread.where = protocol::opcode_name(call.opcode);
   call.thread = thread.id;
-  call.end = [replied](const Reply& reply) { replied->set(reply); };
+  call.end = [replied, &thread](const Reply& reply) {
+    thread.has_unapplied_reply = true;
+    replied->set(reply);
+  };
   submit(std::move(call));
   Reply reply = co_await replied->wait();
   co_await thread.step("apply the reply");
+  thread.has_unapplied_reply = false;
   co_return reply;
 }
 

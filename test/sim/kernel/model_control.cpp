@@ -178,6 +178,13 @@ Task<Result<>> ModelControl::pass_copies(Target, std::uint64_t end) {
                    [this, end](Thread& thread, FileRef& file) { return direct_read_own(kernel_, thread, file, end); });
 }
 
+/// A thread that stalls uses no CPU time.
+std::optional<std::chrono::nanoseconds> ModelControl::cpu_time_if_runnable(std::uint32_t thread) const {
+  const auto found = kernel_.threads.living.find(thread);
+  if (found == kernel_.threads.living.end() || !found->second->has_unapplied_reply) return std::nullopt;
+  return std::chrono::nanoseconds(0);
+}
+
 KernelControl::Origin ModelControl::origin(std::uint32_t thread) const {
   const auto found = kernel_.threads.living.find(thread);
   return found != kernel_.threads.living.end() ? found->second->origin : Origin::application;

@@ -57,6 +57,7 @@ class Thread {
   Random random;
   std::string call;        ///< the system call, or empty in user space
   std::string_view where;  ///< what it does or waits for in that call
+  bool has_unapplied_reply = false;
 
  private:
   Duration delay_before(std::string_view next);
