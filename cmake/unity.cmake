@@ -9,8 +9,8 @@ set(CORRAL_UNITY_CUTS
   disk/iscsi disk/k disk/multipath disk/n
   fs/data/file_s fs/e fs/n fs/r
   fsck/i
-  fuse/cache/k fuse/f fuse/requests fuse/requests/h
-  mount/handover mount/k mount/mount_c
+  fuse/cache/k fuse/co fuse/k fuse/requests fuse/requests/h fuse/requests/s
+  mount/handover mount/k mount/lo mount/mount_c
   tools/corral/cluster/n tools/corral/co tools/corral/v
   test/front/model test/sim/cluster/s test/sim/g test/sim/kernel/kernel_s test/sim/kernel/m test/sim/liveness
   test/sim/sp test/unit/fs/f)

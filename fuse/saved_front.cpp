@@ -1,52 +1,9 @@
 // Saves and restores the FUSE server's state. These are members of the classes whose state they move.
-#include "fuse/saved_front.h"
+#include "fuse/state/saved_front.h"
 
-#include "fuse/front.h"
+#include "fuse/requests/file_requests.h"
 
 namespace corral {
-
-SavedFront Front::save() {
-  CHECK_INVARIANT(paused_ && obstacle_to_handover().empty());
-  SavedFront saved;
-  saved.incarnations = life_;
-  context_.handles.save(saved);
-  context_.references.save(*context_.filesystem, saved);
-  context_.caches.save(saved);
-  context_.locks.save(saved);
-  context_.survivors.save(saved);
-  files_.save(saved);
-  for (const Message& request : suspended_)
-    saved.lock_requests.emplace_back(request.bytes());
-  return saved;
-}
-
-void Front::restore(const SavedFront& saved) {
-  CHECK_INVARIANT(context_.filesystem == nullptr && !watch_);
-  life_ = saved.incarnations;
-  context_.handles.restore(saved);
-  context_.references.restore(saved);
-  context_.caches.restore(saved);
-  context_.locks.restore(saved);
-  context_.survivors.restore(saved);
-  files_.restore(saved);
-  for (const std::string& request : saved.lock_requests)
-    suspended_.push_back(Message::of(request));
-}
-
-void Front::inherit(Filesystem& filesystem, const SavedFront& saved) {
-  context_.use(filesystem);
-  for (const SavedFront::OpenFile& file : saved.open_files) {
-    const InodeRef inode = filesystem.inodes().find(file.inode);
-    if (inode == nullptr) continue;
-    inode->opens += file.handles.all;
-    inode->writers += file.handles.writing;
-    inode->stamp = file.stamp;
-  }
-  for (const BlockNo address : saved.unlinked)
-    if (const InodeRef inode = filesystem.inodes().find(address))
-      (context_.caches.shared() ? inode->free_wanted : inode->unlinked) = true;
-  context_.caches.attach(filesystem);
-}
 
 void FileHandles::save(SavedFront& saved) const {
   saved.handles_opened = opened_;

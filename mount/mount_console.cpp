@@ -66,7 +66,7 @@ std::string MountConsole::why_absent() const {
 /// Adds what outlives an incarnation.
 void MountConsole::complete_status(nlohmann::json& status) const {
   parts_.services.add_to(status);
-  status["lost_changes"] = summarize_losses(parts_.front->losses());
+  status["lost_changes"] = summarize_losses(parts_.front->continuity().losses());
   status["damage"] = summarize_damage(scrub_->damage());
 }
 
@@ -124,7 +124,7 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
     co_return co_await parts_.upgrade(std::move(request));
   // This also works between incarnations, which is when operators need it.
   if (command_of(request) == "events") co_return history_.answer();
-  if (command_of(request) == "lost") co_return answer_about_losses(parts_.front->losses(), request);
+  if (command_of(request) == "lost") co_return answer_about_losses(parts_.front->continuity().losses(), request);
   if (!report_ && command_of(request) == "absence")
     co_return nlohmann::json{
         {"device", parts_.arguments.device}, {"reason", why_absent()}, {"poor_links", describe_links(poor_links_)}};

@@ -164,7 +164,7 @@ json requests_of(const Front& front) {
     const std::uint64_t count = front.counters().requests[opcode];
     if (count == 0) continue;
     const char* name = protocol::opcode_name(opcode);
-    const LatencyHistogram& latency = front.latencies()[opcode];
+    const LatencyHistogram& latency = front.dispatcher().latencies()[opcode];
     // Buckets behind the last that is used say nothing.
     const auto& buckets = latency.buckets();
     const auto used = std::find_if(buckets.rbegin(), buckets.rend(), [](std::uint64_t n) { return n != 0; });
@@ -233,7 +233,7 @@ json MountReport::status() const {
           {"read_only", volume.options.read_only},
           {"withdrawn", volume.withdrawn},
           {"withdraw_reason", volume.withdraw_reason},
-          {"requests_running", parts_.front.running()},
+          {"requests_running", parts_.front.dispatcher().running()},
           {"log_lines_dropped", volume.log.sink().dropped_lines()},
           {"frozen", frozen()},
           {"stalls", stalls()},
@@ -248,7 +248,7 @@ std::vector<std::string> MountReport::stalls() const {
   std::vector<std::string> found = stalls_of(*parts_.node);
   // Applications may wait for a thaw or a file lock for any time. fallocate(2) and FITRIM may work that long.
   if (!found.empty() || parts_.filesystem.freezer().frozen()) return found;
-  for (const RunningRequests::Waiting& one : parts_.front.running_requests().waiting(kStalledWait))
+  for (const RunningRequests::Waiting& one : parts_.front.dispatcher().running_requests().waiting(kStalledWait))
     if (one.opcode != FUSE_SETLKW && one.opcode != FUSE_FALLOCATE && one.opcode != FUSE_IOCTL && !one.what.empty())
       return {fmt::format("a request has been waiting for {} s, now for {}", one.since / std::chrono::seconds(1),
                           one.what)};
@@ -259,7 +259,7 @@ json MountReport::waiting(Duration longer_than) const {
   json list = json::array();
   std::map<std::uint32_t, std::size_t> places;  // in the list, by process
   std::optional<WaitReasons> reasons;           // made only when a process waits: it goes through all locks
-  for (const RunningRequests::Waiting& one : parts_.front.running_requests().waiting(longer_than)) {
+  for (const RunningRequests::Waiting& one : parts_.front.dispatcher().running_requests().waiting(longer_than)) {
     const std::uint32_t process = process_of_thread(one.thread);
     const auto [place, is_new] = places.try_emplace(process != 0 ? process : one.thread, list.size());
     if (!is_new) {
@@ -365,7 +365,7 @@ json MountReport::counters() const {
   const BlockCache& cache = filesystem.volume().cache;
   json answer = {{"time_us", filesystem.volume().clock.now().time_since_epoch() / std::chrono::microseconds(1)},
                  {"requests", requests_of(parts_.front)},
-                 {"running", parts_.front.running()},
+                 {"running", parts_.front.dispatcher().running()},
                  {"errors", front.errors},
                  {"deadlocks", parts_.front.deadlocks()},
                  {"bytes_read", front.bytes_read},

@@ -45,7 +45,18 @@ with_programs() {  # COMMAND...
 }
 
 check_format() { xargs -r -P "$jobs" -n 100 clang-format-19 --dry-run --Werror; }
-suite_format() { git ls-files '*.cpp' '*.h' | check_format && test/duplicate_types.py; }
+# A directory of fuse/ may include only those before it in this list.
+check_fuse_layers() {
+  local layer allowed=
+  for layer in kernel loss state cache requests; do
+    allowed+=${allowed:+|}$layer
+    if grep -rn '^#include "fuse/' "fuse/$layer" | grep -vE "\"fuse/($allowed)/"; then
+      echo "fuse/$layer includes a higher layer"
+      return 1
+    fi
+  done
+}
+suite_format() { git ls-files '*.cpp' '*.h' | check_format && test/duplicate_types.py && check_fuse_layers; }
 # The tests that are closest to the changed files.
 suite_changed() {
   local scripts targets tests

@@ -277,7 +277,8 @@ Result<> check_remount(const CommandLine& line) {
 int remount(const CommandLine& line) {
   const MountArguments& arguments = line.arguments;
   std::array<char, 4096> statistics{};
-  if (getxattr(arguments.directory.c_str(), Front::kStatisticsName, statistics.data(), statistics.size() - 1) < 0) {
+  if (getxattr(arguments.directory.c_str(), FuseConnection::kStatisticsName, statistics.data(), statistics.size() - 1) <
+      0) {
     complain(fmt::format("{} is not a Corral mount", arguments.directory));
     return kFailed;
   }

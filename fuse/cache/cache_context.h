@@ -12,8 +12,8 @@
 #include "fuse/kernel/channel.h"
 #include "fuse/kernel/encode.h"
 #include "fuse/kernel/kernel_control.h"
-#include "fuse/kernel/kernel_references.h"
-#include "fuse/volume_facts.h"
+#include "fuse/state/kernel_references.h"
+#include "fuse/state/volume_facts.h"
 
 namespace corral {
 

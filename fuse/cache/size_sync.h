@@ -15,8 +15,8 @@
 #include "fs/locks/peers.h"
 #include "fs/operations/types.h"
 #include "fuse/cache/inode_lock.h"
-#include "fuse/cache/kernel_size.h"
 #include "fuse/kernel/kernel_control.h"
+#include "fuse/state/kernel_size.h"
 
 namespace corral {
 

@@ -15,7 +15,7 @@
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
-#include "fuse/kernel/handshake.h"
+#include "fuse/requests/handshake.h"
 
 namespace corral {
 

@@ -45,13 +45,13 @@ Task<void> AttributeRequests::get_attributes(Request request) {
   }
   if (!attributes) co_return context_.refuse(request, attributes.error());
   const Validity validity{.names_seconds = 0, .attributes_seconds = caches.tell(*attributes)};
-  request.succeed_with(encode_attribute_answer(*attributes, context_.block_size, validity));
+  request.succeed_with(encode_attribute_answer(*attributes, context_.volume.block_size, validity));
 }
 
 Task<void> AttributeRequests::reply_to_refresh(Request request, std::shared_ptr<CachedFile> file) {
   const Result<Attributes> attributes = co_await file->size().attributes_for_refresh(context_.caches.links());
   if (!attributes) co_return context_.refuse(request, attributes.error());
-  request.succeed_with(encode_attribute_answer(*attributes, context_.block_size, Validity{}));
+  request.succeed_with(encode_attribute_answer(*attributes, context_.volume.block_size, Validity{}));
 }
 
 Task<Result<Attributes>> AttributeRequests::change_inode(BlockNo inode, const AttributeChange& change,
@@ -115,7 +115,7 @@ Task<void> AttributeRequests::set_attributes(Request request) {
   if (!changed) co_return context_.refuse(request, changed.error());
   const std::uint64_t seconds = context_.caches.tell_unconditionally(*changed, stamp);
   const Validity validity{.names_seconds = 0, .attributes_seconds = is_current ? seconds : 0};
-  request.succeed_with(encode_attribute_answer(*changed, context_.block_size, validity));
+  request.succeed_with(encode_attribute_answer(*changed, context_.volume.block_size, validity));
 }
 
 Task<void> AttributeRequests::get_xattr(Request request) {

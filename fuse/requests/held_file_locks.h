@@ -9,7 +9,7 @@
 #include "base/strong.h"
 #include "dlm/range_table.h"
 #include "fs/locks/file_locks.h"
-#include "fuse/ledger.h"
+#include "fuse/state/ledger.h"
 
 namespace corral {
 

@@ -43,14 +43,14 @@ void report_damage(Filesystem& filesystem, const Request& request, BlockNo inode
 }  // namespace
 
 RequestContext::RequestContext(Executor& the_executor, std::shared_ptr<const KernelEnd> kernel,
-                               KernelControl& the_control, Filesystem* the_filesystem, const VolumeFacts& volume,
+                               KernelControl& the_control, Filesystem* the_filesystem, const VolumeFacts& the_volume,
                                FrontSettings the_settings, Logger the_log)
     : executor(the_executor),
       control(the_control),
       filesystem(the_filesystem),
       settings(the_settings),
       log(std::move(the_log)),
-      block_size(volume.block_size),
+      volume(the_volume),
       channel(std::move(kernel), kMaxTransferBytes, log),
       losses(loss_record),
       lost_handles(loss_record),
@@ -78,7 +78,7 @@ fuse_entry_out RequestContext::encode(const Entry& entry, const Validity& validi
   if (const InodeRef known =
           ledger.is_kept() && told.inode != filesystem->root() ? filesystem->inodes().find(told.inode) : nullptr)
     ledger.note_entry(told.inode, known->formal_number(), known->lookups, told.mode);
-  fuse_entry_out out = encode_entry(entry, numbers, block_size, validity);
+  fuse_entry_out out = encode_entry(entry, numbers, volume.block_size, validity);
   out.generation = references.generation_of(entry.attributes.inode, entry.attributes.generation);
   // A successor cannot tell a reply that was never sent from one that its thread has yet to apply. It could therefore
   // not invalidate these attributes. The kernel sends a GETATTR instead, which proves that it has the inode.

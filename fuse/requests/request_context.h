@@ -13,13 +13,13 @@
 #include "fuse/cache/kernel_caches.h"
 #include "fuse/kernel/channel.h"
 #include "fuse/kernel/encode.h"
-#include "fuse/kernel/kernel_references.h"
 #include "fuse/kernel/protocol.h"
 #include "fuse/loss/lost_changes.h"
 #include "fuse/loss/lost_handles.h"
 #include "fuse/requests/file_handles.h"
 #include "fuse/requests/lock_requests.h"
-#include "fuse/surviving_files.h"
+#include "fuse/requests/surviving_files.h"
+#include "fuse/state/kernel_references.h"
 
 namespace corral {
 
@@ -98,9 +98,10 @@ struct RequestContext {
   Executor& executor;
   KernelControl& control;
   Filesystem* filesystem;  ///< null between incarnations
+  std::uint64_t rejoins = 0;
   FrontSettings settings;
   Logger log;
-  const std::uint32_t block_size;
+  const VolumeFacts volume;
   Channel channel;
   Ledger ledger;
   LossRecord loss_record;
@@ -113,7 +114,9 @@ struct RequestContext {
   FileHandles handles;
   SurvivingFiles survivors;
   FrontCounters counters;
-  std::uint64_t agreed = 0;  ///< the negotiated FUSE_INIT flags
+  std::uint64_t agreed = 0;   ///< the negotiated FUSE_INIT flags
+  std::uint32_t minor = 0;    ///< of the kernel's protocol
+  bool disconnected = false;  ///< no further request arrives
 
  private:
   std::set<std::string> logged_;

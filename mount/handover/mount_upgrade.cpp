@@ -59,12 +59,12 @@ Result<> check_spare_descriptors() {
 
 Result<> check_losses_are_kept(const NewProgram& program, const Front& front) {
   if (program.keeps_losses) return {};
-  if (const LostChanges::Summary lost = front.losses().summary(); lost.unreported != 0 || lost.overflowed)
+  if (const LostChanges::Summary lost = front.continuity().losses().summary(); lost.unreported != 0 || lost.overflowed)
     return fail(
         EBUSY,
         "{} would not report the changes that this mount has lost; see corral lost, and then run corral lost --clear",
         program.path);
-  if (front.needs_loss_record())
+  if (front.continuity().needs_loss_record())
     return fail(EBUSY,
                 "{} would confuse files that were in use at the last fence or crash; unmount and mount again instead",
                 program.path);
@@ -188,7 +188,7 @@ void MountUpgrade::set_paused(bool paused) {
   } else if (!attempt.obstacle.empty() && attempt.obstacle == attempt.obstacle_before) {
     attempt.next_pause = now + kRunPerPause * (now - attempt.paused_at);
   }
-  parts_.front->set_paused(paused);
+  parts_.front->connection().set_paused(paused);
 }
 
 std::string MountUpgrade::lasting_obstacle() {
@@ -201,7 +201,7 @@ std::string MountUpgrade::lasting_obstacle() {
 }
 
 std::string MountUpgrade::obstacle() {
-  attempt_->obstacle = parts_.front->obstacle_to_handover();
+  attempt_->obstacle = parts_.front->connection().obstacle_to_handover();
   return attempt_->obstacle;
 }
 
@@ -222,7 +222,7 @@ Result<> MountUpgrade::hand_over(std::optional<SavedNode> node) {
   SavedUpgrade& upgrade = saved.upgrade.emplace(SavedUpgrade{.id = attempt_->id,
                                                              .version = cluster::program_version("mount.corral"),
                                                              .paused_at = attempt_->paused_at,
-                                                             .front = parts_.front->save(),
+                                                             .front = parts_.front->continuity().save(),
                                                              .node = std::move(node),
                                                              .nexus = device.nexus,
                                                              .services = parts_.services.save(),

@@ -12,8 +12,8 @@
 #include "mount/handover/inheritance.h"
 #include "mount/handover/new_program.h"
 #include "mount/handover/supervisor.h"
+#include "mount/lifecycle/mount_state.h"
 #include "mount/mount_console.h"
-#include "mount/mount_state.h"
 #include "node/node_handover.h"
 
 namespace corral {

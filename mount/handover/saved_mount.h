@@ -6,7 +6,7 @@
 #include <string>
 #include <vector>
 
-#include "fuse/saved_front.h"
+#include "fuse/state/saved_front.h"
 #include "mount/kernel_mount.h"
 #include "mount/mapped_files.h"
 #include "node/saved_node.h"

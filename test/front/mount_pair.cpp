@@ -140,30 +140,32 @@ Task<Result<>> MountPair::mount(Node& node) {
   if (!channel) co_return fail(errno, "/dev/fuse");
   const std::string options =
       fmt::format("fd={},rootmode=40000,user_id=0,group_id=0,default_permissions,allow_other", channel.get());
-  node.front = std::make_unique<Front>(loop_, std::move(channel), *node.filesystem, FrontSettings{}, Logger(node.log));
+  node.front =
+      Front::on_device(loop_, std::make_shared<const FuseDevice>(loop_, std::move(channel)), node.filesystem.get(),
+                       VolumeFacts::of(*node.filesystem), FrontSettings{}, Logger(node.log));
   int error = 0;
   co_await helpers_.run([&error, options, folder = node.folder] {
     if (::mount("corral-test", folder.c_str(), "fuse", MS_NOSUID | MS_NODEV, options.c_str()) != 0) error = errno;
   });
   if (error != 0) co_return fail(error, "mount {}", node.folder);
   node.mounted = true;
-  CO_TRY_VOID(node.front->start());
-  CO_TRY_VOID(co_await node.front->ready());
-  co_return co_await node.front->reach_mount({});
+  CO_TRY_VOID(node.front->connection().start());
+  CO_TRY_VOID(co_await node.front->connection().ready());
+  co_return co_await node.front->connection().reach_mount({});
 }
 
 Task<Result<>> MountPair::unmount(Node& node) {
-  node.statistics = node.front->statistics();
+  node.statistics = node.front->connection().statistics();
   int error = 0;
   co_await helpers_.run([&error, folder = node.folder] {
     if (umount2(folder.c_str(), 0) != 0) error = errno;
   });
   if (error != 0) co_return fail(error, "umount {}", node.folder);
   node.mounted = false;
-  co_await node.front->ended();
+  co_await node.front->connection().ended();
   CO_TRY_VOID(co_await node.filesystem->unmount());
   node.filesystem.reset();
-  node.front->finish();
+  node.front->connection().finish();
   node.front.reset();
   co_return Result<>{};
 }
@@ -174,7 +176,8 @@ std::string MountPair::who_waits() const {
     if (node->filesystem == nullptr) continue;
     for (const std::string& line : node->filesystem->glocks().waiting())
       text += fmt::format("node {}: {}\n", node->number, line);
-    text += fmt::format("node {}: {}\n", node->number, node->front ? node->front->statistics() : "no front");
+    text +=
+        fmt::format("node {}: {}\n", node->number, node->front ? node->front->connection().statistics() : "no front");
   }
   for (const std::string& line : locks_->waiting())
     text += "lock space: " + line + "\n";

@@ -35,7 +35,7 @@ void User::tell(const std::string& deed, int error) {
 }
 
 /// The front of a mount gives no answer of a node that is lost, and holds those of one that is not certain to be a
-/// member (Front::judge_answer). Here such a request is never answered, as if its process had been killed.
+/// member (Dispatcher::judge_answer). Here such a request is never answered, as if its process had been killed.
 bool User::answers_leave() const {
   return host_.state() != Host::State::lost && host_.filesystem().glocks().lock_space().certain();
 }

@@ -164,7 +164,7 @@ Task<Result<>> KernelSimulation::mount(std::uint32_t number) {
   host.front->watch_deadlocks([this, name](const std::string& what) {
     if (pattern_ != Pattern::race) fail_run(fmt::format("{}: {}{}", name, what, describe_waits()));
   });
-  CO_TRY_VOID(host.front->start());
+  CO_TRY_VOID(host.front->connection().start());
   Thread thread(host.kernel->threads, {});
   CO_TRY_VOID(co_await host.kernel->mount(thread));
 
@@ -178,9 +178,9 @@ Task<Result<>> KernelSimulation::mount(std::uint32_t number) {
 
 Task<Result<>> KernelSimulation::unmount(KernelHost& host) {
   co_await host.kernel->unmount();
-  co_await host.front->ended();
+  co_await host.front->connection().ended();
   CO_TRY_VOID(co_await host.node->stop());
-  host.front->finish();
+  host.front->connection().finish();
   host.front.reset();
   host.node.reset();
   co_return Result<>{};

@@ -2,7 +2,7 @@
 
 #include <unistd.h>
 
-#include "fuse/saved_front.h"
+#include "fuse/state/saved_front.h"
 
 namespace corral::sim {
 
@@ -95,7 +95,7 @@ Task<Result<>> SurvivingHost::start_node() {
   node_ = std::make_unique<test::MountedNode>(world_, random_.next(), SimulatedDeviceOptions::realistic());
   CO_TRY_VOID(co_await node_->start(threads.host, journals_, options_, random_.split()));
   node_->node->lease().on_doubt = [this](bool doubt) {
-    if (front_) front_->set_endangered(doubt);
+    if (front_) front_->continuity().set_endangered(doubt);
   };
   co_return Result<>{};
 }
@@ -112,8 +112,7 @@ Result<> SurvivingHost::start_process(const VolumeFacts& volume, int ledger, int
   end_ = std::make_shared<ProcessEnd>(connection.end(), std::move(in_flight));
   front_ = std::make_unique<Front>(world_.executor, end_, std::make_unique<UncachedKernel>(),
                                    restarts_ == 0 ? node_->filesystem.get() : nullptr, volume, settings_, Logger(log_));
-  front_->ledger().use(std::move(ledger_table));
-  front_->use_loss_record(std::move(loss_table));
+  front_->continuity().use_records(std::move(ledger_table), std::move(loss_table));
   return {};
 }
 
@@ -121,20 +120,20 @@ Task<Result<>> SurvivingHost::mount() {
   CO_TRY_VOID(co_await start_node());
   CO_TRY_VOID(start_process(VolumeFacts::of(*node_->filesystem), -1, -1));
   front_->set_file_locks(node_->node->file_locks());
-  CO_TRY_VOID(front_->start());
+  CO_TRY_VOID(front_->connection().start());
   fuse_init_in offer{};
   offer.major = protocol::kMajor;
   offer.minor = protocol::kMinor;
   offer.flags = FUSE_POSIX_LOCKS;
   connection.submit({.opcode = FUSE_INIT, .arguments = wire(offer)});
-  co_return co_await front_->ready();
+  co_return co_await front_->connection().ready();
 }
 
 Task<Result<>> SurvivingHost::unmount() {
-  front_->disconnect();
-  co_await front_->ended();
+  front_->connection().disconnect();
+  co_await front_->connection().ended();
   CO_TRY_VOID(co_await node_->stop());
-  front_->finish();
+  front_->connection().finish();
   co_return Result<>{};
 }
 
@@ -143,7 +142,7 @@ Task<void> SurvivingHost::fence() {
   threads.trace.line(threads.host, "fault", "the incarnation is lost");
   node_->filesystem->volume().withdraw(Error(EIO, "fenced", ErrorKind::device));
   co_await world_.executor.sleep_for(any_delay(random_, std::chrono::milliseconds(100)));
-  co_await front_->withdraw();
+  co_await front_->continuity().withdraw(Continuity::Cause::loss);
   co_await end_node();
 }
 
@@ -164,32 +163,33 @@ Task<Result<>> SurvivingHost::crash() {
   threads.trace.line(threads.host, "fault", "the process crashes");
   end_->die();
   const std::unique_ptr<Front> dead = std::move(front_);
-  const SavedConnection saved = dead->connection();
-  CO_TRY_VOID(start_process(saved.volume, dead->ledger().descriptor(), dead->loss_record()));
+  const SavedConnection saved = dead->connection().agreement();
+  CO_TRY_VOID(start_process(saved.volume, dead->continuity().ledger().descriptor(), dead->continuity().loss_record()));
   if (node_) node_->filesystem->volume().withdraw(Error(EIO, "crashed", ErrorKind::device));
-  dead->disconnect();
-  co_await dead->ended();
+  dead->connection().disconnect();
+  co_await dead->connection().ended();
   if (node_) co_await end_node();
-  dead->finish();
+  dead->connection().finish();
 
-  front_->restore(front_->ledger().read(saved.volume.root, restarts_));
-  CO_TRY_VOID(front_->continue_connection(saved, {}));
-  CO_TRY_VOID(front_->start());
-  co_await front_->withdraw_after_crash();
+  front_->continuity().restore(front_->continuity().ledger().read(saved.volume.root, restarts_));
+  CO_TRY_VOID(front_->connection().adopt(saved, {}));
+  CO_TRY_VOID(front_->connection().start());
+  co_await front_->continuity().withdraw(Continuity::Cause::crash);
   co_return Result<>{};
 }
 
 Task<Result<>> SurvivingHost::rejoin() {
   for (;;) {
-    while (!front_->files_locked_in_lost_life().empty())
+    while (!front_->continuity().files_with_lost_locks().empty())
       co_await world_.executor.sleep_for(std::chrono::milliseconds(100));
     CO_TRY_VOID(co_await start_node());
     front_->set_file_locks(node_->node->file_locks());
-    if (co_await front_->attach(*node_->filesystem)) break;
+    if (co_await front_->continuity().attach(*node_->filesystem)) break;
     co_await end_node();
   }
   ++epoch_;
-  threads.trace.line(threads.host, "mount", "rejoined; {} files are lost", front_->losses().summary().files);
+  threads.trace.line(threads.host, "mount", "rejoined; {} files are lost",
+                     front_->continuity().losses().summary().files);
   co_return Result<>{};
 }
 

@@ -27,12 +27,13 @@ class FakeKernel {
     int ends[2];
     REQUIRE(socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, ends) == 0);
     end_ = FileDescriptor(ends[0]);
-    front_.emplace(loop_, FileDescriptor(ends[1]), *filesystem_, settings, Logger(log_));
-    REQUIRE(front_->start());
+    front_ = Front::on_device(loop_, std::make_shared<const FuseDevice>(loop_, FileDescriptor(ends[1])),
+                              filesystem_.get(), VolumeFacts::of(*filesystem_), settings, Logger(log_));
+    REQUIRE(front_->connection().start());
   }
   ~FakeKernel() {
-    front_->disconnect();
-    loop_.run_until_done(front_->ended());
+    front_->connection().disconnect();
+    loop_.run_until_done(front_->connection().ended());
     must(loop_.run_until_done(filesystem_->unmount()));
     filesystem_.reset();
   }
@@ -44,7 +45,7 @@ class FakeKernel {
     in.flags = static_cast<std::uint32_t>(flags) | FUSE_INIT_EXT;
     in.flags2 = static_cast<std::uint32_t>(flags >> 32);
     send(FUSE_INIT, std::as_bytes(std::span(&in, 1)));
-    return loop_.run_until_done(front_->ready());
+    return loop_.run_until_done(front_->connection().ready());
   }
 
   void send(fuse_opcode opcode, std::span<const std::byte> arguments, std::uint64_t node = FUSE_ROOT_ID) {
@@ -84,7 +85,7 @@ class FakeKernel {
   NullLogSink log_;
   std::unique_ptr<Filesystem> filesystem_;
   FileDescriptor end_;
-  std::optional<Front> front_;
+  std::unique_ptr<Front> front_;
   std::uint64_t unique_ = 0;
 };
 
@@ -137,7 +138,7 @@ TEST_CASE("a host's default for how long requests may wait is outlasted; else th
   fuse_init_out out{};
   std::memcpy(&out, answer.data(), sizeof(out));
   CHECK(((std::uint64_t{out.flags2} << 32) & protocol::kRequestTimeout) == (is_set ? protocol::kRequestTimeout : 0));
-  CHECK(std::uint64_t{out.max_pages} * sysconf(_SC_PAGESIZE) == Front::kMaxTransferBytes);
+  CHECK(std::uint64_t{out.max_pages} * sysconf(_SC_PAGESIZE) == RequestContext::kMaxTransferBytes);
 }
 
 namespace {

@@ -1,4 +1,4 @@
-#include "fuse/ledger.h"
+#include "fuse/state/ledger.h"
 
 #include <algorithm>
 
@@ -6,7 +6,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "fuse/saved_front.h"
+#include "fuse/state/saved_front.h"
 #include "test/support/catch.h"
 
 using namespace corral;

@@ -1,4 +1,4 @@
-#include "mount/mount_state.h"
+#include "mount/lifecycle/mount_state.h"
 
 #include "test/support/catch.h"
 

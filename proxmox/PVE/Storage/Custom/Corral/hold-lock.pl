@@ -28,7 +28,7 @@ my $RENEWAL_SECONDS = 5;
 
 my ($name, $path, $mode) = @ARGV;
 
-# The mount makes all writes durable under a lock of exactly one byte (fuse/surviving_files.h).
+# The mount makes all writes durable under a lock of exactly one byte (fuse/requests/surviving_files.h).
 my $length = $mode eq 'loading' ? 2 : 1;
 
 sub take_lock ($image) {

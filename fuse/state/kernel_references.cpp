@@ -1,4 +1,4 @@
-#include "fuse/kernel/kernel_references.h"
+#include "fuse/state/kernel_references.h"
 
 #include <algorithm>
 #include <utility>

@@ -1,4 +1,4 @@
-#include "fuse/cache/kernel_size.h"
+#include "fuse/state/kernel_size.h"
 
 #include <algorithm>
 

@@ -1,4 +1,4 @@
-#include "fuse/kernel/handshake.h"
+#include "fuse/requests/handshake.h"
 
 #include <algorithm>
 #include <cstring>

@@ -1,4 +1,4 @@
-#include "fuse/ledger.h"
+#include "fuse/state/ledger.h"
 
 #include <algorithm>
 #include <cstring>
@@ -7,7 +7,7 @@
 #include <fcntl.h>
 #include <sys/stat.h>
 
-#include "fuse/saved_front.h"
+#include "fuse/state/saved_front.h"
 
 namespace corral {
 

@@ -13,8 +13,8 @@
 #include "fs/filesystem.h"
 #include "fuse/kernel/channel.h"
 #include "fuse/kernel/encode.h"
-#include "fuse/ledger.h"
 #include "fuse/loss/loss_record.h"
+#include "fuse/state/ledger.h"
 
 namespace corral {
 

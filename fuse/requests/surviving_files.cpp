@@ -1,11 +1,11 @@
-#include "fuse/surviving_files.h"
+#include "fuse/requests/surviving_files.h"
 
 #include <algorithm>
 
 #include <fcntl.h>
 
 #include "fs/file_stamps.h"
-#include "fuse/saved_front.h"
+#include "fuse/state/saved_front.h"
 
 namespace corral {
 

@@ -9,8 +9,9 @@
 #include <vector>
 
 #include "fs/locks/file_locks.h"
-#include "fuse/cache/cached_file.h"
-#include "fuse/volume_facts.h"
+#include "fuse/state/known_to_kernel.h"
+#include "fuse/state/ledger.h"
+#include "fuse/state/volume_facts.h"
 
 namespace corral {
 
