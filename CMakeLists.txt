@@ -50,7 +50,7 @@ corral_module(mount   USES base ondisk disk journal fs cluster fence fsck scrub 
 include(cmake/commit.cmake)
 
 add_subdirectory(tools)
-add_subdirectory(csi EXCLUDE_FROM_ALL)
+add_subdirectory(integrations/csi EXCLUDE_FROM_ALL)
 include(cmake/package.cmake)
 
 option(CORRAL_BUILD_TESTS "Build the tests" ON)

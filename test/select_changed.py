@@ -31,7 +31,7 @@ RULES = [
     (r"tools/adopt/", "test_offline", "test_offline"),
     (r"tools/demo/", "programs", "e2e_quickstart"),
     (r"tools/.*\.(cpp|h)$", "test_programs", "test_programs"),
-    (r"(csi|proxmox)/", "e2e_programs", r"e2e_\1(_ownership|_guests.*)?"),
+    (r"integrations/(csi|proxmox)/", "e2e_programs", r"e2e_\1(_ownership|_guests.*)?"),
     (r"(\w+)/.*\.(cpp|h)$", r"test_\1", r"test_\1"),
 ]
 

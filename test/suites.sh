@@ -179,7 +179,7 @@ suite_tidy-changed() {
   build release corral_precompiled_{common,cli,tests} && CORRAL_SINCE=${CORRAL_SINCE:-$last_release} test/tidy changed
 }
 suite_python() { test/lint-python; }
-suite_perl() { perlcritic --quiet --profile proxmox/perlcriticrc proxmox test/proxmox; }
+suite_perl() { perlcritic --quiet --profile integrations/proxmox/perlcriticrc integrations/proxmox test/proxmox; }
 # Membership as spin tries it out: every order of steps. CORRAL_MODEL=all: for longer.
 suite_model() { docs/model/run; }
 # Bugs on purpose, each of which the simulator must find.
@@ -205,20 +205,20 @@ suite_docs() {
 # summary tells of it.
 install_page_libraries() {
   local said status=0
-  said=$(cd cockpit && timeout 300 npm ci 2>&1) || status=$?
+  said=$(cd integrations/cockpit && timeout 300 npm ci 2>&1) || status=$?
   [ "$status" -ne 0 ] || return 0
   echo "$said"
   if grep -q 'code EUSAGE' <<<"$said"; then return 1; fi
-  echo "SKIPPED: npm cannot install what cockpit/package-lock.json names"
+  echo "SKIPPED: npm cannot install what integrations/cockpit/package-lock.json names"
   return "$SKIPPED"
 }
 # The page for Cockpit: types, its logic on made-up answers, and whether it can be built.
 suite_page() {
   tools/install-dependencies --page && install_page_libraries || return
-  (cd cockpit && npm run --silent check && npm test --silent && npm run --silent build)
+  (cd integrations/cockpit && npm run --silent check && npm test --silent && npm run --silent build)
 }
 # The page in a browser, before three nodes.
 suite_cockpit() {
   tools/install-dependencies --browser && suite_page && build release programs || return
-  cockpit/test/browser/run build/release/tools
+  integrations/cockpit/test/browser/run build/release/tools
 }

@@ -1,6 +1,6 @@
 """Drivers for the tests of corral-csi: each is a node of its own, on a shared image file.
 
-CORRAL_CSI_DESCRIPTOR names a protobuf descriptor set for the clients. By default it is made of csi/*.proto."""
+CORRAL_CSI_DESCRIPTOR names a protobuf descriptor set for the clients. By default it is made of the sources."""
 
 import functools
 import json
@@ -16,7 +16,7 @@ from csi_client import Client
 from iscsi import free_port
 from support import run, tool, wait_until
 
-SOURCES = pathlib.Path(__file__).resolve().parents[2] / "csi"
+SOURCES = pathlib.Path(__file__).resolve().parents[2] / "integrations/csi"
 MIB = 1 << 20
 Code = grpc.StatusCode
 

@@ -172,12 +172,12 @@ class Proxmox(Mapping):
 
     @classmethod
     def setUpClass(cls):
-        libraries = (f"{TREE}/proxmox", f"{TREE}/test/proxmox/stand-in")
+        libraries = (f"{TREE}/integrations/proxmox", f"{TREE}/test/proxmox/stand-in")
         loaded = run("/usr/bin/perl", "-T", *(f"-I{path}" for path in libraries), "-MPVE::Storage", "-MIO::File",
                      "-MErrno", "-MPVE::Storage::Custom::CorralPlugin", "-le",
                      "print for grep { -f } values %INC, @DynaLoader::dl_shared_objects")
         WithPlugin.files = ("/usr/bin/perl", f"{TREE}/test/proxmox/call", *loaded.split(),
-                            f"{TREE}/proxmox/PVE/Storage/Custom/Corral/guard-container.pl")
+                            f"{TREE}/integrations/proxmox/PVE/Storage/Custom/Corral/guard-container.pl")
 
     def call(self, node, arguments, variables="", after=""):
         storage = json.dumps({"device": "/dev/disk/by-id/lun"})

@@ -1,4 +1,4 @@
-"""Extracts kubelet's protobuf descriptors of CSI and of plugin registration, and checks csi/*.proto against them.
+"""Extracts kubelet's protobuf descriptors of CSI and of plugin registration, and checks ours against them.
 
     descriptor.py KUBELET OUTPUT"""
 
@@ -57,8 +57,8 @@ def main():
     for ours in descriptor_pb2.FileDescriptorSet.FromString(own_descriptor()).file:
         extracted.file.append(extract(program, ours.package))
         if wrong := set(facts(ours)) - set(facts(extracted.file[-1])):
-            sys.exit(f"csi/{ours.name} differs from kubelet's descriptor: {wrong}")
-        print(f"csi/{ours.name}: {len(set(facts(ours)))} definitions agree with kubelet's")
+            sys.exit(f"{ours.name} differs from kubelet's descriptor: {wrong}")
+        print(f"{ours.name}: {len(set(facts(ours)))} definitions agree with kubelet's")
     pathlib.Path(sys.argv[2]).write_bytes(extracted.SerializeToString())
 
 
