@@ -1,27 +1,16 @@
 #include "control/control_socket.h"
 
 #include <cstdlib>
-#include <cstring>
-#include <filesystem>
 
-#include <fcntl.h>
 #include <nlohmann/json.hpp>
-#include <sys/file.h>
-#include <sys/socket.h>
-#include <sys/stat.h>
-#include <sys/un.h>
 #include <unistd.h>
 
-#include "control/unix_address.h"
+#include "control/control_listener.h"
 
 namespace corral {
 
 namespace {
-namespace filesystem = std::filesystem;
 using nlohmann::json;
-
-constexpr int kBacklog = 16;
-constexpr std::string_view kSuffix = ".sock";
 
 std::string to_line(const json& answer) {
   // Names on a volume may be any bytes.
@@ -30,52 +19,6 @@ std::string to_line(const json& answer) {
 
 std::string refusal(const std::string& message) {
   return to_line({{"ok", false}, {"error", message}});
-}
-
-/// True if no process listens at the socket any more.
-bool is_abandoned(const std::string& path) {
-  Result<UnixAddress> address = UnixAddress::of(path);
-  FileDescriptor probe(::socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
-  if (!address || !probe) return false;
-  return ::connect(probe.get(), address->get(), address->length()) != 0 && errno == ECONNREFUSED;
-}
-
-/// Between the look at a socket and its removal another mount may take the name, so mounts take turns. One that stands
-/// still during its turn is not waited for long: the caller's loop has heartbeats to write.
-FileDescriptor take_turn(const filesystem::path& folder) {
-  constexpr int kMostTries = 500;
-  constexpr useconds_t kBetweenTries = 500;
-  FileDescriptor turn(::open(folder.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
-  for (int tries = 0; tries < kMostTries && ::flock(turn.get(), LOCK_EX | LOCK_NB) != 0 && errno == EWOULDBLOCK;
-       ++tries)
-    ::usleep(kBetweenTries);
-  return turn;
-}
-
-void remove_abandoned(const filesystem::path& folder) {
-  std::error_code ignored;
-  for (const auto& entry : filesystem::directory_iterator(folder, ignored)) {
-    if (entry.path().extension() == kSuffix && is_abandoned(entry.path())) filesystem::remove(entry.path(), ignored);
-  }
-}
-
-/// Another process that starts takes a socket without a listener for an abandoned one. So it gets its name only when
-/// this one listens.
-Result<FileDescriptor> bind_and_listen(const std::string& path) {
-  const std::string unnamed = path + ".new";
-  ::unlink(unnamed.c_str());
-  TRY(UnixAddress address, UnixAddress::of(unnamed));
-  FileDescriptor listener(::socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
-  if (!listener) return fail(errno, "cannot make a socket: {}", std::strerror(errno));
-  // No client can connect before listen(), and by then the mode is set. Where a living process has the
-  // name, it keeps it.
-  const bool listens = ::bind(listener.get(), address.get(), address.length()) == 0 &&
-                       ::chmod(unnamed.c_str(), 0600) == 0 && ::listen(listener.get(), kBacklog) == 0 &&
-                       ::link(unnamed.c_str(), path.c_str()) == 0;
-  const int reason = errno == EEXIST ? EADDRINUSE : errno;
-  ::unlink(unnamed.c_str());
-  if (!listens) return fail(reason, "{}: cannot listen: {}", path, std::strerror(reason));
-  return listener;
 }
 }  // namespace
 
@@ -90,18 +33,12 @@ std::string control_folder() {
 }
 
 std::string control_socket_path(std::uint32_t device_major, std::uint32_t device_minor) {
-  return fmt::format("{}/{}:{}{}", control_folder(), device_major, device_minor, kSuffix);
+  return fmt::format("{}/{}:{}{}", control_folder(), device_major, device_minor, kControlSocketSuffix);
 }
 
 Result<std::unique_ptr<ControlSocket>> ControlSocket::listen(EventLoop& loop, std::string path, Answer answer,
                                                              Logger log, FileDescriptor inherited) {
-  const filesystem::path folder = filesystem::path(path).parent_path();
-  std::error_code error;
-  filesystem::create_directories(folder, error);
-  if (error) return fail(error.value(), "{}: {}", folder.string(), error.message());
-  const FileDescriptor turn = take_turn(folder);
-  if (!inherited) remove_abandoned(folder);
-  TRY(FileDescriptor listener, inherited ? std::move(inherited) : bind_and_listen(path));
+  TRY(FileDescriptor listener, inherited ? std::move(inherited) : open_control_listener(path));
   std::unique_ptr<ControlSocket> socket(new ControlSocket(loop.executor(), std::move(path), std::move(answer)));
   TRY(socket->server_,
       StreamServer::start(

@@ -18,6 +18,8 @@
 #include "base/file_descriptor.h"
 #include "base/first_line.h"
 #include "base/mount_table.h"
+#include "control/control_listener.h"
+#include "control/control_socket.h"
 #include "disk/device_users.h"
 #include "disk/open_device.h"
 
@@ -161,12 +163,20 @@ Result<> KernelMount::mount(int fuse_device, Request request, const Logger& log)
 
 Result<> KernelMount::mount_as_block_device(const std::string& device, const std::string& options) {
   note_netdev(device);
+  // The mount gets the number of its block device (set_bdev_super() in fs/super.c).
+  struct stat status{};
+  if (stat(device.c_str(), &status) != 0) return fail(errno, "{}: {}", device, strerror(errno));
+  const std::string socket = control_socket_path(major(status.st_rdev), minor(status.st_rdev));
+  Result<FileDescriptor> listener = open_control_listener(socket);
   if (::mount(device.c_str(), request_.directory.c_str(), kBlockType, request_.flags, options.c_str()) == 0) {
     block_device_ = device;
+    if (listener) control_listener_ = *std::move(listener);
     return {};
   }
-  if (errno == EBUSY) return fail(EBUSY, "{} is in use, or already mounted on {}", device, request_.directory);
-  return fail(errno, "mounting {} on {}: {}", device, request_.directory, strerror(errno));
+  const int error = errno;
+  if (listener) unlink(socket.c_str());
+  if (error == EBUSY) return fail(EBUSY, "{} is in use, or already mounted on {}", device, request_.directory);
+  return fail(error, "mounting {} on {}: {}", device, request_.directory, strerror(error));
 }
 
 bool KernelMount::claim_device() {

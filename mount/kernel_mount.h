@@ -68,6 +68,9 @@ class KernelMount {
     std::uint32_t minor = 0;
   };
   DeviceNumber device_number() const { return device_number_; }
+  /// The control socket, which listens from before the mount appears. It is empty if the device number was not known
+  /// in advance, or if the socket could not be made then.
+  FileDescriptor take_control_listener() { return std::move(control_listener_); }
   /// The reason of this hold on the mount, if it has one.
   std::optional<std::string> hold(MountHold kind) const;
   /// The source of the kernel's mount, or empty if its type is not fuseblk.
@@ -112,6 +115,7 @@ class KernelMount {
   Request request_;
   std::unique_ptr<UserMount> user_mount_;  ///< where the process is an ordinary user's
   FileDescriptor claim_;                   ///< on the block device, where the kernel's mount holds another one
+  FileDescriptor control_listener_;
   UtabEntry utab_;
   Result<> noted_;  ///< of the last note_netdev()
   DeviceNumber device_number_;

@@ -56,8 +56,8 @@ class MountConsole {
   explicit MountConsole(Parts parts);
   ~MountConsole();
 
-  /// Starts to accept queries, once the mount is usable. `listener` is the previous process's, if there was one.
-  void open(KernelMount::DeviceNumber mount, FileDescriptor listener = FileDescriptor());
+  /// Starts to accept queries, once the mount is usable. It makes a socket if `listener` is empty.
+  void open(KernelMount::DeviceNumber mount, FileDescriptor listener);
   /// A crashed process has the port until it has exited.
   void open_metrics_endpoint();
   /// Attaches the incarnation that serves from now on.

@@ -138,7 +138,7 @@ Task<Result<>> mount_in_kernel(MountParts& mount) {
   }
   mount.state.enter(MountPhase::serving);
   co_await mount.helpers.run([&mount] { mount.kernel_mount.set_read_ahead(kReadAheadBytes); });
-  mount.console.open(mount.kernel_mount.device_number());
+  mount.console.open(mount.kernel_mount.device_number(), mount.kernel_mount.take_control_listener());
   mount.console.open_metrics_endpoint();
   mount.attach_life();
   mount.update_supervisor();

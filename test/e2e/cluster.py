@@ -724,6 +724,22 @@ os.mkdir("patient", dir_fd={quiet})"""], pass_fds=[quiet])
                       self.refused(*mount, f"node=one-too-many,addr=127.0.0.1,port={port}", self.image, beside))
         self.umount_all()
 
+    def test_control_socket_precedes_the_mount(self):
+        node = self.new_node()
+        # The mount is in mountinfo for a second before its process learns that.
+        node.command = ["strace", "-D", "-f", "--seccomp-bpf", "-o", os.devnull, "-e", "trace=mount",
+                        "-e", "inject=mount:delay_exit=1000000", *node.command]
+        node.start()
+
+        def number():
+            lines = read("/proc/self/mountinfo").decode().splitlines()
+            return next((line.split()[2] for line in lines if line.split()[4] == node.root), None)
+
+        wait_until(number, "the mount appears", 90)
+        self.assertTrue(os.path.exists(f"/run/corral/{number()}.sock"))
+        wait_until(node.ready, "mounting", 90)
+        self.umount_all()
+
     def test_other_headers(self):
         """A node that does not know the cluster's secret, or its format, is not let in, and is told why."""
         # A node that is not let in gives up after three failure timeouts.
