@@ -45,6 +45,9 @@ void MembershipWarnings::look_for_slots() {
   const SlotMonitor& monitor = core_.monitor();
   const std::vector<const Slot*> occupied = monitor.occupied();
   if (occupied.size() < core_.node().options.journals) return;
+  if (std::ranges::all_of(occupied, [&monitor](const Slot* slot) { return monitor.life(slot->id) == Life::alive; }))
+    warn(fmt::format("waiting for a free journal: all {} are in use, and the mount fails unless a node leaves soon",
+                     core_.node().options.journals));
   for (const Slot* slot : occupied) {
     if (monitor.life(slot->id) != Life::dead) continue;
     warn(fmt::format(

@@ -720,8 +720,9 @@ os.mkdir("patient", dir_fd={quiet})"""], pass_fds=[quiet])
         two.start()
         three.start()
         wait_until(lambda: two.ready() and three.ready(), "mounting", 60)
-        self.assertIn("all 3 journals are in use",
-                      self.refused(*mount, f"node=one-too-many,addr=127.0.0.1,port={port}", self.image, beside))
+        said = self.refused(*mount, f"node=one-too-many,addr=127.0.0.1,port={port}", self.image, beside)
+        self.assertIn("waiting for a free journal", said)
+        self.assertIn("all 3 journals are in use", said)
         self.umount_all()
 
     def test_control_socket_precedes_the_mount(self):
