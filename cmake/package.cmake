@@ -21,7 +21,8 @@ install(FILES ${CMAKE_SOURCE_DIR}/tools/package/corral@.service ${CMAKE_SOURCE_D
   ${CMAKE_SOURCE_DIR}/tools/package/corral-scrub@.service ${CMAKE_SOURCE_DIR}/tools/package/corral-scrub@.timer
   DESTINATION lib/systemd/system)
 install(PROGRAMS ${CMAKE_SOURCE_DIR}/tools/package/corral-generator DESTINATION lib/systemd/system-generators)
-install(PROGRAMS ${CMAKE_SOURCE_DIR}/tools/package/umount.corral DESTINATION sbin)
+install(PROGRAMS ${CMAKE_SOURCE_DIR}/tools/package/umount.corral ${CMAKE_SOURCE_DIR}/tools/package/corral-nfs-head
+  DESTINATION sbin)
 install(FILES ${CMAKE_SOURCE_DIR}/tools/package/61-corral.rules DESTINATION lib/udev/rules.d)
 # Pacemaker looks for resource agents there: this one is ocf:corral:Filesystem.
 install(PROGRAMS ${CMAKE_SOURCE_DIR}/tools/package/ocf/Filesystem DESTINATION lib/ocf/resource.d/corral)

@@ -76,7 +76,8 @@ class Host(hosts.Host):
             self.root)
         for program in hosts.PROGRAMS:
             shutil.copy(tool(program), self.inside("usr/sbin"))
-        shutil.copy(os.path.join(hosts.PACKAGE, "umount.corral"), self.inside("usr/sbin"))
+        for script in ("umount.corral", "corral-nfs-head"):
+            shutil.copy(os.path.join(hosts.PACKAGE, script), self.inside("usr/sbin"))
         self.write("usr/sbin/fence_lab", FENCE_AGENT)
         os.chmod(self.inside("usr/sbin/fence_lab"), 0o755)
         self.write("etc/hostname", f"{name}\n")

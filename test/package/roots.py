@@ -24,7 +24,7 @@ FIRST_RELEASE = "0.1.0"
 
 
 def package(kind):
-    [found] = glob.glob(os.path.join(PACKAGES, f"*.{kind}"))
+    [found] = glob.glob(os.path.join(PACKAGES, f"corral[-_][0-9]*.{kind}"))
     return found
 
 
