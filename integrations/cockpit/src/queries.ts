@@ -61,6 +61,7 @@ export interface Health {
   staleMs: number | null;
   /** The current state of the mount process, if it is known. */
   mount: MountState | null;
+  usage: Usage | null;
 }
 
 export function useLocalStatus(directory: string | null): Polled {
@@ -77,17 +78,20 @@ export function useHealth(volume: Volume): Health {
 
   const error = full.error instanceof CommandError && full.error.exited ? full.error.message : "";
   const mountReply = mounted ? (freshReply(full) ?? freshReply(local)) : undefined;
+  const mount = mountReply === undefined ? null : readMountState(mountReply);
+  const usage = useUsage(volume, mount);
   const evidence: Evidence = {
     volume,
     cluster: full.staleMs === null ? status : null,
     outage: full.staleMs === null || full.resuming ? null : { error, ageMs: full.staleMs, hadReply: !!status },
-    mount: mountReply === undefined ? null : readMountState(mountReply),
+    mount,
+    usage,
     lostNodes: readLostNodes(freshReply(events)),
   };
   const problems = problemsOf(evidence);
   const { label, severity } = summarize(evidence, problems);
   const marked = status && markFailed(status, failedNames(status, evidence.lostNodes));
-  return { label, severity, problems, status: marked, staleMs: full.staleMs, mount: evidence.mount };
+  return { label, severity, problems, status: marked, staleMs: full.staleMs, mount, usage };
 }
 
 function queryMount(directory: string, columns: string): string[] {
@@ -109,7 +113,7 @@ function queryMount(directory: string, columns: string): string[] {
  * The current usage, or null if it is unknown. A mounted volume is queried with statfs(2), because its resource
  * groups on the disk lag behind the journals. A failed mount is left alone: the call would block and keep it busy.
  */
-export function useUsage(volume: Volume, { mount }: Health): Usage | null {
+function useUsage(volume: Volume, mount: MountState | null): Usage | null {
   const serving = volume.mounted && mount?.failure === null;
   const statfs = usePoll(serving ? queryMount(volume.target, "SIZE,USED") : null, MEDIUM_MS);
   const disk = usePoll(volume.mounted ? null : ["corral", "df", "--json", volume.target], DF_MS);

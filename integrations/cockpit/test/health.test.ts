@@ -23,6 +23,7 @@ function evaluate(reply: unknown, overrides: Partial<Evidence> = {}) {
     mount: readMountState(reply),
     outage: null,
     lostNodes: [],
+    usage: null,
     ...overrides,
   };
   const problems = problemsOf(evidence);
@@ -41,9 +42,17 @@ function after(change: (reply: Reply) => void, overrides?: Partial<Evidence>) {
 }
 
 describe("a volume's health", () => {
+  it.each([
+    [90, "success: Quorate"],
+    [100, "warning: Low on space"],
+  ])("at %i percent of usage is %s", (usedBytes, state) => {
+    expect(evaluate(healthy(), { usage: { sizeBytes: 100, usedBytes } }).state).toBe(state);
+  });
+
   it.each<[string, (reply: Reply) => void]>([
     ["success: Quorate", () => {}],
     ["warning: Recovering", (reply) => Object.assign(reply.cluster.nodes[1]!, { state: "silent" })],
+    ["warning: Changes lost", (reply) => Object.assign(reply.mount, { lost_changes: { files: 1 } })],
     ["warning: Node unhealthy", (reply) => Object.assign(reply.cluster.nodes[1]!, { health: 0 })],
     ["warning: Slow heartbeats", (reply) => Object.assign(reply.cluster.nodes[1]!, { heartbeat_slow: true })],
     ["danger: Needs manual fencing", (reply) => Object.assign(reply.cluster.nodes[1]!, { waits_for_operator: true })],

@@ -1,6 +1,7 @@
 /** Everything that is wrong with a volume, with advice. The card and the volume's page both show this one list. */
-import { count, duration } from "../format";
+import { bytes, count, duration, percent } from "../format";
 import { mountsAtBoot } from "./fstab";
+import { FULL_PERCENT, type Usage } from "./space";
 import { type MountState, type Severity, type Status, UNRESPONSIVE } from "./status";
 import type { Volume } from "./volumes";
 
@@ -27,6 +28,7 @@ export interface Evidence {
   mount: MountState | null;
   /** The nodes that this mount has seen fail, and not seen rejoin. */
   lostNodes: string[];
+  usage: Usage | null;
 }
 
 const CHECK_DISK = "Check the storage network, dmesg and multipath -ll.";
@@ -122,6 +124,13 @@ function mountProblems({ volume, mount }: Evidence): Problem[] {
   const problems = pathProblems(mount);
   if (mount.failure) problems.unshift({ severity: "danger", detail: mount.reason, ...MOUNT_FAILURES[mount.failure] });
   if (mount.frozen) problems.push({ severity: "info", label: "Frozen", title: mount.frozen, remedy: "thaw" });
+  if (mount.hasLostChanges)
+    problems.push({
+      severity: "warning",
+      label: "Changes lost",
+      title: "Files may have lost changes that were not synced",
+      advice: "corral lost lists them. Check them, then run corral lost --clear.",
+    });
   for (const title of mount.poorLinks)
     problems.push({
       severity: "warning",
@@ -139,6 +148,13 @@ function mountProblems({ volume, mount }: Evidence): Problem[] {
 function stallProblems({ mount }: Evidence): Problem[] {
   if (!mount?.stalls.length) return [];
   return [{ severity: "danger", label: "Stalled", title: "Requests are blocked", detail: mount.stalls.join("\n") }];
+}
+
+function spaceProblems({ usage }: Evidence): Problem[] {
+  if (!usage || percent(usage.usedBytes, usage.sizeBytes) < FULL_PERCENT) return [];
+  const title = `The volume has ${bytes(usage.sizeBytes - usage.usedBytes)} free`;
+  const advice = "Writes fail on a full volume. Delete files, or enlarge the disk and run corral grow.";
+  return [{ severity: "warning", label: "Low on space", title, advice }];
 }
 
 function damageProblems({ cluster }: Evidence): Problem[] {
@@ -267,7 +283,8 @@ export function problemsOf(evidence: Evidence): Problem[] {
   const outage = outageProblems(evidence);
   // An unreadable disk causes other problems, while a late reply is caused by them.
   const [first, last] = evidence.outage?.error ? [outage, []] : [[], outage];
-  const found = [mountProblems, nodeProblems, stallProblems, damageProblems].flatMap((find) => find(evidence));
+  const finders = [mountProblems, nodeProblems, stallProblems, damageProblems, spaceProblems];
+  const found = finders.flatMap((find) => find(evidence));
   const problems = [...first, ...found, ...last];
   return problems.sort((one, other) => RANK.indexOf(one.severity) - RANK.indexOf(other.severity));
 }

@@ -38,6 +38,9 @@ export interface Usage {
   usedBytes: number;
 }
 
+/** From this usage on, a volume counts as nearly full. */
+export const FULL_PERCENT = 95;
+
 export function usageOfSpace({ blockSize, blocks, free }: Space): Usage | null {
   return blocks > 0 ? { sizeBytes: blocks * blockSize, usedBytes: (blocks - free) * blockSize } : null;
 }

@@ -59,6 +59,8 @@ export interface MountState {
   poorLinks: string[];
   serviceProblems: string[];
   stalls: string[];
+  /** Whether `corral lost` has something to list. */
+  hasLostChanges: boolean;
 }
 
 /** The state that is stored on the disk. */
@@ -174,6 +176,7 @@ export function readMountState(status: unknown, nowMs = Date.now()): MountState 
     poorLinks: poorLinks.map((link) => text(link, "trouble")),
     serviceProblems: texts(mount, "service_problems"),
     stalls: texts(mount, "stalls"),
+    hasLostChanges: number(mount, "lost_changes", "files") > 0 || isTrue(mount, "lost_changes", "overflowed"),
   };
 }
 

@@ -23,7 +23,7 @@ import { mountsAtBoot } from "../model/fstab";
 import type { Sample } from "../model/rates";
 import type { Usage } from "../model/space";
 import { type Volume, describeBoot } from "../model/volumes";
-import { type Health, useHealth, useUsage } from "../queries";
+import { type Health, useHealth } from "../queries";
 import { ActivityTab } from "./ActivityTab";
 import { EventsTab } from "./EventsTab";
 import { LocksTab } from "./LocksTab";
@@ -162,7 +162,7 @@ function showSelectedTab(): void {
 
 export function VolumeView({ volume, tab, samples }: { volume: Volume; tab: string | undefined; samples: Sample[] }) {
   const health = useHealth(volume);
-  const usage = useUsage(volume, health);
+  const { usage } = health;
   const tabs = tabsOf({ volume, health }, samples);
   const selected = tabs.find(([key]) => key === tab)?.[0] ?? "nodes";
   useEffect(showSelectedTab, [selected]);

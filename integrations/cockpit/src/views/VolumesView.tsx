@@ -18,7 +18,7 @@ import { showVolume } from "../location";
 import type { Activity, Sample } from "../model/rates";
 import { countStates, describeCounts } from "../model/status";
 import { type Volume, describeBoot } from "../model/volumes";
-import { type Host, useHealth, useUsage } from "../queries";
+import { type Host, useHealth } from "../queries";
 import { ChartCard, THROUGHPUT, sumOfCurrent, toPoints, useNow } from "./charts";
 import { Empty, type Fact, Facts, Name, StaleNotice, StateLabel, UsageBar } from "./parts";
 import { Problems } from "./Problems";
@@ -26,7 +26,7 @@ import { Problems } from "./Problems";
 function VolumeCard({ volume }: { volume: Volume }) {
   const { open } = useDialogs();
   const health = useHealth(volume);
-  const usage = useUsage(volume, health);
+  const { usage } = health;
   const { status, staleMs, problems } = health;
   const facts: Fact[] = [
     ["Mount point", volume.mounted ? volume.target : volume.entry ? `${volume.entry.directory} (not mounted)` : "none"],

@@ -22,7 +22,7 @@ import { type ReactNode, createContext, useContext, useState } from "react";
 import { type Command, quoteCommand } from "../command";
 import { bytes, duration, percent } from "../format";
 import { describeEdit } from "../model/fstab";
-import type { Usage } from "../model/space";
+import { FULL_PERCENT, type Usage } from "../model/space";
 import type { Polled } from "../poll";
 import type { Severity } from "../model/status";
 
@@ -56,7 +56,7 @@ export function StateLabel({ severity, children }: { severity: Severity; childre
 
 export function UsageBar({ usage: { sizeBytes, usedBytes } }: { usage: Usage }) {
   const used = percent(usedBytes, sizeBytes);
-  const variant = used >= 95 ? "danger" : used >= 85 ? "warning" : undefined;
+  const variant = used >= FULL_PERCENT ? "danger" : used >= 85 ? "warning" : undefined;
   return (
     <Progress
       size="sm"
