@@ -7,6 +7,7 @@ it."""
 import contextlib
 import mmap
 import os
+import re
 import unittest
 
 import support
@@ -59,8 +60,13 @@ class OnFile(ClusterTest):
                 self.assertTrue(read(reader.path("shared")) == contents, f"{reader.name} reads from {writer.name}")
 
     def check_no_recovery(self) -> None:
-        for node in self.nodes:
-            self.assertNotIn("recovered node", node.said())
+        """Release 9e45c2e recovers an incarnation that has left, if its slot is claimed again between two scans. It
+        does so among its own kind too. Only that release names a node by its slot."""
+        said = "".join(node.said() for node in self.nodes)
+        for slot, incarnation in re.findall(r'"event":"leave","id":"(\d+)-(\w+)"', said):
+            said = said.replace(f"recovered node {slot} (incarnation {int(incarnation, 16)})", "")
+        self.assertNotIn("recovered node", said)
+        self.assertNotRegex(said, '"blocks_replayed":[1-9]')
 
     def finish(self) -> None:
         self.umount_all()
