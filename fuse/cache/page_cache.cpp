@@ -164,8 +164,8 @@ Task<bool> PageCache::outwait_unapplied(ByteRange range, Time limit) {
          unapplied_.contains(reply.first) && context.control.cpu_time_if_runnable(reply.first).has_value();
          pause = std::min(2 * pause, kLongestGathering)) {
       const Result<bool> uptodate = co_await context.control.is_uptodate(file_.target(), page.begin);
-      if (uptodate.value_or(false)) break;
       if (context.cut_off || context.executor.now() >= limit) co_return false;
+      if (uptodate.value_or(false)) break;
       co_await context.executor.sleep_for(pause);
     }
   }
@@ -308,9 +308,9 @@ Task<bool> PageCache::empty_during_truncate(Span& gate, const InodeLock::Pin& pi
       co_await evict(gate, pin);
     } else {
       gate.refilled = false;
-      if (!co_await outwait_unapplied(gate.range, limit)) co_return false;
       const Dropping all{.range = {.end = file_.known().cached_end},
                          .retries_until = limit,
+                         .passes_replies = true,
                          .passes_copies = !file_.context().recent_kernel};
       if (!co_await drop_unused(all, limit)) co_return false;
       if (!gate.refilled) note_emptied(gate.range);
@@ -361,7 +361,10 @@ Task<bool> PageCache::drop_unused(Dropping what, Time limit) {
 Task<void> PageCache::run_dropping(Dropping what, std::shared_ptr<Completion<bool>> emptied) {
   using PagesLeft = KernelControl::PagesLeft;
   CacheContext& context = file_.context();
-  Result<PagesLeft> left = co_await context.control.drop_unused(file_.target(), what.range);
+  Result<PagesLeft> left = fail(EBUSY);
+  bool are_applied = true;
+  if (what.passes_replies) are_applied = co_await outwait_unapplied(what.range, what.retries_until);
+  if (are_applied) left = co_await context.control.drop_unused(file_.target(), what.range);
   for (Duration pause = std::chrono::microseconds(500);
        left == PagesLeft::in_use && context.executor.now() < what.retries_until;
        pause = std::min(2 * pause, kLongestGathering)) {

@@ -131,6 +131,7 @@ class PageCache {
   struct Dropping {
     ByteRange range;
     Time retries_until{};
+    bool passes_replies = false;
     bool passes_copies = false;
   };
   Task<bool> drop_unused(Dropping what, Time limit);

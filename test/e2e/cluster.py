@@ -49,7 +49,7 @@ class Node:
     def ready(self):
         if self.process.poll() is not None:
             raise AssertionError(f"{self.name} ended: {self.said()}")
-        # The kernel has the mount a moment before the process has finished starting and opens its control socket.
+        # The reply shows that the process has finished starting. Release 0.2.0 opens its control socket only then.
         return os.path.ismount(self.root) and "no process serves the mount" not in run(
             tool("corral"), "status", "--local", "--json", self.root, check=False).stdout
 

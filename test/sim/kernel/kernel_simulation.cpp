@@ -32,6 +32,7 @@ class KernelSimulation {
   SimulationReport run();
 
  private:
+  bool rotates_log() const { return options_.scenario == "kernel-log"; }
   Pace draw_pace(bool may_starve);
   void fail_run(std::string what);
   void check(const Result<>& done, std::string_view what);
@@ -83,15 +84,18 @@ KernelSimulation::KernelSimulation(const SimulationOptions& options, std::uint32
   if (options.print_trace) trace_.print_to(stdout);
   disk_.keep_no_history();
   const auto chosen = std::ranges::find(kKernelScenarios, options.scenario) - kKernelScenarios.begin();
-  if (chosen != 0) pattern_ = static_cast<Pattern>(chosen - 1);
+  if (chosen != 0) pattern_ = rotates_log() ? Pattern::race : static_cast<Pattern>(chosen - 1);
   file_.calls = static_cast<std::uint32_t>(random_.next());
   if (random_.chance(1, 2)) file_.calls |= static_cast<std::uint32_t>(random_.next());
   file_.calls &= (1U << static_cast<unsigned>(Calls::count)) - 1;
+  if (rotates_log())
+    file_.calls = 1U << std::to_underlying(Calls::appends) | 1U << std::to_underlying(Calls::truncates);
   file_.writers_race = pattern_ == Pattern::race;
   file_.fail = [this](std::string what) { fail_run(std::move(what)); };
 }
 
 Pace KernelSimulation::draw_pace(bool may_starve) {
+  if (rotates_log()) return {.slow_reader = may_starve};
   return {.stalls_per_mille = may_starve && random_.chance(1, 2) ? 250 : stalls_per_mille_};
 }
 

@@ -5,6 +5,7 @@
 /// | kernel-a | several processes of one node |
 /// | kernel-b | one process at a time on any node, by a file lock or by close and open |
 /// | kernel-c | processes of all nodes at once |
+/// | kernel-log | the same with appends and truncates, beside readers that are slow to apply the replies to READs |
 /// | kernel | the seed decides |
 ///
 /// Bystanders on every node read, map, stat, chmod and link the file all the time, and some of them are starved. A
@@ -18,7 +19,8 @@
 
 namespace corral::sim {
 
-inline constexpr std::array<std::string_view, 4> kKernelScenarios{"kernel", "kernel-a", "kernel-b", "kernel-c"};
+inline constexpr std::array<std::string_view, 5> kKernelScenarios{"kernel", "kernel-a", "kernel-b", "kernel-c",
+                                                                  "kernel-log"};
 
 /// The writers play one round for each second of `options.time`, however long their stalls make it.
 SimulationReport simulate_kernels(const SimulationOptions& options, std::uint32_t nodes, DiskImage volume);

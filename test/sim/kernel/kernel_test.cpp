@@ -26,7 +26,7 @@ void apply(FileOracle& oracle, CellChange change) {
 TEST_CASE("applications get only right results, however threads stall", "[simulation][kernel]") {
   const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
   const std::uint64_t runs = test::number_from_environment("CORRAL_SEEDS", 12);
-  for (const std::string_view scenario : {"kernel-a", "kernel-b", "kernel-c"}) {
+  for (const std::string_view scenario : {"kernel-a", "kernel-b", "kernel-c", "kernel-log"}) {
     for (std::uint64_t seed = first; seed < first + runs; ++seed) {
       INFO("replay with: corral-sim --seed " << seed << " --time 30 --scenario " << scenario);
       const SimulationReport report = run_kernels(seed, scenario);
@@ -60,6 +60,12 @@ TEST_CASE("faults that never heal cost no healthy host", "[simulation][kernel]")
 
 TEST_CASE("a page that is filled during a raise keeps the other node's bytes", "[simulation][kernel]") {
   const SimulationReport report = run_kernels(424, "kernel-c");
+  if (report.wrong) FAIL(*report.wrong);
+  CHECK(report.deeds > 30);
+}
+
+TEST_CASE("a truncate does not wait for a probe that waits for write-back", "[simulation][kernel]") {
+  const SimulationReport report = run_kernels(190, "kernel-a");
   if (report.wrong) FAIL(*report.wrong);
   CHECK(report.deeds > 30);
 }

@@ -1,6 +1,9 @@
 #include "test/sim/kernel/threads.h"
 
 #include <bit>
+#include <utility>
+
+#include "fuse/kernel/protocol.h"
 
 namespace corral::sim {
 
@@ -29,7 +32,8 @@ Thread::Thread(Threads& all, Pace pace, Origin the_origin)
 }
 
 Duration Thread::delay_before(std::string_view next) {
-  where = next;
+  const bool has_read = std::exchange(where, next) == protocol::opcode_name(FUSE_READ);
+  if (has_read && pace_.slow_reader) return any_delay(random, std::chrono::milliseconds(200));
   if (!random.chance(pace_.stalls_per_mille, 1000)) return std::chrono::microseconds(random.below(10));
   const Duration stall = any_delay(random, pace_.longest_stall);
   note("stalls for {} us before: {}", stall / std::chrono::microseconds(1), next);

@@ -18,6 +18,7 @@ namespace corral::sim {
 struct Pace {
   std::uint32_t stalls_per_mille = 0;
   Duration longest_stall = std::chrono::seconds(4);
+  bool slow_reader = false;  ///< it stalls briefly after the reply to each synchronous READ
 };
 
 /// A time up to `longest`. Each order of magnitude from 50 microseconds on is equally likely.
