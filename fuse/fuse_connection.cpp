@@ -2,8 +2,8 @@
 
 #include <nlohmann/json.hpp>
 
+#include "fuse/kernel/handshake.h"
 #include "fuse/kernel/linux_control.h"
-#include "fuse/requests/handshake.h"
 #include "fuse/state/saved_front.h"
 
 namespace corral {

@@ -25,7 +25,7 @@ FrontSettings front_settings(const MountArguments& arguments, bool clustered) {
   settings.tracks_writers = arguments.lost_writers != MountArguments::LostWriters::keep && clustered;
   // Their buffers take at most a quarter of cache=.
   settings.background_requests = static_cast<std::uint16_t>(std::clamp<std::uint64_t>(
-      arguments.filesystem.cache_bytes / 4 / RequestContext::kMaxTransferBytes, settings.background_requests, 1024));
+      arguments.filesystem.cache_bytes / 4 / kMaxFuseTransferBytes, settings.background_requests, 1024));
   return settings;
 }
 

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "fuse/kernel/kernel_assumptions.h"
-#include "fuse/requests/request_context.h"
+#include "fuse/kernel/settings.h"
 #include "mount/mount_arguments.h"
 
 namespace corral {

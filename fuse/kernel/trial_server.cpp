@@ -15,7 +15,7 @@
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
-#include "fuse/requests/handshake.h"
+#include "fuse/kernel/handshake.h"
 
 namespace corral {
 
@@ -36,7 +36,7 @@ class TrialServer {
 
   void run() {
     // The kernel refuses a buffer that could not hold the largest WRITE (fuse_dev_do_read()).
-    std::vector<std::byte> buffer(RequestContext::kMaxTransferBytes + FUSE_MIN_READ_BUFFER);
+    std::vector<std::byte> buffer(kMaxFuseTransferBytes + FUSE_MIN_READ_BUFFER);
     for (;;) {
       const ssize_t length = read(device_, buffer.data(), buffer.size());
       if (length < 0 && (errno == EINTR || errno == ENOENT)) continue;

@@ -41,7 +41,7 @@ bool goes_past_pages(const fuse_write_in& in) {
 bool FileRequests::may_keep_pages(const FileOperations::OpenedFile& opened, std::uint32_t flags) const {
   const bool reads = (flags & O_ACCMODE) != O_WRONLY && (flags & O_NOATIME) == 0;
   if (!reads || !opened.access_is_due) return true;
-  return !context_.settings.drop_pages_at_open && opened.size_bytes > RequestContext::kMaxTransferBytes;
+  return !context_.settings.drop_pages_at_open && opened.size_bytes > kMaxFuseTransferBytes;
 }
 
 /// Whether the handle gets FOPEN_DIRECT_IO. Both kinds of handle are coherent. A direct one is simpler and faster while
@@ -243,7 +243,7 @@ Task<void> FileRequests::read_past_pages(Request request) {
     if (FileHandles::is_direct(in.fh) && !context_.caches.context().maps_direct_handles)
       static_cast<void>(co_await file->write_back_own_stores());
   }
-  const std::size_t size = std::min(in.size, RequestContext::kMaxTransferBytes);
+  const std::size_t size = std::min(in.size, kMaxFuseTransferBytes);
   DataBuffers::Buffer buffer = context_.channel.buffers().take(size);
   const std::span<std::byte> bytes = buffer.span().first(size);
   EarlyReply early(context_, request, bytes,
@@ -271,7 +271,7 @@ Task<void> FileRequests::read_past_pages(Request request) {
 Task<void> FileRequests::read_into_pages(Request request) {
   const auto in = request.fixed<fuse_read_in>();
   const BlockNo inode = context_.inode_of(request);
-  const std::size_t size = std::min(in.size, RequestContext::kMaxTransferBytes);
+  const std::size_t size = std::min(in.size, kMaxFuseTransferBytes);
   const bool leaves_a_time = (in.flags & O_NOATIME) == 0;
   if (!context_.lost_handles.may_fill_pages(inode)) co_return context_.refuse(request, Error(EIO));
   {

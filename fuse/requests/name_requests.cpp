@@ -303,7 +303,7 @@ Task<void> NameRequests::reply_listing(Request request, const DirectoryListing& 
 
 Task<void> NameRequests::list(Request request) {
   auto in = request.fixed<fuse_read_in>();
-  DirectoryListing listing(std::min(in.size, RequestContext::kMaxTransferBytes));
+  DirectoryListing listing(std::min(in.size, kMaxFuseTransferBytes));
   std::size_t entries = 0;
   auto add = [&](std::string_view name, const DirectoryEntry& entry, DirectoryCookie next) {
     ++entries;
@@ -318,7 +318,7 @@ Task<void> NameRequests::list(Request request) {
 
 Task<void> NameRequests::list_plus(Request request) {
   auto in = request.fixed<fuse_read_in>();
-  DirectoryListing listing(std::min(in.size, RequestContext::kMaxTransferBytes));
+  DirectoryListing listing(std::min(in.size, kMaxFuseTransferBytes));
   const BlockNo directory = context_.inode_of(request);
   // Only single-node mounts get this request, and their dentries and attributes never expire.
   auto add = [this, directory, &listing](std::string_view name, Entry entry, DirectoryCookie next) {

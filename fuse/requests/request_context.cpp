@@ -51,7 +51,7 @@ RequestContext::RequestContext(Executor& the_executor, std::shared_ptr<const Ker
       settings(the_settings),
       log(std::move(the_log)),
       volume(the_volume),
-      channel(std::move(kernel), kMaxTransferBytes, log),
+      channel(std::move(kernel), kMaxFuseTransferBytes, log),
       losses(loss_record),
       lost_handles(loss_record),
       references(volume.root, ledger, loss_record),

@@ -14,6 +14,7 @@
 #include "fuse/kernel/channel.h"
 #include "fuse/kernel/encode.h"
 #include "fuse/kernel/protocol.h"
+#include "fuse/kernel/settings.h"
 #include "fuse/loss/lost_changes.h"
 #include "fuse/loss/lost_handles.h"
 #include "fuse/requests/file_handles.h"
@@ -22,36 +23,6 @@
 #include "fuse/state/kernel_references.h"
 
 namespace corral {
-
-struct FrontSettings {
-  /// The kernel coalesces small writes. This saves requests, but the kernel then owns i_size and the timestamps, each
-  /// changed file costs a SETATTR, and ENOSPC is reported only at writeback.
-  bool writeback_cache = false;
-  /// strictatime: the first read after each open must reach the server to update atime, however large the file is.
-  bool drop_pages_at_open = false;
-  bool directory_atime = true;  ///< false: nodiratime
-  bool acl = true;
-  /// SELinux is enabled, so files may have labels. Without SELinux, `ls -l` still asks for the label of every file
-  /// unless it gets EOPNOTSUPP.
-  bool selinux = true;
-  /// Directory changes are durable before the reply (mount options sync and dirsync).
-  bool synchronous_names = false;
-  /// The host has a default request timeout (sysctl fs.fuse.default_request_timeout), after which the kernel aborts the
-  /// whole connection. A process may wait longer for a lock, so the server asks for the maximum timeout.
-  bool outlasts_request_timeout = false;
-  /// coherence=strict: every handle on a cluster mount bypasses the page cache.
-  bool strict = false;
-  bool follows_client = false;  ///< see client_follower.h
-  bool files_survive = false;   ///< onloss=wait, see surviving_files.h
-  bool tracks_writers = false;  ///< lostwriters=wait or kill, see lost_writers.h
-  /// The kernel's trial (kernel_assumptions.h) may turn these off.
-  bool grants_leases = true;
-  bool trusts_version = true;  ///< for CacheContext::recent_kernel
-  bool copies_ranges = true;
-  bool notification_locks = true;  ///< see CacheContext
-  /// The limit on background requests in flight (readahead, asynchronous O_DIRECT). Each may hold a large buffer.
-  std::uint16_t background_requests = 64;
-};
 
 struct FrontCounters {
   std::array<std::uint64_t, protocol::kOpcodes> requests{};  ///< by opcode
@@ -62,9 +33,6 @@ struct FrontCounters {
 };
 
 struct RequestContext {
-  /// The maximum size of a WRITE payload or READ reply.
-  static constexpr std::uint32_t kMaxTransferBytes = 1 << 20;
-
   RequestContext(Executor& executor, std::shared_ptr<const KernelEnd> kernel, KernelControl& control,
                  Filesystem* filesystem, const VolumeFacts& volume, FrontSettings settings, Logger log);
 

@@ -9,7 +9,7 @@
 namespace corral {
 
 namespace {
-/// The readahead of a sequential reader, in requests of RequestContext::kMaxTransferBytes.
+/// The readahead of a sequential reader, in requests of kMaxFuseTransferBytes.
 constexpr std::uint64_t kReadAheadBytes = 4 << 20;
 
 Result<> check_still_wanted(const MountParts& mount) {

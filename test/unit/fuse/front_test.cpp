@@ -138,7 +138,7 @@ TEST_CASE("a host's default for how long requests may wait is outlasted; else th
   fuse_init_out out{};
   std::memcpy(&out, answer.data(), sizeof(out));
   CHECK(((std::uint64_t{out.flags2} << 32) & protocol::kRequestTimeout) == (is_set ? protocol::kRequestTimeout : 0));
-  CHECK(std::uint64_t{out.max_pages} * sysconf(_SC_PAGESIZE) == RequestContext::kMaxTransferBytes);
+  CHECK(std::uint64_t{out.max_pages} * sysconf(_SC_PAGESIZE) == kMaxFuseTransferBytes);
 }
 
 namespace {

@@ -7,7 +7,7 @@
 
 #include "base/result.h"
 #include "fuse/kernel/protocol.h"
-#include "fuse/requests/request_context.h"
+#include "fuse/kernel/settings.h"
 
 namespace corral {
 

@@ -1,4 +1,4 @@
-#include "fuse/requests/handshake.h"
+#include "fuse/kernel/handshake.h"
 
 #include <algorithm>
 #include <cstring>
@@ -13,7 +13,7 @@ namespace {
 constexpr std::uint32_t kLeastMinor = 32;
 
 fuse_init_out answer_to(const fuse_init_in& in, std::uint64_t agreed, std::uint16_t background) {
-  constexpr std::uint32_t kMost = RequestContext::kMaxTransferBytes;
+  constexpr std::uint32_t kMost = kMaxFuseTransferBytes;
   fuse_init_out out{};
   out.major = protocol::kMajor;
   out.minor = std::min(in.minor, protocol::kMinor);
