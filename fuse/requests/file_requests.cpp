@@ -386,19 +386,20 @@ Task<void> FileRequests::write(Request request) {
   how.writer = &change;
   how.completion_hook = &early;
   Result<> begun = co_await change.begin_write();
+  // The parts of a long write begin in order, but an earlier one may end after a later one has failed.
+  if (!failed_writes_.empty()) failed_writes_.erase(in.fh);
   // No FSYNC follows this synchronous write, so the write itself reports an earlier loss.
   const bool reports_loss = begun && (how.flags & O_DSYNC) != 0 && syncs_.owes_error(file->inode(), in.fh);
   if (reports_loss) begun = fail(EIO);
   const Result<std::size_t> written = begun ? co_await write_bytes(request, how) : std::unexpected(begun.error());
   // An append cannot be repeated by the next incarnation.
   if (change.has_appended()) context_.channel.stop_withholding(request.header().unique);
-  if (!failed_writes_.empty()) failed_writes_.erase(in.fh);
+  if (!written && context_.caches.shared() && (in.write_flags & FUSE_WRITE_LOCKOWNER) != 0)
+    failed_writes_[in.fh] = {.thread = request.header().pid, .least_size = least_size};
   if (written && early.settle()) co_return;
   co_await change.finish_write(written.value_or(0));
   if (written)
     co_return request.succeed_with(fuse_write_out{.size = static_cast<std::uint32_t>(*written), .padding = 0});
-  if (context_.caches.shared() && (in.write_flags & FUSE_WRITE_LOCKOWNER) != 0)
-    failed_writes_[in.fh] = {.thread = request.header().pid, .least_size = least_size};
   if (reports_loss) co_return syncs_.report_loss(request, in.fh);
   context_.refuse(request, written.error());
 }
