@@ -3,10 +3,41 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
+#ifdef __has_feature
+#define CORRAL_THREAD_SANITIZED __has_feature(thread_sanitizer)
+#else
+#define CORRAL_THREAD_SANITIZED 0
+#endif
+
+#if CORRAL_THREAD_SANITIZED
+#include <sanitizer/linux_syscall_hooks.h>
+#include <sanitizer/tsan_interface.h>
+#endif
+
 namespace corral {
 
+namespace {
+/// liburing calls mmap(2), munmap(2) and close(2) without libc (src/arch/syscall-defs.h), so ThreadSanitizer misses
+/// them. It would take the next ring at the same address, or the next file with the same descriptor, for this ring.
+#if CORRAL_THREAD_SANITIZED
+char ring_mappings;
+void annotate_mapped() {
+  __tsan_acquire(&ring_mappings);
+}
+void annotate_closing(int descriptor) {
+  __sanitizer_syscall_pre_close(descriptor);
+  __tsan_release(&ring_mappings);
+}
+#else
+void annotate_mapped() {}
+void annotate_closing(int /*descriptor*/) {}
+#endif
+}  // namespace
+
 NativeRing::~NativeRing() {
-  if (created) io_uring_queue_exit(&ring);
+  if (!created) return;
+  annotate_closing(ring.ring_fd);
+  io_uring_queue_exit(&ring);
 }
 
 int NativeRing::create(unsigned depth, bool for_this_thread) {
@@ -18,6 +49,7 @@ int NativeRing::create(unsigned depth, bool for_this_thread) {
   }
   if (error < 0) return error;
   created = true;
+  annotate_mapped();
   // A seccomp profile may allow io_uring_setup but not io_uring_enter.
   return syscall(__NR_io_uring_enter, ring.ring_fd, 0, 0, 0, nullptr, 0) < 0 ? -errno : 0;
 }
