@@ -10,7 +10,7 @@ endif()
 
 option(CORRAL_PACKAGE "Programs as packages carry them: static, hardened, with a version that rises (tools/make-packages)"
   OFF)
-project(corral VERSION 0.2.0 LANGUAGES CXX DESCRIPTION "A shared-disk cluster filesystem in one FUSE process")
+project(corral VERSION 0.3.0 LANGUAGES CXX DESCRIPTION "A shared-disk cluster filesystem in one FUSE process")
 include(cmake/version.cmake)
 include(cmake/compiler.cmake)
 include(cmake/dependencies.cmake)
