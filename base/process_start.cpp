@@ -11,6 +11,7 @@
 
 #include "base/cpu_affinity.h"
 #include "base/file_descriptor.h"
+#include "base/thread_sanitizer.h"
 
 namespace corral {
 
@@ -78,7 +79,7 @@ Result<pid_t> start_process(const std::string& path, const ProcessStart& how) {
   std::array<int, 2> ends{};
   if (pipe2(ends.data(), O_CLOEXEC | O_NONBLOCK) != 0) return fail(errno, "{}: {}", path, std::strerror(errno));
   const FileDescriptor failures(ends[0]);
-  const FileDescriptor failure(ends[1]);
+  FileDescriptor failure(ends[1]);
   unpin_thread();
   sigset_t all;
   sigset_t before;
@@ -86,6 +87,11 @@ Result<pid_t> start_process(const std::string& path, const ProcessStart& how) {
   pthread_sigmask(SIG_SETMASK, &all, &before);
   const pid_t child = spawn(arguments.data(), how.environment ? environment.data() : environ, how, failure.get());
   int error = errno;
+  failure = FileDescriptor();
+#if CORRAL_THREAD_SANITIZED
+  // Its vfork() is fork() (tsan_interceptors_posix.cpp in LLVM), so the read below must wait for the child.
+  fcntl(failures.get(), F_SETFL, 0);
+#endif
   pthread_sigmask(SIG_SETMASK, &before, nullptr);
   if (how.starting != nullptr) *how.starting = 0;
   // vfork() returns after the child has executed the program or has exited.

@@ -3,11 +3,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-#ifdef __has_feature
-#define CORRAL_THREAD_SANITIZED __has_feature(thread_sanitizer)
-#else
-#define CORRAL_THREAD_SANITIZED 0
-#endif
+#include "base/thread_sanitizer.h"
 
 #if CORRAL_THREAD_SANITIZED
 #include <sanitizer/linux_syscall_hooks.h>
