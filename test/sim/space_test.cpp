@@ -286,53 +286,80 @@ TEST_CASE("a direct write that the thin pool refuses exposes no deleted data", "
   cluster.finish();
 }
 
+/// The journal keeps refused blocks up to a third of its size, which includes their log descriptors.
+void check_journal_overflow(const std::string& reason, std::uint32_t block_size) {
+  constexpr std::string_view kOverflow = "the journal cannot keep ";
+  INFO(reason);
+  REQUIRE(reason.contains(kOverflow));
+  const std::uint64_t blocks = std::stoull(reason.substr(reason.find(kOverflow) + kOverflow.size()));
+  CHECK(blocks * block_size > (std::uint64_t{8} << 20) * 3 / 10);
+}
+
+/// Returns false if the refused blocks have overflowed the journal.
+bool work_on_filling_pool(std::uint64_t seed) {
+  INFO("CORRAL_SEEDS=1 CORRAL_SEED=" << seed);
+  Random random(seed);
+  mkfs::FormatOptions format = small_groups();
+  format.lock_protocol = mkfs::kLockNolock;
+  format.block_size = 512u << random.below(4);
+  SimulatedDisk disk(formatted_volume(format, 96));
+  sim::World world(disk, seed, SimulatedDeviceOptions::realistic());
+  MountOptions options = sim::small_mount(random);
+  // In both modes no commit depends on refused data.
+  options.provision = seed % 2 == 0;
+  options.data = options.provision ? DataMode::ordered : DataMode::writeback;
+  options.discard = false;
+  REQUIRE(world.mount(options, seed));
+  Filesystem& filesystem = *world.filesystem;
+  const auto pool = std::make_shared<SimulatedPool>(disk, 4096 << random.below(5), 0);
+  world.device.use_pool(pool);
+  std::vector<std::unique_ptr<sim::Client>> all;
+  for (int round = 0; round < 3; ++round) {
+    pool->enlarge(random.below(2 << 20));
+    std::vector<std::unique_ptr<sim::Client>> clients;
+    for (int i = 0; i < 3; ++i) {
+      clients.push_back(std::make_unique<sim::Client>(filesystem.operations(), disk, filesystem.root(),
+                                                      fmt::format("client{}-{}", round, i), random.next()));
+      clients.back()->expect_full();
+      clients.back()->expect_failure();
+    }
+    world.run(sim::run_clients(world.executor, clients, 100));
+    for (auto& client : clients) {
+      CHECK(client->disagreement().value_or("").empty());
+      CHECK((!client->failed() || filesystem.volume().withdrawn));
+      all.push_back(std::move(client));
+    }
+    // This relogs the refused blocks, as a demote would.
+    const GlockRef root = filesystem.glocks().get(GlockType::inode, filesystem.root().value);
+    const int handed_over = errno_of(world.run(filesystem.journal()->sync(root->blocks())));
+    const std::uint64_t event = disk.event_count() - random.below(std::min<std::uint64_t>(20, disk.event_count()));
+    CHECK(sim::examine(disk.after({.event = event, .seed = seed}), event, all, options.quota, false)
+              .value_or("")
+              .empty());
+    if (filesystem.volume().withdrawn) {
+      CHECK_FALSE(options.provision);
+      check_journal_overflow(filesystem.volume().withdraw_reason, format.block_size);
+      static_cast<void>(world.run(filesystem.unmount()));
+      return false;
+    }
+    CHECK(handed_over != EIO);
+  }
+  pool->enlarge(1 << 30);
+  must(world.run(filesystem.unmount()));
+  CHECK(fsck_corral(disk.contents()).empty());
+  return true;
+}
+
 TEST_CASE("a thin pool that fills under random work loses nothing that was synced", "[space]") {
   const std::uint64_t first = fresh_seed();
   for (std::uint64_t seed = first; seed < first + number_from_environment("CORRAL_SEEDS", CORRAL_SANITIZED ? 3 : 12);
-       ++seed) {
-    INFO("CORRAL_SEEDS=1 CORRAL_SEED=" << seed);
-    Random random(seed);
-    mkfs::FormatOptions format = small_groups();
-    format.lock_protocol = mkfs::kLockNolock;
-    format.block_size = 512u << random.below(4);
-    SimulatedDisk disk(formatted_volume(format, 96));
-    sim::World world(disk, seed, SimulatedDeviceOptions::realistic());
-    MountOptions options = sim::small_mount(random);
-    // In both modes no commit depends on refused data.
-    options.provision = seed % 2 == 0;
-    options.data = options.provision ? DataMode::ordered : DataMode::writeback;
-    options.discard = false;
-    REQUIRE(world.mount(options, seed));
-    Filesystem& filesystem = *world.filesystem;
-    const auto pool = std::make_shared<SimulatedPool>(disk, 4096 << random.below(5), 0);
-    world.device.use_pool(pool);
-    std::vector<std::unique_ptr<sim::Client>> all;
-    for (int round = 0; round < 3; ++round) {
-      pool->enlarge(random.below(2 << 20));
-      std::vector<std::unique_ptr<sim::Client>> clients;
-      for (int i = 0; i < 3; ++i) {
-        clients.push_back(std::make_unique<sim::Client>(filesystem.operations(), disk, filesystem.root(),
-                                                        fmt::format("client{}-{}", round, i), random.next()));
-        clients.back()->expect_full();
-      }
-      world.run(sim::run_clients(world.executor, clients, 100));
-      for (auto& client : clients) {
-        CHECK(client->disagreement().value_or("").empty());
-        all.push_back(std::move(client));
-      }
-      // This relogs the refused blocks, as a demote would.
-      const GlockRef root = filesystem.glocks().get(GlockType::inode, filesystem.root().value);
-      CHECK(errno_of(world.run(filesystem.journal()->sync(root->blocks()))) != EIO);
-      REQUIRE(filesystem.volume().withdraw_reason.empty());
-      const std::uint64_t event = disk.event_count() - random.below(std::min<std::uint64_t>(20, disk.event_count()));
-      CHECK(sim::examine(disk.after({.event = event, .seed = seed}), event, all, options.quota, false)
-                .value_or("")
-                .empty());
-    }
-    pool->enlarge(1 << 30);
-    must(world.run(filesystem.unmount()));
-    CHECK(fsck_corral(disk.contents()).empty());
-  }
+       ++seed)
+    work_on_filling_pool(seed);
+}
+
+TEST_CASE("a node whose journal overflows with refused blocks withdraws, and loses nothing that was synced",
+          "[space]") {
+  CHECK_FALSE(work_on_filling_pool(201));
 }
 
 }  // namespace
