@@ -6,6 +6,7 @@
 #include <optional>
 #include <utility>
 
+#include <fcntl.h>
 #include <poll.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
@@ -264,6 +265,8 @@ void IscsiConnection::watch_events() {
   if (logged_in_ && events == watched_events_) return;
   epoll_event event{.events = events, .data = {}};
   int socket = iscsi_get_fd(context_);
+  // libiscsi omits SOCK_CLOEXEC (iscsi_tcp_connect() in lib/socket.c), so the session would outlive an upgrade.
+  if (!logged_in_) fcntl(socket, F_SETFD, FD_CLOEXEC);
   if (epoll_ctl(poller_.get(), EPOLL_CTL_MOD, socket, &event) != 0 &&
       epoll_ctl(poller_.get(), EPOLL_CTL_ADD, socket, &event) != 0)
     return break_off(fmt::format("epoll_ctl: {}", std::strerror(errno)));

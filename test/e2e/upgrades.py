@@ -238,7 +238,7 @@ class Devices(UpgradeTest):
         self.umount_all()
 
     @unittest.skipUnless(shutil.which("tgtd"), "there is no tgtd (package tgt)")
-    def test_the_login_is_tried_first_and_leaves_no_registration(self):
+    def test_the_login_is_tried_first_and_leaves_no_registration_or_session(self):
         target, secret, word = Target(self.image), self.place("chap"), "the-right-test-word"
         self.addCleanup(target.stop)
         target.administer("--op", "new", "--mode", "account", "--user", "user", "--password", word)
@@ -265,6 +265,8 @@ class Devices(UpgradeTest):
         for _ in range(3):
             self.assert_upgrades(node, tool("mount.corral"))
         self.assertEqual(keys(), before)
+        show = ("tgtadm", "-C", target.control, "--op", "show", "--mode", "target")
+        wait_until(lambda: run(*show).stdout.count("Initiator:") == 1, "only the mount's session is left", 30)
         self.umount_all()
 
 
