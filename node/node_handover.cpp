@@ -20,6 +20,7 @@ class Handover {
   Task<Result<>> run(Duration limit) {
     const Time give_up = executor_.now() + limit;
     for (Duration patience = kFirstPatience;;) {
+      CO_TRY_VOID(user_.check_still_wanted());
       // The bulk is written while the applications still run.
       if (fs_.volume().withdrawn || user_.lasting_obstacle().empty()) CO_TRY_VOID(co_await write_everything());
       obstacle_ = lasting_obstacle();

@@ -21,6 +21,8 @@ class HandoverUser {
   virtual ~HandoverUser() = default;
   /// While paused, they start no new work.
   virtual void set_paused(bool paused) = 0;
+  /// An error ends the wait for a moment of rest.
+  virtual Result<> check_still_wanted() const { return {}; }
   /// What a pause would not end, or nothing. No pause begins while there is such an obstacle.
   virtual std::string lasting_obstacle() { return {}; }
   /// What is still at work, or nothing.

@@ -93,10 +93,15 @@ Result<std::string> MountUpgrade::conclude(Inheritance& inheritance, const Resul
                      last_.pause / std::chrono::milliseconds(1));
 }
 
+Result<> MountUpgrade::check_still_wanted() const {
+  if (parts_.is_unmounting()) return fail(EBUSY, "it is being unmounted");
+  return {};
+}
+
 Result<> MountUpgrade::check_upgradable() const {
   if (geteuid() != 0) return fail(EPERM, "only root's mounts can be upgraded");
   if (parts_.state.is(MountPhase::upgrading)) return fail(EALREADY, "another upgrade is under way");
-  if (parts_.is_unmounting()) return fail(EBUSY, "it is being unmounted");
+  TRY_VOID(check_still_wanted());
   if (!parts_.state.is(MountPhase::serving) || parts_.life->loss())
     return fail(EIO, "it is not serving (corral status)");
   if (parts_.life->filesystem().freezer().frozen()) return fail(EBUSY, "the volume is frozen");

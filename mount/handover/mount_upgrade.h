@@ -59,6 +59,7 @@ class MountUpgrade final : private HandoverUser {
   Result<> check_node_name() const;
   Task<Result<>> try_upgrade(std::string path, std::string stamp);
   void set_paused(bool paused) override;
+  Result<> check_still_wanted() const override;
   std::string lasting_obstacle() override;
   std::string obstacle() override;
   Result<> hand_over(std::optional<SavedNode> node) override;

@@ -212,6 +212,24 @@ TEST_CASE("a node is upgraded again and again while all work", "[handover]") {
   }
 }
 
+TEST_CASE("an upgrade that is no longer wanted does not wait for its limit", "[handover]") {
+  struct Unmounting : HandoverUser {
+    void set_paused(bool /*paused*/) override { has_paused = true; }
+    Result<> check_still_wanted() const override { return has_paused ? fail(ECANCELED) : Result<>{}; }
+    std::string obstacle() override { return "a request is running"; }
+    Result<> hand_over(std::optional<SavedNode> /*node*/) override { return {}; }
+    bool has_paused = false;
+  } user;
+  MountedCluster cluster(2, 1);
+  const MountedNode& node = *cluster.nodes[0];
+  const Time began = cluster.clock.now();
+  const Result<> ended = cluster.run(hand_over_when_at_rest(*node.filesystem, node.node.get(), user, 20s));
+  REQUIRE_FALSE(ended);
+  CHECK(ended.error().code() == ECANCELED);
+  CHECK(cluster.clock.now() - began < 1s);
+  cluster.unmount_all();
+}
+
 TEST_CASE("a node dies during its upgrade", "[handover]") {
   kill_during_upgrade(0);
 }
