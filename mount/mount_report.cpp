@@ -313,7 +313,7 @@ json MountReport::membership() const {
                 {"lock_manager", node.lock_manager().describe_state()},
                 {"ended", node.end_reason() ? node.end_reason()->describe() : ""}};
   json unrecovered = json::array();
-  for (const Member& member : node.unrecovered())
+  for (const Member& member : dead_nodes_of(node))
     unrecovered.push_back(member.node.value);
   shown["not_recovered"] = std::move(unrecovered);
   if (const cluster::Membership* membership = node.membership()) {

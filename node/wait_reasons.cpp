@@ -30,6 +30,10 @@ std::string name_in_slot(const ClusterNode& node, NodeId id) {
   return slot != nullptr && !slot->name.empty() ? "node " + slot->name : fmt::format("the node in slot {}", id.value);
 }
 
+bool has_died(const cluster::MembershipCore& core, const Member& member) {
+  return !core.monitor().holds(member) || core.monitor().life(member.node) == cluster::Life::dead;
+}
+
 std::string find_trouble(const ClusterNode& node) {
   const cluster::Membership* membership = node.membership();
   if (membership == nullptr) return "the cluster has lost this node";
@@ -39,7 +43,7 @@ std::string find_trouble(const ClusterNode& node) {
   std::vector<std::string> missing;
   for (const Member& member : core.view().members) {
     if (member == core.self()) continue;
-    if (!core.monitor().holds(member) || core.monitor().life(member.node) == cluster::Life::dead) {
+    if (has_died(core, member)) {
       --votes.nodes;
       missing.push_back(name_in_slot(node, member.node) + " has died and is not recovered yet");
     } else if (!core.node().incarnations.hears(member)) {
@@ -96,6 +100,17 @@ std::string WaitReasons::of_lock(std::string_view awaited) const {
   }
   if (!in_the_way.empty()) return fmt::format("blocked by {}", fmt::join(in_the_way, ", "));
   return master ? name_in_slot(node_, master->node) + " masters the lock" : "";
+}
+
+std::vector<Member> dead_nodes_of(const ClusterNode& node) {
+  const auto& fenced = node.unrecovered();
+  std::vector<Member> dead(fenced.begin(), fenced.end());
+  if (node.membership() == nullptr) return dead;
+  const cluster::MembershipCore& core = node.membership()->core();
+  for (const Member& member : core.view().members)
+    if (member != core.self() && has_died(core, member) && std::ranges::find(dead, member) == dead.end())
+      dead.push_back(member);
+  return dead;
 }
 
 std::vector<std::string> stalls_of(const ClusterNode& node) {

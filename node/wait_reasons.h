@@ -26,6 +26,9 @@ class WaitReasons {
   dlm::Dump waited_for_;
 };
 
+/// The dead nodes whose journals await replay. That includes members that are not fenced yet.
+std::vector<Member> dead_nodes_of(const ClusterNode& node);
+
 /// Why the cluster, or a part of the volume, is stalled, with remedies. A recovery that takes its usual time is no
 /// stall.
 std::vector<std::string> stalls_of(const ClusterNode& node);

@@ -243,6 +243,7 @@ class Waits(cluster.ClusterTest):
         self.assertNotIn("quorum", self.shown(one, "node node-3 has died and is not recovered yet"))
         two.kill()
         self.shown(one, "no quorum (1 of the 2 votes needed)")
+        self.assertEqual(len(cluster.status(one.root)[1]["mount"]["cluster"]["not_recovered"]), 2)
 
     def test_lock(self):
         corral("config", "set", self.loops[NODES], "failure-timeout", "10s")
