@@ -48,13 +48,20 @@ void MountConsole::open_control_socket(KernelMount::DeviceNumber mount, FileDesc
 
 /// A failure is only logged, since the monitoring system will notice the missing endpoint.
 void MountConsole::open_metrics_endpoint() {
-  if (!parts_.arguments.metrics) return;
-  auto endpoint =
-      MetricsEndpoint::listen(parts_.loop, *parts_.arguments.metrics, [this] { return metrics(); }, parts_.log);
-  if (endpoint) {
-    metrics_ = *std::move(endpoint);
-  } else {
-    parts_.log.error("{}", endpoint.error().describe());
+  if (parts_.arguments.metrics) watching_.spawn(listen_for_metrics(*parts_.arguments.metrics));
+}
+
+/// The port may be in use, and at boot the address may not exist yet.
+Task<void> MountConsole::listen_for_metrics(MetricsAddress address) {
+  for (bool has_failed = false; !closing_.is_set() && !metrics_; has_failed = true) {
+    auto endpoint = MetricsEndpoint::listen(parts_.loop, address, [this] { return metrics(); }, parts_.log);
+    if (endpoint) {
+      metrics_ = *std::move(endpoint);
+      if (has_failed) parts_.log.info("listening on {}:{} for metrics", address.host, address.port);
+    } else {
+      if (!has_failed) parts_.log.error("{}; trying again every second", endpoint.error().describe());
+      static_cast<void>(co_await closing_.wait_until(parts_.loop.executor().now() + 1s));
+    }
   }
 }
 

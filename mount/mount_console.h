@@ -92,6 +92,7 @@ class MountConsole {
   void complete_status(nlohmann::json& status) const;
   std::string metrics() const;
   Task<Result<nlohmann::json>> answer(nlohmann::json request, std::stop_token stop);
+  Task<void> listen_for_metrics(MetricsAddress address);
   Task<void> report_waits();
 
   Parts parts_;

@@ -12,6 +12,7 @@ import socket
 import subprocess
 import time
 import unittest
+import urllib.request
 from collections.abc import Iterator
 from typing import Any
 
@@ -322,6 +323,17 @@ class Reports(ServiceTest):
                     client.connect(f"/run/corral/{os.major(device)}:{os.minor(device)}.sock")
             self.assertEqual(json.loads(local_status(one, "--json"))["hung_pid"], server)
         wait_until(lambda: works(one.root), "the mount is back", 90)
+        self.umount_all()
+
+    def test_metrics_start_when_their_port_is_free(self):
+        with socket.create_server(("127.0.0.1", 0)) as rival:
+            port = rival.getsockname()[1]
+            node = self.new_node(f"metrics=127.0.0.1:{port}")
+            node.start()
+            wait_until(lambda: "cannot listen" in node.said(), "the mount finds the port in use", 90)
+        wait_until(lambda: f"listening on 127.0.0.1:{port}" in node.said(), "the mount has the port", 30)
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics", timeout=30) as reply:
+            self.assertIn(b"corral_member 1", reply.read())
         self.umount_all()
 
     def test_a_rejoin_names_the_freeze(self):
