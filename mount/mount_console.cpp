@@ -4,6 +4,7 @@
 #include <utility>
 
 #include <nlohmann/json.hpp>
+#include <unistd.h>
 
 #include "mount/loss_report.h"
 #include "mount/mount_metrics.h"
@@ -133,8 +134,10 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
   if (command_of(request) == "events") co_return history_.answer();
   if (command_of(request) == "lost") co_return answer_about_losses(parts_.front->continuity().losses(), request);
   if (!report_ && command_of(request) == "absence")
-    co_return nlohmann::json{
-        {"device", parts_.arguments.device}, {"reason", why_absent()}, {"poor_links", describe_links(poor_links_)}};
+    co_return nlohmann::json{{"device", parts_.arguments.device},
+                             {"pid", getpid()},
+                             {"reason", why_absent()},
+                             {"poor_links", describe_links(poor_links_)}};
   if (!report_)
     co_return fail(ESHUTDOWN, "{}: the cluster has lost this node: {}", parts_.arguments.directory, why_absent());
   if (MountCommands::knows(request)) co_return co_await commands_->run(std::move(request), std::move(stop));

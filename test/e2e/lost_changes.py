@@ -254,7 +254,10 @@ class Fence(LossTest):
                        "the status names the writer", 30)
             time.sleep(3)
             self.assertNotIn(REJOINED, victim.said())
+            self.assertRegex(run(tool("corral"), "status", victim.root, check=False).stdout, r"Mount process: +\d+ ")
+            self.assertNotIn("gone", run(tool("corral"), "lost", victim.root).stdout)
             writer.kill()
+        self.assertIn("gone", run(tool("corral"), "lost", victim.root).stdout)
         self.finish()
 
 

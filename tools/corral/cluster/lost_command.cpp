@@ -55,7 +55,13 @@ void add_former_paths(json& list, const std::map<BlockNo, std::string>& existing
   }
 }
 
-Task<Result<>> add_lost_paths(const VolumeReader& volume, json& list) {
+/// Before the rejoin, a file that is missing on the disk may still be in the node's journal.
+bool has_rejoined(const CorralMount& mount) {
+  const Result<json> status = mount.ask({{"command", "status"}});
+  return status && !status->value("withdrawn", false);
+}
+
+Task<Result<>> add_lost_paths(const VolumeReader& volume, json& list, bool is_replayed) {
   std::set<BlockNo> wanted;
   for (const json& file : list)
     wanted.insert({block_in(file, "inode"), block_in(file, "directory")});
@@ -67,10 +73,10 @@ Task<Result<>> add_lost_paths(const VolumeReader& volume, json& list) {
   for (json& file : list) {
     const BlockNo inode = block_in(file, "inode");
     const bool exists = paths.contains(inode) && file["generation"] == generations[inode];
-    file["exists"] = exists;
+    if (exists || is_replayed) file["exists"] = exists;
     if (exists) file["path"] = paths[inode];
   }
-  add_former_paths(list, paths);
+  if (is_replayed) add_former_paths(list, paths);
   co_return Result<>{};
 }
 
@@ -107,9 +113,10 @@ int LostCommand::run() const {
     });
   Result<json> reply = ask_for_lost_files(*mount);
   if (reply && !without_paths_ && !(*reply)["list"].empty()) {
+    const bool is_replayed = has_rejoined(*mount);
     const Result<> found = with_watched_volume(
         device_behind(mount->directory),
-        [&reply](Executor&, const VolumeReader& volume) { return add_lost_paths(volume, (*reply)["list"]); });
+        [&](Executor&, const VolumeReader& volume) { return add_lost_paths(volume, (*reply)["list"], is_replayed); });
     if (!found) reply = std::unexpected(found.error().within("cannot find the paths (try --no-paths)"));
   }
   return report_answer(reply, json_, print_lost_files);

@@ -367,8 +367,9 @@ std::string StatusReport::text() const {
   for (const std::string& stall : stalls())
     text += line("Stalled", stall);
   if (mount.is_object()) text += describe_mount(mount, cluster);
+  const int pid = absence.is_object() ? absence.value("pid", 0) : hung_pid.value_or(0);
   if (!mount_error.empty())
-    text += line("Mount process", hung_pid ? fmt::format("{} ({})", *hung_pid, mount_error) : mount_error);
+    text += line("Mount process", pid != 0 ? fmt::format("{} ({})", pid, mount_error) : mount_error);
   if (absence.is_object()) text += describe_poor_links(absence);
   for (const std::string& problem : service_problems)
     text += line("Failover", problem);
