@@ -137,10 +137,11 @@ suite_guests() {
 # Samba and NFS-Ganesha on three hosts, as the manual sets them up, with real clients.
 suite_fileservers() {
   tools/install-dependencies --systemd && build release mkfs.corral mount.corral corral || return
-  local script
+  local script status=0
   for script in smb nfs; do
-    with_programs python3 test/e2e/own_mounts.py "test/fileservers/$script.py" || return
+    with_programs python3 test/e2e/own_mounts.py "test/fileservers/$script.py" || status=1
   done
+  return $status
 }
 # The CSI driver in a real Kubernetes of three nodes, installed from the shipped manifests and image.
 suite_kubernetes() {

@@ -187,7 +187,10 @@ class Copy:
         flock $copy, 2 or die "flock: $!";
         for my $chunk (1 .. 32) {
             sysread $source, my $bytes, 1 << 18;
-            syswrite($copy, $bytes) == 1 << 18 or die "write: $!";
+            my $written = syswrite($copy, $bytes);
+            # ECONNABORTED: the SMB client does not resend what a reset has cut off (__smb_send_rqst() in Linux 6.1).
+            $written = syswrite($copy, $bytes) if !defined $written && $! == 103;
+            $written == 1 << 18 or die "write: $!";
             $chunk % 4 or syscall(74, fileno $copy) == 0 or die "fsync: $!";
             if ($chunk == 14) { sign "halfway"; await "continue" }
             await "finish" if $chunk == 30;
