@@ -282,7 +282,9 @@ Task<Result<>> Journal::make_space() {
   CO_TRY_VOID(co_await finish_write_back(co_await write_back_.write_in_background(committed_set_ - newer_sets)));
   Mutex::Guard guard = co_await flushing_.lock();
   const bool tail_can_move = write_back_.tail().value_or(log_.head()) != log_.tail().block;
-  if (running_.empty() && !tail_can_move && !write_back_.refused_hold_tail()) co_return Result<>{};
+  // Open transactions may have reserved the log. The commit waits for them, so that begin() does not spin.
+  if (running_.empty() && !running_.any_open() && !tail_can_move && !write_back_.refused_hold_tail())
+    co_return Result<>{};
   co_return co_await commit_running_set(ondisk::kLogHeadFlushNormal, Refused::relog);
 }
 

@@ -233,6 +233,22 @@ TEST_CASE("a process that is killed does not wait for room in the log, and chang
   CHECK(f.run(f.begin_error(kLargeTransaction)) == 0);
 }
 
+TEST_CASE("a transaction sleeps while the reservations of open ones fill the log") {
+  Fixture f;
+  std::vector<Transaction> open;
+  while (f.journal->free_log_blocks() > kLargeTransaction)
+    open.push_back(f.run(f.journal->begin({.blocks = 20, .revokes = 0})).value());
+  CancellationToken token(f.executor);
+  int error = -1;
+  Scope scope(f.executor);
+  scope.spawn(begin_cancellably(f, token, error));
+  f.clock.run_until(f.executor, [&f] { return f.journal->counters().waits_for_space > 10; });
+  CHECK(f.journal->counters().waits_for_space == 1);
+  open.clear();
+  f.clock.run_until(f.executor, [&error] { return error != -1; });
+  CHECK(error == 0);
+}
+
 TEST_CASE("a transaction that can never fit is refused") {
   Fixture f;
   CHECK(f.run(f.begin_error(kJournalBlocks)) == ENOSPC);
