@@ -124,8 +124,8 @@ class RootsTest(unittest.TestCase):
 
     def test_programs_do_not_tell_where_they_were_built(self):
         run("tar", "-C", self.root.path, "-xzf", package("tar.gz"))
-        for program in glob.glob(self.root.inside("usr/sbin/*corral")):
-            with open(program, "rb") as file:
+        for program in ("corral", "mount.corral", "mkfs.corral", "fsck.corral"):
+            with open(self.root.inside(f"usr/sbin/{program}"), "rb") as file:
                 contents = file.read()
             self.assertIn(b"base/task.h", contents)
             # Relative neither to the source directory nor, as with ccache, to the build directory.
@@ -136,8 +136,10 @@ class RootsTest(unittest.TestCase):
         compared = run("rpm", "--eval", f"%{{lua: print(rpm.vercmp('{version}', '{FIRST_RELEASE}'))}}").stdout
         self.assertEqual(compared.strip(), "1", version)
 
-    def test_rpm_needs_no_other_package(self):
-        run("rpm", "--root", self.root.path, "--install", package("rpm"))
+    def test_rpm_needs_only_a_shell(self):
+        needed = run("rpm", "-qp", "--requires", package("rpm")).stdout.splitlines()
+        self.assertEqual([name for name in needed if not name.startswith("rpmlib(")], ["/bin/sh"])
+        run("rpm", "--root", self.root.path, "--install", "--nodeps", package("rpm"))
         self.share_a_volume()
 
     def know_a_user_from_elsewhere(self):
