@@ -150,9 +150,9 @@ suite_kubernetes() {
 }
 # Programs that people run on filesystems.
 suite_load() {
-  build_release && test/load/run build/release/tools &&
-    with_programs test/load/nodes.py &&
-    with_programs test/load/beside_reader.py
+  build_release && python3 test/e2e/own_mounts.py test/load/run build/release/tools &&
+    with_programs python3 test/e2e/own_mounts.py test/load/nodes.py &&
+    with_programs python3 test/e2e/own_mounts.py test/load/beside_reader.py
 }
 # qcow2 images on three nodes, of which one is killed, for CORRAL_IMAGES_SECONDS.
 suite_images() {
