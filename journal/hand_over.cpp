@@ -49,6 +49,8 @@ Task<Result<>> Journal::clear_leaving() {
   std::uint64_t set = 0;
   for (const Leaving& leaving : leaving_) {
     const auto& live = leaving.owner->live_;
+    // No round could clear a block behind the tail, so sync() would spin.
+    CHECK_INVARIANT(live.empty() || live.front().set >= log_.tail().set);
     if (!live.empty() && live.back().set <= committed_set_) set = std::max(set, live.back().set);
   }
   const std::vector<BlockNo> blocks = leaving_blocks();

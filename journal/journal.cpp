@@ -367,9 +367,9 @@ Task<Result<>> Journal::end_log(std::uint32_t header_flags) {
   if (result) {
     const LogHeaderExtras extras = options_.header_extras ? options_.header_extras() : LogHeaderExtras{};
     result = co_await log_.write_end(running_.number(), header_flags, extras);
+    live_.tail_moved(log_.tail().set);
     // With a single header, one damaged sector would bring the old log back, over what other nodes have written since.
     if (result) result = co_await log_.write_end(running_.number(), header_flags, extras);
-    live_.tail_moved(log_.tail().set);
     revoking_commits_ = 0;
   }
   check_failure(result);

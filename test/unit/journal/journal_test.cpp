@@ -249,6 +249,24 @@ TEST_CASE("a transaction sleeps while the reservations of open ones fill the log
   CHECK(error == 0);
 }
 
+TEST_CASE("a demote finishes at every step of a freeze") {
+  for (int steps = 0; steps < 20; ++steps) {
+    Fixture f;
+    REQUIRE(f.run(f.write_blocks(1000, 1, 7)));
+    const auto freeze = [](Journal& journal) -> Task<void> {
+      const Result<> frozen = co_await journal.freeze();
+      CHECK(frozen);
+    };
+    Scope scope(f.executor);
+    scope.spawn(freeze(*f.journal));
+    for (int step = 0; step < steps; ++step)
+      f.executor.run_ready(1);
+    CHECK(f.run(f.journal->sync(f.owner)));
+    f.clock.run_until(f.executor, [&scope] { return scope.running() == 0; });
+    CHECK(scope.running() == 0);
+  }
+}
+
 TEST_CASE("a transaction that can never fit is refused") {
   Fixture f;
   CHECK(f.run(f.begin_error(kJournalBlocks)) == ENOSPC);
