@@ -339,7 +339,7 @@ bool work_on_filling_pool(std::uint64_t seed) {
     if (filesystem.volume().withdrawn) {
       CHECK_FALSE(options.provision);
       check_journal_overflow(filesystem.volume().withdraw_reason, format.block_size);
-      static_cast<void>(world.run(filesystem.unmount()));
+      CHECK_FALSE(world.run(filesystem.unmount()));
       return false;
     }
     CHECK(handed_over != EIO);
