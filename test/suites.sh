@@ -173,7 +173,7 @@ suite_gray() {
   build release programs && CORRAL_GRAY_ROUNDS=${CORRAL_GRAY_ROUNDS:-10} \
     with_programs test/support/isolated --own-network --in-memory test/e2e/gray.py
 }
-suite_fuzz() { build fuzz && test/fuzz/run "${CORRAL_FUZZ_SECONDS:-5}"; }
+suite_fuzz() { build fuzz fuzz_targets && test/fuzz/run "${CORRAL_FUZZ_SECONDS:-5}"; }
 suite_tidy() { build release corral_precompiled_{common,cli,tests} && test/tidy; }
 # The last release has passed clang-tidy, so only later lines are new.
 suite_tidy-changed() {

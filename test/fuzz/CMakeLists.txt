@@ -9,3 +9,6 @@ foreach(source ${fuzz_sources})
   target_link_options(${name} PRIVATE -fsanitize=fuzzer)
   add_dependencies(fuzz_targets ${name})
 endforeach()
+# This build has no test libraries.
+target_sources(fuzz_log PRIVATE ../support/disk_image.cpp ../support/reservation_table.cpp
+  ../support/simulated_device.cpp ../support/simulated_disk.cpp ../support/simulated_reservations.cpp)
