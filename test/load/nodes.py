@@ -7,6 +7,7 @@ CORRAL_TOOLS is the folder of our programs. Needs root, and the Debian packages 
 """
 
 import contextlib
+import errno
 import fcntl
 import os
 import random
@@ -369,6 +370,13 @@ class Files(Load):
                 try:
                     os.rename(node.path(giver.name, tree), node.path(node.name, tree))
                 except FileNotFoundError:
+                    continue
+                except OSError as error:
+                    # Another node has moved the tree. docs/guide/consistency.md gives the remedy.
+                    if error.errno != errno.ESTALE:
+                        raise
+                    with contextlib.suppress(FileNotFoundError):
+                        os.stat(node.path(giver.name, tree))
                     continue
                 moved[node.name] += 1
                 # Others may have taken it again.
