@@ -269,7 +269,7 @@ class Machines(unittest.TestCase):
     def wait(self, node, condition, seconds=RECOVERY_SECONDS):
         said = node.run(f"for try in $(seq {seconds * 5}); do {condition} && break; sleep 0.2; done 2>/dev/null; "
                         f"{condition} || cat /tmp/log")
-        self.assertEqual(said, "", condition)
+        self.assertEqual(said, "", f"{condition}\n{said}")
 
     def end(self):
         self.one.run("umount /mnt && wait")
@@ -616,7 +616,9 @@ class Moves(Machines):
         self.mount(two)
         self.assertEqual(two.run("cat /mnt/file"), "first\nsecond")
         two.run("umount /mnt && wait")
-        two.run("lvm pvmove -i 1 && lvchange --refresh my-vg1/my-store1")
+        # An interrupted move can continue only on a host that has loaded its mirror.
+        two.run("lvchange --refresh my-vg1/my-store1 && lvm pvmove -i 1 && lvchange --refresh my-vg1/my-store1")
+        self.assertNotIn("pvmove", two.run("lvm lvs -a -o lv_name"))
         self.assertIn("other extents than its nodes last wrote to", self.refusal(two))
         two.run(f"corral tune --accept-mapping {device}")
         self.mount(two)
