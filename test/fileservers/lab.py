@@ -182,15 +182,13 @@ class Copy:
     SCRIPT = """
         sub sign { open my $file, ">", $_[0] or die "$_[0]: $!" }
         sub await { sleep 1 until -e $_[0] }
-        # ECONNABORTED: the SMB client does not resend what a reset has cut off (__smb_send_rqst() in Linux 6.1).
-        sub resent { $_[0]->() or $! == 103 and $_[0]->() }
         open my $source, "<", "source" or die "source: $!";
         open my $copy, ">", $ARGV[0] or die "open: $!";
         flock $copy, 2 or die "flock: $!";
         for my $chunk (1 .. 32) {
             sysread $source, my $bytes, 1 << 18;
-            resent(sub { syswrite($copy, $bytes) == 1 << 18 }) or die "write: $!";
-            $chunk % 4 or resent(sub { syscall(74, fileno $copy) == 0 }) or die "fsync: $!";
+            syswrite($copy, $bytes) == 1 << 18 or die "write: $!";
+            $chunk % 4 or syscall(74, fileno $copy) == 0 or die "fsync: $!";
             if ($chunk == 14) { sign "halfway"; await "continue" }
             await "finish" if $chunk == 30;
             select undef, undef, undef, 0.3;

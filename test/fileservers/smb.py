@@ -25,6 +25,7 @@ TORTURE = ("smb2.sharemode", "smb2.lock", "smb2.oplock", "smb2.lease", "smb2.rw"
 # Each of them opens one file through two connections.
 MUST_PASS = ("sharemode-access", "access-sharemode", "overlap", "exclusive2", "batch1", "batch7", "levelii500",
              "break_twice")
+SEND_BUFFER = 8 << 20
 CIFS_MODULES = ("cifs", "nls_utf8", "hmac", "md5", "sha256", "sha512", "cmac", "aes", "ecb", "ctr", "ccm",
                 "gcm", "ghash")
 
@@ -77,6 +78,9 @@ class Smb(lab.Lab):
         cls.follow("samba.md", lambda node, step: step.text + (control if step.path == "/etc/samba/smb.conf" else ""))
         shutil.copy(os.path.join(lab.HERE, "smb_client.py"), cls.folder)
         cls.guest = cls.boot_guest(*CIFS_MODULES)
+        # The client fails a call that finds its socket full for 15 s, or is reset meanwhile (smb_send_kvec() and
+        # __smb_send_rqst() in Linux 6.1). No server can prevent that. Each copy has at most 1 MiB in flight.
+        cls.guest.run(f"echo 4096 {SEND_BUFFER} {SEND_BUFFER} >/proc/sys/net/ipv4/tcp_wmem")
 
     def setUp(self):
         self.wait_until_healthy()
