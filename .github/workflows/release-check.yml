@@ -14,6 +14,11 @@ concurrency:
 
 jobs:
   check:
+    # A job may take six hours, and all suites together can take longer.
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [1, 2, 3, 4]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
@@ -42,16 +47,13 @@ jobs:
             ~/.cache/ccache
             ~/.cache/corral
             build/release-check
-          key: release-check-${{ github.run_id }}-${{ github.run_attempt }}
-          restore-keys: release-check-
+          key: release-check-${{ matrix.part }}-${{ github.run_id }}-${{ github.run_attempt }}
+          restore-keys: release-check-${{ matrix.part }}-
       - name: Forget the results of earlier runs
         if: github.run_attempt == 1
         run: rm -rf build/release-check
-      - run: test/release-check
+      - run: test/release-check $(test/run --list | split -n r/${{ matrix.part }}/${{ strategy.job-total }})
         timeout-minutes: 340
-      - name: Show the table
-        if: always()
-        run: test/release-check --table | sed 's/^/    /' >>"$GITHUB_STEP_SUMMARY"
       - if: always()
         uses: actions/cache/save@v4
         with:
@@ -59,9 +61,25 @@ jobs:
             ~/.cache/ccache
             ~/.cache/corral
             build/release-check
-          key: release-check-${{ github.run_id }}-${{ github.run_attempt }}
+          key: release-check-${{ matrix.part }}-${{ github.run_id }}-${{ github.run_attempt }}
       - if: always()
         uses: actions/upload-artifact@v4
         with:
-          name: logs
+          name: logs-${{ matrix.part }}
           path: build/release-check
+          overwrite: true
+
+  table:
+    needs: check
+    if: always()
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          path: build/release-check
+          merge-multiple: true
+      - shell: bash
+        run: test/release-check --table | sed 's/^/    /' | tee -a "$GITHUB_STEP_SUMMARY"
