@@ -249,6 +249,16 @@ TEST_CASE("a transaction sleeps while the reservations of open ones fill the log
   CHECK(error == 0);
 }
 
+TEST_CASE("a demote writes its blocks in place, whether or not they were committed") {
+  for (const bool committed : {false, true}) {
+    Fixture f;
+    REQUIRE(f.run(f.write_blocks(1000, 1, 7)));
+    if (committed) REQUIRE(f.run(f.journal->flush()));
+    REQUIRE(f.run(f.journal->sync(f.owner)));
+    CHECK(f.on_disk(1000) == 7);
+  }
+}
+
 TEST_CASE("a demote finishes at every step of a freeze") {
   for (int steps = 0; steps < 20; ++steps) {
     Fixture f;
