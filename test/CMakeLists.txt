@@ -11,6 +11,10 @@ corral_precompiled(corral_precompiled_tests HEADERS ${CORRAL_COMMON_HEADERS} [["
   LINKS Catch2::Catch2 corral_formatting OPTIONS ${CORRAL_TEST_OPTIONS})
 
 corral_add_test(harness ${CMAKE_CURRENT_SOURCE_DIR}/harness-test $<TARGET_FILE:test_ondisk>)
+if(NOT CORRAL_SANITIZE)
+  corral_add_test(runner python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/runner_test.py ${CMAKE_BINARY_DIR})
+  set_tests_properties(runner PROPERTIES TIMEOUT 600)
+endif()
 
 corral_test(test_base    unit/base    USES base)
 corral_test(test_ondisk  unit/ondisk  GOLDEN USES simulated ondisk base)

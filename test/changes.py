@@ -14,7 +14,7 @@ def git(*arguments: str) -> str:
     done = subprocess.run(["git", "-c", "core.quotePath=false", *arguments], cwd=TREE, capture_output=True, text=True,
                           errors="replace")
     if done.returncode != 0:
-        sys.exit(f"{done.stderr}The linters compare with commit {SINCE}, so they need a clone with its history.")
+        sys.exit(f"{done.stderr}The comparison needs a clone that has this commit and its history.")
     return done.stdout
 
 

@@ -30,7 +30,8 @@ def broken_links(page):
 
 
 def main():
-    files = subprocess.run(["git", "ls-files"], cwd=TREE, capture_output=True, text=True, check=True).stdout.split("\n")
+    listing = ["git", "ls-files", "--cached", "--others", "--exclude-standard"]
+    files = subprocess.run(listing, cwd=TREE, capture_output=True, text=True, check=True).stdout.split("\n")
     wrong = []
     for file in (TREE / name for name in files if name):
         if not file.is_file():

@@ -38,7 +38,7 @@ def messages(page):
     for number, line in enumerate(page.splitlines(), 1):
         if not line.startswith("|"):
             wanted = False
-        elif re.match(r"\| (message|line) \|", line):
+        elif re.match(r"\| (message|line) \|", line, re.IGNORECASE):
             wanted = True
         elif wanted:
             for message in re.findall(r"`([^`]+)`", line.split(" | ")[0]):

@@ -30,7 +30,8 @@ def types_with_linkage(text: str) -> Iterator[tuple[str, int]]:
 
 def main() -> int:
     places = collections.defaultdict(list)
-    for name in subprocess.check_output(["git", "ls-files", "*.h", "*.cpp"], cwd=TREE, text=True).splitlines():
+    listing = ["git", "ls-files", "--cached", "--others", "--exclude-standard", "*.h", "*.cpp"]
+    for name in subprocess.check_output(listing, cwd=TREE, text=True).splitlines():
         if (TREE / name).is_file():
             for type_name, line in types_with_linkage((TREE / name).read_text()):
                 places[type_name].append(f"{name}:{line}")

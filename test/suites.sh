@@ -56,10 +56,13 @@ check_fuse_layers() {
     fi
   done
 }
-suite_format() { git ls-files '*.cpp' '*.h' | check_format && test/duplicate_types.py && check_fuse_layers; }
+suite_format() {
+  git ls-files --cached --others --exclude-standard '*.cpp' '*.h' | grep -vxFf <(git ls-files --deleted) | check_format &&
+    test/duplicate_types.py && check_fuse_layers
+}
 # The tests that are closest to the changed files.
 suite_changed() {
-  local scripts targets tests
+  local scripts targets tests program file
   configure release && test/select_changed.py "$work" || return
   mapfile -t scripts <"$work/python"
   mapfile -t targets <"$work/targets"
@@ -67,6 +70,10 @@ suite_changed() {
   check_format <"$work/sources" && suite_docs || return
   [ ${#scripts[@]} -eq 0 ] || test/lint-python "${scripts[@]}" || return
   [ ${#targets[@]} -eq 0 ] || build release "${targets[@]}" || return
+  while read -r -u 3 program file; do
+    (cd build/release/test && ../../../test/support/isolated "./$program" --filenames-as-tags "[#$file]~[.]") 3<&- ||
+      [ $? -eq "$SKIPPED" ] || return
+  done 3<"$work/cases"
   [ -z "$tests" ] || run_ctest release -j "$((2 * jobs))" -R "^($tests)\$"
 }
 # The unit tests, the tools, a few simulated clusters and one real mount.

@@ -71,9 +71,10 @@ corral_e2e(proxmox         proxmox.py   4096)
 corral_e2e(proxmox_guests  proxmox_guests.py 4096 PARTS 2)
 corral_e2e(proxmox_containers proxmox_containers.py 4096 PARTS 3)
 corral_e2e(csi             csi.py       4096)
-corral_e2e(csi_ownership   csi_ownership.py 4096)
+corral_e2e(csi_ownership   csi_ownership.py 4096 PARTS 3)
 # The gRPC client belongs to Debian's interpreter, which need not be the first in PATH.
-set_tests_properties(e2e_csi e2e_csi_ownership PROPERTIES ENVIRONMENT_MODIFICATION PATH=path_list_prepend:/usr/bin)
+set_tests_properties(e2e_csi e2e_csi_ownership.1 e2e_csi_ownership.2 e2e_csi_ownership.3
+  PROPERTIES ENVIRONMENT_MODIFICATION PATH=path_list_prepend:/usr/bin)
 corral_e2e(user_mount      user_mount.py 4096)
 # What no host does when a test wants it to.
 add_library(failing-calls MODULE failing_calls.cpp)
