@@ -47,7 +47,6 @@ void MountConsole::open_control_socket(KernelMount::DeviceNumber mount, FileDesc
   }
 }
 
-/// A failure is only logged, since the monitoring system will notice the missing endpoint.
 void MountConsole::open_metrics_endpoint() {
   if (parts_.arguments.metrics) watching_.spawn(listen_for_metrics(*parts_.arguments.metrics));
 }

@@ -161,6 +161,7 @@ Task<Result<>> MountUpgrade::try_upgrade(std::string path, std::string stamp) {
   CO_TRY_VOID(check_spare_descriptors());
   // This wait comes first, so that the result of the check is fresh at the pause.
   for (const Time give_up = executor.now() + kLongestUpgrade; is_wanted() && !lasting_obstacle().empty();) {
+    CO_TRY_VOID(check_still_wanted());
     if (executor.now() >= give_up) co_return fail(EBUSY, "{}; try again later", lasting_obstacle());
     co_await executor.sleep_for(kObstaclePoll);
   }
