@@ -68,8 +68,6 @@ Task<bool> FileRequests::bypasses_page_cache(CachedFile& file, std::uint32_t fla
 
 Task<Result<>> FileRequests::prepare_handle(CachedFile& file, std::uint32_t flags, bool direct, std::uint64_t size,
                                             Opening opening) {
-  if (context_.settings.files_survive && SurvivingFiles::needs_stamp(flags))
-    CO_TRY_VOID(co_await context_.operations().files.stamp(file.inode()));
   if (!context_.caches.shared()) co_return Result<>{};
   if (opening == Opening::known) {
     const Result<> prepared = co_await file.prepare_handle(size, file.can_write_pages(flags, direct));
@@ -98,17 +96,22 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
                             context_.caches.context().maps_direct_handles &&
                             context_.survivors.is_reserved_image(inode);
   if (writes_image) flags |= O_DIRECT;
+  Result<> prepared;
+  if (context_.settings.files_survive && SurvivingFiles::needs_stamp(flags))
+    prepared = co_await context_.operations().files.stamp(inode);
   const bool direct = writes_image || co_await bypasses_page_cache(*file, flags, opening);
   const bool keeps_pages = may_keep_pages(*opened, flags);
   // The kernel would invalidate the pages without the inode lock, at any later time.
   if (context_.caches.shared() && !keeps_pages && !direct && file->handles().buffered_writing == 0)
     co_await file->drop_pages();
+  // Nothing may suspend between here and CachedFile::prepare_handle(). A READ would ask for the exclusive data glock,
+  // and could block the eviction that gives up the shared one.
   file->count_handle(flags, direct, 1);
   fuse_open_out out{};
   out.fh = context_.handles.make({.direct = direct, .synchronous = (flags & O_DSYNC) != 0});
   out.open_flags = (context_.locks.served() ? 0 : FOPEN_NOFLUSH) | (direct ? FOPEN_DIRECT_IO : 0) |
                    (keeps_pages || context_.caches.shared() ? FOPEN_KEEP_CACHE : 0);
-  const Result<> prepared = co_await prepare_handle(*file, flags, direct, opened->size_bytes, opening);
+  if (prepared) prepared = co_await prepare_handle(*file, flags, direct, opened->size_bytes, opening);
   --file->handles().opening;
   if (!prepared) {
     close_file(inode, flags, out.fh);

@@ -33,6 +33,7 @@ class KernelSimulation {
 
  private:
   bool rotates_log() const { return options_.scenario == "kernel-log"; }
+  bool files_survive() const { return options_.scenario == "kernel-wait"; }
   Pace draw_pace(bool may_starve);
   void fail_run(std::string what);
   void check(const Result<>& done, std::string_view what);
@@ -84,12 +85,13 @@ KernelSimulation::KernelSimulation(const SimulationOptions& options, std::uint32
   if (options.print_trace) trace_.print_to(stdout);
   disk_.keep_no_history();
   const auto chosen = std::ranges::find(kKernelScenarios, options.scenario) - kKernelScenarios.begin();
-  if (chosen != 0) pattern_ = rotates_log() ? Pattern::race : static_cast<Pattern>(chosen - 1);
+  if (chosen != 0 && !files_survive()) pattern_ = rotates_log() ? Pattern::race : static_cast<Pattern>(chosen - 1);
   file_.calls = static_cast<std::uint32_t>(random_.next());
   if (random_.chance(1, 2)) file_.calls |= static_cast<std::uint32_t>(random_.next());
   file_.calls &= (1U << static_cast<unsigned>(Calls::count)) - 1;
   if (rotates_log())
     file_.calls = 1U << std::to_underlying(Calls::appends) | 1U << std::to_underlying(Calls::truncates);
+  if (files_survive()) file_.calls |= 1U << std::to_underlying(Calls::direct);
   file_.writers_race = pattern_ == Pattern::race;
   file_.fail = [this](std::string what) { fail_run(std::move(what)); };
 }
@@ -160,6 +162,7 @@ Task<Result<>> KernelSimulation::mount(std::uint32_t number) {
   }
   FrontSettings settings;
   settings.strict = random_.chance(1, 10);
+  settings.files_survive = files_survive();
   settings.grants_leases = settings.notification_locks = !rules.skips_absent_names;
   host.front = std::make_unique<Front>(
       executor_, host.kernel->connection.end(), std::make_unique<ModelControl>(*host.kernel, draw_pace(false)),
@@ -276,6 +279,7 @@ Task<void> KernelSimulation::write_burst(Application& writer, Random random) {
     activity_.notify_all();
     if (random.chance(1, 3)) co_await writer.look();
   }
+  if (files_survive() && pattern_ != Pattern::turns) co_await writer.close();
 }
 
 Task<void> KernelSimulation::take_turn(Application& writer, Random random, Mutex& turn) {

@@ -7,6 +7,7 @@
 /// | kernel-c | processes of all nodes at once |
 /// | kernel-log | the same with appends and truncates, beside readers that are slow to apply the replies to READs |
 /// | kernel | the seed decides |
+/// | kernel-wait | the same with `onloss=wait`, where the OPEN of a direct writer stamps the file |
 ///
 /// Bystanders on every node read, map, stat, chmod and link the file all the time, and some of them are starved. A
 /// wrong result, an error and a call that never returns each fail the run. No node fails.
@@ -19,8 +20,8 @@
 
 namespace corral::sim {
 
-inline constexpr std::array<std::string_view, 5> kKernelScenarios{"kernel", "kernel-a", "kernel-b", "kernel-c",
-                                                                  "kernel-log"};
+inline constexpr std::array<std::string_view, 6> kKernelScenarios{"kernel",   "kernel-a",   "kernel-b",
+                                                                  "kernel-c", "kernel-log", "kernel-wait"};
 
 /// The writers play one round for each second of `options.time`, however long their stalls make it.
 SimulationReport simulate_kernels(const SimulationOptions& options, std::uint32_t nodes, DiskImage volume);

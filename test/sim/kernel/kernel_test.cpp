@@ -26,7 +26,7 @@ void apply(FileOracle& oracle, CellChange change) {
 TEST_CASE("applications get only right results, however threads stall", "[simulation][kernel]") {
   const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
   const std::uint64_t runs = test::number_from_environment("CORRAL_SEEDS", 12);
-  for (const std::string_view scenario : {"kernel-a", "kernel-b", "kernel-c", "kernel-log"}) {
+  for (const std::string_view scenario : {"kernel-a", "kernel-b", "kernel-c", "kernel-log", "kernel-wait"}) {
     for (std::uint64_t seed = first; seed < first + runs; ++seed) {
       INFO("replay with: corral-sim --seed " << seed << " --time 30 --scenario " << scenario);
       const SimulationReport report = run_kernels(seed, scenario);
@@ -66,6 +66,12 @@ TEST_CASE("a page that is filled during a raise keeps the other node's bytes", "
 
 TEST_CASE("a truncate does not wait for a probe that waits for write-back", "[simulation][kernel]") {
   const SimulationReport report = run_kernels(190, "kernel-a");
+  if (report.wrong) FAIL(*report.wrong);
+  CHECK(report.deeds > 30);
+}
+
+TEST_CASE("a READ beside the OPEN of a direct writer does not block a demotion", "[simulation][kernel]") {
+  const SimulationReport report = run_kernels(248, "kernel-wait");
   if (report.wrong) FAIL(*report.wrong);
   CHECK(report.deeds > 30);
 }
