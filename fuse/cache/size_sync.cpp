@@ -315,11 +315,12 @@ Task<void> SizeSync::raise(std::uint64_t size, const InodeLock::Pin& pin) {
   const bool can_evict = pin.holder() == nullptr || !file_.lock().holds_write_back(*pin.holder());
   if (size > kernel.expected() && kernel.expected() % context.page_bytes != 0 && can_evict)
     co_await file_.pages().evict(context.pages_of(kernel.expected(), 1), pin);
+  // This must follow without a wait. It keeps that page from being filled and written back again (passes_growth()).
+  kernel.begin_raise();
   if (file_.pages().has_padding_readers()) co_await file_.pages().outwait_padding_readers();
   const std::optional<ByteRange> unasked = file_.pages().unasked(kernel.expected(), size);
   // A pinned buffered write refers to its own pages.
   if (unasked) co_await file_.pages().drop_unasked(*unasked, pin.holder() == nullptr || !pin.holder()->offset);
-  kernel.begin_raise();
   const auto returned = std::make_shared<Event>(context.executor);
   // The notification raises i_size and then waits for the last page, which the pinned write or a READ may keep locked.
   // A peek proves that it has run: no reply in flight reaches this size, and further replies are withheld.

@@ -59,9 +59,10 @@ TEST_CASE("faults that never heal cost no healthy host", "[simulation][kernel]")
 }
 
 TEST_CASE("a page that is filled during a raise keeps the other node's bytes", "[simulation][kernel]") {
-  const SimulationReport report = run_kernels(424, "kernel-c");
-  if (report.wrong) FAIL(*report.wrong);
-  CHECK(report.deeds > 30);
+  for (const SimulationReport& report : {run_kernels(424, "kernel-c"), run_kernels(276, "kernel-wait")}) {
+    if (report.wrong) FAIL(*report.wrong);
+    CHECK(report.deeds > 30);
+  }
 }
 
 TEST_CASE("a truncate does not wait for a probe that waits for write-back", "[simulation][kernel]") {
