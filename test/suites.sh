@@ -125,7 +125,12 @@ suite_kernel() { build_release && run_ctest release -j 1 -L kernel; }
 # Paths that fail and logical volumes that move, in guests.
 suite_multipath() { tools/install-dependencies --multipath && build_release && run_ctest release -j 1 -L multipath; }
 # What users install, in systems that hold nothing of this machine's.
-suite_package() { tools/make-packages && tools/make-pve-package build/proxmox-package && test/package/roots.py build/package/packages; }
+suite_package() {
+  local packages=build/package/tested
+  # The packages of another commit have other names, and would stay.
+  rm -rf "$packages" && tools/make-packages "$packages" && tools/make-pve-package build/proxmox-package &&
+    test/package/roots.py "$packages"
+}
 # Units, PostgreSQL and Pacemaker, on hosts with a systemd of their own.
 suite_systemd() {
   tools/install-dependencies --systemd && build release mkfs.corral mount.corral corral || return
