@@ -179,9 +179,10 @@ class Machine:
         if shutil.which("qemu-system-x86_64") is None:
             skip("there is no qemu-system-x86_64")
         # One processor: emulated ones do not always notice in time that the kernel changes its own code.
+        # A guest that a test has paused would report a soft lockup, in the middle of a command's output.
         command = ["qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-m", "768", "-no-reboot", "-display", "none",
                    "-serial", "stdio", "-monitor", "none", "-kernel", kernel.image, "-initrd", initramfs,
-                   "-append", f"console=ttyS0 quiet loglevel=1 panic=-1 machine={number} {parameters}"]
+                   "-append", f"console=ttyS0 quiet loglevel=1 nosoftlockup panic=-1 machine={number} {parameters}"]
         if outside:
             command += ["-nic", "user,model=virtio-net-pci"]
         elif port is None:
