@@ -138,7 +138,8 @@ class BootAndShutdown(unittest.TestCase):
         return host
 
     def power_off(self, host):
-        host.run("bash -c 'kill -s RTMIN+20 1'; systemctl --no-block start poweroff.target && echo ENDED:0; sleep 600")
+        # The shell reports first, because the shutdown may kill it before systemctl returns.
+        host.run("echo ENDED:0; bash -c 'kill -s RTMIN+20 1'; systemctl --no-block start poweroff.target; sleep 600")
         try:
             host.process.communicate(timeout=240)
         except subprocess.TimeoutExpired as hang:
