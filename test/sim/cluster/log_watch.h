@@ -44,7 +44,8 @@ class LogWatch {
   /// Of a block's number and contents.
   using StateHash = std::uint64_t;
   struct Writer {
-    std::optional<std::uint32_t> next;  ///< journal block behind the last header; empty: none was written yet
+    const JournalMap* journal = nullptr;  ///< of the last header
+    std::optional<std::uint32_t> next;    ///< journal block behind the last header; empty: none was written yet
     std::unordered_set<StateHash> committed;
     std::map<BlockNo, StateHash> unknown;  ///< in its place, and neither in the log nor read from there since
     std::optional<std::uint64_t> header;   ///< number of the write that commits `logged`

@@ -197,6 +197,10 @@ TEST_CASE("a node dies while it counts a directory, and the others link within i
   check_seed(165, 60s, "quotas");
 }
 
+TEST_CASE("the write-ahead watch follows a node into another journal", "[simulation][found]") {
+  check_seed(1371576952, 60s);
+}
+
 TEST_CASE("a host has one vote, and a copy of the disk is told from the disk, whatever strikes", "[simulation]") {
   check_seed(3, 30s, "majority");
   check_seed(3, 30s, "copies");
