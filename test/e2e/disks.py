@@ -151,6 +151,7 @@ class Survival(cluster.LunTest):
             memory[0] = 0
             with self.fenced(two, one):
                 self.assertIsNone(writer.poll())
+                self.assertEqual(read(one.path("mapped"))[:1], b"a", "the page was written back before the fence")
             self.assertEqual(writer.wait(300), 0)
         self.check_lost(mapped)
         run(*guest(one.path("busy"), "--verify_only"))

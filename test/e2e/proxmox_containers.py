@@ -122,8 +122,13 @@ class ContainerTest(GuestTest):
     def take_over(self):
         """The first host starts the container as early as it can. No status poll helps."""
         one = self.one
-        wait_until(lambda: one.run(CALL, *self.activation, env=one.environment({}), check=False).returncode == 0,
-                   "the disk is free", 90)
+
+        def activate():
+            return one.run(CALL, *self.activation, env=one.environment({}), check=False)
+        try:
+            wait_until(lambda: activate().returncode == 0, "the disk is free", 90)
+        except AssertionError as error:
+            self.fail(f"{error}: {activate().stderr}{run('ps', '-eLo', 'pid,stat,wchan:30,comm').stdout}")
         self.assertTrue(is_killed(self.init))
         successor = self.start(one)
         self.assertEqual(ask(successor, "/busybox test -s /kept"), "0")
