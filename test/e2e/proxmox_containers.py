@@ -328,6 +328,19 @@ class WithoutFence(ContainerTest):
         self.take_over()
         self.check_killed(container)
 
+    def test_scan_for_the_container_hangs(self):
+        """A scan hangs if it drops the last reference to a container's filesystem. A FIFO replaces that race."""
+        two = self.two
+        self.prepare()
+        container = self.run_container()
+        table = f"/proc/{two.run('pgrep', '-x', 'busybox').stdout.strip()}/mountinfo"
+        two.run("sh", "-ec", f"mkfifo /run/table; mount -n --bind /run/table {table}")
+        os.kill(self.server, signal.SIGTERM)
+        # The open returns when a scan has opened the other end.
+        two.start("sh", "-ec", f"exec 3>/run/table; umount -nl {table}; echo; cat")
+        self.take_over()
+        self.check_killed(container)
+
     def test_killed_guard_and_lock_holder(self):
         two = self.two
         self.prepare()

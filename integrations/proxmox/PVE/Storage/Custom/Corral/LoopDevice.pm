@@ -13,7 +13,7 @@ use POSIX ();
 
 use PVE::Storage::Custom::Corral::BackingDevice qw(backing_device_of);
 use PVE::Storage::Custom::Corral::MountTable qw(corral_mount_of mounts_of root_of);
-use PVE::Storage::Custom::Corral::Process qw(attempt lines_of);
+use PVE::Storage::Custom::Corral::Process qw(attempt lines_of run_past_hangs);
 
 my $O_PATH = oct 10_000_000;
 
@@ -120,9 +120,18 @@ my sub users ($self, @disk) {
     return grep { $is_contained{$_} || any { $is_its_mount{$_} } mounts_used_by($_) } map { $_->{pids}->@* } @views;
 }
 
+# A scan holds references to other processes' mounts (mounts_open_common() in fs/proc_namespace.c). If any container
+# exits meanwhile, the scanner may drop the last one. It then unmounts that filesystem (mntput_no_expire() in
+# fs/namespace.c), and waits for a disk whose mount waits for the guard. So the caller scans only if no helper can.
+my sub users_by_helper ($self, @disk) {
+    my $scan = sub { users($self, @disk) };
+    my $found = eval { run_past_hangs($scan) } // [$scan->()];
+    return grep { $_ != $$ } map { /\A(\d+)\z/ } $found->@*;
+}
+
 # lxc-start exits with its container, and must clean up first.
 my sub kill_once ($self, @disk) {
-    my @killed = grep { join(q{}, lines_of("/proc/$_/comm")) ne 'lxc-start' } users($self, @disk);
+    my @killed = grep { join(q{}, lines_of("/proc/$_/comm")) ne 'lxc-start' } users_by_helper($self, @disk);
 
     # The device of a container that has just stopped may belong to another by now.
     return if !any { $_->{name} eq $self->{name} && $_->{backing} eq $self->{backing} } ref($self)->all();

@@ -8,10 +8,13 @@ use Exporter qw(import);
 use Fcntl qw(:flock);
 use IO::Select;
 use JSON::PP qw(decode_json encode_json);
+use List::Util qw(any);
 use POSIX ();
 use Time::HiRes qw(clock_gettime CLOCK_MONOTONIC);
 
-our @EXPORT_OK = qw(attempt run in_own_scope lines_of run_detached);
+our @EXPORT_OK = qw(attempt run in_own_scope lines_of run_detached run_past_hangs);
+
+my $FIRST_PATIENCE_SECONDS = 0.05;
 
 # No lines if the file is gone, as those of a process may be at any time.
 sub lines_of ($path) {
@@ -107,24 +110,57 @@ my sub read_line ($pipe, $seconds) {
     return $line;
 }
 
+# Returns a pipe for the reply, and the helper's PID. The helper is a grandchild, so nobody has to wait for it.
+my sub start_helper ($code) {
+    pipe my $reader, my $writer or die "cannot create a pipe: $!\n";
+    pipe my $from_child, my $to_parent or die "cannot create a pipe: $!\n";
+    my $child = fork // die "cannot fork: $!\n";
+    if ($child == 0) {
+        my $grandchild = fork;
+        syswrite $to_parent, "$grandchild\n" if $grandchild;
+        POSIX::_exit(0) if $grandchild // 1;
+        my $results = eval { leave_caller($writer); $code->() };
+        syswrite $writer, encode_json($results ? { results => $results } : { error => "$@" }) . "\n";
+        POSIX::_exit(0);
+    }
+    close $_ for $writer, $to_parent;
+    waitpid $child, 0;
+    my ($helper) = (readline($from_child) // q{}) =~ /(\d+)/ or die "cannot fork a helper process\n";
+    return ($reader, $helper);
+}
+
+my sub results_in ($line) {
+    my $reply = decode_json($line);
+    return $reply->{results} // die $reply->{error};
+}
+
 # Runs the code in another process, under the lock. Returns a reference to its results, dies with its error, or returns
 # nothing after $seconds. The code then continues, because a process in a FUSE request cannot always be killed, and
 # Proxmox's own run_fork_with_timeout() would wait for it. A process that does not get the lock in time exits, so a hung
 # mount collects only one.
 sub run_detached ($lock_file, $seconds, $code) {
-    pipe my $reader, my $writer or die "cannot create a pipe: $!\n";
-    my $child = fork // die "cannot fork: $!\n";
-    if ($child == 0) {
-        my $grandchild = fork;
-        POSIX::_exit(0) if $grandchild // 1;
-        my $results = eval { leave_caller($writer); work($lock_file, $seconds, $code) };
-        syswrite $writer, encode_json($results ? { results => $results } : { error => "$@" }) . "\n";
-        POSIX::_exit(0);
+    my ($reader) = start_helper(sub { work($lock_file, $seconds, $code) });
+    return results_in(read_line($reader, $seconds) // return);
+}
+
+my sub is_runnable ($pid) {
+    return any { /\AState:\s+R/ } lines_of("/proc/$pid/status");
+}
+
+# For code that changes nothing, and that hangs only by chance. Runs it in another process, and in one more whenever the
+# newest sleeps. Returns a reference to the first results, or dies with the first error.
+sub run_past_hangs ($code) {
+    my ($readers, $seconds) = (IO::Select->new(), $FIRST_PATIENCE_SECONDS);
+    my ($ready, $newest);
+    while (!$ready) {
+        if (!$newest || !is_runnable($newest)) {
+            $seconds *= 2 if $newest;
+            (my $reader, $newest) = start_helper(sub { [$code->()] });
+            $readers->add($reader);
+        }
+        ($ready) = $readers->can_read($seconds);
     }
-    close $writer;
-    waitpid $child, 0;
-    my $reply = decode_json(read_line($reader, $seconds) // return);
-    return $reply->{results} // die $reply->{error};
+    return results_in(readline($ready) // die "a helper process was killed\n");
 }
 
 1;
