@@ -13,6 +13,7 @@
 #include "mount/handover/mount_upgrade.h"
 #include "mount/lifecycle/mount_state.h"
 #include "mount/lock_note.h"
+#include "mount/process_scans.h"
 
 namespace corral {
 
@@ -54,6 +55,7 @@ struct MountParts {
   AbortGuard guard;                                       ///< forks, so it comes before all that makes threads
   EventLoop loop;
   HelperThreads helpers;
+  ProcessScans scans{loop};
   LockNote lock_note;
   std::unique_ptr<MountLife> life;
   Time serves_since{};  ///< when the latest incarnation began to serve

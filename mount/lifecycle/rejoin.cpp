@@ -72,9 +72,8 @@ Task<void> Rejoin::replace(MountLife::Loss loss, Duration served) {
 Task<void> Rejoin::rejoin(RejoinWaits& waits) {
   if (mount_.state.is_ending()) co_return;
   mount_.state.enter(MountPhase::rejoining);
-  std::vector<std::string> mounted;
-  co_await mount_.helpers.run(
-      [&mounted, mount = mount_.kernel_mount.device_number()] { mounted = mounted_paths(mount); });
+  const std::function scan = [mount = mount_.kernel_mount.device_number()] { return mounted_paths(mount); };
+  const std::vector<std::string> mounted = co_await mount_.scans.run(scan);
   std::string said;
   while (!mount_.state.is_ending()) {
     const Result<> begun = co_await begin_incarnation(mounted);

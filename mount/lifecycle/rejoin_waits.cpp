@@ -35,19 +35,19 @@ Task<void> RejoinWaits::outlast_lock_holders() {
     std::vector<std::uint64_t> inodes;
     for (const BlockNo file : continuity.files_with_lost_locks())
       inodes.push_back(file.value);
-    auto users = std::make_shared<std::vector<FileUser>>();
-    co_await mount_.helpers.run(
-        [users, inodes, mount = mount_.kernel_mount.device_number(), kills = mount_.arguments.end_lock_holders] {
-          *users = users_of_files(mount, inodes);
-          if (kills) kill_holders(*users);
-        });
-    mount_.front->dispatcher().waiting_requests().set_awaited(processes_of(*users));
-    const std::string names = describe_holders(*users);
+    const std::function scan = [inodes, mount = mount_.kernel_mount.device_number()] {
+      return users_of_files(mount, inodes);
+    };
+    const std::vector<FileUser> users = co_await mount_.scans.run(scan);
+    const auto kill = [users] { kill_holders(users); };
+    if (mount_.arguments.end_lock_holders) co_await mount_.helpers.run(kill);
+    mount_.front->dispatcher().waiting_requests().set_awaited(processes_of(users));
+    const std::string names = describe_holders(users);
     const char* what =
         mount_.arguments.end_lock_holders ? "killed" : "waiting until they have closed these files or exited";
     // The owner of a hold may keep its locked file where no scan finds it.
     bool is_held = false;
-    if (users->empty()) is_held = co_await explain_hold();
+    if (users.empty()) is_held = co_await explain_hold();
     if (!is_held) {
       if (std::exchange(said, names) != names)
         mount_.log.warning("{}: other nodes may now hold the file locks that local processes held; {}: {}",
