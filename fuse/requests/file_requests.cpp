@@ -362,7 +362,11 @@ Task<void> FileRequests::write_back(Request request) {
   how.flags &= ~O_APPEND;
   const Result<std::size_t> written = co_await write_bytes(request, how);
   file->pages().remove(span);
-  if (!written) co_return context_.refuse(request, written.error());
+  if (!written) {
+    context_.survivors.note_lost_stores(file->inode());
+    if (context_.settings.tracks_writers) syncs_.note_writer(request.message());
+    co_return context_.refuse(request, written.error());
+  }
   request.succeed_with(fuse_write_out{.size = static_cast<std::uint32_t>(*written), .padding = 0});
 }
 

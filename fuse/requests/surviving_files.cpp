@@ -82,7 +82,11 @@ bool SurvivingFiles::is_open(BlockNo inode, std::uint64_t handle) const {
 
 bool SurvivingFiles::may_survive(BlockNo inode) const {
   const auto found = files_.find(inode);
-  return found != files_.end() && found->second.page_writers == 0;
+  return found != files_.end() && found->second.is_durable();
+}
+
+void SurvivingFiles::note_lost_stores(BlockNo inode) {
+  if (const auto found = files_.find(inode); found != files_.end()) found->second.has_lost_stores = true;
 }
 
 std::uint32_t SurvivingFiles::opener(BlockNo inode) const {
@@ -93,7 +97,7 @@ std::uint32_t SurvivingFiles::opener(BlockNo inode) const {
 void SurvivingFiles::lose(bool locks_survive) {
   std::erase_if(files_, [this, locks_survive](const auto& entry) {
     const auto& [inode, file] = entry;
-    return file.page_writers != 0 || (!locks_survive && locks_.held().any_on(inode)) ||
+    return !file.is_durable() || (!locks_survive && locks_.held().any_on(inode)) ||
            (file.identity.stamp == 0 && !std::ranges::all_of(locks_.held().on(inode), announces_image));
   });
 }

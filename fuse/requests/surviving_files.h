@@ -49,6 +49,8 @@ class SurvivingFiles {
   void let_readers_continue() { readers_continue_ = true; }
   /// Called when the incarnation is lost. Drops the files that cannot survive. Locks survive only with onloss=wait.
   void lose(bool locks_survive);
+  /// A write-back has failed. A fence causes that before the incarnation ends, and the kernel does not repeat it.
+  void note_lost_stores(BlockNo inode);
   void give_up(BlockNo inode) { files_.erase(inode); }
   void give_up_all() { files_.clear(); }
   /// Files that do not survive, and on which processes still believe that they hold locks.
@@ -72,6 +74,9 @@ class SurvivingFiles {
     std::map<std::uint64_t, std::uint32_t> flags;  ///< by handle
     std::uint32_t page_writers = 0;                ///< handles that prevent survival
     std::uint32_t opener = 0;
+    bool has_lost_stores = false;
+
+    bool is_durable() const { return page_writers == 0 && !has_lost_stores; }
   };
   Task<Result<InodeRef>> take_back(Filesystem& next, BlockNo inode, Identity identity);
   std::vector<BlockNo> inodes() const;

@@ -19,7 +19,7 @@ class SyncRequests {
   bool owes_error(BlockNo inode, std::uint64_t handle) const;
   void report_loss(Request& request, std::uint64_t handle);
 
-  /// With lostwriters: the request is about to get a reply of success.
+  /// With lostwriters: the request is about to get a reply of success, or is a write-back that has failed.
   void note_writer(const Message& request);
   /// The write-back of a mapping names no thread, so the process that has opened its handle counts as the writer.
   void opened(std::uint64_t handle, std::uint32_t flags, std::uint32_t thread);

@@ -2,6 +2,7 @@
 """Files used as VM disks: concurrent direct I/O that continues after the node was fenced."""
 
 import contextlib
+import ctypes
 import errno
 import fcntl
 import json
@@ -19,6 +20,7 @@ from cluster import read, write
 from support import run, wait_until
 
 BLOCK = 4096
+SYNC_FILE_RANGE_WRITE = 2
 
 
 def statistics(node):
@@ -156,6 +158,62 @@ class Survival(cluster.LunTest):
         self.check_lost(mapped)
         run(*guest(one.path("busy"), "--verify_only"))
         holders.pop().close()
+        self.umount_all()
+
+    def test_write_back_fails_before_the_withdraw(self):
+        """The write-back is queued when the node resumes, and the disk refuses it before the lease has expired."""
+        run(support.tool("corral"), "config", "set", self.image, "failure-timeout", "12s")
+        one, two = self.mount_all()
+        # A later child would inherit the file, and wait for the paused node to close it.
+        fence = self.enterContext(subprocess.Popen(["sh", "-c", 'read go && "$@"', "sh", support.tool("corral"), "fence",
+                                                    "node", self.bystander(), "node-2"], stdin=subprocess.PIPE))
+        with self.open(two, "mapped", os.O_RDONLY) as holder:
+            lock(holder, fcntl.F_RDLCK, 1000)
+            mapped = self.open(two, "mapped", os.O_RDWR)
+        with mmap.mmap(mapped.fileno(), BLOCK) as memory:
+            memory[0] = 0
+            os.kill(two.process.pid, signal.SIGSTOP)
+            try:
+                fence.communicate(b"\n", timeout=60)
+                libc, zero = ctypes.CDLL(None), ctypes.c_int64(0)
+                self.assertEqual(libc.sync_file_range(mapped.fileno(), zero, zero, SYNC_FILE_RANGE_WRITE), 0)
+            finally:
+                os.kill(two.process.pid, signal.SIGCONT)
+            self.assertEqual(fence.returncode, 0)
+            wait_until(lambda: "rejoined the cluster" in two.said(), "the node comes back", 60)
+        self.assertEqual(read(one.path("mapped"))[:1], b"a")
+        self.check_lost(mapped)
+        self.umount_all()
+
+    @contextlib.contextmanager
+    def fenced_with_hung_scan(self, node, other):
+        """A scan of /proc hangs if it drops the last reference to an image's filesystem. A FIFO replaces that race."""
+        fifo = f"{node.root}.fifo"
+        os.mkfifo(fifo)
+        with subprocess.Popen(["unshare", "--mount", "--propagation=slave", "cat"], stdin=subprocess.PIPE) as process:
+            table = f"/proc/{process.pid}/task/{process.pid}/mountinfo"
+            run("mount", "-n", "--bind", fifo, table)
+            with self.fenced(node, other):
+                pass
+            # The open returns when a scan has opened the other end.
+            with open(fifo, "wb"):
+                run("umount", "-nl", table)
+                yield
+
+    def test_scan_for_mounts_hangs(self):
+        one, two = self.mount_all()
+        with self.fenced_with_hung_scan(two, one):
+            wait_until(lambda: "rejoined the cluster" in two.said(), "the node comes back", 60)
+        self.umount_all()
+
+    def test_scan_for_lock_holders_hangs(self):
+        one, two = self.mount_all()
+        locked = self.open(two, "locked", os.O_RDWR)
+        lock(locked, fcntl.F_WRLCK)
+        with self.fenced_with_hung_scan(two, one):
+            wait_until(lambda: f"or exited: {os.getpid()} " in two.said(), "the process is named", 60)
+            close(locked)
+            wait_until(lambda: "rejoined the cluster" in two.said(), "the node comes back", 60)
         self.umount_all()
 
     def test_guest_started_elsewhere(self):
