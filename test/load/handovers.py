@@ -35,9 +35,8 @@ TESTER = [os.path.join(os.environ.get("CORRAL_BUILD", ""), "test", "differential
 SLOTS = 64
 CONTAINER = 'mount --bind "$0" /mnt && cd /mnt && while sleep .1; do echo >>lines; done'
 # It checks what it wrote to a slot the last time, and then writes the slot again.
-GUEST_STEP = """at={slot}; [ ! -e sum$at ] || [ "$(dd if=/dev/vda bs=64k skip=$at count=1 iflag=direct 2>/dev/null |
-  md5sum)" = "$(cat sum$at)" ] && head -c 65536 /dev/urandom >data && md5sum <data >sum$at &&
-  dd if=data of=/dev/vda bs=64k seek=$at oflag=direct conv=fsync 2>/dev/null"""
+GUEST_STEP = """at={slot}; [ ! -e data$at ] || dd if=/dev/vda bs=64k skip=$at count=1 iflag=direct | cmp - data$at &&
+  head -c 65536 /dev/urandom >data$at && dd if=data$at of=/dev/vda bs=64k seek=$at oflag=direct conv=fsync"""
 
 
 @contextlib.contextmanager
