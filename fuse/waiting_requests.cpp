@@ -14,8 +14,8 @@ constexpr Duration kBetweenLooks = std::chrono::milliseconds(100);
 constexpr Duration kLongestBlocking = std::chrono::seconds(10);
 /// These timers end waits with an error.
 constexpr Duration kLongestRestart = std::chrono::seconds(30);
-/// A READ that blocks the invalidation fails alone, before all waiting requests would. So do the requests for a file
-/// on which the crashed process is blocked.
+/// A READ or truncate that blocks the invalidation fails alone, before all waiting requests would. So do the requests
+/// for a file on which the crashed process is blocked.
 constexpr Duration kLongestBlockingAlone = std::chrono::seconds(3);
 constexpr Duration kLongestExit = std::chrono::milliseconds(500);
 
@@ -24,6 +24,13 @@ bool changes_nothing(std::uint32_t opcode) {
                                                    FUSE_OPENDIR,   FUSE_READ,    FUSE_READDIR,  FUSE_GETXATTR,
                                                    FUSE_LISTXATTR, FUSE_STATFS,  FUSE_LSEEK,    FUSE_GETLK};
   return std::ranges::find(kOpcodes, opcode) != kOpcodes.end();
+}
+
+/// The kernel sends no write-back of a file until its truncate has a reply (fuse_set_nowrite() in fuse_do_setattr()),
+/// and the invalidation of a dirty page waits for that write-back (fuse_launder_folio()).
+bool suspends_write_back(const Message& request) {
+  return request.header().opcode == FUSE_SETATTR &&
+         (reinterpret_cast<const fuse_setattr_in*>(request.arguments().data())->valid & FATTR_SIZE) != 0;
 }
 
 /// A thread that has submitted an asynchronous request may exit before the reply, while its process continues.
@@ -121,6 +128,10 @@ bool WaitingRequests::is_in_vain(const Waiting& waiting) const {
     if (context_.executor.now() - waiting.fill.awaits_since > limit) return true;
   }
   const Time now = context_.executor.now();
+  if (suspends_write_back(waiting.request) && now - kernel_busy_since_.value_or(now) > kLongestBlockingAlone) {
+    const std::shared_ptr<CachedFile> file = context_.caches.active_file(waiting.inode);
+    if (file && file->pages().is_evicting()) return true;
+  }
   const Duration exiting_for = now - predecessor_exiting_since_.value_or(now);
   // Without a call into the kernel, no request can keep the crashed process from exiting.
   const bool may_block_exit = context_.ledger.had_any_call() && exiting_for > kLongestExit;

@@ -28,6 +28,14 @@ bool gives_reference(std::uint32_t opcode) {
                                                   FUSE_MKDIR,         FUSE_SYMLINK, FUSE_LINK};
   return std::ranges::find(kOpcodes, opcode) != kOpcodes.end();
 }
+
+/// A write-back or release belongs to no thread, and most kernels send it with pid 0 (nocreds in fs/fuse/file.c). Linux
+/// 7.3 names whichever thread has triggered it (fuse_fill_creds() in fs/fuse/req.c, since commit 794e811d1443).
+bool has_no_caller(std::uint32_t opcode, std::span<const std::byte> arguments) {
+  if (opcode == FUSE_RELEASE || opcode == FUSE_RELEASEDIR) return true;
+  return opcode == FUSE_WRITE && arguments.size() >= sizeof(fuse_write_in) &&
+         (reinterpret_cast<const fuse_write_in*>(arguments.data())->write_flags & FUSE_WRITE_CACHE) != 0;
+}
 }  // namespace
 
 ssize_t FuseDevice::receive(std::span<const iovec> parts) const {
@@ -95,7 +103,9 @@ Channel::Received Channel::receive(std::optional<Message>& message) {
 Message Channel::take_message(std::size_t length) {
   const std::size_t head = std::min(length, receiving_head_.size());
   const std::size_t rest = length - head;
-  const bool is_write = reinterpret_cast<const fuse_in_header*>(receiving_head_.data())->opcode == FUSE_WRITE;
+  auto& header = *reinterpret_cast<fuse_in_header*>(receiving_head_.data());
+  if (has_no_caller(header.opcode, std::span(receiving_head_).first(head).subspan(sizeof(header)))) header.pid = 0;
+  const bool is_write = header.opcode == FUSE_WRITE;
   const std::size_t arguments_end = is_write ? head : length;
   Message::Memory memory(static_cast<std::byte*>(std::malloc(arguments_end)));
   if (memory == nullptr) throw std::bad_alloc();

@@ -26,8 +26,11 @@ from service_support import ServiceTest
 from support import run, tool, wait_until
 
 PWRITE64 = 18
+MSYNC = 26
+FTRUNCATE = 77
 UTIMENSAT = 280
 PIDFD_GETFD = 438
+MS_SYNC = 4
 STATE_MAGIC = b"corral handover state "
 
 
@@ -343,6 +346,40 @@ class CrashRules(ClusterTest):
         with contextlib.suppress(OSError):  # it is closed nevertheless
             os.close(contended)
         self.umount_all()
+
+    def check_fails_alone(self, system_call, arguments_for):
+        """The call on a file with a dirty page is queued at the crash, and the invalidation of that page waits for it."""
+        self.options += ("onloss=wait",)
+        one, _, _ = self.mount_all()
+        for name in ("mapped", "guest"):
+            write(one.path(name), bytes(1 << 20), sync=True)
+        server = process_of(one.root)
+        mapped, guest = (os.open(one.path(name), os.O_RDWR | os.O_DIRECT) for name in ("mapped", "guest"))
+        # The kernel learns that the file has no capabilities, and does not ask before the next truncate.
+        os.ftruncate(mapped, 1 << 19)
+        with ThreadPoolExecutor() as threads, mmap.mmap(mapped, 4096) as memory, mmap.mmap(-1, 4096) as block:
+            arguments = arguments_for(mapped, ctypes.addressof(ctypes.c_char.from_buffer(memory)))
+            memory[0] = 1
+            os.kill(server, signal.SIGSTOP)
+            try:
+                wait_until(lambda: b"T (stopped)" in read(f"/proc/{server}/status"), "the server stops")
+                call = threads.submit(ctypes.CDLL(None).syscall, system_call, *map(ctypes.c_long, arguments))
+                wait_until(lambda: is_blocked_in(os.getpid(), system_call), "the call waits for the server")
+            finally:
+                os.kill(server, signal.SIGKILL)
+            self.assertEqual(os.pwrite(guest, block, 0), 4096)
+            self.assertEqual(call.result(90), -1)
+        self.assertIn("mapped", run(tool("corral"), "lost", one.root, check=False).stdout)
+        os.close(guest)
+        with contextlib.suppress(OSError):  # it is closed nevertheless
+            os.close(mapped)
+        self.umount_all()
+
+    def test_a_write_back_fails_alone(self):
+        self.check_fails_alone(MSYNC, lambda _, address: (address, 4096, MS_SYNC))
+
+    def test_a_truncate_that_blocks_the_invalidation_fails_alone(self):
+        self.check_fails_alone(FTRUNCATE, lambda file, _: (file, 8192))
 
     def test_lock_holders_are_killed(self):
         self.options += ("lockholders=kill",)
