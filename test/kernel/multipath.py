@@ -250,7 +250,20 @@ class Loaded(Machines):
             node.run(f"umount {directory}")
         for node in self.nodes:
             self.wait(node, "! pidof mount.corral >/dev/null")
-        self.one.run(f"fsck.corral -n {self.disk_kind.device}")
+        self.check_volume()
+
+    def check_volume(self):
+        """fsck runs in the background, so that the guests can say where it hangs."""
+        self.one.run("rm -f /tmp/fsck.exit")
+        self.one.run(f"fsck.corral -n {self.disk_kind.device} >/tmp/fsck 2>&1; echo $? >/tmp/fsck.exit",
+                     background=True)
+        status = self.one.run("for try in $(seq 100); do [ -s /tmp/fsck.exit ] && break; sleep 2; done; "
+                              "cat /tmp/fsck.exit; true")
+        if status != "0":
+            print(self.one.run("cat /tmp/fsck; grep . /proc/$(pidof fsck.corral)/task/*/stack /sys/block/*/inflight; "
+                               "dmesg | tail -n 40"), flush=True)
+            print(self.storage.run("dmesg | tail -n 80"), flush=True)
+        self.assertEqual(status, "0")
 
     def paths_up(self, count, nodes=None):
         for node in nodes or self.nodes:
