@@ -147,7 +147,7 @@ void SurvivingFiles::save(SavedFront& saved) const {
   for (const auto& [inode, file] : files_)
     for (const auto& [handle, flags] : file.flags)
       saved.surviving_handles.push_back({inode, handle, flags, file.opener, file.identity.formal_number,
-                                         file.identity.stamp, file.identity.changed_at});
+                                         file.stamp_for_successor(), file.identity.changed_at});
 }
 
 void FileRequests::save(SavedFront& saved) const {

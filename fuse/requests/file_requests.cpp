@@ -130,7 +130,7 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
   context_.ledger.note_opened(record);
   if (!context_.settings.files_survive || context_.filesystem->volume().withdrawn) co_return out;
   context_.survivors.opened(record);
-  if (record.stamp != 0 && context_.ledger.is_kept()) context_.survivors.record_stamp(inode, context_.ledger);
+  if (record.stamp != 0 && context_.ledger.is_kept()) context_.survivors.record_stamp(inode);
   co_return out;
 }
 
@@ -363,7 +363,8 @@ Task<void> FileRequests::write_back(Request request) {
   const Result<std::size_t> written = co_await write_bytes(request, how);
   file->pages().remove(span);
   if (!written) {
-    context_.survivors.note_lost_stores(file->inode());
+    // A fence causes this before the incarnation ends, and the kernel does not repeat a write-back.
+    context_.survivors.disqualify(file->inode());
     if (context_.settings.tracks_writers) syncs_.note_writer(request.message());
     co_return context_.refuse(request, written.error());
   }

@@ -58,7 +58,7 @@ RequestContext::RequestContext(Executor& the_executor, std::shared_ptr<const Ker
       numbers(references.numbers()),
       caches(executor, channel, control, references, ledger, the_filesystem, volume),
       locks(ledger),
-      survivors(locks, log) {
+      survivors(locks, ledger, log) {
   references.on_forgotten = [this](BlockNo inode) {
     caches.forget(inode);
     lost_handles.forget(inode);

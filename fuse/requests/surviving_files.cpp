@@ -1,6 +1,7 @@
 #include "fuse/requests/surviving_files.h"
 
 #include <algorithm>
+#include <utility>
 
 #include <fcntl.h>
 
@@ -42,13 +43,13 @@ bool SurvivingFiles::is_reserved_image(BlockNo inode) const {
   return std::ranges::any_of(locks_.held().on(inode), reserves_image);
 }
 
-void SurvivingFiles::record_stamp(BlockNo inode, Ledger& ledger) const {
+void SurvivingFiles::record_stamp(BlockNo inode) const {
   const File& file = files_.at(inode);
   const Identity& identity = file.identity;
   CHECK_INVARIANT(identity.stamp != 0);
   for (const auto& [handle, flags] : file.flags)
-    ledger.note_opened(
-        {inode, handle, flags, file.opener, identity.formal_number, identity.stamp, identity.changed_at});
+    ledger_.note_opened(
+        {inode, handle, flags, file.opener, identity.formal_number, file.stamp_for_successor(), identity.changed_at});
 }
 
 void SurvivingFiles::opened(const Ledger::OpenFile& opened) {
@@ -65,7 +66,7 @@ void SurvivingFiles::restore(const SavedFront& saved) {
   for (const SavedFront::Handle& handle : saved.surviving_handles)
     opened(handle);
   for (const SavedFront::Handle& handle : saved.surviving_handles)
-    if (needs_stamp(handle.flags) && handle.stamp == 0) give_up(handle.inode);
+    if (needs_stamp(handle.flags) && handle.stamp == 0) disqualify(handle.inode);
 }
 
 void SurvivingFiles::closed(BlockNo inode, std::uint64_t handle) {
@@ -85,8 +86,21 @@ bool SurvivingFiles::may_survive(BlockNo inode) const {
   return found != files_.end() && found->second.is_durable();
 }
 
-void SurvivingFiles::note_lost_stores(BlockNo inode) {
-  if (const auto found = files_.find(inode); found != files_.end()) found->second.has_lost_stores = true;
+void SurvivingFiles::disqualify(BlockNo inode) {
+  const auto found = files_.find(inode);
+  if (found == files_.end() || std::exchange(found->second.is_disqualified, true)) return;
+  if (found->second.identity.stamp != 0) record_stamp(inode);
+}
+
+/// The handles stay in the ledger until the rejoin, and this process may crash before that.
+void SurvivingFiles::give_up(BlockNo inode) {
+  disqualify(inode);
+  files_.erase(inode);
+}
+
+void SurvivingFiles::give_up_all() {
+  for (const BlockNo inode : inodes())
+    give_up(inode);
 }
 
 std::uint32_t SurvivingFiles::opener(BlockNo inode) const {
@@ -95,11 +109,12 @@ std::uint32_t SurvivingFiles::opener(BlockNo inode) const {
 }
 
 void SurvivingFiles::lose(bool locks_survive) {
-  std::erase_if(files_, [this, locks_survive](const auto& entry) {
-    const auto& [inode, file] = entry;
-    return !file.is_durable() || (!locks_survive && locks_.held().any_on(inode)) ||
-           (file.identity.stamp == 0 && !std::ranges::all_of(locks_.held().on(inode), announces_image));
-  });
+  for (const BlockNo inode : inodes()) {
+    const File& file = files_.at(inode);
+    if (!file.is_durable() || (!locks_survive && locks_.held().any_on(inode)) ||
+        (file.identity.stamp == 0 && !std::ranges::all_of(locks_.held().on(inode), announces_image)))
+      give_up(inode);
+  }
 }
 
 std::vector<BlockNo> SurvivingFiles::with_lost_locks() const {

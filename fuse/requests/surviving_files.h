@@ -24,14 +24,15 @@ namespace corral {
 
 class SurvivingFiles {
  public:
-  SurvivingFiles(LockRequests& locks, Logger log) : locks_(locks), log_(std::move(log)) {}
+  SurvivingFiles(LockRequests& locks, Ledger& ledger, Logger log)
+      : locks_(locks), ledger_(ledger), log_(std::move(log)) {}
 
   /// Whether a file that is opened with these flags (O_*) needs a stamp to survive.
   static bool needs_stamp(std::uint32_t flags);
   /// Whether a local process holds the Proxmox VE plugin's lock on the file.
   bool is_reserved_image(BlockNo inode) const;
-  /// Copies the file's stamp to the ledger's records of all its handles, because the stamp outlives its writer.
-  void record_stamp(BlockNo inode, Ledger& ledger) const;
+  /// Updates the stamp in the ledger's records of all the file's handles, because the stamp outlives its writer.
+  void record_stamp(BlockNo inode) const;
   void opened(const Ledger::OpenFile& opened);
   void closed(BlockNo inode, std::uint64_t handle);
   bool is_open(BlockNo inode, std::uint64_t handle) const;
@@ -49,10 +50,10 @@ class SurvivingFiles {
   void let_readers_continue() { readers_continue_ = true; }
   /// Called when the incarnation is lost. Drops the files that cannot survive. Locks survive only with onloss=wait.
   void lose(bool locks_survive);
-  /// A write-back has failed. A fence causes that before the incarnation ends, and the kernel does not repeat it.
-  void note_lost_stores(BlockNo inode);
-  void give_up(BlockNo inode) { files_.erase(inode); }
-  void give_up_all() { files_.clear(); }
+  /// The file will not survive, in this process or in a successor, until all its handles are closed.
+  void disqualify(BlockNo inode);
+  void give_up(BlockNo inode);
+  void give_up_all();
   /// Files that do not survive, and on which processes still believe that they hold locks.
   std::vector<BlockNo> with_lost_locks() const;
 
@@ -74,14 +75,17 @@ class SurvivingFiles {
     std::map<std::uint64_t, std::uint32_t> flags;  ///< by handle
     std::uint32_t page_writers = 0;                ///< handles that prevent survival
     std::uint32_t opener = 0;
-    bool has_lost_stores = false;
+    bool is_disqualified = false;
 
-    bool is_durable() const { return page_writers == 0 && !has_lost_stores; }
+    bool is_durable() const { return page_writers == 0 && !is_disqualified; }
+    /// A successor disqualifies a file whose direct writer has no stamp.
+    std::uint64_t stamp_for_successor() const { return is_disqualified ? 0 : identity.stamp; }
   };
   Task<Result<InodeRef>> take_back(Filesystem& next, BlockNo inode, Identity identity);
   std::vector<BlockNo> inodes() const;
 
   LockRequests& locks_;
+  Ledger& ledger_;
   Logger log_;
   std::map<BlockNo, File> files_;
   bool readers_continue_ = false;

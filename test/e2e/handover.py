@@ -348,7 +348,7 @@ class CrashRules(ClusterTest):
         self.umount_all()
 
     def check_fails_alone(self, system_call, arguments_for):
-        """The call on a file with a dirty page is queued at the crash, and the invalidation of that page waits for it."""
+        """The call on a file with a dirty page is queued at the crash, and the invalidation waits for it."""
         self.options += ("onloss=wait",)
         one, _, _ = self.mount_all()
         for name in ("mapped", "guest"):
@@ -380,6 +380,51 @@ class CrashRules(ClusterTest):
 
     def test_a_truncate_that_blocks_the_invalidation_fails_alone(self):
         self.check_fails_alone(FTRUNCATE, lambda file, _: (file, 8192))
+
+    def check_stays_lost(self, node, file):
+        with mmap.mmap(-1, 4096) as block, self.assertRaises(OSError) as refused:
+            os.preadv(file, [block], 0)
+        self.assertEqual(refused.exception.errno, errno.EIO)
+        with contextlib.suppress(OSError):  # it is closed nevertheless
+            os.close(file)
+        self.assertEqual(read(node.path("mapped"))[:1], bytes(1))
+        self.umount_all()
+
+    def test_a_second_crash_does_not_revive_a_file(self):
+        self.options += ("onloss=wait",)
+        one, _, _ = self.mount_all()
+        for name in ("mapped", "lock"):
+            write(one.path(name), bytes(1 << 20), sync=True)
+        # This lock delays the rejoin.
+        holder = User(self, one.path("lock"))
+        holder.answer()
+        self.assertEqual(holder.ask("flock exclusive"), "ok")
+        server = process_of(one.root)
+        mapped = os.open(one.path("mapped"), os.O_RDWR | os.O_DIRECT)
+        with mmap.mmap(mapped, 4096) as memory:
+            memory[0] = 1
+            os.kill(server, signal.SIGKILL)
+            wait_until(lambda: "or exited: " in one.said(), "the successor waits for the lock holder", 60)
+        os.kill(int(run("pgrep", "-n", "-x", "-P", str(one.process.pid), "mount.corral").stdout), signal.SIGKILL)
+        holder.process.kill()
+        wait_until(lambda: works(one.root), "the mount is back", 90)
+        self.check_stays_lost(one, mapped)
+
+    def test_a_failed_write_back_outlasts_an_upgrade_and_a_crash(self):
+        self.options += ("onloss=wait",)
+        one, _, _ = self.mount_all()
+        mapped = os.open(one.path("mapped"), os.O_RDWR | os.O_DIRECT | os.O_CREAT)
+        os.ftruncate(mapped, 1 << 20)
+        with mmap.mmap(mapped, 1 << 20) as memory:
+            run("dd", "if=/dev/zero", f"of={one.path('filler')}", "bs=256k", check=False, timeout=300)
+            memory[4096:] = b"x" * (len(memory) - 4096)
+            self.assertRaises(OSError, memory.flush)
+        os.unlink(one.path("filler"))
+        upgrade(one.root)
+        # An open writes the file's state to the ledger again.
+        os.close(os.open(one.path("mapped"), os.O_RDWR | os.O_DIRECT))
+        crash(one)
+        self.check_stays_lost(one, mapped)
 
     def test_lock_holders_are_killed(self):
         self.options += ("lockholders=kill",)
