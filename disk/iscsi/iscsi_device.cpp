@@ -287,8 +287,8 @@ Task<Result<>> IscsiDevice::synchronize() {
   Result<> sent = cache.lost() ? Result<>{} : co_await send(scsi::synchronize_cache(), {}, 0);
   if (cache.lost()) {
     co_return fail_device(EIO,
-                          "{}: the target was restarted, and writes that it had acknowledged may be lost: unmount and "
-                          "mount again, so that the journal is replayed",
+                          "{}: the target was restarted, or this node was fenced while it was disconnected, so "
+                          "acknowledged writes may be lost: unless the node rejoins, unmount and mount again",
                           name_);
   }
   // A disk without the command has no cache, unless it has reported one. sd_sync_cache() in drivers/scsi/sd.c accepts
