@@ -43,6 +43,7 @@ class Disk:
     files: tuple[str, ...] = ()  # beside the programs
     disk_bytes = 4 << 30
     fsck_in_guest = False  # where the volume is not the whole disk
+    reinstate_paths = "true"  # These guests have no multipathd to do it.
 
     @classmethod
     def prepare(cls, one, _two):
@@ -65,11 +66,26 @@ echo 0 >$port/attrib/demo_mode_write_protect
 """ + ("echo 1 >$port/enable\n" if portal else "")
 
 
+def start_iscsid(number: int, ping_seconds: int) -> str:
+    """LIO closes the session of a guest that is paused for 45 s, or for 3 s within a write (NA_NOPIN_* and
+    NA_DATAOUT_TIMEOUT in iscsi_target_core.h). Only iscsid logs in again. With 0 the initiator sends no pings."""
+    return f"""mkdir -p /etc/iscsi /run/lock/iscsi /var/run
+echo root:x:0:0::/:/bin/sh >/etc/passwd
+echo InitiatorName=iqn.2026-11.corral.test:node-{number} >/etc/iscsi/initiatorname.iscsi
+printf 'node.conn[0].timeo.noop_out_%s = {ping_seconds}\\n' interval timeout >/etc/iscsi/iscsid.conf
+iscsid </dev/null"""
+
+
+def log_in(port: int) -> str:
+    record = f"iscsiadm -m node -T {TARGET} -p {STORAGE}:{port}"
+    return f"{record} -o new && {record} --login"
+
+
 class Scsi(Disk):
     suite = "bookworm"
     modules: tuple[str, ...] = ("iscsi_target_mod", "target_core_iblock", "iscsi_tcp", "crc32c_generic",
                                 "crct10dif_generic")
-    programs: tuple[str, ...] = ("/sbin/iscsistart",)
+    programs: tuple[str, ...] = ("/sbin/iscsiadm", "/sbin/iscsid")
     disk = device = "/dev/sda"
     export = """
 cd /sys/kernel/config/target && mkdir -p core/iblock_0/disk
@@ -78,7 +94,7 @@ echo udev_path=/dev/vda >core/iblock_0/disk/control && echo 1 >core/iblock_0/dis
 
     @classmethod
     def attach(cls, number):
-        return f"iscsistart -i iqn.2026-11.corral.test:node-{number} -t {TARGET} -g 1 -a {STORAGE}"
+        return f"{start_iscsid(number, ping_seconds=0)} && {log_in(3260)}"
 
 
 class Lvm:
@@ -216,13 +232,13 @@ class LogicalVolumeOnMultipath(OneLogicalVolume, Scsi):
     disk = "/dev/mapper/mpatha"
     device = OneLogicalVolume.device
     export = Scsi.export + portal_group(2, 3261)
+    reinstate_paths = "for path in 8:0 8:16; do dmsetup message mpatha 0 reinstate_path $path; done"
 
     @classmethod
     def attach(cls, number):
-        second = Scsi.attach(number).replace("-g 1", "-g 2") + " -p 3261"
         paths = "for try in $(seq 100); do [ -b /dev/sda -a -b /dev/sdb ] && break; sleep 0.1; done"
         table = "0 $(blockdev --getsz /dev/sda) multipath 0 0 1 1 round-robin 0 2 1 8:0 100 8:16 100"
-        return (f"{Scsi.attach(number)} && {second} && {paths} && "
+        return (f"{Scsi.attach(number)} && {log_in(3261)} && {paths} && "
                 f'dmsetup create mpatha --uuid mpath-36001405corral --table "{table}" && dmsetup mknodes')
 
 
@@ -288,6 +304,9 @@ class Reservations(Machines):
         report = json.loads(node.run(f"corral fence status --json {self.disk_kind.device}"))
         return sorted(key["node"] for key in report["keys"])
 
+    def resume(self, node):
+        node.signal(signal.SIGCONT)
+
     def test_recovery(self):
         self.mount(self.one)
         self.mount(self.two)
@@ -303,8 +322,8 @@ class Reservations(Machines):
         self.one.run("dd if=/dev/urandom of=/mnt/large bs=1M count=32 conv=fsync 2>/dev/null")
         written = self.one.run("md5sum /mnt/large")
 
-        self.two.signal(signal.SIGCONT)
-        self.wait(self.two, "grep -q 'rejoined the cluster' /tmp/log")
+        self.resume(self.two)
+        self.wait(self.two, f"{self.disk_kind.reinstate_paths}; grep -q 'rejoined the cluster' /tmp/log")
         self.wait(self.two, "grep -q ended /tmp/writer")
         self.assertIn("no longer a cluster member", self.two.run("cat /tmp/log"))
         self.assertIn("error", self.two.run("cat /tmp/writer"))
@@ -327,6 +346,15 @@ class Reservations(Machines):
         self.assertEqual(self.one.run("cat /mnt/file"), "there\nthere\nthere")
         self.assertEqual(self.keys(self.one), ["machine-2"])
         self.end()
+
+
+class ClosedSessions(Reservations):
+    """The fenced host stays paused until the target has closed its sessions."""
+
+    def resume(self, node):
+        initiators = f"/sys/kernel/config/target/iscsi/{TARGET}/tpgt_*/dynamic_sessions"
+        self.wait(self.storage, f"grep -q node-2 {initiators} && ! grep -q node-3 {initiators}")
+        super().resume(node)
 
 
 class MappingMachines(Machines):
@@ -688,6 +716,7 @@ def main(kind, folder, *names):
     Qualification.disk_kind = unformatted({"qualify-nvme": Nvme, "qualify-multipath": LogicalVolumeOnMultipath}.get(kind, Scsi))
     tests = {"pvmove": ["Moves"], "qualify": ["Qualification"], "qualify-nvme": ["Qualification"],
              "qualify-multipath": ["Qualification"], "watchdog": ["Watchdog"], "ports": ["Ports"], "lvm": ["TwoVolumes"],
+             "lvm-multipath": ["Reservations", "ClosedSessions.test_recovery"],
              "map": ["Maps", "WaitingMaps", "VerifiedMaps"]}.get(kind, ["Reservations"])
     unittest.main(argv=[sys.argv[0], *(names or tests)], verbosity=2)
 

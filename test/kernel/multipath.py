@@ -17,7 +17,7 @@ import time
 import unittest
 from typing import Any
 
-from cluster import STORAGE, TARGET, Disk, Lvm, Machines, Nvme
+from cluster import STORAGE, TARGET, Disk, Lvm, Machines, Nvme, start_iscsid
 from machines import SUBNET, skip
 
 PORTALS = (STORAGE, f"{SUBNET}.101")
@@ -93,10 +93,8 @@ class Multipath(Disk):
 
     @classmethod
     def attach(cls, number):
-        return f"""mkdir -p /etc/iscsi /etc/multipath /run/lock/iscsi /var/run
-echo root:x:0:0::/:/bin/sh >/etc/passwd
-echo InitiatorName=iqn.2026-11.corral.test:node-{number} >/etc/iscsi/initiatorname.iscsi
-printf 'node.conn[0].timeo.noop_out_%s = 2\\n' interval timeout >/etc/iscsi/iscsid.conf
+        return f"""mkdir -p /etc/multipath
+{start_iscsid(number, ping_seconds=2)}
 cat >/etc/multipath.conf <<END
 defaults {{
   find_multipaths no
@@ -125,7 +123,6 @@ multipaths {{
 END
 ln -s udevadm /bin/systemd-udevd; systemd-udevd --daemon --resolve-names=never
 multipathd -d >/tmp/multipathd 2>&1 </dev/null &
-iscsid </dev/null
 {session(0, "-o new")} && {session(1, "-o new")} && {session(0, "--login")} && {session(1, "--login")}
 for try in $(seq 120); do [ "$(ls /sys/block/dm-*/slaves 2>/dev/null | grep -c sd)" = 4 ] && break; sleep 0.5; done
 udevadm settle"""
