@@ -63,6 +63,14 @@ void stay_alive() {
   std::ofstream("/proc/self/oom_score_adj") << -1000;
 }
 
+/// The last process of a mount namespace unmounts the volume as it exits, and fuseblk then waits for a reply to
+/// DESTROY. The kernel runs that unmount before the release of /dev/fuse, because do_exit() queues it later and
+/// task_work_run() takes the newest work first. In a killed container no guard is left to abort the connection. This
+/// descriptor is never closed, so its release queues the unmount for the next batch, which follows that of all files.
+void hold_mount_namespace() {
+  [[maybe_unused]] const int held = open("/proc/self/ns/mnt", O_RDONLY | O_CLOEXEC);
+}
+
 /// A page fault in the program or a library would make the event loop wait for the root filesystem. Without the
 /// privilege, the pages stay unlocked.
 void lock_program_in_memory() {
@@ -302,6 +310,7 @@ int remount(const CommandLine& line) {
 
 int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheritance> inheritance = nullptr) {
   stay_alive();
+  hold_mount_namespace();
   LogLevel level = line.verbose || line.arguments.filesystem.debug ? LogLevel::debug : LogLevel::info;
   QueuedLogSink log(std::make_unique<SystemLogSink>(kProgram, level, true, !line.foreground));
   bool usable = false;

@@ -201,6 +201,26 @@ class Endings(MountedTest):
         wait_until(lambda: self.dead() and self.volume.server() is None, "the mount is dead, and its guard has ended")
         self.volume.mount()
 
+    def test_the_last_process_of_a_container_can_be_killed(self):
+        self.volume.umount()
+        process = subprocess.Popen(["unshare", "--mount", *self.volume.mount_command("-f")], stderr=subprocess.DEVNULL)
+        inside = f"/proc/{process.pid}/root{self.root}"
+        wait_until(lambda: os.stat(inside).st_dev != os.stat(self.root).st_dev, "it is mounted")
+        device = os.stat(inside).st_dev
+        run("sh", "-c", 'echo x >"$0" && sync "$0"', f"{inside}/kept")
+        run("pkill", "-KILL", "--parent", str(process.pid))
+        wait_until(lambda: set(run("ps", "-o", "s=", "--ppid", str(process.pid), check=False).stdout.split()) <= {"Z"},
+                   "its companions have exited")
+        process.kill()
+        try:
+            process.wait(timeout=60)
+        except subprocess.TimeoutExpired:
+            abort = f'mount -t fusectl none "$0" && echo 1 >"$0"/{os.major(device) << 20 | os.minor(device)}/abort'
+            run("unshare", "--mount", "sh", "-c", abort, self.root)
+            raise
+        self.volume.mount()
+        self.assertEqual(self.read("kept"), b"x\n")
+
     def test_foreground(self):
         self.volume.umount()
         process = subprocess.Popen(self.volume.mount_command("-f"), stderr=subprocess.PIPE, text=True)
