@@ -7,6 +7,7 @@ import mmap
 import socket
 import struct
 import threading
+import time
 
 DEFECTS = {
     "separate_tables": "each controller has its own registrations",
@@ -22,6 +23,7 @@ DEFECTS = {
     "pool_warning": "the first reservation brings the warning of a thin pool",
     "short_commands": "there are no commands of 16 bytes, WRITE SAME(16) included",
     "bad_zeroing": "WRITE SAME leaves its last block out",
+    "slow_register": "REGISTER AND IGNORE EXISTING KEY is slow, and a CLEAR meanwhile counts as a lockup, as on LIO",
 }
 NAMES = "iqn.2026-11.corral.test"
 SECTOR = 512
@@ -83,7 +85,8 @@ class FaultyTarget:
         self.read_cache = {}
         self.attentions = {}  # for each session
         self.preempted, self.late = [], []
-        self.writes = self.flushes = 0
+        self.writes = self.flushes = self.lockups = 0
+        self.registering = set()
         self.lock = threading.Lock()
         self.servers = [socket.create_server(("127.0.0.1", 0)) for _ in self.tables]
         for head in range(2):
@@ -183,6 +186,8 @@ class FaultyTarget:
             raise Refusal(5, 0x24)
         if action != 6 and table.keys.get(nexus, bytes(8) if action == 0 else None) != key:
             raise Refusal(status=CONFLICT)
+        if action == 6 and "slow_register" in self.defects:
+            self.registering.add(session)
         if action in (0, 6):
             table.register(nexus, other_key, 3 if "few_registrations" in self.defects else 1024)
             while self.late:
@@ -194,6 +199,7 @@ class FaultyTarget:
             table.holder = None if table.holder == nexus else table.holder
         elif action == 3:
             table.keys, table.holder = {}, None
+            self.lockups += len(self.registering)
         else:
             self.preempted = 4 * table.preempt(nexus, other_key)
         table.generation += action not in (1, 2)
@@ -282,6 +288,10 @@ class Session:
                 reply = self.target.execute(self, header[32:48], bytes(data))[:expected]
         except Refusal as refusal:
             status, sense = refusal.status, refusal.sense
+        if self in self.target.registering:
+            # The controllers differ, so that one host's next command meets the other's REGISTER.
+            time.sleep((0.5, 1.5)[self.head])
+            self.target.registering.remove(self)
         for index, at in enumerate(range(0, len(reply), BURST)):
             self.send([0x25, 0x80, 0, 0], tag, reply[at:at + BURST], (index, at, 0), 0xFFFFFFFF, counted=False)
         left = 0 if writes else expected - len(reply)

@@ -203,6 +203,46 @@ class Care(WithTarget):
         self.assertTrue(target.is_empty())
 
 
+class Cleanup(WithTarget):
+    """No host sends a CLEAR while the other one may be registering."""
+
+    def saturate(self, load):
+        target = self.target()
+        hosts = [self.qualify(target.url(head), load=load) for head in range(2)]
+        for host in hosts:
+            next(line for line in host.stderr if "saturating" in line)
+        target.defects.add("slow_register")
+        return target, hosts
+
+    def test_finished(self):
+        target, hosts = self.saturate("2s")
+        for host in hosts:
+            self.report(host, 0)
+        self.assertEqual(target.lockups, 0)
+        self.assertTrue(target.is_empty())
+
+    def test_other_host_stalls(self):
+        target, (hasty, stalled) = self.saturate("10min")
+        stalled.send_signal(signal.SIGSTOP)
+        hasty.send_signal(signal.SIGINT)
+        report = self.report(hasty, 1)
+        self.assertEqual(len(target.tables[0].keys), 2)
+        self.assertIn("has not finished", self.found(report, "untested")["cleanup"])
+        stalled.send_signal(signal.SIGINT)
+        stalled.send_signal(signal.SIGCONT)
+        self.report(stalled, 1)
+        self.assertTrue(target.is_empty())
+
+    def test_disk_is_taken(self):
+        target, hosts = self.saturate("10min")
+        target.disk[0] = 1
+        for host in hosts:
+            host.send_signal(signal.SIGINT)
+        for host in hosts:
+            self.assertIn("another program", host.communicate(timeout=240)[1])
+        self.assertEqual((target.lockups, target.tables[0].keys), (0, {}))
+
+
 class Mounts(WithTarget):
     def test_quirks(self):
         target = self.target("cache_comes_later", "recovered_errors", "pool_warning", "short_commands", mebibytes=64)

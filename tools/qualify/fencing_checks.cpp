@@ -411,8 +411,17 @@ Task<void> regain_access(TestedDisk& disk) {
   }
 }
 
-/// Each path is tried, because controllers may not share their registrations. The other host may clear at the same
-/// time.
+Task<void> remove_own_test_keys(TestedDisk& disk) {
+  for (const Path& path : disk.paths()) {
+    const auto keys = co_await keys_on(path);
+    if (!keys) continue;
+    // This succeeds only with the key that the path has.
+    for (const ReservationKey key : *keys)
+      if (is_test_key(key) && co_await path.reservations()->register_key(key, {}, false)) break;
+  }
+}
+
+/// Each path is tried, because controllers may not share their registrations.
 Task<Result<>> remove_test_keys(TestedDisk& disk) {
   constexpr int kAttempts = 4;
   CO_TRY_VOID(co_await check_no_foreign_keys(disk));

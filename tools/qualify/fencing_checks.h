@@ -16,7 +16,11 @@ Task<void> check_keys_kept(Bench& bench);
 Task<Result<>> check_no_foreign_keys(TestedDisk& disk);
 /// Lets this host write again, if it was fenced.
 Task<void> regain_access(TestedDisk& disk);
-/// Removes the keys of `corral qualify`, the other host's too, and their reservation.
+/// Unregisters this host's paths, which is safe while the other host does the same.
+Task<void> remove_own_test_keys(TestedDisk& disk);
+/// Removes the keys of `corral qualify`, the other host's too, and their reservation. The other host must not register
+/// meanwhile: LIO's CLEAR spins until that REGISTER has ended, and can keep it from the CPU for ever
+/// (__core_scsi3_free_registration() and core_scsi3_emulate_pro_register() in target_core_pr.c, Linux 6.1).
 Task<Result<>> remove_test_keys(TestedDisk& disk);
 
 }  // namespace corral::qualify

@@ -282,8 +282,10 @@ Task<Result<json>> Meeting::exchange(json message) {
   co_return co_await receive();
 }
 
-Task<void> Meeting::say_farewell(json message, Duration patience) {
-  if (!has_company() || !co_await post({{"farewell", std::move(message)}})) co_return;
+/// The first host has the first turn, unless its stale cache hides the other host's farewell.
+Task<bool> Meeting::say_farewell(json message, Duration patience) {
+  if (!has_company()) co_return true;
+  if (!co_await post({{"farewell", std::move(message)}, {"stale", is_stale_}})) co_return false;
   Executor& executor = disk_.executor();
   CopySchedule copies(executor.now());
   for (const Time limit = executor.now() + patience; executor.now() < limit; co_await executor.sleep_for(kPollPause)) {
@@ -291,15 +293,16 @@ Task<void> Meeting::say_farewell(json message, Duration patience) {
     if (is_stale_) {
       if (!copies.is_due(executor.now())) continue;
       const Result<MessageHead> copy = co_await read_head(disk_.device(), next_copy().offset_bytes);
-      if (!copy || copy->id == 0) break;
+      if (!copy || copy->id == 0) co_return copy.has_value();
       continue;
     }
     Result<json> both = co_await read_other(false);
-    if (!both || both->is_null()) break;
+    if (!both || both->is_null()) co_return both.has_value();
     if (!both->is_object() || !(*both)["last"].contains("farewell")) continue;
     farewell_ = (*both)["last"]["farewell"];
-    break;
+    if (is_first() || (*both)["last"].value("stale", false)) co_return true;
   }
+  co_return false;
 }
 
 Task<Result<>> Meeting::leave() {

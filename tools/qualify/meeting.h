@@ -44,8 +44,9 @@ class Meeting {
   Task<Result<nlohmann::json>> receive();
   /// Does both. Without company it returns an empty object.
   Task<Result<nlohmann::json>> exchange(nlohmann::json message = nlohmann::json::object());
-  /// Tells the other host that this one has stopped, and gives it time to read that.
-  Task<void> say_farewell(nlohmann::json message, Duration patience);
+  /// Tells the other host that this one has stopped, and waits for this host's turn to clean up, which lasts until
+  /// leave(). Returns false if the turn has not come in time, so that the other host may still be at work.
+  Task<bool> say_farewell(nlohmann::json message, Duration patience);
   /// The other host's farewell, or null.
   const nlohmann::json& farewell() const { return farewell_; }
   /// Fails with EBUSY, now and from then on, if another program has written to the disk.

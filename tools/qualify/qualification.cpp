@@ -135,7 +135,7 @@ Task<Result<>> run_checks(Bench& bench, json& other_host) {
   co_return Result<>{};
 }
 
-/// The other host must learn that this one stops before the keys go.
+/// A host that gets no turn leaves the keys alone. Its empty seat then gives the turn to the other host.
 Task<Result<>> clean_up(Bench& bench, Result<> outcome) {
   bench.results.step("cleaning up");
   if (!bench.disk.is_open()) CO_TRY_VOID(co_await bench.disk.open(purpose_for(bench.disk)));
@@ -144,10 +144,16 @@ Task<Result<>> clean_up(Bench& bench, Result<> outcome) {
     co_await regain_access(bench.disk);
     farewell["results"] = bench.results.share();
   }
-  co_await bench.meeting.say_farewell(std::move(farewell), bench.interrupted ? 5s : 60s);
+  const bool has_turn = co_await bench.meeting.say_farewell(std::move(farewell), bench.interrupted ? 5s : 60s);
   if (bench.meeting.farewell().is_object()) bench.results.merge(bench.meeting.farewell().value("results", json()));
-  CO_TRY_VOID(co_await remove_test_keys(bench.disk));
-  co_return co_await bench.meeting.leave();
+  if (has_turn) {
+    CO_TRY_VOID(co_await remove_test_keys(bench.disk));
+    co_return co_await bench.meeting.leave();
+  }
+  // The other host may have fenced this one meanwhile.
+  co_await regain_access(bench.disk);
+  CO_TRY_VOID(co_await bench.meeting.leave());
+  co_return fail(EBUSY, "the other host has not finished, so the removal of the test's keys is left to it");
 }
 
 Task<Result<json>> run_on(TestedDisk& disk, Options options, Results& results, const bool& interrupted) {
@@ -159,7 +165,7 @@ Task<Result<json>> run_on(TestedDisk& disk, Options options, Results& results, c
   const Result<> outcome = co_await run_checks(bench, other_host);
   if (const Result<> ours = disk.is_open() ? co_await meeting.check_still_ours() : Result<>{};
       !ours && ours.error().code() == EBUSY) {
-    if (!results.checks().empty()) static_cast<void>(co_await remove_test_keys(disk));
+    if (!results.checks().empty()) co_await remove_own_test_keys(disk);
     co_return std::unexpected(ours.error());
   }
   const int code = outcome ? 0 : outcome.error().code();
@@ -172,7 +178,8 @@ Task<Result<json>> run_on(TestedDisk& disk, Options options, Results& results, c
   if (code == ESTALE) results.add(stale_cache(outcome.error().describe()));
   if (!outcome) results.miss("test", "it was cut short: " + outcome.error().describe());
   if (const Result<> cleaned = co_await clean_up(bench, outcome); !cleaned)
-    results.miss("cleanup", cleaned.error().describe(), "run corral qualify --clean when both hosts have finished");
+    results.miss("cleanup", cleaned.error().describe(),
+                 "run corral qualify --clean on one host when both have finished");
   json hosts = json::array({{{"host", results.host()}, {"storage", bench.facts}, {"sense", disk.sense().to_json()}}});
   if (other_host.is_object()) hosts.push_back(std::move(other_host));
   co_return json{{"program", cluster::program_version("corral")},

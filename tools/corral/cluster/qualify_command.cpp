@@ -59,7 +59,7 @@ QualifyCommand::QualifyCommand(CLI::App& app, int& status)
   add_time("--load", load_s_, "How long to saturate the disk (default: 30s)");
   add_time("--outage", outage_s_, "Time in which to pull a cable or fail a controller over");
   command->add_flag("--json", json_, "Print the report; the progress goes to standard error");
-  command->add_flag("--clean", cleans_, "Only remove the keys and data of a test that was killed");
+  command->add_flag("--clean", cleans_, "Only remove the keys and data of a test that was killed. Run it on one host");
   command->callback([this, &status] { status = cleans_ ? clean() : run(); });
 }
 
