@@ -289,6 +289,12 @@ Task<void> FileWrite::finish_write(std::size_t replied) {
     const std::uint64_t first = std::min(what_.offset, placed_at_.value_or(what_.offset));
     co_await pages.evict({context.pages_of(first, 1).begin, misplaced ? ByteRange::kNoEnd : span_.range.end},
                          pin_self());
+  } else if (what_.buffered && replied < what_.bytes && context.recent_kernel) {
+    // From Linux 7.3 the refused bytes stay in the page cache ("fuse: don't clear folio uptodate on writethrough
+    // errors"). A single-node mount cannot look at a partly written last page, which this request may keep locked.
+    const ByteRange refused{.begin = context.pages_of(what_.offset + replied, 1).begin,
+                            .end = as_holder().locked_page.value_or(span_.range.end)};
+    if (refused.begin < refused.end) co_await pages.evict(refused, InodeLock::Pin());
   }
   if (misplaced && *placed_at_ < what_.offset && replied != 0) {
     // The reply raises i_size past the EOF. The padding of a page that was filled meanwhile must not come into view.

@@ -1,5 +1,6 @@
 #include "fuse/loss/lost_handles.h"
 
+#include <algorithm>
 #include <filesystem>
 
 #include "fs/filesystem.h"
@@ -16,8 +17,13 @@ void LostHandles::lose(BlockNo inode, std::uint32_t handles, bool writing) {
   undecided_[inode] = {handles, writing};
 }
 
+bool LostHandles::any_kept() const {
+  return std::ranges::any_of(kept_, [](const auto& file) { return file.second.handles != 0; });
+}
+
 void LostHandles::keep(BlockNo inode, Open open) {
-  if (open.handles <= 0) return forget(inode);
+  open.handles = std::max<std::int64_t>(open.handles, 0);
+  if (open.handles == 0 && !open.writing) return forget(inode);
   kept_[inode] = open;
   record_.put({LossRecord::Kind::lost_handles, inode.value},
               {static_cast<std::uint64_t>(open.handles), open.writing ? 1U : 0U});

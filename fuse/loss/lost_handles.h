@@ -4,6 +4,8 @@
 /// then also drops the dentry, with every mount on it (d_invalidate()), and a bind mount of the file fails for good. A
 /// mounted file therefore keeps its inode. Until its lost handles are closed, new handles bypass the page cache. If it
 /// was open for writing, no page is filled for a mapping either, because a lost mapping could store to that page.
+/// The refused writes of its lost handles may leave pages behind (FileWrite::finish_write()), so the file stays on
+/// record until those are dropped.
 #pragma once
 
 #include <cstdint>
@@ -34,11 +36,12 @@ class LostHandles {
   /// Before the next incarnation serves. Returns the files that need a new generation.
   std::set<BlockNo> decide(const std::function<bool(BlockNo)>& survives,
                            const std::function<bool(BlockNo)>& is_mounted);
-  /// The kernel no longer has the inode.
+  /// The kernel no longer has the inode, or has dropped its leftover pages.
   void forget(BlockNo inode);
 
-  bool any_kept() const { return !kept_.empty(); }
-  bool shares_inode(BlockNo inode) const { return kept_.contains(inode); }
+  bool any_kept() const;
+  bool shares_inode(BlockNo inode) const { return kept_.contains(inode) && kept_.at(inode).handles != 0; }
+  bool may_have_leftover_pages(BlockNo inode) const { return kept_.contains(inode) && !shares_inode(inode); }
   bool may_fill_pages(BlockNo inode) const { return !shares_inode(inode) || !kept_.at(inode).writing; }
 
  private:

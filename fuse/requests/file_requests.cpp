@@ -100,6 +100,11 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
   if (context_.settings.files_survive && SurvivingFiles::needs_stamp(flags))
     prepared = co_await context_.operations().files.stamp(inode);
   const bool direct = writes_image || co_await bypasses_page_cache(*file, flags, opening);
+  if (!direct && context_.lost_handles.may_have_leftover_pages(inode)) {
+    file->pages().note_cached(ByteRange{});
+    co_await file->drop_pages();
+    context_.lost_handles.forget(inode);
+  }
   const bool keeps_pages = may_keep_pages(*opened, flags);
   // The kernel would invalidate the pages without the inode lock, at any later time.
   if (context_.caches.shared() && !keeps_pages && !direct && file->handles().buffered_writing == 0)

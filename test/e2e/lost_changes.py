@@ -219,6 +219,19 @@ class Fence(LossTest):
         self.assertEqual(error_of(os.pread, writer, 1, 0), errno.EIO)
         self.finish()
 
+    def test_a_mounted_file_forgets_refused_writes(self):
+        victim, _ = self.start("noatime")
+        path = victim.path("file")
+        write(path, OLD, sync=True)
+        with open(path, "r+b", buffering=0) as writer:
+            run("mount", "--bind", path, path)
+            self.files.callback(run, "umount", path)
+            self.lose()
+            self.assertEqual(error_of(writer.write, NEW), errno.EIO)
+            error_of(writer.close)
+        self.assertEqual(set(read(path)), set(OLD))
+        self.finish()
+
     def test_writers_of_lost_changes_are_killed(self):
         victim, _ = self.start("lostwriters=kill")
         write(victim.path("mapped"), OLD, sync=True)

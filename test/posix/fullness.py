@@ -34,12 +34,25 @@ def fill(root):
         number += 1
 
 
+def check_refused_bytes(t, path):
+    """The file is one hole, and the filesystem is full."""
+    fd = os.open(path, os.O_RDWR)
+    for length in (1 << 16, (1 << 16) + 1):
+        t.expect("ENOSPC", os.pwrite, fd, b"n" * length, 0)
+        t.equal("the pages of a refused write", set(os.pread(fd, 1 << 16, 0)), {0})
+    os.close(fd)
+
+
 def check(t, root):
     """`t`: a Suite; `root`: a small filesystem, which is filled."""
     t.dir = root
     os.mkdir(os.path.join(root, "folder"))
     create(os.path.join(root, "folder/small"))
+    sparse = os.path.join(root, "sparse")
+    create(sparse)
+    os.truncate(sparse, 1 << 20)
     holders = fill(root)
+    check_refused_bytes(t, sparse)
     new = os.path.join(root, "folder/new")
     for _ in range(2):
         for kind in ("dir", "fifo", "symlink", "regular", "socket", "char"):
