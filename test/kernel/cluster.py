@@ -43,7 +43,7 @@ class Disk:
     files: tuple[str, ...] = ()  # beside the programs
     disk_bytes = 4 << 30
     fsck_in_guest = False  # where the volume is not the whole disk
-    reinstate_paths = "true"  # These guests have no multipathd to do it.
+    reinstate_paths = "true"
 
     @classmethod
     def prepare(cls, one, _two):
@@ -68,7 +68,7 @@ echo 0 >$port/attrib/demo_mode_write_protect
 
 def start_iscsid(number: int, ping_seconds: int) -> str:
     """LIO closes the session of a guest that is paused for 45 s, or for 3 s within a write (NA_NOPIN_* and
-    NA_DATAOUT_TIMEOUT in iscsi_target_core.h). Only iscsid logs in again. With 0 the initiator sends no pings."""
+    NA_DATAOUT_TIMEOUT in iscsi_target_core.h). Only iscsid logs in again. A `ping_seconds` of 0 turns pings off."""
     return f"""mkdir -p /etc/iscsi /run/lock/iscsi /var/run
 echo root:x:0:0::/:/bin/sh >/etc/passwd
 echo InitiatorName=iqn.2026-11.corral.test:node-{number} >/etc/iscsi/initiatorname.iscsi
@@ -232,6 +232,7 @@ class LogicalVolumeOnMultipath(OneLogicalVolume, Scsi):
     disk = "/dev/mapper/mpatha"
     device = OneLogicalVolume.device
     export = Scsi.export + portal_group(2, 3261)
+    # These guests have no multipathd to do it.
     reinstate_paths = "for path in 8:0 8:16; do dmsetup message mpatha 0 reinstate_path $path; done"
 
     @classmethod
