@@ -233,6 +233,18 @@ class Cleanup(WithTarget):
         self.report(stalled, 1)
         self.assertTrue(target.is_empty())
 
+    def test_fenced_while_it_waits(self):
+        target, (hasty, stalled) = self.saturate("10min")
+        stalled.send_signal(signal.SIGSTOP)
+        hasty.send_signal(signal.SIGINT)
+        wait_until(lambda: target.disk.find(b"farewell") >= 0, "the farewell", 120)
+        with target.lock:
+            table = target.tables[0]
+            victim, table.holder = sorted(table.keys)
+            del table.keys[victim]
+        self.assertIn("has not finished", self.found(self.report(hasty, 1), "untested")["cleanup"])
+        self.assertEqual(target.disk.find(b"farewell"), -1)
+
     def test_disk_is_taken(self):
         target, hosts = self.saturate("10min")
         target.disk[0] = 1

@@ -307,8 +307,8 @@ Task<bool> Meeting::say_farewell(json message, Duration patience) {
 
 Task<Result<>> Meeting::leave() {
   CO_TRY_VOID(co_await check_still_ours());
-  const std::optional<int> seat = std::exchange(seat_, std::nullopt);
-  if (seat) CO_TRY_VOID(co_await zero_seat(disk_.device(), *seat, posted_ > 1));
+  if (seat_) CO_TRY_VOID(co_await zero_seat(disk_.device(), *seat_, posted_ > 1));
+  seat_.reset();
   co_return Result<>{};
 }
 

@@ -150,10 +150,12 @@ Task<Result<>> clean_up(Bench& bench, Result<> outcome) {
     CO_TRY_VOID(co_await remove_test_keys(bench.disk));
     co_return co_await bench.meeting.leave();
   }
-  // The other host may have fenced this one meanwhile.
-  co_await regain_access(bench.disk);
-  CO_TRY_VOID(co_await bench.meeting.leave());
-  co_return fail(EBUSY, "the other host has not finished, so the removal of the test's keys is left to it");
+  // The other host may have fenced this one meanwhile. A needless REGISTER could follow its CLEAR, and leave a key.
+  if (!co_await bench.meeting.leave()) {
+    co_await regain_access(bench.disk);
+    CO_TRY_VOID(co_await bench.meeting.leave());
+  }
+  co_return fail(EBUSY, "the other host has not finished in time, so the removal of the test's keys is left to it");
 }
 
 Task<Result<json>> run_on(TestedDisk& disk, Options options, Results& results, const bool& interrupted) {
