@@ -281,7 +281,11 @@ Task<void> FileRequests::read_into_pages(Request request) {
   const BlockNo inode = context_.inode_of(request);
   const std::size_t size = std::min(in.size, kMaxFuseTransferBytes);
   const bool leaves_a_time = (in.flags & O_NOATIME) == 0;
-  if (!context_.lost_handles.may_fill_pages(inode)) co_return context_.refuse(request, Error(EIO));
+  if (!context_.lost_handles.may_fill_pages(inode)) {
+    // This EIO is no sign of a fence, so onloss=wait has nothing to wait for.
+    context_.channel.stop_withholding(request.header().unique);
+    co_return context_.refuse(request, Error(EIO));
+  }
   {
     const CountedTransfer counted(context_.caches.context());
     const std::shared_ptr<CachedFile> file = context_.caches.file(inode);

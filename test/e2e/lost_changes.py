@@ -232,6 +232,23 @@ class Fence(LossTest):
         self.assertEqual(set(read(path)), set(OLD))
         self.finish()
 
+    def test_a_refused_fill_awaits_no_rejoin(self):
+        victim, _ = self.start("onloss=wait")
+        path = victim.path("file")
+        write(path, OLD, sync=True)
+        self.open(path, os.O_RDWR)
+        run("mount", "--bind", path, path)
+        self.files.callback(run, "umount", path)
+        self.lose()
+        sink = self.files.enter_context(tempfile.TemporaryFile())
+        pages = self.files.enter_context(mmap.mmap(self.open(path), 4096, access=mmap.ACCESS_COPY))
+        # A READ that waited would take most of a lease.
+        limit = time.monotonic() + 30
+        for _ in range(100):
+            self.assertEqual(error_of(os.write, sink.fileno(), pages), errno.EFAULT)
+            self.assertLess(time.monotonic(), limit)
+        self.finish()
+
     def test_writers_of_lost_changes_are_killed(self):
         victim, _ = self.start("lostwriters=kill")
         write(victim.path("mapped"), OLD, sync=True)
