@@ -131,6 +131,7 @@ bool FuseConnection::receive_queued() {
 
 void FuseConnection::dispatch(Message message) {
   const std::uint32_t opcode = message.header().opcode;
+  context_.caches.context().gaps.note(message.header());
   if (opcode < context_.counters.requests.size()) ++context_.counters.requests[opcode];
   if (opcode == FUSE_FORGET || opcode == FUSE_BATCH_FORGET)
     return context_.references.forget(context_.filesystem, message);

@@ -12,6 +12,7 @@
 #include "fuse/kernel/channel.h"
 #include "fuse/kernel/encode.h"
 #include "fuse/kernel/kernel_control.h"
+#include "fuse/kernel/request_gaps.h"
 #include "fuse/state/kernel_references.h"
 #include "fuse/state/volume_facts.h"
 
@@ -90,6 +91,7 @@ struct CacheContext {
   /// READs and WRITEs without a reply, and the number at which the kernel holds further background requests back.
   std::size_t transfers = 0;
   std::size_t max_background = 0;
+  RequestGaps gaps;
 
  private:
   Task<void> run(Task<void> task) {

@@ -34,6 +34,7 @@ void CachedFile::count_handle(std::uint32_t flags, bool direct, int step) {
   if (access != O_WRONLY && direct) pages_.expect_silent_drops();
   if (access == O_RDONLY) return;
   handles_.writing += step;
+  if (handles_.buffered_writing == 0) harmless_gaps_ = context_.gaps.count();
   if (!direct) handles_.buffered_writing += step;
   if (can_dirty(flags, direct)) handles_.dirtying += step;
   if (can_write_pages(flags, direct)) handles_.page_writing += step;
@@ -349,6 +350,17 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   // Serving repeats the demotion, so a busy file needs a longer round each time.
   patience_ = served ? std::min(2 * patience_, kLongestPatience) : kFirstPatience;
   if (must_release_mount()) spawn(release_mount_if_closing());
+}
+
+Task<void> CachedFile::drop_unsent_writes() {
+  const std::uint64_t gaps = context_.gaps.count();
+  if (gaps == harmless_gaps_ || handles_.buffered_writing == 0 || !context_.shared || !context_.recent_kernel)
+    co_return;
+  const InodeLock::Pin pin = co_await lock_.pin(InodeLock::Wanted::no_truncate);
+  if (gaps <= harmless_gaps_) co_return;
+  pages_.note_cached(ByteRange{});
+  co_await pages_.evict(ByteRange{}, pin);
+  harmless_gaps_ = std::max(harmless_gaps_, gaps);
 }
 
 Task<void> CachedFile::drop_pages() {

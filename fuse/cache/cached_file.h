@@ -46,6 +46,10 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   Task<Result<>> prepare_handle(std::uint64_t size, bool writes_pages);
   /// Reads for a READ that fills pages. The caller replies without suspending.
   Task<Result<std::size_t>> read_into_pages(PageCache::Span& fill, std::uint64_t offset, std::span<std::byte> buffer);
+  /// Before a close releases its file locks. A killed thread may have copied bytes into pages whose WRITE never
+  /// arrives. Linux 7.3 leaves those pages up to date (fuse_send_write_pages()), where they would hide other nodes'
+  /// writes.
+  Task<void> drop_unsent_writes();
   /// Before a read that bypasses the page cache: what was stored through mappings on any node is in the file.
   Task<Result<>> collect_stores();
   /// Whether another node has the file open for writing. That node writes its dirty pages back.
@@ -111,6 +115,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   std::optional<NodeSet> audience_;
   std::uint32_t inode_demotions_ = 0;
   std::uint32_t revocations_ = 0;
+  std::uint64_t harmless_gaps_ = 0;  ///< so many RequestGaps have left no page here
   NodeSet last_writer_ = 0;
   Duration patience_;
   bool has_truncated_ = false;

@@ -58,6 +58,8 @@ bool InodeLock::suits(const Holder& holder, Wanted wanted) const {
       return !blocks_eviction;
     case Wanted::between_writes:
       return !blocks_eviction && !continuation_;
+    case Wanted::no_truncate:
+      return holder.kind != Kind::truncate;
     case Wanted::any_holder:
       break;
   }

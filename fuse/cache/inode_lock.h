@@ -84,6 +84,8 @@ class InodeLock {
     for_eviction,
     /// for_eviction, and no write(2) is half done.
     between_writes,
+    /// for_eviction, of pages that the server does not know of.
+    no_truncate,
   };
   bool suits(const Holder& holder, Wanted wanted) const;
   /// Pages may be dirty, and the kernel holds all write-back until this truncate's reply (fuse_set_nowrite()).

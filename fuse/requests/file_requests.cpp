@@ -174,6 +174,7 @@ Task<void> FileRequests::release(Request request) {
   const BlockNo inode = context_.inode_of(request);
   const auto in = request.fixed<fuse_release_in>();
   request.regardless();
+  if (const auto file = context_.caches.active_file(inode)) co_await file->drop_unsent_writes();
   if (context_.locks.served()) co_await context_.locks.released(inode, in);
   if (context_.settings.files_survive) co_await context_.operations().files.unstamp(inode);
   close_file(inode, in.flags, in.fh);
@@ -493,6 +494,7 @@ Task<void> FileRequests::test_lock(Request request) {
 Task<void> FileRequests::flush(Request request) {
   if (!context_.locks.served()) co_return request.fail(ENOSYS);
   request.regardless();
+  if (const auto file = context_.caches.active_file(context_.inode_of(request))) co_await file->drop_unsent_writes();
   co_await context_.locks.closed(context_.inode_of(request), request.fixed<fuse_flush_in>().lock_owner);
   // RELEASE is asynchronous, so this is the last moment before the application may unmount.
   if (const std::shared_ptr<CachedFile> file = context_.caches.active_file(context_.inode_of(request))) {

@@ -15,11 +15,12 @@ import time
 import cluster
 import support
 from cluster import read, write
-from support import tool
+from support import tool, wait_until
 
 SECONDS = float(os.environ.get("CORRAL_SHARING_SECONDS", "1.5"))
 # The server ends a deadlock after ten seconds.
 LONGEST_CALL_SECONDS = 8
+PF_EXITING = 4
 RECORD = b"x" * 100
 MAPPED_TRUNCATER = """import mmap, os, sys, time
 file = os.open(sys.argv[1], os.O_RDWR)
@@ -147,6 +148,43 @@ class Sharing(cluster.ClusterTest):
             self.assertFalse(os.path.exists(f"{two}-{number}"))
             write(f"{one}-{number}", RECORD)
             self.assertEqual(read(f"{two}-{number}"), RECORD)
+
+    def kill_before_the_write_is_read(self, node, descriptor):
+        def fields():
+            return read(f"/proc/{writer}/stat").rpartition(b")")[2].split()
+
+        node.process.send_signal(signal.SIGSTOP)
+        try:
+            os.waitid(os.P_PID, node.process.pid, os.WSTOPPED)
+            if (writer := os.fork()) == 0:
+                try:
+                    os.pwrite(descriptor, b"k" * 4096, 4096)
+                finally:
+                    os._exit(0)
+            wait_until(lambda: fields()[0] == b"S", "the writer waits")
+            os.kill(writer, signal.SIGKILL)
+            wait_until(lambda: int(fields()[6]) & PF_EXITING, "the writer exits")
+        finally:
+            node.process.send_signal(signal.SIGCONT)
+        os.waitpid(writer, 0)
+
+    def test_a_killed_writer_leaves_no_page(self):
+        support.run(tool("corral"), "config", "set", self.image, "failure-timeout", "60s")
+        one, two, _ = self.mount_all()
+        for name in ("unread", "mapped"):
+            with self.subTest(name), contextlib.ExitStack() as self.opened:
+                descriptor = self.open(one.path(name), os.O_RDWR | os.O_CREAT)
+                os.ftruncate(descriptor, 8192)
+                if name == "mapped":
+                    self.assertEqual(self.opened.enter_context(mmap.mmap(descriptor, 0))[4096], 0)
+                # Only the first write asks for the file's capabilities.
+                os.pwrite(descriptor, b"x", 0)
+                self.kill_before_the_write_is_read(one, descriptor)
+                if name == "mapped":
+                    self.assertEqual(os.pread(descriptor, 1, 4096), bytes(1))
+                os.pwrite(self.open(two.path(name), os.O_WRONLY), b"n", 4096)
+                self.assertEqual(os.pread(descriptor, 2, 4096), b"n\0")
+        self.umount_all()
 
     def test_mixes(self):
         nodes = self.mount_all()
