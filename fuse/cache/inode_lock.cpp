@@ -7,8 +7,12 @@ namespace corral {
 std::shared_ptr<InodeLock::Holder> InodeLock::enter(Holder holder) {
   file_.known().size.lock_was_taken(holder.kind == Kind::write);
   file_.known().created_in = {};
+  // A copy under write-back outlives its page (PageCache::wait_for_copies()), and a demotion must still wait for it.
+  const CacheContext& context = file_.context();
+  const bool may_have_copies = !context.recent_kernel && file_.handles().dirtying != 0 && context.transfers != 0;
   // This spares a second truncate from keeping other nodes waiting for the data glock.
-  if (std::exchange(file_.known().drops_all_pages, false) && holder.kind != Kind::write) file_.known().cached_end = 0;
+  if (std::exchange(file_.known().drops_all_pages, false) && holder.kind != Kind::write && !may_have_copies)
+    file_.known().cached_end = 0;
   if (holder.offset != continuation_) continuation_.reset();
   ++holders_seen_;
   holder_ = std::make_shared<Holder>(holder);

@@ -77,6 +77,12 @@ TEST_CASE("a READ beside the OPEN of a direct writer does not block a demotion",
   CHECK(report.deeds > 30);
 }
 
+TEST_CASE("a demotion waits for the copy of a page that a truncate has dropped", "[simulation][kernel]") {
+  const SimulationReport report = run_kernels(1987, "kernel");
+  if (report.wrong) FAIL(*report.wrong);
+  CHECK(report.deeds > 30);
+}
+
 TEST_CASE("a seed replays a run with modelled kernels", "[simulation][kernel]") {
   const SimulationReport once = run_kernels(1, "kernel");
   CHECK(once.trace_lines > 100);
