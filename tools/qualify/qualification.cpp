@@ -23,7 +23,7 @@ using namespace std::chrono_literals;
 
 namespace {
 Result<> check_is_whole_disk(const std::string& device) {
-  struct stat status{};
+  struct stat status {};
   if (!names_path(device) || stat(device.c_str(), &status) != 0) return {};
   if (S_ISREG(status.st_mode))
     return fail(EINVAL, "an image file needs no test: its nodes run on one host, and are fenced by process exit");
@@ -155,7 +155,7 @@ Task<Result<>> clean_up(Bench& bench, Result<> outcome) {
     co_await regain_access(bench.disk);
     CO_TRY_VOID(co_await bench.meeting.leave());
   }
-  co_return fail(EBUSY, "the other host has not finished in time, so the removal of the test's keys is left to it");
+  co_return fail(EBUSY, "this host has not seen the other host finish, and leaves the test's keys to that host");
 }
 
 Task<Result<json>> run_on(TestedDisk& disk, Options options, Results& results, const bool& interrupted) {
