@@ -352,12 +352,16 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   if (must_release_mount()) spawn(release_mount_if_closing());
 }
 
-Task<void> CachedFile::drop_unsent_writes() {
+bool CachedFile::may_have_unsent_writes() const {
+  return context_.gaps.count() != harmless_gaps_ && handles_.buffered_writing != 0 && context_.shared &&
+         context_.recent_kernel;
+}
+
+Task<void> CachedFile::drop_unknown_pages() {
   const std::uint64_t gaps = context_.gaps.count();
-  if (gaps == harmless_gaps_ || handles_.buffered_writing == 0 || !context_.shared || !context_.recent_kernel)
-    co_return;
-  const InodeLock::Pin pin = co_await lock_.pin(InodeLock::Wanted::no_truncate);
-  if (gaps <= harmless_gaps_) co_return;
+  // The pin comes first, because a truncate that has emptied the cache relies on it to stay empty.
+  InodeLock::Pin pin;
+  if (context_.shared) pin = co_await lock_.pin(InodeLock::Wanted::no_truncate);
   pages_.note_cached(ByteRange{});
   co_await pages_.evict(ByteRange{}, pin);
   harmless_gaps_ = std::max(harmless_gaps_, gaps);

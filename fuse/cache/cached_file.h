@@ -46,10 +46,11 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   Task<Result<>> prepare_handle(std::uint64_t size, bool writes_pages);
   /// Reads for a READ that fills pages. The caller replies without suspending.
   Task<Result<std::size_t>> read_into_pages(PageCache::Span& fill, std::uint64_t offset, std::span<std::byte> buffer);
-  /// Before a close releases its file locks. A killed thread may have copied bytes into pages whose WRITE never
-  /// arrives. Linux 7.3 leaves those pages up to date (fuse_send_write_pages()), where they would hide other nodes'
-  /// writes.
-  Task<void> drop_unsent_writes();
+  /// A killed thread may have copied bytes into pages whose WRITE never arrives. Linux 7.3 leaves those pages up to
+  /// date (fuse_send_write_pages()). They would hide other nodes' writes, so a close drops them before its file locks.
+  bool may_have_unsent_writes() const;
+  /// Drops all pages, including those that no served request has shown.
+  Task<void> drop_unknown_pages();
   /// Before a read that bypasses the page cache: what was stored through mappings on any node is in the file.
   Task<Result<>> collect_stores();
   /// Whether another node has the file open for writing. That node writes its dirty pages back.

@@ -101,8 +101,7 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
     prepared = co_await context_.operations().files.stamp(inode);
   const bool direct = writes_image || co_await bypasses_page_cache(*file, flags, opening);
   if (!direct && context_.lost_handles.may_have_leftover_pages(inode)) {
-    file->pages().note_cached(ByteRange{});
-    co_await file->drop_pages();
+    co_await file->drop_unknown_pages();
     context_.lost_handles.forget(inode);
   }
   const bool keeps_pages = may_keep_pages(*opened, flags);
@@ -174,7 +173,8 @@ Task<void> FileRequests::release(Request request) {
   const BlockNo inode = context_.inode_of(request);
   const auto in = request.fixed<fuse_release_in>();
   request.regardless();
-  if (const auto file = context_.caches.active_file(inode)) co_await file->drop_unsent_writes();
+  if (const auto file = context_.caches.active_file(inode); file && file->may_have_unsent_writes())
+    co_await file->drop_unknown_pages();
   if (context_.locks.served()) co_await context_.locks.released(inode, in);
   if (context_.settings.files_survive) co_await context_.operations().files.unstamp(inode);
   close_file(inode, in.flags, in.fh);
@@ -422,14 +422,29 @@ Task<void> FileRequests::write(Request request) {
   context_.refuse(request, written.error());
 }
 
-Task<Result<>> FileRequests::allocate_step(const Request& request, FileChange& change, int mode) {
+Task<Result<>> FileRequests::allocate_step(const Request& request, FileChange& change, int mode, std::uint64_t before) {
   const auto& in = request.fixed<fuse_fallocate_in>();
-  CO_TRY(const std::uint64_t before, co_await change.begin_with_size());
   Result<> done = co_await context_.operations().files.fallocate(change.file().inode(), mode, in.offset, in.length);
   // A failed call may have extended the file partially.
   if (const Result<Attributes> after = co_await change.file().attributes()) change.resized(before, after->size_bytes);
   co_await change.publish();
   co_return done;
+}
+
+/// The kernel zeroes the range's pages after the reply (fuse_file_fallocate()), so the data glock must be held from the
+/// zeroing to the reply. Growing the file to `end` and raising i_size both release it, and therefore come first.
+Task<Result<std::uint64_t>> FileRequests::begin_zeroing(const Request& request, FileChange& change, std::uint64_t end) {
+  for (std::optional<std::uint64_t> settled;;) {
+    CO_TRY(const std::uint64_t size, co_await change.begin_with_size());
+    if (size < end) {
+      CO_TRY_VOID(co_await allocate_step(request, change, 0, size));
+      continue;
+    }
+    if (size <= change.file().known().size.expected() || size == settled) co_return size;
+    settled = size;
+    change.resized(size, size);
+    co_await change.publish();
+  }
 }
 
 Task<void> FileRequests::allocate(Request request) {
@@ -438,14 +453,12 @@ Task<void> FileRequests::allocate(Request request) {
   const auto mode = static_cast<int>(in.mode);
   const std::uint64_t end = (mode & FALLOC_FL_KEEP_SIZE) == 0 ? in.offset + in.length : 0;
   FileChange change(context_.caches.file(inode), holder_of(request, InodeLock::Kind::change));
-  // The kernel zeroes the range's pages after the reply, so the data glock must be held from the zeroing to the reply.
-  // Growing the file releases it, and therefore comes first.
-  const bool grows_first =
-      context_.caches.shared() && mode == FALLOC_FL_ZERO_RANGE && end > change.file().known().size.low();
-  Result<> done = grows_first ? co_await allocate_step(request, change, 0) : Result<>{};
-  if (done) done = co_await allocate_step(request, change, mode);
+  const bool zeroes = (mode & (FALLOC_FL_ZERO_RANGE | FALLOC_FL_PUNCH_HOLE)) != 0;
+  auto beginning = zeroes && context_.caches.shared() ? begin_zeroing(request, change, end) : change.begin_with_size();
+  const Result<std::uint64_t> size = co_await beginning;
+  Result<> done = size ? co_await allocate_step(request, change, mode, *size) : std::unexpected(size.error());
   if (done && FileHandles::is_synchronous(in.fh)) done = co_await context_.operations().files.fsync(inode, true);
-  if (!done && (mode & (FALLOC_FL_ZERO_RANGE | FALLOC_FL_PUNCH_HOLE)) != 0) {
+  if (!done && zeroes) {
     // Part of the range may be zeroed, but the kernel drops its pages only after a success (fuse_file_fallocate()). The
     // eviction may wait for a READ, and that READ for the data glock.
     change.release_data();
@@ -494,7 +507,8 @@ Task<void> FileRequests::test_lock(Request request) {
 Task<void> FileRequests::flush(Request request) {
   if (!context_.locks.served()) co_return request.fail(ENOSYS);
   request.regardless();
-  if (const auto file = context_.caches.active_file(context_.inode_of(request))) co_await file->drop_unsent_writes();
+  if (const auto file = context_.caches.active_file(context_.inode_of(request)); file && file->may_have_unsent_writes())
+    co_await file->drop_unknown_pages();
   co_await context_.locks.closed(context_.inode_of(request), request.fixed<fuse_flush_in>().lock_owner);
   // RELEASE is asynchronous, so this is the last moment before the application may unmount.
   if (const std::shared_ptr<CachedFile> file = context_.caches.active_file(context_.inode_of(request))) {

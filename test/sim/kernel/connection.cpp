@@ -101,7 +101,9 @@ ssize_t Connection::receive(std::span<const iovec> parts) {
   fuse_in_header header{};
   header.len = static_cast<std::uint32_t>(sizeof(header) + body.size());
   header.opcode = call.opcode;
-  header.unique = ++last_unique_;
+  // Request IDs step by two (FUSE_REQ_ID_STEP).
+  last_unique_ += takes_requests_back && threads_.random.chance(1, 20) ? 4U : 2U;
+  header.unique = last_unique_;
   header.nodeid = call.node;
   header.pid = call.thread;
   const std::string message = wire(header) + body;

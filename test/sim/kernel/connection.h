@@ -57,6 +57,8 @@ class Connection {
   std::string describe() const;
 
   std::size_t max_background = 1;
+  /// Some request IDs are skipped, as if threads were killed before the server read their requests.
+  bool takes_requests_back = false;
   /// NOTIFY_INVAL_INODE without pages. Returns false if the kernel has no such inode.
   std::function<bool(std::uint64_t node)> on_invalidate;
 

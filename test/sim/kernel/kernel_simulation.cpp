@@ -34,6 +34,7 @@ class KernelSimulation {
  private:
   bool rotates_log() const { return options_.scenario == "kernel-log"; }
   bool files_survive() const { return options_.scenario == "kernel-wait"; }
+  bool has_gaps() const { return options_.scenario == "kernel-gaps"; }
   Pace draw_pace(bool may_starve);
   void fail_run(std::string what);
   void check(const Result<>& done, std::string_view what);
@@ -85,7 +86,8 @@ KernelSimulation::KernelSimulation(const SimulationOptions& options, std::uint32
   if (options.print_trace) trace_.print_to(stdout);
   disk_.keep_no_history();
   const auto chosen = std::ranges::find(kKernelScenarios, options.scenario) - kKernelScenarios.begin();
-  if (chosen != 0 && !files_survive()) pattern_ = rotates_log() ? Pattern::race : static_cast<Pattern>(chosen - 1);
+  if (chosen != 0 && !files_survive() && !has_gaps())
+    pattern_ = rotates_log() ? Pattern::race : static_cast<Pattern>(chosen - 1);
   file_.calls = static_cast<std::uint32_t>(random_.next());
   if (random_.chance(1, 2)) file_.calls |= static_cast<std::uint32_t>(random_.next());
   file_.calls &= (1U << static_cast<unsigned>(Calls::count)) - 1;
@@ -148,6 +150,7 @@ Task<Result<>> KernelSimulation::mount(std::uint32_t number) {
   const KernelRules& rules = kKernelRules[random_.below(kKernelRules.size())];
   trace_.line(name, "mount", "Linux {}", rules.name);
   host.kernel = std::make_unique<ModelKernel>(executor_, trace_, name, random_.split(), rules);
+  host.kernel->connection.takes_requests_back = has_gaps();
   host.node =
       std::make_unique<test::MountedNode>(test::MountedNode::World{executor_, executor_, disk_, network_, ends_},
                                           random_.next(), SimulatedDeviceOptions::realistic());

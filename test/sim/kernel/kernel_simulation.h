@@ -8,6 +8,7 @@
 /// | kernel-log | the same with appends and truncates, beside readers that are slow to apply the replies to READs |
 /// | kernel | the seed decides |
 /// | kernel-wait | the same with `onloss=wait`, where the OPEN of a direct writer stamps the file |
+/// | kernel-gaps | the seed decides, and gaps in the request IDs make the server drop pages at close |
 ///
 /// Bystanders on every node read, map, stat, chmod and link the file all the time, and some of them are starved. A
 /// wrong result, an error and a call that never returns each fail the run. No node fails.
@@ -20,8 +21,8 @@
 
 namespace corral::sim {
 
-inline constexpr std::array<std::string_view, 6> kKernelScenarios{"kernel",   "kernel-a",   "kernel-b",
-                                                                  "kernel-c", "kernel-log", "kernel-wait"};
+inline constexpr std::array<std::string_view, 7> kKernelScenarios{"kernel",     "kernel-a",    "kernel-b",   "kernel-c",
+                                                                  "kernel-log", "kernel-wait", "kernel-gaps"};
 
 /// The writers play one round for each second of `options.time`, however long their stalls make it.
 SimulationReport simulate_kernels(const SimulationOptions& options, std::uint32_t nodes, DiskImage volume);

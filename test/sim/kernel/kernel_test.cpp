@@ -26,7 +26,8 @@ void apply(FileOracle& oracle, CellChange change) {
 TEST_CASE("applications get only right results, however threads stall", "[simulation][kernel]") {
   const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
   const std::uint64_t runs = test::number_from_environment("CORRAL_SEEDS", 12);
-  for (const std::string_view scenario : {"kernel-a", "kernel-b", "kernel-c", "kernel-log", "kernel-wait"}) {
+  for (const std::string_view scenario :
+       {"kernel-a", "kernel-b", "kernel-c", "kernel-log", "kernel-wait", "kernel-gaps"}) {
     for (std::uint64_t seed = first; seed < first + runs; ++seed) {
       INFO("replay with: corral-sim --seed " << seed << " --time 30 --scenario " << scenario);
       const SimulationReport report = run_kernels(seed, scenario);
@@ -79,6 +80,12 @@ TEST_CASE("a READ beside the OPEN of a direct writer does not block a demotion",
 
 TEST_CASE("a demotion waits for the copy of a page that a truncate has dropped", "[simulation][kernel]") {
   const SimulationReport report = run_kernels(1987, "kernel");
+  if (report.wrong) FAIL(*report.wrong);
+  CHECK(report.deeds > 30);
+}
+
+TEST_CASE("the reply to a ZERO_RANGE does not zero another node's later write", "[simulation][kernel]") {
+  const SimulationReport report = run_kernels(7644, "kernel");
   if (report.wrong) FAIL(*report.wrong);
   CHECK(report.deeds > 30);
 }
