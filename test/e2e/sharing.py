@@ -143,6 +143,23 @@ class Sharing(cluster.ClusterTest):
 
             self.repeat(*polls, regrow, lambda: os.chmod(two, 0o644))
 
+    def extend_a_dirty_mapping(self, one, two, three):
+        """These are the manual's ways around the kernels that zero the end of a page under write-back."""
+        cached = self.open(one, os.O_RDWR)
+
+        def truncate_and_write():
+            size = os.fstat(cached).st_size
+            os.ftruncate(cached, size + len(RECORD))
+            os.pwrite(cached, RECORD, size)
+
+        def store_and_write_back():
+            with mmap.mmap(cached, 0) as memory:
+                memory[-1] = RECORD[0]
+
+        for extend in (truncate_and_write, self.appender(one)):
+            self.repeat(extend, store_and_write_back)
+            self.assertEqual(read(two).count(0), 0)
+
     def new_name_is_seen_at_once(self, one, two, three):
         for number in range(5):
             self.assertFalse(os.path.exists(f"{two}-{number}"))
@@ -191,7 +208,7 @@ class Sharing(cluster.ClusterTest):
         for mix in (self.append_beside_tail, self.append_beside_own_mapping, self.rewrite_beside_readers,
                     self.copytruncate, self.truncate_through_cached_handle, self.truncate_beside_own_reader,
                     self.copytruncate_through_freezes, self.truncate_on_two_nodes,
-                    self.regrow_with_dirty_mapping, self.new_name_is_seen_at_once):
+                    self.regrow_with_dirty_mapping, self.extend_a_dirty_mapping, self.new_name_is_seen_at_once):
             with self.subTest(mix.__name__), contextlib.ExitStack() as self.opened:
                 write(nodes[0].path(mix.__name__), RECORD)
                 mix(*(node.path(mix.__name__) for node in nodes))
