@@ -359,11 +359,9 @@ bool CachedFile::may_have_unsent_writes() const {
 
 Task<void> CachedFile::drop_unknown_pages() {
   const std::uint64_t gaps = context_.gaps.count();
-  // The pin comes first, because a truncate that has emptied the cache relies on it to stay empty.
   InodeLock::Pin pin;
   if (context_.shared) pin = co_await lock_.pin(InodeLock::Wanted::no_truncate);
-  pages_.note_cached(ByteRange{});
-  co_await pages_.evict(ByteRange{}, pin);
+  co_await pages_.evict_unknown(pin);
   harmless_gaps_ = std::max(harmless_gaps_, gaps);
 }
 

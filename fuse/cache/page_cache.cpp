@@ -210,9 +210,9 @@ std::vector<ByteRange> PageCache::droppable(ByteRange range, const InodeLock::Pi
 }
 
 /// The WRITE does not say whether its last page was up to date, and so unlocked. The page cache does.
-Task<void> PageCache::look_at_locked_page(ByteRange range, InodeLock::Holder& holder) {
+Task<void> PageCache::look_at_locked_page(const Span& gate, InodeLock::Holder& holder) {
   const ByteRange page = file_.context().pages_of(*holder.locked_page, 1);
-  while (page.overlaps(range) && may_be_cached(page) && holder.locked_page) {
+  while (page.overlaps(gate.range) && (gate.unknown || may_be_cached(page)) && holder.locked_page) {
     const Result<bool> uptodate = co_await file_.context().control.is_uptodate(file_.target(), page.begin);
     if (uptodate && *uptodate) holder.locked_page.reset();
     if (uptodate || !co_await file_.should_retry(uptodate.error())) break;
@@ -261,11 +261,11 @@ Task<void> PageCache::outwait_padding_readers() {
 Task<void> PageCache::evict(Span& gate, const InodeLock::Pin& pin) {
   ++evictions_;
   gate.evicts = true;
-  if (pin.holder() != nullptr && pin.holder()->locked_page) co_await look_at_locked_page(gate.range, *pin.holder());
+  if (pin.holder() != nullptr && pin.holder()->locked_page) co_await look_at_locked_page(gate, *pin.holder());
   // For speed only: a notification that takes longer may be blocked, so READs are served. The next round waits longer
   // by what this one still took, so that a busy reader cannot repeat a slow one for ever. Doubling would stall for
   // seconds where the notification is blocked several times in a row.
-  for (Duration patience = std::chrono::milliseconds(1); may_be_cached(gate.range);) {
+  for (Duration patience = std::chrono::milliseconds(1); gate.unknown || may_be_cached(gate.range);) {
     // A reader that was served sends its next READ soon. At the closed gate that READ blocks nothing, because the
     // notification leaves its pages out.
     if (gate.refilled) co_await file_.context().executor.sleep_for(std::min(patience, kLongestGathering));
@@ -289,6 +289,14 @@ Task<void> PageCache::evict(ByteRange range, const InodeLock::Pin& pin) {
   if (!may_be_cached(range)) co_return;
   Span gate;
   gate.range = range;
+  add_gate(gate);
+  co_await evict(gate, pin);
+  remove(gate);
+}
+
+Task<void> PageCache::evict_unknown(const InodeLock::Pin& pin) {
+  Span gate;
+  gate.unknown = true;
   add_gate(gate);
   co_await evict(gate, pin);
   remove(gate);

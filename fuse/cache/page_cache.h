@@ -34,6 +34,7 @@ class PageCache {
     bool evicts = false;    ///< of a gate: its eviction is running, and is repeated after a refill
     bool yields = false;    ///< of a gate: its write waits for the data glock, and so perhaps for another eviction
     bool refilled = false;  ///< of a gate or a buffered write: a READ has passed
+    bool unknown = false;   ///< of a gate: see evict_unknown()
   };
 
   PageCache(CachedFile& file, Executor& executor) : file_(file), changed_(executor) {}
@@ -104,6 +105,9 @@ class PageCache {
   /// buffered write to the range must not be in flight: a page that is dropped and refilled under it lacks its bytes.
   Task<void> evict(Span& gate, const InodeLock::Pin& pin);
   Task<void> evict(ByteRange range, const InodeLock::Pin& pin);
+  /// Evicts the whole file, even if no page is known to be cached. note_cached() would instead make a demotion from
+  /// shared wait for the page of a READ, which may need the data glock exclusively.
+  Task<void> evict_unknown(const InodeLock::Pin& pin);
   /// Empties the whole cache behind this gate, under the pin of a truncate. The kernel holds write-back until the
   /// truncate's reply, so this fails if a page may be dirty.
   Task<bool> empty_during_truncate(Span& gate, const InodeLock::Pin& pin);
@@ -120,7 +124,7 @@ class PageCache {
   using Spans = boost::intrusive::list<Span, boost::intrusive::constant_time_size<false>>;
   void add(Spans& spans, Span& span);
   std::vector<ByteRange> droppable(ByteRange range, const InodeLock::Pin& pin) const;
-  Task<void> look_at_locked_page(ByteRange range, InodeLock::Holder& holder);
+  Task<void> look_at_locked_page(const Span& gate, InodeLock::Holder& holder);
   void note_unapplied(const Span& fill);
   Task<bool> outwait_unapplied(ByteRange range, Time limit);
   void note_emptied(ByteRange range);

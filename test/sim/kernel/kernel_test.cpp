@@ -90,6 +90,12 @@ TEST_CASE("the reply to a ZERO_RANGE does not zero another node's later write", 
   CHECK(report.deeds > 30);
 }
 
+TEST_CASE("a close after a killed request does not block a demotion from shared", "[simulation][kernel]") {
+  const SimulationReport report = run_kernels(21403, "kernel-gaps");
+  if (report.wrong) FAIL(*report.wrong);
+  CHECK(report.deeds > 30);
+}
+
 TEST_CASE("a seed replays a run with modelled kernels", "[simulation][kernel]") {
   const SimulationReport once = run_kernels(1, "kernel");
   CHECK(once.trace_lines > 100);
