@@ -266,9 +266,12 @@ Task<std::uint64_t> SizeSync::look() {
 }
 
 Task<void> SizeSync::show(std::uint64_t size) {
-  if (size <= file_.known().size.low()) co_return;
+  // A lowering in flight may aim at a size from before this growth, and `low` follows it only afterwards.
+  const bool may_fall_short =
+      file_.known().size.call() == KernelSize::Call::lowering && (refreshes_.empty() || refreshes_.back().size < size);
+  if (size <= file_.known().size.low() && !may_fall_short) co_return;
   // Usually the kernel has applied the write's reply, and the read need not wait for the inode lock.
-  if (file_.context().control.reaches_mount()) {
+  if (file_.context().control.reaches_mount() && !may_fall_short) {
     if (co_await look() >= size) co_return;
   }
   // It fails only if this node's handles of the file have become useless.

@@ -96,6 +96,12 @@ TEST_CASE("a close after a killed request does not block a demotion from shared"
   CHECK(report.deeds > 30);
 }
 
+TEST_CASE("a lowering in flight does not hide a growth that a direct read has seen", "[simulation][kernel]") {
+  const SimulationReport report = run_kernels(23257, "kernel-gaps");
+  if (report.wrong) FAIL(*report.wrong);
+  CHECK(report.deeds > 30);
+}
+
 TEST_CASE("a seed replays a run with modelled kernels", "[simulation][kernel]") {
   const SimulationReport once = run_kernels(1, "kernel");
   CHECK(once.trace_lines > 100);
