@@ -360,15 +360,15 @@ bool CachedFile::may_have_unsent_writes() const {
 Task<void> CachedFile::drop_unknown_pages() {
   const std::uint64_t gaps = context_.gaps.count();
   InodeLock::Pin pin;
-  if (context_.shared) pin = co_await lock_.pin(InodeLock::Wanted::no_truncate);
+  if (context_.shared) pin = co_await lock_.pin(InodeLock::Wanted::without_data_glock);
   co_await pages_.evict_unknown(pin);
   harmless_gaps_ = std::max(harmless_gaps_, gaps);
 }
 
-Task<void> CachedFile::drop_pages() {
+Task<void> CachedFile::drop_pages(InodeLock::Wanted wanted) {
   if (known_->cached_end == 0) co_return;
   InodeLock::Pin pin;
-  if (must_pin_to_evict()) pin = co_await lock_.pin(InodeLock::Wanted::for_eviction);
+  if (must_pin_to_evict()) pin = co_await lock_.pin(wanted);
   co_await pages_.evict(ByteRange{}, pin);
 }
 

@@ -81,7 +81,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   /// Drops what `to` does not cover. Requests that wait for the glock are served if that takes long.
   Task<void> before_demotion(Glock& glock, GlockMode to);
   /// Drops all pages, safely beside buffered writes.
-  Task<void> drop_pages();
+  Task<void> drop_pages(InodeLock::Wanted wanted = InodeLock::Wanted::for_eviction);
 
   /// For a system call of KernelControl.
   KernelControl::Target target();

@@ -62,8 +62,8 @@ bool InodeLock::suits(const Holder& holder, Wanted wanted) const {
       return !blocks_eviction;
     case Wanted::between_writes:
       return !blocks_eviction && !continuation_;
-    case Wanted::no_truncate:
-      return holder.kind != Kind::truncate;
+    case Wanted::without_data_glock:
+      return holder.kind != Kind::truncate && holder.kind != Kind::change;
     case Wanted::any_holder:
       break;
   }

@@ -84,8 +84,9 @@ class InodeLock {
     for_eviction,
     /// for_eviction, and no write(2) is half done.
     between_writes,
-    /// for_eviction, of pages that the server does not know of.
-    no_truncate,
+    /// For an eviction outside a demotion, which may wait for a READ that needs the data glock. No truncate, and no
+    /// request that keeps that glock while it is pinned.
+    without_data_glock,
   };
   bool suits(const Holder& holder, Wanted wanted) const;
   /// Pages may be dirty, and the kernel holds all write-back until this truncate's reply (fuse_set_nowrite()).

@@ -107,7 +107,7 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
   const bool keeps_pages = may_keep_pages(*opened, flags);
   // The kernel would invalidate the pages without the inode lock, at any later time.
   if (context_.caches.shared() && !keeps_pages && !direct && file->handles().buffered_writing == 0)
-    co_await file->drop_pages();
+    co_await file->drop_pages(InodeLock::Wanted::without_data_glock);
   // Nothing may suspend between here and CachedFile::prepare_handle(). A READ would ask for the exclusive data glock,
   // and could block the eviction that gives up the shared one.
   file->count_handle(flags, direct, 1);

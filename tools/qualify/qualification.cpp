@@ -23,7 +23,7 @@ using namespace std::chrono_literals;
 
 namespace {
 Result<> check_is_whole_disk(const std::string& device) {
-  struct stat status {};
+  struct stat status{};
   if (!names_path(device) || stat(device.c_str(), &status) != 0) return {};
   if (S_ISREG(status.st_mode))
     return fail(EINVAL, "an image file needs no test: its nodes run on one host, and are fenced by process exit");

@@ -90,10 +90,11 @@ TEST_CASE("the reply to a ZERO_RANGE does not zero another node's later write", 
   CHECK(report.deeds > 30);
 }
 
-TEST_CASE("a close after a killed request does not block a demotion from shared", "[simulation][kernel]") {
-  const SimulationReport report = run_kernels(21403, "kernel-gaps");
-  if (report.wrong) FAIL(*report.wrong);
-  CHECK(report.deeds > 30);
+TEST_CASE("a close after a killed request does not block a demotion", "[simulation][kernel]") {
+  for (const SimulationReport& report : {run_kernels(21403, "kernel-gaps"), run_kernels(28333, "kernel-gaps")}) {
+    if (report.wrong) FAIL(*report.wrong);
+    CHECK(report.deeds > 30);
+  }
 }
 
 TEST_CASE("a lowering in flight does not hide a growth that a direct read has seen", "[simulation][kernel]") {
