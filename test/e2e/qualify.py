@@ -227,7 +227,7 @@ class Cleanup(WithTarget):
         hasty.send_signal(signal.SIGINT)
         report = self.report(hasty, 1)
         self.assertEqual(len(target.tables[0].keys), 2)
-        self.assertIn("has not finished", self.found(report, "untested")["cleanup"])
+        self.assertIn("has not seen the other host finish", self.found(report, "untested")["cleanup"])
         stalled.send_signal(signal.SIGINT)
         stalled.send_signal(signal.SIGCONT)
         self.report(stalled, 1)
@@ -242,7 +242,7 @@ class Cleanup(WithTarget):
             table = target.tables[0]
             victim, table.holder = sorted(table.keys)
             del table.keys[victim]
-        self.assertIn("has not finished", self.found(self.report(hasty, 1), "untested")["cleanup"])
+        self.assertIn("has not seen the other host finish", self.found(self.report(hasty, 1), "untested")["cleanup"])
         self.assertEqual(target.disk.find(b"farewell"), -1)
 
     def test_disk_is_taken(self):
