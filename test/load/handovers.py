@@ -11,6 +11,7 @@ import glob
 import os
 import re
 import shutil
+import signal
 import statistics
 import subprocess
 import sys
@@ -67,9 +68,13 @@ def repeating(step: Callable[[int], object]) -> Iterator[None]:
 
 
 class Database:
+    """The server runs without pg_ctl, which waits for "ready" in postmaster.pid (pg_ctl.c, wait_for_postmaster_start).
+    If a crash of the mount fails that write, PostgreSQL only logs the error and serves."""
+
     def __init__(self, directory: str, sockets: str) -> None:
         self.data, self.sockets = os.path.join(directory, "data"), sockets
         self.programs = sorted(glob.glob("/usr/lib/postgresql/*/bin"))[-1]
+        self.log = os.path.join(sockets, "log")
         self.committed = 0
         for path in (directory, sockets):
             os.mkdir(path)
@@ -83,18 +88,39 @@ class Database:
                                                      timeout=600, user="postgres", cwd="/")
         return done
 
-    def start(self, check: bool = True) -> None:
-        self.run("pg_ctl", "-D", self.data, "-w", "-t", "300", "-l", os.path.join(self.sockets, "log"), "-o",
-                 f"-k {self.sockets} -c listen_addresses= -c recovery_init_sync_method=syncfs", "start", check=check)
+    def spawn(self) -> None:
+        command = [os.path.join(self.programs, "postgres"), "-D", self.data, "-k", self.sockets, "-h", "",
+                   "-c", "recovery_init_sync_method=syncfs"]
+        with open(self.log, "ab") as log:
+            self.server = subprocess.Popen(command, user="postgres", cwd="/", stdin=subprocess.DEVNULL, stdout=log,
+                                           stderr=log)
+
+    def wait_until(self, condition: Callable[[], bool], what: str) -> None:
+        try:
+            wait_until(condition, what, 300)
+        except AssertionError as error:
+            raise AssertionError(f"{error}\n{read(self.log)[-4000:].decode(errors='replace')}") from None
+
+    def is_ready(self) -> bool:
+        assert self.server.poll() is None, "PostgreSQL has exited"
+        return self.run("pg_isready", "-h", self.sockets, check=False).returncode == 0
+
+    def start(self) -> None:
+        self.spawn()
+        self.wait_until(self.is_ready, "PostgreSQL starts")
 
     def stop(self) -> None:
-        self.run("pg_ctl", "-D", self.data, "-m", "immediate", "stop", check=False)
+        self.server.send_signal(signal.SIGQUIT)
+        self.server.wait(300)
 
     def bench(self, check: bool) -> None:
         done = self.run("pgbench", "-h", self.sockets, "-n", "-c", "2", "-T", "1", "postgres", check=check)
         self.committed += sum(map(int, re.findall(r"actually processed: (\d+)", done.stdout)))
-        if done.returncode != 0 and self.run("pg_ctl", "-D", self.data, "status", check=False).returncode != 0:
-            self.start(check=False)  # as its service manager would
+        if done.returncode != 0 and self.server.poll() is not None:
+            self.spawn()  # as its service manager would
+
+    def wait_for_commit(self, after: int) -> None:
+        self.wait_until(lambda: self.committed > after, "pgbench works")
 
     def verify(self) -> None:
         self.stop()
@@ -167,7 +193,7 @@ class Handovers(ClusterTest):
                 wait_until(lambda lines=lines: len(read(log)) > lines, "the container works", 60)
                 # The database needs longer to recover than the mount.
                 if turn % 10 == 0:
-                    wait_until(lambda before=committed: self.database.committed > before, "pgbench works", 300)
+                    self.database.wait_for_commit(after=committed)
                 os.mkdir(two.path(str(turn)))
                 command = [*TESTER, "--seed", str(turn), *(node.path(str(turn)) for node in self.nodes)]
                 with subprocess.Popen([*command, "--seconds", "2"], stdout=subprocess.PIPE, text=True) as struck:
