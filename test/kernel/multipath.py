@@ -216,6 +216,11 @@ class Loaded(Machines):
         node.run(f"sh /bin/load {directory} >>/tmp/log 2>&1; echo $? >{state}.exit", background=True)
         self.loads.append((node, directory, state))
 
+    def load_after_rejoin(self, node, directory="/mnt"):
+        """The load rewrites its unfinished file, whose next fsync would report the changes that the fence has lost."""
+        node.run(f"corral lost --clear {directory}")
+        self.load(node, directory)
+
     def progress(self):
         """Every load gets two files further, and no node was lost."""
         counts = [int(node.run(f"cat {state}.count 2>/dev/null || echo 0")) for node, _, state in self.loads]
@@ -302,7 +307,7 @@ class Loaded(Machines):
         self.wait(self.two, f"[ $(grep -c 'rejoined the cluster' /tmp/log) -ge {len(counts)} ]", 120)
         for directory in counts:
             self.wait(self.two, f"[ -e /tmp/load{directory.replace('/', '-')}.exit ]")
-            self.load(self.two, directory)
+            self.load_after_rejoin(self.two, directory)
 
 
 class Paths(Loaded):
@@ -459,7 +464,7 @@ class LogicalVolumes(Loaded):
         two.run("lvm lvremove -y vg/copy")
         one.run("dmsetup remove vg-copy vg-copy-cow && lvchange --refresh vg/first")
         self.wait(one, "grep -q 'rejoined the cluster' /tmp/log", 120)
-        self.load(one)
+        self.load_after_rejoin(one)
         self.progress()
 
         one.run(">/tmp/log; lvm vgcfgbackup -f /tmp/before vg")
