@@ -56,6 +56,9 @@ class Ownership(TwoNodes):
                 for number in (1, 2)]
 
     def setUp(self):
+        # A driver closes its controller connections after a long outage. A sidecar then waits for Probe, too.
+        for driver in (self.one, self.two):
+            wait_until(driver.controller.is_ready, f"node {driver.name} is ready", 60)
         self.name = self.id().rpartition(".")[2].replace("_", "-")[:60]
         self.claim = self.one.create(self.name, volume_capabilities=[ONCE]).volume_id
         self.two.create("any")
