@@ -186,11 +186,12 @@ suite_gray() {
     with_programs test/support/isolated --own-network --in-memory test/e2e/gray.py
 }
 suite_fuzz() { build fuzz fuzz_targets && test/fuzz/run "${CORRAL_FUZZ_SECONDS:-5}"; }
+build_for_tidy() { build release corral_commit corral_precompiled_{common,cli,tests}; }
 # Lines from before the linters' baseline get no lint pass (test/changes.py).
-suite_tidy() { build release corral_precompiled_{common,cli,tests} && test/tidy changed; }
+suite_tidy() { build_for_tidy && test/tidy changed; }
 # The last release has passed clang-tidy, so only later lines are new.
 suite_tidy-changed() {
-  build release corral_precompiled_{common,cli,tests} && CORRAL_SINCE=${CORRAL_SINCE:-$last_release} test/tidy changed
+  build_for_tidy && CORRAL_SINCE=${CORRAL_SINCE:-$last_release} test/tidy changed
 }
 suite_python() { test/lint-python; }
 suite_perl() { perlcritic --quiet --profile integrations/proxmox/perlcriticrc integrations/proxmox test/proxmox; }
