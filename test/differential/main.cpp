@@ -38,7 +38,7 @@ Each DIRECTORY is the same directory of one volume, on another node.
   --steps N          at most that many steps in a round (1000)
   --round-time N     milliseconds after which a round ends, plus four times the longest delay (1500)
   --longest-delay N  milliseconds of the longest stop, page fault or pause (50)
-  --hang N           seconds after which a call counts as hanging (5)
+  --hang N           seconds after which a call counts as hanging; a wait for a lock counts while the lock is free (5)
   --at-hang COMMAND  run this shell command then, before the processes are killed
   --failures N       stop after that many failed rounds (1)
   --calls N          show that many calls before a failure (40)
@@ -233,12 +233,19 @@ class Supervisor {
     }
   }
 
+  /// A wait for the file lock must last while other writers hold it. Their own calls are watched meanwhile.
+  Clock::duration stuck_for(size_t slot) {
+    const Clock::time_point now = Clock::now();
+    if (round_.board->turn_holders != 0) lock_seen_held_ = now;
+    return trace_.awaits_lock(slot) ? std::min(trace_.waiting(slot), now - lock_seen_held_) : trace_.waiting(slot);
+  }
+
   void check(size_t slot) {
     int status = 0;
     if (waitpid(children_[slot].pid, &status, WNOHANG) > 0) {
       children_[slot].pid = 0;
       if (status != 0) trace_.record_failure(slot, fmt::format("the process ended with wait status {:#x}", status));
-    } else if (trace_.waiting(slot) > std::chrono::seconds(round_.options.hang_seconds)) {
+    } else if (stuck_for(slot) > std::chrono::seconds(round_.options.hang_seconds)) {
       hung_ = true;
       trace_.record_failure(slot, fmt::format("the call has not returned for {} s", round_.options.hang_seconds));
     } else if (trace_.waiting(slot) > std::chrono::seconds(1)) {
@@ -250,6 +257,7 @@ class Supervisor {
   Trace& trace_;
   Random random_;
   std::vector<Child> children_;
+  Clock::time_point lock_seen_held_ = Clock::now();
   bool hung_ = false;
 };
 

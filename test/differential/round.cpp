@@ -98,7 +98,9 @@ void take_turns(const Round& round, size_t node, size_t number, bool lock_other_
   }
   for (uint64_t steps = 0; has_time(round, steps * round.writers);) {
     if (by_lock && !lock_other_file) fd = actor.pin();
+    Trace::set_awaits_lock(true);
     by_lock ? set_lock(round.pattern, fd, true) : board.turn.lock();
+    Trace::set_awaits_lock(false);
     if (++board.turn_holders != 1) fail("two processes hold the exclusive lock");
     actor.become(Role::owner);
     for (uint64_t left = random.magnitude(12); left > 0; --left, ++steps) {

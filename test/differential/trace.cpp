@@ -40,6 +40,10 @@ void Trace::on_node(size_t node) {
   own_node = node;
 }
 
+void Trace::set_awaits_lock(bool awaits) {
+  own_trace->processes_[own_slot].awaits_lock = awaits;
+}
+
 Trace::Call& Trace::begin() {
   Process& process = own_trace->processes_[own_slot];
   // The calls that led to a failure must stay in the record.
@@ -56,9 +60,7 @@ void Trace::end(Call& call, int64_t result) {
   call.ended = ticks();
   Process& process = own_trace->processes_[own_slot];
   process.in_call_since = 0;
-  const std::string_view text = call.text;
-  const bool locks = text.contains("LOCK_EX") || text.contains("F_WRLCK");
-  if (!process.quiet && !locks && call.took() > process.slowest.took()) process.slowest = call;
+  if (!process.quiet && !process.awaits_lock && call.took() > process.slowest.took()) process.slowest = call;
 }
 
 void Trace::record_failure(size_t slot, std::string_view text) {

@@ -50,6 +50,8 @@ class Trace {
   void enter(size_t slot, std::string_view name, bool quiet);
   /// The node that the following calls of this process go to.
   static void on_node(size_t node);
+  /// Says whether the following calls of this process wait for a file lock.
+  static void set_awaits_lock(bool awaits);
   static Call& begin();
   static void end(Call& call, int64_t result);
   /// Records a failure, unless one is recorded already.
@@ -58,6 +60,7 @@ class Trace {
   bool failed() const { return failure_complete_; }
   /// How long the process has been in its current call.
   Clock::duration waiting(size_t slot) const;
+  bool awaits_lock(size_t slot) const { return processes_[slot].awaits_lock; }
   uint64_t calls() const;
   /// The slowest call of a writer that was not a wait for a file lock.
   Call slowest() const;
@@ -68,6 +71,7 @@ class Trace {
   struct Process {
     char name[24];
     bool quiet;
+    std::atomic<bool> awaits_lock;
     std::atomic<uint64_t> count;
     std::atomic<Clock::rep> in_call_since;
     Call calls[kKept], slowest;
