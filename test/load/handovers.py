@@ -89,8 +89,7 @@ class Database:
         return done
 
     def spawn(self) -> None:
-        command = [os.path.join(self.programs, "postgres"), "-D", self.data, "-k", self.sockets, "-h", "",
-                   "-c", "recovery_init_sync_method=syncfs"]
+        command = [os.path.join(self.programs, "postgres"), "-D", self.data, "-k", self.sockets, "-h", ""]
         with open(self.log, "ab") as log:
             self.server = subprocess.Popen(command, user="postgres", cwd="/", stdin=subprocess.DEVNULL, stdout=log,
                                            stderr=log)
