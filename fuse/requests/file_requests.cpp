@@ -36,6 +36,15 @@ InodeLock::Holder holder_of(const Request& request, InodeLock::Kind kind) {
 bool goes_past_pages(const fuse_write_in& in) {
   return (in.flags & O_DIRECT) != 0 && (in.write_flags & FUSE_WRITE_CACHE) == 0;
 }
+
+/// The kernel may still have to discard the pages of a COPY_FILE_RANGE (copy_range()). Its handle is then open, and
+/// cannot dirty pages. A FALLOCATE looks the same.
+bool may_be_copied_to(CachedFile& file) {
+  const InodeLock::Holder* holder = file.lock().holder();
+  const bool is_pending = holder != nullptr && holder->kind == InodeLock::Kind::change;
+  return file.handles().writing > file.handles().dirtying &&
+         (is_pending || file.known().size.reply() == KernelSize::Reply::drops_pages);
+}
 }  // namespace
 
 bool FileRequests::may_keep_pages(const FileOperations::OpenedFile& opened, std::uint32_t flags) const {
@@ -72,6 +81,9 @@ Task<Result<>> FileRequests::prepare_handle(CachedFile& file, std::uint32_t flag
   if (opening == Opening::known) {
     const Result<> prepared = co_await file.prepare_handle(size, file.can_write_pages(flags, direct));
     if (prepared && (flags & O_APPEND) != 0) co_await file.size().outwait_stale_appends();
+    // The next holder of the inode lock proves that the copy is over. Later copies see this handle.
+    if (prepared && (flags & O_ACCMODE) == O_RDWR && may_be_copied_to(file))
+      co_await file.lock().pin(InodeLock::Wanted::without_data_glock);
     co_return prepared;
   }
   // Another node has resized the file before it counted as open here. The size cannot be settled before this reply.
@@ -525,8 +537,10 @@ Task<void> FileRequests::copy_range(Request request) {
   const BlockNo to = context_.numbers.to_inode(in.nodeid_out);
   if (context_.is_lost(to, in.fh_out)) co_return context_.refuse(request, Error(EIO));
   // After the reply the kernel discards the range's pages even if they are dirty (__fuse_copy_file_range()). This error
-  // makes it copy by read and write instead, for this call only.
-  if (context_.caches.shared() && context_.caches.file(to)->handles().dirtying != 0) co_return request.fail(EOPNOTSUPP);
+  // makes it copy by read and write instead, for this call only. That fills holes, which a single-node mount spares a
+  // file's only writer.
+  const HandleCounts handles = context_.caches.file(to)->handles();
+  if (handles.dirtying != 0 && (context_.caches.shared() || handles.writing > 1)) co_return request.fail(EOPNOTSUPP);
   FileChange change(context_.caches.file(to), holder_of(request, InodeLock::Kind::change));
   const std::shared_ptr<CachedFile> source = context_.caches.file(context_.inode_of(request));
   const Result<> collected = co_await source->collect_stores();

@@ -13,7 +13,9 @@ import socket
 import stat
 import struct
 import subprocess
+import sys
 import threading
+import time
 
 import support
 from support import BLOCK_SIZE, MountedTest, run, system_call, wait_until
@@ -447,6 +449,19 @@ class Contents(MountedTest):
             self.assertTrue(self.read(name) == bytes(7) + self.read("from"), name)
             self.assertLess(os.stat(self.path(name)).st_blocks * 512, 2 << 20 if old_data else 128 << 10, name)
         os.close(source)
+
+    def test_copy_file_range_spares_other_stores_to_its_page(self):
+        self.write("from", b"c")
+        self.write("to", bytes(100))
+        script = "import os\nfor _ in range(2000): os.copy_file_range(0, 1, 1, 0, 0)"
+        with (open(self.path("from"), "rb") as source, open(os.open(self.path("to"), os.O_WRONLY), "wb") as target,
+              open(self.path("to"), "r+b") as mapped, mmap.mmap(mapped.fileno(), 0) as memory,
+              subprocess.Popen([sys.executable, "-c", script], stdin=source, stdout=target) as copier):
+            while copier.poll() is None:
+                memory[9] = stored = (memory[9] + 1) % 256
+                time.sleep(0.0002)
+                self.assertEqual(memory[9], stored)
+            self.assertEqual((copier.returncode, memory[:1]), (0, b"c"))
 
     def test_greatest_size(self):
         greatest = (1 << 63) - 1

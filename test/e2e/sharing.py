@@ -6,6 +6,7 @@ import contextlib
 import mmap
 import os
 import random
+import select
 import signal
 import subprocess
 import sys
@@ -35,6 +36,17 @@ print(flush=True)
 while True:
     os.pread(file, 1 << 20, 0)
     time.sleep(0.001)"""
+COPIER = """import os, sys
+source, target = os.open(sys.argv[1] + ".source", os.O_RDONLY), os.open(sys.argv[1], os.O_WRONLY)
+input("\\n")
+print(flush=True)
+os.copy_file_range(source, target, 1)"""
+STORER = """import mmap, os, sys
+print(flush=True)
+memory = mmap.mmap(os.open(sys.argv[1], os.O_RDWR), 0)
+memory[1] = ord("s")
+input("\\n")
+memory.flush()"""
 
 
 class Sharing(cluster.ClusterTest):
@@ -201,6 +213,35 @@ class Sharing(cluster.ClusterTest):
                     self.assertEqual(os.pread(descriptor, 1, 4096), bytes(1))
                 os.pwrite(self.open(two.path(name), os.O_WRONLY), b"n", 4096)
                 self.assertEqual(os.pread(descriptor, 2, 4096), b"n\0")
+        self.umount_all()
+
+    def start_script(self, script, path):
+        process = self.opened.enter_context(subprocess.Popen([sys.executable, "-c", script, path], bufsize=0,
+                                                             stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        self.opened.callback(process.kill)
+        assert process.stdout and process.stdout.readline()
+        return process
+
+    def test_a_copy_spares_the_stores_of_a_later_handle(self):
+        """The kernel discards the whole page after a copy to one byte of it. A freeze keeps the copy in flight."""
+        one, two, _ = self.mount_all()
+        write(one.path("file.source"), b"c")
+        write(one.path("file"), RECORD)
+        with contextlib.ExitStack() as self.opened:
+            copier = self.start_script(COPIER, one.path("file"))
+            support.run(tool("corral"), "freeze", one.root)
+            try:
+                copier.stdin.write(b"\n")
+                copier.stdout.readline()
+                wait_until(lambda: read(f"/proc/{copier.pid}/stat").rpartition(b")")[2].split()[0] == b"S", "the copy")
+                storer = self.start_script(STORER, one.path("file"))
+                # The store gets its chance. It may also wait for the copy.
+                select.select([storer.stdout], [], [], SECONDS)
+            finally:
+                support.run(tool("corral"), "thaw", one.root)
+            self.assertEqual(copier.wait(60), 0)
+            storer.communicate(b"\n", 60)
+        self.assertEqual(read(two.path("file")), b"cs" + RECORD[2:])
         self.umount_all()
 
     def test_mixes(self):
