@@ -49,6 +49,11 @@ input("\\n")
 memory.flush()"""
 
 
+def stat_fields(pid):
+    """The fields of /proc/PID/stat after the command's name."""
+    return read(f"/proc/{pid}/stat").rpartition(b")")[2].split()
+
+
 class Sharing(cluster.ClusterTest):
     def open(self, path, flags):
         descriptor = os.open(path, flags)
@@ -179,9 +184,6 @@ class Sharing(cluster.ClusterTest):
             self.assertEqual(read(f"{two}-{number}"), RECORD)
 
     def kill_before_the_write_is_read(self, node, descriptor):
-        def fields():
-            return read(f"/proc/{writer}/stat").rpartition(b")")[2].split()
-
         node.process.send_signal(signal.SIGSTOP)
         try:
             os.waitid(os.P_PID, node.process.pid, os.WSTOPPED)
@@ -190,9 +192,9 @@ class Sharing(cluster.ClusterTest):
                     os.pwrite(descriptor, b"k" * 4096, 4096)
                 finally:
                     os._exit(0)
-            wait_until(lambda: fields()[0] == b"S", "the writer waits")
+            wait_until(lambda: stat_fields(writer)[0] == b"S", "the writer waits")
             os.kill(writer, signal.SIGKILL)
-            wait_until(lambda: int(fields()[6]) & PF_EXITING, "the writer exits")
+            wait_until(lambda: int(stat_fields(writer)[6]) & PF_EXITING, "the writer exits")
         finally:
             node.process.send_signal(signal.SIGCONT)
         os.waitpid(writer, 0)
@@ -233,7 +235,7 @@ class Sharing(cluster.ClusterTest):
             try:
                 copier.stdin.write(b"\n")
                 copier.stdout.readline()
-                wait_until(lambda: read(f"/proc/{copier.pid}/stat").rpartition(b")")[2].split()[0] == b"S", "the copy")
+                wait_until(lambda: stat_fields(copier.pid)[0] == b"S", "the copy")
                 storer = self.start_script(STORER, one.path("file"))
                 # The store gets its chance. It may also wait for the copy.
                 select.select([storer.stdout], [], [], SECONDS)
