@@ -42,6 +42,12 @@ def programs():
     return [tester, *(os.path.join(os.environ["CORRAL_TOOLS"], name) for name in names)]
 
 
+def renice_khugepaged(guest: Machine) -> None:
+    """khugepaged runs at nice 19, and holds a process's mmap_lock while it copies a huge page (collapse_huge_page() in
+    mm/khugepaged.c). An emulated copy needs many time slices, so a busy guest could stop any process for over 30 s."""
+    guest.run("for thread in $(pidof khugepaged); do renice 0 -p $thread; done")
+
+
 def run_tester(guest, seconds, seed, arguments):
     for number, begun in enumerate(range(0, seconds, SLICE_SECONDS)):
         print(guest.run(f"differential --seed {seed + number} --seconds {min(SLICE_SECONDS, seconds - begun)} "
@@ -142,6 +148,7 @@ def test_kernel(series: str, kernel: Kernel, known: argparse.Namespace, argument
         guest = Machine(kernel, initramfs, disks=disks)
         cleanup.callback(guest.stop)
         print(f"Linux {guest.run('uname -r')}", flush=True)
+        renice_khugepaged(guest)
         if known.ext4:
             guest.run("mount -t ext4 /dev/vda /mnt")
             run_tester(guest, known.seconds, known.seed, [*arguments, "--local", *["/mnt"] * len(NODES)])
