@@ -80,7 +80,7 @@ class OneHost(unittest.TestCase):
             if user_ends:
                 user.kill()
             self.assertEqual(leave.wait(timeout=30), 0)
-            self.assertIsNone(volume.server())
+            self.assertEqual(volume.processes(), [])
             volume.fsck()
             user.kill()
             wait_until(lambda: not volume.loop_devices(), "the detached mount is gone")
@@ -118,7 +118,7 @@ class OneHost(unittest.TestCase):
             # Tools reach the volume through the stand-in loop device.
             run(tool("corral"), "df", source)
             volume.umount()
-            wait_until(lambda: volume.server() is None, "the mount's process exits")
+            wait_until(lambda: not volume.processes(), "the mount's process exits")
             # Occupy the next free loop device, so that the second mount would get a different one.
             other = run("losetup", "--find", "--show", self.new_volume().image).stdout.strip()
             self.addCleanup(run, "losetup", "-d", other)
@@ -131,7 +131,7 @@ class OneHost(unittest.TestCase):
         volume.mount(device=device)
         holder = self.sleep_in(volume.root)
         os.kill(volume.server(), signal.SIGKILL)
-        wait_until(lambda: volume.server() is None, "the mount's process exits")
+        wait_until(lambda: not volume.processes(), "the mount's process exits")
         for command in (volume.mount_command(device=device), (tool("fsck.corral"), "-y", device)):
             self.assertIn(f"process {holder.pid} (sleep)", run(*command, check=False).stderr)
 

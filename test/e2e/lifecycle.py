@@ -22,6 +22,12 @@ from iscsi import free_port
 from support import MountedTest, Volume, run, wait_until
 
 
+def guard_of(server):
+    find = ("pgrep", "--parent", str(server), "corral-guard")
+    wait_until(lambda: run(*find, check=False).stdout, "the guard has set its name")
+    return int(run(*find).stdout)
+
+
 def bind_with_mapped_ids(source, target, mapping):
     """Shows `source` at `target` as a user namespace with that mapping (inside, outside, count) has it."""
     sleeper = subprocess.Popen(["unshare", "--user", "sleep", "60"])
@@ -55,8 +61,9 @@ class Errors(unittest.TestCase):
         self.assertEqual(done.returncode, code, done.stderr)
         self.assertIn(message, done.stderr)
         self.assertFalse(volume.mounted())
-        self.assertIsNone(volume.server())
         self.assertEqual(volume.loop_devices(), [])
+        # The daemon reports its failure first, and exits then.
+        wait_until(lambda: not volume.processes(), "the daemon has exited")
 
     def test_options(self):
         self.refuses(1, 'unknown mount option "frobnicate"', "-o", "rw,frobnicate")
@@ -113,13 +120,13 @@ class Endings(MountedTest):
             self.assertEqual(len(os.listdir(self.root)), (number + 1) * 50)
         self.volume.umount()
         self.assertEqual(self.volume.loop_devices(), [])
-        wait_until(lambda: self.volume.server() is None, "the daemon ends")
+        wait_until(lambda: not self.volume.processes(), "the daemon ends")
 
     def test_signals_unmount(self):
         for number in (signal.SIGTERM, signal.SIGINT):
             self.write("file", b"written before the signal")
             os.kill(self.volume.server(), number)
-            wait_until(lambda: self.volume.server() is None, "the daemon ends")
+            wait_until(lambda: not self.volume.processes(), "the daemon ends")
             self.assertFalse(self.volume.mounted())
             self.volume.fsck()
             self.volume.mount()
@@ -129,7 +136,7 @@ class Endings(MountedTest):
         file = open(self.path("file"), "wb", buffering=0)
         file.write(b"kept")
         os.kill(self.volume.server(), signal.SIGTERM)
-        wait_until(lambda: self.volume.server() is None, "the daemon ends")
+        wait_until(lambda: not self.volume.processes(), "the daemon ends")
         self.assertFalse(self.volume.mounted())
         self.volume.fsck()
         with self.assertRaises(OSError):
@@ -139,10 +146,11 @@ class Endings(MountedTest):
         self.assertEqual(self.read("file"), b"kept")
 
     def test_hangup_is_survived(self):
-        os.kill(self.volume.server(), signal.SIGHUP)
+        server = self.volume.server()
+        os.kill(server, signal.SIGHUP)
         self.write("file", b"still there")
         self.assertEqual(self.read("file"), b"still there")
-        self.assertIsNotNone(self.volume.server())
+        self.assertEqual(self.volume.server(), server)
 
     def test_kill_and_replay(self):
         for round_number in range(3):
@@ -158,7 +166,7 @@ class Endings(MountedTest):
             for i in range(200):
                 self.write(f"unsynced-{round_number}-{i}", b"x" * i * 100)
             os.kill(self.volume.server(), signal.SIGKILL)
-            wait_until(lambda: self.volume.server() is None, "the daemon is dead")
+            wait_until(lambda: not self.volume.processes(), "the daemon is dead")
             support.wait_until(self.dead, "the mount gives errors")
             self.volume.umount()
             self.volume.mount()
@@ -178,7 +186,7 @@ class Endings(MountedTest):
     def test_forced_umount(self):
         self.write("file", b"x" * 100_000)
         run("umount", "-f", self.root)
-        wait_until(lambda: self.volume.server() is None, "the daemon writes everything and ends")
+        wait_until(lambda: not self.volume.processes(), "the daemon writes everything and ends")
         self.volume.fsck()
         self.volume.mount()
         self.assertEqual(self.read("file"), b"x" * 100_000)
@@ -194,11 +202,11 @@ class Endings(MountedTest):
         self.volume.umount()
         process = subprocess.Popen(self.volume.mount_command("-f"), stderr=subprocess.DEVNULL, start_new_session=True)
         wait_until(self.volume.mounted, "it is mounted")
-        guard = int(run("pgrep", "--parent", str(process.pid), "corral-guard").stdout)
+        guard = guard_of(process.pid)
         self.assertEqual(os.getsid(guard), guard)
         os.killpg(process.pid, signal.SIGKILL)
         process.wait()
-        wait_until(lambda: self.dead() and self.volume.server() is None, "the mount is dead, and its guard has ended")
+        wait_until(lambda: self.dead() and not self.volume.processes(), "the mount is dead, and its guard has ended")
         self.volume.mount()
 
     def test_the_last_process_of_a_container_can_be_killed(self):
@@ -288,7 +296,7 @@ class BlockDevice(MountedTest):
         self.assertEqual(os.listdir(inside), ["folder"])
         server = self.volume.server()
         os.kill(server, signal.SIGTERM)
-        wait_until(lambda: self.volume.server() is None, "the server has ended")
+        wait_until(lambda: not self.volume.processes(), "the server has ended")
         self.assertFalse(self.volume.mounted())
         self.volume.fsck()
 
@@ -359,13 +367,28 @@ class BlockDevice(MountedTest):
         beside = tempfile.mkdtemp()
         self.addCleanup(os.rmdir, beside)
         os.kill(self.volume.server(), signal.SIGKILL)
-        wait_until(lambda: self.volume.server() is None, "the server has ended")
+        wait_until(lambda: not self.volume.processes(), "the server has ended")
         done = run(support.tool("mount.corral"), self.device, beside, check=False)
         self.assertIn("in use: mounted on", done.stderr)
         run("umount", self.volume.root)
         run(support.tool("mount.corral"), self.device, beside)
         run("umount", beside)
         self.volume.fsck()
+
+    def test_killed_beside_an_earlier_server_that_has_not_exited(self):
+        earlier = self.volume.server()
+        guard = guard_of(earlier)
+        # A server's last step is to wait for its guard.
+        os.kill(guard, signal.SIGSTOP)
+        try:
+            self.volume.umount()
+            self.volume.mount(device=self.device)
+            self.assertIn(earlier, self.volume.processes())
+            os.kill(self.volume.server(), signal.SIGKILL)
+        finally:
+            os.kill(guard, signal.SIGCONT)
+        wait_until(lambda: not self.volume.processes(), "both servers have exited")
+        self.assertIn("a dead mount", self.volume.mount(device=self.device).stderr)
 
     def test_mounted_while_it_is_unmounted(self):
         for number in range(300):
@@ -451,7 +474,7 @@ class Options(MountedTest):
             self.remount("-o", option)
             os.mkdir(self.path(f"d-{option}"))
             os.kill(self.volume.server(), signal.SIGKILL)
-            wait_until(lambda: self.volume.server() is None, "the daemon is dead")
+            wait_until(lambda: not self.volume.processes(), "the daemon is dead")
             self.volume.umount()
             self.volume.mount()
             self.assertTrue(os.path.isdir(self.path(f"d-{option}")))

@@ -346,7 +346,7 @@ class OnTarget(unittest.TestCase):
                   f"{tool('corral')} node leave --timeout 1 {self.volume.root}; {go_on}")
         done = run(*in_own_mounts("sh", "-c", script), check=False)
         self.assertIn("unmounted, but its process is still running after 1 s", done.stderr)
-        wait_until(lambda: self.volume.server() is None, "the process ends", 60)
+        wait_until(lambda: not self.volume.processes(), "the process ends", 60)
 
 
 class OnLoopDevices(unittest.TestCase):

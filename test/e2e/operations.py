@@ -340,7 +340,7 @@ class Contents(MountedTest):
     def crash(self):
         """Kills the server and mounts again. No periodic commit can then do the work of a sync."""
         os.kill(self.volume.server(), signal.SIGKILL)
-        wait_until(lambda: self.volume.server() is None, "the server has exited")
+        wait_until(lambda: not self.volume.processes(), "the server has exited")
         self.volume.umount()
         self.volume.mount("-o", "commit=600")
 

@@ -38,7 +38,7 @@ class Agent(unittest.TestCase):
 
     def kill_mount(self):
         os.kill(self.volume.server(), signal.SIGKILL)
-        wait_until(lambda: self.volume.server() is None, "it has ended")
+        wait_until(lambda: not self.volume.processes(), "it has ended")
 
     def withdraw_mount(self):
         """Withdraws the mount, as if the node had been fenced."""
@@ -77,7 +77,7 @@ class Agent(unittest.TestCase):
         wait_until(lambda: run("ps", "-o", "comm=", str(container.pid)).stdout == "sleep\n", "the container")
         self.assertEqual(self.call("stop"), SUCCESS, self.said)
         self.assertEqual(self.mounts(), 0)
-        self.assertIsNone(self.volume.server())
+        self.assertEqual(self.volume.processes(), [])
         self.volume.fsck()
 
     def test_mount_point_is_not_touched(self):

@@ -4,6 +4,7 @@ The environment names the programs: CORRAL_TOOLS is the folder of mount.corral a
 chooses the volumes' block size (default 4096).
 """
 
+import contextlib
 import ctypes
 import errno
 import hashlib
@@ -13,6 +14,7 @@ import os
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -128,7 +130,16 @@ class Volume:
         run("umount", self.root)
 
     def server(self):
-        """Process id of the daemon."""
+        """The PID of the process that serves the mount. The kernel names it, so the process need not reply."""
+        device = run("findmnt", "-no", "MAJ:MIN", "--mountpoint", self.root).stdout.split()[-1]
+        with socket.socket(socket.AF_UNIX) as control:
+            control.connect(f"/run/corral/{device}.sock")
+            # The PID is the first member of struct ucred.
+            return control.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED)
+
+    def processes(self):
+        """The PIDs of the server, of its companions, and of earlier servers, which exit only after umount has returned."""
+        found = []
         for pid in filter(str.isdigit, os.listdir("/proc")):
             try:
                 with open(f"/proc/{pid}/cmdline", "rb") as file:
@@ -136,8 +147,8 @@ class Volume:
             except OSError:
                 continue
             if words[0].endswith(b"mount.corral") and self.root.encode() in words:
-                return int(pid)
-        return None
+                found.append(int(pid))
+        return found
 
     def loop_devices(self):
         return run("losetup", "--noheadings", "--output", "NAME", "-j", self.image).stdout.split()
@@ -154,9 +165,11 @@ class Volume:
     def remove(self):
         if self.mounted():
             run("umount", "-l", self.root, check=False)
-        pid = self.server()
-        if pid is not None:
-            os.kill(pid, signal.SIGKILL)
+        for pid in self.processes():
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{pid}/comm") as name:
+                # The guard must survive to abort the connection.
+                if name.read() != "corral-guard\n":
+                    os.kill(pid, signal.SIGKILL)
         shutil.rmtree(self.folder)
 
 
