@@ -118,7 +118,8 @@ Task<Result<>> CachedFile::prepare_handle(std::uint64_t size, bool writes_pages)
   handles_.upgrading -= writes_pages ? 1 : 0;
   if (!prepared) co_return prepared;
   const KernelSize& kernel = known_->size;
-  if (!kernel.is_heading_for(size) || kernel.is_changing()) CO_TRY_VOID(co_await size_.settle(SizeSync::Goal::exact));
+  if (!kernel.is_heading_for(size) || kernel.is_changing() || size_.has_missed_notices())
+    CO_TRY_VOID(co_await size_.settle(SizeSync::Goal::exact));
   if (handles_.all == 1) size_.forget_stale_eof();
   co_return Result<>{};
 }

@@ -225,6 +225,12 @@ bool KernelCaches::needs_preparing(const Attributes& attributes) const {
 
 Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_hold_inode_lock) {
   const std::shared_ptr<CachedFile> stale = file(attributes.inode);
+  if (stale->size().has_missed_notices()) {
+    const Result<> caught_up = co_await stale->size().catch_up();
+    co_await stale->release_mount_if_closing();
+    CO_TRY_VOID(caught_up);
+    CO_TRY(attributes, co_await stale->attributes());
+  }
   while (links_.is_correcting(attributes.inode)) {
     co_await links_.corrected().wait();
     CO_TRY(attributes, co_await stale->attributes());

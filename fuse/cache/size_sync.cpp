@@ -203,7 +203,6 @@ Task<Result<>> SizeSync::settle(Goal goal, Hint hint, InodeLock::Pin pin) {
     }
     observe(size);
     const KernelSize::Plan next = plan(size, goal);
-    if (next.step == KernelSize::Plan::Step::none) co_return Result<>{};
     const bool lowers = next.step == KernelSize::Plan::Step::lower;
 
     const auto wanted = lowers ? InodeLock::Wanted::for_lowering : InodeLock::Wanted::any_holder;
@@ -221,7 +220,44 @@ Task<Result<>> SizeSync::settle(Goal goal, Hint hint, InodeLock::Pin pin) {
     } else if (size > kernel.low()) {
       co_await raise(size, pin);
     }
+    if (goal == Goal::exact) missed_notices_ = false;
     co_return Result<>{};
+  }
+  co_return fail(EIO);
+}
+
+/// A file with a writer has survived only because no other node has changed it.
+void SizeSync::resume() {
+  missed_notices_ = file_.handles().writing == 0 && file_.context().control.reaches_mount();
+  settle_in_background();
+}
+
+/// After their GETATTR, read(2) and lseek(2) go by i_size and not by the reply (fuse_cache_read_iter(),
+/// fuse_file_llseek()). No write can interfere, because an OPEN ends this state before its reply. Once a reply to
+/// SETATTR or LINK has carried the size, it is no longer lost.
+Task<Result<>> SizeSync::catch_up() {
+  KernelSize& kernel = file_.known().size;
+  while (!file_.context().cut_off) {
+    const Mutex::Guard guard = co_await mutex_.lock();
+    if (!missed_notices_ || !kernel.is_lost()) co_return Result<>{};
+    CO_TRY(const std::uint64_t size, co_await target_size({}));
+    const auto seen = co_await file_.context().control.peek(file_.target());
+    if (!seen) {
+      if (co_await file_.should_retry(seen.error())) continue;
+      co_return Result<>{};
+    }
+    // Only lseek(2) needs the lowering, and it cannot hold the inode lock beside another request.
+    if (seen->size == size || (seen->size > size && file_.lock().holder() != nullptr)) co_return Result<>{};
+    bool is_applied = true;
+    if (seen->size < size)
+      co_await raise(size, {});
+    else
+      is_applied = co_await lower(size);
+    // Only a pin proves that the kernel has applied the last incarnation's replies.
+    kernel.lose_track(0);
+    kernel.lose_track(kLastByte);
+    settle_in_background();
+    if (is_applied) co_return Result<>{};
   }
   co_return fail(EIO);
 }

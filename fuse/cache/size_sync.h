@@ -64,6 +64,13 @@ class SizeSync {
   /// Returns false if that could destroy bytes below i_size.
   bool admit_fill(std::uint64_t offset, std::span<const std::byte> bytes);
 
+  /// The file has stayed open while the node was not a member. Call this when its handles are counted again.
+  void resume();
+  /// True while i_size may lack a resizing that has long returned. A successful settle(exact) ends that.
+  bool has_missed_notices() const { return missed_notices_; }
+  /// Returns when i_size shows such a resizing. It takes no pin, so the caller's thread may hold the inode lock.
+  Task<Result<>> catch_up();
+
   /// Whether a growth was left to the pending write, which must then settle i_size before its reply.
   bool take_deferred_growth() { return std::exchange(growth_deferred_, false); }
 
@@ -135,6 +142,7 @@ class SizeSync {
   bool growth_deferred_ = false;
   bool settling_ = false;
   bool settle_again_ = false;
+  bool missed_notices_ = false;
   NodeSet trusted_sender_ = 0;  ///< its notices of growth are the only changes since the size was last read
   std::uint32_t trust_ = 0;     ///< counts the changes of trusted_sender_
   std::uint32_t distrusts_ = 0;
