@@ -133,8 +133,13 @@ bool WaitingRequests::is_in_vain(const Waiting& waiting) const {
     if (file && file->pages().is_evicting()) return true;
   }
   const Duration exiting_for = now - predecessor_exiting_since_.value_or(now);
-  // Without a call into the kernel, no request can keep the crashed process from exiting.
-  const bool may_block_exit = context_.ledger.had_any_call() && exiting_for > kLongestExit;
+  // Without a call into the kernel, no request can keep the crashed process from exiting. The reader of another file
+  // seldom does, so it fails last.
+  const bool reads_another_file = changes_nothing(waiting.request.header().opcode) &&
+                                  context_.survivors.is_only_read(waiting.inode) &&
+                                  !context_.ledger.had_call(waiting.inode);
+  const bool may_block_exit =
+      context_.ledger.had_any_call() && exiting_for > (reads_another_file ? kLongestBlocking : kLongestExit);
   if (!survives(waiting.inode) && (!is_restarting() || may_block_exit)) return true;
   if (exiting_for > kLongestBlockingAlone && context_.ledger.had_call(waiting.inode)) return true;
   Filesystem* filesystem = context_.filesystem;

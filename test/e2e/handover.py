@@ -25,6 +25,7 @@ from lock_stories import User
 from service_support import ServiceTest
 from support import run, tool, wait_until
 
+PREAD64 = 17
 PWRITE64 = 18
 MSYNC = 26
 FTRUNCATE = 77
@@ -314,20 +315,19 @@ class CrashRules(ClusterTest):
             self.assertEqual(os.pread(file.fileno(), 4096, 8 << 20), b"x" * 4096)
         self.umount_all()
 
-    def test_a_write_that_blocks_the_exit_fails_alone(self):
-        """A helper thread waits for an inode lock at the crash. A direct write holds it, and waits for the rejoin."""
-        self.options += ("onloss=wait",)
-        one, two, _ = self.mount_all()
+    @contextlib.contextmanager
+    def blocked_exit(self, one, two):
+        """A helper thread waits for an inode lock at the crash. A direct write holds it, and waits for its source.
+        Yields a function that lets the write send its request."""
         slow = support.Volume(size_mib=64)
         self.addCleanup(slow.remove)
         slow.mount()
         write(os.path.join(slow.root, "source"), bytes(4096), sync=True)
-        for name in ("contended", "guest"):
-            write(one.path(name), bytes(1 << 20), sync=True)
-        contended, guest = (os.open(one.path(name), os.O_WRONLY | os.O_DIRECT) for name in ("contended", "guest"))
+        write(one.path("contended"), bytes(1 << 20), sync=True)
+        contended = os.open(one.path("contended"), os.O_WRONLY | os.O_DIRECT)
         server, slow_server = process_of(one.root), slow.server()
         with (open(os.path.join(slow.root, "source"), "rb") as source, ThreadPoolExecutor() as threads,
-              mmap.mmap(source.fileno(), 4096, prot=mmap.PROT_READ) as faulting, mmap.mmap(-1, 4096) as block):
+              mmap.mmap(source.fileno(), 4096, prot=mmap.PROT_READ) as faulting):
             os.posix_fadvise(source.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
             os.kill(slow_server, signal.SIGSTOP)
             try:
@@ -337,14 +337,37 @@ class CrashRules(ClusterTest):
                 wait_until(lambda: is_blocked_in(server, UTIMENSAT), "the server waits for the inode lock")
                 os.kill(server, signal.SIGKILL)
                 wait_until(lambda: '"crashed"' in one.said(), "the successor runs")
+                yield lambda: os.kill(slow_server, signal.SIGCONT)
             finally:
                 os.kill(slow_server, signal.SIGCONT)
-            self.assertEqual(os.pwrite(guest, block, 0), 4096)
             self.assertRaises(OSError, blocking.result, 90)
             truncating.result(90)
-        os.close(guest)
         with contextlib.suppress(OSError):  # it is closed nevertheless
             os.close(contended)
+
+    def test_a_write_that_blocks_the_exit_fails_alone(self):
+        self.options += ("onloss=wait",)
+        one, two, _ = self.mount_all()
+        write(one.path("guest"), bytes(1 << 20), sync=True)
+        guest = os.open(one.path("guest"), os.O_WRONLY | os.O_DIRECT)
+        with self.blocked_exit(one, two) as resume_write, mmap.mmap(-1, 4096) as block:
+            resume_write()
+            self.assertEqual(os.pwrite(guest, block, 0), 4096)
+        os.close(guest)
+        self.umount_all()
+
+    def test_a_reader_of_another_file_outlasts_a_blocked_exit(self):
+        one, two, _ = self.mount_all()
+        write(two.path("read"), b"x" * 4096, sync=True)
+        reader = os.open(one.path("read"), os.O_RDONLY | os.O_DIRECT)
+        with ThreadPoolExecutor() as threads, self.blocked_exit(one, two) as resume_write:
+            reading = threads.submit(os.pread, reader, 4096, 0)
+            wait_until(lambda: reading.done() or is_blocked_in(os.getpid(), PREAD64), "the read waits")
+            # The successor has begun to fail requests.
+            self.assertRaises(OSError, os.mkdir, one.path("directory"))
+            resume_write()
+        self.assertEqual(reading.result(), b"x" * 4096)
+        os.close(reader)
         self.umount_all()
 
     def check_fails_alone(self, system_call, arguments_for):

@@ -62,7 +62,7 @@ class Errors(unittest.TestCase):
         self.assertIn(message, done.stderr)
         self.assertFalse(volume.mounted())
         self.assertEqual(volume.loop_devices(), [])
-        # The daemon reports its failure first, and exits then.
+        # The daemon reports its failure first, and then exits.
         wait_until(lambda: not volume.processes(), "the daemon has exited")
 
     def test_options(self):

@@ -86,9 +86,9 @@ class Resized(ClusterTest):
                     contents[name] = content
                     write(two.path(name), BEFORE)
                     for call in group:
-                        file = files.enter_context(open(one.path(name), "rb", buffering=0))
-                        self.assertEqual(file.read(), BEFORE)
-                        calls.append((name, call, file.fileno()))
+                        reader = files.enter_context(open(one.path(name), "rb", buffering=0))
+                        self.assertEqual(reader.read(), BEFORE)
+                        calls.append((name, call, reader.fileno()))
             # This lock delays the rejoin.
             write(one.path("lock"), b"", sync=True)
             holder = User(self, one.path("lock"))
