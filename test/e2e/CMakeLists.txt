@@ -60,6 +60,8 @@ corral_e2e(no_space        no_space.py  4096)
 corral_e2e(typed_input     typed_input.py 4096)
 corral_e2e(nodes           nodes.py     4096 PARTS 2)
 corral_e2e(services      services.py  4096)
+# It measures downtime, which includes the start of a server from the system disk.
+set_tests_properties(e2e_services PROPERTIES RUN_SERIAL ON)
 corral_e2e(service_commands service_commands.py 4096)
 corral_e2e(service_network service_network.py 4096)
 corral_e2e(service_upgrade service_upgrade.py 4096)

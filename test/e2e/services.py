@@ -5,6 +5,7 @@ import http.client
 import json
 import os
 import signal
+import sys
 import threading
 import time
 import unittest
@@ -17,6 +18,8 @@ from stand_in_systemd import StandIn
 from support import run, tool, wait_until
 
 SERVER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "service_recorder.py")
+# The server's start counts as downtime. The python3 in PATH may be a wrapper, and site packages may be many.
+PYTHON = (sys.executable, "-IS")
 # The outage that clients may see after a process exits, and after a node has to be declared dead.
 GAP_AFTER_END = 2
 GAP_AFTER_SILENCE = FAILURE_TIMEOUT_SECONDS + 2
@@ -61,7 +64,7 @@ class Services(cluster.OnLun):
         self.record = os.path.join(self.folder, "record")
         self.address = f"{self.network.subnet}.100"
         self.systemd = StandIn(os.path.join(self.folder, "systemd"),
-                               ["python3", SERVER, "unit", self.address, self.record])
+                               [*PYTHON, SERVER, "unit", self.address, self.record])
         self.addCleanup(self.systemd.end)
         self.enterContext(unittest.mock.patch.dict(os.environ, PATH=f"{self.systemd.folder}:{os.environ['PATH']}"))
 
@@ -88,7 +91,7 @@ class Services(cluster.OnLun):
         return lives
 
     def add_web(self, *more):
-        command = f'exec python3 {SERVER} $(basename $CORRAL_MOUNT) {self.address} {self.record}'
+        command = f'exec {" ".join(PYTHON)} {SERVER} $(basename $CORRAL_MOUNT) {self.address} {self.record}'
         prefer = ",".join(node.name for node in self.nodes)
         return self.service("add", "web", "--command", command, "--address", f"{self.address}/24", "--prefer", prefer, *more)
 
@@ -105,7 +108,8 @@ class Services(cluster.OnLun):
         begin = time.monotonic()
         what(struck)
         wait_until(lambda: self.client.node() in others, "another node serves", 30)
-        self.assertLess(self.client.gap_since(begin), most)
+        logs = "".join(node.said() for node in self.nodes)
+        self.assertLess(self.client.gap_since(begin), most, f"fault at {begin}, servers {self.lives()}\n{logs}")
         return struck
 
     def kill_server(self, _):
