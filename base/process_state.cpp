@@ -25,6 +25,13 @@ bool has_exiting_flag(const std::vector<std::string>& fields) {
   using process_field::kFlags;
   return fields.size() > kFlags && (std::strtoul(fields[kFlags].c_str(), nullptr, 10) & kExiting) != 0;
 }
+
+std::uint32_t id_in_status(std::uint32_t thread, std::string_view label) {
+  const std::string status = process_status(std::to_string(thread));
+  const std::size_t at = status.find(label);
+  if (at == std::string::npos) return 0;
+  return static_cast<std::uint32_t>(std::strtoul(status.c_str() + at + label.size(), nullptr, 10));
+}
 }  // namespace
 
 std::string process_status(const std::string& process) {
@@ -41,11 +48,18 @@ std::vector<std::string> fields_of_stat(const std::string& stat) {
 }
 
 std::uint32_t process_of_thread(std::uint32_t thread) {
-  constexpr std::string_view kGroup = "\nTgid:\t";
-  const std::string status = process_status(std::to_string(thread));
-  const std::size_t at = status.find(kGroup);
-  if (at == std::string::npos) return 0;
-  return static_cast<std::uint32_t>(std::strtoul(status.c_str() + at + kGroup.size(), nullptr, 10));
+  return id_in_status(thread, "\nTgid:\t");
+}
+
+std::uint32_t parent_of_process(std::uint32_t process) {
+  return id_in_status(process, "\nPPid:\t");
+}
+
+/// The new memory has a stack, but no text until load_elf_binary() ends (task_statm() in fs/proc/task_mmu.c).
+bool is_in_exec(std::uint32_t thread) {
+  std::istringstream pages(contents_of("/proc/" + std::to_string(thread) + "/statm"));
+  std::uint64_t size = 0, resident = 0, shared = 0, text = 0;
+  return pages >> size >> resident >> shared >> text && size != 0 && text == 0;
 }
 
 bool is_alive(const std::string& process) {

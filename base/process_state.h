@@ -1,4 +1,8 @@
 /// Reads the state of a process or thread from /proc.
+///
+/// exec(2) closes files under exec_update_lock (begin_new_exec() in fs/exec.c), so it can hold that lock for as long as
+/// a filesystem hangs. Since Linux commit 6650527444da, which stable kernels from 5.10 on have received, a read of stat
+/// or wchan waits for the lock. A read of status, statm, comm or schedstat does not.
 #pragma once
 
 #include <cstddef>
@@ -27,6 +31,11 @@ constexpr std::size_t kRealTimePriority = 37;
 
 /// Returns 0 if there is no such thread.
 std::uint32_t process_of_thread(std::uint32_t thread);
+/// Returns 0 if there is no such process, or if its parent is in another PID namespace. Never waits for an exec(2).
+std::uint32_t parent_of_process(std::uint32_t process);
+
+/// True if exec(2) has replaced the thread's memory and has not loaded the program yet. Never waits for that call.
+bool is_in_exec(std::uint32_t thread);
 
 /// False as soon as the process is killed, even while the kernel is still tearing it down. That can take long for a
 /// FUSE server.

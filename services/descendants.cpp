@@ -4,7 +4,7 @@
 #include <cstdlib>
 #include <functional>
 #include <map>
-#include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -19,39 +19,36 @@
 namespace corral {
 
 namespace {
-struct Process {
-  pid_t parent = 0;
-  std::string started;  ///< start time, which detects PID reuse
-};
+using Parents = std::map<pid_t, pid_t>;
 
-std::optional<Process> look_at(pid_t pid) {
-  using process_field::kParent;
-  using process_field::kStarted;
-  const std::vector<std::string> fields = process_stat(std::to_string(pid));
-  if (fields.size() <= kStarted) return std::nullopt;
-  return Process{.parent = static_cast<pid_t>(std::strtol(fields[kParent].c_str(), nullptr, 10)),
-                 .started = fields[kStarted]};
+pid_t parent_of(pid_t pid) {
+  return static_cast<pid_t>(parent_of_process(static_cast<std::uint32_t>(pid)));
 }
 
-std::map<pid_t, Process> all_processes() {
-  std::map<pid_t, Process> found;
+/// The start time detects PID reuse. It is empty if there is no such process. This may wait for the process's exec(2).
+std::string start_of(pid_t pid) {
+  const std::vector<std::string> fields = process_stat(std::to_string(pid));
+  return fields.size() > process_field::kStarted ? fields[process_field::kStarted] : "";
+}
+
+Parents all_processes() {
+  Parents found;
   DIR* list = opendir("/proc");
   if (list == nullptr) return found;
   while (const dirent* entry = readdir(list)) {
     const auto pid = static_cast<pid_t>(std::strtol(entry->d_name, nullptr, 10));
-    if (pid <= 0) continue;
-    if (const auto process = look_at(pid)) found.emplace(pid, *process);
+    if (pid > 0) found.emplace(pid, parent_of(pid));
   }
   closedir(list);
   return found;
 }
 
 /// The roots and their descendants, in breadth-first order.
-std::vector<pid_t> families_among(const std::map<pid_t, Process>& all, std::vector<pid_t> found,
+std::vector<pid_t> families_among(const Parents& all, std::vector<pid_t> found,
                                   const std::function<bool(pid_t)>& is_spared) {
   std::multimap<pid_t, pid_t> children;
-  for (const auto& [pid, process] : all)
-    children.emplace(process.parent, pid);
+  for (const auto& [pid, parent] : all)
+    children.emplace(parent, pid);
   for (std::size_t next = 0; next < found.size(); ++next) {
     const auto [begin, end] = children.equal_range(found[next]);
     for (auto child = begin; child != end; ++child)
@@ -67,38 +64,41 @@ bool serves_a_mount(pid_t pid) {
   return pid == getpid() || name == "corral-restart" || name == "mount.corral";
 }
 
-/// Does not signal a later process that has reused the PID.
-void send_signal(pid_t pid, const Process& process, int signal) {
+/// `is_meant` is asked after the pidfd is open, so a later process that reuses the PID gets no signal.
+void send_signal(pid_t pid, int signal, const std::function<bool()>& is_meant) {
   const FileDescriptor handle(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
-  const auto now = look_at(pid);
-  if (handle && now && now->started == process.started)
-    syscall(SYS_pidfd_send_signal, handle.get(), signal, nullptr, 0);
+  if (handle && is_meant()) syscall(SYS_pidfd_send_signal, handle.get(), signal, nullptr, 0);
 }
 }  // namespace
 
+/// A process whose parent has just been killed is still in the family, because this process adopts it.
 void signal_descendants(int signal, pid_t spared) {
-  const auto all = all_processes();
-  for (const pid_t pid : families_among(all, {getpid()}, [spared](pid_t child) { return child == spared; }))
-    if (pid != getpid()) send_signal(pid, all.at(pid), signal);
+  std::set<pid_t> family{getpid()};
+  for (const pid_t pid : families_among(all_processes(), {getpid()}, [spared](pid_t child) { return child == spared; }))
+    if (family.insert(pid).second) send_signal(pid, signal, [&] { return family.contains(parent_of(pid)); });
 }
 
 /// Stop them all first. A child forked after the /proc scan could not be found once its parent is dead.
 void kill_with_descendants(std::vector<pid_t> roots) {
   constexpr int kMostLooks = 100;
   std::erase(roots, getpid());
-  std::map<pid_t, Process> stopped;
+  std::map<pid_t, std::string> stopped;
   bool found_more = !roots.empty();
   for (int look = 0; found_more && look < kMostLooks; ++look) {
     found_more = false;
     const auto all = all_processes();
     for (const pid_t pid : families_among(all, roots, serves_a_mount)) {
-      if (!all.contains(pid) || !stopped.emplace(pid, all.at(pid)).second) continue;
-      send_signal(pid, all.at(pid), SIGSTOP);
+      if (!all.contains(pid) || stopped.contains(pid)) continue;
       found_more = true;
+      const std::string started = start_of(pid);
+      // The PID may have been reused since the scan. The next scan decides.
+      if (parent_of(pid) != all.at(pid)) continue;
+      stopped.emplace(pid, started);
+      send_signal(pid, SIGSTOP, [&] { return start_of(pid) == started; });
     }
   }
-  for (const auto& [pid, process] : stopped)
-    send_signal(pid, process, SIGKILL);
+  for (const auto& one : stopped)
+    send_signal(one.first, SIGKILL, [&one] { return start_of(one.first) == one.second; });
 }
 
 }  // namespace corral

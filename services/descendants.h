@@ -8,7 +8,8 @@
 
 namespace corral {
 
-/// Signals every descendant, parents first, except that child's subtree.
+/// Signals every descendant, parents first, except that child's subtree. It waits for no process, because a guard
+/// must keep its deadline while the mount hangs.
 void signal_descendants(int signal, pid_t spared = 0);
 
 /// Kills these processes and their descendants, except Corral mounts and theirs. A process that was orphaned earlier is

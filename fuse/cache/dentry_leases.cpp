@@ -80,24 +80,34 @@ void DentryLeases::start_applied(Lease& lease) const {
 Task<void> DentryLeases::watch_threads() {
   while (!applying_.empty()) {
     co_await context_.executor.sleep_for(kBetweenSweeps);
-    forget_expired(context_.executor.now());
+    co_await look_for_threads();
+    // Only a sweep starts the leases of those threads.
+    forget_expired(next_sweep_);
   }
 }
 
-void DentryLeases::look_for_threads() {
-  std::erase_if(applying_, [this](const auto& entry) {
-    if (!context_.control.is_elsewhere(entry.first)) return false;
-    applied_late_.insert(entry.second.number);
-    context_.ledger.drop_leases(entry.first);
-    return true;
-  });
+Task<void> DentryLeases::look_for_threads() {
+  if (applying_.empty()) co_return;
+  const std::uint64_t last_reply = numbers_;
+  std::vector<std::uint32_t> threads;
+  threads.reserve(applying_.size());
+  for (const auto& [thread, reply] : applying_)
+    threads.push_back(thread);
+  const std::vector<std::uint32_t> elsewhere = co_await context_.control.find_elsewhere(std::move(threads));
+  for (const std::uint32_t thread : elsewhere) {
+    const auto found = applying_.find(thread);
+    // The thread may have got another lease after it was seen.
+    if (found == applying_.end() || found->second.number > last_reply) continue;
+    applied_late_.insert(found->second.number);
+    context_.ledger.drop_leases(thread);
+    applying_.erase(found);
+  }
 }
 
 void DentryLeases::forget_expired(Time now) {
   if (now < next_sweep_) return;
   now = context_.executor.now();
   next_sweep_ = now + kBetweenSweeps;
-  look_for_threads();
   count_ = 0;
   for (auto& [address, directory] : directories_) {
     for (auto entry = directory.names.begin(); entry != directory.names.end();) {
@@ -174,7 +184,8 @@ Task<Result<>> DentryLeases::confirm(BlockNo directory) {
     co_return Result<>{};
   }
   CO_TRY(Directory changed, co_await find_changed(directory));
-  if (!changed.names.empty()) look_for_threads();
+  if (std::ranges::any_of(changed.names, [](const auto& entry) { return !entry.second.unapplied.empty(); }))
+    co_await look_for_threads();
   const Time now = executor.now();
   Time expired = now + kLeastWait;
   bool all_started = true;

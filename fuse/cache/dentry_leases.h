@@ -11,7 +11,7 @@
 ///
 /// That GETATTR may itself come from under the directory's lock. It then waits until the leases of the changed names
 /// have expired. A lease starts when its thread applies the reply, which that thread's next request proves, or its
-/// being seen elsewhere (KernelControl::is_elsewhere()).
+/// being seen elsewhere (KernelControl::find_elsewhere()).
 #pragma once
 
 #include <cstdint>
@@ -88,7 +88,7 @@ class DentryLeases {
   Names::node_type take(BlockNo directory, std::string_view name);
   void put(BlockNo directory, const std::string& name, Lease lease);
   void start_applied(Lease& lease) const;
-  void look_for_threads();
+  Task<void> look_for_threads();
   Task<void> watch_threads();
   void forget_expired(Time now);
 

@@ -49,15 +49,13 @@ bool is_wait_for_open_file_lock(std::string_view line) {
   return call && call->arguments[1] == F_OFD_SETLKW;
 }
 
-/// Unlike stat and syscall, this file does not wait for an exec(2) (proc_pid_wchan() in fs/proc/base.c). The thread's
-/// state would prove nothing: wait_event() sets it once more after the reply has woken the thread.
+/// The thread's state would prove nothing: wait_event() sets it once more after the reply has woken the thread.
 bool sleeps_outside_filesystems(std::uint32_t thread) {
-  return is_wait_outside_filesystems(first_line(fmt::format("/proc/{}/wchan", thread)));
+  return !is_in_exec(thread) && is_wait_outside_filesystems(first_line(fmt::format("/proc/{}/wchan", thread)));
 }
 
 /// Neither file waits for an exec(2). The first field of schedstat is in nanoseconds (proc_pid_schedstat()).
 std::optional<std::chrono::nanoseconds> cpu_time_if_runnable(std::uint32_t thread) {
-  if (first_line(fmt::format("/proc/{}/wchan", thread)) != "0") return std::nullopt;
   if (!process_status(std::to_string(thread)).contains("\nState:\tR")) return std::nullopt;
   const std::string times = first_line(fmt::format("/proc/{}/schedstat", thread));
   return std::chrono::nanoseconds(std::strtoll(times.c_str(), nullptr, 10));

@@ -16,7 +16,8 @@ bool waits_for_open_file_lock(std::uint32_t thread);
 bool is_wait_for_open_file_lock(std::string_view line);
 
 /// Whether the thread sleeps in a wait that no filesystem call makes, such as poll(2). Reads /proc/THREAD/wchan, and
-/// returns false if that file does not tell.
+/// returns false if that file does not tell. It may wait for an exec(2) that is just starting, so the event loop must
+/// not call it.
 bool sleeps_outside_filesystems(std::uint32_t thread);
 
 /// The same check on the contents of that file: the name of a kernel function, or "0".

@@ -105,8 +105,9 @@ class KernelControl {
   /// Which of the calls above has caused a request with this thread ID.
   enum class Origin { application, refresh, lock_inode, other_call };
   virtual Origin origin(std::uint32_t thread) const = 0;
-  /// True only if the thread has left the system call of its last request: it has exited, or sleeps in another call.
-  virtual bool is_elsewhere(std::uint32_t thread) const = 0;
+  /// Those threads that have certainly left the system calls of their earlier requests: they have exited, or were seen
+  /// asleep in another call.
+  virtual Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) = 0;
   enum class Fate : std::uint8_t {
     alive,   ///< or unknown
     killed,  ///< a fatal signal is pending

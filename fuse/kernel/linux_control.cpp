@@ -461,8 +461,17 @@ KernelControl::Origin LinuxControl::origin(std::uint32_t thread) const {
   return mount_->origin(thread);
 }
 
-bool LinuxControl::is_elsewhere(std::uint32_t thread) const {
-  return has_exited(thread) || sleeps_outside_filesystems(thread);
+Task<std::vector<std::uint32_t>> LinuxControl::find_elsewhere(std::vector<std::uint32_t> threads) {
+  const auto found = std::make_shared<std::vector<std::uint32_t>>(std::move(threads));
+  const auto look = [found] {
+    std::erase_if(*found,
+                  [](std::uint32_t thread) { return !has_exited(thread) && !sleeps_outside_filesystems(thread); });
+    return Outcome{};
+  };
+  const Outcome outcome = co_await run(0, look, true);
+  // The thread of an abandoned call still uses the list.
+  if (outcome.error != 0) co_return std::vector<std::uint32_t>();
+  co_return std::move(*found);
 }
 
 std::optional<std::chrono::nanoseconds> LinuxControl::cpu_time_if_runnable(std::uint32_t thread) const {

@@ -48,7 +48,7 @@ class LinuxControl final : public KernelControl {
   Task<Result<>> pass_copies(Target target, std::uint64_t end) override;
   Task<void> release_mount() override;
   Origin origin(std::uint32_t thread) const override;
-  bool is_elsewhere(std::uint32_t thread) const override;
+  Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) override;
   Fate fate(std::uint32_t thread) const override;
   std::optional<std::chrono::nanoseconds> cpu_time_if_runnable(std::uint32_t thread) const override;
   std::optional<SyncCaller> sync_caller(std::uint32_t thread) const override { return find_sync_caller(thread); }

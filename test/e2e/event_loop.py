@@ -33,7 +33,7 @@ GUARDED = {
     "ftruncate": r"</memfd:",
     # Other files of /proc/PID may wait for that process's exec(2).
     "openat newfstatat statx access readlink":
-        r'["<]/(sys/|run/corral/|memfd:|proc/(self/|sys/|\d+/(status|comm|wchan)))',
+        r'["<]/(sys/|run/corral/|memfd:|proc/(self/|sys/|\d+/(status|comm|schedstat)))',
 }
 TRANSFERS = set("read readv write writev sendto sendmsg recvfrom recvmsg connect".split())
 

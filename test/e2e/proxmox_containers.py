@@ -341,6 +341,16 @@ class WithoutFence(ContainerTest):
         self.take_over()
         self.check_killed(container)
 
+    def test_container_in_exec(self):
+        """The guard must find such a process without its links in /proc. A file replaces its statm."""
+        two = self.two
+        self.prepare()
+        container = self.run_container()
+        two.run("sh", "-ec", "echo 1 1 0 0 0 1 0 >/run/statm; mount -nB /run/statm /proc/$(pgrep -x busybox)/statm")
+        os.kill(self.server, signal.SIGTERM)
+        self.take_over()
+        self.check_killed(container)
+
     def test_killed_guard_and_lock_holder(self):
         two = self.two
         self.prepare()

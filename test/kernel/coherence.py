@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the differential tester in an emulated guest with a stock Debian kernel: three nodes on one image file.
-It first checks what else depends on the kernel's version: cached listings, i_nlink, the eviction of inodes, the name
-tester and the mixes of e2e/sharing.py.
+It first checks what else depends on the kernel's version: cached listings, i_nlink, the eviction of inodes, a hung
+exec(2), the name tester and the mixes of e2e/sharing.py.
 
     coherence.py SECONDS SERIES [-o MOUNT_OPTIONS] [--ext4] [OPTION OF THE TESTER...]
 
@@ -12,6 +12,7 @@ cannot be tried."""
 import argparse
 import contextlib
 import glob
+import json
 import os
 import random
 import shlex
@@ -100,6 +101,24 @@ def check_eviction(guest: Machine) -> None:
     guest.run("umount /small && rm small")
 
 
+def check_hung_exec(guest: Machine) -> None:
+    """A process whose exec(2) closes a file of a hung mount stops neither another mount nor a service's guard."""
+    for port, name in enumerate(("hung", "served"), 7020):
+        guest.run(f"truncate -s 64M {name} && mkfs.corral -q -t test:{name} -j 1 -J 8 {name} && mkdir /{name} && "
+                  f"corral config set {name} failure-timeout 120s && "
+                  f"mount.corral -o services,node={name},addr=127.0.0.1,port={port} /tmp/{name} /{name}")
+    hung = json.loads(guest.run("corral status --local --json /hung | cat"))["mount"]["pid"]
+    guest.run("corral service add -m /served app -c 'sleep 600' && mkdir -p /served/leased/inner")
+    # The shell has its script open with O_CLOEXEC. It must not fork, because the child would close that file first.
+    guest.run("mkfifo go && echo 'read x <go; test -d /served/leased; exec /bin/corral --version' >/hung/script")
+    guest.run("sh /hung/script >version", background=True)
+    guest.run(f"(kill -STOP {hung}; sleep 1) >go")
+    guest.run("sleep 5; corral service stop -m /served app --timeout 30")
+    if guest.run("cat version"):
+        raise RuntimeError("exec(2) has not waited for the hung mount")
+    guest.run(f"kill -CONT {hung} && wait && umount /hung /served && rm hung served go")
+
+
 def python_files() -> list[str]:
     """Debian's interpreter, its library and the e2e scripts."""
     library = run(PYTHON, "-c", "import os; print(os.path.dirname(os.__file__))").strip()
@@ -154,6 +173,7 @@ def test_kernel(series: str, kernel: Kernel, known: argparse.Namespace, argument
             run_tester(guest, known.seconds, known.seed, [*arguments, "--local", *["/mnt"] * len(NODES)])
             return
         print(guest.run("truncate -s 1M empty; corral doctor empty | grep ^[a-z]*.*coherence"), flush=True)
+        check_hung_exec(guest)
         run_e2e_scripts(guest)
         if series in EVICTION_SERIES:
             check_eviction(guest)

@@ -178,6 +178,11 @@ Task<Result<>> ModelControl::pass_copies(Target, std::uint64_t end) {
                    [this, end](Thread& thread, FileRef& file) { return direct_read_own(kernel_, thread, file, end); });
 }
 
+Task<std::vector<std::uint32_t>> ModelControl::find_elsewhere(std::vector<std::uint32_t> threads) {
+  std::erase_if(threads, [this](std::uint32_t thread) { return kernel_.threads.living.contains(thread); });
+  co_return threads;
+}
+
 /// A thread that stalls uses no CPU time.
 std::optional<std::chrono::nanoseconds> ModelControl::cpu_time_if_runnable(std::uint32_t thread) const {
   const auto found = kernel_.threads.living.find(thread);

@@ -31,7 +31,7 @@ class ModelControl final : public KernelControl {
   Task<Result<>> pass_copies(Target target, std::uint64_t end) override;
   Task<void> release_mount() override { co_return; }
   Origin origin(std::uint32_t thread) const override;
-  bool is_elsewhere(std::uint32_t thread) const override { return !kernel_.threads.living.contains(thread); }
+  Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) override;
   std::optional<std::chrono::nanoseconds> cpu_time_if_runnable(std::uint32_t thread) const override;
   /// The model loses no node, and unmounts only when no call is in flight.
   void abandon_system_calls() override {}

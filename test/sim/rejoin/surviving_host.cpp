@@ -25,7 +25,9 @@ class UncachedKernel final : public KernelControl {
   Task<Result<>> pass_copies(Target, std::uint64_t) override { co_return fail(ENOTCONN); }
   Task<void> release_mount() override { co_return; }
   Origin origin(std::uint32_t) const override { return Origin::application; }
-  bool is_elsewhere(std::uint32_t) const override { return false; }
+  Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t>) override {
+    co_return std::vector<std::uint32_t>();
+  }
   void abandon_system_calls() override {}
   void stop() override {}
 };

@@ -70,9 +70,22 @@ my sub mount_id_in ($fdinfo) {
     return map { /\Amnt_id:\s*(\d+)/ } lines_of($fdinfo);
 }
 
+# exec(2) may wait for a hung mount, and the links in /proc/PID then wait too (base/process_state.h). Such a process has
+# memory, but no text yet.
+my sub is_in_exec ($pid) {
+    return any { /\A[1-9]\d* \d+ \d+ 0 / } lines_of("/proc/$pid/statm");
+}
+
+# A process has one PID for each level of PID namespaces.
+my sub pid_levels ($pid) {
+    my @ids = map { /\d+/g } grep { /\ANSpid:/ } lines_of("/proc/$pid/status");
+    return scalar @ids;
+}
+
 # Without a stat(2), which could hang on any other filesystem.
 my sub mounts_used_by ($pid) {
     my @ids = map { mount_id_in($_) } glob "/proc/$pid/fdinfo/*";
+    return @ids if is_in_exec($pid);
     for my $link (qw(root cwd exe)) {
         my $descriptor = 0 + (POSIX::open("/proc/$pid/$link", $O_PATH) // next);
         push @ids, mount_id_in("/proc/self/fdinfo/$descriptor");
@@ -85,8 +98,10 @@ my sub mounts_used_by ($pid) {
 my sub mount_views () {
     my %views;
     for my $pid (grep { $_ != 1 && $_ != $$ } map { /(\d+)\z/ } glob '/proc/[0-9]*') {
-        my $namespace = readlink("/proc/$pid/ns/mnt") // next;
-        my $root = readlink("/proc/$pid/root") // next;
+
+        # A process whose links cannot be read gets a view of its own.
+        my ($namespace, $root) = is_in_exec($pid) ? ($pid, q{}) : map { scalar readlink "/proc/$pid/$_" } qw(ns/mnt root);
+        next if !defined $namespace || !defined $root;
         my $view = $views{"$namespace $root"} //= { namespace => $namespace, mounts => [] };
         $view->{mounts} = [mounts_of($pid)] if !$view->{mounts}->@*;
         push $view->{pids}->@*, $pid;
@@ -105,7 +120,7 @@ my sub see_another_mount ($views, $file, $mount) {
 # host's root directory may merely have inherited the mount.
 my sub users ($self, @disk) {
     my ($number) = lines_of("/sys/block/$self->{name}/dev") or return;
-    my ($own_root, $own_pids) = (root_of(mounts_of('self')), readlink '/proc/self/ns/pid');
+    my ($own_root, $own_levels) = (root_of(mounts_of('self')), pid_levels('self'));
     my @views = mount_views();
     my (%is_its_mount, %is_its_namespace, %is_contained);
     for my $view (@views) {
@@ -113,7 +128,7 @@ my sub users ($self, @disk) {
         $is_its_mount{$_} = 1 for @ids;
         $is_its_namespace{ $view->{namespace} } = 1;
         next if root_of($view->{mounts}->@*) eq $own_root;
-        $is_contained{$_} = (readlink("/proc/$_/ns/pid") // $own_pids) ne $own_pids for $view->{pids}->@*;
+        $is_contained{$_} = pid_levels($_) > $own_levels for $view->{pids}->@*;
     }
     @views = grep { $is_its_namespace{ $_->{namespace} } } @views;
     return if @disk && see_another_mount(\@views, @disk);
