@@ -202,7 +202,9 @@ class Proxmox(Mapping):
 
     def check_refused(self, node):
         refusal = self.call(node, f"activate_volume san SCFG {self.DISK}", after="; true")
-        self.assertIn("in use on another host", refusal)
+        if "in use on another host" not in refusal:
+            events = [host.run("corral events /mnt/pve/san; corral map --list; true") for host in (self.one, self.two)]
+            self.fail("\n".join([f"the activation returned {refusal}", *events]))
 
     def test_raw_disk(self):
         one, two, disk = self.one, self.two, self.DISK
