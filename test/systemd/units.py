@@ -42,10 +42,11 @@ def read(process, name):
         return ""
 
 
-def processes(command):
-    """The processes on all hosts whose command line starts with this, without children that have not yet set their
+def processes(command, on_hosts):
+    """The processes on these hosts whose command line starts with this, without children that have not yet set their
     own."""
-    found = {process for process in filter(str.isdigit, os.listdir("/proc")) if read(process, "cmdline").startswith(command)}
+    found = {process for process in filter(str.isdigit, os.listdir("/proc"))
+             if read(process, "cmdline").startswith(command) and any(is_in(process, host) for host in on_hosts)}
     return [int(process) for process in found if not found & set(read(process, "stat").rpartition(")")[2].split()[1:2])]
 
 
@@ -57,9 +58,10 @@ def is_in(process, host):
 class Watch(threading.Thread):
     """Checks continuously that at most one server is running."""
 
-    def __init__(self, command):
+    def __init__(self, command, on_hosts):
         super().__init__(daemon=True)
         self.command = command
+        self.hosts = on_hosts
         self.looks = 0
         self.most = []
         self.ended = False
@@ -68,7 +70,8 @@ class Watch(threading.Thread):
     def run(self):
         while not self.ended:
             # One server may exit and the next start during the scan, so those that were found must still exist.
-            found = [process for process in processes(self.command) if read(process, "cmdline").startswith(self.command)]
+            found = [process for process in processes(self.command, self.hosts)
+                     if read(process, "cmdline").startswith(self.command)]
             if len(found) > len(self.most):
                 self.most = [f"{process}: {read(process, 'cmdline')} {read(process, 'status')}" for process in found]
             self.looks += 1
@@ -131,7 +134,7 @@ class OnHosts(unittest.TestCase):
 
     def mount_process(self, host):
         """The PID in this machine's namespace."""
-        return next(one for one in processes("mount.corral") if is_in(one, host))
+        return processes("mount.corral", [host])[0]
 
     def kill_mount(self, host):
         os.kill(self.mount_process(host), signal.SIGKILL)
@@ -188,7 +191,7 @@ class Units(OnHosts):
         return struck
 
     def kill_server(self, _):
-        [server] = processes(self.server)
+        [server] = processes(self.server, self.hosts)
         os.kill(server, signal.SIGKILL)
 
     def stop_mount(self, host):
@@ -212,7 +215,11 @@ class Units(OnHosts):
     def strike_in_every_way(self, slower=0):
         """`slower`: seconds that the service needs to start."""
         wait_until(lambda: self.client.answers, "clients are served", 60)
-        watch = Watch(self.server)
+        # The machine may run such a server of its own, which the test must neither count nor kill.
+        bystander = subprocess.Popen([self.server, "infinity"], executable="sleep")
+        self.addCleanup(bystander.wait)
+        self.addCleanup(bystander.kill)
+        watch = Watch(self.server, self.hosts)
         self.strike(self.kill_server, GAP_AFTER_END + slower)
         self.mount_again(self.strike(self.kill_mount, GAP_AFTER_END + slower))
         stopped = self.strike(self.stop_mount, GAP_AFTER_SILENCE + slower)
@@ -225,6 +232,7 @@ class Units(OnHosts):
         watch.ended = True
         self.assertGreater(watch.looks, 100)
         self.assertEqual(len(watch.most), 1, "".join(watch.most))
+        self.assertIsNone(bystander.poll())
 
     def active(self):
         """The hosts on which the unit runs."""
