@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""boot.py TOOLS: an emulated Debian host boots and powers off with the manual's fstab line.
+"""boot.py TOOLS [TEST...]: an emulated Debian host boots and powers off with the manual's fstab line.
 
 The host runs systemd, udev, ifupdown, open-iscsi, multipathd and LVM. It has one volume on a plain SCSI disk, one on a
 multipath device, and one on a logical volume over multipath. The target is a private tgtd.
+The host also runs out of memory in a service, because a container may have no memory controller.
 
 Exit status 77, with a reason, where this cannot be tried."""
 
@@ -27,7 +28,8 @@ PACKAGES = ("systemd", "systemd-sysv", "udev", "ifupdown", "iproute2", "kmod", "
             "libfuse3-3", "liburing2", "libssl3")
 MODULES = ("virtio_pci", "virtio_blk", "virtio_net", "crc32c_generic", "crct10dif_generic", "ext4", "fuse", "sd_mod",
            "iscsi_tcp", "dm_multipath", "dm_service_time")
-PACKAGED = {"umount.corral": "usr/sbin", "corral-generator": "usr/lib/systemd/system-generators"}
+PACKAGED = {"umount.corral": "usr/sbin", "corral-generator": "usr/lib/systemd/system-generators",
+            "corral@.service": "usr/lib/systemd/system"}
 PROGRAMS = ("mount.corral", "mkfs.corral", "corral")
 GATEWAY = "10.0.2.2"  # qemu's name for this host's loopback address
 PLAIN_TARGET = f"{TARGET}-plain"
@@ -200,13 +202,38 @@ class BootAndShutdown(unittest.TestCase):
             status = run(os.path.join(self.tools, "corral"), "fence", "status", "--json", url)
             self.assertEqual(json.loads(status)["keys"], [])
 
+    def test_oom_kill_in_a_service(self):
+        """The OOM killer takes one process of a service, in the cgroup of corral@.service. The volume stays mounted."""
+        host = self.boot()
+        node = f"iscsiadm -m node -T {PLAIN_TARGET} -p {GATEWAY}:{self.target.port}"
+        device = VOLUMES["plain"]
+        host.run(f"{node} -o new && {node} --login && until [ -e {device} ]; do sleep 1; done")
+        host.run(f"mkdir /plain && mkfs.corral -q -t test:plain -j 2 -J 8 {device} && "
+                 f"corral config set {device} failure-timeout 30s && "
+                 f"echo {device} /plain corral noauto,services 0 0 >>/etc/fstab")
+        host.run("systemctl start corral@plain && systemctl set-property corral@plain MemoryMax=300M MemorySwapMax=0")
+        host.run("corral service add greedy -c 'tail /dev/zero; echo survived $?; exec sleep 600'")
+        host.run("until journalctl -u corral@plain | grep -q 'killed by the OOM killer'; do sleep 1; done")
+        self.assertEqual(host.run("systemctl --no-pager show -P ActiveState corral@plain"), "active")
+        host.run("until journalctl -t corral-greedy | grep -q 'survived 137'; do sleep 1; done")
+        events = host.run("cat /sys/fs/cgroup$(systemctl show -P ControlGroup corral@plain)/memory.events")
+        self.assertIn("oom_kill 1", events.splitlines())
+        host.run("echo unsynced >/plain/file")
+        self.power_off(host)
 
-def main(tools: str) -> None:
+        host = self.boot()
+        self.assertRegex(host.run("journalctl --no-pager -o cat -b -1"), r"(?s)membership left.*Stopping networking")
+        host.run(f"{node} --login && until [ -e {device} ]; do sleep 1; done")
+        host.run("systemctl start corral@plain")
+        self.assertEqual(host.run("cat /plain/file"), "unsynced")
+
+
+def main(tools: str, *tests: str) -> None:
     for program in ("debootstrap", "tgtd"):
         if shutil.which(program) is None:
             skip(f"there is no {program}")
     BootAndShutdown.tools = tools
-    unittest.main(argv=sys.argv[:1], verbosity=2)
+    unittest.main(argv=[sys.argv[0], *tests], verbosity=2)
 
 
 if __name__ == "__main__":

@@ -127,25 +127,6 @@ class BootAndShutdown(unittest.TestCase):
         wait_until(lambda: "Finished corral-scrub@mydata" in self.journal(), "the scrub succeeds", 60)
         self.work_and_power_off()
 
-    def test_oom_kill_and_journal(self):
-        """The OOM killer takes one process of a service, in the cgroup of corral@.service."""
-        self.host.write("etc/fstab", f"{self.url} /mydata corral noauto,services 0 0\n")
-        self.enable("corral@mydata.service")
-        self.host.start()
-
-        def setting(name):
-            return self.host.run("systemctl", "show", "-P", name, "corral@mydata").stdout.strip()
-        self.assertEqual(setting("OOMPolicy"), "continue")
-        group = f"/sys/fs/cgroup{setting('ControlGroup')}"
-        if self.host.run("test", "-e", f"{group}/memory.max", check=False).returncode != 0:
-            self.skipTest("the container has no memory controller")
-        self.host.run("systemctl", "set-property", "corral@mydata", "MemoryMax=300M", "MemorySwapMax=0")
-        self.host.run("corral", "service", "add", "greedy", "-c", "tail /dev/zero; echo survived $?; exec sleep 600")
-        wait_until(lambda: "survived 137" in self.host.run("journalctl", "-t", "corral-greedy").stdout, "the OOM kill")
-        self.assertIn("oom_kill 1", self.host.run("cat", f"{group}/memory.events").stdout)
-        wait_until(lambda: "killed by the OOM killer" in self.journal(), "systemd notices it")
-        self.work_and_power_off()
-
     def test_crash_and_upgrade(self, options="noauto"):
         self.host.write("etc/fstab", f"{self.url} /mydata corral {options},services,oncrash=restart 0 0\n")
         if options == "noauto":
