@@ -130,7 +130,9 @@ def python_files() -> list[str]:
 def run_e2e_scripts(guest: Machine) -> None:
     environment = "CORRAL_TOOLS=/bin CORRAL_E2E_FAILURE_TIMEOUT=60 CORRAL_SEEDS=1 CORRAL_SHARING_SECONDS=3"
     for tests in ("sharing.Sharing", "name_tester"):
-        said = guest.run(f"{environment} PYTHONPATH={shlex.quote(E2E)} {PYTHON} -m unittest {tests} </dev/null")
+        # unittest prints failures at its end. A run that continues after one may be killed before it gets there.
+        said = guest.run(f"{environment} PYTHONPATH={shlex.quote(E2E)} {PYTHON} "
+                         f"-m unittest --failfast {tests} </dev/null")
         print(f"{tests}: {said.splitlines()[-3]}", flush=True)
 
 
