@@ -273,15 +273,18 @@ json MountReport::waiting(Duration longer_than) const {
                     {"operation", operation != nullptr ? operation : ""},
                     {"for_ms", milliseconds(one.since)},
                     {"waits_for", one.what},
-                    {"reason", reasons ? reason_for(one.what, *reasons) : ""},
+                    {"reason", reasons ? reason_for(one.opcode, one.what, *reasons) : ""},
                     {"requests", 1u}});
   }
   return list;
 }
 
-std::string MountReport::reason_for(const std::string& awaited, const WaitReasons& reasons) const {
+std::string MountReport::reason_for(std::uint32_t opcode, const std::string& awaited,
+                                    const WaitReasons& reasons) const {
   std::string own = reasons.of_lock(awaited);
-  if (const json freeze = frozen(); own.empty() && freeze.is_object() && freeze.at("node").is_string())
+  // A freeze does not block file locks.
+  if (const json freeze = frozen();
+      own.empty() && opcode != FUSE_SETLKW && freeze.is_object() && freeze.at("node").is_string())
     own = fmt::format("node {} has frozen the volume", freeze.at("node").get<std::string>());
   return reasons.of_node() + (own.empty() || reasons.of_node().empty() ? "" : "; ") + own;
 }

@@ -57,7 +57,7 @@ class MountReport {
  private:
   nlohmann::json frozen() const;
   std::vector<std::string> stalls() const;
-  std::string reason_for(const std::string& awaited, const WaitReasons& reasons) const;
+  std::string reason_for(std::uint32_t opcode, const std::string& awaited, const WaitReasons& reasons) const;
   nlohmann::json membership() const;
   nlohmann::json locks(bool all) const;
 

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """corral node: the members, leaving in order, and nodes that an operator puts out and lets in again."""
 
+import fcntl
 import json
 import os
 import shutil
@@ -232,6 +233,20 @@ class Waits(cluster.ClusterTest):
         corral("thaw", one.root)
         for process in waiting:
             process.wait(timeout=30)
+        self.umount_all()
+
+    def test_file_lock_during_a_freeze(self):
+        one, two, _ = self.mount_all()
+        with open(one.path("locked"), "w") as held:
+            fcntl.flock(held, fcntl.LOCK_EX)
+            with open(two.path("locked")) as wanted:
+                waiter = subprocess.Popen(["flock", "0"], stdin=wanted)
+            self.addCleanup(waiter.kill)
+            corral("freeze", one.root)
+            self.assertNotRegex(self.shown(two, "(flock)"), r"\(flock\).*frozen")
+            fcntl.flock(held, fcntl.LOCK_UN)
+            self.assertEqual(waiter.wait(timeout=30), 0)
+            corral("thaw", one.root)
         self.umount_all()
 
     def test_dead(self):
