@@ -5,6 +5,7 @@
 
 #include <sys/stat.h>
 
+#include "ondisk/checksum.h"
 #include "ondisk/dirent_walker.h"
 #include "ondisk/validate.h"
 
@@ -34,14 +35,8 @@ std::size_t signs_of_dinode(const Dinode& dinode, BlockNo inode, const BlockSour
 constexpr std::size_t kSigns = 8;
 constexpr std::size_t kMostMissingSigns = 2;
 
-/// "." comes first in a stuffed directory.
-bool begins_with_dot(std::span<const std::byte> block, BlockNo inode) {
-  const auto& dirent = view<Dirent>(block, sizeof(Dinode));
-  return dirent.inum.addr == inode.value && dirent.name_length == 1 && *dirent.name() == '.';
-}
-
 std::uint32_t likely_mode(const Dinode& dinode, std::span<const std::byte> block, BlockNo inode) {
-  const bool directory = (dinode.flags & kDinodeHashedDirectory) != 0 || begins_with_dot(block, inode);
+  const bool directory = (dinode.flags & kDinodeHashedDirectory) != 0 || has_dot_entry(block, inode);
   return directory ? S_IFDIR | 0700u : S_IFREG | 0600u;
 }
 
@@ -136,6 +131,18 @@ std::string mend_shape(BlockSource& volume, std::span<std::byte> block) {
 }
 
 }  // namespace
+
+bool has_dot_entry(std::span<const std::byte> block, BlockNo inode) {
+  for (std::size_t at = sizeof(Dinode); at + dirent_bytes(1) <= block.size();) {
+    const auto& dirent = view<Dirent>(block, at);
+    if (dirent.inum.addr == inode.value && dirent.name_length == 1 && name_of(dirent) == "." &&
+        dirent.hash == name_hash("."))
+      return true;
+    if (dirent.record_length < sizeof(Dirent) || dirent.record_length % 8 != 0) break;
+    at += dirent.record_length;
+  }
+  return false;
+}
 
 bool mend_dinode(BlockSource& volume, BlockNo inode, std::span<std::byte> block) {
   if (signs_of_dinode(view<Dinode>(block), inode, volume) + kMostMissingSigns < kSigns) return false;

@@ -5,6 +5,7 @@
 
 #include "offline/volume_reader.h"
 #include "ondisk/checksum.h"
+#include "ondisk/new_journal.h"
 #include "ondisk/validate.h"
 
 namespace corral::fsck {
@@ -14,8 +15,17 @@ using namespace ondisk;
 namespace {
 
 constexpr std::uint64_t kLargestIndexBytes = std::uint64_t{1} << 28;
+constexpr std::uint64_t kLargestGroupBytes = std::uint64_t{2} << 30;
 /// Space that could hold a group of any use.
 constexpr std::uint64_t kLeastGroupBlocks = 64;
+/// Only the small files of each journal lie between the master directory and the rindex.
+constexpr std::uint64_t kIndexSearchBytes = std::uint64_t{1} << 30;
+
+/// mkfs puts a group's data right after its bitmaps. A copy of its header, in a journal or a stored image, is at
+/// another address.
+bool is_in_place(const Group& group) {
+  return group.data0 == group.addr + group.length;
+}
 
 class GroupFinder {
  public:
@@ -31,6 +41,8 @@ class GroupFinder {
     if (problem_.empty()) problem_ = std::move(problem);
   }
   Task<Result<>> read_index();
+  Task<Result<OfflineInode>> find_nameless_index(const VolumeReader& reader);
+  Task<Result<>> add_headerless_groups();
   Task<Result<>> take_entry(const ResourceGroupIndexEntry& entry, std::uint64_t index);
   Task<Result<std::optional<Group>>> header_at(BlockNo block);
   bool overlaps(const Group& group) const;
@@ -47,6 +59,7 @@ class GroupFinder {
   std::vector<Group> doubtful_;
   std::uint64_t expected_ = 0;  ///< entries that the index has room for
   std::string problem_;
+  std::string lookup_problem_;  ///< why the master directory does not lead to the rindex
 };
 
 bool GroupFinder::overlaps(const Group& group) const {
@@ -98,13 +111,41 @@ Task<Result<>> GroupFinder::take_entry(const ResourceGroupIndexEntry& entry, std
   co_return Result<>{};
 }
 
+/// The first rindex on the disk. It is an earlier volume's unless it lists each group that begins before it.
+Task<Result<OfflineInode>> GroupFinder::find_nameless_index(const VolumeReader& reader) {
+  const BlockNo end = std::min(BlockNo(volume_.blocks), BlockNo(reader.superblock().master_dir.addr) +
+                                                            volume_.geometry.blocks_for(kIndexSearchBytes));
+  std::vector<ResourceGroupIndexEntry> passed;
+  for (BlockNo block = first_; block < end; ++block) {
+    CO_TRY(const std::optional<Group> group, co_await header_at(block));
+    if (group && is_in_place(*group)) passed.push_back(index_entry(*group));
+    CO_TRY(const BlockBytes bytes, co_await volume_.read(block));
+    const auto& dinode = view<Dinode>(bytes);
+    if (dinode.payload_format != kFormatResourceIndex || (dinode.flags & kDinodeSystem) == 0 || dinode.nlink == 0 ||
+        !check_dinode(bytes, block, volume_.geometry))
+      continue;
+    CO_TRY(OfflineInode inode, co_await reader.read_inode(block));
+    CO_TRY(const std::vector<std::byte> contents, co_await reader.read_contents(inode, kLargestIndexBytes));
+    const auto is_listed = [&](const ResourceGroupIndexEntry& entry) {
+      return !std::ranges::search(contents, std::as_bytes(std::span(&entry, 1))).empty();
+    };
+    if (std::ranges::all_of(passed, is_listed)) co_return inode;
+    break;
+  }
+  co_return fail(ENOENT);
+}
+
 Task<Result<>> GroupFinder::read_index() {
   auto reader = co_await VolumeReader::open(volume_.disk);
   if (!reader) co_return std::unexpected(reader.error());
   auto inode = co_await reader->system_file("rindex");
+  if (!inode && inode.error().kind() != ErrorKind::device) {
+    lookup_problem_ = "the file rindex: " + inode.error().describe();
+    inode = co_await find_nameless_index(*reader);
+  }
   if (!inode && inode.error().kind() == ErrorKind::device) co_return std::unexpected(inode.error());
   if (!inode) {
-    note("the file rindex: " + inode.error().describe());
+    note(lookup_problem_);
     co_return Result<>{};
   }
   auto contents = co_await reader->read_contents(*inode, kLargestIndexBytes);
@@ -179,7 +220,7 @@ Task<Result<>> GroupFinder::fill_gap(BlockNo begin, BlockNo end) {
   if (!search) co_return Result<>{};
   for (BlockNo block = begin; block < end;) {
     CO_TRY(const std::optional<Group> group, co_await header_at(block));
-    if (group && group->end() <= end && add(*group)) {
+    if (group && is_in_place(*group) && group->end() <= end && add(*group)) {
       note(fmt::format("rindex: no entry for resource group {}", block.value));
       block = group->end();
     } else {
@@ -199,9 +240,33 @@ Task<Result<>> GroupFinder::fill_gaps() {
   co_return co_await fill_gap(begin, BlockNo(volume_.blocks));
 }
 
+/// Without a rindex, a group whose header is lost shows only as a gap to which the previous header points (rg_skip).
+/// The first group has no predecessor, but it holds a journal, so a smaller gap is only alignment.
+Task<Result<>> GroupFinder::add_headerless_groups() {
+  const std::vector<Group> known = groups_;
+  const auto fill = [&](BlockNo begin, BlockNo end, std::uint64_t least) {
+    if (begin + least > end || end - begin > volume_.geometry.blocks_for(kLargestGroupBytes)) return;
+    if (const auto group = group_of_whole_gap(begin, end)) add(*group);
+  };
+  for (std::size_t i = 0; i < known.size(); ++i) {
+    if (i == 0) fill(first_, known[i].addr, volume_.geometry.blocks_for(std::uint64_t{kLeastJournalMebibytes} << 20));
+    CO_TRY(const BlockBytes header, co_await volume_.read(known[i].addr));
+    const BlockNo next = known[i].addr + view<ResourceGroup>(header).skip;
+    if (next >= known[i].end())
+      fill(next, i + 1 < known.size() ? known[i + 1].addr : BlockNo(volume_.blocks), kLeastGroupBlocks);
+  }
+  co_return Result<>{};
+}
+
 Task<Result<>> GroupFinder::run() {
   CO_TRY_VOID(co_await read_index());
+  // A consistent rindex is right about a group whose header is lost. Any header inside it is an earlier volume's.
+  if (problem_.empty())
+    std::erase_if(doubtful_, [this](const Group& group) { return is_in_place(group) && add(group); });
   CO_TRY_VOID(co_await fill_gaps());
+  // A rindex that has only lost its name is no reason to search the gaps, which may hold an earlier volume's groups.
+  note(lookup_problem_);
+  if (expected_ == 0) CO_TRY_VOID(co_await add_headerless_groups());
   // Entries whose header is lost are believed where no header speaks against them.
   for (const Group& group : doubtful_) {
     if (!add(group)) note(fmt::format("rindex: resource group {} overlaps with another", group.addr.value));

@@ -2,9 +2,8 @@
 
 #include <sys/stat.h>
 
+#include "fsck/dinode_mend.h"
 #include "fsck/height_probe.h"
-#include "ondisk/checksum.h"
-#include "ondisk/dirent_walker.h"
 #include "ondisk/validate.h"
 
 namespace corral::fsck {
@@ -27,7 +26,7 @@ bool holds_stuffed_file(const Dinode& dinode) {
 }
 }  // namespace
 
-/// A directory is known by its flag for hashed ones, or by beginning with a name that leads to itself. What else the
+/// A directory is known by its flag for hashed ones, or by a name that leads to itself. What else the
 /// volume has of its own are files.
 void check_file_type(BlockSource& volume, BlockNo inode, BlockBytes& block) {
   auto& dinode = view<Dinode>(block);
@@ -39,9 +38,7 @@ void check_file_type(BlockSource& volume, BlockNo inode, BlockBytes& block) {
     return volume.write(inode, block);
   }
   if (S_ISDIR(dinode.mode)) return;
-  const auto& dirent = view<Dirent>(block, sizeof(Dinode));
-  const bool dot = dinode.height == 0 && dirent.inum.addr == inode.value && dirent.name_length == 1 &&
-                   name_of(dirent) == "." && dirent.hash == name_hash(".");
+  const bool dot = dinode.height == 0 && has_dot_entry(block, inode);
   const bool hashed =
       (dinode.flags & kDinodeHashedDirectory) != 0 && dinode.depth > 0 && dinode.size == sizeof(be64) << dinode.depth;
   const bool directory = dot || hashed;

@@ -2,15 +2,14 @@
 
 #include <algorithm>
 #include <array>
-#include <bit>
 #include <cstring>
-#include <map>
 #include <optional>
 #include <vector>
 
 #include <sys/stat.h>
 
 #include "cluster/area/area.h"
+#include "fsck/top_directories.h"
 #include "ondisk/text_field.h"
 #include "ondisk/validate.h"
 
@@ -21,91 +20,6 @@ using namespace ondisk;
 namespace {
 
 constexpr std::size_t kStepBytes = 512;
-constexpr std::uint32_t kLargestBlockBytes = 65536;
-constexpr std::uint64_t kPieceBytes = 1 << 20;
-
-/// Whether a directory is its own parent; of a hashed one its dinode does not tell.
-enum class Top : std::uint8_t { no, maybe, yes };
-
-/// What a search of the whole device tells about the volume.
-struct Search {
-  std::map<std::uint32_t, std::uint64_t> dinodes_by_block_size;
-  struct Directory {
-    InodeIdentity identity{};
-    std::uint32_t block_size = 0;
-    Top top = Top::no;
-  };
-  std::vector<Directory> system_directories;
-  std::vector<Directory> directories;
-
-  void look_at(std::uint64_t offset, std::span<const std::byte> bytes);
-  std::uint32_t block_size() const;
-  static std::optional<InodeIdentity> oldest(const std::vector<Directory>& directories, std::uint32_t block_size);
-};
-
-/// A directory without a parent: "." and ".." stand first in a stuffed one.
-Top top_of(std::span<const std::byte> bytes) {
-  const auto& dinode = view<Dinode>(bytes);
-  if ((dinode.flags & kDinodeHashedDirectory) != 0) return Top::maybe;
-  const std::size_t second = sizeof(Dinode) + view<Dirent>(bytes, sizeof(Dinode)).record_length;
-  if (second + dirent_bytes(2) > bytes.size()) return Top::no;
-  const auto& dirent = view<Dirent>(bytes, second);
-  const bool self =
-      dirent.inum.addr == dinode.num.addr && dirent.name_length == 2 && std::string_view(dirent.name(), 2) == "..";
-  return self ? Top::yes : Top::no;
-}
-
-/// The dinode's own address and its place on the device give the block size.
-void Search::look_at(std::uint64_t offset, std::span<const std::byte> bytes) {
-  if (!has_meta_type(bytes, MetaType::dinode)) return;
-  const auto& dinode = view<Dinode>(bytes);
-  const std::uint64_t address = dinode.num.addr;
-  if (address == 0 || dinode.num.formal_ino == 0 || offset % address != 0) return;
-  const std::uint64_t block_size = offset / address;
-  if (!std::has_single_bit(block_size) || block_size < kBasicBlockBytes || block_size > kLargestBlockBytes) return;
-  const auto size = static_cast<std::uint32_t>(block_size);
-  ++dinodes_by_block_size[size];
-  if (!S_ISDIR(dinode.mode) || dinode.nlink == 0) return;
-  auto& list = (dinode.flags & kDinodeSystem) != 0 ? system_directories : directories;
-  list.push_back({dinode.num, size, top_of(bytes)});
-}
-
-std::uint32_t Search::block_size() const {
-  std::uint32_t best = 0;
-  std::uint64_t most = 0;
-  for (const auto& [size, count] : dinodes_by_block_size) {
-    if (count <= most) continue;
-    most = count;
-    best = size;
-  }
-  return best;
-}
-
-/// Both the master and the root directory are their own parents, and are made before all others of their kind.
-std::optional<InodeIdentity> Search::oldest(const std::vector<Directory>& directories, std::uint32_t block_size) {
-  const Directory* best = nullptr;
-  for (const Directory& directory : directories) {
-    if (directory.block_size != block_size || directory.top == Top::no) continue;
-    const bool better = best == nullptr || directory.top > best->top ||
-                        (directory.top == best->top && directory.identity.formal_ino < best->identity.formal_ino);
-    if (better) best = &directory;
-  }
-  if (best == nullptr) return std::nullopt;
-  return best->identity;
-}
-
-Task<Result<Search>> search_device(WorkingCopy& disk) {
-  Search search;
-  const std::uint64_t size = disk.geometry().size_bytes / kStepBytes * kStepBytes;
-  std::vector<std::byte> piece(kPieceBytes);
-  for (std::uint64_t offset = kSuperblockOffsetBytes; offset < size; offset += kPieceBytes) {
-    const std::span<std::byte> bytes(piece.data(), std::min(kPieceBytes, size - offset));
-    CO_TRY_VOID(co_await disk.fetch(offset, bytes));
-    for (std::size_t at = 0; at < bytes.size(); at += kStepBytes)
-      search.look_at(offset + at, std::span<const std::byte>(bytes).subspan(at, kStepBytes));
-  }
-  co_return search;
-}
 
 /// Whether any of the superblock's constant fields is as it must be.
 bool has_right_field(const Superblock& superblock) {
@@ -123,7 +37,7 @@ Task<Result<bool>> is_front_empty(WorkingCopy& disk) {
   co_return std::ranges::all_of(front, [](std::byte byte) { return byte == std::byte{0}; });
 }
 
-/// Is there a directory at the block that the superblock names?
+/// Is the directory that the superblock names at its block? A corrupt address may lead to another directory.
 Task<Result<bool>> leads_to_directory(WorkingCopy& disk, const InodeIdentity& inode, std::uint32_t block_size,
                                       bool system) {
   const std::uint64_t offset = inode.addr * block_size;
@@ -131,31 +45,31 @@ Task<Result<bool>> leads_to_directory(WorkingCopy& disk, const InodeIdentity& in
   if (inode.addr >= disk.geometry().size_bytes / block_size) co_return false;
   CO_TRY_VOID(co_await disk.fetch(offset, bytes));
   const auto& dinode = view<Dinode>(bytes);
-  co_return has_meta_type(bytes, MetaType::dinode) && S_ISDIR(dinode.mode) && dinode.num.addr == inode.addr &&
+  co_return has_meta_type(bytes, MetaType::dinode) && S_ISDIR(dinode.mode) &&
+      dinode.num.addr == inode.addr&& dinode.num.formal_ino == inode.formal_ino &&
       ((dinode.flags & kDinodeSystem) != 0) == system;
 }
 
-/// Makes of a damaged superblock what the search allows. What still leads to a directory is kept.
-Result<Superblock> mended(const Superblock& old, const Search& search, bool keep_master, bool keep_root,
-                          std::string_view device) {
-  Superblock superblock = old;
-  const std::uint32_t block_size = search.block_size();
-  if (block_size == 0) return fail(EINVAL, "{}: neither a superblock nor inodes of a GFS2 volume were found", device);
-  superblock.header.set(MetaType::superblock);
-  superblock.multihost_format = kMultihostFormat;
-  if (superblock.fs_format < kFilesystemFormatMin || superblock.fs_format > kFilesystemFormatMax)
-    superblock.fs_format = kFilesystemFormatMax;
-  superblock.block_size = block_size;
-  superblock.block_size_shift = static_cast<std::uint32_t>(std::countr_zero(block_size));
-  auto master = Search::oldest(search.system_directories, block_size);
-  auto root = Search::oldest(search.directories, block_size);
-  if (master && !keep_master) superblock.master_dir = *master;
-  if (root && !keep_root) superblock.root_dir = *root;
+/// Replaces a pointer by the search's result, unless it still leads to its directory.
+Task<Result<>> repair_top_pointer(WorkingCopy& disk, const TopDirectories& tops, bool system, InodeIdentity& pointer) {
+  CO_TRY(const bool intact, co_await leads_to_directory(disk, pointer, tops.block_size, system));
+  const std::optional<InodeIdentity>& found = system ? tops.master : tops.root;
+  if (!intact && found && (found->addr != pointer.addr || pointer.formal_ino == 0)) pointer = *found;
+  co_return Result<>{};
+}
+
+/// Makes of a damaged superblock what the search allows.
+Task<Result<Superblock>> mended(WorkingCopy& disk, Superblock superblock, const TopDirectories& tops) {
+  if (tops.block_size == 0)
+    co_return fail(EINVAL, "{}: neither a superblock nor inodes of a GFS2 volume were found", disk.name());
+  set_format(superblock, tops.block_size);
+  CO_TRY_VOID(co_await repair_top_pointer(disk, tops, true, superblock.master_dir));
+  CO_TRY_VOID(co_await repair_top_pointer(disk, tops, false, superblock.root_dir));
   if (!text_of(superblock.lock_table)) superblock.lock_table.fill('\0');
   const bool shared = superblock.lock_table[0] != '\0';
   if (text_of(superblock.lock_protocol).value_or("").empty())
     set_text(superblock.lock_protocol, shared ? "lock_dlm" : "lock_nolock");
-  return superblock;
+  co_return superblock;
 }
 
 /// A cluster's volume must not become lock_nolock, which each of its hosts would then mount alone.
@@ -180,6 +94,7 @@ Task<Result<Superblock>> check_superblock(WorkingCopy& disk, Findings& findings)
   CO_TRY_VOID(co_await disk.fetch(kSuperblockOffsetBytes, block));
   auto& superblock = view<Superblock>(block);
   std::string problem;
+  TopDirectories recorded;
   // Also where the rest of the superblock is damaged.
   CO_TRY_VOID(check_version(superblock));
   if (auto parsed = parse_superblock(block, disk.geometry().size_bytes); !parsed) {
@@ -188,27 +103,25 @@ Task<Result<Superblock>> check_superblock(WorkingCopy& disk, Findings& findings)
     CO_TRY(const bool master, co_await leads_to_directory(disk, superblock.master_dir, superblock.block_size, true));
     CO_TRY(const bool root, co_await leads_to_directory(disk, superblock.root_dir, superblock.block_size, false));
     if (master && root) co_return superblock;
+    recorded = {superblock.block_size, superblock.master_dir, superblock.root_dir};
     problem = fmt::format("superblock: no {} directory at block {}", master ? "root" : "master",
                           (master ? superblock.root_dir : superblock.master_dir).addr.value());
   }
   // A disk that once was a GFS2 volume and is now something else still holds inodes, but also something in front.
-  const std::unexpected<Error> not_only_ours =
-      fail(EINVAL, "{}: there is no superblock, and the device holds more than just a GFS2 volume", disk.name());
   const bool lost = !has_right_field(superblock);
   if (lost) {
     CO_TRY(const bool empty, co_await is_front_empty(disk));
-    if (!empty) co_return not_only_ours;
+    if (!empty)
+      co_return fail(EINVAL, "{}: there is no superblock, and the device holds more than just a GFS2 volume",
+                     disk.name());
   }
-  CO_TRY(const Search search, co_await search_device(disk));
-  const std::uint32_t block_size = search.block_size();
-  bool master_found = false;
-  bool root_found = false;
-  if (block_size != 0) {
-    CO_TRY(master_found, co_await leads_to_directory(disk, superblock.master_dir, block_size, true));
-    CO_TRY(root_found, co_await leads_to_directory(disk, superblock.root_dir, block_size, false));
-  }
-  CO_TRY(Superblock better, mended(superblock, search, master_found, root_found, disk.name()));
-  if (lost && (search.system_directories.empty() || search.directories.empty())) co_return not_only_ours;
+  CO_TRY(const TopDirectories tops, co_await find_top_directories(disk, recorded));
+  CO_TRY(Superblock better, co_await mended(disk, superblock, tops));
+  if (lost && !(tops.master && tops.root))
+    co_return fail(
+        EINVAL,
+        "{}: there is no superblock, and no trace of a {} directory. Check the device's name, or restore a backup",
+        disk.name(), tops.master ? "root" : "master");
   if (std::memcmp(&better, &superblock, sizeof(better)) == 0) co_return superblock;
   if (better.lock_protocol != superblock.lock_protocol) co_await keep_in_cluster(disk, block, better);
   const bool accepted = findings.add(

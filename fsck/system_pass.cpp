@@ -406,7 +406,10 @@ Task<Result<>> ensure_directory(Volume& volume, const InodeIdentity& identity, s
   const InodeRecord* record = volume.inodes.find(address);
   if (record != nullptr && record->type == DT_DIR && record->is(InodeRecord::kSystem) == system) co_return Result<>{};
   if (!volume.map.contains(address))
-    co_return fail(ECANCELED, "the superblock's {} directory is outside all resource groups", name);
+    co_return fail_corrupt(
+        "the {} directory (inode {}) is outside all resource groups, so the repairs were not written. Restore a "
+        "backup",
+        name, address.value);
   if (!volume.found(Kind::dinode, address, fmt::format("the {} directory (inode {}) is lost", name, address.value),
                     "recreate it"))
     co_return fail(ECANCELED, "without a {} directory nothing more can be checked", name);

@@ -6,6 +6,7 @@
 #include <sys/stat.h>
 
 #include "cluster/area/area_format.h"
+#include "fsck/dinode_mend.h"
 #include "ondisk/crc.h"
 #include "ondisk/ea_walker.h"
 
@@ -32,11 +33,10 @@ bool is_dinode(std::span<const std::byte> block, BlockNo number) {
          dinode.num.addr == number.value;
 }
 
-/// A directory, even where its mode is damaged: its first name leads to itself.
+/// A directory, even where its mode is damaged: its "." leads to itself.
 bool holds_names(std::span<const std::byte> block) {
   const auto& dinode = view<Dinode>(block);
-  const auto& dirent = view<Dirent>(block, sizeof(Dinode));
-  const bool dot = dirent.inum.addr == dinode.num.addr && dirent.name_length == 1 && *dirent.name() == '.';
+  const bool dot = fsck::has_dot_entry(block, BlockNo(dinode.num.addr));
   return S_ISDIR(dinode.mode) || (dinode.flags & kDinodeHashedDirectory) != 0 || dot;
 }
 
