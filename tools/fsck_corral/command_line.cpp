@@ -16,7 +16,8 @@ std::variant<FsckCommand, int> parse_fsck_command(int argc, char** argv) {
   bool yes = false;
   bool quiet = false;
   int verbose = 0;
-  auto* preen_flag = app.add_flag("-a,-p", preen, "Replay the journals; check the rest only if one was dirty");
+  auto* preen_flag =
+      app.add_flag("-a,-p", preen, "Replay the journals; check the rest only if one was dirty or damage is known");
   auto* never_flag = app.add_flag("-n", never, "Answer no: write nothing");
   auto* yes_flag = app.add_flag("-y", yes, "Answer yes: repair everything");
   app.add_flag("-f", command.force, "Check even if the volume looks clean");

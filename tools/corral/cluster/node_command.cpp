@@ -157,7 +157,8 @@ Task<Result<>> confirm_and_expel(DiskFencing& fencing, Expulsion what) {
   if (found == seen.nodes.end() && !absent) co_return fail(ENOENT, "no node \"{}\" has ever used the volume", node);
   if (!what.sure) {
     fmt::print(
-        "Node {} ({}) loses access to the volume at once: its unsynced writes are lost, and its applications get I/O "
+        "Node {} ({}) loses access to the volume at once: its unsynced writes may be lost, and its applications get "
+        "I/O "
         "errors.\n"
         "{}It cannot rejoin until you run: corral node admit {} {}\n",
         node, found != seen.nodes.end() ? cluster::name_of(found->state) : "absent",
