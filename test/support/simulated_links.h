@@ -33,9 +33,14 @@ class SimulatedLinks final : public cluster::LinkProvider, private Link {
     drop(false);
     self_ = self;
     if (const auto other = ends_.find(self.node); other != ends_.end()) {
-      // Where another node claims the same slot at the same time, this one reaches no other, and gives the slot up. A
-      // life whose slot was given to a later one is not connected while that lives.
-      if (other->second->self_.incarnation > self.incarnation) return *this;
+      // Of the nodes that claim one slot, the latest incarnation is connected. The others take over in turn, because
+      // any of them may have won the slot.
+      if (other->second->self_.incarnation > self.incarnation) {
+        replaced_by_ = other->second;
+        replaced_ = std::exchange(replaced_by_->replaced_, this);
+        if (replaced_ != nullptr) replaced_->replaced_by_ = this;
+        return *this;
+      }
       replaced_ = other->second;
       replaced_->be_replaced(*this);
     }
@@ -101,7 +106,7 @@ class SimulatedLinks final : public cluster::LinkProvider, private Link {
 
   Member self() const override { return self_; }
   void attach(LinkChannel channel, LinkUser* user) override {
-    if (end_ != nullptr) receivers_[static_cast<std::size_t>(channel)].user = user;
+    receivers_[static_cast<std::size_t>(channel)].user = user;
   }
   bool send(Member to, LinkChannel channel, std::vector<std::byte> message) override {
     return end_ != nullptr && end_->send(to, channel, std::move(message));

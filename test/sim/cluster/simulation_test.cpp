@@ -201,6 +201,10 @@ TEST_CASE("the write-ahead watch follows a node into another journal", "[simulat
   check_seed(1371576952, 60s);
 }
 
+TEST_CASE("the earlier of two incarnations that claim one slot is reachable if it wins", "[simulation][found]") {
+  check_seed(1023100798, 60s);
+}
+
 TEST_CASE("a host has one vote, and a copy of the disk is told from the disk, whatever strikes", "[simulation]") {
   check_seed(3, 30s, "majority");
   check_seed(3, 30s, "copies");
