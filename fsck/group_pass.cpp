@@ -5,6 +5,7 @@
 
 #include "offline/volume_reader.h"
 #include "ondisk/checksum.h"
+#include "ondisk/group_shape.h"
 #include "ondisk/new_journal.h"
 #include "ondisk/validate.h"
 
@@ -15,7 +16,7 @@ using namespace ondisk;
 namespace {
 
 constexpr std::uint64_t kLargestIndexBytes = std::uint64_t{1} << 28;
-constexpr std::uint64_t kLargestGroupBytes = std::uint64_t{2} << 30;
+constexpr std::uint64_t kWidestGapBytes = std::uint64_t{64} << 30;
 /// Space that could hold a group of any use.
 constexpr std::uint64_t kLeastGroupBlocks = 64;
 /// Only the small files of each journal lie between the master directory and the rindex.
@@ -51,7 +52,7 @@ class GroupFinder {
   Task<Result<>> fill_gap(BlockNo begin, BlockNo end);
   Task<Result<bool>> worth_searching(BlockNo begin, BlockNo end);
   Task<Result<bool>> holds_something(BlockNo begin, BlockNo end);
-  std::optional<Group> group_of_whole_gap(BlockNo begin, BlockNo end) const;
+  Result<> infer_group(BlockNo begin, BlockNo end, std::uint64_t least_blocks = kLeastGroupBlocks);
 
   Volume& volume_;
   BlockNo first_;
@@ -202,17 +203,18 @@ Task<Result<bool>> GroupFinder::worth_searching(BlockNo begin, BlockNo end) {
   co_return skipped && skipped->end() <= end;
 }
 
-std::optional<Group> GroupFinder::group_of_whole_gap(BlockNo begin, BlockNo end) const {
-  const std::uint64_t blocks = end - begin;
-  for (std::uint64_t length = 1; length + 4 <= blocks; ++length) {
-    const std::uint64_t bytes = (blocks - length) / kBlocksPerBitmapByte;
-    if (bytes > volume_.geometry.rgrp_bitmap_bytes(length)) continue;
-    return Group{.addr = begin,
-                 .length = static_cast<std::uint32_t>(volume_.geometry.rgrp_length(bytes)),
-                 .data0 = begin + length,
-                 .data = static_cast<std::uint32_t>(bytes * kBlocksPerBitmapByte)};
-  }
-  return std::nullopt;
+/// Adds one group for the whole gap. If the gap had several, the longer bitmap takes the first data blocks. Without a
+/// group, every file in the gap would be deleted.
+Result<> GroupFinder::infer_group(BlockNo begin, BlockNo end, std::uint64_t least_blocks) {
+  if (begin + least_blocks > end) return {};
+  if (end - begin > volume_.geometry.blocks_for(kWidestGapBytes))
+    return fail_corrupt(
+        "blocks {} to {} have neither a rindex entry nor a resource group header, so a repair would destroy their "
+        "files. Restore a backup",
+        begin.value, end.value - 1);
+  if (const std::optional<GroupShape> shape = group_within(volume_.geometry, end - begin))
+    add({.addr = begin, .length = shape->length, .data0 = begin + shape->length, .data = shape->data});
+  return {};
 }
 
 Task<Result<>> GroupFinder::fill_gap(BlockNo begin, BlockNo end) {
@@ -244,16 +246,13 @@ Task<Result<>> GroupFinder::fill_gaps() {
 /// The first group has no predecessor, but it holds a journal, so a smaller gap is only alignment.
 Task<Result<>> GroupFinder::add_headerless_groups() {
   const std::vector<Group> known = groups_;
-  const auto fill = [&](BlockNo begin, BlockNo end, std::uint64_t least) {
-    if (begin + least > end || end - begin > volume_.geometry.blocks_for(kLargestGroupBytes)) return;
-    if (const auto group = group_of_whole_gap(begin, end)) add(*group);
-  };
+  const std::uint64_t journal_blocks = volume_.geometry.blocks_for(std::uint64_t{kLeastJournalMebibytes} << 20);
   for (std::size_t i = 0; i < known.size(); ++i) {
-    if (i == 0) fill(first_, known[i].addr, volume_.geometry.blocks_for(std::uint64_t{kLeastJournalMebibytes} << 20));
+    if (i == 0) CO_TRY_VOID(infer_group(first_, known[i].addr, journal_blocks));
     CO_TRY(const BlockBytes header, co_await volume_.read(known[i].addr));
     const BlockNo next = known[i].addr + view<ResourceGroup>(header).skip;
     if (next >= known[i].end())
-      fill(next, i + 1 < known.size() ? known[i + 1].addr : BlockNo(volume_.blocks), kLeastGroupBlocks);
+      CO_TRY_VOID(infer_group(next, i + 1 < known.size() ? known[i + 1].addr : BlockNo(volume_.blocks)));
   }
   co_return Result<>{};
 }
@@ -274,15 +273,11 @@ Task<Result<>> GroupFinder::run() {
   // What is left of the index is too little, and so are the headers: one group for one wide space.
   BlockNo begin = first_;
   const std::vector<Group> known = groups_;
-  auto try_gap = [&](BlockNo end) {
-    if (groups_.size() >= expected_ || end - begin < kLeastGroupBlocks) return;
-    if (auto group = group_of_whole_gap(begin, end)) add(*group);
-  };
   for (const Group& group : known) {
-    try_gap(group.addr);
+    if (groups_.size() < expected_) CO_TRY_VOID(infer_group(begin, group.addr));
     begin = group.end();
   }
-  try_gap(BlockNo(volume_.blocks));
+  if (groups_.size() < expected_) CO_TRY_VOID(infer_group(begin, BlockNo(volume_.blocks)));
   if (groups_.empty()) co_return fail_corrupt("{}: no resource group can be found", volume_.disk.name());
   co_return Result<>{};
 }

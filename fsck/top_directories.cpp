@@ -21,7 +21,6 @@ using namespace ondisk;
 
 namespace {
 
-constexpr std::uint32_t kLargestBlockBytes = 65536;
 constexpr std::uint64_t kScanBytes = 1 << 20;
 
 /// Whether the bitmap has a dinode at a block.
@@ -59,7 +58,7 @@ void DinodeScan::look_at(std::uint64_t offset, std::span<const std::byte> bytes)
   const std::uint64_t address = dinode.num.addr;
   if (address == 0 || dinode.num.formal_ino == 0 || offset % address != 0) return;
   const std::uint64_t block_size = offset / address;
-  if (!std::has_single_bit(block_size) || block_size < kBasicBlockBytes || block_size > kLargestBlockBytes) return;
+  if (!std::has_single_bit(block_size) || block_size < kBasicBlockBytes || block_size > kMaxBlockBytes) return;
   const auto size = static_cast<std::uint32_t>(block_size);
   if (block_sizes.empty()) first_block_size = size;
   block_sizes.insert(size);

@@ -22,6 +22,7 @@ constexpr std::size_t kLockNameBytes = 64;               ///< GFS2_LOCKNAME_LEN,
 constexpr std::uint32_t kMultihostFormat = 1900;         ///< GFS2_FORMAT_MULTI
 constexpr std::uint32_t kFilesystemFormatMin = 1801;
 constexpr std::uint32_t kFilesystemFormatMax = 1802;
+constexpr std::uint32_t kMaxBlockBytes = 65536;
 constexpr std::uint32_t kMaxMetaHeight = 10;     ///< GFS2_MAX_META_HEIGHT
 constexpr std::uint32_t kDirMaxDepth = 17;       ///< GFS2_DIR_MAX_DEPTH
 constexpr std::size_t kNameMaxBytes = 255;       ///< GFS2_FNAMESIZE

@@ -17,7 +17,6 @@ namespace corral::ondisk {
 namespace {
 
 constexpr std::uint32_t kMinBlockBytes = 512;
-constexpr std::uint32_t kMaxBlockBytes = 65536;
 /// A used dirent with the shortest name.
 constexpr std::size_t kMinDirentBytes = dirent_bytes(1);
 

@@ -148,7 +148,9 @@ int Run::main() {
   if (!stood_still && stood_still.error().code() == EBUSY)
     report = std::unexpected(stood_still.error().within("the findings are void"));
   if (report) return sum_up(*report);
-  fmt::print(stderr, "fsck.corral: {}: {}\n", command_.device, report.error().describe());
+  const std::string reason = report.error().describe();
+  const std::string device = command_.device + ": ";
+  fmt::print(stderr, "fsck.corral: {}{}\n", reason.starts_with(device) ? "" : device, reason);
   return fsck_exit::kFailed;
 }
 

@@ -19,6 +19,10 @@ DI_CTIME = 88
 MANY = 110
 
 
+def dump(what, image):
+    return json.loads(run(tool("corral"), "dump", "--json", what, image).stdout)
+
+
 class Fresh(unittest.TestCase):
     def setUp(self):
         self.volume = support.Volume(size_mib=128)
@@ -50,7 +54,7 @@ class Fresh(unittest.TestCase):
         return {path: path.read_bytes() for path in self.root.rglob("*") if path.is_file()}
 
     def tops(self):
-        fields = json.loads(run(tool("corral"), "dump", "--json", "superblock", self.volume.image).stdout)
+        fields = dump("superblock", self.volume.image)
         return fields["sb_master_dir.no_addr"], fields["sb_root_dir.no_addr"]
 
     def overwrite(self, offset, data=bytes(BLOCK_SIZE)):
@@ -171,6 +175,36 @@ class Reformatted(Fresh):
 
 class ReformattedWithAnotherBlockSize(Reformatted):
     earlier_block_size = 1024
+
+
+class WideGap(unittest.TestCase):
+    """The rindex is lost, and so are the headers of adjacent groups."""
+
+    def repair(self, lost):
+        self.volume = support.Volume()
+        self.addCleanup(self.volume.remove)
+        self.image = self.volume.image
+        os.truncate(self.image, (lost + 2) << 31)
+        run(tool("mkfs.corral"), "-q", "-O", "-p", "lock_nolock", "-J", "8", "-r", "2048", self.image)
+        rindex = dump("superblock", self.image)["sb_master_dir.no_addr"] + 6
+        self.headers = [group["ri_addr"] for group in dump("rgrps", self.image)]
+        with open(self.image, "r+b") as image:
+            for block in (rindex, *self.headers[-lost - 1:-1]):
+                os.pwrite(image.fileno(), bytes(BLOCK_SIZE), block * BLOCK_SIZE)
+        os.utime(self.image, (0, 0))
+        return run(tool("fsck.corral"), "-y", self.image, check=False)
+
+    def test_two_groups_become_one(self):
+        self.assertEqual(self.repair(2).returncode, 1)
+        del self.headers[-2]
+        self.assertEqual([group["ri_addr"] for group in dump("rgrps", self.image)], self.headers)
+        self.volume.fsck()
+
+    def test_too_many_are_refused(self):
+        done = self.repair(34)
+        self.assertEqual(done.returncode, 8, done.stdout)
+        self.assertIn(f"blocks {self.headers[-35]} to {self.headers[-1] - 1} have neither", done.stderr)
+        self.assertEqual(os.stat(self.image).st_mtime, 0)
 
 
 if __name__ == "__main__":
