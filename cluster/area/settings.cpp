@@ -97,7 +97,7 @@ Result<> check_agent_option(std::string_view option) {
   // First, because the other messages repeat the value.
   if (const auto credential = find_credential(option))
     return fail(EINVAL,
-                "fence-agent-options: '{}' would be stored in clear text on the volume: use passwd_script=PROGRAM, "
+                "fence-agent-options: '{}' would be stored in clear text on the volume: use password_script=PROGRAM, "
                 "which prints the password",
                 *credential);
   if (equals == std::string_view::npos || key.empty())
