@@ -12,7 +12,9 @@ struct NoticeMessage {
   static constexpr std::uint8_t kAcknowledgement = 0x80;
   std::uint8_t type = 0;  ///< FileNotice::Kind, or kAcknowledgement
   std::uint8_t concerned = 0;
-  std::uint8_t in_advance = 0;
+  /// With `truncated` it means `in_advance`. With `write_back` it means the kind `lowered`, because release 0.2.0
+  /// acknowledges no unknown type.
+  std::uint8_t variant = 0;
   Obstacle obstacle = Obstacle::none;
   std::array<std::uint8_t, 4> unused{};
   ondisk::be64 number;
@@ -117,8 +119,10 @@ void FileNotices::connected(Member peer) {
 void FileNotices::send(Outstanding& outstanding) {
   outstanding.awaited &= reachable();
   outstanding.number = ++last_number_;
-  const NoticeMessage message{.type = std::to_underlying(outstanding.notice.kind),
-                              .in_advance = outstanding.notice.in_advance,
+  const bool is_lowered = outstanding.notice.kind == FileNotice::Kind::lowered;
+  const FileNotice::Kind type = is_lowered ? FileNotice::Kind::write_back : outstanding.notice.kind;
+  const NoticeMessage message{.type = std::to_underlying(type),
+                              .variant = is_lowered || outstanding.notice.in_advance,
                               .number = outstanding.number,
                               .inode = outstanding.notice.inode,
                               .size = outstanding.notice.size};
@@ -168,10 +172,9 @@ void FileNotices::received(Member from, std::span<const std::byte> message) {
     if (!stopped_) link_.send(from, LinkChannel::filesystem, out.bytes());
   };
   if (listener_ == nullptr) return acknowledge(false);
-  const FileNotice notice{.kind = static_cast<FileNotice::Kind>(in.type),
-                          .inode = in.inode,
-                          .size = in.size,
-                          .in_advance = in.in_advance != 0};
+  FileNotice notice{.kind = static_cast<FileNotice::Kind>(in.type), .inode = in.inode, .size = in.size};
+  notice.in_advance = in.variant != 0 && notice.kind == FileNotice::Kind::truncated;
+  if (in.variant != 0 && notice.kind == FileNotice::Kind::write_back) notice.kind = FileNotice::Kind::lowered;
   listener_->noticed(set_of(from), notice, std::move(acknowledge));
 }
 

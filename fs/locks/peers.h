@@ -20,6 +20,7 @@ struct FileNotice {
     grown = 1,       ///< the file has grown to `size`
     truncated = 2,   ///< the file has a new size, which may be smaller
     write_back = 3,  ///< the sender is about to read the file, so dirty mmap pages must be written back
+    lowered = 4,     ///< the sender waits until the receiver's kernel has cut its last page (remote_lowerings.h)
   };
   Kind kind = Kind::grown;
   std::uint64_t inode = 0;

@@ -8,8 +8,6 @@ namespace {
 /// For speed only: how long requests wait behind a demotion before they are served under the old mode.
 constexpr Duration kFirstPatience = std::chrono::milliseconds(1);
 constexpr Duration kLongestPatience = std::chrono::milliseconds(100);
-/// For speed only: how long new pages wait behind a demotion after a truncate.
-constexpr Duration kDemotionHeadStart = std::chrono::milliseconds(500);
 constexpr Duration kBetweenSizeChecks = std::chrono::milliseconds(20);
 }  // namespace
 
@@ -146,15 +144,10 @@ bool CachedFile::passes_growth(const PageCache::Span& fill, std::uint64_t end) c
          !pages_.blocks_eviction(fill) && context_.control.reaches_mount();
 }
 
-/// After a truncate the node has no pages, so a second truncate cannot hold a demotion up, and with it the READs on
-/// other nodes that the first truncate waits for. A new page would end that state, so the glock is handed over first.
-Task<void> CachedFile::let_demotion_pass() {
-  const GlockRef glock = data_glock();
-  const Time limit = context_.executor.now() + kDemotionHeadStart;
-  while (has_truncated_ && glock->node_mode() == GlockMode::exclusive && glock->wanted_elsewhere() &&
-         context_.executor.now() < limit && !pages_.is_evicting() && !CancellationToken::is_cancelled())
-    co_await context_.executor.sleep_for(kFirstPatience);
-  has_truncated_ = false;
+/// This EIO is no sign of a fence. If onloss=wait withheld it, the deadlock would last for another lease each time.
+std::unexpected<Error> CachedFile::fail_deadlocked(const PageCache::Span& fill) {
+  context_.channel.stop_withholding(fill.unique);
+  return fail(EIO);
 }
 
 Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std::uint64_t offset,
@@ -162,13 +155,13 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
   std::optional<Time> stuck_since;
   const std::uint64_t size_at_arrival = known_->size.low();
   bool met_shrink = offset >= size_at_arrival;
-  if (has_truncated_) co_await let_demotion_pass();
   while (!CancellationToken::is_cancelled()) {
+    if (remote_lowerings_.are_expected()) co_await remote_lowerings_.outwait(&fill);
     if (!pages_.may_fill(fill) && pages_.blocks_eviction(fill)) {
       // The buffered write in its way may be waiting for the demotion that this eviction belongs to.
       const Time now = context_.executor.now();
       stuck_since = stuck_since.value_or(now);
-      if (pages_.ends_deadlock(fill, now - *stuck_since)) co_return fail(EIO);
+      if (pages_.ends_deadlock(fill, now - *stuck_since)) co_return fail_deadlocked(fill);
       co_await context_.executor.sleep_for(kFirstPatience);
       continue;
     }
@@ -183,12 +176,12 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
       fill.awaits_since = context_.executor.now();
       Result<GlockHolder> acquired = co_await glock->acquire(mode_to_read(*glock));
       fill.awaits_data_glock = nullptr;
-      if (fill.failed) co_return fail(EIO);
+      if (fill.failed) co_return fail_deadlocked(fill);
       CO_TRY(data, std::move(acquired));
     }
     CO_TRY(const std::size_t length, co_await context_.filesystem->operations().files.read(inode_, offset, buffer));
     const bool too_weak = data.held() && must_exclude_readers() && data.glock().node_mode() != GlockMode::exclusive;
-    if (too_weak || !pages_.may_fill(fill)) continue;
+    if (too_weak || !pages_.may_fill(fill) || remote_lowerings_.delay(&fill)) continue;
     // The kernel pads a short reply with zeros, and may discard the EOF that it implies (fuse_read_update_size()).
     const bool invents_zeros = context_.shared && length < buffer.size() && known_->size.high() > offset + length;
     const bool passes_size = length != 0 && passes_growth(fill, offset + length);
@@ -209,7 +202,7 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
     // A raise sets i_size before it locks a page.
     const bool awaits_raise = !invents_zeros && known_->size.call() == KernelSize::Call::raising;
     stuck_since = !awaits_raise && may_be_deadlocked(fill) ? std::optional(stuck_since.value_or(now)) : std::nullopt;
-    if (stuck_since && pages_.ends_deadlock(fill, now - *stuck_since)) co_return fail(EIO);
+    if (stuck_since && pages_.ends_deadlock(fill, now - *stuck_since)) co_return fail_deadlocked(fill);
     size_.settle_in_background();
     // Two such READs must not keep waking each other.
     const bool was_lowering = known_->size.reply_lowers();
@@ -305,7 +298,8 @@ Task<void> CachedFile::announce(FileNotice::Kind kind, std::uint64_t size, NodeS
   nodes |= prepared;
   if (nodes != 0) nodes = co_await peers->notify(nodes, {.kind = kind, .inode = inode_.value, .size = size});
   data->end_finishing();
-  has_truncated_ |= kind == FileNotice::Kind::truncated && (nodes & ~prepared) != 0 && handles_.dirtying != 0;
+  if (kind == FileNotice::Kind::truncated && (nodes & ~prepared) != 0 && handles_.dirtying != 0)
+    remote_lowerings_.expect(nodes & ~prepared);
   if (was_exclusive && is_exclusive() && demotions == inode_demotions_) audience_ = nodes;
 }
 
@@ -320,7 +314,19 @@ Task<void> CachedFile::serve_later(Glock& glock, bool& served) {
   glock.serve_while_invalidating();
 }
 
+/// Page locks are not fair, so further READs may get ahead of the lowering (remote_lowerings.h). Beside a writer they
+/// may need the exclusive glock, or wait for a write that does.
+bool CachedFile::must_finish_cut(const Glock& glock) const {
+  return glock.name().type == GlockType::data && size_.is_cutting_page() && !context_.cut_off &&
+         (glock.node_mode() == GlockMode::exclusive || handles_.writing == 0);
+}
+
 Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
+  while (must_finish_cut(glock)) {
+    glock.serve_while_invalidating();
+    co_await size_.changed().wait_until(context_.executor.now() + kBetweenSizeChecks);
+    glock.serve_while_invalidating(false);
+  }
   ++revocations_;
   const bool others_write = to == GlockMode::unlocked;
   known_->met_writer |= others_write && handles_.buffered_reading != 0 && handles_.writing == 0;

@@ -13,6 +13,7 @@
 #include "fuse/cache/cache_context.h"
 #include "fuse/cache/inode_lock.h"
 #include "fuse/cache/page_cache.h"
+#include "fuse/cache/remote_lowerings.h"
 #include "fuse/cache/size_sync.h"
 #include "fuse/state/known_to_kernel.h"
 
@@ -36,6 +37,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   InodeLock& lock() { return lock_; }
   PageCache& pages() { return pages_; }
   SizeSync& size() { return size_; }
+  RemoteLowerings& remote_lowerings() { return remote_lowerings_; }
   HandleCounts& handles() { return handles_; }
   /// Counts a handle with these open flags in (`step` 1) or out (-1), except in `all` and `opening`.
   void count_handle(std::uint32_t flags, bool direct, int step);
@@ -69,10 +71,6 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   Task<void> announce(FileNotice::Kind kind, std::uint64_t size, NodeSet prepared = 0);
   /// The other nodes that have the file open, or could open it without a LOOKUP.
   Task<NodeSet> possible_audience();
-  /// A truncate has been announced without preparation, and no page has been cached since. A request that may cache one
-  /// then calls let_demotion_pass() first.
-  bool has_truncated() const { return has_truncated_; }
-  Task<void> let_demotion_pass();
   /// How often the data glock has been demoted.
   std::uint32_t revocations() const { return revocations_; }
   std::uint32_t inode_demotions() const { return inode_demotions_; }
@@ -102,6 +100,8 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   bool must_exclude_readers() const;
   bool must_pin_to_evict() const;
   bool may_be_deadlocked(const PageCache::Span& fill) const;
+  std::unexpected<Error> fail_deadlocked(const PageCache::Span& fill);
+  bool must_finish_cut(const Glock& glock) const;
   bool passes_growth(const PageCache::Span& fill, std::uint64_t end) const;
   Task<void> serve_later(Glock& glock, bool& served);
 
@@ -112,6 +112,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   InodeLock lock_;
   PageCache pages_;
   SizeSync size_;
+  RemoteLowerings remote_lowerings_{*this};
   /// The other nodes that have the file open. It is known while the inode glock stays exclusive, since OPEN takes that.
   std::optional<NodeSet> audience_;
   std::uint32_t inode_demotions_ = 0;
@@ -119,7 +120,6 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   std::uint64_t harmless_gaps_ = 0;  ///< so many RequestGaps have left no page here
   NodeSet last_writer_ = 0;
   Duration patience_;
-  bool has_truncated_ = false;
   bool closing_ = false;
   bool used_mount_ = false;
   bool failure_logged_ = false;

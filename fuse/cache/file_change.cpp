@@ -20,6 +20,7 @@ Task<Result<>> FileChange::begin() {
   for (;;) {
     // A request of two steps would wait for itself if another node wants the glock.
     data_.release();
+    if (file_->remote_lowerings().are_expected()) co_await file_->remote_lowerings().outwait(nullptr);
     if (!volume.try_change()) CO_TRY_VOID(co_await volume.change());
     CO_TRY(data_, co_await file_->own_data());
     if (volume.try_change()) break;
@@ -210,7 +211,6 @@ InodeLock::Holder FileWrite::as_holder() const {
 }
 
 Task<Result<>> FileWrite::begin_write() {
-  if (what_.buffered && file().has_truncated()) co_await file().let_demotion_pass();
   if (what_.buffered) co_return co_await begin();
   // The kernel sends all parts of a long asynchronous write at once (fuse_direct_io()). A part that overtook the
   // previous one would extend the file by a hole, and readers would get its zeros.

@@ -390,6 +390,11 @@ void KernelCaches::noticed(NodeSet sender, const FileNotice& notice, Acknowledge
 Task<void> KernelCaches::act_on(std::shared_ptr<CachedFile> file, NodeSet sender, FileNotice notice,
                                 Acknowledge acknowledge) {
   if (notice.kind == FileNotice::Kind::write_back) co_return acknowledge(co_await file->write_back_for_reader());
+  if (notice.kind == FileNotice::Kind::lowered) {
+    while (file->size().is_cutting_page())
+      co_await file->size().changed().wait();
+    co_return acknowledge(true);
+  }
   // It fails only if this node's handles of the file have become useless.
   static_cast<void>(co_await file->size().follow_growth(sender, notice.size));
   acknowledge(true);

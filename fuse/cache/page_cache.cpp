@@ -128,11 +128,15 @@ void PageCache::expect_drop_of_all(bool drops) {
   last_before_truncate_ = serial_;
 }
 
+bool PageCache::will_be_dropped(const Span& fill) const {
+  return file_.known().drops_all_pages && fill.serial <= last_before_truncate_;
+}
+
 void PageCache::note_filled(const Span& fill) {
   const ByteRange range = fill.range;
-  const bool will_be_dropped = file_.known().drops_all_pages && fill.serial <= last_before_truncate_;
+  const bool drops_all_pages = will_be_dropped(fill);
   note_cached(range);
-  file_.known().drops_all_pages = will_be_dropped;
+  file_.known().drops_all_pages = drops_all_pages;
   note_unapplied(fill);
   if (!has_silent_drops_) return;
   const ByteRange before = filled_.value_or(range);

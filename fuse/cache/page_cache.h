@@ -97,6 +97,7 @@ class PageCache {
   /// The reply to a truncate is being sent, after which the kernel drops all pages, or none. It waits for those that
   /// the pending READs have locked.
   void expect_drop_of_all(bool drops);
+  bool will_be_dropped(const Span& fill) const;
   /// The pages may be up to date from now on.
   void note_cached(ByteRange range);
 

@@ -157,10 +157,23 @@ bool SizeSync::admit_fill(std::uint64_t offset, std::span<const std::byte> bytes
     if (refresh.returned.is_set() || refresh.size < offset || refresh.size >= end) continue;
     const auto rest = bytes.subspan(refresh.size - offset, end - refresh.size);
     if (std::ranges::all_of(rest, [](std::byte byte) { return byte == std::byte{0}; })) continue;
-    if (file_.known().size.high() > refresh.size) return false;
+    if (file_.known().size.high() > refresh.size) {
+      if (!std::exchange(refresh.is_deadlocked, true)) changed_.notify_all();
+      return false;
+    }
     refresh.hides_data = true;
   }
   return true;
+}
+
+bool SizeSync::is_cutting_page() const {
+  bool cuts = false;
+  for (const Refresh& refresh : refreshes_) {
+    if (refresh.returned.is_set()) continue;
+    if (refresh.is_deadlocked) return false;
+    cuts |= refresh.size % file_.context().page_bytes != 0;
+  }
+  return cuts;
 }
 
 Task<void> SizeSync::settle_and_set(std::shared_ptr<Event> settled) {
@@ -386,6 +399,7 @@ Task<void> SizeSync::store(std::uint64_t size, std::shared_ptr<Event> returned) 
 Task<void> SizeSync::refresh(Result<>& outcome, Event& returned) {
   outcome = co_await file_.context().control.refresh(file_.target());
   returned.set();
+  changed_.notify_all();
 }
 
 /// Waits for the refreshes, unless the file is truncated again. They may wait for a READ, and that READ for the new

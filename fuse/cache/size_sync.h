@@ -63,6 +63,9 @@ class SizeSync {
   /// A READ is about to fill these bytes in. A lowering that is still in flight zeroes the rest of its last page.
   /// Returns false if that could destroy bytes below i_size.
   bool admit_fill(std::uint64_t offset, std::span<const std::byte> bytes);
+  /// True while a lowering has yet to zero the rest of its last page, and a READ of that page can still be admitted.
+  /// changed() is signalled at its end.
+  bool is_cutting_page() const;
 
   /// The file has stayed open while the node was not a member. Call this when its handles are counted again.
   void resume();
@@ -119,8 +122,9 @@ class SizeSync {
     Refresh(Executor& executor, std::uint64_t to) : size(to), returned(executor) {}
     std::uint64_t size;
     Event returned;
-    bool is_decided = false;  ///< the kernel has applied or discarded its reply
-    bool hides_data = false;  ///< it may zero bytes of the file, so i_size must not rise before it has returned
+    bool is_decided = false;     ///< the kernel has applied or discarded its reply
+    bool hides_data = false;     ///< it may zero bytes of the file, so i_size must not rise before it has returned
+    bool is_deadlocked = false;  ///< the READ of its last page was not admitted
   };
   Task<Result<>> settle(Goal goal, Hint hint, InodeLock::Pin pin);
   Task<Result<std::uint64_t>> target_size(Hint hint);

@@ -160,6 +160,18 @@ class Sharing(cluster.ClusterTest):
 
             self.repeat(*polls, regrow, lambda: os.chmod(two, 0o644))
 
+    def write_past_a_cut(self, one, two, three):
+        polls = [self.poller(path, holes=True) for path in (two, two, three, three)]
+        cached = self.open(one, os.O_RDWR)
+        os.ftruncate(cached, 3000)
+        with mmap.mmap(cached, 3000) as memory:
+            def cut_and_regrow():
+                for size in (100, 3000):
+                    os.ftruncate(cached, size)
+                    memory[size - 1] = RECORD[0]
+
+            self.repeat(*polls, cut_and_regrow)
+
     def extend_a_dirty_mapping(self, one, two, three):
         """These are the manual's ways around the kernels that zero the end of a page under write-back."""
         cached = self.open(one, os.O_RDWR)
@@ -250,7 +262,7 @@ class Sharing(cluster.ClusterTest):
         nodes = self.mount_all()
         for mix in (self.append_beside_tail, self.append_beside_own_mapping, self.rewrite_beside_readers,
                     self.copytruncate, self.truncate_through_cached_handle, self.truncate_beside_own_reader,
-                    self.copytruncate_through_freezes, self.truncate_on_two_nodes,
+                    self.copytruncate_through_freezes, self.truncate_on_two_nodes, self.write_past_a_cut,
                     self.regrow_with_dirty_mapping, self.extend_a_dirty_mapping, self.new_name_is_seen_at_once):
             with self.subTest(mix.__name__), contextlib.ExitStack() as self.opened:
                 write(nodes[0].path(mix.__name__), RECORD)

@@ -80,6 +80,10 @@ Task<void> Application::open(bool writes) {
   std::uint32_t flags = !writes ? O_RDONLY : random_.chance(1, 5) ? O_WRONLY : O_RDWR;
   if (writes && shared_.uses(Calls::appends) && random_.chance(1, 3)) flags |= O_APPEND;
   if (shared_.uses(Calls::direct) && random_.chance(1, 3)) flags |= O_DIRECT;
+  return open_with(flags);
+}
+
+Task<void> Application::open_with(std::uint32_t flags) {
   const Result<FileRef> opened = co_await run(fmt::format("open {:#o}", flags), kernel_.open(thread_, flags));
   if (!opened) co_return complain("fails: " + opened.error().describe());
   file_ = *opened;
@@ -103,7 +107,7 @@ Task<void> Application::change() {
   if (kind == Calls::stores && can_store) return store();
   if (kind == Calls::fallocates) return fallocate();
   if (kind == Calls::truncates || (is_full && shared_.uses(Calls::truncates) && random_.chance(1, 2)))
-    return truncate();
+    return truncate(random_.below(std::min(shared_.oracle.greatest_size() + 6, kMostCells)));
   // docs/guide/consistency.md: the server cannot tell a racing RWF_APPEND from a write at that offset.
   return write(has_flag(O_APPEND) || (kind == Calls::appends && !shared_.writers_race));
 }
@@ -149,8 +153,14 @@ Task<void> Application::resize(CellChange change, std::string call, Task<Result<
   shared_.excluding_stores -= excludes;
 }
 
-Task<void> Application::truncate() {
-  const std::size_t size = random_.below(std::min(shared_.oracle.greatest_size() + 6, kMostCells));
+Task<void> Application::cut_and_regrow() {
+  for (const std::size_t size : {std::size_t{1}, kCellsPerPage - 1}) {
+    co_await truncate(size);
+    co_await (kernel_.can_map_shared(*file_) && random_.chance(3, 4) ? store() : write(false));
+  }
+}
+
+Task<void> Application::truncate(std::size_t size) {
   ++shared_.recent_truncates;
   shared_.truncaters.insert(kernel_.threads.host);
   const bool by_path = random_.chance(1, 4);

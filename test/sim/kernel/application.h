@@ -63,11 +63,14 @@ class Application {
   bool is_open() const { return file_ != nullptr; }
   /// With random flags.
   Task<void> open(bool writes);
+  Task<void> open_with(std::uint32_t flags);
   Task<void> close();
   Task<void> set_lock(std::uint32_t type);
   /// One call that changes the data or the size.
   Task<void> change();
-  /// One call that changes neither.
+  /// Cuts the first page, extends the file by truncate, and writes past the cut. A mapping keeps the page dirty.
+  Task<void> cut_and_regrow();
+  /// One call that changes neither the data nor the size.
   Task<void> look();
   Task<void> read_all();
   /// i_size itself, as FIONREAD shows it.
@@ -87,7 +90,7 @@ class Application {
 
   Task<void> write(bool appends);
   Task<void> resize(CellChange change, std::string call, Task<Result<>> task);
-  Task<void> truncate();
+  Task<void> truncate(std::size_t size);
   Task<void> fallocate();
   Task<void> store();
   Task<void> read(std::size_t at, std::size_t cells, Calls how);

@@ -35,6 +35,7 @@ class KernelSimulation {
   bool rotates_log() const { return options_.scenario == "kernel-log"; }
   bool files_survive() const { return options_.scenario == "kernel-wait"; }
   bool has_gaps() const { return options_.scenario == "kernel-gaps"; }
+  bool cuts_page() const { return options_.scenario == "kernel-cut"; }
   Pace draw_pace(bool may_starve);
   void fail_run(std::string what);
   void check(const Result<>& done, std::string_view what);
@@ -44,6 +45,7 @@ class KernelSimulation {
   Task<Result<>> mount(std::uint32_t number);
   Task<Result<>> unmount(KernelHost& host);
   Task<void> play_round();
+  Task<void> play_cuts();
   Task<void> wait_until_sizes_agree();
   Task<void> write_burst(Application& writer, Random random);
   Task<void> take_turn(Application& writer, Random random, Mutex& turn);
@@ -86,13 +88,16 @@ KernelSimulation::KernelSimulation(const SimulationOptions& options, std::uint32
   if (options.print_trace) trace_.print_to(stdout);
   disk_.keep_no_history();
   const auto chosen = std::ranges::find(kKernelScenarios, options.scenario) - kKernelScenarios.begin();
-  if (chosen != 0 && !files_survive() && !has_gaps())
+  if (cuts_page())
+    pattern_ = Pattern::one_node;
+  else if (chosen != 0 && !files_survive() && !has_gaps())
     pattern_ = rotates_log() ? Pattern::race : static_cast<Pattern>(chosen - 1);
   file_.calls = static_cast<std::uint32_t>(random_.next());
   if (random_.chance(1, 2)) file_.calls |= static_cast<std::uint32_t>(random_.next());
   file_.calls &= (1U << static_cast<unsigned>(Calls::count)) - 1;
   if (rotates_log())
     file_.calls = 1U << std::to_underlying(Calls::appends) | 1U << std::to_underlying(Calls::truncates);
+  if (cuts_page()) file_.calls |= 1U << std::to_underlying(Calls::stores) | 1U << std::to_underlying(Calls::truncates);
   if (files_survive()) file_.calls |= 1U << std::to_underlying(Calls::direct);
   file_.writers_race = pattern_ == Pattern::race;
   file_.fail = [this](std::string what) { fail_run(std::move(what)); };
@@ -100,6 +105,8 @@ KernelSimulation::KernelSimulation(const SimulationOptions& options, std::uint32
 
 Pace KernelSimulation::draw_pace(bool may_starve) {
   if (rotates_log()) return {.slow_reader = may_starve};
+  // docs/guide/consistency.md: a stall of half a second can deadlock these calls.
+  if (cuts_page()) return {.stalls_per_mille = stalls_per_mille_, .longest_stall = std::chrono::milliseconds(50)};
   return {.stalls_per_mille = may_starve && random_.chance(1, 2) ? 250 : stalls_per_mille_};
 }
 
@@ -125,6 +132,10 @@ std::string KernelSimulation::describe_waits() const {
   return text;
 }
 
+bool withholds_failure(const KernelHost& host) {
+  return host.front && !host.front->dispatcher().waiting_requests().empty();
+}
+
 SimulationReport KernelSimulation::run() {
   story_.spawn(play());
   const Time limit = options_.until ? executor_.now() + *options_.until : Time::max();
@@ -133,6 +144,8 @@ SimulationReport KernelSimulation::run() {
   const auto is_over = [&] {
     turns_at = {executor_.now(), executor_.now() == turns_at.first ? turns_at.second + 1 : 0};
     if (turns_at.second == kMostTurnsAtOnce) fail_run("a server spins" + describe_waits());
+    if (files_survive() && std::ranges::any_of(hosts_, withholds_failure))
+      fail_run("a request waits for the next incarnation, although no node fails" + describe_waits());
     return ended_ || report_.wrong || executor_.now() > deadline_;
   };
   if (time_.run_until(limit, is_over) && !ended_) fail_run("a call never returns" + describe_waits());
@@ -208,7 +221,7 @@ Task<void> KernelSimulation::play() {
       others.spawn(stand_by(*bystander, random_.split()));
   }
   for (Duration played{}; played < options_.time; played += std::chrono::seconds(1)) {
-    co_await play_round();
+    co_await (cuts_page() ? play_cuts() : play_round());
     deadline_ = executor_.now() + kLongestRound;
   }
   co_await read_everywhere();
@@ -258,6 +271,20 @@ Task<void> KernelSimulation::play_round() {
     for (const auto& process : host.bystanders)
       process->check_cached_size();
   }
+}
+
+/// On the slow link, a reader's lock request falls behind its acknowledgements if a third node masters the lock.
+Task<void> KernelSimulation::play_cuts() {
+  const NodeId from(static_cast<std::uint32_t>(random_.below(hosts_.size())));
+  const NodeId to(static_cast<std::uint32_t>(random_.below(hosts_.size())));
+  network_.slow_down(from, to, any_delay(random_, std::chrono::milliseconds(200)));
+  Application& writer = *hosts_.front().writers.front();
+  if (!writer.is_open()) co_await writer.open_with(O_RDWR);
+  for (int left = 3; left != 0 && writer.is_open(); --left) {
+    activity_.notify_all();
+    co_await writer.cut_and_regrow();
+  }
+  network_.slow_down(from, to, {});
 }
 
 /// After racing writers, i_size may follow a moment late. If it never does, the round never ends.
@@ -312,7 +339,7 @@ Task<void> KernelSimulation::stand_by(Application& bystander, Random random) {
     }
     co_await executor_.sleep_for(any_delay(random, std::chrono::milliseconds(5)));
     co_await bystander.look();
-    if (random.chance(1, 2))
+    if (!cuts_page() && random.chance(1, 2))
       co_await activity_.wait_until(executor_.now() + any_delay(random, std::chrono::seconds(60)));
   }
   co_await bystander.close();

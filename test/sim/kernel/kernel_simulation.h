@@ -9,6 +9,7 @@
 /// | kernel | the seed decides |
 /// | kernel-wait | the same with `onloss=wait`, where the OPEN of a direct writer stamps the file |
 /// | kernel-gaps | the seed decides, and gaps in the request IDs make the server drop pages at close |
+/// | kernel-cut | one process cuts and extends a mapped file, with short stalls and one slow link |
 ///
 /// Bystanders on every node read, map, stat, chmod and link the file all the time, and some of them are starved. A
 /// wrong result, an error and a call that never returns each fail the run. No node fails.
@@ -21,8 +22,8 @@
 
 namespace corral::sim {
 
-inline constexpr std::array<std::string_view, 7> kKernelScenarios{"kernel",     "kernel-a",    "kernel-b",   "kernel-c",
-                                                                  "kernel-log", "kernel-wait", "kernel-gaps"};
+inline constexpr std::array<std::string_view, 8> kKernelScenarios{
+    "kernel", "kernel-a", "kernel-b", "kernel-c", "kernel-log", "kernel-wait", "kernel-gaps", "kernel-cut"};
 
 /// The writers play one round for each second of `options.time`, however long their stalls make it.
 SimulationReport simulate_kernels(const SimulationOptions& options, std::uint32_t nodes, DiskImage volume);

@@ -27,7 +27,7 @@ TEST_CASE("applications get only right results, however threads stall", "[simula
   const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
   const std::uint64_t runs = test::number_from_environment("CORRAL_SEEDS", 12);
   for (const std::string_view scenario :
-       {"kernel-a", "kernel-b", "kernel-c", "kernel-log", "kernel-wait", "kernel-gaps"}) {
+       {"kernel-a", "kernel-b", "kernel-c", "kernel-log", "kernel-wait", "kernel-gaps", "kernel-cut"}) {
     for (std::uint64_t seed = first; seed < first + runs; ++seed) {
       INFO("replay with: corral-sim --seed " << seed << " --time 30 --scenario " << scenario);
       const SimulationReport report = run_kernels(seed, scenario);
@@ -99,6 +99,18 @@ TEST_CASE("a close after a killed request does not block a demotion", "[simulati
 
 TEST_CASE("a lowering in flight does not hide a growth that a direct read has seen", "[simulation][kernel]") {
   const SimulationReport report = run_kernels(23257, "kernel-gaps");
+  if (report.wrong) FAIL(*report.wrong);
+  CHECK(report.deeds > 30);
+}
+
+TEST_CASE("a write past a cut waits for the other nodes' lowerings", "[simulation][kernel]") {
+  const SimulationReport report = run_kernels(200, "kernel-cut");
+  if (report.wrong) FAIL(*report.wrong);
+  CHECK(report.deeds > 30);
+}
+
+TEST_CASE("onloss=wait does not withhold the EIO that ends a deadlock", "[simulation][kernel]") {
+  const SimulationReport report = run_kernels(464, "kernel-wait");
   if (report.wrong) FAIL(*report.wrong);
   CHECK(report.deeds > 30);
 }
