@@ -8,14 +8,14 @@ namespace corral {
 
 void RemoteLowerings::expect(NodeSet nodes) {
   CHECK_INVARIANT(nodes != 0);
-  expected_ = true;
   blocked_at_.reset();
   ++unconfirmed_;
   file_.spawn(confirm(nodes));
 }
 
 Task<void> RemoteLowerings::confirm(NodeSet nodes) {
-  co_await file_.context().peers()->notify(nodes, {.kind = FileNotice::Kind::lowered, .inode = file_.inode().value});
+  const FileNotice notice{.kind = FileNotice::Kind::lowered, .inode = file_.inode().value};
+  if (co_await file_.context().peers()->notify(nodes, notice) != nodes) in_doubt_ = true;
   --unconfirmed_;
 }
 
@@ -25,14 +25,13 @@ bool RemoteLowerings::is_demotion_due() const {
 }
 
 bool RemoteLowerings::delay(const PageCache::Span* fill) const {
-  if (!expected_ || file_.context().cut_off || blocked_at_ == file_.lock().holders_seen()) return false;
+  if (!are_expected() || file_.context().cut_off || blocked_at_ == file_.lock().holders_seen()) return false;
   // The demotion may need this request. Its eviction, or the kernel, drops the page again.
   const PageCache& pages = file_.pages();
   if (fill != nullptr ? pages.blocks_eviction(*fill) || pages.will_be_dropped(*fill) : pages.is_evicting())
     return false;
   if (file_.size().is_cutting_page()) return false;
-  // Release 0.2.0 confirms at once, so only its request for the glock shows its lowering.
-  return is_demotion_due() || (unconfirmed_ != 0 && file_.data_glock()->node_mode() == GlockMode::exclusive);
+  return unconfirmed_ != 0 ? file_.data_glock()->node_mode() == GlockMode::exclusive : is_demotion_due();
 }
 
 Task<void> RemoteLowerings::outwait(const PageCache::Span* fill) {
@@ -47,7 +46,7 @@ Task<void> RemoteLowerings::outwait(const PageCache::Span* fill) {
     if (!is_demotion_due()) due_since = executor.now();
     if (executor.now() - due_since > kLongestDemotion) blocked_at_ = file_.lock().holders_seen();
   }
-  if (unconfirmed_ == 0 && !is_demotion_due()) expected_ = false;
+  if (!is_demotion_due()) in_doubt_ = false;
 }
 
 }  // namespace corral
