@@ -5,7 +5,6 @@
 #include <csignal>
 #include <cstdio>
 #include <map>
-#include <random>
 #include <string>
 
 #include <CLI/CLI.hpp>
@@ -19,6 +18,7 @@
 #include "test/sim/cluster/find_planted.h"
 #include "test/sim/cluster/planted_bugs.h"
 #include "test/sim/cluster/simulation.h"
+#include "test/support/environment.h"
 
 namespace {
 
@@ -166,7 +166,7 @@ int main(int argc, char** argv) {
     return 2;
   }
   if (fresh > 0) {
-    arguments.first = std::random_device{}();
+    arguments.first = corral::test::fresh_seed();
     arguments.last = arguments.first + fresh - 1;
     arguments.batch = true;
     fmt::print("seeds {}..{}\n", arguments.first, arguments.last);
