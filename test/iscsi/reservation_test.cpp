@@ -181,6 +181,9 @@ TEST_CASE("a target's restart loses registrations; a reset connection does not")
 
   nodes.target.stop();
   nodes.target.start();
+  // A session registers a key for a moment while it reconnects, and serves a command only after that.
+  for (std::size_t node = 0; node < nodes.devices.size(); ++node)
+    must(nodes.loop, nodes.reservations(node).read_keys());
   RegisteredKeys keys = must(nodes.loop, nodes.reservations(0).read_keys());
   REQUIRE(keys.keys.empty());
   REQUIRE(must(nodes.loop, nodes.reservations(0).read_reservation()).type == ReservationType::none);
