@@ -81,7 +81,7 @@ void TcpProxy::run() {
 
 void TcpProxy::accept_client() {
   Link link;
-  link.client = FileDescriptor(accept(listener_.get(), nullptr, nullptr));
+  link.client = FileDescriptor(accept4(listener_.get(), nullptr, nullptr, SOCK_CLOEXEC));
   if (!link.client) return;
   make_abortive(link.client.get());
   if (cut_) return;
