@@ -3,9 +3,9 @@
 #include <algorithm>
 #include <cstring>
 
+#include "fsck/group_gaps.h"
 #include "offline/volume_reader.h"
 #include "ondisk/checksum.h"
-#include "ondisk/group_shape.h"
 #include "ondisk/new_journal.h"
 #include "ondisk/validate.h"
 
@@ -16,9 +16,6 @@ using namespace ondisk;
 namespace {
 
 constexpr std::uint64_t kLargestIndexBytes = std::uint64_t{1} << 28;
-constexpr std::uint64_t kWidestGapBytes = std::uint64_t{64} << 30;
-/// Space that could hold a group of any use.
-constexpr std::uint64_t kLeastGroupBlocks = 64;
 /// Only the small files of each journal lie between the master directory and the rindex.
 constexpr std::uint64_t kIndexSearchBytes = std::uint64_t{1} << 30;
 
@@ -52,7 +49,7 @@ class GroupFinder {
   Task<Result<>> fill_gap(BlockNo begin, BlockNo end);
   Task<Result<bool>> worth_searching(BlockNo begin, BlockNo end);
   Task<Result<bool>> holds_something(BlockNo begin, BlockNo end);
-  Result<> infer_group(BlockNo begin, BlockNo end, std::uint64_t least_blocks = kLeastGroupBlocks);
+  Task<Result<>> infer_groups(BlockNo begin, BlockNo end, std::uint64_t least_blocks = kLeastGroupBlocks);
 
   Volume& volume_;
   BlockNo first_;
@@ -203,18 +200,18 @@ Task<Result<bool>> GroupFinder::worth_searching(BlockNo begin, BlockNo end) {
   co_return skipped && skipped->end() <= end;
 }
 
-/// Adds one group for the whole gap. If the gap had several, the longer bitmap takes the first data blocks. Without a
-/// group, every file in the gap would be deleted.
-Result<> GroupFinder::infer_group(BlockNo begin, BlockNo end, std::uint64_t least_blocks) {
-  if (begin + least_blocks > end) return {};
-  if (end - begin > volume_.geometry.blocks_for(kWidestGapBytes))
-    return fail_corrupt(
-        "blocks {} to {} have neither a rindex entry nor a resource group header, so a repair would destroy their "
-        "files. Restore a backup",
-        begin.value, end.value - 1);
-  if (const std::optional<GroupShape> shape = group_within(volume_.geometry, end - begin))
-    add({.addr = begin, .length = shape->length, .data0 = begin + shape->length, .data = shape->data});
-  return {};
+Task<Result<>> GroupFinder::infer_groups(BlockNo begin, BlockNo end, std::uint64_t least_blocks) {
+  if (begin + least_blocks > end) co_return Result<>{};
+  GroupGap gap{.begin = begin, .end = end};
+  if (end.value == volume_.blocks && !groups_.empty()) {
+    CO_TRY(const BlockBytes last, co_await volume_.read(groups_.back().addr));
+    CO_TRY(const std::optional<Group> intact, co_await header_at(groups_.back().addr));
+    gap.may_be_unused = intact && view<ResourceGroup>(last).skip == 0;
+  }
+  CO_TRY(const std::vector<Group> inferred, co_await groups_in_gap(volume_, gap));
+  for (const Group& group : inferred)
+    add(group);
+  co_return Result<>{};
 }
 
 Task<Result<>> GroupFinder::fill_gap(BlockNo begin, BlockNo end) {
@@ -248,11 +245,11 @@ Task<Result<>> GroupFinder::add_headerless_groups() {
   const std::vector<Group> known = groups_;
   const std::uint64_t journal_blocks = volume_.geometry.blocks_for(std::uint64_t{kLeastJournalMebibytes} << 20);
   for (std::size_t i = 0; i < known.size(); ++i) {
-    if (i == 0) CO_TRY_VOID(infer_group(first_, known[i].addr, journal_blocks));
+    if (i == 0) CO_TRY_VOID(co_await infer_groups(first_, known[i].addr, journal_blocks));
     CO_TRY(const BlockBytes header, co_await volume_.read(known[i].addr));
     const BlockNo next = known[i].addr + view<ResourceGroup>(header).skip;
     if (next >= known[i].end())
-      CO_TRY_VOID(infer_group(next, i + 1 < known.size() ? known[i + 1].addr : BlockNo(volume_.blocks)));
+      CO_TRY_VOID(co_await infer_groups(next, i + 1 < known.size() ? known[i + 1].addr : BlockNo(volume_.blocks)));
   }
   co_return Result<>{};
 }
@@ -270,14 +267,14 @@ Task<Result<>> GroupFinder::run() {
   for (const Group& group : doubtful_) {
     if (!add(group)) note(fmt::format("rindex: resource group {} overlaps with another", group.addr.value));
   }
-  // What is left of the index is too little, and so are the headers: one group for one wide space.
+  // What is left of the index is too little, and so are the headers.
   BlockNo begin = first_;
   const std::vector<Group> known = groups_;
   for (const Group& group : known) {
-    if (groups_.size() < expected_) CO_TRY_VOID(infer_group(begin, group.addr));
+    if (groups_.size() < expected_) CO_TRY_VOID(co_await infer_groups(begin, group.addr));
     begin = group.end();
   }
-  if (groups_.size() < expected_) CO_TRY_VOID(infer_group(begin, BlockNo(volume_.blocks)));
+  if (groups_.size() < expected_) CO_TRY_VOID(co_await infer_groups(begin, BlockNo(volume_.blocks)));
   if (groups_.empty()) co_return fail_corrupt("{}: no resource group can be found", volume_.disk.name());
   co_return Result<>{};
 }

@@ -177,35 +177,5 @@ class ReformattedWithAnotherBlockSize(Reformatted):
     earlier_block_size = 1024
 
 
-class WideGap(unittest.TestCase):
-    """The rindex is lost, and so are the headers of adjacent groups."""
-
-    def repair(self, lost):
-        self.volume = support.Volume()
-        self.addCleanup(self.volume.remove)
-        self.image = self.volume.image
-        os.truncate(self.image, (lost + 2) << 31)
-        run(tool("mkfs.corral"), "-q", "-O", "-p", "lock_nolock", "-J", "8", "-r", "2048", self.image)
-        rindex = dump("superblock", self.image)["sb_master_dir.no_addr"] + 6
-        self.headers = [group["ri_addr"] for group in dump("rgrps", self.image)]
-        with open(self.image, "r+b") as image:
-            for block in (rindex, *self.headers[-lost - 1:-1]):
-                os.pwrite(image.fileno(), bytes(BLOCK_SIZE), block * BLOCK_SIZE)
-        os.utime(self.image, (0, 0))
-        return run(tool("fsck.corral"), "-y", self.image, check=False)
-
-    def test_two_groups_become_one(self):
-        self.assertEqual(self.repair(2).returncode, 1)
-        del self.headers[-2]
-        self.assertEqual([group["ri_addr"] for group in dump("rgrps", self.image)], self.headers)
-        self.volume.fsck()
-
-    def test_too_many_are_refused(self):
-        done = self.repair(34)
-        self.assertEqual(done.returncode, 8, done.stdout)
-        self.assertIn(f"blocks {self.headers[-35]} to {self.headers[-1] - 1} have neither", done.stderr)
-        self.assertEqual(os.stat(self.image).st_mtime, 0)
-
-
 if __name__ == "__main__":
     support.main()

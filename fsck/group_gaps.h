@@ -1,0 +1,27 @@
+/// Infers the resource groups that have lost both their rindex entry and their header.
+///
+/// Without a group, every file in such a gap would be deleted. With a wrong one, its bitmap overwrites data. The number
+/// of surviving bitmap blocks gives a group's size to within the reach of one such block, and the next group's bitmap
+/// gives its end. Space without this evidence becomes one group.
+#pragma once
+
+#include <cstdint>
+#include <vector>
+
+#include "fsck/volume.h"
+
+namespace corral::fsck {
+
+/// Space that could hold a group of any use.
+constexpr std::uint64_t kLeastGroupBlocks = 64;
+
+struct GroupGap {
+  BlockNo begin;
+  BlockNo end;
+  bool may_be_unused = false;  ///< the volume may end at `begin`, on a larger device
+};
+
+/// Returns the groups in order. Fails if so much space is without evidence that a guess would destroy too much.
+Task<Result<std::vector<Group>>> groups_in_gap(Volume& volume, GroupGap gap);
+
+}  // namespace corral::fsck
