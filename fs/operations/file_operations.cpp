@@ -293,6 +293,22 @@ Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& writ
   co_return written == data.size() ? write.data.size() : written;
 }
 
+Task<Result<>> FileOperations::write_allocated(BlockNo inode, std::uint64_t offset, std::span<const std::byte> data,
+                                               WriteHow how) {
+  while (!data.empty()) {
+    CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::shared));
+    CO_TRY(Extent extent, co_await extent_at(locked, offset, data.size()));
+    locked.release();
+    if (extent.bytes == 0) break;
+    if (!extent.is_hole) {
+      CO_TRY(extent.bytes, co_await write(inode, offset, data.first(extent.bytes), how));
+    }
+    offset += extent.bytes;
+    data = data.subspan(extent.bytes);
+  }
+  co_return Result<>{};
+}
+
 Task<Result<>> FileOperations::fsync(BlockNo inode, bool data_only) {
   InodeRef known = fs_.inodes().find(inode);
   if (known == nullptr) co_return fail(ESTALE);

@@ -78,6 +78,8 @@ class FileOperations {
     CompletionHook* completion_hook = nullptr;  ///< may run once the data is written, if no other work remains
   };
   Task<Result<std::size_t>> write(BlockNo inode, std::uint64_t offset, std::span<const std::byte> data, WriteHow how);
+  /// Writes only the parts of `data` that have blocks already, and so need no space.
+  Task<Result<>> write_allocated(BlockNo inode, std::uint64_t offset, std::span<const std::byte> data, WriteHow how);
   Task<Result<>> fsync(BlockNo inode, bool data_only);
   /// Commits all of this node's transactions along with the directory's entries. A new file whose entry survives a
   /// crash therefore also has its data. Overwritten blocks are not covered.

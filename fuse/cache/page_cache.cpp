@@ -306,6 +306,21 @@ Task<void> PageCache::evict_unknown(const InodeLock::Pin& pin) {
   remove(gate);
 }
 
+void PageCache::drop_lost_stores(ByteRange range) {
+  expect_silent_drops();
+  lost_stores_.push_back(range);
+  if (lost_stores_.size() == 1) file_.spawn(invalidate_lost_stores());
+}
+
+/// Like mmap(2) of a direct handle, this needs no gate or pin: a refilled page has the file's bytes.
+Task<void> PageCache::invalidate_lost_stores() {
+  while (!lost_stores_.empty()) {
+    const auto count = std::ssize(lost_stores_);
+    co_await file_.context().control.invalidate_pages(file_.node(), lost_stores_);
+    lost_stores_.erase(lost_stores_.begin(), lost_stores_.begin() + count);
+  }
+}
+
 /// No eviction may be left running, because the closed gate would keep back the READs that block it.
 Task<bool> PageCache::empty_during_truncate(Span& gate, const InodeLock::Pin& pin) {
   const Time limit = file_.context().executor.now() + kLongestEmptying;

@@ -109,6 +109,9 @@ class PageCache {
   /// Evicts the whole file, even if no page is known to be cached. note_cached() would instead make a demotion from
   /// shared wait for the page of a READ, which may need the data glock exclusively.
   Task<void> evict_unknown(const InodeLock::Pin& pin);
+  /// A failed write-back leaves its pages clean and up to date (fuse_writepage_end()), with bytes that no other node
+  /// has. This drops them in the background, because the kernel keeps them under write-back until the reply.
+  void drop_lost_stores(ByteRange range);
   /// Empties the whole cache behind this gate, under the pin of a truncate. The kernel holds write-back until the
   /// truncate's reply, so this fails if a page may be dirty.
   Task<bool> empty_during_truncate(Span& gate, const InodeLock::Pin& pin);
@@ -132,6 +135,7 @@ class PageCache {
   Task<void> let_readers_leave_eof_page(const Span& gate, const InodeLock::Pin& pin);
   Task<Duration> run_behind(Span& gate, Task<void> step, Duration patience);
   Task<void> invalidate(std::vector<ByteRange> ranges);
+  Task<void> invalidate_lost_stores();
   Task<void> wait_for_copies();
   struct Dropping {
     ByteRange range;
@@ -158,7 +162,8 @@ class PageCache {
   std::multimap<std::uint32_t, std::uint64_t> unapplied_;
   std::size_t unapplied_after_sweep_ = 0;
   bool has_silent_drops_ = false;
-  std::optional<ByteRange> filled_;  ///< since the last buffered WRITE, if pages may be dropped silently
+  std::optional<ByteRange> filled_;     ///< since the last buffered WRITE, if pages may be dropped silently
+  std::vector<ByteRange> lost_stores_;  ///< until they are invalidated
   bool eof_page_stays_in_use_ = false;
   Signal changed_;
 };

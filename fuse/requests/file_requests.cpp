@@ -383,12 +383,21 @@ Task<void> FileRequests::write_back(Request request) {
     co_await file->pages().wait();
   FileOperations::WriteHow how = how_to_write(request);
   how.flags &= ~O_APPEND;
-  const Result<std::size_t> written = co_await write_bytes(request, how);
+  Result<std::size_t> written = co_await write_bytes(request, how);
+  if (!written && (written.error().code() == ENOSPC || written.error().code() == EDQUOT)) {
+    // The kernel joins adjacent dirty pages in one WRITE, and only those over holes need space.
+    const Result<> rest = co_await context_.operations().files.write_allocated(file->inode(), in.offset,
+                                                                               request.message().payload(), how);
+    if (!rest) written = std::unexpected(rest.error());
+  }
   file->pages().remove(span);
   if (!written) {
     // A fence causes this before the incarnation ends, and the kernel does not repeat a write-back.
     context_.survivors.disqualify(file->inode());
     if (context_.settings.tracks_writers) syncs_.note_writer(request.message());
+    // A withdrawn node drops all pages anyway.
+    if (context_.caches.shared() && !context_.filesystem->volume().withdrawn)
+      file->pages().drop_lost_stores(span.range);
     co_return context_.refuse(request, written.error());
   }
   request.succeed_with(fuse_write_out{.size = static_cast<std::uint32_t>(*written), .padding = 0});
