@@ -2,12 +2,14 @@
 
 #include <algorithm>
 #include <array>
+#include <atomic>
 #include <cerrno>
 #include <cstdlib>
 #include <cstring>
 #include <new>
 
 #include <fcntl.h>
+#include <pthread.h>
 #include <unistd.h>
 
 namespace corral {
@@ -36,7 +38,34 @@ bool has_no_caller(std::uint32_t opcode, std::span<const std::byte> arguments) {
   return opcode == FUSE_WRITE && arguments.size() >= sizeof(fuse_write_in) &&
          (reinterpret_cast<const fuse_write_in*>(arguments.data())->write_flags & FUSE_WRITE_CACHE) != 0;
 }
+
+/// Changes with each fork(2) of this process after the first call.
+std::uint64_t fork_count() {
+  static std::atomic<std::uint64_t> forks;
+  static const int error = pthread_atfork(nullptr, [] { ++forks; }, nullptr);
+  CHECK_INVARIANT(error == 0);
+  return forks;
+}
+
+void touch_pages(const iovec& buffer) {
+  constexpr std::size_t kSmallestPageBytes = 4096;
+  auto* bytes = static_cast<volatile char*>(buffer.iov_base);
+  for (std::size_t offset = 0; offset < buffer.iov_len; offset += kSmallestPageBytes)
+    bytes[offset] = 0;
+  if (buffer.iov_len != 0) bytes[buffer.iov_len - 1] = 0;
+}
 }  // namespace
+
+/// The kernel faults in no page for a killed process (__get_user_pages() in mm/gup.c). It then fails the request that
+/// it was copying with EIO (fuse_dev_do_read()), and no successor can repeat that. A fork write-protects the pages
+/// again.
+void FuseDevice::fault_in(const iovec& buffer) const {
+  const std::uint64_t forks = fork_count();
+  if (buffer.iov_base == faulted_in_ && forks == forks_seen_) return;
+  touch_pages(buffer);
+  faulted_in_ = buffer.iov_base;
+  forks_seen_ = forks;
+}
 
 ssize_t FuseDevice::receive(std::span<const iovec> parts) const {
   if (!in_flight_) return readv(descriptor_.get(), parts.data(), static_cast<int>(parts.size()));
@@ -45,6 +74,10 @@ ssize_t FuseDevice::receive(std::span<const iovec> parts) const {
   auto* head = static_cast<std::byte*>(parts[0].iov_base);
   const std::array<iovec, 3> split{
       {{header.data(), header.size()}, {head + header.size(), parts[0].iov_len - header.size()}, parts[1]}};
+  // The previous request has its place in the table by now, so its header may be overwritten.
+  std::ranges::fill(header, std::byte{});
+  touch_pages(split[1]);
+  fault_in(split[2]);
   const ssize_t length = readv(descriptor_.get(), split.data(), split.size());
   if (length <= 0) return length;
   std::ranges::copy(header, head);

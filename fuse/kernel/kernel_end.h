@@ -1,6 +1,7 @@
 /// The kernel's end of a FUSE connection: /dev/fuse, or a modelled kernel in tests.
 #pragma once
 
+#include <cstdint>
 #include <functional>
 #include <memory>
 #include <optional>
@@ -45,9 +46,13 @@ class FuseDevice final : public KernelEnd {
   int send(std::span<const iovec> parts) const override;
 
  private:
+  void fault_in(const iovec& buffer) const;
+
   EventLoop& loop_;
   FileDescriptor descriptor_;
   std::optional<RequestsInFlight> in_flight_;
+  mutable const void* faulted_in_ = nullptr;
+  mutable std::uint64_t forks_seen_ = 0;
 };
 
 }  // namespace corral
