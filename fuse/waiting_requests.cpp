@@ -11,13 +11,15 @@ namespace corral {
 
 namespace {
 constexpr Duration kBetweenLooks = std::chrono::milliseconds(100);
-constexpr Duration kLongestBlocking = std::chrono::seconds(10);
 /// These timers end waits with an error.
 constexpr Duration kLongestRestart = std::chrono::seconds(30);
-/// A READ or truncate that blocks the invalidation fails alone, before all waiting requests would. So do the requests
-/// for a file on which the crashed process is blocked.
-constexpr Duration kLongestBlockingAlone = std::chrono::seconds(3);
+/// The stages of deadline().
 constexpr Duration kLongestExit = std::chrono::milliseconds(500);
+constexpr Duration kLongestBlockingAlone = std::chrono::seconds(3);
+constexpr Duration kLongestGuestAlone = std::chrono::seconds(8);
+constexpr Duration kLongestBlocking = std::chrono::seconds(10);
+constexpr Duration kLongestSuspectedGuest = std::chrono::seconds(20);
+constexpr Duration kLongestGuest = std::chrono::minutes(2);
 
 bool changes_nothing(std::uint32_t opcode) {
   constexpr std::array<std::uint32_t, 12> kOpcodes{FUSE_LOOKUP,    FUSE_GETATTR, FUSE_READLINK, FUSE_OPEN,
@@ -120,28 +122,47 @@ std::vector<Message> WaitingRequests::take_all() {
   return all;
 }
 
-bool WaitingRequests::is_in_vain(const Waiting& waiting) const {
+/// qemu locks its images, and bypasses the page cache of those that survive.
+bool WaitingRequests::is_from_guest(const Waiting& waiting) const {
+  return survives(waiting.inode) && !waiting.file && context_.locks.held().any_on(waiting.inode);
+}
+
+/// When the request fails because it may block the rejoin. The kernel does not show which request holds the lock that
+/// the rejoin needs. So the likely ones fail first, and guests last (the table in docs/internals/DESIGN.md).
+Time WaitingRequests::deadline(const Waiting& waiting, bool slots_are_full) const {
+  Time earliest = Time::max();
+  const auto limit = [&earliest](std::optional<Time> since, Duration longest) {
+    if (since) earliest = std::min(earliest, *since + longest);
+  };
+  const std::uint32_t opcode = waiting.request.header().opcode;
+  const std::shared_ptr<CachedFile> file = context_.caches.active_file(waiting.inode);
+  const bool is_evicting = file && file->pages().is_evicting();
+  const bool had_call = context_.ledger.had_call(waiting.inode);
+  const bool is_guest = is_from_guest(waiting);
+
   if (waiting.file && waiting.file->pages().blocks_eviction(waiting.fill)) {
     // Only read-ahead asks for several pages, and the kernel hides its failure.
     const bool is_read_ahead = waiting.fill.range.end - waiting.fill.range.begin > context_.caches.context().page_bytes;
-    const Duration limit = is_read_ahead ? kBetweenLooks : kLongestBlockingAlone;
-    if (context_.executor.now() - waiting.fill.awaits_since > limit) return true;
+    limit(waiting.fill.awaits_since, is_read_ahead ? kBetweenLooks : kLongestBlockingAlone);
   }
-  const Time now = context_.executor.now();
-  if (suspends_write_back(waiting.request) && now - kernel_busy_since_.value_or(now) > kLongestBlockingAlone) {
-    const std::shared_ptr<CachedFile> file = context_.caches.active_file(waiting.inode);
-    if (file && file->pages().is_evicting()) return true;
+  if (is_evicting && suspends_write_back(waiting.request)) limit(kernel_busy_since_, kLongestBlockingAlone);
+  // Without a call into the kernel, no request can keep the crashed process from exiting.
+  if (!survives(waiting.inode) && context_.ledger.had_any_call()) {
+    const bool reads_another_file =
+        changes_nothing(opcode) && context_.survivors.is_only_read(waiting.inode) && !had_call;
+    limit(predecessor_exiting_since_, reads_another_file ? kLongestBlocking : kLongestExit);
   }
-  const Duration exiting_for = now - predecessor_exiting_since_.value_or(now);
-  // Without a call into the kernel, no request can keep the crashed process from exiting. The reader of another file
-  // seldom does, so it fails last.
-  const bool reads_another_file = changes_nothing(waiting.request.header().opcode) &&
-                                  context_.survivors.is_only_read(waiting.inode) &&
-                                  !context_.ledger.had_call(waiting.inode);
-  const bool may_block_exit =
-      context_.ledger.had_any_call() && exiting_for > (reads_another_file ? kLongestBlocking : kLongestExit);
-  if (!survives(waiting.inode) && (!is_restarting() || may_block_exit)) return true;
-  if (exiting_for > kLongestBlockingAlone && context_.ledger.had_call(waiting.inode)) return true;
+  if (had_call) limit(predecessor_exiting_since_, is_guest ? kLongestGuestAlone : kLongestBlockingAlone);
+  // Only I/O holds a page lock or a background request slot.
+  if (is_guest)
+    limit(kernel_busy_since_, is_evicting || slots_are_full ? kLongestSuspectedGuest : kLongestGuest);
+  else if (survives(waiting.inode) || opcode == FUSE_READ)
+    limit(kernel_busy_since_, kLongestBlocking);
+  return earliest;
+}
+
+bool WaitingRequests::is_in_vain(const Waiting& waiting) const {
+  if (!survives(waiting.inode) && !is_restarting()) return true;
   Filesystem* filesystem = context_.filesystem;
   const bool lives =
       filesystem != nullptr && !filesystem->volume().withdrawn && filesystem->glocks().lock_space().certain();
@@ -163,25 +184,15 @@ bool WaitingRequests::may_block_next_incarnation() const {
   return context_.filesystem->volume().withdrawn && context_.caches.is_dropping_all();
 }
 
-bool WaitingRequests::blocks_next_incarnation() {
-  if (!may_block_next_incarnation()) {
-    kernel_busy_since_.reset();
-    return false;
-  }
-  const Time now = context_.executor.now();
-  if (!kernel_busy_since_) kernel_busy_since_ = now;
-  return now - *kernel_busy_since_ > kLongestBlocking;
-}
-
 Task<void> WaitingRequests::watch() {
   while (!waiting_.empty()) {
     co_await context_.executor.sleep_for(kBetweenLooks);
     if (waiting_.empty()) break;
-    const bool all = blocks_next_incarnation();
-    waiting_.remove_if([this, all](const Waiting& waiting) {
-      // Only I/O holds a page lock or a background request slot.
-      const bool may_block = survives(waiting.inode) || waiting.request.header().opcode == FUSE_READ;
-      if (!(all && may_block) && !is_in_vain(waiting)) return false;
+    const Time now = context_.executor.now();
+    kernel_busy_since_ = may_block_next_incarnation() ? std::optional(kernel_busy_since_.value_or(now)) : std::nullopt;
+    const bool slots_are_full = waiting_.size() >= context_.settings.background_requests;
+    waiting_.remove_if([this, now, slots_are_full](const Waiting& waiting) {
+      if (now <= deadline(waiting, slots_are_full) && !is_in_vain(waiting)) return false;
       if (survives(waiting.inode) && !waiting.file)
         context_.log.warning("inode {}: a {} request cannot wait any longer, and fails with EIO", waiting.inode.value,
                              protocol::opcode_name(waiting.request.header().opcode));

@@ -48,9 +48,10 @@ class WaitingRequests {
   };
   bool is_restarting() const { return context_.executor.now() < restart_limit_; }
   bool survives(BlockNo inode) const;
+  bool is_from_guest(const Waiting& waiting) const;
+  Time deadline(const Waiting& waiting, bool slots_are_full) const;
   bool is_in_vain(const Waiting& waiting) const;
   bool may_block_next_incarnation() const;
-  bool blocks_next_incarnation();
   Task<void> watch();
 
   RequestContext& context_;

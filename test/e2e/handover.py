@@ -4,6 +4,7 @@
 import contextlib
 import ctypes
 import errno
+import fcntl
 import glob
 import json
 import mmap
@@ -15,6 +16,7 @@ import socket
 import stat
 import sys
 import threading
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -354,6 +356,41 @@ class CrashRules(ClusterTest):
             resume_write()
             self.assertEqual(os.pwrite(guest, block, 0), 4096)
         os.close(guest)
+        self.umount_all()
+
+    def open_as_guest(self, path):
+        write(path, bytes(1 << 20), sync=True)
+        guest = os.open(path, os.O_RDWR | os.O_DIRECT)
+        fcntl.flock(guest, fcntl.LOCK_EX)
+        return guest
+
+    def test_a_guest_outlasts_the_users_of_unlocked_files(self):
+        self.options += ("onloss=wait",)
+        one, two, _ = self.mount_all()
+        guest = self.open_as_guest(one.path("guest"))
+        write(two.path("read"), b"x" * 4096, sync=True)
+        reader = os.open(one.path("read"), os.O_RDONLY | os.O_DIRECT)
+        with ThreadPoolExecutor() as threads, self.blocked_exit(one, two):
+            reading = threads.submit(os.pread, guest, 4096, 0)
+            wait_until(lambda: reading.done() or is_blocked_in(os.getpid(), PREAD64), "the guest waits")
+            self.assertRaises(OSError, os.pread, reader, 4096, 0)
+        self.assertEqual(reading.result(), bytes(4096))
+        os.close(guest)
+        os.close(reader)
+        self.umount_all()
+
+    def test_a_guest_waits_longer_than_other_users_of_its_image(self):
+        """A cached reader that blocks the exit fails after 3 s. No load can make the guest fail early."""
+        self.options += ("onloss=wait",)
+        one, two, _ = self.mount_all()
+        guest = self.open_as_guest(one.path("contended"))
+        begun = time.monotonic()
+        with self.blocked_exit(one, two):
+            self.assertRaises(OSError, os.pread, guest, 4096, 0)
+            self.assertGreater(time.monotonic() - begun, 8)
+        with contextlib.suppress(OSError):  # it is closed nevertheless
+            os.close(guest)
+        wait_until(lambda: works(one.root), "the mount is back", 90)
         self.umount_all()
 
     def test_a_reader_of_another_file_outlasts_a_blocked_exit(self):

@@ -34,6 +34,8 @@ TIMES = int(os.environ.get("CORRAL_HANDOVERS", "200"))
 TESTER = [os.path.join(os.environ.get("CORRAL_BUILD", ""), "test", "differential", "differential"), "--hang", "30",
           "--files", "1"]
 SLOTS = 64
+# From then on, a guest's request may fail.
+SLOW_OUTAGE_MS = 8000
 CONTAINER = 'mount --bind "$0" /mnt && cd /mnt && while sleep .1; do echo >>lines; done'
 # It checks what it wrote to a slot the last time, and then writes the slot again.
 GUEST_STEP = """at={slot}; [ ! -e data$at ] || dd if=/dev/vda bs=64k skip=$at count=1 iflag=direct | cmp - data$at &&
@@ -200,6 +202,8 @@ class Handovers(ClusterTest):
                     begun = time.monotonic()
                     crash(one)
                     outages.append(1000 * (time.monotonic() - begun))
+                    if outages[-1] > SLOW_OUTAGE_MS:
+                        print(f"outage {turn} took {outages[-1]:.0f} ms:\n{one.said()[-4000:]}", flush=True)
                     self.assertNotIn("has not returned", struck.communicate()[0])
                 run(*command, "--round", str(1000 + turn), "--round-time", "500", timeout=900)
                 shutil.rmtree(two.path(str(turn)))
