@@ -24,7 +24,8 @@ class LostGroups(unittest.TestCase):
         self.image, self.block_size = self.volume.image, block_size
         os.truncate(self.image, 0)
         os.truncate(self.image, size)
-        run(tool("mkfs.corral"), "-q", "-O", "-p", "lock_nolock", "-J", "8", "-b", str(block_size), *options, self.image)
+        run(tool("mkfs.corral"), "-q", "-O", "-p", "lock_nolock", "-J", "8", "-b", str(block_size), *options,
+            self.image)
         self.rindex = dump("superblock", self.image)["sb_master_dir.no_addr"] + 6
         self.original = self.groups()
 

@@ -28,7 +28,8 @@ class LostStores(ClusterTest):
 
     def fill(self, path):
         for size in ("1M", "4k"):
-            done = run("dd", "if=/dev/zero", f"of={path}", f"bs={size}", "oflag=append", "conv=notrunc", check=False, timeout=300)
+            done = run("dd", "if=/dev/zero", f"of={path}", f"bs={size}", "oflag=append", "conv=notrunc",
+                       check=False, timeout=300)
             self.assertRegex(done.stderr, "No space|quota exceeded")
 
     @contextlib.contextmanager
