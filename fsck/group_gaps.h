@@ -2,7 +2,7 @@
 ///
 /// Without a group, every file in such a gap would be deleted. With a wrong one, its bitmap overwrites data. The number
 /// of surviving bitmap blocks gives a group's size to within the reach of one such block, and the next group's bitmap
-/// gives its end. Space without this evidence becomes one group.
+/// gives its end. Without this evidence, a group is as large as it can be before its bitmap overwrites data.
 #pragma once
 
 #include <cstdint>
@@ -21,6 +21,8 @@ struct GroupGap {
   bool may_be_unused = false;  ///< the volume may end at `begin`, on a larger device
 };
 
+/// Whether the gap may have had a group with files.
+Task<Result<bool>> begins_with_metadata(Volume& volume, GroupGap gap);
 /// Returns the groups in order. Fails if so much space is without evidence that a guess would destroy too much.
 Task<Result<std::vector<Group>>> groups_in_gap(Volume& volume, GroupGap gap);
 

@@ -6,6 +6,7 @@
 #include "fsck/group_gaps.h"
 #include "offline/volume_reader.h"
 #include "ondisk/checksum.h"
+#include "ondisk/group_shape.h"
 #include "ondisk/new_journal.h"
 #include "ondisk/validate.h"
 
@@ -45,6 +46,7 @@ class GroupFinder {
   Task<Result<std::optional<Group>>> header_at(BlockNo block);
   bool overlaps(const Group& group) const;
   bool add(const Group& group);
+  Task<Result<bool>> is_superseded(Group group);
   Task<Result<>> fill_gaps();
   Task<Result<>> fill_gap(BlockNo begin, BlockNo end);
   Task<Result<bool>> worth_searching(BlockNo begin, BlockNo end);
@@ -214,12 +216,30 @@ Task<Result<>> GroupFinder::infer_groups(BlockNo begin, BlockNo end, std::uint64
   co_return Result<>{};
 }
 
+/// An earlier volume's header survives in the padding before the first stripe. mkfs fills the groups before the root
+/// and master directories with journals, so a header within such a group is the newer one.
+Task<Result<bool>> GroupFinder::is_superseded(Group group) {
+  if (!groups_.empty() && groups_.front().addr < group.addr) co_return false;
+  const BlockNo next_stripe = group.addr + volume_.geometry.blocks_for(GroupAlignment::kMaxWidthBytes);
+  const BlockNo end = std::min({group.end(), next_stripe, volume_.root(), volume_.master()});
+  for (BlockNo block = group.addr + 1; block < end; ++block) {
+    CO_TRY(const std::optional<Group> inner, co_await header_at(block));
+    if (inner && is_in_place(*inner)) co_return true;
+  }
+  co_return false;
+}
+
 Task<Result<>> GroupFinder::fill_gap(BlockNo begin, BlockNo end) {
   CO_TRY(const bool search, co_await worth_searching(begin, end));
   if (!search) co_return Result<>{};
   for (BlockNo block = begin; block < end;) {
     CO_TRY(const std::optional<Group> group, co_await header_at(block));
-    if (group && is_in_place(*group) && group->end() <= end && add(*group)) {
+    bool is_found = group && is_in_place(*group) && group->end() <= end;
+    if (is_found) {
+      CO_TRY(const bool is_old, co_await is_superseded(*group));
+      is_found = !is_old;
+    }
+    if (is_found && add(*group)) {
       note(fmt::format("rindex: no entry for resource group {}", block.value));
       block = group->end();
     } else {
@@ -240,6 +260,7 @@ Task<Result<>> GroupFinder::fill_gaps() {
 }
 
 /// Without a rindex, a group whose header is lost shows only as a gap to which the previous header points (rg_skip).
+/// A group that was the last before the volume grew may point nowhere.
 /// The first group has no predecessor, but it holds a journal, so a smaller gap is only alignment.
 Task<Result<>> GroupFinder::add_headerless_groups() {
   const std::vector<Group> known = groups_;
@@ -248,8 +269,13 @@ Task<Result<>> GroupFinder::add_headerless_groups() {
     if (i == 0) CO_TRY_VOID(co_await infer_groups(first_, known[i].addr, journal_blocks));
     CO_TRY(const BlockBytes header, co_await volume_.read(known[i].addr));
     const BlockNo next = known[i].addr + view<ResourceGroup>(header).skip;
-    if (next >= known[i].end())
-      CO_TRY_VOID(co_await infer_groups(next, i + 1 < known.size() ? known[i + 1].addr : BlockNo(volume_.blocks)));
+    const GroupGap gap{.begin = std::max(next, known[i].end()),
+                       .end = i + 1 < known.size() ? known[i + 1].addr : BlockNo(volume_.blocks)};
+    bool has_group = next >= known[i].end() || i + 1 < known.size();
+    if (!has_group) {
+      CO_TRY(has_group, co_await begins_with_metadata(volume_, gap));
+    }
+    if (has_group) CO_TRY_VOID(co_await infer_groups(gap.begin, gap.end));
   }
   co_return Result<>{};
 }

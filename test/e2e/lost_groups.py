@@ -49,11 +49,14 @@ class LostGroups(unittest.TestCase):
 
 
 class WithFiles(LostGroups):
-    def fill(self, *options):
+    def fill(self, *options, before_growth=128 * MIB):
         """Small blocks give small groups a long bitmap. Less than a group stays free."""
-        self.format(128 * MIB, 1024, "-r", "32", *options)
+        self.format(before_growth, 1024, "-r", "32", *options)
+        os.truncate(self.image, 128 * MIB)
         self.files = {pathlib.Path(self.volume.root, str(seed)): seed for seed in range(105)}
         self.volume.mount()
+        if before_growth < 128 * MIB:
+            run(tool("corral"), "grow", self.volume.root)
         for path, seed in self.files.items():
             path.write_bytes(random.Random(seed).randbytes(MIB))
         self.volume.umount()
@@ -92,6 +95,35 @@ class WithFiles(LostGroups):
         self.fill()
         address, length = self.original[-2]
         self.lose([(address, 1), (address + length - 1, 1)])
+        self.check_nothing_is_lost()
+
+    def test_last_group_without_bitmap_on_a_larger_device(self):
+        self.fill()
+        os.truncate(self.image, 256 * MIB)
+        self.lose(self.original[-1:], with_bitmaps=True)
+        self.check_nothing_is_lost()
+
+    def check_added_groups_return(self, count):
+        self.fill(before_growth=64 * MIB)
+        added = self.groups()[len(self.original):]
+        self.assertGreater(len(added), 1)
+        self.lose(added[:count])
+        self.check_nothing_is_lost()
+
+    def test_first_added_group(self):
+        self.check_added_groups_return(1)
+
+    def test_all_added_groups(self):
+        self.check_added_groups_return(None)
+
+    def test_an_earlier_header_before_the_first_stripe(self):
+        self.format(128 * MIB, 1024)
+        offset = self.original[0][0] * 1024
+        with open(self.image, "rb") as image:
+            earlier = os.pread(image.fileno(), 32 * 1024, offset)
+        self.fill("-o", "sunit=65536,swidth=262144")
+        self.overwrite(offset, earlier)
+        self.lose([])
         self.check_nothing_is_lost()
 
 
