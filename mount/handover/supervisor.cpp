@@ -4,7 +4,7 @@
 #include <chrono>
 #include <csignal>
 #include <cstring>
-#include <set>
+#include <map>
 #include <sstream>
 
 #include <poll.h>
@@ -124,7 +124,7 @@ class Supervisor {
 
   void take_signal(const signalfd_siginfo& signal) {
     const auto number = static_cast<int>(signal.ssi_signo);
-    std::erase_if(exiting_, [](pid_t process) { return waitpid(process, nullptr, WNOHANG) != 0; });
+    std::erase_if(exiting_, [](const auto& process) { return waitpid(process.first, nullptr, WNOHANG) != 0; });
     const bool main_thread_died = number == AbortGuard::death_signal() && signal.ssi_int == child_;
     if (number != SIGCHLD && number != AbortGuard::death_signal()) {
       if (number != SIGUSR1) terminating_ = true;
@@ -141,7 +141,7 @@ class Supervisor {
         crashed(WTERMSIG(status));
     } else if (main_thread_died) {
       // Another thread waits in the kernel for a reply, which only the successor can give.
-      exiting_.insert(child_);
+      exiting_.emplace(child_, std::move(child_handle_));
       crashed(fatal_signal_of(child_));
     }
   }
@@ -155,7 +155,6 @@ class Supervisor {
       return give_up(death + " while mounting or unmounting");
     if (quick_crashes_ >= kMostQuickCrashes)
       return give_up(fmt::format("{}, after {} crashes in a row", death, quick_crashes_ - 1));
-    const FileDescriptor predecessor = std::move(child_handle_);
     arriving_.clear();
     ++restarts_;
     FileDescriptor link;
@@ -165,7 +164,9 @@ class Supervisor {
     NamedDescriptors passed = numbers_of(kept_);
     const int program = passed.extract("program").mapped();
     passed["supervisor"] = link.get();
-    passed["predecessor"] = predecessor.get();
+    std::size_t index = 0;
+    for (const auto& [process, handle] : exiting_)
+      passed[predecessor_name(index++)] = handle.get();
     ProcessExec(program, arguments_, passed, {fmt::format("{}={} {}", kCrashVariable, signal, restarts_)}).run();
     _exit(kMountFailed);
   }
@@ -183,7 +184,7 @@ class Supervisor {
   pid_t child_ = -1;
   FileDescriptor child_handle_;  ///< a pidfd
   FileDescriptor socket_;
-  std::set<pid_t> exiting_;  ///< earlier children
+  std::map<pid_t, FileDescriptor> exiting_;  ///< the pidfds of earlier children
   OwnedDescriptors arriving_;
   OwnedDescriptors kept_;
   std::optional<SteadyClock::time_point> serving_since_;
@@ -194,6 +195,10 @@ class Supervisor {
   std::optional<int> status_;
 };
 }  // namespace
+
+std::string predecessor_name(std::size_t index) {
+  return index == 0 ? "predecessor" : fmt::format("predecessor{}", index);
+}
 
 SupervisorLink::SupervisorLink(FileDescriptor socket) : socket_(std::move(socket)), process_(socket_ ? getppid() : 0) {
   // The exec of a program with file capabilities may have cleared the signal (prctl(2)).

@@ -20,6 +20,9 @@
 
 namespace corral {
 
+/// A successor gets a pidfd of each crashed process that has not exited, under these names.
+std::string predecessor_name(std::size_t index);
+
 /// In a successor's environment: the signal that ended its predecessor, and the number of restarts.
 inline constexpr const char* kCrashVariable = "CORRAL_CRASH";
 

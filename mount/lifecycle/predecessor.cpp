@@ -13,8 +13,9 @@ constexpr Duration kPortStaysClosed = std::chrono::milliseconds(500);
 
 Task<void> Predecessor::outlast_process() {
   mount_.front->dispatcher().waiting_requests().set_predecessor_exiting(true);
-  for (pollfd exited{pidfd_.get(), POLLIN, 0}; exited.fd >= 0 && poll(&exited, 1, 0) == 0 && !mount_.state.is_ending();)
-    co_await mount_.loop.executor().sleep_for(kExitPoll);
+  for (const FileDescriptor& pidfd : pidfds_)
+    for (pollfd exited{pidfd.get(), POLLIN, 0}; poll(&exited, 1, 0) == 0 && !mount_.state.is_ending();)
+      co_await mount_.loop.executor().sleep_for(kExitPoll);
   mount_.front->dispatcher().waiting_requests().set_predecessor_exiting(false);
   exited_ = mount_.loop.executor().now();
   mount_.console.open_metrics_endpoint();

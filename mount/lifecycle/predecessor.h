@@ -1,14 +1,17 @@
 /// The crashed process whose mount this one continues, and what the next incarnation must wait for because of it.
 #pragma once
 
+#include <vector>
+
 #include "mount/lifecycle/mount_parts.h"
 
 namespace corral {
 
 class Predecessor {
  public:
-  Predecessor(MountParts& mount, FileDescriptor pidfd)
-      : mount_(mount), pidfd_(std::move(pidfd)), crashed_(mount.loop.executor().now()) {}
+  /// After several crashes in a row, an earlier process may be the last to exit.
+  Predecessor(MountParts& mount, std::vector<FileDescriptor> pidfds)
+      : mount_(mount), pidfds_(std::move(pidfds)), crashed_(mount.loop.executor().now()) {}
 
   // Call these in order.
 
@@ -18,7 +21,7 @@ class Predecessor {
 
  private:
   MountParts& mount_;
-  FileDescriptor pidfd_;
+  std::vector<FileDescriptor> pidfds_;
   Time crashed_;  ///< at the latest
   Time exited_;
 };

@@ -358,6 +358,15 @@ class CrashRules(ClusterTest):
         os.close(guest)
         self.umount_all()
 
+    def test_a_second_successor_frees_the_first_crashed_process(self):
+        self.options += ("onloss=wait",)
+        one, two, _ = self.mount_all()
+        with self.blocked_exit(one, two):
+            os.kill(int(run("pgrep", "-n", "-x", "-P", str(one.process.pid), "mount.corral").stdout), signal.SIGKILL)
+            wait_until(lambda: one.said().count('"crashed"') == 2, "the second successor runs", 60)
+        wait_until(lambda: works(one.root), "the mount is back", 90)
+        self.umount_all()
+
     def open_as_guest(self, path):
         write(path, bytes(1 << 20), sync=True)
         guest = os.open(path, os.O_RDWR | os.O_DIRECT)
