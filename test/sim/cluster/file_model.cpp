@@ -107,6 +107,8 @@ void FileModel::change(State& state, const Operation& operation) const {
     for (std::uint32_t slot = first; slot < end; ++slot)
       next = std::next(slots.insert(next, {slot, operation.value}));
     merge(slots, before);
+    // The file does not grow over a new block that the disk has refused.
+    if (operation.torn) merge(state.now.sizes, Sizes{size});
   }
   merge(state.at_death.sizes, state.now.sizes);
   merge(state.at_death.slots, state.now.slots);

@@ -104,6 +104,17 @@ TEST_CASE("only a direct write that the disk has failed may have happened in par
   CHECK_FALSE(told(true, {8, 9}, {8, 9}));
 }
 
+TEST_CASE("only such a write may change a file without extending it", "[linearizability]") {
+  const auto told = [](bool torn, std::vector<SlotValue> first, std::vector<SlotValue> second) {
+    const Operation failed{.kind = Kind::write, .life = 1, .begin = 5, .count = 2, .value = 9, .torn = torn};
+    return possible({append(1, 1, 2, 7), failed, read(1, 6, 7, std::move(first)), read(2, 8, 9, std::move(second))});
+  };
+  CHECK(told(true, {9}, {9}));
+  CHECK_FALSE(told(false, {9}, {9}));
+  CHECK_FALSE(told(true, {9}, {9, 9}));
+  CHECK_FALSE(told(true, {9, 9}, {9}));
+}
+
 TEST_CASE("of two nodes that make one name one is told that it exists", "[linearizability]") {
   CHECK(possible_names({name(Kind::insert, 1, 1, 4, 0, 70), name(Kind::insert, 2, 2, 3, EEXIST, 80),
                         name(Kind::lookup, 3, 5, 6, 0, 70)}));

@@ -205,6 +205,10 @@ TEST_CASE("the earlier of two incarnations that claim one slot is reachable if i
   check_seed(1023100798, 60s);
 }
 
+TEST_CASE("the disk refuses the new block of a direct write across the EOF", "[simulation][found]") {
+  check_seed(1861027134, 60s);
+}
+
 TEST_CASE("a host has one vote, and a copy of the disk is told from the disk, whatever strikes", "[simulation]") {
   check_seed(3, 30s, "majority");
   check_seed(3, 30s, "copies");
