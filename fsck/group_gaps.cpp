@@ -61,6 +61,9 @@ bool is_zeroed(const BlockBytes& bytes) {
 /// How long a header and bitmap can be before they overwrite data. `surviving` is surviving_length(). Where the damage
 /// is not zeros, and no bitmap block follows it, only metadata can be told from it.
 Task<Result<std::uint64_t>> harmless_length(Volume& volume, GroupGap gap, std::uint64_t surviving) {
+  // Neighbours are of one size, so whatever is in the place of such a bitmap is damage.
+  const std::optional<GroupShape> whole = group_within(volume.geometry, gap.end - gap.begin);
+  if (whole && whole->length == gap.usual_length) co_return whole->length;
   CO_TRY(const BlockBytes header, co_await volume.read(gap.begin));
   const bool recognizes_data = surviving != 0 || is_zeroed(header);
   std::uint64_t length = std::max<std::uint64_t>(surviving, 1);

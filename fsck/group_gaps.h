@@ -18,7 +18,8 @@ constexpr std::uint64_t kLeastGroupBlocks = 64;
 struct GroupGap {
   BlockNo begin;
   BlockNo end;
-  bool may_be_unused = false;  ///< the volume may end at `begin`, on a larger device
+  std::uint32_t usual_length = 0;  ///< the blocks of header and bitmap of the group before the gap
+  bool may_be_unused = false;      ///< the volume may end at `begin`, on a larger device
 };
 
 /// Whether the gap may have had a group with files.

@@ -205,10 +205,12 @@ Task<Result<bool>> GroupFinder::worth_searching(BlockNo begin, BlockNo end) {
 Task<Result<>> GroupFinder::infer_groups(BlockNo begin, BlockNo end, std::uint64_t least_blocks) {
   if (begin + least_blocks > end) co_return Result<>{};
   GroupGap gap{.begin = begin, .end = end};
-  if (end.value == volume_.blocks && !groups_.empty()) {
-    CO_TRY(const BlockBytes last, co_await volume_.read(groups_.back().addr));
-    CO_TRY(const std::optional<Group> intact, co_await header_at(groups_.back().addr));
-    gap.may_be_unused = intact && view<ResourceGroup>(last).skip == 0;
+  if (const auto behind = std::ranges::upper_bound(groups_, begin, {}, &Group::addr); behind != groups_.begin()) {
+    const Group before = *(behind - 1);
+    CO_TRY(const BlockBytes header, co_await volume_.read(before.addr));
+    CO_TRY(const std::optional<Group> intact, co_await header_at(before.addr));
+    gap.usual_length = before.length;
+    gap.may_be_unused = end.value == volume_.blocks && intact && view<ResourceGroup>(header).skip == 0;
   }
   CO_TRY(const std::vector<Group> inferred, co_await groups_in_gap(volume_, gap));
   for (const Group& group : inferred)
@@ -296,11 +298,16 @@ Task<Result<>> GroupFinder::run() {
   // What is left of the index is too little, and so are the headers.
   BlockNo begin = first_;
   const std::vector<Group> known = groups_;
+  // A guess may split a group, so each gap counts as one.
+  std::uint64_t counted = known.size();
   for (const Group& group : known) {
-    if (groups_.size() < expected_) CO_TRY_VOID(co_await infer_groups(begin, group.addr));
+    if (counted < expected_ && begin + kLeastGroupBlocks <= group.addr) {
+      CO_TRY_VOID(co_await infer_groups(begin, group.addr));
+      ++counted;
+    }
     begin = group.end();
   }
-  if (groups_.size() < expected_) CO_TRY_VOID(co_await infer_groups(begin, BlockNo(volume_.blocks)));
+  if (counted < expected_) CO_TRY_VOID(co_await infer_groups(begin, BlockNo(volume_.blocks)));
   if (groups_.empty()) co_return fail_corrupt("{}: no resource group can be found", volume_.disk.name());
   co_return Result<>{};
 }

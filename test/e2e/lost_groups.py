@@ -97,6 +97,13 @@ class WithFiles(LostGroups):
         self.lose([(address, 1), (address + length - 1, 1)])
         self.check_nothing_is_lost()
 
+    def test_zeros_in_the_header_and_noise_in_the_bitmap(self):
+        self.fill()
+        address, length = self.original[-2]
+        self.lose([(address, 1)])
+        self.overwrite((address + 1) * 1024, random.Random(0).randbytes((length - 1) * 1024))
+        self.check_nothing_is_lost()
+
     def test_last_group_without_bitmap_on_a_larger_device(self):
         self.fill()
         os.truncate(self.image, 256 * MIB)
