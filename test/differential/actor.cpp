@@ -185,11 +185,14 @@ void Actor::read(Kind way, Handle& handle, Range range) {
   // ext4 holds the inode's lock only while it submits an asynchronous read.
   const bool atomic =
       role_ == Role::racer && handle.direct() && !is_spliced(way) && !(is_asynchronous(way) && round_.options.local);
+  const bool is_direct_handle =
+      (handle.opened_with & O_DIRECT) != 0 && (!handle.writable() || round_.options.direct_handles_map);
+  const bool may_continue_cached = !is_asynchronous(way) && !is_direct_handle;
   judge_->begin_observation();
   const uint64_t count = transfers_.read(transfer);
   buffer_.restore();
   judge_->end_observation({atomic ? Observation::Type::atomic_read : Observation::Type::read, range.offset,
-                           range.length, transfer.bytes.first(count)});
+                           range.length, transfer.bytes.first(count), may_continue_cached});
   if (way == Kind::read) check_position(handle, range.offset + count);
 }
 

@@ -60,6 +60,8 @@ struct Observation {
   uint64_t offset;
   uint64_t asked = 0;
   Bytes found = {};
+  /// A synchronous direct read through a handle that has a page cache.
+  bool may_continue_cached = false;
 };
 
 /// Says what is wrong with the observation, if anything. The file was `before` when the call began, and the changes may

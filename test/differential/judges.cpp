@@ -141,6 +141,19 @@ class OrderSearch {
     return visible;
   }
 
+  /// An exception of docs/guide/consistency.md: after a direct read up to the EOF, the kernel reads the rest through
+  /// the page cache if i_size has grown meanwhile (generic_file_read_iter()).
+  bool continues_past_eof(const Burst::Observed& one, size_t state, size_t last) const {
+    const Contents& before = states_[state];
+    const uint64_t direct = std::max(before.size, one.offset) - one.offset;
+    if (!one.may_continue_cached || direct >= one.count) return false;
+    const Bytes found(one.found, one.count);
+    const Observation head{Type::atomic_read, one.offset, one.asked, found.first(direct)};
+    const Observation rest{Type::read, one.offset + direct, one.asked - direct, found.subspan(direct)};
+    return !contradiction(head, before, {}, log_.folio()) &&
+           !contradiction(rest, before, visible_changes(one, state, last), log_.folio());
+  }
+
   /// `seen` holds the states that earlier atomic reads have shown. Each takes the earliest state that fits.
   std::optional<std::string> check(size_t number, std::vector<size_t>& seen) const {
     const Burst::Observed& one = *observed_[number];
@@ -158,7 +171,8 @@ class OrderSearch {
     std::optional<std::string> wrong = "it shows an older state than an earlier read";
     for (size_t state = first; wrong && state <= last; ++state) {
       wrong = contradiction(observation, states_[state], {}, log_.folio(), changes_);
-      if (wrong && stops_at_former_eof(one, observation, state)) wrong.reset();
+      if (wrong && (stops_at_former_eof(one, observation, state) || continues_past_eof(one, state, last)))
+        wrong.reset();
       seen[number] = state;
     }
     return wrong;
@@ -263,6 +277,7 @@ void RaceJudge::end_observation(const Observation& observation) {
   Burst::Observed& record = burst_.observed[burst_.observations++];
   record.span = {observation_began_, ++burst_.clock, node_};
   record.type = observation.type;
+  record.may_continue_cached = observation.may_continue_cached;
   record.offset = observation.offset;
   record.asked = observation.asked;
   record.count = observation.found.size();

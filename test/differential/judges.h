@@ -74,6 +74,7 @@ struct Burst {
   struct Observed {
     Span span;
     Observation::Type type;
+    bool may_continue_cached;
     uint64_t offset, asked, count;
     uint8_t found[kLongestRead];
   };
