@@ -7,11 +7,12 @@
 
 namespace corral::cluster {
 
-/// The newest version that this release supports. It covers all messages on all channels.
+/// The newest version that this release supports. It covers all messages on all channels, and any new message or
+/// new meaning of a field raises it (test/wire_versions.py).
 constexpr std::uint32_t kProtocolVersion = 6;
 /// How many earlier versions this release also supports. They include the last release's, so that a cluster can be
 /// upgraded node by node.
-constexpr std::uint8_t kOlderProtocols = 2;
+constexpr std::uint8_t kOlderProtocols = 0;
 
 /// A contiguous range of supported versions.
 struct ProtocolVersions {
@@ -37,6 +38,8 @@ struct Speaker {
   std::string name;
   ProtocolVersions versions;
 };
+/// How a cluster gets from the older of two incompatible releases to the newer.
+std::string upgrade_path(const ProtocolVersions& one, const ProtocolVersions& other);
 /// The error for a joiner that has no version in common with a member.
 std::string no_common_version(const Speaker& joiner, const Speaker& member);
 

@@ -107,7 +107,7 @@ struct LockValue {
     value.bytes[sizeof(nodes)] = std::byte{1};
     return value;
   }
-  /// One bit for each node. A master of protocol version 4 names none, and then any node may be a holder.
+  /// One bit for each node. If the value names none, any node may be a holder.
   std::uint64_t named_nodes() const {
     std::uint64_t nodes = 0;
     for (std::size_t i = 0; i < sizeof(nodes); ++i)

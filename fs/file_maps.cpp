@@ -30,7 +30,7 @@ FileMaps::Mark with(FileMaps::Mark mark, std::uint64_t number) {
 /// power counts as alive until the failure timeout, and its guests must not be reported as running.
 Task<void> wait_for_mapping_nodes(Filesystem& filesystem, BlockNo inode) {
   Peers* peers = filesystem.glocks().lock_space().peers();
-  if (peers == nullptr || peers->any_older()) co_return;
+  if (peers == nullptr) co_return;
   const NodeSet nodes = co_await peers->holders({GlockType::flock, inode.value}, GlockMode::exclusive);
   if (nodes != 0) co_await peers->notify(nodes, {.kind = FileNotice::Kind::write_back, .inode = inode.value});
 }

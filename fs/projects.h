@@ -60,13 +60,6 @@ class Projects {
   /// move() for an inode that is not referenced. It is for `corral quota check`.
   Task<Result<>> reassign(DirectoryEntry inode, std::uint32_t project);
 
-  /// True if a member neither counts nor enforces directory quotas.
-  bool has_older_nodes() const;
-  /// Whether mark_all_incomplete() is due, because such a node is a member or has been one since the last marking.
-  bool met_older_nodes() { return met_older_ |= has_older_nodes(); }
-  /// The mark outlasts the older node, whose new inodes are in no project. After a failure, the marking stays due.
-  Task<void> mark_all_incomplete();
-
   // For other operations
 
   /// The limits and the usage on all nodes, if the inode is in a project.
@@ -105,7 +98,6 @@ class Projects {
 
   Filesystem& fs_;
   Mutex opening_;
-  bool met_older_ = false;
   std::set<std::uint32_t> seen_incomplete_;
 };
 

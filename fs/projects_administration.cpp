@@ -8,7 +8,6 @@
 #include <sys/stat.h>
 
 #include "fs/filesystem.h"
-#include "fs/locks/peers.h"
 #include "fs/projects.h"
 #include "fs/space/quota_table.h"
 #include "fs/space/shared_totals.h"
@@ -160,29 +159,6 @@ Task<Result<std::uint64_t>> Projects::move_contents(LockedInode top, std::uint32
   co_return unseen_links.size();
 }
 
-bool Projects::has_older_nodes() const {
-  const Peers* peers = fs_.glocks().lock_space().peers();
-  return peers != nullptr && peers->any_older();
-}
-
-Task<void> Projects::mark_all_incomplete() {
-  if (!fs_.volume().writable()) co_return;
-  const auto changing = fs_.volume().try_change();
-  if (!changing || !co_await open()) co_return;
-  const bool still_there = has_older_nodes();
-  if (QuotaTable& quota = fs_.allocator().quota(); quota.has_projects()) {
-    const auto records = co_await quota.project_records();
-    if (!records) co_return;
-    const auto mark = [](Transaction&, std::uint32_t id, ProjectRecord& record) {
-      if (record.is_of(id)) record.flags = record.flags | ondisk::kProjectIncomplete;
-    };
-    for (const auto& [number, record] : *records)
-      if (record.in_use() && record.is_complete() && !co_await quota.update_projects({record.id.value()}, mark))
-        co_return;
-  }
-  met_older_ = still_there;
-}
-
 Task<Result<>> Projects::mark_complete(std::uint32_t project) {
   co_return co_await fs_.allocator().quota().update_projects(
       {project}, [](Transaction&, std::uint32_t id, ProjectRecord& record) {
@@ -255,7 +231,7 @@ Task<Result<ProjectRecord>> Projects::set(BlockNo directory, ProjectLimits limit
   } else {
     CO_TRY(const std::uint64_t linked, co_await move_contents(std::move(top), enclosing, std::move(stop)));
     if (linked_outside != nullptr) *linked_outside = linked;
-    if (!has_older_nodes()) CO_TRY_VOID(co_await mark_complete(project));
+    CO_TRY_VOID(co_await mark_complete(project));
   }
   CO_TRY_VOID(co_await fs_.journal()->flush());
   // Other nodes may have more unmerged usage than a lower limit allows them.

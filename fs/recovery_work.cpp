@@ -32,7 +32,6 @@ Task<void> RecoveryWork::begin(bool work_left) {
     // Other software may have replayed a journal, and would have left its projects' changes.
     background_.spawn(merge_project_changes(LockHow::attempt_unnoticed));
   }
-  if (fs_.projects().met_older_nodes()) background_.spawn(fs_.projects().mark_all_incomplete());
   if (fs_.glocks().clustered()) background_.spawn(maintain_statfs());
 }
 
@@ -67,7 +66,6 @@ Task<void> RecoveryWork::maintain_statfs() {
     co_await merge_statfs_deltas();
     if (std::exchange(project_merge_failed_, false))
       background_.spawn(merge_project_changes(LockHow::attempt_among_living));
-    if (fs_.projects().met_older_nodes()) background_.spawn(fs_.projects().mark_all_incomplete());
     co_await fs_.reclaimer().look_again();
   }
 }
@@ -143,7 +141,6 @@ Task<Result<>> RecoveryWork::take_over_project_changes(LockHow how) {
 }
 
 void RecoveryWork::view_changed() {
-  if (!ending_.is_set() && fs_.projects().met_older_nodes()) background_.spawn(fs_.projects().mark_all_incomplete());
   if (fs_.reclaimer().view_changed()) background_.spawn(fs_.reclaimer().look_again());
 }
 

@@ -167,7 +167,7 @@ Task<Result<json>> MountCommands::report_quotas() {
                  {"quota", name_of(filesystem_.volume().options.quota)},
                  {"records", std::move(list)},
                  {"directories", std::move(directories)},
-                 {"older_nodes", filesystem_.projects().has_older_nodes()}};
+                 {"older_nodes", false}};
 }
 
 Task<Result<json>> MountCommands::change_directory_quota(const json& request, std::stop_token stop) {
@@ -188,8 +188,7 @@ Task<Result<json>> MountCommands::change_directory_quota(const json& request, st
     if (reply) (*reply)["linked_outside"] = linked_outside;
   }
   filesystem_.operations().inodes.forget(directory, 1);
-  if (reply)
-    reply->update({{"block_size", geometry.block_size()}, {"older_nodes", filesystem_.projects().has_older_nodes()}});
+  if (reply) reply->update({{"block_size", geometry.block_size()}, {"older_nodes", false}});
   co_return reply;
 }
 

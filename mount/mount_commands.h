@@ -11,6 +11,7 @@
 ///                   ->  "block_size", "quota" (the mount option), "limit_blocks", "warn_blocks" as they are now
 ///                   "kind": "directory", "inode" or "path" (from the volume's root), "limit", "inodes"
 ///                   ->  "block_size", "older_nodes", and the fields of an entry of "directories" except "path"
+///                   "older_nodes" is always false: every release that can be a member counts directory quotas.
 ///     quota-remove  "inode" or "path"
 ///     grow          "dry_run"
 ///                   ->  "block_size", "groups", "blocks" (that are added), "total_blocks", "spare_blocks"

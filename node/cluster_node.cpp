@@ -79,10 +79,6 @@ std::string ClusterNode::lasting_obstacle_to_handover() const {
   const cluster::MembershipCore& core = incarnation_.membership->core();
   if (!core.is_steady() || !incarnation_.unrecovered.empty() || runs_recovery_hook() || !lock_manager().running())
     return "the cluster is recovering, or its membership is changing";
-  for (const Member& member : core.view().members)
-    if (core.node().version_with(member.node) < cluster::kFirstHandoverProtocol)
-      return fmt::format("node {} runs a release without upgrades; unmount it and upgrade it first",
-                         incarnation_.name_of(member));
   return {};
 }
 
@@ -174,7 +170,7 @@ Link& ClusterNode::open(Member self) {
   incarnation_.lock_manager->restore(resumed_->locks);
   lock_space_->inherit(resumed_->glocks);
   file_locks_->adopt(resumed_->locks);
-  notices_->enter_view(resumed_->membership.view, 0);
+  notices_->enter_view(resumed_->membership.view);
   notices_->set_paused(true);
   return link;
 }
@@ -226,11 +222,7 @@ Task<void> ClusterNode::run_hook_and_enter_view(Member dead) {
 void ClusterNode::enter_view() {
   view_.unrecovered.assign(incarnation_.unrecovered.begin(), incarnation_.unrecovered.end());
   incarnation_.lock_manager->enter_view(view_);
-  NodeSet older = 0;
-  for (const Member& member : view_.members)
-    if (incarnation_.membership->core().node().version_with(member.node) < FileNotices::kFirstProtocol)
-      older |= NodeSet{1} << member.node.value;
-  notices_->enter_view(view_, older);
+  notices_->enter_view(view_);
   if (Filesystem* mounted = recovery_.filesystem()) mounted->recovery_work().view_changed();
 }
 

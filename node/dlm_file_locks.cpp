@@ -71,13 +71,4 @@ Task<Result<std::optional<FileLockInTheWay>>> DlmFileLocks::test(BlockNo inode, 
   co_return FileLockInTheWay{mode, held.range.first, held.range.last, held.owner.node == manager_.self(), held.process};
 }
 
-Task<Result<std::optional<Member>>> DlmFileLocks::flock_holder(BlockNo inode) {
-  CO_TRY_VOID(co_await until_certain());
-  // No open file has this number: any lock is in its way.
-  const FileLock wanted{.kind = FileLockKind::flock, .mode = FileLockMode::write, .owner = 0};
-  auto found = co_await flocks_.test(inode.value, range_of(wanted));
-  if (!found) co_return std::unexpected(for_user(found.error()));
-  co_return *found ? std::optional<Member>((*found)->owner.node) : std::nullopt;
-}
-
 }  // namespace corral

@@ -18,8 +18,6 @@ class DlmFileLocks final : public FileLocks {
 
   Task<Result<>> set(BlockNo inode, FileLock wanted, LockWaiter* waiter) override;
   Task<Result<std::optional<FileLockInTheWay>>> test(BlockNo inode, FileLock wanted) override;
-  /// The node of which an open file has the whole file locked by flock(2), if any has.
-  Task<Result<std::optional<Member>>> flock_holder(BlockNo inode);
   /// See PosixLocks::adopt().
   void adopt(const dlm::SavedLocks& saved) {
     record_locks_.adopt(saved);

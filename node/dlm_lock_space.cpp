@@ -45,8 +45,8 @@ dlm::ResourceName family_resource(std::uint64_t family) {
 }
 }  // namespace
 
-/// A data glock is spelled as its inode glock, with the last two digits shifted to the letters g to v. Nodes of
-/// protocol version 4 then derive the same family from the name, and with it the same master.
+/// A data glock is spelled as its inode glock, with the last two digits shifted to the letters g to v. Both
+/// names thus have the same family, and with it the same master.
 dlm::ResourceName glock_resource(GlockName name) {
   if (name.type == GlockType::data) {
     std::string text = fmt::format("2/{:02x}", name.number);

@@ -53,22 +53,20 @@ NodeSet FileNotices::reachable() const {
   NodeSet members = 0;
   for (const Member& member : view_.members)
     members |= set_of(member);
-  return stopped_ ? 0 : members & ~older_ & ~set_of(link_.self());
+  return stopped_ ? 0 : members & ~set_of(link_.self());
 }
 
-void FileNotices::enter_view(const View& view, NodeSet older) {
+void FileNotices::enter_view(const View& view) {
   NodeSet gone = 0;
   for (const Member& member : view_.members)
     if (!view.contains(member)) gone |= set_of(member);
-  const bool older_joined = (older & ~older_) != 0;
   view_ = view;
-  older_ = older;
   std::erase_if(obstacles_, [this](const auto& entry) { return entry.first != link_.self(); });
   for (Outstanding& outstanding : outstanding_) {
     outstanding.awaited &= ~gone;
     send(outstanding);
   }
-  if (gone == 0 && !older_joined) return;
+  if (gone == 0) return;
   if (paused_)
     gone_while_paused_ = gone_while_paused_.value_or(0) | gone;
   else if (listener_ != nullptr)

@@ -21,17 +21,13 @@ namespace corral {
 
 class FileNotices final : public Peers, public LinkUser {
  public:
-  /// The first protocol version with notices.
-  static constexpr std::uint32_t kFirstProtocol = 5;
-
   /// The link and the lockspace must outlive this object.
   FileNotices(Executor& executor, Link& link, DlmLockSpace& locks, Logger log);
   ~FileNotices() override;
   FileNotices(const FileNotices&) = delete;
   FileNotices& operator=(const FileNotices&) = delete;
 
-  /// `older` is the set of members whose protocol version is below kFirstProtocol.
-  void enter_view(const View& view, NodeSet older);
+  void enter_view(const View& view);
   /// Call this when the node is no longer a member, or unmounts without waiting for the others. Pending and later calls
   /// of notify() then return without waiting.
   void stop();
@@ -48,7 +44,6 @@ class FileNotices final : public Peers, public LinkUser {
   void set_listener(PeerListener* listener) override { listener_ = listener; }
   Task<NodeSet> holders(GlockName name, GlockMode mode) override;
   Task<NodeSet> notify(NodeSet nodes, FileNotice notice) override;
-  bool any_older() const override { return older_ != 0; }
 
   void received(Member from, std::span<const std::byte> message) override;
   void connected(Member peer) override;
@@ -63,7 +58,7 @@ class FileNotices final : public Peers, public LinkUser {
     NodeSet concerned = 0;
     Signal changed;
   };
-  /// The other members that understand notices.
+  /// The other members.
   NodeSet reachable() const;
   void send(Outstanding& outstanding);
   void note_obstacle(Member member, Obstacle obstacle);
@@ -75,7 +70,6 @@ class FileNotices final : public Peers, public LinkUser {
   Logger log_;
   PeerListener* listener_ = nullptr;
   View view_;
-  NodeSet older_ = 0;
   bool stopped_ = false;
   bool paused_ = false;
   std::optional<NodeSet> gone_while_paused_;  ///< set if notices_missed() is due

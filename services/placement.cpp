@@ -5,9 +5,8 @@
 
 namespace corral {
 
-Placement::Placement(const Service& service, std::uint64_t revision, const std::vector<ServiceNode>& nodes,
-                     bool older_nodes_count)
-    : service_(service), revision_(revision), nodes_(nodes), older_nodes_count_(older_nodes_count) {}
+Placement::Placement(const Service& service, std::uint64_t revision, const std::vector<ServiceNode>& nodes)
+    : service_(service), revision_(revision), nodes_(nodes) {}
 
 const ServiceReport& Placement::report_of(const ServiceNode& node) const {
   static const ServiceReport kNone;
@@ -16,7 +15,7 @@ const ServiceReport& Placement::report_of(const ServiceNode& node) const {
 }
 
 bool Placement::takes_part(const ServiceNode& node) const {
-  return !node.is_lost && !node.is_older && node.report.refusal.empty();
+  return !node.is_lost && node.report.refusal.empty();
 }
 
 /// Lower is better.
@@ -50,7 +49,6 @@ const ServiceNode* Placement::chosen() const {
 
 std::string Placement::obstacle(const ServiceNode& node) const {
   if (node.is_lost) return "it is unreachable";
-  if (node.is_older) return older_nodes_count_ ? "" : "it runs an older release of Corral";
   if (!node.report.refusal.empty()) return node.report.refusal;
   const ServiceReport& report = report_of(node);
   if (report.revision != revision_) return "it has not read the definition yet";
@@ -69,12 +67,6 @@ std::vector<const ServiceNode*> Placement::standby() const {
 bool Placement::all_have_read() const {
   return std::ranges::all_of(
       nodes_, [this](const ServiceNode& node) { return !takes_part(node) || report_of(node).revision == revision_; });
-}
-
-bool Placement::prefers_older_node_to(const std::string& name) const {
-  return older_nodes_count_ && std::ranges::any_of(nodes_, [&](const ServiceNode& node) {
-           return node.is_older && !node.is_lost && preference(node.name) < preference(name);
-         });
 }
 
 }  // namespace corral

@@ -34,16 +34,14 @@ struct NodeReport {
 struct ServiceNode {
   std::string name;
   NodeReport report{};
-  bool is_older = false;  ///< it sends no reports
-  bool is_lost = false;   ///< it is unreachable or dead, and the report is its last
+  bool is_lost = false;  ///< it is unreachable or dead, and the report is its last
 };
 
 /// One service among the nodes, which are in the order of their slots.
 class Placement {
  public:
-  /// The arguments must outlive this object. `older_nodes_count`: whether older nodes see the definition too.
-  Placement(const Service& service, std::uint64_t revision, const std::vector<ServiceNode>& nodes,
-            bool older_nodes_count);
+  /// The arguments must outlive this object.
+  Placement(const Service& service, std::uint64_t revision, const std::vector<ServiceNode>& nodes);
 
   /// The node that runs the service, or that did when it was lost. Null if there is none.
   const ServiceNode* holder() const;
@@ -55,8 +53,6 @@ class Placement {
   std::string obstacle(const ServiceNode& node) const;
   /// Whether every node that could run the service has reported on this revision.
   bool all_have_read() const;
-  /// Whether the service prefers an older node to the named one.
-  bool prefers_older_node_to(const std::string& name) const;
   /// The node's report on the service, which may be about another revision.
   const ServiceReport& report_of(const ServiceNode& node) const;
 
@@ -67,7 +63,6 @@ class Placement {
   const Service& service_;
   std::uint64_t revision_;
   const std::vector<ServiceNode>& nodes_;
-  bool older_nodes_count_;
 };
 
 }  // namespace corral

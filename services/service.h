@@ -48,12 +48,8 @@ using Services = std::map<std::string, Result<Service>>;
 /// Letters, digits, "-", "_" and ".", at most 64, not beginning with a dot.
 bool is_service_name(std::string_view name);
 
-// Where nodes of protocol versions 4 and 5 keep definitions (service_files.h).
-inline constexpr const char* kCorralDirectory = ".corral";     ///< in the volume's root directory
-inline constexpr const char* kServicesDirectory = "services";  ///< in kCorralDirectory
+/// Release 0.1.0 kept each definition in a file with the service's name and this ending (service_files.h).
 inline constexpr const char* kDefinitionEnding = ".json";
-inline constexpr const char* kLockEnding = ".lock";      ///< the node that holds its flock runs the service
-inline constexpr const char* kChangesFile = ".changes";  ///< a command holds its flock while it changes a definition
 
 inline constexpr std::size_t kMostDefinitionBytes = 65536;
 inline constexpr std::size_t kMostServices = 256;

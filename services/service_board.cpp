@@ -4,7 +4,6 @@
 #include <set>
 
 #include "services/json_fields.h"
-#include "services/service_lock.h"
 
 namespace corral {
 
@@ -71,8 +70,7 @@ std::vector<Member> ServiceBoard::listeners() const {
   for (const auto& [member, heard] : heard_)
     members.insert(member);
   for (const Member& member : membership->core().view().members)
-    if (member != node_.self() && membership->core().monitor().holds(member) && !is_older(node_, member))
-      members.insert(member);
+    if (member != node_.self() && membership->core().monitor().holds(member)) members.insert(member);
   return {members.begin(), members.end()};
 }
 
@@ -110,7 +108,6 @@ std::vector<ServiceNode> ServiceBoard::nodes() const {
     const bool is_gone = !view.contains(member) || membership->core().node().incarnations.is_dead(member);
     ServiceNode node{.name = name_of(member),
                      .report = {.refusal = "it has not finished mounting"},
-                     .is_older = is_older(node_, member),
                      // Without a lease, this node cannot tell what has happened since.
                      .is_lost = !membership->may_serve() || (is_gone && member != node_.self())};
     if (member == node_.self() && own_) node.report = *own_;

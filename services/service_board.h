@@ -2,7 +2,7 @@
 /// docs/internals/SPEC.md has the messages.
 ///
 /// A node sends its whole report whenever it changes, and on each new connection. A link loses messages only when it
-/// breaks, so the last report from a connected node is its current one. Nothing is sent to older nodes.
+/// breaks, so the last report from a connected node is its current one.
 #pragma once
 
 #include <cstdint>

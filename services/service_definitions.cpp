@@ -121,14 +121,16 @@ Task<Result<>> ServiceDefinitions::read(bool with_files) {
 Task<Result<>> ServiceDefinitions::migrate() {
   if (is_migrated_) co_return Result<>{};
   CO_TRY(const auto lock, co_await take_named_lock(filesystem_.volume().executor, node_, kDefinitionsLock, true));
-  if (has_older_member(node_) || !filesystem_.volume().writable()) co_return Result<>{};
   const Result<std::string> there = co_await read_definition_file(filesystem_);
   if (there || there.error().code() != ENOENT) co_return Result<>{};
+  if (!filesystem_.volume().writable()) co_return fail(EROFS, "the volume is mounted read-only");
   const auto changes = co_await find_service_file(filesystem_, kChangesFile);
   if (!changes && changes.error().code() != ENOENT) co_return std::unexpected(changes.error());
   if (!changes) co_return co_await move_files();
-  const Result<> alone = co_await take_flock(node_, changes->inode(), false);
-  if (!alone) co_return alone.error().code() == EAGAIN ? Result<>{} : alone;
+  const Result<> alone = co_await try_flock(node_, changes->inode());
+  if (!alone && alone.error().code() == EAGAIN)
+    co_return fail(EBUSY, "a process has locked /{}/{}/{}", kCorralDirectory, kServicesDirectory, kChangesFile);
+  CO_TRY_VOID(alone);
   const Result<> moved = co_await move_files();
   // A cancelled coroutine could not release the flock.
   CancellationToken::begin_to_change();

@@ -1,8 +1,8 @@
 /// The definitions of a volume's services, as this node has last read them.
 ///
-/// They are stored in a system file (definition_file.h). Until that file exists they are the files of older nodes
-/// (service_files.h), so that all nodes of a cluster in the middle of an upgrade use the same definitions. Creating the
-/// system file is the migration. It therefore happens once, and no file can bring a service back afterwards.
+/// They are stored in a system file (definition_file.h). Creating that file migrates the files of release 0.1.0
+/// (service_files.h). It therefore happens once, and no file can bring a service back afterwards. Until then those
+/// files are read but never changed, so that their services also run on a volume that is too full for the migration.
 #pragma once
 
 #include <cstdint>
@@ -31,10 +31,9 @@ class ServiceDefinitions {
   /// Why the last read has failed, or nothing. The definitions are then those of the read before it.
   const std::string& trouble() const { return trouble_; }
 
-  /// `with_files`: whether to look at the files of older nodes if there is no system file.
+  /// `with_files`: whether to look at the files of release 0.1.0 if there is no system file.
   Task<Result<>> read(bool with_files);
-  /// Creates the system file, unless it exists, an older node is a member, or a command is changing the files. It also
-  /// waits for a migration by another node.
+  /// Creates the system file, unless it exists. It also waits for a migration by another node.
   Task<Result<>> migrate();
   /// Replaces a definition, or removes it if there is no new one. Returns false without a change unless the stored
   /// definition has this revision.

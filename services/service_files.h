@@ -1,5 +1,5 @@
-/// The directory /.corral/services, where nodes of protocol versions 4 and 5 keep their services. NAME.json is a
-/// definition, and such a node runs the service while it holds the flock of NAME.lock.
+/// Reads the directory /.corral/services, where release 0.1.0 kept its services, in order to migrate them. NAME.json is
+/// a definition, and counts only beside a NAME.lock.
 ///
 /// The commands run as root on every node, so a definition that anyone but root could have written is refused.
 #pragma once
@@ -11,6 +11,11 @@
 
 namespace corral {
 
+inline constexpr const char* kCorralDirectory = ".corral";     ///< in the volume's root directory
+inline constexpr const char* kServicesDirectory = "services";  ///< in kCorralDirectory
+inline constexpr const char* kLockEnding = ".lock";
+/// Up to release 0.3.0, `corral service` holds this file's flock while it changes a definition that is not migrated.
+inline constexpr const char* kChangesFile = ".changes";
 /// Appended to the name of a definition's file after its migration.
 inline constexpr const char* kMigratedEnding = ".migrated";
 
@@ -35,7 +40,7 @@ class FoundFile {
 Task<Result<Services>> read_service_files(Filesystem& filesystem);
 /// A file in the directory. Fails with ENOENT.
 Task<Result<FoundFile>> find_service_file(Filesystem& filesystem, std::string name);
-/// Renames a definition, so that older nodes no longer see it. Its lock file stays, because they may still hold it.
+/// Renames a migrated definition. Its lock file stays for a downgrade.
 Task<Result<>> retire_service_file(Filesystem& filesystem, std::string service);
 
 }  // namespace corral

@@ -7,6 +7,7 @@
 
 #include "base/mount_table.h"
 #include "ondisk/field_table.h"
+#include "services/service_files.h"
 #include "services/shared_addresses.h"
 
 namespace corral {
@@ -21,8 +22,6 @@ constexpr Duration kTick = 250ms;
 constexpr Duration kPollInterval = 1s;
 /// Damage to the definitions should be reported before a failover needs them.
 constexpr Duration kVerifyInterval = 60s;
-/// An older node could start a service as soon as its files are restored.
-constexpr Duration kPollBesideOlderNodes = 100ms;
 
 /// The kernel does not tell a FUSE server of a remount.
 bool has_read_only_mount(const std::string& directory) {
@@ -42,7 +41,6 @@ ServiceManager::ServiceManager(Parts parts, std::vector<InheritedService> inheri
              {.changed = [this] { reconsider(); },
               .answer = [this](json question) { return own_log(std::move(question)); }}),
       host_{.loop = parts_.loop,
-            .filesystem = parts_.filesystem,
             .node = parts_.node,
             .definitions = definitions_,
             .listener = parts_.listener,
@@ -64,11 +62,9 @@ ServiceManager::ServiceManager(Parts parts, std::vector<InheritedService> inheri
   parts_.node.lock_manager().release_inherited(kServiceLocks);
   board_.publish(own_report());
   followers_.spawn(follow_definitions());
-  followers_.spawn(follow_files());
   followers_.spawn(keep_time());
-  if (!runs_services()) return;
-  followers_.spawn(follow_host());
-  followers_.spawn(keep_migrating());
+  if (runs_services()) followers_.spawn(follow_host());
+  followers_.spawn(follow_files());
 }
 
 ServiceManager::~ServiceManager() = default;
@@ -147,7 +143,7 @@ std::vector<std::uint64_t> ServiceManager::digests_of_others() const {
   return digests;
 }
 
-/// A volume on which no node runs services is not searched for the files of older nodes.
+/// A volume on which no node runs services is not searched for the files of release 0.1.0.
 bool ServiceManager::uses_files() const {
   return runs_services() ||
          std::ranges::any_of(board_.nodes(), [](const ServiceNode& node) { return node.report.refusal.empty(); });
@@ -176,48 +172,35 @@ Task<void> ServiceManager::follow_definitions() {
   }
 }
 
-Task<void> ServiceManager::keep_migrating() {
-  while (!ending_ && !definitions_.is_migrated()) {
-    if (!has_older_member(parts_.node)) {
-      const Interruptions::Allowed allowed(interruptions_);
-      const Result<> migrated = co_await definitions_.migrate();
-      migration_trouble_ = migrated ? "" : migrated.error().describe();
-      // The other nodes learn of it from this node's digest.
-      if (!ending_) static_cast<void>(co_await definitions_.read(true));
-    }
-    if (!definitions_.is_migrated()) co_await sleep(kPollInterval);
-  }
+Task<void> ServiceManager::try_to_migrate() {
+  const Result<> migrated = co_await definitions_.migrate();
+  migration_trouble_ = migrated ? "" : migrated.error().describe();
 }
 
+/// Migrates the files of release 0.1.0, and then reports those that are left. The next turn repeats what has failed.
 Task<void> ServiceManager::follow_files() {
   while (!ending_) {
     if (runners_.empty() && !runs_services()) {
       co_await changed_.wait();
       continue;
     }
-    // After an error the runners keep what they know, and check again before they start anything.
-    static_cast<void>(co_await look_at_files());
-    reconsider();
-    co_await sleep(has_older_member(parts_.node) && !runners_.empty() ? kPollBesideOlderNodes : kPollInterval);
+    {
+      const Interruptions::Allowed allowed(interruptions_);
+      if (runs_services() && !definitions_.is_migrated()) {
+        co_await try_to_migrate();
+        // The other nodes learn of it from this node's digest.
+        if (!ending_) static_cast<void>(co_await definitions_.read(true));
+      } else if (definitions_.is_migrated() && no_stray_files_at_ != definitions_.digest()) {
+        static_cast<void>(co_await find_stray_files());
+      }
+    }
+    co_await sleep(kPollInterval);
   }
 }
 
-Task<Result<>> ServiceManager::look_at_files() {
-  const Interruptions::Allowed allowed(interruptions_);
-  const bool beside_older = has_older_member(parts_.node);
-  const auto runners = runners_;
-  // A running service takes a restored lock file at once, before an older node can join.
-  for (const auto& [name, runner] : runners)
-    if (beside_older || runner->runs_here() || runner->lock().older_holder())
-      CO_TRY_VOID(co_await runner->lock().look());
-  if (definitions_.is_migrated() && (beside_older || no_stray_files_at_ != definitions_.digest()))
-    CO_TRY_VOID(co_await find_stray_files(beside_older));
-  co_return Result<>{};
-}
-
-/// A service that was defined during a downgrade stops with the last older node, because the migration happens once.
-/// Without older members a file is harmless if its service runs anyway, or if it predates the service's removal.
-Task<Result<>> ServiceManager::find_stray_files(bool beside_older) {
+/// A service that was defined during a downgrade does not run, because the migration happens once. A file is harmless
+/// if its service runs anyway, or if it predates the service's removal.
+Task<Result<>> ServiceManager::find_stray_files() {
   const std::uint64_t digest = definitions_.digest();
   CO_TRY(const Services files, co_await read_service_files(parts_.filesystem));
   std::vector<std::string> strays;
@@ -226,11 +209,10 @@ Task<Result<>> ServiceManager::find_stray_files(bool beside_older) {
     CO_TRY(const FoundFile file, co_await find_service_file(parts_.filesystem, name + kDefinitionEnding));
     const auto own = definitions_.services().find(name);
     const bool runs = own != definitions_.services().end() && own->second && own->second->enabled;
-    if (beside_older || (!runs && !definitions_.was_removed_since(name, file.attributes().mtime)))
-      strays.push_back(name);
+    if (!runs && !definitions_.was_removed_since(name, file.attributes().mtime)) strays.push_back(name);
   }
   stray_files_ = std::move(strays);
-  no_stray_files_at_ = beside_older || !stray_files_.empty() ? std::nullopt : std::optional(digest);
+  no_stray_files_at_ = stray_files_.empty() ? std::optional(digest) : std::nullopt;
   co_return Result<>{};
 }
 
@@ -282,7 +264,7 @@ Task<void> ServiceManager::supervise(std::shared_ptr<ServiceRunner> runner) {
 /// Never resumes a runner from within, so runners may call it.
 void ServiceManager::reconsider() {
   // The runners decide by this node's own report too, but no other node may see it before they have.
-  std::vector<ServiceNode> all = nodes();
+  std::vector<ServiceNode> all = board_.nodes();
   if (const auto own = std::ranges::find(all, host_.name, &ServiceNode::name); own != all.end())
     own->report = own_report();
   for (const auto& [name, runner] : runners_)
@@ -302,25 +284,12 @@ NodeReport ServiceManager::own_report() const {
   return report;
 }
 
-/// Older nodes send no reports. What they run shows in their flocks.
-std::vector<ServiceNode> ServiceManager::nodes() const {
-  std::vector<ServiceNode> all = board_.nodes();
-  for (const auto& [name, runner] : runners_) {
-    const std::optional<Member>& holder = runner->lock().older_holder();
-    if (!holder) continue;
-    const auto node = std::ranges::find(all, board_.name_of(*holder), &ServiceNode::name);
-    if (node != all.end() && node->is_older) node->report.services[name].state = "running";
-  }
-  return all;
-}
-
 std::map<std::string, ServiceState> ServiceManager::states() const {
-  const std::vector<ServiceNode> all = nodes();
-  const bool older_nodes_count = !definitions_.is_migrated();
+  const std::vector<ServiceNode> all = board_.nodes();
   std::map<std::string, ServiceState> states;
   for (const auto& [name, service] : definitions_.services())
     if (const auto revision = revisions_.find(name); revision != revisions_.end())
-      states.emplace(name, ServiceState::of(name, service, revision->second, all, older_nodes_count));
+      states.emplace(name, ServiceState::of(name, service, revision->second, all));
   for (auto& [name, state] : states)
     if (const auto shared = shared_addresses_.find(name); shared != shared_addresses_.end())
       state.problems.insert(state.problems.end(), shared->second.begin(), shared->second.end());
@@ -331,7 +300,7 @@ std::map<std::string, ServiceState> ServiceManager::states() const {
       Service removed;
       removed.name = name;
       removed.enabled = false;
-      states.emplace(name, ServiceState::of(name, removed, 0, all, older_nodes_count));
+      states.emplace(name, ServiceState::of(name, removed, 0, all));
     }
   }
   return states;

@@ -61,7 +61,8 @@ class ServiceManager {
   nlohmann::json report() const;
   /// The requests of `corral service`:
   ///
-  ///     "read"                       ->  "store", "definitions": {NAME: {"revision", and "text" or "refused"}}
+  ///     "read"                       ->  "store", "runs_services", "migration_trouble",
+  ///                                      "definitions": {NAME: {"revision", and "text" or "refused"}}
   ///     "write": NAME, "revision", "text" (none to remove it)  ->  "done", false if the revision is outdated
   ///     "repair"                     rewrites a damaged system file
   ///     "free": NAME                 ->  "free": no node runs it, and none can start an earlier definition
@@ -74,16 +75,14 @@ class ServiceManager {
   Task<void> keep_time();
   Task<void> follow_definitions();
   Task<void> follow_files();
-  Task<Result<>> look_at_files();
-  Task<Result<>> find_stray_files(bool beside_older);
+  Task<Result<>> find_stray_files();
   Task<void> follow_host();
-  Task<void> keep_migrating();
+  Task<void> try_to_migrate();
   Task<void> sleep(Duration time);
   Task<void> supervise(std::shared_ptr<ServiceRunner> runner);
   void take_definitions();
   void reconsider();
   NodeReport own_report() const;
-  std::vector<ServiceNode> nodes() const;
   std::vector<std::uint64_t> digests_of_others() const;
   bool uses_files() const;
   std::map<std::string, ServiceState> states() const;
@@ -113,7 +112,7 @@ class ServiceManager {
   bool is_mounted_read_only_ = false;
   std::map<std::string, std::vector<std::string>> shared_addresses_;  ///< problems, by service
   std::string migration_trouble_;
-  std::vector<std::string> stray_files_;  ///< definitions that older nodes see, but that are not the cluster's
+  std::vector<std::string> stray_files_;            ///< definitions of release 0.1.0 that have missed the migration
   std::optional<std::uint64_t> no_stray_files_at_;  ///< the digest with which the last search has found none
   bool ending_ = false;
   Signal changed_;

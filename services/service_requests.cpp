@@ -17,14 +17,13 @@ json describe_state(const std::string& name, const ServiceState& state) {
   json nodes = json::array();
   for (const ServiceState::Readiness& one : state.nodes)
     nodes.push_back({{"name", one.node}, {"ready", one.obstacle.empty()}, {"reason", one.obstacle}});
-  json shown = {{"name", name},
-                {"node", state.node},
-                {"state", state.state},
-                {"standby", state.standby},
-                {"problems", state.problems},
-                {"nodes", std::move(nodes)}};
-  if (!state.on_older) shown["current"] = state.is_current;
-  return shown;
+  return {{"name", name},
+          {"node", state.node},
+          {"state", state.state},
+          {"standby", state.standby},
+          {"problems", state.problems},
+          {"nodes", std::move(nodes)},
+          {"current", state.is_current}};
 }
 
 Result<std::string> service_named_in(const json& request, const char* field) {
@@ -88,8 +87,7 @@ Task<Result<json>> ServiceManager::answer(json request, std::stop_token stop) {
 }
 
 Task<Result<json>> ServiceManager::answer_read() {
-  // If the migration fails, the files remain the definitions. keep_migrating() reports why.
-  if (runs_services()) static_cast<void>(co_await definitions_.migrate());
+  if (runs_services()) co_await try_to_migrate();
   CO_TRY_VOID(co_await definitions_.read(uses_files()));
   json definitions = json::object();
   for (const auto& [name, service] : definitions_.services())
@@ -97,6 +95,7 @@ Task<Result<json>> ServiceManager::answer_read() {
                          {service ? "text" : "refused", service ? service->text() : service.error().describe()}};
   co_return json{{"store", definitions_.is_migrated() ? "cluster" : "files"},
                  {"runs_services", runs_services()},
+                 {"migration_trouble", migration_trouble_},
                  {"definitions", std::move(definitions)}};
 }
 
@@ -114,9 +113,7 @@ Task<Result<json>> ServiceManager::answer_write(json request) {
 Task<Result<json>> ServiceManager::answer_free(std::string name) {
   const auto taken = co_await take_named_lock(executor(), parts_.node, name, false);
   if (!taken && taken.error().code() != EAGAIN) co_return std::unexpected(taken.error());
-  ServiceLock files(parts_.filesystem, parts_.node, name);
-  if (taken && has_older_member(parts_.node)) CO_TRY_VOID(co_await files.look());
-  co_return json{{"free", taken && !files.older_holder()}};
+  co_return json{{"free", taken.has_value()}};
 }
 
 Task<json> ServiceManager::own_log(json request) {

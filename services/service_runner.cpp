@@ -14,8 +14,6 @@ constexpr Duration kKilledPollInterval = 20ms;
 constexpr Duration kShortestPause = 1s;
 /// A link that comes back within this time does not move the service.
 constexpr Duration kLinkGrace = 1500ms;
-/// Older nodes read the definitions once a second.
-constexpr Duration kTurnOfOlderNodes = 1500ms;
 /// A guard that has missed so many deadlines in a row is reported.
 constexpr std::uint64_t kUnconfirmedMax = 12;
 constexpr const char* kStrays =
@@ -23,14 +21,11 @@ constexpr const char* kStrays =
 }  // namespace
 
 ServiceRunner::ServiceRunner(const Host& host, std::string name)
-    : host_(host),
-      name_(std::move(name)),
-      lock_(host.filesystem, host.node, name_),
-      interruptions_(host.loop.executor()),
-      steered_(host.loop.executor()) {}
+    : host_(host), name_(std::move(name)), interruptions_(host.loop.executor()), steered_(host.loop.executor()) {}
 
 void ServiceRunner::inherit(InheritedService inherited) {
-  lock_.inherit(std::move(inherited.saved.flocks));
+  lock_ = inherit_named_lock(host_.node, name_);
+  inherited_flocks_ = std::move(inherited.saved.flocks);
   holds_ = true;
   guard_ = std::move(inherited.guard);
   guard_->set_changed(host_.changed);
@@ -46,7 +41,7 @@ SavedService ServiceRunner::save() const {
   saved.definition = instance_->service.text();
   saved.moves = instance_->moves;
   saved.has_run = instance_->has_run;
-  saved.flocks = lock_.flocks();
+  saved.flocks = inherited_flocks_;
   guard_->save(saved);
   return saved;
 }
@@ -77,23 +72,14 @@ void ServiceRunner::see_host(const HostNetwork& network, bool is_mounted_read_on
 void ServiceRunner::steer(const std::vector<ServiceNode>& nodes) {
   is_chosen_ = false;
   if (is_wanted() && !is_refused_) {
-    const Placement placement(*service_, revision_, nodes, !host_.definitions.is_migrated());
+    const Placement placement(*service_, revision_, nodes);
     const ServiceNode* holder = placement.holder();
-    if (holder != nullptr && holder->name != host_.name) yields_ = older_had_turn_ = false;
+    if (holder != nullptr && holder->name != host_.name) yields_ = false;
     if (instance_) steer_instance(placement);
-    // An older holder hands the service to the next waiter for its flock, so the chosen node waits there.
-    std::vector<ServiceNode> newer;
-    if (holder != nullptr && holder->is_older)
-      std::ranges::copy_if(nodes, std::back_inserter(newer), [](const ServiceNode& node) { return !node.is_older; });
-    const ServiceNode* chosen = Placement(*service_, revision_, newer.empty() ? nodes : newer, false).chosen();
+    const ServiceNode* chosen = placement.chosen();
     is_chosen_ = chosen != nullptr && chosen->name == host_.name;
-    older_goes_first_ = placement.prefers_older_node_to(host_.name) ||
-                        (yields_ && std::ranges::any_of(placement.standby(), &ServiceNode::is_older));
   }
   if (instance_ && !is_wanted() && !std::exchange(instance_->stops, true)) guard_->stop();
-  // A restored lock file has let an older node start the service too.
-  if (instance_ && lock_.older_holder() && !std::exchange(instance_->stops, true))
-    guard_->kill("a node of an older release runs it too");
   if (instance_ && guard_->state() == "running" && !std::exchange(instance_->has_run, true)) {
     failure_.clear();
     failed_at_start_ = false;
@@ -104,9 +90,7 @@ void ServiceRunner::steer(const std::vector<ServiceNode>& nodes) {
 
 void ServiceRunner::steer_instance(const Placement& placement) {
   if (instance_->stops) return;
-  const auto is_newer = [](const ServiceNode* node) { return !node->is_older; };
-  const bool is_cut_off =
-      !obstacle_.empty() && now() - obstacle_since_ >= kLinkGrace && std::ranges::any_of(placement.standby(), is_newer);
+  const bool is_cut_off = !obstacle_.empty() && now() - obstacle_since_ >= kLinkGrace && !placement.standby().empty();
   const bool leaves = has_to_move(placement) || is_cut_off;
   if (!leaves && instance_->service.runs_like(*service_)) return;
   if (is_cut_off) failure_ = obstacle_;
@@ -153,6 +137,9 @@ ServiceReport ServiceRunner::report() const {
 }
 
 Task<void> ServiceRunner::supervise() {
+  // Nothing keeps these files open any more, so their inode numbers can be reused.
+  for (; !inherited_flocks_.empty(); inherited_flocks_.pop_back())
+    co_await release_flock(host_.node, inherited_flocks_.back());
   while (instance_ || (!ending_ && is_defined_)) {
     if (!instance_ && !is_chosen_) {
       co_await steered_.wait();
@@ -160,8 +147,7 @@ Task<void> ServiceRunner::supervise() {
     }
     bool runs = instance_.has_value();
     if (!runs) runs = co_await take_lock();
-    const bool lets_older_try = runs && !instance_ && older_goes_first_ && !std::exchange(older_had_turn_, true);
-    holds_ = runs = runs && !lets_older_try;
+    holds_ = runs;
     while (runs) {
       co_await run();
       const bool restarts = instance_ && instance_->restarts;
@@ -169,26 +155,24 @@ Task<void> ServiceRunner::supervise() {
       guard_.reset();
       runs = restarts && co_await confirm();
     }
-    co_await lock_.release();
+    lock_.reset();
     holds_ = false;
     host_.changed();
-    const Time due = now() + kTurnOfOlderNodes;
-    while (lets_older_try && !ending_ && now() < due)
-      static_cast<void>(co_await steered_.wait_until(due));
   }
   has_ended_ = true;
 }
 
 /// Returns true if this node has the lock and is still chosen.
 Task<bool> ServiceRunner::take_lock() {
-  Result<> locked;
+  Result<std::unique_ptr<dlm::Lock>> locked;
   {
     const Interruptions::Allowed allowed(interruptions_);
-    locked = co_await lock_.acquire();
+    locked = co_await take_named_lock(host_.loop.executor(), host_.node, name_, true);
   }
   if (!locked && locked.error().code() != EINTR)
     note_failure("cannot take its lock: " + locked.error().describe(), {}, false);
   if (!locked) co_return false;
+  lock_ = *std::move(locked);
   const bool confirmed = co_await confirm();
   co_return confirmed&& is_chosen_;
 }
@@ -217,7 +201,7 @@ Result<std::unique_ptr<ServiceGuard>> ServiceRunner::start_guard(const Service& 
 }
 
 bool ServiceRunner::start() {
-  yields_ = older_had_turn_ = false;
+  yields_ = false;
   auto guard = start_guard(*service_, false);
   if (!guard) {
     note_failure(guard.error().describe(), {}, guard.error().code() != EAGAIN);

@@ -35,7 +35,6 @@ class ServiceRunner {
   /// What all runners of a node share. It must outlive them.
   struct Host {
     EventLoop& loop;
-    Filesystem& filesystem;
     ClusterNode& node;
     ServiceDefinitions& definitions;
     int listener;           ///< see guard_process.h
@@ -74,7 +73,6 @@ class ServiceRunner {
   /// The last failure on this node.
   const std::string& failure() const { return failure_; }
   bool runs_here() const { return guard_ != nullptr; }
-  ServiceLock& lock() { return lock_; }
 
  private:
   /// The instance that runs here.
@@ -109,12 +107,11 @@ class ServiceRunner {
   bool ending_ = false;
   bool has_ended_ = false;
 
-  ServiceLock lock_;
+  std::unique_ptr<dlm::Lock> lock_;
+  std::vector<BlockNo> inherited_flocks_;  ///< SavedService::flocks, until they are released
   bool is_chosen_ = false;
   bool holds_ = false;   ///< the lock is held in order to run the service
   bool yields_ = false;  ///< see ServiceReport
-  bool older_goes_first_ = false;
-  bool older_had_turn_ = false;  ///< and has not taken it
   std::unique_ptr<ServiceGuard> guard_;
   std::optional<Instance> instance_;
 

@@ -15,7 +15,6 @@ std::string describe_obstacles(const ServiceState& state) {
 
 void add_holder(ServiceState& state, const ServiceNode& holder, const ServiceReport& report, std::uint64_t revision) {
   state.node = holder.name;
-  state.on_older = holder.is_older;
   state.state = holder.is_lost ? "unknown" : report.state;
   state.is_current = !holder.is_lost && report.revision == revision && !report.yields && report.state != "stopping";
   if (holder.is_lost) {
@@ -28,10 +27,10 @@ void add_holder(ServiceState& state, const ServiceNode& holder, const ServiceRep
 }  // namespace
 
 ServiceState ServiceState::of(const std::string& name, const Result<Service>& service, std::uint64_t revision,
-                              const std::vector<ServiceNode>& nodes, bool older_nodes_count) {
+                              const std::vector<ServiceNode>& nodes) {
   Service unusable;
   unusable.name = name;
-  const Placement placement(service ? *service : unusable, revision, nodes, older_nodes_count);
+  const Placement placement(service ? *service : unusable, revision, nodes);
   const bool enabled = service && service->enabled;
   ServiceState state{.state = enabled ? "waiting" : "stopped"};
   const ServiceNode* holder = placement.holder();

@@ -17,7 +17,6 @@ struct ServiceState {
   };
   std::string state;        ///< starting, running, stopping, stopped, waiting, unknown or damaged
   std::string node{};       ///< where it runs
-  bool on_older = false;    ///< that node does not report the service's health
   bool is_current = false;  ///< the instance uses this definition, and is not about to move
   std::vector<std::string> standby{};
   std::vector<Readiness> nodes{};
@@ -25,7 +24,7 @@ struct ServiceState {
 
   /// The arguments are those of Placement.
   static ServiceState of(const std::string& name, const Result<Service>& service, std::uint64_t revision,
-                         const std::vector<ServiceNode>& nodes, bool older_nodes_count);
+                         const std::vector<ServiceNode>& nodes);
 };
 
 }  // namespace corral

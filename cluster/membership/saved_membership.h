@@ -10,9 +10,6 @@
 
 namespace corral::cluster {
 
-/// The first protocol version in which a member can announce that its new connection follows an upgrade.
-inline constexpr std::uint32_t kFirstHandoverProtocol = 6;
-
 struct SavedMembership {
   Member self;
   View view;

@@ -37,8 +37,7 @@ class PeerListener {
   using Acknowledge = std::function<void(bool)>;
   /// Notices from one sender arrive in order, and the last one may be duplicated. `acknowledge` is called at most once.
   virtual void noticed(NodeSet sender, const FileNotice& notice, Acknowledge acknowledge) = 0;
-  /// A node has left or died, or a node of an older protocol version has joined. Files may have changed without a
-  /// notice. `gone` are the nodes that have left.
+  /// A node has left or died, so files may have changed without a notice. `gone` are the nodes that have left.
   virtual void notices_missed(NodeSet gone) = 0;
 };
 
@@ -52,8 +51,6 @@ class Peers {
   /// Waits until each of the nodes has acknowledged the notice or left the view, or until this node has left the view.
   /// Returns the nodes that acknowledged with true.
   virtual Task<NodeSet> notify(NodeSet nodes, FileNotice notice) = 0;
-  /// True if a member speaks protocol version 4, which has neither notices nor data glocks.
-  virtual bool any_older() const = 0;
 };
 
 }  // namespace corral

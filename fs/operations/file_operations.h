@@ -1,8 +1,7 @@
 /// Operations on open files and their contents.
 ///
-/// On a cluster mount, a file that is open for writing on this node is opened and read under the exclusive glock. An
-/// application can dirty a mapped page without a request, and a node of protocol version 4 learns of such pages only by
-/// requesting that glock (docs/internals/COHERENCE.md).
+/// On a cluster mount, a file that is open for writing on this node is opened and read under the exclusive glock.
+/// The writes that follow then need no conversion of the glock.
 #pragma once
 
 #include <cstddef>

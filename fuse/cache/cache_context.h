@@ -35,11 +35,6 @@ struct CacheContext {
         work_(the_executor) {}
 
   Peers* peers() const { return filesystem->glocks().lock_space().peers(); }
-  /// A member changes files without notices and without the data glock.
-  bool any_older_peer() const { return peers() != nullptr && peers()->any_older(); }
-  /// Otherwise the inode glock covers the pages. An eviction under that glock could not wait for a data glock, which
-  /// comes first in the lock order.
-  bool uses_data_glocks() const { return shared && !any_older_peer(); }
   /// The whole pages that contain the bytes.
   ByteRange pages_of(std::uint64_t offset, std::uint64_t length) const {
     return {offset & ~(page_bytes - 1), (offset + length + page_bytes - 1) & ~(page_bytes - 1)};

@@ -170,7 +170,7 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
       continue;
     }
     GlockHolder data;
-    if (context_.uses_data_glocks()) {
+    if (context_.shared) {
       const GlockRef glock = data_glock();
       fill.awaits_data_glock = detail::current_token;
       fill.awaits_since = context_.executor.now();
@@ -216,7 +216,7 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
 
 Task<bool> CachedFile::ask_for_writer() {
   Peers* peers = context_.peers();
-  if (peers == nullptr || peers->any_older()) co_return false;
+  if (peers == nullptr) co_return false;
   const FileNotice notice{.kind = FileNotice::Kind::write_back, .inode = inode_.value};
   // Only the exclusive holder acknowledges with true, so its word is enough.
   if (last_writer_ != 0) last_writer_ = co_await peers->notify(last_writer_, notice);
@@ -257,7 +257,7 @@ Task<Result<>> CachedFile::write_back_own_stores() {
 }
 
 Task<Result<>> CachedFile::collect_stores() {
-  if (!context_.uses_data_glocks()) co_return Result<>{};
+  if (!context_.shared) co_return Result<>{};
   const GlockRef glock = data_glock();
   const auto mode = [&] {
     return glock->node_mode() == GlockMode::exclusive ? GlockMode::deferred : GlockMode::shared;
@@ -270,22 +270,20 @@ Task<Result<>> CachedFile::collect_stores() {
 }
 
 Task<Result<GlockHolder>> CachedFile::own_data() {
-  if (!context_.uses_data_glocks()) co_return GlockHolder();
+  if (!context_.shared) co_return GlockHolder();
   const GlockRef glock = data_glock();
   co_return co_await glock->acquire(GlockMode::deferred);
 }
 
 Task<NodeSet> CachedFile::possible_audience() {
   Peers* peers = context_.peers();
-  if (peers == nullptr || peers->any_older() || audience_ == NodeSet{0}) co_return 0;
+  if (peers == nullptr || audience_ == NodeSet{0}) co_return 0;
   co_return co_await peers->holders({GlockType::iopen, inode_.value}, GlockMode::exclusive);
 }
 
 Task<void> CachedFile::announce(FileNotice::Kind kind, std::uint64_t size, NodeSet prepared) {
   Peers* peers = context_.peers();
   if (peers == nullptr || (audience_ == NodeSet{0} && prepared == 0)) co_return;
-  // The inode glock then covers the pages. The receivers need it, and its demotion may need this request's reply.
-  if (peers->any_older() && prepared == 0) co_return;
   const GlockRef glock = context_.filesystem->glocks().get(GlockType::inode, inode_.value);
   const auto is_exclusive = [&] { return glock->node_mode() == GlockMode::exclusive && !glock->wanted_elsewhere(); };
   const bool was_exclusive = is_exclusive();
@@ -317,11 +315,12 @@ Task<void> CachedFile::serve_later(Glock& glock, bool& served) {
 /// Page locks are not fair, so further READs may get ahead of the lowering (remote_lowerings.h). Beside a writer they
 /// may need the exclusive glock, or wait for a write that does.
 bool CachedFile::must_finish_cut(const Glock& glock) const {
-  return glock.name().type == GlockType::data && size_.is_cutting_page() && !context_.cut_off &&
+  return size_.is_cutting_page() && !context_.cut_off &&
          (glock.node_mode() == GlockMode::exclusive || handles_.writing == 0);
 }
 
 Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
+  CHECK_INVARIANT(glock.name().type == GlockType::data);
   while (must_finish_cut(glock)) {
     glock.serve_while_invalidating();
     co_await size_.changed().wait_until(context_.executor.now() + kBetweenSizeChecks);
@@ -333,12 +332,11 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   // A late truncate or hole punch would zero pages that hold the other node's data by then.
   // A node that holds the data glock shared must not wait for the inode lock: its holder may wait for a READ that needs
   // the glock exclusively.
-  const bool may_wait = glock.name().type == GlockType::data ? glock.node_mode() == GlockMode::exclusive : others_write;
+  const bool may_wait = glock.node_mode() == GlockMode::exclusive;
   const bool truncates_pages = may_wait && known_->size.reply_drops_pages();
   if (truncates_pages && handles_.all == 0) known_->size.lose_track(known_->size.expected());
   // During a freeze the rest of a write(2) waits for the thaw, and readers must not wait with it.
-  const bool may_write = glock.name().type != GlockType::data || may_wait;
-  const bool within_write = may_write && handles_.buffered_writing != 0 && lock_.may_be_within_write() &&
+  const bool within_write = may_wait && handles_.buffered_writing != 0 && lock_.may_be_within_write() &&
                             !context_.cut_off && context_.filesystem->volume().try_change();
   const bool must_pass_lock = within_write || (truncates_pages && handles_.all != 0);
   const bool must_drop = known_->cached_end != 0 && (others_write || handles_.page_writing != 0);
@@ -347,10 +345,7 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   Scope timer(context_.executor);
   timer.spawn(serve_later(glock, served));
   InodeLock::Pin pin;
-  auto wanted = within_write ? InodeLock::Wanted::between_writes : InodeLock::Wanted::for_eviction;
-  // Beside an older node, a pending truncate may be waiting to get this very glock exclusively.
-  if (glock.name().type == GlockType::inode && glock.node_mode() != GlockMode::exclusive)
-    wanted = InodeLock::Wanted::any_holder;
+  const auto wanted = within_write ? InodeLock::Wanted::between_writes : InodeLock::Wanted::for_eviction;
   if (must_pin_to_evict() || must_pass_lock) pin = co_await lock_.pin(wanted);
   co_await pages_.evict(ByteRange{}, pin);
   glock.serve_while_invalidating(false);

@@ -76,7 +76,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   std::uint32_t inode_demotions() const { return inode_demotions_; }
   /// Other nodes may open the file from now on.
   void note_inode_glock_demoted();
-  /// Drops what `to` does not cover. Requests that wait for the glock are served if that takes long.
+  /// Drops what `to` does not cover. Requests that wait for the data glock are served if that takes long.
   Task<void> before_demotion(Glock& glock, GlockMode to);
   /// Drops all pages, safely beside buffered writes.
   Task<void> drop_pages(InodeLock::Wanted wanted = InodeLock::Wanted::for_eviction);

@@ -73,7 +73,7 @@ Task<void> FileChange::undo_preparation() {
 /// this node must be able to give it up until the reply.
 Task<void> FileChange::prepare_others(std::uint64_t size) {
   const NodeSet nodes = co_await file_->possible_audience();
-  const bool has_writes = file_->handles().pending_writes != 0 && file_->context().uses_data_glocks();
+  const bool has_writes = file_->handles().pending_writes != 0 && file_->context().shared;
   if ((nodes == 0 && !has_writes) || !file_->context().control.reaches_mount()) co_return;
   if (holder_) {
     file_->pages().add_gate(gate_);

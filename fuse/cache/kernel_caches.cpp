@@ -46,7 +46,6 @@ void KernelCaches::listen(bool listening) {
   glocks.on_free_wanted = nullptr;
   glocks.has_dirtiable_pages = nullptr;
   if (!listening) return;
-  had_older_peer_ = context_.any_older_peer();
   glocks.on_invalidate = [this](Glock& glock, GlockMode to) { return count_demotion(glock, to); };
   glocks.on_free_wanted = [this](BlockNo inode) { prune(inode); };
   glocks.has_dirtiable_pages = [this](BlockNo inode) {
@@ -241,7 +240,7 @@ Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_h
   const bool own_change = stale->lock().holder() != nullptr && size.is_own_size(attributes.size_bytes);
   const bool may_block = may_hold_inode_lock && size.needs_inode_lock(attributes.size_bytes);
   // Without a notice nothing else would settle it. That must not overlap the reply, which the kernel would discard.
-  const bool settles = !own_change && (!may_block || context_.any_older_peer());
+  const bool settles = !own_change && !may_block;
   if (settles) size.settle_in_background();
   const Time give_up = context_.executor.now() + kLongestPreparation;
   while (settles && size.is_settling() && co_await size.changed().wait_until(give_up)) {
@@ -294,10 +293,7 @@ bool KernelCaches::tell_size(Attributes& attributes) {
   }
   const std::shared_ptr<CachedFile> file = known->file.lock();
   const bool is_open = file && file->handles().all > file->handles().opening;
-  if (context_.any_older_peer() && is_open && !size.is_changing()) {
-    // The change may have returned long ago, and lseek(2) goes by i_size.
-    size.lose_track(attributes.size_bytes);
-  } else if (is_open && attributes.size_bytes > size.expected() && size.is_harmless(size.expected())) {
+  if (is_open && attributes.size_bytes > size.expected() && size.is_harmless(size.expected())) {
     // The write has not returned yet. An application that is shown its size could not map the new bytes.
     attributes.size_bytes = size.expected();
   } else if (!context_.channel.invalidate_attributes(context_.numbers.to_node(attributes.inode)) &&
@@ -363,15 +359,12 @@ Task<void> KernelCaches::before_demotion(Glock& glock, GlockMode to) {
   const BlockNo inode(glock.name().number);
   const KnownToKernel* known = find(inode);
   if (known == nullptr) co_return;
-  const bool is_data = glock.name().type == GlockType::data;
-  const bool is_regular = S_ISREG(known->permissions.mode);
-  if (!is_data) {
+  if (glock.name().type != GlockType::data) {
     if (const std::shared_ptr<CachedFile> active = known->file.lock()) active->note_inode_glock_demoted();
     if (to == GlockMode::unlocked && S_ISDIR(known->permissions.mode)) leases_.doubt(inode);
     if (to == GlockMode::unlocked && known->attributes) co_await invalidate_attributes(inode, &glock);
     if (to == GlockMode::unlocked && listings_.contains(inode)) co_await listings_.invalidate(inode);
-  }
-  if (is_regular && is_known(inode) && (is_data || had_older_peer_)) {
+  } else if (S_ISREG(known->permissions.mode)) {
     const std::shared_ptr<CachedFile> demoted = file(inode);
     co_await demoted->before_demotion(glock, to);
   }
@@ -409,14 +402,6 @@ void KernelCaches::notices_missed(NodeSet gone) {
     // The lost node may have stamped the file, and the next file lock must then remove that stamp (fs/file_stamps.h).
     if (const InodeRef known = context_.filesystem->inodes().find(inode)) known->seen_stamped = true;
   }
-  if (context_.any_older_peer() != had_older_peer_) context_.spawn(change_covering_glock());
-}
-
-/// The first older node has joined, or the last one has left. The cached pages were covered by the other glock.
-Task<void> KernelCaches::change_covering_glock() {
-  had_older_peer_ = true;
-  co_await drop_all();
-  had_older_peer_ = context_.any_older_peer();
 }
 
 }  // namespace corral

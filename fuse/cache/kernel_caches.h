@@ -110,7 +110,6 @@ class KernelCaches final : public PeerListener {
   void lose_size_after_crash(BlockNo inode);
   Task<void> count_demotion(Glock& glock, GlockMode to);
   Task<void> before_demotion(Glock& glock, GlockMode to);
-  Task<void> change_covering_glock();
   Task<void> invalidate_attributes(BlockNo inode, Glock* demoting = nullptr);
   static Task<void> act_on(std::shared_ptr<CachedFile> file, NodeSet sender, FileNotice notice,
                            Acknowledge acknowledge);
@@ -124,7 +123,6 @@ class KernelCaches final : public PeerListener {
   std::map<BlockNo, std::shared_ptr<CachedFile>> open_;
   std::uint32_t dropping_all_ = 0;
   std::uint32_t demotions_ = 0;  ///< calls of before_demotion() that have not returned
-  bool had_older_peer_ = false;  ///< some pages may be covered by the inode glock alone
 };
 
 }  // namespace corral

@@ -61,7 +61,7 @@ KernelSize::Plan SizeSync::plan(std::uint64_t size, Goal goal) const {
                                   .buffered = handles.buffered_writing != 0,
                                   .dirty_pages = handles.dirtying != 0 && file_.known().cached_end != 0,
                                   .truncate = holder != nullptr && holder->kind == InodeLock::Kind::truncate,
-                                  .beside_readers = handles.reading != 0 && !file_.context().any_older_peer()});
+                                  .beside_readers = handles.reading != 0});
 }
 
 bool SizeSync::needs_inode_lock(std::uint64_t size) const {

@@ -234,10 +234,9 @@ Task<void> FileRequests::lock_granted(BlockNo inode) {
     co_await context_.operations().files.note_lock(inode);
   const std::shared_ptr<CachedFile> file = context_.caches.shared_file(inode);
   if (!file) co_return;
-  // Without notices the lock's new holder gets the size here. A lowering that is still in flight would drop the pages
-  // that the holder dirties.
-  const bool lacks_notices = context_.caches.context().any_older_peer() || file->size().has_missed_notices();
-  if (lacks_notices || file->known().size.call() == KernelSize::Call::lowering)
+  // After missed notices the lock's new holder gets the size here. A lowering that is still in flight would drop the
+  // pages that the holder dirties.
+  if (file->size().has_missed_notices() || file->known().size.call() == KernelSize::Call::lowering)
     static_cast<void>(co_await file->size().settle(SizeSync::Goal::exact));
   co_await file->size().outwait_stale_appends();
 }

@@ -105,10 +105,6 @@ Result<> MountUpgrade::check_upgradable() const {
   if (!parts_.state.is(MountPhase::serving) || parts_.life->loss())
     return fail(EIO, "it is not serving (corral status)");
   if (parts_.life->filesystem().freezer().frozen()) return fail(EBUSY, "the volume is frozen");
-  for (const cluster::Speaker& member : other_members(parts_.life->node()))
-    if (member.versions.newest < cluster::kFirstHandoverProtocol)
-      return fail(EPROTONOSUPPORT, "node {} runs a release without upgrades; unmount it and upgrade it first",
-                  member.name);
   if (parts_.life->node() == nullptr && parts_.life->filesystem().superblock().lock_protocol != "lock_nolock")
     return fail(EOPNOTSUPP,
                 "it is a cluster's volume mounted with lockproto=lock_nolock, whose claim cannot be passed on");

@@ -57,7 +57,6 @@ class ModelLockSpace {
 
     Peers* peers() override { return this; }
     void set_listener(PeerListener* listener) override { listener_ = listener; }
-    bool any_older() const override { return false; }
     Task<NodeSet> holders(GlockName name, GlockMode mode) override {
       co_await space_.executor_.sleep_until(departs(to_master_));
       NodeSet nodes = 0;

@@ -229,7 +229,7 @@ Task<std::optional<ClusterFacts>> DiskLook::look_at_cluster(const VolumeReader& 
       findings_.problem("protocol",
                         fmt::format("node {} uses version {} of the cluster protocol, this release {}", slot.name,
                                     slot.protocols().describe(), kOwn.describe()),
-                        "install the same release on all nodes");
+                        cluster::upgrade_path(kOwn, slot.protocols()));
   }
   warn_of_other_checker(device_.name(), findings_);
   // A lease lasts three quarters of the timeout, and must outlast the 15 s in which a path fails by default.

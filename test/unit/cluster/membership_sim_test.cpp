@@ -630,6 +630,21 @@ TEST_CASE("a cluster gets the next protocol node by node, while the others work"
   expect(cluster, 60s, {0, 1, 2, 3});
 }
 
+TEST_CASE("of two incompatible nodes that join at once, one stays beside a node that suits both", "[sim]") {
+  for_seeds(10, [](std::uint64_t seed) {
+    SimulatedCluster cluster({.seed = seed, .nodes = 3, .journals = 3});
+    const std::uint32_t retired = ProtocolVersions().oldest() - 1;
+    cluster.node(0).protocols = {.newest = retired + 1, .older = 1};
+    cluster.node(1).protocols = {.newest = retired, .older = 0};
+    cluster.start(0);
+    expect(cluster, 20s, {0});
+    cluster.start(1);
+    cluster.start(2);
+    REQUIRE(cluster.run_until(60s, [&] { return cluster.node(1).end || cluster.node(2).end; }));
+    expect(cluster, 60s, {0, cluster.node(1).end ? 2U : 1U});
+  });
+}
+
 TEST_CASE("whatever happens, no two views serve, and in the end all go on", "[sim]") {
   for_seeds(60, [](std::uint64_t seed) {
     Random random(seed * 7919);

@@ -35,7 +35,7 @@ ServiceReport& web_on(ServiceNode& node) {
 }
 
 std::string chosen_of(const Service& service, const std::vector<ServiceNode>& nodes) {
-  const ServiceNode* node = Placement(service, kRevision, nodes, false).chosen();
+  const ServiceNode* node = Placement(service, kRevision, nodes).chosen();
   return node == nullptr ? "none" : node->name;
 }
 }  // namespace
@@ -57,7 +57,7 @@ TEST_CASE("a service starts on the best node that is ready") {
   CHECK(chosen_of(web(), nodes) == "d");
   nodes[0].is_lost = true;
   CHECK(chosen_of(web(), nodes) == "b");
-  nodes[2].is_older = true;
+  nodes[2].report.refusal = "it is being unmounted";
   CHECK(chosen_of(web(), nodes) == "none");
 }
 
@@ -66,7 +66,7 @@ TEST_CASE("a preferred node is waited for until it has read the definition") {
   web_on(nodes[1]) = {.revision = kRevision - 1, .doubt = "its last start failed"};
   CHECK(chosen_of(web(), nodes) == "a");
   const Service service = web();
-  const Placement placement(service, kRevision, nodes, false);
+  const Placement placement(service, kRevision, nodes);
   CHECK_FALSE(placement.all_have_read());
   CHECK(placement.standby() == std::vector<const ServiceNode*>{nodes.data()});
 }
@@ -75,7 +75,7 @@ TEST_CASE("no node is chosen while a service runs, and a lost holder does not co
   auto nodes = ready_nodes({"a", "b"});
   web_on(nodes[1]).state = "running";
   CHECK(chosen_of(web(), nodes) == "none");
-  const auto state = [&] { return ServiceState::of("web", web(), kRevision, nodes, false); };
+  const auto state = [&] { return ServiceState::of("web", web(), kRevision, nodes); };
   CHECK(state().state == "running");
   CHECK(state().problems.empty());
   nodes[1].is_lost = true;

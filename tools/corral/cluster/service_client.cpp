@@ -2,16 +2,17 @@
 
 #include <thread>
 
-#include "tools/corral/cluster/service_store.h"
-
 namespace corral {
 
 namespace {
 using nlohmann::json;
 constexpr Duration kAskAgain = std::chrono::milliseconds(50);
 
-bool is_migrated(const json& reply) {
-  return reply.value("store", "files") == "cluster";
+/// Only the system file can be changed. Release 0.3.0 gives no reason why it has not created that file.
+Result<> check_migrated(const json& reply, const std::string& directory) {
+  if (reply.value("store", "files") == "cluster") return {};
+  return fail(EAGAIN, "{}: services cannot be changed until their system file is created: {}", directory,
+              reply.value("migration_trouble", "upgrade the nodes that run release 0.1.0, and see corral status"));
 }
 
 Services services_of(const json& reply) {
@@ -46,28 +47,19 @@ Result<json> ServiceClient::find(const json& report, const std::string& name) {
   return fail(ENOENT, "there is no service {}", name);
 }
 
-/// Any request makes a mount of an older release read the files, and it replies with its report.
 Result<json> ServiceClient::read() const {
-  return mount_.command({{"command", "services"}, {"read", true}});
+  TRY(json reply, mount_.command({{"command", "services"}, {"read", true}}));
+  if (!reply.contains("definitions"))
+    return fail(EOPNOTSUPP,
+                "{}: its mount process is of release 0.1.0: use the corral command of that release or of 0.3.0, or "
+                "unmount the volume everywhere and upgrade all nodes",
+                mount_.directory);
+  return reply;
 }
 
 Result<Services> ServiceClient::definitions() const {
   TRY(const json reply, read());
-  return reply.contains("definitions") ? services_of(reply) : read_stored_services(mount_.directory);
-}
-
-/// Returns false if the definitions were migrated before this command could lock the files.
-Result<bool> ServiceClient::replace_file(const std::string& name, const Change& change) const {
-  TRY(const ServiceStore store, ServiceStore::open(mount_.directory));
-  TRY(const json reply, read());
-  if (is_migrated(reply)) return false;
-  // A mount knows better whether a file can be trusted.
-  TRY(const Services services,
-      reply.contains("definitions") ? services_of(reply) : read_stored_services(mount_.directory));
-  TRY(const std::optional<Service> service, changed_service(services, name, change));
-  TRY_VOID(service ? store.write(*service) : store.forget(name));
-  TRY_VOID(read());
-  return true;
+  return services_of(reply);
 }
 
 /// Definitions are stored on the volume, so a change waits like any other write.
@@ -83,10 +75,7 @@ Result<> ServiceClient::replace(const std::string& name, const Change& change) c
     TRY(const json reply, read());
     if (!reply.value("runs_services", true))
       return fail(EOPNOTSUPP, "{}: is mounted without -o services, or with -o localflocks", mount_.directory);
-    if (!is_migrated(reply)) {
-      TRY(done, replace_file(name, change));
-      continue;
-    }
+    TRY_VOID(check_migrated(reply, mount_.directory));
     TRY(const std::optional<Service> service, changed_service(services_of(reply), name, change));
     json request = {{"command", "services"}, {"write", name}};
     if (reply.at("definitions").contains(name)) request["revision"] = reply.at("definitions").at(name).at("revision");
@@ -116,15 +105,6 @@ Result<> ServiceClient::repair() const {
 Result<> ServiceClient::wait_until_stopped(const std::string& name, Duration limit) const {
   const SystemClock clock;
   const Time end = clock.now() + limit;
-  TRY(const json first, report());
-  if (!is_migrated(first)) {
-    const auto kept = wait_until_free(mount_.directory, name, limit);
-    // A hand-written definition may have no lock file, and has then never run.
-    if (!kept) return kept.error().code() == ENOENT ? Result<>() : std::unexpected(kept.error());
-    TRY(const ServiceStore store, ServiceStore::open(mount_.directory));
-    TRY(const json reply, read());
-    return is_migrated(reply) ? Result<>() : store.remove_lock(name);
-  }
   for (;; std::this_thread::sleep_for(kAskAgain)) {
     // The lock manager does not reply while it recovers.
     const auto lock = mount_.ask({{"command", "services"}, {"free", name}});

@@ -1,5 +1,5 @@
-/// Reads and changes the definitions of services through a mount of their volume, wherever they are stored at the
-/// moment (services/service_definitions.h).
+/// Reads and changes the definitions of services through a mount of their volume
+/// (services/service_definitions.h).
 #pragma once
 
 #include <functional>
@@ -16,7 +16,7 @@ class ServiceClient {
   /// An empty mount point stands for this host's only mount.
   static Result<ServiceClient> open(const std::string& mount_point);
 
-  /// ServiceManager::report(). A mount of an older release has fewer fields.
+  /// ServiceManager::report(). A mount of release 0.1.0 has fewer fields.
   Result<nlohmann::json> report() const;
   /// One service of a report. Fails with ENOENT.
   static Result<nlohmann::json> find(const nlohmann::json& report, const std::string& name);
@@ -39,7 +39,6 @@ class ServiceClient {
   explicit ServiceClient(CorralMount mount) : mount_(std::move(mount)) {}
   Result<nlohmann::json> read() const;
   void tell_of_freeze() const;
-  Result<bool> replace_file(const std::string& name, const Change& change) const;
 
   CorralMount mount_;
 };

@@ -24,8 +24,8 @@ namespace {
 using nlohmann::json;
 constexpr int kNotDoneYet = 1;
 constexpr Duration kLookAgain = std::chrono::milliseconds(100);
-/// Older nodes do not report their services' health. A service that fails at startup does not last this long.
-constexpr Duration kSettled = std::chrono::milliseconds(1500);
+/// How long a move waits for its target to become ready.
+constexpr Duration kTargetPatience = std::chrono::milliseconds(1500);
 
 constexpr std::array<std::pair<const char*, const char*>, 10> kFieldsOfOptions{
     {{"--command", "command"},
@@ -245,8 +245,6 @@ Result<> ServiceCommand::edit(const ServiceClient& client) const {
   if (after.enabled && (!before.enabled || !before.runs_like(after))) {
     TRY(const json running, wait_until_runs(client));
     outcome += fmt::format(", and runs on {}", escaped(running.value("node", "")));
-    if (before.enabled && !running.contains("current"))
-      outcome += "; that node is of an older release, and applies the change only when the service starts again";
   }
   if (json_) return show(client);
   fmt::print("{}\n", outcome);
@@ -273,24 +271,18 @@ Result<> ServiceCommand::logs(const ServiceClient& client) const {
   return print_service_logs(client, service_.name, {.lines = logs_.lines, .follow = logs_.follow, .as_json = json_});
 }
 
-Result<json> ServiceCommand::wait_until_runs(const ServiceClient& client, const std::string& leaving) const {
+Result<json> ServiceCommand::wait_until_runs(const ServiceClient& client) const {
   const SystemClock clock;
   const Time end = clock.now() + seconds(timeout_seconds_);
-  std::string node;
-  for (Time since = clock.now();; std::this_thread::sleep_for(kLookAgain)) {
+  for (;; std::this_thread::sleep_for(kLookAgain)) {
     TRY(const json report, client.report());
     json service = ServiceClient::find(report, service_.name).value_or(json::object());
-    if (service.value("node", "") != node) since = clock.now();
-    node = service.value("node", "");
-    const bool settled = node != leaving && (service.value("here", false) || clock.now() - since >= kSettled);
-    if (service.value("state", "") == "running" && service.value("current", settled)) return service;
+    if (service.value("state", "") == "running" && service.value("current", false)) return service;
     if (clock.now() < end) continue;
     std::vector<std::string> reasons{""};
     for (const json& one : service.value("nodes", json::array()))
       if (!one.value("ready", true))
         reasons.push_back(fmt::format("node {}: {}", one.value("name", ""), one.value("reason", "")));
-    if (!service.contains("nodes") && !service.value("trouble", "").empty())
-      reasons.push_back("here: " + service.value("trouble", ""));
     return fail(ETIMEDOUT, "service {} is not running yet{}", service_.name, fmt::join(reasons, "; "));
   }
 }
@@ -326,7 +318,7 @@ Result<> ServiceCommand::stop(const ServiceClient& client) const {
 Result<> ServiceCommand::move(const ServiceClient& client) const {
   // The target may have just mounted, or may not have read the last change yet.
   const SystemClock clock;
-  const Time patience = clock.now() + std::min(kSettled, seconds(timeout_seconds_));
+  const Time patience = clock.now() + std::min(kTargetPatience, seconds(timeout_seconds_));
   std::string before;
   for (;; std::this_thread::sleep_for(kLookAgain)) {
     TRY(const json report, client.report());
@@ -341,7 +333,7 @@ Result<> ServiceCommand::move(const ServiceClient& client) const {
     ++service.moves;
     return {};
   }));
-  TRY(const json service, wait_until_runs(client, before));
+  TRY(const json service, wait_until_runs(client));
   const std::string after = service.value("node", "");
   if (node_.empty() ? after == before : after != node_) {
     const std::string obstacle = obstacle_of(service, node_);

@@ -41,8 +41,8 @@ class ServiceCommand {
   Result<> import_services(const ServiceClient& client) const;
 
   Result<nlohmann::json> fields_to_edit(const ServiceClient& client) const;
-  /// Returns the service's part of the report. `leaving`: a node that was told to give the service up.
-  Result<nlohmann::json> wait_until_runs(const ServiceClient& client, const std::string& leaving = "") const;
+  /// Returns the service's part of the report.
+  Result<nlohmann::json> wait_until_runs(const ServiceClient& client) const;
   Result<> print_location(const ServiceClient& client) const;
 
   CLI::App* part_ = nullptr;  ///< the subcommand that runs
