@@ -186,7 +186,7 @@ Task<void> Membership::scan_loop() {
     }
     if (seen) {
       for (const Peer& peer : peers_)
-        core_.link_sampled(seen->ended, peer.member, environment_.links.quality(peer.member));
+        if (peer.refusal.empty()) core_.link_sampled(seen->ended, peer.member, environment_.links.quality(peer.member));
       perform(core_.scanned(*seen));
       fencing_.scanned();
       warnings_.scanned();
@@ -381,16 +381,24 @@ Task<void> Membership::carry_out(FreeSlot action) {
   look_again_.set();
 }
 
-/// The peers are all lives that have a slot and whose protocol this node speaks, without this one.
+/// The peers are all lives that have a slot and whose protocol this node speaks, without this one. A joiner
+/// that is too old is connected only to be refused: release 9e45c2e would otherwise blame the network.
 void Membership::update_peers() {
   if (link_ == nullptr) return;
   std::vector<Peer> peers;
   for (const Slot* slot : core_.monitor().occupied()) {
     if (slot->member() == core_.self()) continue;
-    if (const auto version = core_.node().version_with(slot->id))
+    if (const auto version = core_.node().version_with(slot->id)) {
       peers.push_back({slot->member(), slot->addresses, slot->port, *version, slot->name});
-    else
-      warnings_.note_foreigner(*slot);
+      continue;
+    }
+    warnings_.note_foreigner(*slot);
+    const Speaker self = core_.node().speaker();
+    const bool is_joiner = slot->state != SlotState::member && !core_.view().contains(slot->member());
+    if (!core_.node().is_member() || !is_joiner || slot->protocol_version > self.versions.newest) continue;
+    const MembershipMessage refusal{.type = MembershipMessage::Type::refuse,
+                                    .text = no_common_version({slot->name, slot->protocols()}, self)};
+    peers.push_back({slot->member(), slot->addresses, slot->port, slot->protocol_version, slot->name, encode(refusal)});
   }
   if (peers == peers_) return;
   peers_ = peers;

@@ -93,7 +93,6 @@ std::vector<PoorLink> MembershipWarnings::poor_links() const {
   return links;
 }
 
-/// Releases before protocol version 5 do not log this on their own side.
 void MembershipWarnings::note_foreigner(const Slot& slot) {
   if (core_.phase() != MembershipCore::Phase::member || core_.monitor().life(slot.id) != Life::alive) return;
   warn(no_common_version({slot.name, slot.protocols()}, core_.node().speaker()));

@@ -17,6 +17,9 @@ struct Peer {
   std::uint16_t port = 0;
   std::uint32_t protocol = kProtocolVersion;  ///< the negotiated version
   std::string name{};                         ///< for the log
+  /// If this is set, the link's users never learn of the peer, and each of its messages gets this reply on the
+  /// membership channel. It must not change while the peer is listed.
+  std::vector<std::byte> refusal{};
 
   bool operator==(const Peer&) const = default;
 };

@@ -334,7 +334,13 @@ void TlsLinks::take_frames(Connection& connection) {
       continue;
     }
     if (head.kind >= kChannels) return fail_connection(connection, fmt::format("a message of kind {}", head.kind));
-    if (LinkUser* user = users_[head.kind]) user->received(connection.peer, payload);
+    if (const std::vector<std::byte>& refusal = peers_.at(connection.peer).peer.refusal; !refusal.empty()) {
+      // A peer that does not read must not fill the queue.
+      if (connection.output_sent == connection.output.size())
+        send_frame(connection, static_cast<std::uint8_t>(LinkChannel::membership), refusal);
+    } else if (LinkUser* user = users_[head.kind]) {
+      user->received(connection.peer, payload);
+    }
   }
   connection.received.erase(connection.received.begin(), connection.received.begin() + static_cast<std::ptrdiff_t>(at));
 }
@@ -401,6 +407,7 @@ void TlsLinks::establish(Connection& connection, Member peer) {
     }
   }
   state.connection = connection.number;
+  if (!state.peer.refusal.empty()) return;
   state.reached_at = peer_address_of(connection.socket.get());
   state.reached_from = local_address_of(connection.socket.get());
   if (state.reached_from) carriers_.check(*state.reached_from);

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""A cluster moves from an earlier release to this build, and back, one node at a time.
+"""A cluster moves from an earlier release to this build, and back, one node at a time. A release whose protocol is
+retired cannot share a cluster with this build, but they can use one volume in turns.
 
 CORRAL_RELEASE_TOOLS names the directory of that release's programs. `test/run upgrades` builds each release and sets
 it."""
@@ -7,7 +8,6 @@ it."""
 import contextlib
 import mmap
 import os
-import re
 import unittest
 
 import support
@@ -24,6 +24,7 @@ def released(name: str) -> str:
 
 
 OLD, NEW = released("mount.corral"), tool("mount.corral")
+IS_RETIRED = bool(RELEASE) and " 0.1.0" in run(OLD, "--version").stdout.splitlines()[0]
 
 
 @unittest.skipUnless(RELEASE, "CORRAL_RELEASE_TOOLS is not set")
@@ -60,11 +61,7 @@ class OnFile(ClusterTest):
                 self.assertTrue(read(reader.path("shared")) == contents, f"{reader.name} reads from {writer.name}")
 
     def check_no_recovery(self) -> None:
-        """Release 9e45c2e recovers an incarnation that has left, if its slot is claimed again between two scans. It
-        does so among its own kind too. Only that release names a node by its slot."""
         said = "".join(node.said() for node in self.nodes)
-        for slot, incarnation in re.findall(r'"event":"leave","id":"(\d+)-(\w+)"', said):
-            said = said.replace(f"recovered node {slot} (incarnation {int(incarnation, 16)})", "")
         self.assertNotIn("recovered node", said)
         self.assertNotRegex(said, '"blocks_replayed":[1-9]')
 
@@ -73,8 +70,39 @@ class OnFile(ClusterTest):
         for fsck in (tool("fsck.corral"), released("fsck.corral")):
             run(fsck, "-n", self.image)
 
-    def test_rolling_upgrade_and_back(self) -> None:
+    def test_upgrade_and_back(self) -> None:
         nodes = self.mount_old_cluster()
+        if IS_RETIRED:
+            self.move_all_at_once()
+        else:
+            self.move_one_by_one(nodes)
+        self.check_no_recovery()
+        self.finish()
+
+    def check_join_is_refused(self, node: Node, program: str) -> None:
+        done = run(*(program if word in (OLD, NEW) else word for word in node.command), check=False)
+        self.assertNotEqual(done.returncode, 0)
+        if program == NEW:
+            advice = "to release 0.3.0 first, or unmount the volume everywhere"
+            self.assertIn(advice, done.stderr)
+            self.assertIn(advice, " ".join(run(tool("corral"), "doctor", self.bystander(), check=False).stdout.split()))
+        else:
+            self.assertRegex(done.stderr, rf"too old .* install the release of node \S+ on node {node.name}")
+
+    def move_all_at_once(self) -> None:
+        first, *others = self.nodes
+        for program in (NEW, OLD):
+            first.umount()
+            with counting([other.path(f"log-{program == NEW}") for other in others]):
+                self.check_join_is_refused(first, program)
+            contents = os.urandom(100_000)
+            write(others[0].path("kept"), contents)
+            self.finish()
+            for node in self.nodes:
+                self.assertTrue(read(self.mount(node, program).path("kept")) == contents)
+            self.check_coherence()
+
+    def move_one_by_one(self, nodes: list[Node]) -> None:
         write(nodes[0].path("lock"), b"")
         for turn, program in enumerate((NEW, OLD)):
             for node in nodes:
@@ -90,10 +118,25 @@ class OnFile(ClusterTest):
                 self.assertEqual(rival.ask("flock shared"), "ok")
                 rival.end()
                 self.check_coherence()
-        self.check_no_recovery()
-        self.finish()
 
     def test_each_release_recovers_the_other(self) -> None:
+        if IS_RETIRED:
+            self.recover_at_mount()
+        else:
+            self.recover_as_member()
+        self.finish()
+
+    def recover_at_mount(self) -> None:
+        node = self.mount(self.new_node(), OLD)
+        for program in (NEW, OLD):
+            name = node.name
+            write(node.path(name), b"synced", sync=True)
+            node.kill()
+            node = self.mount(self.new_node(), program)
+            self.wait_for_recovery(node)
+            self.assertEqual(read(node.path(name)), b"synced")
+
+    def recover_as_member(self) -> None:
         old, new = self.mount(self.new_node(), OLD), self.mount(self.new_node(), NEW)
         for victim, program, survivor in ((new, NEW, old), (old, OLD, new)):
             write(victim.path(victim.name), b"synced", sync=True)
@@ -102,7 +145,6 @@ class OnFile(ClusterTest):
             self.assertEqual(read(survivor.path(victim.name)), b"synced")
             self.mount(victim, program)
         self.check_coherence()
-        self.finish()
 
     def test_record_of_damage(self) -> None:
         new = self.mount(self.new_node(), NEW)
@@ -111,12 +153,15 @@ class OnFile(ClusterTest):
         new.umount()
         with open(self.image, "r+b") as image:
             os.pwrite(image.fileno(), bytes(4096), inode * 4096)
-        old = self.mount(self.new_node(), OLD)
+        old = self.mount(self.new_node(), NEW if IS_RETIRED else OLD)
         self.mount(new, NEW)
         run(tool("corral"), "scrub", "--repair", new.root, check=False)
         self.assertEqual(os.listdir(old.root), [])
         self.assertTrue(status(new.root)[1]["damage"]["has_leftovers"])
         old.umount()
+        if IS_RETIRED:
+            new.umount()
+            self.mount(new, OLD)
         self.mount(old, OLD)
         self.check_coherence()
         self.check_no_recovery()
@@ -127,7 +172,7 @@ class OnFile(ClusterTest):
 
     def test_upgrade_without_unmounting(self) -> None:
         self.mount_old_cluster()
-        if " 0.1.0" in run(OLD, "--version").stdout.splitlines()[0]:
+        if IS_RETIRED:
             self.check_refusal()
         else:
             self.check_handovers()

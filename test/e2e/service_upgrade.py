@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
-"""Definitions in .corral are migrated once, and a cluster with older nodes runs each service once.
+"""The definitions that release 0.1.0 kept in .corral are migrated once, and each service runs once meanwhile.
 
-CORRAL_OLDER_TOOLS names the directory of an older release's mount.corral, corral and fsck.corral. Without it, the
-tests that need them are skipped."""
+CORRAL_OLDER_TOOLS names the directory of the programs of a9f3277, and CORRAL_BRIDGE_TOOLS that of 0.3.0. Without
+them, the tests that need them are skipped."""
 
+import fcntl
 import json
 import os
 import shutil
@@ -16,6 +17,7 @@ from support import run, tool, wait_until
 
 OLDER = os.environ.get("CORRAL_OLDER_TOOLS", "")
 OLDER_CORRAL = os.path.join(OLDER, "corral")
+BRIDGE = os.environ.get("CORRAL_BRIDGE_TOOLS", "")
 
 
 class Migration(ServiceTest):
@@ -55,6 +57,22 @@ class Migration(ServiceTest):
         self.umount_all()
         self.runs_on(self.mount(one), "foreign")
         self.assertEqual(json.loads(self.service(one, "export").stdout)["services"], [foreign])
+        self.umount_all()
+
+    def test_services_run_while_the_migration_is_blocked(self):
+        plain = self.mount(self.plain_node())
+        app = self.store(plain, "app")
+        with open(plain.path(".corral/services/.changes")) as changes:
+            fcntl.flock(changes, fcntl.LOCK_EX)
+            one = self.mount(self.new_node())
+            self.runs_on(one)
+            self.status_says("cannot be migrated from /.corral: a process has locked", one.root)
+            self.refused("a process has locked", one, "stop", "app")
+            self.assertEqual(json.loads(self.service(one, "export").stdout)["services"], [app])
+            self.assertEqual(self.report(one)["store"], "files")
+        wait_until(lambda: self.report(one)["store"] == "cluster", "the migration")
+        self.service(one, "stop", "app")
+        self.assertEqual(self.starts(), [one])
         self.umount_all()
 
     def test_second_upgrade(self):
@@ -99,99 +117,78 @@ class Migration(ServiceTest):
         self.umount_all()
 
 
-@unittest.skipUnless(OLDER, "CORRAL_OLDER_TOOLS is not set")
-class BesideOlderNodes(ServiceTest):
-    def older(self, *options):
-        node = self.new_node(*options)
-        node.command[0] = os.path.join(OLDER, "mount.corral")
-        return self.mount(node)
-
-    def upgrade(self, node):
-        if node.process.poll() is None:
+@unittest.skipUnless(OLDER and BRIDGE, "it needs the programs of earlier releases (test/run upgrades)")
+class FromTheFirstRelease(ServiceTest):
+    def mount_with(self, node, tools):
+        if node.process is not None and node.process.poll() is None:
             node.umount()
-        node.command[0] = tool("mount.corral")
+        node.command[0] = os.path.join(tools, "mount.corral")
         return self.mount(node)
 
-    def restore(self, node, backup):
-        run("rsync", "-a", "--ignore-times", f"{backup}/", node.root)
-
-    def test_rolling_upgrade(self):
-        one, two, three = (self.older() for _ in range(3))
+    def old_cluster(self):
+        one, two = (self.mount_with(self.new_node(), OLDER) for _ in range(2))
         self.service(one, "add", "app", "-c", self.command(), "--prefer", one.name, corral=OLDER_CORRAL)
-        # The package is upgraded before the mount.
-        self.assertIn(self.command(), self.service(three, "show", "app").stdout)
-        self.service(three, "move", "app", two.name)
-        self.upgrade(three)
-        self.runs_on(two, asked=three)
-        self.assertEqual(self.starts(), [one, two])
-        self.service(one, "move", "app", three.name, corral=OLDER_CORRAL)
-        for target in (one, two, three):
-            # An older node that was moved away from refuses the service for a while, unless it is started again.
-            self.service(three, "start", "app")
-            self.assertIn(f"runs on {target.name}", self.service(three, "move", "app", target.name).stdout)
-        self.assertEqual(self.starts(), [one, two, three, one, two, three])
-        self.service(one, "stop", "app", corral=OLDER_CORRAL)
-        self.assertFalse(self.runs())
-        self.service(three, "start", "app")
-        self.service(three, "add", "db", "-c", self.command(), "--prefer", two.name)
-        self.runs_on(two, "db", asked=three)
-        self.runs_on(three)
-        three.kill()
         self.runs_on(one)
-        self.upgrade(three)
+        return one, two
+
+    def test_upgrade_of_all_nodes_and_back(self):
+        one, two = self.old_cluster()
+        # The package is upgraded before the mount.
+        self.refused("is of release 0.1.0", two, "stop", "app")
         two.umount()
-        self.upgrade(two)
-        self.assertEqual(self.report(two)["store"], "files")
         one.kill()
-        self.runs_on(three)
-        self.wait_for(two, "db", state="running", current=True)
-        wait_until(lambda: self.report(two)["store"] == "cluster", "the migration")
-        before = self.starts()
-        # The host comes back without its upgrade.
-        self.mount(one)
-        self.status_is_well(two)
-        self.assertEqual(self.report(one)["services"], [])
-        self.refused("older release", two, "move", "app", one.name)
-        self.assertEqual(self.starts(), before)
+        self.runs_on(self.mount_with(two, support.TOOLS))
+        self.mount_with(one, support.TOOLS)
+        self.service(two, "move", "app", one.name)
+        self.assertEqual((self.starts(), self.report(two)["store"]), ([one, two, one], "cluster"))
         self.umount_all()
         run(os.path.join(OLDER, "fsck.corral"), "-n", self.image)
         # A downgrade, as the manual describes it.
-        self.mount(one)
+        self.mount_with(one, OLDER)
+        self.assertEqual(self.report(one)["services"], [])
         os.rename(one.path(".corral/services/app.json.migrated"), one.path(".corral/services/app.json"))
         self.runs_on(one)
         self.umount_all()
 
-    @unittest.skipUnless(shutil.which("rsync"), "there is no rsync")
-    def test_restore(self):
-        old = self.older()
-        self.service(old, "add", "app", "-c", self.command(), corral=OLDER_CORRAL)
-        backup = os.path.join(self.folder, "backup")
-        run("rsync", "-a", f"{old.root}/", backup)
-        new = self.mount(self.new_node())
-        self.runs_on(old, asked=new)
-        # The older node holds a lock file that is deleted now.
-        self.restore(new, backup)
-        self.service(new, "add", "later", "-c", self.command(), "--prefer", new.name)
-        self.runs_on(old, asked=new)
-        old.umount()
-        self.runs_on(new)
-        wait_until(lambda: self.report(new)["store"] == "cluster", "the migration")
-        self.restore(new, backup)
-        self.service(new, "add", "last", "-c", self.command())
-        self.mount(old)
-        self.runs_on(new, asked=old)
-        self.status_says("only nodes of an older release use /.corral/services/app.json", new.root)
-        self.assertEqual(self.starts(), [old, new])
+    def test_rolling_upgrade(self):
+        one, two = self.old_cluster()
+        self.mount_with(two, BRIDGE)
+        upgrade = (tool("corral"), "upgrade", two.root, "--program")
+        self.assertEqual(run(*upgrade, tool("mount.corral"), check=False).returncode, 8)
+        self.refused("upgrade the nodes that run release 0.1.0", two, "stop", "app")
+        one.umount()
+        self.runs_on(two)
+        self.mount_with(one, BRIDGE)
+        wait_until(lambda: self.report(two)["store"] == "cluster", "the migration")
+
+        def is_locked():
+            return run("flock", "-n", one.path(".corral/services/app.lock"), "true", check=False).returncode != 0
+
+        # Release 0.3.0 holds this flock too, and hands it over.
+        for tools in (support.TOOLS, BRIDGE, support.TOOLS):
+            run(*upgrade, os.path.join(tools, "mount.corral"))
+            wait_until(lambda: is_locked() == (tools == BRIDGE), "only release 0.3.0 holds the flock")
+        self.assertEqual(self.starts(), [one, two])
+        self.service(two, "move", "app", one.name)
+        one.kill()
+        self.runs_on(two)
+        self.assertEqual(self.starts(), [one, two, one, two])
         self.umount_all()
 
-    def test_older_node_without_services(self):
-        self.older("noservices")
-        new = self.mount(self.new_node())
-        self.service(new, "add", "app", "-c", self.command(), "--stop-limit", "600")
-        self.refused("did not move", new, "move", "app", status=1)
+    @unittest.skipUnless(shutil.which("rsync"), "there is no rsync")
+    def test_restore(self):
+        old, new = self.old_cluster()
+        backup = os.path.join(self.folder, "backup")
+        run("rsync", "-a", f"{old.root}/", backup)
+        new.umount()
+        old.umount()
+        self.runs_on(self.mount_with(new, support.TOOLS))
+        wait_until(lambda: self.report(new)["store"] == "cluster", "the migration")
+        run("rsync", "-a", "--ignore-times", f"{backup}/", new.root)
+        # A host without the upgrade would run the restored definition.
+        self.assertIn("too old", run(*old.command, check=False).stderr)
         self.runs_on(new)
-        self.service(new, "remove", "app")
-        self.assertFalse(self.runs())
+        self.assertEqual(self.starts(), [old, new])
         self.umount_all()
 
 

@@ -289,6 +289,25 @@ TEST_CASE("a node is let in only as the life that is expected, with the cluster'
   CHECK(low.recorder.peers.size() == 1);
 }
 
+TEST_CASE("a refused peer gets the reason, and the link's users never learn of it") {
+  EventLoop loop;
+  End member(loop, 2, 20, options_with(1));
+  End joiner(loop, GENERATE(1U, 3U), 10, options_with(1));
+  joiner.link->attach(LinkChannel::locks, nullptr);
+  joiner.link->attach(LinkChannel::membership, &joiner.recorder);
+  Peer refused = joiner.as_peer();
+  refused.refusal = bytes_of("too old");
+  member.links->set_peers({refused});
+  joiner.links->set_peers({member.as_peer()});
+  REQUIRE(joiner.connects_to(member));
+  REQUIRE(joiner.link->send(member.self, LinkChannel::locks, bytes_of("request")));
+  REQUIRE(joiner.wait([&] { return !joiner.recorder.messages.empty(); }));
+  CHECK(joiner.recorder.messages.front().second == "too old");
+  CHECK(member.recorder.peers.empty());
+  CHECK(member.recorder.messages.empty());
+  CHECK_FALSE(member.link->send(joiner.self, LinkChannel::locks, bytes_of("grant")));
+}
+
 TEST_CASE("strangers get nothing, are few, and disturb no node") {
   EventLoop loop;
   LinkOptions options = options_with(1);
