@@ -1,4 +1,4 @@
-"""runner_test.py BUILD: tests test/run and test/release-check on mock suites, and what `test/run changed` selects."""
+"""runner_test.py BUILD: tests the scripts that run tests, on mock suites, and what they select after a change."""
 
 import os
 import pathlib
@@ -9,6 +9,9 @@ import sys
 import tempfile
 import unittest
 
+import layers
+import suite_inputs
+import wire_versions
 from changes import TREE
 from select_changed import Build, Selection, select_tests
 
@@ -25,17 +28,22 @@ def restore_signals():
         signal.signal(number, signal.SIG_DFL)
 
 
-class ReleaseCheck(unittest.TestCase):
+class MockTree(unittest.TestCase):
     def setUp(self):
         self.tree = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
-        for directory in ("test", "tools"):
+        for directory in ("test", "test/support", "tools"):
             (self.tree / directory).mkdir()
-        for script in ("test/run", "test/release-check"):
-            shutil.copy(TREE / script, self.tree / script)
+        for script in ("run", "release-check", "search", "changes.py", "suite_inputs.py", "skipped_tests.py",
+                       "support/isolated", "support/without-sync", "support/seccomp_filter.py"):
+            shutil.copy(TREE / "test" / script, self.tree / "test" / script)
         (self.tree / "tools/install-dependencies").symlink_to("/bin/true")
         (self.tree / "test/suites.sh").write_text(SUITES)
         (self.tree / ".gitignore").write_text("build\n")
         self.commit()
+
+    def write(self, path, text):
+        (self.tree / path).parent.mkdir(parents=True, exist_ok=True)
+        (self.tree / path).write_text(text)
 
     def commit(self):
         self.expect(0, "git init && git add -A && git -c user.name=test -c user.email=test@localhost "
@@ -46,6 +54,100 @@ class ReleaseCheck(unittest.TestCase):
                               stderr=subprocess.STDOUT)
         self.assertEqual(done.returncode, status, done.stdout)
         return done.stdout
+
+
+class Gate(MockTree):
+    def use_suites(self, text):
+        self.write("test/releases", "HEAD 0.0.0\n")
+        self.write("test/suites.sh", f"{(TREE / 'test/suites.sh').read_text()}\nbuild_release() {{ :; }}\n{text}\n")
+
+    def test_the_first_failure_stops_the_other_tests_and_suites(self):
+        isolated = self.tree / "test/support/isolated"
+        self.write("build/mock/CTestTestfile.cmake", f"""add_test(bad {isolated} false)
+            add_test(running sh -c "until [ -e $CORRAL_STOP_FILE ]; do sleep 0.1; done; touch finished")
+            add_test(later {isolated} touch started)
+            set_tests_properties(later PROPERTIES SKIP_RETURN_CODE 77 DEPENDS running)""")
+        self.use_suites("suite_e2e() { run_ctest mock; }; suite_unit() { stoppable sleep infinity; }")
+        said = self.expect(1, "test/run e2e unit load")
+        for line in ("FAILED  e2e", "failed tests: bad\n", "stopped unit", "stopped load", "0 passed, 1 failed"):
+            self.assertIn(line, said)
+        self.assertEqual([path.name for path in (self.tree / "build/mock").glob("*ed")], ["finished"])
+
+    def test_keep_going(self):
+        self.assertNotIn("the first runs", self.expect(1, "SECOND=false test/run second first"))
+        self.assertIn("1 passed, 1 failed", self.expect(1, "SECOND=false test/run --keep-going second first"))
+
+    def test_the_summary_fits_on_a_screen(self):
+        self.use_suites("""for each in "${lint[@]}" "${default[@]}" "${thorough[@]}"; do
+            eval "suite_$each() { seq -f 'SKIPPED: %0100g' 50; }"; done""")
+        summary = self.expect(0, "test/run lint default page model tidy-changed asan").partition("==== summary")[2]
+        self.assertLess(summary.count("\n"), 24)
+        self.assertLessEqual(max(map(len, summary.splitlines())), 80)
+        self.assertEqual((self.tree / "build/test-logs/skipped").read_text().count("\n"), 12 * 50)
+
+    def test_only_a_pass_with_the_same_inputs_is_reused(self):
+        self.use_suites("suite_model() { unless_unchanged model $VERSION sh model/run; }")
+        for status, version, runs in ((0, 1, True), (0, 1, False), (0, 2, True), (1, 2, True), (1, 2, True)):
+            self.write("model/run", f"echo it runs; exit {status}")
+            said = self.expect(status, f"XDG_CACHE_HOME=build VERSION={version} test/run model")
+            self.assertEqual("it runs" in said, runs)
+
+    def test_a_finding_fails_the_gate_until_it_is_fixed(self):
+        self.write("test/seeds", "good 1  # fixed")
+        self.write("build/CTestTestfile.cmake", "")
+        self.write("build/test/corral-sim", '#!/bin/sh\necho good, bad; [ "$2" != bad ] || [ -n "$FIXED" ]')
+        (self.tree / "build/test/corral-sim").chmod(0o755)
+        search = "CORRAL_BUILD=$PWD/build test/search"
+        self.expect(0, f"{search} --replay")
+        self.expect(1, f"{search} 1h bad")
+        self.assertRegex((self.tree / "test/seeds").read_text(), r"fixed\nbad \d+\n$")
+        self.expect(1, f"{search} --replay")
+        self.assertIn("2 passed", self.expect(0, f"FIXED=1 {search} --replay"))
+        for wrong in ("soon", "1s ugly", "--replay good"):
+            self.expect(2, f"{search} {wrong}")
+
+    def test_steps_end_a_simulation(self):
+        for scenario in ("calm", "kernel", "rejoin", "gray", "paths"):
+            said = self.expect(1, f"CORRAL_STEPS=50 {sys.argv[1]}/test/corral-sim --seeds 7..7 --scenario {scenario}")
+            self.assertRegex(said, "(?s)after 50 steps.*FAILED corral-sim --seed 7")
+
+    def test_a_moved_file_is_not_new_code(self):
+        lines = [f"int line{number};\n" for number in range(20)]
+        self.write("old.h", "".join(lines))
+        self.commit()
+        self.expect(0, "git mv old.h new.h")
+        self.commit()
+        self.write("new.h", lines[0] + "int added;\n")
+        said = self.expect(0, "cd test && CORRAL_SINCE=HEAD~ python3 -Bc "
+                              "'import changes; print(changes.changed_lines((\".h\",)), changes.added_files())'")
+        self.assertEqual(said, "{'new.h': {2: 'int added;'}} []\n")
+
+
+class ReleaseCheck(MockTree):
+    def test_a_pass_holds_until_a_change_affects_it(self):
+        self.expect(0, "test/release-check && rm -r build")
+        self.write("docs/page", "new")
+        self.commit()
+        self.assertNotIn("the first runs", self.expect(0, "test/release-check"))
+        self.write("journal/new.h", "")
+        self.commit()
+        self.assertRegex(self.expect(1, "test/release-check --table"), r"first +\w{12} +affected by journal/new.h")
+        self.assertRegex(self.expect(1, "SECOND=false test/release-check"), r"second +\w{12} +FAILED")
+        self.write("test/release-passes", "first 0123456789ab\n")
+        self.assertIn("does not have that commit", self.expect(1, "test/release-check --table first"))
+
+    def test_what_affects_multipath(self):
+        for path in ("docs/guide/storage.md", "CHANGELOG.md", "fsck/group_gaps.cpp", "tools/fsck_corral.cpp"):
+            self.assertFalse(suite_inputs.affects(path, "multipath"))
+            self.assertTrue(suite_inputs.affects(path, "e2e"))
+        for path in ("disk/multipath/path_gate.h", "test/kernel/multipath.py", "CMakeLists.txt", "unknown"):
+            self.assertTrue(suite_inputs.affects(path, "multipath"))
+
+    def test_the_table_names_real_files_and_suites(self):
+        suites = set(self.expect(0, f"{TREE}/test/run --list").split())
+        for prefix, affected in suite_inputs.AFFECTED.items():
+            self.assertTrue((TREE / prefix).exists(), prefix)
+            self.assertLessEqual(set(affected.split()), suites)
 
     def test_a_signal_ends_the_suite_and_the_check_resumes(self):
         for number in SIGNALS:
@@ -78,6 +180,28 @@ class ReleaseCheck(unittest.TestCase):
         self.commit()
         self.expect(2, "test/run")
         self.expect(2, "test/release-check")
+
+
+class Layers(unittest.TestCase):
+    def test_only_an_upward_include_is_reported(self):
+        for name in ('"fence/b.h"', "<fence/b.h>", '"../fence/b.h"'):
+            sources = {"base/a.h": f"#include <map>\n#include {name}", "fence/b.h": '#include "base/a.h"'}
+            self.assertEqual(layers.violations(sources), ["base/a.h:2: base/ must not include the higher layer fence/"])
+        self.assertIn("is in no layer", layers.violations({"tenth/a.h": ""})[0])
+
+
+class WireVersions(unittest.TestCase):
+    def violations(self, newest, older):
+        def reader(versions, added):
+            files = {"protocol_versions.h": "kProtocolVersion = {}; kOlderProtocols = {};".format(*versions)}
+            return lambda name: files.get(name, f'enum class Type {{ ping, {added} }}; {{"type", "report"}}')
+
+        return "\n".join(wire_versions.violations(reader((6, 0), ""), reader((newest, older), "pong")))
+
+    def test_a_new_message_raises_the_version_and_the_last_stays(self):
+        self.assertIn("`pong` is not in version 6", self.violations(6, 0))
+        self.assertIn("version 6 of the last release is not supported", self.violations(7, 0))
+        self.assertEqual(self.violations(7, 1), "")
 
 
 class Changed(unittest.TestCase):

@@ -18,7 +18,7 @@ from changes import TREE, added_files, git, is_python, untracked_files
 # The first pattern that matches the start of a path names the targets to build, and the tests to run.
 RULES = [
     (r"test/unit/(\w+)/", r"test_\1", r"test_\1(_golden|_sim)?"),
-    (r"test/sim/(cluster|rejoin|liveness)/", "corral-sim test_simulation", "fresh_seeds|test_simulation"),
+    (r"test/sim/(cluster|rejoin|liveness)/", "corral-sim test_simulation", "simulated_clusters|test_simulation"),
     (r"test/sim/kernel/", "test_kernel_model", "test_kernel_model"),
     (r"test/sim/dlm/", "test_dlm_sim", "test_dlm_sim"),
     (r"(test/sim/)?scrub/", "test_scrub", "test_scrub"),
@@ -27,7 +27,8 @@ RULES = [
     (r"test/posix/", "programs", "e2e_conformance"),
     (r"test/e2e/support\.py", "programs", "e2e_operations"),
     (r"test/e2e/(?!kill_loop|walkthrough)(\w+)\.py", "e2e_programs", r"e2e_\1"),
-    (r"test/(run|release-check|select_changed)", "", "runner"),
+    (r"test/(run|release-check|search|select_changed|suite_inputs)", "", "runner"),
+    (r"test/seeds", "all e2e_programs", "recorded_seeds"),
     (r"tools/(doctor|image|mkfs)/(?!cli/)", r"test_\1", r"test_\1"),
     (r"tools/qualify/", "e2e_programs", "e2e_qualify"),
     (r"tools/adopt/", "test_offline", "test_offline"),
@@ -37,8 +38,8 @@ RULES = [
     (r"disk/iscsi/", "test_disk test_iscsi", "test_(disk|iscsi)"),
     (r"cluster/", "test_cluster", "test_cluster(_sim)?"),
     # Much of these libraries runs only in a cluster or under a mount.
-    (r"(dlm|fence|journal|node)/", r"test_\1 corral-sim", r"test_\1|fresh_seeds"),
-    (r"(fs|fuse)/", r"test_\1 corral-sim programs", r"test_\1|fresh_seeds|e2e_operations"),
+    (r"(dlm|fence|journal|node)/", r"test_\1 corral-sim", r"test_\1|simulated_clusters"),
+    (r"(fs|fuse)/", r"test_\1 corral-sim programs", r"test_\1|simulated_clusters|e2e_operations"),
     (r"mount/", "test_mount e2e_programs", "test_mount|e2e_lifecycle"),
     (r"services/", "test_services programs", "(test|e2e)_services"),
     (r"(\w+)/.*\.(cpp|h)$", r"test_\1", r"test_\1"),

@@ -11,7 +11,7 @@ heavy=(upgrades tsan package cockpit story load systemd guests fileservers kuber
   tidy planted)
 endurance=(killloop images handover databases gray)
 # These run parts of other suites.
-selections=(changed smoke)
+selections=(changed smoke build)
 
 # A suite that cannot run at all exits with this status. Like a single test that cannot run, it prints "SKIPPED: why".
 readonly SKIPPED=77
@@ -27,17 +27,44 @@ configure() {  # PRESET
 # Shows compiler errors at once, and every tenth step.
 build() {  # PRESET [TARGET...]
   configure "$1" || return
-  ninja -C "build/$1" -j "$jobs" "${@:2}" | sed -uE '/^\[([0-9]*[1-9]|0)\/|^ninja: (Entering|no work)/d'
+  stoppable ninja -C "build/$1" -j "$jobs" "${@:2}" | sed -uE '/^\[([0-9]*[1-9]|0)\/|^ninja: (Entering|no work)/d'
 }
 build_release() { build release e2e_programs; }
+
+# Filters ctest's output, and acts on a failure while the other tests still run.
+watch_tests() {
+  local line failure='^ *[0-9]+/[0-9]+ Test +#[0-9]+: ([^ ]+) .*\*\*\*(Failed|Exception|Timeout|Not Run)'
+  while IFS= read -r line; do
+    if [[ $line =~ $failure ]]; then
+      echo "${BASH_REMATCH[1]}" >>"$work/failures"
+      note_failure "$name"
+    fi
+    if [[ $line =~ ^\ +Start\ +[0-9]+: ]] || { has_stopped && [[ $line == *[\*\(]Skipped* ]]; }; then continue; fi
+    printf '%s\n' "$line"
+  done
+}
 
 run_ctest() {  # DIRECTORY-BELOW-BUILD ARGUMENT...
   local junit=$work/junit-$BASHPID.xml status=0
   # ctest shows nothing of a test that passes, but the JUnit file has all of its output.
   ctest --test-dir "build/$1" --output-on-failure --no-tests=error -j "$jobs" --output-junit "$junit" \
-    --test-output-size-passed 10000000 "${@:2}" | sed -uE '/^ +Start +[0-9]+: /d' || status=1
+    --test-output-size-passed 10000000 "${@:2}" | watch_tests || status=1
+  ! has_stopped || return 1
   test/skipped_tests.py "$junit" || status=$((status ? status : $?))
   return $status
+}
+
+# Runs a command whose result depends only on one directory and some programs, unless it has passed with the same.
+unless_unchanged() {  # DIRECTORY VERSIONS-OF-THE-PROGRAMS COMMAND...
+  local passes=${XDG_CACHE_HOME:-$HOME/.cache}/corral/passes key
+  key=$(digest_of_inputs "$@") || { "${@:3}"; return; }
+  [ ! -e "$passes/$key" ] || { touch "$work/$name.unchanged"; return; }
+  "${@:3}" || return
+  [ "$key" != "$(digest_of_inputs "$@")" ] || { mkdir -p "$passes" && touch "$passes/$key"; }
+}
+digest_of_inputs() {
+  { echo "$*"; git ls-files -z --cached --others --exclude-standard "$1" test/suites.sh | xargs -0 sha256sum; } |
+    sha256sum | cut -c 1-64
 }
 
 with_programs() {  # COMMAND...
@@ -45,20 +72,9 @@ with_programs() {  # COMMAND...
 }
 
 check_format() { xargs -r -P "$jobs" -n 100 clang-format-19 --dry-run --Werror; }
-# A directory of fuse/ may include only those before it in this list.
-check_fuse_layers() {
-  local layer allowed=
-  for layer in kernel loss state cache requests; do
-    allowed+=${allowed:+|}$layer
-    if grep -rn '^#include "fuse/' "fuse/$layer" | grep -vE "\"fuse/($allowed)/"; then
-      echo "fuse/$layer includes a higher layer"
-      return 1
-    fi
-  done
-}
 suite_format() {
   git ls-files --cached --others --exclude-standard '*.cpp' '*.h' | grep -vxFf <(git ls-files --deleted) | check_format &&
-    test/duplicate_types.py && check_fuse_layers
+    test/duplicate_types.py && test/wire_versions.py && test/layers.py
 }
 # The tests that are closest to the changed files.
 suite_changed() {
@@ -79,8 +95,9 @@ suite_changed() {
 # The unit tests, the tools, a few simulated clusters and one real mount.
 suite_smoke() {
   build release && run_ctest release -LE "sim|golden|$NOT_SIMULATED" &&
-    run_ctest release -R '^(fresh_seeds|e2e_operations)$'
+    run_ctest release -R '^(simulated_clusters|e2e_operations)$'
 }
+suite_build() { build release all e2e_programs; }
 suite_unit() { build release && run_ctest release -LE "sim|programs|$NOT_SIMULATED"; }
 # The simulations, and the programs' command lines.
 suite_release() { build release && run_ctest release -L 'sim|programs'; }
@@ -98,7 +115,7 @@ suite_interop() { build release programs test_interop && run_ctest release -L in
 suite_e2e() { run_ctest release/test -j "$((4 * jobs))" -L e2e; }
 # Clusters that mix this build with each earlier release.
 suite_upgrades() {
-  local commit tools status=0
+  local commit tools bridge status=0
   tools/install-dependencies --releases && build release programs || return
   for commit in $(cut -d ' ' -f 1 test/releases); do
     echo "release $commit"
@@ -107,9 +124,10 @@ suite_upgrades() {
   done
   tools=$(test/build-release "$last_release") && CORRAL_OTHER_TOOLS=$tools run_ctest release -R '^e2e_upgrades' || status=1
   CORRAL_RELEASE_TOOLS=$tools run_ctest release -R '^e2e_revokes$' || status=1
-  # This release keeps services in files, and knows no directory quotas.
-  tools=$(test/build-release a9f3277) &&
-    CORRAL_OLDER_TOOLS=$tools run_ctest release -R '^e2e_(service_upgrade|directory_quotas)$' || status=1
+  # Release 0.1.0 keeps services in files, knows no directory quotas, and shares a cluster only with 0.3.0 and earlier.
+  bridge=$(test/build-release a88921bf) && tools=$(test/build-release a9f3277) &&
+    CORRAL_BRIDGE_TOOLS=$bridge CORRAL_OLDER_TOOLS=$tools run_ctest release -R '^e2e_(service_upgrade|directory_quotas)$' ||
+    status=1
   return $status
 }
 # The testers under each kernel series of Debian's archives. The differential tester runs for CORRAL_COHERENCE_SECONDS.
@@ -186,17 +204,17 @@ suite_gray() {
     with_programs test/support/isolated --own-network --in-memory test/e2e/gray.py
 }
 suite_fuzz() { build fuzz fuzz_targets && test/fuzz/run "${CORRAL_FUZZ_SECONDS:-5}"; }
-build_for_tidy() { build release corral_commit corral_precompiled_{common,cli,tests}; }
+build_for_tidy() { tools/install-dependencies --tidy && build release corral_commit; }
 # Lines from before the linters' baseline get no lint pass (test/changes.py).
 suite_tidy() { build_for_tidy && test/tidy changed; }
 # The last release has passed clang-tidy, so only later lines are new.
 suite_tidy-changed() {
-  build_for_tidy && CORRAL_SINCE=${CORRAL_SINCE:-$last_release} test/tidy changed
+  build_for_tidy && CORRAL_SINCE=${CORRAL_SINCE:-$last_release} stoppable test/tidy changed
 }
 suite_python() { test/lint-python; }
 suite_perl() { perlcritic --quiet --profile integrations/proxmox/perlcriticrc integrations/proxmox test/proxmox; }
 # Membership as spin tries it out: every order of steps. CORRAL_MODEL=all: for longer.
-suite_model() { docs/model/run; }
+suite_model() { unless_unchanged docs/model "$(spin -V) ${CORRAL_MODEL:-}" docs/model/run; }
 # Bugs on purpose, each of which the simulator must find.
 suite_planted() {
   cmake --preset release -B build/planted -DCORRAL_PLANT_BUGS=ON >/dev/null || return 1
@@ -228,12 +246,13 @@ install_page_libraries() {
   return "$SKIPPED"
 }
 # The page for Cockpit: types, its logic on made-up answers, and whether it can be built.
-suite_page() {
-  tools/install-dependencies --page && install_page_libraries || return
+suite_page() { tools/install-dependencies --page && unless_unchanged integrations/cockpit "$(node --version)" check_page; }
+check_page() {
+  install_page_libraries || return
   (cd integrations/cockpit && npm run --silent check && npm test --silent && npm run --silent build)
 }
 # The page in a browser, before three nodes.
 suite_cockpit() {
-  tools/install-dependencies --browser && suite_page && build release programs || return
+  tools/install-dependencies --browser && check_page && build release programs || return
   integrations/cockpit/test/browser/run build/release/tools
 }

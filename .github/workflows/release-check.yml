@@ -47,11 +47,12 @@ jobs:
             ~/.cache/ccache
             ~/.cache/corral
             build/release-check
+            test/release-passes
           key: release-check-${{ matrix.part }}-${{ github.run_id }}-${{ github.run_attempt }}
           restore-keys: release-check-${{ matrix.part }}-
       - name: Forget the results of earlier runs
         if: github.run_attempt == 1
-        run: rm -rf build/release-check
+        run: rm -rf build/release-check test/release-passes
       - run: test/release-check $(test/run --list | split -n r/${{ matrix.part }}/${{ strategy.job-total }})
         timeout-minutes: 340
       - if: always()
@@ -61,7 +62,10 @@ jobs:
             ~/.cache/ccache
             ~/.cache/corral
             build/release-check
+            test/release-passes
           key: release-check-${{ matrix.part }}-${{ github.run_id }}-${{ github.run_attempt }}
+      - if: always()
+        run: touch test/release-passes && cp test/release-passes build/release-check/${{ matrix.part }}.passes
       - if: always()
         uses: actions/upload-artifact@v4
         with:
@@ -81,5 +85,6 @@ jobs:
         with:
           path: build/release-check
           merge-multiple: true
+      - run: sort build/release-check/*.passes >test/release-passes
       - shell: bash
         run: test/release-check --table | sed 's/^/    /' | tee -a "$GITHUB_STEP_SUMMARY"

@@ -25,7 +25,7 @@ namespace {
 
 constexpr std::string_view kUsage = R"(usage: differential [OPTION...] DIRECTORY...
 Each DIRECTORY is the same directory of one volume, on another node.
-  --seed N           default: CORRAL_RUN_SEED, or a new one
+  --seed N           default: CORRAL_RUN_SEED, or 1
   --seconds N        begin rounds for that long (10)
   --patterns LIST    of {}; B and C stand for their variants
   --without LIST     leave out these of {}
@@ -114,7 +114,7 @@ void set_option(Options& options, std::string_view name, std::string_view value)
 Options parse_options(std::span<char*> words) {
   Options options;
   const char* run_seed = getenv("CORRAL_RUN_SEED");
-  options.seed = run_seed != nullptr ? parse_number(run_seed) : std::random_device{}();
+  options.seed = run_seed != nullptr ? parse_number(run_seed) : 1;
   set_option(options, "--patterns", "sequential,A,B,C");
   set_option(options, "--without", "rwf-noappend,split-write");
   for (size_t number = 0; number < words.size(); ++number) {

@@ -303,7 +303,7 @@ class Coherence(cluster.ClusterTest):
 
     def listings_follow_changes(self, one, two):
         """An open handle is rewound without a request, also in the middle of a listing."""
-        choices = random.Random(int(os.environ.get("CORRAL_RUN_SEED", "1"), 0))
+        choices = random.Random(support.SEED)
         for number in range(20):
             name = f"rewound-{number}"
             os.mkdir(one.path(name))

@@ -29,7 +29,7 @@ from tree import data_map  # noqa: E402
 
 GOLDEN = os.environ.get("CORRAL_GOLDEN", "")
 ALL_DAMAGES = os.environ.get("CORRAL_GOLDEN_DAMAGES") == "all"
-SEED = int(os.environ.get("CORRAL_SEED", "0")) or random.SystemRandom().randrange(1, 1 << 32)
+SEED = support.SEED
 SAMPLE = 12
 # Long enough for the slowest machine; what takes longer hangs.
 PATIENCE_SECONDS = 120

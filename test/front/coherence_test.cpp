@@ -153,7 +153,7 @@ class Alternating {
 
 TEST_CASE("what is done on one mount is seen on the other by the next system call", "[front]") {
   NEED_MOUNTS();
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountPair pair({{[seed](const Mounts& mounts) { Alternating(mounts, seed).play(600); }}}, seed);
   CHECK(pair.run() == "");
@@ -271,7 +271,7 @@ void hammer(const Mounts& mounts, int user, std::uint64_t seed) {
 
 TEST_CASE("processes on two mounts lose nothing and never wait for ever", "[front]") {
   NEED_MOUNTS();
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   std::vector<MountUser> users;
   constexpr int kUsers = kUsersPerMount * static_cast<int>(MountPair::kNodes);
@@ -346,7 +346,7 @@ void follow_log(const std::string& path, const Appended& appended) {
 
 TEST_CASE("a log that both mounts append to shows all that was appended, and no byte that was not", "[front]") {
   NEED_MOUNTS();
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   const Shared<Appended> shared;
   Appended& appended = *shared;
@@ -406,7 +406,7 @@ int watch_files_grow(const std::string& mount, const std::atomic<int>& made) {
 
 TEST_CASE("what a read finds of a file that another node writes is of one moment", "[front]") {
   NEED_MOUNTS();
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   const Shared<std::atomic<int>> shared;
   std::atomic<int>& made = *shared;
@@ -475,7 +475,7 @@ int logs_cut_short(const Mounts& mounts) {
 
 TEST_CASE("a process that reads a log while its own node appends to it misses nothing of other nodes", "[front]") {
   NEED_MOUNTS();
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   const MountUser user = [](const Mounts& mounts) {
     const int short_ones = logs_cut_short(mounts);
@@ -511,7 +511,7 @@ int changes_of_maker(const std::string& mount) {
 
 TEST_CASE("nodes that make files in one folder take them from different resource groups", "[front]") {
   NEED_MOUNTS();
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   const std::vector<MountUser> makers{[](const Mounts& mounts) { make_files(mounts[0], 'a'); },
                                       [](const Mounts& mounts) { make_files(mounts[1], 'b'); }};

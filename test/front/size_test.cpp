@@ -66,7 +66,7 @@ class GrownElsewhere {
 };
 
 std::string play(const MountUser& user) {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   MountPair pair({{user}}, seed);
   return pair.run();
 }
@@ -239,7 +239,7 @@ std::uint64_t flushes_of(const std::function<void(const Mounts&, int)>& write_on
                    for (int i = 0; i < kStableWrites; ++i)
                      write_once(mounts, i);
                  }}},
-                 fresh_seed());
+                 run_seed());
   CHECK(pair.run() == "");
   return pair.flushes(1);
 }

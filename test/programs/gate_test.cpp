@@ -15,20 +15,17 @@ TEST_CASE("no program opens a device but through the gate") {
   // Every other directory is covered, so a new module is covered too. disk/ defines these functions.
   const std::set<std::string> exempt = {".git", "build", "disk", "test"};
   std::set<std::string> covered;
-  for (const files::directory_entry& module : files::directory_iterator(tree)) {
-    if (!module.is_directory() || exempt.contains(module.path().filename())) continue;
-    for (const files::directory_entry& entry : files::recursive_directory_iterator(module)) {
-      const std::string kind = entry.path().extension();
-      if ((kind != ".cpp" && kind != ".h") || entry.path().filename() == "volume_gate.cpp") continue;
-      if (entry.path().string().contains("/node_modules/")) continue;
-      covered.insert(module.path().filename());
-      std::ifstream file(entry.path());
-      for (std::string line; std::getline(file, line);) {
-        const std::string code = line.substr(0, line.find("// "));
-        if (!code.contains("open")) continue;
-        INFO(entry.path().string() << ": " << line << "\nuse cluster::open_volume() (cluster/access/volume_gate.h)");
-        CHECK(!std::regex_search(code, opens));
-      }
+  for (files::recursive_directory_iterator entry(tree), end; entry != end; ++entry) {
+    const files::path path = entry->path().lexically_relative(tree);
+    if (exempt.contains(path) || path.filename() == "node_modules") entry.disable_recursion_pending();
+    if ((path.extension() != ".cpp" && path.extension() != ".h") || path.filename() == "volume_gate.cpp") continue;
+    covered.insert(path.parent_path());
+    std::ifstream file(entry->path());
+    for (std::string line; std::getline(file, line);) {
+      const std::string code = line.substr(0, line.find("// "));
+      if (!code.contains("open")) continue;
+      INFO(path.string() << ": " << line << "\nuse cluster::open_volume() (cluster/access/volume_gate.h)");
+      CHECK(!std::regex_search(code, opens));
     }
   }
   CHECK(covered.contains("mount"));

@@ -20,7 +20,7 @@ Task<int> reclaimed(Filesystem& filesystem) {
 }  // namespace
 
 TEST_CASE("what one node wrote another reads at once", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   const BlockNo root = cluster.root();
@@ -63,7 +63,7 @@ TEST_CASE("what one node wrote another reads at once", "[coherence]") {
 }
 
 TEST_CASE("an inode in the place of one that was freed on the same node is seen by the others", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(2, seed);
   const BlockNo root = cluster.root();
@@ -85,7 +85,7 @@ TEST_CASE("an inode in the place of one that was freed on the same node is seen 
 }
 
 TEST_CASE("appends of all nodes to one file lose no record", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(4, seed);
   const BlockNo root = cluster.root();
@@ -113,7 +113,7 @@ TEST_CASE("appends of all nodes to one file lose no record", "[coherence]") {
 }
 
 TEST_CASE("of creators of one name exactly one wins", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   const BlockNo root = cluster.root();
@@ -135,7 +135,7 @@ TEST_CASE("of creators of one name exactly one wins", "[coherence]") {
 }
 
 TEST_CASE("an unlinked file lives until the last node closes it, then its space is free", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   const BlockNo root = cluster.root();
@@ -268,13 +268,13 @@ void random_mix(std::uint32_t count, std::uint64_t seed, int operations) {
 }  // namespace
 
 TEST_CASE("a random mix of all nodes in one directory", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   for (std::uint32_t count = 2; count <= 4; ++count)
     random_mix(count, seed + count, 60);
 }
 
 TEST_CASE("a node dies in the middle of its work and another replays its journal", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   const BlockNo root = cluster.root();
@@ -343,7 +343,7 @@ class ReadWatch final : public DiskWatcher {
 
 TEST_CASE("a dinode that was freed while it was waited for is not looked at", "[coherence]") {
   // Its block may be given out at any moment: the node that allocates it would find it in use.
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(2, seed);
   const BlockNo root = cluster.root();

@@ -150,7 +150,7 @@ TEST_CASE("a node that was to look for inodes without a name dies as well, and t
 }
 
 TEST_CASE("whatever moment the power goes, what was synced is there and the volume is sound", "[crash][cuts]") {
-  const std::uint64_t fresh = fresh_seed();
+  const std::uint64_t fresh = run_seed();
   // Ten thousand cuts take half a minute of processor time, under sanitizers several.
   const std::uint64_t runs = number_from_environment("CORRAL_SEEDS", CORRAL_SANITIZED ? 4 : 40);
   const std::uint64_t cuts = number_from_environment("CORRAL_CUTS", CORRAL_SANITIZED ? 60 : 250);
@@ -166,7 +166,7 @@ TEST_CASE("whatever moment the power goes, what was synced is there and the volu
 
 TEST_CASE("a power cut while the log is full leaves what was synced and a sound volume", "[crash]") {
   Story story;
-  story.seed = fresh_seed();
+  story.seed = run_seed();
   story.block_size = static_cast<std::uint32_t>(number_from_environment("CORRAL_BLOCK_SIZE", 512));
   story.operations = 1500;
   story.long_life = true;

@@ -146,7 +146,7 @@ void count_while_nodes_die(std::uint64_t seed, FileLockKind kind, std::vector<st
 }  // namespace
 
 TEST_CASE("processes of all nodes count under a lock, and nodes die meanwhile", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   count_while_nodes_die(seed, FileLockKind::record, {});
   // The first node masters the file's lock.
   count_while_nodes_die(seed + 1, FileLockKind::record, {0});
@@ -156,7 +156,7 @@ TEST_CASE("processes of all nodes count under a lock, and nodes die meanwhile", 
 
 TEST_CASE("a node that may be dead neither grants nor is granted, and others get its locks when it is fenced",
           "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   const BlockNo file = cluster.must(create(cluster[1], cluster.root(), "file", regular()));
@@ -194,7 +194,7 @@ TEST_CASE("a node that may be dead neither grants nor is granted, and others get
 }
 
 TEST_CASE("a process that waits for a lock when its node ends gets EIO", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(2, seed);
   const BlockNo file = cluster.must(create(cluster[0], cluster.root(), "file", regular()));

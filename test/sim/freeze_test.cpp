@@ -108,7 +108,7 @@ struct Workers {
 }  // namespace
 
 TEST_CASE("a copy of a frozen volume is clean, and work goes on after the thaw", "[freeze]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   for (std::uint64_t round = 0; round < 5; ++round) {
     INFO("CORRAL_SEED=" << seed << ", round " << round);
     MountedCluster cluster(3, seed + round);
@@ -152,7 +152,7 @@ TEST_CASE("a copy of a frozen volume is clean, and work goes on after the thaw",
 }
 
 TEST_CASE("a volume is frozen once, by any node, and again after a thaw", "[freeze]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   Workers workers(cluster);
@@ -192,7 +192,7 @@ TEST_CASE("a volume is frozen once, by any node, and again after a thaw", "[free
 }
 
 TEST_CASE("a node that has frozen the volume dies, and it is thawed", "[freeze]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   for (std::uint64_t round = 0; round < 8; ++round) {
     INFO("CORRAL_SEED=" << seed << ", round " << round);
     MountedCluster cluster(3, seed + round);
@@ -221,7 +221,7 @@ TEST_CASE("a node that has frozen the volume dies, and it is thawed", "[freeze]"
 }
 
 TEST_CASE("another node dies on a frozen volume: it is recovered, and the volume stays as it is", "[freeze]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   for (std::uint64_t round = 0; round < 6; ++round) {
     INFO("CORRAL_SEED=" << seed << ", round " << round);
     MountedCluster cluster(3, seed + round);
@@ -255,7 +255,7 @@ TEST_CASE("another node dies on a frozen volume: it is recovered, and the volume
 }
 
 TEST_CASE("all nodes of a frozen volume die: what they had open is freed by the next", "[freeze]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(2, seed);
   const BlockNo orphan = cluster.must(create(cluster[1], cluster.root(), "orphan", regular()));
@@ -272,7 +272,7 @@ TEST_CASE("all nodes of a frozen volume die: what they had open is freed by the 
 }
 
 TEST_CASE("mounting waits until the volume is thawed, unmounting does where there is work left", "[freeze]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   // Before there is an orphan, which a node that looks for free blocks might be about to free.
@@ -316,7 +316,7 @@ TEST_CASE("mounting waits until the volume is thawed, unmounting does where ther
 }
 
 TEST_CASE("a node that works for long makes freezing give up, and nothing is held up", "[freeze]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   Workers workers(cluster, true);

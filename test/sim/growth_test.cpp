@@ -146,7 +146,7 @@ TEST_CASE("cut off at every moment, growing leaves a sound volume that grows on"
 }
 
 TEST_CASE("all nodes see what one has added, and two that grow the volume do it once", "[growth]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   mkfs::FormatOptions options;
   options.journals = 3;
@@ -197,7 +197,7 @@ TEST_CASE("all nodes see what one has added, and two that grow the volume do it 
 }
 
 TEST_CASE("a node that dies while it grows the volume leaves the rest to another", "[growth]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   mkfs::FormatOptions options;
   options.journals = 2;

@@ -183,7 +183,7 @@ class Upgrade final : private HandoverUser {
 
 /// CORRAL_CUTS steps are tried, spread evenly. With a number above that of the steps, each step is tried.
 void kill_during_upgrade(std::uint32_t which) {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   const auto upgraded = static_cast<std::uint32_t>(seed % kUpgradeNodes);
   const std::uint64_t steps = Upgrade(seed, upgraded).run();
   const std::uint64_t stride = std::max<std::uint64_t>(1, steps / number_from_environment("CORRAL_CUTS", 6));
@@ -200,7 +200,7 @@ void kill_during_upgrade(std::uint32_t which) {
 }  // namespace
 
 TEST_CASE("a node is upgraded again and again while all work", "[handover]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   for (std::uint32_t node = 0; node < kUpgradeNodes; ++node) {
     Upgrade upgrade(seed, node);

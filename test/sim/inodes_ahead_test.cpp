@@ -34,7 +34,7 @@ const GlockCounters& counters(MountedCluster& cluster, std::uint32_t node) {
 
 TEST_CASE("a process that looks at one file after the other does not wait for other nodes each time",
           "[inodes_ahead]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   fill_folder(cluster, 0);
@@ -87,7 +87,7 @@ Duration walk(MountedCluster& cluster, std::uint32_t node) {
 }  // namespace
 
 TEST_CASE("a node that walks through another one's folders gets their files by the hundred", "[inodes_ahead]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(2, seed);
   fill_folders(cluster, 0);
@@ -105,7 +105,7 @@ TEST_CASE("a node that walks through another one's folders gets their files by t
 }
 
 TEST_CASE("locks under which nothing is cached are kept as far as memory goes", "[inodes_ahead]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(2, seed);
   fill_folders(cluster, 0);
@@ -126,7 +126,7 @@ TEST_CASE("locks under which nothing is cached are kept as far as memory goes", 
 }
 
 TEST_CASE("other nodes give up nothing for a guess", "[inodes_ahead]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(2, seed);
   fill_folder(cluster, 0);
@@ -140,7 +140,7 @@ TEST_CASE("other nodes give up nothing for a guess", "[inodes_ahead]") {
 }
 
 TEST_CASE("a node may leave while it still asks for what it would have needed next", "[inodes_ahead]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(2, seed);
   const BlockNo folder = fill_folder(cluster, 0);
@@ -153,7 +153,7 @@ TEST_CASE("a node may leave while it still asks for what it would have needed ne
 }
 
 TEST_CASE("a node that is cut off while it still asks can let go of the volume", "[inodes_ahead]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   fill_folder(cluster, 0);

@@ -133,7 +133,7 @@ TEST_CASE("cut off at every moment, adding journals leaves a sound volume to whi
 }
 
 TEST_CASE("a node joins with a journal that was added while others work", "[journals]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   test::MountedCluster cluster(2, seed, [] {
     mkfs::FormatOptions options;

@@ -102,13 +102,13 @@ void deaths(std::uint64_t seed, std::vector<std::uint32_t> victims) {
 }  // namespace
 
 TEST_CASE("a node dies, whichever it is, and comes back", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   for (std::uint32_t victim = 0; victim < 4; ++victim)
     deaths(seed + victim, {victim});
 }
 
 TEST_CASE("two nodes die, the leader first", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   deaths(seed, {0, 1});
   deaths(seed + 1, {0, 3});
   deaths(seed + 2, {2, 0});
@@ -134,7 +134,7 @@ std::optional<std::uint32_t> run_until_said(MountedCluster& cluster, const std::
 }  // namespace
 
 TEST_CASE("a node that recovers a dead node dies as well, at every step of it, and another does it", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   for (const char* step :
        {"membership fencing", "\"event\":\"fenced\"", "closing connection to node", "Trying to acquire journal lock",
@@ -173,7 +173,7 @@ Task<void> end(MountedNode& node) {
 }  // namespace
 
 TEST_CASE("a node dies while it mounts, or unmounts, and the others go on", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   const BlockNo top = cluster.must(create(cluster[0], cluster.root(), "shared", directory()));
@@ -212,7 +212,7 @@ TEST_CASE("a node dies while it mounts, or unmounts, and the others go on", "[co
 }
 
 TEST_CASE("all nodes die at once, and what was synced is there for the next", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   const BlockNo top = cluster.must(create(cluster[0], cluster.root(), "shared", directory()));
@@ -257,7 +257,7 @@ void count_on_each(MountedCluster& cluster, std::uint32_t last) {
 }  // namespace
 
 TEST_CASE("the totals are right after all nodes have died, whichever changed them last", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   for (std::uint32_t last = 0; last < 3; ++last) {
     INFO("changed last by node " << last);
@@ -272,7 +272,7 @@ TEST_CASE("the totals are right after all nodes have died, whichever changed the
 }
 
 TEST_CASE("the totals are right after two of three nodes have died, whichever changed them last", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   for (std::uint32_t last = 0; last < 2; ++last) {
     INFO("changed last by node " << last);
@@ -287,7 +287,7 @@ TEST_CASE("the totals are right after two of three nodes have died, whichever ch
 }
 
 TEST_CASE("the totals are right when the last node leaves at any moment after another's death", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   Random random(seed);
   for (int i = 0; i < 20; ++i) {
@@ -307,7 +307,7 @@ TEST_CASE("the totals are right when the last node leaves at any moment after an
 }
 
 TEST_CASE("a node that was to look for inodes without a name dies as well, and the next one does", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   const auto left_open = [](MountedCluster& cluster) {
     const BlockNo file = cluster.must(create(cluster[0], cluster.root(), "file", regular()));
@@ -352,7 +352,7 @@ TEST_CASE("a node that was to look for inodes without a name dies as well, and t
 }
 
 TEST_CASE("what a fenced node had sent arrives after all others have unmounted, and changes nothing", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   const BlockNo file = cluster.must(create(cluster[2], cluster.root(), "file", regular()));
@@ -384,7 +384,7 @@ TEST_CASE("what a fenced node had sent arrives after all others have unmounted, 
 }
 
 TEST_CASE("a node that does not reach the disk answers nothing from memory, and is fenced", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   const BlockNo file = cluster.must(create(cluster[1], cluster.root(), "file", regular()));
@@ -418,7 +418,7 @@ TEST_CASE("a node that does not reach the disk answers nothing from memory, and 
 }
 
 TEST_CASE("a node that cannot write what it has when it unmounts has died for the others", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(2, seed);
   const BlockNo file = cluster.must(create(cluster[1], cluster.root(), "file", regular()));
@@ -439,7 +439,7 @@ TEST_CASE("a node that cannot write what it has when it unmounts has died for th
 }
 
 TEST_CASE("what a lost or a leaving node has under way on the disk keeps its memory", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   for (int round = 0; round < 8; ++round) {
@@ -540,13 +540,13 @@ void fenced_and_back(std::uint64_t seed, std::uint32_t victim) {
 }  // namespace
 
 TEST_CASE("a fenced node comes back as a new incarnation, and finds again what its kernel knows", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   for (std::uint32_t victim = 0; victim < 3; ++victim)
     fenced_and_back(seed + victim, victim);
 }
 
 TEST_CASE("a slot that cannot be written is written later, and the log says why", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   SimulatedFault once{.operations = SimulatedFault::writes, .times = 1};
@@ -572,7 +572,7 @@ TEST_CASE("a slot that cannot be written is written later, and the log says why"
 }
 
 TEST_CASE("a node that reaches no other any more leaves all the same", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   MountedNode& leaver = *cluster.nodes[1];
@@ -688,7 +688,7 @@ void unmount_beside_dead(std::uint64_t seed, std::uint32_t dead, std::vector<std
 }  // namespace
 
 TEST_CASE("nodes unmount while an operator is waited for, and the next mount recovers the dead one", "[coherence]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   unmount_beside_dead(seed, 2, {0, 1});
   unmount_beside_dead(seed + 1, 2, {1, 0});
   unmount_beside_dead(seed + 2, 0, {1, 2});

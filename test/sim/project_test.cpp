@@ -214,7 +214,7 @@ TEST_CASE("setting the same limits again finds strays and outside links", "[proj
 }
 
 TEST_CASE("writers on all nodes exceed a limit by no more than the bound", "[projects]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   constexpr std::int64_t kNodes = 3;
   constexpr std::int64_t kBlocks = 20 * kBlocksPerMebibyte;
@@ -238,7 +238,7 @@ TEST_CASE("writers on all nodes exceed a limit by no more than the bound", "[pro
 }
 
 TEST_CASE("a tree becomes a project while other nodes work in it", "[projects]") {
-  for (std::uint64_t seed = fresh_seed(), round = 0; round < 4; ++seed, ++round) {
+  for (std::uint64_t seed = run_seed(), round = 0; round < 4; ++seed, ++round) {
     INFO("CORRAL_SEED=" << seed);
     ProjectCluster cluster(3, seed);
     std::vector<BlockNo> directories{cluster.make(cluster.root(), "top")};

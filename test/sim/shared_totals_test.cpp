@@ -37,7 +37,7 @@ Task<void> make_files(MountedCluster& cluster, std::uint32_t node, int files) {
 }  // namespace
 
 TEST_CASE("what one node writes or removes the others have less or more room for at once", "[totals]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   const Statistics empty = agreed_statistics(cluster);
@@ -56,7 +56,7 @@ TEST_CASE("what one node writes or removes the others have less or more room for
 }
 
 TEST_CASE("nodes that all write can ask all the time", "[totals]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   cluster.must(create(cluster[0], cluster.root(), "folder", directory()));
@@ -79,7 +79,7 @@ TEST_CASE("nodes that all write can ask all the time", "[totals]") {
 }
 
 TEST_CASE("a node that asks for the totals does not wait for a dead node", "[totals]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   cluster.must(create(cluster[2], cluster.root(), "folder", directory()));
@@ -98,7 +98,7 @@ TEST_CASE("a node that asks for the totals does not wait for a dead node", "[tot
 }
 
 TEST_CASE("on a frozen volume every node can ask", "[totals]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   MountedCluster cluster(3, seed);
   for (std::uint32_t node = 0; node < 3; ++node)

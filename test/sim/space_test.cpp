@@ -81,7 +81,7 @@ struct ThinCluster : MountedCluster {
 };
 
 TEST_CASE("a repeated ENOSPC takes no glock, and ends when another node frees a block", "[space]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   mkfs::FormatOptions options = small_groups();
   options.journals = 2;
@@ -143,7 +143,7 @@ TEST_CASE("a full volume grows, and a power failure meanwhile leaves it consiste
 }
 
 TEST_CASE("a writer that fills the thin pool gets ENOSPC, and the cluster continues", "[space]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   for (const int flags : {0, O_DIRECT}) {
     INFO("CORRAL_SEED=" << seed << ", flags " << flags);
     ThinCluster cluster(seed, flags == 0);
@@ -174,7 +174,7 @@ TEST_CASE("a writer that fills the thin pool gets ENOSPC, and the cluster contin
 }
 
 TEST_CASE("a file that the thin pool refuses blocks only itself, and all nodes say so", "[space]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   ThinCluster cluster(seed);
   const BlockNo shared = cluster.put(0, "shared", "0");
@@ -232,7 +232,7 @@ TEST_CASE("a file that the thin pool refuses blocks only itself, and all nodes s
 }
 
 TEST_CASE("no commit points to buffered data that the thin pool has refused", "[space]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   ThinCluster cluster(seed);
   const BlockNo small = cluster.put(0, "small", "synced");
@@ -266,7 +266,7 @@ TEST_CASE("a commit beside a file's first direct write survives a full thin pool
 }
 
 TEST_CASE("a direct write that the thin pool refuses exposes no deleted data", "[space]") {
-  const std::uint64_t seed = fresh_seed();
+  const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   ThinCluster cluster(seed);
   AlignedBuffer piece(1 << 20);
@@ -351,7 +351,7 @@ bool work_on_filling_pool(std::uint64_t seed) {
 }
 
 TEST_CASE("a thin pool that fills under random work loses nothing that was synced", "[space]") {
-  const std::uint64_t first = fresh_seed();
+  const std::uint64_t first = run_seed();
   for (std::uint64_t seed = first; seed < first + number_from_environment("CORRAL_SEEDS", CORRAL_SANITIZED ? 3 : 12);
        ++seed)
     work_on_filling_pool(seed);

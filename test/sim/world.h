@@ -30,10 +30,10 @@
 namespace corral::sim {
 
 using test::formatted_volume;
-using test::fresh_seed;
 using test::fsck_corral;
 using test::fsck_gfs2;
 using test::number_from_environment;
+using test::run_seed;
 
 inline MountOptions small_mount(Random& random) {
   MountOptions options;

@@ -3,7 +3,6 @@
 
 #include <cstdint>
 #include <cstdlib>
-#include <random>
 
 namespace corral::test {
 
@@ -13,9 +12,9 @@ inline std::uint64_t number_from_environment(const char* variable, std::uint64_t
   return text != nullptr ? std::strtoull(text, nullptr, 0) : otherwise;
 }
 
-/// The seed of a random test: CORRAL_SEED, or that of the run (CORRAL_RUN_SEED), or another one each time.
-inline std::uint64_t fresh_seed() {
-  return number_from_environment("CORRAL_SEED", number_from_environment("CORRAL_RUN_SEED", std::random_device{}()));
+/// The seed of a random test: CORRAL_SEED, or that of the run (CORRAL_RUN_SEED), or 1. Only test/search draws seeds.
+inline std::uint64_t run_seed() {
+  return number_from_environment("CORRAL_SEED", number_from_environment("CORRAL_RUN_SEED", 1));
 }
 
 }  // namespace corral::test

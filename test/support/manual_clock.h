@@ -3,6 +3,7 @@
 
 #include "base/clock.h"
 #include "base/task.h"
+#include "test/support/step_limit.h"
 
 namespace corral {
 
@@ -23,8 +24,8 @@ class ManualClock final : public Clock {
   template <class Done>
   void run_until(Executor& executor, Done done) {
     for (;;) {
-      while (!done() && executor.run_ready(1) > 0) {
-      }
+      while (!done() && executor.run_ready(1) > 0)
+        steps.count(1);
       if (done()) return;
       auto due = executor.next_timer();
       if (!due) return;
@@ -32,6 +33,9 @@ class ManualClock final : public Clock {
       executor.fire_timers();
     }
   }
+
+  /// Every loop that runs executors by this clock counts their steps here.
+  test::StepLimit steps;
 
  private:
   Time now_{};

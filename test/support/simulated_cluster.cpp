@@ -212,6 +212,7 @@ void SimulatedCluster::check() {
 }
 
 bool SimulatedCluster::step(Time limit) {
+  clock.steps.count(1);
   bool ran = world.run_ready(1) > 0;
   for (auto& one : nodes) {
     if (!one->paused) ran |= one->executor.run_ready(1) > 0;

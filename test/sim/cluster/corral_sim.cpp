@@ -2,9 +2,11 @@
 #include <array>
 #include <atomic>
 #include <cinttypes>
+#include <cmath>
 #include <csignal>
 #include <cstdio>
 #include <map>
+#include <random>
 #include <string>
 
 #include <CLI/CLI.hpp>
@@ -18,7 +20,7 @@
 #include "test/sim/cluster/find_planted.h"
 #include "test/sim/cluster/planted_bugs.h"
 #include "test/sim/cluster/simulation.h"
-#include "test/support/environment.h"
+#include "test/support/step_limit.h"
 
 namespace {
 
@@ -67,7 +69,7 @@ int run_one(const Arguments& arguments, std::uint64_t seed) {
   return report->wrong ? 1 : 0;
 }
 
-/// Seconds of processor time after which a run counts as hung.
+/// Seconds of CPU time after which a run counts as hung. The limit of steps cannot end a loop within one step.
 constexpr time_t kHungAfter = 300;
 constexpr std::uint32_t kJobsMost = 256;
 
@@ -158,15 +160,22 @@ int main(int argc, char** argv) {
   app.add_flag("--planted", arguments.find_planted,
                "look for every bug that can be planted: the seed that found it before, then --seeds");
   app.add_flag("--quiet", arguments.quiet, "print failures only");
+  bool list = false;
+  app.add_flag("--list", list, "print the scenarios");
   CLI11_PARSE(app, argc, argv);
+  if (list) {
+    fmt::print("{}\n", scenario_names());
+    return 0;
+  }
   arguments.options.time = std::chrono::duration_cast<Duration>(std::chrono::duration<double>(seconds));
+  test::StepLimit::most *= static_cast<std::uint64_t>(std::ceil(seconds / 60));
   if (until > 0) arguments.options.until = std::chrono::duration_cast<Duration>(std::chrono::duration<double>(until));
   if (!range.empty() && !parse_range(range, arguments)) {
     fmt::print(stderr, "corral-sim: --seeds wants A..B, not {}\n", range);
     return 2;
   }
   if (fresh > 0) {
-    arguments.first = corral::test::fresh_seed();
+    arguments.first = std::random_device{}();
     arguments.last = arguments.first + fresh - 1;
     arguments.batch = true;
     fmt::print("seeds {}..{}\n", arguments.first, arguments.last);

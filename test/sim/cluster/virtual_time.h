@@ -85,12 +85,13 @@ class VirtualTime {
  private:
   /// One turn of every executor; false if none had anything to do.
   bool run_ready() {
-    bool ran = executor.run_ready(kTurn) > 0;
+    std::size_t steps = executor.run_ready(kTurn);
     // By index: a turn may bring processors or take some away.
     for (std::size_t i = 0; i < processors.size(); ++i) {
-      if (!processors[i]->paused) ran |= processors[i]->executor.run_ready(kTurn) > 0;
+      if (!processors[i]->paused) steps += processors[i]->executor.run_ready(kTurn);
     }
-    return ran;
+    clock.steps.count(steps);
+    return steps > 0;
   }
   std::optional<Time> next_due() const {
     std::optional<Time> due = executor.next_timer();

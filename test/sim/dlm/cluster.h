@@ -88,14 +88,14 @@ class Cluster {
     run_until([this, until] { return clock.now() >= until; }, until);
     clock.advance_to(until);
     executor.fire_timers();
-    while (executor.run_ready() > 0) {
-    }
+    while (const std::size_t steps = executor.run_ready())
+      clock.steps.count(steps);
   }
   /// False if it did not come about before the limit.
   bool run_until(const std::function<bool()>& done, Time limit) {
     for (;;) {
-      while (!done() && executor.run_ready(1) > 0) {
-      }
+      while (!done() && executor.run_ready(1) > 0)
+        clock.steps.count(1);
       if (done()) return true;
       auto due = executor.next_timer();
       if (!due || *due > limit) return false;

@@ -25,7 +25,7 @@ Records records_of_successor(const SharedTable& table) {
 }  // namespace
 
 TEST_CASE("a successor finds the records of a shared table") {
-  const std::uint64_t seed = test::fresh_seed();
+  const std::uint64_t seed = test::run_seed();
   INFO("CORRAL_SEED=" << seed);
   Random random(seed);
   SharedTable table = SharedTable::create("test").value();

@@ -169,7 +169,7 @@ TEST_CASE("golden volumes: the checkers say of the image what they say of the vo
 TEST_CASE("golden damages: the checkers say of the image what they say of the volume", "[golden]") {
   // All of them take minutes under sanitizers: a sample there, another one each time.
   constexpr std::uint64_t kStep = CORRAL_SANITIZED ? 4 : 1;
-  std::uint64_t number = fresh_seed() % kStep;
+  std::uint64_t number = run_seed() % kStep;
   for (const auto& [list, base] :
        {std::pair<std::string, std::string>{"corrupt/cases.jsonl", "corrupt/base.img"},
         std::pair<std::string, std::string>{"corrupt/journal-cases.jsonl", "dirty-journal-create/dirty.img"}}) {

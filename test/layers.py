@@ -1,0 +1,48 @@
+#!/usr/bin/env python3
+"""Checks that all includes point one way. The linker cannot: it accepts an upward use of an inline function."""
+
+import os
+import re
+import sys
+
+from changes import TREE, git
+
+# From the bottom up. A file belongs to the longest prefix of its path, and may include its own layer and those below.
+LAYERS = """
+    base/ ondisk/ disk/
+    journal/ offline/
+    cluster/ dlm/
+    fence/
+    fs/ fsck/ scrub/ node/
+    fuse/kernel/ fuse/loss/ fuse/state/ fuse/cache/ fuse/requests/ fuse/
+    cmake/ control/ services/ mount/
+    tools/input/ tools/mkfs/ tools/adopt/ tools/image/ tools/doctor/ tools/qualify/ tools/
+    integrations/csi/
+    test/ docs/
+""".split()
+INCLUDE = re.compile(r'\s*#\s*include\s*["<](.*?)[">]')
+
+
+def layer_of(path: str) -> str:
+    return max(filter(path.startswith, LAYERS), key=len, default="")
+
+
+def violations(sources: dict[str, str]) -> list[str]:
+    """Takes the contents of all C++ files, by path."""
+    if homeless := [path for path in sources if not layer_of(path)]:
+        return [f"{path} is in no layer: move it, or add its directory to test/layers.py" for path in homeless]
+    found = []
+    for path, text in sources.items():
+        for number, line in enumerate(text.splitlines(), 1):
+            if not (include := INCLUDE.match(line)):
+                continue
+            candidates = map(os.path.normpath, (os.path.join(os.path.dirname(path), include[1]), include[1]))
+            own, used = layer_of(path), layer_of(next((name for name in candidates if name in sources), path))
+            if LAYERS.index(used) > LAYERS.index(own):
+                found.append(f"{path}:{number}: {own} must not include the higher layer {used}")
+    return found
+
+
+if __name__ == "__main__":
+    paths = git("ls-files", "--cached", "--others", "--exclude-standard", "*.cpp", "*.h").splitlines()
+    sys.exit("\n".join(violations({path: (TREE / path).read_text() for path in paths if (TREE / path).exists()})) or 0)
