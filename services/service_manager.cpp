@@ -174,6 +174,7 @@ Task<void> ServiceManager::follow_definitions() {
 
 Task<void> ServiceManager::try_to_migrate() {
   const Result<> migrated = co_await definitions_.migrate();
+  if (!migrated && migrated.error().code() == EINTR) co_return;
   migration_trouble_ = migrated ? "" : migrated.error().describe();
 }
 
@@ -190,9 +191,9 @@ Task<void> ServiceManager::follow_files() {
         co_await try_to_migrate();
         // The other nodes learn of it from this node's digest.
         if (!ending_) static_cast<void>(co_await definitions_.read(true));
-      } else if (definitions_.is_migrated() && no_stray_files_at_ != definitions_.digest()) {
-        static_cast<void>(co_await find_stray_files());
       }
+      if (!ending_ && definitions_.is_migrated() && no_stray_files_at_ != definitions_.digest())
+        static_cast<void>(co_await find_stray_files());
     }
     co_await sleep(kPollInterval);
   }
