@@ -381,7 +381,7 @@ Task<void> Membership::carry_out(FreeSlot action) {
   look_again_.set();
 }
 
-/// The peers are all lives that have a slot and whose protocol this node speaks, without this one. A joiner
+/// The peers are all incarnations that have a slot and whose protocol this node speaks, without this one. A joiner
 /// that is too old is connected only to be refused: release 9e45c2e would otherwise blame the network.
 void Membership::update_peers() {
   if (link_ == nullptr) return;

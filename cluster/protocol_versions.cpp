@@ -12,10 +12,10 @@ std::string ProtocolVersions::describe() const {
 
 std::string upgrade_path(const ProtocolVersions& one, const ProtocolVersions& other) {
   // The last release that can share a cluster with 0.1.0.
-  constexpr ProtocolVersions kOfRelease030{.newest = 6, .older = 2};
+  constexpr std::uint32_t kProtocolOfRelease030 = 6;
   return fmt::format(
       "upgrade all older nodes to {} first, or unmount the volume everywhere and upgrade all nodes",
-      std::min(one.newest, other.newest) < kOfRelease030.newest ? "release 0.3.0" : "their next release");
+      std::min(one.newest, other.newest) < kProtocolOfRelease030 ? "release 0.3.0" : "their next release");
 }
 
 std::string no_common_version(const Speaker& joiner, const Speaker& member) {

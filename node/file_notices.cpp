@@ -68,7 +68,7 @@ void FileNotices::enter_view(const View& view) {
   }
   if (gone == 0) return;
   if (paused_)
-    gone_while_paused_ = gone_while_paused_.value_or(0) | gone;
+    gone_while_paused_ |= gone;
   else if (listener_ != nullptr)
     listener_->notices_missed(gone);
 }
@@ -94,11 +94,11 @@ void FileNotices::note_obstacle(Member member, Obstacle obstacle) {
 void FileNotices::set_paused(bool paused) {
   paused_ = paused;
   if (paused) return;
-  const std::optional<NodeSet> gone = std::exchange(gone_while_paused_, std::nullopt);
-  if (gone && listener_ != nullptr) listener_->notices_missed(*gone);
+  const NodeSet gone = std::exchange(gone_while_paused_, 0);
+  if (gone != 0 && listener_ != nullptr) listener_->notices_missed(gone);
   // The notice of a node that has left since is outdated.
   for (const auto& [from, message] : std::exchange(kept_back_, {}))
-    if (view_.contains(from) || !gone) received(from, message);
+    if (view_.contains(from) || gone == 0) received(from, message);
 }
 
 void FileNotices::stop() {

@@ -72,7 +72,7 @@ class FileNotices final : public Peers, public LinkUser {
   View view_;
   bool stopped_ = false;
   bool paused_ = false;
-  std::optional<NodeSet> gone_while_paused_;  ///< set if notices_missed() is due
+  NodeSet gone_while_paused_ = 0;  ///< notices_missed() is due for these
   std::vector<std::pair<Member, std::vector<std::byte>>> kept_back_;
   std::uint64_t last_number_ = 0;
   std::list<Outstanding> outstanding_;

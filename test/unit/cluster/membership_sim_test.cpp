@@ -638,6 +638,9 @@ TEST_CASE("of two incompatible nodes that join at once, one stays beside a node 
     cluster.node(1).protocols = {.newest = retired, .older = 0};
     cluster.start(0);
     expect(cluster, 20s, {0});
+    // Real links never connect nodes without a common version, but simulated ones connect all nodes.
+    cluster.network.cut(NodeId(1), NodeId(2));
+    cluster.network.cut(NodeId(2), NodeId(1));
     cluster.start(1);
     cluster.start(2);
     REQUIRE(cluster.run_until(60s, [&] { return cluster.node(1).end || cluster.node(2).end; }));
