@@ -30,7 +30,7 @@ if(CORRAL_PACKAGE)
   set_source_files_properties(base/host_names.cpp PROPERTIES COMPILE_DEFINITIONS CORRAL_STATIC)
 endif()
 
-# One library per top-level folder; a folder may use only those named after USES (see docs/internals/DESIGN.md).
+# The libraries. test/layers.py checks that their includes point one way.
 corral_module(base    LINKS corral_formatting Threads::Threads)
 corral_module(ondisk  USES base)
 corral_module(disk    USES base LINKS PkgConfig::uring corral_libiscsi Boost::headers Threads::Threads)

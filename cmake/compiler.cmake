@@ -43,6 +43,10 @@ if(CORRAL_SANITIZE)
     -fno-sanitize=function -fno-omit-frame-pointer)
   target_link_options(corral_options INTERFACE -fsanitize=${CORRAL_SANITIZE})
 endif()
+if(CORRAL_SANITIZE MATCHES undefined)
+  # Traps compile faster than calls that print a report. ASAN_OPTIONS=handle_sigill=1 shows the stack of one.
+  target_compile_options(corral_options INTERFACE -fsanitize-trap=undefined -fno-sanitize-trap=vptr)
+endif()
 if(CORRAL_FUZZ)
   target_compile_options(corral_options INTERFACE -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize=function
     -fno-sanitize-recover=all)

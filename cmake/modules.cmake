@@ -2,13 +2,22 @@
 # time get it.
 set(CORRAL_HOT_MODULES base ondisk disk journal cluster dlm fs fsck simulated)
 
-# corral_module(NAME [SOURCES source...] USES module... LINKS library...): the static library corral_NAME. Its sources
-# are by default those of the directory NAME and its subdirectories.
+# corral_module(NAME [IN directory] [WITHOUT subdirectory...] [SOURCES source...] USES module... LINKS library...): the
+# static library corral_NAME. Its sources are by default all below the directory, which is NAME unless IN names another.
+# WITHOUT: these subdirectories are libraries of their own.
 function(corral_module name)
-  cmake_parse_arguments(ARG "" "" "SOURCES;USES;LINKS" ${ARGN})
+  cmake_parse_arguments(ARG "" "IN" "WITHOUT;SOURCES;USES;LINKS" ${ARGN})
+  if(NOT ARG_IN)
+    set(ARG_IN ${name})
+  endif()
   set(sources ${ARG_SOURCES})
   if(NOT sources)
-    file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/${name}/*.cpp)
+    set(directory ${CMAKE_CURRENT_SOURCE_DIR}/${ARG_IN})
+    file(GLOB_RECURSE sources CONFIGURE_DEPENDS RELATIVE ${directory} ${directory}/*.cpp)
+    foreach(nested ${ARG_WITHOUT})
+      list(FILTER sources EXCLUDE REGEX "^${nested}/")
+    endforeach()
+    list(TRANSFORM sources PREPEND ${directory}/)
   endif()
   corral_plant_bugs(sources)
   corral_unity(${name} sources)

@@ -85,8 +85,10 @@ set_tests_properties(test_kernel_model PROPERTIES LABELS sim TIMEOUT 300)
 corral_test(test_scrub sim/scrub GOLDEN USES simulation scrub)
 set_tests_properties(test_scrub PROPERTIES LABELS sim TIMEOUT 900)
 if(NOT CORRAL_SANITIZE)
-  corral_add_test(fresh_seeds corral-sim --fresh 60 --quiet)
-  set_tests_properties(fresh_seeds PROPERTIES LABELS sim TIMEOUT 900)
+  corral_add_test(simulated_clusters corral-sim --seeds 101..160 --quiet)
+  corral_add_test(recorded_seeds ${CMAKE_CURRENT_SOURCE_DIR}/search --replay)
+  set_tests_properties(simulated_clusters recorded_seeds PROPERTIES LABELS sim TIMEOUT 900)
+  set_tests_properties(recorded_seeds PROPERTIES ENVIRONMENT CORRAL_BUILD=${CMAKE_BINARY_DIR})
 endif()
 
 # LUNs behind iSCSI, on a tgtd that each test starts for itself.
@@ -181,6 +183,13 @@ foreach(block_size ${round_trip_block_sizes})
   set_tests_properties(round_trip_${block_size} PROPERTIES WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}
     LABELS interop TIMEOUT 1800)
 endforeach()
+
+# test/search runs these with fresh seeds. corral-sim has the scenarios of test_simulation and test_kernel_model.
+set_property(TEST test_base test_cluster test_cluster_sim test_dlm_sim test_fs test_fsck test_image_golden test_scrub
+  test_sim test_sim_crash test_sim_cuts test_front round_trip_4096 round_trip_512 APPEND PROPERTY LABELS seeded)
+# These have a longer form (test/support/sweep.h).
+set_property(TEST test_cluster test_cluster_sim test_fsck test_image_golden test_kernel_model test_scrub test_sim
+  test_sim_crash test_sim_cuts test_simulation test_front APPEND PROPERTY LABELS sweep)
 
 # What the suite asan runs. It needs no benchmark and no helper of the tests with real mounts.
 get_directory_property(sanitized_tests BUILDSYSTEM_TARGETS)

@@ -36,7 +36,7 @@ def violations(sources: dict[str, str]) -> list[str]:
         for number, line in enumerate(text.splitlines(), 1):
             if not (include := INCLUDE.match(line)):
                 continue
-            candidates = map(os.path.normpath, (os.path.join(os.path.dirname(path), include[1]), include[1]))
+            candidates = [os.path.normpath(os.path.join(start, include[1])) for start in (os.path.dirname(path), "")]
             own, used = layer_of(path), layer_of(next((name for name in candidates if name in sources), path))
             if LAYERS.index(used) > LAYERS.index(own):
                 found.append(f"{path}:{number}: {own} must not include the higher layer {used}")

@@ -8,7 +8,7 @@ default=(e2e unit release interop)
 thorough=(page model tidy-changed asan)
 # Only the release check runs these.
 heavy=(upgrades tsan package cockpit story load systemd guests fileservers kubernetes kernel coherence multipath fuzz
-  tidy planted)
+  tidy planted sweeps)
 endurance=(killloop images handover databases gray)
 # These run parts of other suites.
 selections=(changed smoke build)
@@ -17,6 +17,8 @@ selections=(changed smoke build)
 readonly SKIPPED=77
 readonly NOT_SIMULATED='e2e|interop|kernel|multipath|story|killloop'
 jobs=$(nproc)
+# UBSan reports by a trap.
+export ASAN_OPTIONS=handle_sigill=1${ASAN_OPTIONS:+:$ASAN_OPTIONS}
 last_release=$(awk 'END {print $1}' test/releases)
 
 # Once per run: a suite in the background may be reading the files that CMake writes.
@@ -63,7 +65,7 @@ unless_unchanged() {  # DIRECTORY VERSIONS-OF-THE-PROGRAMS COMMAND...
   [ "$key" != "$(digest_of_inputs "$@")" ] || { mkdir -p "$passes" && touch "$passes/$key"; }
 }
 digest_of_inputs() {
-  { echo "$*"; git ls-files -z --cached --others --exclude-standard "$1" test/suites.sh | xargs -0 sha256sum; } |
+  { echo "$*"; git ls-files -z --cached --others --exclude-standard "$1" LICENSE test/suites.sh | xargs -0 sha256sum; } |
     sha256sum | cut -c 1-64
 }
 
@@ -103,6 +105,11 @@ suite_unit() { build release && run_ctest release -LE "sim|programs|$NOT_SIMULAT
 suite_release() { build release && run_ctest release -L 'sim|programs'; }
 # The tests of unit and release under AddressSanitizer and UndefinedBehaviorSanitizer, with fewer seeds.
 suite_asan() { build asan sanitized_tests && run_ctest asan -LE "$NOT_SIMULATED"; }
+# The full form of the sweeps that the other suites sample.
+suite_sweeps() {
+  build release && CORRAL_SWEEP=full run_ctest release -L sweep &&
+    build asan sanitized_tests && CORRAL_SWEEP=full run_ctest asan -L sweep -LE "$NOT_SIMULATED"
+}
 # ThreadSanitizer on the code that has threads.
 suite_tsan() {
   build_release && build tsan test_base test_disk test_control mount.corral corral-csi &&

@@ -10,5 +10,5 @@ corral_add_test(e2e_differential --own-network --in-memory
 # Asynchronous writes beside truncates and pollers are rare among all calls, and have had deadlocks of their own.
 corral_add_test(e2e_differential_aio --own-network --in-memory python3 ${CMAKE_CURRENT_SOURCE_DIR}/nodes.py --seconds 15
   --patterns C-race --only pread,pwrite,direct,aio,uring,ftruncate,poll)
-set_tests_properties(e2e_differential e2e_differential_aio PROPERTIES LABELS e2e TIMEOUT 300 ENVIRONMENT
+set_tests_properties(e2e_differential e2e_differential_aio PROPERTIES LABELS "e2e;seeded" TIMEOUT 300 ENVIRONMENT
   "CORRAL_TOOLS=${CMAKE_BINARY_DIR}/tools;CORRAL_BUILD=${CMAKE_BINARY_DIR};PYTHONDONTWRITEBYTECODE=1")

@@ -96,3 +96,6 @@ set_tests_properties(e2e_walkthrough PROPERTIES LABELS story)
 # As long as CORRAL_KILL_SECONDS says, and what the last round takes: in no usual run.
 corral_e2e(kill_loop       kill_loop.py 4096 ON_DISK)
 set_tests_properties(e2e_kill_loop PROPERTIES LABELS killloop TIMEOUT 86400)
+
+set_property(TEST e2e_golden.1 e2e_golden.2 e2e_golden.3 e2e_name_tester APPEND PROPERTY LABELS seeded)
+set_property(TEST e2e_golden.1 e2e_golden.2 e2e_golden.3 APPEND PROPERTY LABELS sweep)

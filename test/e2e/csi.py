@@ -265,7 +265,7 @@ class Protocol(TwoNodes):
         (source / "directory").mkdir(0o2750)
         (source / "directory/up").symlink_to("../../..")
         (source / "absolute").symlink_to(outside)
-        (source / os.fsdecode(b"\xff\n-")).write_bytes(random.randbytes(MIB + 5))
+        (source / os.fsdecode(b"\xff\n-")).write_bytes(random.Random(support.SEED).randbytes(MIB + 5))
         os.mkfifo(source / "fifo")
         os.mknod(source / "null", stat.S_IFCHR | 0o640, os.makedev(1, 3))
         with open(source / "sparse", "wb") as file:

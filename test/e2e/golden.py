@@ -30,7 +30,7 @@ from tree import data_map  # noqa: E402
 GOLDEN = os.environ.get("CORRAL_GOLDEN", "")
 ALL_DAMAGES = os.environ.get("CORRAL_GOLDEN_DAMAGES") == "all"
 SEED = support.SEED
-SAMPLE = 12
+SAMPLE = 12 if os.environ.get("CORRAL_SWEEP") == "full" else 3
 # Long enough for the slowest machine; what takes longer hangs.
 PATIENCE_SECONDS = 120
 FS_IOC_GETFLAGS = 0x80086601

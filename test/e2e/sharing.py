@@ -352,4 +352,5 @@ class Endings(cluster.ClusterTest):
 
 
 if __name__ == "__main__":
+    random.seed(support.SEED)
     support.main()

@@ -11,7 +11,6 @@ import hashlib
 import json
 import lzma
 import os
-import random
 import re
 import shutil
 import signal
@@ -27,7 +26,6 @@ BLOCK_SIZE = int(os.environ.get("CORRAL_E2E_BLOCK_SIZE", "4096"))
 SKIPPED = 77
 # Only test/search draws seeds.
 SEED = int(os.environ.get("CORRAL_SEED") or os.environ.get("CORRAL_RUN_SEED") or "1", 0)
-random.seed(SEED)
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 

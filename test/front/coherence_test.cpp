@@ -12,6 +12,7 @@
 #include "test/front/users.h"
 #include "test/support/catch.h"
 #include "test/support/environment.h"
+#include "test/support/sweep.h"
 
 using namespace corral;
 using namespace corral::test;
@@ -364,7 +365,7 @@ TEST_CASE("a log that both mounts append to shows all that was appended, and no 
 
 namespace {
 
-constexpr int kGrowingFiles = 60;
+const int kGrowingFiles = corral::test::sweeps_are_full() ? 60 : 20;
 constexpr std::uint32_t kStates = 1000;
 
 std::string growing_path(const std::string& mount, int file) {

@@ -6,6 +6,7 @@
 #include "base/aligned_buffer.h"
 #include "base/sanitizers.h"
 #include "test/sim/world.h"
+#include "test/support/sweep.h"
 
 using namespace corral;
 using namespace corral::sim;
@@ -150,14 +151,13 @@ TEST_CASE("a node that was to look for inodes without a name dies as well, and t
 }
 
 TEST_CASE("whatever moment the power goes, what was synced is there and the volume is sound", "[crash][cuts]") {
-  const std::uint64_t fresh = run_seed();
-  // Ten thousand cuts take half a minute of processor time, under sanitizers several.
-  const std::uint64_t runs = number_from_environment("CORRAL_SEEDS", CORRAL_SANITIZED ? 4 : 40);
-  const std::uint64_t cuts = number_from_environment("CORRAL_CUTS", CORRAL_SANITIZED ? 60 : 250);
+  const std::uint64_t first = run_seed();
+  const std::uint64_t runs = test::sweep_seeds(CORRAL_SANITIZED ? 4 : 40);
+  const std::uint64_t cuts = number_from_environment("CORRAL_CUTS", test::sweep_size(CORRAL_SANITIZED ? 60 : 250));
   constexpr std::uint32_t kBlockSizes[] = {4096, 1024, 512, 2048};
   for (std::uint64_t i = 0; i < runs; ++i) {
     Story story;
-    story.seed = fresh + i;
+    story.seed = first + i;
     story.block_size = static_cast<std::uint32_t>(number_from_environment("CORRAL_BLOCK_SIZE", kBlockSizes[i % 4]));
     story.cuts = cuts;
     tell(story);
@@ -170,7 +170,7 @@ TEST_CASE("a power cut while the log is full leaves what was synced and a sound 
   story.block_size = static_cast<std::uint32_t>(number_from_environment("CORRAL_BLOCK_SIZE", 512));
   story.operations = 1500;
   story.long_life = true;
-  story.cuts = number_from_environment("CORRAL_CUTS", CORRAL_SANITIZED ? 15 : 60);
+  story.cuts = number_from_environment("CORRAL_CUTS", test::sweep_size(CORRAL_SANITIZED ? 15 : 60));
   tell(story);
 }
 

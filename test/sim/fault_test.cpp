@@ -6,6 +6,7 @@
 #include "test/sim/world.h"
 #include "test/support/mounted_cluster.h"
 #include "test/support/must.h"
+#include "test/support/sweep.h"
 
 using namespace corral;
 using namespace corral::sim;
@@ -109,7 +110,7 @@ Task<Result<std::uint64_t>> free_blocks(Filesystem& filesystem) {
 
 TEST_CASE("on a device that fails every operation ends, and nothing that was synced is lost", "[fault]") {
   const std::uint64_t first = run_seed();
-  const std::uint64_t runs = number_from_environment("CORRAL_SEEDS", CORRAL_SANITIZED ? 12 : 40);
+  const std::uint64_t runs = sweep_seeds(CORRAL_SANITIZED ? 12 : 40);
   for (std::uint64_t seed = first; seed < first + runs; ++seed) {
     const auto block_size =
         static_cast<std::uint32_t>(number_from_environment("CORRAL_BLOCK_SIZE", kBlockSizes[seed % 4]));
@@ -138,7 +139,7 @@ TEST_CASE("on a device that fails every operation ends, and nothing that was syn
 TEST_CASE("a full volume refuses with ENOSPC, leaks nothing, and a power cut leaves it sound", "[fault]") {
   constexpr std::uint64_t kMebibytes = 20;
   const std::uint64_t first = run_seed();
-  const std::uint64_t runs = number_from_environment("CORRAL_SEEDS", CORRAL_SANITIZED ? 4 : 8);
+  const std::uint64_t runs = sweep_seeds(CORRAL_SANITIZED ? 4 : 8);
   for (std::uint64_t seed = first; seed < first + runs; ++seed) {
     const auto block_size =
         static_cast<std::uint32_t>(number_from_environment("CORRAL_BLOCK_SIZE", kBlockSizes[seed % 4]));

@@ -6,6 +6,7 @@
 #include "test/sim/world.h"
 #include "test/support/mounted_cluster.h"
 #include "test/support/must.h"
+#include "test/support/sweep.h"
 
 using namespace corral;
 using namespace corral::sim;
@@ -98,7 +99,7 @@ TEST_CASE("journals that cannot be added leave everything as it was", "[journals
 
 TEST_CASE("cut off at every moment, adding journals leaves a sound volume to which they can be added",
           "[journals][crash]") {
-  const std::uint64_t cuts = number_from_environment("CORRAL_CUTS", CORRAL_SANITIZED ? 5 : 30);
+  const std::uint64_t cuts = number_from_environment("CORRAL_CUTS", test::sweep_size(CORRAL_SANITIZED ? 5 : 30));
   for (const std::uint32_t block_size : {4096u, 512u}) {
     SimulatedDisk disk(volume_of(block_size, 2, 64));
     World world(disk, 1, SimulatedDeviceOptions::realistic());

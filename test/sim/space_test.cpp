@@ -5,6 +5,7 @@
 #include "test/support/mounted_cluster.h"
 #include "test/support/must.h"
 #include "test/support/simulated_pool.h"
+#include "test/support/sweep.h"
 
 namespace corral::test::space {
 namespace {
@@ -133,7 +134,9 @@ TEST_CASE("a full volume grows, and a power failure meanwhile leaves it consiste
     must(world.run(create(filesystem.operations(), filesystem.root(), "new", regular())));
     must(world.run(filesystem.unmount()));
     CHECK(fsck_gfs2(disk.contents()).empty());
-    for (std::uint64_t event = 0; event <= disk.event_count(); event += CORRAL_SANITIZED ? 15 : 1) {
+    constexpr std::uint64_t kStep = CORRAL_SANITIZED ? 15 : 1;
+    for (std::uint64_t event = 0; event <= disk.event_count(); event += kStep) {
+      if (!is_in_sweep(event / kStep)) continue;
       INFO("cut after event " << event);
       CHECK(sim::examine(disk.after({.event = event, .seed = event}), event, {}, QuotaMode::off, false)
                 .value_or("")
@@ -352,8 +355,7 @@ bool work_on_filling_pool(std::uint64_t seed) {
 
 TEST_CASE("a thin pool that fills under random work loses nothing that was synced", "[space]") {
   const std::uint64_t first = run_seed();
-  for (std::uint64_t seed = first; seed < first + number_from_environment("CORRAL_SEEDS", CORRAL_SANITIZED ? 3 : 12);
-       ++seed)
+  for (std::uint64_t seed = first; seed < first + sweep_seeds(CORRAL_SANITIZED ? 3 : 12); ++seed)
     work_on_filling_pool(seed);
 }
 

@@ -3,6 +3,8 @@
 #include <set>
 #include <string>
 
+#include <malloc.h>
+
 #include "test/support/catch.h"
 #include "test/support/skip.h"
 
@@ -37,6 +39,9 @@ void corral::test::skip(std::string_view reason) {
 }
 
 int main(int argc, char** argv) {
+  // Simulated disks come and go. If their memory returned to the kernel, page faults would take a third of the time.
+  for (const int threshold : {M_MMAP_THRESHOLD, M_TRIM_THRESHOLD})
+    ::mallopt(threshold, 1 << 30);  // NOLINT(concurrency-mt-unsafe): there is one thread
   // Catch2 2 returns the number of failures, which could be kAllSkipped.
   if (Catch::Session().run(argc, argv) != 0) return 1;
   return started_cases != 0 && skipped_cases.size() == started_cases ? kAllSkipped : 0;

@@ -26,7 +26,9 @@ void for_each_page(std::uint64_t offset, std::uint64_t length, std::uint64_t pag
 }
 
 bool all_zero(std::span<const std::byte> bytes) {
-  return std::ranges::all_of(bytes, [](std::byte b) { return b == std::byte{0}; });
+  // memcmp() is many times faster than a loop, above all under sanitizers.
+  return bytes.empty() ||
+         (bytes[0] == std::byte{0} && std::memcmp(bytes.data(), bytes.data() + 1, bytes.size() - 1) == 0);
 }
 
 Result<> read_all(int file, std::uint64_t offset, std::span<std::byte> into) {

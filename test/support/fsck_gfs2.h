@@ -2,12 +2,13 @@
 #pragma once
 
 #include <cstdio>
-#include <filesystem>
 #include <string>
 
 #include <fmt/format.h>
+#include <sys/mman.h>
 #include <unistd.h>
 
+#include "base/file_descriptor.h"
 #include "test/support/disk_image.h"
 
 namespace corral::test {
@@ -19,8 +20,9 @@ inline std::string fsck_gfs2(const DiskImage& image) {
     std::puts("SKIPPED: the check by fsck.gfs2, which is not installed");
     return {};
   }
-  const std::string path =
-      (std::filesystem::temp_directory_path() / fmt::format("corral-test-{}.img", ::getpid())).string();
+  // The image stays in memory, because a sweep saves hundreds. fsck.gfs2 inherits the descriptor.
+  const FileDescriptor file(::memfd_create("volume", 0));
+  const std::string path = fmt::format("/proc/self/fd/{}", file.get());
   if (auto saved = image.save(path); !saved) return saved.error().describe();
   FILE* pipe = ::popen(fmt::format("{} -n {} 2>&1", kProgram, path).c_str(), "r");
   std::string output;
@@ -28,7 +30,6 @@ inline std::string fsck_gfs2(const DiskImage& image) {
   while (std::size_t got = std::fread(buffer, 1, sizeof(buffer), pipe))
     output.append(buffer, got);
   const int status = ::pclose(pipe);
-  std::filesystem::remove(path);
   return status == 0 ? std::string{} : output;
 }
 

@@ -3,6 +3,7 @@
 
 #include "test/support/catch.h"
 #include "test/support/environment.h"
+#include "test/support/sweep.h"
 
 using namespace corral;
 using namespace corral::sim;
@@ -46,7 +47,7 @@ TEST_CASE("the same seed tells the same story, byte for byte", "[simulation]") {
 // who has just built something else.
 TEST_CASE("whatever strikes a cluster, nothing is lost and no node sees what was not", "[simulation]") {
   const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
-  const std::uint64_t runs = test::number_from_environment("CORRAL_SEEDS", 6);
+  const std::uint64_t runs = test::sweep_seeds(6);
   for (std::uint64_t seed = first; seed < first + runs; ++seed) {
     check_seed(seed, 30s);
   }

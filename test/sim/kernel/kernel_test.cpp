@@ -3,6 +3,7 @@
 #include "test/sim/kernel/kernel_simulation.h"
 #include "test/support/catch.h"
 #include "test/support/environment.h"
+#include "test/support/sweep.h"
 
 using namespace corral;
 using namespace corral::sim;
@@ -25,7 +26,7 @@ void apply(FileOracle& oracle, CellChange change) {
 
 TEST_CASE("applications get only right results, however threads stall", "[simulation][kernel]") {
   const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
-  const std::uint64_t runs = test::number_from_environment("CORRAL_SEEDS", 12);
+  const std::uint64_t runs = test::sweep_seeds(12);
   for (const std::string_view scenario :
        {"kernel-a", "kernel-b", "kernel-c", "kernel-log", "kernel-wait", "kernel-gaps", "kernel-cut"}) {
     for (std::uint64_t seed = first; seed < first + runs; ++seed) {
@@ -39,7 +40,7 @@ TEST_CASE("applications get only right results, however threads stall", "[simula
 
 TEST_CASE("applications that outlive their node are told what they have lost", "[simulation][kernel]") {
   const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
-  for (std::uint64_t left = test::number_from_environment("CORRAL_SEEDS", 6); left-- != 0;) {
+  for (std::uint64_t left = test::sweep_seeds(6); left-- != 0;) {
     INFO("replay with: corral-sim --seed " << first + left << " --time 30 --scenario rejoin");
     const SimulationReport report = run_kernels(first + left, "rejoin");
     CHECK(report.wrong.value_or("").empty());
@@ -50,7 +51,7 @@ TEST_CASE("applications that outlive their node are told what they have lost", "
 TEST_CASE("faults that never heal cost no healthy host", "[simulation][kernel]") {
   const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
   for (const char* scenario : {"slow-disk", "bad-link", "gray"}) {
-    for (std::uint64_t left = test::number_from_environment("CORRAL_SEEDS", 6); left-- != 0;) {
+    for (std::uint64_t left = test::sweep_seeds(6); left-- != 0;) {
       INFO("replay with: corral-sim --seed " << first + left << " --time 30 --scenario " << scenario);
       const SimulationReport report = run_kernels(first + left, scenario);
       CHECK(report.wrong.value_or("").empty());

@@ -6,6 +6,7 @@
 #include "test/support/golden_cases.h"
 #include "test/support/golden_disk.h"
 #include "test/support/must.h"
+#include "test/support/sweep.h"
 
 using namespace corral;
 using namespace corral::test;
@@ -60,8 +61,7 @@ std::string outcome_of_scrub(SimulatedDisk& disk) {
 
 TEST_CASE("a scrub finds nothing beside changes and deaths", "[scrub]") {
   const std::uint64_t first = number_from_environment("CORRAL_SEED", 1);
-  for (std::uint64_t seed = first; seed < first + number_from_environment("CORRAL_SEEDS", CORRAL_SANITIZED ? 2 : 15);
-       ++seed) {
+  for (std::uint64_t seed = first; seed < first + sweep_seeds(CORRAL_SANITIZED ? 2 : 15); ++seed) {
     INFO("seed " << seed);
     DamagedCluster cluster(3, seed, seed % 4 == 0 ? filled_volume().image : shared_volume(3));
     cluster.disk.keep_no_history();

@@ -1,4 +1,6 @@
 // Each kind of block is zeroed, overwritten or unreadable: under busy nodes, and under a scrub.
+#include "test/support/sweep.h"
+
 #include <sstream>
 
 #include <dirent.h>
@@ -13,12 +15,15 @@ using namespace corral::test;
 
 namespace {
 
-/// Sanitizers get a sample.
+/// Sanitizers get a sample. The short sweep tries each kind of block with one of the three kinds of harm.
 void for_each_damage(const std::function<void(const Target&, Harm, std::uint64_t seed)>& test) {
+  std::uint64_t turn = run_seed();
   std::uint64_t seed = number_from_environment("CORRAL_SEED", 1);
   for (const Target& target : filled_volume().targets) {
+    const auto sampled = static_cast<Harm>(++turn % 3);
     for (const Harm harm : {Harm::zeros, Harm::garbage, Harm::bad_sector}) {
       if (++seed % 7 != 0 && CORRAL_SANITIZED != 0) continue;
+      if (harm != sampled && !sweeps_are_full()) continue;
       DYNAMIC_SECTION(target.what << ", harm " << static_cast<int>(harm)) {
         test(target, harm, seed);
       }

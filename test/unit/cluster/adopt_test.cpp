@@ -7,6 +7,7 @@
 #include "test/support/fsck_gfs2.h"
 #include "test/support/must.h"
 #include "test/support/simulated_volume.h"
+#include "test/support/sweep.h"
 #include "tools/adopt/group_blocks.h"
 
 using namespace corral;
@@ -60,6 +61,7 @@ void cut_everywhere(SimulatedVolume& bench, Work work) {
   must(bench.run(work(bench)));
   const DiskImage done = bench.disk.contents();
   for (std::uint64_t event = 0; event <= bench.disk.event_count(); ++event) {
+    if (!test::is_in_sweep(event)) continue;
     INFO("event " << event);
     SimulatedVolume after(bench.disk.after({.event = event, .seed = event}));
     SimulatedVolume replayed(after.disk.contents());

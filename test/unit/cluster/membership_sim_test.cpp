@@ -5,6 +5,7 @@
 #include "test/support/catch.h"
 #include "test/support/environment.h"
 #include "test/support/simulated_cluster.h"
+#include "test/support/sweep.h"
 
 using namespace corral;
 using namespace corral::test;
@@ -20,7 +21,7 @@ void for_seeds(std::uint64_t count, Scenario scenario) {
   const std::uint64_t only = number_from_environment("CORRAL_SEED", 0);
   if (only != 0) return scenario(only);
   if (CORRAL_SANITIZED) count = (count + 3) / 4;
-  for (std::uint64_t seed = 1; seed <= number_from_environment("CORRAL_SEEDS", count); ++seed)
+  for (std::uint64_t seed = 1; seed <= sweep_seeds(count); ++seed)
     scenario(seed);
 }
 

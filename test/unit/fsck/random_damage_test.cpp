@@ -11,6 +11,7 @@
 #include "test/support/environment.h"
 #include "test/support/file_census.h"
 #include "test/support/mounted_volume.h"
+#include "test/support/sweep.h"
 
 using namespace corral;
 using namespace corral::test;
@@ -270,7 +271,7 @@ void damage_names(DiskImage& image, const NamesAndInodes& places, std::uint32_t 
 
 TEST_CASE("what does not fit between names and inodes is found without a list of inodes, and repaired") {
   const std::uint64_t first = number_from_environment("CORRAL_SEED", 1);
-  const std::uint64_t seeds = number_from_environment("CORRAL_SEEDS", 150);
+  const std::uint64_t seeds = sweep_seeds(150);
   for (const std::uint32_t block_size : {4096u, 512u}) {
     const DiskImage sound = populated(block_size);
     const NamesAndInodes places = find_names(sound, block_size);
@@ -292,13 +293,13 @@ TEST_CASE("what does not fit between names and inodes is found without a list of
       CHECK(repaired.report.remaining == 0);
       CHECK(words_of(check_image(bench, false)) == "");
     }
-    if (seeds > 100) CHECK(damaged > seeds / 2);
+    if (seeds >= 30) CHECK(damaged > seeds / 2);
   }
 }
 
 TEST_CASE("random damage is repaired in one run, and hurts no other file") {
   const std::uint64_t first = number_from_environment("CORRAL_SEED", 1);
-  const std::uint64_t seeds = number_from_environment("CORRAL_SEEDS", 60);
+  const std::uint64_t seeds = sweep_seeds(60);
   for (const std::uint32_t block_size : {4096u, 1024u, 512u}) {
     const DiskImage sound = populated(block_size);
     SimulatedVolume bench(sound);
@@ -314,7 +315,7 @@ TEST_CASE("random damage is repaired in one run, and hurts no other file") {
 
 TEST_CASE("random damage to a volume that was not unmounted is repaired in one run") {
   const std::uint64_t first = number_from_environment("CORRAL_SEED", 1);
-  const std::uint64_t seeds = number_from_environment("CORRAL_SEEDS", 60);
+  const std::uint64_t seeds = sweep_seeds(60);
   for (const std::uint32_t block_size : {4096u, 512u}) {
     const DiskImage dirty = crashed(block_size);
     for (std::uint64_t seed = first; seed < first + seeds; ++seed) {
@@ -334,7 +335,7 @@ TEST_CASE("random damage to a volume that was not unmounted is repaired in one r
 
 TEST_CASE("an operator who declines some repairs can have them made later") {
   const std::uint64_t first = number_from_environment("CORRAL_SEED", 1);
-  const std::uint64_t seeds = number_from_environment("CORRAL_SEEDS", 60);
+  const std::uint64_t seeds = sweep_seeds(60);
   // Large enough for a second journal: where a lost one is freed, a new one is made.
   const DiskImage sound = populated(1024, 48);
   const DiskImage dirty = crashed(1024, 48);

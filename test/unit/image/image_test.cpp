@@ -15,6 +15,7 @@
 #include "test/support/image_bytes.h"
 #include "test/support/must.h"
 #include "test/support/simulated_volume.h"
+#include "test/support/sweep.h"
 #include "tools/image/restore_image.h"
 #include "tools/image/save_image.h"
 
@@ -167,14 +168,14 @@ TEST_CASE("golden volumes: the checkers say of the image what they say of the vo
 }
 
 TEST_CASE("golden damages: the checkers say of the image what they say of the volume", "[golden]") {
-  // All of them take minutes under sanitizers: a sample there, another one each time.
+  // All of them take minutes under sanitizers: the seed chooses a sample there.
   constexpr std::uint64_t kStep = CORRAL_SANITIZED ? 4 : 1;
   std::uint64_t number = run_seed() % kStep;
   for (const auto& [list, base] :
        {std::pair<std::string, std::string>{"corrupt/cases.jsonl", "corrupt/base.img"},
         std::pair<std::string, std::string>{"corrupt/journal-cases.jsonl", "dirty-journal-create/dirty.img"}}) {
     for (const nlohmann::json& damage : golden_cases(list)) {
-      if (number++ % kStep != 0) continue;
+      if (number++ % kStep != 0 || !is_in_sweep(number / kStep)) continue;
       INFO(damage.at("name").get<std::string>());
       const DiskImage volume = damaged(*golden_disk(base), damage);
       CHECK(fsck_corral(there_and_back(volume)) == fsck_corral(volume));
