@@ -631,8 +631,8 @@ TEST_CASE("a cluster gets the next protocol node by node, while the others work"
   expect(cluster, 60s, {0, 1, 2, 3});
 }
 
-TEST_CASE("of two incompatible nodes that join at once, one stays beside a node that suits both", "[sim]") {
-  for_seeds(10, [](std::uint64_t seed) {
+TEST_CASE("of two incompatible nodes that join at once, one is refused beside a node that suits both", "[sim]") {
+  for_seeds(50, [](std::uint64_t seed) {
     SimulatedCluster cluster({.seed = seed, .nodes = 3, .journals = 3});
     const std::uint32_t retired = ProtocolVersions().oldest() - 1;
     cluster.node(0).protocols = {.newest = retired + 1, .older = 1};
@@ -645,6 +645,8 @@ TEST_CASE("of two incompatible nodes that join at once, one stays beside a node 
     cluster.start(1);
     cluster.start(2);
     REQUIRE(cluster.run_until(60s, [&] { return cluster.node(1).end || cluster.node(2).end; }));
+    const auto& end = cluster.node(cluster.node(1).end ? 1 : 2).end;
+    CHECK((end && end->why == MembershipEnded::Why::refused));
     expect(cluster, 60s, {0, cluster.node(1).end ? 2U : 1U});
   });
 }
