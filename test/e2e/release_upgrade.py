@@ -181,8 +181,10 @@ class OnFile(ClusterTest):
 
     def check_refusal(self) -> None:
         """Release 0.1.0 has no handover, and its mount continues."""
-        done = run(tool("corral"), "upgrade", "--program", NEW, self.nodes[0].root, check=False)
-        self.assertEqual(done.returncode, 8, done.stderr)
+        for options in ((), ("--program", NEW)):
+            done = run(tool("corral"), "upgrade", *options, self.nodes[0].root, check=False)
+            self.assertEqual(done.returncode, 8, done.stderr)
+            self.assertIn("with release 0.3.0 first", done.stderr)
         self.check_program(self.nodes[0], OLD)
         self.check_coherence()
 

@@ -11,7 +11,7 @@ constexpr Duration kAskAgain = std::chrono::milliseconds(50);
 /// Only the system file can be changed. Release 0.3.0 gives no reason why it has not created that file.
 Result<> check_migrated(const json& reply, const std::string& directory) {
   if (reply.value("store", "files") == "cluster") return {};
-  return fail(EAGAIN, "{}: services cannot be changed until their system file is created: {}", directory,
+  return fail(EAGAIN, "{}: services cannot be changed until their definitions are migrated: {}", directory,
               reply.value("migration_trouble", "upgrade the nodes that run release 0.1.0, and see corral status"));
 }
 

@@ -79,14 +79,21 @@ Result<std::string> check_for_older_mount(const CorralMount& mount, pid_t pid, c
   return program.path;
 }
 
+/// Release 0.1.0 cannot hand its mount over. After an unmount, its peers would not admit this release either.
+Result<> check_knows_upgrades(const CorralMount& mount) {
+  const Result<nlohmann::json> reply = mount.ask({{"command", "upgrade-result"}});
+  if (reply || !reply.error().describe().contains("\"upgrade-result\" is not known")) return {};
+  return fail(EOPNOTSUPP,
+              "it runs release 0.1.0, which needs an unmount and cannot share a cluster with this release: remount one "
+              "node after the other with release 0.3.0 first, or unmount the volume everywhere and upgrade all nodes");
+}
+
 /// The old program replies only if it continues. Otherwise the connection closes, and the new one has the result.
 Result<nlohmann::json> request_upgrade(const CorralMount& mount, nlohmann::json request) {
   const std::string id = fmt::format("{:016x}", random_seed());
   request["id"] = id;
   Result<nlohmann::json> result =
       ask_mount(control_socket_path(mount.device_major, mount.device_minor), request, kLongestResult);
-  if (!result && result.error().describe().contains("\"upgrade\" is not known"))
-    return fail(EOPNOTSUPP, "its program is a release without upgrades; unmount it and mount it again");
   if (!result && result.error().code() != EPROTO && result.error().code() != ECONNRESET) return result;
   for (const auto give_up = std::chrono::steady_clock::now() + kLongestResult;;) {
     result = mount.ask({{"command", "upgrade-result"}, {"id", id}});
@@ -124,6 +131,7 @@ Result<nlohmann::json> UpgradeCommand::upgrade(const CorralMount& mount) const {
   // Once the request is sent, silence does not mean failure: no process replies while the programs change.
   Result<nlohmann::json> status = mount.ask({{"command", "status"}});
   if (!status && status.error().code() == ETIMEDOUT) return status;
+  if (status && !status->contains("commit")) TRY_VOID(check_knows_upgrades(mount));
   const pid_t process = find_mount_process(control_socket_path(mount.device_major, mount.device_minor),
                                            status ? status->value("pid", 0) : 0)
                             .value_or(0);
