@@ -167,6 +167,10 @@ class ReleaseCheck(MockTree):
         self.expect(1, "test/release-check --table")
         self.expect(0, "test/release-check --table first")
 
+    def test_the_record_counts_skipped_tests(self):
+        self.expect(0, "SECOND='echo SKIPPED: no qemu' test/release-check && rm -r build")
+        self.assertRegex(self.expect(0, "test/release-check second --table"), r"second +\w+ +ok, 1 skipped")
+
     def test_a_variable_cannot_shorten_a_suite(self):
         self.expect(1, "CORRAL_SINCE=HEAD SECOND='test -v CORRAL_SINCE' test/release-check")
         self.expect(0, "CORRAL_GOLDEN=here SECOND='test -v CORRAL_GOLDEN' test/release-check")
@@ -191,15 +195,23 @@ class Layers(unittest.TestCase):
 
 
 class WireVersions(unittest.TestCase):
-    def violations(self, newest, older):
-        def reader(versions, added):
+    def violations(self, newest, older, old="pong", new="pong, more"):
+        def reader(versions, source):
             files = {"protocol_versions.h": "kProtocolVersion = {}; kOlderProtocols = {};".format(*versions)}
-            return lambda name: files.get(name, f'enum class Type {{ ping, {added} }}; {{"type", "report"}}')
+            return lambda name: files.get(name, source)
 
-        return "\n".join(wire_versions.violations(reader((6, 0), ""), reader((newest, older), "pong")))
+        source = 'enum class Type { ping, pong }; {"type", "report"} constexpr std::uint8_t kHello = 1;'
+        return "\n".join(wire_versions.violations(reader((6, 0), source),
+                                                  reader((newest, older), source.replace(old, new))))
+
+    def test_any_change_of_the_kinds_raises_the_version(self):
+        for old, new in (("ping, pong", "pong, ping"), (", pong", ""), ('"}', '"} {"type", "log-request"}'),
+                         ("1;", "1; constexpr std::uint8_t kBye = 2;")):
+            self.assertIn("raise kProtocolVersion", self.violations(6, 0, old, new))
+        self.assertEqual(self.violations(6, 0, "ping,", "ping,  // a comment\n"), "")
 
     def test_a_new_message_raises_the_version_and_the_last_stays(self):
-        self.assertIn("`pong` is not in version 6", self.violations(6, 0))
+        self.assertIn("`more` stands where version 6 has `nothing`", self.violations(6, 0))
         self.assertIn("version 6 of the last release is not supported", self.violations(7, 0))
         self.assertEqual(self.violations(7, 1), "")
 

@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
-"""Compares the wire protocol with the last release's: that release must be supported, and a new kind of message must
-raise the version. A new field, or a new meaning of one, needs that too, but only a reader can see it."""
+"""Compares the wire protocol with the last release's: that release must be supported, and a change to the kinds of
+messages must raise the version. A new field, or a new meaning of one, needs that too, but only a reader can see it."""
 
+import itertools
 import re
 import sys
 from collections.abc import Callable
@@ -9,14 +10,19 @@ from collections.abc import Callable
 from changes import TREE, git
 
 ENUMERATORS = r"enum class \w+[^{;]*\{(.*?)\}"
+BYTE_CONSTANTS = r"constexpr std::uint8_t (.*?);"
 # The end of a file's path, and the patterns that list its kinds of messages.
 DEFINITIONS = {
     "net/link.h": [ENUMERATORS],
     "membership_message.h": [ENUMERATORS],
     "dlm/message.h": [ENUMERATORS, r"std::variant<(.*?)>"],
+    "dlm/mode.h": [ENUMERATORS],
+    "dlm/range.h": [ENUMERATORS],
+    "tls_links.cpp": [BYTE_CONSTANTS],
+    "file_notices.cpp": [BYTE_CONSTANTS],
     "locks/peers.h": [ENUMERATORS],
     "obstacle.h": [ENUMERATORS],
-    "service_board.cpp": [r'\{"type", "(\w+)"\}'],
+    "service_board.cpp": [r'\{"type", "(.*?)"\}'],
 }
 Reader = Callable[[str], str]
 
@@ -43,12 +49,13 @@ def versions(read: Reader) -> range:
     return range(newest - int(numbers["kOlderProtocols"]), newest + 1)
 
 
-def kinds(read: Reader, ending: str) -> set[str]:
+def kinds(read: Reader, ending: str) -> list[str]:
+    """They are in the order of the source, which gives many of them their numbers."""
     source = re.sub(r"//.*", "", read(ending))
     lists = [found for pattern in DEFINITIONS[ending] for found in re.findall(pattern, source, re.DOTALL)]
     if not lists:
         sys.exit(f"test/wire_versions.py: {ending} defines no message; update this script")
-    return {kind.strip() for kind in ",".join(lists).split(",")} - {""}
+    return [kind.strip() for kind in ",".join(lists).split(",") if kind.strip()]
 
 
 def violations(released: Reader, present: Reader) -> list[str]:
@@ -57,8 +64,10 @@ def violations(released: Reader, present: Reader) -> list[str]:
         return [f"version {last} of the last release is not supported: raise kOlderProtocols"]
     if supported[-1] > last:
         return []
-    return [f"{ending}: `{kind}` is not in version {last}: raise kProtocolVersion"
-            for ending in DEFINITIONS for kind in sorted(kinds(present, ending) - kinds(released, ending))]
+    return [f"{ending}: `{now}` stands where version {last} has `{then}`: raise kProtocolVersion"
+            for ending in DEFINITIONS
+            for then, now in itertools.zip_longest(kinds(released, ending), kinds(present, ending), fillvalue="nothing")
+            if then != now]
 
 
 if __name__ == "__main__":
