@@ -1,4 +1,4 @@
-// The functions of {fmt}, compiled into the programs in place of its shared library (cmake/dependencies.cmake).
+// The functions of {fmt}, compiled into the programs in place of its shared library (tools/cmake/dependencies.cmake).
 #include <fmt/format-inl.h>
 
 // The headers of one release or another count on these to be found elsewhere.

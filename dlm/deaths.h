@@ -5,7 +5,7 @@
 #include <map>
 #include <vector>
 
-#include "cluster/member.h"
+#include "dlm/cluster/member.h"
 
 namespace corral::dlm {
 

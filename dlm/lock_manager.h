@@ -16,7 +16,7 @@
 #include "base/result.h"
 #include "base/sync.h"
 #include "base/task.h"
-#include "cluster/net/link.h"
+#include "dlm/cluster/net/link.h"
 #include "dlm/engine.h"
 
 namespace corral::dlm {

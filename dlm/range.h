@@ -5,7 +5,7 @@
 #include <cstdint>
 #include <limits>
 
-#include "cluster/member.h"
+#include "dlm/cluster/member.h"
 
 namespace corral::dlm {
 

@@ -10,7 +10,7 @@
 
 #include "base/check.h"
 #include "base/strong.h"
-#include "cluster/member.h"
+#include "dlm/cluster/member.h"
 #include "dlm/limits.h"
 #include "dlm/mode.h"
 

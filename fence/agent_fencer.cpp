@@ -4,8 +4,8 @@
 #include <sstream>
 #include <utility>
 
-#include "cluster/area/settings.h"
-#include "disk/device_identity.h"
+#include "base/disk/device_identity.h"
+#include "dlm/cluster/area/settings.h"
 #include "fence/acknowledgement.h"
 
 namespace corral {

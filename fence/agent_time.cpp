@@ -7,7 +7,7 @@
 #include <string>
 
 #include "base/parse_number.h"
-#include "cluster/area/settings.h"
+#include "dlm/cluster/area/settings.h"
 
 namespace corral {
 

@@ -4,10 +4,10 @@
 #include <map>
 #include <utility>
 
-#include "cluster/area/stand_in.h"
-#include "cluster/membership/membership_core.h"
+#include "dlm/cluster/area/stand_in.h"
+#include "dlm/cluster/membership/membership_core.h"
 #include "fence/part_fencer.h"
-#include "offline/volume_reader.h"
+#include "journal/offline/volume_reader.h"
 
 namespace corral {
 

@@ -9,15 +9,15 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/disk/device.h"
+#include "base/disk/reservation.h"
+#include "base/disk/shared_disks.h"
 #include "base/log.h"
 #include "base/random.h"
 #include "base/result.h"
 #include "base/task.h"
-#include "cluster/area/area.h"
-#include "cluster/area/observation.h"
-#include "disk/device.h"
-#include "disk/reservation.h"
-#include "disk/shared_disks.h"
+#include "dlm/cluster/area/area.h"
+#include "dlm/cluster/area/observation.h"
 #include "fence/reservation_fencer.h"
 
 namespace corral {

@@ -8,18 +8,18 @@
 #include <memory>
 #include <string>
 
+#include "base/disk/device.h"
+#include "base/disk/write_gate.h"
 #include "base/fnv.h"
 #include "base/log.h"
 #include "base/program_runner.h"
 #include "base/result.h"
 #include "base/task.h"
 #include "base/watchdog.h"
-#include "cluster/access/clone_detector.h"
-#include "cluster/area/area.h"
-#include "cluster/fencer.h"
-#include "cluster/fencing_key.h"
-#include "disk/device.h"
-#include "disk/write_gate.h"
+#include "dlm/cluster/access/clone_detector.h"
+#include "dlm/cluster/area/area.h"
+#include "dlm/cluster/fencer.h"
+#include "dlm/cluster/fencing_key.h"
 
 namespace corral {
 

@@ -1,8 +1,8 @@
 /// One of the disks under a partition or logical volume, with this host's key on it.
 ///
-/// A disk sees a host as one I_T nexus, so all its mounts write under one key (disk/host_share.h). Removing that key
-/// fences them all. None gets a new key until all have drained their I/O, so no command sent under the old key is ever
-/// executed. That includes the I/O of a dead mount's mapped files.
+/// A disk sees a host as one I_T nexus, so all its mounts write under one key (base/disk/host_share.h). Removing that
+/// key fences them all. None gets a new key until all have drained their I/O, so no command sent under the old key is
+/// ever executed. That includes the I/O of a dead mount's mapped files.
 ///
 /// The reservation outlasts the last mount, because nodes cannot see whether other clusters still need it. A host that
 /// leaves stays registered with a special key (left_key()).
@@ -14,7 +14,7 @@
 #include <string>
 #include <vector>
 
-#include "disk/shared_disks.h"
+#include "base/disk/shared_disks.h"
 #include "fence/reserved_disk.h"
 
 namespace corral {

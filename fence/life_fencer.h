@@ -1,12 +1,12 @@
 /// Fencing where all nodes are processes of one host that share an image file: no node is kept from writing, but a node
-/// counts as fenced only once its process is gone, which the host's kernel knows for certain (disk/life_locks.h).
+/// counts as fenced only once its process is gone, which the host's kernel knows for certain (base/disk/life_locks.h).
 ///
 /// A process that was stopped (SIGSTOP) is told to go on, as it would stop all others, too. One that hangs is not
 /// fenced before an operator kills it; until then the others wait for it.
 #pragma once
 
-#include "cluster/fencer.h"
-#include "disk/life_locks.h"
+#include "base/disk/life_locks.h"
+#include "dlm/cluster/fencer.h"
 #include "fence/fencing.h"
 
 namespace corral {

@@ -1,6 +1,6 @@
 #include "fence/manual_fencer.h"
 
-#include "disk/device_identity.h"
+#include "base/disk/device_identity.h"
 #include "fence/acknowledgement.h"
 
 namespace corral {

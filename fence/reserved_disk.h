@@ -9,10 +9,10 @@
 #include <set>
 #include <vector>
 
+#include "base/disk/reservation.h"
+#include "base/disk/write_gate.h"
 #include "base/log.h"
-#include "cluster/fencer.h"
-#include "disk/reservation.h"
-#include "disk/write_gate.h"
+#include "dlm/cluster/fencer.h"
 
 namespace corral {
 

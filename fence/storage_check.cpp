@@ -6,9 +6,9 @@
 #include <vector>
 
 #include "base/aligned_buffer.h"
-#include "cluster/timing.h"
-#include "disk/bad_sectors.h"
-#include "disk/shared_disks.h"
+#include "base/disk/bad_sectors.h"
+#include "base/disk/shared_disks.h"
+#include "dlm/cluster/timing.h"
 
 namespace corral {
 

@@ -6,7 +6,7 @@
 #include <ifaddrs.h>
 
 #include "base/host_names.h"
-#include "cluster/net/address.h"
+#include "dlm/cluster/net/address.h"
 #include "fence/reservation_fencer.h"
 
 namespace corral {

@@ -1,7 +1,7 @@
 /// The fencer with which fsck.corral gets past dead nodes, and past the reservation that they have left.
 #pragma once
 
-#include "cluster/access/tool_fencing.h"
+#include "dlm/cluster/access/tool_fencing.h"
 
 namespace corral {
 

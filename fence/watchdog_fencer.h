@@ -12,7 +12,7 @@
 
 #include <map>
 
-#include "cluster/timing.h"
+#include "dlm/cluster/timing.h"
 #include "fence/fencing.h"
 
 namespace corral {

@@ -4,7 +4,7 @@
 #include <array>
 #include <cstring>
 
-#include "disk/bad_sectors.h"
+#include "base/disk/bad_sectors.h"
 
 namespace corral {
 

@@ -23,15 +23,15 @@
 #include <boost/smart_ptr/intrusive_ptr.hpp>
 #include <boost/smart_ptr/intrusive_ref_counter.hpp>
 
+#include "base/disk/device.h"
+#include "base/ondisk/geometry.h"
+#include "base/ondisk/layout.h"
 #include "base/result.h"
 #include "base/strong.h"
 #include "base/sync.h"
 #include "base/task.h"
-#include "disk/device.h"
 #include "journal/block_buffer.h"
 #include "journal/live_blocks.h"
-#include "ondisk/geometry.h"
-#include "ondisk/layout.h"
 
 namespace corral {
 

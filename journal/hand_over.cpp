@@ -5,7 +5,7 @@
 /// glocks that are waiting.
 #include <algorithm>
 
-#include "disk/thin_pool.h"
+#include "base/disk/thin_pool.h"
 #include "journal/journal.h"
 
 namespace corral {

@@ -5,7 +5,7 @@
 #include <vector>
 
 #include "base/aligned_buffer.h"
-#include "ondisk/layout.h"
+#include "base/ondisk/layout.h"
 
 namespace corral {
 

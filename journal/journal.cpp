@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "disk/thin_pool.h"
+#include "base/disk/thin_pool.h"
 
 namespace corral {
 

@@ -29,6 +29,7 @@
 
 #include "base/clock.h"
 #include "base/log.h"
+#include "base/ondisk/layout.h"
 #include "base/result.h"
 #include "base/sync.h"
 #include "base/task.h"
@@ -38,7 +39,6 @@
 #include "journal/log_writer.h"
 #include "journal/running_set.h"
 #include "journal/write_back.h"
-#include "ondisk/layout.h"
 
 namespace corral {
 

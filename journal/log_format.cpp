@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "ondisk/checksum.h"
+#include "base/ondisk/checksum.h"
 
 namespace corral {
 

@@ -8,9 +8,9 @@
 
 #include "base/aligned_buffer.h"
 #include "base/clock.h"
+#include "base/disk/device.h"
 #include "base/result.h"
 #include "base/task.h"
-#include "disk/device.h"
 #include "journal/block_cache.h"
 #include "journal/journal_map.h"
 

@@ -5,7 +5,7 @@
 #include <span>
 
 #include "base/aligned_buffer.h"
-#include "ondisk/validate.h"
+#include "base/ondisk/validate.h"
 
 namespace corral {
 

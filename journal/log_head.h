@@ -4,11 +4,11 @@
 #include <cstdint>
 
 #include "base/clock.h"
+#include "base/ondisk/layout.h"
 #include "base/result.h"
 #include "base/task.h"
 #include "journal/log_format.h"
 #include "journal/log_reader.h"
-#include "ondisk/layout.h"
 
 namespace corral {
 

@@ -8,12 +8,12 @@
 #include <span>
 
 #include "base/aligned_buffer.h"
+#include "base/disk/device.h"
+#include "base/ondisk/geometry.h"
 #include "base/result.h"
 #include "base/sync.h"
 #include "base/task.h"
-#include "disk/device.h"
 #include "journal/journal_map.h"
-#include "ondisk/geometry.h"
 
 namespace corral {
 

@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <vector>
 
-#include "ondisk/validate.h"
+#include "base/ondisk/validate.h"
 
 namespace corral {
 

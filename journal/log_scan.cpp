@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "ondisk/validate.h"
+#include "base/ondisk/validate.h"
 
 namespace corral {
 

@@ -9,11 +9,11 @@
 #include <span>
 #include <vector>
 
+#include "base/ondisk/geometry.h"
 #include "base/result.h"
 #include "base/strong.h"
 #include "journal/journal_map.h"
 #include "journal/log_head.h"
-#include "ondisk/geometry.h"
 
 namespace corral {
 

@@ -6,9 +6,9 @@
 #include <utility>
 
 #include "base/aligned_buffer.h"
+#include "base/ondisk/statfs_file.h"
+#include "base/ondisk/validate.h"
 #include "journal/in_place_writer.h"
-#include "ondisk/statfs_file.h"
-#include "ondisk/validate.h"
 
 namespace corral {
 

@@ -16,39 +16,39 @@ if(NOT CORRAL_SANITIZE)
   set_tests_properties(runner PROPERTIES TIMEOUT 600)
 endif()
 
-corral_test(test_base    unit/base    USES base)
-corral_test(test_ondisk  unit/ondisk  GOLDEN USES simulated ondisk base)
-corral_test(test_disk    unit/disk    USES simulated disk base)
+corral_test(test_base    base    USES base)
+corral_test(test_ondisk  base/ondisk  GOLDEN USES simulated ondisk base)
+corral_test(test_disk    base/disk    USES simulated disk base)
 # The same devices where io_uring is forbidden.
 corral_add_test(test_disk_threads ${CMAKE_CURRENT_SOURCE_DIR}/support/without-io-uring $<TARGET_FILE:test_disk>
   --filenames-as-tags "[#kernel_device_test]~[io_uring]")
-corral_test(test_journal unit/journal USES simulated journal disk ondisk base)
-corral_test(test_offline unit/offline GOLDEN USES simulated adopt mkfs cluster fs offline journal disk ondisk base
+corral_test(test_journal journal USES simulated journal disk ondisk base)
+corral_test(test_offline journal/offline GOLDEN USES simulated adopt mkfs cluster fs offline journal disk ondisk base
   LINKS nlohmann_json::nlohmann_json)
 foreach(source volume/quota_check inspect/space_report)
   target_sources(test_offline PRIVATE ${CMAKE_SOURCE_DIR}/tools/corral/${source}.cpp)
 endforeach()
-corral_test(test_cluster unit/cluster EXCLUDE "[sim]" USES simulated adopt mkfs cluster fs offline journal disk ondisk base)
+corral_test(test_cluster dlm/cluster EXCLUDE "[sim]" USES simulated adopt mkfs cluster fs offline journal disk ondisk base)
 target_sources(test_cluster PRIVATE support/simulated_cluster.cpp)
 corral_add_test(test_cluster_sim test_cluster "[sim]")
 set_tests_properties(test_cluster_sim PROPERTIES LABELS sim TIMEOUT 900)
-corral_test(test_dlm     unit/dlm     USES dlm cluster base)
-corral_test(test_control unit/control USES input control offline disk base LINKS CLI11::CLI11)
+corral_test(test_dlm     dlm     USES dlm cluster base)
+corral_test(test_control tools/control USES input control offline disk base LINKS CLI11::CLI11)
 foreach(source cluster/locks_command cluster/top_command mounts answer_deadline)
   target_sources(test_control PRIVATE ${CMAKE_SOURCE_DIR}/tools/corral/${source}.cpp)
 endforeach()
-corral_test(test_node    unit/node    USES node fence cluster disk base)
-corral_test(test_fence   unit/fence   USES simulated fence cluster disk base)
+corral_test(test_node    fs/node    USES node fence cluster disk base)
+corral_test(test_fence   fence   USES simulated fence cluster disk base)
 target_sources(test_fence PRIVATE sim/cluster/path_simulation.cpp)
-corral_test(test_fsck    unit/fsck    GOLDEN USES simulated mkfs fsck fs offline journal disk ondisk base LINKS nlohmann_json::nlohmann_json)
-corral_test(test_image   unit/image   GOLDEN USES simulated image mkfs fsck fs offline journal disk ondisk base
+corral_test(test_fsck    fs/fsck    GOLDEN USES simulated mkfs fsck fs offline journal disk ondisk base LINKS nlohmann_json::nlohmann_json)
+corral_test(test_image   tools/image   GOLDEN USES simulated image mkfs fsck fs offline journal disk ondisk base
   LINKS nlohmann_json::nlohmann_json)
-corral_test(test_doctor  unit/doctor  USES doctor cluster disk base LINKS nlohmann_json::nlohmann_json)
-corral_test(test_fs      unit/fs      GOLDEN USES simulated mkfs fs offline journal disk ondisk base)
-corral_test(test_fuse    unit/fuse    USES simulated mkfs fuse fs journal disk ondisk base)
-corral_test(test_mount   unit/mount   USES simulated mkfs mount fs journal disk ondisk base)
-corral_test(test_services unit/services USES simulated mkfs services fs journal disk ondisk base)
-corral_test(test_mkfs    unit/mkfs    USES simulated mkfs disk ondisk base)
+corral_test(test_doctor  tools/doctor  USES doctor cluster disk base LINKS nlohmann_json::nlohmann_json)
+corral_test(test_fs      fs/core      GOLDEN USES simulated mkfs fs offline journal disk ondisk base)
+corral_test(test_fuse    fs/fuse    USES simulated mkfs fuse fs journal disk ondisk base)
+corral_test(test_mount   tools/mount   USES simulated mkfs mount fs journal disk ondisk base)
+corral_test(test_services tools/services USES simulated mkfs services fs journal disk ondisk base)
+corral_test(test_mkfs    tools/mkfs    USES simulated mkfs disk ondisk base)
 
 # A mounted filesystem on a simulated disk; CORRAL_SEED, CORRAL_SEEDS and CORRAL_CUTS choose what is tried.
 corral_test(test_sim sim EXCLUDE "[crash]" USES simulated mkfs fsck node fence dlm cluster fs offline journal disk ondisk base)
@@ -82,7 +82,7 @@ corral_test(test_simulation sim/cluster ONLY "_test\\.cpp$" ${found_seeds} USES 
 set_tests_properties(test_simulation PROPERTIES LABELS sim TIMEOUT 1800 COST 500)
 corral_test(test_kernel_model sim/kernel ONLY "_test\\.cpp$" USES simulation)
 set_tests_properties(test_kernel_model PROPERTIES LABELS sim TIMEOUT 300)
-corral_test(test_scrub sim/scrub GOLDEN USES simulation scrub)
+corral_test(test_scrub fs/scrub GOLDEN USES simulation scrub)
 set_tests_properties(test_scrub PROPERTIES LABELS sim TIMEOUT 900)
 if(NOT CORRAL_SANITIZE)
   corral_add_test(simulated_clusters corral-sim --seeds 101..160 --quiet)
@@ -92,11 +92,11 @@ if(NOT CORRAL_SANITIZE)
 endif()
 
 # LUNs behind iSCSI, on a tgtd that each test starts for itself.
-corral_test(test_iscsi iscsi USES disk base)
+corral_test(test_iscsi base/disk/iscsi USES disk base)
 target_sources(test_iscsi PRIVATE support/tgt_target.cpp support/tcp_proxy.cpp)
 set_tests_properties(test_iscsi PROPERTIES LABELS e2e TIMEOUT 900)
 # Lock managers of whole clusters on a simulated network; CORRAL_SEED and CORRAL_SEEDS choose what is tried.
-corral_test(test_dlm_sim sim/dlm USES simulated node dlm cluster base)
+corral_test(test_dlm_sim dlm/sim USES simulated node dlm cluster base)
 set_tests_properties(test_dlm_sim PROPERTIES LABELS sim TIMEOUT 1800)
 
 # The kernel's own SCSI and NVMe disks, in virtual machines (qemu).
@@ -134,7 +134,7 @@ corral_add_test(kernel_softdog ${kernel_tests}/watchdog $<TARGET_FILE_DIR:mount.
 set_tests_properties(kernel_softdog PROPERTIES LABELS kernel TIMEOUT 900)
 
 # Two nodes with real mounts in one process; skips itself where there can be none.
-corral_test(test_front front USES simulated mkfs fuse fs offline journal disk ondisk base)
+corral_test(test_front fs/fuse/front USES simulated mkfs fuse fs offline journal disk ondisk base)
 # One of its cases runs three busy loops, so few tests may run beside it.
 set_tests_properties(test_front PROPERTIES LABELS e2e TIMEOUT 900 PROCESSORS 3)
 
@@ -154,7 +154,7 @@ add_executable(lock_workload bench/lock_workload.cpp)
 target_link_libraries(lock_workload PRIVATE corral_options fmt::fmt)
 
 # Programs as their users meet them.
-corral_test(test_programs programs USES base)
+corral_test(test_programs tools/programs USES base)
 set_tests_properties(test_programs PROPERTIES LABELS programs)
 add_dependencies(test_programs mkfs.corral fsck.corral mount.corral corral)
 target_compile_definitions(test_programs PRIVATE CORRAL_TOOLS_FOLDER="$<TARGET_FILE_DIR:mkfs.corral>"

@@ -12,8 +12,7 @@ import sys
 
 TREE = pathlib.Path(__file__).resolve().parent.parent
 PAGES = sorted(TREE.glob("docs/**/*.md"))
-FOLDERS = ("base", "cluster", "control", "disk", "dlm", "fence", "fs", "fsck", "fuse", "journal", "mount", "node", "offline",
-           "ondisk", "services", "tools")
+FOLDERS = ("base", "dlm", "fence", "fs", "journal", "tools")
 
 STRING = re.compile(r'"((?:[^"\\\n]|\\.)*)"')
 PLACEHOLDER = re.compile(r"\{[^{}]*\}")

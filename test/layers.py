@@ -9,15 +9,15 @@ from changes import TREE, git
 
 # From the bottom up. A file belongs to the longest prefix of its path, and may include its own layer and those below.
 LAYERS = """
-    base/ ondisk/ disk/
-    journal/ offline/
-    cluster/ dlm/
+    base/ base/ondisk/ base/disk/
+    journal/ journal/offline/
+    dlm/cluster/ dlm/
     fence/
-    fs/ fsck/ scrub/ node/
-    fuse/kernel/ fuse/loss/ fuse/state/ fuse/cache/ fuse/requests/ fuse/
-    cmake/ control/ services/ mount/
+    fs/core/ fs/fsck/ fs/scrub/ fs/node/
+    fs/fuse/kernel/ fs/fuse/loss/ fs/fuse/state/ fs/fuse/cache/ fs/fuse/requests/ fs/fuse/
+    tools/cmake/ tools/control/ tools/services/ tools/mount/
     tools/input/ tools/mkfs/ tools/adopt/ tools/image/ tools/doctor/ tools/qualify/ tools/
-    integrations/csi/
+    deploy/csi/
     test/ docs/
 """.split()
 INCLUDE = re.compile(r'\s*#\s*include\s*["<](.*?)[">]')

@@ -137,10 +137,10 @@ class ReleaseCheck(MockTree):
         self.assertIn("does not have that commit", self.expect(1, "test/release-check --table first"))
 
     def test_what_affects_multipath(self):
-        for path in ("docs/guide/storage.md", "CHANGELOG.md", "fsck/group_gaps.cpp", "tools/fsck_corral.cpp"):
+        for path in ("docs/guide/storage.md", "CHANGELOG.md", "fs/fsck/group_gaps.cpp", "tools/fsck_corral.cpp"):
             self.assertFalse(suite_inputs.affects(path, "multipath"))
             self.assertTrue(suite_inputs.affects(path, "e2e"))
-        for path in ("disk/multipath/path_gate.h", "test/kernel/multipath.py", "CMakeLists.txt", "unknown"):
+        for path in ("base/disk/multipath/path_gate.h", "test/kernel/multipath.py", "CMakeLists.txt", "unknown"):
             self.assertTrue(suite_inputs.affects(path, "multipath"))
 
     def test_the_table_names_real_files_and_suites(self):
@@ -226,12 +226,13 @@ class Changed(unittest.TestCase):
         return selection
 
     def test_each_file_of_test_cases_runs_itself(self):
-        files = [*TREE.glob("test/unit/**/*_test.cpp"), *TREE.glob("test/sim/**/*_test.cpp")]
+        files = [file for directory in ("base", "journal", "dlm", "fence", "fs", "tools", "sim")
+                 for file in TREE.glob(f"test/{directory}/**/*_test.cpp")]
         self.assertTrue(files)
         for file in files:
             cases = self.select(str(file.relative_to(TREE))).cases
             self.assertEqual([case.split()[1] for case in cases], [file.stem])
-        self.assertEqual(self.select("test/sim/scrub/scrub_test.cpp").cases, {"test_scrub scrub_test"})
+        self.assertEqual(self.select("test/fs/scrub/scrub_test.cpp").cases, {"test_scrub scrub_test"})
 
     def test_a_file_without_a_rule_is_compiled(self):
         for path in ("test/support/simulated_disk.cpp", "test/support/simulated_disk.h"):

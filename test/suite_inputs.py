@@ -11,7 +11,7 @@ RUNNER = ("test/run", "test/suites.sh", "tools/install-dependencies")
 # These suites read nothing else.
 ONLY_INPUTS = {
     "model": ("docs/model/", *RUNNER),
-    "page": ("integrations/cockpit/", "LICENSE", *RUNNER),
+    "page": ("deploy/cockpit/", "LICENSE", *RUNNER),
 }
 # These take seconds, and any file affects them.
 LINTERS = "format perl docs python"
@@ -36,20 +36,21 @@ AFFECTED = {
     "docs/integrations/kubernetes.md": f"{MANUAL} kubernetes",
     "docs/integrations/nfs.md": f"{MANUAL} fileservers",
     "docs/integrations/samba.md": f"{MANUAL} fileservers",
-    "fsck/": FSCK,
+    "fs/fsck/": FSCK,
     "tools/fsck_corral": FSCK,
     "deploy/helm/": "e2e kubernetes",
     "deploy/kubernetes/": "e2e kubernetes",
-    "integrations/cockpit/": "cockpit package",
-    "integrations/csi/": f"e2e tsan systemd kubernetes {TIDY}",
-    "integrations/proxmox/": "e2e kernel package",
+    "deploy/cockpit/": "cockpit package",
+    "deploy/csi/": f"e2e tsan systemd kubernetes {TIDY}",
+    "deploy/proxmox/": "e2e kernel package",
     "test/fileservers/": "fileservers",
     "test/fuzz/": f"fuzz {TIDY}",
     "test/guests/": "guests",
-    "test/kubernetes/": "kubernetes systemd",
+    "test/deploy/kubernetes/": "kubernetes systemd",
     "test/package/": "package",
     "test/planted/": f"{CPP_TESTS} planted",
-    "test/proxmox/": "e2e kernel package",
+    "test/deploy/proxmox/": "e2e kernel package",
+    "test/proxmox/": "e2e",
     "test/release-check": "unit",
     "test/releases": f"upgrades {TIDY}",
     "test/runner_test.py": "unit",
@@ -60,7 +61,12 @@ AFFECTED = {
     "test/tidy": TIDY,
     # mount-history judges real mounts with the simulator's checkers.
     "test/sim/": f"{CPP_TESTS} planted e2e load tsan",
-    "test/unit/": f"{CPP_TESTS} tsan",
+    "test/base/": f"{CPP_TESTS} e2e tsan",
+    "test/dlm/": CPP_TESTS,
+    "test/fence/": CPP_TESTS,
+    "test/fs/": f"{CPP_TESTS} e2e",
+    "test/journal/": CPP_TESTS,
+    "test/tools/": f"{CPP_TESTS} tsan",
 }
 
 

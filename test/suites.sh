@@ -164,7 +164,7 @@ suite_systemd() {
     with_programs python3 test/e2e/own_mounts.py "test/systemd/$script.py" || return
   done
   build release corral-csi fsck.corral && CORRAL_TOOLS=$PWD/build/release/tools PYTHONPATH=test/e2e:test/systemd \
-    /usr/bin/python3 test/e2e/own_mounts.py /usr/bin/python3 test/kubernetes/under_systemd.py
+    /usr/bin/python3 test/e2e/own_mounts.py /usr/bin/python3 test/deploy/kubernetes/under_systemd.py
 }
 # A guest of libvirt on two hosts.
 suite_guests() {
@@ -182,8 +182,8 @@ suite_fileservers() {
 }
 # The CSI driver in a real Kubernetes of three nodes, installed from the shipped manifests and image.
 suite_kubernetes() {
-  tools/install-dependencies --kubernetes && test/kubernetes/programs && tools/make-image || return
-  CORRAL_TOOLS=$PWD/build/image/tools test/kubernetes/run build/image/corral-csi.tar
+  tools/install-dependencies --kubernetes && test/deploy/kubernetes/programs && tools/make-image || return
+  CORRAL_TOOLS=$PWD/build/image/tools test/deploy/kubernetes/run build/image/corral-csi.tar
 }
 # Programs that people run on filesystems.
 suite_load() {
@@ -219,7 +219,7 @@ suite_tidy-changed() {
   build_for_tidy && CORRAL_SINCE=${CORRAL_SINCE:-$last_release} stoppable test/tidy changed
 }
 suite_python() { test/lint-python; }
-suite_perl() { perlcritic --quiet --profile integrations/proxmox/perlcriticrc integrations/proxmox test/proxmox; }
+suite_perl() { perlcritic --quiet --profile deploy/proxmox/perlcriticrc deploy/proxmox test/deploy/proxmox; }
 # Membership as spin tries it out: every order of steps. CORRAL_MODEL=all: for longer.
 suite_model() { unless_unchanged docs/model "$(spin -V) ${CORRAL_MODEL:-}" docs/model/run; }
 # Bugs on purpose, each of which the simulator must find.
@@ -232,7 +232,7 @@ suite_docs() {
   local page metric bad=0
   for page in docs/man/*.[1-8]; do mandoc -T lint -W warning "$page" || bad=1; done
   for metric in $(jq -r '.. | .expr? // empty' docs/grafana-dashboard.json | grep -o 'corral_[a-z_]*' | sort -u); do
-    grep -qE "\"${metric%%_@(total|bucket|count|info)}\"" mount/mount_metrics.cpp ||
+    grep -qE "\"${metric%%_@(total|bucket|count|info)}\"" tools/mount/mount_metrics.cpp ||
       { echo "docs/grafana-dashboard.json: there is no $metric"; bad=1; }
   done
   test/documented_messages.py || bad=1
@@ -245,21 +245,21 @@ suite_docs() {
 # summary tells of it.
 install_page_libraries() {
   local said status=0
-  said=$(cd integrations/cockpit && timeout 300 npm ci 2>&1) || status=$?
+  said=$(cd deploy/cockpit && timeout 300 npm ci 2>&1) || status=$?
   [ "$status" -ne 0 ] || return 0
   echo "$said"
   if grep -q 'code EUSAGE' <<<"$said"; then return 1; fi
-  echo "SKIPPED: npm cannot install what integrations/cockpit/package-lock.json names"
+  echo "SKIPPED: npm cannot install what deploy/cockpit/package-lock.json names"
   return "$SKIPPED"
 }
 # The page for Cockpit: types, its logic on made-up answers, and whether it can be built.
-suite_page() { tools/install-dependencies --page && unless_unchanged integrations/cockpit "$(node --version)" check_page; }
+suite_page() { tools/install-dependencies --page && unless_unchanged deploy/cockpit "$(node --version)" check_page; }
 check_page() {
   install_page_libraries || return
-  (cd integrations/cockpit && npm run --silent check && npm test --silent && npm run --silent build)
+  (cd deploy/cockpit && npm run --silent check && npm test --silent && npm run --silent build)
 }
 # The page in a browser, before three nodes.
 suite_cockpit() {
   tools/install-dependencies --browser && check_page && build release programs || return
-  integrations/cockpit/test/browser/run build/release/tools
+  deploy/cockpit/test/browser/run build/release/tools
 }

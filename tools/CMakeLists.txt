@@ -1,4 +1,4 @@
-corral_precompiled(corral_precompiled_cli HEADERS ${CORRAL_COMMON_HEADERS} [["cmake/unoptimized_cli11.h"]]
+corral_precompiled(corral_precompiled_cli HEADERS ${CORRAL_COMMON_HEADERS} [["tools/cmake/unoptimized_cli11.h"]]
   LINKS corral_formatting)
 
 # corral_tool(NAME SOURCES... USES module... LINKS library...): one program.

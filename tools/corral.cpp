@@ -8,7 +8,7 @@
 #include <CLI/CLI.hpp>
 #include <fmt/format.h>
 
-#include "cluster/program_version.h"
+#include "dlm/cluster/program_version.h"
 #include "tools/corral/cluster/doctor_command.h"
 #include "tools/corral/cluster/events_command.h"
 #include "tools/corral/cluster/fence_command.h"

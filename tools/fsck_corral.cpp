@@ -10,11 +10,11 @@
 #include <unistd.h>
 
 #include "base/event_loop.h"
-#include "cluster/access/vacancy_watch.h"
-#include "cluster/access/volume_gate.h"
+#include "dlm/cluster/access/vacancy_watch.h"
+#include "dlm/cluster/access/volume_gate.h"
 #include "fence/tool_fencer.h"
-#include "fsck/check.h"
-#include "offline/recorded_damage.h"
+#include "fs/fsck/check.h"
+#include "journal/offline/recorded_damage.h"
 #include "tools/fsck_corral/command_line.h"
 #include "tools/fsck_corral/terminal.h"
 

@@ -22,19 +22,19 @@
 #include <sys/xattr.h>
 #include <unistd.h>
 
+#include "base/disk/dm/device_mapper.h"
+#include "base/disk/open_device.h"
 #include "base/queued_log_sink.h"
 #include "base/sanitizers.h"
-#include "cluster/program_version.h"
-#include "control/control_client.h"
-#include "control/control_socket.h"
-#include "disk/dm/device_mapper.h"
-#include "disk/open_device.h"
-#include "mount/handover/this_program.h"
-#include "mount/handover/upgrade_check.h"
-#include "mount/lock_holders.h"
-#include "mount/mount_service.h"
-#include "services/guard_process.h"
+#include "dlm/cluster/program_version.h"
+#include "tools/control/control_client.h"
+#include "tools/control/control_socket.h"
 #include "tools/input/typed_input.h"
+#include "tools/mount/handover/this_program.h"
+#include "tools/mount/handover/upgrade_check.h"
+#include "tools/mount/lock_holders.h"
+#include "tools/mount/mount_service.h"
+#include "tools/services/guard_process.h"
 
 namespace {
 

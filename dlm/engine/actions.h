@@ -7,7 +7,7 @@
 #include <string>
 #include <variant>
 
-#include "cluster/member.h"
+#include "dlm/cluster/member.h"
 #include "dlm/message.h"
 #include "dlm/types.h"
 

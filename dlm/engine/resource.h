@@ -8,7 +8,7 @@
 #include <boost/intrusive/list.hpp>
 
 #include "base/clock.h"
-#include "cluster/member.h"
+#include "dlm/cluster/member.h"
 #include "dlm/lock_queue.h"
 #include "dlm/types.h"
 

@@ -1,4 +1,4 @@
-/* What spin and the C compiler are told with -D, and cluster/timing.h in ticks. */
+/* What spin and the C compiler are told with -D, and dlm/cluster/timing.h in ticks. */
 #ifndef HOSTS
 #define HOSTS 2 /* hosts */
 #endif
@@ -27,7 +27,7 @@
 #define VIEWS 7 /* highest number of a view */
 #endif
 
-/* cluster/timing.h in ticks. */
+/* dlm/cluster/timing.h in ticks. */
 #ifndef TIMEOUT
 #define TIMEOUT 4
 #define LEASE 3

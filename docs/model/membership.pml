@@ -1,7 +1,7 @@
 /*
  * Membership, arbitration, fencing and replay as the code has them. README.md tells what is left out, and why that is
- * sound. Functions that are named like the code's (cluster/membership/membership_core.h, fence/reservation_fencer.cpp,
- * node/cluster_node.cpp) do what those do; they are C that spin compiles in, each one step of the model.
+ * sound. Functions that are named like the code's (dlm/cluster/membership/membership_core.h, fence/reservation_fencer.cpp,
+ * fs/node/cluster_node.cpp) do what those do; they are C that spin compiles in, each one step of the model.
  *
  * A host lives several lives, each with a higher incarnation: life h * LIVES_OF_HOST + k is the k-th of host h. Sets of lives, of
  * slots and of hosts are bit masks. Time is counted in ticks, which may come at any moment and as many as they like: a

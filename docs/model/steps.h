@@ -41,7 +41,7 @@ static void bad(int which) {
   if (!now.fault) now.fault = which;
 }
 
-/* ---- what a host sees: cluster/area/slot_monitor.cpp ---- */
+/* ---- what a host sees: dlm/cluster/area/slot_monitor.cpp ---- */
 static int silence_of(int h, int s) {
   return now.silence[h * SLOTS + s];
 }
@@ -146,7 +146,7 @@ static void end(int h, int how) {
 static int has_sent(int h) {
   return now.claim_step[h] || now.record[h] || now.free_step[h] || now.replay_step[h] == 2 || has(now.flying, me(h));
 }
-/* The next life begins when all that the one before had sent has been answered (mount/mount_life.h). */
+/* The next life begins when all that the one before had sent has been answered (tools/mount/mount_life.h). */
 static int can_begin_anew(int h) {
   return !runs(h) && now.nth[h] + 1 < LIVES_OF_HOST && !has_sent(h);
 }
@@ -279,7 +279,7 @@ static void notice_recovered(int h) {
   }
 }
 
-/* ---- arbitration: cluster/membership/arbitration.cpp, membership/arbiter.cpp, membership/leader.cpp ---- */
+/* ---- arbitration: dlm/cluster/membership/arbitration.cpp, membership/arbiter.cpp, membership/leader.cpp ---- */
 static int heard_slots(int h) {
   return slots_of(now.heard[h]);
 }

@@ -12,11 +12,11 @@
 #include <sys/resource.h>
 
 #include "base/aligned_buffer.h"
+#include "base/disk/io/ring.h"
+#include "base/disk/kernel_device.h"
+#include "base/disk/open_device.h"
 #include "base/event_loop.h"
 #include "base/random.h"
-#include "disk/io/ring.h"
-#include "disk/kernel_device.h"
-#include "disk/open_device.h"
 
 using namespace corral;
 

@@ -18,7 +18,7 @@
 
 #include "base/event_loop.h"
 #include "base/file_descriptor.h"
-#include "cluster/net/tls_links.h"
+#include "dlm/cluster/net/tls_links.h"
 #include "dlm/lock_manager.h"
 
 using namespace corral;

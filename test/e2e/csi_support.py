@@ -16,7 +16,7 @@ from csi_client import Client
 from iscsi import free_port
 from support import run, tool, wait_until
 
-SOURCES = pathlib.Path(__file__).resolve().parents[2] / "integrations/csi"
+SOURCES = pathlib.Path(__file__).resolve().parents[2] / "deploy/csi"
 MIB = 1 << 20
 Code = grpc.StatusCode
 

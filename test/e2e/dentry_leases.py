@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The dentries that the kernel caches on a cluster mount (fuse/cache/dentry_leases.h)."""
+"""The dentries that the kernel caches on a cluster mount (fs/fuse/cache/dentry_leases.h)."""
 
 import contextlib
 import fcntl

@@ -22,7 +22,7 @@
 
 #include "base/parse_number.h"
 #include "base/random.h"
-#include "test/front/users.h"
+#include "test/fs/fuse/front/users.h"
 
 namespace {
 

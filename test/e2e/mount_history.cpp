@@ -23,7 +23,7 @@
 
 #include "base/parse_number.h"
 #include "base/random.h"
-#include "test/front/users.h"
+#include "test/fs/fuse/front/users.h"
 #include "test/sim/cluster/file_model.h"
 #include "test/sim/cluster/linearizability.h"
 #include "test/sim/cluster/names_model.h"

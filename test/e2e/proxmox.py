@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""The Proxmox VE plugin on a stand-in for its base class (test/proxmox), with real mounts of an image file. Each host
-has its own name, processes, /run and /mnt. test/kernel/maps.py tests raw disks through corral map."""
+"""The Proxmox VE plugin on a stand-in for its base class (test/deploy/proxmox), with real mounts of an image file.
+Each host has its own name, processes, /run and /mnt. test/kernel/maps.py tests raw disks through corral map."""
 
 import contextlib
 import json

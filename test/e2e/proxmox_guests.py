@@ -19,7 +19,7 @@ from support import run, tool, wait_until
 EFI, TPM, CLOUD_INIT = (f"100/vm-100-{name}.qcow2" for name in ("disk-1", "disk-2", "cloudinit"))
 RAW = "200/vm-200-disk-0.raw"
 MIB = 1 << 20
-POSTINST = os.path.join(os.path.dirname(CALL), "../../integrations/proxmox/postinst")
+POSTINST = os.path.join(os.path.dirname(CALL), "../../deploy/proxmox/postinst")
 # Stands in for device-mapper with a loop device, which the test provides.
 MAPPER = """#!/bin/bash
 file=${!#} device=/dev/mapper/corral-0-1

@@ -1,4 +1,4 @@
-#include "ondisk/ea_walker.h"
+#include "base/ondisk/ea_walker.h"
 #include "test/fuzz/input.h"
 
 using namespace corral;

@@ -1,9 +1,9 @@
 // A record of the cluster area, its checksum made right so that the fields behind it are reached. What is accepted says
 // the same when it is written again.
 #include "base/check.h"
-#include "cluster/area/area_format.h"
-#include "ondisk/crc.h"
-#include "ondisk/endian.h"
+#include "base/ondisk/crc.h"
+#include "base/ondisk/endian.h"
+#include "dlm/cluster/area/area_format.h"
 #include "test/fuzz/input.h"
 
 using namespace corral;

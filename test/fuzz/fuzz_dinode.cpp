@@ -1,6 +1,6 @@
 #include <sys/stat.h>
 
-#include "ondisk/validate.h"
+#include "base/ondisk/validate.h"
 #include "test/fuzz/input.h"
 
 using namespace corral;

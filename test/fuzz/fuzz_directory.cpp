@@ -1,6 +1,6 @@
 // A leaf, or the dinode of a directory that is not hashed.
-#include "ondisk/dirent_walker.h"
-#include "ondisk/validate.h"
+#include "base/ondisk/dirent_walker.h"
+#include "base/ondisk/validate.h"
 #include "test/fuzz/input.h"
 
 using namespace corral;

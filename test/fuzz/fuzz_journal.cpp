@@ -1,6 +1,6 @@
 // A log header (its sums put right if they are not) or a log descriptor.
-#include "ondisk/checksum.h"
-#include "ondisk/validate.h"
+#include "base/ondisk/checksum.h"
+#include "base/ondisk/validate.h"
 #include "test/fuzz/input.h"
 
 using namespace corral;

@@ -3,7 +3,7 @@
 #include <set>
 
 #include "base/check.h"
-#include "cluster/membership/membership_core.h"
+#include "dlm/cluster/membership/membership_core.h"
 #include "test/fuzz/input.h"
 
 using namespace corral;

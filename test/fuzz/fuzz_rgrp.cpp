@@ -1,6 +1,6 @@
 // The input is an entry of the rindex and the resource group's first block.
-#include "ondisk/checksum.h"
-#include "ondisk/validate.h"
+#include "base/ondisk/checksum.h"
+#include "base/ondisk/validate.h"
 #include "test/fuzz/input.h"
 
 using namespace corral;

@@ -1,6 +1,6 @@
 // The input is what a disk answers: to every question about itself and its reservations.
-#include "disk/reservation_format.h"
-#include "disk/scsi/scsi.h"
+#include "base/disk/reservation_format.h"
+#include "base/disk/scsi/scsi.h"
 #include "test/fuzz/input.h"
 
 using namespace corral;

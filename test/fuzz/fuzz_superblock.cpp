@@ -1,4 +1,4 @@
-#include "ondisk/validate.h"
+#include "base/ondisk/validate.h"
 #include "test/fuzz/input.h"
 
 using namespace corral;

@@ -5,8 +5,8 @@
 #include <sys/stat.h>
 
 #include "base/aligned_buffer.h"
-#include "disk/open_device.h"
-#include "disk/reservation.h"
+#include "base/disk/open_device.h"
+#include "base/disk/reservation.h"
 #include "test/support/catch.h"
 
 using namespace corral;

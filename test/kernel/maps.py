@@ -172,17 +172,17 @@ class Proxmox(Mapping):
 
     @classmethod
     def setUpClass(cls):
-        libraries = (f"{TREE}/integrations/proxmox", f"{TREE}/test/proxmox/stand-in")
+        libraries = (f"{TREE}/deploy/proxmox", f"{TREE}/test/deploy/proxmox/stand-in")
         loaded = run("/usr/bin/perl", "-T", *(f"-I{path}" for path in libraries), "-MPVE::Storage", "-MIO::File",
                      "-MErrno", "-MPVE::Storage::Custom::CorralPlugin", "-le",
                      "print for grep { -f } values %INC, @DynaLoader::dl_shared_objects")
-        WithPlugin.files = ("/usr/bin/perl", f"{TREE}/test/proxmox/call", *loaded.split(),
-                            f"{TREE}/integrations/proxmox/PVE/Storage/Custom/Corral/guard-container.pl")
+        WithPlugin.files = ("/usr/bin/perl", f"{TREE}/test/deploy/proxmox/call", *loaded.split(),
+                            f"{TREE}/deploy/proxmox/PVE/Storage/Custom/Corral/guard-container.pl")
 
     def call(self, node, arguments, variables="", after=""):
         storage = json.dumps({"device": "/dev/disk/by-id/lun"})
-        return node.run(f"CORRAL_TOOLS=/bin STORAGE='{storage}' {variables} {TREE}/test/proxmox/call {arguments} "
-                        f"</dev/null 2>&1 {after}")
+        return node.run(f"CORRAL_TOOLS=/bin STORAGE='{storage}' {variables} {TREE}/test/deploy/proxmox/call "
+                        f"{arguments} </dev/null 2>&1 {after}")
 
     def start_guest(self, node, variables=""):
         """The shell keeps the disk open."""

@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <set>
 
-#include "fs/space/quota_table.h"
+#include "fs/core/space/quota_table.h"
 #include "test/support/environment.h"
 #include "test/support/mounted_cluster.h"
 

@@ -1,6 +1,6 @@
 // Concurrent direct I/O, and the stamps with which a file survives a rejoin.
-#include "fs/file_maps.h"
-#include "fs/file_stamps.h"
+#include "fs/core/file_maps.h"
+#include "fs/core/file_stamps.h"
 #include "test/support/mounted_cluster.h"
 
 using namespace corral;

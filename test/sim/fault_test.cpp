@@ -2,7 +2,7 @@
 
 #include "base/aligned_buffer.h"
 #include "base/sanitizers.h"
-#include "fs/space/shared_totals.h"
+#include "fs/core/space/shared_totals.h"
 #include "test/sim/world.h"
 #include "test/support/mounted_cluster.h"
 #include "test/support/must.h"

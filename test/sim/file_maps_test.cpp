@@ -1,6 +1,6 @@
 // Mapped files: no node frees, moves or reads their blocks, and a dead node's mappings are released.
 
-#include "fs/file_maps.h"
+#include "fs/core/file_maps.h"
 
 #include <linux/falloc.h>
 #include <linux/fs.h>

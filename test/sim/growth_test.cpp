@@ -1,6 +1,6 @@
 // Volumes that become larger while they are mounted: cut off at every write, and seen by all nodes.
 #include "base/sanitizers.h"
-#include "fs/space/shared_totals.h"
+#include "fs/core/space/shared_totals.h"
 #include "test/sim/world.h"
 #include "test/support/fsck_gfs2.h"
 #include "test/support/mounted_cluster.h"

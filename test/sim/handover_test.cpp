@@ -1,7 +1,7 @@
 // A node is upgraded while all nodes work. It keeps its locks and its unlinked inodes. If it or another node dies at
 // any step of the handover, what was synced stays and the volume is sound.
 #include "base/archive.h"
-#include "node/node_handover.h"
+#include "fs/node/node_handover.h"
 #include "test/support/environment.h"
 #include "test/support/mounted_cluster.h"
 

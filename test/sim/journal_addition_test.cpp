@@ -1,8 +1,8 @@
 // Journals that are added to a mounted volume: cut off at every moment, and used by nodes that join.
-#include "fs/journal_addition.h"
+#include "fs/core/journal_addition.h"
 
 #include "base/sanitizers.h"
-#include "fs/space/shared_totals.h"
+#include "fs/core/space/shared_totals.h"
 #include "test/sim/world.h"
 #include "test/support/mounted_cluster.h"
 #include "test/support/must.h"

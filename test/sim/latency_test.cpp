@@ -5,7 +5,7 @@
 #include <linux/fs.h>
 
 #include "base/sanitizers.h"
-#include "fsck/check.h"
+#include "fs/fsck/check.h"
 #include "test/sim/world.h"
 #include "test/support/mounted_cluster.h"
 #include "test/support/must.h"

@@ -1,7 +1,7 @@
 // Nodes that die, and nodes that lose touch with the disk: what was synced stays, the others go on, the volume is
 // sound.
 
-#include "fs/space/statfs_counters.h"
+#include "fs/core/space/statfs_counters.h"
 #include "test/support/environment.h"
 #include "test/support/mounted_cluster.h"
 

@@ -1,7 +1,7 @@
 // Directory quotas on simulated nodes: boundaries, limits, and usage after failures.
 #include <linux/falloc.h>
 
-#include "fs/projects.h"
+#include "fs/core/projects.h"
 #include "test/support/environment.h"
 #include "test/support/fsck_corral.h"
 #include "test/support/mounted_cluster.h"

@@ -1,6 +1,6 @@
 // Full volumes and full thin pools.
 #include "base/sanitizers.h"
-#include "node/wait_reasons.h"
+#include "fs/node/wait_reasons.h"
 #include "test/sim/world.h"
 #include "test/support/mounted_cluster.h"
 #include "test/support/must.h"

@@ -7,7 +7,7 @@
 #include <linux/falloc.h>
 #include <sys/stat.h>
 
-#include "ondisk/layout.h"
+#include "base/ondisk/layout.h"
 
 namespace corral::sim {
 

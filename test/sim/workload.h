@@ -12,7 +12,7 @@
 #include "base/random.h"
 #include "base/result.h"
 #include "base/task.h"
-#include "fs/operations.h"
+#include "fs/core/operations.h"
 #include "test/sim/model.h"
 #include "test/support/simulated_disk.h"
 

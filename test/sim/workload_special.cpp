@@ -8,7 +8,7 @@
 #include <linux/fs.h>
 #include <sys/stat.h>
 
-#include "ondisk/layout.h"
+#include "base/ondisk/layout.h"
 #include "test/sim/workload.h"
 #include "test/support/directory_names.h"
 

@@ -14,8 +14,8 @@
 #include <sys/stat.h>
 
 #include "base/log.h"
-#include "fs/filesystem.h"
-#include "fs/space/quota_table.h"
+#include "fs/core/filesystem.h"
+#include "fs/core/space/quota_table.h"
 #include "test/sim/workload.h"
 #include "test/support/catch.h"
 #include "test/support/disk_image.h"

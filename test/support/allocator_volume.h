@@ -8,15 +8,15 @@
 
 #include <sys/stat.h>
 
+#include "base/ondisk/checksum.h"
 #include "base/random.h"
-#include "fs/inode.h"
-#include "fs/space/allocator.h"
-#include "fs/space/bitmap.h"
-#include "fs/space/quota_table.h"
-#include "fs/space/statfs_counters.h"
-#include "fs/volume.h"
+#include "fs/core/inode.h"
+#include "fs/core/space/allocator.h"
+#include "fs/core/space/bitmap.h"
+#include "fs/core/space/quota_table.h"
+#include "fs/core/space/statfs_counters.h"
+#include "fs/core/volume.h"
 #include "journal/journal.h"
-#include "ondisk/checksum.h"
 #include "test/support/manual_clock.h"
 #include "test/support/simulated_device.h"
 #include "test/support/simulated_volume.h"

@@ -3,7 +3,7 @@
 
 #include <algorithm>
 
-#include "offline/journals.h"
+#include "journal/offline/journals.h"
 #include "test/support/manual_clock.h"
 #include "test/support/simulated_device.h"
 

@@ -5,9 +5,9 @@
 #include <string>
 
 #include "base/check.h"
+#include "base/ondisk/checksum.h"
+#include "base/ondisk/validate.h"
 #include "base/random.h"
-#include "ondisk/checksum.h"
-#include "ondisk/validate.h"
 
 namespace corral::test {
 

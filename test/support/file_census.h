@@ -9,13 +9,13 @@
 
 #include <sys/stat.h>
 
-#include "fsck/check.h"
-#include "fsck/group_pass.h"
-#include "fsck/inode_pass.h"
-#include "fsck/inode_walk.h"
-#include "fsck/superblock_pass.h"
-#include "fsck/walk_policies.h"
-#include "offline/volume_reader.h"
+#include "fs/fsck/check.h"
+#include "fs/fsck/group_pass.h"
+#include "fs/fsck/inode_pass.h"
+#include "fs/fsck/inode_walk.h"
+#include "fs/fsck/superblock_pass.h"
+#include "fs/fsck/walk_policies.h"
+#include "journal/offline/volume_reader.h"
 #include "test/support/simulated_volume.h"
 
 namespace corral::test {

@@ -8,7 +8,7 @@
 #include <span>
 #include <vector>
 
-#include "ondisk/geometry.h"
+#include "base/ondisk/geometry.h"
 
 namespace corral::test {
 

@@ -3,7 +3,7 @@
 
 #include <string>
 
-#include "fsck/check.h"
+#include "fs/fsck/check.h"
 #include "test/support/manual_clock.h"
 #include "test/support/simulated_device.h"
 

@@ -8,7 +8,7 @@
 
 #include <nlohmann/json.hpp>
 
-#include "ondisk/layout.h"
+#include "base/ondisk/layout.h"
 #include "test/support/disk_image.h"
 #include "test/support/golden.h"
 

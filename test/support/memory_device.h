@@ -5,7 +5,7 @@
 #include <string>
 #include <vector>
 
-#include "disk/device.h"
+#include "base/disk/device.h"
 
 namespace corral {
 

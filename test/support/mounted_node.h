@@ -9,10 +9,10 @@
 #include <utility>
 
 #include "fence/storage_check.h"
-#include "fs/filesystem.h"
-#include "node/cluster_node.h"
-#include "node/node_devices.h"
-#include "offline/volume_reader.h"
+#include "fs/core/filesystem.h"
+#include "fs/node/cluster_node.h"
+#include "fs/node/node_devices.h"
+#include "journal/offline/volume_reader.h"
 #include "test/support/no_programs.h"
 #include "test/support/scripted_clone_detector.h"
 #include "test/support/simulated_device.h"

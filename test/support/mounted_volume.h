@@ -10,8 +10,8 @@
 
 #include <sys/stat.h>
 
-#include "fs/filesystem.h"
-#include "fs/space/shared_totals.h"
+#include "fs/core/filesystem.h"
+#include "fs/core/space/shared_totals.h"
 #include "test/support/formatted_volume.h"
 #include "test/support/manual_clock.h"
 #include "test/support/must.h"

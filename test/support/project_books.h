@@ -1,7 +1,7 @@
 /// The offline check of directory quotas, for volumes in memory.
 #pragma once
 
-#include "offline/project_check.h"
+#include "journal/offline/project_check.h"
 #include "test/support/manual_clock.h"
 #include "test/support/simulated_device.h"
 

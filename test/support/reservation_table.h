@@ -7,9 +7,9 @@
 #include <set>
 #include <vector>
 
+#include "base/disk/reservation.h"
 #include "base/result.h"
 #include "base/strong.h"
-#include "disk/reservation.h"
 
 namespace corral {
 

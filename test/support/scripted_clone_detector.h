@@ -7,7 +7,7 @@
 #include <utility>
 #include <vector>
 
-#include "cluster/access/clone_detector.h"
+#include "dlm/cluster/access/clone_detector.h"
 
 namespace corral::test {
 

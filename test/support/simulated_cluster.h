@@ -11,7 +11,7 @@
 #include <string>
 #include <vector>
 
-#include "cluster/membership.h"
+#include "dlm/cluster/membership.h"
 #include "test/support/manual_clock.h"
 #include "test/support/simulated_device.h"
 #include "test/support/simulated_links.h"

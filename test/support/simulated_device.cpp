@@ -4,7 +4,7 @@
 #include <cstring>
 #include <utility>
 
-#include "disk/transfer_check.h"
+#include "base/disk/transfer_check.h"
 #include "test/support/simulated_pool.h"
 
 namespace corral {

@@ -18,8 +18,8 @@
 #include <span>
 #include <vector>
 
+#include "base/disk/device.h"
 #include "base/random.h"
-#include "disk/device.h"
 #include "test/support/disk_image.h"
 #include "test/support/reservation_table.h"
 

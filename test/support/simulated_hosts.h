@@ -6,7 +6,7 @@
 #include <string>
 #include <vector>
 
-#include "disk/part_reservations.h"
+#include "base/disk/part_reservations.h"
 #include "fence/part_fencer.h"
 #include "test/support/simulated_device.h"
 #include "test/support/simulated_volume.h"

@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/sync.h"
-#include "cluster/membership.h"
+#include "dlm/cluster/membership.h"
 #include "test/support/simulated_network.h"
 
 namespace corral::test {

@@ -20,8 +20,8 @@
 #include "base/random.h"
 #include "base/sync.h"
 #include "base/task.h"
-#include "cluster/net/link.h"
-#include "cluster/net/link_provider.h"
+#include "dlm/cluster/net/link.h"
+#include "dlm/cluster/net/link_provider.h"
 
 namespace corral {
 

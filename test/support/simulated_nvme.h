@@ -6,7 +6,7 @@
 #include <string>
 #include <vector>
 
-#include "disk/nvme/nvme.h"
+#include "base/disk/nvme/nvme.h"
 #include "test/support/catch.h"
 
 namespace corral::test {

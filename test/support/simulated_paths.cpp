@@ -2,8 +2,8 @@
 
 #include <algorithm>
 
-#include "disk/reservation_format.h"
-#include "disk/scsi/scsi_reservations.h"
+#include "base/disk/reservation_format.h"
+#include "base/disk/scsi/scsi_reservations.h"
 
 namespace corral::test {
 

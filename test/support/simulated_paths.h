@@ -7,8 +7,8 @@
 #include <string>
 #include <vector>
 
-#include "disk/multipath/path_gate.h"
-#include "disk/scsi/scsi.h"
+#include "base/disk/multipath/path_gate.h"
+#include "base/disk/scsi/scsi.h"
 #include "test/support/reservation_table.h"
 
 namespace corral::test {

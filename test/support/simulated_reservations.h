@@ -2,7 +2,7 @@
 /// lost by the device's faults (SimulatedFault::reservations), and meets the disk as it is then.
 #pragma once
 
-#include "disk/reservation.h"
+#include "base/disk/reservation.h"
 #include "test/support/reservation_table.h"
 
 namespace corral {

@@ -9,9 +9,9 @@
 
 #include <sys/stat.h>
 
+#include "base/ondisk/checksum.h"
+#include "base/ondisk/layout.h"
 #include "journal/replay.h"
-#include "ondisk/checksum.h"
-#include "ondisk/layout.h"
 #include "test/support/simulated_volume.h"
 
 namespace corral::test {

@@ -4,9 +4,9 @@
 #include <cstring>
 #include <vector>
 
-#include "offline/journals.h"
-#include "ondisk/crc.h"
-#include "ondisk/geometry.h"
+#include "base/ondisk/crc.h"
+#include "base/ondisk/geometry.h"
+#include "journal/offline/journals.h"
 #include "test/support/disk_image.h"
 
 namespace corral::test {

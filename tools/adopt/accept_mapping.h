@@ -1,9 +1,9 @@
-/// Lets a volume be mounted on other extents than those that its nodes last wrote to (node/mapping_check.h).
+/// Lets a volume be mounted on other extents than those that its nodes last wrote to (fs/node/mapping_check.h).
 #pragma once
 
 #include "base/result.h"
 #include "base/task.h"
-#include "cluster/area/area.h"
+#include "dlm/cluster/area/area.h"
 
 namespace corral {
 

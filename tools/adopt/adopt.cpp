@@ -7,10 +7,10 @@
 #include <dirent.h>
 #include <sys/stat.h>
 
-#include "fs/names/dirent_block.h"
-#include "offline/offline_transaction.h"
-#include "ondisk/dinode_times.h"
-#include "ondisk/file_tree.h"
+#include "base/ondisk/dinode_times.h"
+#include "base/ondisk/file_tree.h"
+#include "fs/core/names/dirent_block.h"
+#include "journal/offline/offline_transaction.h"
 #include "tools/adopt/group_blocks.h"
 #include "tools/adopt/renew_cluster.h"
 #include "tools/adopt/superblock.h"

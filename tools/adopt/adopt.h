@@ -8,11 +8,11 @@
 
 #include <string>
 
+#include "base/disk/device.h"
 #include "base/log.h"
 #include "base/result.h"
 #include "base/task.h"
-#include "cluster/area/area.h"
-#include "disk/device.h"
+#include "dlm/cluster/area/area.h"
 
 namespace corral {
 

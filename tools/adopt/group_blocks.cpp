@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <cstring>
 
-#include "fs/space/bitmap.h"
-#include "ondisk/checksum.h"
+#include "base/ondisk/checksum.h"
+#include "fs/core/space/bitmap.h"
 
 namespace corral {
 

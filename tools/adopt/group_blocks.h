@@ -4,10 +4,10 @@
 #include <cstdint>
 #include <vector>
 
+#include "base/ondisk/layout.h"
 #include "base/result.h"
 #include "base/task.h"
-#include "offline/offline_transaction.h"
-#include "ondisk/layout.h"
+#include "journal/offline/offline_transaction.h"
 
 namespace corral {
 

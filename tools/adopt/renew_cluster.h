@@ -3,7 +3,7 @@
 
 #include "base/result.h"
 #include "base/task.h"
-#include "cluster/area/area.h"
+#include "dlm/cluster/area/area.h"
 
 namespace corral {
 

@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "ondisk/text_field.h"
+#include "base/ondisk/text_field.h"
 
 namespace corral {
 

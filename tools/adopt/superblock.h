@@ -8,7 +8,7 @@
 
 #include "base/result.h"
 #include "base/task.h"
-#include "offline/volume_reader.h"
+#include "journal/offline/volume_reader.h"
 
 namespace corral {
 

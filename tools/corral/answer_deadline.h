@@ -8,8 +8,8 @@
 #include <string>
 #include <utility>
 
+#include "base/disk/forwarding_device.h"
 #include "base/task.h"
-#include "disk/forwarding_device.h"
 
 namespace corral {
 

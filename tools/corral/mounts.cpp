@@ -3,11 +3,11 @@
 #include <algorithm>
 #include <filesystem>
 
+#include "base/disk/device_users.h"
+#include "base/disk/open_device.h"
 #include "base/mount_table.h"
-#include "control/control_client.h"
-#include "control/control_socket.h"
-#include "disk/device_users.h"
-#include "disk/open_device.h"
+#include "tools/control/control_client.h"
+#include "tools/control/control_socket.h"
 
 namespace corral {
 

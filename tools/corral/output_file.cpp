@@ -8,7 +8,7 @@
 #include <unistd.h>
 
 #include "base/event_loop.h"
-#include "cluster/access/volume_gate.h"
+#include "dlm/cluster/access/volume_gate.h"
 
 namespace corral {
 

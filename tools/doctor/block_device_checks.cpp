@@ -8,8 +8,8 @@
 #include <fmt/ranges.h>
 #include <sys/sysmacros.h>
 
+#include "base/disk/multipath/kernel_paths.h"
 #include "base/first_line.h"
-#include "disk/multipath/kernel_paths.h"
 
 namespace corral::doctor {
 

@@ -4,7 +4,7 @@
 #include <cstdint>
 #include <string>
 
-#include "disk/dm/underlying_disks.h"
+#include "base/disk/dm/underlying_disks.h"
 #include "tools/doctor/finding.h"
 
 namespace corral::doctor {

@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/event_loop.h"
-#include "cluster/area/area_format.h"
+#include "dlm/cluster/area/area_format.h"
 #include "tools/doctor/finding.h"
 
 namespace corral::doctor {

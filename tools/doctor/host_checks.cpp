@@ -10,14 +10,14 @@
 #include <sys/timex.h>
 #include <unistd.h>
 
+#include "base/disk/io/ring.h"
+#include "base/disk/storage_device.h"
 #include "base/event_loop.h"
 #include "base/file_descriptor.h"
 #include "base/first_line.h"
 #include "base/host_names.h"
-#include "cluster/area/area_format.h"
-#include "disk/io/ring.h"
-#include "disk/storage_device.h"
-#include "fuse/kernel/kernel_assumptions.h"
+#include "dlm/cluster/area/area_format.h"
+#include "fs/fuse/kernel/kernel_assumptions.h"
 
 namespace corral::doctor {
 

@@ -9,8 +9,8 @@
 #include <sys/socket.h>
 
 #include "base/file_descriptor.h"
-#include "cluster/net/address.h"
-#include "node/host_addresses.h"
+#include "dlm/cluster/net/address.h"
+#include "fs/node/host_addresses.h"
 
 namespace corral::doctor {
 

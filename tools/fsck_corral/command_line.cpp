@@ -2,7 +2,7 @@
 
 #include <CLI/CLI.hpp>
 
-#include "cluster/program_version.h"
+#include "dlm/cluster/program_version.h"
 #include "tools/input/typed_input.h"
 
 namespace corral {

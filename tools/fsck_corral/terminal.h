@@ -6,7 +6,7 @@
 #include <string_view>
 
 #include "base/clock.h"
-#include "fsck/findings.h"
+#include "fs/fsck/findings.h"
 
 namespace corral {
 

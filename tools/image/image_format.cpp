@@ -7,9 +7,9 @@
 
 #include <zstd.h>
 
-#include "ondisk/crc.h"
-#include "ondisk/endian.h"
-#include "ondisk/layout.h"
+#include "base/ondisk/crc.h"
+#include "base/ondisk/endian.h"
+#include "base/ondisk/layout.h"
 
 namespace corral::image {
 

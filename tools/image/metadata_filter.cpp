@@ -5,10 +5,10 @@
 
 #include <sys/stat.h>
 
-#include "cluster/area/area_format.h"
-#include "fsck/dinode_mend.h"
-#include "ondisk/crc.h"
-#include "ondisk/ea_walker.h"
+#include "base/ondisk/crc.h"
+#include "base/ondisk/ea_walker.h"
+#include "dlm/cluster/area/area_format.h"
+#include "fs/fsck/dinode_mend.h"
 
 namespace corral::image {
 

@@ -4,8 +4,8 @@
 #include <cstdint>
 #include <span>
 
+#include "base/ondisk/layout.h"
 #include "base/strong.h"
-#include "ondisk/layout.h"
 
 namespace corral::image {
 

@@ -2,14 +2,14 @@
 
 #include <sys/stat.h>
 
-#include "fsck/group_pass.h"
-#include "fsck/group_states.h"
-#include "fsck/inode_pass.h"
-#include "fsck/journal_pass.h"
-#include "fsck/superblock_pass.h"
-#include "fsck/walk_policies.h"
-#include "offline/journals.h"
-#include "ondisk/service_file_name.h"
+#include "base/ondisk/service_file_name.h"
+#include "fs/fsck/group_pass.h"
+#include "fs/fsck/group_states.h"
+#include "fs/fsck/inode_pass.h"
+#include "fs/fsck/journal_pass.h"
+#include "fs/fsck/superblock_pass.h"
+#include "fs/fsck/walk_policies.h"
+#include "journal/offline/journals.h"
 #include "tools/image/metadata_filter.h"
 
 namespace corral::image {

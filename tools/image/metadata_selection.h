@@ -7,10 +7,10 @@
 #include <set>
 #include <string_view>
 
+#include "base/ondisk/layout.h"
 #include "base/result.h"
 #include "base/task.h"
-#include "fsck/volume.h"
-#include "ondisk/layout.h"
+#include "fs/fsck/volume.h"
 #include "tools/image/block_set.h"
 
 namespace corral::image {
@@ -40,7 +40,7 @@ struct SelectionOptions {
 
 /// Looks at the volume as it stands and, where journals are dirty, as it will be once they are replayed; writes
 /// nothing. Where no resource group can be found the whole device is searched for what begins as metadata. Memory: that
-/// of a check (fsck/check.h), and a bit for each block. EINVAL where the device shows no sign of a GFS2 volume.
+/// of a check (fs/fsck/check.h), and a bit for each block. EINVAL where the device shows no sign of a GFS2 volume.
 Task<Result<Selection>> select_metadata(Executor& executor, Device& device, SelectionOptions options);
 
 }  // namespace corral::image

@@ -4,7 +4,7 @@
 #include <cstdint>
 #include <set>
 
-#include "disk/forwarding_device.h"
+#include "base/disk/forwarding_device.h"
 
 namespace corral::image {
 

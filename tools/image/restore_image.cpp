@@ -3,7 +3,7 @@
 #include <algorithm>
 
 #include "base/aligned_buffer.h"
-#include "ondisk/geometry.h"
+#include "base/ondisk/geometry.h"
 
 namespace corral::image {
 

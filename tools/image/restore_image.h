@@ -1,10 +1,10 @@
 /// Putting a metadata image back onto a disk, or into an image file.
 #pragma once
 
+#include "base/disk/device.h"
 #include "base/result.h"
 #include "base/task.h"
-#include "disk/device.h"
-#include "fsck/volume.h"
+#include "fs/fsck/volume.h"
 #include "tools/image/image_file.h"
 
 namespace corral::image {

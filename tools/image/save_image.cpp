@@ -4,8 +4,8 @@
 #include <set>
 #include <vector>
 
-#include "ondisk/geometry.h"
-#include "ondisk/validate.h"
+#include "base/ondisk/geometry.h"
+#include "base/ondisk/validate.h"
 #include "tools/image/metadata_selection.h"
 #include "tools/image/readable_device.h"
 

@@ -5,7 +5,7 @@
 
 #include "base/result.h"
 #include "base/task.h"
-#include "fsck/volume.h"
+#include "fs/fsck/volume.h"
 #include "tools/image/image_file.h"
 #include "tools/image/metadata_filter.h"
 

@@ -9,9 +9,9 @@
 #include <fmt/format.h>
 #include <unistd.h>
 
+#include "base/disk/device_users.h"
 #include "base/parse_quantity.h"
 #include "base/quoted.h"
-#include "disk/device_users.h"
 
 namespace corral {
 

@@ -6,7 +6,7 @@
 #include <dirent.h>
 
 #include "base/check.h"
-#include "ondisk/file_tree.h"
+#include "base/ondisk/file_tree.h"
 
 namespace corral::mkfs {
 

@@ -7,9 +7,9 @@
 #include <string_view>
 #include <vector>
 
-#include "ondisk/directory_plan.h"
-#include "ondisk/geometry.h"
-#include "ondisk/layout.h"
+#include "base/ondisk/directory_plan.h"
+#include "base/ondisk/geometry.h"
+#include "base/ondisk/layout.h"
 
 namespace corral::mkfs {
 

@@ -3,7 +3,7 @@
 #include <unistd.h>
 
 #include "base/check.h"
-#include "disk/dm/underlying_disks.h"
+#include "base/disk/dm/underlying_disks.h"
 
 namespace corral::mkfs {
 

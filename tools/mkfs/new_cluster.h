@@ -4,7 +4,7 @@
 #include <cstdint>
 #include <string>
 
-#include "cluster/area/area_format.h"
+#include "dlm/cluster/area/area_format.h"
 
 namespace corral::mkfs {
 

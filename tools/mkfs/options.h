@@ -7,11 +7,11 @@
 #include <string>
 
 #include "base/clock.h"
+#include "base/ondisk/group_shape.h"
+#include "base/ondisk/layout.h"
+#include "base/ondisk/new_journal.h"
 #include "base/result.h"
-#include "cluster/area/area_format.h"
-#include "ondisk/group_shape.h"
-#include "ondisk/layout.h"
-#include "ondisk/new_journal.h"
+#include "dlm/cluster/area/area_format.h"
 
 namespace corral::mkfs {
 

@@ -9,12 +9,12 @@
 #include <optional>
 #include <vector>
 
+#include "base/disk/device.h"
+#include "base/ondisk/file_tree.h"
+#include "base/ondisk/geometry.h"
+#include "base/ondisk/group_shape.h"
 #include "base/result.h"
 #include "base/strong.h"
-#include "disk/device.h"
-#include "ondisk/file_tree.h"
-#include "ondisk/geometry.h"
-#include "ondisk/group_shape.h"
 #include "tools/mkfs/options.h"
 
 namespace corral::mkfs {

@@ -9,11 +9,11 @@
 #include <sys/stat.h>
 
 #include "base/check.h"
-#include "cluster/area/area.h"
-#include "ondisk/checksum.h"
-#include "ondisk/dinode_times.h"
-#include "ondisk/new_journal.h"
-#include "ondisk/text_field.h"
+#include "base/ondisk/checksum.h"
+#include "base/ondisk/dinode_times.h"
+#include "base/ondisk/new_journal.h"
+#include "base/ondisk/text_field.h"
+#include "dlm/cluster/area/area.h"
 
 namespace corral::mkfs {
 

@@ -8,9 +8,9 @@
 #include <string>
 #include <vector>
 
+#include "base/disk/device.h"
 #include "base/result.h"
 #include "base/strong.h"
-#include "disk/device.h"
 #include "tools/mkfs/directory_builder.h"
 #include "tools/mkfs/options.h"
 #include "tools/mkfs/placement.h"

@@ -6,10 +6,10 @@
 
 #include <fmt/ranges.h>
 
+#include "base/disk/dm/underlying_disks.h"
+#include "base/disk/io_scheduler.h"
 #include "base/parse_number.h"
-#include "cluster/timing.h"
-#include "disk/dm/underlying_disks.h"
-#include "disk/io_scheduler.h"
+#include "dlm/cluster/timing.h"
 #include "tools/qualify/fencing_checks.h"
 
 namespace corral::qualify {

@@ -6,10 +6,10 @@
 #include <fmt/ranges.h>
 #include <sys/stat.h>
 
+#include "base/disk/dm/underlying_disks.h"
+#include "base/disk/open_device.h"
 #include "base/system_random.h"
-#include "cluster/program_version.h"
-#include "disk/dm/underlying_disks.h"
-#include "disk/open_device.h"
+#include "dlm/cluster/program_version.h"
 #include "tools/mkfs/cli/signatures.h"
 #include "tools/qualify/data_checks.h"
 #include "tools/qualify/fencing_checks.h"

@@ -5,7 +5,7 @@
 #include <cmath>
 #include <utility>
 
-#include "cluster/area/area_format.h"
+#include "dlm/cluster/area/area_format.h"
 
 namespace corral::qualify {
 

@@ -8,11 +8,11 @@
 #include <fmt/ranges.h>
 #include <sys/utsname.h>
 
+#include "base/disk/iscsi/iscsi_name.h"
+#include "base/disk/multipath/kernel_paths.h"
+#include "base/disk/nvme/nvme_passthrough.h"
+#include "base/disk/reservation_format.h"
 #include "base/first_line.h"
-#include "disk/iscsi/iscsi_name.h"
-#include "disk/multipath/kernel_paths.h"
-#include "disk/nvme/nvme_passthrough.h"
-#include "disk/reservation_format.h"
 
 namespace corral::qualify {
 

@@ -10,12 +10,12 @@
 #include <sys/sysmacros.h>
 
 #include "base/aligned_buffer.h"
+#include "base/disk/iscsi/iscsi_device.h"
+#include "base/disk/multipath/kernel_paths.h"
+#include "base/disk/open_device.h"
+#include "base/disk/scsi/sg_transport.h"
 #include "base/first_line.h"
 #include "base/random.h"
-#include "disk/iscsi/iscsi_device.h"
-#include "disk/multipath/kernel_paths.h"
-#include "disk/open_device.h"
-#include "disk/scsi/sg_transport.h"
 
 namespace corral::qualify {
 

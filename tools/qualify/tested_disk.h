@@ -9,10 +9,10 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/disk/reservation.h"
+#include "base/disk/scsi/scsi.h"
 #include "base/event_loop.h"
-#include "cluster/access/volume_gate.h"
-#include "disk/reservation.h"
-#include "disk/scsi/scsi.h"
+#include "dlm/cluster/access/volume_gate.h"
 
 namespace corral::qualify {
 

@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "cluster/access/slot_clone_detector.h"
+#include "dlm/cluster/access/slot_clone_detector.h"
 #include "test/sim/cluster/simulation.h"
 
 namespace corral::sim {

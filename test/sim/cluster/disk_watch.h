@@ -11,7 +11,7 @@
 #include <string>
 #include <vector>
 
-#include "offline/journals.h"
+#include "journal/offline/journals.h"
 #include "test/sim/cluster/history.h"
 #include "test/sim/cluster/log_watch.h"
 #include "test/sim/cluster/trace.h"

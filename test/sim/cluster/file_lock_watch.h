@@ -7,7 +7,7 @@
 #include <string>
 #include <vector>
 
-#include "fs/locks/file_locks.h"
+#include "fs/core/locks/file_locks.h"
 #include "test/sim/cluster/history.h"
 
 namespace corral::sim {

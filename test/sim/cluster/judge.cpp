@@ -1,7 +1,7 @@
 #include "test/sim/cluster/judge.h"
 
-#include "fs/filesystem.h"
-#include "offline/totals.h"
+#include "fs/core/filesystem.h"
+#include "journal/offline/totals.h"
 #include "test/sim/cluster/simulation.h"
 #include "test/support/clean_journals.h"
 #include "test/support/fsck_corral.h"

@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/random.h"
-#include "offline/journals.h"
+#include "journal/offline/journals.h"
 #include "test/support/disk_image.h"
 
 namespace corral::sim {

@@ -7,7 +7,7 @@
 #include <string>
 #include <vector>
 
-#include "fs/locks/lock_space.h"
+#include "fs/core/locks/lock_space.h"
 #include "test/sim/cluster/history.h"
 
 namespace corral::sim {

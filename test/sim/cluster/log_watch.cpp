@@ -4,7 +4,7 @@
 
 #include <fmt/format.h>
 
-#include "ondisk/validate.h"
+#include "base/ondisk/validate.h"
 #include "test/sim/cluster/trace.h"
 
 namespace corral::sim {
@@ -65,7 +65,7 @@ void LogWatch::write_header(Writer& writer, const JournalMap& journal, std::uint
   if (write.data.size() != geometry_->block_size() || !has_meta_type(write.data, MetaType::log_header)) return;
   // That of a replay ends another life's log.
   if ((view<LogHeader>(write.data).flags & kLogHeadRecovery) != 0) return;
-  // A node that has unmounted may merge a dead node's statfs deltas through another journal (offline/totals.h).
+  // A node that has unmounted may merge a dead node's statfs deltas through another journal (journal/offline/totals.h).
   if (writer.journal != &journal) writer.next.reset();
   writer.journal = &journal;
   writer.header = write.number;

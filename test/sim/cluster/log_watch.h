@@ -13,9 +13,9 @@
 #include <unordered_set>
 #include <vector>
 
+#include "base/ondisk/geometry.h"
 #include "journal/journal_map.h"
 #include "journal/log_scan.h"
-#include "ondisk/geometry.h"
 #include "test/support/simulated_disk.h"
 
 namespace corral::sim {

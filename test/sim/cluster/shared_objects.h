@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "base/strong.h"
-#include "fs/operations.h"
+#include "fs/core/operations.h"
 #include "test/sim/cluster/history.h"
 
 namespace corral::sim {

@@ -5,7 +5,7 @@
 
 #include <sys/stat.h>
 
-#include "cluster/area/area.h"
+#include "dlm/cluster/area/area.h"
 #include "test/sim/cluster/cluster_watches.h"
 #include "test/sim/cluster/faults.h"
 #include "test/sim/cluster/judge.h"

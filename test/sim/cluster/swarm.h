@@ -11,8 +11,8 @@
 #include "base/clock.h"
 #include "base/random.h"
 #include "base/result.h"
-#include "cluster/area/area_format.h"
-#include "fs/mount_options.h"
+#include "dlm/cluster/area/area_format.h"
+#include "fs/core/mount_options.h"
 #include "test/support/simulated_device.h"
 
 namespace corral::sim {

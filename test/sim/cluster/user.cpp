@@ -115,7 +115,7 @@ bool is_one_call(Deed deed) {
   return deed <= Deed::truncate || (deed >= Deed::create && deed <= Deed::link);
 }
 
-/// As the front does it for a killed process (fuse/running_requests.h), at any moment.
+/// As the front does it for a killed process (fs/fuse/running_requests.h), at any moment.
 Task<void> cancel_later(Simulation& simulation, Executor& executor, CancellationToken& token, Duration delay) {
   co_await executor.sleep_for(delay);
   token.cancel();

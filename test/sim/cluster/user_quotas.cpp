@@ -3,7 +3,7 @@
 
 #include <sys/stat.h>
 
-#include "fs/projects.h"
+#include "fs/core/projects.h"
 #include "test/sim/cluster/judge.h"
 #include "test/sim/cluster/simulation.h"
 #include "test/sim/cluster/user.h"

@@ -11,8 +11,8 @@
 #include <string>
 
 #include "base/sync.h"
-#include "fuse/kernel/kernel_end.h"
-#include "fuse/kernel/protocol.h"
+#include "fs/fuse/kernel/kernel_end.h"
+#include "fs/fuse/kernel/protocol.h"
 #include "test/sim/kernel/threads.h"
 
 namespace corral::sim {

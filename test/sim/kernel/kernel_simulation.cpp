@@ -3,7 +3,7 @@
 #include <fcntl.h>
 #include <sys/stat.h>
 
-#include "fuse/front.h"
+#include "fs/fuse/front.h"
 #include "test/sim/kernel/application.h"
 #include "test/sim/kernel/model_control.h"
 #include "test/support/mounted_node.h"

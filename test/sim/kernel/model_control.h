@@ -1,12 +1,12 @@
 /// KernelControl on a modelled kernel. Each call runs on a thread of its own and makes the system calls that
-/// fuse/kernel/linux_control.cpp makes, so it can stall and block as they can.
+/// fs/fuse/kernel/linux_control.cpp makes, so it can stall and block as they can.
 #pragma once
 
 #include <functional>
 #include <memory>
 #include <vector>
 
-#include "fuse/kernel/kernel_control.h"
+#include "fs/fuse/kernel/kernel_control.h"
 #include "test/sim/kernel/model_kernel.h"
 
 namespace corral::sim {

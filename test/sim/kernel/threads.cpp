@@ -3,7 +3,7 @@
 #include <bit>
 #include <utility>
 
-#include "fuse/kernel/protocol.h"
+#include "fs/fuse/kernel/protocol.h"
 
 namespace corral::sim {
 

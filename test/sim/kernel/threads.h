@@ -9,7 +9,7 @@
 
 #include "base/random.h"
 #include "base/task.h"
-#include "fuse/kernel/kernel_control.h"
+#include "fs/fuse/kernel/kernel_control.h"
 #include "test/sim/cluster/trace.h"
 
 namespace corral::sim {

@@ -2,7 +2,7 @@
 
 #include <deque>
 
-#include "node/rejoin_pace.h"
+#include "fs/node/rejoin_pace.h"
 #include "test/sim/liveness/workloads.h"
 
 namespace corral::sim {

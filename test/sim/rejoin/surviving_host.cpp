@@ -2,7 +2,7 @@
 
 #include <unistd.h>
 
-#include "fuse/state/saved_front.h"
+#include "fs/fuse/state/saved_front.h"
 
 namespace corral::sim {
 

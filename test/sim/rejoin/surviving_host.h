@@ -4,7 +4,7 @@
 
 #include <memory>
 
-#include "fuse/front.h"
+#include "fs/fuse/front.h"
 #include "test/sim/kernel/connection.h"
 #include "test/support/mounted_node.h"
 

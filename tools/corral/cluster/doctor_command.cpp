@@ -9,9 +9,8 @@
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
 
+#include "base/disk/open_device.h"
 #include "base/quoted.h"
-#include "disk/open_device.h"
-#include "mount/event_hooks.h"
 #include "tools/corral/cluster/doctor_report.h"
 #include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/mounts.h"
@@ -23,6 +22,7 @@
 #include "tools/doctor/host_checks.h"
 #include "tools/doctor/network_checks.h"
 #include "tools/doctor/policy_checks.h"
+#include "tools/mount/event_hooks.h"
 
 namespace corral {
 

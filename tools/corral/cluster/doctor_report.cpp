@@ -9,9 +9,9 @@
 #include <sys/utsname.h>
 
 #include "base/first_line.h"
-#include "cluster/area/area.h"
-#include "cluster/net/address.h"
-#include "cluster/program_version.h"
+#include "dlm/cluster/area/area.h"
+#include "dlm/cluster/net/address.h"
+#include "dlm/cluster/program_version.h"
 #include "tools/corral/mounts.h"
 #include "tools/qualify/storage_facts.h"
 

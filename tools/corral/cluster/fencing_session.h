@@ -7,7 +7,7 @@
 #include "base/event_loop.h"
 #include "base/log.h"
 #include "base/random.h"
-#include "cluster/access/volume_gate.h"
+#include "dlm/cluster/access/volume_gate.h"
 #include "fence/disk_fencing.h"
 #include "tools/corral/answer_deadline.h"
 

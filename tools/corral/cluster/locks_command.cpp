@@ -5,7 +5,7 @@
 #include <fmt/format.h>
 
 #include "base/quoted.h"
-#include "offline/find_paths.h"
+#include "journal/offline/find_paths.h"
 #include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/outcome.h"
 

@@ -7,7 +7,7 @@
 #include <fmt/ranges.h>
 #include <nlohmann/json.hpp>
 
-#include "cluster/net/address.h"
+#include "dlm/cluster/net/address.h"
 #include "tools/corral/cluster/fencing_session.h"
 #include "tools/corral/cluster/status_report.h"
 #include "tools/corral/cluster/watched_volume.h"

@@ -7,7 +7,7 @@
 #include "base/host_names.h"
 #include "base/quoted.h"
 #include "base/system_random.h"
-#include "cluster/area/area_format.h"
+#include "dlm/cluster/area/area_format.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/report_file.h"
 #include "tools/corral/seconds.h"

@@ -1,13 +1,13 @@
 /// Reads and changes the definitions of services through a mount of their volume
-/// (services/service_definitions.h).
+/// (tools/services/service_definitions.h).
 #pragma once
 
 #include <functional>
 #include <optional>
 #include <string>
 
-#include "services/service.h"
 #include "tools/corral/mounts.h"
+#include "tools/services/service.h"
 
 namespace corral {
 

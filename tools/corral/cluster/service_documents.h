@@ -7,7 +7,7 @@
 
 #include <nlohmann/json.hpp>
 
-#include "services/service.h"
+#include "tools/services/service.h"
 
 namespace corral {
 

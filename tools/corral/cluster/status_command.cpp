@@ -7,20 +7,20 @@
 #include <fmt/format.h>
 #include <unistd.h>
 
+#include "base/disk/open_device.h"
 #include "base/event_loop.h"
-#include "cluster/access/volume_gate.h"
-#include "control/control_socket.h"
-#include "control/mount_process.h"
-#include "disk/open_device.h"
+#include "dlm/cluster/access/volume_gate.h"
 #include "journal/log_head.h"
-#include "mount/mount_scrub.h"
-#include "offline/journals.h"
-#include "offline/recorded_damage.h"
+#include "journal/offline/journals.h"
+#include "journal/offline/recorded_damage.h"
+#include "tools/control/control_socket.h"
+#include "tools/control/mount_process.h"
 #include "tools/corral/answer_deadline.h"
 #include "tools/corral/cluster/status_report.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/seconds.h"
 #include "tools/input/typed_input.h"
+#include "tools/mount/mount_scrub.h"
 
 namespace corral {
 

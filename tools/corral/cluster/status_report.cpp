@@ -8,13 +8,13 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include "base/ondisk/field_table.h"
 #include "base/quoted.h"
-#include "cluster/area/settings.h"
-#include "cluster/net/address.h"
-#include "mount/mount_report.h"
-#include "ondisk/field_table.h"
+#include "dlm/cluster/area/settings.h"
+#include "dlm/cluster/net/address.h"
 #include "tools/corral/damage_text.h"
 #include "tools/corral/text_table.h"
+#include "tools/mount/mount_report.h"
 
 namespace corral {
 

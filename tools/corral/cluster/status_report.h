@@ -10,7 +10,7 @@
 
 #include <nlohmann/json.hpp>
 
-#include "cluster/area/observation.h"
+#include "dlm/cluster/area/observation.h"
 
 namespace corral {
 
@@ -47,7 +47,7 @@ struct StatusReport {
   /// Members that are mounts of this host; `own`, where asked by mount point, is that mount's.
   std::vector<Member> local;
   std::optional<Member> own;
-  /// The mount's own word (mount/mount_report.h), or why there is none.
+  /// The mount's own word (tools/mount/mount_report.h), or why there is none.
   nlohmann::json mount;
   std::string mount_error;
   std::optional<int> hung_pid;  ///< of a mount process that does not respond

@@ -11,12 +11,12 @@
 #include <sys/sysmacros.h>
 
 #include "base/system_random.h"
-#include "control/control_client.h"
-#include "control/control_socket.h"
-#include "control/mount_process.h"
-#include "mount/handover/device_check.h"
-#include "mount/handover/this_program.h"
+#include "tools/control/control_client.h"
+#include "tools/control/control_socket.h"
+#include "tools/control/mount_process.h"
 #include "tools/corral/outcome.h"
+#include "tools/mount/handover/device_check.h"
+#include "tools/mount/handover/this_program.h"
 
 namespace corral {
 

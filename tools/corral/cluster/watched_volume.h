@@ -3,10 +3,10 @@
 
 #include <string>
 
+#include "base/disk/open_device.h"
 #include "base/event_loop.h"
-#include "cluster/access/volume_gate.h"
-#include "disk/open_device.h"
-#include "offline/volume_reader.h"
+#include "dlm/cluster/access/volume_gate.h"
+#include "journal/offline/volume_reader.h"
 #include "tools/corral/answer_deadline.h"
 #include "tools/corral/mounts.h"
 

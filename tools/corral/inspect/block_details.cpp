@@ -5,11 +5,11 @@
 #include <fmt/format.h>
 #include <sys/stat.h>
 
-#include "fs/space/bitmap.h"
-#include "ondisk/dirent_walker.h"
-#include "ondisk/ea_walker.h"
-#include "ondisk/layout.h"
-#include "ondisk/validate.h"
+#include "base/ondisk/dirent_walker.h"
+#include "base/ondisk/ea_walker.h"
+#include "base/ondisk/layout.h"
+#include "base/ondisk/validate.h"
+#include "fs/core/space/bitmap.h"
 
 namespace corral {
 

@@ -5,15 +5,15 @@
 #include <cstring>
 #include <set>
 
+#include "base/ondisk/field_table.h"
+#include "base/ondisk/type_names.h"
 #include "base/parse_number.h"
 #include "base/quoted.h"
-#include "cluster/area/area.h"
-#include "cluster/net/address.h"
-#include "fs/space/bitmap.h"
+#include "dlm/cluster/area/area.h"
+#include "dlm/cluster/net/address.h"
+#include "fs/core/space/bitmap.h"
 #include "journal/log_head.h"
-#include "offline/journals.h"
-#include "ondisk/field_table.h"
-#include "ondisk/type_names.h"
+#include "journal/offline/journals.h"
 #include "tools/adopt/group_blocks.h"
 #include "tools/image/metadata_filter.h"
 

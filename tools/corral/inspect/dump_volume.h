@@ -11,7 +11,7 @@
 #include "base/result.h"
 #include "base/task.h"
 #include "journal/log_reader.h"
-#include "offline/volume_reader.h"
+#include "journal/offline/volume_reader.h"
 #include "tools/corral/inspect/block_details.h"
 
 namespace corral {

@@ -12,8 +12,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "cluster/access/volume_gate.h"
-#include "cluster/area/observation.h"
+#include "dlm/cluster/access/volume_gate.h"
+#include "dlm/cluster/area/observation.h"
 #include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/output_file.h"

@@ -4,9 +4,9 @@
 
 #include <fmt/format.h>
 
-#include "cluster/area/area.h"
+#include "dlm/cluster/area/area.h"
 #include "journal/log_head.h"
-#include "offline/journals.h"
+#include "journal/offline/journals.h"
 #include "tools/corral/byte_size.h"
 #include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/inspect/dump_volume.h"

@@ -7,8 +7,8 @@
 
 #include "base/result.h"
 #include "base/task.h"
-#include "fs/space/bitmap.h"
-#include "offline/volume_reader.h"
+#include "fs/core/space/bitmap.h"
+#include "journal/offline/volume_reader.h"
 
 namespace corral {
 

@@ -5,9 +5,9 @@
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
-#include "cluster/member.h"
-#include "fs/journal_addition.h"
-#include "ondisk/new_journal.h"
+#include "base/ondisk/new_journal.h"
+#include "dlm/cluster/member.h"
+#include "fs/core/journal_addition.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/volume/sole_mount.h"
 

@@ -11,8 +11,8 @@
 
 #include "base/file_descriptor.h"
 #include "base/quoted.h"
-#include "fs/projects.h"
-#include "fs/space/quota_table.h"
+#include "fs/core/projects.h"
+#include "fs/core/space/quota_table.h"
 #include "tools/corral/byte_size.h"
 #include "tools/corral/mounts.h"
 

@@ -1,4 +1,5 @@
-/// The part of `corral quota` that concerns directories. mount/mount_commands.h describes the requests and replies.
+/// The part of `corral quota` that concerns directories. tools/mount/mount_commands.h describes the requests and
+/// replies.
 #pragma once
 
 #include <string>
@@ -6,7 +7,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/result.h"
-#include "offline/project_check.h"
+#include "journal/offline/project_check.h"
 #include "tools/corral/volume/sole_mount.h"
 
 namespace corral {

@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <cstring>
 
-#include "fs/space/bitmap.h"
+#include "fs/core/space/bitmap.h"
 #include "tools/adopt/group_blocks.h"
 #include "tools/corral/inspect/space_report.h"
 

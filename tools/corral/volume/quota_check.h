@@ -9,8 +9,8 @@
 
 #include "base/result.h"
 #include "base/task.h"
-#include "fs/space/quota_changes.h"
-#include "offline/volume_reader.h"
+#include "fs/core/space/quota_changes.h"
+#include "journal/offline/volume_reader.h"
 
 namespace corral {
 

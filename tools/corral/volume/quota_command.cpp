@@ -6,8 +6,8 @@
 
 #include "base/host_names.h"
 #include "base/parse_number.h"
-#include "fs/space/quota_table.h"
-#include "offline/offline_transaction.h"
+#include "fs/core/space/quota_table.h"
+#include "journal/offline/offline_transaction.h"
 #include "tools/corral/byte_size.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"

@@ -10,8 +10,8 @@
 #include <nlohmann/json.hpp>
 
 #include "base/result.h"
-#include "fs/space/quota_changes.h"
-#include "offline/project_check.h"
+#include "fs/core/space/quota_changes.h"
+#include "journal/offline/project_check.h"
 #include "tools/corral/volume/quota_check.h"
 
 namespace corral {
@@ -24,7 +24,7 @@ class QuotaCommand {
   QuotaCommand(const QuotaCommand&) = delete;
   QuotaCommand& operator=(const QuotaCommand&) = delete;
 
-  /// An answer of the mount (mount/mount_commands.h) as people read it.
+  /// An answer of the mount (tools/mount/mount_commands.h) as people read it.
   static std::string text(const nlohmann::json& answer);
 
  private:

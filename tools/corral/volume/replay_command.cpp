@@ -9,12 +9,12 @@
 
 #include "base/event_loop.h"
 #include "base/log.h"
-#include "cluster/access/volume_gate.h"
-#include "fsck/block_owners.h"
-#include "offline/journals.h"
-#include "offline/totals.h"
-#include "offline/volume_reader.h"
-#include "ondisk/type_names.h"
+#include "base/ondisk/type_names.h"
+#include "dlm/cluster/access/volume_gate.h"
+#include "fs/fsck/block_owners.h"
+#include "journal/offline/journals.h"
+#include "journal/offline/totals.h"
+#include "journal/offline/volume_reader.h"
 #include "tools/corral/outcome.h"
 
 namespace corral {

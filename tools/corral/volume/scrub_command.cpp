@@ -9,9 +9,9 @@
 #include <unistd.h>
 
 #include "base/clock.h"
+#include "base/ondisk/crc.h"
 #include "base/quoted.h"
 #include "base/system_random.h"
-#include "ondisk/crc.h"
 #include "tools/corral/byte_size.h"
 #include "tools/corral/damage_text.h"
 #include "tools/corral/mounts.h"

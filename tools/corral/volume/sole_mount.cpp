@@ -8,11 +8,11 @@
 
 #include "base/log.h"
 #include "base/system_random.h"
-#include "cluster/access/volume_gate.h"
-#include "fsck/working_copy.h"
-#include "mount/mount_commands.h"
+#include "dlm/cluster/access/volume_gate.h"
+#include "fs/fsck/working_copy.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
+#include "tools/mount/mount_commands.h"
 
 namespace corral {
 

@@ -9,11 +9,11 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/disk/storage_device.h"
 #include "base/event_loop.h"
 #include "base/result.h"
 #include "base/task.h"
-#include "disk/storage_device.h"
-#include "fs/filesystem.h"
+#include "fs/core/filesystem.h"
 
 namespace corral {
 
@@ -47,8 +47,8 @@ class SoleVolume {
   bool read_only_ = false;
 };
 
-/// Has the request (mount/mount_commands.h) done: by the mount at that mount point, or, where `target` is a device, by
-/// a mount of this program's own. A request that only looks writes nothing to the device.
+/// Has the request (tools/mount/mount_commands.h) done: by the mount at that mount point, or, where `target` is a
+/// device, by a mount of this program's own. A request that only looks writes nothing to the device.
 Result<nlohmann::json> command_volume(const std::string& target, const nlohmann::json& request);
 
 }  // namespace corral

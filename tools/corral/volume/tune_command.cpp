@@ -6,7 +6,7 @@
 #include <uuid/uuid.h>
 
 #include "base/event_loop.h"
-#include "cluster/access/volume_gate.h"
+#include "dlm/cluster/access/volume_gate.h"
 #include "tools/adopt/accept_mapping.h"
 #include "tools/adopt/renew_cluster.h"
 #include "tools/corral/outcome.h"

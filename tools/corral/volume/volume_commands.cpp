@@ -8,9 +8,9 @@
 
 #include "base/event_loop.h"
 #include "base/log.h"
-#include "cluster/access/volume_gate.h"
-#include "cluster/area/area.h"
-#include "cluster/area/settings.h"
+#include "dlm/cluster/access/volume_gate.h"
+#include "dlm/cluster/area/area.h"
+#include "dlm/cluster/area/settings.h"
 #include "tools/adopt/adopt.h"
 #include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/outcome.h"

@@ -11,7 +11,7 @@
 #include <uuid/uuid.h>
 
 #include "base/parse_number.h"
-#include "cluster/program_version.h"
+#include "dlm/cluster/program_version.h"
 #include "tools/input/typed_input.h"
 #include "tools/mkfs/new_cluster.h"
 

@@ -6,8 +6,8 @@
 #include <string_view>
 #include <variant>
 
+#include "base/disk/device.h"
 #include "base/result.h"
-#include "disk/device.h"
 #include "tools/mkfs/options.h"
 
 namespace corral::mkfs {

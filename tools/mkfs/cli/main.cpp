@@ -9,7 +9,7 @@
 
 #include "base/clock.h"
 #include "base/event_loop.h"
-#include "cluster/access/volume_gate.h"
+#include "dlm/cluster/access/volume_gate.h"
 #include "tools/mkfs/cli/command_line.h"
 #include "tools/mkfs/cli/signatures.h"
 #include "tools/mkfs/cli/terminal.h"

@@ -17,9 +17,9 @@
 #include <unistd.h>
 
 #include "base/aligned_buffer.h"
+#include "base/disk/open_device.h"
 #include "base/first_line.h"
 #include "base/parse_number.h"
-#include "disk/open_device.h"
 
 namespace corral::mkfs {
 

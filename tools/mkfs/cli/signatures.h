@@ -8,10 +8,10 @@
 #include <string>
 #include <vector>
 
+#include "base/disk/device.h"
 #include "base/file_descriptor.h"
 #include "base/result.h"
 #include "base/task.h"
-#include "disk/device.h"
 
 namespace corral::mkfs {
 

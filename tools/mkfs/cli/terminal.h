@@ -4,7 +4,7 @@
 #include <string>
 #include <vector>
 
-#include "disk/device.h"
+#include "base/disk/device.h"
 #include "tools/mkfs/volume_image.h"
 #include "tools/mkfs/write_volume.h"
 

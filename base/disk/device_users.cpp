@@ -1,0 +1,151 @@
+#include "base/disk/device_users.h"
+
+#include <algorithm>
+#include <filesystem>
+#include <fstream>
+#include <sstream>
+#include <vector>
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+#include <sys/stat.h>
+#include <sys/sysmacros.h>
+
+#include "base/disk/iscsi/iscsi_name.h"
+#include "base/filesystem_users.h"
+#include "base/first_line.h"
+#include "base/mount_table.h"
+#include "base/process_state.h"
+
+namespace corral {
+
+namespace {
+namespace filesystem = std::filesystem;
+
+std::vector<std::string> words_of(const std::string& line) {
+  std::istringstream stream(line);
+  std::vector<std::string> words;
+  for (std::string word; stream >> word;)
+    words.push_back(word);
+  return words;
+}
+
+void add_mounts(dev_t device, std::vector<std::string>& users) {
+  for (const MountEntry& mount : read_mount_table())
+    if (makedev(mount.device_major, mount.device_minor) == device) users.push_back("mounted on " + mount.directory);
+}
+
+void add_swap(dev_t device, std::vector<std::string>& users) {
+  std::ifstream swaps("/proc/swaps");
+  for (std::string line; std::getline(swaps, line);) {
+    std::vector<std::string> words = words_of(line);
+    struct stat status{};
+    if (!words.empty() && stat(words[0].c_str(), &status) == 0 && S_ISBLK(status.st_mode) && status.st_rdev == device)
+      users.emplace_back("used as swap");
+  }
+}
+
+/// Devices stacked on this one: device mapper, RAID.
+void add_holders(dev_t device, std::vector<std::string>& users) {
+  std::error_code ignored;
+  filesystem::path folder = fmt::format("/sys/dev/block/{}:{}/holders", major(device), minor(device));
+  for (const auto& holder : filesystem::directory_iterator(folder, ignored)) {
+    std::string mapper = first_line(holder.path() / "dm/name");
+    std::string name = mapper.empty() ? holder.path().filename().string() : "mapper/" + mapper;
+    users.push_back("part of /dev/" + name);
+  }
+}
+
+/// A mount that was detached, as after a crash of its process, or that is in another mount namespace.
+void add_hidden_mount(dev_t device, std::vector<std::string>& users) {
+  constexpr std::size_t kMostNamed = 10;
+  std::vector<std::string> processes = processes_on_filesystem(device);
+  processes.resize(std::min(processes.size(), kMostNamed));
+  std::ranges::transform(processes, processes.begin(), describe_process);
+  if (!processes.empty())
+    users.push_back(fmt::format("a mount that is not visible here is still held by {}", fmt::join(processes, ", ")));
+}
+}  // namespace
+
+std::string describe_process(const std::string& number) {
+  std::string name = first_line("/proc/" + number + "/comm");
+  return name.empty() ? "process " + number : fmt::format("process {} ({})", number, name);
+}
+
+std::vector<std::string> locking_processes(int descriptor) {
+  struct stat status{};
+  if (fstat(descriptor, &status) != 0) return {};
+  // Fields: number, type, kind, access, pid, major:minor:inode (hexadecimal, hexadecimal, decimal), ...
+  std::string file = fmt::format("{:02x}:{:02x}:{}", major(status.st_dev), minor(status.st_dev), status.st_ino);
+  std::vector<std::string> processes;
+  std::ifstream locks("/proc/locks");
+  for (std::string line; std::getline(locks, line);) {
+    std::vector<std::string> words = words_of(line);
+    if (words.size() > 5 && words[1] == "FLOCK" && words[5] == file) processes.push_back(words[4]);
+  }
+  return processes;
+}
+
+std::string describe_users(int descriptor) {
+  struct stat status{};
+  std::vector<std::string> users;
+  if (fstat(descriptor, &status) != 0) return {};
+  if (S_ISBLK(status.st_mode)) {
+    add_mounts(status.st_rdev, users);
+    add_swap(status.st_rdev, users);
+    add_holders(status.st_rdev, users);
+    if (users.empty()) add_hidden_mount(status.st_rdev, users);
+  } else {
+    for (const std::string& process : locking_processes(descriptor))
+      users.push_back("locked by " + describe_process(process));
+  }
+  return fmt::format("{}", fmt::join(users, ", "));
+}
+
+bool is_locked_by_nobody_alive(int descriptor) {
+  return std::ranges::none_of(locking_processes(descriptor), is_alive);
+}
+
+std::string find_loop_device(int descriptor) {
+  struct stat wanted{};
+  if (fstat(descriptor, &wanted) != 0) return {};
+  const std::vector<MountEntry> mounts = read_mount_table();
+  std::error_code ignored;
+  for (const auto& entry : filesystem::directory_iterator("/sys/block", ignored)) {
+    std::string backing = first_line(entry.path() / "loop/backing_file");
+    // A mount that rejoins would deadlock in the stat of a file that it serves itself.
+    const auto is_on_other_volume = [&](const MountEntry& mount) {
+      return mount.is_corral() && makedev(mount.device_major, mount.device_minor) != wanted.st_dev &&
+             backing.starts_with(mount.directory + "/");
+    };
+    if (std::ranges::any_of(mounts, is_on_other_volume)) continue;
+    struct stat status{};
+    if (backing.empty() || stat(backing.c_str(), &status) != 0) continue;
+    if (status.st_dev == wanted.st_dev && status.st_ino == wanted.st_ino)
+      return "/dev/" + entry.path().filename().string();
+  }
+  return {};
+}
+
+std::string behind_loop_device(const std::string& path) {
+  constexpr std::string_view kWithoutContents = "/memfd:";
+  constexpr std::string_view kDeleted = " (deleted)";
+  if (!path.starts_with("/dev/loop")) return path;
+  const std::string name = std::filesystem::path(path).filename();
+  std::string backing = first_line("/sys/block/" + name + "/loop/backing_file");
+  if (backing.starts_with(kWithoutContents)) {
+    backing.erase(0, kWithoutContents.size());
+    if (backing.ends_with(kDeleted)) backing.erase(backing.size() - kDeleted.size());
+    const bool whole = backing.starts_with('/') || IscsiName::is_one(backing);
+    if (!whole) return path;  // its name was too long for the kernel
+  }
+  return backing.empty() ? path : backing;
+}
+
+std::string behind_stand_in(const std::string& path) {
+  const std::string name = std::filesystem::path(path).filename();
+  const bool stand_in = first_line("/sys/block/" + name + "/loop/backing_file").starts_with("/memfd:");
+  return stand_in ? behind_loop_device(path) : path;
+}
+
+}  // namespace corral

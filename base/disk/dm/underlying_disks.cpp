@@ -1,0 +1,150 @@
+#include "base/disk/dm/underlying_disks.h"
+
+#include <algorithm>
+#include <tuple>
+
+#include <fmt/format.h>
+#include <sys/stat.h>
+#include <sys/sysmacros.h>
+
+#include "base/disk/device_identity.h"
+#include "base/disk/multipath/kernel_paths.h"
+#include "base/first_line.h"
+#include "base/parse_number.h"
+
+namespace corral {
+
+namespace {
+namespace files = std::filesystem;
+
+files::path sysfs_directory_of(dev_t device, const files::path& sys) {
+  std::error_code ignored;
+  return files::canonical(sys / fmt::format("dev/block/{}:{}", major(device), minor(device)), ignored);
+}
+
+bool has(const files::path& directory, const char* name) {
+  std::error_code ignored;
+  return files::exists(directory / name, ignored);
+}
+
+bool is_multipath(const files::path& directory) {
+  return first_line(directory / "dm" / "uuid").starts_with("mpath-");
+}
+
+/// Fails with ENODEV if one has disappeared. Skipping it would forget a disk that nodes may write to.
+Result<std::vector<files::path>> slaves_of(const files::path& directory) {
+  std::vector<files::path> slaves;
+  std::error_code error;
+  for (files::directory_iterator at(directory / "slaves", error), end; !error && at != end; at.increment(error)) {
+    std::error_code gone;
+    slaves.push_back(files::canonical(at->path(), gone));
+    if (gone)
+      return fail(ENODEV, "{}, which underlies {}, is gone", at->path().filename().string(),
+                  directory.filename().string());
+  }
+  if (error && error != std::errc::no_such_file_or_directory)
+    return fail(error.value(), "{}/slaves: {}", directory.string(), error.message());
+  std::ranges::sort(slaves);
+  return slaves;
+}
+
+/// Parses the sysfs file "dev", such as "253:1".
+Result<dev_t> number_of(const files::path& directory) {
+  const std::string text = first_line(directory / "dev");
+  const std::size_t colon = text.find(':');
+  const auto high = parse_number(text.substr(0, colon));
+  const auto low = colon == std::string::npos ? std::nullopt : parse_number(text.substr(colon + 1));
+  if (!high || !low) return fail(ENODEV, "{} has no device number in sysfs", directory.filename().string());
+  return makedev(static_cast<unsigned>(*high), static_cast<unsigned>(*low));
+}
+
+class Walk {
+ public:
+  explicit Walk(const MapTypes& types) : types_(types) {}
+
+  Result<> visit(const files::path& directory) {
+    if (has(directory, "partition")) return visit(directory.parent_path());
+    if (has(directory, "dm") && !is_multipath(directory)) return visit_map(directory);
+    return add(directory);
+  }
+  std::vector<UnderlyingDisk> take() {
+    std::ranges::sort(disks_, {}, [](const UnderlyingDisk& disk) { return std::tie(disk.identity, disk.name); });
+    return std::move(disks_);
+  }
+
+ private:
+  Result<> visit_map(const files::path& directory) {
+    const std::string name = first_line(directory / "dm" / "name");
+    TRY(const dev_t number, number_of(directory));
+    TRY(const std::vector<std::string> types, types_(number));
+    for (const std::string& type : types)
+      if (type != "linear" && type != "striped")
+        return fail(EOPNOTSUPP, "{} is mapped by \"{}\", but reservations work only with \"linear\" and \"striped\"",
+                    name, type);
+    TRY(const std::vector<files::path> slaves, slaves_of(directory));
+    if (slaves.empty()) return fail(EOPNOTSUPP, "{} has no underlying disk", name);
+    for (const files::path& slave : slaves)
+      TRY_VOID(visit(slave));
+    return {};
+  }
+
+  Result<> add(const files::path& directory) {
+    UnderlyingDisk disk{.identity = disk_identity(directory), .name = directory.filename(), .paths = {}};
+    if (is_multipath(directory)) {
+      // Unlike a disk, a path may be gone, and so may all of them.
+      for (const FoundPath& path : find_paths_of(directory))
+        disk.paths.push_back(path.name);
+    } else {
+      TRY(const std::vector<files::path> slaves, slaves_of(directory));
+      if (!slaves.empty()) return fail(EOPNOTSUPP, "{} is stacked on other disks, but not by device-mapper", disk.name);
+      disk.paths.push_back(disk.name);
+    }
+    if (std::ranges::find(disks_, disk.name, &UnderlyingDisk::name) == disks_.end()) disks_.push_back(std::move(disk));
+    return {};
+  }
+
+  const MapTypes& types_;
+  std::vector<UnderlyingDisk> disks_;
+};
+}  // namespace
+
+Result<std::vector<UnderlyingDisk>> underlying_disks(dev_t device, const files::path& sys, const MapTypes& types) {
+  const files::path directory = sysfs_directory_of(device, sys);
+  if (directory.empty()) return fail(ENODEV, "sysfs has no device {}:{}", major(device), minor(device));
+  Walk walk(types);
+  TRY_VOID(walk.visit(directory));
+  return walk.take();
+}
+
+std::vector<UnderlyingDisk> disks_under(const std::string& device) {
+  struct stat status{};
+  if (stat(device.c_str(), &status) != 0 || !S_ISBLK(status.st_mode)) return {};
+  return underlying_disks(status.st_rdev).value_or(std::vector<UnderlyingDisk>{});
+}
+
+bool is_on_multipath(const std::string& device) {
+  return std::ranges::any_of(disks_under(device), [](const UnderlyingDisk& disk) {
+    return disk.is_multipath() || find_paths_of("/sys/block/" + disk.name).size() > 1;
+  });
+}
+
+bool is_paravirtual(const std::string& disk, const files::path& sys) {
+  constexpr std::array<std::string_view, 5> kDrivers{"hv_storvsc", "virtio_scsi", "virtio_blk", "vmw_pvscsi", "vbd"};
+  std::error_code none;
+  for (files::path above = files::canonical(sys / "block" / disk, none); above.has_relative_path();
+       above = above.parent_path())
+    if (std::ranges::count(kDrivers, files::read_symlink(above / "driver", none).filename().string()) != 0) return true;
+  return false;
+}
+
+bool may_fail_over(const std::string& device) {
+  return is_on_multipath(device) ||
+         std::ranges::any_of(disks_under(device), [](const UnderlyingDisk& disk) { return is_paravirtual(disk.name); });
+}
+
+bool is_part_of_disks(dev_t device, const files::path& sys) {
+  const files::path directory = sysfs_directory_of(device, sys);
+  return has(directory, "partition") || (has(directory, "dm") && !is_multipath(directory));
+}
+
+}  // namespace corral

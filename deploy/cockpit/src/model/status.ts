@@ -1,0 +1,233 @@
+/** A volume's status, from `corral status --json`. */
+import { at, entries, isTrue, list, number, text, texts } from "../json";
+import { duration } from "../format";
+
+export interface Node {
+  slot: number;
+  name: string;
+  state: string;
+  /** A mount of this host. */
+  local: boolean;
+  isLeader: boolean;
+  journal: string;
+  heartbeatAgeMs: number;
+  heartbeatLatencyMs: number;
+  /** 0 for a release that does not say. */
+  worstHeartbeatMs: number;
+  hasSlowHeartbeats: boolean;
+  address: string;
+  key: string;
+  /** Undefined if the disk's reservations were not queried. */
+  mayWrite: boolean | undefined;
+  waitsForOperator: boolean;
+  health: number;
+}
+
+export interface Votes {
+  nodes: number;
+  disk: number;
+  expected: number;
+  total: number;
+  quorum: number;
+  quorate: boolean;
+}
+
+export interface WaitingProcess {
+  process: number;
+  name: string;
+  forMs: number;
+  waitsFor: string;
+}
+
+export interface Path {
+  /** The multipath device. */
+  device: string;
+  name: string;
+  up: boolean;
+  failure: string;
+}
+
+/** The mount process's own report. `corral status --local` gets it without reading the disk. */
+export interface MountState {
+  /** Null if the mount serves requests. */
+  failure: "dead" | "hung" | "withdrawn" | "rejoining" | "blocked" | null;
+  reason: string;
+  frozen: string;
+  paths: Path[];
+  waiting: WaitingProcess[];
+  notFenced: { slot: number; reason: string }[];
+  poorLinks: string[];
+  serviceProblems: string[];
+  stalls: string[];
+  /** Whether `corral lost` has something to list. */
+  hasLostChanges: boolean;
+}
+
+/** The state that is stored on the disk. */
+export interface Status {
+  name: string;
+  device: string;
+  /** Empty if the volume is not mounted on this host. */
+  directory: string;
+  /** Null for a single-node volume. */
+  votes: Votes | null;
+  nodes: Node[];
+  /** The number of nodes that were recovered after a failure, and have neither rejoined nor been expelled. */
+  failedNodes: number;
+  /** The names of the failed nodes. They are reported only with majority quorum. */
+  absent: string[];
+  journals: string[];
+  expelled: string[];
+  problems: string[];
+  /** The record of damage. Leftovers fail no call, and wait for fsck.corral. */
+  damage: { description: string; isLeftover: boolean }[];
+}
+
+export type Severity = "success" | "warning" | "danger" | "info";
+
+/** The states of a node whose slot is free. */
+export const GONE = ["offline", "failed"];
+export const UNRESPONSIVE = ["silent", "not recovered"];
+
+function readNode(status: unknown, node: unknown): Node {
+  const slot = number(node, "slot");
+  const address = text(node, "addresses", 0);
+  return {
+    slot,
+    name: text(node, "name") || `slot ${slot}`,
+    state: text(node, "state") || "unknown",
+    local: isTrue(node, "local"),
+    isLeader: at(status, "cluster", "leader") === slot,
+    journal: text(status, "journals", slot) || "none",
+    heartbeatAgeMs: number(node, "heartbeat_age_ms"),
+    heartbeatLatencyMs: number(node, "cycle_ms"),
+    worstHeartbeatMs: number(node, "heartbeat_worst_ms"),
+    hasSlowHeartbeats: isTrue(node, "heartbeat_slow"),
+    address: address && `${address.includes(":") ? `[${address}]` : address}:${number(node, "port")}`,
+    key: text(node, "key").replace(/^0x(0+$)?/, ""),
+    mayWrite: at(node, "may_write") as boolean | undefined,
+    waitsForOperator: isTrue(node, "waits_for_operator"),
+    health: at(node, "health") === undefined ? 100 : number(node, "health"),
+  };
+}
+
+function readVotes(cluster: unknown): Votes {
+  return {
+    nodes: number(cluster, "votes", "node"),
+    disk: number(cluster, "votes", "disk"),
+    expected: number(cluster, "votes", "expected"),
+    total: number(cluster, "votes", "total"),
+    quorum: number(cluster, "votes", "quorum"),
+    quorate: isTrue(cluster, "votes", "quorate"),
+  };
+}
+
+/** A failed node keeps its vote. Without majority quorum, the disk adds one vote less than the nodes (count_votes()). */
+function countFailedNodes(cluster: unknown): number {
+  const votes = readVotes(cluster);
+  const members = list(cluster, "view", "members").length;
+  return votes.nodes > 0 && members > 0 ? Math.max(0, votes.expected - votes.disk - members) : 0;
+}
+
+function readFailure(status: unknown): Pick<MountState, "failure" | "reason"> {
+  if (at(status, "absence")) return { failure: "rejoining", reason: text(status, "absence", "reason") };
+  const error = text(status, "mount_error");
+  // These are the messages of tools/control/control_client.cpp and tools/mount/mount_console.cpp.
+  if (/has lost this node/.test(error)) return { failure: "rejoining", reason: error };
+  if (error) return { failure: /no process serves/.test(error) ? "dead" : "hung", reason: error };
+  const mount = at(status, "mount");
+  const ended = text(mount, "cluster", "ended");
+  if (isTrue(mount, "withdrawn") || ended)
+    return { failure: "withdrawn", reason: text(mount, "withdraw_reason") || ended };
+  if (at(mount, "cluster", "member") === false) return { failure: "rejoining", reason: "" };
+  return { failure: at(mount, "cluster", "serving") === false ? "blocked" : null, reason: "" };
+}
+
+function describeFreeze(frozen: unknown, nowMs: number): string {
+  if (!frozen) return "";
+  const by = isTrue(frozen, "here") ? "this host" : text(frozen, "node") || "another node";
+  const until = number(frozen, "until");
+  const ends = until > 0 ? `, for another ${duration(Math.max(0, until * 1000 - nowMs))}` : "";
+  return `Frozen by ${by} for ${duration(Math.max(0, nowMs - number(frozen, "since") * 1000))}${ends}. Writes are blocked.`;
+}
+
+export function readMountState(status: unknown, nowMs = Date.now()): MountState {
+  const mount = at(status, "mount");
+  const poorLinks = [...list(mount, "cluster", "poor_links"), ...list(status, "absence", "poor_links")];
+  return {
+    ...readFailure(status),
+    frozen: describeFreeze(at(mount, "frozen"), nowMs),
+    paths: list(mount, "paths").map((path) => ({
+      device: text(path, "device"),
+      name: text(path, "path"),
+      up: isTrue(path, "up"),
+      failure: text(path, "failure") || "its key is not registered",
+    })),
+    waiting: list(mount, "waiting").map((one) => ({
+      process: number(one, "process"),
+      name: text(one, "name"),
+      forMs: number(one, "for_ms"),
+      waitsFor: text(one, "waits_for"),
+    })),
+    notFenced: list(mount, "cluster", "not_fenced").map((one) => ({
+      slot: number(one, "slot"),
+      reason: text(one, "reason"),
+    })),
+    poorLinks: poorLinks.map((link) => text(link, "trouble")),
+    serviceProblems: texts(mount, "service_problems"),
+    stalls: texts(mount, "stalls"),
+    hasLostChanges: number(mount, "lost_changes", "files") > 0 || isTrue(mount, "lost_changes", "overflowed"),
+  };
+}
+
+export function readStatus(status: unknown): Status {
+  const cluster = at(status, "cluster") || null;
+  return {
+    name: text(status, "lock_table"),
+    device: text(status, "device"),
+    directory: text(status, "directory"),
+    votes: cluster && readVotes(cluster),
+    nodes: list(cluster, "nodes").map((node) => readNode(status, node)),
+    failedNodes: countFailedNodes(cluster),
+    absent: texts(cluster, "absent"),
+    journals: texts(status, "journals"),
+    expelled: texts(cluster, "expelled"),
+    problems: [...texts(cluster, "problems"), ...texts(cluster, "network_warnings")],
+    damage: list(status, "damage", "entries").map((entry) => ({
+      description: [text(entry, "path"), text(entry, "problem")].filter(Boolean).join(": "),
+      isLeftover: text(entry, "kind") === "leftover",
+    })),
+  };
+}
+
+export function severityOf(node: Node): Severity {
+  if (node.state === "online") return node.health < 100 ? "warning" : "success";
+  if (node.state === "not recovered" || node.state === "failed") return "danger";
+  return ["silent", "alone", "unknown"].includes(node.state) ? "warning" : "info";
+}
+
+/** Counts each word, in order of first appearance. */
+export function countEach(words: string[]): [string, number][] {
+  const counts = new Map<string, number>();
+  for (const word of words) counts.set(word, (counts.get(word) ?? 0) + 1);
+  return [...counts];
+}
+
+/** How many nodes are in each state, the most frequent first. */
+export function countStates(nodes: Node[]): [string, number][] {
+  return countEach(nodes.map((node) => node.state)).sort((one, other) => other[1] - one[1]);
+}
+
+/** Replaces the state "offline" by "failed" for the named nodes. */
+export function markFailed(status: Status, names: string[]): Status {
+  const failed = (node: Node) => node.state === "offline" && names.includes(node.name);
+  return { ...status, nodes: status.nodes.map((node) => (failed(node) ? { ...node, state: "failed" } : node)) };
+}
+
+export function describeCounts(counts: [string, number][]): string {
+  return counts.map(([word, count]) => `${count} ${word}`).join(", ");
+}
+
+export function readSettings(reply: unknown): [string, string][] {
+  return entries(reply).map(([name, value]) => [name, typeof value === "string" ? value : ""]);
+}

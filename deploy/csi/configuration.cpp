@@ -1,0 +1,75 @@
+#include "deploy/csi/configuration.h"
+
+#include <algorithm>
+#include <array>
+
+#include <nlohmann/json.hpp>
+
+namespace corral::csi {
+
+namespace {
+
+Result<> check_mount_options(const std::string& options) {
+  constexpr std::array<std::pair<const char*, const char*>, 5> kForbidden{{
+      {"localflocks,", "the drivers on different nodes exclude each other with file locks"},
+      {"lockproto=", "all nodes must mount the volume as a cluster"},
+      {"node=", "each node mounts under its name in Kubernetes"},
+      {"data=writeback,", "after a crash, a file could show another claim's old data"},
+      {"ro,", "the driver writes to the volume"},
+  }};
+  for (const auto& [pattern, reason] : kForbidden) {
+    const std::string_view option = pattern;
+    if (("," + options + ",").contains(fmt::format(",{}", option)))
+      return fail(EINVAL, "the mount option {} is not allowed: {}", option.substr(0, option.size() - 1), reason);
+  }
+  return {};
+}
+
+Result<VolumeSettings> parse_volume(const std::string& name, const nlohmann::json& fields) {
+  if (!is_plain_name(name, kMostVolumeNameBytes))
+    return fail(EINVAL, "the name must be up to {} lower-case letters, digits and hyphens", kMostVolumeNameBytes);
+  if (!fields.is_object()) return fail(EINVAL, "expected an object with the field \"device\"");
+  VolumeSettings volume{name, {}, {}, {}};
+  for (const auto& [key, value] : fields.items()) {
+    std::string* field = key == "device"     ? &volume.device
+                         : key == "options"  ? &volume.options
+                         : key == "formatOn" ? &volume.format_on
+                                             : nullptr;
+    if (field == nullptr) return fail(EINVAL, "unknown field \"{}\"; there are device, options and formatOn", key);
+    if (!value.is_string()) return fail(EINVAL, "\"{}\" must be a string", key);
+    *field = value.get<std::string>();
+  }
+  if (!volume.device.starts_with('/') && !volume.device.starts_with("iscsi://"))
+    return fail(EINVAL, "\"device\" must be an absolute path, such as /dev/disk/by-id/..., or an iscsi:// URL");
+  TRY_VOID(check_mount_options(volume.options));
+  return volume;
+}
+
+}  // namespace
+
+bool is_plain_name(std::string_view name, std::size_t most) {
+  return !name.empty() && name.size() <= most && name[0] != '-' &&
+         name.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789-") == std::string_view::npos;
+}
+
+Result<std::vector<VolumeSettings>> parse_volumes(const std::string& text) {
+  nlohmann::json all;
+  try {
+    all = nlohmann::json::parse(text);
+  } catch (const nlohmann::json::exception& error) {
+    return fail(EINVAL, "{}", error.what());
+  }
+  if (!all.is_object()) return fail(EINVAL, "expected an object with a field for each volume");
+  std::vector<VolumeSettings> volumes;
+  for (const auto& [name, fields] : all.items()) {
+    Result<VolumeSettings> volume = parse_volume(name, fields);
+    if (!volume) return std::unexpected(volume.error().within("volume " + name));
+    // Two names could let two nodes format one disk.
+    if (std::ranges::find(volumes, volume->device, &VolumeSettings::device) != volumes.end())
+      return fail(EINVAL, "two volumes have the device {}", volume->device);
+    volumes.push_back(*std::move(volume));
+  }
+  return volumes;
+}
+
+}  // namespace corral::csi

@@ -1,0 +1,44 @@
+/// What the gRPC services share: the configured volumes, and the checks of a request's common fields.
+#pragma once
+
+#include <map>
+#include <string>
+
+#include <csi.pb.h>
+
+#include "deploy/csi/claims.h"
+#include "deploy/csi/grpc_server.h"
+#include "deploy/csi/health.h"
+#include "deploy/csi/ownership.h"
+
+namespace corral::csi {
+
+namespace v1 = ::csi::v1;
+
+/// The driver is never destroyed, and does not change while requests are served.
+struct Driver {
+  const Host& host;
+  std::string node;
+  Logger log;
+  std::map<std::string, SharedVolume> volumes{};
+  std::map<std::string, Ownership> ownerships{};  ///< by volume
+  Health health{};
+
+  /// Fails with FAILED_PRECONDITION if the volume is not configured. Its claims may well exist.
+  Result<Claims> open_claims(const std::string& volume);
+};
+
+/// Fails with INVALID_ARGUMENT if the ID is missing, and with NOT_FOUND if it is not one of this driver's.
+Result<ClaimId> claim_id_of(const std::string& volume_id);
+
+std::vector<std::string> mount_options_of(const v1::VolumeCapability& capability);
+/// The MS_ flags of a bind mount with this capability. Fails with INVALID_ARGUMENT if it is incomplete or unsupported.
+Result<unsigned long> bind_flags_of(const v1::VolumeCapability& capability);
+
+Methods identity_service(Health& health);
+Methods controller_service(Driver& driver);
+Methods node_service(Driver& driver);
+/// Tells kubelet the path of the socket with the node service.
+Methods registration_service(const std::string& endpoint, const Logger& log);
+
+}  // namespace corral::csi

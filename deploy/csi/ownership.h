@@ -1,0 +1,65 @@
+/// Keeps a ReadWriteOnce or ReadWriteOncePod claim on one node.
+///
+/// The node holds a write lock on a byte of kubernetes/lock from before the claim's first mount until its last mount is
+/// gone. The lock manager frees the lock of a dead node, and the keeper (keeper.h) stops the pods of a fenced one.
+///
+/// The claim's owner file names the last node that has had the lock. After a rejoin, the pods get the claim back only
+/// if that is still this node. While the claim is in use the file also has the node's incarnation, which keeps other
+/// nodes out even if somebody kills the keeper.
+///
+/// A claim that release 0.2.0 has published gets a read lock. It disturbs no node that has the claim already, and no
+/// ReadWriteMany claim, but it keeps a ReadWriteOnce claim from starting on a further node. Its access mode is unknown,
+/// so a fence does not stop its pods. They are stopped after the rejoin if another node has taken the write lock.
+#pragma once
+
+#include <functional>
+#include <mutex>
+#include <set>
+#include <string>
+
+#include "deploy/csi/shared_volume.h"
+
+namespace corral::csi {
+
+struct Publication {
+  std::string name;  ///< a ClaimId::name
+  std::string target;
+  bool one_node = false;
+  bool one_target = false;
+};
+
+/// One object for each volume. Any thread may call it. Claims are named by ClaimId::name.
+class Ownership {
+ public:
+  explicit Ownership(SharedVolume& volume) : volume_(volume) {}
+
+  /// Calls `bind` to mount the claim. A conflict with the claim's other users gives FAILED_PRECONDITION instead.
+  Result<> publish(const Publication& wanted, const std::function<Result<>()>& bind);
+
+  /// Makes the locks agree with the mount table: releases unused claims, and locks again after a rejoin.
+  Result<> settle();
+  /// Calls settle() if the mount is serving. If it waits for a keeper that was killed, this does the keeper's work.
+  Result<> reconcile();
+
+  /// Whether a claim for one node is known to be in use on another too. This never hangs.
+  bool is_contested(const std::string& name) const;
+
+ private:
+  class Pass;
+  /// Returns whether that is news.
+  bool set_contested(const std::string& name, bool contested);
+
+  SharedVolume& volume_;
+  std::mutex passing_;
+  std::uint64_t keeper_ = 0;      ///< the identity of the keeper for which `locked_` is true
+  std::set<std::string> locked_;  ///< these claims need no more work
+  std::set<std::string> listed_;  ///< this node is among the ClaimUsers of these claims
+  std::set<std::string> moved_;   ///< the log has said that these claims have moved
+  mutable std::mutex contested_mutex_;
+  std::set<std::string> contested_;
+};
+
+constexpr const char* kContestedAdvice =
+    "stop its pods on all nodes but one, or add the mount option multinode to its persistent volume";
+
+}  // namespace corral::csi

@@ -1,0 +1,69 @@
+#include "deploy/csi/published_claims.h"
+
+#include <algorithm>
+
+#include <fcntl.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+
+#include "deploy/csi/claims.h"
+#include "deploy/csi/files.h"
+#include "deploy/csi/status.h"
+#include "deploy/csi/tree_cursor.h"
+
+namespace corral::csi {
+
+namespace {
+
+constexpr const char* kUseSuffix = ".use";
+
+}  // namespace
+
+/// A file has the letter of the use, and then the claim's name.
+Result<PublishedClaims> PublishedClaims::lock(const std::string& directory, Wait wait) {
+  PublishedClaims claims;
+  if (mkdir(directory.c_str(), 0700) != 0 && errno != EEXIST) return fail_errno("creating {}", directory);
+  claims.directory_ = FileDescriptor(open(directory.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  if (!claims.directory_ || flock(claims.directory_.get(), LOCK_EX | (wait == Wait::yes ? 0 : LOCK_NB)) != 0)
+    return fail_errno("locking {}", directory);
+  TRY(TreeCursor files, TreeCursor::open(claims.directory_, "."));
+  for (;;) {
+    TRY(const std::optional<std::string> name, files.next());
+    if (!name) return claims;
+    if (!name->ends_with(kUseSuffix)) continue;
+    TRY(const FileDescriptor file, open_below(claims.directory_, *name, O_RDONLY));
+    TRY(const std::string text, read_all(file));
+    if (text.find_first_of("sxigc") != 0 || file_name_for(text.substr(1)) + kUseSuffix != *name)
+      return fail(EINVAL, "{}/{} is damaged; drain this node, and remove the file", directory, *name);
+    claims.uses_[text.substr(1)] = static_cast<Use>(text[0]);
+  }
+}
+
+/// A child of another thread may share the descriptor, so closing it would not unlock.
+PublishedClaims::~PublishedClaims() {
+  if (directory_) flock(directory_.get(), LOCK_UN);
+}
+
+bool PublishedClaims::any_locked() const {
+  return std::ranges::any_of(uses_, [](const auto& claim) { return claim.second != Use::shared; });
+}
+
+bool PublishedClaims::any_exclusive() const {
+  return std::ranges::any_of(uses_, [](const auto& claim) { return claim.second == Use::exclusive; });
+}
+
+Result<> PublishedClaims::set(const std::string& name, Use use) {
+  if (uses_.contains(name) && uses_[name] == use) return {};
+  TRY_VOID(replace_file(directory_, file_name_for(name) + kUseSuffix, static_cast<char>(use) + name, 0600));
+  uses_[name] = use;
+  return {};
+}
+
+Result<> PublishedClaims::remove(const std::string& name) {
+  if (unlinkat(directory_.get(), (file_name_for(name) + kUseSuffix).c_str(), 0) != 0 && errno != ENOENT)
+    return fail_errno("removing the host's record of {}", name);
+  uses_.erase(name);
+  return {};
+}
+
+}  // namespace corral::csi

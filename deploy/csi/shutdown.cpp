@@ -1,0 +1,62 @@
+#include "deploy/csi/shutdown.h"
+
+#include <algorithm>
+#include <csignal>
+#include <set>
+#include <thread>
+
+#include "base/parse_number.h"
+#include "base/process_state.h"
+#include "deploy/csi/claim_mounts.h"
+
+namespace corral::csi {
+
+namespace {
+
+constexpr const char* kPodsUnit = "corral-csi-pods.service";
+/// The default of terminationGracePeriodSeconds.
+constexpr std::chrono::seconds kGracePeriod(30);
+
+pid_t parent_of(pid_t process) {
+  const std::vector<std::string> fields = process_stat(std::to_string(process));
+  if (fields.size() <= process_field::kParent) return 0;
+  return static_cast<pid_t>(parse_number<std::uint32_t>(fields[process_field::kParent]).value_or(0));
+}
+
+}  // namespace
+
+Result<> order_shutdown(const Host& host) {
+  if (!host.has_systemd() || host.run({.words = {"systemctl", "is-active", "--quiet", kPodsUnit}})) return {};
+  return host.run({.words = {"systemd-run", "--quiet", "--collect", "--no-block", "--remain-after-exit",
+                             fmt::format("--unit={}", kPodsUnit), "--description=Pods on Corral volumes",
+                             "--property=Wants=remote-fs.target", "--property=After=remote-fs.target network.target",
+                             "--property=Before=kubelet.service k3s.service k3s-agent.service k0sworker.service",
+                             "--property=Before=k0scontroller.service rke2-server.service rke2-agent.service",
+                             "--property=Before=snap.microk8s.daemon-kubelite.service containerd.service crio.service",
+                             fmt::format(R"(--property=ExecStop="{}" stop-pods "{}")", host.program("corral-csi"),
+                                         host.path("volumes")),
+                             "true"}});
+}
+
+Result<> stop_pods(std::span<const std::string> arguments) {
+  if (arguments.size() != 1) return fail(EINVAL, "stop-pods needs the directory of the volumes' mount points");
+  std::vector<Subtree> volumes;
+  for (const MountEntry& mount : read_mount_table())
+    if (mount.is_corral() && mount.directory.starts_with(arguments[0] + "/")) volumes.push_back({device_of(mount), ""});
+  const auto deadline = std::chrono::steady_clock::now() + kGracePeriod;
+  for (std::set<pid_t> asked;; std::this_thread::sleep_for(std::chrono::milliseconds(100))) {
+    std::set<pid_t> users;
+    for (const Subtree& volume : volumes)
+      std::ranges::copy(containers_using(volume), std::inserter(users, users.end()));
+    if (users.empty()) return {};
+    for (const pid_t user : users) {
+      // As with a runtime, only a container's first process gets SIGTERM. It stops its children in its own order.
+      if (std::chrono::steady_clock::now() > deadline)
+        kill(user, SIGKILL);
+      else if (!users.contains(parent_of(user)) && asked.insert(user).second)
+        kill(user, SIGTERM);
+    }
+  }
+}
+
+}  // namespace corral::csi

@@ -1,0 +1,402 @@
+#include "dlm/cluster/membership/membership_core.h"
+
+#include <algorithm>
+#include <iterator>
+#include <utility>
+
+#include "base/check.h"
+
+namespace corral::cluster {
+
+MembershipCore::MembershipCore(Header header, NodeOptions options, Random random)
+    : node_(std::move(header), std::move(options)),
+      expected_(node_),
+      recoveries_(node_),
+      joiners_(node_, recoveries_),
+      arbiter_(node_, expected_, joiners_),
+      leader_(node_, expected_, arbiter_, joiners_, recoveries_),
+      join_protocol_(std::in_place, node_, random) {}
+
+MembershipCore::Phase MembershipCore::phase() const {
+  if (node_.ended) return Phase::ended;
+  return join_protocol_ ? join_protocol_->phase() : Phase::member;
+}
+
+Actions MembershipCore::scanned(const Scan& scan) {
+  if (node_.ended) return {};
+  if (scan.record.cluster != node_.header.cluster) {
+    node_.end(MembershipEnded::Why::lost, Error(ESTALE, "the disk holds the volume of another cluster now"));
+    return node_.take_actions();
+  }
+  // Journals may have been added since this node counted them.
+  node_.options.journals = std::max(node_.options.journals, static_cast<std::uint32_t>(scan.slots.size()));
+  node_.incarnations.scanned(scan);
+  if (has_heartbeat()) node_.excuse_silence(scan.began, scan.ended);
+  node_.take_record(scan);
+  if (is_resuming()) resume(scan);
+  if (node_.ended) return node_.take_actions();
+  if (node_.incarnations.expelled().contains(node_.options.name)) {
+    const bool was_member = node_.is_member();
+    if (!was_member && node_.self.incarnation) node_.act(FreeSlot{node_.self});
+    node_.end(was_member ? MembershipEnded::Why::lost : MembershipEnded::Why::refused, expelled(node_.options.name));
+    return node_.take_actions();
+  }
+  if (const Slot* user = node_.incarnations.sole_user(); user != nullptr && !node_.is_member()) {
+    if (node_.self.incarnation) node_.act(FreeSlot{node_.self});
+    node_.end(MembershipEnded::Why::refused, used_alone(user->name));
+    return node_.take_actions();
+  }
+  node_.incarnations.forget_outdated(scan);
+  if (is_due(next_ping_)) {
+    for (const auto& [peer, link] : node_.incarnations.peers().links())
+      node_.send(peer, {.type = MembershipMessage::Type::ping});
+  }
+  if (!join_protocol_) {
+    continue_as_member(scan);
+  } else if (const std::optional<JoinProtocol::FirstView> in = join_protocol_->scanned(scan)) {
+    node_.lease.confirmed(scan.began);
+    expected_.take(in->record);
+    install(scan.ended, in->record.view, in->founded);
+  }
+  return node_.take_actions();
+}
+
+bool MembershipCore::is_steady() const {
+  return node_.is_member() && !node_.broken && !node_.is_leaving() && !misses_member() && !arbiter_.sees_split() &&
+         !leader_.is_busy() && recoveries_.all_done() && node_.lease.last_heartbeat();
+}
+
+SavedMembership MembershipCore::save() const {
+  return {.self = node_.self,
+          .view = node_.view,
+          .promised = node_.promised,
+          .promised_to = node_.promised_to,
+          .heartbeat = node_.heartbeat,
+          .last_heartbeat = *node_.lease.last_heartbeat(),
+          .fenced_before = node_.fenced_before};
+}
+
+/// From here on this node is a member whose process has stalled and whose connections have broken.
+void MembershipCore::resume(const Scan& scan) {
+  const SavedMembership& saved = *node_.options.resumes;
+  node_.self = saved.self;
+  if (!node_.incarnations.holds(saved.self))
+    return node_.end(MembershipEnded::Why::lost, Error(ESTALE, "this node lost its slot during the upgrade"));
+  join_protocol_.reset();
+  node_.view = saved.view;
+  node_.promised = saved.promised;
+  node_.promised_to = saved.promised_to;
+  node_.heartbeat = saved.heartbeat;
+  node_.fenced_before = saved.fenced_before;
+  node_.lease.heartbeat_written(saved.last_heartbeat);
+  node_.broken = true;
+  hurry(scan.ended);
+  node_.act(OpenLink{node_.self});
+}
+
+void MembershipCore::continue_as_member(const Scan& scan) {
+  check_record(scan);
+  if (node_.ended) return;
+  recoveries_.notice_done();
+  arbiter_.judge(scan);
+  if (node_.ended) return;
+  notify_members();
+  if (arbiter_.wants_probes()) probe_links(scan.began);
+  leader_.scanned(scan);
+}
+
+/// Checks this member against the view that is recorded on the disk.
+void MembershipCore::check_record(const Scan& scan) {
+  const View& recorded = scan.record.view;
+  // A scan that started before the installation may still show the previous view.
+  if (scan.began < node_.installed) return;
+  if (recorded.number > node_.view.number) {
+    expected_.take(scan.record);
+    if (recorded.contains(node_.self)) return install(scan.ended, recorded, false);
+    if (node_.is_leaving()) return node_.free_slot_and_end(MembershipEnded::Why::left, Error(0, "left the cluster"));
+    return node_.end(MembershipEnded::Why::lost,
+                     Error(ESTALE, fmt::format("{} was removed from the cluster by view {}",
+                                               node_.self.describe(node_.options.name), recorded.number.value)));
+  }
+  if (recorded.number < node_.view.number) return;  // see Leader::is_unrecorded()
+  // A foreign record in place of ours is a late claim, which no node installs. The leader records a new view.
+  if (recorded.number != node_.view.number || recorded.members != node_.view.members) {
+    node_.broken = true;
+    return;
+  }
+  node_.lease.confirmed(scan.began);
+  expected_.take(scan.record);
+}
+
+/// Paces a message that all nodes send to all. During a recovery the scans are close together, and a message for each
+/// of them would swamp a large cluster. Every scan at the usual interval is due.
+bool MembershipCore::is_due(Time& next) const {
+  const Time now = monitor().last_scan();
+  if (now < next) return false;
+  next = now + node_.timing.scan_interval / 2;
+  return true;
+}
+
+/// Only the links of a node that has lost another link can decide anything.
+void MembershipCore::probe_links(Time now) {
+  if (now < next_probe_) return;
+  next_probe_ = now + node_.timing.scan_interval / 5;
+  const auto misses = [this](Member one, Member other) {
+    return one != other && node_.incarnations.holds(one) && !node_.incarnations.slot(one.node)->hears[other.node.value];
+  };
+  const auto is_suspect = [&](Member one) {
+    return std::ranges::any_of(node_.view.members,
+                               [&](Member other) { return misses(one, other) || misses(other, one); });
+  };
+  const bool probes_all = is_suspect(node_.self);
+  for (const Member& member : node_.view.members) {
+    if (!node_.incarnations.hears(member) || !(probes_all || is_suspect(member))) continue;
+    for (MembershipMessage& message : proof_of_link())
+      node_.send(member, std::move(message));
+  }
+}
+
+/// Sends every member what the leader needs to know, because any of them may be the leader.
+void MembershipCore::notify_members() {
+  using Type = MembershipMessage::Type;
+  if (node_.is_leaving()) {
+    for (const Member& member : node_.view.members)
+      node_.send(member, {.type = Type::leave});
+  }
+  if (node_.broken && is_due(next_reform_)) {
+    for (const Member& member : node_.view.members)
+      node_.send(member, {.type = Type::reform, .number = node_.view.number.value});
+  }
+}
+
+void MembershipCore::install(Time now, View view, bool first) {
+  CHECK_INVARIANT(view.number > node_.view.number && view.contains(node_.self) && view.well_formed());
+  const std::vector<Member> gone = recoveries_.gone_by(view);
+  ViewInstalled event{.view = view, .gone = gone, .first = first};
+  recoveries_.view_installed(event);
+  node_.view = std::move(view);
+  join_protocol_.reset();
+  node_.installed = now;
+  node_.promised.number = std::max(node_.promised.number, node_.view.number);
+  node_.broken = false;
+  node_.options.resumes.reset();
+  hurried_until_ = {};
+  next_reform_ = {};
+  arbiter_.view_installed();
+  leader_.drop_change();
+  joiners_.view_installed();
+  node_.incarnations.forget_leavers(node_.view, recoveries_.unrecovered());
+  // If a connection to a member of the new view is missing, it broke before the view. Report it again.
+  for (const Member& member : node_.view.members) {
+    if (member != node_.self && !node_.incarnations.hears(member)) node_.broken = true;
+  }
+  node_.act(std::move(event));
+  recoveries_.excuse_left(gone);
+  // Scan at once: recovery starts with a scan, and so does the first lease of a node that has just joined.
+  if (!recoveries_.unrecovered().empty() || !node_.lease.is_confirmed()) node_.act(LookAgain{});
+}
+
+Actions MembershipCore::claimed(Time now, const Result<>& result) {
+  if (phase() == Phase::claiming) join_protocol_->claimed(now, result);
+  return node_.take_actions();
+}
+
+/// A failed heartbeat write may still reach the disk. The other nodes would then see a live node and wait forever for
+/// its locks, although it cannot serve. Such a node therefore ends its incarnation.
+Actions MembershipCore::heartbeat_written(Time began, Time ended, const Result<>& result) {
+  if (node_.ended) return {};
+  if (result) {
+    node_.excuse_silence(ended, ended);
+    node_.lease.heartbeat_written(began);
+    return node_.take_actions();
+  }
+  node_.end_if_fenced(result.error());
+  const std::optional<Time> last = node_.lease.slot_written();
+  if (last && ended - *last >= node_.timing.failure_timeout)
+    node_.end(MembershipEnded::Why::lost, result.error().within("this node cannot write its heartbeat"));
+  return node_.take_actions();
+}
+
+Actions MembershipCore::fenced(Time now, Member victim, const Result<>& result) {
+  node_.incarnations.end_fencing(now, victim, result.has_value());
+  if (node_.ended) return {};
+  if (result) {
+    node_.act(LookAgain{});
+  } else {
+    node_.end_if_fenced(result.error());
+  }
+  // After any other failure, the next scan retries.
+  return node_.take_actions();
+}
+
+Actions MembershipCore::recorded(Time now, const Result<ViewRecord>& result) {
+  if (node_.ended) return {};
+  if (result) {
+    node_.record = *result;
+    expected_.take(*result);
+  } else {
+    node_.end_if_fenced(result.error());
+    if (node_.ended) return node_.take_actions();
+  }
+  if (phase() == Phase::electing) {
+    join_protocol_->recorded(now, result.has_value());
+  } else if (std::optional<View> next = leader_.recorded(result)) {
+    install(now, *std::move(next), false);
+  }
+  return node_.take_actions();
+}
+
+Actions MembershipCore::connected(Member peer) {
+  node_.incarnations.connected(peer);
+  next_reform_ = {};
+  if (node_.options.resumes && node_.view.contains(peer)) node_.send(peer, {.type = MembershipMessage::Type::resumed});
+  for (MembershipMessage& message : proof_of_link())
+    node_.send(peer, std::move(message));
+  return node_.take_actions();
+}
+
+Actions MembershipCore::disconnected(Member peer) {
+  node_.incarnations.disconnected(peer);
+  if (node_.view.contains(peer)) node_.broken = true;
+  leader_.disconnected(peer);
+  return node_.take_actions();
+}
+
+Actions MembershipCore::refused(Member peer) {
+  if (!node_.is_member() || !node_.incarnations.refused(peer)) return {};
+  node_.act(LookAgain{});
+  return node_.take_actions();
+}
+
+Actions MembershipCore::received(Time now, Member from, const MembershipMessage& message) {
+  using Type = MembershipMessage::Type;
+  const bool proven = message.type == Type::ping && message.number == 1;
+  if (proven) node_.incarnations.proven(from);
+  // A node without a slot cannot be the one that the peer wanted to reach.
+  if (!has_heartbeat()) return {};
+  // With a working connection, the node can ask for admission.
+  if (proven && phase() == Phase::asking) node_.act(LookAgain{});
+  const ViewNumber number(message.number);
+  switch (message.type) {
+    case Type::join:
+      if (joiners_.add(from)) node_.act(LookAgain{});
+      break;
+    case Type::refuse:
+      if (phase() == Phase::asking && node_.record.view.contains(from)) join_protocol_->refused(message);
+      break;
+    case Type::leave:
+      if (node_.view.contains(from)) node_.incarnations.begins_to_leave(from);
+      break;
+    case Type::reform:
+      if (node_.view.contains(from) && number == node_.view.number) node_.broken = true;
+      break;
+    case Type::prepare:
+      if (phase() == Phase::electing || !node_.promise(from, {.number = number, .members = message.members})) break;
+      leader_.drop_change();
+      node_.send(from, {.type = Type::prepared, .number = message.number});
+      break;
+    case Type::prepared:
+      leader_.prepared(from, number);
+      break;
+    case Type::commit:
+      if (node_.has_promised(from, number)) install(now, node_.promised, false);
+      break;
+    case Type::recovered:
+      if (node_.view.contains(from) && number == node_.view.number) recoveries_.recovered_by_leader(message.members);
+      break;
+    case Type::resumed:
+      if (!node_.view.contains(from)) break;
+      node_.incarnations.resumed(from);
+      arbiter_.restart_split();
+      hurry(now);
+      node_.act(LookAgain{});
+      break;
+    case Type::ping:
+      break;
+  }
+  return node_.take_actions();
+}
+
+Actions MembershipCore::recovered(Member member) {
+  if (!node_.ended) recoveries_.replayed(member);
+  return node_.take_actions();
+}
+
+Actions MembershipCore::volume_settled() {
+  leader_.volume_settled();
+  return {LookAgain{}};
+}
+
+Actions MembershipCore::leave() {
+  if (node_.ended) return {};
+  if (node_.is_member()) {
+    node_.incarnations.begins_to_leave(node_.self);
+    return {};
+  }
+  if (phase() != Phase::starting) node_.act(FreeSlot{node_.self});
+  node_.end(MembershipEnded::Why::left, Error(0, "left before it was a member"));
+  return node_.take_actions();
+}
+
+Actions MembershipCore::refuse(Error reason) {
+  if (node_.ended || node_.is_member()) return {};
+  if (phase() != Phase::starting) node_.act(FreeSlot{node_.self});
+  node_.end(MembershipEnded::Why::refused, std::move(reason));
+  return node_.take_actions();
+}
+
+Actions MembershipCore::leave_without_view() {
+  if (!node_.is_member() || !node_.is_leaving() || leader_.is_busy() || recoveries_.is_replaying()) return {};
+  node_.free_slot_and_end(MembershipEnded::Why::left,
+                          Error(0, "left the cluster, in which another node is not recovered yet"));
+  return node_.take_actions();
+}
+
+bool MembershipCore::misses_member() const {
+  return node_.is_member() && std::ranges::any_of(node_.view.members, [this](const Member& member) {
+           return member != node_.self && !node_.incarnations.has_left(member) &&
+                  (node_.incarnations.is_dead(member) || !node_.incarnations.hears(member));
+         });
+}
+
+Duration MembershipCore::scan_interval() const {
+  const auto refused = [this](const Member& member) { return node_.incarnations.is_refused(member); };
+  const bool has_exit = node_.is_member() && (std::ranges::any_of(node_.view.members, refused) ||
+                                              std::ranges::any_of(recoveries_.unrecovered(), refused));
+  // A joining node waits for information that the other nodes publish in their heartbeats.
+  const bool is_joining = phase() == Phase::claiming || phase() == Phase::asking;
+  if (is_joining) return node_.timing.heartbeat_interval;
+  if (has_exit || monitor().last_scan() < hurried_until_) return node_.timing.hurried_scan;
+  return arbiter_.wants_probes() ? node_.timing.scan_interval / 4 : node_.timing.scan_interval;
+}
+
+/// A joining node waits for heartbeats, and an older release takes a longer pause for the end of the process.
+Duration MembershipCore::heartbeat_interval() const {
+  const bool may_relax = is_steady() && std::ranges::all_of(monitor().occupied(), [this](const Slot* slot) {
+                           return slot->rules >= kRulesOfEvidence && node_.view.contains(slot->member());
+                         });
+  return may_relax ? node_.timing.steady_heartbeat_interval(node_.view.members.size())
+                   : node_.timing.heartbeat_interval;
+}
+
+bool MembershipCore::has_heartbeat() const {
+  return phase() == Phase::asking || phase() == Phase::electing || node_.is_member();
+}
+
+std::optional<Slot> MembershipCore::next_heartbeat() {
+  if (node_.is_member()) return node_.next_slot(SlotState::member);
+  if (phase() == Phase::asking || phase() == Phase::electing) return node_.next_slot(SlotState::joining);
+  return std::nullopt;
+}
+
+bool MembershipCore::may_serve(Time now) const {
+  if (!node_.is_member() || arbiter_.is_outvoted() || node_.is_leaving()) return false;
+  return now < node_.lease.end();
+}
+
+bool MembershipCore::is_well(Time began, Time now) const {
+  if (!has_heartbeat()) return false;
+  return now < (node_.is_member() ? node_.lease.end() : began + node_.timing.lease);
+}
+
+}  // namespace corral::cluster

@@ -1,0 +1,13 @@
+#include "dlm/cluster/program_version.h"
+
+#include <fmt/format.h>
+
+#include "dlm/cluster/protocol_versions.h"
+
+namespace corral::cluster {
+
+std::string program_version(const std::string& program) {
+  return fmt::format("{} " CORRAL_VERSION " (protocol between nodes: {})", program, ProtocolVersions{}.describe());
+}
+
+}  // namespace corral::cluster

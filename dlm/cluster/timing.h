@@ -1,0 +1,58 @@
+/// Every time of the cluster, derived from the one that operators set.
+#pragma once
+
+#include <algorithm>
+#include <chrono>
+
+#include "base/clock.h"
+#include "dlm/cluster/area/area_format.h"
+
+namespace corral::cluster {
+
+struct Timing {
+  Duration failure_timeout;       ///< a node silent for so long is dead
+  Duration heartbeat_interval;    ///< from one writing of the own slot to the next, while the cluster changes
+  Duration scan_interval;         ///< from one reading of the others' to the next
+  Duration hurried_scan;          ///< the same while there is a death to deal with that is known of already
+  Duration ended_after;           ///< a node whose host refuses connections, and that is silent for so long, has ended
+  Duration late_after;            ///< silent for so long a node is late: what it last said is not relied on
+  Duration lease;                 ///< a node serves so long after the begin of its last heartbeat that succeeded
+  Duration link_grace;            ///< members that do not hear each other for so long are a split
+  Duration claim_wait;            ///< from writing a claim to a slot to looking whether it held
+  Duration election_window;       ///< from looking at the view to having written the claim to be first
+  Duration election_wait;         ///< from there to looking whether it held; more than the window
+  std::chrono::seconds watchdog;  ///< a host whose node is not well any more is reset so long after it last was
+  Duration reset_after;           ///< a node silent for so long was reset by its host's watchdog, if it has one
+
+  /// While nothing changes. A longer interval delays the recovery after a process has exited.
+  Duration steady_heartbeat_interval(std::size_t members) const {
+    const Duration wanted =
+        std::max<Duration>(failure_timeout / 50, heartbeat_interval * static_cast<int>(members) / 5);
+    return std::max(heartbeat_interval, std::min<Duration>({wanted, failure_timeout / 20, std::chrono::seconds(1)}));
+  }
+  /// A lease needs two successive scans, of two reads each. It starts to lapse at 1.5 times this latency.
+  Duration slow_heartbeat() const { return failure_timeout / 8; }
+
+  static Timing of(const Settings& settings) {
+    const Duration timeout = std::chrono::milliseconds(settings.failure_timeout_ms);
+    // So often that the end of a process shows soon, however long a disk or a host may stand still.
+    const Duration heartbeat = std::min<Duration>(timeout / 10, std::chrono::milliseconds(100));
+    return {.failure_timeout = timeout,
+            .heartbeat_interval = heartbeat,
+            .scan_interval = timeout / 10,
+            .hurried_scan = heartbeat / 4,
+            .ended_after = heartbeat / 4 * 5,
+            .late_after = timeout / 10 * 4,
+            .lease = timeout / 4 * 3,
+            .link_grace = timeout / 2,
+            // Not less than half of what earlier versions wait, for so long may one of them take to found the cluster.
+            .claim_wait = std::max(timeout / 10, std::min<Duration>(timeout / 5, std::chrono::milliseconds(200))),
+            .election_window = timeout / 4,
+            .election_wait = timeout / 2,
+            .watchdog = std::chrono::duration_cast<std::chrono::seconds>(timeout),
+            // Lease and watchdog, and something for clocks, for the reset, and for what the disk was given before it.
+            .reset_after = 2 * timeout + std::chrono::seconds(1)};
+  }
+};
+
+}  // namespace corral::cluster

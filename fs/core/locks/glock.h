@@ -1,0 +1,308 @@
+/// Glocks: the locks under which everything on the volume is read, cached and changed. Types and numbers are GFS2's.
+///
+/// A holder has the glock shared (read, cache) or exclusive (change); deferred is shared for O_DIRECT I/O that bypasses
+/// caches. Requests are granted in order of arrival; compatible ones together. What was read under a glock (its
+/// BlockOwner) stays cached after the last holder has gone.
+///
+/// Above the holders stands the node's own mode, which the LockSpace granted. It is kept after the last holder has
+/// gone, until other nodes want it (LockClient::blocked). Then the glock comes down: no sooner than a hold time after
+/// it was granted if it is in use, no later than its holders have gone; requests that come after the hold time wait
+/// until it was given up and granted anew. So neither the node's own requests nor other nodes starve. Coming down from
+/// exclusive, all that was changed under the glock is written to its place and no log entry of it is left alive, for
+/// another node will change it (GlockOperations::write); coming down from shared, all that is cached under it is
+/// forgotten (GlockOperations::forget, BlockCache::release).
+///
+/// glock_use.h counts the holders, mode_change.h changes the node's mode, glock_operations.h has what differs by kind.
+///
+/// Order, to be free of deadlock: directories before what they contain (two directories: an ancestor first, else by
+/// block number), inodes of one kind by block number, then resource groups by block number, then quota. A transaction
+/// is begun only when all glocks it needs are held: a glock that comes down needs a commit, and a commit waits for open
+/// transactions. docs/internals/LOCKING.md has the table.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <unordered_map>
+#include <vector>
+
+#include <boost/intrusive/list.hpp>
+#include <boost/smart_ptr/intrusive_ptr.hpp>
+
+#include "base/result.h"
+#include "base/sync.h"
+#include "base/task.h"
+#include "fs/core/locks/glock_use.h"
+#include "fs/core/locks/lock_space.h"
+#include "journal/block_cache.h"
+
+namespace corral {
+
+class GlockTable;
+class Glock;
+void intrusive_ptr_add_ref(Glock* glock);
+void intrusive_ptr_release(Glock* glock);
+using GlockRef = boost::intrusive_ptr<Glock>;
+
+/// The right to use what a glock protects, until destroyed or released.
+class [[nodiscard]] GlockHolder {
+ public:
+  GlockHolder() = default;
+  GlockHolder(GlockHolder&& other) noexcept;
+  GlockHolder& operator=(GlockHolder&& other) noexcept;
+  ~GlockHolder() { release(); }
+  void release();
+  bool held() const { return glock_ != nullptr; }
+  GlockMode mode() const { return mode_; }
+  Glock& glock() const { return *glock_; }
+  /// This holder does not count in Glock::data_version(): it changes no file data, or drops the copies itself.
+  void keep_data_version();
+
+ private:
+  friend class Glock;
+  friend class ModeChange;
+  GlockHolder(GlockRef glock, GlockMode mode) : glock_(std::move(glock)), mode_(mode) {}
+  GlockRef glock_;
+  GlockMode mode_ = GlockMode::shared;
+  bool keeps_data_version_ = false;
+};
+
+class Glock : public boost::intrusive::list_base_hook<> {
+ public:
+  const GlockName& name() const { return name_; }
+  /// "inode 1234"
+  std::string describe() const;
+  /// Cached blocks that this glock protects.
+  BlockOwner& blocks() { return blocks_; }
+
+  /// Waits for its turn, and until the node is certain of its locks. EIO when the mount has withdrawn, EINTR when the
+  /// request is cancelled (base/cancellation_token.h).
+  Task<Result<GlockHolder>> acquire(GlockMode mode);
+  /// Empty if it cannot be had at once; never asks other nodes.
+  std::optional<GlockHolder> try_acquire(GlockMode mode);
+  /// Joins the present holders out of turn: for work that one of them may wait for. Without holders it is like
+  /// try_acquire().
+  std::optional<GlockHolder> try_join(GlockMode mode);
+  /// Empty if a holder here, or another node, is in the way. Waits for the lock space's answers, and until a mode
+  /// without holders here was given up, but for no holder. EIO and EINTR like acquire().
+  Task<Result<std::optional<GlockHolder>>> attempt(GlockMode mode, LockHow how = LockHow::attempt);
+
+  bool held_by_anyone() const { return use_.is_held(); }
+  bool contended() const { return !queue_.empty(); }
+  /// When the node last got more of it.
+  Time granted_at() const { return use_.granted_at(); }
+  /// The mode of this node as a whole.
+  GlockMode node_mode() const { return node_mode_; }
+  /// The value that goes with the glock's name on all nodes, as the last exclusive holder wrote it. To be read under
+  /// the glock, and written by an exclusive holder.
+  const LockValue& value() const { return value_; }
+  void set_value(const LockValue& value);
+  /// While the upper layer forgets (GlockTable::on_invalidate): lets in, until it has, whatever the node's mode covers,
+  /// out of turn too, or until it is called with false. For the case that the upper layer cannot forget before it has
+  /// got answers that wait here.
+  void serve_while_invalidating(bool serve = true);
+  /// What it protects was freed: once the glock has no references any more, it is given back by
+  /// GlockTable::give_back_unneeded().
+  void set_unneeded() { unneeded_ = true; }
+  /// For speed only: the hold time continues between these calls, as if a writer held the glock.
+  void begin_finishing() { use_.begin_finishing(); }
+  void end_finishing() { use_.end_finishing(now()); }
+  /// For speed only: see GlockUse::note_streaming().
+  void note_streaming() { use_.note_streaming(now()); }
+  /// A copy of a file's data is valid for a later shared holder that finds the same version.
+  std::uint64_t data_version() const { return use_.data_version(); }
+  /// Other nodes wait for it: it may be on its way down.
+  bool wanted_elsewhere() const { return demote_to_.has_value(); }
+  /// True if other nodes have waited for longer than the hold time: a holder should let go and queue again.
+  bool overdue() const { return demote_to_.has_value() && now() >= kept_until(); }
+
+ private:
+  friend class GlockTable;
+  friend class GlockHolder;
+  friend class ModeChange;
+  friend void intrusive_ptr_add_ref(Glock* glock);
+  friend void intrusive_ptr_release(Glock* glock);
+
+  struct Request : Waiter {
+    Request(Glock& g, GlockMode m) : glock(g), mode(m) {}
+    ~Request();
+    bool await_ready();
+    void await_suspend(std::coroutine_handle<> waiting);
+    /// False if it was refused, or is not wanted any more.
+    bool await_resume();
+    Glock& glock;
+    InterruptibleWait interruptible;
+    GlockMode mode;
+    bool granted = false;
+  };
+
+  /// The cached blocks; the glock goes with the last of them if it has no references.
+  class Blocks final : public BlockOwner {
+   public:
+    explicit Blocks(Glock& glock) : glock_(glock) {}
+    std::string describe() const override { return glock_.describe(); }
+
+   private:
+    void emptied() override { glock_.forget_if_unused(); }
+    Glock& glock_;
+  };
+
+  Glock(GlockTable& table, GlockName name, GlockMode node_mode);
+  bool is_idle() const { return references_ == 0 && blocks_.empty(); }
+  void forget_if_unused();
+  /// False while the node's mode does not allow it, or must be given up first.
+  bool admits(GlockMode mode) const { return !changing_ && covers(node_mode_, mode) && (serving_ || !overdue()); }
+  bool admit_now(GlockMode mode);
+  void grant(Request& request);
+  void leave(GlockMode mode);
+  void grant_in_order();
+  /// Grants what can be; where nothing is waited for any more, what needs other nodes is refused.
+  void serve_queue();
+  void refuse_all();
+  void request_gone();
+  const Request& first_waiting() const { return static_cast<const Request&>(*queue_.first()); }
+  Time now() const;
+
+  // The node's mode
+  void other_wants(GlockMode wanted);
+  /// How long other nodes wait for it, as it is used now.
+  Time kept_until() const;
+  bool must_change() const;
+  /// True if the first request in the queue needs more than the node's mode: then no request can be granted.
+  bool stuck() const;
+  /// True if the mode is not to be had: it would have to be waited for.
+  bool out_of_reach(GlockMode mode) const;
+  /// Grants what can be, and has the node's mode changed where that is due.
+  void advance();
+
+  GlockTable& table_;
+  GlockName name_;
+  Blocks blocks_;
+  std::uint32_t references_ = 0;
+  GlockUse use_;
+  WaitList queue_;
+  bool unneeded_ = false;
+
+  GlockMode node_mode_;
+  bool changing_ = false;               ///< node_mode_ is on its way to another: no request is granted
+  bool running_ = false;                ///< ModeChange::run() is at work
+  std::optional<GlockMode> asked_for_;  ///< of the lock space, which may take its time
+  bool invalidating_ = false;           ///< the upper layer is forgetting
+  bool serving_ = false;                ///< serve_while_invalidating() was called
+  bool exclusive_wanted_ = false;       ///< since the node gave the glock up last
+  bool exclusive_expected_ = false;     ///< was wanted before that
+  std::optional<GlockMode> demote_to_;  ///< what others leave to this node
+  Time demote_retry_at_{};              ///< after a full thin pool has refused the write-back
+  LockValue value_{};
+  Signal change_ended_;  ///< or need not wait for the hold time any more
+};
+
+/// Since the mount began.
+struct GlockCounters {
+  std::uint64_t hits = 0;       ///< had at once
+  std::uint64_t waits = 0;      ///< waited for, here or for other nodes
+  std::uint64_t promotes = 0;   ///< asked of the lock space
+  std::uint64_t demotes = 0;    ///< brought down
+  std::uint64_t callbacks = 0;  ///< wanted by other nodes
+};
+
+/// All glocks of a mount. A glock lives while it has references, blocks are cached under it, or the node has a lock
+/// that it must give back.
+class GlockTable final : public LockClient {
+ public:
+  /// Without a lock space the node is alone. Both outlive the table.
+  explicit GlockTable(Executor& executor, LockSpace* lock_space = nullptr);
+  /// All references and cached blocks must have gone.
+  ~GlockTable() override;
+  GlockRef get(GlockType type, std::uint64_t number);
+  LockSpace& lock_space() { return lock_space_; }
+  /// True if other nodes may share the volume.
+  bool clustered() const { return standing_mode_ != GlockMode::exclusive; }
+
+  /// To be set before the first glock is acquired on a clustered mount.
+  void set_keeper(GlockKeeper* keeper, BlockCache* cache);
+  /// The upper layer (the kernel's caches) must forget what it knows under an inode's glock, down to what `to` leaves
+  /// to this node. Awaited before the glock, which has no holders, comes down from the mode that it still has. Requests
+  /// wait meanwhile, unless the upper layer calls Glock::serve_while_invalidating(); called again if any was let in.
+  std::function<Task<void>(Glock& glock, GlockMode to)> on_invalidate;
+  /// How often on_invalidate was due. What was read under a glock may be remembered by the upper layer if this number
+  /// has not changed since the glock was let go.
+  std::uint64_t invalidations() const { return invalidations_; }
+  /// Another node wants to free the inode, or memory is short: the upper layer should let go of what it does not use.
+  /// Must not wait.
+  std::function<void(BlockNo inode)> on_free_wanted;
+
+  /// True if demoting the file's data glock would cost the kernel its pages of an open file.
+  std::function<bool(BlockNo inode)> has_dirtiable_pages;
+
+  /// The node dies: what is under way ends where it stands. Before anything that a keeper uses is destroyed.
+  void abandon();
+  /// After a withdraw: every acquire from now on fails with EIO, those that wait too; no lock is given up any more.
+  void refuse();
+  bool refusing() const { return refusing_; }
+  /// Gives back the locks of this kind that no coroutine here holds or waits for.
+  Task<void> give_back(GlockType type);
+  /// Begins to give back those of what was freed. Where another node gets a resource group it makes inodes where others
+  /// were, and would have to call back two locks for each.
+  void give_back_unneeded();
+  /// No glock comes down any more; waits for those on their way. For unmounting, before the journal is shut down.
+  Task<void> settle();
+  /// At the end of the mount, when nothing is cached any more: gives back every lock.
+  Task<void> leave();
+  std::size_t size() const { return glocks_.size(); }
+  /// What all glocks take of this process's memory, and their locks.
+  std::uint64_t memory_bytes() const;
+  /// Glocks that are kept although nothing is cached under them may take so much; the least recently used are given
+  /// back first.
+  void set_idle_limit_bytes(std::uint64_t limit_bytes) { idle_limit_bytes_ = limit_bytes; }
+  const GlockCounters& counters() const { return counters_; }
+
+  /// Glocks that are waited for, with holders and the node's modes, a line each: for an operator who looks into a hang.
+  std::vector<std::string> waiting() const;
+
+  void blocked(GlockName name, GlockMode wanted) override;
+  bool is_at_work(GlockName name) const override;
+  bool reads_widely() const override { return reads_widely_; }
+  void set_reads_widely(bool widely) { reads_widely_ = widely; }
+  /// Requests that would have to wait for other nodes fail with EINTR, attempts are in vain.
+  void wait_no_more() override;
+  bool waits_no_more() const { return waits_no_more_; }
+
+ private:
+  friend class Glock;
+  friend class ModeChange;
+  friend void intrusive_ptr_add_ref(Glock* glock);
+  friend void intrusive_ptr_release(Glock* glock);
+  struct Hash {
+    std::size_t operator()(const GlockName& name) const {
+      return std::hash<std::uint64_t>{}(name.number * 16 + static_cast<std::uint64_t>(name.type));
+    }
+  };
+  using Idle = boost::intrusive::list<Glock>;  ///< that only the node's mode keeps, least recently used first
+  Idle& idle_like(const Glock& glock) { return glock.unneeded_ ? unneeded_ : idle_; }
+  void note_idle(Glock& glock);
+  bool too_many_idle() const;
+
+  Executor& executor_;
+  LocalLockSpace alone_;
+  LockSpace& lock_space_;
+  const GlockMode standing_mode_;
+  GlockKeeper* keeper_ = nullptr;
+  BlockCache* cache_ = nullptr;
+  std::unordered_map<GlockName, std::unique_ptr<Glock>, Hash> glocks_;
+  Idle idle_;
+  Idle unneeded_;
+  std::uint64_t idle_limit_bytes_ = 64u << 20;
+  std::uint64_t invalidations_ = 0;
+  HandOverTime hand_over_;
+  GlockCounters counters_;
+  bool refusing_ = false;
+  bool settled_ = false;
+  bool waits_no_more_ = false;
+  bool reads_widely_ = false;
+  std::unique_ptr<Scope> changes_;
+};
+
+}  // namespace corral

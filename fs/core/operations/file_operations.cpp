@@ -1,0 +1,426 @@
+#include "fs/core/operations/file_operations.h"
+
+#include <algorithm>
+
+#include <fcntl.h>
+#include <linux/falloc.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "fs/core/data/direct_growth.h"
+#include "fs/core/data/read_windows.h"
+#include "fs/core/file_maps.h"
+#include "fs/core/file_stamps.h"
+#include "fs/core/filesystem.h"
+#include "fs/core/unsynced_inodes.h"
+
+namespace corral {
+
+using namespace ondisk;
+
+namespace {
+/// The most bytes that one copy_range() call copies. The caller repeats the call.
+constexpr std::size_t kCopyLimitBytes = 16u << 20;
+/// Each step waits for one round trip to the disk.
+constexpr std::size_t kCopyStepBytes = 8u << 20;
+/// The kernel fills a request before it begins the next, so a shorter one is the last of its system call.
+constexpr std::size_t kLeastFirstPartBytes = 128u << 10;
+
+/// True if the file needs no check under the exclusive glock. Mapped files are immutable.
+bool is_plain_file(const LockedInode& inode) {
+  return inode.is_regular() && (inode.dinode().flags & (kDinodeImmutable | kDinodeTruncateInProgress)) == 0;
+}
+
+bool wants_to_write(int flags) {
+  return (flags & O_ACCMODE) != O_RDONLY;
+}
+}  // namespace
+
+FileOperations::FileOperations(Filesystem& filesystem, KernelInodes& inodes, AttributeOperations& attributes)
+    : fs_(filesystem), inodes_(inodes), attributes_(attributes), windows_(std::make_unique<ReadWindows>()) {}
+
+FileOperations::~FileOperations() = default;
+
+Task<Result<FileOperations::OpenedFile>> FileOperations::open(BlockNo inode, int flags) {
+  const bool writes = wants_to_write(flags);
+  const bool exclusive = writes && fs_.glocks().clustered() && fs_.volume().writable();
+  CO_TRY(LockedInode locked, co_await inodes_.lock(inode, exclusive ? GlockMode::exclusive : GlockMode::shared));
+  if (writes || (flags & O_TRUNC) != 0) {
+    CO_TRY_VOID(fs_.volume().check_writable());
+    const std::uint32_t bits = locked.dinode().flags;
+    if ((bits & kDinodeImmutable) != 0) co_return fail(EPERM);
+    if ((bits & kDinodeAppendOnly) != 0 && ((flags & O_APPEND) == 0 || (flags & O_TRUNC) != 0)) co_return fail(EPERM);
+  }
+  ++locked.inode().opens;
+  if (writes) ++locked.inode().writers;
+  co_return OpenedFile{.access_is_due = attributes_.access_is_due(locked),
+                       .size_bytes = locked.size_bytes(),
+                       .changed_at = attributes_of(locked.dinode(), fs_.volume().geometry).ctime};
+}
+
+void FileOperations::release(BlockNo inode, int flags) {
+  InodeRef known = fs_.inodes().find(inode);
+  if (known == nullptr || known->opens == 0) return;
+  if (wants_to_write(flags) && known->writers != 0) --known->writers;
+  // Release the file's reservation window for other files.
+  if (--known->opens == 0) known->window.reset();
+  if (known->opens == 0) known->stamp = 0;
+  if (known->opens == 0) windows_->drop(inode);
+  fs_.reclaimer().reclaim_if_unused(known);
+}
+
+Task<Result<>> FileOperations::stamp(BlockNo inode) {
+  CO_TRY(const InodeRef known, co_await inodes_.find(inode));
+  if (known->stamp == 0) known->stamp = 1 + fs_.volume().random.below(~std::uint64_t{0});
+  CO_TRY_VOID(co_await lock_and_stamp(inode));
+  co_return co_await fsync(inode, true);
+}
+
+Task<void> FileOperations::note_lock(BlockNo inode) {
+  {
+    const auto locked = co_await inodes_.lock(inode, GlockMode::shared);
+    if (!locked || has_own_stamp(*locked)) co_return;
+  }
+  // A process that gets an error here, as on a read-only mount, cannot change the file either.
+  static_cast<void>(co_await lock_and_stamp(inode));
+}
+
+Task<void> FileOperations::unstamp(BlockNo inode) {
+  const InodeRef known = fs_.inodes().find(inode);
+  if (known == nullptr || known->stamp == 0 || known->opens != 1) co_return;
+  const std::uint64_t own = std::exchange(known->stamp, 0);
+  const auto changing = fs_.volume().try_change();
+  std::optional<GlockHolder> holder = known->glock().try_acquire(GlockMode::exclusive);
+  if (!changing || !holder) co_return;
+  const auto locked = co_await fs_.inodes().read(known, *std::move(holder));
+  if (locked && stamp_of(locked->dinode()) == own) static_cast<void>(co_await put_own_stamp(fs_.volume(), *locked));
+}
+
+Task<Result<>> FileOperations::lock_and_stamp(BlockNo inode) {
+  CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
+  CO_TRY(const LockedInode locked, co_await inodes_.lock_to_change(inode));
+  co_return co_await put_own_stamp(fs_.volume(), locked);
+}
+
+Task<Result<LockedInode>> FileOperations::lock_to_read_data(BlockNo inode) {
+  CO_TRY(InodeRef known, co_await inodes_.find(inode));
+  auto shared_is_enough = [this, &known] {
+    return known->writers == 0 || known->glock().node_mode() == GlockMode::exclusive || !fs_.glocks().clustered() ||
+           !fs_.volume().writable();
+  };
+  if (shared_is_enough()) {
+    CO_TRY(LockedInode locked, co_await inodes_.lock(known, GlockMode::shared));
+    if (shared_is_enough()) {
+      if (!FileMaps::may_be_marked(locked)) co_return locked;
+      CO_TRY(const bool marked, co_await fs_.maps().is_marked(locked));
+      if (!marked) co_return locked;
+    }
+  }
+  // Locking in EX clears a stale `corral map` marker left by a dead node.
+  CO_TRY(LockedInode locked, co_await inodes_.lock(known, GlockMode::exclusive));
+  if (!FileMaps::may_be_marked(locked)) co_return locked;
+  CO_TRY(const bool marked, co_await fs_.maps().is_marked(locked));
+  if (marked) co_return fail(ETXTBSY);
+  co_return locked;
+}
+
+Task<Result<std::size_t>> FileOperations::read(BlockNo inode, std::uint64_t offset, std::span<std::byte> out) {
+  CO_TRY(LockedInode locked, co_await lock_to_read_data(inode));
+  if (locked.is_directory()) co_return fail(EISDIR);
+  if (!locked.is_regular()) co_return fail(EINVAL);
+  co_return co_await fs_.data().read(locked, offset, out);
+}
+
+Task<Result<std::size_t>> FileOperations::read_with_readahead(BlockNo inode, std::uint64_t offset,
+                                                              std::span<std::byte> out) {
+  CO_TRY(const LockedInode locked, co_await lock_to_read_data(inode));
+  if (!locked.is_regular()) co_return fail(locked.is_directory() ? EISDIR : EINVAL);
+  co_return co_await windows_->read(fs_.data(), locked, offset, out, fs_.volume().options.cache_bytes);
+}
+
+Task<Result<std::size_t>> FileOperations::read_directly(BlockNo inode, Transfer transfer, bool leaves_a_time) {
+  CO_TRY(const InodeRef known, co_await inodes_.find(inode));
+  const GlockMode mode = known->writers != 0 ? GlockMode::deferred : GlockMode::shared;
+  std::optional<std::size_t> length;
+  {
+    CO_TRY(LockedInode locked, co_await inodes_.lock(known, mode));
+    locked.keep_data_version();
+    if (is_plain_file(locked)) {
+      if (leaves_a_time && mode == GlockMode::deferred) co_await attributes_.set_access_time(locked);
+      leaves_a_time = leaves_a_time && mode == GlockMode::shared && attributes_.access_is_due(locked);
+      CO_TRY(length, co_await fs_.data().transfer(locked, transfer));
+    }
+  }
+  if (!length) {
+    CO_TRY(length, co_await read(inode, transfer.offset_bytes, transfer.memory));
+  }
+  if (leaves_a_time) co_await attributes_.accessed(inode);
+  co_return *length;
+}
+
+/// The state of one write() call.
+struct FileOperations::Write {
+  std::uint64_t offset;
+  std::span<const std::byte> data;
+  WriteHow how;
+  std::shared_ptr<PendingWrites> in_flight{};              ///< what write_alone() has left to the device
+  std::optional<Completion<Result<std::size_t>>> grown{};  ///< set by the Growth that it has joined
+
+  bool is_plain_direct() const {
+    return (how.flags & (O_DIRECT | O_APPEND)) == O_DIRECT && !how.from_pages && !how.write_back;
+  }
+  bool appends() const { return (how.flags & O_APPEND) != 0 && !how.write_back; }
+  bool is_synchronous() const { return (how.flags & (O_SYNC | O_DSYNC)) != 0 && !how.write_back; }
+  /// Adds the flags that are known only once the file is locked.
+  void complete_flags(const LockedInode& locked) {
+    if ((locked.dinode().flags & kDinodeSync) != 0 && !how.from_pages) how.flags |= O_DSYNC;
+    if (locked.inode().stamp != 0) how.flags |= O_DSYNC;
+  }
+};
+
+/// The writes of one DirectGrowth. The first has checked the file for all of them.
+struct FileOperations::Growth {
+  const LockedInode& locked;
+  DirectGrowth parts;
+  std::vector<Write*> writes{};
+};
+
+bool FileOperations::join_growth(BlockNo inode, Write& write) {
+  const auto found = growths_.find(inode);
+  const std::shared_ptr<Growth> growth = found != growths_.end() ? found->second.lock() : nullptr;
+  if (!growth) return false;
+  write.complete_flags(growth->locked);
+  const WriteHow& first = growth->writes.empty() ? write.how : growth->writes.front()->how;
+  if (write.how.flags != first.flags || write.how.kill_set_ids != first.kill_set_ids) return false;
+  if (!growth->parts.add(write.offset, write.data)) return false;
+  growth->writes.push_back(&write);
+  write.grown.emplace(fs_.volume().executor);
+  if (write.how.writer != nullptr) write.how.writer->queued();
+  return true;
+}
+
+Task<Result<std::size_t>> FileOperations::lead_growth(const LockedInode& locked, Write& write) {
+  const auto growth = std::make_shared<Growth>(Growth{locked, DirectGrowth(fs_.volume().executor, write.offset)});
+  growths_[locked.address()] = growth;
+  const bool joined = join_growth(locked.address(), write);
+  CHECK_INVARIANT(joined);
+  const std::vector<DirectGrowth::Part> parts = co_await growth->parts.run(fs_.data(), locked);
+  growths_.erase(locked.address());
+  for (std::size_t i = 0; i < parts.size(); ++i) {
+    const DirectGrowth::Part& part = parts[i];
+    Write& one = *growth->writes[i];
+    if (part.written != 0 && one.how.writer != nullptr)
+      one.how.writer->written(part.offset, part.written, part.size_before);
+    one.grown->set(part.error && part.written == 0 ? std::unexpected(*part.error) : Result<std::size_t>(part.written));
+  }
+  co_return co_await write.grown->wait();
+}
+
+Task<Result<std::size_t>> FileOperations::write(BlockNo inode, std::uint64_t offset, std::span<const std::byte> data,
+                                                WriteHow how) {
+  Write write{.offset = offset, .data = data, .how = how};
+  std::optional<std::size_t> written;
+  {
+    CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
+    if (write.is_plain_direct() && join_growth(inode, write)) {
+      CancellationToken::begin_to_change();
+      CO_TRY(written, co_await write.grown->wait());
+    } else if (write.is_plain_direct()) {
+      CO_TRY(written, co_await write_concurrently(inode, write));
+    }
+    if (!written) {
+      const Result<std::size_t> placed = co_await write_alone(inode, write);
+      // The inode is unlocked by now, so the allocating writes of a VM overlap on the device.
+      const Result<> stored = write.in_flight ? co_await finish_pending(write.in_flight) : Result<>{};
+      // A reader may have copied the bytes from this request's memory.
+      if (!stored) windows_->drop(inode);
+      CO_TRY_VOID(stored);
+      CO_TRY(written, placed);
+    }
+  }
+  if (write.is_synchronous()) CO_TRY_VOID(co_await fsync(inode, (how.flags & O_SYNC) != O_SYNC));
+  co_return *written;
+}
+
+/// Returns nullopt if the write would change more than the file's data and timestamps.
+Task<Result<std::optional<std::size_t>>> FileOperations::write_concurrently(BlockNo inode, Write& write) {
+  CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::deferred));
+  windows_->writing(locked, write.offset, write.data.size());
+  if (!is_plain_file(locked) || write.offset >= locked.size_bytes()) co_return std::nullopt;
+  if (!has_own_stamp(locked) || co_await attributes_.has_privileges(locked)) co_return std::nullopt;
+  write.complete_flags(locked);
+  const UnsyncedInodes::DataChange unsynced(fs_.volume(), locked.inode(), write.is_synchronous());
+  const Transfer transfer{.offset_bytes = write.offset,
+                          .memory = {const_cast<std::byte*>(write.data.data()), write.data.size()},
+                          .writes = true,
+                          .completion_hook = write.is_synchronous() ? nullptr : write.how.completion_hook};
+  CO_TRY(const std::optional<std::size_t> written, co_await fs_.data().transfer(locked, transfer));
+  if (written && write.how.writer != nullptr) write.how.writer->written(write.offset, *written, locked.size_bytes());
+  co_return written;
+}
+
+Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& write) {
+  const WriteHow& how = write.how;
+  CO_TRY(LockedInode locked, co_await inodes_.lock_to_change(inode));
+  if (!locked.is_regular()) co_return fail(EINVAL);
+  if (!how.from_pages && (locked.dinode().flags & kDinodeImmutable) != 0) co_return fail(EPERM);
+  std::span<const std::byte> data = write.data;
+  if (how.from_pages && !how.write_back) {
+    // Stores through a mapping never extend a file. The kernel's i_size may be stale and too large.
+    if (write.offset >= locked.size_bytes()) co_return data.size();
+    data = data.first(std::min<std::uint64_t>(data.size(), locked.size_bytes() - write.offset));
+  }
+  CO_TRY_VOID(co_await put_own_stamp(fs_.volume(), locked));
+  write.complete_flags(locked);
+  locked.set_synchronous(write.is_synchronous());
+  const UnsyncedInodes::DataChange unsynced(fs_.volume(), locked);
+  const Caller caller = how.caller && (locked.mode_bits() & S_ISGID) != 0 ? how.caller() : Caller{};
+  if (!how.write_back) CO_TRY_VOID(co_await attributes_.drop_privileges(locked, how.kill_set_ids, caller));
+  const std::uint64_t size_before = locked.size_bytes();
+  const bool append_only = (locked.dinode().flags & kDinodeAppendOnly) != 0;
+  if (write.appends() && !append_only && how.writer != nullptr && how.writer->keeps_offset(size_before))
+    write.how.flags &= ~O_APPEND;
+  if (write.appends()) write.offset = locked.size_bytes();
+  windows_->writing(locked, write.offset, data.size());
+  if (write.is_plain_direct() && !write.is_synchronous() && write.offset >= size_before &&
+      data.size() >= kLeastFirstPartBytes)
+    co_return co_await lead_growth(locked, write);
+  const bool direct = (how.flags & O_DIRECT) != 0 && !how.write_back;
+  if (direct) write.in_flight = std::make_shared<PendingWrites>(fs_.volume().executor);
+  const FileData::WriteOptions options{.direct = direct, .keep_times = how.write_back, .in_flight = write.in_flight};
+  CO_TRY(const std::size_t written, co_await fs_.data().write(locked, write.offset, data, options));
+  if (how.writer != nullptr) how.writer->written(write.offset, written, size_before);
+  co_return written == data.size() ? write.data.size() : written;
+}
+
+Task<Result<>> FileOperations::write_allocated(BlockNo inode, std::uint64_t offset, std::span<const std::byte> data,
+                                               WriteHow how) {
+  while (!data.empty()) {
+    CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::shared));
+    CO_TRY(Extent extent, co_await extent_at(locked, offset, data.size()));
+    locked.release();
+    if (extent.bytes == 0) break;
+    if (!extent.is_hole) {
+      CO_TRY(extent.bytes, co_await write(inode, offset, data.first(extent.bytes), how));
+    }
+    offset += extent.bytes;
+    data = data.subspan(extent.bytes);
+  }
+  co_return Result<>{};
+}
+
+Task<Result<>> FileOperations::fsync(BlockNo inode, bool data_only) {
+  InodeRef known = fs_.inodes().find(inode);
+  if (known == nullptr) co_return fail(ESTALE);
+  if (fs_.volume().withdrawn) co_return fail(EIO);
+  if (fs_.volume().journal == nullptr) co_return Result<>{};
+  CO_TRY_VOID(co_await fs_.data().write_back(*known));
+  co_return co_await fs_.volume().journal->flush_with_device(known->glock().blocks(), data_only);
+}
+
+Task<Result<>> FileOperations::fsync_directory(BlockNo inode) {
+  if (fs_.inodes().find(inode) == nullptr) co_return fail(ESTALE);
+  if (fs_.volume().withdrawn) co_return fail(EIO);
+  if (fs_.volume().journal == nullptr) co_return Result<>{};
+  co_return co_await fs_.volume().journal->flush_with_device();
+}
+
+Task<Result<>> FileOperations::fallocate(BlockNo inode, int mode, std::uint64_t offset, std::uint64_t length) {
+  FileData::Allocation allocation{.mode = mode, .offset = offset, .length = length};
+  while (!allocation.is_done) {
+    CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
+    CO_TRY(LockedInode locked, co_await inodes_.lock_to_change(inode));
+    if (!locked.is_regular()) co_return fail(locked.is_directory() ? EISDIR : ENODEV);
+    const std::uint32_t bits = locked.dinode().flags;
+    if ((bits & kDinodeImmutable) != 0) co_return fail(EPERM);
+    if ((bits & kDinodeAppendOnly) != 0 && (mode & ~FALLOC_FL_KEEP_SIZE) != 0) co_return fail(EPERM);
+    locked.set_synchronous(locked.inode().stamp != 0);
+    CO_TRY_VOID(co_await attributes_.drop_privileges(locked, false, {}));
+    CO_TRY_VOID(co_await put_own_stamp(fs_.volume(), locked));
+    {
+      const UnsyncedInodes::DataChange unsynced(fs_.volume(), locked);
+      CO_TRY_VOID(co_await fs_.data().allocate_for_a_while(locked, allocation));
+    }
+    if (allocation.is_done && locked.is_synchronous()) CO_TRY_VOID(co_await fsync(inode, true));
+  }
+  co_return Result<>{};
+}
+
+Task<Result<std::uint64_t>> FileOperations::seek(BlockNo inode, std::uint64_t offset, int whence) {
+  if (whence != SEEK_DATA && whence != SEEK_HOLE) co_return fail(EINVAL);
+  CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::shared));
+  if (!locked.is_regular()) co_return fail(EINVAL);
+  co_return co_await fs_.data().seek(locked, offset, whence == SEEK_DATA);
+}
+
+Task<Result<std::size_t>> FileOperations::copy_range(BlockNo from, std::uint64_t from_offset, BlockNo to,
+                                                     std::uint64_t to_offset, std::size_t length) {
+  length = std::min(length, kCopyLimitBytes);
+  AlignedBuffer buffer(std::min(length, kCopyStepBytes), false);
+  std::size_t copied = 0;
+  while (copied < length) {
+    const std::size_t step = std::min(buffer.size(), length - copied);
+    const auto done = co_await copy_step(from, from_offset + copied, to, to_offset + copied, buffer.span().first(step));
+    if (!done && copied == 0) co_return done;
+    if (done.value_or(0) == 0) break;
+    copied += *done;
+  }
+  co_return copied;
+}
+
+/// Past EOF the extent is empty.
+Task<Result<FileOperations::Extent>> FileOperations::extent_at(const LockedInode& inode, std::uint64_t offset,
+                                                               std::size_t most) {
+  if (offset >= inode.size_bytes()) co_return Extent{0, true};
+  const std::uint64_t end = offset + std::min<std::uint64_t>(most, inode.size_bytes() - offset);
+  CO_TRY(const std::uint64_t hole, co_await fs_.data().seek(inode, offset, false, end));
+  if (hole > offset) co_return Extent{hole - offset, false};
+  const Result<std::uint64_t> data = co_await fs_.data().seek(inode, offset, true, end);
+  if (!data && data.error().code() != ENXIO) co_return std::unexpected(data.error());
+  co_return Extent{data.value_or(end) - offset, true};
+}
+
+/// Copies at most one extent of the source. Returns 0 at its EOF.
+Task<Result<std::size_t>> FileOperations::copy_step(BlockNo from, std::uint64_t from_offset, BlockNo to,
+                                                    std::uint64_t to_offset, std::span<std::byte> buffer) {
+  CO_TRY(LockedInode source, co_await inodes_.lock(from, GlockMode::shared));
+  if (!source.is_regular()) co_return fail(EINVAL);
+  CO_TRY(Extent extent, co_await extent_at(source, from_offset, buffer.size()));
+  source.release();
+  if (extent.is_hole && extent.bytes != 0) {
+    CO_TRY(const std::size_t kept, co_await keep_hole(to, to_offset, extent.bytes));
+    if (kept != 0) co_return kept;
+    // Stop the zeros at a block boundary. Otherwise the next step would start in an allocated block again.
+    const std::size_t block_size = fs_.volume().geometry.block_size();
+    if (const std::size_t within = to_offset % block_size; within != 0)
+      extent.bytes = std::min(extent.bytes, block_size - within);
+  }
+  if (extent.bytes == 0) co_return 0;
+  CO_TRY(const std::size_t got, co_await read(from, from_offset, buffer.first(extent.bytes)));
+  if (got == 0) co_return 0;
+  co_return co_await write(to, to_offset, buffer.first(got), {});
+}
+
+/// Has the effect of writing up to `most` zeros, as far as the range is a hole or past EOF. Returns the number of bytes
+/// covered. Allocated blocks stay allocated, so a result of 0 means that the caller must write the zeros.
+Task<Result<std::size_t>> FileOperations::keep_hole(BlockNo inode, std::uint64_t offset, std::size_t most) {
+  CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
+  CO_TRY(const LockedInode locked, co_await inodes_.lock_to_change(inode));
+  // Leave these files to write(), which rejects forbidden changes and makes a change to a stamped file durable.
+  if (!is_plain_file(locked) || (locked.dinode().flags & kDinodeAppendOnly) != 0 || locked.inode().stamp != 0)
+    co_return 0;
+  CO_TRY(const Extent extent, co_await extent_at(locked, offset, most));
+  if (!extent.is_hole) co_return 0;
+  const UnsyncedInodes::DataChange unsynced(fs_.volume(), locked);
+  CO_TRY_VOID(co_await put_own_stamp(fs_.volume(), locked));
+  CO_TRY_VOID(co_await attributes_.drop_privileges(locked, false, {}));
+  if (extent.bytes == 0) {
+    CO_TRY_VOID(co_await fs_.data().truncate(locked, offset + most));
+    co_return most;
+  }
+  // The range is already a hole, so punching it only updates the timestamps.
+  CO_TRY_VOID(co_await fs_.data().allocate(locked, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, offset, extent.bytes));
+  co_return extent.bytes;
+}
+
+}  // namespace corral

@@ -1,0 +1,90 @@
+#include "fs/core/operations/kernel_inodes.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "fs/core/file_maps.h"
+#include "fs/core/filesystem.h"
+
+namespace corral {
+
+Task<Result<Entry>> KernelInodes::enter(const LockedInode& inode) {
+  // An inode without links or local references may have been freed, and its dinode would still look the same.
+  const Inode& known = inode.inode();
+  if (inode.dinode().nlink == 0 && known.lookups == 0 && known.opens == 0) co_return fail(ESTALE);
+  CO_TRY_VOID(co_await fs_.inodes().pin(inode.reference()));
+  co_return entered(inode);
+}
+
+Entry KernelInodes::entered(const LockedInode& inode) {
+  ++inode.inode().lookups;
+  return Entry{attributes_of(inode.dinode(), fs_.volume().geometry)};
+}
+
+Task<Result<LockedInode>> KernelInodes::lock(InodeRef inode, GlockMode mode) {
+  CO_TRY(LockedInode locked, co_await fs_.inodes().lock(std::move(inode), mode));
+  if (mode == GlockMode::exclusive && (locked.dinode().flags & ondisk::kDinodeTruncateInProgress) != 0) {
+    // A read-only operation must not wait for a thaw.
+    if (const auto changing = fs_.volume().try_join_change()) CO_TRY_VOID(co_await fs_.data().resume_truncate(locked));
+  }
+  if (mode == GlockMode::exclusive && FileMaps::may_be_marked(locked)) CO_TRY_VOID(co_await fs_.maps().admit(locked));
+  co_return locked;
+}
+
+Task<Result<LockedInode>> KernelInodes::lock(BlockNo inode, GlockMode mode) {
+  CO_TRY(InodeRef known, co_await find(inode));
+  co_return co_await lock(std::move(known), mode);
+}
+
+Task<Result<InodeRef>> KernelInodes::find(BlockNo inode) {
+  InodeRef known = fs_.inodes().find(inode);
+  if (known == nullptr) co_return fail(ESTALE);
+  if (known->lookups != 0 && !fs_.inodes().is_certain(*known)) co_return co_await find_again(std::move(known));
+  co_return known;
+}
+
+/// The kernel knows this inode from an earlier incarnation. Other nodes may have freed it since, so verify it.
+Task<Result<InodeRef>> KernelInodes::find_again(InodeRef known) {
+  // A concurrent lookup may give the object the number of the block's new inode.
+  const std::uint64_t wanted = known->formal_number();
+  CO_TRY(const Filesystem::FoundDinode found, co_await fs_.find_dinode(known->address(), ondisk::BlockState::dinode));
+  if (found.dinode().num.formal_ino != wanted) co_return fail(ESTALE);
+  CO_TRY_VOID(co_await fs_.inodes().pin(known));
+  co_return known;
+}
+
+Task<Result<LockedInode>> KernelInodes::lock_if_there(BlockNo inode, std::optional<std::uint64_t> formal_number) {
+  const auto is_other = [&](std::uint64_t number) { return formal_number && *formal_number != number; };
+  if (InodeRef known = fs_.inodes().find(inode); known != nullptr && known->lookups != 0) {
+    if (is_other(known->formal_number())) co_return fail(ESTALE);
+    co_return co_await lock(inode, GlockMode::shared);
+  }
+  CO_TRY(Filesystem::FoundDinode found, co_await fs_.find_dinode(inode, ondisk::BlockState::dinode));
+  const std::uint64_t number = found.dinode().num.formal_ino;
+  if (is_other(number)) co_return fail(ESTALE);
+  CO_TRY(InodeRef there, fs_.inodes().get(inode, number));
+  co_return co_await fs_.inodes().read(std::move(there), std::move(found.holder));
+}
+
+Task<Result<LockedInode>> KernelInodes::lock_to_change(BlockNo inode) {
+  CO_TRY_VOID(fs_.volume().check_writable());
+  co_return co_await lock(inode, GlockMode::exclusive);
+}
+
+Task<Result<LockedInode>> KernelInodes::lock_to_change_names(BlockNo directory, bool removes) {
+  CO_TRY(LockedInode locked, co_await lock_to_change(directory));
+  if (!locked.is_directory()) co_return fail(ENOTDIR);
+  if (locked.dinode().nlink == 0) co_return fail(ENOENT);
+  std::uint32_t forbidding = ondisk::kDinodeImmutable | (removes ? ondisk::kDinodeAppendOnly : 0);
+  if ((locked.dinode().flags & forbidding) != 0) co_return fail(EPERM);
+  co_return locked;
+}
+
+void KernelInodes::forget(BlockNo inode, std::uint64_t count) {
+  InodeRef known = fs_.inodes().find(inode);
+  if (known == nullptr) return;
+  known->lookups -= std::min(count, known->lookups);
+  fs_.reclaimer().reclaim_if_unused(known);
+}
+
+}  // namespace corral

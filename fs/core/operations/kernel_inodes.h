@@ -1,0 +1,47 @@
+/// Maps FUSE node IDs to inodes and locks them. It keeps the kernel's lookup counts, without which another node could
+/// free an inode that is in use here.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+
+#include "base/result.h"
+#include "base/task.h"
+#include "fs/core/inode.h"
+#include "fs/core/operations/types.h"
+
+namespace corral {
+
+class Filesystem;
+
+class KernelInodes {
+ public:
+  explicit KernelInodes(Filesystem& filesystem) : fs_(filesystem) {}
+
+  /// Fails with ESTALE for an unknown node ID, or for an inode of an earlier incarnation that no longer exists.
+  Task<Result<InodeRef>> find(BlockNo inode);
+  /// Like find(), and locks the inode. An exclusive lock also completes an interrupted truncate.
+  Task<Result<LockedInode>> lock(BlockNo inode, GlockMode mode);
+  Task<Result<LockedInode>> lock(InodeRef inode, GlockMode mode);
+  /// Locks the inode for a change. Fails with EROFS, or with EIO after a withdraw.
+  Task<Result<LockedInode>> lock_to_change(BlockNo inode);
+  /// Locks a directory to change an entry. Fails with EPERM if its flags forbid that, and with ENOENT if it was
+  /// removed.
+  Task<Result<LockedInode>> lock_to_change_names(BlockNo directory, bool removes);
+  /// Locks an inode shared, from a reference that does not pin it. Fails with ESTALE if it was freed or its block was
+  /// reused.
+  Task<Result<LockedInode>> lock_if_there(BlockNo inode, std::optional<std::uint64_t> formal_number);
+
+  /// Builds the reply of a lookup-like operation, and increments the lookup count.
+  Task<Result<Entry>> enter(const LockedInode& inode);
+  /// The same for an inode that no other node can have freed.
+  Entry entered(const LockedInode& inode);
+  void forget(BlockNo inode, std::uint64_t count);
+
+ private:
+  Task<Result<InodeRef>> find_again(InodeRef known);
+
+  Filesystem& fs_;
+};
+
+}  // namespace corral

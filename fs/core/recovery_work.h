@@ -1,0 +1,58 @@
+/// Background work that other nodes' failures cause. It frees dead nodes' unlinked inodes, merges their statfs deltas
+/// and project usage, and serves the root's attributes while a dead node holds its glock.
+#pragma once
+
+#include "base/result.h"
+#include "base/sync.h"
+#include "base/task.h"
+#include "fs/core/locks/lock_space.h"
+#include "journal/replay.h"
+
+namespace corral {
+
+class Filesystem;
+
+class RecoveryWork {
+ public:
+  RecoveryWork(Filesystem& filesystem, JournalId own_journal);
+
+  /// Call this on a read-write mount, with the freeze glock. `work_left` means that nodes died before this mount.
+  Task<void> begin(bool work_left);
+  /// Returns when all background work has stopped.
+  Task<void> end();
+
+  /// Call this after a dead node's journal is replayed, while its locks are still blocked. Invalidates cached copies of
+  /// the replayed blocks, and then frees the node's unlinked inodes in the background.
+  void journal_recovered(const ReplayReport& report);
+  /// In the background, frees the unlinked inodes that no node has open, and merges dead nodes' statfs deltas.
+  void reclaim_orphans();
+  /// Recent messages may have been lost in the view change (Reclaimer::view_changed()).
+  void view_changed();
+
+  /// True if dead nodes may have left deltas in their statfs_change files.
+  bool has_statfs_deltas() const { return has_statfs_deltas_; }
+  /// Merges those deltas into the statfs file.
+  Task<void> merge_statfs_deltas();
+
+  /// Returns false if the root's glock is still unavailable after some seconds, because a dead node held it and is not
+  /// recovered yet.
+  Task<bool> is_root_available();
+
+ private:
+  Result<> invalidate_replayed(const ReplayReport& report);
+  Task<void> maintain_statfs();
+  Task<Result<>> merge_deltas_of_others();
+  Task<void> merge_project_changes(LockHow how);
+  Task<Result<>> take_over_project_changes(LockHow how);
+  Task<void> correct_root();
+
+  Filesystem& fs_;
+  const JournalId own_journal_;
+  bool has_statfs_deltas_ = false;
+  bool project_merge_failed_ = false;
+  bool root_shown_as_it_was_ = false;  ///< while a dead node holds its glock
+  Event ending_;
+  Scope background_;
+};
+
+}  // namespace corral

@@ -1,0 +1,197 @@
+#include "fs/fsck/check.h"
+
+#include <algorithm>
+
+#include "fs/fsck/bad_sector_pass.h"
+#include "fs/fsck/cluster_area_pass.h"
+#include "fs/fsck/damage_pass.h"
+#include "fs/fsck/directory_pass.h"
+#include "fs/fsck/directory_rebuild.h"
+#include "fs/fsck/duplicate_pass.h"
+#include "fs/fsck/group_pass.h"
+#include "fs/fsck/inode_pass.h"
+#include "fs/fsck/journal_pass.h"
+#include "fs/fsck/link_pass.h"
+#include "fs/fsck/superblock_pass.h"
+#include "fs/fsck/system_pass.h"
+#include "fs/fsck/totals_pass.h"
+#include "journal/offline/volume_size.h"
+
+namespace corral::fsck {
+
+namespace {
+
+/// Inodes, blocks and names: each inode is listed, and each name looked up, only where the sums over all show that
+/// something is wrong.
+Task<Result<>> check_tree(Volume& volume, bool list_inodes) {
+  const std::uint64_t found_before = volume.findings.count();
+  CO_TRY_VOID(co_await check_inodes(volume));
+  const bool whole =
+      volume.findings.count() == found_before && volume.duplicates.empty() && volume.damaged_directories.empty();
+  if (whole && !list_inodes && accept_names(volume)) co_return Result<>{};
+  CO_TRY_VOID(co_await list_all_inodes(volume));
+  CO_TRY_VOID(co_await ensure_top_directories(volume));
+  CO_TRY_VOID(co_await rebuild_directories(volume));
+  CO_TRY_VOID(co_await separate_duplicates(volume));
+  co_return co_await check_directories(volume);
+}
+
+Task<Result<>> check_structures(Volume& volume, SystemRepairs repairs, bool list_inodes) {
+  CO_TRY(repairs.index, co_await load_groups(volume));
+  CO_TRY_VOID(co_await check_tree(volume, list_inodes));
+  co_return co_await check_system_files(volume, std::move(repairs));
+}
+
+bool is_unchanged(const WorkingCopy& repaired, const ondisk::Geometry& geometry, const JournalMap& journal) {
+  for (std::uint32_t done = 0; done < journal.size_blocks();) {
+    const JournalMap::Run run = journal.run_at(done);
+    if (repaired.changes(geometry.offset_bytes(run.start), std::uint64_t{run.length} * geometry.block_size()))
+      return false;
+    done += run.length;
+  }
+  return true;
+}
+
+/// The journals of a repaired volume whose blocks were theirs before: others are new, or were emptied.
+Task<Result<std::vector<OfflineJournal>>> old_journals(WorkingCopy& repaired) {
+  bool all = true;
+  CO_TRY(const VolumeReader reader, co_await VolumeReader::open(repaired));
+  CO_TRY(std::vector<OfflineJournal> journals, co_await find_sound_journals(reader, all));
+  std::vector<OfflineJournal> old;
+  for (OfflineJournal& journal : journals)
+    if (is_unchanged(repaired, reader.geometry(), journal.map)) old.push_back(std::move(journal));
+  co_return old;
+}
+
+class Check {
+ public:
+  Check(Executor& executor, Device& device, Findings& findings, CheckOptions& options, Logger log)
+      : executor_(executor),
+        device_(device),
+        findings_(findings),
+        options_(options),
+        log_(std::move(log)),
+        disk_(executor, device_) {}
+
+  Task<Result<CheckReport>> run();
+
+ private:
+  Task<Result<>> passes();
+  Task<Result<>> check_size();
+  Task<Result<>> find_nameless_journals(const ondisk::Superblock& superblock, std::vector<OfflineJournal>& journals);
+  Task<Result<>> commit();
+
+  Executor& executor_;
+  SalvageDevice device_;
+  Findings& findings_;
+  CheckOptions& options_;
+  Logger log_;
+  WorkingCopy disk_;
+  std::optional<Volume> volume_;  ///< once there is a superblock
+  std::vector<BadRange> to_rewrite_;
+  bool replayed_ = false;
+  CheckReport report_;
+};
+
+/// What is in the journals has to be in its place before anything is repaired, and which inodes are journals is known
+/// where the names are whole: so these are repaired first in a copy that is thrown away.
+Task<Result<>> Check::find_nameless_journals(const ondisk::Superblock& superblock,
+                                             std::vector<OfflineJournal>& journals) {
+  Findings unreported([](const Finding&) { return Outcome::repaired; });
+  WorkingCopy trial(executor_, disk_);
+  Volume volume(trial, unreported, [](auto, auto, auto) {}, superblock);
+  const Result<> repaired = co_await check_structures(volume, {}, false);
+  Result<std::vector<OfflineJournal>> found = std::move(journals);
+  if (repaired) found = co_await old_journals(trial);
+  co_await trial.close();
+  if (!found) co_return std::unexpected(found.error());
+  journals = *std::move(found);
+  co_return repaired || repaired.error().kind() != ErrorKind::device ? Result<>{} : repaired;
+}
+
+Task<Result<>> Check::check_size() {
+  if (options_.truncate) co_return Result<>{};
+  const Result<> holds = co_await check_device_holds_volume(disk_);
+  if (holds || holds.error().kind() == ErrorKind::device) co_return holds;
+  co_return fail(ENXIO,
+                 "{}. Nothing was repaired. If the end of the device is permanently lost, --truncate discards it",
+                 holds.error().describe());
+}
+
+/// The size is checked again whenever a step may have uncovered more of the volume: a rebuilt superblock, or a journal
+/// that holds the rindex of a volume that has just grown.
+Task<Result<>> Check::passes() {
+  CO_TRY_VOID(co_await check_size());
+  CO_TRY(const ondisk::Superblock superblock, co_await check_superblock(disk_, findings_));
+  if (findings_.count() > 0) CO_TRY_VOID(co_await check_size());
+  bool all_named = true;
+  CO_TRY(const VolumeReader reader, co_await VolumeReader::open(disk_));
+  CO_TRY(std::vector<OfflineJournal> found, co_await find_sound_journals(reader, all_named));
+  if (!all_named) CO_TRY_VOID(co_await find_nameless_journals(superblock, found));
+  CO_TRY(JournalOutcome journals, co_await replay_journals(executor_, disk_, options_.write ? &device_ : nullptr,
+                                                           findings_, log_, std::move(found), &device_));
+  replayed_ = journals.replayed;
+  // Zeros in place of a bad sector of that journal would later be replayed as if they were intact.
+  if (journals.declined && !device_.bad_sectors().empty()) co_return fail(ECANCELED);
+  if (journals.dirty) CO_TRY_VOID(co_await check_size());
+  volume_.emplace(disk_, findings_, options_.progress ? options_.progress : [](auto, auto, auto) {}, superblock);
+  Volume& volume = *volume_;
+  report_.blocks = volume.blocks;
+  const bool at_ease = (findings_.count() == 0 || journals.to_clear.empty()) && device_.bad_sectors().empty();
+  if (options_.only_journals && !journals.dirty && all_named && at_ease) {
+    if (!co_await has_recorded_damage(reader)) co_return Result<>{};
+  }
+  CO_TRY_VOID(co_await check_structures(volume, {.index = {}, .journals_to_clear = std::move(journals.to_clear)},
+                                        options_.list_inodes));
+  CO_TRY_VOID(co_await check_cluster_area(volume));
+  CO_TRY_VOID(co_await reconnect_orphans(volume));
+  CO_TRY_VOID(co_await check_links(volume));
+  CO_TRY_VOID(co_await check_groups(volume));
+  CO_TRY_VOID(co_await check_statfs(volume));
+  co_await disk_.close();
+  CO_TRY(to_rewrite_, co_await report_bad_sectors(executor_, device_, volume));
+  report_.inodes = volume.map.count(Use::dinode);
+  report_.directories = volume.inodes.directories().size();
+  co_return Result<>{};
+}
+
+/// First what is found by following pointers, then what follows from it.
+Task<Result<>> Check::commit() {
+  auto in_header = [this](std::uint64_t offset) {
+    const std::vector<Group>& groups = volume_->map.groups();
+    const BlockNo block(offset >> volume_->geometry.block_shift());
+    auto behind = std::ranges::upper_bound(groups, block, {}, &Group::addr);
+    return behind != groups.begin() && block < (behind - 1)->data0;
+  };
+  CO_TRY_VOID(co_await device_.check_still_bad());
+  CO_TRY_VOID(co_await rewrite_bad_sectors(device_, std::move(to_rewrite_), findings_, log_));
+  CO_TRY_VOID(co_await disk_.commit(in_header));
+  co_return replayed_ ? co_await settle_replayed(executor_, device_, log_) : Result<>{};
+}
+
+Task<Result<CheckReport>> Check::run() {
+  Result<> done = co_await passes();
+  if (!done && done.error().code() == ECANCELED) {
+    report_.complete = false;
+    done = {};
+  }
+  if (done && options_.write && volume_) done = co_await commit();
+  if (done && options_.write && report_.complete && findings_.remaining() == 0)
+    done = co_await clear_recorded_damage(device_);
+  co_await disk_.close();
+  if (!done) co_return std::unexpected(done.error());
+  report_.findings = findings_.count();
+  report_.remaining = findings_.remaining();
+  report_.bytes_read = disk_.bytes_read();
+  co_return report_;
+}
+
+}  // namespace
+
+Task<Result<CheckReport>> check_volume(Executor& executor, Device& device, Findings& findings, CheckOptions options,
+                                       Logger log) {
+  Check check(executor, device, findings, options, std::move(log));
+  co_return co_await check.run();
+}
+
+}  // namespace corral::fsck

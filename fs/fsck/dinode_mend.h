@@ -1,0 +1,16 @@
+/// Repairs within a dinode that is not sound in itself.
+#pragma once
+
+#include "fs/fsck/volume.h"
+
+namespace corral::fsck {
+
+/// Whether a dinode's block holds an entry "." for that inode, whatever its header and mode say. A directory that fsck
+/// has rebuilt is sorted by hash, so the entry need not be the first.
+bool has_dot_entry(std::span<const std::byte> block, BlockNo inode);
+
+/// Makes the block pass check_dinode() if so little of it is damaged that it clearly is an inode; each repair is a
+/// finding. False where it is none, or a repair was declined. Writes what it changes.
+bool mend_dinode(BlockSource& volume, BlockNo inode, std::span<std::byte> block);
+
+}  // namespace corral::fsck

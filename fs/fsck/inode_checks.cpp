@@ -1,0 +1,94 @@
+#include "fs/fsck/inode_checks.h"
+
+#include <sys/stat.h>
+
+#include "base/ondisk/validate.h"
+#include "fs/fsck/dinode_mend.h"
+#include "fs/fsck/height_probe.h"
+
+namespace corral::fsck {
+
+using namespace ondisk;
+
+namespace {
+bool found_height(BlockSource& volume, BlockNo inode, const Dinode& dinode, std::uint32_t right) {
+  return volume.found(
+      Kind::dinode, inode,
+      fmt::format("inode {}: height {}, but its tree has height {}", inode.value, dinode.height.value(), right),
+      fmt::format("set the height to {}", right));
+}
+
+/// True if the type says otherwise. A special file has no size, and a directory counts its entries.
+bool holds_stuffed_file(const Dinode& dinode) {
+  return !S_ISREG(dinode.mode) && !S_ISLNK(dinode.mode) && dinode.size != 0 && dinode.entries == 0 &&
+         dinode.depth == 0 && dinode.payload_format == 0 &&
+         (dinode.flags & (kDinodeJournaledData | kDinodeHashedDirectory)) == 0;
+}
+}  // namespace
+
+/// A directory is known by its flag for hashed ones, or by a name that leads to itself. What else the
+/// volume has of its own are files.
+void check_file_type(BlockSource& volume, BlockNo inode, BlockBytes& block) {
+  auto& dinode = view<Dinode>(block);
+  if (holds_stuffed_file(dinode) &&
+      volume.found(Kind::dinode, inode,
+                   fmt::format("inode {}: mode {:#o}, but it holds a file's data", inode.value, dinode.mode.value()),
+                   "make it a regular file")) {
+    dinode.mode = S_IFREG | (dinode.mode & 0777u);
+    return volume.write(inode, block);
+  }
+  if (S_ISDIR(dinode.mode)) return;
+  const bool dot = dinode.height == 0 && has_dot_entry(block, inode);
+  const bool hashed =
+      (dinode.flags & kDinodeHashedDirectory) != 0 && dinode.depth > 0 && dinode.size == sizeof(be64) << dinode.depth;
+  const bool directory = dot || hashed;
+  if (!directory && ((dinode.flags & kDinodeSystem) == 0 || S_ISREG(dinode.mode))) return;
+  BlockBytes better = block;
+  view<Dinode>(better).mode = (dinode.mode & 07777u) | (directory ? S_IFDIR : S_IFREG);
+  // A directory has more to be right than a file.
+  if (!check_dinode(better, inode, volume.geometry)) return;
+  if (!volume.found(Kind::dinode, inode,
+                    fmt::format("inode {}: mode {:#o}, but it {}", inode.value, dinode.mode.value(),
+                                directory ? "holds a directory" : "is a system file"),
+                    fmt::format("set it to {:#o}", view<Dinode>(better).mode.value())))
+    return;
+  block = std::move(better);
+  volume.write(inode, block);
+}
+
+Task<Result<>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& block) {
+  auto& dinode = view<Dinode>(block);
+  if (dinode.height < 2) co_return Result<>{};
+  CO_TRY(const std::uint32_t likely, co_await likely_height(volume, block));
+  if (likely == dinode.height || !found_height(volume, inode, dinode, likely)) co_return Result<>{};
+  dinode.height = static_cast<std::uint16_t>(likely);
+  volume.write(inode, block);
+  co_return Result<>{};
+}
+
+void check_block_count(BlockSource& volume, BlockNo inode, BlockBytes& block, const InodeWalk& walk) {
+  auto& dinode = view<Dinode>(block);
+  bool changed = walk.dinode_changed();
+  if (!walk.stopped() && !walk.directory_fault() && dinode.blocks != walk.blocks() &&
+      volume.found(Kind::dinode, inode,
+                   fmt::format("inode {}: says that it has {} blocks, expected {}", inode.value, dinode.blocks.value(),
+                               walk.blocks()),
+                   fmt::format("set it to {}", walk.blocks()))) {
+    dinode.blocks = walk.blocks();
+    changed = true;
+  }
+  if (changed) volume.write(inode, block);
+}
+
+Task<Result<std::optional<std::uint16_t>>> find_greater_height(BlockSource& volume, BlockNo inode,
+                                                               const BlockBytes& block, const InodeWalk& walk) {
+  const auto& dinode = view<Dinode>(block);
+  if (dinode.blocks == walk.blocks() || dinode.height == 0 || !S_ISREG(dinode.mode) || walk.stopped() ||
+      walk.bad_pointers() != 0)
+    co_return std::nullopt;
+  CO_TRY(const std::optional<std::uint32_t> height, co_await greater_height(volume, inode, block));
+  if (!height || !found_height(volume, inode, dinode, *height)) co_return std::nullopt;
+  co_return static_cast<std::uint16_t>(*height);
+}
+
+}  // namespace corral::fsck

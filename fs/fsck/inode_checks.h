@@ -1,0 +1,21 @@
+/// The checks that compare a valid dinode with its own blocks. Each repair is a finding, and changes `block` too.
+#pragma once
+
+#include <optional>
+
+#include "fs/fsck/inode_walk.h"
+
+namespace corral::fsck {
+
+// Before the walk.
+void check_file_type(BlockSource& volume, BlockNo inode, BlockBytes& block);
+Task<Result<>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& block);
+
+// After the walk.
+/// Returns the height that explains a wrong block count. The caller sets it, and walks again.
+Task<Result<std::optional<std::uint16_t>>> find_greater_height(BlockSource& volume, BlockNo inode,
+                                                               const BlockBytes& block, const InodeWalk& walk);
+/// It also writes what the walk has changed in the dinode.
+void check_block_count(BlockSource& volume, BlockNo inode, BlockBytes& block, const InodeWalk& walk);
+
+}  // namespace corral::fsck

@@ -1,0 +1,290 @@
+#include "fs/fsck/inode_pass.h"
+
+#include <algorithm>
+
+#include <dirent.h>
+#include <sys/stat.h>
+
+#include "base/ondisk/dirent_walker.h"
+#include "base/ondisk/validate.h"
+#include "fs/fsck/dinode_mend.h"
+#include "fs/fsck/directory_layout.h"
+#include "fs/fsck/group_states.h"
+#include "fs/fsck/inode_checks.h"
+#include "fs/fsck/inode_walk.h"
+#include "fs/fsck/walk_policies.h"
+
+namespace corral::fsck {
+
+using namespace ondisk;
+using Verdict = Ruling::Verdict;
+
+namespace {
+
+/// Claims what an inode refers to.
+class ClaimBlocks final : public WalkPolicy {
+ public:
+  ClaimBlocks(Volume& volume, BlockNo inode, const Dinode& dinode)
+      : volume_(volume), names_(volume.name_balance, inode, (dinode.flags & kDinodeSystem) != 0) {}
+
+  Ruling rule(const Pointer& pointer) override;
+  void refuse(const Pointer& pointer, const Ruling& ruling) override {
+    if (ruling.fresh) volume_.map.set_use(pointer.block, Use::none);
+  }
+  void see_entry(const Dirent& dirent) override;
+  bool see_dirent_block(BlockNo, std::span<std::byte> block, bool starts_names) override {
+    names_.see_block(block, starts_names);
+    return false;
+  }
+  bool repairs() const override { return true; }
+
+  DirectoryNames& names() { return names_; }
+  bool has_dot() const { return has_dot_; }
+  std::uint64_t dot_dot() const { return dot_dot_; }
+
+ private:
+  Volume& volume_;
+  DirectoryNames names_;
+  bool has_dot_ = false;
+  std::uint64_t dot_dot_ = 0;
+};
+
+Ruling ClaimBlocks::rule(const Pointer& pointer) {
+  if (!volume_.map.contains(pointer.block)) return {Verdict::drop};
+  const Use before = volume_.map.use(pointer.block);
+  const Use wanted = use_of(pointer.kind);
+  if (before == Use::none) {
+    volume_.map.set_use(pointer.block, wanted);
+    return {Verdict::keep, {}, true};
+  }
+  // Data has no marks of its own, so a data pointer that leads to something else shows only here.
+  if (wanted == Use::metadata && before == Use::dinode) return {Verdict::drop};
+  volume_.duplicates.insert(pointer.block);
+  if (wanted == Use::data) return {Verdict::keep};
+  if (before == Use::metadata) return {Verdict::stop};
+  volume_.map.set_use(pointer.block, Use::metadata);
+  return {Verdict::keep};
+}
+
+void ClaimBlocks::see_entry(const Dirent& dirent) {
+  names_.see_name(dirent);
+  const std::string_view name = name_of(dirent);
+  has_dot_ |= name == ".";
+  if (name == "..") dot_dot_ = dirent.inum.addr;
+}
+
+InodeRecord record_of(BlockNo inode, const Dinode& dinode, bool unlinked) {
+  InodeRecord record;
+  record.address = inode.value;
+  record.formal_ino = dinode.num.formal_ino;
+  record.link_count = dinode.nlink;
+  record.type = static_cast<std::uint8_t>(IFTODT(dinode.mode.value()));
+  if ((dinode.flags & kDinodeSystem) != 0) record.flags |= InodeRecord::kSystem;
+  if (unlinked) record.flags |= InodeRecord::kUnlinked;
+  return record;
+}
+
+class InodePass {
+ public:
+  explicit InodePass(Volume& volume) : volume_(volume) {}
+
+  Task<Result<>> run();
+  Task<Result<>> take(BlockNo inode, BlockBytes block, bool unlinked);
+
+ private:
+  Task<Result<>> scan_group(const Group& group);
+  Task<Result<>> look_at_state(BlockNo inode, BlockState state);
+  Task<Result<>> look_for_lost(BlockNo inode);
+  Task<Result<>> look_for_unmarked();
+  void record(BlockNo inode, const Dinode& dinode, bool unlinked, const InodeWalk& walk, ClaimBlocks& claims);
+
+  Volume& volume_;
+};
+
+Task<Result<>> InodePass::look_at_state(BlockNo inode, BlockState state) {
+  CO_TRY(BlockBytes block, co_await volume_.read(inode));
+  if (!check_dinode(block, inode, volume_.geometry) && !mend_dinode(volume_, inode, block)) co_return Result<>{};
+  co_return co_await take(inode, std::move(block), state == BlockState::unlinked);
+}
+
+/// Without a bitmap every block may be an inode; those that were deleted have no links any more.
+Task<Result<>> InodePass::look_for_lost(BlockNo inode) {
+  if (volume_.map.use(inode) != Use::none) co_return Result<>{};
+  CO_TRY(BlockBytes block, co_await volume_.read(inode));
+  if (!check_dinode(block, inode, volume_.geometry) || view<Dinode>(block).nlink == 0) co_return Result<>{};
+  co_return co_await take(inode, std::move(block), false);
+}
+
+bool is_dinode_state(BlockState state) {
+  return state == BlockState::dinode || state == BlockState::unlinked;
+}
+
+/// The indexes of the group's blocks that may be dinodes.
+std::vector<std::uint32_t> possible_dinodes(const Group& group, const GroupStates& states) {
+  std::vector<std::uint32_t> found;
+  for (std::uint32_t i = 0; i < group.data; i += kBlocksPerBitmapByte) {
+    if ((states.bytes[i / kBlocksPerBitmapByte] & 0xAAu) == 0 && !states.lost) continue;
+    for (std::uint32_t index = i; index < i + kBlocksPerBitmapByte; ++index)
+      if (states.lost || is_dinode_state(states.at(index))) found.push_back(index);
+  }
+  return found;
+}
+
+Task<Result<>> InodePass::scan_group(const Group& group) {
+  CO_TRY(const GroupStates states, co_await read_states(volume_, group));
+  const std::vector<std::uint32_t> indexes = possible_dinodes(group, states);
+  // Dinodes that lie closer together come with the sequential readahead.
+  const std::uint64_t far = volume_.geometry.blocks_for(std::uint64_t{64} << 10);
+  const auto expect = [&](std::size_t next) {
+    if (next + 1 == indexes.size() || indexes[next + 1] - indexes[next] > far)
+      volume_.expect(group.data0 + indexes[next]);
+  };
+  for (std::size_t i = 0; i < indexes.size(); ++i) {
+    slide_window(i, indexes.size(), expect);
+    const BlockState state = states.at(indexes[i]);
+    const BlockNo block = group.data0 + indexes[i];
+    Task<Result<>> look = is_dinode_state(state) ? look_at_state(block, state) : look_for_lost(block);
+    CO_TRY_VOID(co_await look);
+  }
+  co_return Result<>{};
+}
+
+/// Inodes that names lead to and the bitmaps do not know. Where there are any, the balance is uneven.
+Task<Result<>> InodePass::look_for_unmarked() {
+  if (volume_.name_balance.even()) co_return Result<>{};
+  const auto is_open = [this](BlockNo block) {
+    if (!volume_.map.contains(block)) return false;
+    const Use use = volume_.map.use(block);
+    return use == Use::none || use == Use::data;
+  };
+  std::vector<BlockNo> directories;
+  for (const DirectoryRecord& directory : volume_.inodes.directories())
+    directories.emplace_back(directory.address);
+  while (!directories.empty()) {
+    std::map<BlockNo, std::uint64_t> suspects;  ///< with the formal number that the name gives
+    for (const BlockNo directory : directories) {
+      CO_TRY(const DirectoryContents contents, co_await read_directory(volume_, directory));
+      for (const NameEntry& entry : contents.entries) {
+        if (is_open(BlockNo(entry.inode.addr))) suspects.emplace(entry.inode.addr, entry.inode.formal_ino);
+      }
+    }
+    directories.clear();
+    for (const auto& [inode, formal_ino] : suspects) {
+      if (!is_open(inode)) continue;
+      CO_TRY(BlockBytes block, co_await volume_.read(inode));
+      if (!check_dinode(block, inode, volume_.geometry) || view<Dinode>(block).num.formal_ino != formal_ino) continue;
+      if (S_ISDIR(view<Dinode>(block).mode)) directories.push_back(inode);
+      CO_TRY_VOID(co_await take(inode, std::move(block), false));
+    }
+  }
+  co_return Result<>{};
+}
+
+/// Of most inodes nothing is kept but their part in the balance: list_all_inodes() reads them again where it is uneven.
+void InodePass::record(BlockNo inode, const Dinode& dinode, bool unlinked, const InodeWalk& walk, ClaimBlocks& claims) {
+  volume_.name_balance.add_inode(inode, dinode);
+  // It may have a name or not; the balance knows of neither.
+  if (unlinked) volume_.name_balance.upset();
+  if (dinode.num.formal_ino < kFormalInoLimit)
+    volume_.next_formal_ino = std::max(volume_.next_formal_ino, dinode.num.formal_ino + 1);
+  if (S_ISDIR(dinode.mode)) {
+    claims.names().compare_count(dinode.entries);
+    // The top ones have no name.
+    const bool top = inode == volume_.root() || inode == volume_.master();
+    if (!top) volume_.name_balance.add_directory(inode, BlockNo(claims.dot_dot()));
+    if (top && claims.dot_dot() != inode.value) volume_.name_balance.upset();
+    std::optional<std::string> fault = walk.directory_fault();
+    if (!fault && !claims.has_dot()) fault = "it has no entry \".\"";
+    if (!fault && claims.dot_dot() == 0) fault = "it has no entry \"..\"";
+    // What was deleted is on its way to be freed.
+    if (fault && !unlinked) {
+      volume_.damaged_directories[inode] = {*fault, walk.directory_blocks()};
+    }
+    volume_.inodes.add(DirectoryRecord{.address = inode.value, .parent = 0, .dot_dot = claims.dot_dot()});
+  }
+  if (S_ISDIR(dinode.mode) || (dinode.flags & kDinodeSystem) != 0)
+    volume_.inodes.add(record_of(inode, dinode, unlinked));
+}
+
+Task<Result<>> InodePass::take(BlockNo inode, BlockBytes block, bool unlinked) {
+  if (volume_.map.use(inode) != Use::none) volume_.duplicates.insert(inode);
+  volume_.map.set_use(inode, Use::dinode);
+  check_file_type(volume_, inode, block);
+  CO_TRY_VOID(co_await check_height(volume_, inode, block));
+  ClaimBlocks claims(volume_, inode, view<Dinode>(block));
+  InodeWalk walk(volume_, inode, block, claims);
+  CO_TRY_VOID(co_await walk.run());
+  auto& dinode = view<Dinode>(block);
+  CO_TRY(const std::optional<std::uint16_t> height, co_await find_greater_height(volume_, inode, block, walk));
+  if (height) {
+    ReleaseBlocks release(volume_);
+    InodeWalk back(volume_, inode, block, release);
+    CO_TRY_VOID(co_await back.run());
+    dinode.height = *height;
+    volume_.write(inode, block);
+    volume_.map.set_use(inode, Use::none);
+    co_return co_await take(inode, std::move(block), unlinked);
+  }
+  check_block_count(volume_, inode, block, walk);
+  record(inode, dinode, unlinked, walk, claims);
+  co_return Result<>{};
+}
+
+Task<Result<>> InodePass::run() {
+  const std::size_t count = volume_.map.groups().size();
+  for (std::size_t i = 0; i < count; ++i) {
+    volume_.progress("inodes", i, count);
+    expect_bitmaps(volume_, i);
+    CO_TRY_VOID(co_await scan_group(volume_.map.groups()[i]));
+  }
+  CO_TRY_VOID(co_await look_for_unmarked());
+  volume_.inodes.sort();
+  co_return Result<>{};
+}
+
+}  // namespace
+
+Task<Result<>> check_inodes(Volume& volume) {
+  InodePass pass(volume);
+  co_return co_await pass.run();
+}
+
+Task<Result<>> list_all_inodes(Volume& volume) {
+  CO_TRY_VOID(co_await load_states(volume));
+  std::vector<InodeRecord> all;
+  all.reserve(volume.map.count(Use::dinode));
+  const std::size_t count = volume.map.groups().size();
+  for (std::size_t i = 0; i < count; ++i) {
+    volume.progress("list of inodes", i, count);
+    const Group& group = volume.map.groups()[i];
+    for (BlockNo inode = group.data0; inode < group.end(); ++inode) {
+      if (volume.map.use(inode) != Use::dinode) continue;
+      CO_TRY(const BlockBytes block, co_await volume.read(inode));
+      all.push_back(record_of(inode, view<Dinode>(block), volume.map.on_disk(inode) == BlockState::unlinked));
+    }
+  }
+  volume.inodes.replace(std::move(all));
+  co_return Result<>{};
+}
+
+Task<Result<>> take_inode(Volume& volume, BlockNo inode) {
+  CO_TRY(BlockBytes block, co_await volume.read(inode));
+  volume.map.set_use(inode, Use::none);
+  volume.inodes.forget(inode);
+  InodePass pass(volume);
+  CO_TRY_VOID(co_await pass.take(inode, std::move(block), false));
+  volume.inodes.sort();
+  co_return Result<>{};
+}
+
+Task<Result<>> free_inode(Volume& volume, BlockNo inode) {
+  CO_TRY(BlockBytes block, co_await volume.read(inode));
+  ReleaseBlocks release(volume);
+  InodeWalk walk(volume, inode, block, release);
+  CO_TRY_VOID(co_await walk.run());
+  volume.map.set_use(inode, Use::none);
+  if (InodeRecord* record = volume.inodes.find(inode)) record->flags |= InodeRecord::kGone;
+  co_return Result<>{};
+}
+
+}  // namespace corral::fsck

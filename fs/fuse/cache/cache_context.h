@@ -1,0 +1,105 @@
+/// What the parts of fs/fuse/cache/ share: the kernel, the filesystem of the current incarnation, and background work.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <list>
+#include <string>
+
+#include "base/cancellation_token.h"
+#include "fs/core/filesystem.h"
+#include "fs/core/locks/peers.h"
+#include "fs/fuse/kernel/channel.h"
+#include "fs/fuse/kernel/encode.h"
+#include "fs/fuse/kernel/kernel_control.h"
+#include "fs/fuse/kernel/request_gaps.h"
+#include "fs/fuse/state/kernel_references.h"
+#include "fs/fuse/state/volume_facts.h"
+
+namespace corral {
+
+struct CacheContext {
+  CacheContext(Executor& the_executor, Channel& the_channel, KernelControl& the_control,
+               KernelReferences& the_references, Ledger& the_ledger, Filesystem* the_filesystem,
+               const VolumeFacts& volume)
+      : executor(the_executor),
+        channel(the_channel),
+        control(the_control),
+        references(the_references),
+        ledger(the_ledger),
+        filesystem(the_filesystem),
+        numbers(the_references.numbers()),
+        shared(volume.shared),
+        cache_bytes(volume.cache_bytes),
+        page_bytes(the_control.page_bytes()),
+        work_(the_executor) {}
+
+  Peers* peers() const { return filesystem->glocks().lock_space().peers(); }
+  /// The whole pages that contain the bytes.
+  ByteRange pages_of(std::uint64_t offset, std::uint64_t length) const {
+    return {offset & ~(page_bytes - 1), (offset + length + page_bytes - 1) & ~(page_bytes - 1)};
+  }
+
+  /// For a system call of KernelControl.
+  KernelControl::Target target(BlockNo inode) const;
+  /// Whether such a call has failed because the kernel's inode is gone or read-only. Other calls are repeated.
+  bool is_final(const Error& error) const;
+  static constexpr Duration kBetweenRetries = std::chrono::milliseconds(100);
+  /// Returns when the directory's lock was free, so that its earlier holders have applied their replies.
+  Task<void> pass_directory_lock(BlockNo directory);
+
+  /// Runs a task for which no request waits.
+  void spawn(Task<void> task) { work_.spawn(run(std::move(task))); }
+  /// Cancels the tasks' waits for other nodes.
+  void cancel_work() {
+    for (CancellationToken& token : tokens_)
+      token.cancel();
+  }
+  bool has_work() const { return work_.running() != 0; }
+  auto join_work() { return work_.join(); }
+
+  Executor& executor;
+  Channel& channel;
+  KernelControl& control;
+  KernelReferences& references;
+  Ledger& ledger;
+  Filesystem* filesystem;  ///< null between two incarnations
+  const NodeNumbers& numbers;
+  const bool shared;  ///< a cluster mount
+  const std::uint64_t cache_bytes;
+  const std::uint64_t page_bytes;
+
+  /// The node has lost its locks, or the mount has ended. No wait for the kernel can succeed any more.
+  bool cut_off = false;
+  /// Linux 6.18 or later. Earlier kernels write back copies of pages, and apply the attributes in a reply to SETATTR or
+  /// CREATE even if they were invalidated meanwhile.
+  bool recent_kernel = false;
+  /// NOTIFY_INVAL_ENTRY takes the directory's lock, even for a name without a dentry. The kernel's trial tells.
+  bool notification_locks = true;
+  /// FUSE_DIRECT_IO_ALLOW_MMAP (Linux 6.6).
+  bool maps_direct_handles = false;
+  /// Dispatches every request that the kernel has queued. Returns false if max_background may have held others back.
+  std::function<bool()> receive_requests;
+  /// Counts the reads that the deadlock timer has failed (PageCache::ends_deadlock()), and describes each.
+  std::uint64_t deadlocks = 0;
+  std::function<void(const std::string&)> on_deadlock;
+  /// READs and WRITEs without a reply, and the number at which the kernel holds further background requests back.
+  std::size_t transfers = 0;
+  std::size_t max_background = 0;
+  RequestGaps gaps;
+
+ private:
+  Task<void> run(Task<void> task) {
+    const auto token = tokens_.emplace(tokens_.end(), executor);
+    {
+      const CancellationScope on_token(*token);
+      co_await task;
+    }
+    tokens_.erase(token);
+  }
+
+  std::list<CancellationToken> tokens_;
+  Scope work_;
+};
+
+}  // namespace corral

@@ -1,0 +1,377 @@
+#include "fs/fuse/cache/cached_file.h"
+
+#include <fcntl.h>
+
+namespace corral {
+
+namespace {
+/// For speed only: how long requests wait behind a demotion before they are served under the old mode.
+constexpr Duration kFirstPatience = std::chrono::milliseconds(1);
+constexpr Duration kLongestPatience = std::chrono::milliseconds(100);
+constexpr Duration kBetweenSizeChecks = std::chrono::milliseconds(20);
+}  // namespace
+
+CachedFile::CachedFile(CacheContext& context, BlockNo inode, std::shared_ptr<KnownToKernel> known)
+    : context_(context),
+      inode_(inode),
+      known_(std::move(known)),
+      lock_(*this, context.executor),
+      pages_(*this, context.executor),
+      size_(*this, context.executor),
+      patience_(kFirstPatience) {}
+
+CachedFile::~CachedFile() {
+  // KernelCaches::detach() and KernelControl::stop() release it otherwise.
+  if (used_mount_ && !context_.cut_off) context_.spawn(context_.control.release_mount());
+}
+
+void CachedFile::count_handle(std::uint32_t flags, bool direct, int step) {
+  const std::uint32_t access = flags & O_ACCMODE;
+  if (access != O_WRONLY) handles_.reading += step;
+  if (access != O_WRONLY && !direct) handles_.buffered_reading += step;
+  if (access != O_WRONLY && direct) pages_.expect_silent_drops();
+  if (access == O_RDONLY) return;
+  handles_.writing += step;
+  if (handles_.buffered_writing == 0) harmless_gaps_ = context_.gaps.count();
+  if (!direct) handles_.buffered_writing += step;
+  if (can_dirty(flags, direct)) handles_.dirtying += step;
+  if (can_write_pages(flags, direct)) handles_.page_writing += step;
+}
+
+bool CachedFile::can_write_pages(std::uint32_t flags, bool direct) const {
+  return can_dirty(flags, direct) || ((flags & O_ACCMODE) != O_RDONLY && !direct);
+}
+
+bool CachedFile::can_dirty(std::uint32_t flags, bool direct) const {
+  return (flags & O_ACCMODE) == O_RDWR && (!direct || context_.maps_direct_handles);
+}
+
+Task<void> CachedFile::keep_alive(std::shared_ptr<CachedFile> file, Task<void> task) {
+  {
+    Task<void> work = std::move(task);  // its frame must go before the file
+    co_await work;
+  }
+  co_await file->release_mount_if_closing();
+}
+
+KernelControl::Target CachedFile::target() {
+  used_mount_ = true;
+  return context_.target(inode_);
+}
+
+Task<bool> CachedFile::should_retry(Error error) {
+  if (context_.is_final(error)) co_return false;
+  if (!std::exchange(failure_logged_, true))
+    context_.filesystem->volume().log.warning(
+        "inode {}: a system call on this mount failed: {}; requests for this file wait until it succeeds", inode_.value,
+        error.describe());
+  co_await context_.executor.sleep_for(CacheContext::kBetweenRetries);
+  co_return true;
+}
+
+Task<void> CachedFile::release_mount_if_closing() {
+  if (!must_release_mount()) co_return;
+  used_mount_ = false;
+  co_await context_.control.release_mount();
+}
+
+/// A mapping dirties a page without a request, so pages that could be dirtied exclude every other node's. Pages beside
+/// a buffered writer do too: their eviction needs a pin, and the inode lock's holder may need the exclusive glock.
+bool CachedFile::must_exclude_readers() const {
+  return handles_.page_writing > handles_.upgrading && context_.filesystem->volume().writable();
+}
+
+/// An older kernel hides the copies of dirty pages that it has queued during a truncate or an fsync.
+bool CachedFile::must_pin_to_evict() const {
+  return handles_.page_writing > handles_.upgrading && (handles_.buffered_writing != 0 || !context_.recent_kernel);
+}
+
+GlockMode CachedFile::mode_to_read(const Glock& glock) const {
+  return must_exclude_readers() || glock.node_mode() == GlockMode::exclusive ? GlockMode::deferred : GlockMode::shared;
+}
+
+/// The pages that a new handle could write must be covered by the exclusive data glock.
+Task<Result<>> CachedFile::prepare_pages(bool writes_pages) {
+  // An eviction that began without a writer has not pinned the inode lock, or has pinned a truncate, which would hold a
+  // dirty page's write-back. One may begin during the wait for the glock.
+  const auto is_in_the_way = [this, writes_pages] {
+    const bool truncates = lock_.holder() != nullptr && lock_.holder()->kind == InodeLock::Kind::truncate;
+    return (handles_.buffered_writing != 0 || (writes_pages && truncates)) && pages_.is_evicting();
+  };
+  do {
+    while (is_in_the_way()) {
+      if (CancellationToken::is_cancelled()) co_return fail(EINTR);
+      co_await pages_.wait();
+    }
+    if (writes_pages && known_->cached_end != 0 && context_.filesystem->volume().writable())
+      CO_TRY_VOID(co_await own_data());
+  } while (is_in_the_way());
+  co_return Result<>{};
+}
+
+Task<Result<>> CachedFile::prepare_handle(std::uint64_t size, bool writes_pages) {
+  // This may wait for an eviction, and that for a READ, which must therefore not need the exclusive glock yet.
+  handles_.upgrading += writes_pages ? 1 : 0;
+  const Result<> prepared = co_await prepare_pages(writes_pages);
+  handles_.upgrading -= writes_pages ? 1 : 0;
+  if (!prepared) co_return prepared;
+  const KernelSize& kernel = known_->size;
+  if (!kernel.is_heading_for(size) || kernel.is_changing() || size_.has_missed_notices())
+    CO_TRY_VOID(co_await size_.settle(SizeSync::Goal::exact));
+  if (handles_.all == 1) size_.forget_stale_eof();
+  co_return Result<>{};
+}
+
+/// Lowering i_size may wait for the inode lock or for an eviction, and either may wait for this READ's page.
+bool CachedFile::may_be_deadlocked(const PageCache::Span& fill) const {
+  const bool waits_for_unseen_holder = lock_.is_awaited() && lock_.holder() == nullptr && !known_->size.reply_lowers();
+  const bool holder_may_need_page = handles_.writing != 0 || known_->size.reply_drops_pages();
+  return pages_.blocks_eviction(fill) || known_->size.is_changing() ||
+         (holder_may_need_page && waits_for_unseen_holder);
+}
+
+/// The file has grown, and i_size is about to follow by the reply to a direct write or by a raise that has already
+/// evicted the page. Write-back zeroes a dirty page from i_size on (iomap_writeback_handle_eof()), and the next
+/// write-back would store those zeros. An eviction that waits for the page drops it before that. A buffered write
+/// cannot be waited for, because it may need the page first. Linux zeroes the page from 6.17 on, which no protocol
+/// version shows.
+bool CachedFile::passes_growth(const PageCache::Span& fill, std::uint64_t end) const {
+  const KernelSize& kernel = known_->size;
+  const InodeLock::Holder* holder = lock_.holder();
+  const bool is_direct = holder != nullptr ? holder->is_direct_write() : kernel.trust() == KernelSize::Trust::exposed;
+  const bool is_due = is_direct || kernel.call() == KernelSize::Call::raising;
+  return is_due && handles_.dirtying != 0 && std::min(end, kernel.high()) > kernel.low() && !kernel.is_lost() &&
+         !pages_.blocks_eviction(fill) && context_.control.reaches_mount();
+}
+
+/// This EIO is no sign of a fence. If onloss=wait withheld it, the deadlock would last for another lease each time.
+std::unexpected<Error> CachedFile::fail_deadlocked(const PageCache::Span& fill) {
+  context_.channel.stop_withholding(fill.unique);
+  return fail(EIO);
+}
+
+Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std::uint64_t offset,
+                                                      std::span<std::byte> buffer) {
+  std::optional<Time> stuck_since;
+  const std::uint64_t size_at_arrival = known_->size.low();
+  bool met_shrink = offset >= size_at_arrival;
+  while (!CancellationToken::is_cancelled()) {
+    if (remote_lowerings_.are_expected()) co_await remote_lowerings_.outwait(&fill);
+    if (!pages_.may_fill(fill) && pages_.blocks_eviction(fill)) {
+      // The buffered write in its way may be waiting for the demotion that this eviction belongs to.
+      const Time now = context_.executor.now();
+      stuck_since = stuck_since.value_or(now);
+      if (pages_.ends_deadlock(fill, now - *stuck_since)) co_return fail_deadlocked(fill);
+      co_await context_.executor.sleep_for(kFirstPatience);
+      continue;
+    }
+    if (!pages_.may_fill(fill)) {
+      co_await pages_.wait();
+      continue;
+    }
+    GlockHolder data;
+    if (context_.shared) {
+      const GlockRef glock = data_glock();
+      fill.awaits_data_glock = detail::current_token;
+      fill.awaits_since = context_.executor.now();
+      Result<GlockHolder> acquired = co_await glock->acquire(mode_to_read(*glock));
+      fill.awaits_data_glock = nullptr;
+      if (fill.failed) co_return fail_deadlocked(fill);
+      CO_TRY(data, std::move(acquired));
+    }
+    CO_TRY(const std::size_t length, co_await context_.filesystem->operations().files.read(inode_, offset, buffer));
+    const bool too_weak = data.held() && must_exclude_readers() && data.glock().node_mode() != GlockMode::exclusive;
+    if (too_weak || !pages_.may_fill(fill) || remote_lowerings_.delay(&fill)) continue;
+    // The kernel pads a short reply with zeros, and may discard the EOF that it implies (fuse_read_update_size()).
+    const bool invents_zeros = context_.shared && length < buffer.size() && known_->size.high() > offset + length;
+    const bool passes_size = length != 0 && passes_growth(fill, offset + length);
+    if (!invents_zeros && !passes_size && size_.admit_fill(offset, buffer.first(length))) {
+      pages_.note_filled(fill);
+      met_shrink |= offset + length < size_at_arrival;
+      if (context_.shared && met_shrink && length < buffer.size()) pages_.note_padding_reader(fill.thread);
+      co_return length;
+    }
+    data.release();
+    met_shrink |= invents_zeros;
+    if (known_->size.reply_lowers() || passes_size) co_await size_.look();
+    if (passes_size && !passes_growth(fill, offset + length)) continue;
+    // A write through a direct handle waits for the written pages before it raises i_size (fuse_direct_io(), from
+    // commit b359af8275a9, which stable kernels have too).
+    if (passes_size) size_.overtake_write();
+    const Time now = context_.executor.now();
+    // A raise sets i_size before it locks a page.
+    const bool awaits_raise = !invents_zeros && known_->size.call() == KernelSize::Call::raising;
+    stuck_since = !awaits_raise && may_be_deadlocked(fill) ? std::optional(stuck_since.value_or(now)) : std::nullopt;
+    if (stuck_since && pages_.ends_deadlock(fill, now - *stuck_since)) co_return fail_deadlocked(fill);
+    size_.settle_in_background();
+    // Two such READs must not keep waking each other.
+    const bool was_lowering = known_->size.reply_lowers();
+    if (!invents_zeros) co_await context_.executor.sleep_for(kFirstPatience);
+    while (invents_zeros && known_->size.high() > offset + length && known_->size.reply_lowers() == was_lowering &&
+           co_await size_.changed().wait_until(now + (was_lowering ? kFirstPatience : kBetweenSizeChecks))) {
+    }
+  }
+  co_return fail(EINTR);
+}
+
+Task<bool> CachedFile::ask_for_writer() {
+  Peers* peers = context_.peers();
+  if (peers == nullptr) co_return false;
+  const FileNotice notice{.kind = FileNotice::Kind::write_back, .inode = inode_.value};
+  // Only the exclusive holder acknowledges with true, so its word is enough.
+  if (last_writer_ != 0) last_writer_ = co_await peers->notify(last_writer_, notice);
+  if (last_writer_ != 0) co_return true;
+  const NodeSet holders = co_await peers->holders({GlockType::data, inode_.value}, GlockMode::shared);
+  if (holders != 0) last_writer_ = co_await peers->notify(holders, notice);
+  co_return last_writer_ != 0;
+}
+
+Task<bool> CachedFile::write_back_for_reader() {
+  // A node that is asked to demote may already have given the glock up.
+  const GlockRef glock = data_glock();
+  if (handles_.writing == 0 || glock->node_mode() != GlockMode::exclusive || glock->wanted_elsewhere()) co_return false;
+  // After a failure the reader takes the data glock, which evicts the pages.
+  co_return (co_await write_back_own_stores()).has_value();
+}
+
+Task<Result<>> CachedFile::write_back_own_stores() {
+  if (handles_.dirtying == 0 || known_->cached_end == 0) co_return Result<>{};
+  if (!context_.control.reaches_mount()) co_return fail(EOPNOTSUPP);
+  // Write-back zeroes the page at the EOF from i_size on (iomap_writeback_handle_eof()), and with it the bytes of a
+  // buffered write that has yet to raise i_size. Without such a page the reader need not wait for a stalled write.
+  CO_TRY(const KernelControl::Seen seen, co_await context_.control.peek(target()));
+  const ByteRange eof_page = context_.pages_of(seen.size, 1);
+  // A page that is not cached yet is left out, because it could be filled, dirtied and written to before the call runs.
+  const bool covers_eof_page = seen.size != eof_page.begin && pages_.may_be_cached(eof_page);
+  const bool endangered = handles_.buffered_writing != 0 && covers_eof_page;
+  // An older kernel does not wait for what it holds back, and may do so before the truncate's request has arrived.
+  const bool held_back =
+      !context_.recent_kernel || (lock_.holder() != nullptr && lock_.holder()->kind == InodeLock::Kind::truncate);
+  if (!endangered && !held_back) co_return co_await pages_.write_back(covers_eof_page ? eof_page.end : eof_page.begin);
+  // Under a pin that write's bytes have arrived, and the page is dropped afterwards.
+  const InodeLock::Pin pin = co_await lock_.pin(InodeLock::Wanted::for_eviction);
+  const Result<> written = co_await pages_.write_back(ByteRange::kNoEnd);
+  if (pin.holder() != nullptr && pin.holder()->offset)
+    co_await pages_.evict({.begin = context_.pages_of(std::min(seen.size, known_->size.expected()), 1).begin}, pin);
+  co_return written;
+}
+
+Task<Result<>> CachedFile::collect_stores() {
+  if (!context_.shared) co_return Result<>{};
+  const GlockRef glock = data_glock();
+  const auto mode = [&] {
+    return glock->node_mode() == GlockMode::exclusive ? GlockMode::deferred : GlockMode::shared;
+  };
+  // GCC 15.3 crashes if these are one condition.
+  if (glock->try_acquire(mode())) co_return Result<>{};
+  if (co_await ask_for_writer()) co_return Result<>{};
+  CO_TRY_VOID(co_await glock->acquire(mode()));
+  co_return Result<>{};
+}
+
+Task<Result<GlockHolder>> CachedFile::own_data() {
+  if (!context_.shared) co_return GlockHolder();
+  const GlockRef glock = data_glock();
+  co_return co_await glock->acquire(GlockMode::deferred);
+}
+
+Task<NodeSet> CachedFile::possible_audience() {
+  Peers* peers = context_.peers();
+  if (peers == nullptr || audience_ == NodeSet{0}) co_return 0;
+  co_return co_await peers->holders({GlockType::iopen, inode_.value}, GlockMode::exclusive);
+}
+
+Task<void> CachedFile::announce(FileNotice::Kind kind, std::uint64_t size, NodeSet prepared) {
+  Peers* peers = context_.peers();
+  if (peers == nullptr || (audience_ == NodeSet{0} && prepared == 0)) co_return;
+  const GlockRef glock = context_.filesystem->glocks().get(GlockType::inode, inode_.value);
+  const auto is_exclusive = [&] { return glock->node_mode() == GlockMode::exclusive && !glock->wanted_elsewhere(); };
+  const bool was_exclusive = is_exclusive();
+  const std::uint32_t demotions = inode_demotions_;
+  // Otherwise nodes that append to one file would hand the glocks over after each record.
+  const GlockRef data = data_glock();
+  data->begin_finishing();
+  NodeSet nodes =
+      audience_ ? *audience_ : co_await peers->holders({GlockType::iopen, inode_.value}, GlockMode::exclusive);
+  nodes |= prepared;
+  if (nodes != 0) nodes = co_await peers->notify(nodes, {.kind = kind, .inode = inode_.value, .size = size});
+  data->end_finishing();
+  if (kind == FileNotice::Kind::truncated && (nodes & ~prepared) != 0 && handles_.dirtying != 0)
+    remote_lowerings_.expect(nodes & ~prepared);
+  if (was_exclusive && is_exclusive() && demotions == inode_demotions_) audience_ = nodes;
+}
+
+void CachedFile::note_inode_glock_demoted() {
+  audience_.reset();
+  ++inode_demotions_;
+}
+
+Task<void> CachedFile::serve_later(Glock& glock, bool& served) {
+  co_await context_.executor.sleep_for(patience_);
+  served = true;
+  glock.serve_while_invalidating();
+}
+
+/// Page locks are not fair, so further READs may get ahead of the lowering (remote_lowerings.h). Beside a writer they
+/// may need the exclusive glock, or wait for a write that does.
+bool CachedFile::must_finish_cut(const Glock& glock) const {
+  return size_.is_cutting_page() && !context_.cut_off &&
+         (glock.node_mode() == GlockMode::exclusive || handles_.writing == 0);
+}
+
+Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
+  CHECK_INVARIANT(glock.name().type == GlockType::data);
+  while (must_finish_cut(glock)) {
+    glock.serve_while_invalidating();
+    co_await size_.changed().wait_until(context_.executor.now() + kBetweenSizeChecks);
+    glock.serve_while_invalidating(false);
+  }
+  ++revocations_;
+  const bool others_write = to == GlockMode::unlocked;
+  known_->met_writer |= others_write && handles_.buffered_reading != 0 && handles_.writing == 0;
+  // A late truncate or hole punch would zero pages that hold the other node's data by then.
+  // A node that holds the data glock shared must not wait for the inode lock: its holder may wait for a READ that needs
+  // the glock exclusively.
+  const bool may_wait = glock.node_mode() == GlockMode::exclusive;
+  const bool truncates_pages = may_wait && known_->size.reply_drops_pages();
+  if (truncates_pages && handles_.all == 0) known_->size.lose_track(known_->size.expected());
+  // During a freeze the rest of a write(2) waits for the thaw, and readers must not wait with it.
+  const bool within_write = may_wait && handles_.buffered_writing != 0 && lock_.may_be_within_write() &&
+                            !context_.cut_off && context_.filesystem->volume().try_change();
+  const bool must_pass_lock = within_write || (truncates_pages && handles_.all != 0);
+  const bool must_drop = known_->cached_end != 0 && (others_write || handles_.page_writing != 0);
+  if (!must_drop && !must_pass_lock) co_return;
+  bool served = false;
+  Scope timer(context_.executor);
+  timer.spawn(serve_later(glock, served));
+  InodeLock::Pin pin;
+  const auto wanted = within_write ? InodeLock::Wanted::between_writes : InodeLock::Wanted::for_eviction;
+  if (must_pin_to_evict() || must_pass_lock) pin = co_await lock_.pin(wanted);
+  co_await pages_.evict(ByteRange{}, pin);
+  glock.serve_while_invalidating(false);
+  // Serving repeats the demotion, so a busy file needs a longer round each time.
+  patience_ = served ? std::min(2 * patience_, kLongestPatience) : kFirstPatience;
+  if (must_release_mount()) spawn(release_mount_if_closing());
+}
+
+bool CachedFile::may_have_unsent_writes() const {
+  return context_.gaps.count() != harmless_gaps_ && handles_.buffered_writing != 0 && context_.shared &&
+         context_.recent_kernel;
+}
+
+Task<void> CachedFile::drop_unknown_pages() {
+  const std::uint64_t gaps = context_.gaps.count();
+  InodeLock::Pin pin;
+  if (context_.shared) pin = co_await lock_.pin(InodeLock::Wanted::without_data_glock);
+  co_await pages_.evict_unknown(pin);
+  harmless_gaps_ = std::max(harmless_gaps_, gaps);
+}
+
+Task<void> CachedFile::drop_pages(InodeLock::Wanted wanted) {
+  if (known_->cached_end == 0) co_return;
+  InodeLock::Pin pin;
+  if (must_pin_to_evict()) pin = co_await lock_.pin(wanted);
+  co_await pages_.evict(ByteRange{}, pin);
+}
+
+}  // namespace corral

@@ -1,0 +1,128 @@
+/// One regular file while it is open or being worked on: its handles, and its pages and i_size in the kernel.
+///
+/// The file's data glock covers the pages. A node holds it shared to cache clean pages, and exclusively to change the
+/// data or to cache pages that a handle could write. It is taken before the inode glock, and attribute changes do not
+/// take it.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <span>
+
+#include "fs/fuse/cache/cache_context.h"
+#include "fs/fuse/cache/inode_lock.h"
+#include "fs/fuse/cache/page_cache.h"
+#include "fs/fuse/cache/remote_lowerings.h"
+#include "fs/fuse/cache/size_sync.h"
+#include "fs/fuse/state/known_to_kernel.h"
+
+namespace corral {
+
+inline Permissions permissions_of(const Attributes& attributes) {
+  return {attributes.mode, attributes.uid, attributes.gid};
+}
+
+class CachedFile : public std::enable_shared_from_this<CachedFile> {
+ public:
+  CachedFile(CacheContext& context, BlockNo inode, std::shared_ptr<KnownToKernel> known);
+  ~CachedFile();
+  CachedFile(const CachedFile&) = delete;
+  CachedFile& operator=(const CachedFile&) = delete;
+
+  CacheContext& context() const { return context_; }
+  BlockNo inode() const { return inode_; }
+  std::uint64_t node() const { return context_.numbers.to_node(inode_); }
+  KnownToKernel& known() const { return *known_; }
+  InodeLock& lock() { return lock_; }
+  PageCache& pages() { return pages_; }
+  SizeSync& size() { return size_; }
+  RemoteLowerings& remote_lowerings() { return remote_lowerings_; }
+  HandleCounts& handles() { return handles_; }
+  /// Counts a handle with these open flags in (`step` 1) or out (-1), except in `all` and `opening`.
+  void count_handle(std::uint32_t flags, bool direct, int step);
+  bool can_write_pages(std::uint32_t flags, bool direct) const;
+  Task<Result<Attributes>> attributes() const { return context_.filesystem->operations().attributes.get(inode_); }
+
+  /// Before the reply to an OPEN whose handle is counted. `size` was read under the inode glock.
+  Task<Result<>> prepare_handle(std::uint64_t size, bool writes_pages);
+  /// Reads for a READ that fills pages. The caller replies without suspending.
+  Task<Result<std::size_t>> read_into_pages(PageCache::Span& fill, std::uint64_t offset, std::span<std::byte> buffer);
+  /// A killed thread may have copied bytes into pages whose WRITE never arrives. Linux 7.3 leaves those pages up to
+  /// date (fuse_send_write_pages()). They would hide other nodes' writes, so a close drops them before its file locks.
+  bool may_have_unsent_writes() const;
+  /// Drops all pages, including those that no served request has shown.
+  Task<void> drop_unknown_pages();
+  /// Before a read that bypasses the page cache: what was stored through mappings on any node is in the file.
+  Task<Result<>> collect_stores();
+  /// Whether another node has the file open for writing. That node writes its dirty pages back.
+  Task<bool> ask_for_writer();
+  /// The other side of ask_for_writer().
+  Task<bool> write_back_for_reader();
+  /// What this node's mappings have dirtied is in the file.
+  Task<Result<>> write_back_own_stores();
+
+  GlockRef data_glock() const { return context_.filesystem->glocks().get(GlockType::data, inode_.value); }
+  /// The data glock, with the node's mode exclusive. Its local holders do not exclude each other.
+  Task<Result<GlockHolder>> own_data();
+  /// Tells the other nodes that have the file open, and waits until their kernels have the size. The caller holds no
+  /// glock, because they may need it.
+  /// `prepared` are the nodes that wait for this notice (shrinks.h).
+  Task<void> announce(FileNotice::Kind kind, std::uint64_t size, NodeSet prepared = 0);
+  /// The other nodes that have the file open, or could open it without a LOOKUP.
+  Task<NodeSet> possible_audience();
+  /// How often the data glock has been demoted.
+  std::uint32_t revocations() const { return revocations_; }
+  std::uint32_t inode_demotions() const { return inode_demotions_; }
+  /// Other nodes may open the file from now on.
+  void note_inode_glock_demoted();
+  /// Drops what `to` does not cover. Requests that wait for the data glock are served if that takes long.
+  Task<void> before_demotion(Glock& glock, GlockMode to);
+  /// Drops all pages, safely beside buffered writes.
+  Task<void> drop_pages(InodeLock::Wanted wanted = InodeLock::Wanted::for_eviction);
+
+  /// For a system call of KernelControl.
+  KernelControl::Target target();
+  /// After such a call has failed. Returns false if the kernel's inode is gone, or true after a pause.
+  Task<bool> should_retry(Error error);
+  /// Whether a close(2) was the last use. The application may unmount right after that.
+  void set_closing(bool closing) { closing_ = closing; }
+  bool must_release_mount() const { return used_mount_ && handles_.all <= (closing_ ? 1U : 0U); }
+  Task<void> release_mount_if_closing();
+  /// Runs background work that keeps this object alive.
+  void spawn(Task<void> task) { context_.spawn(keep_alive(shared_from_this(), std::move(task))); }
+
+ private:
+  static Task<void> keep_alive(std::shared_ptr<CachedFile> file, Task<void> task);
+  Task<Result<>> prepare_pages(bool writes_pages);
+  bool can_dirty(std::uint32_t flags, bool direct) const;
+  GlockMode mode_to_read(const Glock& glock) const;
+  bool must_exclude_readers() const;
+  bool must_pin_to_evict() const;
+  bool may_be_deadlocked(const PageCache::Span& fill) const;
+  std::unexpected<Error> fail_deadlocked(const PageCache::Span& fill);
+  bool must_finish_cut(const Glock& glock) const;
+  bool passes_growth(const PageCache::Span& fill, std::uint64_t end) const;
+  Task<void> serve_later(Glock& glock, bool& served);
+
+  CacheContext& context_;
+  const BlockNo inode_;
+  std::shared_ptr<KnownToKernel> known_;
+  HandleCounts handles_;
+  InodeLock lock_;
+  PageCache pages_;
+  SizeSync size_;
+  RemoteLowerings remote_lowerings_{*this};
+  /// The other nodes that have the file open. It is known while the inode glock stays exclusive, since OPEN takes that.
+  std::optional<NodeSet> audience_;
+  std::uint32_t inode_demotions_ = 0;
+  std::uint32_t revocations_ = 0;
+  std::uint64_t harmless_gaps_ = 0;  ///< so many RequestGaps have left no page here
+  NodeSet last_writer_ = 0;
+  Duration patience_;
+  bool closing_ = false;
+  bool used_mount_ = false;
+  bool failure_logged_ = false;
+};
+
+}  // namespace corral

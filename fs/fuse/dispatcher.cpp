@@ -1,0 +1,194 @@
+#include "fs/fuse/dispatcher.h"
+
+#include <algorithm>
+
+namespace corral {
+
+namespace {
+/// The open file that a request is about, if it names one. Where there is one it comes first in the arguments, but for
+/// attributes, which may be asked of both.
+std::optional<std::uint64_t> handle_of(const Request& request) {
+  switch (request.header().opcode) {
+    case FUSE_GETATTR: {
+      const auto& in = request.fixed<fuse_getattr_in>();
+      return (in.getattr_flags & FUSE_GETATTR_FH) != 0 ? std::optional(in.fh) : std::nullopt;
+    }
+    case FUSE_SETATTR: {
+      const auto& in = request.fixed<fuse_setattr_in>();
+      return (in.valid & FATTR_FH) != 0 ? std::optional(in.fh) : std::nullopt;
+    }
+    case FUSE_READDIR:
+    case FUSE_READDIRPLUS:
+    case FUSE_RELEASE:
+    case FUSE_RELEASEDIR:
+    case FUSE_READ:
+    case FUSE_WRITE:
+    case FUSE_FSYNC:
+    case FUSE_FSYNCDIR:
+    case FUSE_FALLOCATE:
+    case FUSE_LSEEK:
+    case FUSE_IOCTL:
+    case FUSE_COPY_FILE_RANGE:
+    case FUSE_GETLK:
+    case FUSE_SETLK:
+    case FUSE_SETLKW:
+    case FUSE_FLUSH:
+      return request.fixed<std::uint64_t>();
+    default:
+      return std::nullopt;
+  }
+}
+
+/// The inodes that a request names. The second is the first if there is only one.
+std::array<std::uint64_t, 2> nodes_of(const Request& request) {
+  const std::uint32_t opcode = request.header().opcode;
+  const bool has_second = opcode == FUSE_RENAME || opcode == FUSE_RENAME2 || opcode == FUSE_LINK;
+  return {request.header().nodeid, has_second ? request.fixed<std::uint64_t>() : request.header().nodeid};
+}
+}  // namespace
+
+Dispatcher::Dispatcher(RequestContext& context, RequestHandlers& handlers)
+    : context_(context),
+      handlers_(handlers),
+      running_(context.executor, [this](std::uint64_t unique) { return let_process_go(unique); }),
+      waiting_(context),
+      latencies_(context.executor.clock()),
+      serving_(context.filesystem != nullptr),
+      held_settled_(context.executor),
+      tasks_(context.executor) {
+  if (!context_.caches.shared()) return;
+  context_.channel.judge = [this] { return judge_answer(); };
+  context_.channel.on_failure = [this](const fuse_in_header& request, std::span<const std::byte> arguments, int error) {
+    return context_.disconnected || has_incarnation() ? error : handlers_.note_loss(request, arguments, error);
+  };
+  context_.channel.on_held = [this] {
+    if (!std::exchange(settling_, true)) tasks_.spawn(settle_held_answers());
+  };
+}
+
+void Dispatcher::begin_serving() {
+  CHECK_INVARIANT(!serving_ && context_.filesystem != nullptr);
+  serving_ = true;
+  for (Message& request : waiting_.take_all())
+    serve(request_of(std::move(request)));
+}
+
+void Dispatcher::interrupt(std::uint64_t unique) {
+  if (context_.locks.served()) context_.locks.interrupt(unique);
+  running_.signalled(unique);
+  waiting_.interrupt(unique);
+}
+
+std::string Dispatcher::describe_unfinished() const {
+  if (tasks_.running() == 0 && waiting_.empty() && !settling_) return {};
+  const std::vector<RunningRequests::Waiting> blocked = running_.waiting({});
+  if (blocked.empty()) return "requests are still running";
+  return fmt::format("process {} is waiting for {}", blocked.front().thread, blocked.front().what);
+}
+
+bool Dispatcher::is_lost(const Request& request, std::uint64_t handle) const {
+  if (request.header().opcode == FUSE_READDIR || request.header().opcode == FUSE_FSYNCDIR)
+    return !context_.handles.is_valid_for_directory(handle);
+  return context_.is_lost(context_.inode_of(request), handle);
+}
+
+void Dispatcher::serve(Request request) {
+  const std::uint32_t opcode = request.header().opcode;
+  const std::optional<std::uint64_t> handle = handle_of(request);
+  if (handle == FileHandles::kOwn && (opcode == FUSE_RELEASE || opcode == FUSE_FLUSH)) {
+    request.regardless();
+    return request.succeed();
+  }
+  // Probing a page through this process's own mapping must not fill the page.
+  if (handle == FileHandles::kOwn && opcode == FUSE_READ) return request.fail(EIO);
+  if (handle && is_lost(request, *handle)) return refuse(std::move(request));
+  for (const std::uint64_t node : nodes_of(request))
+    if (!context_.numbers.is_current(node)) return context_.refuse(request, Error(ESTALE));
+  if (waiting_.may_wait(request)) return tasks_.spawn(run_or_wait(std::move(request).take_message()));
+  if (!serving_ && waiting_.waits_for_restart(request)) return waiting_.add(std::move(request).take_message());
+  if (!serving_) return refuse(std::move(request));
+  const bool has_process = request.header().pid != 0;
+  if (has_process)
+    tasks_.spawn(run(std::move(request)));
+  else
+    tasks_.spawn(execute(std::move(request)));
+}
+
+void Dispatcher::refuse(Request request) {
+  if (!serving_ && !context_.locks.held().empty()) {
+    context_.locks.note_letting_go(request, context_.inode_of(request));
+    if (context_.survivors.with_lost_locks().empty() && on_lost_locks_gone) on_lost_locks_gone();
+  }
+  handlers_.refuse(std::move(request), serving_);
+}
+
+Task<void> Dispatcher::run_or_wait(Message request) {
+  if (serving_) {
+    context_.channel.withhold_failure(request.header().unique);
+    co_await run(request_of(request.lend()));
+    if (!context_.channel.stop_withholding(request.header().unique)) co_return;
+  }
+  waiting_.add(std::move(request));
+}
+
+Task<void> Dispatcher::run(Request request) {
+  const std::uint64_t unique = request.header().unique;
+  RunningRequests::Running running(running_, request.message());
+  co_await execute(std::move(request));
+  while (context_.channel.holds(unique)) {
+    running.done();
+    co_await held_settled_.wait();
+  }
+}
+
+/// True for an inode of a lost incarnation that may be gone. An open file was verified when it was opened or survived.
+bool Dispatcher::is_unverified(std::uint64_t node) const {
+  InodeTable& inodes = context_.filesystem->inodes();
+  const InodeRef known = node != FUSE_ROOT_ID ? inodes.find(context_.numbers.to_inode(node)) : nullptr;
+  return known != nullptr && known->lookups != 0 && known->opens == 0 && !inodes.is_certain(*known);
+}
+
+Task<void> Dispatcher::execute(Request request) {
+  const bool verifies = context_.rejoins != 0 && serving_ && request.header().opcode != FUSE_RELEASEDIR &&
+                        std::ranges::any_of(nodes_of(request), std::bind_front(&Dispatcher::is_unverified, this)) &&
+                        !context_.is_own(request);
+  return verifies ? verify_and_execute(std::move(request)) : handlers_.run(std::move(request));
+}
+
+/// A handler names inodes by their addresses, and may wait before it locks them. Verifying pins them, so that their
+/// blocks cannot get other inodes meanwhile.
+Task<void> Dispatcher::verify_and_execute(Request request) {
+  for (const std::uint64_t node : nodes_of(request)) {
+    const Result<InodeRef> found = co_await context_.operations().inodes.find(context_.numbers.to_inode(node));
+    if (!found) co_return context_.refuse(request, found.error());
+    if (!context_.numbers.is_current(node)) co_return context_.refuse(request, Error(ESTALE));
+  }
+  co_await handlers_.run(std::move(request));
+}
+
+bool Dispatcher::let_process_go(std::uint64_t unique) {
+  if (!context_.caches.release_caller(unique)) return false;
+  context_.channel.release_caller(unique);
+  held_settled_.notify_all();
+  return true;
+}
+
+/// Request::answer() has just read the clock.
+Channel::Verdict Dispatcher::judge_answer() const {
+  // After a withdraw, changes are no longer recorded as unsynced.
+  if (!has_incarnation()) return Channel::Verdict::refuse;
+  return context_.filesystem->glocks().lock_space().was_certain() ? Channel::Verdict::give : Channel::Verdict::hold;
+}
+
+Task<void> Dispatcher::settle_held_answers() {
+  const bool certain = co_await context_.filesystem->glocks().lock_space().wait_until_certain();
+  settling_ = false;
+  settle_held(certain && serving_ ? 0 : EIO);
+}
+
+void Dispatcher::settle_held(int error) {
+  context_.channel.settle_held(error);
+  held_settled_.notify_all();
+}
+
+}  // namespace corral

@@ -1,0 +1,78 @@
+/// The connection to the kernel. It reads the requests and passes them to the dispatcher. It replies itself to INIT,
+/// DESTROY and the request for statistics, which need no incarnation.
+///
+/// The owner calls start() after mount(2), and waits for ready() and then for ended(). It then unmounts the volume and
+/// calls finish(), which lets umount(2) return.
+#pragma once
+
+#include <cstdint>
+#include <deque>
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/event_loop.h"
+#include "fs/fuse/dispatcher.h"
+
+namespace corral {
+
+struct SavedConnection;
+
+class FuseConnection {
+ public:
+  /// The extended attribute of the root that holds statistics().
+  static constexpr const char* kStatisticsName = "corral.statistics";
+
+  FuseConnection(RequestContext& context, RequestHandlers& handlers, Dispatcher& dispatcher);
+
+  /// Begins to read requests.
+  Result<> start();
+  /// Returns when the kernel has agreed on the protocol, or with the reason why it has not.
+  Task<Result<>> ready();
+  /// After ready(), for a real kernel: see LinuxControl::reach_mount(). Until this succeeds, a cluster mount opens
+  /// every file as with coherence=strict.
+  Task<Result<>> reach_mount(std::string block_device);
+  /// Stops reading requests for good, even if the mount still exists.
+  void disconnect();
+  /// Returns when the connection has ended and all requests have their replies.
+  Task<void> ended();
+  void finish();
+  /// The counters, as a JSON object.
+  std::string statistics() const;
+
+  /// While paused, no request is read, and those that wait for a file lock are set aside.
+  void set_paused(bool paused);
+  /// While paused: what keeps the state from being saved, or nothing.
+  std::string obstacle_to_handover();
+  SavedConnection agreement() const;
+  /// Continues another process's connection. `block_device` is as for reach_mount().
+  Result<> adopt(const SavedConnection& connection, std::string block_device);
+  /// These move the requests that a pause has set aside.
+  void save(SavedFront& saved);
+  void restore(const SavedFront& saved);
+
+ private:
+  EventLoop::Drained drain();
+  bool receive_queued();
+  void serve_suspended();
+  void dispatch(Message message);
+  bool is_well_formed(const Message& message) const;
+  void initialize(Request request);
+  void take_agreement(std::uint32_t minor, std::uint64_t flags);
+  void answer_statistics(Request request);
+
+  RequestContext& context_;
+  RequestHandlers& handlers_;
+  Dispatcher& dispatcher_;
+  bool paused_ = false;
+  bool released_for_pause_ = false;
+  std::deque<Message> received_;    ///< empty outside receive_queued()
+  std::vector<Message> suspended_;  ///< the requests for file locks that a pause has set aside
+  std::optional<Result<>> agreed_;
+  Signal changed_;  ///< the protocol is agreed, or the connection has ended
+  std::optional<Request> destroy_;
+  std::unique_ptr<EventLoop::Watch> watch_;
+};
+
+}  // namespace corral

@@ -1,0 +1,309 @@
+#include "fs/fuse/kernel/kernel_assumptions.h"
+
+#include <algorithm>
+#include <array>
+#include <csignal>
+#include <cstring>
+#include <new>
+#include <string>
+
+#include <fcntl.h>
+#include <poll.h>
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include <sys/syscall.h>
+#include <sys/wait.h>
+#include <sys/xattr.h>
+#include <unistd.h>
+
+#include "base/companion_process.h"
+#include "base/file_descriptor.h"
+#include "fs/fuse/kernel/new_mount_api.h"
+#include "fs/fuse/kernel/trial_server.h"
+
+namespace corral {
+
+namespace {
+/// A trial that takes longer counts as not made.
+constexpr int kLongestTrialMilliseconds = 20'000;
+
+/// The application's side. Each test leaves i_size at the server's size, unless it fails.
+class TrialCaller {
+ public:
+  using Notification = TrialBoard::Notification;
+
+  TrialCaller(int root, TrialBoard& board)
+      : board_(board),
+        root_(root),
+        file_(openat(root, "f", O_RDWR | O_CLOEXEC)),
+        directory_(openat(root, "d", O_RDONLY | O_CLOEXEC)) {}
+  bool is_ready() const { return file_ && directory_; }
+
+  bool looks_up_at_each_use() {
+    return causes(FUSE_LOOKUP, [this] { stat_name("f"); }) && causes(FUSE_LOOKUP, [this] { stat_name("absent"); }) &&
+           causes(FUSE_LOOKUP, [this] { stat_name("absent"); });
+  }
+  bool invalidates_attributes() {
+    size(AT_STATX_FORCE_SYNC);
+    notify(Notification::file_attributes);
+    return causes(FUSE_GETATTR, [this] { size(AT_STATX_SYNC_AS_STAT); });
+  }
+  bool peeks() {
+    notify(Notification::file_attributes);
+    return !causes(FUSE_GETATTR, [this] { size(AT_STATX_DONT_SYNC); });
+  }
+  bool invalidates_pages() {
+    first_byte(file_);
+    ++board_.content;
+    notify(Notification::pages);
+    return first_byte(file_) == board_.content;
+  }
+  bool marks_direct_io() {
+    const FileDescriptor direct(openat(root_, "f", O_RDWR | O_DIRECT | O_CLOEXEC));
+    const auto writes = [this](const FileDescriptor& file) {
+      const char byte = board_.content;
+      return pwrite(file.get(), &byte, 1, 0) == 1;
+    };
+    return first_byte(direct) != 0 && board_.had_lock_owner && writes(direct) && board_.had_lock_owner &&
+           writes(file_) && !board_.had_lock_owner;
+  }
+  bool raises_size() {
+    const char before = first_byte(file_);
+    ++board_.size;
+    notify(Notification::raise);
+    return size(AT_STATX_DONT_SYNC) == board_.size && first_byte(file_) == before;
+  }
+  bool lowers_size() {
+    board_.size -= 10;
+    size(AT_STATX_FORCE_SYNC);
+    return size(AT_STATX_DONT_SYNC) == board_.size;
+  }
+  bool discards_outdated_reply() {
+    const std::uint64_t before = board_.size--;
+    board_.invalidates_before_reply = true;
+    size(AT_STATX_FORCE_SYNC);
+    board_.invalidates_before_reply = false;
+    board_.size = before;
+    return size(AT_STATX_DONT_SYNC) == before;
+  }
+  bool sends_barrier() {
+    const std::array<timespec, 2> times{{{.tv_sec = 0, .tv_nsec = 0}, {.tv_sec = 0, .tv_nsec = UTIME_OMIT}}};
+    return futimens(file_.get(), times.data()) != 0 && errno == TrialBoard::kRefusal;
+  }
+  bool passes_directory_lock() {
+    const bool was_sent = mkdirat(root_, "new", 0700) != 0 && errno == TrialBoard::kRefusal;
+    await_notifier();
+    return was_sent && board_.notifier_has_waited;
+  }
+  bool checks_permission() {
+    stat_name("d");
+    notify(Notification::root_attributes);
+    return causes(FUSE_GETATTR, [this] { stat_name("d"); });
+  }
+  bool invalidates_dentry() {
+    stat_name("d");
+    notify(Notification::dentry);
+    return causes(FUSE_LOOKUP, [this] { stat_name("d"); });
+  }
+  bool awaits_write_back() {
+    void* page = mmap(nullptr, 1, PROT_READ | PROT_WRITE, MAP_SHARED, file_.get(), 0);
+    if (page == MAP_FAILED) return false;
+    *static_cast<volatile char*>(page) = board_.content;
+    sync_file_range(file_.get(), 0, 0,
+                    SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER);
+    board_.sync_has_returned = true;
+    munmap(page, 1);
+    return board_.sync_has_waited;
+  }
+  bool expires_outdated_setattr() {
+    board_.invalidates_before_reply = true;
+    const bool changed = fchmod(file_.get(), 0700) == 0;
+    board_.invalidates_before_reply = false;
+    return changed && causes(FUSE_GETATTR, [this] { size(AT_STATX_SYNC_AS_STAT); });
+  }
+  bool raises_size_after_copy() {
+    off_t from = 0;
+    auto to = static_cast<off_t>(board_.size);
+    const bool copied = copy_file_range(file_.get(), &from, file_.get(), &to, 1, 0) == 1;
+    return copied && size(AT_STATX_DONT_SYNC) == ++board_.size;
+  }
+
+ private:
+  template <class Call>
+  bool causes(std::uint32_t opcode, Call call) const {
+    const std::uint32_t before = board_.requests[opcode];
+    call();
+    return board_.requests[opcode] != before;
+  }
+  void stat_name(const char* name) const {
+    struct statx found{};
+    statx(root_, name, AT_STATX_DONT_SYNC, STATX_TYPE, &found);
+  }
+  std::uint64_t size(int how) const {
+    struct statx found{};
+    statx(file_.get(), "", AT_EMPTY_PATH | how, STATX_SIZE, &found);
+    return found.stx_size;
+  }
+  static char first_byte(const FileDescriptor& file) {
+    char byte = 0;
+    return pread(file.get(), &byte, 1, 0) == 1 ? byte : '\0';
+  }
+  void notify(Notification notification) const {
+    board_.notification = notification;
+    fgetxattr(directory_.get(), "user.notify", nullptr, 0);
+    await_notifier();
+  }
+  void await_notifier() const {
+    while (board_.is_notifying)
+      usleep(20);
+  }
+
+  TrialBoard& board_;
+  const int root_;
+  FileDescriptor file_;
+  FileDescriptor directory_;
+};
+
+struct Test {
+  bool (TrialCaller::*holds)();
+  FailedAssumption otherwise;
+  std::uint32_t least_minor = 0;  ///< the server assumes it from this protocol version on
+};
+
+constexpr auto kTests = std::to_array<Test>({
+    {&TrialCaller::looks_up_at_each_use, {"uses a dentry whose timeout is 0", Fallback::refuse}},
+    {&TrialCaller::invalidates_attributes, {"keeps attributes after NOTIFY_INVAL_INODE", Fallback::refuse}},
+    {&TrialCaller::peeks, {"sends a GETATTR despite AT_STATX_DONT_SYNC", Fallback::refuse}},
+    {&TrialCaller::invalidates_pages, {"keeps pages after NOTIFY_INVAL_INODE", Fallback::refuse}},
+    {&TrialCaller::marks_direct_io, {"does not mark direct I/O by its lock owner", Fallback::refuse}},
+    {&TrialCaller::raises_size, {"does not raise i_size for a NOTIFY_STORE without data", Fallback::refuse}},
+    {&TrialCaller::lowers_size, {"does not lower i_size for a reply to GETATTR", Fallback::refuse}},
+    {&TrialCaller::discards_outdated_reply, {"applies a reply to GETATTR after an invalidation", Fallback::refuse}},
+    {&TrialCaller::sends_barrier, {"sends no SETATTR for utimensat(2)", Fallback::refuse}},
+    {&TrialCaller::passes_directory_lock, {"takes no directory lock for NOTIFY_INVAL_ENTRY", Fallback::own_barrier}},
+    {&TrialCaller::checks_permission, {"walks a directory without valid attributes", Fallback::no_leases}},
+    {&TrialCaller::invalidates_dentry, {"keeps a dentry after NOTIFY_INVAL_ENTRY", Fallback::no_leases}},
+    {&TrialCaller::awaits_write_back,
+     {"calls a page clean before its write-back has ended", Fallback::older_kernel},
+     protocol::kMinorOfPrune},
+    {&TrialCaller::expires_outdated_setattr,
+     {"caches a reply to SETATTR after an invalidation", Fallback::older_kernel},
+     protocol::kMinorOfPrune},
+    {&TrialCaller::raises_size_after_copy,
+     {"does not raise i_size after COPY_FILE_RANGE", Fallback::no_copy_range},
+     protocol::kMinorOfLinux61},
+});
+
+struct TrialOutcome {
+  int error = 0;
+  std::uint32_t failed = 0;  ///< a bit for each test
+};
+
+TrialOutcome run_tests(int root, TrialBoard& board) {
+  TrialCaller caller(root, board);
+  if (!caller.is_ready()) return {.error = errno};
+  TrialOutcome outcome;
+  for (std::size_t number = 0; number < kTests.size(); ++number) {
+    const Test& test = kTests[number];
+    if (board.minor >= test.least_minor && !(caller.*test.holds)()) outcome.failed |= 1U << number;
+  }
+  return outcome;
+}
+
+/// The mount is attached nowhere, and ends with its descriptor.
+FileDescriptor mount_trial(int device) {
+  const FileDescriptor context(static_cast<int>(syscall(SYS_fsopen, "fuse", kMountCloseOnExec)));
+  const auto set = [&context](const char* key, const std::string& value) {
+    return syscall(SYS_fsconfig, context.get(), kConfigSetString, key, value.c_str(), 0) == 0;
+  };
+  const bool created = context && set("source", "corral-trial") && set("fd", std::to_string(device)) &&
+                       set("rootmode", "40000") && set("user_id", std::to_string(geteuid())) &&
+                       set("group_id", std::to_string(getegid())) &&
+                       syscall(SYS_fsconfig, context.get(), kConfigSetFlag, "default_permissions", nullptr, 0) == 0 &&
+                       syscall(SYS_fsconfig, context.get(), kConfigCreate, nullptr, nullptr, 0) == 0;
+  return FileDescriptor(created ? static_cast<int>(syscall(SYS_fsmount, context.get(), kMountCloseOnExec, 0)) : -1);
+}
+
+/// Runs in the child.
+TrialOutcome mount_and_test() {
+  void* memory = mmap(nullptr, sizeof(TrialBoard), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+  if (memory == MAP_FAILED) return {.error = errno};
+  TrialBoard& board = *new (memory) TrialBoard{.size = 100, .content = 'a'};
+  FileDescriptor device(open("/dev/fuse", O_RDWR | O_CLOEXEC));
+  FileDescriptor root = device ? mount_trial(device.get()) : FileDescriptor();
+  if (!root) return {.error = errno};
+  const FileDescriptor own_stat(open("/proc/self/stat", O_RDONLY | O_CLOEXEC));
+  const pid_t server = fork();
+  if (server < 0) return {.error = errno};
+  if (server == 0) {
+    root = FileDescriptor();
+    serve_trial(device.get(), own_stat.get(), board);
+    _exit(0);
+  }
+  device = FileDescriptor();
+  const TrialOutcome outcome = run_tests(root.get(), board);
+  root = FileDescriptor();
+  // A server that was killed has made the calls fail.
+  int status = 0;
+  return waitpid(server, &status, 0) == server && status == 0 ? outcome : TrialOutcome{.error = ECHILD};
+}
+}  // namespace
+
+std::string_view describe(Fallback fallback) {
+  switch (fallback) {
+    case Fallback::no_leases:
+    case Fallback::own_barrier:
+      return "each use of a directory costs a LOOKUP";
+    case Fallback::older_kernel:
+      return "pages and attributes are handled as for Linux 6.12, which is slower";
+    case Fallback::no_copy_range:
+      return "copy_file_range(2) copies by read and write";
+    case Fallback::refuse:
+      break;
+  }
+  return "a cluster mount would show stale data, and is refused; boot another kernel, and report this one";
+}
+
+Result<KernelTrial> KernelTrial::run() {
+  std::array<int, 2> ends{};
+  if (pipe2(ends.data(), O_CLOEXEC) != 0) return fail(errno);
+  const FileDescriptor reader(ends[0]);
+  FileDescriptor writer(ends[1]);
+  const pid_t child = fork();
+  if (child < 0) return fail(errno);
+  if (child == 0) {
+    const int result = become_companion("corral-trial", writer.get());
+    setpgid(0, 0);
+    static_cast<void>(std::signal(SIGCHLD, SIG_DFL));
+    const TrialOutcome outcome = mount_and_test();
+    _exit(write(result, &outcome, sizeof(outcome)) > 0 ? 0 : 1);
+  }
+  writer = FileDescriptor();
+  pollfd wanted{.fd = reader.get(), .events = POLLIN, .revents = 0};
+  TrialOutcome outcome{.error = ECHILD};
+  if (TEMP_FAILURE_RETRY(poll(&wanted, 1, kLongestTrialMilliseconds)) > 0) {
+    static_cast<void>(read(reader.get(), &outcome, sizeof(outcome)));
+  } else {
+    outcome.error = ETIMEDOUT;
+    kill(-child, SIGKILL);
+  }
+  TEMP_FAILURE_RETRY(waitpid(child, nullptr, 0));
+  if (outcome.error != 0) return fail(outcome.error);
+  KernelTrial trial;
+  trial.failed_ = outcome.failed;
+  return trial;
+}
+
+std::vector<FailedAssumption> KernelTrial::failures() const {
+  std::vector<FailedAssumption> found;
+  for (std::size_t number = 0; number < kTests.size(); ++number)
+    if ((failed_ >> number & 1) != 0) found.push_back(kTests[number].otherwise);
+  return found;
+}
+
+bool KernelTrial::needs(Fallback fallback) const {
+  const std::vector<FailedAssumption> found = failures();
+  return std::ranges::find(found, fallback, &FailedAssumption::fallback) != found.end();
+}
+
+}  // namespace corral

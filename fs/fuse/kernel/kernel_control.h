@@ -1,0 +1,128 @@
+/// The calls with which the FUSE server acts on its kernel's caches, and which may block in the kernel until the server
+/// replies to some request. They are coroutines here. linux_control.h runs them on helper threads, and the simulator's
+/// kernel runs them under virtual time.
+///
+/// The first group are FUSE notifications. The second group are system calls on the server's own mount, because FUSE
+/// has no notification that lowers i_size, takes the inode lock, writes back without invalidating, or reads i_size
+/// back.
+#pragma once
+
+#include <chrono>
+#include <climits>
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "base/result.h"
+#include "base/task.h"
+#include "fs/fuse/kernel/caller_process.h"
+
+namespace corral {
+
+/// The bytes [begin, end) of a file.
+struct ByteRange {
+  static constexpr std::uint64_t kNoEnd = ~std::uint64_t{0};
+  std::uint64_t begin = 0;
+  std::uint64_t end = kNoEnd;
+  bool overlaps(ByteRange other) const { return begin < other.end && other.begin < end; }
+};
+
+/// What the kernel's permission checks use.
+struct Permissions {
+  std::uint32_t mode = 0;
+  std::uint32_t uid = 0;
+  std::uint32_t gid = 0;
+  bool operator==(const Permissions&) const = default;
+};
+
+class KernelControl {
+ public:
+  virtual ~KernelControl() = default;
+  virtual std::uint64_t page_bytes() const = 0;
+
+  /// NOTIFY_INVAL_INODE for each range. The kernel locks each page in turn, writes it back if it is dirty, and drops
+  /// it.
+  virtual Task<void> invalidate_pages(std::uint64_t node, std::vector<ByteRange> ranges) = 0;
+  /// NOTIFY_STORE without data. The kernel raises i_size, discards older attribute replies, and then waits for the lock
+  /// of the last page. Returns false if the kernel does not know the node.
+  virtual Task<bool> raise_size(std::uint64_t node, std::uint64_t size) = 0;
+  /// NOTIFY_INVAL_ENTRY for each name. See CacheContext::notification_locks.
+  virtual Task<void> invalidate_entries(std::uint64_t directory, std::vector<std::string> names) = 0;
+  /// See CacheContext::pass_directory_lock(). No dentry can have a name above NAME_MAX, so none is invalidated. "."
+  /// would not do, because start_removing_noperm() refuses it before it takes the lock (commit c9ba789dad15).
+  Task<void> pass_directory_lock(std::uint64_t directory) {
+    return invalidate_entries(directory, {std::string(NAME_MAX + 1, '-')});
+  }
+  /// NOTIFY_PRUNE (Linux 6.18): the kernel evicts the inode if it is unused. It may do so after the call has returned.
+  virtual Task<void> prune(std::uint64_t node) = 0;
+  /// The same for all inodes that the kernel has.
+  virtual Task<void> prune_all(std::vector<std::uint64_t> nodes) {
+    for (const std::uint64_t node : nodes)
+      co_await prune(node);
+  }
+
+  /// False if the calls below are not available.
+  virtual bool reaches_mount() const = 0;
+  /// Each call below fails with ESTALE if the kernel has no such inode.
+  struct Target {
+    std::uint64_t node = 0;
+    std::uint32_t generation = 0;
+  };
+  struct Seen {
+    std::uint64_t size = 0;
+    Permissions permissions;
+    std::uint32_t nlink = 0;
+  };
+  /// Reads the kernel's inode back. It sends no request for that inode and takes none of its locks.
+  virtual Task<Result<Seen>> peek(Target target) = 0;
+  /// Makes the kernel send a GETATTR, and returns when the kernel has applied or discarded the reply.
+  virtual Task<Result<>> refresh(Target target) = 0;
+  /// Makes the kernel send a SETATTR under the inode lock. The server replies kBarrierReply, which changes nothing and
+  /// counts as success. Fails with EROFS if the superblock is read-only.
+  virtual Task<Result<>> lock_inode(Target target) = 0;
+  static constexpr int kBarrierReply = EDOM;
+  /// Starts and awaits the write-back of the dirty pages before `end`, without the inode lock. The pages stay cached.
+  virtual Task<Result<>> write_back(Target target, std::uint64_t end) = 0;
+  /// Whether the page at this offset is cached and up to date. It does not wait for the page's lock.
+  virtual Task<Result<bool>> is_uptodate(Target target, std::uint64_t offset) = 0;
+  /// POSIX_FADV_DONTNEED for one page, which spares a page that is dirty, locked, mapped or referred to. Returns true
+  /// if trying again is pointless: the page is not up to date afterwards, or it is known to be mapped.
+  virtual Task<Result<bool>> drop_if_unused(Target target, std::uint64_t offset) = 0;
+  /// What POSIX_FADV_DONTNEED for a range of whole pages has left.
+  enum class PagesLeft : std::uint8_t {
+    none,    ///< no page is up to date
+    in_use,  ///< a page is being read or written back, or is in a pipe
+    mapped,
+  };
+  /// Unlike invalidate_pages(), this does not wait for write-back, so it works during a truncate.
+  virtual Task<Result<PagesLeft>> drop_unused(Target target, ByteRange range) = 0;
+  /// Returns when no copy of a page before `end` is waiting for its write-back. Before Linux 6.16 such a page counts as
+  /// clean, and only a direct read waits for it (fuse_range_is_writeback() in fuse_direct_io()).
+  virtual Task<Result<>> pass_copies(Target target, std::uint64_t end) = 0;
+  /// The calls above keep the superblock alive for the next call, which would keep umount(2) from waiting for DESTROY.
+  virtual Task<void> release_mount() = 0;
+
+  /// Which of the calls above has caused a request with this thread ID.
+  enum class Origin { application, refresh, lock_inode, other_call };
+  virtual Origin origin(std::uint32_t thread) const = 0;
+  /// Those threads that have certainly left the system calls of their earlier requests: they have exited, or were seen
+  /// asleep in another call.
+  virtual Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) = 0;
+  enum class Fate : std::uint8_t {
+    alive,   ///< or unknown
+    killed,  ///< a fatal signal is pending
+    exited,  ///< or exiting
+  };
+  virtual Fate fate(std::uint32_t /*thread*/) const { return Fate::alive; }
+  /// See cpu_time_if_runnable() in caller_syscall.h.
+  virtual std::optional<std::chrono::nanoseconds> cpu_time_if_runnable(std::uint32_t /*thread*/) const { return {}; }
+  /// See find_sync_caller(). Without /proc, the first SYNCFS counts as the syncfs(2) of all processes.
+  virtual std::optional<SyncCaller> sync_caller(std::uint32_t /*thread*/) const { return SyncCaller{}; }
+
+  /// The system calls in flight fail with ENOTCONN, without waiting for the kernel.
+  virtual void abandon_system_calls() = 0;
+  /// The server reads no more requests. All calls, now and later, return without waiting for the kernel.
+  virtual void stop() = 0;
+};
+
+}  // namespace corral

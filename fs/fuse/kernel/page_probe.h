@@ -1,0 +1,39 @@
+/// Looks at the pages of a file in the page cache, from a companion process.
+///
+/// mincore(2) needs a mapping, and unmapping a FUSE file waits for the write-back of its dirty pages while it holds the
+/// process's mmap_lock (fuse_vma_close()). In the server that would block the next allocation of the thread that must
+/// reply to those WRITEs. So the companion forks a child for each look.
+#pragma once
+
+#include <cstdint>
+
+#include <sys/types.h>
+
+#include "base/file_descriptor.h"
+#include "base/result.h"
+#include "fs/fuse/kernel/kernel_control.h"
+
+namespace corral {
+
+class PageProbe {
+ public:
+  PageProbe() = default;
+  PageProbe(const PageProbe&) = delete;
+  PageProbe& operator=(const PageProbe&) = delete;
+  ~PageProbe();
+
+  /// Forks the companion. It exits when this object is destroyed, or with this process.
+  Result<> start();
+  /// Whether the page at `offset` is up to date. With `drop_first`, POSIX_FADV_DONTNEED is tried before, and a page
+  /// that another process has mapped counts as gone. It blocks until the file's dirty pages are written back, on any
+  /// thread.
+  Result<bool> look(int file, std::uint64_t offset, bool drop_first) const;
+  /// See KernelControl::drop_unused().
+  Result<KernelControl::PagesLeft> drop_unused(int file, ByteRange range) const;
+
+ private:
+  FileDescriptor socket_;
+  pid_t companion_ = 0;
+};
+
+}  // namespace corral

@@ -1,0 +1,336 @@
+#include "fs/fuse/requests/name_requests.h"
+
+#include <cstring>
+
+#include <dirent.h>
+#include <fcntl.h>
+#include <linux/fs.h>
+#include <sys/stat.h>
+
+#include "fs/fuse/cache/file_change.h"
+
+namespace corral {
+
+/// "." and ".." come from file handles (NFS, open_by_handle_at); paths are walked by the kernel.
+Task<Result<Entry>> NameRequests::look_up(BlockNo directory, std::string name) {
+  if (name == ".") return context_.operations().names.lookup_handle(directory, std::nullopt);
+  if (name == "..") return context_.operations().names.lookup_parent(directory);
+  return context_.operations().names.lookup(directory, std::move(name));
+}
+
+std::uint64_t NameRequests::lease(const Request& request, std::string_view name, const Attributes& found) {
+  if (!context_.settings.grants_leases) return 0;
+  return context_.caches.tell_name(context_.inode_of(request), name, found, request.header().pid);
+}
+
+void NameRequests::take_back(const Entry& entry) {
+  context_.references.forget(context_.filesystem, context_.numbers.to_node(entry.attributes.inode), 1);
+}
+
+/// A node sees its reads fail before it knows that it has lost the disk, and EIO would detach mounts
+/// (protocol::lookup_failure()). A renewed lease proves that the error was real.
+Task<void> NameRequests::outlive_lease() {
+  const LockSpace& locks = context_.filesystem->glocks().lock_space();
+  const Time lease_end = locks.certain_until();
+  while (!context_.caches.context().cut_off && !context_.filesystem->volume().withdrawn &&
+         !CancellationToken::is_cancelled() && !(locks.certain() && context_.executor.now() > lease_end))
+    co_await context_.executor.sleep_for(std::chrono::milliseconds(100));
+}
+
+Task<void> NameRequests::lookup(Request request) {
+  // KernelControl wants to know whether the kernel has the inode, not to load it.
+  if (context_.is_own(request)) co_return request.fail(ESTALE);
+  const std::string name(request.name(0));
+  Result<Entry> entry = co_await look_up(context_.inode_of(request), name);
+  scans_.looked_up(context_.filesystem->glocks(), context_.inode_of(request));
+  if (!entry && entry.error().code() == ENOENT)
+    co_return request.succeed_with(encode_absent({.names_seconds = lease(request, name, {}), .attributes_seconds = 0}));
+  if (!entry && entry.error().kind() == ErrorKind::device && context_.caches.shared()) co_await outlive_lease();
+  if (!entry) co_return context_.refuse(request, entry.error());
+  Validity validity{.names_seconds = lease(request, name, entry->attributes), .attributes_seconds = 0};
+  if (context_.caches.needs_preparing(entry->attributes)) {
+    // After an error the reply still confirms the dentry. An error reply would invalidate it.
+    const Result<Attributes> prepared = co_await context_.caches.prepare(entry->attributes, false);
+    if (prepared) entry->attributes = *prepared;
+    const std::uint64_t seconds = context_.caches.tell(entry->attributes);
+    validity.attributes_seconds = prepared ? seconds : 0;
+  } else {
+    validity.attributes_seconds = context_.caches.tell(entry->attributes);
+  }
+  request.succeed_with(context_.encode(*entry, validity));
+}
+
+Task<void> NameRequests::reply_new_entry(Request request, std::string name, Result<Entry> entry) {
+  if (!entry) co_return context_.refuse(request, entry.error());
+  const BlockNo directory = context_.inode_of(request);
+  const std::uint64_t names_seconds = lease(request, name, entry->attributes);
+  const KernelCaches::Stamp stamp = context_.caches.now();
+  context_.caches.note_created(entry->attributes, directory);
+  context_.losses.created({entry->attributes.inode, entry->attributes.generation}, directory, name, false);
+  if (Result<> stable = co_await context_.stable_names(directory); !stable) {
+    take_back(*entry);
+    co_return context_.refuse(request, stable.error());
+  }
+  request.succeed_with(
+      context_.encode(*entry, {names_seconds, context_.caches.tell_unconditionally(entry->attributes, stamp)}));
+}
+
+Task<void> NameRequests::make_node(Request request) {
+  auto in = request.fixed<fuse_mknod_in>();
+  DeviceNumber device = decode_device(in.rdev);
+  NewNode node{
+      .mode = in.mode, .device_major = device.major, .device_minor = device.minor, .symlink_target = std::string()};
+  std::string name(request.name(sizeof(in)));
+  Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), name, std::move(node),
+                                                                    caller_of(request, in.umask));
+  co_await reply_new_entry(std::move(request), std::move(name), std::move(entry));
+}
+
+Task<void> NameRequests::make_directory(Request request) {
+  auto in = request.fixed<fuse_mkdir_in>();
+  NewNode node;
+  node.mode = S_IFDIR | (in.mode & 07777);
+  std::string name(request.name(sizeof(in)));
+  Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), name, std::move(node),
+                                                                    caller_of(request, in.umask));
+  co_await reply_new_entry(std::move(request), std::move(name), std::move(entry));
+}
+
+Task<void> NameRequests::make_symlink(Request request) {
+  std::string name(request.name(0));
+  NewNode node;
+  node.mode = S_IFLNK | 0777;
+  node.symlink_target = request.name(name.size() + 1);
+  Result<Entry> entry = co_await context_.operations().names.create(context_.inode_of(request), name, std::move(node),
+                                                                    caller_of(request, 0));
+  co_await reply_new_entry(std::move(request), std::move(name), std::move(entry));
+}
+
+/// The kernel holds the inode lock, and applies the attributes in the reply unconditionally (fuse_link()).
+Task<void> NameRequests::make_link(Request request) {
+  auto in = request.fixed<fuse_link_in>();
+  const std::string name(request.name(sizeof(in)));
+  const BlockNo inode = context_.numbers.to_inode(in.oldnodeid);
+  std::optional<FileChange> change;
+  if (auto file = context_.caches.shared_file(inode))
+    change.emplace(std::move(file), InodeLock::Holder{.unique = request.header().unique, .locked_page = {}});
+  Result<Entry> entry = co_await context_.operations().names.link(inode, context_.inode_of(request), name);
+  const std::uint64_t names_seconds = entry ? lease(request, name, entry->attributes) : 0;
+  Result<> done = entry ? co_await context_.stable_names(context_.inode_of(request)) : std::unexpected(entry.error());
+  if (change && done) {
+    const Result<Attributes> attributes = co_await change->finish_with_attributes();
+    if (attributes)
+      entry->attributes = *attributes;
+    else
+      done = std::unexpected(attributes.error());
+  } else if (change) {
+    co_await change->finish(0, true, false);
+  }
+  if (!done) {
+    if (entry) take_back(*entry);
+    co_return context_.refuse(request, done.error());
+  }
+  const std::uint64_t seconds = context_.caches.tell_unconditionally(entry->attributes, context_.caches.now());
+  request.succeed_with(context_.encode(*entry, {names_seconds, context_.caches.shared() ? 0 : seconds}));
+}
+
+Task<void> NameRequests::reply_created(Request request, std::string_view name, Result<Entry> entry, fuse_create_in how,
+                                       bool is_new) {
+  if (!entry) co_return context_.refuse(request, entry.error());
+  const BlockNo inode = entry->attributes.inode;
+  const BlockNo directory = context_.inode_of(request);
+  const std::uint64_t names_seconds = name.empty() ? 0 : lease(request, name, entry->attributes);
+  const KernelCaches::Stamp stamp = context_.caches.now();
+  context_.caches.note_created(entry->attributes, directory);
+  Result<fuse_open_out> opened =
+      co_await files_.open_file(inode, how.flags, request.header().pid, is_new ? Opening::created : Opening::found);
+  if (opened) {
+    if (Result<> stable = co_await context_.stable_names(directory); !stable) {
+      files_.close_file(inode, how.flags, opened->fh);
+      opened = std::unexpected(std::move(stable).error());
+    }
+  }
+  if (!opened) {
+    take_back(*entry);
+    co_return context_.refuse(request, opened.error());
+  }
+  request.succeed_with(
+      context_.encode(*entry, {names_seconds, context_.caches.tell_unconditionally(entry->attributes, stamp)}),
+      *opened);
+}
+
+/// Another node has created the file between the kernel's LOOKUP and its CREATE. After a CREATE the kernel checks no
+/// permissions, and applies the attributes without the inode lock. ESTALE makes it repeat the path walk and open the
+/// file normally, but only once (do_filp_open()). So the simple case, a race between two creators, is handled here.
+Task<Result<Entry>> NameRequests::find_created_elsewhere(const Request& request, const std::string& name) {
+  const BlockNo directory = context_.inode_of(request);
+  CO_TRY(const Entry entry, co_await context_.operations().names.lookup(directory, name));
+  const Attributes& found = entry.attributes;
+  const std::uint32_t uid = request.header().uid;
+  const bool permitted = uid == 0 || (uid == found.uid && (found.mode & 0600) == 0600);
+  if (S_ISREG(found.mode) && permitted && !context_.caches.is_known(found.inode)) {
+    if ((request.fixed<fuse_create_in>().flags & O_TRUNC) == 0 || found.size_bytes == 0) co_return entry;
+    if (const Result<Attributes> truncated = co_await truncate_unknown(directory, found)) co_return Entry{*truncated};
+  }
+  take_back(entry);
+  co_return fail(ESTALE);
+}
+
+/// O_TRUNC for a file of which this kernel caches nothing, so that only the other nodes have to follow.
+Task<Result<Attributes>> NameRequests::truncate_unknown(BlockNo directory, Attributes found) {
+  // The kernel decides whether a truncate clears these bits.
+  if ((found.mode & (S_ISUID | S_ISGID)) != 0) co_return fail(ESTALE);
+  context_.caches.note_created(found, directory);
+  const std::shared_ptr<CachedFile> file = context_.caches.file(found.inode);
+  FileChange change(file, std::nullopt);
+  const Result<std::uint64_t> before = co_await change.begin_truncate(0);
+  AttributeChange to_empty;
+  to_empty.size_bytes = 0;
+  const Result<Attributes> changed =
+      before ? co_await context_.operations().attributes.set(found.inode, to_empty, Caller{})
+             : std::unexpected(before.error());
+  // A truncate that fails halfway has still set the size.
+  if (before) change.resized(*before, 0);
+  co_await change.publish();
+  CO_TRY_VOID(changed);
+  CO_TRY(found, co_await file->attributes());
+  // The kernel may have found the file meanwhile, by another name.
+  if (context_.filesystem->inodes().find(found.inode)->lookups != 1) co_return fail(ESTALE);
+  co_return found;
+}
+
+Task<void> NameRequests::create(Request request) {
+  auto in = request.fixed<fuse_create_in>();
+  const std::string name(request.name(sizeof(in)));
+  NewNode node;
+  node.mode = in.mode;
+  Result<Entry> entry;
+  bool is_new = false;
+  // Another node may remove its file again before this one has found it.
+  do {
+    entry = co_await context_.operations().names.create(context_.inode_of(request), name, node,
+                                                        caller_of(request, in.umask));
+    is_new = entry.has_value();
+    if (is_new || entry.error().code() != EEXIST || (in.flags & O_EXCL) != 0) break;
+    entry = co_await find_created_elsewhere(request, name);
+  } while (!entry && entry.error().code() == ENOENT);
+  if (is_new)
+    context_.losses.created({entry->attributes.inode, entry->attributes.generation}, context_.inode_of(request), name,
+                            (in.flags & (O_TRUNC | O_EXCL)) == 0);
+  in.flags &= ~static_cast<std::uint32_t>(O_TRUNC);
+  co_await reply_created(std::move(request), name, std::move(entry), in, is_new);
+}
+
+Task<void> NameRequests::create_unnamed(Request request) {
+  auto in = request.fixed<fuse_create_in>();
+  Result<Entry> entry = co_await context_.operations().names.create_unnamed(context_.inode_of(request), in.mode,
+                                                                            caller_of(request, in.umask));
+  in.flags &= ~static_cast<std::uint32_t>(O_TRUNC);
+  co_await reply_created(std::move(request), {}, std::move(entry), in, true);
+}
+
+Task<void> NameRequests::unlink(Request request) {
+  context_.caches.links().removing(context_.inode_of(request), request.header().pid);
+  NameOperations::Survivor survivor;
+  Result<> done =
+      co_await context_.operations().names.unlink(context_.inode_of(request), std::string(request.name(0)), &survivor);
+  if (done) context_.caches.leases().removed(context_.inode_of(request), request.name(0));
+  if (survivor.nlink != 0) co_await context_.caches.name_removed(survivor);
+  co_await context_.reply_changed(std::move(request), std::move(done));
+}
+
+Task<void> NameRequests::remove_directory(Request request) {
+  Result<> done =
+      co_await context_.operations().names.remove_directory(context_.inode_of(request), std::string(request.name(0)));
+  if (done) context_.caches.leases().removed(context_.inode_of(request), request.name(0));
+  co_await context_.reply_changed(std::move(request), std::move(done));
+}
+
+Task<void> NameRequests::rename(Request request) {
+  std::uint64_t new_node = request.fixed<fuse_rename_in>().newdir;
+  co_await rename_to(std::move(request), new_node, 0, sizeof(fuse_rename_in));
+}
+
+Task<void> NameRequests::rename_with_flags(Request request) {
+  auto in = request.fixed<fuse_rename2_in>();
+  co_await rename_to(std::move(request), in.newdir, in.flags, sizeof(in));
+}
+
+Task<void> NameRequests::rename_to(Request request, std::uint64_t new_node, std::uint32_t flags, std::size_t names_at) {
+  RenameMode mode = RenameMode::replace;
+  std::optional<Whiteout> whiteout;
+  if ((flags & RENAME_WHITEOUT) != 0) whiteout = Whiteout{caller_of(request, 0)};
+  flags &= ~std::uint32_t{RENAME_WHITEOUT};
+  if (flags == RENAME_NOREPLACE) {
+    mode = RenameMode::no_replace;
+  } else if (flags == RENAME_EXCHANGE && !whiteout) {
+    mode = RenameMode::exchange;
+  } else if (flags != 0) {
+    co_return context_.refuse(request, Error(EINVAL));
+  }
+  std::string old_name(request.name(names_at));
+  std::string new_name(request.name(names_at + old_name.size() + 1));
+  BlockNo new_directory = context_.numbers.to_inode(new_node);
+  if (mode == RenameMode::replace) context_.caches.links().removing(new_directory, request.header().pid);
+  NameOperations::Survivor survivor;
+  Result<> done = co_await context_.operations().names.rename(context_.inode_of(request), old_name, new_directory,
+                                                              new_name, mode, whiteout, &survivor);
+  if (done)
+    context_.caches.leases().moved(context_.inode_of(request), old_name, new_directory, new_name,
+                                   mode == RenameMode::exchange);
+  if (survivor.nlink != 0) co_await context_.caches.name_removed(survivor);
+  // A rename is one transaction, so one commit makes both directories durable.
+  co_await context_.reply_changed(std::move(request), std::move(done));
+}
+
+Task<void> NameRequests::read_link(Request request) {
+  Result<std::string> target = co_await context_.operations().names.read_link(context_.inode_of(request));
+  if (!target) co_return context_.refuse(request, target.error());
+  BlockNo inode = context_.inode_of(request);
+  request.succeed_with_bytes(std::as_bytes(std::span(*target)));
+  co_await context_.operations().attributes.accessed(inode);
+}
+
+Task<void> NameRequests::reply_listing(Request request, const DirectoryListing& listing) {
+  const BlockNo directory = context_.inode_of(request);
+  const bool leaves_a_time =
+      context_.settings.directory_atime && (request.fixed<fuse_read_in>().flags & O_NOATIME) == 0;
+  if (listing.bytes().empty())
+    co_await context_.caches.listings().before_end(directory, request.fixed<fuse_read_in>().fh);
+  request.succeed_with_bytes(listing.bytes());
+  if (leaves_a_time) co_await context_.operations().attributes.accessed(directory);
+}
+
+Task<void> NameRequests::list(Request request) {
+  auto in = request.fixed<fuse_read_in>();
+  DirectoryListing listing(std::min(in.size, kMaxFuseTransferBytes));
+  std::size_t entries = 0;
+  auto add = [&](std::string_view name, const DirectoryEntry& entry, DirectoryCookie next) {
+    ++entries;
+    return listing.add(name, entry.address, entry.type, next);
+  };
+  Result<> listed = co_await context_.operations().names.list(context_.inode_of(request), in.offset, add);
+  if (!listed) co_return context_.refuse(request, listed.error());
+  if (context_.caches.shared())
+    scans_.listed(context_.filesystem->glocks(), context_.inode_of(request), entries, in.offset == 0);
+  co_await reply_listing(std::move(request), listing);
+}
+
+Task<void> NameRequests::list_plus(Request request) {
+  auto in = request.fixed<fuse_read_in>();
+  DirectoryListing listing(std::min(in.size, kMaxFuseTransferBytes));
+  const BlockNo directory = context_.inode_of(request);
+  // Only single-node mounts get this request, and their dentries and attributes never expire.
+  auto add = [this, directory, &listing](std::string_view name, Entry entry, DirectoryCookie next) {
+    fuse_entry_out head = context_.encode(entry, {context_.caches.tell_name(directory, name, entry.attributes, 0),
+                                                  context_.caches.tell(entry.attributes)});
+    bool known = entry.attributes.generation != 0;
+    auto type = static_cast<std::uint8_t>(IFTODT(entry.attributes.mode));
+    return listing.add_plus(name, entry.attributes.inode, type, known ? &head : nullptr, next);
+  };
+  Result<> listed = co_await context_.operations().names.list_plus(context_.inode_of(request), in.offset, add);
+  if (!listed) co_return context_.refuse(request, listed.error());
+  co_await reply_listing(std::move(request), listing);
+}
+
+}  // namespace corral

@@ -1,0 +1,183 @@
+#include "fs/fuse/requests/surviving_files.h"
+
+#include <algorithm>
+#include <utility>
+
+#include <fcntl.h>
+
+#include "fs/core/file_stamps.h"
+#include "fs/fuse/state/saved_front.h"
+
+namespace corral {
+
+namespace {
+bool writes(std::uint32_t flags) {
+  return (flags & O_ACCMODE) != O_RDONLY;
+}
+
+bool spoils(std::uint32_t flags) {
+  return writes(flags) && !SurvivingFiles::needs_stamp(flags);
+}
+
+/// See hold-lock.pl in the Proxmox VE plugin.
+bool reserves_image(const FileLock& lock) {
+  return lock.kind == FileLockKind::record && lock.mode == FileLockMode::read && lock.first == 1000 &&
+         lock.last == 1000;
+}
+
+/// qemu and the Proxmox VE plugin announce their use of an image with read locks on these bytes (RAW_LOCK_PERM_BASE in
+/// qemu's block/file-posix.c; hold-lock.pl). Such a lock protects only the image, whose ctime shows a change. Any other
+/// lock may protect other files, and another node may have held it in the meantime without leaving a trace.
+bool announces_image(const FileLock& lock) {
+  const bool in_range = lock.first >= 100 && lock.last < 300;
+  return (lock.kind == FileLockKind::record && lock.mode == FileLockMode::read && in_range) || reserves_image(lock);
+}
+}  // namespace
+
+/// An append cannot be repeated.
+bool SurvivingFiles::needs_stamp(std::uint32_t flags) {
+  return writes(flags) && (flags & (O_DIRECT | O_APPEND)) == O_DIRECT;
+}
+
+bool SurvivingFiles::is_reserved_image(BlockNo inode) const {
+  return std::ranges::any_of(locks_.held().on(inode), reserves_image);
+}
+
+void SurvivingFiles::record_stamp(BlockNo inode) const {
+  const File& file = files_.at(inode);
+  const Identity& identity = file.identity;
+  CHECK_INVARIANT(identity.stamp != 0);
+  for (const auto& [handle, flags] : file.flags)
+    ledger_.note_opened(
+        {inode, handle, flags, file.opener, identity.formal_number, file.stamp_for_successor(), identity.changed_at});
+}
+
+void SurvivingFiles::opened(const Ledger::OpenFile& opened) {
+  File& file = files_[opened.inode];
+  if (file.flags.empty()) file.identity = {.formal_number = opened.formal_number, .changed_at = opened.changed_at};
+  file.flags.emplace(opened.handle, opened.flags);
+  if (opened.stamp != 0) file.identity.stamp = opened.stamp;
+  if (spoils(opened.flags)) ++file.page_writers;
+  if (opened.opener != 0) file.opener = opened.opener;
+}
+
+/// Without onloss=wait a direct writer has no stamp, and its file does not survive.
+void SurvivingFiles::restore(const SavedFront& saved) {
+  for (const SavedFront::Handle& handle : saved.surviving_handles)
+    opened(handle);
+  for (const SavedFront::Handle& handle : saved.surviving_handles)
+    if (needs_stamp(handle.flags) && handle.stamp == 0) disqualify(handle.inode);
+}
+
+void SurvivingFiles::closed(BlockNo inode, std::uint64_t handle) {
+  if (!is_open(inode, handle)) return;
+  File& file = files_.at(inode);
+  if (spoils(file.flags.extract(handle).mapped())) --file.page_writers;
+  if (file.flags.empty()) files_.erase(inode);
+}
+
+bool SurvivingFiles::is_open(BlockNo inode, std::uint64_t handle) const {
+  const auto found = files_.find(inode);
+  return found != files_.end() && found->second.flags.contains(handle);
+}
+
+bool SurvivingFiles::may_survive(BlockNo inode) const {
+  const auto found = files_.find(inode);
+  return found != files_.end() && found->second.is_durable();
+}
+
+void SurvivingFiles::disqualify(BlockNo inode) {
+  const auto found = files_.find(inode);
+  if (found == files_.end() || std::exchange(found->second.is_disqualified, true)) return;
+  if (found->second.identity.stamp != 0) record_stamp(inode);
+}
+
+/// The handles stay in the ledger until the rejoin, and this process may crash before that.
+void SurvivingFiles::give_up(BlockNo inode) {
+  disqualify(inode);
+  files_.erase(inode);
+}
+
+void SurvivingFiles::give_up_all() {
+  for (const BlockNo inode : inodes())
+    give_up(inode);
+}
+
+std::uint32_t SurvivingFiles::opener(BlockNo inode) const {
+  const auto found = files_.find(inode);
+  return found != files_.end() ? found->second.opener : 0;
+}
+
+void SurvivingFiles::lose(bool locks_survive) {
+  for (const BlockNo inode : inodes()) {
+    const File& file = files_.at(inode);
+    if (!file.is_durable() || (!locks_survive && locks_.held().any_on(inode)) ||
+        (file.identity.stamp == 0 && !std::ranges::all_of(locks_.held().on(inode), announces_image)))
+      give_up(inode);
+  }
+}
+
+std::vector<BlockNo> SurvivingFiles::with_lost_locks() const {
+  std::vector<BlockNo> locked = locks_.held().files();
+  std::erase_if(locked, [this](BlockNo inode) { return files_.contains(inode); });
+  return locked;
+}
+
+std::vector<BlockNo> SurvivingFiles::inodes() const {
+  std::vector<BlockNo> all;
+  all.reserve(files_.size());
+  for (const auto& [inode, file] : files_)
+    all.push_back(inode);
+  return all;
+}
+
+Task<Result<std::vector<InodeRef>>> SurvivingFiles::take_back(Filesystem& next) {
+  const std::uint64_t changes_before = locks_.held().changes();
+  std::vector<InodeRef> taken;
+  for (const BlockNo inode : inodes()) {
+    if (!files_.contains(inode)) continue;
+    Result<InodeRef> found = co_await take_back(next, inode, files_.at(inode).identity);
+    if (next.volume().withdrawn) co_return fail(EIO, "{}", next.volume().withdraw_reason);
+    if (found) {
+      taken.push_back(*std::move(found));
+    } else {
+      log_.warning("inode {} gives EIO until it is closed: {}", inode.value, found.error().describe());
+      give_up(inode);
+    }
+  }
+  if (!with_lost_locks().empty()) co_return fail(EBUSY, "processes hold locks on files that cannot survive the rejoin");
+  if (locks_.held().changes() != changes_before) co_return fail(EAGAIN, "a process has just released a lock");
+  co_return taken;
+}
+
+/// Reacquires the locks first, so that no process on another node starts to use the file after the check.
+Task<Result<InodeRef>> SurvivingFiles::take_back(Filesystem& next, BlockNo inode, Identity identity) {
+  const Result<> relocked = co_await locks_.take_anew(inode);
+  if (!relocked && relocked.error().code() == EAGAIN) co_return fail(EBUSY, "another node has a lock on it");
+  CO_TRY_VOID(relocked);
+  const auto locked = co_await next.operations().inodes.lock_if_there(inode, identity.formal_number);
+  if (!locked && locked.error().code() == ESTALE) co_return fail(ESTALE, "it was removed");
+  if (!locked) co_return std::unexpected(locked.error());
+  const bool unchanged = identity.stamp != 0
+                             ? stamp_of(locked->dinode()) == identity.stamp
+                             : attributes_of(locked->dinode(), next.volume().geometry).ctime == identity.changed_at;
+  const bool is_only_read = readers_continue_ && identity.stamp == 0 && !locks_.held().any_on(inode);
+  if (!unchanged && !is_only_read) co_return fail(EBUSY, "it was changed or locked meanwhile");
+  CO_TRY_VOID(co_await next.inodes().pin(locked->reference()));
+  co_return locked->reference();
+}
+
+std::vector<BlockNo> SurvivingFiles::resume(Filesystem& next) {
+  for (const auto& [address, file] : files_) {
+    const InodeRef inode = next.inodes().find(address);
+    inode->stamp = file.identity.stamp;
+    for (const auto& [handle, flags] : file.flags) {
+      ++inode->opens;
+      if (writes(flags)) ++inode->writers;
+    }
+  }
+  readers_continue_ = false;
+  return inodes();
+}
+
+}  // namespace corral

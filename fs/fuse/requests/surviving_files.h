@@ -1,0 +1,95 @@
+/// Open files that stay usable in the mount's next incarnation (mount option onloss=wait), such as VM disk images.
+///
+/// A file survives if none of its data was lost, no other node has changed or locked it in the meantime, and the next
+/// incarnation reacquires all locks that processes held on it. This can be verified for two kinds of file:
+///
+/// - Files written only with O_DIRECT. Such a file has a stamp, and all its changes are durable
+/// (fs/core/file_stamps.h).
+/// - Files only read, such as backing files, with no locks but qemu's. The ctime must be unchanged since the open.
+///
+/// A file written through the page cache does not survive, because the kernel may have held dirty pages of it. Proxmox
+/// VE writes EFI, cloud-init and container disks without O_DIRECT, and a storage plugin cannot change that. The writers
+/// of an image that the plugin has reserved therefore get direct handles, and are recorded as if they had O_DIRECT.
+///
+/// The call order is lose(), take_back(), resume(). Requests for these files wait in the meantime (waiting_requests.h).
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <vector>
+
+#include "fs/core/filesystem.h"
+#include "fs/fuse/requests/lock_requests.h"
+
+namespace corral {
+
+class SurvivingFiles {
+ public:
+  SurvivingFiles(LockRequests& locks, Ledger& ledger, Logger log)
+      : locks_(locks), ledger_(ledger), log_(std::move(log)) {}
+
+  /// Whether a file that is opened with these flags (O_*) needs a stamp to survive.
+  static bool needs_stamp(std::uint32_t flags);
+  /// Whether a local process holds the Proxmox VE plugin's lock on the file.
+  bool is_reserved_image(BlockNo inode) const;
+  /// Updates the stamp in the ledger's records of all the file's handles, because the stamp outlives its writer.
+  void record_stamp(BlockNo inode) const;
+  void opened(const Ledger::OpenFile& opened);
+  void closed(BlockNo inode, std::uint64_t handle);
+  bool is_open(BlockNo inode, std::uint64_t handle) const;
+  /// The open flags of a file that survives, by handle.
+  const std::map<std::uint64_t, std::uint32_t>& handles(BlockNo inode) const { return files_.at(inode).flags; }
+  /// Whether the file can survive, as far as is known now.
+  bool may_survive(BlockNo inode) const;
+  bool is_only_read(BlockNo inode) const { return may_survive(inode) && files_.at(inode).identity.stamp == 0; }
+  /// The process that opened the file for O_DIRECT last; 0 if there is none.
+  std::uint32_t opener(BlockNo inode) const;
+
+  void save(SavedFront& saved) const;
+  void restore(const SavedFront& saved);
+  /// After a crash: until resume(), a file that is only read and not locked survives even if it has changed.
+  void let_readers_continue() { readers_continue_ = true; }
+  /// Called when the incarnation is lost. Drops the files that cannot survive. Locks survive only with onloss=wait.
+  void lose(bool locks_survive);
+  /// The file will not survive, in this process or in a successor, until all its handles are closed.
+  void disqualify(BlockNo inode);
+  void give_up(BlockNo inode);
+  void give_up_all();
+  /// Files that do not survive, and on which processes still believe that they hold locks.
+  std::vector<BlockNo> with_lost_locks() const;
+
+  /// Reacquires the locks, checks each file, and drops the files that other nodes have used. The returned references
+  /// keep the rest from being freed until resume(). After an error this incarnation may hold locks that no process
+  /// owns, so it must end.
+  Task<Result<std::vector<InodeRef>>> take_back(Filesystem& next);
+  /// Counts the files as open, and returns them. The caller must not suspend between take_back() and this call.
+  std::vector<BlockNo> resume(Filesystem& next);
+
+ private:
+  struct Identity {
+    std::uint64_t formal_number = 0;
+    std::uint64_t stamp = 0;
+    WallTime changed_at;  ///< compared if there is no stamp
+  };
+  struct File {
+    Identity identity;
+    std::map<std::uint64_t, std::uint32_t> flags;  ///< by handle
+    std::uint32_t page_writers = 0;                ///< handles that prevent survival
+    std::uint32_t opener = 0;
+    bool is_disqualified = false;
+
+    bool is_durable() const { return page_writers == 0 && !is_disqualified; }
+    /// A successor disqualifies a file whose direct writer has no stamp.
+    std::uint64_t stamp_for_successor() const { return is_disqualified ? 0 : identity.stamp; }
+  };
+  Task<Result<InodeRef>> take_back(Filesystem& next, BlockNo inode, Identity identity);
+  std::vector<BlockNo> inodes() const;
+
+  LockRequests& locks_;
+  Ledger& ledger_;
+  Logger log_;
+  std::map<BlockNo, File> files_;
+  bool readers_continue_ = false;
+};
+
+}  // namespace corral

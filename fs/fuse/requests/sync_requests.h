@@ -1,0 +1,40 @@
+/// Handles FSYNC, FSYNCDIR and SYNCFS, which fail if an earlier incarnation has lost changes (loss/lost_changes.h).
+/// It also tells that record what only the requests show: who has changed a file, and which stores were discarded.
+#pragma once
+
+#include <cstdint>
+
+#include "fs/fuse/requests/request_context.h"
+
+namespace corral {
+
+class SyncRequests {
+ public:
+  explicit SyncRequests(RequestContext& context) : context_(context) {}
+
+  Task<void> fsync(Request request);
+  Task<void> sync_all(Request request);
+
+  /// Whether a request that promises durability must fail, with report_loss().
+  bool owes_error(BlockNo inode, std::uint64_t handle) const;
+  void report_loss(Request& request, std::uint64_t handle);
+
+  /// With lostwriters: the request is about to get a reply of success, or is a write-back that has failed.
+  void note_writer(const Message& request);
+  /// The write-back of a mapping names no thread, so the process that has opened its handle counts as the writer.
+  void opened(std::uint64_t handle, std::uint32_t flags, std::uint32_t thread);
+  void closed(std::uint64_t handle) { context_.losses.writers().closed(handle); }
+  /// The kernel discards the pages whose write-back a lost incarnation has refused.
+  void lose_stores(BlockNo inode, std::uint64_t handle);
+
+ private:
+  CallerProcess writer_of(std::uint32_t thread, const fuse_write_in* write) const;
+  void note_mapper(BlockNo inode, std::uint64_t handle);
+  Task<Result<>> sync_volume();
+  Task<void> drop_old_writers();
+
+  RequestContext& context_;
+  Time next_drop_{};
+};
+
+}  // namespace corral

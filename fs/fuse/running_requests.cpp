@@ -1,0 +1,139 @@
+#include "fs/fuse/running_requests.h"
+
+#include <algorithm>
+
+#include <fcntl.h>
+
+#include "base/process_state.h"
+
+namespace corral {
+
+namespace {
+constexpr Duration kBetweenLooks = std::chrono::milliseconds(100);
+/// Each poll reads /proc, and a slow disk may have a thousand requests in flight.
+constexpr Duration kBetweenUnaskedLooks = std::chrono::milliseconds(500);
+
+/// Whether the caller can be killed without an INTERRUPT. Page cache I/O belongs to the host, whichever thread started
+/// it: other processes may wait for the same READ, and the WRITE carries their stores. The kernel always sends an
+/// INTERRUPT for a lock wait, which may last for days.
+bool may_die_untold(const Message& request) {
+  const std::byte* arguments = request.arguments().data();
+  switch (request.header().opcode) {
+    case FUSE_READ:
+      return (reinterpret_cast<const fuse_read_in*>(arguments)->read_flags & FUSE_READ_LOCKOWNER) != 0;
+    case FUSE_WRITE:
+      return (reinterpret_cast<const fuse_write_in*>(arguments)->write_flags & FUSE_WRITE_CACHE) == 0;
+    case FUSE_SETLKW:
+      return false;
+    default:
+      return true;
+  }
+}
+}  // namespace
+
+bool is_cancellable(const Message& request) {
+  switch (request.header().opcode) {
+    case FUSE_INIT:
+    case FUSE_DESTROY:
+    case FUSE_INTERRUPT:
+    case FUSE_RELEASE:
+    case FUSE_RELEASEDIR:
+    case FUSE_FLUSH:
+      return false;
+    case FUSE_SETLK:
+    case FUSE_SETLKW:
+      if (reinterpret_cast<const fuse_lk_in*>(request.arguments().data())->lk.type == F_UNLCK) return false;
+      break;
+    default:
+      break;
+  }
+  return request.header().pid != 0;  // with pid 0, no process waits
+}
+
+bool can_be_left_alone(const Message& request) {
+  const std::uint32_t opcode = request.header().opcode;
+  const bool locks = (opcode == FUSE_SETLK || opcode == FUSE_SETLKW) && is_cancellable(request);
+  // Every lookup count in a READDIRPLUS reply would have to be rolled back.
+  return !locks && opcode != FUSE_READDIRPLUS;
+}
+
+RunningRequests::Running::Running(RunningRequests& all, const Message& request)
+    : all_(all),
+      next_(all.first_),
+      unique_(request.header().unique),
+      thread_(request.header().pid),
+      opcode_(request.header().opcode),
+      since_(all.executor_.recent()),
+      looked_at_(since_),
+      may_die_untold_(may_die_untold(request)),
+      is_cancellable_(corral::is_cancellable(request)),
+      can_be_left_alone_(corral::can_be_left_alone(request)),
+      token_(all.executor_) {
+  if (next_ != nullptr) next_->previous_ = this;
+  all.first_ = this;
+  if (may_die_untold_ || !is_cancellable_) all.begin_to_watch();
+}
+
+RunningRequests::Running::~Running() {
+  (previous_ != nullptr ? previous_->next_ : all_.first_) = next_;
+  if (next_ != nullptr) next_->previous_ = previous_;
+}
+
+void RunningRequests::signalled(std::uint64_t unique) {
+  for (Running* one = first_; one != nullptr; one = one->next_) {
+    if (one->unique_ != unique) continue;
+    one->signalled_ = true;
+    return begin_to_watch();
+  }
+}
+
+/// Most requests complete before the first poll.
+bool RunningRequests::Running::is_dying(Time now) {
+  if (signalled_ && is_being_killed(std::to_string(thread_))) return true;
+  if (!is_cancellable_) return now - since_ >= kBetweenLooks && is_ending(std::to_string(thread_));
+  if (signalled_ || !may_die_untold_ || now - looked_at_ < kBetweenUnaskedLooks) return false;
+  looked_at_ = now;
+  return is_being_killed(std::to_string(thread_));
+}
+
+/// Returns true if the request must be polled again.
+bool RunningRequests::Running::look(Time now) {
+  if (caller_released_) return false;
+  if (killed_) {
+    caller_released_ = can_be_left_alone_ && all_.release_caller_(unique_);
+    return !caller_released_;
+  }
+  killed_ = is_dying(now);
+  if (killed_ && is_cancellable_) token_.cancel();
+  return killed_ || signalled_ || may_die_untold_ || !is_cancellable_;
+}
+
+bool RunningRequests::look_at_all() {
+  bool again = false;
+  const Time now = executor_.now();
+  for (Running* one = first_; one != nullptr; one = one->next_)
+    again |= one->look(now);
+  return again;
+}
+
+void RunningRequests::begin_to_watch() {
+  if (!std::exchange(watching_, true)) watch_.spawn(watch());
+}
+
+Task<void> RunningRequests::watch() {
+  while (look_at_all())
+    co_await executor_.sleep_for(kBetweenLooks);
+  watching_ = false;
+}
+
+std::vector<RunningRequests::Waiting> RunningRequests::waiting(Duration longer_than) const {
+  std::vector<Waiting> found;
+  const Time now = executor_.now();
+  for (const Running* one = first_; one != nullptr; one = one->next_)
+    if (one->token_.waits() && now - one->since_ >= longer_than)
+      found.push_back({one->thread_, one->opcode_, now - one->since_, one->token_.waits_for()});
+  std::ranges::sort(found, std::ranges::greater(), &Waiting::since);
+  return found;
+}
+
+}  // namespace corral

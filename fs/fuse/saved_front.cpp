@@ -1,0 +1,163 @@
+// Saves and restores the FUSE server's state. These are members of the classes whose state they move.
+#include "fs/fuse/state/saved_front.h"
+
+#include "fs/fuse/requests/file_requests.h"
+
+namespace corral {
+
+void FileHandles::save(SavedFront& saved) const {
+  saved.handles_opened = opened_;
+  saved.first_valid_handle = first_of_incarnation_;
+  saved.first_directory_handle = first_of_directories_;
+}
+
+void FileHandles::restore(const SavedFront& saved) {
+  opened_ = saved.handles_opened;
+  first_of_incarnation_ = saved.first_valid_handle;
+  first_of_directories_ = saved.first_directory_handle;
+}
+
+void KernelReferences::save(Filesystem& filesystem, SavedFront& saved) const {
+  for (const auto& [inode, known] : filesystem.inodes().known(root_))
+    saved.references.push_back({inode, known.formal_number, known.lookups, times_voided(inode)});
+  for (const auto& [inode, doubt] : inexact_)
+    saved.inexact.push_back(inode);
+  for (const InodeRef& inode : filesystem.inodes().unlinked_inodes())
+    saved.unlinked.push_back(inode->address());
+}
+
+void KernelReferences::restore(const SavedFront& saved) {
+  for (const SavedFront::Reference& reference : saved.references) {
+    known_.emplace_hint(known_.end(), reference.inode, KnownInode{reference.formal_number, reference.lookups});
+    if (reference.voided != 0) voided_.emplace(reference.inode, reference.voided);
+  }
+  for (const BlockNo inode : saved.inexact)
+    inexact_[inode] = true;
+}
+
+void KernelCaches::save(SavedFront& saved) const {
+  saved.cached.reserve(known_.size());
+  // The format has no field for former_end.
+  for (const auto& [inode, known] : known_)
+    saved.cached.emplace_back(inode, *known).known.cached_end = std::max(known->cached_end, known->former_end);
+  for (const auto& [inode, file] : open_) {
+    const InodeRef known = context_.filesystem->inodes().find(inode);
+    saved.open_files.push_back({.inode = inode,
+                                .handles = file->handles(),
+                                .stamp = known ? known->stamp : 0,
+                                .stale_eof = file->size().stale_eof(),
+                                .resized_elsewhere = file->size().was_resized_elsewhere(),
+                                .continuation = file->lock().continuation(),
+                                .has_silent_drops = file->pages().has_silent_drops()});
+  }
+  leases_.save(saved);
+  links_.save(saved);
+  listings_.save(saved);
+}
+
+void KernelCaches::restore(const SavedFront& saved) {
+  for (const SavedFront::Cached& cached : saved.cached) {
+    const auto& known = known_[cached.inode] = std::make_shared<KnownToKernel>(cached.known);
+    known->file.reset();
+    known->former_end = known->cached_end;
+  }
+  for (const SavedFront::OpenFile& open : saved.open_files) {
+    const std::shared_ptr<CachedFile> file = add_handle(open.inode);
+    file->handles() = open.handles;
+    if (open.stale_eof) file->size().note_stale_eof(*open.stale_eof);
+    if (open.resized_elsewhere) file->size().note_resized_elsewhere();
+    file->lock().set_continuation(open.continuation);
+    if (open.has_silent_drops) file->pages().assume_silent_refills();
+  }
+  leases_.restore(saved);
+  links_.restore(saved);
+  listings_.restore(saved);
+}
+
+void DentryLeases::save(SavedFront& saved) const {
+  for (const auto& [address, directory] : directories_) {
+    if (directory.doubt != 0) saved.doubted_directories.push_back(address);
+    for (auto [name, lease] : directory.names) {
+      start_applied(lease);
+      SavedFront::Lease& one = saved.leases.emplace_back(address, name, lease.inode, lease.until);
+      for (const Reply& reply : lease.unapplied)
+        one.threads.push_back(reply.thread);
+    }
+  }
+}
+
+void DentryLeases::restore(const SavedFront& saved) {
+  for (const SavedFront::Lease& one : saved.leases) {
+    // The ledger may have a name once for each thread, and several names for one thread.
+    const auto [place, is_new] = directories_[one.directory].names.try_emplace(one.name);
+    Lease& lease = place->second;
+    lease.inode = is_new || lease.inode == one.inode ? one.inode : kObsolete;
+    lease.number = ++numbers_;
+    lease.until = one.until;
+    for (const std::uint32_t thread : one.threads) {
+      const Reply reply{.thread = thread, .number = lease.number, .prepared = context_.executor.now()};
+      lease.unapplied.push_back(applying_.try_emplace(thread, reply).first->second);
+    }
+  }
+  count_ = saved.leases.size();
+  for (const BlockNo directory : saved.doubted_directories)
+    directories_[directory].doubt = ++numbers_;
+}
+
+void LinkCounts::save(SavedFront& saved) const {
+  for (const auto& [inode, linked] : linked_)
+    saved.link_counts.push_back({inode, linked.told});
+  for (const Removal& removal : unapplied_)
+    saved.removals.push_back({removal.directory, removal.thread});
+}
+
+void LinkCounts::restore(const SavedFront& saved) {
+  for (const SavedFront::LinkCount& count : saved.link_counts)
+    linked_[count.inode] = {.told = count.told, .last_read = count.told};
+  for (const SavedFront::Removal& removal : saved.removals)
+    unapplied_.push_back({.directory = removal.directory, .thread = removal.thread, .number = ++removals_});
+}
+
+void Listings::save(SavedFront& saved) const {
+  for (const auto& [directory, listing] : listings_)
+    saved.listings.push_back({directory, listing.handle, listing.outdated, listing.complete});
+}
+
+void Listings::restore(const SavedFront& saved) {
+  for (const SavedFront::Listing& listing : saved.listings)
+    listings_[listing.directory] = {listing.handle, listing.outdated, listing.complete};
+}
+
+void LockRequests::save(SavedFront& saved) const {
+  for (const BlockNo inode : held_.files())
+    for (const FileLock& lock : held_.on(inode))
+      saved.locks.push_back({inode, lock});
+  for (const auto& [inode, handle, owner] : owners_.all())
+    saved.lock_owners.push_back({inode, handle, owner});
+}
+
+void LockRequests::restore(const SavedFront& saved) {
+  for (const SavedFront::Lock& lock : saved.locks)
+    held_.set(lock.inode, lock.lock);
+  for (const SavedFront::LockOwner& owner : saved.lock_owners)
+    owners_.add(owner.inode, owner.handle, owner.owner);
+}
+
+void SurvivingFiles::save(SavedFront& saved) const {
+  for (const auto& [inode, file] : files_)
+    for (const auto& [handle, flags] : file.flags)
+      saved.surviving_handles.push_back({inode, handle, flags, file.opener, file.identity.formal_number,
+                                         file.stamp_for_successor(), file.identity.changed_at});
+}
+
+void FileRequests::save(SavedFront& saved) const {
+  for (const auto& [handle, failed] : failed_writes_)
+    saved.failed_writes.push_back({handle, failed.thread, failed.least_size});
+}
+
+void FileRequests::restore(const SavedFront& saved) {
+  for (const SavedFront::FailedWrite& failed : saved.failed_writes)
+    failed_writes_[failed.handle] = {.thread = failed.thread, .least_size = failed.least_size};
+}
+
+}  // namespace corral

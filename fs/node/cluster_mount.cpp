@@ -1,0 +1,204 @@
+#include "fs/node/cluster_mount.h"
+
+#include <algorithm>
+#include <array>
+
+#include <arpa/inet.h>
+#include <fcntl.h>
+#include <netinet/in.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "base/disk/device_identity.h"
+#include "base/disk/dm/underlying_disks.h"
+#include "base/disk/scsi/sg_transport.h"
+#include "base/host_names.h"
+#include "dlm/cluster/net/address.h"
+#include "fence/storage_check.h"
+#include "fs/node/host_addresses.h"
+#include "fs/node/mapping_check.h"
+#include "fs/node/recovery_hook.h"
+#include "fs/node/tiebreaker.h"
+#include "journal/offline/journals.h"
+
+namespace corral {
+
+using cluster::Address;
+using cluster::address_of;
+using cluster::ClusterArea;
+using cluster::Header;
+using cluster::NodeOptions;
+using cluster::TlsLinks;
+
+namespace {
+Result<NodeOptions> options_of(const NodeSettings& settings, std::uint32_t journals, Incarnation incarnation) {
+  NodeOptions options{
+      .name = settings.name, .journals = journals, .incarnation = incarnation, .outlasted = settings.maps_files};
+  if (options.name.empty()) {
+    const Result<std::string> name = host_name();
+    if (!name) return fail(name.error().code(), "{}; give one with -o node=", name.error().message());
+    options.name = *name;
+  }
+  if (!cluster::is_valid_node_name(options.name))
+    return fail(EINVAL,
+                "\"{}\" is not a valid node name: use 1 to 64 printable ASCII characters without spaces (-o node=)",
+                options.name);
+  if (settings.addresses.empty()) {
+    TRY(options.addresses, addresses_of_host());
+  } else {
+    TRY(options.addresses, parse_addresses(settings.addresses));
+  }
+  return options;
+}
+
+/// Whether this disk is the one that the nodes in its slots use, and no copy of it.
+Task<Result<>> check_is_original(Executor& executor, cluster::CloneDetector& clone_detector, ClusterArea area) {
+  CO_TRY(const std::vector<std::string> elsewhere,
+         co_await cluster::find_nodes_elsewhere(executor, clone_detector, area));
+  if (elsewhere.empty()) co_return Result<>{};
+  const std::string& device = area.device().name();
+  co_return fail(EBUSY, "{}: a copy of the disk on which {} work{}: {}", device, cluster::describe_nodes(elsewhere),
+                 elsewhere.size() == 1 ? "s" : "", cluster::advice_for_copy(device));
+}
+
+/// A unit attention means that the command was not executed.
+Task<Result<>> write_by_sg_io(std::shared_ptr<SgTransport> disk, std::uint64_t offset_bytes, WriteSpan sector) {
+  constexpr int kMostAttentions = 64;
+  const auto bytes = static_cast<std::uint32_t>(sector.size());
+  std::vector<std::byte> data(sector.begin(), sector.end());
+  for (int attentions = 0;; ++attentions) {
+    CO_TRY(const scsi::Outcome outcome,
+           co_await disk->execute(scsi::write(offset_bytes / bytes, 1, bytes, false), data));
+    if (outcome.status == scsi::Status::good) co_return Result<>{};
+    if (outcome.sense.key != scsi::kUnitAttention || attentions == kMostAttentions)
+      co_return fail_device(scsi::error_code(outcome), "WRITE(16) failed: {}", scsi::describe(outcome));
+  }
+}
+
+/// The kernel logs an I/O error for a refused write, unless that went by SG_IO. Returns nothing unless the device is a
+/// whole SCSI disk with one path.
+WriteSector quiet_writer_for(EventLoop& loop, const std::string& device) {
+  struct stat status{};
+  if (stat(device.c_str(), &status) != 0 || !S_ISBLK(status.st_mode) || is_part_of_disks(status.st_rdev) ||
+      is_on_multipath(device))
+    return {};
+  FileDescriptor opened(open(device.c_str(), O_RDONLY | O_CLOEXEC));
+  if (!opened || !SgTransport::takes_commands(opened.get())) return {};
+  return [disk = std::make_shared<SgTransport>(loop, std::move(opened), device)](
+             std::uint64_t offset, WriteSpan sector) { return write_by_sg_io(disk, offset, sector); };
+}
+
+/// Another volume of this host may have the cluster's port. Peers read this node's port from its slot, so any will do;
+/// the next ones are tried in order, so that a firewall can allow them.
+Result<std::unique_ptr<TlsLinks>> listen_for_peers(EventLoop& loop, const Header& header, std::uint16_t given,
+                                                   const Logger& log) {
+  constexpr unsigned kPortsTried = 16;
+  const std::uint16_t first = given != 0 ? given : header.settings.port;
+  const unsigned last = given != 0 ? given : std::min(first + kPortsTried - 1, 65535u);
+  for (std::uint16_t port = first;; ++port) {
+    auto links = TlsLinks::listen(loop, {.cluster = header.cluster, .secret = header.secret, .port = port}, log);
+    if (links && port != first) log.warning("TCP port {} is in use on this host; listening on port {}", first, port);
+    if (links || links.error().code() != EADDRINUSE || port == last) return links;
+  }
+}
+}  // namespace
+
+Result<std::vector<Address>> parse_addresses(const std::vector<std::string>& texts) {
+  std::vector<Address> addresses;
+  for (const std::string& text : texts) {
+    in_addr four{};
+    in6_addr six{};
+    if (inet_pton(AF_INET, text.c_str(), &four) == 1) {
+      addresses.push_back(address_of(four));
+    } else if (inet_pton(AF_INET6, text.c_str(), &six) == 1) {
+      addresses.push_back(address_of(six));
+    } else {
+      return fail(EINVAL, "\"{}\" is not an IPv4 or IPv6 address", text);
+    }
+  }
+  if (addresses.size() > cluster::kMostAddresses)
+    return fail(EINVAL, "a node has at most {} addresses", cluster::kMostAddresses);
+  return addresses;
+}
+
+void ClusterMount::check_health(Executor& executor, const cluster::HealthSettings& settings, const Logger& log) {
+  const auto standing = std::make_shared<NodeStanding>();
+  health_runs_ = std::make_unique<Scope>(executor);
+  if (std::string tiebreaker = find_tiebreaker(); !tiebreaker.empty()) {
+    auto tell_tie = [standing, node = node_.get()](bool yields) {
+      standing->yields_ties = yields;
+      node->set_health(standing->health());
+    };
+    health_runs_->spawn(follow_tiebreaker(executor, *programs_, std::move(tiebreaker), tell_tie, log));
+  }
+  if (settings.program.empty()) return;
+  auto tell = [standing, node = node_.get()](std::uint8_t health) {
+    standing->checked_health = health;
+    node->set_health(standing->health());
+  };
+  health_ = std::make_unique<HealthCheck>(executor, *programs_, settings, tell, log);
+  health_runs_->spawn(health_->run());
+}
+
+Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loop, NodeDevices& devices,
+                                                                  Watchdog& watchdog, NodeSettings settings,
+                                                                  LogSink& log, std::uint64_t random_seed,
+                                                                  FileDescriptor listener) {
+  Device& device = devices.area;
+  // The geometry is read once, so a node that waited here for its first heartbeat would wait for ever.
+  if (device.geometry().read_only)
+    co_return fail_device(EROFS,
+                          "{}: the disk is write-protected, and a node must write its heartbeat; lift the protection "
+                          "at the storage, then rescan the kernel's SCSI devices",
+                          device.name());
+  CO_TRY_VOID(co_await devices.identity.watch(scsi_disks_under(loop, device.name())));
+  CO_TRY(VolumeReader volume, co_await VolumeReader::open(device));
+  auto area = co_await ClusterArea::find(volume);
+  if (!area && area.error().code() == ENOENT)
+    co_return fail(ENOENT, "{}: the volume has no cluster area; unmount it everywhere, and run \"corral adopt {}\"",
+                   device.name(), device.name());
+  if (!area) co_return std::unexpected(area.error());
+  CO_TRY(Header header, co_await area->read_header());
+  CO_TRY(const std::uint32_t journals, co_await count_journals(volume));
+  Random random(random_seed);
+  std::unique_ptr<ClusterMount> mount(new ClusterMount);
+  Logger logger(log);
+  CO_TRY(NodeOptions options, options_of(settings, journals, cluster::new_incarnation(loop.clock().wall(), random)));
+  if (std::ranges::find(header.expelled, options.name) != header.expelled.end())
+    co_return std::unexpected(cluster::expelled(options.name).within(device.name()));
+  options.device = device_identity(device.name());
+  CO_TRY(options.mapping, co_await watch_mapping(loop, devices.mapping, volume, *area, options.device, logger));
+  mount->clone_detector_ = std::make_unique<cluster::TlsCloneDetector>(loop, header);
+  // Before anything is written: what a node leaves behind on a disk, a reservation for instance, would be in the way
+  // when the copy is made a volume of its own.
+  if (!listener) CO_TRY_VOID(co_await check_is_original(loop.executor(), *mount->clone_detector_, *area));
+  mount->programs_ = std::make_unique<SpawnedPrograms>(loop);
+  const FencingParts parts{loop.executor(),         *area,        devices.writes, *mount->programs_, watchdog,
+                           *mount->clone_detector_, options.name, logger};
+  CO_TRY(mount->fencer_, co_await choose_fencer(parts, header));
+  if (!listener)
+    CO_TRY_VOID(
+        co_await check_storage(parts, {header, journals, random.next(), quiet_writer_for(loop, device.name())}));
+  devices.paths.watch(logger);
+  CO_TRY(mount->links_, listener ? TlsLinks::inherit(loop, {.cluster = header.cluster, .secret = header.secret}, logger,
+                                                     std::move(listener))
+                                 : listen_for_peers(loop, header, settings.port, logger));
+  options.port = mount->links_->port();
+  mount->links_->read_slot = [where = *area](NodeId slot) { return where.read_slot(slot); };
+  mount->node_ = std::make_unique<ClusterNode>(
+      ClusterNode::Environment{loop.executor(), devices.volume, devices.writes, *mount->links_, *mount->fencer_, log},
+      *area, header, options, random);
+  if (options.mapping.digest != 0)
+    mount->node_->mapping_to_keep = [&loop, &device, logger](bool node_lost) {
+      return find_mapping_to_keep(loop, device, node_lost, logger);
+    };
+  if (!settings.recovery_hook.path.empty())
+    mount->node_->recovery_hook = [programs = mount->programs_.get(), hook = settings.recovery_hook, logger](
+                                      std::string dead, std::string json) {
+      return run_recovery_hook(*programs, hook, std::move(dead), std::move(json), logger);
+    };
+  mount->check_health(loop.executor(), header.settings.health, logger);
+  co_return std::move(mount);
+}
+
+}  // namespace corral

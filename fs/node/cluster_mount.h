@@ -1,0 +1,52 @@
+/// The real parts under a ClusterNode: the volume's cluster area, the disk's way of fencing, TCP links on an event
+/// loop.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "base/event_loop.h"
+#include "base/spawned_programs.h"
+#include "dlm/cluster/access/tls_clone_detector.h"
+#include "dlm/cluster/net/tls_links.h"
+#include "fence/fencing.h"
+#include "fs/node/cluster_node.h"
+#include "fs/node/health_check.h"
+#include "fs/node/node_devices.h"
+#include "fs/node/node_settings.h"
+
+namespace corral {
+
+class ClusterMount {
+ public:
+  /// A node of the cluster of the volume on the device, ready for ClusterNode::join(). Errors say what is wrong and
+  /// what to do about it; EBUSY, with nothing written, on a copy of the disk that the cluster's nodes have. Loop,
+  /// devices, watchdog and log outlive it. Destroying it destroys coroutines that wait for them. `listener` is set
+  /// for ClusterNode::resume(), and is the socket of the process before the upgrade.
+  static Task<Result<std::unique_ptr<ClusterMount>>> prepare(EventLoop& loop, NodeDevices& devices, Watchdog& watchdog,
+                                                             NodeSettings settings, LogSink& log,
+                                                             std::uint64_t random_seed,
+                                                             FileDescriptor listener = FileDescriptor());
+  ClusterNode& node() { return *node_; }
+  /// TlsLinks::listener().
+  int listener() const { return links_->listener(); }
+
+ private:
+  ClusterMount() = default;
+  void check_health(Executor& executor, const cluster::HealthSettings& settings, const Logger& log);
+
+  std::unique_ptr<cluster::TlsCloneDetector> clone_detector_;
+  std::unique_ptr<SpawnedPrograms> programs_;
+  std::unique_ptr<cluster::Fencer> fencer_;
+  std::unique_ptr<cluster::TlsLinks> links_;
+  std::unique_ptr<ClusterNode> node_;
+  std::unique_ptr<HealthCheck> health_;  ///< where the cluster has a health program
+  std::unique_ptr<Scope> health_runs_;
+};
+
+/// Addresses as a slot carries them. EINVAL with the text that is none, or where there are more than a slot can hold.
+Result<std::vector<cluster::Address>> parse_addresses(const std::vector<std::string>& texts);
+
+}  // namespace corral

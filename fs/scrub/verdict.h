@@ -1,0 +1,58 @@
+/// The result of checking one inode or resource group of a mounted volume.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/ondisk/damage_record.h"
+
+namespace corral::scrub {
+
+using ondisk::Damage;
+using ondisk::DamageKind;
+
+enum class Remedy : std::uint8_t {
+  repair,    ///< a scrub can repair it
+  repaired,  ///< and has done so
+  fsck,      ///< it needs the whole volume at rest
+  restore,   ///< the data is lost, and the file must be written again
+};
+
+struct Problem {
+  BlockNo block;
+  std::string text;
+  std::string repair{};  ///< as an order: "set it to 3"
+};
+
+struct Verdict {
+  /// A block of garbage can have hundreds of problems, and the first ones say enough.
+  static constexpr std::size_t kMostListed = 16;
+
+  DamageKind kind = DamageKind::inode;
+  BlockNo object{};
+  BlockNo directory{};
+  std::string path{};
+  std::uint64_t offset_bytes = 0;  ///< of the first unreadable data
+  std::vector<Problem> problems{};
+  std::vector<std::string> losses{};  ///< what the repair gives up; its blocks stay allocated
+  Remedy remedy = Remedy::repair;
+
+  bool is_gone = false;       ///< the inode or its name was removed
+  bool is_directory = false;  ///< and a walk may enter it
+  bool has_data = false;
+  /// The file block at which the next check continues. A large file is checked in slices.
+  std::optional<std::uint64_t> resume{};
+
+  bool is_sound() const { return problems.empty(); }
+  void add(Problem problem) {
+    if (problems.size() < kMostListed) problems.push_back(std::move(problem));
+  }
+  void leave_to_fsck(BlockNo block, std::string text) {
+    add({block, std::move(text)});
+    remedy = Remedy::fsck;
+  }
+};
+
+}  // namespace corral::scrub

@@ -1,0 +1,33 @@
+#include "tools/mount/event_history.h"
+
+#include <utility>
+
+namespace corral {
+
+using nlohmann::json;
+
+void EventHistory::add(const std::string& event, WallTime when) {
+  json object = json::parse(event, nullptr, false);
+  if (!object.is_object()) return;
+  object["time_ms"] = when.seconds * 1000 + when.nanoseconds / 1'000'000;
+  events_.push_back(std::move(object));
+  if (events_.size() <= kMost) return;
+  events_.pop_front();
+  ++left_out_;
+}
+
+void EventHistory::restore(const std::string& answer) {
+  const json earlier = json::parse(answer, nullptr, false);
+  if (!earlier.is_object()) return;
+  const json events = earlier.value("events", json::array());
+  events_.insert(events_.begin(), events.begin(), events.end());
+  left_out_ += earlier.value("left_out", std::size_t{0});
+  for (; events_.size() > kMost; ++left_out_)
+    events_.pop_front();
+}
+
+json EventHistory::answer() const {
+  return {{"events", events_}, {"left_out", left_out_}};
+}
+
+}  // namespace corral

@@ -1,0 +1,34 @@
+/// Leaves the signal and the backtrace of a crash in shared memory, for the successor to report.
+#pragma once
+
+#include <string>
+
+#include "base/shared_memory.h"
+#include "tools/mount/handover/process_exec.h"
+
+namespace corral {
+
+class CrashReport {
+ public:
+  static Result<CrashReport> create();
+  static Result<CrashReport> open(FileDescriptor file);
+  CrashReport(CrashReport&&) = default;
+  ~CrashReport();
+  int descriptor() const { return memory_.descriptor(); }
+
+  /// The fatal signal that the last process has caught, or 0. SIGKILL cannot be caught.
+  int signal() const;
+  /// Offsets in the program file, as addr2line(1) takes them, innermost first. Empty if there is no signal().
+  std::string backtrace() const;
+  /// Clears the report, and records a crash of this process for as long as this object exists.
+  void start_recording() const;
+
+ private:
+  explicit CrashReport(SharedMemory memory) : memory_(std::move(memory)) {}
+  SharedMemory memory_;
+};
+
+/// Until it is called with null, a crash of this process runs that program instead.
+void exec_on_crash(const ProcessExec* exec);
+
+}  // namespace corral

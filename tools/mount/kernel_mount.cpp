@@ -1,0 +1,281 @@
+#include "tools/mount/kernel_mount.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+#include <tuple>
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <linux/major.h>
+#include <sys/mount.h>
+#include <sys/stat.h>
+#include <sys/sysmacros.h>
+#include <sys/vfs.h>
+#include <unistd.h>
+
+#include "base/disk/device_users.h"
+#include "base/disk/open_device.h"
+#include "base/file_descriptor.h"
+#include "base/first_line.h"
+#include "base/mount_table.h"
+#include "tools/control/control_listener.h"
+#include "tools/control/control_socket.h"
+
+namespace corral {
+
+namespace {
+constexpr const char* kBlockType = "fuseblk.corral";
+constexpr const char* kPlainType = "fuse.corral";
+
+Result<struct statx> look_at(const std::string& path) {
+  struct statx status{};
+  // What the kernel knows by itself is enough; it does not ask the front.
+  if (statx(AT_FDCWD, path.c_str(), AT_STATX_DONT_SYNC | AT_NO_AUTOMOUNT, STATX_TYPE | STATX_MNT_ID, &status) != 0)
+    return fail(errno, "{}: {}", path, strerror(errno));
+  return status;
+}
+
+/// Nothing else is mounted over it.
+bool is_in_sight(const MountEntry& mount) {
+  const Result<struct statx> status = look_at(mount.directory);
+  return status && ((status->stx_mask & STATX_MNT_ID) == 0 || status->stx_mnt_id == mount.id);
+}
+
+/// Its process has ended: calls on its files give an error until it is unmounted.
+bool is_dead(const MountEntry& mount) {
+  struct statfs status{};
+  return statfs(mount.directory.c_str(), &status) != 0 && errno == ENOTCONN;
+}
+
+bool is_block_device(const std::string& path) {
+  struct stat status{};
+  return stat(path.c_str(), &status) == 0 && S_ISBLK(status.st_mode);
+}
+
+/// /dev/dm-N differs from host to host, and /dev/mapper/NAME does not. mount(8) also gives the kernel that name.
+std::string stable_device_path(const std::string& path) {
+  if (!path.starts_with("/dev/dm-")) return path;
+  const std::string named = "/dev/mapper/" + first_line("/sys/block/" + path.substr(5) + "/dm/name");
+  std::error_code error;
+  return std::filesystem::canonical(named, error) == path ? named : path;
+}
+
+/// Writes the kernel's dirty pages. An error must not stop the unmount: syncfs(2) has written what it could, and also
+/// reports changes that an earlier incarnation has lost.
+void write_pages(const std::string& place, const Logger& log) {
+  const FileDescriptor directory(open(place.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  if (directory && syncfs(directory.get()) != 0)
+    log.error("syncing {}: {}; changes that were not synced may be lost", place, strerror(errno));
+}
+
+Result<LoopDevice> attach_loop_device(const KernelMount::Request& request) {
+  if (!names_path(request.source)) return LoopDevice::attach_stand_in(request.source, request.volume);
+  return LoopDevice::attach(request.source, (request.flags & MS_RDONLY) != 0);
+}
+}  // namespace
+
+KernelMount::~KernelMount() {
+  if (device_number_.major == LOOP_MAJOR && (!names_path(request_.source) || is_block_device(request_.source)))
+    LoopDevice::remove_stand_in(request_.volume);
+}
+
+Result<bool> KernelMount::mount_again(const std::string& source, const std::string& directory, unsigned long flags) {
+  struct stat device{};
+  if (stat(source.c_str(), &device) != 0 || !S_ISBLK(device.st_mode)) return false;
+  for (const MountEntry& mount : read_mount_table()) {
+    const bool same = makedev(mount.device_major, mount.device_minor) == device.st_rdev;
+    if (!same || !mount.is_corral() || mount.root != "/" || !is_in_sight(mount)) continue;
+    if (mount.directory == directory || is_dead(mount)) return false;
+    // A mount of its own, which does not get what is mounted in the first one. With mount(2) alone, for Linux 5.10 has
+    // no mount_setattr(2).
+    const bool mounted = ::mount(mount.directory.c_str(), directory.c_str(), nullptr, MS_BIND, nullptr) == 0 &&
+                         ::mount(nullptr, directory.c_str(), nullptr, MS_PRIVATE, nullptr) == 0 &&
+                         ::mount(nullptr, directory.c_str(), nullptr, MS_REMOUNT | MS_BIND | flags, nullptr) == 0;
+    if (!mounted)
+      return fail(errno, "{} is mounted on {}; mounting it on {} as well: {}", source, mount.directory, directory,
+                  strerror(errno));
+    return true;
+  }
+  return false;
+}
+
+bool KernelMount::is_mounted_on(const std::string& source, const std::string& directory) {
+  const std::vector<MountEntry> table = read_mount_table();
+  const auto top = std::ranges::find(table.rbegin(), table.rend(), directory, &MountEntry::directory);
+  return top != table.rend() && top->is_corral() && top->source != source &&
+         behind_loop_device(top->source) == source && !is_dead(*top);
+}
+
+Result<int> KernelMount::detach_dead_mounts(const std::string& directory) {
+  const std::string path = std::filesystem::path(directory + "/").lexically_normal().parent_path();
+  for (int detached = 0;; ++detached) {
+    const std::vector<MountEntry> table = read_mount_table();
+    const auto dead = std::find_if(table.rbegin(), table.rend(), [&](const MountEntry& mount) {
+      return (path == mount.directory || path.starts_with(mount.directory + "/")) && is_dead(mount);
+    });
+    if (dead == table.rend()) return detached;
+    const bool ours = dead->is_corral() && dead->directory == path;
+    if (!ours || umount2(path.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH) != 0)
+      return fail(ENOTCONN, "{}: the process of the mount on {} has exited: unmount that first (umount -l {})",
+                  directory, dead->directory, dead->directory);
+  }
+}
+
+Result<FileDescriptor> KernelMount::open_channel(const Request& request) {
+  if (geteuid() != 0) {
+    TRY(user_mount_, UserMount::mount(request.source, request.directory, request.flags));
+    return user_mount_->channel();
+  }
+  FileDescriptor channel(open("/dev/fuse", O_RDWR | O_NONBLOCK | O_CLOEXEC));
+  if (!channel) return fail(errno, "/dev/fuse: {}; is the kernel module fuse loaded?", strerror(errno));
+  return channel;
+}
+
+Result<> KernelMount::mount(int fuse_device, Request request, const Logger& log) {
+  request_ = std::move(request);
+  if (user_mount_) {
+    remember_mount();
+    return {};
+  }
+  std::string options =
+      fmt::format("fd={},rootmode=40000,user_id=0,group_id=0,default_permissions,allow_other", fuse_device);
+  if (!request_.security_options.empty()) options += "," + request_.security_options;
+  std::string block_options = fmt::format("{},blksize={}", options, request_.block_size);
+
+  Result<> mounted;
+  if (request_.claimed) {
+    mounted = mount_placeholder(block_options);
+  } else if (is_block_device(request_.source)) {
+    mounted = mount_as_block_device(stable_device_path(request_.source), block_options);
+    if (!mounted && mounted.error().code() == EBUSY && claim_device()) mounted = mount_placeholder(block_options);
+  } else if (auto loop = attach_loop_device(request_); loop) {
+    mounted = mount_as_block_device(loop->path, block_options);
+  } else {
+    log.warning("umount will return before the volume is written: {}", loop.error().describe());
+    mounted = mount_plain(options);
+  }
+  if (mounted) remember_mount();
+  if (mounted && !noted_) log.warning("systemd will not see the option _netdev: {}", noted_.error().describe());
+  return mounted;
+}
+
+Result<> KernelMount::mount_as_block_device(const std::string& device, const std::string& options) {
+  note_netdev(device);
+  // The mount gets the number of its block device (set_bdev_super() in fs/super.c).
+  struct stat status{};
+  if (stat(device.c_str(), &status) != 0) return fail(errno, "{}: {}", device, strerror(errno));
+  const std::string socket = control_socket_path(major(status.st_rdev), minor(status.st_rdev));
+  Result<FileDescriptor> listener = open_control_listener(socket);
+  if (::mount(device.c_str(), request_.directory.c_str(), kBlockType, request_.flags, options.c_str()) == 0) {
+    block_device_ = device;
+    if (listener) control_listener_ = *std::move(listener);
+    return {};
+  }
+  const int error = errno;
+  if (listener) unlink(socket.c_str());
+  if (error == EBUSY) return fail(EBUSY, "{} is in use, or already mounted on {}", device, request_.directory);
+  return fail(error, "mounting {} on {}: {}", device, request_.directory, strerror(error));
+}
+
+bool KernelMount::claim_device() {
+  claim_ = FileDescriptor(open(request_.source.c_str(), O_RDONLY | O_EXCL | O_CLOEXEC));
+  return static_cast<bool>(claim_);
+}
+
+Result<> KernelMount::mount_placeholder(const std::string& options) {
+  TRY(const LoopDevice loop, LoopDevice::attach_stand_in(request_.source, request_.volume));
+  return mount_as_block_device(loop.path, options);
+}
+
+/// With helper=corral, umount(8) runs umount.corral, which stops services and waits for applications at shutdown.
+void KernelMount::note_netdev(const std::string& source) {
+  if (request_.needs_network) noted_ = utab_.write(source, request_.directory, "_netdev,helper=corral");
+}
+
+Result<> KernelMount::mount_plain(const std::string& options) {
+  note_netdev(request_.source);
+  if (::mount(request_.source.c_str(), request_.directory.c_str(), kPlainType, request_.flags, options.c_str()) == 0)
+    return {};
+  return fail(errno, "mounting {} on {}: {}", request_.source, request_.directory, strerror(errno));
+}
+
+void KernelMount::remember_mount() {
+  Result<struct statx> status = look_at(request_.directory);
+  if (!status) return;
+  device_number_ = {status->stx_dev_major, status->stx_dev_minor};
+  // These are an earlier mount's. One that cannot be removed shows in the status when it matters.
+  for (const MountHold kind : {MountHold::rejoin, MountHold::binds})
+    std::ignore = release_hold(makedev(device_number_.major, device_number_.minor), kind);
+  std::string number = fmt::format("/sys/class/bdi/{}:{}", status->stx_dev_major, status->stx_dev_minor);
+  // Mounts of type fuseblk have one of their own beside the device's.
+  backing_device_info_ = access((number + "-fuseblk").c_str(), F_OK) == 0 ? number + "-fuseblk" : number;
+}
+
+std::optional<std::string> KernelMount::hold(MountHold kind) const {
+  return read_hold(makedev(device_number_.major, device_number_.minor), kind);
+}
+
+void KernelMount::restore(const Saved& saved, Request request, FileDescriptor claim) {
+  request_ = std::move(request);
+  claim_ = std::move(claim);
+  device_number_ = saved.number;
+  block_device_ = saved.block_device;
+  backing_device_info_ = saved.backing_device_info;
+  utab_.adopt(saved.utab_line);
+}
+
+void KernelMount::set_read_ahead(std::uint64_t bytes) const {
+  FileDescriptor setting(open((backing_device_info_ + "/read_ahead_kb").c_str(), O_WRONLY | O_CLOEXEC));
+  if (!setting) return;
+  std::string text = fmt::format("{}\n", bytes / 1024);
+  [[maybe_unused]] ssize_t written = write(setting.get(), text.data(), text.size());
+}
+
+Result<KernelMount::Unmounted> KernelMount::unmount(const Logger& log) const {
+  if (user_mount_) {
+    write_pages(request_.directory, log);
+    user_mount_->unmount();
+    return Unmounted::unseen;
+  }
+  Unmounted outcome = Unmounted::not_ours;
+  std::vector<MountEntry> mounts = read_mount_table();
+  std::ranges::reverse(mounts);  // one may be mounted in another
+  std::erase_if(mounts, [this](const MountEntry& mount) {
+    return mount.device_major != device_number_.major || mount.device_minor != device_number_.minor ||
+           !mount.is_corral();
+  });
+  const bool keeps_binds =
+      hold(MountHold::binds) && std::ranges::any_of(mounts, [](const MountEntry& mount) { return mount.root != "/"; });
+  for (const MountEntry& mount : mounts) {
+    if (!is_in_sight(mount)) continue;
+    if (keeps_binds) {
+      // The superblock outlives the unmount, so the kernel neither writes its pages nor disconnects.
+      write_pages(mount.directory, log);
+      outcome = Unmounted::detached;
+      if (mount.root != "/") continue;
+    }
+    TRY(const Unmounted one, unmount_from(mount.directory, log));
+    if (outcome != Unmounted::detached && one != Unmounted::not_ours) outcome = one;
+  }
+  return outcome;
+}
+
+Result<KernelMount::Unmounted> KernelMount::unmount_from(const std::string& place, const Logger& log) {
+  if (umount2(place.c_str(), UMOUNT_NOFOLLOW) == 0) return Unmounted::completely;
+  if (errno == EINVAL) return Unmounted::not_ours;
+  if (errno != EBUSY) return fail(errno, "unmounting {}: {}", place, strerror(errno));
+
+  write_pages(place, log);
+  if (umount2(place.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH) != 0)
+    return fail(errno, "detaching {}: {}", place, strerror(errno));
+  return Unmounted::detached;
+}
+
+Result<> KernelMount::remount(const std::string& directory, unsigned long flags) {
+  if (::mount(nullptr, directory.c_str(), nullptr, flags | MS_REMOUNT, nullptr) == 0) return {};
+  return fail(errno, "remounting {}: {}", directory, strerror(errno));
+}
+
+}  // namespace corral

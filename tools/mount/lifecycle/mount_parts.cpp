@@ -1,0 +1,210 @@
+#include "tools/mount/lifecycle/mount_parts.h"
+
+#include <thread>
+
+#include <nlohmann/json.hpp>
+
+#include "base/host_names.h"
+#include "base/ondisk/field_table.h"
+#include "tools/mount/front_settings.h"
+
+namespace corral {
+
+namespace {
+/// mount(2) and umount(2) block on requests that the event loop serves. One of each at a time is enough.
+constexpr std::size_t kHelperThreads = 2;
+
+/// With a single CPU, spinning would only delay the applications.
+Duration spin_time(const MountArguments& arguments) {
+  return std::thread::hardware_concurrency() > 1 ? arguments.spin : Duration::zero();
+}
+
+AbortGuard guard_for(Inheritance* inheritance, const SupervisorLink& supervisor) {
+  if (inheritance == nullptr || inheritance->crash()) return AbortGuard(supervisor.process());
+  return {inheritance->descriptor("guard"), inheritance->saved().upgrade->guard};
+}
+}  // namespace
+
+MountParts::MountParts(MountArguments the_arguments, LogSink& the_sink, std::vector<std::string> command_line,
+                       SupervisorLink the_supervisor, Inheritance* inheritance)
+    : arguments(std::move(the_arguments)),
+      sink(the_sink),
+      log(the_sink),
+      supervisor(std::move(the_supervisor)),
+      guard(guard_for(inheritance, supervisor)),
+      loop(spin_time(arguments)),
+      helpers(loop, kHelperThreads),
+      lock_note(log),
+      maps(loop, kernel_device_mapper(), log),
+      services({.loop = loop,
+                .arguments = arguments,
+                .log = log,
+                .on_event = [this](std::string event,
+                                   std::string json) { console.tell_event(std::move(event), std::move(json)); }}),
+      console({.loop = loop,
+               .arguments = arguments,
+               .maps = maps,
+               .services = services,
+               .log = log,
+               .upgrade = [this](nlohmann::json request) { return upgrade.answer(std::move(request)); },
+               .waits_for_thaw = [this] { return life && life->waits_for_thaw(); },
+               .front = front,
+               .tell_own_event = std::bind_front(&MountParts::tell_own_event, this)}),
+      upgrade({.loop = loop,
+               .arguments = arguments,
+               .command_line = std::move(command_line),
+               .log = log,
+               .state = state,
+               .life = life,
+               .front = front,
+               .maps = maps,
+               .services = services,
+               .console = console,
+               .kernel_mount = kernel_mount,
+               .guard = guard,
+               .supervisor = supervisor,
+               .is_unmounting = [this] { return state.is_ending() || is_leaving(); },
+               .save_mount = [this] { return save_mount(true); },
+               .lasting_descriptors = [this] { return lasting_descriptors(); }}),
+      leaving(loop.executor()),
+      changed(loop.executor()) {
+  maps.on_change = [this] { update_supervisor(); };
+}
+
+std::string MountParts::volume_uuid() const {
+  return ondisk::describe_uuid(std::as_bytes(std::span(volume.uuid)));
+}
+
+KernelMount::Request MountParts::mount_request() const {
+  return {.source = arguments.device,
+          .directory = arguments.directory,
+          .flags = arguments.kernel_flags,
+          .security_options = arguments.security_options,
+          .block_size = facts.block_size,
+          .volume = volume,
+          .needs_network = arguments.needs_network};
+}
+
+void MountParts::make_front(FileDescriptor channel, Filesystem* filesystem, std::optional<RequestsInFlight> in_flight,
+                            std::optional<SharedTable> ledger, SharedTable losses) {
+  const auto device = std::make_shared<const FuseDevice>(loop, std::move(channel), std::move(in_flight));
+  fuse_device = device;
+  FrontSettings settings = front_settings(arguments, is_clustered());
+  if (is_clustered()) adapt_to_kernel(settings, kernel_trial, log);
+  front = Front::on_device(loop, device, filesystem, facts, settings, log);
+  front->watch_deadlocks([this](const std::string& what) { tell_own_event("deadlock", what); });
+  front->dispatcher().on_lost_locks_gone = [this] { changed.notify_all(); };
+  front->continuity().use_records(std::move(ledger), std::move(losses));
+}
+
+void MountParts::begin_lock_note() {
+  const KernelMount::DeviceNumber number = kernel_mount.device_number();
+  LockNote::remove_earlier(number);
+  if (is_clustered() && !arguments.local_locks)
+    lock_note.begin({.number = number, .volume = volume_uuid(), .device = arguments.device});
+}
+
+void MountParts::new_life() {
+  auto next = std::make_unique<MountLife>(loop, arguments, sink);
+  next->on_uncertain = [this] {
+    if (front) front->continuity().drop_kernel_caches();
+  };
+  next->on_doubt = [this](bool doubt) {
+    maps.set_doubt(doubt);
+    if (front) front->continuity().set_endangered(doubt);
+  };
+  // The last incarnation may have ended while it held them. They stay held until this one has claimed them.
+  maps.release();
+  next->hold_kernel_writes = [this] { return maps.hold(); };
+  next->release_kernel_writes = [this] { maps.release(); };
+  next->on_event = [this](std::string event, std::string json) {
+    console.tell_event(std::move(event), std::move(json));
+  };
+  next->on_sight = [this](const std::string& json) { console.note_sight(json); };
+  next->on_poor_links = [this](std::vector<cluster::PoorLink> links) { console.note_poor_links(std::move(links)); };
+  next->on_loss = [this] {
+    lock_note.set_valid(false);
+    services.lost();
+    changed.notify_all();
+  };
+  life = std::move(next);
+}
+
+/// The kernel's cached inodes belong to the volume that was mounted first.
+Result<> MountParts::check_same_volume() const {
+  const ondisk::SuperblockInfo& found = life->filesystem().superblock();
+  if (found.uuid == volume.uuid && BlockNo(found.root_dir.addr) == facts.root &&
+      found.geometry.block_size() == facts.block_size)
+    return {};
+  return fail(ESTALE, "{} now holds another volume; unmount {}, and mount it again to use that", arguments.device,
+              arguments.directory);
+}
+
+/// Without a cluster, or with localflocks, the kernel handles file locks locally.
+void MountParts::share_file_locks() {
+  ClusterNode* node = life->node();
+  if (node != nullptr && !arguments.local_locks) front->set_file_locks(node->file_locks(), &lock_note);
+}
+
+void MountParts::attach_life() {
+  lock_note.set_valid(!life->loss());
+  console.attach(*life, *front);
+  maps.attach(life->filesystem(), life->mapping(), *front, arguments.directory);
+  services.attach(*life);
+  serves_since = loop.executor().now();
+}
+
+SavedMount MountParts::save_mount(bool with_tables) const {
+  return {.device = arguments.device,
+          .directory = arguments.directory,
+          .program = upgrade.installed_program(),
+          .volume = volume,
+          .kernel = kernel_mount.save(),
+          .connection = front->connection().agreement(),
+          .maps = maps.save(with_tables)};
+}
+
+NamedDescriptors MountParts::lasting_descriptors() const {
+  const std::shared_ptr<const FuseDevice> fuse = fuse_device.lock();
+  return {{"fuse", fuse->descriptor()},
+          {"claim", kernel_mount.claim()},
+          {"control", console.listener()},
+          {"ledger", front->continuity().ledger().descriptor()},
+          {"losses", front->continuity().loss_record()},
+          {"requests", fuse->in_flight() ? fuse->in_flight()->descriptor() : -1},
+          {"crash", crash_report ? crash_report->descriptor() : -1}};
+}
+
+void MountParts::update_supervisor() {
+  if (!supervisor || !state.has_started() || state.is_ending()) return;
+  std::string saved = encode_saved_mount(save_mount(false));
+  if (saved == supervised_state_) return;
+  const Result<FileDescriptor> stored = store_saved_mount(saved);
+  const FileDescriptor program = open_own_program();
+  if (!stored || !program) {
+    log.error("{}: a crash will end the mount: {}", arguments.directory,
+              stored ? "/proc/self/exe cannot be opened" : stored.error().describe());
+    return supervisor.ending();
+  }
+  NamedDescriptors descriptors = lasting_descriptors();
+  descriptors["state"] = stored->get();
+  descriptors["program"] = program.get();
+  supervisor.keep(descriptors);
+  supervised_state_ = std::move(saved);
+}
+
+void MountParts::tell_own_event(const std::string& event, const std::string& detail) {
+  const std::string name = arguments.node.name.empty() ? host_name().value_or("") : arguments.node.name;
+  const nlohmann::json about{{"event", event}, {"node", name}, {"by", name}, {"detail", detail}};
+  const std::string text = about.dump(-1, ' ', true, nlohmann::json::error_handler_t::replace);
+  log.info("event {}", text);
+  console.tell_event(event, text);
+}
+
+Task<void> MountParts::pause(Duration time) {
+  const Time next = loop.executor().now() + time;
+  while (!state.is_ending() && loop.executor().now() < next)
+    static_cast<void>(co_await changed.wait_until(next));
+}
+
+}  // namespace corral

@@ -1,0 +1,82 @@
+/// The parts of a mount in this process, and how they are connected. All but `life` outlive an incarnation. The
+/// modules that tools/mount/mount_service.h lists take them through the mount's phases.
+#pragma once
+
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/helper_threads.h"
+#include "fs/fuse/kernel/kernel_assumptions.h"
+#include "tools/mount/handover/crash_report.h"
+#include "tools/mount/handover/mount_upgrade.h"
+#include "tools/mount/lifecycle/mount_state.h"
+#include "tools/mount/lock_note.h"
+#include "tools/mount/process_scans.h"
+
+namespace corral {
+
+struct MountParts {
+  /// `inheritance` is null for a new mount.
+  MountParts(MountArguments the_arguments, LogSink& the_sink, std::vector<std::string> command_line,
+             SupervisorLink the_supervisor, Inheritance* inheritance);
+
+  bool is_clustered() const { return facts.shared; }
+  /// A signal has started an unmount. That is no phase, because the kernel may refuse it.
+  bool is_leaving() const { return leaving.running() != 0; }
+  std::string volume_uuid() const;
+  KernelMount::Request mount_request() const;
+
+  void make_front(FileDescriptor channel, Filesystem* filesystem, std::optional<RequestsInFlight> in_flight,
+                  std::optional<SharedTable> ledger, SharedTable losses);
+  void begin_lock_note();
+
+  // An incarnation passes these steps in order.
+
+  void new_life();
+  Result<> check_same_volume() const;
+  void share_file_locks();
+  void attach_life();
+
+  /// Gives the supervisor what a successor needs after a crash.
+  void update_supervisor();
+  void tell_own_event(const std::string& event, const std::string& detail);
+  /// Returns early if the mount ends.
+  Task<void> pause(Duration time);
+
+  MountArguments arguments;
+  LogSink& sink;
+  Logger log;
+  MountState state;
+  SupervisorLink supervisor;
+  std::optional<CrashReport> crash_report;
+  Result<KernelTrial> kernel_trial = KernelTrial::run();  ///< forks
+  AbortGuard guard;                                       ///< forks, so it comes before all that makes threads
+  EventLoop loop;
+  HelperThreads helpers;
+  ProcessScans scans{loop};
+  LockNote lock_note;
+  std::unique_ptr<MountLife> life;
+  Time serves_since{};  ///< when the latest incarnation began to serve
+  std::unique_ptr<Front> front;
+  std::weak_ptr<const FuseDevice> fuse_device;
+  VolumeIdentity volume;  ///< as the first incarnation found it
+  VolumeFacts facts;      ///< the same
+  KernelMount kernel_mount;
+  MappedFiles maps;
+  MountServices services;
+  MountConsole console;
+  MountUpgrade upgrade;
+  std::unique_ptr<EventLoop::Watch> signals;
+  Scope leaving;
+  Signal changed;  ///< an incarnation or the mount has ended, or the last lost file lock is gone
+
+ private:
+  SavedMount save_mount(bool with_tables) const;
+  NamedDescriptors lasting_descriptors() const;
+
+  std::string supervised_state_;  ///< what the supervisor has
+};
+
+}  // namespace corral

@@ -1,0 +1,116 @@
+#include "tools/mount/lifecycle/rejoin.h"
+
+#include "tools/mount/loss_report.h"
+#include "tools/mount/mounted_paths.h"
+#include "tools/mount/subleases.h"
+
+namespace corral {
+
+Task<void> Rejoin::run(std::unique_ptr<Predecessor> predecessor) {
+  predecessor_ = std::move(predecessor);
+  while ((mount_.is_clustered() || mount_.state.is(MountPhase::restarted)) && !mount_.state.is_ending()) {
+    while (!mount_.life->loss() && !mount_.state.is_ending())
+      co_await mount_.changed.wait();
+    if (mount_.state.is_ending()) co_return;
+    const Duration served = mount_.loop.executor().now() - mount_.serves_since;
+    co_await withdraw();
+    if (mount_.state.is_ending()) co_return;
+    const MountLife::Loss loss = *mount_.life->loss();
+    if (!loss.may_rejoin || !mount_.arguments.rejoin || !mount_.is_clustered()) co_return co_await stay_lost();
+    co_await replace(loss, served);
+  }
+}
+
+Task<void> Rejoin::withdraw() {
+  const bool inherited = mount_.state.is(MountPhase::restarted);
+  mount_.state.enter(MountPhase::lost);
+  Scope beside(mount_.loop.executor());
+  // After a takeover the kernel's caches cannot wait, because the other nodes will soon change what they hold.
+  if (inherited)
+    beside.spawn(predecessor_ ? mount_.maps.lose_after_crash() : mount_.maps.lose());
+  else
+    co_await mount_.maps.lose();
+  if (predecessor_) beside.spawn(predecessor_->outlast_process());
+  co_await mount_.front->continuity().withdraw(predecessor_ ? Continuity::Cause::crash : Continuity::Cause::loss);
+  co_await beside.join();
+  co_await mount_.upgrade.finished();
+  co_await mount_.maps.detach();
+}
+
+Task<void> Rejoin::stay_lost() {
+  mount_.log.error("{}: every request fails with EIO until it is unmounted", mount_.arguments.directory);
+  mount_.front->continuity().give_up();
+  co_await mount_.maps.give_up();
+  co_await mount_.services.end();
+  co_await mount_.life->close_device();
+}
+
+Task<void> Rejoin::replace(MountLife::Loss loss, Duration served) {
+  mount_.log.warning("{}: {}; {} fail with EIO until they are closed; rejoining the cluster{}",
+                     mount_.arguments.directory, loss.reason.describe(),
+                     predecessor_ ? "files that are open for writing" : "open files",
+                     mount_.arguments.files_survive ? "; I/O on surviving files (onloss=wait) blocks until then" : "");
+  const std::string why = fmt::format("{}; rejoining the cluster", loss.reason.describe());
+  mount_.console.explain(mount_.services.begun() ? why + " when its services have stopped" : why);
+  co_await mount_.console.detach();
+  co_await revoke_subleases(mount_.loop.executor(), mount_.helpers, mount_.kernel_mount.device_number(), mount_.log);
+  co_await mount_.services.end();
+  static_cast<void>(co_await mount_.life->end());
+  RejoinWaits waits(mount_, why);
+  co_await waits.outlast_all();
+  if (predecessor_)
+    co_await predecessor_->keep_port_closed();
+  else
+    co_await waits.back_off(loss.by_partition ? pace_.lost_partition(served) : pace_.lost(served));
+  co_await rejoin(waits);
+  // The pool may still be full, and the next buffered write would end this incarnation too.
+  if (loss.reason.code() == ENOSPC && mount_.state.is(MountPhase::serving))
+    ++mount_.life->filesystem().volume().pool_refusals;
+}
+
+/// Returns when the next incarnation serves, or the mount ends.
+Task<void> Rejoin::rejoin(RejoinWaits& waits) {
+  if (mount_.state.is_ending()) co_return;
+  mount_.state.enter(MountPhase::rejoining);
+  const std::function scan = [mount = mount_.kernel_mount.device_number()] { return mounted_paths(mount); };
+  const std::vector<std::string> mounted = co_await mount_.scans.run(scan);
+  std::string said;
+  while (!mount_.state.is_ending()) {
+    const Result<> begun = co_await begin_incarnation(mounted);
+    if (mount_.state.is_ending()) co_return;
+    if (begun) co_return serve();
+    static_cast<void>(co_await mount_.life->end());
+    if (begun.error().describe() != said)
+      mount_.log.warning("{}: cannot rejoin yet: {}; trying again", mount_.arguments.directory,
+                         begun.error().describe());
+    said = begun.error().describe();
+    mount_.console.explain(fmt::format("cannot rejoin yet: {}; trying again", said));
+    if (!mount_.front->continuity().files_with_lost_locks().empty()) co_await waits.outlast_lock_holders();
+    co_await mount_.pause(pace_.refused());
+  }
+}
+
+Task<Result<>> Rejoin::begin_incarnation(std::vector<std::string> mounted) {
+  mount_.new_life();
+  CO_TRY_VOID(co_await mount_.life->begin(mount_.is_clustered(), true));
+  CO_TRY_VOID(mount_.check_same_volume());
+  if (predecessor_) co_await predecessor_->outlast_leases();
+  if (mount_.state.is_ending()) co_return fail(ECANCELED);
+  mount_.share_file_locks();
+  co_return co_await mount_.life->go_on_beginning(
+      mount_.front->continuity().attach(mount_.life->filesystem(), std::move(mounted)));
+}
+
+void Rejoin::serve() {
+  mount_.state.enter(MountPhase::serving);
+  mount_.attach_life();
+  predecessor_.reset();
+  mount_.supervisor.serving();
+  const LostChanges::Summary summary = mount_.front->continuity().losses().summary();
+  if (summary.latest != 0) mount_.log.warning("{}: {}", mount_.arguments.directory, describe_latest_losses(summary));
+  mount_.tell_own_event("rejoined", describe_latest_losses(summary));
+  mount_.front->continuity().losses().rejoined();
+  mount_.log.info("{}: rejoined the cluster", mount_.arguments.directory);
+}
+
+}  // namespace corral

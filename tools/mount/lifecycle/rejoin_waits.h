@@ -1,0 +1,38 @@
+/// The local processes that a mount waits for before it rejoins. The status says what it is waiting for.
+///
+/// - A process that held an fcntl or flock lock must close the file or exit, because a process on another node may hold
+///   that lock by now. -o lockholders=kill kills it. A new mount applies the same rule (tools/mount/lock_holders.h).
+/// - A process that holds the rejoin must release it (tools/control/mount_holds.h).
+/// - With -o lostwriters=wait or kill, a process whose changes may be lost must exit.
+///
+/// Each wait returns early if the mount ends.
+#pragma once
+
+#include <optional>
+#include <string>
+
+#include "tools/mount/lifecycle/mount_parts.h"
+
+namespace corral {
+
+class RejoinWaits {
+ public:
+  /// `lost` says why the last incarnation has ended.
+  RejoinWaits(MountParts& mount, std::string lost) : mount_(mount), lost_(std::move(lost)) {}
+
+  Task<void> outlast_all();
+  Task<void> outlast_lock_holders();
+  /// The pause of a node that keeps failing.
+  Task<void> back_off(Duration delay);
+
+ private:
+  Task<bool> explain_hold();
+  Task<void> outlast_hold();
+  Task<void> outlast_writers();
+
+  MountParts& mount_;
+  std::string lost_;
+  std::optional<std::string> logged_hold_;
+};
+
+}  // namespace corral

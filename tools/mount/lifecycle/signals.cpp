@@ -1,0 +1,48 @@
+#include "tools/mount/lifecycle/signals.h"
+
+#include <csignal>
+
+namespace corral {
+
+namespace {
+void cancel_start(MountParts& mount, const char* signal) {
+  if (mount.state.is_ending()) return;
+  mount.state.stop();
+  mount.log.info("{}: not mounting {}", signal, mount.arguments.directory);
+  if (mount.life) mount.life->give_up();
+}
+
+Task<void> unmount_in_kernel(MountParts& mount) {
+  // Services may be using the volume.
+  co_await mount.services.end();
+  std::optional<Result<KernelMount::Unmounted>> unmounted;
+  co_await mount.helpers.run([&] { unmounted = mount.kernel_mount.unmount(mount.log); });
+  if (!*unmounted) {
+    mount.log.error("{}; still mounted", unmounted->error().describe());
+    mount.services.begin();
+    co_return;
+  }
+  if (**unmounted == KernelMount::Unmounted::detached)
+    mount.log.warning("{}: files are still open; their users get errors from now on", mount.arguments.directory);
+  // After a complete unmount, the kernel has already disconnected.
+  if (**unmounted != KernelMount::Unmounted::completely) mount.front->connection().disconnect();
+}
+}  // namespace
+
+Result<> watch_signals(MountParts& mount) {
+  TRY(mount.signals, mount.loop.watch_signals({SIGTERM, SIGINT, SIGUSR1}, [&mount](int signal) {
+    if (signal == SIGUSR1) {
+      if (mount.state.has_started())
+        mount.log.info("statistics of {}: {}", mount.arguments.directory, mount.front->connection().statistics());
+      return;
+    }
+    const char* name = signal == SIGTERM ? "SIGTERM" : "SIGINT";
+    if (!mount.state.has_started()) return cancel_start(mount, name);
+    if (mount.is_leaving()) return;
+    mount.log.info("{}: unmounting {}", name, mount.arguments.directory);
+    mount.leaving.spawn(unmount_in_kernel(mount));
+  }));
+  return {};
+}
+
+}  // namespace corral

@@ -1,0 +1,184 @@
+#include "tools/mount/mount_console.h"
+
+#include <set>
+#include <utility>
+
+#include <nlohmann/json.hpp>
+#include <unistd.h>
+
+#include "tools/mount/loss_report.h"
+#include "tools/mount/mount_metrics.h"
+#include "tools/mount/mount_scrub.h"
+
+namespace corral {
+
+using namespace std::chrono_literals;
+
+namespace {
+/// A blocked process is logged after this time, which is also the polling interval.
+constexpr Duration kWaitWorthLogging = 30s;
+constexpr Duration kLookAtWaits = 10s;
+}  // namespace
+
+MountConsole::MountConsole(Parts parts)
+    : parts_(std::move(parts)),
+      hooks_(parts_.loop, parts_.arguments.event_hooks, parts_.log),
+      closing_(parts_.loop.executor()),
+      watching_(parts_.loop.executor()) {}
+
+MountConsole::~MountConsole() = default;
+
+void MountConsole::open(KernelMount::DeviceNumber mount, FileDescriptor listener) {
+  open_control_socket(mount, std::move(listener));
+  watching_.spawn(report_waits());
+}
+
+void MountConsole::open_control_socket(KernelMount::DeviceNumber mount, FileDescriptor listener) {
+  auto answer = [this](nlohmann::json request, std::stop_token stop) {
+    return this->answer(std::move(request), std::move(stop));
+  };
+  auto socket = ControlSocket::listen(parts_.loop, control_socket_path(mount.major, mount.minor), answer, parts_.log,
+                                      std::move(listener));
+  if (socket) {
+    control_ = *std::move(socket);
+  } else {
+    parts_.log.warning("no control socket: {}; corral status, locks, top, trim, quota and grow cannot reach this mount",
+                       socket.error().describe());
+  }
+}
+
+void MountConsole::open_metrics_endpoint() {
+  if (parts_.arguments.metrics) watching_.spawn(listen_for_metrics(*parts_.arguments.metrics));
+}
+
+/// The port may be in use, and at boot the address may not exist yet.
+Task<void> MountConsole::listen_for_metrics(MetricsAddress address) {
+  for (bool has_failed = false; !closing_.is_set() && !metrics_; has_failed = true) {
+    auto endpoint = MetricsEndpoint::listen(parts_.loop, address, [this] { return metrics(); }, parts_.log);
+    if (endpoint) {
+      metrics_ = *std::move(endpoint);
+      if (has_failed) parts_.log.info("listening on {}:{} for metrics", address.host, address.port);
+    } else {
+      if (!has_failed) parts_.log.error("{}; trying again every second", endpoint.error().describe());
+      static_cast<void>(co_await closing_.wait_until(parts_.loop.executor().now() + 1s));
+    }
+  }
+}
+
+std::string MountConsole::why_absent() const {
+  if (!parts_.waits_for_thaw()) return why_none_;
+  return why_none_ + "; the volume is frozen, and the rejoin waits for corral thaw on another node";
+}
+
+/// Adds what outlives an incarnation.
+void MountConsole::complete_status(nlohmann::json& status) const {
+  parts_.services.add_to(status);
+  status["lost_changes"] = summarize_losses(parts_.front->continuity().losses());
+  status["damage"] = summarize_damage(scrub_->damage());
+}
+
+std::string MountConsole::metrics() const {
+  if (!report_) return open_metrics_of_lost_life();
+  nlohmann::json status = report_->status();
+  complete_status(status);
+  return open_metrics(status, report_->counters());
+}
+
+void MountConsole::attach(MountLife& life, Front& front) {
+  const std::string& directory = parts_.arguments.directory;
+  poor_links_.clear();
+  report_ =
+      std::make_unique<MountReport>(MountReport::Parts{.device = parts_.arguments.device,
+                                                       .directory = directory,
+                                                       .filesystem = life.filesystem(),
+                                                       .front = front,
+                                                       .node = life.node(),
+                                                       .paths = life.paths(),
+                                                       .listener = life.node() != nullptr ? life.listener() : -1});
+  commands_ = std::make_unique<MountCommands>(life.filesystem(), directory, life.node());
+  scrub_ = std::make_unique<MountScrub>(life.filesystem(), parts_.tell_own_event,
+                                        [&front](BlockNo inode) { front.invalidate_attributes(inode); });
+}
+
+bool MountConsole::is_idle() const {
+  return hooks_.is_idle() && (!commands_ || commands_->is_idle()) && (!scrub_ || scrub_->is_idle());
+}
+
+Task<void> MountConsole::detach() {
+  report_.reset();
+  if (commands_) co_await commands_->end();
+  commands_.reset();
+  if (scrub_) co_await scrub_->end();
+  scrub_.reset();
+}
+
+void MountConsole::tell_event(std::string event, std::string json) {
+  note_sight(json);
+  hooks_.run(std::move(event), std::move(json));
+}
+
+std::string MountConsole::save_events() const {
+  return history_.answer().dump();
+}
+
+void MountConsole::note_sight(const std::string& json) {
+  history_.add(json, parts_.loop.clock().wall());
+}
+
+Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::stop_token stop) {
+  if (MappedFiles::knows(request)) co_return co_await parts_.maps.run(std::move(request));
+  if (command_of(request) == "upgrade" || command_of(request) == "upgrade-result")
+    co_return co_await parts_.upgrade(std::move(request));
+  // This also works between incarnations, which is when operators need it.
+  if (command_of(request) == "events") co_return history_.answer();
+  if (command_of(request) == "lost") co_return answer_about_losses(parts_.front->continuity().losses(), request);
+  if (!report_ && command_of(request) == "absence")
+    co_return nlohmann::json{{"device", parts_.arguments.device},
+                             {"pid", getpid()},
+                             {"reason", why_absent()},
+                             {"poor_links", describe_links(poor_links_)}};
+  if (!report_)
+    co_return fail(ESHUTDOWN, "{}: the cluster has lost this node: {}", parts_.arguments.directory, why_absent());
+  if (MountCommands::knows(request)) co_return co_await commands_->run(std::move(request), std::move(stop));
+  const std::string command = command_of(request);
+  if (command == "scrub") co_return co_await scrub_->answer(std::move(request), std::move(stop));
+  if (command == "services") co_return co_await parts_.services.answer(std::move(request), std::move(stop));
+  CO_TRY(nlohmann::json answer, report_->answer(request));
+  if (command == "status") complete_status(answer);
+  co_return answer;
+}
+
+/// Logs each long-blocked process once.
+Task<void> MountConsole::report_waits() {
+  std::set<std::uint32_t> told;
+  while (!closing_.is_set()) {
+    const nlohmann::json waiting = report_ ? report_->waiting(kWaitWorthLogging) : nlohmann::json::array();
+    std::set<std::uint32_t> still;
+    std::size_t news = 0;
+    for (const nlohmann::json& one : waiting) {
+      const auto process = one.at("process").get<std::uint32_t>();
+      still.insert(process);
+      if (told.contains(process) || ++news > MountReport::kMostWaiting) continue;
+      parts_.log.warning("{}: process {} ({}) has waited for {} s{}; see corral status and corral locks",
+                         parts_.arguments.directory, process, one.value("name", ""),
+                         one.value("for_ms", std::int64_t{0}) / 1000, describe_awaited(one));
+    }
+    if (news > MountReport::kMostWaiting)
+      parts_.log.warning("{}: {} more processes have been blocked for a long time", parts_.arguments.directory,
+                         news - MountReport::kMostWaiting);
+    told = std::move(still);
+    static_cast<void>(co_await closing_.wait_until(parts_.loop.executor().now() + kLookAtWaits));
+  }
+}
+
+void MountConsole::begin_to_close() {
+  metrics_.reset();
+  report_.reset();
+  closing_.set();
+}
+
+void MountConsole::close() {
+  control_.reset();
+}
+
+}  // namespace corral
