@@ -41,7 +41,7 @@ void corral::test::skip(std::string_view reason) {
 int main(int argc, char** argv) {
   // Simulated disks come and go. If their memory returned to the kernel, page faults would take a third of the time.
   for (const int threshold : {M_MMAP_THRESHOLD, M_TRIM_THRESHOLD})
-    ::mallopt(threshold, 1 << 30);  // NOLINT(concurrency-mt-unsafe): there is one thread
+    ::mallopt(threshold, 1 << 30);
   // Catch2 2 returns the number of failures, which could be kAllSkipped.
   if (Catch::Session().run(argc, argv) != 0) return 1;
   return started_cases != 0 && skipped_cases.size() == started_cases ? kAllSkipped : 0;

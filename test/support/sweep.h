@@ -13,7 +13,6 @@ namespace corral::test {
 inline constexpr std::uint64_t kShortSweepDivisor = 5;
 
 inline bool sweeps_are_full() noexcept {
-  // NOLINTNEXTLINE(concurrency-mt-unsafe): no test changes the environment beside a sweep
   const char* form = std::getenv("CORRAL_SWEEP");
   return form != nullptr && std::string_view(form) == "full";
 }
