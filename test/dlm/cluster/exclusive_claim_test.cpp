@@ -68,7 +68,7 @@ TEST_CASE("a program that uses the volume alone and a node never work at the sam
     });
     INFO("seed " << seed << ": " << cluster.describe());
     REQUIRE_FALSE(both);
-    REQUIRE(program.begun);
+    REQUIRE(program.begun.has_value());
     programs += program.uses ? 1 : 0;
     nodes += cluster.node(0).serves() ? 1 : 0;
     if (!program.uses) CHECK(program.begun->error().code() == EBUSY);

@@ -175,7 +175,8 @@ TEST_CASE("golden damages: the checkers say of the image what they say of the vo
        {std::pair<std::string, std::string>{"corrupt/cases.jsonl", "corrupt/base.img"},
         std::pair<std::string, std::string>{"corrupt/journal-cases.jsonl", "dirty-journal-create/dirty.img"}}) {
     for (const nlohmann::json& damage : golden_cases(list)) {
-      if (number++ % kStep != 0 || !is_in_sweep(number / kStep)) continue;
+      const std::uint64_t index = number++;
+      if (index % kStep != 0 || !is_in_sweep(index / kStep)) continue;
       INFO(damage.at("name").get<std::string>());
       const DiskImage volume = damaged(*golden_disk(base), damage);
       CHECK(fsck_corral(there_and_back(volume)) == fsck_corral(volume));

@@ -108,7 +108,7 @@ TEST_CASE("a client that goes away, and a mount that ends, stop what is under wa
       co_return Result<>{};
     };
     must(bench.volume.run(scenario(bench, fault, mount_ends, client, answer, ended)));
-    REQUIRE(answer);
+    REQUIRE(answer.has_value());
     CHECK(code_of(*answer) == ECANCELED);
     CHECK(ended == mount_ends);
     // One that has ended takes nothing any more.
