@@ -141,7 +141,7 @@ void JoinProtocol::ask_members(const Scan& scan) {
     return;
   }
   phase_ = Asking{.unheard_since = scan.ended};
-  if (a_too_old_node_may_live()) return;
+  if (a_too_old_joiner_may_live()) return;
   for (const Member& member : node_.record.view.members)
     node_.send(member, {.type = MembershipMessage::Type::join, .number = node_.version_with(member.node).value_or(0)});
 }
@@ -179,9 +179,9 @@ bool JoinProtocol::a_lower_joiner_may_live() const {
 
 /// A leader that suits both could admit such a joiner together with this node, and would then fence one of them. Only
 /// the newer node waits, until the older is a member or refused.
-bool JoinProtocol::a_too_old_node_may_live() const {
+bool JoinProtocol::a_too_old_joiner_may_live() const {
   return std::ranges::any_of(node_.incarnations.occupied(), [this](const Slot* slot) {
-    return slot->protocol_version < node_.speaker().versions.oldest() &&
+    return !node_.record.view.contains(slot->member()) && slot->protocol_version < node_.speaker().versions.oldest() &&
            node_.incarnations.life(slot->id) != Life::dead;
   });
 }
