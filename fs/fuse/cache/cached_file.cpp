@@ -193,6 +193,7 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
     }
     data.release();
     met_shrink |= invents_zeros;
+    fill.past_eof = invents_zeros && length == 0;
     if (known_->size.reply_lowers() || passes_size) co_await size_.look();
     if (passes_size && !passes_growth(fill, offset + length)) continue;
     // A write through a direct handle waits for the written pages before it raises i_size (fuse_direct_io(), from

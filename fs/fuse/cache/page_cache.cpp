@@ -63,6 +63,15 @@ void PageCache::release_caller(std::uint64_t unique) {
   if (found != fills_.end()) found->unlink();
 }
 
+/// The kernel does not show for which page the write waits. After a shrink its offset mostly lies past the EOF, and a
+/// fault there is due its SIGBUS anyway. So the READs past the EOF fail first, and the write gets time to continue.
+bool PageCache::is_spared(const Span& fill, Duration stuck_for) const {
+  constexpr Duration kReprieve = std::chrono::seconds(1);
+  if (fill.past_eof || stuck_for > kLongestDeadlock + kReprieve) return false;
+  return std::ranges::any_of(fills_, &Span::past_eof) ||
+         (last_victim_was_past_eof_ && last_deadlock_ && file_.context().executor.now() < *last_deadlock_ + kReprieve);
+}
+
 bool PageCache::ends_deadlock(const Span& fill, Duration stuck_for) {
   const Time now = file_.context().executor.now();
   // Only read-ahead asks for several pages, and the kernel hides its failure and reads each page again.
@@ -76,7 +85,9 @@ bool PageCache::ends_deadlock(const Span& fill, Duration stuck_for) {
   // A write cannot be killed while it waits for a page.
   const bool writer_is_killed = context.control.fate(last_writer_) == KernelControl::Fate::killed;
   if (!continues && stuck_for <= kLongestDeadlock && !writer_is_killed) return false;
+  if (!writer_is_killed && is_spared(fill, stuck_for)) return false;
   last_deadlock_ = now;
+  last_victim_was_past_eof_ = fill.past_eof;
   if (continues || context.filesystem == nullptr) return true;
   const std::string what = fmt::format(
       "inode {}: a read at offset {} fails with EIO, to end a deadlock with a concurrent resize or write; repeat it",

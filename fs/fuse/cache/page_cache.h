@@ -30,6 +30,7 @@ class PageCache {
     CancellationToken* awaits_data_glock = nullptr;  ///< of a READ: its cancellation token, meanwhile
     Time awaits_since{};
     bool failed = false;    ///< of a READ: see fail_waiting_fills()
+    bool past_eof = false;  ///< of a READ: it waits for i_size to be lowered, and has no byte of the file
     bool open = false;      ///< of a gate: its notification may be waiting for a READ
     bool evicts = false;    ///< of a gate: its eviction is running, and is repeated after a refill
     bool yields = false;    ///< of a gate: its write waits for the data glock, and so perhaps for another eviction
@@ -127,6 +128,7 @@ class PageCache {
  private:
   using Spans = boost::intrusive::list<Span, boost::intrusive::constant_time_size<false>>;
   void add(Spans& spans, Span& span);
+  bool is_spared(const Span& fill, Duration stuck_for) const;
   std::vector<ByteRange> droppable(ByteRange range, const InodeLock::Pin& pin) const;
   Task<void> look_at_locked_page(const Span& gate, InodeLock::Holder& holder);
   void note_unapplied(const Span& fill);
@@ -156,6 +158,7 @@ class PageCache {
   std::uint64_t last_before_truncate_ = 0;  ///< a serial
   std::uint32_t evictions_ = 0;
   std::optional<Time> last_deadlock_;
+  bool last_victim_was_past_eof_ = false;
   std::uint32_t last_writer_ = 0;
   std::set<std::uint32_t> padding_readers_;
   /// By thread, the offsets of the pages whose READ has a reply that the thread may have yet to apply.
