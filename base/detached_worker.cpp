@@ -45,7 +45,8 @@ void DetachedWorker::post(std::function<void()> call) {
   const std::lock_guard lock(shared_->mutex);
   shared_->calls.push_back(std::move(call));
   shared_->changed.notify_all();
-  if (!std::exchange(shared_->has_thread, true)) start_helper_thread([shared = shared_] { shared->work(); }).detach();
+  // If the system refuses the thread, the next call tries again.
+  if (!shared_->has_thread) shared_->has_thread = start_helper_thread([shared = shared_] { shared->work(); });
 }
 
 std::size_t DetachedWorker::pending() const {

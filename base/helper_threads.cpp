@@ -4,35 +4,92 @@
 #include <memory>
 #include <utility>
 
+#include <pthread.h>
+
 #include "base/cpu_affinity.h"
+#include "base/fatal_signals.h"
 #include "base/sync.h"
 
 namespace corral {
 
-std::thread start_helper_thread(std::function<void()> work) {
+namespace {
+void* run_helper_thread(void* argument) {
+  const SignalStack for_crashes;
+  const std::unique_ptr<std::function<void()>> work(static_cast<std::function<void()>*>(argument));
+  (*work)();
+  return nullptr;
+}
+}  // namespace
+
+bool start_helper_thread(std::function<void()> work, std::size_t stack_bytes) {
   unpin_thread();
-  sigset_t all;
+  auto owned = std::make_unique<std::function<void()>>(std::move(work));
+  pthread_attr_t attributes;
+  pthread_attr_init(&attributes);
+  pthread_attr_setdetachstate(&attributes, PTHREAD_CREATE_DETACHED);
+  // Sanitized frames are many times larger. A size below the platform's minimum is refused, and the default stays.
+  if (!CORRAL_SANITIZED) pthread_attr_setstacksize(&attributes, stack_bytes + sizeof(SignalStack));
+  sigset_t blocked;
   sigset_t before;
-  sigfillset(&all);
-  pthread_sigmask(SIG_SETMASK, &all, &before);
-  std::thread thread(std::move(work));
+  sigfillset(&blocked);
+  for (const int signal : kFaultSignals)
+    sigdelset(&blocked, signal);
+  pthread_sigmask(SIG_SETMASK, &blocked, &before);
+  pthread_t thread{};
+  std::function<void()>* const passed = owned.release();
+  const bool started = pthread_create(&thread, &attributes, run_helper_thread, passed) == 0;
+  if (!started) owned.reset(passed);
   pthread_sigmask(SIG_SETMASK, &before, nullptr);
-  return thread;
+  pthread_attr_destroy(&attributes);
+  return started;
 }
 
-HelperThreads::HelperThreads(EventLoop& loop, std::size_t most_threads) : loop_(loop), most_threads_(most_threads) {
-  CHECK_INVARIANT(most_threads > 0);
+struct HelperThreads::Pool {
+  explicit Pool(Limits the_limits) : limits(the_limits) {}
+
+  void work() {
+    std::unique_lock lock(mutex);
+    const auto is_wanted = [this] { return closing || !calls.empty(); };
+    for (;;) {
+      if (threads <= limits.kept_threads)
+        wake.wait(lock, is_wanted);
+      else if (!wake.wait_for(lock, limits.longest_idle, is_wanted) && threads <= limits.kept_threads)
+        continue;
+      if (calls.empty()) break;
+      std::function<void()> call = std::move(calls.front());
+      calls.pop_front();
+      --idle;
+      lock.unlock();
+      call();
+      call = nullptr;
+      lock.lock();
+      ++idle;
+    }
+    --idle;
+    if (--threads == 0) exited.notify_all();
+  }
+
+  const Limits limits;
+  std::mutex mutex;
+  std::condition_variable wake;
+  std::condition_variable exited;
+  std::deque<std::function<void()>> calls;
+  std::size_t threads = 0;
+  std::size_t idle = 0;  ///< including the threads that have yet to run
+  bool closing = false;
+};
+
+HelperThreads::HelperThreads(EventLoop& loop, Limits limits)
+    : loop_(loop), pool_(std::make_shared<Pool>(limits)), retrying_(loop.executor()) {
+  CHECK_INVARIANT(limits.most_threads > 0);
 }
 
 HelperThreads::~HelperThreads() {
-  {
-    std::lock_guard lock(mutex_);
-    closing_ = true;
-    calls_.clear();
-  }
-  wake_.notify_all();
-  for (std::thread& thread : threads_)
-    thread.join();
+  std::unique_lock lock(pool_->mutex);
+  pool_->closing = true;
+  pool_->calls.clear();
+  pool_->wake.notify_all();
+  pool_->exited.wait(lock, [this] { return pool_->threads == 0; });
 }
 
 Task<void> HelperThreads::run(std::function<void()> call) {
@@ -46,29 +103,31 @@ Task<void> HelperThreads::run(std::function<void()> call) {
 }
 
 void HelperThreads::start(std::function<void()> call) {
-  std::lock_guard lock(mutex_);
-  calls_.push_back(std::move(call));
-  if (idle_ >= calls_.size() || threads_.size() == most_threads_) {
-    wake_.notify_one();
-    return;
+  {
+    const std::lock_guard lock(pool_->mutex);
+    pool_->calls.push_back(std::move(call));
   }
-  threads_.push_back(start_helper_thread([this] { work(); }));
+  pool_->wake.notify_one();
+  if (retrying_.running() == 0 && !start_missing_threads()) retrying_.spawn(retry_refused_threads());
 }
 
-void HelperThreads::work() {
-  std::unique_lock lock(mutex_);
-  for (;;) {
-    ++idle_;
-    wake_.wait(lock, [this] { return closing_ || !calls_.empty(); });
-    --idle_;
-    if (closing_) return;
-    std::function<void()> call = std::move(calls_.front());
-    calls_.pop_front();
-    lock.unlock();
-    call();
-    call = nullptr;
-    lock.lock();
+/// Returns false if calls are left without a thread. A batch is small, because the event loop waits for it.
+bool HelperThreads::start_missing_threads() {
+  constexpr int kMostAtOnce = 64;
+  for (int started = 0;; ++started) {
+    const std::lock_guard lock(pool_->mutex);
+    if (pool_->idle >= pool_->calls.size() || pool_->threads == pool_->limits.most_threads) return true;
+    if (started == kMostAtOnce || !start_helper_thread([pool = pool_] { pool->work(); }, pool_->limits.stack_bytes))
+      return false;
+    ++pool_->threads;
+    ++pool_->idle;
   }
+}
+
+Task<void> HelperThreads::retry_refused_threads() {
+  constexpr Duration kBetweenAttempts = std::chrono::milliseconds(20);
+  for (bool has_all = false; !has_all; has_all = start_missing_threads())
+    co_await loop_.executor().sleep_for(kBetweenAttempts);
 }
 
 }  // namespace corral

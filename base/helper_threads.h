@@ -3,8 +3,10 @@
 #pragma once
 
 #include <condition_variable>
+#include <cstddef>
 #include <deque>
 #include <functional>
+#include <memory>
 #include <mutex>
 #include <thread>
 #include <vector>
@@ -14,13 +16,28 @@
 
 namespace corral {
 
-/// The thread may run on any CPU, and leaves all signals to the event loop.
-std::thread start_helper_thread(std::function<void()> work);
+/// With vm.overcommit_memory=2 a stack counts in full, whether it is used or not.
+inline constexpr std::size_t kHelperStackBytes = std::size_t{512} << 10;
+
+/// Starts a detached thread, and returns false if the system refuses it. The thread may run on any CPU, and leaves all
+/// signals but its own faults to the event loop.
+[[nodiscard]] bool start_helper_thread(std::function<void()> work, std::size_t stack_bytes = kHelperStackBytes);
 
 class HelperThreads {
  public:
-  /// At most `most_threads` calls run at a time, the rest wait in order. Threads start when first needed.
-  HelperThreads(EventLoop& loop, std::size_t most_threads);
+  struct Limits {
+    std::size_t most_threads = 1;  ///< so many calls run at a time, and the rest wait in order
+    std::size_t kept_threads = 1;  ///< further threads exit when they have been idle for `longest_idle`
+    std::size_t stack_bytes = kHelperStackBytes;
+    Duration longest_idle = std::chrono::seconds(5);
+  };
+
+  /// Threads start when first needed. If the system refuses one, the call waits for a thread that is running, or for a
+  /// later attempt.
+  HelperThreads(EventLoop& loop, Limits limits);
+  /// All threads are kept.
+  HelperThreads(EventLoop& loop, std::size_t most_threads)
+      : HelperThreads(loop, {.most_threads = most_threads, .kept_threads = most_threads}) {}
   /// Waits for the calls that run; drops those that wait. No coroutine may wait in run() any more.
   ~HelperThreads();
   HelperThreads(const HelperThreads&) = delete;
@@ -29,20 +46,17 @@ class HelperThreads {
   /// Runs `call` on a helper thread and returns on the loop's thread when it has ended. The call owns all it touches,
   /// because it goes on where the waiting frame is destroyed.
   Task<void> run(std::function<void()> call);
-  /// Runs `call` without waiting for it: it tells of its end by itself, if at all.
+  /// Runs `call` without waiting for it: it tells of its end by itself, if at all. Only for the loop's thread.
   void start(std::function<void()> call);
 
  private:
-  void work();
+  struct Pool;
+  bool start_missing_threads();
+  Task<void> retry_refused_threads();
 
   EventLoop& loop_;
-  const std::size_t most_threads_;
-  std::mutex mutex_;
-  std::condition_variable wake_;
-  std::deque<std::function<void()>> calls_;
-  std::size_t idle_ = 0;
-  bool closing_ = false;
-  std::vector<std::thread> threads_;
+  std::shared_ptr<Pool> pool_;  ///< shared with the threads
+  Scope retrying_;
 };
 
 }  // namespace corral
