@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include "base/cpu_affinity.h"
+#include "base/descriptor_limit.h"
 #include "base/file_descriptor.h"
 #include "base/thread_sanitizer.h"
 
@@ -64,6 +65,7 @@ std::vector<char*> pointers_to(const std::vector<std::string>& texts) {
 }
 
 void drop_memory_privileges() {
+  lower_descriptor_limit();
 #ifdef PR_SET_IO_FLUSHER
   prctl(PR_SET_IO_FLUSHER, 0, 0, 0, 0);
 #endif

@@ -22,6 +22,7 @@
 #include <sys/xattr.h>
 #include <unistd.h>
 
+#include "base/descriptor_limit.h"
 #include "base/disk/dm/device_mapper.h"
 #include "base/disk/open_device.h"
 #include "base/queued_log_sink.h"
@@ -30,6 +31,7 @@
 #include "tools/control/control_client.h"
 #include "tools/control/control_socket.h"
 #include "tools/input/typed_input.h"
+#include "tools/mount/handover/crash_report.h"
 #include "tools/mount/handover/this_program.h"
 #include "tools/mount/handover/upgrade_check.h"
 #include "tools/mount/lock_holders.h"
@@ -310,6 +312,8 @@ int remount(const CommandLine& line) {
 
 int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheritance> inheritance = nullptr) {
   stay_alive();
+  raise_descriptor_limit();
+  handle_fatal_signals(!line.foreground);
   hold_mount_namespace();
   LogLevel level = line.verbose || line.arguments.filesystem.debug ? LogLevel::debug : LogLevel::info;
   QueuedLogSink log(std::make_unique<SystemLogSink>(kProgram, level, true, !line.foreground));

@@ -169,6 +169,14 @@ class KillLoop(cluster.ClusterTest):
         time.sleep(seconds)
         self.start_node(node)
 
+    def fail_crash(self, number, seconds):
+        """Unlike SIGKILL, these signals would dump core. The users share files meanwhile."""
+        node = self.nodes[number]
+        node.process.send_signal(self.random.choice((signal.SIGABRT, signal.SIGSEGV)))
+        node.process.wait(LONGEST_CALL_SECONDS)
+        self.assertIn(f"mount.corral[{node.process.pid}]: the mount process has died of signal", node.said())
+        self.fail_kill(number, seconds)
+
     def start_node(self, node):
         """As often as it takes: a mount is refused where another node is cut off from it."""
         end = time.monotonic() + RETURN_SECONDS
@@ -267,7 +275,7 @@ class KillLoop(cluster.ClusterTest):
 
     KINDS_OF_FAILURE = {"kill": fail_kill, "stop": fail_stop, "network": fail_network, "link": fail_link,
                         "port": fail_port, "target": fail_target, "protect": fail_protect, "leave": fail_leave,
-                        "lossy": fail_lossy, "throttle": fail_throttle}
+                        "lossy": fail_lossy, "throttle": fail_throttle, "crash": fail_crash}
 
     # Judges.
 
@@ -379,7 +387,7 @@ class KillLoop(cluster.ClusterTest):
         self.failing = {kind for kind, _, _ in drawn}
         probe = None
         # A second failure is a good reason for a lock to wait.
-        if len(drawn) == 1 and self.failing <= {"kill", "stop", "network", "port"}:
+        if len(drawn) == 1 and self.failing <= {"kill", "crash", "stop", "network", "port"}:
             victim = drawn[0][1]
             probe = LockProbe(self.nodes, self.nodes[victim], self.nodes[victim - 1], f"probe-{number}")
         for kind, node, seconds in drawn:

@@ -6,6 +6,12 @@
 #include <csignal>
 
 #include <execinfo.h>
+#include <sys/prctl.h>
+#include <sys/socket.h>
+#include <sys/un.h>
+
+#include "base/fatal_signals.h"
+#include "dlm/cluster/program_version.h"
 
 // The linker defines the bounds of the program's code.
 extern "C" const char __executable_start[];  // NOLINT(bugprone-reserved-identifier)
@@ -21,36 +27,93 @@ constexpr std::size_t kReportWords = 1 + kMostFrames;
 std::atomic<std::uint64_t*> crash_words = nullptr;
 std::atomic<const ProcessExec*> crash_exec = nullptr;
 
-void record_crash(int signal) {
-  if (const ProcessExec* exec = crash_exec.exchange(nullptr)) exec->run();
-  if (std::uint64_t* word = crash_words.exchange(nullptr)) {
-    *word++ = static_cast<std::uint64_t>(signal);
-    std::array<void*, kMostFrames> frames{};
-    ::backtrace(frames.data(), kMostFrames);
-    const auto begin = reinterpret_cast<std::uintptr_t>(__executable_start);
-    for (const void* frame : frames) {
-      const auto address = reinterpret_cast<std::uintptr_t>(frame);
-      if (address > begin && address < reinterpret_cast<std::uintptr_t>(etext)) *word++ = address - begin;
-    }
+/// These are set before the handler is installed.
+pid_t crash_owner = 0;
+bool crash_logs_to_syslog = false;
+std::array<char, 128> crash_version{};
+
+/// Fills `offsets` up to a 0, or to its end.
+void take_backtrace(std::span<std::uint64_t> offsets) {
+  std::array<void*, kMostFrames> frames{};
+  ::backtrace(frames.data(), kMostFrames);
+  const auto begin = reinterpret_cast<std::uintptr_t>(__executable_start);
+  auto next = offsets.begin();
+  for (const void* frame : frames) {
+    const auto address = reinterpret_cast<std::uintptr_t>(frame);
+    if (address > begin && address < reinterpret_cast<std::uintptr_t>(etext)) *next++ = address - begin;
   }
-  raise(signal);
 }
 
-void handle_fatal_signals() {
+/// It allocates nothing and takes no lock, which rules out syslog(3). The priority is LOG_DAEMON | LOG_ERR.
+void log_crash(int signal) {
+  std::array<std::uint64_t, kMostFrames> offsets{};
+  take_backtrace(offsets);
+  constexpr std::string_view kPriority = "<27>";
+  std::array<char, 1024> line{};
+  char* end = fmt::format_to(line.data(),
+                             "{}mount.corral[{}]: the mount process has died of signal {}; backtrace in {}:", kPriority,
+                             crash_owner, signal, crash_version.data());
+  for (const std::uint64_t offset : offsets)
+    if (offset != 0) end = fmt::format_to(end, " {:#x}", offset);
+  *end++ = '\n';
+  const auto length = static_cast<std::size_t>(end - line.data());
+  if (crash_logs_to_syslog) {
+    const sockaddr_un log{.sun_family = AF_UNIX, .sun_path = "/dev/log"};
+    const int socket = ::socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+    sendto(socket, line.data(), length, MSG_NOSIGNAL, reinterpret_cast<const sockaddr*>(&log), sizeof(log));
+  }
+  [[maybe_unused]] const ssize_t written =
+      write(STDERR_FILENO, line.data() + kPriority.size(), length - kPriority.size());
+}
+
+/// A core dump first waits for all threads (coredump_wait() in fs/coredump.c), even with RLIMIT_CORE 0. One that waits
+/// in the kernel for a reply of this process would never stop. A process that is not dumpable skips that wait.
+void record_crash(int signal) {
+  const bool is_owner = getpid() == crash_owner;
+  if (const ProcessExec* exec = is_owner ? crash_exec.exchange(nullptr) : nullptr) exec->run();
+  prctl(PR_SET_DUMPABLE, 0);
+  // The unwinder takes a lock that the crashed code may hold, and the log may be stalled.
+  constexpr unsigned kLongestReportSeconds = 1;
+  static_cast<void>(std::signal(SIGALRM, SIG_DFL));
+  sigset_t alarm_signal;
+  sigemptyset(&alarm_signal);
+  sigaddset(&alarm_signal, SIGALRM);
+  pthread_sigmask(SIG_UNBLOCK, &alarm_signal, nullptr);
+  alarm(kLongestReportSeconds);
+  if (std::uint64_t* word = is_owner ? crash_words.exchange(nullptr) : nullptr) {
+    *word = static_cast<std::uint64_t>(signal);
+    take_backtrace({word + 1, kMostFrames});
+  } else if (is_owner) {
+    log_crash(signal);
+  }
+  static_cast<void>(std::signal(signal, SIG_DFL));
+  static_cast<void>(raise(signal));
+}
+
+/// The handler stays installed while it runs, because a second thread may crash before the process is undumpable.
+void install_crash_handler() {
+  crash_owner = getpid();
+  cluster::program_version("mount.corral").copy(crash_version.data(), crash_version.size() - 1);
   // The first call loads the unwinder, which a signal handler must not do.
   void* frame = nullptr;
   ::backtrace(&frame, 1);
-  // A stack overflow leaves no room for the handler.
-  static std::array<char, std::size_t{1} << 16> room;
-  const stack_t stack{.ss_sp = room.data(), .ss_flags = 0, .ss_size = room.size()};
-  sigaltstack(&stack, nullptr);
+  static const SignalStack of_main_thread;
   struct sigaction action{};
   action.sa_handler = record_crash;
-  action.sa_flags = static_cast<int>(SA_RESETHAND | SA_NODEFER | SA_ONSTACK);
-  for (const int signal : {SIGSEGV, SIGBUS, SIGABRT, SIGILL, SIGFPE})
+  action.sa_flags = SA_NODEFER | SA_ONSTACK;
+  for (const int signal : kFaultSignals)
     sigaction(signal, &action, nullptr);
+  // The default action of these dumps core too.
+  for (const int signal : {SIGQUIT, SIGXCPU, SIGXFSZ})
+    if (struct sigaction before{}; sigaction(signal, nullptr, &before) == 0 && before.sa_handler != SIG_IGN)
+      sigaction(signal, &action, nullptr);
 }
 }  // namespace
+
+void handle_fatal_signals(bool logs_to_syslog) {
+  crash_logs_to_syslog = logs_to_syslog;
+  install_crash_handler();
+}
 
 Result<CrashReport> CrashReport::create() {
   TRY(SharedMemory memory, SharedMemory::create("corral-crash", kReportWords));
@@ -81,12 +144,12 @@ std::string CrashReport::backtrace() const {
 void CrashReport::start_recording() const {
   std::ranges::fill(memory_.words(), 0);
   crash_words = memory_.words().data();
-  handle_fatal_signals();
+  install_crash_handler();
 }
 
 void exec_on_crash(const ProcessExec* exec) {
   crash_exec = exec;
-  if (exec != nullptr) handle_fatal_signals();
+  if (exec != nullptr) install_crash_handler();
 }
 
 }  // namespace corral

@@ -1,4 +1,5 @@
-/// Leaves the signal and the backtrace of a crash in shared memory, for the successor to report.
+/// What the mount process does when it crashes. It records a backtrace, and then dies without a core dump. A supervised
+/// process leaves the backtrace in shared memory, for its successor to report. Any other one logs it.
 #pragma once
 
 #include <string>
@@ -7,6 +8,9 @@
 #include "tools/mount/handover/process_exec.h"
 
 namespace corral {
+
+/// Call this on the main thread. The log line goes to standard error, and also to syslog if that is wanted.
+void handle_fatal_signals(bool logs_to_syslog);
 
 class CrashReport {
  public:
