@@ -11,6 +11,7 @@
 
 #include "base/mount_table.h"
 #include "base/parse_number.h"
+#include "base/process_files.h"
 
 namespace corral {
 
@@ -22,19 +23,18 @@ bool leads_onto(const std::filesystem::path& link, dev_t device) {
          makedev(status.stx_dev_major, status.stx_dev_minor) == device;
 }
 
+/// The links come last, because with an audit rule a hung FUSE server blocks a lookup of its files.
 bool keeps_alive(const std::filesystem::path& process, dev_t device) {
-  for (const char* link : {"cwd", "root", "exe"})
-    if (leads_onto(process / link, device)) return true;
-  std::error_code error;
-  for (std::filesystem::directory_iterator at(process / "fd", error), end; !error && at != end; at.increment(error))
-    if (leads_onto(at->path(), device)) return true;
+  for (const MountEntry& mount : read_mount_table(process / "mountinfo"))
+    if (makedev(mount.device_major, mount.device_minor) == device) return true;
   const std::string number = fmt::format(" {:02x}:{:02x} ", major(device), minor(device));
   std::ifstream maps(process / "maps");
   for (std::string line; std::getline(maps, line);)
     if (line.substr(0, line.find('/')).contains(number)) return true;
-  return std::ranges::any_of(read_mount_table(process / "mountinfo"), [device](const MountEntry& mount) {
-    return makedev(mount.device_major, mount.device_minor) == device;
-  });
+  std::vector<std::filesystem::path> links = descriptors_that_may_be_on(process, device);
+  for (const char* link : {"cwd", "root", "exe"})
+    links.push_back(process / link);
+  return std::ranges::any_of(links, [device](const auto& link) { return leads_onto(link, device); });
 }
 }  // namespace
 

@@ -10,7 +10,7 @@
 namespace corral {
 
 /// Returns the PIDs of the processes that have their working directory, root, executable, an open file or a mapping on
-/// the filesystem with this st_dev, or that have it mounted in their namespace. Sends no request to any filesystem.
+/// the filesystem with this st_dev, or that have it mounted in their namespace.
 std::vector<std::string> processes_on_filesystem(dev_t device);
 
 }  // namespace corral

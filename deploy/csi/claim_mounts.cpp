@@ -137,7 +137,8 @@ class UserSearch {
     return own;
   }
 
-  /// Mount IDs are reused, so the device must agree too. AT_STATX_DONT_SYNC sends no FUSE request.
+  /// Mount IDs are reused, so the device must agree too. AT_STATX_DONT_SYNC sends no GETATTR, and a fenced
+  /// mount replies at once to the GETXATTR that audit adds.
   mode_t type_behind(const ProcPath& link, std::uint64_t mount) const {
     struct statx status{};
     if (!ids_.contains(mount) || statx(AT_FDCWD, link.c_str(), AT_STATX_DONT_SYNC, STATX_TYPE, &status) != 0) return 0;

@@ -4,44 +4,24 @@
 #include <cstdio>
 #include <filesystem>
 #include <fstream>
-#include <set>
 
 #include <fcntl.h>
 #include <sys/stat.h>
+#include <sys/sysmacros.h>
 
 #include "base/first_line.h"
-#include "base/mount_table.h"
 #include "base/parse_number.h"
+#include "base/process_files.h"
 
 namespace corral {
 
 namespace {
 namespace files = std::filesystem;
 
-/// The mount IDs ("mnt_id" in /proc/PID/fdinfo) of other filesystems in the process's namespace. Their files are
-/// skipped, because a stat could hang. This mount's own ID is not listed after umount -l.
-std::set<std::uint64_t> places_beside(KernelMount::DeviceNumber mount, const files::path& process) {
-  std::set<std::uint64_t> places;
-  for (const MountEntry& entry : read_mount_table(process / "mountinfo"))
-    if (entry.device_major != mount.major || entry.device_minor != mount.minor) places.insert(entry.id);
-  return places;
-}
-
-std::uint64_t place_of_descriptor(const files::path& process, const std::string& descriptor) {
-  std::ifstream lines(process / "fdinfo" / descriptor);
-  for (std::string name, value; lines >> name >> value;)
-    if (name == "mnt_id:") return parse_number<std::uint64_t>(value).value_or(0);
-  return 0;
-}
-
 bool has_open(const files::path& process, KernelMount::DeviceNumber mount, const std::vector<std::uint64_t>& inodes) {
-  const std::set<std::uint64_t> others = places_beside(mount, process);
-  std::error_code error;
-  for (files::directory_iterator at(process / "fd", error), end; !error && at != end; at.increment(error)) {
-    if (others.contains(place_of_descriptor(process, at->path().filename()))) continue;
-    if (std::ranges::find(inodes, inode_behind(at->path(), mount)) != inodes.end()) return true;
-  }
-  return false;
+  return std::ranges::any_of(
+      descriptors_that_may_be_on(process, makedev(mount.major, mount.minor)),
+      [&](const files::path& link) { return std::ranges::count(inodes, inode_behind(link, mount)) != 0; });
 }
 
 /// A mapping keeps its file open, with its locks, after the descriptor is closed.
@@ -66,8 +46,8 @@ files::path live_thread_of(const files::path& process) {
 }
 }  // namespace
 
-/// Uses the kernel's cached attributes: AT_STATX_DONT_SYNC sends no FUSE request (fuse_update_get_attr() in
-/// fs/fuse/dir.c).
+/// AT_STATX_DONT_SYNC sends no GETATTR (fuse_update_get_attr() in fs/fuse/dir.c). The server replies at once to the
+/// request that audit adds (Dispatcher::is_audit_that_would_wait()).
 std::uint64_t inode_behind(const files::path& link, KernelMount::DeviceNumber mount) {
   struct statx status{};
   const int failed = statx(AT_FDCWD, link.c_str(), AT_STATX_DONT_SYNC, STATX_INO, &status);

@@ -31,7 +31,7 @@ constexpr const char* kPlainType = "fuse.corral";
 
 Result<struct statx> look_at(const std::string& path) {
   struct statx status{};
-  // What the kernel knows by itself is enough; it does not ask the front.
+  // This sends no GETATTR. With an audit rule it sends a GETXATTR, so the server must be running, or be dead.
   if (statx(AT_FDCWD, path.c_str(), AT_STATX_DONT_SYNC | AT_NO_AUTOMOUNT, STATX_TYPE | STATX_MNT_ID, &status) != 0)
     return fail(errno, "{}: {}", path, strerror(errno));
   return status;
@@ -170,6 +170,7 @@ Result<> KernelMount::mount_as_block_device(const std::string& device, const std
   Result<FileDescriptor> listener = open_control_listener(socket);
   if (::mount(device.c_str(), request_.directory.c_str(), kBlockType, request_.flags, options.c_str()) == 0) {
     block_device_ = device;
+    device_number_ = {major(status.st_rdev), minor(status.st_rdev)};
     if (listener) control_listener_ = *std::move(listener);
     return {};
   }
@@ -201,14 +202,16 @@ Result<> KernelMount::mount_plain(const std::string& options) {
   return fail(errno, "mounting {} on {}: {}", request_.source, request_.directory, strerror(errno));
 }
 
+/// The server reads no request yet, so this must not look the mount point up.
 void KernelMount::remember_mount() {
-  Result<struct statx> status = look_at(request_.directory);
-  if (!status) return;
-  device_number_ = {status->stx_dev_major, status->stx_dev_minor};
+  const std::vector<MountEntry> table = read_mount_table();
+  const auto top = std::ranges::find(table.rbegin(), table.rend(), request_.directory, &MountEntry::directory);
+  if (block_device_.empty() && (top == table.rend() || !top->is_corral())) return;
+  if (block_device_.empty()) device_number_ = {top->device_major, top->device_minor};
   // These are an earlier mount's. One that cannot be removed shows in the status when it matters.
   for (const MountHold kind : {MountHold::rejoin, MountHold::binds})
     std::ignore = release_hold(makedev(device_number_.major, device_number_.minor), kind);
-  std::string number = fmt::format("/sys/class/bdi/{}:{}", status->stx_dev_major, status->stx_dev_minor);
+  std::string number = fmt::format("/sys/class/bdi/{}:{}", device_number_.major, device_number_.minor);
   // Mounts of type fuseblk have one of their own beside the device's.
   backing_device_info_ = access((number + "-fuseblk").c_str(), F_OK) == 0 ? number + "-fuseblk" : number;
 }
