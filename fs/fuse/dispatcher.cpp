@@ -2,6 +2,8 @@
 
 #include <algorithm>
 
+#include <linux/capability.h>
+
 namespace corral {
 
 namespace {
@@ -92,15 +94,41 @@ bool Dispatcher::is_lost(const Request& request, std::uint64_t handle) const {
   return context_.is_lost(context_.inode_of(request), handle);
 }
 
-void Dispatcher::serve(Request request) {
+/// With any audit rule loaded, each path lookup reads security.capability of the inode that it finds, even for O_PATH
+/// or AT_STATX_DONT_SYNC, and ignores a failure (audit_copy_inode() in kernel/auditsc.c). Only exec(2) sends the same
+/// request (get_vfs_caps_from_disk()). Scans of /proc and umount(8) must not wait for a rejoin or for a lease.
+bool Dispatcher::is_audit_that_would_wait(const Request& request) const {
+  if (request.fixed<fuse_getxattr_in>().size != XATTR_CAPS_SZ ||
+      request.name(sizeof(fuse_getxattr_in)) != "security.capability" || !context_.caches.shared())
+    return false;
+  if (!has_incarnation() || context_.control.is_in_this_process(request.header().pid)) return true;
+  const bool is_directory =
+      request.header().nodeid == FUSE_ROOT_ID || context_.caches.is_directory(context_.inode_of(request));
+  return is_directory && !context_.filesystem->glocks().lock_space().certain();
+}
+
+/// Replies to what the kernel, an LSM or audit adds to the server's own calls. These replies need no glock, no lease
+/// and no incarnation, so they cannot wait for the operation that has made the call.
+bool Dispatcher::reply_at_once(Request& request, std::optional<std::uint64_t> handle) {
   const std::uint32_t opcode = request.header().opcode;
-  const std::optional<std::uint64_t> handle = handle_of(request);
   if (handle == FileHandles::kOwn && (opcode == FUSE_RELEASE || opcode == FUSE_FLUSH)) {
     request.regardless();
-    return request.succeed();
+    request.succeed();
+  } else if (handle == FileHandles::kOwn && opcode == FUSE_READ) {
+    // Neither a probe nor IMA may fill a page.
+    request.fail(EIO);
+  } else if (opcode == FUSE_GETXATTR && (context_.is_own(request) || is_audit_that_would_wait(request))) {
+    // The kernel caches no ACL after this error, and then lets root's capabilities decide (generic_permission()).
+    request.fail(EACCES);
+  } else {
+    return false;
   }
-  // Probing a page through this process's own mapping must not fill the page.
-  if (handle == FileHandles::kOwn && opcode == FUSE_READ) return request.fail(EIO);
+  return true;
+}
+
+void Dispatcher::serve(Request request) {
+  const std::optional<std::uint64_t> handle = handle_of(request);
+  if (reply_at_once(request, handle)) return;
   if (handle && is_lost(request, *handle)) return refuse(std::move(request));
   for (const std::uint64_t node : nodes_of(request))
     if (!context_.numbers.is_current(node)) return context_.refuse(request, Error(ESTALE));
@@ -133,12 +161,16 @@ Task<void> Dispatcher::run_or_wait(Message request) {
 
 Task<void> Dispatcher::run(Request request) {
   const std::uint64_t unique = request.header().unique;
+  const std::uint32_t thread = request.header().pid;
+  const bool is_own = request.header().opcode == FUSE_GETATTR && context_.is_own(request);
+  if (is_own) context_.control.note_own_request(thread, true);
   RunningRequests::Running running(running_, request.message());
   co_await execute(std::move(request));
   while (context_.channel.holds(unique)) {
     running.done();
     co_await held_settled_.wait();
   }
+  if (is_own) context_.control.note_own_request(thread, false);
 }
 
 /// True for an inode of a lost incarnation that may be gone. An open file was verified when it was opened or survived.

@@ -49,6 +49,8 @@ class Dispatcher {
   bool is_unverified(std::uint64_t node) const;
   /// The filesystem withdraws before the mount learns of it.
   bool has_incarnation() const { return serving_ && !context_.filesystem->volume().withdrawn; }
+  bool is_audit_that_would_wait(const Request& request) const;
+  bool reply_at_once(Request& request, std::optional<std::uint64_t> handle);
   void refuse(Request request);
   Task<void> run_or_wait(Message request);
   Task<void> run(Request request);

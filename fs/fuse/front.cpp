@@ -21,6 +21,9 @@ std::unique_ptr<Front> Front::on_device(EventLoop& loop, const std::shared_ptr<c
   observed.observe_calls([&context = front->context_](std::uint64_t node, bool begins) {
     context.ledger.note_call(context.numbers.to_inode(node), begins);
   });
+  observed.on_blocked_open = [&context = front->context_](std::uint64_t node) {
+    context.caches.context().note_blocked_open(context.numbers.to_inode(node));
+  };
   return front;
 }
 

@@ -66,6 +66,12 @@ class Front {
   void watch_deadlocks(std::function<void(const std::string&)> watcher) {
     context_.caches.context().on_deadlock = std::move(watcher);
   }
+  const ExpiredWaits& expired_waits() const { return context_.caches.context().expired; }
+  /// How often a scanner or IMA has blocked an open of the server's own (KernelControl::kBlockedOpen).
+  std::uint64_t blocked_opens() const { return context_.caches.context().blocked_opens; }
+  void watch_blocked_opens(std::function<void(const std::string&)> watcher) {
+    context_.caches.context().on_blocked_open = std::move(watcher);
+  }
 
  private:
   std::unique_ptr<KernelControl> control_;

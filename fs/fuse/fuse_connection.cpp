@@ -51,8 +51,19 @@ Task<Result<>> FuseConnection::ready() {
   co_return *agreed_;
 }
 
-Task<Result<>> FuseConnection::reach_mount(std::string block_device) {
-  return dynamic_cast<LinuxControl&>(context_.control).reach_mount(std::move(block_device));
+Task<Result<>> FuseConnection::prepare_to_reach_mount(const SuperblockName& name) {
+  CHECK_INVARIANT(!agreed_);
+  const Result<> possible = co_await dynamic_cast<LinuxControl&>(context_.control).may_reach_mount(name);
+  may_reach_mount_ = possible.has_value();
+  co_return possible;
+}
+
+Task<Result<>> FuseConnection::reach_mount(const SuperblockName& name) {
+  return dynamic_cast<LinuxControl&>(context_.control).reach_mount(name);
+}
+
+bool FuseConnection::has_unsafe_mappings() const {
+  return context_.caches.shared() && context_.caches.context().maps_direct_handles && !context_.control.reaches_mount();
 }
 
 void FuseConnection::disconnect() {
@@ -177,7 +188,8 @@ bool FuseConnection::is_well_formed(const Message& message) const {
 }
 
 void FuseConnection::initialize(Request request) {
-  const std::uint64_t wanted = wanted_flags(context_.settings, context_.caches.shared(), context_.locks.served());
+  std::uint64_t wanted = wanted_flags(context_.settings, context_.caches.shared(), context_.locks.served());
+  if (!may_reach_mount_) wanted &= ~protocol::kDirectIoAllowMmap;
   const Result<Agreement> agreement = agree(request.arguments(), wanted, context_.settings.background_requests);
   if (agreement) {
     take_agreement(agreement->minor, agreement->flags);
@@ -247,7 +259,7 @@ std::string FuseConnection::obstacle_to_handover() {
   if (std::string unfinished = dispatcher_.describe_unfinished(); !unfinished.empty()) return unfinished;
   // If exec(2) closed the last reference to the superblock, it would wait for a reply to DESTROY.
   if (context_.caches.is_idle() && !std::exchange(released_for_pause_, true))
-    context_.caches.context().spawn(context_.control.release_mount());
+    context_.caches.context().spawn(context_.control.release_mount(KernelControl::kAllNodes));
   return context_.caches.is_idle() ? "" : "the kernel's caches are being invalidated";
 }
 
@@ -258,10 +270,10 @@ SavedConnection FuseConnection::agreement() const {
           .reaches_mount = context_.control.reaches_mount()};
 }
 
-Result<> FuseConnection::adopt(const SavedConnection& connection, std::string block_device) {
+Result<> FuseConnection::adopt(const SavedConnection& connection, const SuperblockName& name) {
   take_agreement(connection.minor, connection.flags);
   if (!connection.reaches_mount) return {};
-  return dynamic_cast<LinuxControl&>(context_.control).reach_mount_again(std::move(block_device));
+  return dynamic_cast<LinuxControl&>(context_.control).reach_mount_again(name);
 }
 
 void FuseConnection::save(SavedFront& saved) {

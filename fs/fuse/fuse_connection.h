@@ -18,6 +18,7 @@
 namespace corral {
 
 struct SavedConnection;
+struct SuperblockName;
 
 class FuseConnection {
  public:
@@ -30,9 +31,13 @@ class FuseConnection {
   Result<> start();
   /// Returns when the kernel has agreed on the protocol, or with the reason why it has not.
   Task<Result<>> ready();
-  /// After ready(), for a real kernel: see LinuxControl::reach_mount(). Until this succeeds, a cluster mount opens
-  /// every file as with coherence=strict.
-  Task<Result<>> reach_mount(std::string block_device);
+  /// Before start(), for a cluster mount on a real kernel. If this fails, the kernel is told to refuse shared mappings,
+  /// whose dirty pages only the system calls of KernelControl keep safe.
+  Task<Result<>> prepare_to_reach_mount(const SuperblockName& name);
+  /// After ready(): see LinuxControl::reach_mount(). Until this succeeds, every handle is direct.
+  Task<Result<>> reach_mount(const SuperblockName& name);
+  /// True if the kernel allows shared mappings that the server cannot keep coherent.
+  bool has_unsafe_mappings() const;
   /// Stops reading requests for good, even if the mount still exists.
   void disconnect();
   /// Returns when the connection has ended and all requests have their replies.
@@ -46,8 +51,8 @@ class FuseConnection {
   /// While paused: what keeps the state from being saved, or nothing.
   std::string obstacle_to_handover();
   SavedConnection agreement() const;
-  /// Continues another process's connection. `block_device` is as for reach_mount().
-  Result<> adopt(const SavedConnection& connection, std::string block_device);
+  /// Continues another process's connection.
+  Result<> adopt(const SavedConnection& connection, const SuperblockName& name);
   /// These move the requests that a pause has set aside.
   void save(SavedFront& saved);
   void restore(const SavedFront& saved);
@@ -65,6 +70,7 @@ class FuseConnection {
   RequestContext& context_;
   RequestHandlers& handlers_;
   Dispatcher& dispatcher_;
+  bool may_reach_mount_ = true;
   bool paused_ = false;
   bool released_for_pause_ = false;
   std::deque<Message> received_;    ///< empty outside receive_queued()

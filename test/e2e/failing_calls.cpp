@@ -8,9 +8,11 @@
 
 #include <blkid/blkid.h>
 #include <dlfcn.h>
+#include <fcntl.h>
 #include <ifaddrs.h>
 #include <linux/fs.h>
 #include <linux/fuse.h>
+#include <pthread.h>
 #include <sys/ioctl.h>
 #include <sys/mount.h>
 #include <sys/uio.h>
@@ -74,6 +76,16 @@ ssize_t readv(int file, const iovec* parts, int count) {
 ssize_t writev(int file, const iovec* parts, int count) {
   if (is_ignored_notification(parts, count)) return refuse(ENOENT);
   return next<ssize_t(int, const iovec*, int)>("writev")(file, parts, count);
+}
+
+/// Refuses threads while the file CORRAL_FAIL_THREADS_WHILE exists, and appends a byte to it each time.
+int pthread_create(pthread_t* thread, const pthread_attr_t* attr, void* (*routine)(void*), void* arg) noexcept {
+  const char* path = std::getenv("CORRAL_FAIL_THREADS_WHILE");
+  const int marker = path != nullptr ? open(path, O_WRONLY | O_APPEND | O_CLOEXEC) : -1;
+  if (marker < 0) return next<decltype(pthread_create)>("pthread_create")(thread, attr, routine, arg);
+  [[maybe_unused]] const ssize_t written = write(marker, "x", 1);
+  close(marker);
+  return EAGAIN;
 }
 
 /// Another mount of the device may be quicker.

@@ -61,10 +61,10 @@ struct MountArguments {
   Result<> check_remount(std::string_view options) const;
   /// After the last option: settles what follows from several of them.
   void finish();
-
- private:
   /// A comma within quotes belongs to the value (SELinux contexts).
   static std::vector<std::string_view> split_options(std::string_view options);
+
+ private:
   Result<bool> add_foreign_option(std::string_view name, std::string_view value, bool has_value);
   Result<> add_option(std::string_view name, std::string_view value, bool has_value);
   bool set_kernel_flag(std::string_view name);

@@ -23,6 +23,7 @@ struct Family {
 constexpr Family kCounters[] = {
     {"corral_errors", "/errors", "FUSE requests that failed"},
     {"corral_deadlocks", "/deadlocks", "Reads that failed with EIO to end a deadlock in the kernel"},
+    {"corral_blocked_opens", "/blocked_opens", "Opens of the mount process that an on-access scanner or IMA blocked"},
     {"corral_read_bytes", "/bytes_read", "Bytes of file data read through FUSE"},
     {"corral_written_bytes", "/bytes_written", "Bytes of file data written through FUSE"},
     {"corral_glock_hits", "/glocks/hits", "Glock acquisitions served from the cache"},
@@ -121,6 +122,13 @@ void add_latencies(std::string& out, const json& requests) {
   }
 }
 
+void add_expired_waits(std::string& out, const json& counters) {
+  if (!counters.contains("expired_waits")) return;
+  head(out, "corral_expired_waits", "counter", "Waits for the kernel that gave up, and may have allowed a wrong read");
+  for (const auto& [wait, count] : counters.at("expired_waits").items())
+    out += fmt::format("corral_expired_waits_total{{wait=\"{}\"}} {}\n", label(wait), count.dump());
+}
+
 void add_paths(std::string& out, const json& paths) {
   if (paths.empty()) return;
   head(out, "corral_path_up", "gauge", "1 if the path reaches the disk and is registered under this node's key");
@@ -175,6 +183,7 @@ std::string open_metrics(const json& status, const json& counters) {
   add_services(out, status);
   add_values(out, kGauges, "gauge", counters);
   add_values(out, kCounters, "counter", counters);
+  add_expired_waits(out, counters);
   add_latencies(out, counters.at("requests"));
   out += "# EOF\n";
   return out;

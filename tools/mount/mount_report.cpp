@@ -364,6 +364,7 @@ json MountReport::locks(bool all) const {
 json MountReport::counters() const {
   Filesystem& filesystem = parts_.filesystem;
   const FrontCounters& front = parts_.front.counters();
+  const ExpiredWaits& expired = parts_.front.expired_waits();
   const GlockCounters& glocks = filesystem.glocks().counters();
   const BlockCache& cache = filesystem.volume().cache;
   json answer = {{"time_us", filesystem.volume().clock.now().time_since_epoch() / std::chrono::microseconds(1)},
@@ -371,6 +372,12 @@ json MountReport::counters() const {
                  {"running", parts_.front.dispatcher().running()},
                  {"errors", front.errors},
                  {"deadlocks", parts_.front.deadlocks()},
+                 {"blocked_opens", parts_.front.blocked_opens()},
+                 {"expired_waits",
+                  {{"eof_page", expired.eof_page},
+                   {"padding_reader", expired.padding_reader},
+                   {"unasked_pages", expired.unasked_pages},
+                   {"locked_page", expired.locked_page}}},
                  {"bytes_read", front.bytes_read},
                  {"bytes_written", front.bytes_written},
                  {"glocks",

@@ -15,6 +15,16 @@ bool CacheContext::is_final(const Error& error) const {
   return code == ESTALE || code == EROFS || code == EIO || code == ENOTCONN || cut_off;
 }
 
+void CacheContext::note_blocked_open(BlockNo inode) {
+  ++blocked_opens;
+  if (executor.now() < next_blocked_open_told_ || !on_blocked_open) return;
+  next_blocked_open_told_ = executor.now() + std::chrono::minutes(10);
+  on_blocked_open(fmt::format(
+      "inode {}: an on-access scanner or IMA has blocked the mount process's own open for two seconds; a cached read "
+      "beside another node's write may have been wrong; corral doctor names the setting",
+      inode.value));
+}
+
 Task<void> CacheContext::pass_directory_lock(BlockNo directory) {
   if (notification_locks || !control.reaches_mount())
     co_return co_await control.pass_directory_lock(numbers.to_node(directory));
@@ -23,7 +33,7 @@ Task<void> CacheContext::pass_directory_lock(BlockNo directory) {
     if (passed || is_final(passed.error())) break;
     co_await executor.sleep_for(kBetweenRetries);
   }
-  co_await control.release_mount();
+  co_await control.release_mount(FUSE_ROOT_ID);
 }
 
 }  // namespace corral

@@ -18,6 +18,15 @@
 
 namespace corral {
 
+/// Counts the waits for the kernel that have ended without their proof. Each may have allowed a wrong read
+/// (docs/internals/COHERENCE.md).
+struct ExpiredWaits {
+  std::uint64_t eof_page = 0;        ///< PageCache::let_readers_leave_eof_page()
+  std::uint64_t padding_reader = 0;  ///< PageCache::outwait_padding_readers()
+  std::uint64_t unasked_pages = 0;   ///< PageCache::drop_unasked()
+  std::uint64_t locked_page = 0;     ///< PageCache::try_locked_page()
+};
+
 struct CacheContext {
   CacheContext(Executor& the_executor, Channel& the_channel, KernelControl& the_control,
                KernelReferences& the_references, Ledger& the_ledger, Filesystem* the_filesystem,
@@ -83,6 +92,11 @@ struct CacheContext {
   /// Counts the reads that the deadlock timer has failed (PageCache::ends_deadlock()), and describes each.
   std::uint64_t deadlocks = 0;
   std::function<void(const std::string&)> on_deadlock;
+  ExpiredWaits expired;
+  /// Counts KernelControl::kBlockedOpen, and describes it at most once in ten minutes.
+  void note_blocked_open(BlockNo inode);
+  std::uint64_t blocked_opens = 0;
+  std::function<void(const std::string&)> on_blocked_open;
   /// READs and WRITEs without a reply, and the number at which the kernel holds further background requests back.
   std::size_t transfers = 0;
   std::size_t max_background = 0;
@@ -98,6 +112,7 @@ struct CacheContext {
     tokens_.erase(token);
   }
 
+  Time next_blocked_open_told_{};
   std::list<CancellationToken> tokens_;
   Scope work_;
 };

@@ -22,7 +22,7 @@ CachedFile::CachedFile(CacheContext& context, BlockNo inode, std::shared_ptr<Kno
 
 CachedFile::~CachedFile() {
   // KernelCaches::detach() and KernelControl::stop() release it otherwise.
-  if (used_mount_ && !context_.cut_off) context_.spawn(context_.control.release_mount());
+  if (used_mount_ && !context_.cut_off) context_.spawn(context_.control.release_mount(node()));
 }
 
 void CachedFile::count_handle(std::uint32_t flags, bool direct, int step) {
@@ -59,6 +59,20 @@ KernelControl::Target CachedFile::target() {
   return context_.target(inode_);
 }
 
+/// The open needs a GETATTR. Without a valid lease that would delay the invalidation of stale pages.
+bool CachedFile::may_need_open() const {
+  return handles_.all != 0 && (known_->cached_end != 0 || known_->former_end != 0) && !context_.cut_off &&
+         context_.control.reaches_mount() && context_.filesystem != nullptr &&
+         context_.filesystem->glocks().lock_space().certain();
+}
+
+Task<std::shared_ptr<void>> CachedFile::open_ahead() {
+  std::shared_ptr<void> hold = opened_ahead_.lock();
+  if (!hold) opened_ahead_ = hold = std::make_shared<char>();
+  co_await context_.control.open_ahead(target());
+  co_return hold;
+}
+
 Task<bool> CachedFile::should_retry(Error error) {
   if (context_.is_final(error)) co_return false;
   if (!std::exchange(failure_logged_, true))
@@ -69,10 +83,23 @@ Task<bool> CachedFile::should_retry(Error error) {
   co_return true;
 }
 
+void CachedFile::note_flush() {
+  ++flushes_;
+  last_flush_ = context_.executor.now();
+}
+
+/// A FLUSH that no RELEASE follows was for a duplicate, as after a fork. The descriptor that remains has a FLUSH of its
+/// own.
+bool CachedFile::must_release_mount() const {
+  constexpr Duration kLongestClose = std::chrono::seconds(1);
+  if (!used_mount_ || !opened_ahead_.expired()) return false;
+  return handles_.all == 0 || (flushes_ >= handles_.all && context_.executor.now() < last_flush_ + kLongestClose);
+}
+
 Task<void> CachedFile::release_mount_if_closing() {
   if (!must_release_mount()) co_return;
   used_mount_ = false;
-  co_await context_.control.release_mount();
+  co_await context_.control.release_mount(node());
 }
 
 /// A mapping dirties a page without a request, so pages that could be dirtied exclude every other node's. Pages beside
@@ -352,6 +379,7 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   glock.serve_while_invalidating(false);
   // Serving repeats the demotion, so a busy file needs a longer round each time.
   patience_ = served ? std::min(2 * patience_, kLongestPatience) : kFirstPatience;
+  pin = {};
   if (must_release_mount()) spawn(release_mount_if_closing());
 }
 

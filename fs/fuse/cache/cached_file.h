@@ -83,11 +83,18 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
 
   /// For a system call of KernelControl.
   KernelControl::Target target();
+  /// Whether an operation must call open_ahead() before it takes a pin or the mutex of i_size.
+  bool may_need_open() const;
+  /// No release closes the file for as long as the result exists.
+  Task<std::shared_ptr<void>> open_ahead();
   /// After such a call has failed. Returns false if the kernel's inode is gone, or true after a pause.
   Task<bool> should_retry(Error error);
-  /// Whether a close(2) was the last use. The application may unmount right after that.
-  void set_closing(bool closing) { closing_ = closing; }
-  bool must_release_mount() const { return used_mount_ && handles_.all <= (closing_ ? 1U : 0U); }
+  /// A FLUSH has arrived. If each handle has had one, the application may unmount before the last RELEASE is read.
+  void note_flush();
+  void note_release() { flushes_ -= flushes_ != 0 ? 1 : 0; }
+  /// A request shows that a handle is still in use.
+  void note_use() { flushes_ = 0; }
+  bool must_release_mount() const;
   Task<void> release_mount_if_closing();
   /// Runs background work that keeps this object alive.
   void spawn(Task<void> task) { context_.spawn(keep_alive(shared_from_this(), std::move(task))); }
@@ -120,7 +127,9 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   std::uint64_t harmless_gaps_ = 0;  ///< so many RequestGaps have left no page here
   NodeSet last_writer_ = 0;
   Duration patience_;
-  bool closing_ = false;
+  std::uint32_t flushes_ = 0;  ///< since the last use, and without a RELEASE
+  Time last_flush_{};
+  std::weak_ptr<void> opened_ahead_;
   bool used_mount_ = false;
   bool failure_logged_ = false;
 };

@@ -182,7 +182,7 @@ Task<Result<Attributes>> FileChange::finish_with_attributes() {
 FileWrite::FileWrite(std::shared_ptr<CachedFile> the_file, What what)
     : FileChange(std::move(the_file), std::nullopt), what_(what) {
   const CacheContext& context = file().context();
-  file().set_closing(false);
+  file().note_use();
   ++file().handles().pending_writes;
   span_.range = context.pages_of(what.offset, what.bytes);
   if (what.buffered) file().pages().add_buffered_write(span_);

@@ -72,6 +72,8 @@ bool InodeLock::suits(const Holder& holder, Wanted wanted) const {
 
 Task<InodeLock::Pin> InodeLock::pin(Wanted wanted) {
   const CacheContext& context = file_.context();
+  std::shared_ptr<void> opened;
+  if (file_.may_need_open()) opened = co_await file_.open_ahead();
   const std::uint32_t impossible_before = impossible_;
   const auto is_held = [this, wanted] { return holder_ && suits(*holder_, wanted); };
   ++waiting_;
@@ -80,7 +82,7 @@ Task<InodeLock::Pin> InodeLock::pin(Wanted wanted) {
     co_await changed_.wait();
   }
   if (--waiting_ == 0) changed_.notify_all();
-  co_return is_held() ? Pin(*this, holder_) : Pin();
+  co_return is_held() ? Pin(*this, holder_, std::move(opened)) : Pin();
 }
 
 Task<void> InodeLock::cause_barrier() {

@@ -42,11 +42,16 @@ class InodeLock {
   class Pin {
    public:
     Pin() = default;
-    Pin(InodeLock& lock, std::shared_ptr<Holder> holder) : lock_(&lock), holder_(std::move(holder)) { ++holder_->pins; }
+    /// `opened` is from CachedFile::open_ahead().
+    Pin(InodeLock& lock, std::shared_ptr<Holder> holder, std::shared_ptr<void> opened = nullptr)
+        : lock_(&lock), holder_(std::move(holder)), opened_(std::move(opened)) {
+      ++holder_->pins;
+    }
     Pin(Pin&& other) noexcept = default;
     Pin& operator=(Pin&& other) noexcept {
       std::swap(lock_, other.lock_);
       std::swap(holder_, other.holder_);
+      std::swap(opened_, other.opened_);
       return *this;
     }
     ~Pin() {
@@ -58,6 +63,7 @@ class InodeLock {
    private:
     InodeLock* lock_ = nullptr;
     std::shared_ptr<Holder> holder_;
+    std::shared_ptr<void> opened_;
   };
 
   InodeLock(CachedFile& file, Executor& executor) : file_(file), changed_(executor) {}

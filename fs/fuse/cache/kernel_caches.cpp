@@ -71,7 +71,7 @@ Task<void> KernelCaches::stop() {
 Task<void> KernelCaches::detach() {
   co_await stop();
   // No close(2) will do that for the files of this incarnation.
-  co_await context_.control.release_mount();
+  co_await context_.control.release_mount(KernelControl::kAllNodes);
   for (const auto& [inode, file] : std::exchange(open_, {})) {
     file->handles() = {};
     file->note_inode_glock_demoted();
@@ -85,6 +85,7 @@ void KernelCaches::attach(Filesystem& filesystem) {
   CHECK_INVARIANT(context_.filesystem == nullptr && filesystem.glocks().clustered() == context_.shared);
   context_.filesystem = &filesystem;
   context_.cut_off = false;
+  context_.spawn(context_.control.release_mount(KernelControl::kAllNodes));
   demotions_ = 0;  // those of a lost incarnation were destroyed with it
   listen(true);
 }
@@ -123,6 +124,11 @@ KnownToKernel* KernelCaches::find(BlockNo inode) const {
   return found != known_.end() ? found->second.get() : nullptr;
 }
 
+bool KernelCaches::is_directory(BlockNo inode) const {
+  const KnownToKernel* known = find(inode);
+  return known != nullptr && S_ISDIR(known->permissions.mode);
+}
+
 std::shared_ptr<CachedFile> KernelCaches::active_file(BlockNo inode) const {
   const KnownToKernel* known = find(inode);
   return known != nullptr ? known->file.lock() : nullptr;
@@ -153,11 +159,12 @@ std::shared_ptr<CachedFile> KernelCaches::add_handle(BlockNo inode) {
     added->size().distrust_notices();
     if (context_.references.take_doubt(inode)) lose_size_after_crash(inode);
   }
-  added->set_closing(false);
+  added->note_use();
   return added;
 }
 
 void KernelCaches::remove_handle(CachedFile& file) {
+  file.note_release();
   if (--file.handles().all != 0) return;
   // A system call holds its file open, so every write has raised i_size by now.
   KernelSize& size = file.known().size;

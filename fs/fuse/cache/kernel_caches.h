@@ -37,6 +37,8 @@ class KernelCaches final : public PeerListener {
 
   CacheContext& context() { return context_; }
   const CacheContext& context() const { return context_; }
+  /// False if the kernel was told nothing of the inode.
+  bool is_directory(BlockNo inode) const;
   bool shared() const { return context_.shared; }
   DentryLeases& leases() { return leases_; }
   LinkCounts& links() { return links_; }

@@ -227,11 +227,27 @@ std::vector<ByteRange> PageCache::droppable(ByteRange range, const InodeLock::Pi
 /// The WRITE does not say whether its last page was up to date, and so unlocked. The page cache does.
 Task<void> PageCache::look_at_locked_page(const Span& gate, InodeLock::Holder& holder) {
   const ByteRange page = file_.context().pages_of(*holder.locked_page, 1);
-  while (page.overlaps(gate.range) && (gate.unknown || may_be_cached(page)) && holder.locked_page) {
-    const Result<bool> uptodate = co_await file_.context().control.is_uptodate(file_.target(), page.begin);
-    if (uptodate && *uptodate) holder.locked_page.reset();
-    if (uptodate || !co_await file_.should_retry(uptodate.error())) break;
+  if (!page.overlaps(gate.range) || (!gate.unknown && !may_be_cached(page))) co_return;
+  Result<bool> is_unlocked = co_await file_.context().control.is_uptodate(file_.target(), page.begin);
+  if (!is_unlocked && !file_.context().is_final(is_unlocked.error())) is_unlocked = co_await try_locked_page(page);
+  if (is_unlocked.value_or(false)) holder.locked_page.reset();
+}
+
+/// The fallback if the file cannot be opened. The notification returns, or starts a write-back, only if the page is not
+/// locked. Otherwise it drops the page some time after the write's reply, as mmap(2) of a direct handle may.
+Task<bool> PageCache::try_locked_page(ByteRange page) {
+  CacheContext& context = file_.context();
+  const Time limit = context.executor.now() + kLongestReader;
+  drop_lost_stores(page);
+  const auto is_written_back = [page](const Span& write) { return write.range.overlaps(page); };
+  while (!lost_stores_.empty() && std::ranges::none_of(write_backs_, is_written_back)) {
+    if (context.executor.now() >= limit) {
+      ++context.expired.locked_page;
+      co_return false;
+    }
+    co_await context.executor.sleep_for(std::chrono::milliseconds(1));
   }
+  co_return true;
 }
 
 /// read(2) takes a reference to a page, then reads i_size, then copies (filemap_read()). If the page at the EOF were
@@ -247,14 +263,19 @@ Task<void> PageCache::let_readers_leave_eof_page(const Span& gate, const InodeLo
       file_.handles().buffered_reading == 0 || held_by_writer || !context.control.reaches_mount())
     co_return;
   const Time limit = context.executor.now() + (eof_page_stays_in_use_ ? std::chrono::milliseconds(2) : kLongestReader);
-  co_await outwait_unapplied(page, limit);
+  const bool are_applied = co_await outwait_unapplied(page, limit);
   for (Duration pause = std::chrono::microseconds(100); !context.cut_off; pause += pause / 2) {
     const Result<bool> dropped = co_await context.control.drop_if_unused(file_.target(), page.begin);
-    if (!dropped || *dropped || gate.refilled) co_return;
+    const bool is_proved = dropped ? *dropped && are_applied : context.is_final(dropped.error());
+    if (!dropped || *dropped || gate.refilled) {
+      if (!is_proved && !gate.refilled) ++context.expired.eof_page;
+      co_return;
+    }
     if (context.executor.now() >= limit) break;
     co_await context.executor.sleep_for(std::min<Duration>(pause, std::chrono::milliseconds(20)));
   }
   eof_page_stays_in_use_ = true;
+  if (!context.cut_off) ++context.expired.eof_page;
 }
 
 /// After a shrink the kernel reads a page synchronously, and the thread refers to that page from before its READ until
@@ -266,9 +287,14 @@ Task<void> PageCache::outwait_padding_readers() {
   while (!padding_readers_.empty()) {
     const std::uint32_t thread = *padding_readers_.begin();
     const auto before = context.control.cpu_time_if_runnable(thread);
-    for (auto used = before; used && *used - *before < kEnoughCpuTime && context.executor.now() < limit;
-         used = context.control.cpu_time_if_runnable(thread))
+    for (auto used = before; used && *used - *before < kEnoughCpuTime;
+         used = context.control.cpu_time_if_runnable(thread)) {
+      if (context.executor.now() >= limit) {
+        ++context.expired.padding_reader;
+        break;
+      }
       co_await context.executor.sleep_for(std::chrono::microseconds(200));
+    }
     padding_readers_.erase(thread);
   }
 }
@@ -383,7 +409,8 @@ std::optional<ByteRange> PageCache::unasked(std::uint64_t from_size, std::uint64
 
 Task<void> PageCache::drop_unasked(ByteRange range, bool patient) {
   const Time limit = file_.context().executor.now() + kLongestReader;
-  co_await drop_unused({.range = range, .retries_until = patient ? limit : Time{}}, limit);
+  const bool is_empty = co_await drop_unused({.range = range, .retries_until = patient ? limit : Time{}}, limit);
+  if (!is_empty && (patient || file_.context().executor.now() >= limit)) ++file_.context().expired.unasked_pages;
 }
 
 /// Returns false if a page is left, or may be dirty.

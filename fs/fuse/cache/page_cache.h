@@ -131,6 +131,7 @@ class PageCache {
   bool is_spared(const Span& fill, Duration stuck_for) const;
   std::vector<ByteRange> droppable(ByteRange range, const InodeLock::Pin& pin) const;
   Task<void> look_at_locked_page(const Span& gate, InodeLock::Holder& holder);
+  Task<bool> try_locked_page(ByteRange page);
   void note_unapplied(const Span& fill);
   Task<bool> outwait_unapplied(ByteRange range, Time limit);
   void note_emptied(ByteRange range);

@@ -202,6 +202,8 @@ Task<Result<>> SizeSync::settle(Goal goal, Hint hint, InodeLock::Pin pin) {
   const KernelSize& kernel = file_.known().size;
   co_await outwait_creation();
   const bool is_holder = pin.holder() != nullptr;
+  std::shared_ptr<void> opened;
+  if (!is_holder && file_.may_need_open()) opened = co_await file_.open_ahead();
   // An empty pin that pin() has returned shows that the lock can have no holder.
   for (bool pinned = is_holder; !context.cut_off;) {
     // The size may take until the cluster has quorum again. A process that waits for the inode lock cannot be killed.

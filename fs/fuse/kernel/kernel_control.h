@@ -81,6 +81,13 @@ class KernelControl {
   /// counts as success. Fails with EROFS if the superblock is read-only.
   virtual Task<Result<>> lock_inode(Target target) = 0;
   static constexpr int kBarrierReply = EDOM;
+
+  /// The calls below need the file to be open, and an open may wait for what the caller holds: IMA takes the inode lock
+  /// (process_measurement()), and an on-access scanner reads the file first. So an operation calls this before it takes
+  /// a pin or a mutex. The file stays open until release_mount().
+  virtual Task<void> open_ahead(Target /*target*/) { co_return; }
+  /// They fail with this error while the open is blocked, and the caller must do without them.
+  static constexpr int kBlockedOpen = ETIMEDOUT;
   /// Starts and awaits the write-back of the dirty pages before `end`, without the inode lock. The pages stay cached.
   virtual Task<Result<>> write_back(Target target, std::uint64_t end) = 0;
   /// Whether the page at this offset is cached and up to date. It does not wait for the page's lock.
@@ -100,11 +107,17 @@ class KernelControl {
   /// clean, and only a direct read waits for it (fuse_range_is_writeback() in fuse_direct_io()).
   virtual Task<Result<>> pass_copies(Target target, std::uint64_t end) = 0;
   /// The calls above keep the superblock alive for the next call, which would keep umount(2) from waiting for DESTROY.
-  virtual Task<void> release_mount() = 0;
+  /// This releases the root, and the file with this node ID.
+  virtual Task<void> release_mount(std::uint64_t node) = 0;
+  static constexpr std::uint64_t kAllNodes = 0;
 
   /// Which of the calls above has caused a request with this thread ID.
   enum class Origin { application, refresh, lock_inode, other_call };
   virtual Origin origin(std::uint32_t thread) const = 0;
+  /// Other threads of the server's process also look at the mount, for example through /proc.
+  virtual bool is_in_this_process(std::uint32_t /*thread*/) const { return false; }
+  /// The server has begun or ended its work on a request of one of the calls above.
+  virtual void note_own_request(std::uint32_t /*thread*/, bool /*is_pending*/) {}
   /// Those threads that have certainly left the system calls of their earlier requests: they have exited, or were seen
   /// asleep in another call.
   virtual Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) = 0;

@@ -4,38 +4,34 @@
 #include <atomic>
 #include <csignal>
 #include <cstring>
-#include <map>
-#include <mutex>
 
 #include <fcntl.h>
 #include <sys/stat.h>
-#include <sys/syscall.h>
 #include <sys/uio.h>
 #include <unistd.h>
 
-#include "base/descriptor_message.h"
+#include "base/descriptor_limit.h"
+#include "base/first_line.h"
 #include "base/process_state.h"
 #include "fs/fuse/kernel/caller_syscall.h"
-#include "fs/fuse/kernel/new_mount_api.h"
-#include "fs/fuse/kernel/page_probe.h"
 #include "fs/fuse/kernel/protocol.h"
 
 namespace corral {
 
 namespace {
-/// A call may wait for a reply that needs another call, so calls must not queue for a thread. A busy file has a few.
-constexpr std::size_t kMostCallThreads = 4096;
+/// These threads only make system calls. Each busy file needs about two.
+constexpr HelperThreads::Limits kCallThreads{.most_threads = 4096, .stack_bytes = std::size_t{48} << 10};
+/// A peek waits for no lock, and each file polls. More threads would only compete with the event loop.
+constexpr HelperThreads::Limits kPeekThreads{.most_threads = 16, .stack_bytes = kCallThreads.stack_bytes};
 
 /// A kernel without NOTIFY_PRUNE evicts all unused inodes once so many are unwanted. They take about 16 MiB here.
 constexpr std::uint32_t kMostUnpruned = 16384;
 
-/// The layout of fuse_encode_fh() in fs/fuse/inode.c.
-constexpr int kHandleType = 0x81;
-struct HandleBytes {
-  std::uint32_t node_high;
-  std::uint32_t node_low;
-  std::uint32_t generation;
-};
+/// An open counts as blocked when its thread was found asleep at so many looks.
+constexpr Duration kBetweenLooksAtOpen = std::chrono::milliseconds(100);
+constexpr unsigned kLooksUntilBlocked = 20;
+
+constexpr KernelControl::Target kRootTarget{.node = FUSE_ROOT_ID, .generation = 0};
 
 int error_of(long result) {
   return result < 0 ? errno : 0;
@@ -48,125 +44,13 @@ bool has_exited(std::uint32_t thread) {
 Result<> result_of(int error) {
   return error == 0 ? Result<>{} : fail(error);
 }
+
+/// ECHILD: corral-probe could not fork.
+bool is_lack_of_resources(int error) {
+  return error == EMFILE || error == ENFILE || error == ENOMEM || error == ENOBUFS || error == ETOOMANYREFS ||
+         error == ECHILD;
+}
 }  // namespace
-
-/// Shared with the helper threads.
-class LinuxControl::OwnMount {
- public:
-  /// Tells the loop's thread what the calling thread is doing, for as long as it lives.
-  class Calling {
-   public:
-    Calling(OwnMount& mount, Origin origin) : mount_(mount), before_(mount.set_origin(origin)) {}
-    ~Calling() { mount_.set_origin(before_); }
-    Calling(const Calling&) = delete;
-    Calling& operator=(const Calling&) = delete;
-
-   private:
-    OwnMount& mount_;
-    Origin before_;
-  };
-
-  /// The kernel names threads by their IDs in the mounter's PID namespace, which is this process's (fuse_get_req()).
-  Origin origin(std::uint32_t thread) {
-    if (callers_ == 0) return Origin::application;
-    const std::lock_guard lock(origins_mutex_);
-    const auto found = origins_.find(thread);
-    return found != origins_.end() ? found->second : Origin::application;
-  }
-
-  /// The root directory of a detached mount, for a call that was started after so many releases, or that no release
-  /// will follow. Empty, with errno set, if there is none.
-  FileDescriptor root(std::optional<std::uint32_t> releases_at_start) {
-    const std::lock_guard lock(root_mutex_);
-    if (shrinking_root_) return FileDescriptor(fcntl(shrinking_root_.get(), F_DUPFD_CLOEXEC, 0));
-    if (const auto kept = kept_ ? KeptRoot::receive(kept_.get(), MSG_PEEK) : std::nullopt)
-      return FileDescriptor(kept->descriptors[0]);
-    FileDescriptor mount = detached_mount(false);
-    // The kernel refuses to change whether the superblock is read-only.
-    if (!mount && errno == EBUSY) mount = detached_mount(true);
-    if (!mount) return mount;
-    // open_by_handle_at(2) takes no O_PATH descriptor.
-    FileDescriptor directory(openat(mount.get(), ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC));
-    // A release that has overtaken this call may have been the last one.
-    if (directory && !kept_ && releases.load() == releases_at_start) keep(directory.get());
-    return directory;
-  }
-
-  void release() {
-    std::unique_lock lock(root_mutex_);
-    const FileDescriptor last = std::move(kept_);
-    lock.unlock();
-  }
-
-  /// A remount that changes nothing drops the unused dentries (reconfigure_super() in fs/super.c), and FUSE evicts an
-  /// inode with its last dentry. The remount locks the superblock and waits for write-back, which may wait for another
-  /// call. That call could not make a mount meanwhile, so it shares this one.
-  int shrink() {
-    FileDescriptor directory = root(std::nullopt);
-    if (!directory) return errno;
-    const FileDescriptor context(
-        static_cast<int>(syscall(SYS_fspick, directory.get(), "", kPickEmptyPath | kPickCloseOnExec)));
-    if (!context) return errno;
-    const auto swap_root = [&] {
-      const std::lock_guard lock(root_mutex_);
-      std::swap(shrinking_root_, directory);
-    };
-    swap_root();
-    const int error = error_of(syscall(SYS_fsconfig, context.get(), kConfigReconfigure, nullptr, nullptr, 0));
-    swap_root();
-    return error;
-  }
-
-  std::string block_device;
-  int fuse_device = -1;
-  PageProbe probe;
-  std::atomic<std::uint32_t> releases = 0;  ///< counted by the loop's thread, before release() runs
-
- private:
-  using KeptRoot = DescriptorMessage<char, 1>;
-
-  /// Between calls the descriptor waits in a socket's queue. In the descriptor table it would make this process a user
-  /// of the mount, which `fuser -km` kills.
-  void keep(int directory) {
-    std::array<int, 2> ends{};
-    if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends.data()) != 0) return;
-    FileDescriptor receiver(ends[0]);
-    const FileDescriptor sender(ends[1]);
-    if (KeptRoot{.descriptors = {directory}}.send(sender.get())) kept_ = std::move(receiver);
-  }
-
-  Origin set_origin(Origin origin) {
-    const auto thread = static_cast<std::uint32_t>(gettid());
-    const std::lock_guard lock(origins_mutex_);
-    const auto before = origins_.extract(thread);
-    if (origin != Origin::application) origins_.emplace(thread, origin);
-    callers_ = origins_.size();
-    return before ? before.mapped() : Origin::application;
-  }
-
-  /// If the superblock is gone the kernel cannot make a new one, because the FUSE device is in use. Linux 5.10 checks
-  /// for the options before it looks for the superblock.
-  FileDescriptor detached_mount(bool read_only) const {
-    const char* type = block_device.empty() ? "fuse" : "fuseblk";
-    const FileDescriptor context(static_cast<int>(syscall(SYS_fsopen, type, kMountCloseOnExec)));
-    const auto set = [&context](const char* key, const std::string& value) {
-      return syscall(SYS_fsconfig, context.get(), kConfigSetString, key, value.c_str(), 0) == 0;
-    };
-    const bool created = context && set("source", block_device.empty() ? "corral" : block_device) &&
-                         set("fd", std::to_string(fuse_device)) && set("rootmode", "40000") && set("user_id", "0") &&
-                         set("group_id", "0") &&
-                         (!read_only || syscall(SYS_fsconfig, context.get(), kConfigSetFlag, "ro", nullptr, 0) == 0) &&
-                         syscall(SYS_fsconfig, context.get(), kConfigCreate, nullptr, nullptr, 0) == 0;
-    return FileDescriptor(created ? static_cast<int>(syscall(SYS_fsmount, context.get(), kMountCloseOnExec, 0)) : -1);
-  }
-
-  std::mutex origins_mutex_;
-  std::map<std::uint32_t, Origin> origins_;
-  std::atomic<std::size_t> callers_ = 0;
-  std::mutex root_mutex_;
-  FileDescriptor kept_;
-  FileDescriptor shrinking_root_;
-};
 
 struct LinuxControl::Call {
   Call(Executor& executor, bool system_call) : is_system_call(system_call), outcome(executor) {}
@@ -177,27 +61,55 @@ struct LinuxControl::Call {
   Completion<Outcome> outcome;
 };
 
+/// The root or a regular file, opened once for many calls. Only the loop's thread refers to this object. The file is
+/// closed when it has been released and its last call has ended.
+struct LinuxControl::KeptFile {
+  KeptFile(LinuxControl& control, Target the_target)
+      : target(the_target), closer(control.closer_), changed(control.loop_.executor()) {}
+  ~KeptFile() {
+    closer.start([file = parked] { file->close(); });
+  }
+  KeptFile(const KeptFile&) = delete;
+  KeptFile& operator=(const KeptFile&) = delete;
+
+  enum class State : std::uint8_t { closed, opening, open };
+  const Target target;
+  HelperThreads& closer;
+  const std::shared_ptr<ParkedFile> parked = std::make_shared<ParkedFile>();
+  /// The thread's ID while it is in the open, or else 0.
+  const std::shared_ptr<std::atomic<std::uint32_t>> opener = std::make_shared<std::atomic<std::uint32_t>>(0);
+  State state = State::closed;
+  int error = 0;  ///< of the last attempt
+  unsigned looks_asleep = 0;
+  Time next_look{};
+  Signal changed;
+};
+
 LinuxControl::LinuxControl(EventLoop& loop, const std::shared_ptr<const FuseDevice>& device)
     : loop_(loop),
       page_bytes_(static_cast<std::uint64_t>(sysconf(_SC_PAGESIZE))),
       device_(device),
-      mount_(std::make_shared<OwnMount>()),
-      threads_(loop, kMostCallThreads) {
-  mount_->fuse_device = device->descriptor();
-}
+      fuse_device_(device->descriptor()),
+      most_held_descriptors_(std::max<std::size_t>(descriptor_limit() / 4, 2)),
+      barrier_turns_(loop.executor(), most_held_descriptors_),
+      peeks_(loop, kPeekThreads),
+      barriers_(loop, kCallThreads),
+      others_(loop, kCallThreads),
+      closer_(loop, {.stack_bytes = kCallThreads.stack_bytes}),
+      opening_(loop.executor()) {}
 
 LinuxControl::~LinuxControl() = default;
 
-Task<LinuxControl::Outcome> LinuxControl::run(std::uint64_t node, std::function<Outcome()> function,
-                                              bool is_system_call) {
-  if (stopped_) co_return Outcome{.error = ENOTCONN, .seen = {}};
+Task<LinuxControl::Outcome> LinuxControl::run(HelperThreads& threads, std::uint64_t node,
+                                              std::function<Outcome()> function, bool is_system_call) {
+  if (stopped_) co_return Outcome{.error = ENOTCONN};
   const auto call = std::make_shared<Call>(loop_.executor(), is_system_call);
-  calls_.push_back(call);
+  calls_.insert(call);
   const auto tell = [observer = std::weak_ptr(observer_), node](bool begins) {
     if (const auto alive = observer.lock(); alive && node != 0) (*alive)(node, begins);
   };
   tell(true);
-  threads_.start([&loop = loop_, call = call, function = std::move(function), tell]() mutable {
+  threads.start([&loop = loop_, call = call, function = std::move(function), tell]() mutable {
     Outcome outcome = function();
     function = nullptr;
     const std::function<void()> clean_up = std::exchange(outcome.clean_up, nullptr);
@@ -210,29 +122,42 @@ Task<LinuxControl::Outcome> LinuxControl::run(std::uint64_t node, std::function<
     loop.post([tell] { tell(false); });
   });
   const Outcome outcome = co_await call->outcome.wait();
-  std::erase(calls_, call);
+  calls_.erase(call);
   co_return outcome;
 }
 
+Task<LinuxControl::Outcome> LinuxControl::run_until_not_refused(HelperThreads& threads, std::uint64_t node,
+                                                                std::function<Outcome()> function) {
+  constexpr Duration kLongestPause = std::chrono::milliseconds(100);
+  const std::uint64_t abandons = abandons_;
+  for (Duration pause = std::chrono::milliseconds(1); abandons == abandons_;
+       pause = std::min(2 * pause, kLongestPause)) {
+    const Outcome outcome = co_await run(threads, node, function, true);
+    if (!is_lack_of_resources(outcome.error)) co_return outcome;
+    co_await loop_.executor().sleep_for(pause);
+  }
+  co_return Outcome{.error = ENOTCONN};
+}
+
 void LinuxControl::abandon_system_calls() {
+  ++abandons_;
   for (const auto& call : calls_)
-    if (call->is_system_call) call->end({.error = ENOTCONN, .seen = {}});
+    if (call->is_system_call) call->end({.error = ENOTCONN});
+  // The threads of abandoned opens may still park their files.
+  std::erase_if(kept_, [](const auto& kept) { return kept.second->state == KeptFile::State::opening; });
 }
 
 void LinuxControl::stop() {
   if (std::exchange(stopped_, true)) return;
-  ++mount_->releases;
   for (const auto& call : calls_)
-    call->end({.error = ENOTCONN, .seen = {}});
-  if (reaches_mount_) threads_.start([mount = mount_] { mount->release(); });
+    call->end({.error = ENOTCONN});
+  kept_.clear();
 }
 
 Task<LinuxControl::Outcome> LinuxControl::notify(std::uint64_t node, std::function<int(const KernelEnd&)> send) {
   return run(
-      node,
-      [device = device_.lock(), send = std::move(send)] {
-        return Outcome{.error = device ? send(*device) : ENODEV, .seen = {}};
-      },
+      others_, node,
+      [device = device_.lock(), send = std::move(send)] { return Outcome{.error = device ? send(*device) : ENODEV}; },
       false);
 }
 
@@ -308,61 +233,162 @@ Task<void> LinuxControl::prune_together(std::vector<std::uint64_t> nodes) {
   unpruned_ = 0;
   // An abandoned call would let a second one start beside it.
   co_await run(
-      0,
+      others_, 0,
       [mount = mount_] {
         const OwnMount::Calling calling(*mount, Origin::other_call);
-        return Outcome{.error = mount->shrink(), .seen = {}};
+        const Result<> shrunk = mount->shrink();
+        return Outcome{.error = shrunk ? 0 : shrunk.error().code()};
       },
       false);
 }
 
-Task<Result<>> LinuxControl::reach_mount(std::string block_device) {
-  mount_->block_device = std::move(block_device);
-  CO_TRY_VOID(mount_->probe.start());
-  // Opening the root by its handle also shows whether this process may use handles at all.
-  const Result<Seen> root = co_await peek({.node = FUSE_ROOT_ID, .generation = 0});
-  co_await release_mount();
+Task<Result<>> LinuxControl::may_reach_mount(SuperblockName name) {
+  CO_TRY_VOID(check_file_handles());
+  const auto mount = std::make_shared<OwnMount>(std::move(name), fuse_device_);
+  const Outcome outcome = co_await run_until_not_refused(others_, 0, [mount] {
+    const Result<FileDescriptor> detached = mount->detached_mount();
+    return Outcome{.error = detached ? 0 : detached.error().code()};
+  });
+  if (outcome.error != 0) co_return fail(outcome.error, "a second mount by fsopen: {}", std::strerror(outcome.error));
+  co_return Result<>{};
+}
+
+Task<Result<>> LinuxControl::reach_mount(SuperblockName name) {
+  CO_TRY_VOID(reach_mount_again(std::move(name)));
+  reaches_mount_ = false;
+  const Result<Seen> root = co_await peek(kRootTarget);
+  co_await release_mount(kAllNodes);
   reaches_mount_ = root.has_value();
   co_return result_of(root ? 0 : root.error().code());
 }
 
-Result<> LinuxControl::reach_mount_again(std::string block_device) {
-  mount_->block_device = std::move(block_device);
-  TRY_VOID(mount_->probe.start());
+Result<> LinuxControl::reach_mount_again(SuperblockName name) {
+  mount_ = std::make_shared<OwnMount>(std::move(name), fuse_device_);
+  probe_ = std::make_shared<PageProbe>();
+  TRY_VOID(probe_->start());
+  for (HelperThreads* threads : {&peeks_, &barriers_, &others_, &closer_})
+    threads->start([] {});
   reaches_mount_ = true;
   return {};
 }
 
-Task<LinuxControl::Outcome> LinuxControl::with_file(Target target, int open_flags,
-                                                    std::function<Outcome(int)> function) {
-  const std::uint32_t releases = mount_->releases;
-  auto call = [mount = mount_, target, open_flags, releases, function = std::move(function)] {
+LinuxControl::KeptRef LinuxControl::kept_file(Target target) {
+  const auto found = kept_.find(target.node);
+  if (found != kept_.end() && found->second->target.generation == target.generation) return found->second;
+  // The root has the lowest node ID.
+  if (kept_.size() >= most_held_descriptors_) kept_.erase(std::prev(kept_.end()));
+  const KeptRef file = std::make_shared<KeptFile>(*this, target);
+  if (!stopped_) kept_[target.node] = file;
+  return file;
+}
+
+/// `root` is null for the root itself. O_NONBLOCK: the open does not wait for the holder of a file lease.
+Task<void> LinuxControl::open_kept_file(KeptRef file, KeptRef root) {
+  file->state = KeptFile::State::opening;
+  file->looks_asleep = 0;
+  Result<std::shared_ptr<ParkedFile>> anchor = nullptr;
+  if (root) anchor = co_await await_root(root);
+  Outcome outcome{.error = anchor ? 0 : anchor.error().code()};
+  if (anchor) {
+    const auto open = [mount = mount_, anchor = *anchor, is_root = !root, target = file->target, parked = file->parked,
+                       opener = file->opener] {
+      const OwnMount::Calling calling(*mount, Origin::other_call);
+      const auto begin = [&opener] { *opener = static_cast<std::uint32_t>(gettid()); };
+      if (!is_root) begin();
+      Result<FileDescriptor> opened =
+          is_root ? mount->open_root(begin) : mount->open(anchor.get(), target, O_RDONLY | O_NONBLOCK);
+      *opener = 0;
+      const auto park = [&parked](int descriptor) {
+        const Result<> done = parked->park(descriptor);
+        return Outcome{.error = done ? 0 : done.error().code()};
+      };
+      return call_and_close(std::move(opened), park, is_root);
+    };
+    outcome = co_await run_until_not_refused(others_, file->target.node, open);
+  }
+  file->error = outcome.error;
+  file->state = outcome.error == 0 ? KeptFile::State::open : KeptFile::State::closed;
+  file->changed.notify_all();
+}
+
+/// A thread that lacks only a CPU, or a reply of this server, is not blocked. Only wchan shows a request that the
+/// server has yet to read, and some kernels leave wchan empty.
+bool LinuxControl::is_asleep_elsewhere(const KeptFile& file) const {
+  const std::uint32_t thread = *file.opener;
+  if (thread == 0 || served_threads_.contains(thread) || corral::cpu_time_if_runnable(thread)) return false;
+  const std::string function = first_line(fmt::format("/proc/self/task/{}/wchan", thread));
+  return !function.contains("fuse_") && !function.starts_with("request_wait_answer");
+}
+
+/// Returns an errno value. A blocked open continues, and serves the calls that come after its end.
+Task<int> LinuxControl::await_open(KeptRef file, KeptRef root) {
+  // An abandoned attempt may still park its file, so it is not repeated.
+  if (file->state == KeptFile::State::closed && file->error != ENOTCONN)
+    opening_.spawn(open_kept_file(file, std::move(root)));
+  Executor& executor = loop_.executor();
+  while (file->state == KeptFile::State::opening) {
+    if (file->looks_asleep == kLooksUntilBlocked) co_return kBlockedOpen;
+    if (co_await file->changed.wait_until(executor.now() + kBetweenLooksAtOpen) || executor.now() < file->next_look)
+      continue;
+    file->next_look = executor.now() + kBetweenLooksAtOpen;
+    if (file->looks_asleep == kLooksUntilBlocked || !is_asleep_elsewhere(*file)) continue;
+    if (++file->looks_asleep != kLooksUntilBlocked) continue;
+    file->changed.notify_all();
+    if (on_blocked_open) on_blocked_open(file->target.node);
+  }
+  co_return file->error;
+}
+
+/// The anchor for OwnMount::open(). A scanner may also delay or deny the open of a directory.
+Task<Result<std::shared_ptr<ParkedFile>>> LinuxControl::await_root(KeptRef root) {
+  const int error = co_await await_open(root, nullptr);
+  if (error == 0) co_return root->parked;
+  if (error == kBlockedOpen || error == EPERM) co_return nullptr;
+  co_return fail(error);
+}
+
+/// An O_PATH descriptor or a directory has no FLUSH, so its close cannot wait for a lock.
+LinuxControl::Outcome LinuxControl::call_and_close(Result<FileDescriptor> file, const FileCall& function,
+                                                   bool is_path) {
+  if (!file) return {.error = file.error().code()};
+  Outcome outcome = function(file->get());
+  if (!is_path)
+    outcome.clean_up = [last = std::make_shared<FileDescriptor>(*std::move(file))] { *last = FileDescriptor(); };
+  return outcome;
+}
+
+Task<LinuxControl::Outcome> LinuxControl::with_handle(HelperThreads& threads, Target target, int open_flags,
+                                                      FileCall function, KeptRef root) {
+  if (!root) root = kept_file(kRootTarget);
+  const Result<std::shared_ptr<ParkedFile>> anchor = co_await await_root(root);
+  if (!anchor) co_return Outcome{.error = anchor.error().code()};
+  const auto call = [mount = mount_, anchor = *anchor, target, open_flags, function = std::move(function)] {
     const OwnMount::Calling calling(*mount, Origin::other_call);
-    const FileDescriptor root = mount->root(releases);
-    if (!root) return Outcome{.error = errno, .seen = {}};
-    const HandleBytes bytes{.node_high = static_cast<std::uint32_t>(target.node >> 32),
-                            .node_low = static_cast<std::uint32_t>(target.node),
-                            .generation = target.generation};
-    alignas(file_handle) std::array<char, sizeof(file_handle) + sizeof(bytes)> memory{};
-    auto* handle = reinterpret_cast<file_handle*>(memory.data());
-    handle->handle_bytes = sizeof(bytes);
-    handle->handle_type = kHandleType;
-    std::memcpy(memory.data() + sizeof(file_handle), &bytes, sizeof(bytes));
-    const int file = open_by_handle_at(root.get(), handle, open_flags | O_CLOEXEC);
-    if (file < 0) return Outcome{.error = errno, .seen = {}};
-    Outcome outcome = function(file);
-    if (open_flags == O_PATH) {
-      close(file);
-      return outcome;
-    }
-    outcome.clean_up = [file] { close(file); };
-    return outcome;
+    return call_and_close(mount->open(anchor.get(), target, open_flags), function, open_flags == O_PATH);
   };
-  return run(target.node, std::move(call), true);
+  co_return co_await run_until_not_refused(threads, target.node, call);
+}
+
+Task<void> LinuxControl::open_ahead(Target target) {
+  const KeptRef file = kept_file(target);
+  // A failure is left to the call that needs the file.
+  if (file->state != KeptFile::State::open) co_await await_open(file, kept_file(kRootTarget));
+}
+
+Task<LinuxControl::Outcome> LinuxControl::with_kept_file(Target target, FileCall function) {
+  const KeptRef file = kept_file(target);
+  if (file->state != KeptFile::State::open)
+    if (const int error = co_await await_open(file, kept_file(kRootTarget)); error != 0)
+      co_return Outcome{.error = error};
+  const auto call = [mount = mount_, parked = file->parked, function = std::move(function)] {
+    const OwnMount::Calling calling(*mount, Origin::other_call);
+    return call_and_close(parked->borrow(), function, false);
+  };
+  co_return co_await run_until_not_refused(others_, target.node, call);
 }
 
 Task<Result<KernelControl::Seen>> LinuxControl::peek(Target target) {
-  const Outcome outcome = co_await with_file(target, O_PATH, [](int file) {
+  const Outcome outcome = co_await with_handle(peeks_, target, O_PATH, [](int file) {
     struct statx found{};
     const int error = error_of(statx(file, "", AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_BASIC_STATS, &found));
     return Outcome{.error = error,
@@ -373,41 +399,47 @@ Task<Result<KernelControl::Seen>> LinuxControl::peek(Target target) {
 }
 
 Task<Result<>> LinuxControl::refresh(Target target) {
-  const Outcome outcome = co_await with_file(target, O_PATH, [mount = mount_](int file) {
+  const Outcome outcome = co_await with_handle(others_, target, O_PATH, [mount = mount_](int file) {
     const OwnMount::Calling calling(*mount, Origin::refresh);
     struct statx found{};
-    return Outcome{.error = error_of(statx(file, "", AT_EMPTY_PATH | AT_STATX_FORCE_SYNC, STATX_SIZE, &found)),
-                   .seen = {}};
+    return Outcome{.error = error_of(statx(file, "", AT_EMPTY_PATH | AT_STATX_FORCE_SYNC, STATX_SIZE, &found))};
   });
   co_return result_of(outcome.error);
 }
 
 /// vfs_utimes() takes the inode lock. With explicit times it checks ownership only, which needs no GETATTR.
 Task<Result<>> LinuxControl::lock_inode(Target target) {
-  const Outcome outcome = co_await with_file(target, O_PATH, [mount = mount_](int file) {
-    const OwnMount::Calling calling(*mount, Origin::lock_inode);
-    const std::array<timespec, 2> times{{{.tv_sec = 0, .tv_nsec = 0}, {.tv_sec = 0, .tv_nsec = UTIME_OMIT}}};
-    return Outcome{.error = error_of(utimensat(file, "", times.data(), AT_EMPTY_PATH)), .seen = {}};
-  });
+  // A release_mount() during the wait for a turn must not be undone.
+  const KeptRef root = kept_file(kRootTarget);
+  const std::uint64_t abandons = abandons_;
+  co_await barrier_turns_.acquire();
+  const Mutex::Guard turn(&barrier_turns_);
+  if (abandons != abandons_) co_return fail(ENOTCONN);
+  const Outcome outcome = co_await with_handle(
+      barriers_, target, O_PATH,
+      [mount = mount_](int file) {
+        const OwnMount::Calling calling(*mount, Origin::lock_inode);
+        const std::array<timespec, 2> times{{{.tv_sec = 0, .tv_nsec = 0}, {.tv_sec = 0, .tv_nsec = UTIME_OMIT}}};
+        return Outcome{.error = error_of(utimensat(file, "", times.data(), AT_EMPTY_PATH))};
+      },
+      root);
   co_return result_of(outcome.error == kBarrierReply ? 0 : outcome.error);
 }
 
-/// O_NONBLOCK: the open does not wait for the holder of a file lease.
 Task<Result<>> LinuxControl::write_back(Target target, std::uint64_t end) {
   const auto length = static_cast<off_t>(end > std::uint64_t{INT64_MAX} ? 0 : end);
-  const Outcome outcome = co_await with_file(target, O_RDONLY | O_NONBLOCK, [length](int file) {
+  const Outcome outcome = co_await with_kept_file(target, [length](int file) {
     constexpr unsigned kAndWait = SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER;
-    return Outcome{.error = error_of(sync_file_range(file, 0, length, kAndWait)), .seen = {}};
+    return Outcome{.error = error_of(sync_file_range(file, 0, length, kAndWait))};
   });
   co_return result_of(outcome.error);
 }
 
 Task<Result<bool>> LinuxControl::look_at_page(Target target, std::uint64_t offset, bool drop_first) {
-  const auto look = [mount = mount_, offset, drop_first](int file) {
-    const Result<bool> uptodate = mount->probe.look(file, offset, drop_first);
-    return Outcome{.error = uptodate ? 0 : uptodate.error().code(), .seen = {}, .uptodate = uptodate.value_or(false)};
-  };
-  const Outcome outcome = co_await with_file(target, O_RDONLY | O_NONBLOCK, look);
+  const Outcome outcome = co_await with_kept_file(target, [probe = probe_, offset, drop_first](int file) {
+    const Result<bool> uptodate = probe->look(file, offset, drop_first);
+    return Outcome{.error = uptodate ? 0 : uptodate.error().code(), .uptodate = uptodate.value_or(false)};
+  });
   if (outcome.error != 0) co_return fail(outcome.error);
   co_return outcome.uptodate;
 }
@@ -422,43 +454,50 @@ Task<Result<bool>> LinuxControl::drop_if_unused(Target target, std::uint64_t off
 }
 
 Task<Result<KernelControl::PagesLeft>> LinuxControl::drop_unused(Target target, ByteRange range) {
-  const Outcome outcome = co_await with_file(target, O_RDONLY | O_NONBLOCK, [mount = mount_, range](int file) {
-    const Result<PagesLeft> left = mount->probe.drop_unused(file, range);
-    return Outcome{.error = left ? 0 : left.error().code(), .seen = {}, .left = left.value_or(PagesLeft::none)};
+  const Outcome outcome = co_await with_kept_file(target, [probe = probe_, range](int file) {
+    const Result<PagesLeft> left = probe->drop_unused(file, range);
+    return Outcome{.error = left ? 0 : left.error().code(), .left = left.value_or(PagesLeft::none)};
   });
   if (outcome.error != 0) co_return fail(outcome.error);
   co_return outcome.left;
 }
 
 /// The kernel waits for the copies in the whole range of the call, and then sends a READ for the first segment. The
-/// server fails that READ with EIO, so nothing is read.
+/// server fails that READ with EIO, so nothing is read, and all calls can share one buffer. The handle must be direct,
+/// so the kept file does not serve. The caller has a time limit.
 Task<Result<>> LinuxControl::pass_copies(Target target, std::uint64_t end) {
-  const Outcome outcome = co_await with_file(target, O_RDONLY | O_NONBLOCK | O_DIRECT, [end](int file) {
-    constexpr std::size_t kSegmentBytes = 1 << 20;
-    std::vector<char> buffer(kSegmentBytes);
+  const Outcome outcome = co_await with_handle(others_, target, O_RDONLY | O_NONBLOCK | O_DIRECT, [end](int file) {
+    static std::array<char, std::size_t{1} << 20> buffer;
     const std::vector<iovec> segments(IOV_MAX, iovec{buffer.data(), buffer.size()});
-    for (std::uint64_t offset = 0; offset < end; offset += IOV_MAX * kSegmentBytes) {
+    for (std::uint64_t offset = 0; offset < end; offset += IOV_MAX * buffer.size()) {
       const int error = error_of(preadv(file, segments.data(), IOV_MAX, static_cast<off_t>(offset)));
-      if (error != EIO) return Outcome{.error = error != 0 ? error : EPROTO, .seen = {}};
+      if (error != EIO) return Outcome{.error = error != 0 ? error : EPROTO};
     }
     return Outcome{};
   });
   co_return result_of(outcome.error);
 }
 
-Task<void> LinuxControl::release_mount() {
-  ++mount_->releases;
-  co_await run(
-      0,
-      [mount = mount_] {
-        mount->release();
-        return Outcome{};
-      },
-      true);
+Task<void> LinuxControl::release_mount(std::uint64_t node) {
+  if (node == kAllNodes) kept_.clear();
+  kept_.erase(node);
+  kept_.erase(FUSE_ROOT_ID);
+  if (mount_) co_await run(closer_, 0, [] { return Outcome{}; }, true);
 }
 
 KernelControl::Origin LinuxControl::origin(std::uint32_t thread) const {
-  return mount_->origin(thread);
+  return mount_ ? mount_->origin(thread) : Origin::application;
+}
+
+bool LinuxControl::is_in_this_process(std::uint32_t thread) const {
+  return thread != 0 && tgkill(getpid(), static_cast<pid_t>(thread), 0) == 0;
+}
+
+void LinuxControl::note_own_request(std::uint32_t thread, bool is_pending) {
+  if (is_pending)
+    served_threads_.insert(thread);
+  else
+    served_threads_.extract(thread);
 }
 
 Task<std::vector<std::uint32_t>> LinuxControl::find_elsewhere(std::vector<std::uint32_t> threads) {
@@ -468,7 +507,7 @@ Task<std::vector<std::uint32_t>> LinuxControl::find_elsewhere(std::vector<std::u
                   [](std::uint32_t thread) { return !has_exited(thread) && !sleeps_outside_filesystems(thread); });
     return Outcome{};
   };
-  const Outcome outcome = co_await run(0, look, true);
+  const Outcome outcome = co_await run(others_, 0, look, true);
   // The thread of an abandoned call still uses the list.
   if (outcome.error != 0) co_return std::vector<std::uint32_t>();
   co_return std::move(*found);

@@ -1,18 +1,21 @@
-/// KernelControl for a real kernel. Each call runs on a helper thread.
+/// KernelControl for a real kernel. Each call runs on a helper thread, and the system calls go through own_mount.h.
 ///
-/// The system calls do not use the mount point, which may be covered, moved or in another namespace. They use a
-/// detached mount of the same superblock: fsmount(2) finds the superblock by its block device (get_tree_bdev() in
-/// fs/super.c), or from Linux 5.15 by its /dev/fuse descriptor (fuse_get_tree() in fs/fuse/inode.c). Files are found by
-/// handle, so no name is looked up, and /proc is not needed.
+/// Calls wait for each other: a barrier lasts through an eviction, an eviction waits for a READ, and a READ for a peek.
+/// So each of these three kinds has threads of its own, one of which is always there. If the system refuses further
+/// threads, the calls of a kind run one at a time. A call that lacks memory, a process or a descriptor is repeated.
 #pragma once
 
+#include <map>
 #include <memory>
+#include <set>
 #include <string>
 
 #include "base/helper_threads.h"
 #include "base/sync.h"
 #include "fs/fuse/kernel/kernel_control.h"
 #include "fs/fuse/kernel/kernel_end.h"
+#include "fs/fuse/kernel/own_mount.h"
+#include "fs/fuse/kernel/page_probe.h"
 
 namespace corral {
 
@@ -21,15 +24,18 @@ class LinuxControl final : public KernelControl {
   LinuxControl(EventLoop& loop, const std::shared_ptr<const FuseDevice>& device);
   ~LinuxControl() override;
 
-  /// Makes the system calls available, if the superblock can be reached. `block_device` is the source of a fuseblk
-  /// mount, or empty for a mount of type fuse. The server must be replying to requests.
-  Task<Result<>> reach_mount(std::string block_device);
+  /// Whether this process has the privileges for reach_mount(). It needs no reply, so it may precede INIT.
+  Task<Result<>> may_reach_mount(SuperblockName name);
+  /// Makes the system calls available, if the superblock can be reached. The server must be replying to requests.
+  Task<Result<>> reach_mount(SuperblockName name);
   /// The same where the process before this one has reached it. It needs no reply.
-  Result<> reach_mount_again(std::string block_device);
+  Result<> reach_mount_again(SuperblockName name);
 
   /// Is told on the loop's thread before a call about a node starts, and after its thread has left the kernel.
   using CallObserver = std::function<void(std::uint64_t node, bool begins)>;
   void observe_calls(CallObserver observer) { observer_ = std::make_shared<CallObserver>(std::move(observer)); }
+  /// Is told when the calls stop waiting for the open of a node (kBlockedOpen).
+  std::function<void(std::uint64_t node)> on_blocked_open;
 
   std::uint64_t page_bytes() const override { return page_bytes_; }
   Task<void> invalidate_pages(std::uint64_t node, std::vector<ByteRange> ranges) override;
@@ -41,13 +47,16 @@ class LinuxControl final : public KernelControl {
   Task<Result<Seen>> peek(Target target) override;
   Task<Result<>> refresh(Target target) override;
   Task<Result<>> lock_inode(Target target) override;
+  Task<void> open_ahead(Target target) override;
   Task<Result<>> write_back(Target target, std::uint64_t end) override;
   Task<Result<bool>> is_uptodate(Target target, std::uint64_t offset) override;
   Task<Result<bool>> drop_if_unused(Target target, std::uint64_t offset) override;
   Task<Result<PagesLeft>> drop_unused(Target target, ByteRange range) override;
   Task<Result<>> pass_copies(Target target, std::uint64_t end) override;
-  Task<void> release_mount() override;
+  Task<void> release_mount(std::uint64_t node) override;
   Origin origin(std::uint32_t thread) const override;
+  bool is_in_this_process(std::uint32_t thread) const override;
+  void note_own_request(std::uint32_t thread, bool is_pending) override;
   Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) override;
   Fate fate(std::uint32_t thread) const override;
   std::optional<std::chrono::nanoseconds> cpu_time_if_runnable(std::uint32_t thread) const override;
@@ -56,21 +65,34 @@ class LinuxControl final : public KernelControl {
   void stop() override;
 
  private:
-  class OwnMount;
   struct Call;
+  struct KeptFile;
+  using KeptRef = std::shared_ptr<KeptFile>;
   /// What a call returns: an errno value, and what it has read.
   struct Outcome {
     int error = 0;
-    Seen seen;
+    Seen seen{};
     bool uptodate = false;
     PagesLeft left = PagesLeft::none;
     /// Runs after the outcome is delivered. Before Linux 5.16 close(2) takes the inode lock (fuse_flush()).
     std::function<void()> clean_up{};
   };
+  using FileCall = std::function<Outcome(int file)>;
+
   /// `node` is 0 for a call about the whole mount.
-  Task<Outcome> run(std::uint64_t node, std::function<Outcome()> function, bool is_system_call);
+  Task<Outcome> run(HelperThreads& threads, std::uint64_t node, std::function<Outcome()> function, bool is_system_call);
+  Task<Outcome> run_until_not_refused(HelperThreads& threads, std::uint64_t node, std::function<Outcome()> function);
   Task<Outcome> notify(std::uint64_t node, std::function<int(const KernelEnd&)> send);
-  Task<Outcome> with_file(Target target, int open_flags, std::function<Outcome(int)> function);
+  Task<Outcome> with_handle(HelperThreads& threads, Target target, int open_flags, FileCall function,
+                            KeptRef root = nullptr);
+  Task<Outcome> with_kept_file(Target target, FileCall function);
+  static Outcome call_and_close(Result<FileDescriptor> file, const FileCall& function, bool is_path);
+
+  KeptRef kept_file(Target target);
+  Task<void> open_kept_file(KeptRef file, KeptRef root);
+  Task<int> await_open(KeptRef file, KeptRef root);
+  bool is_asleep_elsewhere(const KeptFile& file) const;
+  Task<Result<std::shared_ptr<ParkedFile>>> await_root(KeptRef root);
 
   Task<void> prune_together(std::vector<std::uint64_t> nodes);
   Task<Result<bool>> look_at_page(Target target, std::uint64_t offset, bool drop_first);
@@ -78,16 +100,28 @@ class LinuxControl final : public KernelControl {
   EventLoop& loop_;
   const std::uint64_t page_bytes_;
   std::weak_ptr<const FuseDevice> device_;
+  const int fuse_device_;
   std::shared_ptr<OwnMount> mount_;
-  std::vector<std::shared_ptr<Call>> calls_;
+  std::shared_ptr<PageProbe> probe_;
+  std::set<std::shared_ptr<Call>> calls_;
   std::shared_ptr<CallObserver> observer_;
   bool reaches_mount_ = false;
   bool stopped_ = false;
-  std::vector<std::uint64_t> unwanted_;  ///< the nodes for the next NOTIFY_PRUNE
+  std::uint64_t abandons_ = 0;
+  std::multiset<std::uint32_t> served_threads_;  ///< of this process, while the server works on their requests
+  std::vector<std::uint64_t> unwanted_;          ///< the nodes for the next NOTIFY_PRUNE
   bool pruning_ = false;
   bool has_prune_ = true;
   std::uint64_t unpruned_ = 0;  ///< counts the prune() calls since the last remount, on a kernel without NOTIFY_PRUNE
-  HelperThreads threads_;
+  /// Barriers and kept files hold a descriptor for long. Each kind gets a quarter of the limit.
+  const std::size_t most_held_descriptors_;
+  Semaphore barrier_turns_;
+  HelperThreads peeks_;
+  HelperThreads barriers_;
+  HelperThreads others_;
+  HelperThreads closer_;                   ///< has one thread, so that the end of a call proves all earlier closes
+  std::map<std::uint64_t, KeptRef> kept_;  ///< by node, until release_mount()
+  Scope opening_;
 };
 
 }  // namespace corral

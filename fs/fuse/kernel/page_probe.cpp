@@ -115,6 +115,22 @@ int drop_pages(int file, off_t begin, std::uint64_t length) {
   }
 }
 
+/// cachestat(2) counts every page of the range, even one whose READ is in flight (filemap_cachestat(), from Linux 6.5).
+/// So it proves an empty range, without a fork or a mapping. An older kernel, or a seccomp filter, gives an error.
+bool is_proved_empty(int file, std::uint64_t offset, std::uint64_t length, bool drop_first) {
+  constexpr long kCachestat = 451;  // on every architecture but Alpha and MIPS
+  const std::array<std::uint64_t, 2> range{offset, length};
+  std::array<std::uint64_t, 5> counts{};  // struct cachestat, which begins with nr_cache
+  const auto is_empty = [&] {
+    return syscall(kCachestat, file, range.data(), counts.data(), 0) == 0 && counts[0] == 0;
+  };
+  if (is_empty()) return true;
+  const bool has_cachestat = counts[0] != 0;
+  if (!has_cachestat || !drop_first) return false;
+  posix_fadvise(file, static_cast<off_t>(offset), static_cast<off_t>(length), POSIX_FADV_DONTNEED);
+  return is_empty();
+}
+
 Result<int> ask(int socket, int file, Probe probe) {
   std::array<int, 2> ends{};
   if (pipe2(ends.data(), O_CLOEXEC) != 0) return fail(errno);
@@ -148,12 +164,14 @@ Result<> PageProbe::start() {
 }
 
 Result<bool> PageProbe::look(int file, std::uint64_t offset, bool drop_first) const {
+  if (is_proved_empty(file, offset, static_cast<std::uint64_t>(sysconf(_SC_PAGESIZE)), drop_first)) return false;
   const Probe::Kind kind = drop_first ? Probe::Kind::drop_and_look : Probe::Kind::look;
   TRY(const int result, ask(socket_.get(), file, {.offset = offset, .length = 0, .kind = kind}));
   return result != 0;
 }
 
 Result<PagesLeft> PageProbe::drop_unused(int file, ByteRange range) const {
+  if (is_proved_empty(file, range.begin, range.end - range.begin, true)) return PagesLeft::none;
   TRY(const int result,
       ask(socket_.get(), file,
           {.offset = range.begin, .length = range.end - range.begin, .kind = Probe::Kind::drop_range}));

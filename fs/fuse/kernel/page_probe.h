@@ -2,7 +2,8 @@
 ///
 /// mincore(2) needs a mapping, and unmapping a FUSE file waits for the write-back of its dirty pages while it holds the
 /// process's mmap_lock (fuse_vma_close()). In the server that would block the next allocation of the thread that must
-/// reply to those WRITEs. So the companion forks a child for each look.
+/// reply to those WRITEs. So the companion forks a child for each look, unless cachestat(2) shows that no page is
+/// there.
 #pragma once
 
 #include <cstdint>
@@ -25,7 +26,7 @@ class PageProbe {
   /// Forks the companion. It exits when this object is destroyed, or with this process.
   Result<> start();
   /// Whether the page at `offset` is up to date. With `drop_first`, POSIX_FADV_DONTNEED is tried before, and a page
-  /// that another process has mapped counts as gone. It blocks until the file's dirty pages are written back, on any
+  /// that another process has mapped counts as gone. It may block until the file's dirty pages are written back, on any
   /// thread.
   Result<bool> look(int file, std::uint64_t offset, bool drop_first) const;
   /// See KernelControl::drop_unused().

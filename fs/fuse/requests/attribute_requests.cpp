@@ -2,6 +2,7 @@
 
 #include <cstring>
 
+#include <linux/capability.h>
 #include <linux/fs.h>
 #include <sys/ioctl.h>
 #include <sys/xattr.h>
@@ -121,6 +122,10 @@ Task<void> AttributeRequests::set_attributes(Request request) {
 Task<void> AttributeRequests::get_xattr(Request request) {
   auto in = request.fixed<fuse_getxattr_in>();
   std::string name(request.name(sizeof(in)));
+  // Audit adds this request to each lookup of the mount point, and umount(8) must not wait for a recovery.
+  if (request.header().nodeid == FUSE_ROOT_ID && name == "security.capability" && in.size == XATTR_CAPS_SZ &&
+      !co_await context_.filesystem->recovery_work().is_root_available())
+    co_return request.fail(EACCES);
   const bool idle_label = name == "security.selinux" && !context_.settings.selinux;
   Result<std::vector<std::byte>> value =
       co_await context_.operations().attributes.get_xattr(context_.inode_of(request), std::move(name));

@@ -257,12 +257,14 @@ Task<void> FileRequests::read_past_pages(Request request) {
   if (o_direct && context_.settings.follows_client) follower_.note(request.header().pid);
   const std::shared_ptr<CachedFile> file = context_.caches.shared() ? context_.caches.file(inode) : nullptr;
   if (file) {
-    file->set_closing(false);
+    file->note_use();
     if (Result<> collected = co_await file->collect_stores(); !collected)
       co_return context_.refuse(request, collected.error());
     // From Linux 6.6 the kernel does this itself (fuse_direct_io()).
-    if (FileHandles::is_direct(in.fh) && !context_.caches.context().maps_direct_handles)
-      static_cast<void>(co_await file->write_back_own_stores());
+    if (FileHandles::is_direct(in.fh) && !context_.caches.context().maps_direct_handles) {
+      const Result<> written = co_await file->write_back_own_stores();
+      if (!written) co_await file->drop_pages(InodeLock::Wanted::without_data_glock);
+    }
   }
   const std::size_t size = std::min(in.size, kMaxFuseTransferBytes);
   DataBuffers::Buffer buffer = context_.channel.buffers().take(size);
@@ -533,7 +535,7 @@ Task<void> FileRequests::flush(Request request) {
   co_await context_.locks.closed(context_.inode_of(request), request.fixed<fuse_flush_in>().lock_owner);
   // RELEASE is asynchronous, so this is the last moment before the application may unmount.
   if (const std::shared_ptr<CachedFile> file = context_.caches.active_file(context_.inode_of(request))) {
-    file->set_closing(true);
+    file->note_flush();
     if (file->must_release_mount()) co_await file->release_mount_if_closing();
   }
   request.succeed();

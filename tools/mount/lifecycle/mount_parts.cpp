@@ -85,6 +85,18 @@ KernelMount::Request MountParts::mount_request() const {
           .needs_network = arguments.needs_network};
 }
 
+SuperblockName MountParts::superblock_name() const {
+  SuperblockName name{.block_device = kernel_mount.block_device()};
+  for (const std::string_view option : MountArguments::split_options(arguments.security_options)) {
+    const std::size_t equals = option.find('=');
+    if (equals == std::string_view::npos) continue;
+    std::string value(option.substr(equals + 1));
+    std::erase(value, '"');
+    name.security_options.emplace_back(option.substr(0, equals), std::move(value));
+  }
+  return name;
+}
+
 void MountParts::make_front(FileDescriptor channel, Filesystem* filesystem, std::optional<RequestsInFlight> in_flight,
                             std::optional<SharedTable> ledger, SharedTable losses) {
   const auto device = std::make_shared<const FuseDevice>(loop, std::move(channel), std::move(in_flight));
@@ -93,6 +105,10 @@ void MountParts::make_front(FileDescriptor channel, Filesystem* filesystem, std:
   if (is_clustered()) adapt_to_kernel(settings, kernel_trial, log);
   front = Front::on_device(loop, device, filesystem, facts, settings, log);
   front->watch_deadlocks([this](const std::string& what) { tell_own_event("deadlock", what); });
+  front->watch_blocked_opens([this](const std::string& what) {
+    log.warning("{}: {}", arguments.directory, what);
+    tell_own_event("blocked", what);
+  });
   front->dispatcher().on_lost_locks_gone = [this] { changed.notify_all(); };
   front->continuity().use_records(std::move(ledger), std::move(losses));
 }

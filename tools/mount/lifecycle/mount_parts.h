@@ -9,6 +9,7 @@
 
 #include "base/helper_threads.h"
 #include "fs/fuse/kernel/kernel_assumptions.h"
+#include "fs/fuse/kernel/own_mount.h"
 #include "tools/mount/handover/crash_report.h"
 #include "tools/mount/handover/mount_upgrade.h"
 #include "tools/mount/lifecycle/mount_state.h"
@@ -27,6 +28,7 @@ struct MountParts {
   bool is_leaving() const { return leaving.running() != 0; }
   std::string volume_uuid() const;
   KernelMount::Request mount_request() const;
+  SuperblockName superblock_name() const;
 
   void make_front(FileDescriptor channel, Filesystem* filesystem, std::optional<RequestsInFlight> in_flight,
                   std::optional<SharedTable> ledger, SharedTable losses);

@@ -54,9 +54,11 @@ void commit_takeover(MountParts& mount, Inheritance& inheritance) {
   SavedMount& saved = inheritance.saved();
   if (saved.upgrade) reap_in_background(saved.upgrade->children);
   if (mount.crash_report) mount.crash_report->start_recording();
-  if (const Result<> reached = mount.front->connection().adopt(saved.connection, mount.kernel_mount.block_device());
-      !reached)
+  if (const Result<> reached = mount.front->connection().adopt(saved.connection, mount.superblock_name()); !reached)
     mount.log.error("{}: cannot start corral-probe: {}", mount.arguments.directory, reached.error().describe());
+  if (mount.front->connection().has_unsafe_mappings())
+    mount.log.warning("{}: appends to a mapped file are not safe until the volume is mounted again",
+                      mount.arguments.directory);
   mount.begin_lock_note();
   if (mount.is_clustered() && !mount.arguments.local_locks) mount.front->watch_locked_files(mount.lock_note);
 }

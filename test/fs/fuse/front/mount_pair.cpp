@@ -10,6 +10,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "fs/fuse/kernel/own_mount.h"
 #include "test/support/formatted_volume.h"
 #include "test/support/fsck_gfs2.h"
 
@@ -151,7 +152,7 @@ Task<Result<>> MountPair::mount(Node& node) {
   node.mounted = true;
   CO_TRY_VOID(node.front->connection().start());
   CO_TRY_VOID(co_await node.front->connection().ready());
-  co_return co_await node.front->connection().reach_mount({});
+  co_return co_await node.front->connection().reach_mount(SuperblockName{});
 }
 
 Task<Result<>> MountPair::unmount(Node& node) {

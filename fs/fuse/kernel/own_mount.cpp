@@ -1,0 +1,158 @@
+#include "fs/fuse/kernel/own_mount.h"
+
+#include <array>
+#include <cstring>
+
+#include <fcntl.h>
+#include <sched.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#include "base/descriptor_message.h"
+#include "fs/fuse/kernel/new_mount_api.h"
+
+namespace corral {
+
+namespace {
+using ParkedMessage = DescriptorMessage<char, 1>;
+
+Result<FileDescriptor> descriptor_or_error(long descriptor) {
+  if (descriptor < 0) return fail(errno);
+  return FileDescriptor(static_cast<int>(descriptor));
+}
+
+/// The handle has the layout of fuse_encode_fh() in fs/fuse/inode.c.
+Result<FileDescriptor> open_fuse_handle(int anchor, KernelControl::Target target, int flags) {
+  constexpr int kHandleType = 0x81;
+  const std::array<std::uint32_t, 3> words{static_cast<std::uint32_t>(target.node >> 32),
+                                           static_cast<std::uint32_t>(target.node), target.generation};
+  alignas(file_handle) std::array<char, sizeof(file_handle) + sizeof(words)> memory{};
+  auto* handle = reinterpret_cast<file_handle*>(memory.data());
+  handle->handle_bytes = sizeof(words);
+  handle->handle_type = kHandleType;
+  std::memcpy(memory.data() + sizeof(file_handle), words.data(), sizeof(words));
+  return descriptor_or_error(open_by_handle_at(anchor, handle, flags | O_CLOEXEC));
+}
+}  // namespace
+
+/// handle_to_path() in fs/fhandle.c checks the capability before it finds that a pipe has no handles.
+Result<> check_file_handles() {
+  std::array<int, 2> ends{};
+  if (pipe2(ends.data(), O_CLOEXEC) != 0) return fail(errno);
+  const FileDescriptor reader(ends[0]);
+  const FileDescriptor writer(ends[1]);
+  const Result<FileDescriptor> opened = open_fuse_handle(reader.get(), {}, O_PATH);
+  if (opened || opened.error().code() == ESTALE) return {};
+  return fail(opened.error().code(), "open_by_handle_at: {}", std::strerror(opened.error().code()));
+}
+
+Result<> ParkedFile::park(int file) {
+  const std::lock_guard lock(mutex_);
+  CHECK_INVARIANT(!socket_);
+  if (is_closed_) return {};
+  std::array<int, 2> ends{};
+  if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends.data()) != 0) return fail(errno);
+  FileDescriptor receiver(ends[0]);
+  const FileDescriptor sender(ends[1]);
+  if (!ParkedMessage{.descriptors = {file}}.send(sender.get())) return fail(errno);
+  socket_ = std::move(receiver);
+  return {};
+}
+
+/// Without a free descriptor, recvmsg(2) only truncates the control data (scm_detach_fds() in net/core/scm.c).
+Result<FileDescriptor> ParkedFile::borrow() {
+  const std::lock_guard lock(mutex_);
+  if (!socket_) return fail(ENOTCONN);
+  const std::optional<ParkedMessage> parked = ParkedMessage::receive(socket_.get(), MSG_PEEK);
+  if (!parked) return fail(EMFILE);
+  return FileDescriptor(parked->descriptors[0]);
+}
+
+void ParkedFile::close() {
+  std::unique_lock lock(mutex_);
+  is_closed_ = true;
+  const FileDescriptor last = std::move(socket_);
+  lock.unlock();
+}
+
+/// The kernel names threads by their IDs in the mounter's PID namespace, which is this process's (fuse_get_req()).
+OwnMount::Origin OwnMount::origin(std::uint32_t thread) {
+  if (callers_ == 0) return Origin::application;
+  const std::lock_guard lock(origins_mutex_);
+  const auto found = origins_.find(thread);
+  return found != origins_.end() ? found->second : Origin::application;
+}
+
+OwnMount::Origin OwnMount::set_origin(Origin origin) {
+  const auto thread = static_cast<std::uint32_t>(gettid());
+  const std::lock_guard lock(origins_mutex_);
+  const auto before = origins_.extract(thread);
+  if (origin != Origin::application) origins_.emplace(thread, origin);
+  callers_ = origins_.size();
+  return before ? before.mapped() : Origin::application;
+}
+
+/// If the superblock is gone the kernel cannot make a new one, because the FUSE device is in use. Linux 5.10 checks for
+/// the options before it looks for the superblock.
+Result<FileDescriptor> OwnMount::create_mount(bool read_only) const {
+  const bool is_plain = name_.block_device.empty();
+  TRY(const FileDescriptor context,
+      descriptor_or_error(syscall(SYS_fsopen, is_plain ? "fuse" : "fuseblk", kMountCloseOnExec)));
+  std::vector<std::pair<std::string, std::string>> options{{"source", is_plain ? "corral" : name_.block_device},
+                                                           {"fd", std::to_string(fuse_device_)},
+                                                           {"rootmode", "40000"},
+                                                           {"user_id", "0"},
+                                                           {"group_id", "0"}};
+  options.insert(options.end(), name_.security_options.begin(), name_.security_options.end());
+  for (const auto& [key, value] : options)
+    if (syscall(SYS_fsconfig, context.get(), kConfigSetString, key.c_str(), value.c_str(), 0) != 0) return fail(errno);
+  if (read_only && syscall(SYS_fsconfig, context.get(), kConfigSetFlag, "ro", nullptr, 0) != 0) return fail(errno);
+  if (syscall(SYS_fsconfig, context.get(), kConfigCreate, nullptr, nullptr, 0) != 0) return fail(errno);
+  return descriptor_or_error(syscall(SYS_fsmount, context.get(), kMountCloseOnExec, 0));
+}
+
+Result<FileDescriptor> OwnMount::detached_mount() {
+  const std::lock_guard lock(mount_mutex_);
+  if (shrinking_mount_) return descriptor_or_error(fcntl(shrinking_mount_.get(), F_DUPFD_CLOEXEC, 0));
+  Result<FileDescriptor> mount = create_mount(false);
+  // The kernel refuses to change whether the superblock is read-only.
+  if (!mount && mount.error().code() == EBUSY) return create_mount(true);
+  return mount;
+}
+
+Result<FileDescriptor> OwnMount::open_root(const std::function<void()>& before_open) {
+  TRY(const FileDescriptor mount, detached_mount());
+  before_open();
+  return descriptor_or_error(openat(mount.get(), ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+}
+
+Result<FileDescriptor> OwnMount::open(ParkedFile* root, KernelControl::Target target, int flags) {
+  if (root != nullptr) {
+    TRY(const FileDescriptor directory, root->borrow());
+    return open_fuse_handle(directory.get(), target, flags);
+  }
+  TRY(const FileDescriptor mount, detached_mount());
+  if (unshare(CLONE_FS) != 0 || fchdir(mount.get()) != 0) return fail(errno);
+  Result<FileDescriptor> file = open_fuse_handle(AT_FDCWD, target, flags);
+  if (chdir("/") != 0) return fail(errno);
+  return file;
+}
+
+/// A remount that changes nothing drops the unused dentries (reconfigure_super() in fs/super.c), and FUSE evicts an
+/// inode with its last dentry. The remount locks the superblock and waits for write-back, which may wait for another
+/// call. That call could not make a mount meanwhile, so it shares this one.
+Result<> OwnMount::shrink() {
+  TRY(FileDescriptor mount, detached_mount());
+  TRY(const FileDescriptor context,
+      descriptor_or_error(syscall(SYS_fspick, mount.get(), "", kPickEmptyPath | kPickCloseOnExec)));
+  const auto swap_mount = [&] {
+    const std::lock_guard lock(mount_mutex_);
+    std::swap(shrinking_mount_, mount);
+  };
+  swap_mount();
+  const int error = syscall(SYS_fsconfig, context.get(), kConfigReconfigure, nullptr, nullptr, 0) == 0 ? 0 : errno;
+  swap_mount();
+  return error == 0 ? Result<>{} : fail(error);
+}
+
+}  // namespace corral

@@ -1,0 +1,94 @@
+/// How helper threads reach the inodes of the server's own superblock. linux_control.h makes its calls through this.
+///
+/// The mount point may be covered, moved or in another namespace, so the threads use a detached mount: fsmount(2) finds
+/// the superblock by its block device (get_tree_bdev() in fs/super.c), or from Linux 5.15 by its /dev/fuse descriptor
+/// (fuse_get_tree() in fs/fuse/inode.c). Files are found by handle, so no name is looked up, and /proc is not needed.
+///
+/// Everything here may wait for a reply of the server, including the close of a descriptor. Only origin() is for the
+/// event loop's thread.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <mutex>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/file_descriptor.h"
+#include "base/result.h"
+#include "fs/fuse/kernel/kernel_control.h"
+
+namespace corral {
+
+/// What identifies a mounted superblock to fsconfig(2).
+struct SuperblockName {
+  std::string block_device;  ///< the source of a fuseblk mount, or empty for the type fuse
+  /// SELinux refuses a second mount with other contexts (selinux_set_mnt_opts()). The values have no quotes.
+  std::vector<std::pair<std::string, std::string>> security_options{};
+};
+
+/// Whether this process may call open_by_handle_at(2). It needs no mount.
+Result<> check_file_handles();
+
+/// An open file between two calls. It waits in a socket's queue, because in the descriptor table it would make this
+/// process a user of the mount, which `fuser -km` kills.
+class ParkedFile {
+ public:
+  /// Does nothing after close().
+  Result<> park(int file);
+  /// A duplicate. Fails with ENOTCONN if nothing is parked.
+  Result<FileDescriptor> borrow();
+  void close();
+
+ private:
+  std::mutex mutex_;
+  FileDescriptor socket_;
+  bool is_closed_ = false;
+};
+
+class OwnMount {
+ public:
+  using Origin = KernelControl::Origin;
+  OwnMount(SuperblockName name, int fuse_device) : name_(std::move(name)), fuse_device_(fuse_device) {}
+
+  /// Tells the loop's thread what the calling thread is doing, for as long as it lives.
+  class Calling {
+   public:
+    Calling(OwnMount& mount, Origin origin) : mount_(mount), before_(mount.set_origin(origin)) {}
+    ~Calling() { mount_.set_origin(before_); }
+    Calling(const Calling&) = delete;
+    Calling& operator=(const Calling&) = delete;
+
+   private:
+    OwnMount& mount_;
+    Origin before_;
+  };
+  Origin origin(std::uint32_t thread);
+
+  /// The descriptor of fsmount(2). Making it sends no request.
+  Result<FileDescriptor> detached_mount();
+  /// The root directory of a detached mount. open_by_handle_at(2) takes no O_PATH descriptor.
+  Result<FileDescriptor> open_root(const std::function<void()>& before_open);
+  /// `root` has the result of open_root(). If it is null, the thread's working directory takes its place. That is
+  /// slower, but opens nothing that an on-access scanner is asked about.
+  Result<FileDescriptor> open(ParkedFile* root, KernelControl::Target target, int flags);
+  /// Makes the kernel evict its unused inodes.
+  Result<> shrink();
+
+ private:
+  Origin set_origin(Origin origin);
+  Result<FileDescriptor> create_mount(bool read_only) const;
+
+  const SuperblockName name_;
+  const int fuse_device_;
+  std::mutex origins_mutex_;
+  std::map<std::uint32_t, Origin> origins_;
+  std::atomic<std::size_t> callers_ = 0;
+  std::mutex mount_mutex_;
+  FileDescriptor shrinking_mount_;
+};
+
+}  // namespace corral

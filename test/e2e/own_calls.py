@@ -1,0 +1,198 @@
+#!/usr/bin/env python3
+"""The mount process's calls on its own mount, on hosts that watch, limit or forbid them, and a crash amid such calls.
+test/kernel/hardened.py has the settings that apply to a whole kernel."""
+
+import contextlib
+import errno
+import json
+import mmap
+import os
+import re
+import resource
+import signal
+import subprocess
+import sys
+import threading
+
+import support
+from cluster import FAILURE_TIMEOUT_SECONDS, ClusterTest, events_of, read, together, write
+from handover import crash, process_of
+from support import run, tool, wait_until
+
+TGKILL = 234
+SCANNER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "on_access_scanner.py")
+FILES_AT_ONCE = int(os.environ.get("CORRAL_SHARED_FILES", "200"))
+
+
+def counters(node):
+    return json.loads(run(tool("corral"), "top", "-b", "--json", node.root).stdout)[0]
+
+
+def threads_of(process):
+    return [int(thread) for thread in os.listdir(f"/proc/{process}/task")]
+
+
+class TwoNodes(ClusterTest):
+    nodes_count = 2
+
+    def prepare(self):
+        # No node is meant to be fenced for the load.
+        run(tool("corral"), "config", "set", self.image, "failure-timeout", f"{max(15, FAILURE_TIMEOUT_SECONDS)}s")
+
+    def mount_with(self, *prefix):
+        """The first node runs behind that command."""
+        one, two = self.new_node(), self.new_node()
+        one.command[:0] = prefix
+        for node in (one, two):
+            node.start()
+            wait_until(node.ready, f"{node.name} mounts", 90)
+        return one, two
+
+    def follow_changes(self, name, reader, writer, begin=lambda: None):
+        """The reader has cached pages and a buffered writer, so each change needs a barrier and a probe."""
+        with open(reader.path(name), "w+b", 0) as near, open(writer.path(name), "ab", 0) as far:
+            contents = b"x" * 5000
+            near.write(contents)
+            self.assertEqual(os.pread(near.fileno(), 9000, 0), contents)
+            begin()
+            for step in range(2):
+                far.write(b"appended")
+                contents += b"appended"
+                self.assertEqual(os.pread(near.fileno(), 9000, 0), contents)
+                contents = contents[:4500 - step]
+                far.truncate(len(contents))
+                self.assertEqual(os.fstat(near.fileno()).st_size, len(contents))
+                self.assertEqual(os.pread(near.fileno(), 9000, 0), contents)
+
+
+class Crashes(TwoNodes):
+    @contextlib.contextmanager
+    def sharing(self, reader, writer):
+        """Helper threads of the reader's mount process wait in the kernel for its replies most of the time."""
+        stop = threading.Event()
+        begun = threading.Barrier(17)
+
+        def share(name):
+            with contextlib.suppress(OSError), open(reader.path(name), "w+b", 0) as near:
+                with open(writer.path(name), "ab", 0) as far:
+                    near.write(bytes(5000))
+                    for turn in range(1 << 30):
+                        os.pread(near.fileno(), 9000, 0)
+                        far.write(b"y")
+                        if turn == 5:
+                            begun.wait()
+                        if stop.is_set():
+                            return
+
+        threads = [threading.Thread(target=share, args=(str(number),), daemon=True) for number in range(16)]
+        for thread in threads:
+            thread.start()
+        begun.wait(120)
+        yield
+        stop.set()
+        for thread in threads:
+            thread.join(120)
+            self.assertFalse(thread.is_alive())
+
+    def test_a_supervised_process_restarts_after_any_fatal_signal(self):
+        self.options = ("oncrash=restart",)
+        one, two = self.mount_all()
+        for fatal in (signal.SIGABRT, signal.SIGSEGV, signal.SIGXCPU):
+            with self.sharing(one, two):
+                crash(one, fatal)
+            self.assertRegex(one.said(), rf"signal {fatal.value} .*backtrace.*0x[0-9a-f]+")
+        self.umount_all()
+
+    def test_a_fault_in_a_helper_thread_ends_the_mount_and_is_logged(self):
+        one, two = self.mount_all()
+        with self.sharing(one, two):
+            server = one.process.pid
+            helper = next(thread for thread in threads_of(server)[::-1]
+                          if not read(f"/proc/{server}/task/{thread}/comm").startswith(b"iou-"))
+            self.assertNotEqual(helper, server)
+            support.system_call("syscall", TGKILL, server, helper, signal.SIGSEGV)
+            self.assertEqual(one.process.wait(60), -signal.SIGSEGV)
+        self.assertRegex(one.said(), r"died of signal 11; backtrace in mount.corral.*: 0x[0-9a-f]+ 0x")
+        self.wait_for_recovery(two)
+        run("umount", "-l", one.root)
+        self.umount_all()
+
+
+class Scanner(TwoNodes):
+    def scan(self, node, threads):
+        scanner = subprocess.Popen([sys.executable, SCANNER, node.root, str(threads)], stdout=subprocess.PIPE)
+        self.addCleanup(scanner.communicate)
+        self.addCleanup(scanner.kill)
+        if not scanner.stdout.readline():
+            self.skipTest("this kernel has no fanotify permission events")
+        return scanner
+
+    def test_files_are_shared_beside_a_scanner(self):
+        one, two = self.mount_all()
+        for threads in (1, 8):
+            scanner = self.scan(one, threads)
+            together(lambda name: self.follow_changes(name, one, two), [f"{threads}.{name}" for name in "abc"])
+            advice = run(tool("corral"), "doctor", self.image, check=False).stdout
+            self.assertRegex(" ".join(advice.split()), rf"warning .*process {scanner.pid} .*{re.escape(one.root)}")
+            scanner.kill()
+            scanner.wait()
+        self.umount_all()
+
+    def test_a_hung_scanner_does_not_stop_other_nodes_and_is_reported(self):
+        one, two = self.mount_all()
+        scanner = self.scan(one, 1)
+        self.follow_changes("file", one, two, begin=lambda: scanner.send_signal(signal.SIGSTOP))
+        self.assertIn(("blocked", one.name), events_of(one))
+        self.assertGreater(counters(one)["blocked_opens"], 0)
+        self.assertGreater(sum(counters(one)["expired_waits"].values()), 0)
+        scanner.kill()
+        scanner.wait()
+        self.umount_all()
+
+
+class Limits(TwoNodes):
+    def share_many_files(self, one, two, begin=lambda: None):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+        threading.stack_size(256 << 10)
+        all_open = threading.Barrier(FILES_AT_ONCE, begin, timeout=600)
+        together(lambda number: self.follow_changes(str(number), one, two, all_open.wait), range(FILES_AT_ONCE))
+        self.assertEqual(counters(one)["blocked_opens"], 0)
+
+    def test_many_files_change_at_once_with_few_descriptors(self):
+        self.share_many_files(*self.mount_with("prlimit", "--nofile=128:128", "setpriv", "--bounding-set", "-sys_resource"))
+        self.umount_all()
+
+    def test_many_files_change_at_once(self):
+        one, two = self.mount_with("prlimit", "--nofile=1024:")
+        server = process_of(one.root)
+        before = len(threads_of(server)), len(os.listdir(f"/proc/{server}/fd"))
+        self.share_many_files(one, two)
+        # The disk's threads are kept.
+        wait_until(lambda: len(threads_of(server)) <= before[0] + 16, "the idle threads exit", 60)
+        wait_until(lambda: len(os.listdir(f"/proc/{server}/fd")) <= before[1], "the descriptors are closed")
+        self.umount_all()
+
+    def test_many_files_change_at_once_without_further_threads(self):
+        refusal = os.path.join(self.folder, "no-threads")
+        library = os.path.join(os.environ["CORRAL_BUILD"], "test", "e2e", "libfailing-calls.so")
+        one, two = self.mount_with("env", f"LD_PRELOAD={library}", f"CORRAL_FAIL_THREADS_WHILE={refusal}")
+        self.share_many_files(one, two, begin=lambda: write(refusal, b""))
+        self.assertNotEqual(read(refusal), b"", "no thread was refused")
+        os.unlink(refusal)
+        self.umount_all()
+
+    def test_a_mount_without_file_handles_refuses_only_shared_mappings(self):
+        one, two = self.mount_with("setpriv", "--bounding-set", "-dac_read_search")
+        self.assertIn("MAP_SHARED fails", one.said())
+        self.follow_changes("file", one, two)
+        with open(one.path("file"), "r+b") as file:
+            with self.assertRaises(OSError) as refused:
+                mmap.mmap(file.fileno(), 100)
+            self.assertEqual(refused.exception.errno, errno.ENODEV)
+            with mmap.mmap(file.fileno(), 100, mmap.MAP_PRIVATE) as private:
+                self.assertEqual(private[:], b"x" * 100)
+        self.umount_all()
+
+
+if __name__ == "__main__":
+    support.main()
