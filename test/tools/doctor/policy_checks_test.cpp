@@ -7,6 +7,7 @@
 #include <unistd.h>
 
 #include "test/support/catch.h"
+#include "tools/doctor/monitor_checks.h"
 
 using corral::doctor::Findings;
 
@@ -68,4 +69,36 @@ TEST_CASE("a line of fstab without _netdev is reported") {
   corral::doctor::check_fstab(host.top(), "/dev/one", findings);
   REQUIRE(findings.all().size() == 1);
   CHECK(findings.all()[0].found.starts_with("/early "));
+}
+
+TEST_CASE("IMA is reported only if it has a policy") {
+  const HostFiles host;
+  Findings findings;
+  host.write("/cmdline", "quiet ima_policy=secure_boot");
+  host.write("/kernel/security/ima/runtime_measurements_count", "1");
+  corral::doctor::check_ima(host.top(), host.top(), findings);
+  CHECK(findings.all().empty());
+  host.write("/kernel/security/ima/runtime_measurements_count", "412");
+  corral::doctor::check_ima(host.top(), host.top(), findings);
+  REQUIRE(findings.all().size() == 1);
+  CHECK(findings.all()[0].advice.contains("dont_measure fsname=fuseblk"));
+}
+
+TEST_CASE("a scanner is a warning if it guards a Corral filesystem, and nothing if it only marks a mount") {
+  const HostFiles host;
+  host.write("/self/mountinfo", "40 1 8:16 / /mydata rw - fuseblk.corral /dev/sdb rw");
+  host.write("/17/comm", "clamonacc");
+  std::filesystem::create_directories(host.top() + "/17/fd");
+  std::filesystem::create_symlink("anon_inode:[fanotify]", host.top() + "/17/fd/3");
+  const auto findings_for = [&host](const std::string& mark) {
+    host.write("/17/fdinfo/3", "fanotify flags:4 event-flags:8000\nfanotify " + mark);
+    Findings findings;
+    corral::doctor::check_on_access_scanners(host.top(), findings);
+    return findings;
+  };
+  CHECK(findings_for("mnt_id:28 mflags:0 mask:10000 ignored_mask:0").all().empty());
+  CHECK(findings_for("sdev:800010 mflags:0 mask:20 ignored_mask:10000").all().empty());
+  CHECK(findings_for("sdev:800001 mflags:0 mask:10000 ignored_mask:0").worst() == corral::doctor::Severity::note);
+  CHECK(findings_for("ino:12 sdev:800010 mflags:0 mask:8010000 ignored_mask:0").worst() ==
+        corral::doctor::Severity::warning);
 }

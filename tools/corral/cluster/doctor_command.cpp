@@ -20,6 +20,7 @@
 #include "tools/doctor/bounded.h"
 #include "tools/doctor/disk_checks.h"
 #include "tools/doctor/host_checks.h"
+#include "tools/doctor/monitor_checks.h"
 #include "tools/doctor/network_checks.h"
 #include "tools/doctor/policy_checks.h"
 #include "tools/mount/event_hooks.h"
@@ -71,6 +72,9 @@ void check_host(Findings& findings) {
   doctor::check_hooks(folders, findings);
   doctor::check_addresses(findings);
   doctor::check_selinux(folders.sys, findings);
+  doctor::check_on_access_scanners(folders.proc, findings);
+  doctor::check_ima(folders.proc, folders.sys, findings);
+  doctor::check_open_by_handle(findings);
 }
 
 void check_kind_of_device(const std::string& device, bool needs_reservations, Findings& findings) {
