@@ -181,7 +181,7 @@ class Limits(TwoNodes):
         os.unlink(refusal)
         self.umount_all()
 
-    def test_a_mount_without_file_handles_refuses_only_shared_mappings(self):
+    def test_a_mount_without_file_handles_refuses_shared_mappings(self):
         one, two = self.mount_with("setpriv", "--bounding-set", "-dac_read_search")
         self.assertIn("MAP_SHARED fails", one.said())
         self.follow_changes("file", one, two)

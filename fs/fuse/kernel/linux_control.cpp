@@ -67,7 +67,7 @@ struct LinuxControl::KeptFile {
   KeptFile(LinuxControl& control, Target the_target)
       : target(the_target), closer(control.closer_), changed(control.loop_.executor()) {}
   ~KeptFile() {
-    closer.start([file = parked] { file->close(); });
+    if (was_tried) closer.start([file = parked] { file->close(); });
   }
   KeptFile(const KeptFile&) = delete;
   KeptFile& operator=(const KeptFile&) = delete;
@@ -79,6 +79,7 @@ struct LinuxControl::KeptFile {
   /// The thread's ID while it is in the open, or else 0.
   const std::shared_ptr<std::atomic<std::uint32_t>> opener = std::make_shared<std::atomic<std::uint32_t>>(0);
   State state = State::closed;
+  bool was_tried = false;
   int error = 0;  ///< of the last attempt
   unsigned looks_asleep = 0;
   Time next_look{};
@@ -278,13 +279,14 @@ LinuxControl::KeptRef LinuxControl::kept_file(Target target) {
   // The root has the lowest node ID.
   if (kept_.size() >= most_held_descriptors_) kept_.erase(std::prev(kept_.end()));
   const KeptRef file = std::make_shared<KeptFile>(*this, target);
-  if (!stopped_) kept_[target.node] = file;
+  if (!stopped_ && mount_) kept_[target.node] = file;
   return file;
 }
 
 /// `root` is null for the root itself. O_NONBLOCK: the open does not wait for the holder of a file lease.
 Task<void> LinuxControl::open_kept_file(KeptRef file, KeptRef root) {
   file->state = KeptFile::State::opening;
+  file->was_tried = true;
   file->looks_asleep = 0;
   Result<std::shared_ptr<ParkedFile>> anchor = nullptr;
   if (root) anchor = co_await await_root(root);
@@ -322,6 +324,7 @@ bool LinuxControl::is_asleep_elsewhere(const KeptFile& file) const {
 
 /// Returns an errno value. A blocked open continues, and serves the calls that come after its end.
 Task<int> LinuxControl::await_open(KeptRef file, KeptRef root) {
+  if (!mount_) co_return ENOTCONN;
   // An abandoned attempt may still park its file, so it is not repeated.
   if (file->state == KeptFile::State::closed && file->error != ENOTCONN)
     opening_.spawn(open_kept_file(file, std::move(root)));

@@ -101,7 +101,7 @@ class LinuxControl final : public KernelControl {
   const std::uint64_t page_bytes_;
   std::weak_ptr<const FuseDevice> device_;
   const int fuse_device_;
-  std::shared_ptr<OwnMount> mount_;
+  std::shared_ptr<OwnMount> mount_;  ///< null until reach_mount()
   std::shared_ptr<PageProbe> probe_;
   std::set<std::shared_ptr<Call>> calls_;
   std::shared_ptr<CallObserver> observer_;

@@ -75,8 +75,8 @@ Task<Result<>> start_front(MountParts& mount) {
                    mount.arguments.directory, reached.error().describe());
   if (!reached)
     mount.log.warning(
-        "{}: this process cannot open its own mount by file handle: {}; files are opened as with coherence=strict, and "
-        "MAP_SHARED fails with ENODEV; give it CAP_DAC_READ_SEARCH",
+        "{}: this process cannot open its own mount by file handle: {}; there is no page cache, MAP_SHARED fails with "
+        "ENODEV, and file sizes can lag behind other nodes' truncates; give it CAP_DAC_READ_SEARCH",
         mount.arguments.directory, reached.error().describe());
   co_return check_still_wanted(mount);
 }
