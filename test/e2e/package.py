@@ -145,6 +145,17 @@ class PackageTest(unittest.TestCase):
         self.assertIn("--version", complete("corral", "--"))
         self.assertIn("-t", complete("mkfs.corral", "-"))
 
+    def test_needrestart_leaves_mounts_alone(self):
+        """needrestart evaluates the file as Perl, and matches its patterns against programs and units."""
+        script = """our %nrconf = (blacklist => [qr(^/other$)], override_rc => {qr(^other) => 0});
+            do "/etc/needrestart/conf.d/corral.conf"; die $@ if $@;
+            my @patterns = (@{$nrconf{blacklist}}, grep { !$nrconf{override_rc}{$_} } keys %{$nrconf{override_rc}});
+            for my $name (@ARGV) { print "$name\\n" if grep { $name =~ $_ } @patterns }"""
+        spared = ["/usr/sbin/mount.corral", "/usr/sbin/mount.corral.dpkg-new", "corral@mydata.service", "/other", "other"]
+        others = ["/usr/sbin/nginx", "corral-scrub@mydata.service"]
+        self.assertEqual(self.root.run("perl", "-e", script, *spared, *others).stdout.split(), spared)
+        self.assertIn("/etc/needrestart/conf.d/corral.conf", self.root.run("dpkg-query", "-Wf", "${Conffiles}", "corral").stdout)
+
     @unittest.skipIf(shutil.which("systemd-analyze") is None, "there is no systemd-analyze")
     def test_unit_is_well_formed(self):
         self.root.run("systemd-analyze", "verify", "corral@mydata.service")
@@ -165,6 +176,7 @@ class RpmTest(unittest.TestCase):
             self.assertIn(f"/usr/sbin/{program}", files)
             self.assertIn(f"/usr/share/man/man8/{program}.8", files)
         self.assertIn("/usr/lib/systemd/system/corral@.service", files)
+        self.assertIn("/etc/needrestart/conf.d/corral.conf", files)
         # Folders that every system has belong to other packages, and rpm would call them a conflict.
         own = {"/usr/lib/.build-id", "/usr/lib/ocf/resource.d/corral", "/usr/share/doc/corral",
                "/usr/lib/systemd/system/resource-agents-deps.target.d"}

@@ -28,6 +28,7 @@ install(FILES ${CMAKE_SOURCE_DIR}/tools/package/61-corral.rules DESTINATION lib/
 install(PROGRAMS ${CMAKE_SOURCE_DIR}/tools/package/ocf/Filesystem DESTINATION lib/ocf/resource.d/corral)
 install(FILES ${CMAKE_SOURCE_DIR}/tools/package/ocf/disks-first.conf
   DESTINATION lib/systemd/system/resource-agents-deps.target.d RENAME corral.conf)
+install(FILES ${CMAKE_SOURCE_DIR}/tools/package/needrestart.conf DESTINATION /etc/needrestart/conf.d RENAME corral.conf)
 # bash-completion looks for a file by the name of the program.
 foreach(program corral mkfs.corral fsck.corral mount.corral)
   install(FILES ${CMAKE_SOURCE_DIR}/tools/package/completions/corral.bash
@@ -64,7 +65,8 @@ if(CORRAL_PACKAGE)
 else()
   set(CPACK_DEBIAN_PACKAGE_SHLIBDEPS ON)
 endif()
-set(CPACK_DEBIAN_PACKAGE_CONTROL_EXTRA ${CMAKE_SOURCE_DIR}/tools/package/postinst)
+set(CPACK_DEBIAN_PACKAGE_CONTROL_EXTRA ${CMAKE_SOURCE_DIR}/tools/package/postinst
+  ${CMAKE_SOURCE_DIR}/tools/package/conffiles)
 set(CPACK_DEBIAN_PACKAGE_CONTROL_STRICT_PERMISSION ON)
 set(CPACK_RPM_POST_INSTALL_SCRIPT_FILE ${CMAKE_SOURCE_DIR}/tools/package/postinst)
 set(CPACK_DEBIAN_PACKAGE_SECTION admin)
@@ -81,5 +83,5 @@ set(CPACK_RPM_PACKAGE_DESCRIPTION "${CPACK_PACKAGE_DESCRIPTION}")
 set(CPACK_RPM_EXCLUDE_FROM_AUTO_FILELIST_ADDITION /usr/sbin /usr/share/man /usr/share/man/man8 /usr/lib/systemd
   /usr/lib/systemd/system /usr/share/bash-completion /usr/share/bash-completion/completions /usr/share/zsh
   /usr/share/zsh/vendor-completions /usr/lib/ocf /usr/lib/ocf/resource.d
-  /usr/lib/systemd/system-generators /usr/lib/udev /usr/lib/udev/rules.d)
+  /usr/lib/systemd/system-generators /usr/lib/udev /usr/lib/udev/rules.d /etc/needrestart /etc/needrestart/conf.d)
 include(CPack)
