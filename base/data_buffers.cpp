@@ -7,6 +7,7 @@
 #include <sys/mman.h>
 
 #include "base/check.h"
+#include "base/memory_reserve.h"
 #include "base/sanitizers.h"
 
 namespace corral {
@@ -47,15 +48,17 @@ void DataBuffers::give(std::byte* memory, std::size_t size) {
     page->used[memory == page->memory ? 0 : 1] = false;
   }
   kept_bytes_ += size;
-  if (kept_bytes_ > kept_bytes_most_) keep(kept_bytes_most_);
+  if (const std::size_t most = cache_limit(kept_bytes_most_); kept_bytes_ > most) keep(most);
 }
 
 std::byte* DataBuffers::take_half() {
   auto page = std::ranges::find_if(huge_pages_, [](const HugePage& one) { return !one.used[0] || !one.used[1]; });
   if (page == huge_pages_.end()) {
-    std::byte* memory = allocate_aligned(kHugePageBytes, kHugePageBytes);
+    // The alignment of a huge page needs a free block of twice the size.
+    const bool is_huge = !is_memory_short();
+    std::byte* memory = allocate_aligned(is_huge ? kHugePageBytes : AlignedBuffer::kAlignment, kHugePageBytes);
     // Where there are none it is memory like any other.
-    madvise(memory, kHugePageBytes, MADV_HUGEPAGE);
+    if (is_huge) madvise(memory, kHugePageBytes, MADV_HUGEPAGE);
     page = huge_pages_.insert(page, {.memory = memory});
     kept_bytes_ += kHugePageBytes;
   }

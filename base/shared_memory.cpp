@@ -2,8 +2,11 @@
 
 #include <cstring>
 
+#include <fcntl.h>
 #include <sys/mman.h>
 #include <sys/stat.h>
+
+#include "base/memory_reserve.h"
 
 namespace corral {
 
@@ -35,10 +38,16 @@ SharedMemory::~SharedMemory() {
   if (!words_.empty()) munmap(words_.data(), words_.size_bytes());
 }
 
+/// The pages are allocated now. A store to a hole raises SIGBUS if the kernel refuses to commit its page
+/// (shmem_acct_blocks() in mm/shmem.c).
 Result<> SharedMemory::grow(std::size_t words) {
-  if (ftruncate(file_.get(), static_cast<off_t>(words * sizeof(std::uint64_t))) != 0)
-    return fail(errno, "cannot grow shared memory: {}", std::strerror(errno));
-  return map(words);
+  const auto attempt = [&]() -> Result<> {
+    if (TEMP_FAILURE_RETRY(fallocate(file_.get(), 0, 0, static_cast<off_t>(words * sizeof(std::uint64_t)))) != 0)
+      return fail(errno, "cannot grow shared memory: {}", std::strerror(errno));
+    return map(words);
+  };
+  const Result<> grown = attempt();
+  return !grown && release_memory_reserve() ? attempt() : grown;
 }
 
 Result<> SharedMemory::map(std::size_t words) {

@@ -5,6 +5,7 @@
 #include <cstring>
 
 #include "base/disk/bad_sectors.h"
+#include "base/memory_reserve.h"
 
 namespace corral {
 
@@ -81,8 +82,9 @@ void BlockCache::settle(Block& block) {
 }
 
 void BlockCache::shrink() {
-  while (cached_bytes() > limit_bytes_) {
-    const bool unpacked_first = !unused_.empty() && packed_bytes_ <= limit_bytes_ / kPackedPart;
+  const std::uint64_t limit = cache_limit(limit_bytes_);
+  for (std::size_t evicted = 0; cached_bytes() > limit && may_evict_more(evicted); ++evicted) {
+    const bool unpacked_first = !unused_.empty() && packed_bytes_ <= limit / kPackedPart;
     if (unpacked_first && pack(unused_.front())) continue;
     Unused& from = unpacked_first || packed_.empty() ? unused_ : packed_;
     if (from.empty()) return;

@@ -49,6 +49,11 @@ corral_tool(mkfs.corral
   LINKS CLI11::CLI11 PkgConfig::blkid PkgConfig::uuid)
 
 corral_tool(mount.corral SOURCES mount_corral.cpp USES input mount LINKS CLI11::CLI11)
+# The sanitizers have allocators of their own.
+if(NOT CORRAL_SANITIZE)
+  target_sources(mount.corral PRIVATE mount_allocator.cpp)
+  target_link_options(mount.corral PRIVATE LINKER:--wrap=malloc,--wrap=calloc,--wrap=realloc,--wrap=aligned_alloc)
+endif()
 
 file(GLOB fsck_corral_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/fsck_corral/*.cpp)
 corral_tool(fsck.corral

@@ -10,10 +10,8 @@
 
 #include <CLI/CLI.hpp>
 #include <fcntl.h>
-#include <link.h>
 #include <nlohmann/json.hpp>
 #include <sys/auxv.h>
-#include <sys/mman.h>
 #include <sys/mount.h>
 #include <sys/prctl.h>
 #include <sys/stat.h>
@@ -25,8 +23,9 @@
 #include "base/descriptor_limit.h"
 #include "base/disk/dm/device_mapper.h"
 #include "base/disk/open_device.h"
+#include "base/memory_lock.h"
+#include "base/memory_reserve.h"
 #include "base/queued_log_sink.h"
-#include "base/sanitizers.h"
 #include "dlm/cluster/program_version.h"
 #include "tools/control/control_client.h"
 #include "tools/control/control_socket.h"
@@ -51,6 +50,10 @@ constexpr const char* kProgram = "mount.corral";
 /// The longest waits for a stalled log. The first is well below the shortest lease.
 constexpr std::chrono::milliseconds kLastWordsOnTerminal{100};
 constexpr std::chrono::milliseconds kLastWords{2000};
+/// The heap's part holds the minimal caches and the requests in flight. The wait is bounded, because the process that
+/// has the memory may be waiting for this mount.
+constexpr MemoryReserveSettings kMemoryReserve{
+    .heap_bytes = 48U << 20, .kernel_bytes = 16U << 20, .patience = std::chrono::seconds(30)};
 
 void complain(const std::string& message) {
   fmt::print(stderr, "{}: {}\n", kProgram, message);
@@ -73,18 +76,11 @@ void hold_mount_namespace() {
   [[maybe_unused]] const int held = open("/proc/self/ns/mnt", O_RDONLY | O_CLOEXEC);
 }
 
-/// A page fault in the program or a library would make the event loop wait for the root filesystem. Without the
-/// privilege, the pages stay unlocked.
-void lock_program_in_memory() {
-  if (CORRAL_SANITIZED) return;
-  dl_iterate_phdr(
-      [](dl_phdr_info* object, std::size_t, void*) {
-        for (const auto& segment : std::span(object->dlpi_phdr, object->dlpi_phnum))
-          if (segment.p_type == PT_LOAD)
-            mlock(std::bit_cast<void*>(object->dlpi_addr + segment.p_vaddr), segment.p_filesz);
-        return 0;
-      },
-      nullptr);
+/// An ordinary user's mount has no heartbeats.
+void lock_memory(const Logger& log) {
+  if (geteuid() != 0) return;
+  if (const Result<> locked = lock_process_memory(); !locked)
+    log.warning("{}; swapping can delay heartbeats, and get this node fenced", locked.error().describe());
 }
 
 /// For the handler of signals in the process that has started the daemon.
@@ -342,7 +338,8 @@ int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheri
       if (!line.foreground) leave_terminal();
     };
   }
-  if (geteuid() == 0) lock_program_in_memory();
+  keep_memory_reserve(kMemoryReserve);
+  lock_memory(Logger(log));
   if (supervisor) set_map_owner(supervisor.process());
   Result<> done =
       MountService(std::move(line.arguments), log, {line.words, std::move(supervisor), std::move(inheritance)})

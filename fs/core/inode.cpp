@@ -2,9 +2,10 @@
 
 #include <algorithm>
 
-#include <malloc.h>
 #include <sys/stat.h>
 
+#include "base/memory_lock.h"
+#include "base/memory_reserve.h"
 #include "base/ondisk/dinode_times.h"
 #include "base/ondisk/project.h"
 #include "base/ondisk/validate.h"
@@ -95,7 +96,8 @@ void InodeTable::note_unused(Inode& inode) {
   if (!inode.is_only_cached() || evicting_) return;
   unused_.push_back(inode);
   ++unused_count_;
-  while (inodes_.size() > most_awake() && !unused_.empty()) {
+  for (std::size_t evicted = 0; inodes_.size() > most_awake() && !unused_.empty() && may_evict_more(evicted);
+       ++evicted) {
     Inode& oldest = unused_.front();
     // An eviction shrinks the table only when the FORGET arrives, so the length of the list decides.
     if (oldest.iopen.held() && unused_count_ <= most_awake()) return;
@@ -128,7 +130,7 @@ void InodeTable::rest(Inode& inode) {
 }
 
 std::size_t InodeTable::most_awake() const {
-  return volume_.options.metadata_bytes() / 2 / kInodeBytes;
+  return cache_limit(volume_.options.metadata_bytes()) / 2 / kInodeBytes;
 }
 
 std::uint64_t InodeTable::memory_bytes() const {
@@ -143,7 +145,7 @@ void InodeTable::share_memory() {
   peak_bytes_ = std::max(peak_bytes_, taken);
   if (taken < peak_bytes_ / 2 && peak_bytes_ - taken >= kWorthReturningBytes) {
     // free() returns only the top of the heap to the kernel.
-    malloc_trim(0);
+    return_free_memory();
     peak_bytes_ = taken;
   }
   const std::uint64_t share = volume_.options.metadata_bytes();

@@ -228,7 +228,7 @@ class Storage(StorageTest):
         self.add(one, self.two)
         with open(os.open(f"{tools}/systemctl", os.O_WRONLY | os.O_CREAT, 0o755), "w") as script:
             script.write(f"#!/bin/sh\nmkdir {tools}/asked && echo running || echo stopping\n")
-        guest = one.start_guest(CORRAL_TOOLS=tools)
+        guest = one.start_guest(CORRAL_TOOLS=f"{tools}:{support.TOOLS}")
         [holder] = one.processes(HOLDER)
         os.kill(holder, signal.SIGTERM)
         wait_until(lambda: os.path.exists(f"{tools}/asked"), "the holder asks systemd")

@@ -90,7 +90,7 @@ class GuestTest(StorageTest):
             script.write(MAPPER.replace("CORRAL", tool("corral")))
         self.storage["map-raw"] = "1"
         for host in (self.one, self.two):
-            host.variables["CORRAL_TOOLS"] = tools
+            host.variables["CORRAL_TOOLS"] = f"{tools}:{support.TOOLS}"
 
 
 class VirtualMachines(GuestTest):

@@ -4,6 +4,7 @@
 
 #include "tools/mount/lifecycle/start.h"
 #include "tools/mount/lifecycle/take_over.h"
+#include "tools/mount/shortage_watch.h"
 #include "tools/mount/subleases.h"
 
 namespace corral {
@@ -22,6 +23,7 @@ Result<> MountService::run(std::function<void()> ready) {
 }
 
 Task<Result<>> MountService::serve(std::function<void()> ready) {
+  const ShortageWatch shortages(mount_.loop, mount_.log);
   Result<> mounted;
   std::unique_ptr<Predecessor> predecessor;
   if (inheritance_) {

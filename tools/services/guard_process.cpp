@@ -14,7 +14,6 @@
 #include <nlohmann/json.hpp>
 #include <poll.h>
 #include <sched.h>
-#include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/signalfd.h>
 #include <sys/socket.h>
@@ -23,6 +22,8 @@
 
 #include "base/clock.h"
 #include "base/file_descriptor.h"
+#include "base/memory_lock.h"
+#include "base/memory_reserve.h"
 #include "base/process_start.h"
 #include "tools/services/control_group.h"
 #include "tools/services/descendants.h"
@@ -146,7 +147,9 @@ class Guard {
 
 /// The guard must get CPU time even under load or memory pressure, because other nodes rely on its deadline.
 void hold_on_to_time() {
-  mlockall(MCL_CURRENT | MCL_FUTURE | MCL_ONFAULT);
+  // The mount process has the same privileges, and has reported a refusal.
+  std::ignore = lock_process_memory();
+  keep_memory_reserve({.heap_bytes = 4U << 20, .kernel_bytes = 1U << 20, .patience = 0ms});
   const sched_param priority{.sched_priority = 1};
   sched_setscheduler(0, SCHED_RR | SCHED_RESET_ON_FORK, &priority);
 }

@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/memory_reserve.h"
+
 namespace corral {
 
 namespace {
@@ -61,7 +63,8 @@ Task<Result<std::size_t>> ReadWindows::read(FileData& data, const LockedInode& i
   window.read_bytes += wanted;
   if (is_sequential && has_more) glock.note_streaming();
   if (inode.inode().opens != 0) windows_.splice(windows_.begin(), own);
-  if (windows_.size() > std::clamp<std::uint64_t>(cache_bytes / kWindowCacheShare / kLargestWindow, 1, kMostWindows))
+  const std::uint64_t most = cache_limit(cache_bytes) / kWindowCacheShare / kLargestWindow;
+  while (windows_.size() > std::clamp<std::uint64_t>(most, 1, kMostWindows))
     windows_.pop_back();
   co_return wanted;
 }

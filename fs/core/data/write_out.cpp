@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "base/disk/thin_pool.h"
+#include "base/memory_reserve.h"
 
 namespace corral {
 
@@ -127,9 +128,10 @@ Task<void> WriteOut::retry_refused() {
 }
 
 Task<Result<>> WriteOut::make_room() {
-  while (dirty_bytes_ >= limit_bytes_) {
+  while (dirty_bytes_ >= cache_limit(limit_bytes_)) {
     if (in_flight_bytes_ == 0) start_all();
-    if (dirty_bytes_ < limit_bytes_) break;
+    // A shortage of memory makes a writer wait for the disk, but does not fail it.
+    if (dirty_bytes_ < (in_flight_bytes_ == 0 ? limit_bytes_ : cache_limit(limit_bytes_))) break;
     if (in_flight_bytes_ == 0 && has_refused_data()) co_return fail_pool_full(volume_.device.name());
     if (in_flight_bytes_ == 0)
       co_return fail_device(EIO, "{}: {} bytes of file data cannot be written, and the cache is full",

@@ -3,6 +3,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/memory_reserve.h"
 #include "fs/core/locks/glock.h"
 
 namespace corral {
@@ -91,14 +92,14 @@ std::uint64_t GlockTable::memory_bytes() const {
 
 bool GlockTable::too_many_idle() const {
   const std::uint64_t bytes_each = memory_bytes() / glocks_.size();
-  return (idle_.size() + unneeded_.size()) * bytes_each > idle_limit_bytes_;
+  return (idle_.size() + unneeded_.size()) * bytes_each > cache_limit(idle_limit_bytes_);
 }
 
 void GlockTable::note_idle(Glock& glock) {
   const bool can_be_given_back = !refusing_ && !settled_ && changes_ != nullptr;
   if (!can_be_given_back || glock.is_linked()) return;
   idle_like(glock).push_back(glock);
-  while (too_many_idle()) {
+  for (std::size_t evicted = 0; too_many_idle() && may_evict_more(evicted); ++evicted) {
     GlockRef oldest(&(unneeded_.empty() ? idle_ : unneeded_).front());  // this removes it from the list
     oldest->other_wants(GlockMode::exclusive);
   }

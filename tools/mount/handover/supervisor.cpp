@@ -15,6 +15,7 @@
 #include <sys/wait.h>
 
 #include "base/descriptor_message.h"
+#include "base/memory_lock.h"
 #include "base/process_state.h"
 #include "tools/mount/abort_guard.h"
 
@@ -31,6 +32,7 @@ constexpr std::chrono::seconds kQuickCrash{10};
 /// A successor that has not taken over the connection by then is hung. Its rejoin may take any time.
 constexpr std::chrono::seconds kLongestTakeover{30};
 constexpr int kReapingMilliseconds = 20;
+constexpr int kForkRetryMilliseconds = 100;
 
 /// A packet is a line of text. One that begins with "descriptor" carries one.
 using Line = std::array<char, 64>;
@@ -84,6 +86,8 @@ class Supervisor {
     prctl(PR_SET_NAME, "corral-restart");
     static_cast<void>(std::signal(SIGHUP, SIG_IGN));
     guard_.emplace();
+    // The mount process reports a refusal.
+    std::ignore = lock_process_memory();
     const FileDescriptor signal_file(signalfd(-1, &signals, SFD_CLOEXEC));
     while (!status_) {
       std::array<pollfd, 2> events{{{socket_.get(), POLLIN, 0}, {signal_file.get(), POLLIN, 0}}};
@@ -99,6 +103,15 @@ class Supervisor {
   }
 
  private:
+  /// The predecessor may have died for lack of memory.
+  pid_t fork_patiently(FileDescriptor& link) {
+    const SteadyClock::time_point due = SteadyClock::now() + kLongestTakeover;
+    for (;; poll(nullptr, 0, kForkRetryMilliseconds)) {
+      const pid_t child = fork_child(link);
+      if (child >= 0 || (errno != ENOMEM && errno != EAGAIN) || SteadyClock::now() > due) return child;
+    }
+  }
+
   bool take_packet() {
     Line line{};
     const ssize_t length = recv(socket_.get(), line.data(), line.size() - 1, MSG_DONTWAIT | MSG_PEEK);
@@ -158,7 +171,7 @@ class Supervisor {
     arriving_.clear();
     ++restarts_;
     FileDescriptor link;
-    if (fork_child(link) < 0) return give_up(fmt::format("{}; fork: {}", death, std::strerror(errno)));
+    if (fork_patiently(link) < 0) return give_up(fmt::format("{}; fork: {}", death, std::strerror(errno)));
     takeover_due_ = SteadyClock::now() + kLongestTakeover;
     if (child_ != 0) return;
     NamedDescriptors passed = numbers_of(kept_);

@@ -1,6 +1,7 @@
 #include "tools/mount/lifecycle/take_over.h"
 
 #include <cstring>
+#include <system_error>
 #include <thread>
 
 #include <sys/wait.h>
@@ -11,11 +12,16 @@
 namespace corral {
 
 namespace {
-void reap_in_background(std::vector<pid_t> children) {
-  std::thread([children = std::move(children)] {
-    for (const pid_t child : children)
-      waitpid(child, nullptr, 0);
-  }).detach();
+/// If the thread is refused, the children stay as zombies.
+void reap_in_background(std::vector<pid_t> children, const Logger& log) {
+  try {
+    std::thread([children = std::move(children)] {
+      for (const pid_t child : children)
+        waitpid(child, nullptr, 0);
+    }).detach();
+  } catch (const std::system_error& error) {
+    log.warning("cannot start a thread to reap the previous program's child processes: {}", error.what());
+  }
 }
 
 Result<> adopt_connection(MountParts& mount, Inheritance& inheritance) {
@@ -52,7 +58,7 @@ void commit_takeover(MountParts& mount, Inheritance& inheritance) {
   if (inheritance.is_committed()) return;
   inheritance.commit();
   SavedMount& saved = inheritance.saved();
-  if (saved.upgrade) reap_in_background(saved.upgrade->children);
+  if (saved.upgrade) reap_in_background(saved.upgrade->children, mount.log);
   if (mount.crash_report) mount.crash_report->start_recording();
   if (const Result<> reached = mount.front->connection().adopt(saved.connection, mount.superblock_name()); !reached)
     mount.log.error("{}: cannot start corral-probe: {}", mount.arguments.directory, reached.error().describe());

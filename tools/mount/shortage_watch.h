@@ -1,0 +1,25 @@
+/// Logs a shortage of memory (base/memory_reserve.h), and ends it when the kernel grants memory again.
+#pragma once
+
+#include <memory>
+
+#include "base/event_loop.h"
+#include "base/log.h"
+#include "base/sync.h"
+
+namespace corral {
+
+class ShortageWatch {
+ public:
+  ShortageWatch(EventLoop& loop, Logger log);
+
+ private:
+  Task<void> run();
+
+  Logger log_;
+  Signal started_;
+  std::unique_ptr<EventLoop::Watch> watch_;
+  Scope running_;
+};
+
+}  // namespace corral
