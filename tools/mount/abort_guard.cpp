@@ -19,6 +19,7 @@
 
 #include "base/companion_process.h"
 #include "base/disk/dm/device_mapper.h"
+#include "base/memory_lock.h"
 
 namespace corral {
 
@@ -55,6 +56,7 @@ void log_death(pid_t guarded) {
   // A signal to the mount's whole process group must not end the guard along with it.
   setsid();
   telling = become_companion("corral-guard", telling);
+  std::ignore = lock_process_memory();
   sigset_t death;
   sigemptyset(&death);
   sigaddset(&death, kDeath);

@@ -12,6 +12,7 @@
 
 #include "base/companion_process.h"
 #include "base/host_names.h"
+#include "base/memory_lock.h"
 #include "base/system_random.h"
 #include "dlm/cluster/access/exclusive_claim.h"
 #include "dlm/cluster/access/volume_gate.h"
@@ -99,6 +100,7 @@ Task<void> accompany(EventLoop& loop, std::string name, ClaimRequest request, in
 
 [[noreturn]] void live(const std::string& device, ClaimRequest request, int line) {
   line = become_companion("corral-alone", line);
+  std::ignore = lock_process_memory();
   EventLoop loop;
   loop.run_until_done(accompany(loop, device, std::move(request), line));
   _exit(0);

@@ -10,6 +10,7 @@ package PVE::Storage::Custom::Corral::ContainerGuard;
 use v5.36;
 
 use IO::Select;
+use POSIX ();
 
 use PVE::Storage::Custom::Corral::Daemon;
 use PVE::Storage::Custom::Corral::LoopDevice;
@@ -19,6 +20,9 @@ use PVE::Storage::Custom::Corral::Sublease;
 
 my $SCAN_SECONDS = 0.5;
 my $HIGHEST_PRIORITY = -20;
+
+# mlockall(2) on x86-64, with MCL_CURRENT, MCL_FUTURE and MCL_ONFAULT.
+my ($SYS_MLOCKALL, $LOCK_ON_FAULT) = (151, 7);
 
 # A start can wait for a rejoin, but a container that already runs is unguarded meanwhile.
 my %SECONDS_TO_ACQUIRE = (stopped => 60, running => 5);
@@ -59,8 +63,9 @@ my sub is_stopped_within ($seconds) {
 
 my sub prepare ($self, $path) {
 
-    # A busy container must not starve its guard. The guard also works without this privilege.
+    # A busy container must not starve its guard, or push it into swap. The guard also works without these privileges.
     setpriority 0, 0, $HIGHEST_PRIORITY;
+    syscall $SYS_MLOCKALL, $LOCK_ON_FAULT if (POSIX::uname())[4] eq 'x86_64';
     $self->{mount} = corral_mount_of($self->{file}, mounts_of('self'))
         // die "$self->{file} is not on a Corral mount; activate the storage\n";
     my @loops = PVE::Storage::Custom::Corral::LoopDevice->on($path, $self->{mount});
