@@ -160,7 +160,7 @@ suite_package() {
 suite_systemd() {
   tools/install-dependencies --systemd && build release mkfs.corral mount.corral corral || return
   local script
-  for script in boot units pacemaker; do
+  for script in boot callers units pacemaker; do
     with_programs python3 test/e2e/own_mounts.py "test/systemd/$script.py" || return
   done
   build release corral-csi fsck.corral && CORRAL_TOOLS=$PWD/build/release/tools PYTHONPATH=test/e2e:test/systemd \

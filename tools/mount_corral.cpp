@@ -35,6 +35,7 @@
 #include "tools/mount/handover/upgrade_check.h"
 #include "tools/mount/lock_holders.h"
 #include "tools/mount/mount_service.h"
+#include "tools/mount/systemd/own_scope.h"
 #include "tools/services/guard_process.h"
 
 namespace {
@@ -348,6 +349,16 @@ int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheri
   return finish(done ? 0 : kFailed);
 }
 
+/// A mount in its caller's unit is better than no mount.
+void enter_own_scope(MountArguments& arguments, pid_t starter) {
+  const Result<bool> needs_network = leave_callers_unit(arguments.directory, starter);
+  arguments.needs_network |= needs_network.value_or(false);
+  if (needs_network) return;
+  SystemLogSink log(kProgram, LogLevel::info, true, true);
+  Logger(log).warning("{}: the mount stays in its caller's systemd unit, and ends when that stops: {}",
+                      arguments.directory, needs_network.error().describe());
+}
+
 /// The paths were resolved when the volume was first mounted.
 int take_over(CommandLine line, std::unique_ptr<Inheritance> inheritance) {
   prctl(PR_SET_NAME, kProgram);
@@ -360,6 +371,10 @@ int take_over(CommandLine line, std::unique_ptr<Inheritance> inheritance) {
 
 int main(int argc, char** argv) {
   if (argc == 2 && std::strcmp(argv[1], kServiceGuard) == 0) return run_service_guard();
+  if (argc > 3 && std::strcmp(argv[1], kRunInScope) == 0) {
+    complain(run_in_scope(argv[2], {argv + 3, argv + argc}).describe());
+    return kSystem;
+  }
   if (argc == 2 && std::strcmp(argv[1], kCheckUpgrade) == 0) return run_upgrade_check();
   if (argc > 1 && std::strcmp(argv[1], kCheckHandover) == 0) {
     parse(argc - 1, argv + 1);
@@ -402,6 +417,10 @@ int main(int argc, char** argv) {
     complain(fmt::format("{} is mounted already, and keeps its current options", wanted.device));
   if (!again || *again) return again ? 0 : kFailed;
   if (line.foreground) return run(std::move(line), std::nullopt);
+  const pid_t starter_process = getpid();
   Starter starter = Starter::fork_daemon();
+  enter_own_scope(line.arguments, starter_process);
+  // The default depends on the cgroup's memory limit.
+  line.arguments.filesystem.cache_bytes = parse(argc, argv).arguments.filesystem.cache_bytes;
   return run(std::move(line), starter);
 }

@@ -102,23 +102,12 @@ Result<> SharedVolume::mount() const {
   // The attempt of another thread may have ended since the caller looked.
   if (open_if_mounted()) return {};
   if (mkdir(mount_point_.c_str(), 0700) != 0 && errno != EEXIST) return fail_errno("creating {}", mount_point_);
-  Command command{.words = {}, .outlives_pod = true, .ends_with_driver = true};
-  // At shutdown, systemd stops the scope before the network and the disks, so the node leaves cleanly.
-  if (host_.has_systemd())
-    command.words = {"systemd-run",
-                     "--scope",
-                     "--quiet",
-                     "--collect",
-                     "--description=Corral volume " + settings_.name + " for Kubernetes",
-                     "--property=After=network.target network-online.target remote-fs-pre.target iscsi.service",
-                     "--property=After=iscsid.service open-iscsi.service multipathd.service blk-availability.service",
-                     "--property=Before=remote-fs.target kubelet.service",
-                     "--property=TimeoutStopSec=10min"};
   // Without lockholders=kill, one pod's file lock would keep a fenced node from rejoining, for all pods.
   std::string options = "oncrash=restart,lockholders=kill,node=" + member_name();
   if (!settings_.options.empty()) options += "," + settings_.options;
-  command.words.insert(command.words.end(),
-                       {host_.program("mount.corral"), "-o", options, settings_.device, mount_point_});
+  const Command command{.words = {host_.program("mount.corral"), "-o", options, settings_.device, mount_point_},
+                        .outlives_pod = true,
+                        .ends_with_driver = true};
   if (const Result<> done = host_.run(command); !done)
     return std::unexpected(done.error().within(fmt::format("node {} cannot mount volume {}", node_, settings_.name)));
   log_.info("mounted on {}", mount_point_);

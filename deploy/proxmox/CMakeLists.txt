@@ -26,9 +26,9 @@ set(CPACK_PRE_BUILD_SCRIPTS ${CMAKE_SOURCE_DIR}/../../tools/cmake/package_times.
 set(CPACK_DEBIAN_FILE_NAME DEB-DEFAULT)
 set(CPACK_DEBIAN_PACKAGE_ARCHITECTURE all)
 set(CPACK_DEBIAN_PACKAGE_SECTION admin)
-# Older builds of corral cannot map files on logical volumes.
+# The plugin relies on mount.corral for its systemd scopes. It needs a build that is no older than itself.
 set(CPACK_DEBIAN_PACKAGE_DEPENDS
-  "corral (>= 0.2.0), libpve-storage-perl (>= 9.0), libfilesys-df-perl, perl (>= 5.36)")
+  "corral (>= ${CORRAL_VERSION}), libpve-storage-perl (>= 9.0), libfilesys-df-perl, perl (>= 5.36)")
 set(CPACK_DEBIAN_PACKAGE_CONTROL_EXTRA ${CMAKE_SOURCE_DIR}/triggers ${CMAKE_SOURCE_DIR}/postinst)
 set(CPACK_DEBIAN_PACKAGE_CONTROL_STRICT_PERMISSION ON)
 include(CPack)

@@ -47,7 +47,7 @@ KillMode=mixed
 SERVICE = "trap 'echo stopped > $CORRAL_MOUNT/service; exit' TERM; while :; do sleep 0.2; done"
 
 
-class BootAndShutdown(unittest.TestCase):
+class OneHost(unittest.TestCase):
     def setUp(self):
         self.network = Network(1)
         self.addCleanup(self.network.end)
@@ -73,9 +73,7 @@ class BootAndShutdown(unittest.TestCase):
     def journal(self):
         return run("journalctl", "--directory", self.host.inside("var/log/journal"), check=False).stdout
 
-    def work_and_power_off(self, slots=1):
-        self.host.run("corral", "service", "add", "worker", "--command", SERVICE)
-        self.host.run("systemctl", "start", "unordered")
+    def power_off(self):
         self.host.run("systemctl", "poweroff", check=False)
         assert self.host.process is not None
         try:
@@ -83,6 +81,13 @@ class BootAndShutdown(unittest.TestCase):
         except subprocess.TimeoutExpired:
             self.fail(f"the host does not power off:\n{self.journal()}")
         self.host.process = None
+
+
+class BootAndShutdown(OneHost):
+    def work_and_power_off(self, slots=1):
+        self.host.run("corral", "service", "add", "worker", "--command", SERVICE)
+        self.host.run("systemctl", "start", "unordered")
+        self.power_off()
         self.assertRegex(self.journal(), r"(?s)mount.corral.*membership left.*Stopping wire")
         self.assertNotRegex(self.journal(), "Failed unmounting.*mydata|mydata.*Failed|rdering cycle")
         bystander = f"{self.url}?initiator=iqn.2026-11.corral.test:bystander"

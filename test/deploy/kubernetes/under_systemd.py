@@ -57,7 +57,7 @@ class UnderSystemd(unittest.TestCase):
         wait_until(lambda: controller.is_ready() and node.is_ready(), "the driver starts")
         controller.CreateVolume(name="claim", parameters={"volume": "shared"}, volume_capabilities=[capability()])
         node.NodePublishVolume(volume_id="shared/claim", target_path="/k/target", volume_capability=capability())
-        self.assertIn("Corral volume shared", host.run("systemctl", "list-units", "--type=scope").stdout)
+        self.assertIn("Corral volume on /s/volumes/shared", host.run("systemctl", "list-units", "--type=scope").stdout)
 
         host.run("systemctl", "kill", "--signal=KILL", "pod")
         host.run("systemctl", "stop", "pod")

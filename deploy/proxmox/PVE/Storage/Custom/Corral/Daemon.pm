@@ -10,7 +10,7 @@ use File::Basename qw(dirname);
 use POSIX qw(mkfifo);
 use Time::HiRes qw(sleep);
 
-use PVE::Storage::Custom::Corral::Process qw(run in_own_scope);
+use PVE::Storage::Custom::Corral::Process qw(run);
 
 my $SCRIPTS = dirname(__FILE__);
 
@@ -32,7 +32,9 @@ sub start ($self, $description, $script, @arguments) {
     mkfifo($self->{fifo}, oct 600) or $!{EEXIST} or die "$self->{fifo}: $!\n";
     sysopen my $fifo, $self->{fifo}, O_RDWR or die "$self->{fifo}: $!\n";
     my @command = ('/usr/bin/perl', "-I$SCRIPTS/../../../..", "$SCRIPTS/$script", @arguments);
-    run($fifo, in_own_scope($description, [], @command));
+
+    # The daemon must not be killed with the caller's systemd unit.
+    run($fifo, 'mount.corral', '--run-in-scope', $description, @command);
     return;
 }
 

@@ -11,7 +11,7 @@ use File::Path qw(make_path);
 use Filesys::Df qw(df);
 
 use PVE::Storage::Custom::Corral::Activation;
-use PVE::Storage::Custom::Corral::Process qw(run in_own_scope run_detached);
+use PVE::Storage::Custom::Corral::Process qw(run run_detached);
 
 # onloss=wait: guests pause while their host is fenced, and continue when it has rejoined.
 # lockholders=kill: a guest that cannot continue is killed, because the host's other guests would wait for it.
@@ -66,13 +66,6 @@ my sub is_dead ($self) {
     return !df($self->directory()) && ($!{ENOTCONN} || $!{ECONNABORTED});
 }
 
-# systemd makes a unit of every mount that it sees, and unmounts it at shutdown. The name is as in systemd.unit(5), with
-# the backslashes doubled, because systemd-run unescapes its properties.
-my sub mount_unit ($self) {
-    my $escaped = substr($self->directory(), 1) =~ s{([^\w./])}{sprintf '\\\\x%02x', ord $1}ger;
-    return ($escaped =~ tr{/}{-}r) . '.mount';
-}
-
 my sub follow_corosync () {
     return if !-x $TIEBREAKER;
     make_path(dirname($TIEBREAKER_LINK));
@@ -80,15 +73,15 @@ my sub follow_corosync () {
     return;
 }
 
-# mount.corral replaces a dead mount.
+# mount.corral replaces a dead mount, and leaves the caller's systemd unit. At shutdown it stops after remote-fs.target,
+# and so after pve-storage.target and the guests.
 my sub mount ($self) {
     my ($scfg, $link) = ($self->{scfg}, device_link($self));
     make_path($scfg->{path}) if !mounted_type($self);
     unlink $link;
     symlink $scfg->{device}, $link or die "$link: $!\n";
     my $options = join q{,}, @GUEST_OPTIONS, $scfg->{'map-raw'} ? 'map' : (), $scfg->{options} // ();
-    my @command = ('mount.corral', '-o', $options, $scfg->{device}, $self->directory());
-    run(in_own_scope("Corral storage $self->{storeid}", [mount_unit($self)], @command));
+    run('mount.corral', '-o', $options, $scfg->{device}, $self->directory());
     return;
 }
 

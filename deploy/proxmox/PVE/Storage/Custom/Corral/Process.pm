@@ -12,7 +12,7 @@ use List::Util qw(any);
 use POSIX ();
 use Time::HiRes qw(clock_gettime CLOCK_MONOTONIC);
 
-our @EXPORT_OK = qw(attempt run in_own_scope lines_of run_detached run_past_hangs);
+our @EXPORT_OK = qw(attempt run lines_of run_detached run_past_hangs);
 
 my $FIRST_PATIENCE_SECONDS = 0.05;
 
@@ -57,21 +57,6 @@ sub run (@command) {
     my ($succeeded, $output, $errors) = attempt(@command);
     die $errors =~ /\S/ ? $errors : "@command: failed\n" if !$succeeded;
     return $output;
-}
-
-# The command, changed so that the daemon that it starts is not killed with the caller's unit. At shutdown, systemd
-# stops that daemon after the guests, and before the network, the disks and the units in $after.
-sub in_own_scope ($description, $after, @command) {
-    return @command if !-d '/run/systemd/system';    # as in sd_booted(3)
-    my @properties = (
-        (map { "After=$_" } $after->@*),
-        'Before=remote-fs.target pve-guests.service pve-ha-lrm.service',
-        'After=network.target network-online.target remote-fs-pre.target',
-        'After=iscsid.service open-iscsi.service multipathd.service blk-availability.service',
-        'TimeoutStopSec=10min',
-    );
-    my @options = ('--scope', '--quiet', '--collect', '--slice=system.slice', "--description=$description");
-    return ('systemd-run', @options, (map { "--property=$_" } @properties), q{--}, @command);
 }
 
 # A process that hangs must not keep the caller's locks, sockets or output open. The descriptors are replaced and not
