@@ -3,9 +3,8 @@
 #include <set>
 #include <string>
 
-#include <malloc.h>
-
 #include "test/support/catch.h"
+#include "test/support/freed_memory.h"
 #include "test/support/skip.h"
 
 #if __has_include(<catch2/catch_all.hpp>)
@@ -39,9 +38,7 @@ void corral::test::skip(std::string_view reason) {
 }
 
 int main(int argc, char** argv) {
-  // Simulated disks come and go. If their memory returned to the kernel, page faults would take a third of the time.
-  for (const int threshold : {M_MMAP_THRESHOLD, M_TRIM_THRESHOLD})
-    ::mallopt(threshold, 1 << 30);
+  corral::test::keep_freed_memory();
   // Catch2 2 returns the number of failures, which could be kAllSkipped.
   if (Catch::Session().run(argc, argv) != 0) return 1;
   return started_cases != 0 && skipped_cases.size() == started_cases ? kAllSkipped : 0;

@@ -10,7 +10,6 @@
 #include <string>
 
 #include <CLI/CLI.hpp>
-#include <malloc.h>
 #include <sys/mman.h>
 #include <sys/time.h>
 #include <sys/wait.h>
@@ -20,6 +19,7 @@
 #include "test/sim/cluster/find_planted.h"
 #include "test/sim/cluster/planted_bugs.h"
 #include "test/sim/cluster/simulation.h"
+#include "test/support/freed_memory.h"
 #include "test/support/step_limit.h"
 
 namespace {
@@ -138,9 +138,7 @@ bool parse_range(const std::string& text, Arguments& arguments) {
 }  // namespace
 
 int main(int argc, char** argv) {
-  // Memory that one run gives back the next one takes: the kernel need not clear it each time.
-  ::mallopt(M_MMAP_THRESHOLD, 1 << 30);
-  ::mallopt(M_TRIM_THRESHOLD, 1 << 30);
+  corral::test::keep_freed_memory();
   Arguments arguments;
   double seconds = 60;
   double until = 0;
