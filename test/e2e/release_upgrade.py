@@ -184,7 +184,7 @@ class OnFile(ClusterTest):
         for options in ((), ("--program", NEW)):
             done = run(tool("corral"), "upgrade", *options, self.nodes[0].root, check=False)
             self.assertEqual(done.returncode, 8, done.stderr)
-            self.assertIn("with release 0.3.0 first", done.stderr)
+            self.assertIn("to release 0.3.0 first", done.stderr)
         self.check_program(self.nodes[0], OLD)
         self.check_coherence()
 

@@ -11,6 +11,7 @@
 #include <sys/sysmacros.h>
 
 #include "base/system_random.h"
+#include "dlm/cluster/protocol_versions.h"
 #include "tools/control/control_client.h"
 #include "tools/control/control_socket.h"
 #include "tools/control/mount_process.h"
@@ -83,9 +84,10 @@ Result<std::string> check_for_older_mount(const CorralMount& mount, pid_t pid, c
 Result<> check_knows_upgrades(const CorralMount& mount) {
   const Result<nlohmann::json> reply = mount.ask({{"command", "upgrade-result"}});
   if (reply || !reply.error().describe().contains("\"upgrade-result\" is not known")) return {};
+  constexpr cluster::ProtocolVersions kRelease010{.newest = 5, .older = 1};
   return fail(EOPNOTSUPP,
-              "it runs release 0.1.0, which needs an unmount and cannot share a cluster with this release: remount one "
-              "node after the other with release 0.3.0 first, or unmount the volume everywhere and upgrade all nodes");
+              "it runs release 0.1.0, which needs an unmount and cannot share a cluster with this release: {}",
+              cluster::upgrade_path(kRelease010, {}));
 }
 
 /// The old program replies only if it continues. Otherwise the connection closes, and the new one has the result.
