@@ -141,6 +141,8 @@ class Trim(OperatorTest):
         run("fsck.gfs2", "-n", volume)
 
     def test_a_mount_that_ends_answers(self):
+        # A node is paused below, and must not be fenced for that.
+        corral("config", "set", self.image, "failure-timeout", "20s")
         one, two, three = self.mount_all()
         for number in range(200):
             write(one.path(f"file-{number}"), b"x" * 20_000)
@@ -153,11 +155,17 @@ class Trim(OperatorTest):
         for command in commands:
             said, _ = command.communicate(timeout=60)
             self.assertIn(command.returncode, (0, 8), said)
-        # One that is interrupted leaves a mount that goes on.
-        command = subprocess.Popen([tool("corral"), "trim", two.root], stdout=subprocess.DEVNULL,
-                                   stderr=subprocess.DEVNULL)
-        command.send_signal(signal.SIGINT)
-        command.wait(timeout=60)
+        # One that is interrupted leaves a mount that goes on. It waits for the resource groups of a paused node.
+        corral("trim", three.root)
+        three.process.send_signal(signal.SIGSTOP)
+        try:
+            command = subprocess.Popen([tool("corral"), "trim", two.root], stdout=subprocess.DEVNULL,
+                                       stderr=subprocess.DEVNULL)
+            wait_until(lambda: "type 3 number" in corral("locks", two.root), "the trim waits for a resource group")
+            command.send_signal(signal.SIGINT)
+            self.assertNotEqual(command.wait(timeout=60), 0)
+        finally:
+            three.process.send_signal(signal.SIGCONT)
         corral("trim", three.root)
         self.assertEqual(read(two.path("file-1")), b"x" * 20_000)
         self.umount_all()
