@@ -142,10 +142,27 @@ class Care(WithTarget):
         target.tables[0].keys["another"] = b"12345678"
         self.refuses(target, "in use")
         self.refuses(target, "in use", "--clean")
+        self.refuses(target, "in use", "--yes")
         target = self.target(mebibytes=64)
         run(tool("mkfs.corral"), "-q", "-t", "a:b", "-j", "1", "-J", "8", target.url(0))
         self.refuses(target, "holds gfs2")
+        self.refuses(target, "holds gfs2", "--yes")
         self.assertEqual(os.listdir(self.folder), [])
+
+    def test_recycled_disk(self):
+        target = self.target()
+        target.disk[:] = old = b"old data" * (4 << 20)
+        self.refuses(target, "--yes")
+        for host in [self.qualify(target.url(head), "--yes") for head in range(2)]:
+            self.assertEqual(self.report(host, 0)["verdict"], "safe")
+        self.assertTrue(target.disk[:4 << 20] == old[:4 << 20] and target.disk[22 << 20:] == old[22 << 20:])
+        self.assertEqual(target.tables[0].keys, {})
+        self.assertEqual(target.disk.find(b"corral qualify", 0), -1)
+
+        host = self.qualify(target.url(0), "--yes", "--wait", "3s")
+        wait_until(lambda: target.disk[(4 << 20) + 127 * 4096] != 0, "the greeting", 120)
+        target.disk[1024:1032] = b"new data"
+        self.assertIn("another program has written", host.communicate(timeout=240)[1])
 
     def test_disk_is_taken_during_the_wait(self):
         def fill(target):

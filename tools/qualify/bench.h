@@ -10,12 +10,13 @@
 
 namespace corral::qualify {
 
-/// Where two hosts differ, the larger value counts, except for `wait`.
+/// Where two hosts differ, the larger value counts, except for `wait` and `overwrites`.
 struct Options {
   std::chrono::seconds wait{60};   ///< for the other host
   std::chrono::seconds load{30};   ///< how long the disk is saturated
   std::chrono::seconds outage{0};  ///< how long the user has to pull a cable
   std::uint32_t nodes = 16;        ///< the size of the planned cluster
+  bool overwrites = false;         ///< data without a known signature may be overwritten
 };
 
 struct Bench {

@@ -97,7 +97,7 @@ class CopySchedule {
 };
 
 std::unexpected<Error> holds_data(int seat) {
-  return fail(EBUSY, "the disk holds data near offset {}: test an empty LUN", in_seat(seat, {}).offset_bytes);
+  return holds_data_near(in_seat(seat, {}).offset_bytes);
 }
 
 std::unexpected<Error> seats_taken() {
@@ -107,8 +107,17 @@ std::unexpected<Error> seats_taken() {
 }
 }  // namespace
 
-Meeting::Meeting(TestedDisk& disk, const bool& interrupted)
-    : disk_(disk), interrupted_(interrupted), id_(random_seed() | 1) {}
+std::unexpected<Error> holds_data_near(std::uint64_t offset_bytes) {
+  return fail(EBUSY, "the disk holds data near offset {}: test an empty LUN, or give --yes to overwrite that data",
+              offset_bytes);
+}
+
+Meeting::Meeting(TestedDisk& disk, const bool& interrupted, bool overwrites)
+    : disk_(disk),
+      interrupted_(interrupted),
+      overwrites_(overwrites),
+      id_(random_seed() | 1),
+      labels_(kLabels.length_bytes) {}
 
 Extent Meeting::own_data() const {
   return in_seat(seat_.value_or(0), kData);
@@ -120,12 +129,20 @@ Extent Meeting::other_data() const {
 
 /// Hosts write data only after they have met or given that up.
 Task<Result<>> Meeting::check_data_is_empty() {
+  if (overwrites_) co_return Result<>{};
   for (int seat = 0; seat < 2; ++seat) {
     CO_TRY(const bool empty, co_await has_pattern(disk_.device(), in_seat(seat, kData), 0));
     if (empty) continue;
     CO_TRY(const json message, co_await read_message(disk_.device(), seat));
     co_return message.is_null() ? holds_data(seat) : seats_taken();
   }
+  co_return Result<>{};
+}
+
+/// A disk that may not be overwritten was found to begin with zeros, and must stay so.
+Task<Result<>> Meeting::note_labels() {
+  if (overwrites_) co_return co_await disk_.device().read(kLabels.offset_bytes, labels_.span());
+  std::ranges::fill(labels_.span(), std::byte{0});
   co_return Result<>{};
 }
 
@@ -138,13 +155,14 @@ Task<Result<>> Meeting::take_seat(int from) {
     if (!before.is_null()) continue;
     CO_TRY(const bool empty,
            co_await has_pattern(disk_.device(), in_seat(seat, {0, kCopies.offset_bytes + kCopies.length_bytes}), 0));
-    if (empty) {
-      seat_ = seat;
-      posted_ = 0;
-      co_return Result<>{};
+    if (!empty) {
+      CO_TRY(const json after, co_await read_message(disk_.device(), seat));
+      if (!after.is_null()) continue;
+      if (!overwrites_) co_return holds_data(seat);
     }
-    CO_TRY(const json after, co_await read_message(disk_.device(), seat));
-    if (after.is_null()) co_return holds_data(seat);
+    seat_ = seat;
+    posted_ = 0;
+    co_return Result<>{};
   }
   co_return seats_taken();
 }
@@ -152,9 +170,10 @@ Task<Result<>> Meeting::take_seat(int from) {
 /// Nothing keeps another host from formatting the disk, or from cleaning it, during the test.
 Task<Result<>> Meeting::check_still_ours() {
   if (!intrusion_ && seat_) {
-    CO_TRY(const bool has_no_label, co_await has_pattern(disk_.device(), kLabels, 0));
+    AlignedBuffer labels(kLabels.length_bytes);
+    CO_TRY_VOID(co_await disk_.device().read(kLabels.offset_bytes, labels.span()));
     CO_TRY(const json own, co_await read_message(disk_.device(), *seat_));
-    if (!has_no_label || (posted_ != 0 && own.is_null()))
+    if (!std::ranges::equal(labels.span(), labels_.span()) || (posted_ != 0 && own.is_null()))
       intrusion_ = Error(EBUSY,
                          "another program has written to the disk during the test, so there is no verdict; the test "
                          "has stopped writing: if the disk now holds a volume, check it with fsck");
@@ -220,6 +239,7 @@ Task<Result<bool>> Meeting::await_greeting(json greeting, Duration patience) {
 }
 
 Task<Result<json>> Meeting::meet(json greeting, Duration patience) {
+  CO_TRY_VOID(co_await note_labels());
   CO_TRY_VOID(co_await check_data_is_empty());
   // Hosts that a script has started together should not reach for a seat at the same moment. Behind a stale cache they
   // would not notice that they have the same one, and each would test alone.

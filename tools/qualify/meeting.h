@@ -15,6 +15,7 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/aligned_buffer.h"
 #include "tools/qualify/tested_disk.h"
 
 namespace corral::qualify {
@@ -23,10 +24,14 @@ namespace corral::qualify {
 inline constexpr Extent kSeats{4 << 20, 18 << 20};
 inline constexpr std::uint64_t kLeastDiskBytes = 32 << 20;
 
+/// The refusal of a disk that has data without a signature.
+std::unexpected<Error> holds_data_near(std::uint64_t offset_bytes);
+
 class Meeting {
  public:
-  /// `interrupted` outlives it, and ends every wait.
-  Meeting(TestedDisk& disk, const bool& interrupted);
+  /// `interrupted` outlives it, and ends every wait. With `overwrites`, old data in the seats is no obstacle. They are
+  /// not zeroed beforehand, because the other host may be seated already.
+  Meeting(TestedDisk& disk, const bool& interrupted, bool overwrites);
 
   /// Takes a seat and waits for another host. Returns its greeting, or null if none has come in time. Fails with EBUSY
   /// if the seats are taken or hold data.
@@ -59,6 +64,7 @@ class Meeting {
 
  private:
   Task<Result<>> check_data_is_empty();
+  Task<Result<>> note_labels();
   Task<Result<>> take_seat(int from);
   Extent next_copy();
   Task<Result<nlohmann::json>> read_other(bool with_copy);
@@ -66,7 +72,9 @@ class Meeting {
 
   TestedDisk& disk_;
   const bool& interrupted_;
+  const bool overwrites_;
   const std::uint64_t id_;
+  AlignedBuffer labels_;  ///< the start of the disk, as it was before the test
   std::uint64_t other_id_ = 0;
   std::optional<int> seat_;
   std::uint64_t posted_ = 0;

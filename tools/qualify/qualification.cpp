@@ -39,18 +39,19 @@ Task<Result<>> check_has_no_signature(Device& device) {
     co_return fail(ENOSPC, "the disk is too small: the test needs {} MiB", kLeastDiskBytes >> 20);
   CO_TRY(const mkfs::Signatures signatures, co_await mkfs::Signatures::find(device));
   if (signatures.found().empty()) co_return Result<>{};
-  co_return fail(EBUSY, "the disk holds {}: test an empty LUN of the same storage",
+  co_return fail(EBUSY, "the disk holds {}: test an empty LUN of the same storage, or erase this one (wipefs -a)",
                  fmt::join(signatures.found(), ", "));
 }
 
 /// Data without a signature, such as an encrypted disk's or a database's, shows in samples. The meeting checks all that
 /// the test will write.
-Task<Result<>> check_is_vacant(TestedDisk& disk) {
+Task<Result<>> check_is_vacant(TestedDisk& disk, bool overwrites) {
   constexpr std::uint64_t kSamples = 256;
   constexpr std::uint64_t kSampleBytes = 64 << 10;
   Device& device = disk.device();
   CO_TRY_VOID(co_await check_has_no_signature(device));
   CO_TRY_VOID(co_await check_no_foreign_keys(disk));
+  if (overwrites) co_return Result<>{};
   const std::uint64_t first = kSeats.offset_bytes + kSeats.length_bytes;
   const std::uint64_t steps = (device.geometry().size_bytes - first) / kSampleBytes - 1;
   std::vector<Extent> samples{{0, kSeats.offset_bytes}};
@@ -58,9 +59,7 @@ Task<Result<>> check_is_vacant(TestedDisk& disk) {
     samples.push_back({first + steps * i / kSamples * kSampleBytes, kSampleBytes});
   for (const Extent& sample : samples) {
     CO_TRY(const bool empty, co_await has_pattern(device, sample, 0));
-    if (!empty)
-      co_return fail(EBUSY, "the disk holds data near offset {}: test an empty LUN, or zero this one (blkdiscard -z)",
-                     sample.offset_bytes);
+    if (!empty) co_return holds_data_near(sample.offset_bytes);
   }
   co_return Result<>{};
 }
@@ -71,10 +70,10 @@ cluster::Purpose purpose_for(const TestedDisk& disk) {
   return disk.is_iscsi() ? cluster::Purpose::manage : cluster::Purpose::format;
 }
 
-Task<Result<>> open_if_vacant(TestedDisk& disk) {
+Task<Result<>> open_if_vacant(TestedDisk& disk, bool overwrites) {
   CO_TRY_VOID(co_await disk.open(cluster::Purpose::look));
   Result<> vacant = check_is_whole_disk(disk.name());
-  if (vacant) vacant = co_await check_is_vacant(disk);
+  if (vacant) vacant = co_await check_is_vacant(disk, overwrites);
   co_await disk.close();
   // The gate names the nodes and programs that use a volume.
   CO_TRY_VOID(co_await disk.open(vacant ? purpose_for(disk) : cluster::Purpose::format));
@@ -159,8 +158,8 @@ Task<Result<>> clean_up(Bench& bench, Result<> outcome) {
 }
 
 Task<Result<json>> run_on(TestedDisk& disk, Options options, Results& results, const bool& interrupted) {
-  CO_TRY_VOID(co_await open_if_vacant(disk));
-  Meeting meeting(disk, interrupted);
+  CO_TRY_VOID(co_await open_if_vacant(disk, options.overwrites));
+  Meeting meeting(disk, interrupted, options.overwrites);
   Bench bench{disk, meeting, results, options, interrupted, Random(random_seed())};
   bench.facts = co_await read_storage_facts(disk);
   json other_host;

@@ -8,8 +8,8 @@
 namespace corral::qualify {
 
 /// Returns the report, whose verdict is that of `results`. A run that was cut short has a report too. Fails, with
-/// nothing written, if the disk cannot be opened, holds anything or is in use. It cleans up and returns soon after
-/// `interrupted` is set.
+/// nothing written, if the disk cannot be opened, is in use, or holds anything that it may not overwrite. It cleans up
+/// and returns soon after `interrupted` is set.
 Task<Result<nlohmann::json>> qualify(EventLoop& loop, std::string device, Options options, Results& results,
                                      const bool& interrupted);
 

@@ -58,6 +58,7 @@ QualifyCommand::QualifyCommand(CLI::App& app, int& status)
   add_time("--wait", wait_s_, "How long to wait for the second host (default: 60s)");
   add_time("--load", load_s_, "How long to saturate the disk (default: 30s)");
   add_time("--outage", outage_s_, "Time in which to pull a cable or fail a controller over");
+  command->add_flag("-y,--yes", overwrites_, "Overwrite data that has no known signature");
   command->add_flag("--json", json_, "Print the report; the progress goes to standard error");
   command->add_flag("--clean", cleans_, "Only remove the keys and data of a test that was killed. Run it on one host");
   command->callback([this, &status] { status = cleans_ ? clean() : run(); });
@@ -92,7 +93,7 @@ int QualifyCommand::run() const {
   });
   if (!signals) return report(device_, std::unexpected(signals.error()));
   const auto whole = [](double time) { return std::chrono::ceil<std::chrono::seconds>(seconds(time)); };
-  const qualify::Options options{whole(wait_s_), whole(load_s_), whole(outage_s_), nodes_};
+  const qualify::Options options{whole(wait_s_), whole(load_s_), whole(outage_s_), nodes_, overwrites_};
   const Result<nlohmann::json> found =
       loop.run_until_done(qualify::qualify(loop, device_, options, results, interrupted));
   if (!found) return report(device_, std::unexpected(found.error()));

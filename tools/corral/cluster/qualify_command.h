@@ -26,6 +26,7 @@ class QualifyCommand {
   double load_s_;
   double outage_s_ = 0;
   std::uint32_t nodes_;
+  bool overwrites_ = false;
   bool json_ = false;
   bool cleans_ = false;
 };
