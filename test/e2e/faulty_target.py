@@ -22,6 +22,7 @@ DEFECTS = {
     "recovered_errors": "every seventh write ends with RECOVERED ERROR",
     "pool_warning": "the first reservation brings the warning of a thin pool",
     "short_commands": "there are no commands of 16 bytes, WRITE SAME(16) included",
+    "no_sense": "every optional command and page is refused without sense data, as istgt refuses some",
     "bad_zeroing": "WRITE SAME leaves its last block out",
     "slow_register": "REGISTER AND IGNORE EXISTING KEY is slow, and a CLEAR meanwhile counts as a lockup, as on LIO",
 }
@@ -40,6 +41,16 @@ class Refusal(Exception):
 
 def number(data):
     return int.from_bytes(data, "big")
+
+
+class BareRefusal(Refusal):
+    def __init__(self):
+        super().__init__()
+        self.sense = b""
+
+
+def is_optional(cdb):
+    return cdb[0] in (0x42, 0x5A, 0x93, 0x9E, 0xA3) or cdb[:2] in (b"\x12\x01", b"\x5e\x02")
 
 
 class Table:
@@ -87,6 +98,7 @@ class FaultyTarget:
         self.preempted, self.late = [], []
         self.writes = self.flushes = self.lockups = 0
         self.registering = set()
+        self.refuses = is_optional if "no_sense" in defects else lambda cdb: False  # without sense data
         self.lock = threading.Lock()
         self.servers = [socket.create_server(("127.0.0.1", 0)) for _ in self.tables]
         for head in range(2):
@@ -119,6 +131,8 @@ class FaultyTarget:
         operation = cdb[0]
         if operation != 0x12 and self.attentions[session]:
             raise self.attentions[session].pop(0)
+        if self.refuses(cdb):
+            raise BareRefusal()
         if operation >> 5 == 4 and "short_commands" in self.defects:
             raise Refusal(5, 0x20)
         if operation in (0x5E, 0x5F) and "no_reservations" in self.defects:

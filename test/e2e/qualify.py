@@ -5,6 +5,7 @@ defects that are only quirks."""
 import json
 import os
 import re
+import select
 import shutil
 import signal
 import subprocess
@@ -273,6 +274,40 @@ class Cleanup(WithTarget):
 
 
 class Mounts(WithTarget):
+    def mount(self, target, head):
+        root = os.path.join(self.folder, f"mnt{head}")
+        os.mkdir(root)
+        node = self.start(tool("mount.corral"), "-f", "-o", f"node=n{head},addr=127.0.0.1", target.url(head), root)
+        self.addCleanup(run, "umount", "-l", root, check=False)
+        wait_until(lambda: os.path.ismount(root) or node.poll() is not None, "the mount", 120)
+        return node, root
+
+    def test_refusals_without_sense_data(self):
+        target = self.target("no_sense", mebibytes=64)
+        done = run(tool("mkfs.corral"), "-q", "-t", "a:b", "-j", "1", "-J", "8", target.url(0), timeout=100)
+        self.assertEqual(done.stderr, "")
+        node, root = self.mount(target, 0)
+        run("fallocate", "-l", "1M", os.path.join(root, "file"), timeout=100)
+        run("umount", root)
+        self.assertNotIn("retrying", node.communicate(timeout=120)[1])
+        run(tool("fsck.corral"), "-n", target.url(0))
+
+    def test_long_retry_is_reported(self):
+        target = self.target(mebibytes=64)
+        target.refuses = lambda cdb: cdb[0] == 0x35
+        mkfs = self.start(tool("mkfs.corral"), "-q", "-t", "a:b", "-j", "1", "-J", "8", target.url(0))
+        self.assertTrue(select.select([mkfs.stderr], [], [], 100)[0])
+        self.assertRegex(mkfs.stderr.readline(), "still retrying SYNCHRONIZE CACHE.* sense 00/00/00")
+        target.refuses = lambda cdb: False
+        self.assertEqual(mkfs.wait(timeout=100), 0)
+
+    def test_no_enforcement(self):
+        target = self.target("no_enforcement", mebibytes=64)
+        run(tool("mkfs.corral"), "-q", "-t", "a:b", "-j", "2", "-J", "8", target.url(0))
+        self.mount(target, 0)
+        second, _ = self.mount(target, 1)
+        self.assertIn("it has executed a write of this host", second.communicate(timeout=120)[1])
+
     def test_quirks(self):
         target = self.target("cache_comes_later", "recovered_errors", "pool_warning", "short_commands", mebibytes=64)
         run(tool("mkfs.corral"), "-q", "-t", "a:b", "-j", "1", "-J", "8", target.url(0))

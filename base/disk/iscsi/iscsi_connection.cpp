@@ -82,18 +82,25 @@ scsi_xfer_dir direction_of(const scsi::Command& command) {
   return SCSI_XFER_NONE;
 }
 
+/// The data segment of a CHECK CONDITION has a length of two bytes, and then the sense data (RFC 7143 11.4.7). The
+/// task's parsed sense is of no use: libiscsi 1.19 reads past a segment that is empty or short, and reports what it
+/// finds on the heap (iscsi_process_scsi_reply() in lib/iscsi-command.c).
+std::span<const std::byte> sense_data_of(const scsi_task& task) {
+  if (task.datain.data == nullptr || task.datain.size < 2) return {};
+  const auto segment = std::as_bytes(std::span(task.datain.data, static_cast<std::size_t>(task.datain.size)));
+  return segment.subspan(2, std::min<std::size_t>(scsi::get_big(segment, 0, 2), segment.size() - 2));
+}
+
 scsi::Outcome outcome_of(int status, const scsi_task& task, const scsi::Command& command) {
   scsi::Outcome outcome;
   outcome.status = static_cast<scsi::Status>(status);
-  if (status == SCSI_STATUS_CHECK_CONDITION) {
-    outcome.sense = {static_cast<std::uint8_t>(task.sense.key), static_cast<std::uint8_t>(task.sense.ascq >> 8),
-                     static_cast<std::uint8_t>(task.sense.ascq)};
-  }
+  const auto sense = status == SCSI_STATUS_CHECK_CONDITION ? sense_data_of(task) : std::span<const std::byte>();
+  outcome.sense = scsi::decode_sense(sense);
   outcome.transferred_bytes = command.length_bytes;
   if (task.residual_status == SCSI_RESIDUAL_UNDERFLOW)
     outcome.transferred_bytes -=
         std::min<std::uint32_t>(static_cast<std::uint32_t>(task.residual), command.length_bytes);
-  return scsi::with_recovery_accepted(outcome, task.sense.error_type);
+  return scsi::with_recovery_accepted(outcome, sense.empty() ? 0 : std::to_integer<std::uint8_t>(sense.front()));
 }
 }  // namespace
 

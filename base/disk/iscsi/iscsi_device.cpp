@@ -11,6 +11,7 @@
 #include <sys/socket.h>
 #include <sys/un.h>
 
+#include "base/disk/scsi/optional_commands.h"
 #include "base/disk/scsi/tgt.h"
 #include "base/disk/transfer_check.h"
 
@@ -222,8 +223,8 @@ Task<Result<>> IscsiDevice::send(scsi::Command command, IscsiData data, std::uin
   geometry_.queue_depth = session_->queue_depth();
   if (!outcome) co_return std::unexpected(std::move(outcome).error());
   if (outcome->status != Status::good) {
-    co_return fail_device(scsi::error_code(*outcome), "{}: {} of {} bytes at offset {} failed: {}", name_, command.name,
-                          command.length_bytes, offset_bytes, scsi::describe(*outcome));
+    co_return fail_device(scsi::final_error_code(command, *outcome), "{}: {} of {} bytes at offset {} failed: {}",
+                          name_, command.name, command.length_bytes, offset_bytes, scsi::describe(*outcome));
   }
   if (moves_blocks(command) && outcome->transferred_bytes != command.length_bytes) {
     co_return fail_device(EIO, "{}: {} of {} bytes at offset {} transferred only {}", name_, command.name,

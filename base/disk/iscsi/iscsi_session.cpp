@@ -6,10 +6,13 @@
 #include <limits>
 #include <utility>
 
+#include <poll.h>
 #include <sys/random.h>
 #include <sys/socket.h>
+#include <unistd.h>
 
 #include "base/disk/reservation_format.h"
+#include "base/disk/scsi/optional_commands.h"
 #include "base/disk/scsi/scsi_reservations.h"
 #include "base/host_names.h"
 #include "base/random.h"
@@ -26,9 +29,20 @@ constexpr Duration kBusyPause = 50ms;
 constexpr Duration kLogoutTime = 2s;
 /// Unit attentions that one nexus may find waiting.
 constexpr int kMostAttentions = 64;
+/// Retries are reported when they have lasted so long, and then at intervals.
+constexpr Duration kQuietRetries = 3s;
+constexpr Duration kBetweenReports = 30s;
+
+/// The line is dropped if it would block the event loop.
+void print_delay(const std::string& message) {
+  pollfd output{.fd = STDERR_FILENO, .events = POLLOUT, .revents = 0};
+  if (poll(&output, 1, 0) != 1 || output.revents != POLLOUT) return;
+  const std::string line = message + '\n';
+  [[maybe_unused]] const ssize_t written = ::write(STDERR_FILENO, line.data(), line.size());
+}
 
 std::unexpected<Error> refused(const scsi::Command& command, const scsi::Outcome& outcome) {
-  return fail_device(scsi::error_code(outcome), "{} failed: {}", command.name, scsi::describe(outcome));
+  return fail_device(scsi::final_error_code(command, outcome), "{} failed: {}", command.name, scsi::describe(outcome));
 }
 
 std::vector<std::byte> what_came(const IscsiData& data, const scsi::Outcome& outcome) {
@@ -121,7 +135,8 @@ class BackingOff final : public scsi::Transport {
 }  // namespace
 
 IscsiSession::IscsiSession(EventLoop& loop, IscsiName name, std::string shown_name, bool writes)
-    : loop_(loop),
+    : on_delay(print_delay),
+      loop_(loop),
       executor_(loop.executor()),
       target_(std::move(name)),
       shown_name_(std::move(shown_name)),
@@ -156,6 +171,13 @@ Task<Result<std::unique_ptr<IscsiSession>>> IscsiSession::open(EventLoop& loop, 
 
 std::unexpected<Error> IscsiSession::closed() const {
   return fail_device(ESHUTDOWN, "{}: the device is closed", shown_name_);
+}
+
+void IscsiSession::report_delay(Time began, std::string_view what, const std::string& reason) {
+  const Time now = executor_.now();
+  if (now < began + kQuietRetries || now < next_report_) return;
+  next_report_ = now + kBetweenReports;
+  on_delay(fmt::format("{}: still retrying {} after {} s: {}", shown_name_, what, (now - began) / 1s, reason));
 }
 
 Task<Result<std::string>> IscsiSession::resolve_portal() {
@@ -194,7 +216,8 @@ Task<Result<>> IscsiSession::examine(IscsiConnection& connection) {
 
 /// Takes in the unit attentions that a new nexus finds, and waits for a disk that is starting up.
 Task<Result<>> IscsiSession::await_ready(IscsiConnection& connection, bool& power_on) {
-  const Time give_up = executor_.now() + target_.timeout;
+  const Time began = executor_.now();
+  const Time give_up = began + target_.timeout;
   int attentions = 0;
   for (;;) {
     IscsiConnection::Answer answer = co_await connection.perform(scsi::test_unit_ready(), {});
@@ -208,16 +231,17 @@ Task<Result<>> IscsiSession::await_ready(IscsiConnection& connection, bool& powe
     bool passing = outcome.status == Status::busy || outcome.status == Status::task_set_full ||
                    outcome.sense.key == scsi::kNotReady;
     if (!passing || executor_.now() > give_up) co_return refused(scsi::test_unit_ready(), outcome);
+    report_delay(began, scsi::test_unit_ready().name, scsi::describe(outcome));
     co_await executor_.sleep_for(kBusyPause);
   }
 }
 
-/// Empty where the logical unit has no such page.
+/// Empty where the logical unit has no such page. A refusal by one that had the page fails only this login.
 Task<Result<std::vector<std::byte>>> IscsiSession::read_unit_names(IscsiConnection& connection) {
   for (std::size_t room = scsi::kIdentificationBytes;;) {
     const auto ask = scsi::inquiry_page(scsi::kIdentificationPage, static_cast<std::uint16_t>(room));
     auto page = co_await query_on(connection, ask);
-    if (!page && page.error().code() == EOPNOTSUPP) co_return std::vector<std::byte>{};
+    if (!page && page.error().code() == EOPNOTSUPP && unit_names_.empty()) co_return std::vector<std::byte>{};
     if (!page) co_return page;
     CO_TRY(const std::size_t needed, scsi::identification_bytes(*page));
     if (needed <= room || needed > std::numeric_limits<std::uint16_t>::max()) co_return scsi::decode_unit_names(*page);
@@ -283,12 +307,13 @@ Task<void> IscsiSession::make_power_witness(IscsiConnection& connection) {
 }
 
 Task<Result<std::vector<std::byte>>> IscsiSession::query_on(IscsiConnection& connection, scsi::Command command) {
-  for (int attentions = 0;; ++attentions) {
+  for (int attentions = 0, refusals = 0;; ++attentions) {
     IscsiData data = IscsiData::of(std::vector<std::byte>(command.length_bytes));
     IscsiConnection::Answer answer = co_await connection.perform(command, data);
     if (!answer.answered) co_return fail_device(ECONNABORTED, "{}", connection.reason());
     if (answer.outcome.status == Status::good) co_return what_came(data, answer.outcome);
-    if (answer.outcome.sense.key != scsi::kUnitAttention || attentions == kMostAttentions)
+    if (scsi::is_unexplained_refusal(command, answer.outcome) && ++refusals < scsi::kUnexplainedAttempts) continue;
+    if (answer.outcome.sense.key != scsi::kUnitAttention || attentions >= kMostAttentions)
       co_return refused(command, answer.outcome);
   }
 }
@@ -312,6 +337,7 @@ Task<void> IscsiSession::keep_connected() {
       Result<> connected = co_await connect();
       if (connected) break;
       last_error_ = connected.error();
+      report_delay(down_since_, "the login", last_error_.describe());
       [[maybe_unused]] bool notified = co_await changed_.wait_until(executor_.now() + pause);
     }
     if (!connection_) break;
@@ -386,14 +412,19 @@ Task<Result<IscsiConnection::Answer>> IscsiSession::send(scsi::Command command, 
 
 Task<Result<scsi::Outcome>> IscsiSession::perform(scsi::Command command, IscsiData data) {
   CO_TRY_VOID(co_await connected());
-  const Time give_up = executor_.now() + target_.recovery + target_.timeout;
-  for (;;) {
+  const Time began = executor_.now();
+  const Time give_up = began + target_.recovery + target_.timeout;
+  for (int refusals = 0;;) {
     CO_TRY(IscsiConnection::Answer answer, co_await send(command, data));
     if (answer.answered && !meet_obstacle(command, answer.outcome)) co_return answer.outcome;
+    if (answer.answered && scsi::is_unexplained_refusal(command, answer.outcome) &&
+        ++refusals == scsi::kUnexplainedAttempts)
+      co_return answer.outcome;
     if (executor_.now() > give_up) {
       co_return fail_device(ETIMEDOUT, "{}: {} did not succeed in time: {}", shown_name_, command.name,
                             answer.answered ? scsi::describe(answer.outcome) : "the connection broke repeatedly");
     }
+    report_delay(began, command.name, answer.answered ? scsi::describe(answer.outcome) : "the connection broke");
     bool attention = answer.answered && answer.outcome.sense.key == scsi::kUnitAttention;
     if (answer.answered && !attention) co_await executor_.sleep_for(kBusyPause);
   }

@@ -34,6 +34,7 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/disk/device.h"
@@ -64,7 +65,7 @@ class IscsiSession final : public scsi::Transport {
   const scsi::Capacity& capacity() const { return *capacity_; }
 
   /// Sends until it is answered with something else than a passing obstacle (unit attention, busy, aborted). For
-  /// commands that may be executed more than once.
+  /// commands that may be executed more than once. An optional command gives up soon (scsi/optional_commands.h).
   Task<Result<scsi::Outcome>> perform(scsi::Command command, IscsiData data);
   /// perform(), and what came.
   Task<Result<std::vector<std::byte>>> query(scsi::Command command);
@@ -87,6 +88,8 @@ class IscsiSession final : public scsi::Transport {
   std::uint64_t changes() const { return connections_ + attentions_; }
   /// Optional. It is told of each reply with sense data, also of those that the session deals with itself.
   std::function<void(const scsi::Command&, const scsi::Outcome&)> on_sense;
+  /// It gets a message when a command or a login has been retried for seconds. The default prints it on stderr.
+  std::function<void(const std::string&)> on_delay;
   /// Logs out. No coroutine may be waiting for a command.
   Task<void> close();
 
@@ -110,6 +113,7 @@ class IscsiSession final : public scsi::Transport {
   Task<Result<scsi::Capacity>> read_capacity_on(IscsiConnection& connection);
   bool meet_obstacle(const scsi::Command& command, const scsi::Outcome& outcome);
   Task<void> note_change(scsi::Command command, ReservationKey new_key, bool persists);
+  void report_delay(Time began, std::string_view what, const std::string& reason);
   std::unexpected<Error> closed() const;
 
   EventLoop& loop_;
@@ -133,6 +137,7 @@ class IscsiSession final : public scsi::Transport {
   Time lowered_at_{};
   Gate sent_{executor_};  ///< counts the commands that the target has
   Time down_since_{};
+  Time next_report_{};
   Error last_error_{EIO};
   bool power_on_seen_ = false;  ///< by a command of the connection that has just broken
   bool wrong_disk_ = false;

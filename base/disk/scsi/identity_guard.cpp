@@ -11,6 +11,7 @@
 
 #include "base/disk/dm/underlying_disks.h"
 #include "base/disk/multipath/kernel_paths.h"
+#include "base/disk/scsi/optional_commands.h"
 #include "base/disk/scsi/sg_transport.h"
 #include "base/first_line.h"
 
@@ -39,15 +40,17 @@ bool passes_flushes(dev_t device, const std::string& disk) {
          first_line("/sys/block/" + disk + "/queue/write_cache") != "write through";
 }
 
-/// Empty if the logical unit has no device identification page.
+/// Empty if the logical unit says that it has no device identification page. Fails with EOPNOTSUPP if it refuses the
+/// page without a reason.
 Task<Result<std::vector<std::byte>>> inquire_designators(scsi::Transport& disk) {
   for (std::vector<std::byte> page(scsi::kIdentificationBytes);;) {
     const scsi::Command command =
         scsi::inquiry_page(scsi::kIdentificationPage, static_cast<std::uint16_t>(page.size()));
-    CO_TRY(const scsi::Outcome outcome, co_await disk.execute(command, page));
+    CO_TRY(const scsi::Outcome outcome, co_await scsi::execute_until_explained(disk, command, page));
     if (outcome.status != scsi::Status::good) {
       if (scsi::error_code(outcome) == EOPNOTSUPP) co_return std::vector<std::byte>{};
-      co_return fail_device(scsi::error_code(outcome), "{}: INQUIRY: {}", disk.name(), scsi::describe(outcome));
+      co_return fail_device(scsi::final_error_code(command, outcome), "{}: INQUIRY: {}", disk.name(),
+                            scsi::describe(outcome));
     }
     const auto received = std::span(page).first(outcome.transferred_bytes);
     CO_TRY(const std::size_t needed, scsi::identification_bytes(received));
@@ -141,7 +144,11 @@ Task<Result<>> IdentityGuard::flush_unknown_caches() {
 Task<Result<>> IdentityGuard::watch(std::vector<WatchedDisk> disks) {
   for (WatchedDisk& disk : disks) {
     std::string counts = disk.error_counts();
-    CO_TRY(std::vector<std::byte> designators, co_await identify(*disk.transport));
+    Result<std::vector<std::byte>> found = co_await inquire_designators(*disk.transport);
+    // Only now does an unexplained refusal mean that the page is missing. Later it is a fault that should pass.
+    if (!found && found.error().code() == EOPNOTSUPP) found.emplace();
+    if (!found) found = co_await identify(*disk.transport);
+    CO_TRY(std::vector<std::byte> designators, std::move(found));
     if (designators.empty() && !disk.kernel_flushes) continue;
     disks_.push_back(
         {.disk = std::move(disk), .designators = std::move(designators), .error_counts = std::move(counts)});

@@ -4,6 +4,8 @@
 #include <array>
 #include <vector>
 
+#include "base/disk/scsi/optional_commands.h"
+
 namespace corral {
 
 using namespace std::chrono_literals;
@@ -23,7 +25,7 @@ ScsiReservations::ScsiReservations(Executor& executor, std::unique_ptr<scsi::Tra
     : executor_(executor), transport_(*transport), owned_(std::move(transport)), turn_(executor) {}
 
 std::unexpected<Error> ScsiReservations::refused(const scsi::Command& command, const scsi::Outcome& outcome) const {
-  const int code = outcome.sense.key == scsi::kNotReady ? ENOLINK : scsi::error_code(outcome);
+  const int code = outcome.sense.key == scsi::kNotReady ? ENOLINK : scsi::final_error_code(command, outcome);
   return fail_device(code, "{}: {} failed: {}", transport_.name(), command.name, scsi::describe(outcome));
 }
 
@@ -31,7 +33,7 @@ Task<Result<scsi::Outcome>> ScsiReservations::execute(scsi::Command command, std
                                                       bool stop_at_changes) {
   Result<scsi::Outcome> outcome;
   for (int attempt = 0; attempt < kAttempts; ++attempt) {
-    outcome = co_await transport_.execute(command, data);
+    outcome = co_await scsi::execute_until_explained(transport_, command, data);
     bool asks_only = command.direction == scsi::Command::Direction::from_device;
     if (!outcome && asks_only && outcome.error().code() == ECONNABORTED) continue;
     if (!outcome) co_return outcome;

@@ -17,6 +17,7 @@ struct LunState {
   std::uint8_t peripheral = 0;
   int errors = 0;
   int failing_inquiries = 0;
+  int bare_refusals = 0;  ///< of inquiries
   int inquiries = 0;
   int looks = 0;
   int replaced_at_look = 0;
@@ -42,6 +43,7 @@ class IdentifiedLun final : public scsi::Transport {
     }
     ++state_.inquiries;
     if (state_.failing_inquiries-- > 0) co_return fail_device(ECONNABORTED, "the path failed");
+    if (state_.bare_refusals-- > 0) co_return scsi::Outcome{.status = scsi::Status::check_condition};
     // One NAA designator of the logical unit.
     const std::array<std::uint8_t, 16> page{state_.peripheral, 0x83, 0, 12, 1, 3, 0, 8, 0x50, 0, 0, 0, 0, 0, 0,
                                             state_.serial};
@@ -56,7 +58,7 @@ class IdentifiedLun final : public scsi::Transport {
 };
 
 struct GuardedLun {
-  GuardedLun() {
+  explicit GuardedLun(LunState state = {}) : lun(state) {
     std::vector<WatchedDisk> disks;
     disks.push_back({.transport = std::make_unique<IdentifiedLun>(lun),
                      .error_counts =
@@ -128,6 +130,18 @@ TEST_CASE_METHOD(GuardedLun, "a flush fails if the disk cannot be identified") {
   ++lun.errors;
   lun.failing_inquiries = 1'000'000;
   CHECK(status(guard.flush()) == ECONNABORTED);
+}
+
+TEST_CASE("a disk that refuses its identification page without sense data is used at once") {
+  GuardedLun guarded({.bare_refusals = 1000});
+  CHECK(guarded.lun.inquiries < 10);
+  CHECK(guarded.write(WriteMode::write_through) == 0);
+}
+
+TEST_CASE_METHOD(GuardedLun, "a known disk that gives no sense data for a while does not count as replaced") {
+  lun.bare_refusals = 20;
+  ++lun.errors;
+  CHECK(write(WriteMode::write_through) == 0);
 }
 
 TEST_CASE("a write cache of which the kernel does not know is flushed") {
