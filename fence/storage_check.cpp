@@ -105,8 +105,7 @@ Task<Result<StorageChecker::Probe>> StorageChecker::probe_write() {
   CO_TRY_VOID(co_await read_sector(device_, offset, sector.span()));
   const std::span<std::byte> mark = sector.span().last(sizeof(check_.nonce));
   std::memcpy(mark.data(), &check_.nonce, mark.size());
-  const Result<> written = check_.write_quietly ? co_await check_.write_quietly(offset, sector.span())
-                                                : co_await device_.write(offset, sector.span(), WriteMode::cached);
+  const Result<> written = co_await check_.write_probe(offset, sector.span());
   CO_TRY_VOID(co_await read_sector(device_, offset, found.span()));
   if (std::ranges::equal(found.span(), sector.span())) {
     std::ranges::fill(mark, std::byte{0});
@@ -249,7 +248,7 @@ Task<Result<>> StorageChecker::run() {
   CO_TRY(const RegistrationTables tables, co_await read_tables());
   CO_TRY_VOID(co_await check_keys(tables));
   Probe probe = Probe::skipped;
-  if (tables.all_reserved()) {
+  if (check_.write_probe && tables.all_reserved()) {
     CO_TRY(probe, co_await probe_write());
   }
   if (probe == Probe::refused) co_return Result<>{};
@@ -268,7 +267,15 @@ Task<Result<>> StorageChecker::run() {
                  "would not stop a fenced node: enable persistent reservations on the storage, {}",
                  device_.name(), kOtherMethods);
 }
+
+Task<Result<>> write_directly(Device& device, std::uint64_t offset_bytes, WriteSpan sector) {
+  co_return co_await device.write(offset_bytes, sector, WriteMode::cached);
+}
 }  // namespace
+
+WriteSector direct_writer(Device& device) {
+  return [&device](std::uint64_t offset, WriteSpan sector) { return write_directly(device, offset, sector); };
+}
 
 Error writes_without_key(const std::string& node) {
   return Error(ENOTSUP, fmt::format("node {} writes to the disk, but this host sees no key of it, so it could not be "

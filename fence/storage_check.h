@@ -3,7 +3,7 @@
 ///
 /// - keep separate registrations on each of its controllers, so that a fence on one leaves the other open;
 /// - see two hosts as one I_T nexus, so that one host's registration replaces the other's;
-/// - execute the writes of a host that is not registered.
+/// - execute the writes of a host that is not registered. That is tested only where a refused write is harmless.
 ///
 /// The check changes no registration, so a refused mount disturbs no node. It refuses only on evidence: a living
 /// member without a key, another node's key on this nexus, or a write that has landed. FencingMonitor continues the
@@ -24,9 +24,12 @@ struct StorageCheck {
   cluster::Header header;
   std::uint32_t journals = 0;
   std::uint64_t nonce = 0;  ///< a random number
-  /// Optional. It replaces the device's own write for the one that the disk should refuse.
-  WriteSector write_quietly{};
+  /// Sends the write that the disk should refuse (fence/probe_writer.h). If it is empty, no such write is sent.
+  WriteSector write_probe{};
 };
+
+/// Sends the probe as an ordinary write of the device, which must outlive the result.
+WriteSector direct_writer(Device& device);
 
 /// Fails with ENOTSUP, the cause and the alternatives if the disk cannot fence. It does nothing if the cluster fences
 /// in another way. It takes a failure timeout if a living member's key is missing.

@@ -4,16 +4,13 @@
 #include <array>
 
 #include <arpa/inet.h>
-#include <fcntl.h>
 #include <netinet/in.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include "base/disk/device_identity.h"
-#include "base/disk/dm/underlying_disks.h"
-#include "base/disk/scsi/sg_transport.h"
 #include "base/host_names.h"
 #include "dlm/cluster/net/address.h"
+#include "fence/probe_writer.h"
 #include "fence/storage_check.h"
 #include "fs/node/host_addresses.h"
 #include "fs/node/mapping_check.h"
@@ -59,33 +56,6 @@ Task<Result<>> check_is_original(Executor& executor, cluster::CloneDetector& clo
   const std::string& device = area.device().name();
   co_return fail(EBUSY, "{}: a copy of the disk on which {} work{}: {}", device, cluster::describe_nodes(elsewhere),
                  elsewhere.size() == 1 ? "s" : "", cluster::advice_for_copy(device));
-}
-
-/// A unit attention means that the command was not executed.
-Task<Result<>> write_by_sg_io(std::shared_ptr<SgTransport> disk, std::uint64_t offset_bytes, WriteSpan sector) {
-  constexpr int kMostAttentions = 64;
-  const auto bytes = static_cast<std::uint32_t>(sector.size());
-  std::vector<std::byte> data(sector.begin(), sector.end());
-  for (int attentions = 0;; ++attentions) {
-    CO_TRY(const scsi::Outcome outcome,
-           co_await disk->execute(scsi::write(offset_bytes / bytes, 1, bytes, false), data));
-    if (outcome.status == scsi::Status::good) co_return Result<>{};
-    if (outcome.sense.key != scsi::kUnitAttention || attentions == kMostAttentions)
-      co_return fail_device(scsi::error_code(outcome), "WRITE(16) failed: {}", scsi::describe(outcome));
-  }
-}
-
-/// The kernel logs an I/O error for a refused write, unless that went by SG_IO. Returns nothing unless the device is a
-/// whole SCSI disk with one path.
-WriteSector quiet_writer_for(EventLoop& loop, const std::string& device) {
-  struct stat status{};
-  if (stat(device.c_str(), &status) != 0 || !S_ISBLK(status.st_mode) || is_part_of_disks(status.st_rdev) ||
-      is_on_multipath(device))
-    return {};
-  FileDescriptor opened(open(device.c_str(), O_RDONLY | O_CLOEXEC));
-  if (!opened || !SgTransport::takes_commands(opened.get())) return {};
-  return [disk = std::make_shared<SgTransport>(loop, std::move(opened), device)](
-             std::uint64_t offset, WriteSpan sector) { return write_by_sg_io(disk, offset, sector); };
 }
 
 /// Another volume of this host may have the cluster's port. Peers read this node's port from its slot, so any will do;
@@ -177,8 +147,7 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
                            *mount->clone_detector_, options.name, logger};
   CO_TRY(mount->fencer_, co_await choose_fencer(parts, header));
   if (!listener)
-    CO_TRY_VOID(
-        co_await check_storage(parts, {header, journals, random.next(), quiet_writer_for(loop, device.name())}));
+    CO_TRY_VOID(co_await check_storage(parts, {header, journals, random.next(), probe_writer_for(loop, device)}));
   devices.paths.watch(logger);
   CO_TRY(mount->links_, listener ? TlsLinks::inherit(loop, {.cluster = header.cluster, .secret = header.secret}, logger,
                                                      std::move(listener))

@@ -108,7 +108,7 @@ TEST_CASE("a node cannot mount through the I_T nexus of another") {
   const NexusId nexus = bench.nodes[0]->device.nexus();
   const auto keys = bench.disk.reservations().keys().keys;
   const std::string name = GENERATE("b", "node-0");
-  bench.prepare(1, nexus);
+  bench.prepare(1, nexus).may_probe = GENERATE(true, false);
   CHECK(bench.start(1, name).contains("the disk sees this host and node node-0 as one initiator"));
   CHECK(bench.disk.reservations().keys().keys == keys);
   bench.check_first_works();
@@ -132,6 +132,14 @@ TEST_CASE("a second node cannot mount a disk that executes unregistered writes")
   bench.check_first_works();
   bench.unmount_all();
   bench.check_volume();
+}
+
+TEST_CASE("a host on which a refused write has consequences writes nothing before it has registered") {
+  // This disk would execute such a write, and the mount would then be refused.
+  TargetBench bench(1, {.enforces = false});
+  bench.prepare(1).may_probe = false;
+  CHECK(bench.start(1, "b").empty());
+  bench.check_first_works();
 }
 
 TEST_CASE("a mount fails at once if the disk has no room for its registration") {

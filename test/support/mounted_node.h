@@ -54,6 +54,8 @@ class MountedNode {
     node.reset();
   }
 
+  /// False for a host on which a refused write has consequences (fence/probe_writer.h).
+  bool may_probe = true;
   /// Puts something of the caller's between the filesystem and its lock space.
   std::function<std::unique_ptr<LockSpace>(LockSpace&)> watch_locks;
   /// Told when the node is a member no more, or its filesystem has withdrawn.
@@ -70,7 +72,9 @@ class MountedNode {
     const FencingParts parts{world_.node, area,           devices.writes, programs,
                              watchdog,    clone_detector, name,           Logger(sink_)};
     CO_TRY(fencer, co_await choose_fencer(parts, header));
-    if (saved == nullptr) CO_TRY_VOID(co_await check_storage(parts, {header, journals, Random(random).next()}));
+    const StorageCheck check{header, journals, Random(random).next(),
+                             may_probe ? direct_writer(area.device()) : WriteSector()};
+    if (saved == nullptr) CO_TRY_VOID(co_await check_storage(parts, check));
     cluster::NodeOptions about{.name = std::move(name),
                                .journals = journals,
                                .incarnation = cluster::new_incarnation(world_.node.clock().wall(), random)};
