@@ -33,7 +33,7 @@ SimulatedCluster::SimulatedCluster(ClusterOptions chosen)
     : options(chosen),
       random(chosen.seed),
       disk(area_image(header_of(chosen))),
-      network(world, random.next()),
+      network(world, random.next(), {.needs_peers = true}),
       header(header_of(chosen)) {
   clock.advance_to(Time(1h));
   for (std::uint32_t i = 0; i < options.nodes; ++i)

@@ -47,7 +47,13 @@ class SimulatedLinks final : public cluster::LinkProvider, private Link {
     take_slot();
     return *this;
   }
-  void set_peers(std::vector<cluster::Peer>) override {}
+  /// A peer that would only get a refusal is not connected.
+  void set_peers(std::vector<cluster::Peer> peers) override {
+    peers_.clear();
+    for (const cluster::Peer& peer : peers)
+      if (peer.refusal.empty()) peers_.insert(peer.member);
+    if (end_ != nullptr) network_.set_peers(self_, peers_);
+  }
   void close() override { drop(false); }
   std::uint32_t packet_bytes(Member) const override { return 1500; }
   cluster::LinkQuality quality(Member peer) override { return network_.quality(self_.node, peer.node); }
@@ -114,6 +120,7 @@ class SimulatedLinks final : public cluster::LinkProvider, private Link {
   void take_slot() {
     ends_[self_.node] = this;
     end_ = &network_.add(self_);
+    network_.set_peers(self_, peers_);
     for (std::size_t channel = 0; channel < kChannels; ++channel)
       end_->attach(static_cast<LinkChannel>(channel), &receivers_[channel]);
   }
@@ -149,6 +156,7 @@ class SimulatedLinks final : public cluster::LinkProvider, private Link {
   Link* end_ = nullptr;
   SimulatedLinks* replaced_ = nullptr;     ///< the provider that had the slot before, and still lives
   SimulatedLinks* replaced_by_ = nullptr;  ///< the provider that has it now
+  std::set<Member> peers_;
   std::set<Member> connected_;
   std::array<Receiver, kChannels> receivers_{};
   std::deque<std::function<void()>> queue_;

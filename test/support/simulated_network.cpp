@@ -30,6 +30,7 @@ class SimulatedNetwork::End final : public Link {
   LinkUser* user(LinkChannel channel) const { return users_[static_cast<std::size_t>(channel)]; }
   Connection& to(NodeId peer) { return connections_[peer]; }
   std::map<NodeId, Connection>& connections() { return connections_; }
+  std::set<Member>& peers() { return peers_; }
 
   template <class Tell>
   void tell_users(Tell tell) {
@@ -43,6 +44,7 @@ class SimulatedNetwork::End final : public Link {
   Member self_;
   std::array<LinkUser*, kChannels> users_{};
   std::map<NodeId, Connection> connections_;
+  std::set<Member> peers_;
 };
 
 SimulatedNetwork::SimulatedNetwork(Executor& executor, std::uint64_t seed, SimulatedNetworkOptions options)
@@ -96,6 +98,18 @@ Link& SimulatedNetwork::add(Member member) {
   return end;
 }
 
+void SimulatedNetwork::set_peers(Member member, std::set<Member> peers) {
+  if (!options_.needs_peers) return;
+  End* end = end_of(member.node);
+  CHECK_INVARIANT(end != nullptr && end->self() == member);
+  for (const auto& [node, connection] : end->connections())
+    if (connection.number != 0 && !peers.contains(connection.peer)) give_up(member.node, node, connection.number);
+  for (const Member& peer : peers)
+    if (!end->peers().contains(peer))
+      later(latency(), [this, a = member.node, b = peer.node] { connect_if_possible(a, b); });
+  end->peers() = std::move(peers);
+}
+
 void SimulatedNetwork::kill(Member member, bool silent) {
   End* end = end_of(member.node);
   CHECK_INVARIANT(end != nullptr && end->self() == member);
@@ -115,6 +129,7 @@ void SimulatedNetwork::connect_if_possible(NodeId a, NodeId b) {
   End* other = end_of(b);
   if (one == nullptr || other == nullptr || cut_between(a, b) || cut_between(b, a)) return;
   if (refusing_.contains(a) || refusing_.contains(b)) return;
+  if (options_.needs_peers && !(one->peers().contains(other->self()) && other->peers().contains(one->self()))) return;
   // A half-open end first has to learn that its old connection has gone.
   if (one->to(b).number != 0 || other->to(a).number != 0) return;
   const std::uint64_t number = next_connection_++;

@@ -30,6 +30,9 @@ struct SimulatedNetworkOptions {
   Duration latency_max = std::chrono::microseconds(500);
   Duration stall_timeout = std::chrono::seconds(2);
   Duration reconnect_delay = std::chrono::milliseconds(10);
+  /// Two ends connect only while each lists the other (set_peers()), as real links do. Otherwise all ends connect. The
+  /// simulations of whole clusters leave it off, because their recorded seeds depend on the time of each connection.
+  bool needs_peers = false;
 };
 
 /// One delivered message, for traces and counts.
@@ -50,6 +53,8 @@ class SimulatedNetwork {
   /// The end of a new member, which connects to all others; an earlier life of the node must have been killed. The
   /// network owns the end until it is killed.
   Link& add(Member member);
+  /// Replaces the peers of the member's end. See SimulatedNetworkOptions::needs_peers.
+  void set_peers(Member member, std::set<Member> peers);
   /// The process is gone. With `silent` its host is too: no reset is sent, and peers find out by their timeouts.
   void kill(Member member, bool silent);
 
