@@ -177,8 +177,8 @@ bool JoinProtocol::a_lower_joiner_may_live() const {
   });
 }
 
-/// A leader that suits both could admit such a joiner together with this node, and would then fence one of them. Only
-/// the newer node waits, until the older is a member or refused.
+/// A leader of release 0.3.0 lacks Joiners::reaches_admitted(). It could admit such a joiner together with this node,
+/// and would then fence one of them. Only the newer node waits, until the older is a member or refused.
 bool JoinProtocol::a_too_old_joiner_may_live() const {
   return std::ranges::any_of(node_.incarnations.occupied(), [this](const Slot* slot) {
     return !node_.record.view.contains(slot->member()) && slot->protocol_version < node_.speaker().versions.oldest() &&

@@ -69,7 +69,7 @@ std::optional<MembershipMessage> Joiners::objection_to(Member joiner, const Join
 /// It would not know about them, and would treat their locks as free.
 bool Joiners::has_to_wait(Member joiner) const {
   if (!recoveries_.all_done() || node_.view.find(joiner.node)) return true;
-  if (!is_reached_by_all(joiner)) return true;
+  if (!is_reached_by_all(joiner) || !reaches_admitted(joiner)) return true;
   const std::string& name = node_.incarnations.slot(joiner.node)->name;
   return std::ranges::any_of(node_.incarnations.occupied(), [&](const Slot* other) {
     if (other->id == joiner.node) return false;
@@ -83,6 +83,17 @@ bool Joiners::is_reached_by_all(Member joiner) const {
   return std::ranges::all_of(node_.view.members, [&](const Member& member) {
     if (member == node_.self) return node_.incarnations.hears(joiner);
     return !node_.incarnations.holds(member) || node_.incarnations.slot(member.node)->hears[joiner.node.value];
+  });
+}
+
+/// Joiners that enter the same view must be connected too. Otherwise one of them waits until the other is a member, and
+/// is refused if it still cannot reach that member.
+bool Joiners::reaches_admitted(Member joiner) const {
+  return std::ranges::all_of(joiners_, [&](const auto& entry) {
+    const auto& [other, state] = entry;
+    if (other == joiner || !state.admitted || !node_.incarnations.holds(other)) return true;
+    return node_.incarnations.slot(other.node)->hears[joiner.node.value] &&
+           node_.incarnations.slot(joiner.node)->hears[other.node.value];
   });
 }
 

@@ -37,6 +37,7 @@ class Joiners {
   std::optional<MembershipMessage> objection_to(Member joiner, const Joiner& state) const;
   bool has_to_wait(Member joiner) const;
   bool is_reached_by_all(Member joiner) const;
+  bool reaches_admitted(Member joiner) const;
 
   ThisNode& node_;
   const Recoveries& recoveries_;

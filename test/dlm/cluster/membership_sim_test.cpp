@@ -639,12 +639,27 @@ TEST_CASE("of two incompatible nodes that join at once, one is refused beside a 
     cluster.node(1).protocols = {.newest = retired, .older = 0};
     cluster.start(0);
     expect(cluster, 20s, {0});
-    // Real links never connect nodes without a common version, but simulated ones connect all nodes.
+    cluster.start(1);
+    cluster.start(2);
+    REQUIRE(cluster.run_until(60s, [&] { return cluster.node(1).end || cluster.node(2).end; }));
+    const auto& end = cluster.node(cluster.node(1).end ? 1 : 2).end;
+    CHECK((end && end->why == MembershipEnded::Why::refused));
+    expect(cluster, 60s, {0, cluster.node(1).end ? 2U : 1U});
+  });
+}
+
+TEST_CASE("of two joiners that do not reach each other, one is refused and none is fenced", "[sim]") {
+  for_seeds(25, [](std::uint64_t seed) {
+    SimulatedCluster cluster({.seed = seed, .nodes = 3, .journals = 3});
+    cluster.start(0);
+    expect(cluster, 20s, {0});
+    let_rejoin(cluster, false);
     cluster.network.cut(NodeId(1), NodeId(2));
     cluster.network.cut(NodeId(2), NodeId(1));
     cluster.start(1);
     cluster.start(2);
     REQUIRE(cluster.run_until(60s, [&] { return cluster.node(1).end || cluster.node(2).end; }));
+    INFO(cluster.describe());
     const auto& end = cluster.node(cluster.node(1).end ? 1 : 2).end;
     CHECK((end && end->why == MembershipEnded::Why::refused));
     expect(cluster, 60s, {0, cluster.node(1).end ? 2U : 1U});
