@@ -135,13 +135,16 @@ TEST_CASE("a full volume grows, and a power failure meanwhile leaves it consiste
     must(world.run(filesystem.unmount()));
     CHECK(fsck_gfs2(disk.contents()).empty());
     constexpr std::uint64_t kStep = CORRAL_SANITIZED ? 15 : 1;
+    std::uint64_t cuts = 0;
     for (std::uint64_t event = 0; event <= disk.event_count(); event += kStep) {
       if (!is_in_sweep(event / kStep)) continue;
+      ++cuts;
       INFO("cut after event " << event);
       CHECK(sim::examine(disk.after({.event = event, .seed = event}), event, {}, QuotaMode::off, false)
                 .value_or("")
                 .empty());
     }
+    CHECK(cuts != 0);
   }
 }
 

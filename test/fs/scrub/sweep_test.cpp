@@ -15,20 +15,28 @@ using namespace corral::test;
 
 namespace {
 
-/// Sanitizers get a sample. The short sweep tries each kind of block with one of the three kinds of harm.
-void for_each_damage(const std::function<void(const Target&, Harm, std::uint64_t seed)>& test) {
+bool is_any_damage(const Target& /*target*/, Harm /*harm*/) {
+  return true;
+}
+
+/// The short sweep tries each kind of block with one of the three kinds of harm. Sanitizers get a seventh of the cases.
+void for_each_damage(const std::function<void(const Target&, Harm, std::uint64_t seed)>& test,
+                     const std::function<bool(const Target&, Harm)>& applies = is_any_damage) {
   std::uint64_t turn = run_seed();
   std::uint64_t seed = number_from_environment("CORRAL_SEED", 1);
+  std::uint64_t cases = 0;
   for (const Target& target : filled_volume().targets) {
     const auto sampled = static_cast<Harm>(++turn % 3);
     for (const Harm harm : {Harm::zeros, Harm::garbage, Harm::bad_sector}) {
-      if (++seed % 7 != 0 && CORRAL_SANITIZED != 0) continue;
-      if (harm != sampled && !sweeps_are_full()) continue;
+      ++seed;
+      if (!applies(target, harm) || (harm != sampled && !sweeps_are_full())) continue;
+      if (cases++ % 7 != 0 && CORRAL_SANITIZED != 0) continue;
       DYNAMIC_SECTION(target.what << ", harm " << static_cast<int>(harm)) {
         test(target, harm, seed);
       }
     }
   }
+  CHECK(cases != 0);
 }
 
 void check_other_files(DamagedCluster& cluster, std::uint32_t node, const Target& target) {
@@ -158,8 +166,10 @@ TEST_CASE("a scrub names each damage, and repairs it or says what does", "[damag
 }
 
 TEST_CASE("a crash at any point of a repair leaves the damage or its repair", "[damage]") {
-  for_each_damage([](const Target& target, Harm harm, std::uint64_t seed) {
-    if (target.remedy != scrub::Remedy::repaired || harm != Harm::garbage) return;
+  const auto is_repaired = [](const Target& target, Harm harm) {
+    return target.remedy == scrub::Remedy::repaired && harm == Harm::garbage;
+  };
+  const auto cut_repair = [](const Target& target, Harm harm, std::uint64_t seed) {
     DamagedCluster cluster(1, seed);
     cluster.harm(target.block, harm);
     cluster.scrub(0, {.path = target.path});
@@ -174,5 +184,6 @@ TEST_CASE("a crash at any point of a repair leaves the damage or its repair", "[
       if (found != without_totals(before)) REQUIRE(found == without_totals(after));
     }
     cluster.stop();
-  });
+  };
+  for_each_damage(cut_repair, is_repaired);
 }
