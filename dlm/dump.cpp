@@ -10,6 +10,15 @@ namespace corral::dlm {
 
 namespace {
 
+/// A file's waiters share this many entries of `waits_for`. Complete lists would grow with holders times waiters.
+constexpr std::size_t kDumpedConflicts = 4096;
+
+bool has_waiters(const Resource& resource) {
+  const auto is_pending = [](const OwnLock& lock) { return lock.pending.operation != OwnLock::Operation::none; };
+  if (std::ranges::any_of(resource.owned, is_pending)) return true;
+  return resource.queue && !(resource.queue->locks().converting().empty() && resource.queue->locks().waiting().empty());
+}
+
 /// Locks in the way of `waiting`: granted ones of an incompatible mode, and those ahead of it in its queue.
 std::vector<LockOwner> in_the_way(const LockQueue& queue, const QueuedLock& waiting) {
   std::vector<LockOwner> owners;
@@ -49,8 +58,12 @@ void dump_queue(const LockQueue& queue, Time now, DumpedResource& into) {
 void dump_ranges(const RangeLocks::File& file, Time now, DumpedResource& into) {
   for (const HeldRange& held : file.table.held())
     into.ranges.push_back({held, false, {}, {}});
-  for (const RangeLocks::WaitingRange& waiting : file.waiting)
-    into.ranges.push_back({waiting.wanted, true, now - waiting.since, file.table.conflicting_owners(waiting.wanted)});
+  for (const auto& [ticket, entry] : file.waiting.entries()) {
+    const WaitingRange& waiting = entry.request;
+    const std::size_t share = std::max<std::size_t>(1, kDumpedConflicts / file.waiting.size());
+    into.ranges.push_back(
+        {waiting.wanted, true, now - waiting.since, file.table.conflicting_owners(waiting.wanted, share)});
+  }
 }
 
 std::string milliseconds(Duration duration) {
@@ -118,6 +131,9 @@ DumpedLock Engine::dump_owned(const OwnLock& lock) const {
 Dump Engine::dump(DumpScope scope) const {
   Dump dump{node_.self, node_.view, describe_state(), node_.deaths.unrecovered(), {}};
   for (const Resource& resource : resources_.in_order()) {
+    const auto file = ranges_.mastered().find(resource.name);
+    const bool has_ranges = file != ranges_.mastered().end();
+    if (scope != DumpScope::all && !has_waiters(resource) && (!has_ranges || file->second.waiting.empty())) continue;
     DumpedResource dumped;
     dumped.name = resource.name;
     dumped.master = resource.family->master;
@@ -126,8 +142,7 @@ Dump Engine::dump(DumpScope scope) const {
       // Those that have not come to the master's queue yet stand at its end.
       if (!mastered_.contains({node_.self, lock.id})) dumped.locks.push_back(dump_owned(lock));
     }
-    auto file = ranges_.mastered().find(resource.name);
-    if (file != ranges_.mastered().end()) dump_ranges(file->second, node_.clock.now(), dumped);
+    if (has_ranges) dump_ranges(file->second, node_.clock.now(), dumped);
     const bool waited_for =
         std::ranges::any_of(dumped.locks, [](const DumpedLock& lock) { return lock.requested.has_value(); }) ||
         std::ranges::any_of(dumped.ranges, &DumpedRange::waiting);

@@ -81,8 +81,8 @@ void Engine::cancel_range(std::uint64_t operation) {
   inbox_.handle_own();
 }
 
-void Engine::end_range_deadlock(std::uint64_t operation, const std::set<std::uint64_t>& not_of_processes) {
-  ranges_.end_deadlock(operation, not_of_processes);
+void Engine::end_range_deadlock(std::uint64_t operation) {
+  ranges_.end_deadlock(operation);
   inbox_.handle_own();
 }
 

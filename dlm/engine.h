@@ -23,7 +23,6 @@
 
 #include <array>
 #include <cstdint>
-#include <set>
 #include <string>
 #include <utility>
 #include <vector>
@@ -55,7 +54,9 @@ class Engine {
 
   std::uint64_t begin_range(const ResourceName& name, RangeAction action, const HeldRange& wanted);
   void cancel_range(std::uint64_t operation);
-  void end_range_deadlock(std::uint64_t operation, const std::set<std::uint64_t>& not_of_processes);
+  std::vector<std::uint64_t> find_range_deadlock(std::uint64_t operation) { return ranges_.find_deadlock(operation); }
+  void exempt_range_from_deadlock(std::uint64_t operation) { ranges_.exempt_from_deadlock(operation); }
+  void end_range_deadlock(std::uint64_t operation);
   bool range_in_use(const ResourceName& name) const { return ranges_.in_use(name); }
   /// Is the resource mastered here?
   bool masters(const ResourceName& name) const { return resources_.master_of(name) == node_.self; }

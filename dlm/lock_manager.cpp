@@ -1,5 +1,7 @@
 #include "dlm/lock_manager.h"
 
+#include <ranges>
+
 #include "base/check.h"
 #include "dlm/posix_locks.h"
 
@@ -155,18 +157,56 @@ Task<void> LockManager::tell_listeners() {
 }
 
 void LockManager::carry_out(RangeCompleteAction& action) {
-  auto found = ranges_.find(action.operation);
-  if (found != ranges_.end()) found->second.completion->set(action.outcome);
+  undelivered_.push_back(action);
+  deliver_ranges();
 }
 
-void LockManager::carry_out(RangeDeadlockAction& action) {
-  std::set<std::uint64_t> not_of_processes;
-  for (std::uint64_t operation : action.passed) {
-    auto found = ranges_.find(operation);
-    const bool of_process = found != ranges_.end() && found->second.wait != nullptr && found->second.wait->of_process();
-    if (!of_process) not_of_processes.insert(operation);
+/// One unlock can grant thousands of requests. If all their coroutines became ready together, the heartbeat would queue
+/// behind them.
+void LockManager::deliver_ranges() {
+  constexpr std::size_t kMostDelivered = 128;
+  for (; !undelivered_.empty() && delivered_ < kMostDelivered; undelivered_.pop_front()) {
+    const auto found = ranges_.find(undelivered_.front().operation);
+    if (found == ranges_.end()) continue;
+    found->second.completion->set(undelivered_.front().outcome);
+    ++delivered_;
   }
-  engine_.end_range_deadlock(action.operation, not_of_processes);
+}
+
+void LockManager::forget_range(std::uint64_t operation) {
+  if (ranges_.extract(operation).mapped().completion->is_set()) --delivered_;
+  deliver_ranges();
+}
+
+void LockManager::carry_out(RangeWaitsAction& action) {
+  unsearched_.push_back(action.operation);
+  if (unsearched_.size() == 1) scope_.spawn(search_deadlocks());
+}
+
+/// A search may visit all file locks of this node, and one message can queue a thousand operations. So others run
+/// between two searches.
+Task<void> LockManager::search_deadlocks() {
+  while (!unsearched_.empty()) {
+    co_await executor_.yield();
+    if (!settle_deadlock(unsearched_.front())) continue;
+    unsearched_.pop_front();
+    while (!unsearched_.empty() && !ranges_.contains(unsearched_.front()))
+      unsearched_.pop_front();
+  }
+}
+
+/// Returns false if the cycle that it has found is no deadlock. There may then be another cycle.
+bool LockManager::settle_deadlock(std::uint64_t operation) {
+  const std::vector<std::uint64_t> cycle = engine_.find_range_deadlock(operation);
+  for (const std::uint64_t member : std::views::reverse(cycle)) {
+    const auto found = ranges_.find(member);
+    if (found != ranges_.end() && found->second.wait != nullptr && found->second.wait->of_process()) continue;
+    engine_.exempt_range_from_deadlock(member);
+    return false;
+  }
+  if (!cycle.empty()) engine_.end_range_deadlock(operation);
+  act();
+  return true;
 }
 
 void LockManager::carry_out(RunningAction& action) {

@@ -91,12 +91,16 @@ class LockManager final : public LinkUser {
   void carry_out(CompleteAction& action);
   void carry_out(BlockingAction& action);
   void carry_out(RangeCompleteAction& action);
-  void carry_out(RangeDeadlockAction& action);
+  void carry_out(RangeWaitsAction& action);
   void carry_out(RunningAction& action);
   void carry_out(FaultAction& action);
   Task<void> flush_frames();
   void flush();
   Task<void> tell_listeners();
+  Task<void> search_deadlocks();
+  bool settle_deadlock(std::uint64_t operation);
+  void deliver_ranges();
+  void forget_range(std::uint64_t operation);
 
   Executor& executor_;
   Link& link_;
@@ -117,8 +121,11 @@ class LockManager final : public LinkUser {
     const RangeWait* wait;  ///< null: does not wait for other owners
   };
   std::unordered_map<std::uint64_t, RangeInFlight> ranges_;
+  std::deque<RangeCompleteAction> undelivered_;
+  std::size_t delivered_ = 0;  ///< entries of ranges_ that have their outcome
   std::map<NodeId, FrameWriter> frames_;
   std::deque<BlockingAction> untold_;
+  std::deque<std::uint64_t> unsearched_;  ///< range operations that may have closed a deadlock
   Signal frames_waiting_;
   Signal untold_waiting_;
   Signal state_changed_;

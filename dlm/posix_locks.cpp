@@ -133,7 +133,7 @@ Task<Result<RangeOutcome>> PosixLocks::run_pinned(ResourceName name, RangeAction
     Registration(const Registration&) = delete;
     Registration& operator=(const Registration&) = delete;
     ~Registration() {
-      manager.ranges_.erase(operation);
+      manager.forget_range(operation);
       if (wait != nullptr) wait->operation_ = 0;
       if (completion.is_set()) return;
       manager.engine_.cancel_range(operation);

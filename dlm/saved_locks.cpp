@@ -72,7 +72,7 @@ std::vector<SavedLocks::Ranges> RangeLocks::save() const {
 void RangeLocks::restore(const std::vector<SavedLocks::Ranges>& saved) {
   for (const SavedLocks::Ranges& ranges : saved)
     for (const HeldRange& held : ranges.held)
-      own_[ResourceName(ranges.lockspace, ranges.name)].held.set(held);
+      change_own(own_[ResourceName(ranges.lockspace, ranges.name)].held, held, false);
 }
 
 void LockManager::restore(const SavedLocks& saved) {

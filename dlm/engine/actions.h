@@ -3,7 +3,6 @@
 
 #include <cstdint>
 #include <optional>
-#include <set>
 #include <string>
 #include <variant>
 
@@ -48,11 +47,10 @@ struct RangeCompleteAction {
   std::uint64_t operation;
   RangeOutcome outcome;
 };
-/// A possible local deadlock. It is real if all operations in `passed`, which includes this one, belong to processes
-/// and not to open file descriptions. Reply with RangeLocks::end_deadlock().
-struct RangeDeadlockAction {
+/// The operation waits, and may have closed a cycle of local waits. Call RangeLocks::find_deadlock() for it, now or
+/// later, in the order of these actions.
+struct RangeWaitsAction {
   std::uint64_t operation;
-  std::set<std::uint64_t> passed;
 };
 
 /// The recovery of a view is complete.
@@ -63,7 +61,7 @@ struct RunningAction {
 struct FaultAction {
   std::string what;
 };
-using Action = std::variant<SendAction, CompleteAction, BlockingAction, RangeCompleteAction, RangeDeadlockAction,
+using Action = std::variant<SendAction, CompleteAction, BlockingAction, RangeCompleteAction, RangeWaitsAction,
                             RunningAction, FaultAction>;
 
 }  // namespace corral::dlm

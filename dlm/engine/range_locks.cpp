@@ -1,23 +1,10 @@
 #include "dlm/engine/range_locks.h"
 
-#include <algorithm>
-#include <set>
+#include <utility>
 
 #include "base/check.h"
 
 namespace corral::dlm {
-
-namespace {
-
-/// The least that the owner holds from the moment that a master may have acted on the operation.
-void weaken_for(RangeTable& table, HeldRange wanted) {
-  if (table.has(wanted)) return;
-  // A flock loses its old mode first.
-  if (wanted.owner.kind == RangeOwnerKind::flock) wanted.mode = RangeMode::unlocked;
-  table.weaken(wanted);
-}
-
-}  // namespace
 
 std::uint64_t RangeLocks::begin(const ResourceName& name, RangeAction action, HeldRange wanted) {
   CHECK_INVARIANT(wanted.owner.node == node_.self && wanted.range.first <= wanted.range.last);
@@ -43,6 +30,7 @@ void RangeLocks::cancel(std::uint64_t number) {
   if (found == operations_.end() || found->second.cancel) return;
   Operation& operation = found->second;
   operation.cancel = true;
+  waits_.erase({operation.wanted.owner, number});
   if (!operation.ever_sent) {
     finish(number, {EINTR, {}});
   } else if (operation.sent) {
@@ -52,16 +40,28 @@ void RangeLocks::cancel(std::uint64_t number) {
   }
 }
 
+void RangeLocks::change_own(RangeTable& held, const HeldRange& wanted, bool weaken_only) {
+  const std::size_t before = held.size();
+  if (weaken_only)
+    held.weaken(wanted);
+  else
+    held.set(wanted);
+  std::size_t& count = ranges_held_[wanted.owner];
+  count = count + held.size() - before;
+  if (count == 0) ranges_held_.erase(wanted.owner);
+}
+
 void RangeLocks::finish(std::uint64_t number, RangeOutcome outcome) {
   auto node = operations_.extract(number);
   CHECK_INVARIANT(!node.empty());
   const Operation& operation = node.mapped();
+  waits_.erase({operation.wanted.owner, number});
   OwnFile& file = own_.at(operation.name);
   if (operation.action != RangeAction::test) {
     if (outcome.error == 0) {
-      file.held.set(operation.wanted);
+      change_own(file.held, operation.wanted, false);
     } else if (operation.ever_sent && operation.wanted.owner.kind == RangeOwnerKind::flock) {
-      file.held.set({operation.wanted.owner, 0, RangeMode::unlocked, operation.wanted.range});
+      change_own(file.held, {operation.wanted.owner, 0, RangeMode::unlocked, operation.wanted.range}, false);
     }
   }
   --file.operations;
@@ -76,9 +76,7 @@ void RangeLocks::handle(Member from, const RangeReply& reply) {
   Operation& operation = found->second;
   switch (reply.code) {
     case RangeCode::queued:
-      operation.waiting = true;
-      if (Search found_round = follow(reply.operation, {}); found_round.deadlock)
-        node_.act(RangeDeadlockAction{reply.operation, std::move(found_round.passed)});
+      note_queued(reply.operation, operation);
       break;
     case RangeCode::done:
       finish(reply.operation, {});
@@ -99,52 +97,84 @@ void RangeLocks::handle(Member from, const RangeReply& reply) {
   }
 }
 
-/// Finds the node's own operations that this one waits for, directly or through others, and whether they lead back.
-RangeLocks::Search RangeLocks::follow(std::uint64_t number, const std::set<std::uint64_t>& leave_out) const {
-  Search search;
-  const Operation& start = operations_.at(number);
-  const bool takes_part = start.action == RangeAction::set_or_wait && start.wanted.owner.kind == RangeOwnerKind::record;
-  if (!takes_part || leave_out.contains(number)) return search;
-  search.passed.insert(number);
-  std::vector<const Operation*> to_follow = {&start};
-  while (!to_follow.empty()) {
-    const Operation& waits = *to_follow.back();
-    to_follow.pop_back();
-    auto file = own_.find(waits.name);
-    if (file == own_.end()) continue;
-    for (const RangeOwner& holder : file->second.held.conflicting_owners(waits.wanted)) {
-      search.deadlock |= holder == start.wanted.owner;
-      for (const auto& [other_number, other] : operations_) {
-        const bool waiting = other.waiting && !other.cancel && other.action == RangeAction::set_or_wait;
-        if (!waiting || other.wanted.owner != holder || leave_out.contains(other_number)) continue;
-        if (search.passed.insert(other_number).second) to_follow.push_back(&other);
+/// A recovery adds no wait and no lock, so an operation that is queued again needs no second search.
+void RangeLocks::note_queued(std::uint64_t number, Operation& operation) {
+  const RangeOwner& owner = operation.wanted.owner;
+  const bool takes_part = operation.action == RangeAction::set_or_wait && owner.kind == RangeOwnerKind::record;
+  if (std::exchange(operation.queued, true) || !takes_part || operation.cancel) return;
+  // Nobody waits for an owner that holds nothing.
+  if (ranges_held_.contains(owner))
+    node_.act(RangeWaitsAction{number});
+  else
+    waits_.emplace(owner, number);
+}
+
+/// A breadth-first search, so the cycle is a shortest one.
+std::vector<std::uint64_t> RangeLocks::find_deadlock(std::uint64_t number) {
+  const auto found = operations_.find(number);
+  if (found == operations_.end() || found->second.cancel || found->second.exempt) return {};
+  Operation& start = found->second;
+  waits_.emplace(start.wanted.owner, number);
+  const std::uint64_t search = ++searches_;
+  start.reached_from = 0;
+  std::vector<std::uint64_t> reached = {number};
+  std::vector<RangeOwner> holders = own_.at(start.name).held.conflicting_owners(start.wanted);
+  for (std::size_t next = 0; next < reached.size(); ++next) {
+    const std::uint64_t from = reached[next];
+    if (from != number) {
+      const Operation& waits = operations_.at(from);
+      holders.clear();
+      own_.at(waits.name).held.sweep_conflicts(search, waits.wanted, holders);
+    }
+    for (const RangeOwner& holder : holders) {
+      if (holder == start.wanted.owner) return way_back(from);
+      for (auto wait = waits_.lower_bound({holder, 0}); wait != waits_.end() && wait->first == holder; ++wait) {
+        Operation& other = operations_.at(wait->second);
+        // All operations of an owner are reached together.
+        if (std::exchange(other.reached_in, search) == search) break;
+        other.reached_from = from;
+        reached.push_back(wait->second);
       }
     }
   }
-  return search;
+  return {};
 }
 
-void RangeLocks::end_deadlock(std::uint64_t number, const std::set<std::uint64_t>& not_of_processes) {
-  auto found = operations_.find(number);
-  if (found == operations_.end() || !found->second.waiting || !follow(number, not_of_processes).deadlock) return;
-  found->second.deadlocked = true;
+/// The operations through which the last search has reached `last`, with both ends.
+std::vector<std::uint64_t> RangeLocks::way_back(std::uint64_t last) const {
+  std::vector<std::uint64_t> way;
+  for (std::uint64_t at = last; at != 0; at = operations_.at(at).reached_from)
+    way.push_back(at);
+  return way;
+}
+
+void RangeLocks::exempt_from_deadlock(std::uint64_t number) {
+  Operation& operation = operations_.at(number);
+  operation.exempt = true;
+  waits_.erase({operation.wanted.owner, number});
+}
+
+void RangeLocks::end_deadlock(std::uint64_t number) {
+  operations_.at(number).deadlocked = true;
   cancel(number);
 }
 
 void RangeLocks::stop() {
   mastered_.clear();
-  for (auto& [number, operation] : operations_) {
+  for (auto& [number, operation] : operations_)
     operation.sent = false;
-    operation.waiting = false;
-  }
 }
 
 void RangeLocks::report() {
   // A master that is gone may have granted the operation and told others so: from now on no more is held than that
   // leaves.
   for (const auto& [number, operation] : operations_) {
-    if (operation.ever_sent && operation.action != RangeAction::test)
-      weaken_for(own_.at(operation.name).held, operation.wanted);
+    RangeTable& held = own_.at(operation.name).held;
+    if (!operation.ever_sent || operation.action == RangeAction::test || held.has(operation.wanted)) continue;
+    HeldRange least = operation.wanted;
+    // A flock loses its old mode first.
+    if (least.owner.kind == RangeOwnerKind::flock) least.mode = RangeMode::unlocked;
+    if (least.mode != RangeMode::write) change_own(held, least, true);
   }
   for (const auto& [name, file] : own_) {
     const auto held = file.held.held();
@@ -175,6 +205,10 @@ void RangeLocks::fail_all(int error) {
 
 // The master's side.
 
+void RangeLocks::File::set(const HeldRange& wanted) {
+  if (const std::optional<Range> weakened = table.set(wanted)) waiting.weakened(*weakened, table);
+}
+
 void RangeLocks::handle(Member from, const RangeRequest& request) {
   const HeldRange& wanted = request.wanted;
   if (resources_.master_of(request.name) != node_.self || wanted.owner.node != from)
@@ -182,7 +216,7 @@ void RangeLocks::handle(Member from, const RangeRequest& request) {
   File& file = mastered_[request.name];
   const bool flock = wanted.owner.kind == RangeOwnerKind::flock;
   if (flock && request.action != RangeAction::test && !file.table.has(wanted)) {
-    file.table.set({wanted.owner, 0, RangeMode::unlocked, wanted.range});
+    file.set({wanted.owner, 0, RangeMode::unlocked, wanted.range});
     grant_waiting(request.name, file);
   }
   const WaitingRange asked{wanted, request.action, request.operation, node_.clock.recent()};
@@ -192,7 +226,8 @@ void RangeLocks::handle(Member from, const RangeRequest& request) {
   } else if (file.table.size() + file.waiting.size() >= node_.limits.ranges_per_file) {
     node_.post(from, RangeReply{request.operation, RangeCode::no_room, {}});
   } else {
-    file.waiting.push_back(asked);
+    const RangeQueue::Ticket ticket = file.waiting.add(asked);
+    if (!resources_.blocked(request.name)) file.waiting.park(ticket, file.table);
     node_.post(from, RangeReply{request.operation, RangeCode::queued, {}});
   }
   forget_if_empty(request.name);
@@ -212,20 +247,18 @@ std::optional<RangeReply> RangeLocks::decide(const ResourceName& name, File& fil
   }
   if (changes && locks && file.table.size() >= node_.limits.ranges_per_file)
     return RangeReply{asked.operation, RangeCode::no_room, {}};
-  if (changes) file.table.set(wanted);
+  if (changes) file.set(wanted);
   return done;
 }
 
 void RangeLocks::handle(Member from, const RangeCancel& cancel) {
   auto file = mastered_.find(cancel.name);
   if (file == mastered_.end()) return;
-  auto found = std::ranges::find_if(file->second.waiting, [&](const WaitingRange& waiting) {
-    return waiting.operation == cancel.operation && waiting.wanted.owner.node == from;
-  });
+  const std::optional<RangeQueue::Ticket> ticket = file->second.waiting.find(from, cancel.operation);
   // Not there: it was answered before.
-  if (found == file->second.waiting.end()) return;
+  if (!ticket) return;
   node_.post(from, RangeReply{cancel.operation, RangeCode::cancelled, {}});
-  file->second.waiting.erase(found);
+  file->second.waiting.remove(*ticket, file->second.table);
   forget_if_empty(cancel.name);
 }
 
@@ -240,7 +273,7 @@ void RangeLocks::handle(Member from, const RangeReport& report) {
 bool RangeLocks::restore(const RangeReport& report) {
   File& file = mastered_[report.name];
   const bool sound = !file.table.conflict(report.held);
-  if (sound) file.table.set(report.held);
+  if (sound) file.set(report.held);
   forget_if_empty(report.name);
   return sound;
 }
@@ -253,16 +286,16 @@ void RangeLocks::unblocked(const ResourceName& name) {
 }
 
 void RangeLocks::grant_waiting(const ResourceName& name, File& file) {
-  for (auto waiting = file.waiting.begin(); waiting != file.waiting.end();) {
-    const auto reply = decide(name, file, *waiting);
-    if (!reply) {
-      ++waiting;
-      continue;
+  if (!file.waiting.next_due() || resources_.blocked(name)) return;
+  // A grant may be weaker than what its owner had. That makes requests due which were passed over.
+  while (const std::optional<RangeQueue::Ticket> ticket = file.waiting.next_due()) {
+    const WaitingRange& asked = file.waiting.entries().at(*ticket).request;
+    if (const std::optional<RangeReply> reply = decide(name, file, asked)) {
+      node_.post(asked.wanted.owner.node, *reply);
+      file.waiting.remove(*ticket, file.table);
+    } else {
+      file.waiting.park(*ticket, file.table);
     }
-    node_.post(waiting->wanted.owner.node, *reply);
-    file.waiting.erase(waiting);
-    // What was granted may be weaker than what its owner had, which lets through one that was passed over.
-    waiting = file.waiting.begin();
   }
 }
 

@@ -15,16 +15,17 @@
 #pragma once
 
 #include <cstdint>
-#include <list>
 #include <map>
 #include <optional>
 #include <set>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/clock.h"
 #include "base/result.h"
 #include "dlm/engine/resources.h"
+#include "dlm/range_queue.h"
 #include "dlm/range_table.h"
 #include "dlm/saved_locks.h"
 
@@ -38,9 +39,15 @@ class RangeLocks {
   std::uint64_t begin(const ResourceName& name, RangeAction action, HeldRange wanted);
   /// The caller got a signal: EINTR, unless the operation ends first.
   void cancel(std::uint64_t operation);
-  /// Ends it with EDEADLK if it would wait for ever also without `not_of_processes`. Those are of open files: another
-  /// process that has the file open can unlock for it while one waits, so they are no deadlock.
-  void end_deadlock(std::uint64_t operation, const std::set<std::uint64_t>& not_of_processes);
+  /// Follows a RangeWaitsAction. Returns operations of this node that wait for each other in a cycle that ends with
+  /// this one, or nothing. It visits each of the node's ranges and operations at most twice. Later searches include the
+  /// operation.
+  std::vector<std::uint64_t> find_deadlock(std::uint64_t operation);
+  /// Leaves the operation out of all searches. It is an open file's: another process that has the file open can unlock
+  /// for it while it waits, so it is part of no deadlock.
+  void exempt_from_deadlock(std::uint64_t operation);
+  /// Ends it with EDEADLK, unless it ends first.
+  void end_deadlock(std::uint64_t operation);
   /// Has this node locks or operations on the file?
   bool in_use(const ResourceName& name) const { return own_.contains(name); }
 
@@ -66,16 +73,12 @@ class RangeLocks {
   /// From the master.
   void handle(Member from, const RangeReply& reply);
 
-  struct WaitingRange {
-    HeldRange wanted;
-    RangeAction action;
-    std::uint64_t operation;
-    Time since;
-  };
-  /// A file mastered here: what is held, and what waits, in order of arrival.
+  /// A file mastered here: what is held, and what waits.
   struct File {
     RangeTable table;
-    std::list<WaitingRange> waiting;
+    RangeQueue waiting;
+
+    void set(const HeldRange& wanted);
   };
   const std::map<ResourceName, File>& mastered() const { return mastered_; }
 
@@ -86,9 +89,13 @@ class RangeLocks {
     HeldRange wanted;
     bool sent = false;       ///< in the present view
     bool ever_sent = false;  ///< a master may have acted on it
-    bool waiting = false;
+    bool queued = false;     ///< by any master so far
+    bool exempt = false;     ///< from the search for deadlocks
     bool cancel = false;
     bool deadlocked = false;
+    /// The last search that reached it, and the operation through which that search came.
+    std::uint64_t reached_in = 0;
+    std::uint64_t reached_from = 0;
   };
   struct OwnFile {
     RangeTable held;
@@ -97,11 +104,9 @@ class RangeLocks {
 
   void send(std::uint64_t number, Operation& operation);
   void finish(std::uint64_t number, RangeOutcome outcome);
-  struct Search {
-    bool deadlock = false;
-    std::set<std::uint64_t> passed;
-  };
-  Search follow(std::uint64_t number, const std::set<std::uint64_t>& leave_out) const;
+  void change_own(RangeTable& held, const HeldRange& wanted, bool weaken_only);
+  void note_queued(std::uint64_t number, Operation& operation);
+  std::vector<std::uint64_t> way_back(std::uint64_t last) const;
   std::optional<RangeReply> decide(const ResourceName& name, File& file, const WaitingRange& asked);
   void grant_waiting(const ResourceName& name, File& file);
   bool restore(const RangeReport& report);
@@ -113,6 +118,11 @@ class RangeLocks {
   std::map<ResourceName, OwnFile> own_;
   std::map<std::uint64_t, Operation> operations_;
   std::uint64_t next_operation_ = 1;
+  /// How many ranges each of this node's owners holds on all files; never 0.
+  std::map<RangeOwner, std::size_t> ranges_held_;
+  /// The queued operations that the search for deadlocks follows, by owner.
+  std::set<std::pair<RangeOwner, std::uint64_t>> waits_;
+  std::uint64_t searches_ = 0;
 };
 
 }  // namespace corral::dlm

@@ -70,7 +70,10 @@ TEST_CASE("random ranges agree with a mode per byte") {
       REQUIRE(table.conflict(wanted).has_value() == expected);
       const bool weaken = random.chance(1, 5);
       if (expected && !weaken) continue;
-      weaken ? table.weaken(wanted) : table.set(wanted);
+      if (weaken)
+        table.weaken(wanted);
+      else
+        table.set(wanted);
       for (std::uint64_t byte = first; byte <= last; ++byte)
         model[asker][byte] = weaken ? std::min(model[asker][byte], wanted.mode) : wanted.mode;
       // The table says the same, in as few ranges as can be.

@@ -6,12 +6,15 @@
 namespace corral {
 
 void RecordLockOwners::add(BlockNo inode, std::uint64_t handle, std::uint64_t owner) {
-  if (known_.emplace(inode, handle, owner).second) ledger_.note_lock_owner(inode, handle, owner, true);
+  if (!known_.emplace(inode, handle, owner).second) return;
+  by_owner_.emplace(inode, owner, handle);
+  ledger_.note_lock_owner(inode, handle, owner, true);
 }
 
 RecordLockOwners::Entries::iterator RecordLockOwners::erase(Entries::iterator entry) {
   const auto& [inode, handle, owner] = *entry;
   ledger_.note_lock_owner(inode, handle, owner, false);
+  by_owner_.erase({inode, owner, handle});
   return known_.erase(entry);
 }
 
@@ -21,13 +24,11 @@ void RecordLockOwners::keep_only(const HeldFileLocks& held) {
 }
 
 bool RecordLockOwners::remove(BlockNo inode, std::uint64_t owner) {
-  bool found = false;
-  for (auto at = known_.lower_bound({inode, 0, 0}); at != known_.end() && std::get<0>(*at) == inode;) {
-    const bool gone = std::get<2>(*at) == owner;
-    found |= gone;
-    at = gone ? erase(at) : std::next(at);
+  for (bool found = false;; found = true) {
+    const auto at = by_owner_.lower_bound({inode, owner, 0});
+    if (at == by_owner_.end() || std::get<0>(*at) != inode || std::get<1>(*at) != owner) return found;
+    erase(known_.find({inode, std::get<2>(*at), owner}));
   }
-  return found;
 }
 
 std::vector<std::uint64_t> RecordLockOwners::remove_handle(BlockNo inode, std::uint64_t handle) {

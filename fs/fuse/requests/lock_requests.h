@@ -48,6 +48,7 @@ class RecordLockOwners {
 
   Ledger& ledger_;
   Entries known_;
+  Entries by_owner_;  ///< the same entries as inode, owner, handle
 };
 
 class LockRequests {
