@@ -33,7 +33,7 @@ GUARDED = {
     "ftruncate fallocate": r"</memfd:",
     # Other files of /proc/PID may wait for that process's exec(2).
     "openat newfstatat statx access readlink":
-        r'["<]/(sys/|run/corral/|memfd:|proc/(self/|sys/|\d+/(status|comm|schedstat)))',
+        r'["<]/(sys/|run/corral/|memfd:|proc/(self/|sys/|\d+/(status|comm|schedstat|[ug]id_map)))',
 }
 TRANSFERS = set("read readv write writev sendto sendmsg recvfrom recvmsg connect".split())
 

@@ -1,6 +1,7 @@
 #include "fs/fuse/requests/name_requests.h"
 
 #include <cstring>
+#include <tuple>
 
 #include <dirent.h>
 #include <fcntl.h>
@@ -8,6 +9,7 @@
 #include <sys/stat.h>
 
 #include "fs/fuse/cache/file_change.h"
+#include "fs/fuse/requests/open_permission.h"
 
 namespace corral {
 
@@ -159,16 +161,60 @@ Task<void> NameRequests::reply_created(Request request, std::string_view name, R
       *opened);
 }
 
+Task<Result<>> NameRequests::read_permissions(BlockNo directory, OpenAttempt& attempt) {
+  AttributeOperations& attributes = context_.operations().attributes;
+  CO_TRY(attempt.directory, co_await attributes.get(directory));
+  attempt.acl.reset();
+  if (!context_.settings.acl) co_return Result<>{};
+  const Result<std::vector<std::byte>> acl =
+      co_await attributes.get_xattr(attempt.file.inode, "system.posix_acl_access");
+  if (!acl && acl.error().code() == ENODATA) co_return Result<>{};
+  CO_TRY_VOID(acl);
+  CO_TRY(attempt.acl, Acl::parse(*acl));
+  co_return Result<>{};
+}
+
+/// Looks up the file that a CREATE has met, and checks the caller's permission to open it.
+Task<Result<Entry>> NameRequests::find_and_check(const Request& request, const std::string& name) {
+  const BlockNo directory = context_.inode_of(request);
+  OpenAttempt attempt;
+  attempt.caller = caller_of(request, 0);
+  attempt.flags = request.fixed<fuse_create_in>().flags;
+  attempt.may_be_idmapped = (context_.agreed & protocol::kAllowIdmap) != 0;
+  const auto identity = [](const Attributes& file) {
+    return std::tuple(file.inode, file.generation, file.mode, file.uid, file.gid);
+  };
+  // The reply may be cached, so the lookup comes last. Another node may replace the file while its ACL is read.
+  Result<Entry> entry = co_await context_.operations().names.lookup(directory, name);
+  while (entry && S_ISREG(entry->attributes.mode) && identity(entry->attributes) != identity(attempt.file)) {
+    if (owner_may_open(attempt.caller, attempt.flags, entry->attributes)) co_return entry;
+    const Entry earlier = *entry;
+    attempt.file = earlier.attributes;
+    if (const Result<> read = co_await read_permissions(directory, attempt))
+      entry = co_await context_.operations().names.lookup(directory, name);
+    else
+      entry = std::unexpected(read.error());
+    take_back(earlier);
+  }
+  if (!entry) co_return entry;
+  Result<> allowed = fail(S_ISDIR(entry->attributes.mode) ? EISDIR : ESTALE);
+  if (S_ISREG(entry->attributes.mode)) {
+    read_host_facts(attempt);
+    allowed = check_open(attempt);
+  }
+  if (allowed) co_return entry;
+  take_back(*entry);
+  co_return std::unexpected(allowed.error());
+}
+
 /// Another node has created the file between the kernel's LOOKUP and its CREATE. After a CREATE the kernel checks no
 /// permissions, and applies the attributes without the inode lock. ESTALE makes it repeat the path walk and open the
-/// file normally, but only once (do_filp_open()). So the simple case, a race between two creators, is handled here.
+/// file normally, but only once (do_filp_open()). So a race between creators is handled here.
 Task<Result<Entry>> NameRequests::find_created_elsewhere(const Request& request, const std::string& name) {
   const BlockNo directory = context_.inode_of(request);
-  CO_TRY(const Entry entry, co_await context_.operations().names.lookup(directory, name));
+  CO_TRY(const Entry entry, co_await find_and_check(request, name));
   const Attributes& found = entry.attributes;
-  const std::uint32_t uid = request.header().uid;
-  const bool permitted = uid == 0 || (uid == found.uid && (found.mode & 0600) == 0600);
-  if (S_ISREG(found.mode) && permitted && !context_.caches.is_known(found.inode)) {
+  if (!context_.caches.is_known(found.inode)) {
     if ((request.fixed<fuse_create_in>().flags & O_TRUNC) == 0 || found.size_bytes == 0) co_return entry;
     if (const Result<Attributes> truncated = co_await truncate_unknown(directory, found)) co_return Entry{*truncated};
   }

@@ -9,6 +9,8 @@
 
 namespace corral {
 
+struct OpenAttempt;
+
 class NameRequests {
  public:
   NameRequests(RequestContext& context, FileRequests& files) : context_(context), files_(files) {}
@@ -36,6 +38,8 @@ class NameRequests {
   Task<void> reply_created(Request request, std::string_view name, Result<Entry> entry, fuse_create_in how,
                            bool is_new);
   Task<Result<Entry>> find_created_elsewhere(const Request& request, const std::string& name);
+  Task<Result<Entry>> find_and_check(const Request& request, const std::string& name);
+  Task<Result<>> read_permissions(BlockNo directory, OpenAttempt& attempt);
   Task<Result<Attributes>> truncate_unknown(BlockNo directory, Attributes found);
   std::uint64_t lease(const Request& request, std::string_view name, const Attributes& found);
   /// Rolls back the lookup count of an entry that is not sent to the kernel.
