@@ -6,7 +6,7 @@ target_link_libraries(differential PRIVATE corral_options fmt::fmt PkgConfig::ur
 
 # CORRAL_RUN_SEED chooses the calls. Short rounds let each pattern have several.
 corral_add_test(e2e_differential --own-network --in-memory
-  python3 ${CMAKE_CURRENT_SOURCE_DIR}/nodes.py --seconds 20 --round-time 500 --longest-delay 10)
+  python3 ${CMAKE_CURRENT_SOURCE_DIR}/nodes.py --seconds 20 --round-time 500 --longest-delay 10 --users 3)
 # Asynchronous writes beside truncates and pollers are rare among all calls, and have had deadlocks of their own.
 corral_add_test(e2e_differential_aio --own-network --in-memory python3 ${CMAKE_CURRENT_SOURCE_DIR}/nodes.py --seconds 15
   --patterns C-race --only pread,pwrite,direct,aio,uring,ftruncate,poll)

@@ -10,7 +10,7 @@
 namespace differential {
 
 constexpr std::string_view kFileName = "file";
-constexpr unsigned kFirstMode = 0644;
+constexpr unsigned kFirstMode = 0664;
 /// Linux 6.9 has added RWF_NOAPPEND.
 constexpr int kNoAppend = 0x20;
 

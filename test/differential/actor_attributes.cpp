@@ -95,7 +95,7 @@ void Actor::stat(Kind way, bool with_names) {
 
 void Actor::chmod(bool with_names) {
   const int fd = handle_for(Access::any).fd;
-  const auto mode = static_cast<unsigned>(0600 | random_.below(0100));
+  const auto mode = static_cast<unsigned>(0660 | random_.below(0100));
   std::unique_lock names(board_.names, std::defer_lock);
   if (with_names) names.lock();
   call([&] { return fchmod(fd, mode); }, "fchmod({}, {:o})", fd, mode);

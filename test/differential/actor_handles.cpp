@@ -25,7 +25,7 @@ std::string describe_flags(int flags) {
 
 void Actor::create(uint64_t size) {
   for (const char* name : {"", "below"}) {
-    call([&] { return mkdir(round_.path(node_, name).c_str(), 0755); }, "mkdir({})", name);
+    call([&] { return mkdir(round_.path(node_, name).c_str(), 0775); }, "mkdir({})", name);
   }
   Handle& handle = open_into(handles_[0], Access::write, O_CREAT);
   if (size > 0) write(Kind::pwrite, handle, {0, (size + handle.unit() - 1) / handle.unit() * handle.unit()}, 0);

@@ -69,6 +69,8 @@ struct Options {
   uint64_t longest_delay_ms = 50;
   uint64_t hang_seconds = 5;
   uint64_t files = 2;
+  /// Besides root.
+  uint64_t users = 0;
   std::string at_hang;
   /// All directories are one directory of ext4, which promises less than Corral where calls race.
   bool local = false;

@@ -9,6 +9,8 @@
 #include <stdexcept>
 
 #include <fcntl.h>
+#include <grp.h>
+#include <linux/capability.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
@@ -34,6 +36,7 @@ Each DIRECTORY is the same directory of one volume, on another node.
                      crosses its end, or whose source faults). docs/guide/consistency.md names both as exceptions, so they
                      are left out by default
   --files N          test that many files at once, each with the next seed (2)
+  --users N          run the processes as root and as N other users of one group, who must be able to write DIRECTORY
   --round N          run only this round
   --steps N          at most that many steps in a round (1000)
   --round-time N     milliseconds after which a round ends, plus four times the longest delay (1500)
@@ -71,11 +74,15 @@ std::vector<bool> parse_names(std::string_view list, std::span<const std::string
 }
 
 void set_option(Options& options, std::string_view name, std::string_view value) {
-  const std::pair<std::string_view, uint64_t*> positive[] = {
-      {"--seconds", &options.seconds},        {"--steps", &options.most_steps},
-      {"--hang", &options.hang_seconds},      {"--longest-delay", &options.longest_delay_ms},
-      {"--failures", &options.most_failures}, {"--calls", &options.calls_shown},
-      {"--round-time", &options.round_ms},    {"--files", &options.files}};
+  const std::pair<std::string_view, uint64_t*> positive[] = {{"--seconds", &options.seconds},
+                                                             {"--steps", &options.most_steps},
+                                                             {"--hang", &options.hang_seconds},
+                                                             {"--longest-delay", &options.longest_delay_ms},
+                                                             {"--failures", &options.most_failures},
+                                                             {"--calls", &options.calls_shown},
+                                                             {"--round-time", &options.round_ms},
+                                                             {"--files", &options.files},
+                                                             {"--users", &options.users}};
   for (const auto& [known, number] : positive) {
     if (name != known) continue;
     *number = parse_number(value);
@@ -160,6 +167,19 @@ void adapt_to_host(Options& options) {
   options.direct_handles_map = strverscmp(system.release, "6.6") >= 0;
 }
 
+/// User 0 is root. The others reach the round's files through their group. They keep the capabilities for a chmod of
+/// another user's file and for userfaultfd, but none that overrides a file's permissions.
+bool become_user(uint64_t number) {
+  constexpr uid_t kFirstId = 2000;
+  if (setgroups(0, nullptr) != 0 || setgid(kFirstId) != 0) return false;
+  if (number == 0) return true;
+  constexpr uint32_t kKept = 1U << CAP_FOWNER | 1U << CAP_SYS_PTRACE;
+  __user_cap_header_struct header{_LINUX_CAPABILITY_VERSION_3, 0};
+  const __user_cap_data_struct sets[2] = {{kKept, kKept, 0}, {}};
+  return prctl(PR_SET_KEEPCAPS, 1) == 0 && setuid(kFirstId + static_cast<uid_t>(number)) == 0 &&
+         syscall(SYS_capset, &header, sets) == 0;
+}
+
 /// Runs the processes of one round, stops them at random, and watches for failures and hangs.
 class Supervisor {
  public:
@@ -192,8 +212,13 @@ class Supervisor {
     const pid_t pid = fork();
     if (pid < 0) throw std::runtime_error(fmt::format("fork: {}", describe_result(-errno)));
     if (pid == 0) {
-      prctl(PR_SET_PDEATHSIG, SIGKILL);
       trace_.enter(children_.size(), process.name, !process.is_writer);
+      if (const uint64_t users = round_.options.users; users != 0) {
+        const uint64_t user = (mix(round_.seed) + children_.size()) % (users + 1);
+        call([user] { return become_user(user) ? 0 : -1; }, "become user {}", user);
+      }
+      // A change of user clears this.
+      prctl(PR_SET_PDEATHSIG, SIGKILL);
       process.run();
       // Closing may hang, too, and the supervisor must see that.
       Trace::Call& last = Trace::begin();

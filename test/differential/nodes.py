@@ -38,6 +38,8 @@ class Differential(cluster.ClusterTest):
 
     def runTest(self):
         roots = [node.root for node in self.mount_all()]
+        os.chmod(self.folder, 0o755)  # for --users
+        os.chmod(roots[0], 0o777)
         status = subprocess.run([tester(), *self.arguments, *roots], check=False).returncode
         if status != 0:
             for node in self.nodes:

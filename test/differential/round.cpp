@@ -94,7 +94,7 @@ void take_turns(const Round& round, size_t node, size_t number, bool lock_other_
   int fd = -1;
   if (lock_other_file) {
     fd = static_cast<int>(
-        call([&] { return open(round.path(node, "lock").c_str(), O_RDWR | O_CREAT, 0600); }, "open(lock)"));
+        call([&] { return open(round.path(node, "lock").c_str(), O_RDWR | O_CREAT, 0660); }, "open(lock)"));
   }
   for (uint64_t steps = 0; has_time(round, steps * round.writers);) {
     if (by_lock && !lock_other_file) fd = actor.pin();

@@ -290,7 +290,7 @@ int Transfers::other_file(Kind way) {
   }
   if (scratch_ < 0) {
     scratch_ =
-        static_cast<int>(call([&] { return open(scratch_path_.c_str(), O_RDWR | O_CREAT, 0600); }, "open(scratch)"));
+        static_cast<int>(call([&] { return open(scratch_path_.c_str(), O_RDWR | O_CREAT, 0660); }, "open(scratch)"));
   }
   return scratch_;
 }

@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """A differential tester for names. Seeded random calls go through any of three nodes, one after the other, and each
 must give the result that it gives on the local filesystem. Some directories carry mounts, and sleeping processes have
-looked at others. CORRAL_SEED and CORRAL_SEEDS choose the rounds."""
+looked at others. In rounds with an even seed, several users make the calls. CORRAL_SEED and CORRAL_SEEDS choose
+the rounds."""
 
 import contextlib
 import errno
@@ -9,7 +10,7 @@ import os
 import random
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import cluster
 import support
@@ -19,12 +20,17 @@ from support import run
 FIRST_SEED = int(os.environ.get("CORRAL_SEED", "1"), 0)
 SEEDS = int(os.environ.get("CORRAL_SEEDS", "6"))
 CALLS = 250
+# UID, GID and supplementary groups.
+USERS = [(0, 0, []), (2001, 3001, []), (2002, 3002, [3001]), (2003, 3001, [3002])]
+UMASKS = (0, 0, 0, 0o002, 0o007, 0o022)
 SLEEPER = "import os, sys; os.path.exists(sys.argv[1]); print(flush=True); sys.stdin.read()"
 
 
 def describe(path: str) -> object:
-    """The number of links is the only attribute that both filesystems count alike."""
-    return sorted(os.listdir(path)) if os.path.isdir(path) else (os.stat(path).st_nlink, read(path))
+    """The two filesystems count sizes, and the links of a directory, differently."""
+    found = os.stat(path)
+    contents = sorted(os.listdir(path)) if os.path.isdir(path) else (found.st_nlink, read(path))
+    return found.st_uid, found.st_gid, found.st_mode, contents
 
 
 def rename(old: str, new: str) -> None:
@@ -35,6 +41,21 @@ def rename(old: str, new: str) -> None:
         if error.errno != errno.ESTALE or not any([os.path.isdir(old), os.path.isdir(new)]):
             raise
         os.rename(old, new)
+
+
+@contextlib.contextmanager
+def as_user(uid: int, gid: int, groups: list[int], umask: int) -> Iterator[None]:
+    own_gid, own_groups, own_umask = os.getegid(), os.getgroups(), os.umask(umask)
+    os.setgroups(groups)
+    os.setegid(gid)
+    os.seteuid(uid)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(own_gid)
+        os.setgroups(own_groups)
+        os.umask(own_umask)
 
 
 def outcome(call: Callable[..., object], root: str, *names: str) -> object:
@@ -52,6 +73,7 @@ def whole_tree(root: str) -> dict[str, object]:
 class Names(cluster.ClusterTest):
     def test_rounds(self) -> None:
         self.mount_all()
+        os.chmod(self.folder, 0o755)
         for seed in range(FIRST_SEED, FIRST_SEED + SEEDS):
             with contextlib.ExitStack() as self.held:
                 self.play(seed)
@@ -72,6 +94,10 @@ class Names(cluster.ClusterTest):
         roots = [node.path(str(seed)) for node in self.nodes]
         os.mkdir(reference)
         os.mkdir(roots[0])
+        users = random.Random(f"users {seed}")
+        top_mode = users.choice((0o777, 0o1777, 0o2777))
+        for top in (reference, roots[0]):
+            os.chmod(top, top_mode)
         mounted: list[str] = []
 
         def any_name() -> str:
@@ -89,8 +115,10 @@ class Names(cluster.ClusterTest):
             root = chance.choice(roots) if chance.random() < 0.3 else root
             call, count = chance.choices(calls, weights=(1, 1, 1, 1, 2, 2, 6))[0]
             names = [any_name() for _ in range(count)]
-            where = f"seed {seed}, step {step}: {call.__name__} {names} in {root}"
-            self.assertEqual(outcome(call, root, *names), outcome(call, reference, *names), where)
+            user = users.choice(USERS) if seed % 2 == 0 else USERS[0]
+            where = f"seed {seed}, step {step}: {call.__name__} {names} in {root} by {user}"
+            with as_user(*user, users.choice(UMASKS)):
+                self.assertEqual(outcome(call, root, *names), outcome(call, reference, *names), where)
             if step % 80 == 20:
                 mounted.append(self.cover(root, f"mount-{step}"))
                 sleeper = self.held.enter_context(subprocess.Popen(
