@@ -1,6 +1,7 @@
 #include "base/event_loop.h"
 
 #include <algorithm>
+#include <ctime>
 #include <mutex>
 #include <tuple>
 #include <vector>
@@ -14,6 +15,7 @@
 #include <sys/stat.h>
 
 #include "base/adaptive_spin.h"
+#include "base/longest_turn.h"
 
 namespace corral {
 
@@ -24,6 +26,19 @@ namespace {
 /// Coroutines resumed between two looks at the reactor: enough to make the look cheap, few enough to keep signals,
 /// requests and completions prompt.
 constexpr std::size_t kResumesPerTurn = 256;
+/// A turn also stops resuming after this time. Otherwise a long computation that yields would be resumed 256 times
+/// before any timer fires.
+constexpr Duration kResumingPerTurn = std::chrono::milliseconds(2);
+
+/// Reading the CPU time takes a system call, so it is read at most this often. That is also the error of the result.
+constexpr Duration kBetweenCpuReadings = std::chrono::milliseconds(1);
+constinit thread_local Duration longest_turn_of_thread{};
+
+Duration cpu_time_of_thread() {
+  timespec used{};
+  clock_gettime(CLOCK_THREAD_CPUTIME_ID, &used);
+  return std::chrono::seconds(used.tv_sec) + std::chrono::nanoseconds(used.tv_nsec);
+}
 
 std::chrono::steady_clock::time_point to_steady(Time time) {
   // Both clocks are CLOCK_MONOTONIC.
@@ -87,12 +102,18 @@ void await_signal(std::shared_ptr<SignalState> state) {
 }
 }  // namespace
 
+Duration longest_turn() {
+  return longest_turn_of_thread;
+}
+
 struct EventLoop::Impl {
-  explicit Impl(Duration spin_time) : spin(spin_time) {}
+  explicit Impl(Duration spin_time) : spin(spin_time) { end_of_queue.handle = std::noop_coroutine(); }
 
   /// Does not sleep once `done` is set.
   void turn(const bool& done);
   void call_drain(const std::shared_ptr<ReadState>& state);
+  void resume_ready();
+  void measure();
   bool end_turn();
   void arm_watches();
   void arm_timer();
@@ -106,6 +127,12 @@ struct EventLoop::Impl {
   AdaptiveSpin spin_for_disk;
   bool stopped = false;
   std::vector<TurnHook*> hooks;
+
+  /// Queued behind the coroutines that a turn has left ready. It stands for a timer that became due during that turn.
+  Waiter end_of_queue;
+  bool is_behind = false;  ///< end_of_queue was queued, and measure() has not seen it leave
+  Time measured_at{};
+  Duration cpu_time_then{};
 
   std::mutex posted_mutex;
   std::vector<std::function<void()>> posted;
@@ -126,6 +153,23 @@ void EventLoop::Impl::call_drain(const std::shared_ptr<ReadState>& state) {
   clock.now();  // there may have been a sleep since the last recent()
   Drained left = state->drain();
   if (state->watched) (left == Drained::more ? with_more : unarmed).push_back(state);
+}
+
+void EventLoop::Impl::resume_ready() {
+  const Time end = clock.recent() + kResumingPerTurn;
+  for (std::size_t resumed = 0; resumed < kResumesPerTurn; ++resumed)
+    if (executor.run_ready(1) == 0 || clock.now() >= end) return;
+}
+
+/// Ends a measurement (longest_turn.h), unless coroutines of its first turn are still waiting to run.
+void EventLoop::Impl::measure() {
+  if (end_of_queue.linked()) return;
+  is_behind = !is_behind && executor.has_ready();
+  if (is_behind) return executor.make_ready(end_of_queue);
+  if (clock.recent() - measured_at < kBetweenCpuReadings) return;
+  measured_at = clock.recent();
+  const Duration before = std::exchange(cpu_time_then, cpu_time_of_thread());
+  longest_turn_of_thread = std::max(longest_turn_of_thread, cpu_time_then - before);
 }
 
 bool EventLoop::Impl::end_turn() {
@@ -176,7 +220,8 @@ void EventLoop::Impl::turn(const bool& done) {
   for (std::shared_ptr<ReadState>& state : std::exchange(with_more, {}))
     call_drain(state);
   executor.fire_timers();
-  executor.run_ready(kResumesPerTurn);
+  resume_ready();
+  measure();
   bool busy = end_turn();
   arm_watches();
   if (done) return;
@@ -222,8 +267,10 @@ void EventLoop::stop() {
 }
 
 void EventLoop::run_turns_until(const bool& done) {
+  impl_->cpu_time_then = cpu_time_of_thread();
   while (!done)
     impl_->turn(done);
+  impl_->end_of_queue.unlink();
 }
 
 void EventLoop::post(std::function<void()> function) {

@@ -12,6 +12,8 @@ namespace {
 constexpr Duration kBetweenLooks = std::chrono::milliseconds(100);
 /// Each poll reads /proc, and a slow disk may have a thousand requests in flight.
 constexpr Duration kBetweenUnaskedLooks = std::chrono::milliseconds(500);
+/// Other work runs after this many polls, because thousands of processes may be blocked.
+constexpr std::size_t kLooksAtOnce = 128;
 
 /// Whether the caller can be killed without an INTERRUPT. Page cache I/O belongs to the host, whichever thread started
 /// it: other processes may wait for the same READ, and the WRITE carries their stores. The kernel always sends an
@@ -71,20 +73,23 @@ RunningRequests::Running::Running(RunningRequests& all, const Message& request)
       token_(all.executor_) {
   if (next_ != nullptr) next_->previous_ = this;
   all.first_ = this;
+  all.by_unique_[unique_] = this;
   if (may_die_untold_ || !is_cancellable_) all.begin_to_watch();
 }
 
 RunningRequests::Running::~Running() {
+  if (const auto found = all_.by_unique_.find(unique_); found != all_.by_unique_.end() && found->second == this)
+    all_.by_unique_.erase(found);
+  if (all_.next_to_look_at_ == this) all_.next_to_look_at_ = next_;
   (previous_ != nullptr ? previous_->next_ : all_.first_) = next_;
   if (next_ != nullptr) next_->previous_ = previous_;
 }
 
 void RunningRequests::signalled(std::uint64_t unique) {
-  for (Running* one = first_; one != nullptr; one = one->next_) {
-    if (one->unique_ != unique) continue;
-    one->signalled_ = true;
-    return begin_to_watch();
-  }
+  const auto found = by_unique_.find(unique);
+  if (found == by_unique_.end()) return;
+  found->second->signalled_ = true;
+  begin_to_watch();
 }
 
 /// Most requests complete before the first poll.
@@ -108,21 +113,25 @@ bool RunningRequests::Running::look(Time now) {
   return killed_ || signalled_ || may_die_untold_ || !is_cancellable_;
 }
 
-bool RunningRequests::look_at_all() {
-  bool again = false;
-  const Time now = executor_.now();
-  for (Running* one = first_; one != nullptr; one = one->next_)
-    again |= one->look(now);
-  return again;
-}
-
 void RunningRequests::begin_to_watch() {
+  look_again_ = true;
   if (!std::exchange(watching_, true)) watch_.spawn(watch());
 }
 
 Task<void> RunningRequests::watch() {
-  while (look_at_all())
+  for (;;) {
+    look_again_ = false;
+    Time now = executor_.now();
+    next_to_look_at_ = first_;
+    for (std::size_t looks = 1; next_to_look_at_ != nullptr; ++looks) {
+      if (std::exchange(next_to_look_at_, next_to_look_at_->next_)->look(now)) look_again_ = true;
+      if (looks % kLooksAtOnce != 0) continue;
+      co_await executor_.yield();
+      now = executor_.now();
+    }
+    if (!look_again_) break;
     co_await executor_.sleep_for(kBetweenLooks);
+  }
   watching_ = false;
 }
 

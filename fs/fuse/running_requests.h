@@ -20,6 +20,7 @@
 #include <cstdint>
 #include <functional>
 #include <string>
+#include <unordered_map>
 #include <vector>
 
 #include "base/cancellation_token.h"
@@ -89,11 +90,13 @@ class RunningRequests {
  private:
   void begin_to_watch();
   Task<void> watch();
-  bool look_at_all();
 
   Executor& executor_;
   std::function<bool(std::uint64_t unique)> release_caller_;
   Running* first_ = nullptr;
+  std::unordered_map<std::uint64_t, Running*> by_unique_;
+  Running* next_to_look_at_ = nullptr;  ///< where watch() continues after it has yielded
+  bool look_again_ = false;
   bool watching_ = false;
   Scope watch_;
 };

@@ -51,6 +51,8 @@ constexpr Family kGauges[] = {
     {"corral_cache_limit_bytes", "/cache/limit_bytes", "Limit of the metadata cache"},
     {"corral_inodes_awake", "/inodes/awake", "Inodes in memory"},
     {"corral_inodes_resting", "/inodes/resting", "Inodes that only the kernel caches"},
+    {"corral_longest_turn_seconds", "/longest_turn_seconds",
+     "Most CPU time for which the event loop has kept timers, such as the heartbeat's, waiting"},
 };
 
 constexpr Family kStates[] = {

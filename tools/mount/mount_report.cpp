@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "base/first_line.h"
+#include "base/longest_turn.h"
 #include "base/parse_number.h"
 #include "base/process_state.h"
 #include "fs/core/space/quota_table.h"
@@ -26,6 +27,8 @@ namespace {
 
 /// An answer names at most so many resources.
 constexpr std::size_t kMostResources = 100'000;
+/// Only the oldest blocked requests are reported, because each costs a read of /proc in the event loop.
+constexpr std::size_t kMostExamined = 500;
 /// A shorter wait is not worth a word.
 constexpr Duration kLongWait = std::chrono::seconds(2);
 /// A wait for a glock that lasts this long is reported as a stall, whatever its cause.
@@ -259,7 +262,9 @@ json MountReport::waiting(Duration longer_than) const {
   json list = json::array();
   std::map<std::uint32_t, std::size_t> places;  // in the list, by process
   std::optional<WaitReasons> reasons;           // made only when a process waits: it goes through all locks
-  for (const RunningRequests::Waiting& one : parts_.front.dispatcher().running_requests().waiting(longer_than)) {
+  std::vector<RunningRequests::Waiting> requests = parts_.front.dispatcher().running_requests().waiting(longer_than);
+  requests.resize(std::min(requests.size(), kMostExamined));
+  for (const RunningRequests::Waiting& one : requests) {
     const std::uint32_t process = process_of_thread(one.thread);
     const auto [place, is_new] = places.try_emplace(process != 0 ? process : one.thread, list.size());
     if (!is_new) {
@@ -387,6 +392,7 @@ json MountReport::counters() const {
                    {"demotes", glocks.demotes},
                    {"callbacks", glocks.callbacks},
                    {"held", filesystem.glocks().size()}}},
+                 {"longest_turn_seconds", std::chrono::duration<double>(longest_turn()).count()},
                  {"cache", {{"bytes", cache.cached_bytes()}, {"limit_bytes", cache.limit_bytes()}}},
                  {"inodes", {{"awake", filesystem.inodes().size()}, {"resting", filesystem.inodes().resting()}}}};
   if (const Journal* journal = filesystem.journal()) {

@@ -187,6 +187,8 @@ Task<Result<>> preallocate_for_a_while(FileParts& parts, const LockedInode& inod
       co_return std::unexpected(next.error());
     }
     allocation.done_bytes = *next - allocation.offset;
+    // A step over blocks that exist already does not wait.
+    if (allocation.done_bytes < allocation.length) co_await parts.volume.executor.yield();
     const Time then = std::exchange(now, parts.volume.executor.now());
     const bool grows = *next == end && now - then < kShortStep;
     allocation.step_bytes = grows ? std::min(2 * allocation.step_bytes, kMostStepBytes) : kLeastStepBytes;

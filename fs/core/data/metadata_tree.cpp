@@ -71,7 +71,10 @@ Task<Result<MappedRun>> MetadataTree::map(const LockedInode& inode, FileBlock fi
 
 Task<Result<std::optional<FileBlock>>> MetadataTree::seek(const LockedInode& inode, FileBlock first, FileBlock end,
                                                           bool want_data) {
-  while (first < end) {
+  constexpr std::uint64_t kRunsAtOnce = 1024;
+  for (std::uint64_t runs = 1; first < end; ++runs) {
+    // Nothing else waits where the tree is cached.
+    if (runs % kRunsAtOnce == 0) co_await volume_.executor.yield();
     CO_TRY(MappedRun run, co_await map(inode, first, end - first));
     if (run.is_hole() != want_data) co_return first;
     first += run.length;

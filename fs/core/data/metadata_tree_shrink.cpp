@@ -80,8 +80,8 @@ class Shrinking {
       for (bool more = true; more;) {
         CO_TRY(more, co_await step());
       }
-      // Nothing above waits where the tree is cached, and a terabyte takes longer than the failure timeout. A timer
-      // lets the loop see to heartbeats and requests; a yield would not, for hundreds of batches.
+      // Nothing above waits where the tree is cached, and a terabyte takes longer than the failure timeout. The
+      // pause lets the loop see to heartbeats and requests.
       if (!complete) co_await volume_.executor.sleep_for(kPause);
     }
     co_return Result<>{};

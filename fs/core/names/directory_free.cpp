@@ -69,6 +69,8 @@ Task<Result<>> Directories::free_contents(const LockedInode& directory) {
   const Ownership owner = ownership_of(directory.dinode());
   const std::uint32_t end = DirectoryTable::size(directory);
   for (std::uint32_t index = 0; index < end;) {
+    // Nothing else waits where the leaves are cached.
+    if (index != 0) co_await volume_.executor.yield();
     CO_TRY(FreeStep step, co_await next_free_step(directory, index));
     CO_TRY(Release release, in_directory(directory, co_await allocator_.prepare_release(step.leaves)));
     TableRange range;
