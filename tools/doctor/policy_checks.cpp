@@ -8,6 +8,7 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 #include <mntent.h>
+#include <sys/xattr.h>
 #include <unistd.h>
 
 #include "base/first_line.h"
@@ -36,6 +37,17 @@ void check_selinux(const std::string& sys, Findings& findings) {
       off.empty() ? "" : fmt::format("setsebool -P NAME on, for those needed of {}; ", fmt::join(off, ", "));
   findings.note("SELinux", "it is enforcing, and labels every file of the volume fusefs_t",
                 booleans + "for a service without a boolean, such as PostgreSQL, mount with -o context=");
+}
+
+void check_selinux_label(const std::string& sys, const std::string& helper, Findings& findings) {
+  std::array<char, 256> label{};
+  if (first_line(sys + "/fs/selinux/enforce") != "1" ||
+      getxattr(helper.c_str(), "security.selinux", label.data(), label.size() - 1) <= 0 ||
+      !std::string_view(label.data()).contains(":mount_exec_t"))
+    return;
+  findings.warn("SELinux",
+                fmt::format("from /etc/fstab, {} would run as mount_t, which may not join a cluster", helper),
+                fmt::format("semodule -i /usr/share/corral/corral.cil && restorecon {}", helper));
 }
 
 // lvmdevices(8): LVM ignores every disk that the file does not list, and vgcreate adds a disk only on its own host.

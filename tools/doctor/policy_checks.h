@@ -12,6 +12,9 @@ namespace corral::doctor {
 /// path of /sys.
 void check_selinux(const std::string& sys, Findings& findings);
 
+/// If SELinux is enforcing, reports a mount helper that lacks the label of Corral's policy module.
+void check_selinux_label(const std::string& sys, const std::string& helper, Findings& findings);
+
 /// If the device is missing and LVM has a devices file, explains how to import the volume group. `etc` is the path of
 /// /etc.
 void check_lvm_devices_file(const std::string& etc, const std::string& device, Findings& findings);

@@ -72,6 +72,7 @@ void check_host(Findings& findings) {
   doctor::check_hooks(folders, findings);
   doctor::check_addresses(findings);
   doctor::check_selinux(folders.sys, findings);
+  doctor::check_selinux_label(folders.sys, folders.helper, findings);
   doctor::check_on_access_scanners(folders.proc, findings);
   doctor::check_ima(folders.proc, folders.sys, findings);
   doctor::check_open_by_handle(findings);
