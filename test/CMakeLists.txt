@@ -127,6 +127,11 @@ foreach(case Paths ReplacedLun Reboots MappedFile LogicalVolumes NvmeNative Nvme
 endforeach()
 corral_add_test(multipath_boot ${kernel_tests}/boot.py $<TARGET_FILE_DIR:mount.corral>)
 set_tests_properties(multipath_boot PROPERTIES LABELS multipath TIMEOUT 3600 ENVIRONMENT PYTHONDONTWRITEBYTECODE=1)
+foreach(case Hardened Selinux)
+  corral_add_test(hardened_${case} ${kernel_tests}/hardened.py $<TARGET_FILE_DIR:mount.corral> ${case})
+  set_tests_properties(hardened_${case} PROPERTIES LABELS hardened TIMEOUT 7200
+    ENVIRONMENT "PYTHONDONTWRITEBYTECODE=1;CORRAL_BUILD=${CMAKE_BINARY_DIR}")
+endforeach()
 # With the usual suites, too: it is short, and nothing in it depends on time.
 set_tests_properties(kernel_reservations PROPERTIES LABELS "kernel;e2e")
 # A watchdog that resets its machine, in User Mode Linux.

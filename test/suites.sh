@@ -8,14 +8,14 @@ default=(e2e unit release interop)
 thorough=(page model tidy-changed asan)
 # Only the release check runs these.
 heavy=(upgrades tsan package cockpit story load systemd guests fileservers kubernetes kernel coherence multipath fuzz
-  tidy planted sweeps)
+  hardened tidy planted sweeps)
 endurance=(killloop images handover databases gray)
 # These run parts of other suites.
 selections=(changed smoke build)
 
 # A suite that cannot run at all exits with this status. Like a single test that cannot run, it prints "SKIPPED: why".
 readonly SKIPPED=77
-readonly NOT_SIMULATED='e2e|interop|kernel|multipath|story|killloop'
+readonly NOT_SIMULATED='e2e|interop|kernel|multipath|hardened|story|killloop'
 jobs=$(nproc)
 # UBSan reports by a trap.
 export ASAN_OPTIONS=handle_sigill=1${ASAN_OPTIONS:+:$ASAN_OPTIONS}
@@ -149,6 +149,8 @@ suite_killloop() { build_release && run_ctest release -j 1 -V -L killloop; }
 suite_kernel() { build_release && run_ctest release -j 1 -L kernel; }
 # Paths that fail and logical volumes that move, in guests.
 suite_multipath() { tools/install-dependencies --multipath && build_release && run_ctest release -j 1 -L multipath; }
+# Guests with audit, IMA, a scanner, strict overcommit and SELinux.
+suite_hardened() { build release programs differential && run_ctest release -j 1 -L hardened; }
 # What users install, in systems that hold nothing of this machine's.
 suite_package() {
   local packages=build/package/tested

@@ -80,31 +80,45 @@ ExecStop=sh -c 'sleep 1; for name in {" ".join(VOLUMES)}; do echo stopped >>/$$n
 }
 
 
-def debian_root() -> str:
+def debian_root(packages: tuple[str, ...]) -> str:
     """It is built once for these packages."""
-    root = os.path.join(CACHE, f"root-{SUITE}-{zlib.crc32(' '.join(PACKAGES).encode()):x}")
+    root = os.path.join(CACHE, f"root-{SUITE}-{zlib.crc32(' '.join(packages).encode()):x}")
     if not os.path.isdir(root):
         with tempfile.TemporaryDirectory(dir=CACHE) as directory:
-            run("debootstrap", "--variant=minbase", f"--include={','.join(PACKAGES)}", SUITE, f"{directory}/root")
+            run("debootstrap", "--variant=minbase", f"--include={','.join(packages)}", SUITE, f"{directory}/root")
             os.rename(f"{directory}/root", root)
     return root
 
 
-def make_system_disk(image: str, tools: str) -> None:
-    root = f"{image}.root"
-    run("cp", "-a", debian_root(), root)
+def install_system(root: str, tools: str, packages: tuple[str, ...], files: dict[str, str]) -> None:
+    run("cp", "-a", debian_root(packages), root)
     shutil.rmtree(f"{root}/var/cache/apt")
     for program in PROGRAMS:
         run("strip", "-o", f"{root}/usr/sbin/{program}", os.path.join(tools, program))
     for file, directory in PACKAGED.items():
         shutil.copy(os.path.join(HERE, "../../tools/package", file), os.path.join(root, directory))
-    for name, text in FILES.items():
+    for name, text in files.items():
+        os.makedirs(os.path.dirname(os.path.join(root, name)), exist_ok=True)
         with open(os.path.join(root, name), "w") as opened:
             opened.write(text)
     run("chroot", root, "systemctl", "add-wants", "multi-user.target", "shell.service")
     run("chroot", root, "systemctl", "mask", "getty.target", "ldconfig.service")
+
+
+def make_system_disk(image: str, tools: str) -> None:
+    root = f"{image}.root"
+    install_system(root, tools, PACKAGES, FILES)
     run("mkfs.ext4", "-q", "-d", root, image, "1G")
     shutil.rmtree(root)
+
+
+def power_off(host: Machine) -> None:
+    # The shell reports first, because the shutdown may kill it before systemctl returns.
+    host.run("echo ENDED:0; bash -c 'kill -s RTMIN+20 1'; systemctl --no-block start poweroff.target; sleep 600")
+    try:
+        host.process.communicate(timeout=240)
+    except subprocess.TimeoutExpired as hang:
+        raise AssertionError(f"the host does not power off:\n{(hang.stdout or b'').decode(errors='replace')}") from None
 
 
 class BootAndShutdown(unittest.TestCase):
@@ -139,14 +153,6 @@ class BootAndShutdown(unittest.TestCase):
         self.addCleanup(host.stop)
         return host
 
-    def power_off(self, host):
-        # The shell reports first, because the shutdown may kill it before systemctl returns.
-        host.run("echo ENDED:0; bash -c 'kill -s RTMIN+20 1'; systemctl --no-block start poweroff.target; sleep 600")
-        try:
-            host.process.communicate(timeout=240)
-        except subprocess.TimeoutExpired as hang:
-            self.fail(f"the host does not power off:\n{(hang.stdout or b'').decode(errors='replace')}")
-
     def install(self, host):
         """As docs/guide/storage.md and docs/guide/hosts.md say."""
         for target, port in ((TARGET, self.target.port), (TARGET, self.second_port), (PLAIN_TARGET, self.target.port)):
@@ -179,7 +185,7 @@ class BootAndShutdown(unittest.TestCase):
     def test_each_kind_of_device(self):
         host = self.boot()
         self.install(host)
-        self.power_off(host)
+        power_off(host)
 
         self.second_portal("delete")
         late = threading.Timer(60, self.second_portal, ["new"])
@@ -192,11 +198,11 @@ class BootAndShutdown(unittest.TestCase):
         self.wait_for_paths(host)
         for name in ("multipath", "logical"):
             host.run(f"until [ $(corral status /{name} | grep -c '^Path.*: up') = 2 ]; do sleep 1; done")
-        self.power_off(host)
+        power_off(host)
 
         host = self.boot()
         self.check_last_shutdown(host, 1)
-        self.power_off(host)
+        power_off(host)
         for target, lun in ((TARGET, 1), (PLAIN_TARGET, 1)):
             url = f"iscsi://127.0.0.1:{self.target.port}/{target}/{lun}?initiator=iqn.2026-11.corral.test:bystander"
             status = run(os.path.join(self.tools, "corral"), "fence", "status", "--json", url)
@@ -219,7 +225,7 @@ class BootAndShutdown(unittest.TestCase):
         events = host.run("cat /sys/fs/cgroup$(systemctl show -P ControlGroup corral@plain)/memory.events")
         self.assertIn("oom_kill 1", events.splitlines())
         host.run("echo unsynced >/plain/file")
-        self.power_off(host)
+        power_off(host)
 
         host = self.boot()
         self.assertRegex(host.run("journalctl --no-pager -o cat -b -1"), r"(?s)membership left.*Stopping networking")

@@ -175,13 +175,14 @@ class Machine:
     as /dev/vda, /dev/vdb ... What it prints stands in console-N beside the initramfs, too. `parameters` are for the kernel.
     With `outside` it has qemu's user network, in which 10.0.2.2 is this host's loopback address."""
 
-    def __init__(self, kernel, initramfs, number=1, port=None, disks=(), parameters="", outside=False, cache="writeback"):
+    def __init__(self, kernel, initramfs, number=1, port=None, disks=(), parameters="", outside=False, cache="writeback",
+                 memory_mib=768):
         if shutil.which("qemu-system-x86_64") is None:
             skip("there is no qemu-system-x86_64")
         # One processor: emulated ones do not always notice in time that the kernel changes its own code.
         # A guest that a test has paused would report a soft lockup, in the middle of a command's output.
-        command = ["qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-m", "768", "-no-reboot", "-display", "none",
-                   "-serial", "stdio", "-monitor", "none", "-kernel", kernel.image, "-initrd", initramfs,
+        command = ["qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-m", str(memory_mib), "-no-reboot",
+                   "-display", "none", "-serial", "stdio", "-monitor", "none", "-kernel", kernel.image, "-initrd", initramfs,
                    "-append", f"console=ttyS0 quiet loglevel=1 nosoftlockup panic=-1 machine={number} {parameters}"]
         if outside:
             command += ["-nic", "user,model=virtio-net-pci"]
