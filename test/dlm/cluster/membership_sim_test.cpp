@@ -639,6 +639,8 @@ TEST_CASE("of two incompatible nodes that join at once, one is refused beside a 
     cluster.node(1).protocols = {.newest = retired, .older = 0};
     cluster.start(0);
     expect(cluster, 20s, {0});
+    // A node that was fenced would rejoin, and then be refused all the same.
+    let_rejoin(cluster, false);
     cluster.start(1);
     cluster.start(2);
     REQUIRE(cluster.run_until(60s, [&] { return cluster.node(1).end || cluster.node(2).end; }));
