@@ -152,7 +152,8 @@ TEST_CASE("a node that was to look for inodes without a name dies as well, and t
 
 TEST_CASE("whatever moment the power goes, what was synced is there and the volume is sound", "[crash][cuts]") {
   const std::uint64_t first = run_seed();
-  const std::uint64_t runs = test::sweep_seeds(CORRAL_SANITIZED ? 4 : 40);
+  // The gate samples both seeds and cuts, and so tries 400 of 10,000 cuts. The sanitizers get each block size once.
+  const std::uint64_t runs = number_from_environment("CORRAL_SEEDS", CORRAL_SANITIZED ? 4 : test::sweep_size(40));
   const std::uint64_t cuts = number_from_environment("CORRAL_CUTS", test::sweep_size(CORRAL_SANITIZED ? 60 : 250));
   constexpr std::uint32_t kBlockSizes[] = {4096, 1024, 512, 2048};
   for (std::uint64_t i = 0; i < runs; ++i) {
@@ -183,7 +184,7 @@ TEST_CASE("seeds that once found a fault", "[crash]") {
       {.seed = 3586114395, .block_size = 512, .operations = 1500, .cuts = 60, .long_life = true},
   };
   for (Story story : kFound) {
-    if (CORRAL_SANITIZED) story.cuts /= 5;
+    if (CORRAL_SANITIZED) story.cuts = test::sweep_rounds(story.cuts / 5);
     tell(story);
   }
 }

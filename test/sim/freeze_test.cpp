@@ -3,6 +3,7 @@
 #include "test/support/clean_journals.h"
 #include "test/support/mounted_cluster.h"
 #include "test/support/must.h"
+#include "test/support/sweep.h"
 
 using namespace corral;
 using namespace corral::sim;
@@ -109,7 +110,7 @@ struct Workers {
 
 TEST_CASE("a copy of a frozen volume is clean, and work goes on after the thaw", "[freeze]") {
   const std::uint64_t seed = run_seed();
-  for (std::uint64_t round = 0; round < 5; ++round) {
+  for (std::uint64_t round = 0; round < test::sweep_rounds(5); ++round) {
     INFO("CORRAL_SEED=" << seed << ", round " << round);
     MountedCluster cluster(3, seed + round);
     const BlockNo file = cluster.must(create(cluster[1], cluster.root(), "file", regular()));
@@ -193,7 +194,7 @@ TEST_CASE("a volume is frozen once, by any node, and again after a thaw", "[free
 
 TEST_CASE("a node that has frozen the volume dies, and it is thawed", "[freeze]") {
   const std::uint64_t seed = run_seed();
-  for (std::uint64_t round = 0; round < 8; ++round) {
+  for (std::uint64_t round = 0; round < test::sweep_rounds(8); ++round) {
     INFO("CORRAL_SEED=" << seed << ", round " << round);
     MountedCluster cluster(3, seed + round);
     Workers workers(cluster, true);
@@ -222,7 +223,7 @@ TEST_CASE("a node that has frozen the volume dies, and it is thawed", "[freeze]"
 
 TEST_CASE("another node dies on a frozen volume: it is recovered, and the volume stays as it is", "[freeze]") {
   const std::uint64_t seed = run_seed();
-  for (std::uint64_t round = 0; round < 6; ++round) {
+  for (std::uint64_t round = 0; round < test::sweep_rounds(6); ++round) {
     INFO("CORRAL_SEED=" << seed << ", round " << round);
     MountedCluster cluster(3, seed + round);
     // What it had open and has no name is freed after the thaw, and not before.

@@ -5,6 +5,7 @@
 #include "test/support/fsck_gfs2.h"
 #include "test/support/mounted_cluster.h"
 #include "test/support/must.h"
+#include "test/support/sweep.h"
 
 using namespace corral;
 using namespace corral::sim;
@@ -69,6 +70,7 @@ Task<Result<>> fill(Operations& operations, BlockNo root, std::string name, std:
 
 TEST_CASE("a volume grows while it is mounted, and the kernel's tools agree", "[growth]") {
   for (const std::uint32_t block_size : {4096u, 1024u, 512u}) {
+    if (test::is_sanitized_sample() && block_size != 1024) continue;
     INFO("blocks of " << block_size);
     SimulatedDisk disk(lone_volume(block_size, 700));
     World world(disk, 1, {});

@@ -4,6 +4,7 @@
 #include "fs/node/node_handover.h"
 #include "test/support/environment.h"
 #include "test/support/mounted_cluster.h"
+#include "test/support/sweep.h"
 
 using namespace corral;
 using namespace corral::test;
@@ -186,7 +187,8 @@ void kill_during_upgrade(std::uint32_t which) {
   const std::uint64_t seed = run_seed();
   const auto upgraded = static_cast<std::uint32_t>(seed % kUpgradeNodes);
   const std::uint64_t steps = Upgrade(seed, upgraded).run();
-  const std::uint64_t stride = std::max<std::uint64_t>(1, steps / number_from_environment("CORRAL_CUTS", 6));
+  const std::uint64_t stride =
+      std::max<std::uint64_t>(1, steps / number_from_environment("CORRAL_CUTS", test::sweep_rounds(6)));
   for (std::uint64_t step = seed % stride; step < steps; step += stride) {
     INFO("CORRAL_SEED=" << seed << ", step " << step << " of " << steps);
     Upgrade upgrade(seed, upgraded);

@@ -46,6 +46,7 @@ std::uint64_t free_blocks(World& world) {
 
 TEST_CASE("journals are added to a mounted volume, and the kernel's tools agree", "[journals]") {
   for (const std::uint32_t block_size : {4096u, 1024u, 512u}) {
+    if (test::is_sanitized_sample() && block_size != 1024) continue;
     INFO("blocks of " << block_size);
     SimulatedDisk disk(volume_of(block_size, 2, 200));
     World world(disk, 1, {});

@@ -4,6 +4,7 @@
 #include "fs/core/space/statfs_counters.h"
 #include "test/support/environment.h"
 #include "test/support/mounted_cluster.h"
+#include "test/support/sweep.h"
 
 using namespace corral;
 using namespace corral::test;
@@ -103,7 +104,7 @@ void deaths(std::uint64_t seed, std::vector<std::uint32_t> victims) {
 
 TEST_CASE("a node dies, whichever it is, and comes back", "[coherence]") {
   const std::uint64_t seed = run_seed();
-  for (std::uint32_t victim = 0; victim < 4; ++victim)
+  for (std::uint32_t victim = 0; victim < test::sweep_rounds(4); ++victim)
     deaths(seed + victim, {victim});
 }
 
@@ -290,11 +291,11 @@ TEST_CASE("the totals are right when the last node leaves at any moment after an
   const std::uint64_t seed = run_seed();
   INFO("CORRAL_SEED=" << seed);
   Random random(seed);
-  for (int i = 0; i < 20; ++i) {
+  for (std::uint32_t i = 0; i < test::sweep_rounds(20); ++i) {
     // Before, while and after the one that is left finds out and recovers it.
     const auto moment = std::chrono::milliseconds(random.below(400));
     INFO("after " << moment.count() << " ms");
-    MountedCluster cluster(2, seed + static_cast<std::uint64_t>(i));
+    MountedCluster cluster(2, seed + i);
     const std::uint32_t victim = i % 2;
     const BlockNo file = cluster.must(create(cluster[victim], cluster.root(), "file", regular()));
     cluster.must(write(cluster[victim], file, 0, std::string(100'000, 'x')));

@@ -6,6 +6,7 @@
 #include "test/support/fsck_corral.h"
 #include "test/support/mounted_cluster.h"
 #include "test/support/project_books.h"
+#include "test/support/sweep.h"
 
 using namespace corral;
 using namespace corral::test;
@@ -238,7 +239,7 @@ TEST_CASE("writers on all nodes exceed a limit by no more than the bound", "[pro
 }
 
 TEST_CASE("a tree becomes a project while other nodes work in it", "[projects]") {
-  for (std::uint64_t seed = run_seed(), round = 0; round < 4; ++seed, ++round) {
+  for (std::uint64_t seed = run_seed(), round = 0; round < test::sweep_rounds(4); ++seed, ++round) {
     INFO("CORRAL_SEED=" << seed);
     ProjectCluster cluster(3, seed);
     std::vector<BlockNo> directories{cluster.make(cluster.root(), "top")};

@@ -10,11 +10,14 @@
 
 #include "base/file_descriptor.h"
 #include "test/support/disk_image.h"
+#include "test/support/sweep.h"
 
 namespace corral::test {
 
-/// What it says of the volume; empty if it finds nothing, or is not installed.
+/// What it says of the volume; empty if it finds nothing, or is not installed. The sanitizers cannot see into another
+/// program, so their short form leaves this check to the optimized build.
 inline std::string fsck_gfs2(const DiskImage& image) {
+  if (is_sanitized_sample()) return {};
   constexpr const char* kProgram = "/usr/sbin/fsck.gfs2";
   if (::access(kProgram, X_OK) != 0) {
     std::puts("SKIPPED: the check by fsck.gfs2, which is not installed");
