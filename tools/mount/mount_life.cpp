@@ -116,10 +116,12 @@ Task<Result<>> MountLife::open_join_and_mount(bool clustered, bool device_claime
       note_loss(reason, false);
       if (filesystem_) filesystem_->volume().withdraw(reason);
     };
-  if (auto* lun = dynamic_cast<IscsiDevice*>(device_.get()))
+  if (auto* lun = dynamic_cast<IscsiDevice*>(device_.get())) {
+    lun->session().on_delay = [log = Logger(log_)](const std::string& message) { log.warning("{}", message); };
     lun->session().on_sense = [log = Logger(log_), lun](const scsi::Command&, const scsi::Outcome& outcome) {
       if (scsi::is_pool_warning(outcome.sense)) log.warning("{}: {}", lun->name(), scsi::describe(outcome));
     };
+  }
   if (const std::string remark = device_->remark(); !remark.empty()) Logger(log_).info("{}", remark);
   if (const Result<> begun = device_->carry_on_threads(loop_, arguments_.threads.value_or(suitable_threads())); !begun)
     Logger(log_).warning("{}; the main thread handles all direct I/O", begun.error().describe());
