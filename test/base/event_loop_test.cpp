@@ -3,6 +3,7 @@
 #include <array>
 #include <atomic>
 #include <csignal>
+#include <ctime>
 #include <string>
 #include <thread>
 #include <vector>
@@ -12,6 +13,7 @@
 #include <unistd.h>
 
 #include "base/helper_threads.h"
+#include "base/longest_turn.h"
 #include "base/sync.h"
 #include "test/support/catch.h"
 
@@ -38,6 +40,15 @@ Task<void> yield_until(Executor& executor, const bool& done, long& turns) {
   while (!done) {
     ++turns;
     co_await executor.yield();
+  }
+}
+
+/// Uses a millisecond of CPU time after each yield.
+Task<void> compute_in_steps(Executor& executor, int steps, int& done) {
+  for (int step = 0; step < steps; ++step, ++done) {
+    co_await executor.yield();
+    for (const std::clock_t end = std::clock() + CLOCKS_PER_SEC / 1000; std::clock() < end;) {
+    }
   }
 }
 
@@ -415,4 +426,31 @@ TEST_CASE("a frame may be destroyed while its call runs on a helper thread") {
   loop.run_until_done(sleep_for(loop.executor(), 2ms));
   REQUIRE(ended == 0);
   REQUIRE(running == 0);
+}
+
+TEST_CASE("a computation that yields lets a timer fire within a few milliseconds") {
+  EventLoop loop;
+  Scope scope(loop.executor());
+  int done = 0;
+  scope.spawn(compute_in_steps(loop.executor(), 1000, done));
+  loop.run_until_done(sleep_for(loop.executor(), 1ms));
+  CHECK(done < 20);
+}
+
+TEST_CASE("the longest turn includes the ready queue in front of a timer, but no sleep") {
+  Duration after_sleep{};
+  Duration after_queue{};
+  std::thread([&] {
+    EventLoop loop;
+    loop.run_until_done(sleep_for(loop.executor(), 100ms));
+    after_sleep = longest_turn();
+    Scope scope(loop.executor());
+    int done = 0;
+    for (int coroutine = 0; coroutine < 100; ++coroutine)
+      scope.spawn(compute_in_steps(loop.executor(), 1, done));
+    loop.run_until_done(compute_in_steps(loop.executor(), 10, done));
+    after_queue = longest_turn();
+  }).join();
+  CHECK(after_sleep < 50ms);
+  CHECK(after_queue >= 80ms);
 }

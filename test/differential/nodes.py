@@ -37,8 +37,9 @@ class Differential(cluster.ClusterTest):
         return super().new_node(*self.mount_options, *options)
 
     def runTest(self):
-        roots = [node.root for node in self.mount_all()]
+        roots = [node.path("rounds") for node in self.mount_all()]
         os.chmod(self.folder, 0o755)  # for --users
+        os.mkdir(roots[0])
         os.chmod(roots[0], 0o777)
         status = subprocess.run([tester(), *self.arguments, *roots], check=False).returncode
         if status != 0:

@@ -3,6 +3,7 @@
 #include <list>
 
 #include "base/random.h"
+#include "base/sanitizers.h"
 #include "dlm/engine.h"
 #include "test/support/catch.h"
 #include "test/support/manual_clock.h"
@@ -121,7 +122,7 @@ struct PlainLocks {
   Endings ended;
 };
 
-/// Each story takes well under a second with an optimized build, and minutes to days if it is quadratic.
+/// Each story takes about a second, and minutes to days if it is quadratic.
 class CpuLimit {
  public:
   void check() const { REQUIRE(std::clock() - start_ < 30 * CLOCKS_PER_SEC); }
@@ -130,7 +131,8 @@ class CpuLimit {
   std::clock_t start_ = std::clock();
 };
 
-constexpr std::uint64_t kHalfOfLimit = Limits{}.ranges_per_file / 2 - 1;
+constexpr std::uint64_t kMostRanges = Limits{}.ranges_per_file / (CORRAL_SANITIZED ? 8 : 1);
+constexpr std::uint64_t kHalfOfLimit = kMostRanges / 2 - 1;
 
 }  // namespace
 
@@ -218,7 +220,7 @@ TEST_CASE("a search for a deadlock visits each range and waiter only once") {
   const CpuLimit limit;
   OneFile file;
   // A third of the owners hold byte 1 and wait for byte 2, which another third holds. One of those waits for byte 0.
-  constexpr std::uint64_t kThird = Limits{}.ranges_per_file / 3 - 2;
+  constexpr std::uint64_t kThird = kMostRanges / 3 - 2;
   constexpr std::uint64_t kLast = 2 * kThird;
   for (std::uint64_t id = 0; id < kThird; ++id) {
     file.ask(lock_of(kThird + id, RangeMode::read, {2, 2}));

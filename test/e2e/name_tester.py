@@ -21,7 +21,8 @@ FIRST_SEED = int(os.environ.get("CORRAL_SEED", "1"), 0)
 SEEDS = int(os.environ.get("CORRAL_SEEDS", "6"))
 CALLS = 250
 # UID, GID and supplementary groups.
-USERS = [(0, 0, []), (2001, 3001, []), (2002, 3002, [3001]), (2003, 3001, [3002])]
+USERS: list[tuple[int, int, list[int]]] = [
+    (0, 0, []), (2001, 3001, []), (2002, 3002, [3001]), (2003, 3001, [3002])]
 UMASKS = (0, 0, 0, 0o002, 0o007, 0o022)
 SLEEPER = "import os, sys; os.path.exists(sys.argv[1]); print(flush=True); sys.stdin.read()"
 

@@ -6,6 +6,8 @@ import collections
 import contextlib
 import dataclasses
 import errno
+import fcntl
+import functools
 import json
 import os
 import signal
@@ -94,15 +96,39 @@ def try_to_open(path, case):
 
 class RacingUsers(cluster.ClusterTest):
     nodes_count = 2
+    spare_journals = 1
 
     def test_cases(self):
         one, two = self.mount_all()
         os.chmod(self.folder, 0o755)
-        has_namespaces = run("setpriv", "--reuid", str(OPENER), "unshare", "--user", "true", check=False).returncode == 0
+        trial = run("setpriv", "--reuid", str(OPENER), "unshare", "--user", "true", check=False)
         for name, case in CASES.items():
-            if has_namespaces or not case.own_namespace:
+            if trial.returncode == 0 or not case.own_namespace:
                 with self.subTest(name):
                     self.race(one, two, name, case)
+        self.umount_all()
+
+    def test_shared_lock_file(self):
+        """The kernel retries an ESTALE once, so only a second race within one call shows it."""
+        self.nodes_count = 3
+        self.mount_all()
+        os.chmod(self.folder, 0o755)
+        os.mkdir(self.nodes[0].path("locks"))
+        os.chmod(self.nodes[0].path("locks"), 0o777)
+
+        def take_turns(uid, path):
+            become(uid, uid)
+            for _ in range(300):
+                file = os.open(path, os.O_RDWR | os.O_CREAT, 0o666)
+                fcntl.flock(file, fcntl.LOCK_EX)
+                if os.fstat(file).st_nlink:
+                    os.unlink(path)
+                os.close(file)
+                time.sleep(0.002)
+
+        users = [in_child(functools.partial(take_turns, OWNER + number, node.path("locks", "job")))
+                 for number, node in enumerate(self.nodes * 2)]
+        self.assertEqual([os.waitpid(user, 0)[1] for user in users], [0] * len(users))
         self.umount_all()
 
     def race(self, one, two, name, case):

@@ -71,12 +71,17 @@ Task<Result<MappedRun>> MetadataTree::map(const LockedInode& inode, FileBlock fi
 
 Task<Result<std::optional<FileBlock>>> MetadataTree::seek(const LockedInode& inode, FileBlock first, FileBlock end,
                                                           bool want_data) {
-  constexpr std::uint64_t kRunsAtOnce = 1024;
-  for (std::uint64_t runs = 1; first < end; ++runs) {
-    // Nothing else waits where the tree is cached.
-    if (runs % kRunsAtOnce == 0) co_await volume_.executor.yield();
+  // Nothing else waits where the tree is cached. A run costs about as much as reading 256 pointers.
+  constexpr std::uint64_t kPointersPerRun = 256;
+  constexpr std::uint64_t kPointersAtOnce = 1 << 18;
+  for (std::uint64_t pointers = 0; first < end;) {
+    if (pointers >= kPointersAtOnce) {
+      pointers = 0;
+      co_await volume_.executor.yield();
+    }
     CO_TRY(MappedRun run, co_await map(inode, first, end - first));
     if (run.is_hole() != want_data) co_return first;
+    pointers += kPointersPerRun + (run.is_hole() ? 0 : run.length);
     first += run.length;
   }
   co_return std::nullopt;
