@@ -191,7 +191,8 @@ suite_kubernetes() {
 suite_load() {
   build_release && python3 test/e2e/own_mounts.py test/load/run build/release/tools &&
     with_programs python3 test/e2e/own_mounts.py test/load/nodes.py &&
-    with_programs python3 test/e2e/own_mounts.py test/load/beside_reader.py
+    with_programs python3 test/e2e/own_mounts.py test/load/beside_reader.py &&
+    with_programs python3 test/e2e/own_mounts.py test/load/turns.py
 }
 # qcow2 images on three nodes, of which one is killed, for CORRAL_IMAGES_SECONDS.
 suite_images() {
