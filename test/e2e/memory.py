@@ -95,8 +95,7 @@ class Memory(unittest.TestCase):
 
     def test_refused_memory(self):
         """RLIMIT_DATA refuses private memory as strict overcommit does, but only to one process."""
-        # The limit is also the default size of a thread's stack. Refused threads are not the subject here.
-        self.start(prefix=("prlimit", f"--stack={MIB}"))
+        self.start()
         server = self.server()
         before = resource.prlimit(server, resource.RLIMIT_DATA)
         contents = os.urandom(12 * MIB)

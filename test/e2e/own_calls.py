@@ -123,6 +123,7 @@ class Scanner(TwoNodes):
         scanner = subprocess.Popen([sys.executable, SCANNER, node.root, str(threads)], stdout=subprocess.PIPE)
         self.addCleanup(scanner.communicate)
         self.addCleanup(scanner.kill)
+        assert scanner.stdout is not None
         if not scanner.stdout.readline():
             self.skipTest("this kernel has no fanotify permission events")
         return scanner
@@ -159,7 +160,8 @@ class Limits(TwoNodes):
         self.assertEqual(counters(one)["blocked_opens"], 0)
 
     def test_many_files_change_at_once_with_few_descriptors(self):
-        self.share_many_files(*self.mount_with("prlimit", "--nofile=128:128", "setpriv", "--bounding-set", "-sys_resource"))
+        one, two = self.mount_with("prlimit", "--nofile=128:128", "setpriv", "--bounding-set", "-sys_resource")
+        self.share_many_files(one, two)
         self.umount_all()
 
     def test_many_files_change_at_once(self):

@@ -15,7 +15,7 @@ import sys
 import unittest
 
 import boot
-from iscsi import TARGET, Target
+from iscsi import TARGET, Target, free_port
 from machines import Kernel, Machine, make_root, run, skip
 
 PACKAGES = ("systemd", "systemd-sysv", "udev", "dbus", "ifupdown", "iproute2", "kmod", "libfuse3-3", "liburing2",
@@ -76,6 +76,10 @@ class Guest(unittest.TestCase):
         run("truncate", "-s", "512M", self.lun)
         self.target = Target(self.lun)
         self.addCleanup(self.target.stop)
+        # A host may use a LUN only once through each portal.
+        self.ports = {"bystander": self.target.port} | {node: free_port() for node in NODES}
+        for node in NODES:
+            self.target.administer("--op", "new", "--mode", "portal", "--param", f"portal=127.0.0.1:{self.ports[node]}")
         root = os.path.join(directory, "root")
         boot.install_system(root, self.tools, PACKAGES, COMMON | files())
         run("strip", "-o", f"{root}/usr/sbin/fsck.corral", os.path.join(self.tools, "fsck.corral"))
@@ -97,7 +101,7 @@ class Guest(unittest.TestCase):
         return host
 
     def url(self, initiator, address=boot.GATEWAY):
-        return f"iscsi://{address}:{self.target.port}/{TARGET}/1?initiator=iqn.2026-11.corral.test:{initiator}"
+        return f"iscsi://{address}:{self.ports[initiator]}/{TARGET}/1?initiator=iqn.2026-11.corral.test:{initiator}"
 
     @staticmethod
     def options(node):
@@ -130,9 +134,10 @@ class Hardened(Guest):
         self.prepare(lambda: HARDENING, finish)
         host = self.power_on("ima_policy=tcb audit=1 ipv6.disable=1")
         host.run("umask 077; sysctl -q kernel.modules_disabled=1; mount -o remount,noexec /run")
-        for setting in ("auditctl -l | grep settimeofday", "nft list ruleset | grep established", "swapon --show | grep vdb",
-                        "findmnt -no OPTIONS / | grep ^ro", "findmnt /proc | grep hidepid", "aa-enabled",
-                        "grep 2 /proc/sys/vm/overcommit_memory", "grep -m 1 systemd /sys/kernel/security/ima/ascii_*ts"):
+        for setting in ("auditctl -l | grep settimeofday", "nft list ruleset | grep established", "aa-enabled",
+                        "swapon --show | grep vdb", "findmnt -no OPTIONS / | grep ^ro", "findmnt /proc | grep hidepid",
+                        "grep 2 /proc/sys/vm/overcommit_memory",
+                        "grep -m 1 systemd /sys/kernel/security/ima/ascii_runtime_measurements"):
             host.run(setting)
         return host
 
@@ -161,7 +166,8 @@ class Hardened(Guest):
 
         host.run("echo synced >/c/file && sync /c/file")
         paused = self.process_of(host, "c")
-        host.run(f"kill -STOP {paused}; until (corral events /a; corral events /b) | grep -q recovered; do sleep 1; done")
+        host.run(f"kill -STOP {paused}; "
+                 "until (corral events /a; corral events /b) | grep -q recovered; do sleep 1; done")
         self.assertEqual(host.run(f"cat /b/file; kill -CONT {paused}"), "synced")
         self.await_rejoins(host, "c", 1)
 
@@ -217,7 +223,6 @@ class Selinux(Guest):
         self.assertEqual(host.run("getenforce"), "Enforcing")
         log = host.run("journalctl --no-pager -b -o cat -t mount.corral -t mount; grep -h 'denied.*corral' "
                        "/var/log/audit/audit.log; true")
-        print(log)
         self.assertEqual(host.run("findmnt -n -t fuseblk.corral -o TARGET | sort").split(), ["/a", "/b"], log)
         self.assertNotIn("own mount", log)
         self.assertIn("postgresql_db_t", host.run("ls -dZ /b"))
