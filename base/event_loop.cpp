@@ -26,8 +26,8 @@ namespace {
 /// Coroutines resumed between two looks at the reactor: enough to make the look cheap, few enough to keep signals,
 /// requests and completions prompt.
 constexpr std::size_t kResumesPerTurn = 256;
-/// A turn also stops resuming after this time. Otherwise a long computation that yields would be resumed 256 times
-/// before any timer fires.
+/// A turn also stops resuming after up to twice this time. Otherwise a long computation that yields would be resumed
+/// 256 times before any timer fires.
 constexpr Duration kResumingPerTurn = std::chrono::milliseconds(2);
 
 /// Reading the CPU time takes a system call, so it is read at most this often. That is also the error of the result.
@@ -155,10 +155,17 @@ void EventLoop::Impl::call_drain(const std::shared_ptr<ReadState>& state) {
   if (state->watched) (left == Drained::more ? with_more : unarmed).push_back(state);
 }
 
+/// Only CPU time ends a turn early. If waiting for a CPU did, new requests would crowd out the work that has begun on a
+/// busy host. The CPU time costs a system call, so it is read only in a turn that has already lasted long.
 void EventLoop::Impl::resume_ready() {
-  const Time end = clock.recent() + kResumingPerTurn;
-  for (std::size_t resumed = 0; resumed < kResumesPerTurn; ++resumed)
-    if (executor.run_ready(1) == 0 || clock.now() >= end) return;
+  const Time is_long = clock.recent() + kResumingPerTurn;
+  std::optional<Duration> cpu_limit;
+  for (std::size_t resumed = 0; resumed < kResumesPerTurn && executor.run_ready(1) != 0; ++resumed) {
+    if (clock.now() < is_long) continue;
+    const Duration used = cpu_time_of_thread();
+    if (!cpu_limit) cpu_limit = used + kResumingPerTurn;
+    if (used >= *cpu_limit) return;
+  }
 }
 
 /// Ends a measurement (longest_turn.h), unless coroutines of its first turn are still waiting to run.
