@@ -29,6 +29,7 @@ DataBuffers::~DataBuffers() {
 DataBuffers::Buffer DataBuffers::take(std::size_t bytes) {
   CHECK_INVARIANT(bytes <= kMostBytes);
   const std::size_t size = std::bit_ceil(std::max(bytes, kLeastBytes));
+  used_bytes_ += size;
   if (size == kMostBytes) return Buffer(*this, take_half(), size);
   auto& free = free_[buffer_class_of(size)];
   if (free.empty()) return Buffer(*this, allocate_aligned(AlignedBuffer::kAlignment, size), size);
@@ -48,7 +49,10 @@ void DataBuffers::give(std::byte* memory, std::size_t size) {
     page->used[memory == page->memory ? 0 : 1] = false;
   }
   kept_bytes_ += size;
-  if (const std::size_t most = cache_limit(kept_bytes_most_); kept_bytes_ > most) keep(most);
+  used_bytes_ -= size;
+  // A shortage of memory does not lower this limit. Small allocations would split each freed block, and the next buffer
+  // would take another part of the reserve.
+  if (kept_bytes_ > kept_bytes_most_) keep(kept_bytes_most_);
 }
 
 std::byte* DataBuffers::take_half() {

@@ -59,6 +59,8 @@ class DataBuffers {
   Buffer take(std::size_t bytes);
   /// Lets go of memory that is not used now.
   void trim() { keep(0); }
+  /// The total size of the buffers that have been taken and not given back.
+  std::size_t used_bytes() const { return used_bytes_; }
 
  private:
   static constexpr std::size_t kHugePageBytes = 2 * kMostBytes;
@@ -74,6 +76,7 @@ class DataBuffers {
 
   std::size_t kept_bytes_most_;
   std::size_t kept_bytes_ = 0;
+  std::size_t used_bytes_ = 0;
   std::array<std::vector<std::byte*>, kClasses> free_;
   std::vector<HugePage> huge_pages_;
 };

@@ -24,7 +24,12 @@ bool asks_for_statistics(const Request& request) {
 }  // namespace
 
 FuseConnection::FuseConnection(RequestContext& context, RequestHandlers& handlers, Dispatcher& dispatcher)
-    : context_(context), handlers_(handlers), dispatcher_(dispatcher), changed_(context.executor) {
+    : context_(context),
+      handlers_(handlers),
+      dispatcher_(dispatcher),
+      changed_(context.executor),
+      throttle_(context.executor, context.channel.buffers()),
+      throttled_(context.executor) {
   context_.caches.context().max_background = context_.settings.background_requests;
   context_.caches.context().receive_requests = [this] { return receive_queued(); };
   context_.locks.on_suspended = [this](Message request) {
@@ -101,6 +106,11 @@ void FuseConnection::finish() {
 
 EventLoop::Drained FuseConnection::drain() {
   for (int i = 0; i < kRequestsPerTurn; ++i) {
+    if (!throttle_.admits()) {
+      watch_.reset();
+      throttled_.spawn(resume_when_admitted());
+      return EventLoop::Drained::all;
+    }
     std::optional<Message> message;
     switch (context_.channel.receive(message)) {
       case Channel::Received::message:
@@ -115,6 +125,19 @@ EventLoop::Drained FuseConnection::drain() {
     }
   }
   return EventLoop::Drained::more;
+}
+
+Task<void> FuseConnection::resume_when_admitted() {
+  co_await throttle_.wait_until_admitted();
+  resume();
+}
+
+void FuseConnection::resume() {
+  if (paused_ || context_.disconnected || watch_) return;
+  if (const Result<> started = start(); !started) {
+    context_.log.error("cannot read the kernel's requests: {}", started.error().describe());
+    disconnect();
+  }
 }
 
 /// No reply is given until the queue is empty. Otherwise busy clients could refill it without end, and the event loop
@@ -242,16 +265,10 @@ std::string FuseConnection::statistics() const {
 
 void FuseConnection::set_paused(bool paused) {
   if (std::exchange(paused_, paused) == paused || context_.disconnected) return;
-  if (paused) {
-    watch_.reset();
-    released_for_pause_ = false;
-    context_.locks.suspend_waits();
-    return;
-  }
-  if (const Result<> started = start(); !started) {
-    context_.log.error("cannot read the kernel's requests: {}", started.error().describe());
-    disconnect();
-  }
+  if (!paused) return resume();
+  watch_.reset();
+  released_for_pause_ = false;
+  context_.locks.suspend_waits();
 }
 
 std::string FuseConnection::obstacle_to_handover() {

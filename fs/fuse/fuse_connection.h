@@ -14,6 +14,7 @@
 
 #include "base/event_loop.h"
 #include "fs/fuse/dispatcher.h"
+#include "fs/fuse/request_throttle.h"
 
 namespace corral {
 
@@ -59,6 +60,8 @@ class FuseConnection {
 
  private:
   EventLoop::Drained drain();
+  Task<void> resume_when_admitted();
+  void resume();
   bool receive_queued();
   void serve_suspended();
   void dispatch(Message message);
@@ -79,6 +82,8 @@ class FuseConnection {
   Signal changed_;  ///< the protocol is agreed, or the connection has ended
   std::optional<Request> destroy_;
   std::unique_ptr<EventLoop::Watch> watch_;
+  RequestThrottle throttle_;
+  Scope throttled_;  ///< runs resume_when_admitted()
 };
 
 }  // namespace corral

@@ -1,10 +1,12 @@
 #!/usr/bin/env python3
 """The mount process and its companions are locked in memory, and the mount continues when memory is refused."""
 
+import mmap
 import os
 import re
 import resource
 import signal
+import threading
 import unittest
 
 import cluster
@@ -116,6 +118,34 @@ class Memory(unittest.TestCase):
         self.assertNotIn("withdrawn", self.node.said())
         self.node.umount()
         run(tool("fsck.corral"), "-n", self.volume.image)
+
+    def test_many_large_requests_during_a_shortage(self):
+        """Their data is several times the reserve."""
+        self.start()
+        server = self.server()
+        before = resource.prlimit(server, resource.RLIMIT_DATA)
+        contents = os.urandom(2 * MIB)
+        paths = [self.node.path(f"file{number}") for number in range(150)]
+        at_once = threading.Barrier(len(paths))
+
+        def transfer(path):
+            file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_DIRECT)
+            with open(file, "r+b", 0), mmap.mmap(-1, len(contents)) as sent, mmap.mmap(-1, len(contents)) as received:
+                sent.write(contents)
+                at_once.wait(120)
+                self.assertEqual(os.pwrite(file, sent, 0), len(contents))
+                at_once.wait(120)
+                self.assertEqual(os.preadv(file, [received], 0), len(contents))
+                self.assertTrue(received[:] == contents)
+
+        resource.prlimit(server, resource.RLIMIT_DATA, (status_bytes(server, "VmData"), before[1]))
+        together(transfer, paths)
+        together(lambda path: write(path, contents), paths)
+        self.assertIn("the kernel refuses memory", self.node.said())
+        resource.prlimit(server, resource.RLIMIT_DATA, before)
+        for path in paths:
+            self.assertTrue(read_uncached(path) == contents)
+        self.node.umount()
 
     def test_shared_tables_have_no_holes(self):
         """Under strict overcommit, a store to a hole can raise SIGBUS."""

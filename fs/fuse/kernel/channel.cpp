@@ -20,7 +20,7 @@ constexpr std::size_t kCopyLimit = 32768;
 /// Header and arguments of an answer; the largest is READ's: header and data.
 constexpr std::size_t kMostParts = 4;
 
-/// Memory kept for payloads: what a sequential reader has under way.
+/// Memory kept for payloads: about what the write-back of a large file has in flight.
 constexpr std::size_t kKeptBytes = 24u << 20;
 
 /// No RELEASE or FORGET comes for such a reply if the kernel does not get it.

@@ -267,7 +267,8 @@ Task<void> FileRequests::read_past_pages(Request request) {
     }
   }
   const std::size_t size = std::min(in.size, kMaxFuseTransferBytes);
-  DataBuffers::Buffer buffer = context_.channel.buffers().take(size);
+  if (!read_throttle_.admits()) co_await read_throttle_.wait_until_admitted();
+  DataBuffers::Buffer buffer = read_buffers_.take(size);
   const std::span<std::byte> bytes = buffer.span().first(size);
   EarlyReply early(context_, request, bytes,
                    [&file, end = in.offset + size] { return !file || file->size().is_shown_everywhere(end); });
@@ -304,7 +305,6 @@ Task<void> FileRequests::read_into_pages(Request request) {
   {
     const CountedTransfer counted(context_.caches.context());
     const std::shared_ptr<CachedFile> file = context_.caches.file(inode);
-    DataBuffers::Buffer buffer = context_.channel.buffers().take(size);
     PageCache::Span fill;
     fill.range = context_.caches.context().pages_of(in.offset, size);
     fill.unique = request.header().unique;
@@ -312,6 +312,8 @@ Task<void> FileRequests::read_into_pages(Request request) {
     file->pages().add_fill(fill);
     // The access time of a locked file is set before the reply. Later it would disturb the lock's next holder.
     if (leaves_a_time && context_.locks.held().any_on(inode)) co_await context_.operations().attributes.accessed(inode);
+    if (!read_throttle_.admits()) co_await read_throttle_.wait_until_admitted();
+    DataBuffers::Buffer buffer = read_buffers_.take(size);
     for (;;) {
       const Result<std::size_t> length = co_await file->read_into_pages(fill, in.offset, buffer.span().first(size));
       if (!length) co_return context_.refuse(request, length.error());

@@ -7,6 +7,7 @@
 
 #include "fs/fuse/cache/file_change.h"
 #include "fs/fuse/kernel/client_follower.h"
+#include "fs/fuse/request_throttle.h"
 #include "fs/fuse/requests/request_context.h"
 #include "fs/fuse/requests/sync_requests.h"
 
@@ -15,7 +16,10 @@ namespace corral {
 class FileRequests {
  public:
   FileRequests(RequestContext& context, SyncRequests& syncs)
-      : context_(context), syncs_(syncs), follower_(context.executor) {}
+      : context_(context),
+        syncs_(syncs),
+        follower_(context.executor),
+        read_throttle_(context.executor, read_buffers_) {}
 
   Task<void> open(Request request);
   Task<void> release(Request request);
@@ -46,6 +50,9 @@ class FileRequests {
   Task<void> lock_granted(BlockNo inode);
 
  private:
+  /// About what a sequential reader has in flight.
+  static constexpr std::size_t kKeptReadBytes = 24U << 20;
+
   bool may_keep_pages(const FileOperations::OpenedFile& opened, std::uint32_t flags) const;
   Task<bool> bypasses_page_cache(CachedFile& file, std::uint32_t flags, Opening opening) const;
   Task<Result<>> prepare_handle(CachedFile& file, std::uint32_t flags, bool direct, std::uint64_t size,
@@ -62,6 +69,8 @@ class FileRequests {
   RequestContext& context_;
   SyncRequests& syncs_;
   ClientFollower follower_;
+  DataBuffers read_buffers_{kKeptReadBytes};
+  RequestThrottle read_throttle_;
   /// The last request of a handle, if it was a direct write that failed.
   struct FailedWrite {
     std::uint32_t thread;
