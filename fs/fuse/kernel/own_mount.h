@@ -54,7 +54,7 @@ class OwnMount {
   using Origin = KernelControl::Origin;
   OwnMount(SuperblockName name, int fuse_device) : name_(std::move(name)), fuse_device_(fuse_device) {}
 
-  /// Tells the loop's thread what the calling thread is doing, for as long as it lives.
+  /// While this object exists, origin() returns this value for the current thread.
   class Calling {
    public:
     Calling(OwnMount& mount, Origin origin) : mount_(mount), before_(mount.set_origin(origin)) {}
