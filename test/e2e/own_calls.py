@@ -12,6 +12,7 @@ import resource
 import signal
 import subprocess
 import sys
+import tempfile
 import threading
 
 import support
@@ -193,6 +194,32 @@ class Limits(TwoNodes):
             self.assertEqual(refused.exception.errno, errno.ENODEV)
             with mmap.mmap(file.fileno(), 100, mmap.MAP_PRIVATE) as private:
                 self.assertEqual(private[:], b"x" * 100)
+        self.umount_all()
+
+    def test_a_mount_without_file_handles_invents_no_zeros(self):
+        """The kernel may discard the EOF of a short READ, and this mount cannot check that."""
+        def spliced(file):
+            with tempfile.TemporaryFile() as copy:
+                while os.sendfile(copy.fileno(), file.fileno(), copy.tell(), 1 << 20) != 0:
+                    copy.seek(0, os.SEEK_END)
+                copy.seek(0)
+                return copy.read()
+
+        one, two = self.mount_with("setpriv", "--bounding-set", "-dac_read_search")
+        write(one.path("file"), b"x" * 20000)
+        with open(one.path("file"), "r+b", 0) as file:
+            file.truncate(15000)
+            self.assertEqual(spliced(file), b"x" * 15000)
+            with mmap.mmap(file.fileno(), 15000, mmap.MAP_PRIVATE) as private, tempfile.TemporaryFile() as copy:
+                os.truncate(two.path("file"), 5000)
+                self.assertEqual(os.pread(file.fileno(), 20000, 0), b"x" * 5000)
+                # In a system call, SIGBUS becomes EFAULT.
+                with memoryview(private)[4096:8192] as last_page, self.assertRaises(OSError) as refused:
+                    os.write(copy.fileno(), last_page)
+                self.assertEqual(refused.exception.errno, errno.EFAULT)
+            self.assertIn("another node has truncated this open file", one.said())
+            with open(one.path("file"), "rb") as reopened:
+                self.assertEqual(spliced(reopened), b"x" * 5000)
         self.umount_all()
 
 

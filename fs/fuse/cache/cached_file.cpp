@@ -143,6 +143,7 @@ Task<Result<>> CachedFile::prepare_handle(std::uint64_t size, bool writes_pages)
   handles_.upgrading -= writes_pages ? 1 : 0;
   if (!prepared) co_return prepared;
   const KernelSize& kernel = known_->size;
+  if (known_->attributes) size_.note_lowered_by_open();
   if (!kernel.is_heading_for(size) || kernel.is_changing() || size_.has_missed_notices())
     CO_TRY_VOID(co_await size_.settle(SizeSync::Goal::exact));
   if (handles_.all == 1) size_.forget_stale_eof();
@@ -172,9 +173,18 @@ bool CachedFile::passes_growth(const PageCache::Span& fill, std::uint64_t end) c
 }
 
 /// This EIO is no sign of a fence. If onloss=wait withheld it, the deadlock would last for another lease each time.
-std::unexpected<Error> CachedFile::fail_deadlocked(const PageCache::Span& fill) {
+std::unexpected<Error> CachedFile::fail_fill(const PageCache::Span& fill) {
   context_.channel.stop_withholding(fill.unique);
   return fail(EIO);
+}
+
+std::unexpected<Error> CachedFile::refuse_padding(const PageCache::Span& fill) {
+  if (!std::exchange(failure_logged_, true))
+    context_.filesystem->volume().log.warning(
+        "inode {}: another node has truncated this open file; splice and mappings fail at its EOF until it is opened "
+        "again; give the mount process CAP_DAC_READ_SEARCH",
+        inode_.value);
+  return fail_fill(fill);
 }
 
 Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std::uint64_t offset,
@@ -188,7 +198,7 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
       // The buffered write in its way may be waiting for the demotion that this eviction belongs to.
       const Time now = context_.executor.now();
       stuck_since = stuck_since.value_or(now);
-      if (pages_.ends_deadlock(fill, now - *stuck_since)) co_return fail_deadlocked(fill);
+      if (pages_.ends_deadlock(fill, now - *stuck_since)) co_return fail_fill(fill);
       co_await context_.executor.sleep_for(kFirstPatience);
       continue;
     }
@@ -203,13 +213,14 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
       fill.awaits_since = context_.executor.now();
       Result<GlockHolder> acquired = co_await glock->acquire(mode_to_read(*glock));
       fill.awaits_data_glock = nullptr;
-      if (fill.failed) co_return fail_deadlocked(fill);
+      if (fill.failed) co_return fail_fill(fill);
       CO_TRY(data, std::move(acquired));
     }
     CO_TRY(const std::size_t length, co_await context_.filesystem->operations().files.read(inode_, offset, buffer));
     const bool too_weak = data.held() && must_exclude_readers() && data.glock().node_mode() != GlockMode::exclusive;
     if (too_weak || !pages_.may_fill(fill) || remote_lowerings_.delay(&fill)) continue;
     // The kernel pads a short reply with zeros, and may discard the EOF that it implies (fuse_read_update_size()).
+    if (length < buffer.size() && size_.size_before_lowering() > offset + length) co_return refuse_padding(fill);
     const bool invents_zeros = context_.shared && length < buffer.size() && known_->size.high() > offset + length;
     const bool passes_size = length != 0 && passes_growth(fill, offset + length);
     if (!invents_zeros && !passes_size && size_.admit_fill(offset, buffer.first(length))) {
@@ -230,7 +241,7 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
     // A raise sets i_size before it locks a page.
     const bool awaits_raise = !invents_zeros && known_->size.call() == KernelSize::Call::raising;
     stuck_since = !awaits_raise && may_be_deadlocked(fill) ? std::optional(stuck_since.value_or(now)) : std::nullopt;
-    if (stuck_since && pages_.ends_deadlock(fill, now - *stuck_since)) co_return fail_deadlocked(fill);
+    if (stuck_since && pages_.ends_deadlock(fill, now - *stuck_since)) co_return fail_fill(fill);
     size_.settle_in_background();
     // Two such READs must not keep waking each other.
     const bool was_lowering = known_->size.reply_lowers();

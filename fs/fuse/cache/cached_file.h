@@ -107,7 +107,8 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   bool must_exclude_readers() const;
   bool must_pin_to_evict() const;
   bool may_be_deadlocked(const PageCache::Span& fill) const;
-  std::unexpected<Error> fail_deadlocked(const PageCache::Span& fill);
+  std::unexpected<Error> fail_fill(const PageCache::Span& fill);
+  std::unexpected<Error> refuse_padding(const PageCache::Span& fill);
   bool must_finish_cut(const Glock& glock) const;
   bool passes_growth(const PageCache::Span& fill, std::uint64_t end) const;
   Task<void> serve_later(Glock& glock, bool& served);

@@ -67,6 +67,12 @@ class SizeSync {
   /// changed() is signalled at its end.
   bool is_cutting_page() const;
 
+  /// A mount that cannot reach itself leaves each lowering to the next attribute reply. Until then i_size may be as
+  /// high as this. The result is 0 if no lowering is outstanding.
+  std::uint64_t size_before_lowering() const { return size_before_lowering_; }
+  /// An open(2) has had such a reply.
+  void note_lowered_by_open() { size_before_lowering_ = 0; }
+
   /// The file has stayed open while the node was not a member. Call this when its handles are counted again.
   void resume();
   /// True while i_size may lack a resizing that has long returned. A successful settle(exact) ends that.
@@ -152,6 +158,7 @@ class SizeSync {
   std::uint32_t distrusts_ = 0;
   std::uint64_t shown_ = 0;     ///< i_size has reached this on every node that has the file open
   std::uint32_t shown_at_ = 0;  ///< the file was no larger than shown_ at this count of inode glock demotions
+  std::uint64_t size_before_lowering_ = 0;
   std::optional<std::uint64_t> last_size_;
   std::optional<std::uint64_t> stale_eof_;  ///< the least outdated i_size that an append in flight may have used
   bool resized_elsewhere_ = false;
