@@ -7,10 +7,15 @@
 
 #include <sys/types.h>
 
+#include "base/process_scan.h"
+
 namespace corral {
 
-/// Returns the PIDs of the processes that have their working directory, root, executable, an open file or a mapping on
+/// Returns the processes that have their working directory, root, executable, an open file or a mapping on
 /// the filesystem with this st_dev, or that have it mounted in their namespace.
-std::vector<std::string> processes_on_filesystem(dev_t device);
+std::vector<NamedProcess> processes_on_filesystem(dev_t device);
+
+/// Returns the processes that use the mount on this directory. It only compares paths, so the mount may hang.
+std::vector<NamedProcess> processes_below(const std::string& directory);
 
 }  // namespace corral

@@ -35,6 +35,7 @@
 #include "tools/mount/handover/upgrade_check.h"
 #include "tools/mount/lock_holders.h"
 #include "tools/mount/mount_service.h"
+#include "tools/mount/scan_commands.h"
 #include "tools/mount/systemd/own_scope.h"
 #include "tools/services/guard_process.h"
 
@@ -375,6 +376,7 @@ int main(int argc, char** argv) {
     complain(run_in_scope(argv[2], {argv + 3, argv + argc}).describe());
     return kSystem;
   }
+  if (const auto status = run_scan_command(std::vector<std::string>(argv + 1, argv + argc))) return *status;
   if (argc == 2 && std::strcmp(argv[1], kCheckUpgrade) == 0) return run_upgrade_check();
   if (argc > 1 && std::strcmp(argv[1], kCheckHandover) == 0) {
     parse(argc - 1, argv + 1);

@@ -59,9 +59,9 @@ void add_holders(dev_t device, std::vector<std::string>& users) {
 /// A mount that was detached, as after a crash of its process, or that is in another mount namespace.
 void add_hidden_mount(dev_t device, std::vector<std::string>& users) {
   constexpr std::size_t kMostNamed = 10;
-  std::vector<std::string> processes = processes_on_filesystem(device);
-  processes.resize(std::min(processes.size(), kMostNamed));
-  std::ranges::transform(processes, processes.begin(), describe_process);
+  std::vector<std::string> processes;
+  for (const NamedProcess& user : processes_on_filesystem(device))
+    if (processes.size() < kMostNamed) processes.push_back(describe_process(std::to_string(user.process)));
   if (!processes.empty())
     users.push_back(fmt::format("a mount that is not visible here is still held by {}", fmt::join(processes, ", ")));
 }

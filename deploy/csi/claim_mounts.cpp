@@ -1,11 +1,8 @@
 #include "deploy/csi/claim_mounts.h"
 
 #include <algorithm>
-#include <csignal>
 #include <cstdlib>
 #include <filesystem>
-#include <fstream>
-#include <map>
 #include <set>
 #include <thread>
 
@@ -16,7 +13,6 @@
 #include <sys/sysmacros.h>
 
 #include "base/check.h"
-#include "base/parse_number.h"
 #include "deploy/csi/shared_volume.h"
 #include "deploy/csi/status.h"
 #include "tools/control/control_socket.h"
@@ -24,9 +20,6 @@
 namespace corral::csi {
 
 namespace {
-
-using std::filesystem::directory_iterator;
-using ProcPath = std::filesystem::path;
 
 const char* source_of(Cover cover) {
   if (cover == Cover::dead) return "corral-dead";
@@ -56,43 +49,23 @@ Result<> mount_cover(const std::string& path, Cover cover) {
   return fail_errno("covering {}", path);
 }
 
-struct DescriptorInfo {
-  unsigned flags = 0;
-  std::uint64_t mount = 0;
-};
-
-/// The first three lines are pos, flags and mnt_id; see proc_pid_fdinfo(5).
-DescriptorInfo read_fdinfo(const ProcPath& file) {
-  DescriptorInfo info;
-  std::string skipped;
-  std::ifstream(file) >> skipped >> skipped >> skipped >> std::oct >> info.flags >> skipped >> std::dec >> info.mount;
-  return info;
-}
-
-/// Scans /proc. It remembers the mounts that it has seen, because a detached mount is in no table.
+/// Finds the users of a claim. It remembers the mounts that it has seen, because a detached mount is in no table.
 class UserSearch {
  public:
   enum class Scope { containers, all };
 
   UserSearch(Subtree claim, Scope scope) : claim_(std::move(claim)), scope_(scope) { note_host(); }
 
-  std::vector<pid_t> find() {
+  Victims find() {
     note_host();
-    views_.clear();
-    std::vector<pid_t> users;
-    // A process may fork and exit between the listing and its turn. The next listing then has its child.
-    std::set<pid_t> seen;
-    for (bool again = true; again && users.empty();) {
-      again = false;
-      std::error_code error;
-      for (directory_iterator at("/proc", error), end; !error && at != end; at.increment(error)) {
-        const auto pid = static_cast<pid_t>(parse_number<std::uint32_t>(at->path().filename().string()).value_or(0));
-        if (pid <= 1 || pid == getpid() || !seen.insert(pid).second) continue;
-        again = scope_ == Scope::all;
-        if (is_user(at->path())) users.push_back(pid);
-      }
-    }
-    return users;
+    // The scan works on a copy, because it may be abandoned.
+    auto [users, ids] = scan_processes([*this](ProcessScan& scan) {
+      UserSearch copy = *this;
+      Victims found = copy.find_in(scan);
+      return std::pair(std::move(found), std::move(copy.ids_));
+    });
+    ids_ = std::move(ids);
+    return std::move(users);
   }
 
  private:
@@ -108,22 +81,23 @@ class UserSearch {
     }
   }
 
-  /// The main thread may have exited, and then shows nothing.
-  bool is_user(const ProcPath& process) {
-    std::error_code error;
-    for (directory_iterator at(process / "task", error), end; !error && at != end; at.increment(error)) {
-      std::error_code exited;
-      const ProcPath space = std::filesystem::read_symlink(at->path() / "ns/mnt", exited);
-      const ProcPath root = exited ? ProcPath() : std::filesystem::read_symlink(at->path() / "root", exited);
-      if (exited) continue;
-      const std::string view = space.string() + root.string();
-      if (!views_.contains(view)) {
-        const std::vector<MountEntry> table = read_mount_table(at->path() / "mountinfo");
-        if (!table.empty()) views_[view] = has_own_mount(table);
+  Victims find_in(ProcessScan& scan) {
+    Victims users;
+    // A process of the host may fork and exit between the listing and its turn. The next listing then has its child.
+    std::set<pid_t> seen;
+    for (bool again = true; again && users.empty();) {
+      again = false;
+      for (const pid_t pid : list_processes()) {
+        if (pid <= 1 || pid == getpid() || !seen.insert(pid).second) continue;
+        again = scope_ == Scope::all;
+        const ScannedProcess process = scan.process(pid);
+        if (has_own_mount(process.mounts()))
+          users.add_container(scan, process);
+        else if (scope_ == Scope::all && is_inside(process))
+          users.add_process(process);
       }
-      return (views_.contains(view) && views_[view]) || (scope_ == Scope::all && is_inside(at->path()));
     }
-    return false;
+    return users;
   }
 
   /// A service with a mount namespace, or a pod with the host's root, only has a copy of the host's mount.
@@ -137,44 +111,27 @@ class UserSearch {
     return own;
   }
 
-  /// Mount IDs are reused, so the device must agree too. AT_STATX_DONT_SYNC sends no GETATTR, and a fenced
-  /// mount replies at once to the GETXATTR that audit adds.
-  mode_t type_behind(const ProcPath& link, std::uint64_t mount) const {
-    struct statx status{};
-    if (!ids_.contains(mount) || statx(AT_FDCWD, link.c_str(), AT_STATX_DONT_SYNC, STATX_TYPE, &status) != 0) return 0;
-    return makedev(status.stx_dev_major, status.stx_dev_minor) == claim_.device ? status.stx_mode & S_IFMT : 0;
+  /// Mount IDs are reused, so the device must agree too. A fenced mount replies at once to audit's GETXATTR.
+  mode_t type_behind(const ScannedProcess& process, const std::string& link) const {
+    const std::optional<ScannedProcess::File> file = process.file_on(claim_.device, link);
+    return file && ids_.contains(file->mount) ? file->type : 0;
   }
 
   /// A directory leads to new files after the rejoin. An open file fails for good, unless onloss=wait lets it survive.
-  bool is_inside(const ProcPath& thread) const {
-    for (const char* link : {"cwd", "root"}) {
-      const FileDescriptor place(open((thread / link).c_str(), O_PATH | O_CLOEXEC));
-      if (type_behind(thread / link, read_fdinfo(fmt::format("/proc/self/fdinfo/{}", place.get())).mount) != 0)
-        return true;
-    }
-    std::error_code error;
-    for (directory_iterator at(thread / "fdinfo", error), end; !error && at != end; at.increment(error)) {
-      const DescriptorInfo info = read_fdinfo(at->path());
-      const mode_t type = type_behind(thread / "fd" / at->path().filename(), info.mount);
-      if (type == S_IFDIR || (type != 0 && (info.flags & (O_DIRECT | O_PATH)) != 0)) return true;
-    }
-    return false;
+  bool is_inside(const ScannedProcess& process) const {
+    if (type_behind(process, "cwd") != 0 || type_behind(process, "root") != 0) return true;
+    return std::ranges::any_of(process.descriptors(), [&](const std::string& link) {
+      const ScannedProcess::Descriptor info = process.descriptor(link);
+      const mode_t type = ids_.contains(info.mount) ? type_behind(process, link) : 0;
+      return type == S_IFDIR || (type != 0 && (info.flags & (O_DIRECT | O_PATH)) != 0);
+    });
   }
 
   Subtree claim_;
   Scope scope_;
   std::set<std::uint64_t> ids_;
   std::set<std::string> host_directories_;
-  std::map<std::string, bool> views_;  ///< has_own_mount(), by mount namespace and root directory
 };
-
-/// Returns the processes that got the signal.
-std::vector<pid_t> kill_users(UserSearch& search) {
-  std::vector<pid_t> users = search.find();
-  for (const pid_t user : users)
-    kill(user, SIGKILL);
-  return users;
-}
 
 /// Returns whether any mount lacked this cover.
 Result<bool> cover_one(const Subtree& claim, Cover cover) {
@@ -231,7 +188,7 @@ std::vector<ClaimMount> mounts_of(const Subtree& claim, const std::vector<MountE
   return found;
 }
 
-std::vector<pid_t> containers_using(const Subtree& claim) {
+Victims containers_using(const Subtree& claim) {
   return UserSearch(claim, UserSearch::Scope::containers).find();
 }
 
@@ -240,16 +197,19 @@ bool is_in_use(const Subtree& claim, const std::vector<MountEntry>& table) {
 }
 
 /// A runtime that is starting a container turns a descriptor into a mount, which one scan can miss between its two
-/// looks. So two scans in a row must find nothing.
+/// looks. So two scans in a row must find nothing, and the killed containers' cgroups must have emptied.
 Result<> revoke_access(const Subtree& claim, Cover cover, const Logger& log) {
   CHECK_INVARIANT(cover != Cover::none && !claim.root.empty());
   UserSearch search(claim, UserSearch::Scope::all);
-  std::vector<pid_t> logged;
+  Victims killed;
+  std::set<pid_t> logged;
   for (int clean = 0; clean < 2;) {
     // Killing comes first, because mount(2) needs the inode lock, which a waiting request may hold.
-    const std::vector<pid_t> killed = kill_users(search);
-    if (!killed.empty() && std::exchange(logged, killed) != killed)
-      log.warning("this node has lost the lock of {}; killed its users: {}", claim.root, fmt::join(killed, ", "));
+    const Victims earlier = std::exchange(killed, search.find());
+    killed.add_remains_of(earlier);
+    killed.kill();
+    if (!killed.processes().empty() && std::exchange(logged, killed.processes()) != killed.processes())
+      log.warning("this node has lost the lock of {}; killed its users: {}", claim.root, fmt::join(logged, ", "));
     TRY(const bool covered, cover_one(claim, cover));
     clean = killed.empty() && !covered ? clean + 1 : 0;
     if (!killed.empty()) std::this_thread::sleep_for(std::chrono::milliseconds(20));
@@ -258,8 +218,7 @@ Result<> revoke_access(const Subtree& claim, Cover cover, const Logger& log) {
 }
 
 void restart_containers(const Subtree& subtree) {
-  UserSearch search(subtree, UserSearch::Scope::containers);
-  kill_users(search);
+  containers_using(subtree).kill();
 }
 
 Result<bool> replace_with_cover(const std::string& directory, Cover cover) {
@@ -286,7 +245,7 @@ Result<> uncover(const std::string& directory) {
     UserSearch search({device_of(*top), ""}, UserSearch::Scope::containers);
     if (!pinned || umount2(directory.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH) != 0)
       return fail_errno("removing the cover of {}", directory);
-    kill_users(search);
+    search.find().kill();
   }
   return {};
 }

@@ -17,6 +17,7 @@
 #include "base/log.h"
 #include "base/mount_table.h"
 #include "base/result.h"
+#include "base/victims.h"
 
 namespace corral::csi {
 
@@ -48,8 +49,8 @@ struct ClaimMount {
 /// The targets and kubelet's subPath mounts in this mount table, except those from which the claim has moved away.
 std::vector<ClaimMount> mounts_of(const Subtree& claim, const std::vector<MountEntry>& table = read_mount_table());
 
-/// The processes of containers that have mounted the subtree.
-std::vector<pid_t> containers_using(const Subtree& claim);
+/// The containers that have mounted the subtree.
+Victims containers_using(const Subtree& claim);
 /// Whether the host or a container has mounted it.
 bool is_in_use(const Subtree& claim, const std::vector<MountEntry>& table = read_mount_table());
 

@@ -1,11 +1,9 @@
 #include "deploy/csi/shutdown.h"
 
-#include <algorithm>
 #include <csignal>
 #include <set>
 #include <thread>
 
-#include "base/parse_number.h"
 #include "base/process_state.h"
 #include "deploy/csi/claim_mounts.h"
 
@@ -16,12 +14,6 @@ namespace {
 constexpr const char* kPodsUnit = "corral-csi-pods.service";
 /// The default of terminationGracePeriodSeconds.
 constexpr std::chrono::seconds kGracePeriod(30);
-
-pid_t parent_of(pid_t process) {
-  const std::vector<std::string> fields = process_stat(std::to_string(process));
-  if (fields.size() <= process_field::kParent) return 0;
-  return static_cast<pid_t>(parse_number<std::uint32_t>(fields[process_field::kParent]).value_or(0));
-}
 
 }  // namespace
 
@@ -46,15 +38,16 @@ Result<> stop_pods(std::span<const std::string> arguments) {
   const auto deadline = std::chrono::steady_clock::now() + kGracePeriod;
   for (std::set<pid_t> asked;; std::this_thread::sleep_for(std::chrono::milliseconds(100))) {
     std::set<pid_t> users;
-    for (const Subtree& volume : volumes)
-      std::ranges::copy(containers_using(volume), std::inserter(users, users.end()));
+    for (const Subtree& volume : volumes) {
+      const Victims containers = containers_using(volume);
+      if (std::chrono::steady_clock::now() > deadline) containers.kill();
+      users.insert(containers.processes().begin(), containers.processes().end());
+    }
     if (users.empty()) return {};
+    // As with a runtime, only a container's first process gets SIGTERM. It stops its children in its own order.
     for (const pid_t user : users) {
-      // As with a runtime, only a container's first process gets SIGTERM. It stops its children in its own order.
-      if (std::chrono::steady_clock::now() > deadline)
-        kill(user, SIGKILL);
-      else if (!users.contains(parent_of(user)) && asked.insert(user).second)
-        kill(user, SIGTERM);
+      const auto parent = static_cast<pid_t>(parent_of_process(static_cast<std::uint32_t>(user)));
+      if (!users.contains(parent) && asked.insert(user).second) kill(user, SIGTERM);
     }
   }
 }

@@ -80,6 +80,7 @@ corral_e2e(messages        messages.py  4096)
 corral_e2e(proxmox         proxmox.py   4096)
 corral_e2e(proxmox_guests  proxmox_guests.py 4096 PARTS 2)
 corral_e2e(proxmox_containers proxmox_containers.py 4096 PARTS 3)
+corral_e2e(container_kills container_kills.py 4096)
 corral_e2e(csi             csi.py       4096)
 corral_e2e(csi_ownership   csi_ownership.py 4096 PARTS 3)
 # The gRPC client belongs to Debian's interpreter, which need not be the first in PATH.

@@ -11,6 +11,7 @@ import subprocess
 import sys
 
 import support
+from cgroups import FORKER, entering, is_populated, make_cgroup
 from csi_support import ONCE, Code, TwoNodes, capability, unless_refused
 from iscsi import TARGET, Target
 from support import run, tool, wait_until
@@ -249,6 +250,23 @@ class Ownership(TwoNodes):
         self.one.unpublish(self.claim, new)
         (self.publish(self.two, "new", capability("SINGLE_NODE_SINGLE_WRITER")) / "file").touch()
         self.assertRaises(OSError, (target / "late").touch)
+
+    def test_container_that_forks_rapidly(self):
+        """The forks are in a sandbox without the claim. Another container shares its cgroup with the runtime."""
+        target = self.publish(self.two)
+        plain = self.container(target)
+        own, shared = make_cgroup(self), make_cgroup(self)
+        runtime = self.start(*entering(shared), "sh", "-c", "echo; exec sleep infinity")
+        (shared / "cgroup.procs").write_text(str(plain.pid))
+        script = """mount --rbind "$0" "$1"; unshare -m sh -ec 'umount -nl "$0"; exec "$@"' "$@" & wait"""
+        pod = subprocess.Popen([*entering(own), "unshare", "-m", "sh", "-ec", script, target, self.directory / "inside",
+                                *FORKER, own], stdout=subprocess.PIPE)
+        assert pod.stdout and self.enterContext(pod.stdout).readline()
+        with self.rejoining() as mount:
+            os.kill(mount, signal.SIGKILL)
+        self.assertEqual([user.wait(10) for user in (pod, plain)], [-signal.SIGKILL] * 2)
+        wait_until(lambda: not is_populated(own), "the cgroup is unpopulated")
+        self.assertIsNone(runtime.poll())
 
     def test_crash_without_a_move(self):
         target = self.publish(self.two)

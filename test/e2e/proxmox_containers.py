@@ -12,6 +12,7 @@ import time
 import unittest
 
 import support
+from cgroups import FORKER, is_populated, make_cgroup
 from iscsi import TARGET, Target
 from proxmox import CALL, ELSEWHERE, HOLDER, ROOT, stop
 from proxmox_guests import MIB, GuestTest, file_of
@@ -340,6 +341,20 @@ class WithoutFence(ContainerTest):
         two.start("sh", "-ec", f"exec 3>/run/table; umount -nl {table}; echo; cat")
         self.take_over()
         self.check_killed(container)
+
+    def test_container_that_forks_rapidly(self):
+        """The forks are outside the container's PID namespace, and have no file on its disk."""
+        two = self.two
+        self.prepare()
+        group = make_cgroup(self)
+        container = self.start(two, "/data")
+        [init] = two.processes("busybox")
+        (group / "cgroup.procs").write_text(str(init))
+        inside = ("nsenter", f"--target={two.run('pgrep', '-x', 'busybox').stdout.strip()}", "--mount")
+        two.start(*inside, *FORKER, group, "/mnt/ct")
+        os.kill(self.server, signal.SIGTERM)
+        self.check_killed(container)
+        wait_until(lambda: not is_populated(group), "the cgroup is unpopulated")
 
     def test_container_in_exec(self):
         """The guard must find such a process without its links in /proc. A file replaces its statm."""

@@ -1,12 +1,12 @@
 #include "tools/control/mount_process.h"
 
-#include <filesystem>
+#include <algorithm>
 #include <fstream>
 #include <map>
 #include <set>
 #include <sstream>
 
-#include "base/parse_number.h"
+#include "base/process_scan.h"
 
 namespace corral {
 
@@ -16,25 +16,20 @@ class SocketOwners {
   /// /proc shows the name that ControlSocket has bound, and not the link that it made afterwards.
   explicit SocketOwners(const std::string& path) : ending_(" " + path + ".new") {}
 
-  bool includes(const std::filesystem::path& process) {
+  bool includes(const ScannedProcess& process) {
     const std::set<std::string>& sockets = sockets_in_namespace_of(process);
-    std::string name;
     // The supervisor keeps the socket for a successor.
-    if (sockets.empty() || !std::getline(std::ifstream(process / "comm"), name) || name == "corral-restart")
-      return false;
-    std::error_code error;
-    for (std::filesystem::directory_iterator at(process / "fd", error), end; !error && at != end; at.increment(error))
-      if (std::error_code closed; sockets.contains(std::filesystem::read_symlink(at->path(), closed))) return true;
-    return false;
+    if (sockets.empty() || process.name() == "corral-restart") return false;
+    return std::ranges::any_of(process.descriptors(),
+                               [&](const std::string& link) { return sockets.contains(process.text_of(link)); });
   }
 
  private:
-  const std::set<std::string>& sockets_in_namespace_of(const std::filesystem::path& process) {
+  const std::set<std::string>& sockets_in_namespace_of(const ScannedProcess& process) {
     constexpr int kInodeColumn = 7;
-    std::error_code error;
-    const auto [known, is_new] = sockets_.try_emplace(std::filesystem::read_symlink(process / "ns/net", error));
-    if (!is_new || error) return known->second;
-    std::ifstream table(process / "net/unix");
+    const auto [known, is_new] = sockets_.try_emplace(process.text_of("ns/net"));
+    if (!is_new || known->first.empty()) return known->second;
+    std::ifstream table(process.directory() / "net/unix");
     for (std::string line; std::getline(table, line);) {
       if (!line.ends_with(ending_)) continue;
       std::istringstream columns(line);
@@ -52,17 +47,16 @@ class SocketOwners {
 }  // namespace
 
 std::optional<pid_t> find_mount_process(const std::string& socket_path, pid_t likely) {
-  SocketOwners owners(socket_path);
-  if (likely > 0 && owners.includes("/proc/" + std::to_string(likely))) return likely;
-  std::optional<pid_t> found;
-  std::error_code error;
-  for (std::filesystem::directory_iterator at("/proc", error), end; !error && at != end; at.increment(error)) {
-    const auto process = parse_number<std::uint32_t>(at->path().filename().string());
-    if (!process || !owners.includes(at->path())) continue;
-    if (found) return std::nullopt;
-    found = static_cast<pid_t>(*process);
-  }
-  return found;
+  return scan_processes([socket_path, likely](ProcessScan& scan) -> std::optional<pid_t> {
+    SocketOwners owners(socket_path);
+    if (likely > 0 && owners.includes(scan.process(likely))) return likely;
+    std::vector<pid_t> found;
+    scan.for_each([&](const ScannedProcess& process) {
+      // The exec(2) may wait for the hung mount.
+      if (!process.is_in_exec() && owners.includes(process)) found.push_back(process.id());
+    });
+    return found.size() == 1 ? std::optional(found[0]) : std::nullopt;
+  });
 }
 
 }  // namespace corral

@@ -1,15 +1,9 @@
 #include "tools/corral/unmount.h"
 
 #include <algorithm>
-#include <array>
 #include <cerrno>
-#include <climits>
 #include <csignal>
 #include <cstring>
-#include <filesystem>
-#include <fstream>
-#include <functional>
-#include <sstream>
 #include <thread>
 #include <vector>
 
@@ -23,56 +17,24 @@
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
-#include "base/first_line.h"
+#include "base/filesystem_users.h"
 #include "base/mount_table.h"
 
 namespace corral {
 
 namespace {
-namespace files = std::filesystem;
-
 constexpr std::size_t kMostNamed = 5;
-
-/// By the link's text: what it points to is not looked at, for the mount may hang.
-bool points_into(const files::path& link, const std::string& directory) {
-  std::array<char, PATH_MAX> text{};
-  const ssize_t length = readlink(link.c_str(), text.data(), text.size());
-  if (length <= 0) return false;
-  const std::string_view path(text.data(), static_cast<std::size_t>(length));
-  return path == directory || path.starts_with(directory + "/");
-}
-
-bool uses(const files::path& process, const std::string& directory) {
-  for (const char* link : {"cwd", "root", "exe"})
-    if (points_into(process / link, directory)) return true;
-  std::error_code error;
-  for (files::directory_iterator at(process / "fd", error), end; !error && at != end; at.increment(error))
-    if (points_into(at->path(), directory)) return true;
-  return false;
-}
 
 bool is_same(const MountEntry& entry, const CorralMount& mount) {
   return entry.is_corral() && entry.device_major == mount.device_major && entry.device_minor == mount.device_minor;
 }
 
-/// Whether the process sees the mount, in whatever mount namespace.
-bool sees(const files::path& process, const CorralMount& mount) {
-  return std::ranges::any_of(read_mount_table(process / "mountinfo"),
-                             [&mount](const MountEntry& other) { return is_same(other, mount); });
-}
-
-/// Those processes of which that is true: "process 17 (bash), process 18 (vi)".
-std::string name_processes(const std::function<bool(const files::path& process)>& concerned) {
-  std::vector<std::string> users;
-  std::error_code error;
-  for (files::directory_iterator at("/proc", error), end; !error && at != end; at.increment(error)) {
-    const std::string name = at->path().filename();
-    const bool is_process = std::ranges::all_of(name, [](char c) { return c >= '0' && c <= '9'; });
-    if (!is_process || !concerned(at->path())) continue;
-    users.push_back(fmt::format("process {} ({})", name, first_line(at->path() / "comm")));
-    if (users.size() == kMostNamed) break;
-  }
-  return fmt::format("{}", fmt::join(users, ", "));
+/// Lists the first few: "process 17 (bash), process 18 (vi)".
+std::string name_processes(const std::vector<NamedProcess>& processes) {
+  std::vector<std::string> names;
+  for (const NamedProcess& one : processes)
+    if (names.size() < kMostNamed) names.push_back(fmt::format("process {} ({})", one.process, one.name));
+  return fmt::format("{}", fmt::join(names, ", "));
 }
 
 FileDescriptor handle_of(pid_t process) {
@@ -112,7 +74,7 @@ Result<> unmount_within(const std::string& directory, Duration limit) {
   const int code = WIFEXITED(status) ? WEXITSTATUS(status) : EINTR;
   if (code == 0) return {};
   if (code != EBUSY) return fail(code, "{}: {}", directory, std::strerror(code));
-  const std::string users = name_processes([&](const files::path& process) { return uses(process, directory); });
+  const std::string users = name_processes(processes_below(directory));
   return fail(EBUSY, "{}: in use{}: stop that first (fuser -vm {} shows more); the node stays in the cluster",
               directory, users.empty() ? "" : " by " + users, directory);
 }
@@ -136,7 +98,9 @@ std::string other_places(const CorralMount& mount) {
 Result<> wait_for_end(const FileDescriptor& process, const CorralMount& mount, Duration limit) {
   constexpr Duration kTimeToExit = std::chrono::seconds(3);
   const std::string places = other_places(mount);
-  const std::string holders = name_processes([&](const files::path& other) { return sees(other, mount); });
+  const std::string holders = name_processes(find_processes([mount](const ScannedProcess& other) {
+    return std::ranges::any_of(other.mounts(), [&mount](const MountEntry& entry) { return is_same(entry, mount); });
+  }));
   // A new mount may already have reused the device number. The old process then only has to exit.
   if (!holders.empty() && process && ends_within(process, std::min(limit, kTimeToExit))) return {};
   if (!places.empty())

@@ -11,6 +11,7 @@
 #include "base/first_line.h"
 #include "base/mount_table.h"
 #include "base/parse_number.h"
+#include "base/process_scan.h"
 #include "base/quoted.h"
 #include "fs/fuse/kernel/own_mount.h"
 
@@ -33,24 +34,29 @@ void add_guarded_devices(const std::filesystem::path& fdinfo, std::set<std::uint
       devices.insert(hexadecimal_field(line, "sdev"));
 }
 
-std::set<std::uint64_t> guarded_devices(const std::filesystem::path& process) {
+struct OnAccessScanner {
+  NamedProcess process;
   std::set<std::uint64_t> devices;
-  std::error_code error;
-  for (std::filesystem::directory_iterator at(process / "fd", error), end; !error && at != end; at.increment(error))
-    if (std::error_code closed; std::filesystem::read_symlink(at->path(), closed) == "anon_inode:[fanotify]")
-      add_guarded_devices(process / "fdinfo" / at->path().filename(), devices);
-  return devices;
+};
+
+std::vector<OnAccessScanner> find_on_access_scanners(ProcessScan& scan) {
+  std::vector<OnAccessScanner> scanners;
+  scan.for_each([&scanners](const ScannedProcess& process) {
+    if (process.is_in_exec()) return;
+    std::set<std::uint64_t> devices;
+    for (const std::string& link : process.descriptors())
+      if (process.text_of(link) == "anon_inode:[fanotify]")
+        add_guarded_devices(process.directory() / "fdinfo" / std::filesystem::path(link).filename(), devices);
+    if (!devices.empty()) scanners.push_back({{process.id(), process.name()}, std::move(devices)});
+  });
+  return scanners;
 }
 }  // namespace
 
 void check_on_access_scanners(const std::string& proc, Findings& findings) {
   const std::vector<MountEntry> mounts = read_mount_table(proc + "/self/mountinfo");
-  std::error_code error;
-  for (std::filesystem::directory_iterator at(proc, error), end; !error && at != end; at.increment(error)) {
-    const std::string process = at->path().filename();
-    if (!parse_number(process)) continue;
-    const std::set<std::uint64_t> devices = guarded_devices(at->path());
-    if (devices.empty()) continue;
+  for (const OnAccessScanner& scanner : scan_processes(find_on_access_scanners, proc)) {
+    const std::set<std::uint64_t>& devices = scanner.devices;
     // fdinfo has the kernel's own form of a device number.
     const auto guarded = std::ranges::find_if(mounts, [&devices](const MountEntry& mount) {
       return mount.is_corral() && devices.contains(std::uint64_t{mount.device_major} << 20 | mount.device_minor);
@@ -60,7 +66,7 @@ void check_on_access_scanners(const std::string& proc, Findings& findings) {
                   .severity = is_on_corral ? Severity::warning : Severity::note,
                   .found = fmt::format("process {} ({}) decides about opens{}, which can stall a file that nodes share "
                                        "for two seconds",
-                                       process, corral::quoted(first_line(at->path() / "comm")),
+                                       scanner.process.process, corral::quoted(scanner.process.name),
                                        is_on_corral ? " below " + corral::quoted(guarded->directory) : " on this host"),
                   .advice = "let it allow the opens of mount.corral without reading the file, or exclude the volume"});
   }

@@ -6,13 +6,13 @@
 
 #include <fmt/format.h>
 
+#include "base/descendants.h"
 #include "base/first_line.h"
 #include "base/mount_table.h"
 #include "base/parse_number.h"
 #include "base/process_state.h"
 #include "fs/fuse/kernel/caller_process.h"
 #include "tools/mount/lock_note.h"
-#include "tools/services/descendants.h"
 
 namespace corral {
 
@@ -28,9 +28,10 @@ constexpr auto kBetweenLooks = 100ms;
 
 /// An unmounted filesystem's device number may have been reused.
 bool sees_other_filesystem(const FileUser& user, KernelMount::DeviceNumber number) {
-  const std::vector<MountEntry> table = read_mount_table(fmt::format("/proc/{}/mountinfo", user.process));
-  return std::ranges::any_of(table, [number](const MountEntry& mount) {
-    return mount.device_major == number.major && mount.device_minor == number.minor && !mount.is_corral();
+  return scan_processes([process = user.process, number](ProcessScan& scan) {
+    return std::ranges::any_of(scan.process(process).mounts(), [number](const MountEntry& mount) {
+      return mount.device_major == number.major && mount.device_minor == number.minor && !mount.is_corral();
+    });
   });
 }
 

@@ -4,8 +4,9 @@
 #include <filesystem>
 #include <map>
 
-#include "base/parse_number.h"
-#include "tools/mount/file_users.h"
+#include <sys/sysmacros.h>
+
+#include "base/process_scan.h"
 
 namespace corral {
 
@@ -39,44 +40,34 @@ std::set<std::string> mounted_paths_in(const std::vector<MountEntry>& table, Ker
 }
 
 namespace {
-/// A thread sees the mounts of its namespace below its root, and may have both to itself (unshare(2)).
-using MountView = std::pair<std::string, std::string>;
-
-void add_paths_of_thread(const std::filesystem::path& thread, KernelMount::DeviceNumber mount,
-                         std::map<MountView, bool>& shows_volume, std::set<std::string>& paths) {
-  std::error_code exited;
-  const MountView view(std::filesystem::read_symlink(thread / "ns/mnt", exited),
-                       std::filesystem::read_symlink(thread / "root", exited));
-  const bool is_rooted_here = inode_behind(thread / "root", mount) != 0;
-  bool shows = false;
-  if (const auto known = shows_volume.find(view); known != shows_volume.end()) {
-    shows = known->second;
-  } else {
-    const std::vector<MountEntry> table = read_mount_table(thread / "mountinfo");
-    shows = std::ranges::any_of(table, [mount](const MountEntry& entry) { return is_of(entry, mount); });
-    if (!table.empty() && !view.first.empty()) shows_volume[view] = shows;
-    paths.merge(mounted_paths_in(table, mount));
+/// `tables` has the mount IDs of each table that was added.
+void add_paths_of_thread(const ScannedProcess& thread, KernelMount::DeviceNumber mount,
+                         std::set<std::vector<std::uint64_t>>& tables, std::set<std::string>& paths) {
+  const dev_t device = makedev(mount.major, mount.minor);
+  const std::vector<MountEntry>& table = thread.mounts();
+  std::vector<std::uint64_t> ids(table.size());
+  std::ranges::transform(table, ids.begin(), &MountEntry::id);
+  if (tables.insert(std::move(ids)).second) paths.merge(mounted_paths_in(table, mount));
+  if (thread.file_on(device, "root")) {
     // After chroot(2) the table omits the mount that holds the root.
-    const bool is_chrooted = !table.empty() && std::ranges::find(table, "/", &MountEntry::directory) == table.end();
-    if (is_chrooted && is_rooted_here) paths.insert("/");
+    if (!table.empty() && std::ranges::find(table, "/", &MountEntry::directory) == table.end()) paths.insert("/");
+  } else if (!thread.has_mounted(device) && thread.file_on(device, "cwd")) {
+    // The working directory may lie outside the root, where the table shows nothing.
+    paths.insert("/");
   }
-  // The working directory may lie outside the root, where the table shows nothing.
-  if (!shows && !is_rooted_here && inode_behind(thread / "cwd", mount) != 0) paths.insert("/");
 }
 }  // namespace
 
 std::vector<std::string> mounted_paths(KernelMount::DeviceNumber mount) {
-  std::set<std::string> paths;
-  std::map<MountView, bool> shows_volume;
-  std::error_code error;
-  for (std::filesystem::directory_iterator at("/proc", error), end; !error && at != end; at.increment(error)) {
-    if (!parse_number<std::uint32_t>(at->path().filename().string())) continue;
-    std::error_code exited;
-    for (std::filesystem::directory_iterator thread(at->path() / "task", exited); !exited && thread != end;
-         thread.increment(exited))
-      add_paths_of_thread(thread->path(), mount, shows_volume, paths);
-  }
-  return {paths.begin(), paths.end()};
+  return scan_processes([mount](ProcessScan& scan) {
+    std::set<std::string> paths;
+    std::set<std::vector<std::uint64_t>> tables;
+    scan.for_each([&](const ScannedProcess& process) {
+      for (const ScannedProcess& thread : process.threads())
+        add_paths_of_thread(thread, mount, tables, paths);
+    });
+    return std::vector<std::string>(paths.begin(), paths.end());
+  });
 }
 
 }  // namespace corral

@@ -21,12 +21,12 @@
 #include <unistd.h>
 
 #include "base/clock.h"
+#include "base/control_group.h"
+#include "base/descendants.h"
 #include "base/file_descriptor.h"
 #include "base/memory_lock.h"
 #include "base/memory_reserve.h"
 #include "base/process_start.h"
-#include "tools/services/control_group.h"
-#include "tools/services/descendants.h"
 #include "tools/services/service.h"
 #include "tools/services/service_addresses.h"
 #include "tools/services/service_log.h"

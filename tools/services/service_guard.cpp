@@ -11,8 +11,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "base/control_group.h"
 #include "base/process_start.h"
-#include "tools/services/control_group.h"
 #include "tools/services/guard_process.h"
 #include "tools/services/service_addresses.h"
 

@@ -15,6 +15,7 @@
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
+#include "base/process_scan.h"
 #include "base/process_state.h"
 
 namespace corral {
@@ -34,9 +35,7 @@ std::string path_of(const std::string& name) {
 
 /// The process's start time. Empty if it has exited or is exiting, including as a zombie.
 std::string start_of(pid_t process) {
-  const std::vector<std::string> fields = process_stat(std::to_string(process));
-  if (fields.size() <= process_field::kStarted || fields[process_field::kState] == "Z") return {};
-  return fields[process_field::kStarted];
+  return process_status(std::to_string(process)).contains("\nState:\tZ") ? "" : start_time_of(process);
 }
 
 /// The PID namespace.

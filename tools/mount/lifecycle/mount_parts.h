@@ -14,7 +14,6 @@
 #include "tools/mount/handover/mount_upgrade.h"
 #include "tools/mount/lifecycle/mount_state.h"
 #include "tools/mount/lock_note.h"
-#include "tools/mount/process_scans.h"
 
 namespace corral {
 
@@ -57,7 +56,6 @@ struct MountParts {
   AbortGuard guard;                                       ///< forks, so it comes before all that makes threads
   EventLoop loop;
   HelperThreads helpers;
-  ProcessScans scans{loop};
   LockNote lock_note;
   std::unique_ptr<MountLife> life;
   Time serves_since{};  ///< when the latest incarnation began to serve

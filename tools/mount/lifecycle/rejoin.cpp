@@ -72,8 +72,10 @@ Task<void> Rejoin::replace(MountLife::Loss loss, Duration served) {
 Task<void> Rejoin::rejoin(RejoinWaits& waits) {
   if (mount_.state.is_ending()) co_return;
   mount_.state.enter(MountPhase::rejoining);
-  const std::function scan = [mount = mount_.kernel_mount.device_number()] { return mounted_paths(mount); };
-  const std::vector<std::string> mounted = co_await mount_.scans.run(scan);
+  const auto found = std::make_shared<std::vector<std::string>>();
+  const auto scan = [found, mount = mount_.kernel_mount.device_number()] { *found = mounted_paths(mount); };
+  co_await mount_.helpers.run(scan);
+  const std::vector<std::string> mounted = std::move(*found);
   std::string said;
   while (!mount_.state.is_ending()) {
     const Result<> begun = co_await begin_incarnation(mounted);

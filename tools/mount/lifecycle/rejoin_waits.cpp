@@ -35,10 +35,12 @@ Task<void> RejoinWaits::outlast_lock_holders() {
     std::vector<std::uint64_t> inodes;
     for (const BlockNo file : continuity.files_with_lost_locks())
       inodes.push_back(file.value);
-    const std::function scan = [inodes, mount = mount_.kernel_mount.device_number()] {
-      return users_of_files(mount, inodes);
+    const auto found = std::make_shared<std::vector<FileUser>>();
+    const auto scan = [found, inodes, mount = mount_.kernel_mount.device_number()] {
+      *found = users_of_files(mount, inodes);
     };
-    const std::vector<FileUser> users = co_await mount_.scans.run(scan);
+    co_await mount_.helpers.run(scan);
+    const std::vector<FileUser> users = std::move(*found);
     const auto kill = [users] { kill_holders(users); };
     if (mount_.arguments.end_lock_holders) co_await mount_.helpers.run(kill);
     mount_.front->dispatcher().waiting_requests().set_awaited(processes_of(users));

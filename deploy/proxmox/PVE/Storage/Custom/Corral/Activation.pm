@@ -25,8 +25,8 @@ use PVE::Storage::Custom::Corral::ContainerGuard;
 use PVE::Storage::Custom::Corral::ImageLock;
 use PVE::Storage::Custom::Corral::LoopDevice;
 use PVE::Storage::Custom::Corral::Mapping;
-use PVE::Storage::Custom::Corral::MountTable qw(corral_mount_of mounts_of);
-use PVE::Storage::Custom::Corral::Process qw(attempt lines_of run_detached);
+use PVE::Storage::Custom::Corral::MountTable qw(corral_mount_of);
+use PVE::Storage::Custom::Corral::Process qw(attempt lines_of run_detached scan);
 
 # How long a process that is no task, and does not lock the guest, has to open the disk.
 my $SECONDS_TO_OPEN = 15;
@@ -70,14 +70,13 @@ my sub live_activators ($self) {
     return grep { is_at_work($_) } @activators;
 }
 
-# The paths that processes (by PID) and loop devices have open. Reading the links sends no request to the mount.
+# The paths that processes and loop devices have open. Each PID has the device number of the file's mount. The scan
+# sends no request to the mount.
 my sub open_paths () {
     my %paths;
-    for my $pid (map { /(\d+)\z/ } glob '/proc/[0-9]*') {
-        next if any { $_ eq PVE::Storage::Custom::Corral::ImageLock::process_name() } lines_of("/proc/$pid/comm");
-        opendir my $descriptors, "/proc/$pid/fd" or next;
-        $paths{ readlink("/proc/$pid/fd/$_") // q{} }->{$pid} = 1 for readdir $descriptors;
-        closedir $descriptors;
+    my @fields = scan('--list-open-files') =~ /([^\0]*)\0/g;
+    while (my ($pid, $name, $mount, $path) = splice @fields, 0, 4) {
+        $paths{$path}->{$pid} = $mount if $name ne PVE::Storage::Custom::Corral::ImageLock::process_name();
     }
     return { by_processes => \%paths, by_loops => [PVE::Storage::Custom::Corral::LoopDevice->all()] };
 }
@@ -108,7 +107,7 @@ my sub write_record ($self, $file, @lines) {
 # A second link has the mount's device number, since a dead mount may be replaced.
 my sub note_reservation ($self) {
     unlink $self->@{qw(link mount)};
-    if (my ($mount) = (corral_mount_of($self->{file}, mounts_of('self')) // q{}) =~ /\A(\d+:\d+)\z/) {
+    if (my ($mount) = (corral_mount_of($self->{file}) // q{}) =~ /\A(\d+:\d+)\z/) {
         symlink $mount, $self->{mount} or die "$self->{mount}: $!\n";
     }
     symlink $self->{reservation}->path(), $self->{link} or die "$self->{link}: $!\n";
@@ -142,9 +141,9 @@ my sub kill_container ($self, $reason) {
 # In another mount namespace, the same path may name another file.
 my sub kill_openers ($self) {
     my $file = $self->{file};
-    my $mount = corral_mount_of($file, mounts_of('self')) // return;
+    my $mount = corral_mount_of($file) // return;
     my $openers = open_paths()->{by_processes}->{$file} // return;
-    my @killed = grep { (corral_mount_of($file, mounts_of($_)) // q{}) eq $mount } keys $openers->%* or return;
+    my @killed = grep { $openers->{$_} eq $mount } keys $openers->%* or return;
     kill 'KILL', @killed;
     return log_error("$file has lost its lock; killed the processes that had it open: @killed");
 }

@@ -11,14 +11,16 @@ use v5.36;
 
 use IO::Select;
 use POSIX ();
+use Time::HiRes qw(sleep);
 
 use PVE::Storage::Custom::Corral::Daemon;
 use PVE::Storage::Custom::Corral::LoopDevice;
-use PVE::Storage::Custom::Corral::MountTable qw(corral_mount_of mounts_of);
+use PVE::Storage::Custom::Corral::MountTable qw(corral_mount_of);
 use PVE::Storage::Custom::Corral::Process qw(attempt);
 use PVE::Storage::Custom::Corral::Sublease;
 
 my $SCAN_SECONDS = 0.5;
+my $RETRY_SECONDS = 0.05;
 my $HIGHEST_PRIORITY = -20;
 
 # mlockall(2) on x86-64, with MCL_CURRENT, MCL_FUTURE and MCL_ONFAULT.
@@ -66,7 +68,7 @@ my sub prepare ($self, $path) {
     # A busy container must not starve its guard, or push it into swap. The guard also works without these privileges.
     setpriority 0, 0, $HIGHEST_PRIORITY;
     syscall $SYS_MLOCKALL, $LOCK_ON_FAULT if (POSIX::uname())[4] eq 'x86_64';
-    $self->{mount} = corral_mount_of($self->{file}, mounts_of('self'))
+    $self->{mount} = corral_mount_of($self->{file})
         // die "$self->{file} is not on a Corral mount; activate the storage\n";
     my @loops = PVE::Storage::Custom::Corral::LoopDevice->on($path, $self->{mount});
     my $seconds = $SECONDS_TO_ACQUIRE{ @loops ? 'running' : 'stopped' };
@@ -76,9 +78,22 @@ my sub prepare ($self, $path) {
     return $sublease;
 }
 
+my sub log_error ($self, $message) {
+    return eval { attempt(qw(logger -t corral-pve -p daemon.err), "$self->{file}: $message") };
+}
+
+# The sublease must not be released before a kill has succeeded, even if the host cannot fork for a while.
 my sub kill_container ($self, $path) {
-    my @loops = PVE::Storage::Custom::Corral::LoopDevice->on($path, $self->{mount});
-    return map { $_->kill_users($self->@{qw(file mount)}) } @loops;
+    my $kill = sub {
+        my @loops = PVE::Storage::Custom::Corral::LoopDevice->on($path, $self->{mount});
+        return [map { $_->kill_users($self->@{qw(file mount)}) } @loops];
+    };
+    my ($killed, %logged);
+    until ($killed = eval { $kill->() }) {
+        log_error($self, "cannot kill its container yet: $@") if !$logged{$@}++;
+        sleep $RETRY_SECONDS;
+    }
+    return $killed->@*;
 }
 
 sub serve ($self, $path, $holder_fifo = undef) {
@@ -98,7 +113,7 @@ sub serve ($self, $path, $holder_fifo = undef) {
     my %logged;
     while (1) {
         if (my @new = grep { !$logged{$_}++ } @killed) {
-            attempt(qw(logger -t corral-pve -p daemon.err), "$self->{file}: $reason; killed its container: @new");
+            log_error($self, "$reason; killed its container: @new");
         }
         last if is_stopped_within($SCAN_SECONDS);
         @killed = kill_container($self, $path);

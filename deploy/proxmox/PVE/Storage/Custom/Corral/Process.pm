@@ -8,13 +8,10 @@ use Exporter qw(import);
 use Fcntl qw(:flock);
 use IO::Select;
 use JSON::PP qw(decode_json encode_json);
-use List::Util qw(any);
 use POSIX ();
 use Time::HiRes qw(clock_gettime CLOCK_MONOTONIC);
 
-our @EXPORT_OK = qw(attempt run lines_of run_detached run_past_hangs);
-
-my $FIRST_PATIENCE_SECONDS = 0.05;
+our @EXPORT_OK = qw(attempt run lines_of run_detached scan);
 
 # No lines if the file is gone, as those of a process may be at any time.
 sub lines_of ($path) {
@@ -59,6 +56,14 @@ sub run (@command) {
     return $output;
 }
 
+# Returns the output of a scan of /proc (tools/mount/scan_commands.h). It needs no file, so a full disk stops no guard.
+sub scan (@arguments) {
+    open my $pipe, q{-|}, 'mount.corral', @arguments or die "cannot run mount.corral: $!\n";
+    my $output = do { local $/ = undef; readline $pipe };
+    close $pipe or die "mount.corral $arguments[0]: failed\n";
+    return $output // q{};
+}
+
 # A process that hangs must not keep the caller's locks, sockets or output open. The descriptors are replaced and not
 # closed, because Perl still counts them as its own.
 my sub leave_caller ($kept) {
@@ -90,28 +95,25 @@ my sub read_line ($pipe, $seconds) {
         return if $remaining <= 0;
         next if !IO::Select->new($pipe)->can_read($remaining);
         my $bytes = sysread $pipe, $line, 4096, length $line;
-        die "a helper process was killed\n" if defined $bytes && $bytes == 0;
+        die "a helper process was killed, or could not be forked\n" if defined $bytes && $bytes == 0;
     }
     return $line;
 }
 
-# Returns a pipe for the reply, and the helper's PID. The helper is a grandchild, so nobody has to wait for it.
+# Returns a pipe for the reply. The helper is a grandchild, so nobody has to wait for it.
 my sub start_helper ($code) {
     pipe my $reader, my $writer or die "cannot create a pipe: $!\n";
-    pipe my $from_child, my $to_parent or die "cannot create a pipe: $!\n";
     my $child = fork // die "cannot fork: $!\n";
     if ($child == 0) {
         my $grandchild = fork;
-        syswrite $to_parent, "$grandchild\n" if $grandchild;
         POSIX::_exit(0) if $grandchild // 1;
         my $results = eval { leave_caller($writer); $code->() };
         syswrite $writer, encode_json($results ? { results => $results } : { error => "$@" }) . "\n";
         POSIX::_exit(0);
     }
-    close $_ for $writer, $to_parent;
+    close $writer;
     waitpid $child, 0;
-    my ($helper) = (readline($from_child) // q{}) =~ /(\d+)/ or die "cannot fork a helper process\n";
-    return ($reader, $helper);
+    return $reader;
 }
 
 my sub results_in ($line) {
@@ -124,28 +126,8 @@ my sub results_in ($line) {
 # Proxmox's own run_fork_with_timeout() would wait for it. A process that does not get the lock in time exits, so a hung
 # mount collects only one.
 sub run_detached ($lock_file, $seconds, $code) {
-    my ($reader) = start_helper(sub { work($lock_file, $seconds, $code) });
+    my $reader = start_helper(sub { work($lock_file, $seconds, $code) });
     return results_in(read_line($reader, $seconds) // return);
-}
-
-my sub is_runnable ($pid) {
-    return any { /\AState:\s+R/ } lines_of("/proc/$pid/status");
-}
-
-# For code that changes nothing, and that hangs only by chance. Runs it in another process, and in one more whenever the
-# newest sleeps. Returns a reference to the first results, or dies with the first error.
-sub run_past_hangs ($code) {
-    my ($readers, $seconds) = (IO::Select->new(), $FIRST_PATIENCE_SECONDS);
-    my ($ready, $newest);
-    while (!$ready) {
-        if (!$newest || !is_runnable($newest)) {
-            $seconds *= 2 if $newest;
-            (my $reader, $newest) = start_helper(sub { [$code->()] });
-            $readers->add($reader);
-        }
-        ($ready) = $readers->can_read($seconds);
-    }
-    return results_in(readline($ready) // die "a helper process was killed\n");
 }
 
 1;

@@ -12,6 +12,10 @@ namespace corral {
 /// must keep its deadline while the mount hangs.
 void signal_descendants(int signal, pid_t spared = 0);
 
+/// Whether it is this process, a Corral mount process or the supervisor of one. A script that has started
+/// `mount.corral -f` may be among the processes that are killed.
+bool serves_a_mount(pid_t pid);
+
 /// Kills these processes and their descendants, except Corral mounts and theirs. A process that was orphaned earlier is
 /// not found.
 void kill_with_descendants(std::vector<pid_t> roots);

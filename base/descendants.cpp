@@ -1,19 +1,18 @@
-#include "tools/services/descendants.h"
+#include "base/descendants.h"
 
 #include <csignal>
-#include <cstdlib>
 #include <functional>
 #include <map>
 #include <set>
 #include <string>
 #include <vector>
 
-#include <dirent.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
 #include "base/first_line.h"
+#include "base/process_scan.h"
 #include "base/process_state.h"
 
 namespace corral {
@@ -25,21 +24,21 @@ pid_t parent_of(pid_t pid) {
   return static_cast<pid_t>(parent_of_process(static_cast<std::uint32_t>(pid)));
 }
 
-/// The start time detects PID reuse. It is empty if there is no such process. This may wait for the process's exec(2).
-std::string start_of(pid_t pid) {
-  const std::vector<std::string> fields = process_stat(std::to_string(pid));
-  return fields.size() > process_field::kStarted ? fields[process_field::kStarted] : "";
+/// Empty if it cannot be read without waiting for an exec(2).
+std::string start_unless_in_exec(pid_t pid) {
+  return is_in_exec(static_cast<std::uint32_t>(pid)) ? "" : start_time_of(pid);
+}
+
+/// Only two different start times prove that the PID was reused.
+bool may_have_started_at(pid_t pid, const std::string& started) {
+  const std::string now = start_unless_in_exec(pid);
+  return now.empty() || started.empty() || now == started;
 }
 
 Parents all_processes() {
   Parents found;
-  DIR* list = opendir("/proc");
-  if (list == nullptr) return found;
-  while (const dirent* entry = readdir(list)) {
-    const auto pid = static_cast<pid_t>(std::strtol(entry->d_name, nullptr, 10));
-    if (pid > 0) found.emplace(pid, parent_of(pid));
-  }
-  closedir(list);
+  for (const pid_t pid : list_processes())
+    found.emplace(pid, parent_of(pid));
   return found;
 }
 
@@ -58,18 +57,17 @@ std::vector<pid_t> families_among(const Parents& all, std::vector<pid_t> found,
   return found;
 }
 
-/// A script that has started `mount.corral -f` may be among the killed processes.
-bool serves_a_mount(pid_t pid) {
-  const std::string name = first_line("/proc/" + std::to_string(pid) + "/comm");
-  return pid == getpid() || name == "corral-restart" || name == "mount.corral";
-}
-
 /// `is_meant` is asked after the pidfd is open, so a later process that reuses the PID gets no signal.
 void send_signal(pid_t pid, int signal, const std::function<bool()>& is_meant) {
   const FileDescriptor handle(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
   if (handle && is_meant()) syscall(SYS_pidfd_send_signal, handle.get(), signal, nullptr, 0);
 }
 }  // namespace
+
+bool serves_a_mount(pid_t pid) {
+  const std::string name = first_line("/proc/" + std::to_string(pid) + "/comm");
+  return pid == getpid() || name == "corral-restart" || name == "mount.corral";
+}
 
 /// A process whose parent has just been killed is still in the family, because this process adopts it.
 void signal_descendants(int signal, pid_t spared) {
@@ -90,15 +88,15 @@ void kill_with_descendants(std::vector<pid_t> roots) {
     for (const pid_t pid : families_among(all, roots, serves_a_mount)) {
       if (!all.contains(pid) || stopped.contains(pid)) continue;
       found_more = true;
-      const std::string started = start_of(pid);
+      const std::string started = start_unless_in_exec(pid);
       // The PID may have been reused since the scan. The next scan decides.
       if (parent_of(pid) != all.at(pid)) continue;
       stopped.emplace(pid, started);
-      send_signal(pid, SIGSTOP, [&] { return start_of(pid) == started; });
+      send_signal(pid, SIGSTOP, [&] { return may_have_started_at(pid, started); });
     }
   }
   for (const auto& one : stopped)
-    send_signal(one.first, SIGKILL, [&one] { return start_of(one.first) == one.second; });
+    send_signal(one.first, SIGKILL, [&one] { return may_have_started_at(one.first, one.second); });
 }
 
 }  // namespace corral
