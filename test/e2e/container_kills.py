@@ -27,7 +27,7 @@ class ContainerKills(unittest.TestCase):
         run("mkfs.ext4", "-q", str(self.image), "8M")
         self.loop = run("losetup", "--show", "-f", str(self.image)).stdout.strip()
         self.addCleanup(run, "losetup", "-d", self.loop)
-        self.processes = []
+        self.processes: list[subprocess.Popen] = []
         self.addCleanup(lambda: [process.communicate(timeout=60) for process in self.processes])
         self.group = make_cgroup(self)
 
