@@ -1,5 +1,6 @@
 #include "base/helper_threads.h"
 
+#include <atomic>
 #include <csignal>
 #include <memory>
 #include <utility>
@@ -44,7 +45,7 @@ bool start_helper_thread(std::function<void()> work, std::size_t stack_bytes) {
   return started;
 }
 
-struct HelperThreads::Pool {
+struct HelperThreads::Pool : std::enable_shared_from_this<Pool> {
   explicit Pool(Limits the_limits) : limits(the_limits) {}
 
   void work() {
@@ -69,6 +70,22 @@ struct HelperThreads::Pool {
     if (--threads == 0) exited.notify_all();
   }
 
+  /// The caller holds the mutex.
+  bool has_enough_threads() const { return idle >= calls.size() || threads == limits.most_threads; }
+
+  /// Returns false if calls are left without a thread.
+  bool start_threads(std::size_t most_at_once) {
+    for (std::size_t started = 0;; ++started) {
+      const std::lock_guard lock(mutex);
+      if (has_enough_threads()) return true;
+      if (started == most_at_once ||
+          !start_helper_thread([pool = shared_from_this()] { pool->work(); }, limits.stack_bytes))
+        return false;
+      ++threads;
+      ++idle;
+    }
+  }
+
   const Limits limits;
   std::mutex mutex;
   std::condition_variable wake;
@@ -77,10 +94,11 @@ struct HelperThreads::Pool {
   std::size_t threads = 0;
   std::size_t idle = 0;  ///< including the threads that have yet to run
   bool closing = false;
+  std::atomic<bool> awaits_starter = false;
 };
 
-HelperThreads::HelperThreads(EventLoop& loop, Limits limits)
-    : loop_(loop), pool_(std::make_shared<Pool>(limits)), retrying_(loop.executor()) {
+HelperThreads::HelperThreads(EventLoop& loop, Limits limits, HelperThreads* starter)
+    : loop_(loop), starter_(starter), pool_(std::make_shared<Pool>(limits)), retrying_(loop.executor()) {
   CHECK_INVARIANT(limits.most_threads > 0);
 }
 
@@ -93,6 +111,7 @@ HelperThreads::~HelperThreads() {
 }
 
 Task<void> HelperThreads::run(std::function<void()> call) {
+  CHECK_INVARIANT(starter_ == nullptr);
   auto ended = std::make_shared<Event>(loop_.executor());
   start([this, call = std::move(call), ended]() mutable {
     call();
@@ -108,20 +127,22 @@ void HelperThreads::start(std::function<void()> call) {
     pool_->calls.push_back(std::move(call));
   }
   pool_->wake.notify_one();
-  if (retrying_.running() == 0 && !start_missing_threads()) retrying_.spawn(retry_refused_threads());
+  const bool is_retrying = retrying_.running() != 0;
+  if (is_retrying && starter_ == nullptr) return;
+  if (!start_missing_threads() && !is_retrying) retrying_.spawn(retry_refused_threads());
 }
 
 /// Returns false if calls are left without a thread. A batch is small, because the event loop waits for it.
 bool HelperThreads::start_missing_threads() {
-  constexpr int kMostAtOnce = 64;
-  for (int started = 0;; ++started) {
-    const std::lock_guard lock(pool_->mutex);
-    if (pool_->idle >= pool_->calls.size() || pool_->threads == pool_->limits.most_threads) return true;
-    if (started == kMostAtOnce || !start_helper_thread([pool = pool_] { pool->work(); }, pool_->limits.stack_bytes))
-      return false;
-    ++pool_->threads;
-    ++pool_->idle;
-  }
+  constexpr std::size_t kMostAtOnce = 64;
+  if (starter_ == nullptr) return pool_->start_threads(kMostAtOnce);
+  if (const std::lock_guard lock(pool_->mutex); pool_->has_enough_threads()) return true;
+  if (!pool_->awaits_starter.exchange(true))
+    starter_->start([pool = pool_] {
+      pool->awaits_starter = false;
+      pool->start_threads(kMostAtOnce);
+    });
+  return false;
 }
 
 Task<void> HelperThreads::retry_refused_threads() {

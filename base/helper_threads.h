@@ -33,8 +33,9 @@ class HelperThreads {
   };
 
   /// Threads start when first needed. If the system refuses one, the call waits for a thread that is running, or for a
-  /// later attempt.
-  HelperThreads(EventLoop& loop, Limits limits);
+  /// later attempt. With a `starter`, its thread starts them, so that they share its descriptor table
+  /// (descriptor_table.h). They are not for run() then.
+  HelperThreads(EventLoop& loop, Limits limits, HelperThreads* starter = nullptr);
   /// All threads are kept.
   HelperThreads(EventLoop& loop, std::size_t most_threads)
       : HelperThreads(loop, {.most_threads = most_threads, .kept_threads = most_threads}) {}
@@ -55,6 +56,7 @@ class HelperThreads {
   Task<void> retry_refused_threads();
 
   EventLoop& loop_;
+  HelperThreads* const starter_;
   std::shared_ptr<Pool> pool_;  ///< shared with the threads
   Scope retrying_;
 };

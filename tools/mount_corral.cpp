@@ -21,6 +21,7 @@
 #include <unistd.h>
 
 #include "base/descriptor_limit.h"
+#include "base/descriptor_table.h"
 #include "base/disk/dm/device_mapper.h"
 #include "base/disk/open_device.h"
 #include "base/memory_lock.h"
@@ -311,6 +312,7 @@ int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheri
   stay_alive();
   raise_descriptor_limit();
   handle_fatal_signals(!line.foreground);
+  if (starter) DescriptorTable::leave_out_standard_error();
   hold_mount_namespace();
   LogLevel level = line.verbose || line.arguments.filesystem.debug ? LogLevel::debug : LogLevel::info;
   QueuedLogSink log(std::make_unique<SystemLogSink>(kProgram, level, true, !line.foreground));

@@ -35,6 +35,7 @@ UTIMENSAT = 280
 PIDFD_GETFD = 438
 MS_SYNC = 4
 STATE_MAGIC = b"corral handover state "
+WITHOUT_FCHMODAT2 = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "support", "without-fchmodat2")
 
 
 def process_of(root: str) -> int:
@@ -317,6 +318,17 @@ class CrashRules(ClusterTest):
             self.assertEqual(os.pread(file.fileno(), 4096, 8 << 20), b"x" * 4096)
         self.umount_all()
 
+    def mount_with_unkillable_barriers(self):
+        """The first node falls back to utimensat(2), so its barriers wait as on Linux before 6.16."""
+        for _ in range(self.nodes_count):
+            self.new_node()
+        self.nodes[0].command.insert(0, WITHOUT_FCHMODAT2)
+        for node in self.nodes:
+            node.start()
+        for node in self.nodes:
+            wait_until(node.ready, f"{node.name} mounts", 90)
+        return self.nodes
+
     @contextlib.contextmanager
     def blocked_exit(self, one, two):
         """A helper thread waits for an inode lock at the crash. A direct write holds it, and waits for its source.
@@ -349,7 +361,7 @@ class CrashRules(ClusterTest):
 
     def test_a_write_that_blocks_the_exit_fails_alone(self):
         self.options += ("onloss=wait",)
-        one, two, _ = self.mount_all()
+        one, two, _ = self.mount_with_unkillable_barriers()
         write(one.path("guest"), bytes(1 << 20), sync=True)
         guest = os.open(one.path("guest"), os.O_WRONLY | os.O_DIRECT)
         with self.blocked_exit(one, two) as resume_write, mmap.mmap(-1, 4096) as block:
@@ -360,7 +372,7 @@ class CrashRules(ClusterTest):
 
     def test_a_second_successor_frees_the_first_crashed_process(self):
         self.options += ("onloss=wait",)
-        one, two, _ = self.mount_all()
+        one, two, _ = self.mount_with_unkillable_barriers()
         with self.blocked_exit(one, two):
             os.kill(int(run("pgrep", "-n", "-x", "-P", str(one.process.pid), "mount.corral").stdout), signal.SIGKILL)
             wait_until(lambda: one.said().count('"crashed"') == 2, "the second successor runs", 60)
@@ -375,7 +387,7 @@ class CrashRules(ClusterTest):
 
     def test_a_guest_outlasts_the_users_of_unlocked_files(self):
         self.options += ("onloss=wait",)
-        one, two, _ = self.mount_all()
+        one, two, _ = self.mount_with_unkillable_barriers()
         guest = self.open_as_guest(one.path("guest"))
         write(two.path("read"), b"x" * 4096, sync=True)
         reader = os.open(one.path("read"), os.O_RDONLY | os.O_DIRECT)
@@ -391,7 +403,7 @@ class CrashRules(ClusterTest):
     def test_a_guest_waits_longer_than_other_users_of_its_image(self):
         """A cached reader that blocks the exit fails after 3 s. No load can make the guest fail early."""
         self.options += ("onloss=wait",)
-        one, two, _ = self.mount_all()
+        one, two, _ = self.mount_with_unkillable_barriers()
         guest = self.open_as_guest(one.path("contended"))
         begun = time.monotonic()
         with self.blocked_exit(one, two):
@@ -403,7 +415,7 @@ class CrashRules(ClusterTest):
         self.umount_all()
 
     def test_a_reader_of_another_file_outlasts_a_blocked_exit(self):
-        one, two, _ = self.mount_all()
+        one, two, _ = self.mount_with_unkillable_barriers()
         write(two.path("read"), b"x" * 4096, sync=True)
         reader = os.open(one.path("read"), os.O_RDONLY | os.O_DIRECT)
         with ThreadPoolExecutor() as threads, self.blocked_exit(one, two) as resume_write:

@@ -32,6 +32,15 @@ def threads_of(process):
     return [int(thread) for thread in os.listdir(f"/proc/{process}/task")]
 
 
+def most_descriptors(process):
+    """The size of the largest table. The threads that call on the mount have their own."""
+    sizes = [0]
+    for thread in threads_of(process):
+        with contextlib.suppress(OSError):
+            sizes.append(len(os.listdir(f"/proc/{process}/task/{thread}/fd")))
+    return max(sizes)
+
+
 class TwoNodes(ClusterTest):
     nodes_count = 2
 
@@ -167,11 +176,11 @@ class Limits(TwoNodes):
     def test_many_files_change_at_once(self):
         one, two = self.mount_with("prlimit", "--nofile=1024:")
         server = process_of(one.root)
-        before = len(threads_of(server)), len(os.listdir(f"/proc/{server}/fd"))
+        before = len(threads_of(server)), most_descriptors(server)
         self.share_many_files(one, two)
         # The disk's threads are kept.
         wait_until(lambda: len(threads_of(server)) <= before[0] + 16, "the idle threads exit", 60)
-        wait_until(lambda: len(os.listdir(f"/proc/{server}/fd")) <= before[1], "the descriptors are closed")
+        wait_until(lambda: most_descriptors(server) <= before[1], "the descriptors are closed")
         self.umount_all()
 
     def test_many_files_change_at_once_without_further_threads(self):

@@ -98,6 +98,7 @@ class KernelMount {
   };
   /// Unmounts wherever it is mounted, if need be with files still open. MountHold::binds exempts bind mounts.
   Result<Unmounted> unmount(const Logger& log) const;
+  bool is_user_mount() const { return user_mount_ != nullptr; }
 
   /// MS_REMOUNT with generic flags (ro, nodev, ...): the front is not asked.
   static Result<> remount(const std::string& directory, unsigned long flags);

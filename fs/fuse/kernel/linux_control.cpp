@@ -89,17 +89,24 @@ struct LinuxControl::KeptFile {
 LinuxControl::LinuxControl(EventLoop& loop, const std::shared_ptr<const FuseDevice>& device)
     : loop_(loop),
       page_bytes_(static_cast<std::uint64_t>(sysconf(_SC_PAGESIZE))),
-      device_(device),
-      fuse_device_(device->descriptor()),
+      mailbox_(loop),
+      fuse_device_(loop, mailbox_, device),
+      probe_(std::make_shared<PageProbe>()),
       most_held_descriptors_(std::max<std::size_t>(descriptor_limit() / 4, 2)),
       barrier_turns_(loop.executor(), most_held_descriptors_),
-      peeks_(loop, kPeekThreads),
-      barriers_(loop, kCallThreads),
-      others_(loop, kCallThreads),
-      closer_(loop, {.stack_bytes = kCallThreads.stack_bytes}),
+      barrier_call_(device->in_flight().has_value()),
+      descriptors_(loop, mailbox_, {fuse_device_.receiver(), probe_->descriptor()}),
+      notifiers_(loop, kCallThreads, &fuse_device_.starter()),
+      peeks_(loop, kPeekThreads, &descriptors_.starter()),
+      barriers_(loop, kCallThreads, &descriptors_.starter()),
+      others_(loop, kCallThreads, &descriptors_.starter()),
+      closer_(loop, {.stack_bytes = kCallThreads.stack_bytes}, &descriptors_.starter()),
       opening_(loop.executor()) {}
 
-LinuxControl::~LinuxControl() = default;
+LinuxControl::~LinuxControl() {
+  // A call may be waiting for the device's thread, which the system may have refused.
+  fuse_device_.close();
+}
 
 Task<LinuxControl::Outcome> LinuxControl::run(HelperThreads& threads, std::uint64_t node,
                                               std::function<Outcome()> function, bool is_system_call) {
@@ -110,17 +117,17 @@ Task<LinuxControl::Outcome> LinuxControl::run(HelperThreads& threads, std::uint6
     if (const auto alive = observer.lock(); alive && node != 0) (*alive)(node, begins);
   };
   tell(true);
-  threads.start([&loop = loop_, call = call, function = std::move(function), tell]() mutable {
+  threads.start([&mailbox = mailbox_, call = call, function = std::move(function), tell]() mutable {
     Outcome outcome = function();
     function = nullptr;
     const std::function<void()> clean_up = std::exchange(outcome.clean_up, nullptr);
-    loop.post([call = std::move(call), outcome, tell, is_done = !clean_up] {
+    mailbox.post([call = std::move(call), outcome, tell, is_done = !clean_up] {
       if (is_done) tell(false);
       call->end(outcome);
     });
     if (!clean_up) return;
     clean_up();
-    loop.post([tell] { tell(false); });
+    mailbox.post([tell] { tell(false); });
   });
   const Outcome outcome = co_await call->outcome.wait();
   calls_.erase(call);
@@ -153,13 +160,15 @@ void LinuxControl::stop() {
   for (const auto& call : calls_)
     call->end({.error = ENOTCONN});
   kept_.clear();
+  fuse_device_.close();
 }
 
 Task<LinuxControl::Outcome> LinuxControl::notify(std::uint64_t node, std::function<int(const KernelEnd&)> send) {
-  return run(
-      others_, node,
-      [device = device_.lock(), send = std::move(send)] { return Outcome{.error = device ? send(*device) : ENODEV}; },
-      false);
+  const auto call = [&cloned = fuse_device_, send = std::move(send)] {
+    const std::shared_ptr<const FuseDevice> device = cloned.borrow();
+    return Outcome{.error = device ? send(*device) : ENODEV};
+  };
+  return run(notifiers_, node, call, false);
 }
 
 Task<void> LinuxControl::invalidate_pages(std::uint64_t node, std::vector<ByteRange> ranges) {
@@ -265,9 +274,8 @@ Task<Result<>> LinuxControl::reach_mount(SuperblockName name) {
 
 Result<> LinuxControl::reach_mount_again(SuperblockName name) {
   mount_ = std::make_shared<OwnMount>(std::move(name), fuse_device_);
-  probe_ = std::make_shared<PageProbe>();
   TRY_VOID(probe_->start());
-  for (HelperThreads* threads : {&peeks_, &barriers_, &others_, &closer_})
+  for (HelperThreads* threads : {&notifiers_, &peeks_, &barriers_, &others_, &closer_})
     threads->start([] {});
   reaches_mount_ = true;
   return {};
@@ -410,7 +418,6 @@ Task<Result<>> LinuxControl::refresh(Target target) {
   co_return result_of(outcome.error);
 }
 
-/// vfs_utimes() takes the inode lock. With explicit times it checks ownership only, which needs no GETATTR.
 Task<Result<>> LinuxControl::lock_inode(Target target) {
   // A release_mount() during the wait for a turn must not be undone.
   const KeptRef root = kept_file(kRootTarget);
@@ -420,10 +427,9 @@ Task<Result<>> LinuxControl::lock_inode(Target target) {
   if (abandons != abandons_) co_return fail(ENOTCONN);
   const Outcome outcome = co_await with_handle(
       barriers_, target, O_PATH,
-      [mount = mount_](int file) {
+      [mount = mount_, &call = barrier_call_](int file) {
         const OwnMount::Calling calling(*mount, Origin::lock_inode);
-        const std::array<timespec, 2> times{{{.tv_sec = 0, .tv_nsec = 0}, {.tv_sec = 0, .tv_nsec = UTIME_OMIT}}};
-        return Outcome{.error = error_of(utimensat(file, "", times.data(), AT_EMPTY_PATH))};
+        return Outcome{.error = call.make(file)};
       },
       root);
   co_return result_of(outcome.error == kBarrierReply ? 0 : outcome.error);

@@ -3,6 +3,9 @@
 /// Calls wait for each other: a barrier lasts through an eviction, an eviction waits for a READ, and a READ for a peek.
 /// So each of these three kinds has threads of its own, one of which is always there. If the system refuses further
 /// threads, the calls of a kind run one at a time. A call that lacks memory, a process or a descriptor is repeated.
+///
+/// A call may outlast the process, and must not keep the connection from being aborted then. So the system calls run
+/// with a descriptor table that lacks /dev/fuse (base/descriptor_table.h), and the notifications use cloned_device.h.
 #pragma once
 
 #include <map>
@@ -12,6 +15,7 @@
 
 #include "base/helper_threads.h"
 #include "base/sync.h"
+#include "fs/fuse/kernel/barrier_call.h"
 #include "fs/fuse/kernel/kernel_control.h"
 #include "fs/fuse/kernel/kernel_end.h"
 #include "fs/fuse/kernel/own_mount.h"
@@ -99,8 +103,8 @@ class LinuxControl final : public KernelControl {
 
   EventLoop& loop_;
   const std::uint64_t page_bytes_;
-  std::weak_ptr<const FuseDevice> device_;
-  const int fuse_device_;
+  Mailbox mailbox_;
+  ClonedDevice fuse_device_;
   std::shared_ptr<OwnMount> mount_;  ///< null until reach_mount()
   std::shared_ptr<PageProbe> probe_;
   std::set<std::shared_ptr<Call>> calls_;
@@ -116,6 +120,9 @@ class LinuxControl final : public KernelControl {
   /// Barriers and kept files hold a descriptor for long. Each kind gets a quarter of the limit.
   const std::size_t most_held_descriptors_;
   Semaphore barrier_turns_;
+  BarrierCall barrier_call_;
+  DescriptorTable descriptors_;  ///< of the threads for system calls
+  HelperThreads notifiers_;
   HelperThreads peeks_;
   HelperThreads barriers_;
   HelperThreads others_;

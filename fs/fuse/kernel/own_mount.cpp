@@ -48,22 +48,24 @@ Result<> check_file_handles() {
 
 Result<> ParkedFile::park(int file) {
   const std::lock_guard lock(mutex_);
-  CHECK_INVARIANT(!socket_);
+  CHECK_INVARIANT(socket_ < 0);
   if (is_closed_) return {};
   std::array<int, 2> ends{};
   if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends.data()) != 0) return fail(errno);
-  FileDescriptor receiver(ends[0]);
   const FileDescriptor sender(ends[1]);
-  if (!ParkedMessage{.descriptors = {file}}.send(sender.get())) return fail(errno);
-  socket_ = std::move(receiver);
+  if (!ParkedMessage{.descriptors = {file}}.send(sender.get())) {
+    const FileDescriptor unused(ends[0]);
+    return fail(errno);
+  }
+  socket_ = ends[0];
   return {};
 }
 
 /// Without a free descriptor, recvmsg(2) only truncates the control data (scm_detach_fds() in net/core/scm.c).
 Result<FileDescriptor> ParkedFile::borrow() {
   const std::lock_guard lock(mutex_);
-  if (!socket_) return fail(ENOTCONN);
-  const std::optional<ParkedMessage> parked = ParkedMessage::receive(socket_.get(), MSG_PEEK);
+  if (socket_ < 0) return fail(ENOTCONN);
+  const std::optional<ParkedMessage> parked = ParkedMessage::receive(socket_, MSG_PEEK);
   if (!parked) return fail(EMFILE);
   return FileDescriptor(parked->descriptors[0]);
 }
@@ -71,7 +73,7 @@ Result<FileDescriptor> ParkedFile::borrow() {
 void ParkedFile::close() {
   std::unique_lock lock(mutex_);
   is_closed_ = true;
-  const FileDescriptor last = std::move(socket_);
+  const FileDescriptor last(std::exchange(socket_, -1));
   lock.unlock();
 }
 
@@ -94,12 +96,12 @@ OwnMount::Origin OwnMount::set_origin(Origin origin) {
 
 /// If the superblock is gone the kernel cannot make a new one, because the FUSE device is in use. Linux 5.10 checks for
 /// the options before it looks for the superblock.
-Result<FileDescriptor> OwnMount::create_mount(bool read_only) const {
+Result<FileDescriptor> OwnMount::create_mount(int fuse_device, bool read_only) const {
   const bool is_plain = name_.block_device.empty();
   TRY(const FileDescriptor context,
       descriptor_or_error(syscall(SYS_fsopen, is_plain ? "fuse" : "fuseblk", kMountCloseOnExec)));
   std::vector<std::pair<std::string, std::string>> options{{"source", is_plain ? "corral" : name_.block_device},
-                                                           {"fd", std::to_string(fuse_device_)},
+                                                           {"fd", std::to_string(fuse_device)},
                                                            {"rootmode", "40000"},
                                                            {"user_id", "0"},
                                                            {"group_id", "0"}};
@@ -114,10 +116,12 @@ Result<FileDescriptor> OwnMount::create_mount(bool read_only) const {
 Result<FileDescriptor> OwnMount::detached_mount() {
   const std::lock_guard lock(mount_mutex_);
   if (shrinking_mount_) return descriptor_or_error(fcntl(shrinking_mount_.get(), F_DUPFD_CLOEXEC, 0));
-  Result<FileDescriptor> mount = create_mount(false);
-  // The kernel refuses to change whether the superblock is read-only.
-  if (!mount && mount.error().code() == EBUSY) return create_mount(true);
-  return mount;
+  return fuse_device_.open_with([this](int fuse_device) {
+    Result<FileDescriptor> mount = create_mount(fuse_device, false);
+    // The kernel refuses to change whether the superblock is read-only.
+    if (!mount && mount.error().code() == EBUSY) return create_mount(fuse_device, true);
+    return mount;
+  });
 }
 
 Result<FileDescriptor> OwnMount::open_root(const std::function<void()>& before_open) {

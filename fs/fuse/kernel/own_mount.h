@@ -19,6 +19,7 @@
 
 #include "base/file_descriptor.h"
 #include "base/result.h"
+#include "fs/fuse/kernel/cloned_device.h"
 #include "fs/fuse/kernel/kernel_control.h"
 
 namespace corral {
@@ -45,14 +46,14 @@ class ParkedFile {
 
  private:
   std::mutex mutex_;
-  FileDescriptor socket_;
+  int socket_ = -1;  ///< only close() closes it, because the destructor may run with another descriptor table
   bool is_closed_ = false;
 };
 
 class OwnMount {
  public:
   using Origin = KernelControl::Origin;
-  OwnMount(SuperblockName name, int fuse_device) : name_(std::move(name)), fuse_device_(fuse_device) {}
+  OwnMount(SuperblockName name, ClonedDevice& fuse_device) : name_(std::move(name)), fuse_device_(fuse_device) {}
 
   /// Tells the loop's thread what the calling thread is doing, for as long as it lives.
   class Calling {
@@ -80,10 +81,10 @@ class OwnMount {
 
  private:
   Origin set_origin(Origin origin);
-  Result<FileDescriptor> create_mount(bool read_only) const;
+  Result<FileDescriptor> create_mount(int fuse_device, bool read_only) const;
 
   const SuperblockName name_;
-  const int fuse_device_;
+  ClonedDevice& fuse_device_;
   std::mutex origins_mutex_;
   std::map<std::uint32_t, Origin> origins_;
   std::atomic<std::size_t> callers_ = 0;

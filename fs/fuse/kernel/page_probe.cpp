@@ -147,6 +147,13 @@ Result<int> ask(int socket, int file, Probe probe) {
 }
 }  // namespace
 
+PageProbe::PageProbe() {
+  std::array<int, 2> ends{-1, -1};
+  socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends.data());
+  socket_ = FileDescriptor(ends[0]);
+  companion_socket_ = FileDescriptor(ends[1]);
+}
+
 PageProbe::~PageProbe() {
   if (companion_ <= 0) return;
   shutdown(socket_.get(), SHUT_RDWR);
@@ -154,10 +161,9 @@ PageProbe::~PageProbe() {
 }
 
 Result<> PageProbe::start() {
-  std::array<int, 2> ends{};
-  if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends.data()) != 0) return fail(errno);
-  socket_ = FileDescriptor(ends[0]);
-  const FileDescriptor other(ends[1]);
+  if (companion_ > 0) return {};
+  if (!companion_socket_) return fail(EMFILE);
+  const FileDescriptor other = std::move(companion_socket_);
   companion_ = fork();
   if (companion_ == 0) serve_probes(become_companion("corral-probe", other.get()));
   return companion_ > 0 ? Result<>{} : fail(errno);

@@ -18,13 +18,15 @@ namespace corral {
 
 class PageProbe {
  public:
-  PageProbe() = default;
+  PageProbe();
   PageProbe(const PageProbe&) = delete;
   PageProbe& operator=(const PageProbe&) = delete;
   ~PageProbe();
 
   /// Forks the companion. It exits when this object is destroyed, or with this process.
   Result<> start();
+  /// The threads that look need this descriptor. It exists before start().
+  int descriptor() const { return socket_.get(); }
   /// Whether the page at `offset` is up to date. With `drop_first`, POSIX_FADV_DONTNEED is tried before, and a page
   /// that another process has mapped counts as gone. It may block until the file's dirty pages are written back, on any
   /// thread.
@@ -34,6 +36,7 @@ class PageProbe {
 
  private:
   FileDescriptor socket_;
+  FileDescriptor companion_socket_;  ///< until start()
   pid_t companion_ = 0;
 };
 

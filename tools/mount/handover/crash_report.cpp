@@ -70,6 +70,11 @@ void log_crash(int signal) {
 /// in the kernel for a reply of this process would never stop. A process that is not dumpable skips that wait.
 void record_crash(int signal) {
   const bool is_owner = getpid() == crash_owner;
+  // The program is passed the descriptors of the thread that starts it, and a helper thread may have other ones
+  // (base/descriptor_table.h).
+  if (is_owner && crash_exec != nullptr && gettid() != crash_owner && tgkill(crash_owner, crash_owner, signal) == 0)
+    for (;;)
+      pause();
   if (const ProcessExec* exec = is_owner ? crash_exec.exchange(nullptr) : nullptr) exec->run();
   prctl(PR_SET_DUMPABLE, 0);
   // The unwinder takes a lock that the crashed code may hold, and the log may be stalled.

@@ -2,6 +2,8 @@
 
 #include <csignal>
 
+#include "base/descriptor_table.h"
+
 namespace corral {
 
 namespace {
@@ -16,7 +18,13 @@ Task<void> unmount_in_kernel(MountParts& mount) {
   // Services may be using the volume.
   co_await mount.services.end();
   std::optional<Result<KernelMount::Unmounted>> unmounted;
-  co_await mount.helpers.run([&] { unmounted = mount.kernel_mount.unmount(mount.log); });
+  const auto unmount = [&] { unmounted = mount.kernel_mount.unmount(mount.log); };
+  // umount(2) waits for this process's replies even after SIGKILL, so its thread must not have /dev/fuse. A user's
+  // mount is ended by libfuse, which needs that descriptor.
+  if (mount.kernel_mount.is_user_mount())
+    co_await mount.helpers.run(unmount);
+  else
+    co_await run_with_own_descriptors(mount.loop, unmount);
   if (!*unmounted) {
     mount.log.error("{}; still mounted", unmounted->error().describe());
     mount.services.begin();

@@ -1,0 +1,81 @@
+#include "base/descriptor_table.h"
+
+#include <algorithm>
+#include <atomic>
+
+#include <fcntl.h>
+#include <sys/eventfd.h>
+
+#include "base/sync.h"
+
+namespace corral {
+
+namespace {
+std::atomic<bool> tables_have_standard_error = true;
+
+/// Gives the calling thread a table with only these descriptors. CLOSE_RANGE_UNSHARE needs Linux 5.9.
+bool separate_table(std::vector<int> kept) {
+  const bool has_standard_error = tables_have_standard_error;
+  if (has_standard_error) kept.push_back(STDERR_FILENO);
+  std::ranges::sort(kept);
+  if (close_range(static_cast<unsigned>(kept.back()) + 1, ~0U, CLOSE_RANGE_UNSHARE) != 0) return false;
+  int first = 0;
+  for (const int descriptor : kept) {
+    if (first < descriptor) close_range(static_cast<unsigned>(first), static_cast<unsigned>(descriptor) - 1, 0);
+    first = descriptor + 1;
+  }
+  // The report of a crash must not go to a file that gets this number later.
+  if (!has_standard_error) dup2(FileDescriptor(open("/dev/null", O_WRONLY | O_CLOEXEC)).get(), STDERR_FILENO);
+  return true;
+}
+}  // namespace
+
+Mailbox::Mailbox(EventLoop& loop) : loop_(loop), bell_(eventfd(0, EFD_CLOEXEC)) {
+  if (!bell_) return;
+  if (auto watch = loop.watch_readable(bell_.get(), [this] { return deliver(); })) watch_ = *std::move(watch);
+}
+
+void Mailbox::post(std::function<void()> function) {
+  if (!watch_) return loop_.post(std::move(function));
+  std::unique_lock lock(mutex_);
+  posted_.push_back(std::move(function));
+  const bool is_first = posted_.size() == 1;
+  lock.unlock();
+  if (is_first) eventfd_write(bell_.get(), 1);
+}
+
+EventLoop::Drained Mailbox::deliver() {
+  eventfd_t rings = 0;
+  eventfd_read(bell_.get(), &rings);
+  std::unique_lock lock(mutex_);
+  const std::vector<std::function<void()>> functions = std::exchange(posted_, {});
+  lock.unlock();
+  for (const std::function<void()>& function : functions)
+    function();
+  return EventLoop::Drained::all;
+}
+
+DescriptorTable::DescriptorTable(EventLoop& loop, const Mailbox& mailbox, std::vector<int> kept)
+    : starter_(loop, {.stack_bytes = std::size_t{48} << 10}) {
+  if (mailbox.descriptor() < 0) return;
+  kept.push_back(mailbox.descriptor());
+  starter_.start([this, kept = std::move(kept)] { is_separate_ = separate_table(kept); });
+}
+
+void DescriptorTable::leave_out_standard_error() {
+  tables_have_standard_error = false;
+}
+
+Task<void> run_with_own_descriptors(EventLoop& loop, std::function<void()> call) {
+  Event ended(loop.executor());
+  Mailbox mailbox(loop);
+  DescriptorTable table(loop, mailbox, {});
+  HelperThreads thread(loop, {}, &table.starter());
+  thread.start([&] {
+    call();
+    mailbox.post([&ended] { ended.set(); });
+  });
+  co_await ended.wait();
+}
+
+}  // namespace corral
