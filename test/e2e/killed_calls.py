@@ -13,7 +13,7 @@ import mmap
 import os
 import signal
 import threading
-from concurrent.futures import Future
+from concurrent.futures import Future, wait
 
 import support
 from cluster import FAILURE_TIMEOUT_SECONDS, ClusterTest, read, write
@@ -114,7 +114,11 @@ class WithTheGuard(KilledTest):
         node.process.kill()
 
     def assert_aborted(self, call):
-        self.assertIn(call.exception(SECONDS).errno, (errno.ENOTCONN, errno.ECONNABORTED))
+        if not wait([call], SECONDS).done:
+            # A failure closes the test's files before any cleanup runs.
+            abort_connection(self.device)
+            self.fail("the connection was not aborted")
+        self.assertIn(call.exception().errno, (errno.ENOTCONN, errno.ECONNABORTED))
 
     def finish(self, one, two):
         self.assertEqual(one.process.wait(SECONDS), -signal.SIGKILL)
@@ -151,7 +155,7 @@ class WithTheGuard(KilledTest):
         file, other = os.open(one.path("file"), os.O_RDWR), os.open(two.path("file"), os.O_RDONLY)
         mapping, other_mapping = mmap.mmap(file, 4096), mmap.mmap(other, 4096, prot=mmap.PROT_READ)
         mapping[0] = 1
-        run(tool("corral"), "freeze", two.root)
+        run(tool("corral"), "freeze", "--for", "5m", two.root)
         self.addCleanup(lambda: one.process.poll() is None and abort_connection(self.device))
         before = requests(one, "WRITE")
         mapping[0] = 2

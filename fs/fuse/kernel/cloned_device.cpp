@@ -1,5 +1,7 @@
 #include "fs/fuse/kernel/cloned_device.h"
 
+#include <tuple>
+
 #include <fcntl.h>
 #include <sys/ioctl.h>
 
@@ -33,6 +35,8 @@ ClonedDevice::ClonedDevice(EventLoop& loop, Mailbox& mailbox, const std::shared_
   keeper_.start([this, &mailbox, first = first]() mutable {
     const int number = first->descriptor();
     FileDescriptor copy(table_.is_separate() ? number : fcntl(number, F_DUPFD_CLOEXEC, 0));
+    // Each table with a device needs this until its end: see hold_mount_namespace() in tools/mount_corral.cpp.
+    if (table_.is_separate()) std::ignore = open("/proc/thread-self/ns/mnt", O_RDONLY | O_CLOEXEC);
     // Only a thread of the process's table may close the original.
     mailbox.post([first = std::move(first)] {});
     keep_and_serve(std::move(copy));
