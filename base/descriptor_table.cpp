@@ -6,6 +6,7 @@
 #include <fcntl.h>
 #include <sys/eventfd.h>
 
+#include "base/memory_reserve.h"
 #include "base/sync.h"
 
 namespace corral {
@@ -59,6 +60,8 @@ DescriptorTable::DescriptorTable(EventLoop& loop, const Mailbox& mailbox, std::v
     : starter_(loop, {.stack_bytes = std::size_t{48} << 10}) {
   if (mailbox.descriptor() < 0) return;
   kept.push_back(mailbox.descriptor());
+  // Any allocation may signal it.
+  if (memory_shortage_event() >= 0) kept.push_back(memory_shortage_event());
   starter_.start([this, kept = std::move(kept)] { is_separate_ = separate_table(kept); });
 }
 

@@ -40,8 +40,9 @@ class Mailbox {
 
 class DescriptorTable {
  public:
-  /// The table gets copies of the mailbox's descriptor, of `kept` and of standard error, under the same numbers. These
-  /// must stay open until a thread of the table has run. If the system refuses, the threads share the process's table.
+  /// The table gets copies of the mailbox's descriptor, of `kept`, of memory_shortage_event() and of standard error,
+  /// under the same numbers. These must stay open until a thread of the table has run. If the system refuses, the
+  /// threads share the process's table.
   DescriptorTable(EventLoop& loop, const Mailbox& mailbox, std::vector<int> kept);
 
   /// HelperThreads that are given this starter use the table.

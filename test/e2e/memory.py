@@ -1,6 +1,8 @@
 #!/usr/bin/env python3
 """The mount process and its companions are locked in memory, and the mount continues when memory is refused."""
 
+import contextlib
+import glob
 import mmap
 import os
 import re
@@ -145,6 +147,22 @@ class Memory(unittest.TestCase):
         resource.prlimit(server, resource.RLIMIT_DATA, before)
         for path in paths:
             self.assertTrue(read_uncached(path) == contents)
+        self.node.umount()
+
+    def test_every_thread_can_report_a_shortage(self):
+        """Some threads have descriptor tables of their own."""
+        def eventfd(thread, number):
+            """Its ID, or None."""
+            with contextlib.suppress(OSError):
+                return re.findall(rb"eventfd-id: (\d+)", read(f"{thread}/fdinfo/{number}")) or None
+
+        self.start()
+        main = f"/proc/{self.server()}"
+        # The reserve is made before the event loop.
+        number = next(number for number in range(100) if eventfd(main, number))
+        for thread in glob.glob(f"{main}/task/*"):
+            if eventfd(thread, number) != eventfd(main, number):
+                wait_until(lambda: not os.path.exists(thread), "a thread without the descriptor has exited", 10)
         self.node.umount()
 
     def test_shared_tables_have_no_holes(self):
