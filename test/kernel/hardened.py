@@ -210,8 +210,11 @@ class Selinux(Guest):
         def label(root):
             run("chroot", root, "systemd-machine-id-setup")
             shutil.copy(f"{TESTS}/../tools/package/corral.cil", f"{root}/opt")
+            # The differential tester delays its own page faults with userfaultfd(2).
+            with open(f"{root}/opt/tester.cil", "w") as module:
+                module.write("(allow unconfined_t self (anon_inode (create ioctl read write)))\n")
             run("unshare", "--mount", "chroot", root, "sh", "-c", "mount -t proc proc /proc && "
-                "semodule -N -i /opt/corral.cil && "
+                "semodule -N -i /opt/corral.cil -i /opt/tester.cil && "
                 "setfiles -F -e /proc /etc/selinux/default/contexts/files/file_contexts /")
             self.assertIn(b"corral_exec_t", os.getxattr(f"{root}/usr/sbin/mount.corral", "security.selinux"))
 
