@@ -182,8 +182,9 @@ class Hardened(Guest):
 
     def run_e2e_test(self, host, test, environment=""):
         """It may take longer than one command."""
-        host.run(f"(umask 022; CORRAL_TOOLS=/usr/sbin CORRAL_E2E_FAILURE_TIMEOUT=60 PYTHONPATH=/opt/e2e {environment} "
-                 f"python3 -B -m unittest --failfast {test}; echo status $?) >/tmp/test 2>&1", background=True)
+        host.run("exec >/tmp/test 2>&1; umask 022; CORRAL_TOOLS=/usr/sbin CORRAL_E2E_FAILURE_TIMEOUT=60 "
+                 f"PYTHONPATH=/opt/e2e {environment} python3 -B -m unittest --failfast {test}; echo status $?",
+                 background=True)
         for _ in range(120):
             if "status " in (said := host.run("sleep 10; tail -n 40 /tmp/test")):
                 break
