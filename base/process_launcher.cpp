@@ -54,7 +54,8 @@ Task<Result<pid_t>> ProcessLauncher::start(EventLoop& loop, std::string path, Pr
   }));
   worker_.post([launch = launch_, path, how] { launch->start(path, how); });
   static_cast<void>(co_await over.wait_until(due));
-  if (!launch_->is_over) co_return fail(ETIMEDOUT, "{}: did not start in time; its filesystem may hang", path);
+  if (!launch_->is_over)
+    co_return fail(ETIMEDOUT, "{}: did not start in time; its filesystem may hang, or the host refuses a thread", path);
   is_taken_ = true;
   co_return launch_->child;
 }

@@ -9,6 +9,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "base/companion_process.h"
 #include "base/cpu_affinity.h"
 #include "base/descriptor_limit.h"
 #include "base/file_descriptor.h"
@@ -35,8 +36,8 @@ bool move_descriptor(int from, int to) {
       (!how.own_group || setpgid(0, 0) == 0);
   if (prepared && how.starting != nullptr) {
     // An exec(2) that hangs would keep the mount's sockets and locks from its successor.
-    close_range(STDERR_FILENO + 1, failure - 1, 0);
-    close_range(failure + 1, ~0U, 0);
+    close_descriptors(STDERR_FILENO + 1, failure - 1);
+    close_descriptors(failure + 1, ~0U);
   }
   sigset_t none;
   sigemptyset(&none);

@@ -34,6 +34,16 @@ int refuse(int error) {
   return -1;
 }
 
+/// True while the file exists that this variable names. Each such call appends a byte to the file.
+bool is_refused_while(const char* variable) {
+  const char* path = std::getenv(variable);
+  const int marker = path != nullptr ? open(path, O_WRONLY | O_APPEND | O_CLOEXEC) : -1;
+  if (marker < 0) return false;
+  [[maybe_unused]] const ssize_t written = write(marker, "x", 1);
+  close(marker);
+  return true;
+}
+
 /// Whether this is a FUSE notification of the kind that the kernel is to ignore.
 bool is_ignored_notification(const iovec* parts, int count) {
   if (count < 2 || parts[0].iov_len != sizeof(fuse_out_header)) return false;
@@ -78,13 +88,13 @@ ssize_t writev(int file, const iovec* parts, int count) {
   return next<ssize_t(int, const iovec*, int)>("writev")(file, parts, count);
 }
 
-/// Refuses threads while the file CORRAL_FAIL_THREADS_WHILE exists, and appends a byte to it each time.
+pid_t fork() noexcept {
+  return is_refused_while("CORRAL_FAIL_FORKS_WHILE") ? refuse(EAGAIN) : next<pid_t()>("fork")();
+}
+
 int pthread_create(pthread_t* thread, const pthread_attr_t* attr, void* (*routine)(void*), void* arg) noexcept {
-  const char* path = std::getenv("CORRAL_FAIL_THREADS_WHILE");
-  const int marker = path != nullptr ? open(path, O_WRONLY | O_APPEND | O_CLOEXEC) : -1;
-  if (marker < 0) return next<decltype(pthread_create)>("pthread_create")(thread, attr, routine, arg);
-  [[maybe_unused]] const ssize_t written = write(marker, "x", 1);
-  close(marker);
+  if (!is_refused_while("CORRAL_FAIL_THREADS_WHILE"))
+    return next<decltype(pthread_create)>("pthread_create")(thread, attr, routine, arg);
   return EAGAIN;
 }
 

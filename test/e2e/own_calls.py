@@ -21,6 +21,7 @@ from handover import crash, process_of
 from support import run, tool, wait_until
 
 TGKILL = 234
+CLOSE_RANGE = 436
 SCANNER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "on_access_scanner.py")
 FILES_AT_ONCE = int(os.environ.get("CORRAL_SHARED_FILES", "200"))
 
@@ -191,6 +192,32 @@ class Limits(TwoNodes):
         self.share_many_files(one, two, begin=lambda: write(refusal, b""))
         self.assertNotEqual(read(refusal), b"", "no thread was refused")
         os.unlink(refusal)
+        self.umount_all()
+
+    def test_companions_close_the_mounts_descriptors_without_close_range(self):
+        """Otherwise a companion keeps the image's lock after a crash, and no other node can fence this one."""
+        refuse = ("import os, sys; sys.path.insert(0, sys.argv[1]); import seccomp_filter; "
+                  f"seccomp_filter.install({{{CLOSE_RANGE}: seccomp_filter.SECCOMP_RET_ERRNO | {errno.EPERM}}}); "
+                  "os.execvp(sys.argv[2], sys.argv[2:])")
+        filters = os.path.join(os.path.dirname(SCANNER), "..", "support")
+        one, two = self.mount_with(sys.executable, "-B", "-c", refuse, filters)
+        self.follow_changes("file", one, two)
+        one.process.kill()
+        self.wait_for_recovery(two)
+        run("umount", "-l", one.root)
+        self.umount_all()
+
+    def test_a_refused_fork_of_the_probe_is_repeated(self):
+        refusal = os.path.join(self.folder, "no-forks")
+        library = os.path.join(os.environ["CORRAL_BUILD"], "test", "e2e", "libfailing-calls.so")
+        write(refusal, b"")
+        one, two = self.mount_with("env", f"LD_PRELOAD={library}", f"CORRAL_FAIL_FORKS_WHILE={refusal}")
+        wait_until(lambda: len(read(refusal)) > 3, "the fork is repeated")
+        os.unlink(refusal)
+        self.follow_changes("file", one, two)
+        wait_until(lambda: run("pgrep", "-x", "-P", str(one.process.pid), "corral-probe", check=False).stdout,
+                   "the probe runs")
+        self.assertNotIn("own mount", one.said())
         self.umount_all()
 
     def test_a_mount_without_file_handles_refuses_shared_mappings(self):

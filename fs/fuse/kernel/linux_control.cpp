@@ -50,6 +50,12 @@ bool is_lack_of_resources(int error) {
   return error == EMFILE || error == ENFILE || error == ENOMEM || error == ENOBUFS || error == ETOOMANYREFS ||
          error == ECHILD;
 }
+
+Task<void> start_when_permitted(Executor& executor, PageProbe& probe, const bool& stopped) {
+  constexpr Duration kBetweenForks = std::chrono::milliseconds(100);
+  while (!stopped && !probe.start())
+    co_await executor.sleep_for(kBetweenForks);
+}
 }  // namespace
 
 struct LinuxControl::Call {
@@ -274,7 +280,10 @@ Task<Result<>> LinuxControl::reach_mount(SuperblockName name) {
 
 Result<> LinuxControl::reach_mount_again(SuperblockName name) {
   mount_ = std::make_shared<OwnMount>(std::move(name), fuse_device_);
-  TRY_VOID(probe_->start());
+  if (const Result<> started = probe_->start(); !started) {
+    if (started.error().code() != EAGAIN && started.error().code() != ENOMEM) return started;
+    opening_.spawn(start_when_permitted(loop_.executor(), *probe_, stopped_));
+  }
   for (HelperThreads* threads : {&notifiers_, &peeks_, &barriers_, &others_, &closer_})
     threads->start([] {});
   reaches_mount_ = true;

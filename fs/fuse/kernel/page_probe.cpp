@@ -163,14 +163,17 @@ PageProbe::~PageProbe() {
 Result<> PageProbe::start() {
   if (companion_ > 0) return {};
   if (!companion_socket_) return fail(EMFILE);
-  const FileDescriptor other = std::move(companion_socket_);
-  companion_ = fork();
-  if (companion_ == 0) serve_probes(become_companion("corral-probe", other.get()));
-  return companion_ > 0 ? Result<>{} : fail(errno);
+  const pid_t child = fork();
+  if (child == 0) serve_probes(become_companion("corral-probe", companion_socket_.get()));
+  if (child < 0) return fail(errno);
+  companion_socket_ = FileDescriptor();
+  companion_ = child;
+  return {};
 }
 
 Result<bool> PageProbe::look(int file, std::uint64_t offset, bool drop_first) const {
   if (is_proved_empty(file, offset, static_cast<std::uint64_t>(sysconf(_SC_PAGESIZE)), drop_first)) return false;
+  if (companion_ == 0) return fail(ECHILD);
   const Probe::Kind kind = drop_first ? Probe::Kind::drop_and_look : Probe::Kind::look;
   TRY(const int result, ask(socket_.get(), file, {.offset = offset, .length = 0, .kind = kind}));
   return result != 0;
@@ -178,6 +181,7 @@ Result<bool> PageProbe::look(int file, std::uint64_t offset, bool drop_first) co
 
 Result<PagesLeft> PageProbe::drop_unused(int file, ByteRange range) const {
   if (is_proved_empty(file, range.begin, range.end - range.begin, true)) return PagesLeft::none;
+  if (companion_ == 0) return fail(ECHILD);
   TRY(const int result,
       ask(socket_.get(), file,
           {.offset = range.begin, .length = range.end - range.begin, .kind = Probe::Kind::drop_range}));

@@ -6,6 +6,7 @@
 /// there.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 
 #include <sys/types.h>
@@ -23,7 +24,8 @@ class PageProbe {
   PageProbe& operator=(const PageProbe&) = delete;
   ~PageProbe();
 
-  /// Forks the companion. It exits when this object is destroyed, or with this process.
+  /// Forks the companion. It exits when this object is destroyed, or with this process. After a failure this may be
+  /// called again. Until it has succeeded, a call that needs the companion fails with ECHILD.
   Result<> start();
   /// The threads that look need this descriptor. It exists before start().
   int descriptor() const { return socket_.get(); }
@@ -37,7 +39,7 @@ class PageProbe {
  private:
   FileDescriptor socket_;
   FileDescriptor companion_socket_;  ///< until start()
-  pid_t companion_ = 0;
+  std::atomic<pid_t> companion_ = 0;
 };
 
 }  // namespace corral
