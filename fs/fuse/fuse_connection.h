@@ -14,7 +14,7 @@
 
 #include "base/event_loop.h"
 #include "fs/fuse/dispatcher.h"
-#include "fs/fuse/request_throttle.h"
+#include "fs/fuse/kernel/request_throttle.h"
 
 namespace corral {
 

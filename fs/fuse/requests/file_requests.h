@@ -7,7 +7,7 @@
 
 #include "fs/fuse/cache/file_change.h"
 #include "fs/fuse/kernel/client_follower.h"
-#include "fs/fuse/request_throttle.h"
+#include "fs/fuse/kernel/request_throttle.h"
 #include "fs/fuse/requests/request_context.h"
 #include "fs/fuse/requests/sync_requests.h"
 

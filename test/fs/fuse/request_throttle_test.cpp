@@ -1,4 +1,4 @@
-#include "fs/fuse/request_throttle.h"
+#include "fs/fuse/kernel/request_throttle.h"
 
 #include <vector>
 
