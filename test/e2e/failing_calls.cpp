@@ -1,10 +1,12 @@
 // Preloaded into a program (LD_PRELOAD), makes those library calls fail that CORRAL_FAILING names.
 #include <algorithm>
 #include <cerrno>
+#include <chrono>
 #include <cstdarg>
 #include <cstddef>
 #include <cstdlib>
 #include <cstring>
+#include <thread>
 
 #include <blkid/blkid.h>
 #include <dlfcn.h>
@@ -88,14 +90,23 @@ ssize_t writev(int file, const iovec* parts, int count) {
   return next<ssize_t(int, const iovec*, int)>("writev")(file, parts, count);
 }
 
+/// Stalls a thread that has just copied the descriptor table.
+int close_range(unsigned first, unsigned last, int flags) noexcept {
+  const int result = next<int(unsigned, unsigned, int)>("close_range")(first, last, flags);
+  if (flags != 0 && fails("slow-unshare")) std::this_thread::sleep_for(std::chrono::seconds(1));
+  return result;
+}
+
 pid_t fork() noexcept {
   return is_refused_while("CORRAL_FAIL_FORKS_WHILE") ? refuse(EAGAIN) : next<pid_t()>("fork")();
 }
 
 int pthread_create(pthread_t* thread, const pthread_attr_t* attr, void* (*routine)(void*), void* arg) noexcept {
-  if (!is_refused_while("CORRAL_FAIL_THREADS_WHILE"))
-    return next<decltype(pthread_create)>("pthread_create")(thread, attr, routine, arg);
-  return EAGAIN;
+  if (is_refused_while("CORRAL_FAIL_THREADS_WHILE")) return EAGAIN;
+  const int error = next<decltype(pthread_create)>("pthread_create")(thread, attr, routine, arg);
+  // The new thread runs first.
+  if (fails("slow-unshare")) std::this_thread::sleep_for(std::chrono::milliseconds(20));
+  return error;
 }
 
 /// Another mount of the device may be quicker.

@@ -207,6 +207,19 @@ class Limits(TwoNodes):
         run("umount", "-l", one.root)
         self.umount_all()
 
+    def test_a_stalled_copy_of_the_descriptor_table_does_not_claim_the_disk(self):
+        device = run("losetup", "--find", "--show", self.image).stdout.strip()
+        self.addCleanup(run, "losetup", "--detach", device)
+        library = os.path.join(os.environ["CORRAL_BUILD"], "test", "e2e", "libfailing-calls.so")
+        root = os.path.join(self.folder, "alone")
+        os.mkdir(root)
+        run("env", f"LD_PRELOAD={library}", "CORRAL_FAILING=slow-unshare", tool("mount.corral"),
+            "-o", "lockproto=lock_nolock", device, root)
+        try:
+            self.assertEqual(os.stat(root).st_dev, os.stat(device).st_rdev)
+        finally:
+            run("umount", root)
+
     def test_a_refused_fork_of_the_probe_is_repeated(self):
         refusal = os.path.join(self.folder, "no-forks")
         library = os.path.join(os.environ["CORRAL_BUILD"], "test", "e2e", "libfailing-calls.so")

@@ -54,6 +54,8 @@ Task<Result<int>> open_front(MountParts& mount) {
     mount.log.warning(
         "sysctl fs.fuse.max_request_timeout is set: the kernel aborts this mount when any request, even one for a file "
         "lock, waits longer; set it to 0 and mount again");
+  // mount(2) claims the device. The server's threads copy the descriptor table, and a copy would prolong this claim.
+  mount.life->device().release_claim();
   mount.make_front(std::move(channel), &mount.life->filesystem(), std::move(in_flight), std::move(ledger),
                    std::move(losses));
   mount.share_file_locks();
@@ -119,7 +121,6 @@ Task<Result<>> mount_in_kernel(MountParts& mount) {
   KernelMount::Request request = mount.mount_request();
   CO_TRY(const int descriptor, co_await open_front(mount));
 
-  mount.life->device().release_claim();
   if (mount.arguments.node.maps_files) {
     request.claimed = true;
     const std::string name = "corral-" + mount.volume_uuid().substr(0, 8);
