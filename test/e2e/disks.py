@@ -186,12 +186,13 @@ class Survival(cluster.LunTest):
         self.umount_all()
 
     @contextlib.contextmanager
-    def fenced_with_hung_scan(self, node, other):
-        """A scan of /proc hangs if it drops the last reference to an image's filesystem. A FIFO replaces that race."""
+    def fenced_with_hung_scan(self, node, other, directory):
+        """A scan of /proc hangs if it drops the last reference to an image's filesystem. A FIFO replaces that race.
+        It covers the mount table in the directory that this scan reads."""
         fifo = f"{node.root}.fifo"
         os.mkfifo(fifo)
         with subprocess.Popen(["unshare", "--mount", "--propagation=slave", "cat"], stdin=subprocess.PIPE) as process:
-            table = f"/proc/{process.pid}/task/{process.pid}/mountinfo"
+            table = directory.format(pid=process.pid) + "/mountinfo"
             run("mount", "-n", "--bind", fifo, table)
             with self.fenced(node, other):
                 pass
@@ -202,7 +203,7 @@ class Survival(cluster.LunTest):
 
     def test_scan_for_mounts_hangs(self):
         one, two = self.mount_all()
-        with self.fenced_with_hung_scan(two, one):
+        with self.fenced_with_hung_scan(two, one, "/proc/{pid}/task/{pid}"):
             wait_until(lambda: "rejoined the cluster" in two.said(), "the node comes back", 60)
         self.umount_all()
 
@@ -210,7 +211,7 @@ class Survival(cluster.LunTest):
         one, two = self.mount_all()
         locked = self.open(two, "locked", os.O_RDWR)
         lock(locked, fcntl.F_WRLCK)
-        with self.fenced_with_hung_scan(two, one):
+        with self.fenced_with_hung_scan(two, one, "/proc/{pid}"):
             wait_until(lambda: f"or exited: {os.getpid()} " in two.said(), "the process is named", 60)
             close(locked)
             wait_until(lambda: "rejoined the cluster" in two.said(), "the node comes back", 60)
