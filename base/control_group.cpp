@@ -8,6 +8,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "base/path_prefix.h"
+
 namespace corral {
 
 namespace {
@@ -34,10 +36,10 @@ std::string ControlGroup::path_of(const std::filesystem::path& process) {
 
 /// A path outside this process's cgroup namespace starts with "/.."; see cgroup_namespaces(7).
 ControlGroup ControlGroup::at(const std::string& path, const std::vector<MountEntry>& own_mounts) {
-  if (path.empty() || (path + "/").starts_with("/../")) return {};
+  if (path.empty() || is_at_or_below(path, "/..")) return {};
   for (const MountEntry& mount : own_mounts) {
     const std::string root = mount.root == "/" ? "" : mount.root;
-    if (mount.type == "cgroup2" && (path + "/").starts_with(root + "/"))
+    if (mount.type == "cgroup2" && is_at_or_below(path, mount.root))
       return ControlGroup(mount.directory + (path == "/" ? "" : path.substr(root.size())));
   }
   return {};

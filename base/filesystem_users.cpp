@@ -4,6 +4,8 @@
 
 #include <sys/sysmacros.h>
 
+#include "base/path_prefix.h"
+
 namespace corral {
 
 namespace {
@@ -30,8 +32,8 @@ std::vector<NamedProcess> processes_below(const std::string& directory) {
   const auto mount = std::ranges::find(table.rbegin(), table.rend(), directory, &MountEntry::directory);
   if (mount == table.rend()) return {};
   const dev_t device = makedev(mount->device_major, mount->device_minor);
-  return find_processes([top = directory + "/", device](const ScannedProcess& process) {
-    const auto is_below = [&top](const std::string& path) { return (path + "/").starts_with(top); };
+  return find_processes([top = directory, device](const ScannedProcess& process) {
+    const auto is_below = [&top](const std::string& path) { return is_at_or_below(path, top); };
     // A container may have other files under the same path.
     return process.has_mounted(device) &&
            (std::ranges::any_of(all_file_links_of(process),

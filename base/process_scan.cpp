@@ -17,6 +17,7 @@
 #include "base/first_line.h"
 #include "base/helper_threads.h"
 #include "base/parse_number.h"
+#include "base/path_prefix.h"
 #include "base/process_state.h"
 
 namespace corral {
@@ -146,7 +147,7 @@ bool ScannedProcess::is_on_other_mount(std::uint64_t mount, dev_t device) const 
 bool ScannedProcess::is_below_other_fuse_mount(const std::string& path, dev_t device) const {
   bool is_below = false;
   for (const MountEntry& mount : mounts()) {
-    if (mount.directory != "/" && !(path + "/").starts_with(mount.directory + "/")) continue;
+    if (mount.directory != "/" && !is_at_or_below(path, mount.directory)) continue;
     if (is_mount_of(mount, device)) return false;
     is_below |= mount.directory != "/" && mount.type.starts_with("fuse");
   }

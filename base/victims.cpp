@@ -8,6 +8,7 @@
 
 #include "base/control_group.h"
 #include "base/descendants.h"
+#include "base/path_prefix.h"
 #include "base/process_state.h"
 
 namespace corral {
@@ -17,10 +18,6 @@ namespace {
 std::uint64_t root_mount_of(const ScannedProcess& process) {
   const auto root = std::ranges::find(process.mounts(), "/", &MountEntry::directory);
   return root == process.mounts().end() ? 0 : root->id;
-}
-
-bool is_at_or_below(const std::string& path, const std::string& top) {
-  return (path + "/").starts_with(top + "/");
 }
 
 pid_t parent_pid_of(pid_t process) {

@@ -6,6 +6,7 @@
 
 #include <sys/sysmacros.h>
 
+#include "base/path_prefix.h"
 #include "base/process_scan.h"
 
 namespace corral {
@@ -35,7 +36,7 @@ std::set<std::string> mounted_paths_in(const std::vector<MountEntry>& table, Ker
   for (const MountEntry& entry : table)
     for (const std::string& layer : entry.overlay_layers())
       for (const auto& [id, below] : own)
-        if ((layer + "/").starts_with(below->directory + "/")) paths.insert("/");
+        if (is_at_or_below(layer, below->directory)) paths.insert("/");
   return paths;
 }
 
