@@ -9,6 +9,8 @@ namespace {
 constexpr Duration kFirstPatience = std::chrono::milliseconds(1);
 constexpr Duration kLongestPatience = std::chrono::milliseconds(100);
 constexpr Duration kBetweenSizeChecks = std::chrono::milliseconds(20);
+/// For speed only: a writer counts as idle after so many direct reads of other nodes.
+constexpr std::uint32_t kMostIdleWriteBacks = 16;
 }  // namespace
 
 CachedFile::CachedFile(CacheContext& context, BlockNo inode, std::shared_ptr<KnownToKernel> known)
@@ -179,7 +181,7 @@ std::unexpected<Error> CachedFile::fail_fill(const PageCache::Span& fill) {
 }
 
 std::unexpected<Error> CachedFile::refuse_padding(const PageCache::Span& fill) {
-  if (!std::exchange(failure_logged_, true))
+  if (!std::exchange(padding_logged_, true))
     context_.filesystem->volume().log.warning(
         "inode {}: another node has truncated this open file; splice and mappings fail at its EOF until it is opened "
         "again; give the mount process CAP_DAC_READ_SEARCH",
@@ -269,6 +271,8 @@ Task<bool> CachedFile::write_back_for_reader() {
   // A node that is asked to demote may already have given the glock up.
   const GlockRef glock = data_glock();
   if (handles_.writing == 0 || glock->node_mode() != GlockMode::exclusive || glock->wanted_elsewhere()) co_return false;
+  // A writer that has no pages to lose spares the reader a message for each read. Its next change costs one.
+  if (known_->cached_end == 0 && ++idle_write_backs_ > kMostIdleWriteBacks) co_return false;
   // After a failure the reader takes the data glock, which evicts the pages.
   co_return (co_await write_back_own_stores()).has_value();
 }
@@ -310,6 +314,7 @@ Task<Result<>> CachedFile::collect_stores() {
 
 Task<Result<GlockHolder>> CachedFile::own_data() {
   if (!context_.shared) co_return GlockHolder();
+  idle_write_backs_ = 0;
   const GlockRef glock = data_glock();
   co_return co_await glock->acquire(GlockMode::deferred);
 }

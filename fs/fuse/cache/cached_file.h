@@ -125,7 +125,8 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   std::optional<NodeSet> audience_;
   std::uint32_t inode_demotions_ = 0;
   std::uint32_t revocations_ = 0;
-  std::uint64_t harmless_gaps_ = 0;  ///< so many RequestGaps have left no page here
+  std::uint32_t idle_write_backs_ = 0;  ///< for readers, since the last change, while no page was cached
+  std::uint64_t harmless_gaps_ = 0;     ///< so many RequestGaps have left no page here
   NodeSet last_writer_ = 0;
   Duration patience_;
   std::uint32_t flushes_ = 0;  ///< since the last use, and without a RELEASE
@@ -133,6 +134,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   std::weak_ptr<void> opened_ahead_;
   bool used_mount_ = false;
   bool failure_logged_ = false;
+  bool padding_logged_ = false;
 };
 
 }  // namespace corral

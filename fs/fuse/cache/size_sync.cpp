@@ -427,6 +427,7 @@ Task<bool> SizeSync::lower(std::uint64_t size) {
   CacheContext& context = file_.context();
   KernelSize& kernel = file_.known().size;
   kernel.begin_lowering(size);
+  // Without file handles nothing can be done here. The next attribute reply lowers i_size.
   bool done = !context.control.reaches_mount();
   if (done && kernel.expected() > size) size_before_lowering_ = std::max(size_before_lowering_, kernel.expected());
   if (!done) {

@@ -73,7 +73,7 @@ class Channel {
 
   const KernelEnd& kernel() const { return *kernel_; }
   std::uint32_t max_write_bytes() const { return max_write_bytes_; }
-  DataBuffers& buffers() { return buffers_; }
+  const DataBuffers& buffers() const { return buffers_; }
 
   enum class Received {
     message,
