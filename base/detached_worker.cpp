@@ -16,14 +16,18 @@ struct DetachedWorker::Shared {
     for (;;) {
       changed.wait(lock, [this] { return is_abandoned || !calls.empty(); });
       if (calls.empty()) return;
-      std::function<void()> call = std::move(calls.front());
-      lock.unlock();
-      call();
-      call = nullptr;
-      lock.lock();
-      calls.pop_front();
-      changed.notify_all();
+      run_first(lock);
     }
+  }
+
+  void run_first(std::unique_lock<std::mutex>& lock) {
+    std::function<void()> call = std::move(calls.front());
+    lock.unlock();
+    call();
+    call = nullptr;
+    lock.lock();
+    calls.pop_front();
+    changed.notify_all();
   }
 
   std::mutex mutex;
@@ -56,6 +60,11 @@ std::size_t DetachedWorker::pending() const {
 
 bool DetachedWorker::drain(Duration limit) const {
   std::unique_lock lock(shared_->mutex);
+  if (!std::exchange(shared_->has_thread, true)) {
+    while (!shared_->calls.empty())
+      shared_->run_first(lock);
+    shared_->has_thread = false;
+  }
   return shared_->changed.wait_for(lock, limit, [this] { return shared_->calls.empty(); });
 }
 

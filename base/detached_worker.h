@@ -23,7 +23,8 @@ class DetachedWorker {
   void post(std::function<void()> call);
   /// The calls that have not returned.
   std::size_t pending() const;
-  /// Blocks until there are none. Returns false after `limit`.
+  /// Blocks until there are none. Returns false after `limit`. If the system has refused the thread, the caller runs
+  /// them itself, without a limit.
   bool drain(Duration limit) const;
 
  private:

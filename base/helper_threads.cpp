@@ -6,9 +6,11 @@
 #include <utility>
 
 #include <pthread.h>
+#include <unistd.h>
 
 #include "base/cpu_affinity.h"
 #include "base/fatal_signals.h"
+#include "base/refusals.h"
 #include "base/sync.h"
 
 namespace corral {
@@ -38,17 +40,23 @@ bool start_helper_thread(std::function<void()> work, std::size_t stack_bytes) {
   pthread_sigmask(SIG_SETMASK, &blocked, &before);
   pthread_t thread{};
   std::function<void()>* const passed = owned.release();
-  const bool started = pthread_create(&thread, &attributes, run_helper_thread, passed) == 0;
-  if (!started) owned.reset(passed);
+  const int error = pthread_create(&thread, &attributes, run_helper_thread, passed);
+  if (error != 0) owned.reset(passed);
   pthread_sigmask(SIG_SETMASK, &before, nullptr);
   pthread_attr_destroy(&attributes);
-  return started;
+  if (error == 0) return true;
+  ++refusals.tasks;
+  errno = error;
+  return false;
 }
+
+thread_local HelperThreads::Pool* HelperThreads::own_pool_ = nullptr;
 
 struct HelperThreads::Pool : std::enable_shared_from_this<Pool> {
   explicit Pool(Limits the_limits) : limits(the_limits) {}
 
   void work() {
+    own_pool_ = this;
     std::unique_lock lock(mutex);
     const auto is_wanted = [this] { return closing || !calls.empty(); };
     for (;;) {
@@ -67,7 +75,7 @@ struct HelperThreads::Pool : std::enable_shared_from_this<Pool> {
       ++idle;
     }
     --idle;
-    if (--threads == 0) exited.notify_all();
+    if (--threads == unjoined) exited.notify_all();
   }
 
   /// The caller holds the mutex.
@@ -92,8 +100,10 @@ struct HelperThreads::Pool : std::enable_shared_from_this<Pool> {
   std::condition_variable exited;
   std::deque<std::function<void()>> calls;
   std::size_t threads = 0;
-  std::size_t idle = 0;  ///< including the threads that have yet to run
+  std::size_t idle = 0;      ///< including the threads that have yet to run
+  std::size_t unjoined = 0;  ///< the threads in open_unjoined()
   bool closing = false;
+  bool is_destroyed = false;
   std::atomic<bool> awaits_starter = false;
 };
 
@@ -107,7 +117,30 @@ HelperThreads::~HelperThreads() {
   pool_->closing = true;
   pool_->calls.clear();
   pool_->wake.notify_all();
-  pool_->exited.wait(lock, [this] { return pool_->threads == 0; });
+  pool_->exited.wait(lock, [this] { return pool_->threads == pool_->unjoined; });
+  pool_->is_destroyed = true;
+}
+
+int HelperThreads::open_unjoined(const std::function<int()>& open) {
+  CHECK_INVARIANT(own_pool_ != nullptr);
+  Pool& pool = *own_pool_;
+  std::unique_lock lock(pool.mutex);
+  ++pool.unjoined;
+  pool.exited.notify_all();
+  lock.unlock();
+  const int descriptor = open();
+  const int error = errno;
+  lock.lock();
+  --pool.unjoined;
+  const bool is_orphaned = pool.is_destroyed;
+  lock.unlock();
+  if (is_orphaned) {
+    close(descriptor);
+    for (;;)
+      pause();
+  }
+  errno = error;
+  return descriptor;
 }
 
 Task<void> HelperThreads::run(std::function<void()> call) {

@@ -19,8 +19,8 @@ namespace corral {
 /// With vm.overcommit_memory=2 a stack counts in full, whether it is used or not.
 inline constexpr std::size_t kHelperStackBytes = std::size_t{512} << 10;
 
-/// Starts a detached thread, and returns false if the system refuses it. The thread may run on any CPU, and leaves all
-/// signals but its own faults to the event loop.
+/// Starts a detached thread, and returns false with errno set if the system refuses it. The thread may run on any CPU,
+/// and leaves all signals but its own faults to the event loop.
 [[nodiscard]] bool start_helper_thread(std::function<void()> work, std::size_t stack_bytes = kHelperStackBytes);
 
 class HelperThreads {
@@ -50,8 +50,14 @@ class HelperThreads {
   /// Runs `call` without waiting for it: it tells of its end by itself, if at all. Only for the loop's thread.
   void start(std::function<void()> call);
 
+  /// For a helper thread's open that another program can delay for ever. Returns the descriptor, or -1 with errno set.
+  /// The destructor does not wait for a thread in such an open. If the open returns after that, the thread closes the
+  /// descriptor and sleeps until the process exits, because the rest of its call may refer to destroyed objects.
+  static int open_unjoined(const std::function<int()>& open);
+
  private:
   struct Pool;
+  static thread_local Pool* own_pool_;
   bool start_missing_threads();
   Task<void> retry_refused_threads();
 

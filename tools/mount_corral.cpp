@@ -24,6 +24,7 @@
 #include "base/descriptor_table.h"
 #include "base/disk/dm/device_mapper.h"
 #include "base/disk/open_device.h"
+#include "base/helper_threads.h"
 #include "base/memory_lock.h"
 #include "base/memory_reserve.h"
 #include "base/queued_log_sink.h"
@@ -341,6 +342,13 @@ int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheri
       log.flush(kLastWordsOnTerminal);
       if (!line.foreground) leave_terminal();
     };
+  }
+  // A mount that serves waits for a refused thread. A new one would wait without a word.
+  if (!inheritance && !start_helper_thread([] {})) {
+    Logger(log).error(
+        "cannot start a thread: {}; check pids.max, ulimit -u, and that seccomp allows clone3 or gives ENOSYS",
+        strerror(errno));
+    return finish(kFailed);
   }
   keep_memory_reserve(kMemoryReserve);
   lock_memory(Logger(log));

@@ -139,6 +139,12 @@ class Scanner(TwoNodes):
             self.skipTest("this kernel has no fanotify permission events")
         return scanner
 
+    def unmount_after(self, scanner, node):
+        """The mount is busy until the opens that waited for the scanner have returned."""
+        scanner.kill()
+        wait_until(lambda: run("umount", node.root, check=False).returncode == 0, "the blocked opens return", 60)
+        self.assertEqual(node.process.wait(60), 0)
+
     def test_files_are_shared_beside_a_scanner(self):
         one, two = self.mount_all()
         for threads in (1, 8):
@@ -148,17 +154,61 @@ class Scanner(TwoNodes):
             self.assertRegex(" ".join(advice.split()), rf"warning .*process {scanner.pid} .*{re.escape(one.root)}")
             scanner.kill()
             scanner.wait()
+        self.unmount_after(scanner, one)
         self.umount_all()
+
+    def hang_scanner(self, one, two):
+        """Leaves an open of the first node's mount process blocked."""
+        scanner = self.scan(one, 1)
+        write(one.path("unsynced"), b"kept")
+        self.follow_changes("file", one, two, begin=lambda: scanner.send_signal(signal.SIGSTOP))
+        return scanner
 
     def test_a_hung_scanner_does_not_stop_other_nodes_and_is_reported(self):
         one, two = self.mount_all()
-        scanner = self.scan(one, 1)
-        self.follow_changes("file", one, two, begin=lambda: scanner.send_signal(signal.SIGSTOP))
+        scanner = self.hang_scanner(one, two)
         self.assertIn(("blocked", one.name), events_of(one))
         self.assertGreater(counters(one)["blocked_opens"], 0)
         self.assertGreater(sum(counters(one)["expired_waits"].values()), 0)
-        scanner.kill()
-        scanner.wait()
+        # A success would say that the volume is written.
+        self.assertIn("target is busy", run("umount", one.root, check=False).stderr)
+        self.unmount_after(scanner, one)
+        self.umount_all()
+
+    def test_sigterm_ends_the_mount_beside_a_hung_scanner(self):
+        one, two = self.mount_all()
+        self.hang_scanner(one, two)
+        one.process.terminate()
+        self.assertEqual(one.process.wait(60), 0)
+        self.assertFalse(os.path.ismount(one.root))
+        self.assertEqual(read(two.path("unsynced")), b"kept")
+        wait_until(lambda: ("node-left", one.name) in events_of(two), "the node has left cleanly")
+        self.umount_all()
+
+
+class Signals(TwoNodes):
+    def test_sigterm_ends_a_mount_that_another_namespace_has_too(self):
+        one, two = self.mount_all()
+        store = ("import mmap, os, sys; mapping = mmap.mmap(os.open(sys.argv[1], os.O_RDWR), 0); mapping[:] = b'new'; "
+                 "print(flush=True); sys.stdin.read()")
+        write(one.path("file"), b"old")
+        with subprocess.Popen(["unshare", "--mount", sys.executable, "-c", store, one.path("file")],
+                              stdin=subprocess.PIPE, stdout=subprocess.PIPE) as container:
+            assert container.stdout is not None
+            self.assertTrue(container.stdout.readline())
+            one.process.terminate()
+            self.assertEqual(one.process.wait(60), 0)
+        self.assertEqual(read(two.path("file")), b"new")
+        self.umount_all()
+
+    def test_sigterm_unmounts_without_a_free_descriptor(self):
+        one, two = self.mount_all()
+        write(one.path("file"), b"kept")
+        resource.prlimit(one.process.pid, resource.RLIMIT_NOFILE, (0, 0))
+        one.process.terminate()
+        self.assertEqual(one.process.wait(60), 0)
+        self.assertNotIn(one.root.encode(), read("/proc/self/mountinfo"))
+        self.assertEqual(read(two.path("file")), b"kept")
         self.umount_all()
 
 
@@ -191,7 +241,33 @@ class Limits(TwoNodes):
         one, two = self.mount_with("env", f"LD_PRELOAD={library}", f"CORRAL_FAIL_THREADS_WHILE={refusal}")
         self.share_many_files(one, two, begin=lambda: write(refusal, b""))
         self.assertNotEqual(read(refusal), b"", "no thread was refused")
+        wait_until(lambda: "the system refuses threads" in one.said(), "the refusal is logged")
         os.unlink(refusal)
+        self.umount_all()
+
+    def test_a_mount_that_gets_no_thread_at_all_says_so(self):
+        refusal = os.path.join(self.folder, "no-threads")
+        library = os.path.join(os.environ["CORRAL_BUILD"], "test", "e2e", "libfailing-calls.so")
+        write(refusal, b"")
+        refused = run("env", f"LD_PRELOAD={library}", f"CORRAL_FAIL_THREADS_WHILE={refusal}", *self.new_node().command,
+                      check=False)
+        self.assertEqual(refused.returncode, 32)
+        self.assertIn("cannot start a thread", refused.stderr)
+
+    def test_a_shared_file_waits_for_descriptors_and_the_log_says_why(self):
+        one, two = self.mount_all()
+        limits = resource.prlimit(one.process.pid, resource.RLIMIT_NOFILE)
+
+        def restore_limit():
+            try:
+                wait_until(lambda: "the system refuses descriptors" in one.said(), "the refusal is logged", 60)
+            finally:
+                resource.prlimit(one.process.pid, resource.RLIMIT_NOFILE, limits)
+
+        def withhold_descriptors():
+            resource.prlimit(one.process.pid, resource.RLIMIT_NOFILE, (0, limits[1]))
+
+        together(lambda step: step(), [restore_limit, lambda: self.follow_changes("file", one, two, withhold_descriptors)])
         self.umount_all()
 
     def test_companions_close_the_mounts_descriptors_without_close_range(self):
@@ -243,6 +319,23 @@ class Limits(TwoNodes):
             self.assertEqual(refused.exception.errno, errno.ENODEV)
             with mmap.mmap(file.fileno(), 100, mmap.MAP_PRIVATE) as private:
                 self.assertEqual(private[:], b"x" * 100)
+        self.umount_all()
+
+    def test_a_reader_stops_asking_an_idle_writer_that_has_no_pages(self):
+        one, two = self.mount_with("setpriv", "--bounding-set", "-dac_read_search")
+        with open(one.path("file"), "w+b", 0) as writer:
+            writer.write(b"first")
+            reader = os.open(two.path("file"), os.O_RDONLY | os.O_NOATIME)
+            for contents in (b"again", b"later"):
+                os.pwrite(writer.fileno(), contents, 0)
+                self.assertEqual({os.pread(reader, 5, 0) for _ in range(20)}, {contents})
+                one.process.send_signal(signal.SIGSTOP)
+                wait_until(lambda: b") T " in read(f"/proc/{one.process.pid}/stat"), "the writer's node stops")
+                # A read that asked would return only after a fence.
+                self.assertEqual(os.pread(reader, 5, 0), contents)
+                self.assertNotIn(("node-lost", one.name), events_of(two))
+                one.process.send_signal(signal.SIGCONT)
+            os.close(reader)
         self.umount_all()
 
     def test_a_mount_without_file_handles_invents_no_zeros(self):

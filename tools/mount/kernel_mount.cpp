@@ -11,6 +11,7 @@
 #include <linux/major.h>
 #include <sys/mount.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <sys/sysmacros.h>
 #include <sys/vfs.h>
 #include <unistd.h>
@@ -20,6 +21,7 @@
 #include "base/file_descriptor.h"
 #include "base/first_line.h"
 #include "base/mount_table.h"
+#include "fs/fuse/kernel/new_mount_api.h"
 #include "tools/control/control_listener.h"
 #include "tools/control/control_socket.h"
 
@@ -62,12 +64,29 @@ std::string stable_device_path(const std::string& path) {
   return std::filesystem::canonical(named, error) == path ? named : path;
 }
 
-/// Writes the kernel's dirty pages. An error must not stop the unmount: syncfs(2) has written what it could, and also
-/// reports changes that an earlier incarnation has lost.
+/// Writes the kernel's dirty pages. A remount that changes nothing does that without an open, which an on-access
+/// scanner could block (fuse_reconfigure() in fs/fuse/inode.c). An error must not stop the unmount: syncfs(2) has
+/// written what it could, and also reports changes that an earlier incarnation has lost.
 void write_pages(const std::string& place, const Logger& log) {
+  const FileDescriptor context(static_cast<int>(syscall(SYS_fspick, AT_FDCWD, place.c_str(), kPickCloseOnExec)));
+  if (context && syscall(SYS_fsconfig, context.get(), kConfigReconfigure, nullptr, nullptr, 0) == 0) return;
   const FileDescriptor directory(open(place.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
-  if (directory && syncfs(directory.get()) != 0)
+  if (directory ? syncfs(directory.get()) != 0 : errno != ENOTCONN)
     log.error("syncing {}: {}; changes that were not synced may be lost", place, strerror(errno));
+}
+
+/// Reading the mount table takes /proc and a descriptor. Without them only the mount on `directory` is found.
+std::vector<MountEntry> mounts_to_end(const std::string& directory) {
+  if (std::vector<MountEntry> table = read_mount_table(); !table.empty()) return table;
+  const Result<struct statx> status = look_at(directory);
+  if (!status) return {};
+  return {{.id = status->stx_mnt_id,
+           .device_major = status->stx_dev_major,
+           .device_minor = status->stx_dev_minor,
+           .root = "/",
+           .directory = directory,
+           .type = kBlockType,
+           .source = ""}};
 }
 
 Result<LoopDevice> attach_loop_device(const KernelMount::Request& request) {
@@ -243,7 +262,7 @@ Result<KernelMount::Unmounted> KernelMount::unmount(const Logger& log) const {
     return Unmounted::unseen;
   }
   Unmounted outcome = Unmounted::not_ours;
-  std::vector<MountEntry> mounts = read_mount_table();
+  std::vector<MountEntry> mounts = mounts_to_end(request_.directory);
   std::ranges::reverse(mounts);  // one may be mounted in another
   std::erase_if(mounts, [this](const MountEntry& mount) {
     return mount.device_major != device_number_.major || mount.device_minor != device_number_.minor ||
@@ -253,24 +272,22 @@ Result<KernelMount::Unmounted> KernelMount::unmount(const Logger& log) const {
       hold(MountHold::binds) && std::ranges::any_of(mounts, [](const MountEntry& mount) { return mount.root != "/"; });
   for (const MountEntry& mount : mounts) {
     if (!is_in_sight(mount)) continue;
+    // A bind mount, another mount namespace or an open file may keep the superblock. The unmount then writes nothing.
+    write_pages(mount.directory, log);
     if (keeps_binds) {
-      // The superblock outlives the unmount, so the kernel neither writes its pages nor disconnects.
-      write_pages(mount.directory, log);
       outcome = Unmounted::detached;
       if (mount.root != "/") continue;
     }
-    TRY(const Unmounted one, unmount_from(mount.directory, log));
+    TRY(const Unmounted one, unmount_from(mount.directory));
     if (outcome != Unmounted::detached && one != Unmounted::not_ours) outcome = one;
   }
   return outcome;
 }
 
-Result<KernelMount::Unmounted> KernelMount::unmount_from(const std::string& place, const Logger& log) {
+Result<KernelMount::Unmounted> KernelMount::unmount_from(const std::string& place) {
   if (umount2(place.c_str(), UMOUNT_NOFOLLOW) == 0) return Unmounted::completely;
   if (errno == EINVAL) return Unmounted::not_ours;
   if (errno != EBUSY) return fail(errno, "unmounting {}: {}", place, strerror(errno));
-
-  write_pages(place, log);
   if (umount2(place.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH) != 0)
     return fail(errno, "detaching {}: {}", place, strerror(errno));
   return Unmounted::detached;

@@ -111,7 +111,7 @@ class KernelMount {
   Result<> mount_plain(const std::string& options);
   void note_netdev(const std::string& source);
   void remember_mount();
-  static Result<Unmounted> unmount_from(const std::string& place, const Logger& log);
+  static Result<Unmounted> unmount_from(const std::string& place);
 
   Request request_;
   std::unique_ptr<UserMount> user_mount_;  ///< where the process is an ordinary user's

@@ -1,6 +1,8 @@
-/// Logs a shortage of memory (base/memory_reserve.h), and ends it when the kernel grants memory again.
+/// Logs a shortage of memory (base/memory_reserve.h), and ends it when the kernel grants memory again. It also logs
+/// refused threads and descriptors (base/refusals.h).
 #pragma once
 
+#include <atomic>
 #include <memory>
 
 #include "base/event_loop.h"
@@ -15,6 +17,7 @@ class ShortageWatch {
 
  private:
   Task<void> run();
+  Task<void> report_refusals(std::atomic<unsigned>& count, const char* message);
 
   Logger log_;
   Signal started_;

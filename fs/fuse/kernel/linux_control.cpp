@@ -13,6 +13,7 @@
 #include "base/descriptor_limit.h"
 #include "base/first_line.h"
 #include "base/process_state.h"
+#include "base/refusals.h"
 #include "fs/fuse/kernel/caller_syscall.h"
 #include "fs/fuse/kernel/protocol.h"
 
@@ -148,6 +149,8 @@ Task<LinuxControl::Outcome> LinuxControl::run_until_not_refused(HelperThreads& t
        pause = std::min(2 * pause, kLongestPause)) {
     const Outcome outcome = co_await run(threads, node, function, true);
     if (!is_lack_of_resources(outcome.error)) co_return outcome;
+    if (outcome.error == ECHILD) ++refusals.tasks;
+    if (outcome.error == EMFILE || outcome.error == ENFILE) ++refusals.descriptors;
     co_await loop_.executor().sleep_for(pause);
   }
   co_return Outcome{.error = ENOTCONN};
@@ -339,6 +342,21 @@ bool LinuxControl::is_asleep_elsewhere(const KeptFile& file) const {
   return !function.contains("fuse_") && !function.starts_with("request_wait_answer");
 }
 
+Task<void> LinuxControl::keep_mount_busy() {
+  const auto call = [mount = mount_] {
+    const OwnMount::Calling calling(*mount, Origin::other_call);
+    mount->keep_busy_during_opens();
+    return Outcome{};
+  };
+  co_await run(peeks_, 0, call, true);
+}
+
+/// For an open that nobody waits for. `open` expires when that has returned.
+Task<void> LinuxControl::keep_mount_busy_later(std::weak_ptr<void> open) {
+  co_await loop_.executor().sleep_for(kLooksUntilBlocked * kBetweenLooksAtOpen);
+  if (!open.expired()) co_await keep_mount_busy();
+}
+
 /// Returns an errno value. A blocked open continues, and serves the calls that come after its end.
 Task<int> LinuxControl::await_open(KeptRef file, KeptRef root) {
   if (!mount_) co_return ENOTCONN;
@@ -352,6 +370,9 @@ Task<int> LinuxControl::await_open(KeptRef file, KeptRef root) {
       continue;
     file->next_look = executor.now() + kBetweenLooksAtOpen;
     if (file->looks_asleep == kLooksUntilBlocked || !is_asleep_elsewhere(*file)) continue;
+    // After the last look the application's call may return, and the application may unmount.
+    if (file->looks_asleep + 1 == kLooksUntilBlocked) co_await keep_mount_busy();
+    if (file->state != KeptFile::State::opening || file->looks_asleep == kLooksUntilBlocked) continue;
     if (++file->looks_asleep != kLooksUntilBlocked) continue;
     file->changed.notify_all();
     if (on_blocked_open) on_blocked_open(file->target.node);
@@ -484,6 +505,8 @@ Task<Result<KernelControl::PagesLeft>> LinuxControl::drop_unused(Target target, 
 /// server fails that READ with EIO, so nothing is read, and all calls can share one buffer. The handle must be direct,
 /// so the kept file does not serve. The caller has a time limit.
 Task<Result<>> LinuxControl::pass_copies(Target target, std::uint64_t end) {
+  const auto running = std::make_shared<char>();
+  if (mount_) opening_.spawn(keep_mount_busy_later(running));
   const Outcome outcome = co_await with_handle(others_, target, O_RDONLY | O_NONBLOCK | O_DIRECT, [end](int file) {
     static std::array<char, std::size_t{1} << 20> buffer;
     const std::vector<iovec> segments(IOV_MAX, iovec{buffer.data(), buffer.size()});

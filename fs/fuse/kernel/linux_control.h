@@ -95,6 +95,8 @@ class LinuxControl final : public KernelControl {
   KeptRef kept_file(Target target);
   Task<void> open_kept_file(KeptRef file, KeptRef root);
   Task<int> await_open(KeptRef file, KeptRef root);
+  Task<void> keep_mount_busy();
+  Task<void> keep_mount_busy_later(std::weak_ptr<void> open);
   bool is_asleep_elsewhere(const KeptFile& file) const;
   Task<Result<std::shared_ptr<ParkedFile>>> await_root(KeptRef root);
 

@@ -5,10 +5,14 @@
 
 #include <fcntl.h>
 #include <sched.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
+#include <sys/sysmacros.h>
 #include <unistd.h>
 
 #include "base/descriptor_message.h"
+#include "base/helper_threads.h"
+#include "base/mount_table.h"
 #include "fs/fuse/kernel/new_mount_api.h"
 
 namespace corral {
@@ -22,7 +26,7 @@ Result<FileDescriptor> descriptor_or_error(long descriptor) {
 }
 
 /// The handle has the layout of fuse_encode_fh() in fs/fuse/inode.c.
-Result<FileDescriptor> open_fuse_handle(int anchor, KernelControl::Target target, int flags) {
+int open_fuse_handle(int anchor, KernelControl::Target target, int flags) {
   constexpr int kHandleType = 0x81;
   const std::array<std::uint32_t, 3> words{static_cast<std::uint32_t>(target.node >> 32),
                                            static_cast<std::uint32_t>(target.node), target.generation};
@@ -31,7 +35,7 @@ Result<FileDescriptor> open_fuse_handle(int anchor, KernelControl::Target target
   handle->handle_bytes = sizeof(words);
   handle->handle_type = kHandleType;
   std::memcpy(memory.data() + sizeof(file_handle), words.data(), sizeof(words));
-  return descriptor_or_error(open_by_handle_at(anchor, handle, flags | O_CLOEXEC));
+  return open_by_handle_at(anchor, handle, flags | O_CLOEXEC);
 }
 }  // namespace
 
@@ -41,7 +45,7 @@ Result<> check_file_handles() {
   if (pipe2(ends.data(), O_CLOEXEC) != 0) return fail(errno);
   const FileDescriptor reader(ends[0]);
   const FileDescriptor writer(ends[1]);
-  const Result<FileDescriptor> opened = open_fuse_handle(reader.get(), {}, O_PATH);
+  const Result<FileDescriptor> opened = descriptor_or_error(open_fuse_handle(reader.get(), {}, O_PATH));
   if (opened || opened.error().code() == ESTALE) return {};
   return fail(opened.error().code(), "open_by_handle_at: {}", std::strerror(opened.error().code()));
 }
@@ -127,17 +131,60 @@ Result<FileDescriptor> OwnMount::detached_mount() {
 Result<FileDescriptor> OwnMount::open_root(const std::function<void()>& before_open) {
   TRY(const FileDescriptor mount, detached_mount());
   before_open();
-  return descriptor_or_error(openat(mount.get(), ".", O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  constexpr int kFlags = O_RDONLY | O_DIRECTORY | O_CLOEXEC;
+  return open_watched(kFlags, [directory = mount.get()] { return openat(directory, ".", kFlags); });
+}
+
+/// A scanner is asked about every open without O_PATH, and only a fatal signal ends the wait for its reply
+/// (fanotify_get_response() in fs/notify/fanotify/fanotify.c).
+Result<FileDescriptor> OwnMount::open_watched(int flags, const std::function<int()>& open) {
+  if ((flags & O_PATH) != 0) return descriptor_or_error(open());
+  std::unique_lock lock(opens_mutex_);
+  ++pending_opens_;
+  lock.unlock();
+  Result<FileDescriptor> file = descriptor_or_error(HelperThreads::open_unjoined(open));
+  lock.lock();
+  const std::shared_ptr<ParkedFile> busy = --pending_opens_ == 0 ? std::exchange(busy_mount_, nullptr) : nullptr;
+  lock.unlock();
+  if (busy) busy->close();
+  return file;
+}
+
+/// The oldest mount of the superblock that no other one covers, or nothing. No scanner sees this open.
+FileDescriptor OwnMount::visible_mount() const {
+  for (const MountEntry& mount : read_mount_table()) {
+    if (makedev(mount.device_major, mount.device_minor) != name_.device) continue;
+    FileDescriptor root(::open(mount.directory.c_str(), O_PATH | O_NOFOLLOW | O_CLOEXEC));
+    struct statx found{};
+    if (root && statx(root.get(), "", AT_EMPTY_PATH | AT_STATX_DONT_SYNC, 0, &found) == 0 &&
+        makedev(found.stx_dev_major, found.stx_dev_minor) == name_.device)
+      return root;
+  }
+  return FileDescriptor();
+}
+
+/// One mount is enough, because the superblock rightly outlives the unmount of the others.
+void OwnMount::keep_busy_during_opens() {
+  std::unique_lock lock(opens_mutex_);
+  if (pending_opens_ == 0 || busy_mount_) return;
+  const auto busy = busy_mount_ = std::make_shared<ParkedFile>();
+  lock.unlock();
+  if (const FileDescriptor mount = visible_mount(); mount && busy->park(mount.get())) return;
+  lock.lock();
+  if (busy_mount_ == busy) busy_mount_ = nullptr;
 }
 
 Result<FileDescriptor> OwnMount::open(ParkedFile* root, KernelControl::Target target, int flags) {
+  const auto open_from = [&](int anchor) {
+    return open_watched(flags, [anchor, target, flags] { return open_fuse_handle(anchor, target, flags); });
+  };
   if (root != nullptr) {
     TRY(const FileDescriptor directory, root->borrow());
-    return open_fuse_handle(directory.get(), target, flags);
+    return open_from(directory.get());
   }
   TRY(const FileDescriptor mount, detached_mount());
   if (unshare(CLONE_FS) != 0 || fchdir(mount.get()) != 0) return fail(errno);
-  Result<FileDescriptor> file = open_fuse_handle(AT_FDCWD, target, flags);
+  Result<FileDescriptor> file = open_from(AT_FDCWD);
   if (chdir("/") != 0) return fail(errno);
   return file;
 }

@@ -12,10 +12,13 @@
 #include <cstdint>
 #include <functional>
 #include <map>
+#include <memory>
 #include <mutex>
 #include <string>
 #include <utility>
 #include <vector>
+
+#include <sys/types.h>
 
 #include "base/file_descriptor.h"
 #include "base/result.h"
@@ -29,6 +32,7 @@ struct SuperblockName {
   std::string block_device;  ///< the source of a fuseblk mount, or empty for the type fuse
   /// SELinux refuses a second mount with other contexts (selinux_set_mnt_opts()). The values have no quotes.
   std::vector<std::pair<std::string, std::string>> security_options{};
+  dev_t device = 0;  ///< st_dev of its files
 };
 
 /// Whether this process may call open_by_handle_at(2). It needs no mount.
@@ -76,11 +80,16 @@ class OwnMount {
   /// `root` has the result of open_root(). If it is null, the thread's working directory takes its place. That is
   /// slower, but opens nothing that an on-access scanner is asked about.
   Result<FileDescriptor> open(ParkedFile* root, KernelControl::Target target, int flags);
+  /// Makes umount(2) fail with EBUSY until no open of this object is pending. Such an open keeps the superblock, so the
+  /// unmount would otherwise succeed although the volume is neither written nor left.
+  void keep_busy_during_opens();
   /// Makes the kernel evict its unused inodes.
   Result<> shrink();
 
  private:
   Origin set_origin(Origin origin);
+  Result<FileDescriptor> open_watched(int flags, const std::function<int()>& open);
+  FileDescriptor visible_mount() const;
   Result<FileDescriptor> create_mount(int fuse_device, bool read_only) const;
 
   const SuperblockName name_;
@@ -90,6 +99,9 @@ class OwnMount {
   std::atomic<std::size_t> callers_ = 0;
   std::mutex mount_mutex_;
   FileDescriptor shrinking_mount_;
+  std::mutex opens_mutex_;
+  std::size_t pending_opens_ = 0;
+  std::shared_ptr<ParkedFile> busy_mount_;  ///< null unless an open is pending
 };
 
 }  // namespace corral

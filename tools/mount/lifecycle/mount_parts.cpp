@@ -3,6 +3,7 @@
 #include <thread>
 
 #include <nlohmann/json.hpp>
+#include <sys/sysmacros.h>
 
 #include "base/host_names.h"
 #include "base/ondisk/field_table.h"
@@ -86,7 +87,8 @@ KernelMount::Request MountParts::mount_request() const {
 }
 
 SuperblockName MountParts::superblock_name() const {
-  SuperblockName name{.block_device = kernel_mount.block_device()};
+  const KernelMount::DeviceNumber number = kernel_mount.device_number();
+  SuperblockName name{.block_device = kernel_mount.block_device(), .device = makedev(number.major, number.minor)};
   for (const std::string_view option : MountArguments::split_options(arguments.security_options)) {
     const std::size_t equals = option.find('=');
     if (equals == std::string_view::npos) continue;

@@ -32,8 +32,8 @@ Task<void> unmount_in_kernel(MountParts& mount) {
   }
   if (**unmounted == KernelMount::Unmounted::detached)
     mount.log.warning("{}: files are still open; their users get errors from now on", mount.arguments.directory);
-  // After a complete unmount, the kernel has already disconnected.
-  if (**unmounted != KernelMount::Unmounted::completely) mount.front->connection().disconnect();
+  // Even after a complete unmount, another mount namespace or a blocked open may keep the superblock.
+  mount.front->connection().disconnect();
 }
 }  // namespace
 
