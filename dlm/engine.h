@@ -67,6 +67,8 @@ class Engine {
   /// recovered() says that their journals were replayed; every member of the newest view is told so.
   void enter_view(const View& view);
   void recovered(Member member);
+  /// Follows a PausedAction.
+  void continue_recovery() { recovery_.start_slice(); }
   void connected(Member peer) { recovery_.connected(peer); }
   void received(const FrameHeader& header, std::vector<Message> messages);
   /// This node leaves although others may never answer. What they were asked is done for this node, from now on at

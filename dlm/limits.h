@@ -29,6 +29,8 @@ struct Limits {
   std::size_t held_messages = 8'000'000;
   /// Ranges that one owner's and others' POSIX locks divide one file into, granted and waiting. More: ENOLCK.
   std::size_t ranges_per_file = 65'536;
+  /// Resources, ranges or messages that a recovery handles before it lets the node's other work run.
+  std::size_t recovery_slice = 2048;
 };
 
 }  // namespace corral::dlm

@@ -214,6 +214,19 @@ void LockManager::carry_out(RunningAction& action) {
   state_changed_.notify_all();
 }
 
+void LockManager::carry_out(PausedAction&) {
+  scope_.spawn(continue_recovery());
+}
+
+/// Time passes between two slices, so that messages, views and requests fall between them in a simulation too.
+Task<void> LockManager::continue_recovery() {
+  constexpr Duration kBetweenSlices = std::chrono::microseconds(20);
+  co_await executor_.yield();
+  co_await executor_.sleep_for(kBetweenSlices);
+  engine_.continue_recovery();
+  act();
+}
+
 void LockManager::carry_out(FaultAction& action) {
   ++faults_;
   logger_.error("{}", action.what);

@@ -93,7 +93,9 @@ class LockManager final : public LinkUser {
   void carry_out(RangeCompleteAction& action);
   void carry_out(RangeWaitsAction& action);
   void carry_out(RunningAction& action);
+  void carry_out(PausedAction& action);
   void carry_out(FaultAction& action);
+  Task<void> continue_recovery();
   Task<void> flush_frames();
   void flush();
   Task<void> tell_listeners();

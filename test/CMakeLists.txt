@@ -151,6 +151,7 @@ corral_tool(mixed-writers SOURCES e2e/mixed_writers.cpp USES base)
 # Programs that measure; see the head of each.
 corral_tool(device_bench SOURCES bench/device_bench.cpp USES disk base)
 corral_tool(lock_handover SOURCES bench/lock_handover.cpp USES dlm cluster disk base)
+corral_tool(lock_recovery SOURCES bench/lock_recovery.cpp USES dlm cluster disk base)
 add_executable(workload bench/workload.cpp)
 target_link_libraries(workload PRIVATE corral_options fmt::fmt)
 add_executable(slow_disk bench/slow_disk.cpp)

@@ -57,11 +57,13 @@ struct RangeWaitsAction {
 struct RunningAction {
   ViewNumber view;
 };
+/// The recovery has used up its slice. Call Engine::continue_recovery() after the node's other work.
+struct PausedAction {};
 /// A peer violated the protocol, and its message was ignored. The peer or this node has a bug.
 struct FaultAction {
   std::string what;
 };
 using Action = std::variant<SendAction, CompleteAction, BlockingAction, RangeCompleteAction, RangeWaitsAction,
-                            RunningAction, FaultAction>;
+                            RunningAction, PausedAction, FaultAction>;
 
 }  // namespace corral::dlm

@@ -10,6 +10,12 @@ Member directory_node(const View& view, const ResourceName& family) {
   return view.members[static_cast<std::size_t>((upper_half * view.members.size()) >> 32)];
 }
 
+bool Directory::drop_entry() {
+  if (masters_.empty()) return false;
+  masters_.erase(masters_.begin());
+  return true;
+}
+
 /// Returns the master, and appoints `candidate` if there was none.
 Member Directory::find_or_appoint(const ResourceName& family, Member candidate) {
   return masters_.try_emplace(family, candidate).first->second;

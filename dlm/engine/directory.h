@@ -15,8 +15,8 @@ class Directory {
  public:
   explicit Directory(ThisNode& node) : node_(node) {}
 
-  /// Drops all entries, because a new view rehashes the names.
-  void clear() { masters_.clear(); }
+  /// Drops one entry, because a new view rehashes the names. Returns false if there was none.
+  bool drop_entry();
   /// Forwards a request for a resource that is not mastered here to the directory node, or from there to the master. If
   /// there is no master, the requester becomes it.
   void pass_on(Member from, Request request);

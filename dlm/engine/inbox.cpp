@@ -1,5 +1,7 @@
 #include "dlm/engine/inbox.h"
 
+#include "base/check.h"
+
 namespace corral::dlm {
 
 namespace {
@@ -38,14 +40,27 @@ void Inbox::handle_own() {
       deliver(node_.self, message);
     }
     // This is safe only here, where no caller is iterating over the resources.
-    if (!node_.running() || !resources_.has_too_many_unused()) return;
-    resources_.trim_unused();
+    if (!node_.running() || leaves_trimming_ || !resources_.has_too_many_unused()) return;
+    resources_.erase_oldest_unused();
   }
 }
 
 void Inbox::release_early() {
-  for (Early& one : std::exchange(early_, {}))
-    received(one.from, one.message);
+  CHECK_INVARIANT(released_.empty());
+  released_.swap(early_);
+}
+
+bool Inbox::deliver_released() {
+  if (released_.empty()) return false;
+  Early first = released_.front();
+  released_.pop_front();
+  received(first.from, first.message);
+  return true;
+}
+
+void Inbox::forget_early() {
+  early_.clear();
+  released_.clear();
 }
 
 }  // namespace corral::dlm

@@ -23,10 +23,14 @@ class Inbox {
   void received(Member from, Message& message);
   /// Delivers this node's messages to itself, including any that they cause.
   void handle_own();
-  /// Retries the deferred messages after a phase change.
+  /// After a phase change, makes the deferred messages due for deliver_released().
   void release_early();
+  /// Retries one of those messages. Returns false if there was none.
+  bool deliver_released();
   /// Discards the deferred messages of the previous view.
-  void forget_early() { early_.clear(); }
+  void forget_early();
+  /// While this is set, the recovery trims the unused resources, a slice at a time.
+  void leave_trimming(bool to_recovery) { leaves_trimming_ = to_recovery; }
 
  private:
   struct Early {
@@ -40,6 +44,8 @@ class Inbox {
   Resources& resources_;
   Handler handler_;
   std::deque<Early> early_;
+  std::deque<Early> released_;
+  bool leaves_trimming_ = false;
 };
 
 }  // namespace corral::dlm

@@ -94,6 +94,8 @@ Result<> OwnLocks::cancel(LockId id) {
 }
 
 void OwnLocks::begin(OwnLock& lock, Operation operation, Mode mode, LockFlags flags, bool value_written) {
+  CHECK_INVARIANT(lock.pending.operation == Operation::none);
+  operations_.push_back(lock);
   lock.pending = {};
   lock.pending.operation = operation;
   lock.pending.mode = mode;
@@ -255,6 +257,7 @@ void OwnLocks::finish_granted(OwnLock& lock, const Reply& reply) {
 
 void OwnLocks::complete(OwnLock& lock, int error) {
   node_.actions.emplace_back(CompleteAction{lock.id, {error, lock.granted, lock.value}});
+  operations_.erase(operations_.iterator_to(lock));
   if (lock.granted) {
     lock.pending = {};
   } else {
@@ -301,19 +304,14 @@ void OwnLocks::stop() {
   for (const Member& member : node_.view.members) {
     if (member != node_.self) asked_[member.node] = {};
   }
-  for (Resource& resource : resources_.in_order()) {
-    for (OwnLock& lock : resource.owned)
-      lock.pending.progress = Progress::unsent;
-  }
+  for (OwnLock& lock : operations_)
+    lock.pending.progress = Progress::unsent;
 }
 
 std::vector<OwnLock*> OwnLocks::with_operations() {
   std::vector<OwnLock*> locks;
-  for (Resource& resource : resources_.in_order()) {
-    for (OwnLock& lock : resource.owned) {
-      if (lock.pending.operation != Operation::none) locks.push_back(&lock);
-    }
-  }
+  for (OwnLock& lock : operations_)
+    locks.push_back(&lock);
   return locks;
 }
 
@@ -335,7 +333,8 @@ Mode OwnLocks::surely_held(OwnLock& lock) {
 }
 
 void OwnLocks::resume() {
-  submit_in_order(with_operations());
+  for (OwnLock& lock : operations_)
+    submit(lock);
 }
 
 void OwnLocks::fail_all(int error) {

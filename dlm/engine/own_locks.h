@@ -106,6 +106,8 @@ class OwnLocks {
   ThisNode& node_;
   Resources& resources_;
   std::unordered_map<LockId, OwnLock> locks_;
+  /// The locks that have an operation, in the order of their operations.
+  boost::intrusive::list<OwnLock, boost::intrusive::base_hook<OperationHook>> operations_;
   std::uint64_t next_lock_ = 1;
   std::uint64_t next_order_ = 1;
   std::map<NodeId, Asked> asked_;  ///< the other members of the view

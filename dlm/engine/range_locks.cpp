@@ -160,12 +160,20 @@ void RangeLocks::end_deadlock(std::uint64_t number) {
 }
 
 void RangeLocks::stop() {
-  mastered_.clear();
   for (auto& [number, operation] : operations_)
     operation.sent = false;
 }
 
-void RangeLocks::report() {
+std::size_t RangeLocks::forget_mastered_file() {
+  if (mastered_.empty()) return 0;
+  const File& file = mastered_.begin()->second;
+  const std::size_t ranges = file.table.size() + file.waiting.size();
+  mastered_.erase(mastered_.begin());
+  return 1 + ranges;
+}
+
+void RangeLocks::begin_report() {
+  last_reported_.reset();
   // A master that is gone may have granted the operation and told others so: from now on no more is held than that
   // leaves.
   for (const auto& [number, operation] : operations_) {
@@ -176,14 +184,20 @@ void RangeLocks::report() {
     if (least.owner.kind == RangeOwnerKind::flock) least.mode = RangeMode::unlocked;
     if (least.mode != RangeMode::write) change_own(held, least, true);
   }
-  for (const auto& [name, file] : own_) {
-    const auto held = file.held.held();
-    if (held.empty()) continue;
-    auto master = resources_.master_of(name);
+}
+
+/// No operation is granted during a recovery, so the ranges stay as begin_report() has left them.
+std::size_t RangeLocks::report_next_file() {
+  const auto next = last_reported_ ? own_.upper_bound(*last_reported_) : own_.begin();
+  if (next == own_.end()) return 0;
+  const auto& [name, file] = *next;
+  last_reported_ = name;
+  const auto master = resources_.master_of(name);
+  for (const HeldRange& range : file.held.held()) {
     CHECK_INVARIANT(master.has_value());
-    for (const HeldRange& range : held)
-      node_.post(*master, RangeReport{range, name});
+    node_.post(*master, RangeReport{range, name});
   }
+  return 1 + file.held.size();
 }
 
 void RangeLocks::resume() {

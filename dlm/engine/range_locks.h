@@ -51,11 +51,18 @@ class RangeLocks {
   /// Has this node locks or operations on the file?
   bool in_use(const ResourceName& name) const { return own_.contains(name); }
 
-  /// Recovery: forgets what was mastered here and what was in flight; reports this node's locks; sends operations
-  /// again.
+  // Recovery, in this order. The functions that return a number handle one file and count its ranges. They return 0
+  // when no file is left.
+
+  /// Forgets what was in flight.
   void stop();
-  void report();
+  std::size_t forget_mastered_file();
+  void begin_report();
+  /// Reports this node's locks.
+  std::size_t report_next_file();
+  /// Sends operations again.
   void resume();
+
   /// Every operation ends with this error.
   void fail_all(int error);
   /// The resource is blocked no more.
@@ -117,6 +124,7 @@ class RangeLocks {
   std::map<ResourceName, File> mastered_;
   std::map<ResourceName, OwnFile> own_;
   std::map<std::uint64_t, Operation> operations_;
+  std::optional<ResourceName> last_reported_;
   std::uint64_t next_operation_ = 1;
   /// How many ranges each of this node's owners holds on all files; never 0.
   std::map<RangeOwner, std::size_t> ranges_held_;

@@ -9,6 +9,13 @@
 
 namespace corral::dlm {
 
+namespace {
+/// A family's resources are in the order of all resources, so a pass meets this one first.
+bool is_first_of_family(const Resource& resource) {
+  return &resource == &resource.family->resources.front();
+}
+}  // namespace
+
 void Recovery::enter_view(const View& view) {
   CHECK_INVARIANT(view.well_formed() && view.number > node_.view.number);
   if (!view.contains(node_.self)) return go_out();
@@ -17,15 +24,24 @@ void Recovery::enter_view(const View& view) {
     if (member == node_.self) continue;
     auto early = early_hellos_.find(member);
     peers_[member.node].hello = early != early_hellos_.end() && early->second == view.number;
-    node_.post(member, Hello{});
   }
   std::erase_if(early_hellos_, [&](const auto& early) { return early.second <= view.number; });
+  steps_left_ = node_.limits.recovery_slice;
+  step_on();
+}
+
+void Recovery::start_slice() {
+  CHECK_INVARIANT(is_paused_);
+  is_paused_ = false;
+  steps_left_ = node_.limits.recovery_slice;
   step_on();
 }
 
 /// This node is no longer a member, so all waiting operations fail.
 void Recovery::go_out() {
   node_.step = Step::out;
+  begin(Pass::none);
+  inbox_.forget_early();
   own_.fail_all(ESHUTDOWN);
   ranges_.fail_all(ESHUTDOWN);
 }
@@ -42,17 +58,16 @@ void Recovery::stop_for(const View& view) {
   peers_.clear();
   finding_ = 0;
   inbox_.forget_early();
-  directory_.clear();
   ranges_.stop();
   own_.stop();
-  for (auto& [name, family] : resources_.families())
-    stop_family(family);
-  for (Resource& resource : resources_.in_order()) {
-    if (resource.queue) mastered_.stop(resource);
-    resource.value_certain = false;
-    resources_.release_if_unused(resource);
-  }
-  resources_.erase_useless();
+  begin(Pass::stop_resources);
+}
+
+void Recovery::stop_resource(Resource& resource) {
+  if (is_first_of_family(resource)) stop_family(*resource.family);
+  if (resource.queue) mastered_.stop(resource);
+  resource.value_certain = false;
+  resources_.release_if_unused(resource);
 }
 
 void Recovery::stop_family(Family& family) {
@@ -76,7 +91,8 @@ void Recovery::stop_family(Family& family) {
 
 void Recovery::connected(Member peer) {
   // Messages sent without a connection were lost, and resending is harmless.
-  if (node_.step == Step::hello && peer != node_.self && node_.view.contains(peer)) node_.post(peer, Hello{});
+  if (node_.step == Step::hello && pass_ == Pass::none && peer != node_.self && node_.view.contains(peer))
+    node_.post(peer, Hello{});
 }
 
 /// No peer can be past the hello phase of a view that this node has not entered.
@@ -113,26 +129,45 @@ void Recovery::handle(Member from, const MasterIs& reply) {
     family->master = reply.master;
   }
   --finding_;
-  if (from != node_.self) step_on();
+  step_on();
 }
 
-/// Advances through the phases as far as the peers allow.
+/// Advances as far as the peers and the slice allow. The messages that it delivers may call it again.
 void Recovery::step_on() {
-  for (;;) {
+  if (std::exchange(is_stepping_, true)) return;
+  while (steps_left_ != 0) {
+    const std::size_t steps = advance();
     // Process this node's own messages before telling the others that the phase is done.
     inbox_.handle_own();
-    if (node_.step == Step::hello && all_peers(&Peer::hello)) {
-      start_registering();
-    } else if (node_.step == Step::registering && all_peers(&Peer::registered)) {
-      start_finding();
-    } else if (node_.step == Step::finding && finding_ == 0) {
-      start_reporting();
-    } else if (node_.step == Step::reporting && all_peers(&Peer::reported)) {
-      start_running();
-    } else {
-      return;
-    }
+    if (steps == 0) break;
+    steps_left_ -= std::min(steps, steps_left_);
   }
+  is_stepping_ = false;
+  if (steps_left_ == 0 && !std::exchange(is_paused_, true)) node_.act(PausedAction{});
+}
+
+/// Returns the steps that it has taken, or 0 if there is nothing to do.
+std::size_t Recovery::advance() {
+  if (inbox_.deliver_released()) return 1;
+  if (pass_ == Pass::none) return pass_barrier() ? 1 : 0;
+  if (const std::size_t steps = continue_pass(); steps != 0) return steps;
+  end_pass();
+  return 1;
+}
+
+bool Recovery::pass_barrier() {
+  if (node_.step == Step::hello && all_peers(&Peer::hello)) {
+    begin(Pass::register_families);
+  } else if (node_.step == Step::registering && all_peers(&Peer::registered)) {
+    enter(Step::finding);
+    begin(Pass::find_masters);
+  } else if (node_.step == Step::finding && finding_ == 0) {
+    enter(Step::reporting);
+    begin(Pass::report_locks);
+  } else if (node_.step == Step::reporting && all_peers(&Peer::reported)) {
+    begin(Pass::resume_resources);
+  }
+  return pass_ != Pass::none;
 }
 
 bool Recovery::all_peers(bool Peer::* flag) const {
@@ -144,54 +179,132 @@ void Recovery::enter(Step step) {
   inbox_.release_early();
 }
 
-void Recovery::start_registering() {
-  unblock_recovered();
-  for (const Resource& resource : resources_.in_order()) {
-    if (!resource.queue || &resource != &resource.family->resources.front()) continue;
-    const ResourceName family = node_.family_of(resource.name);
-    node_.post(directory_node(node_.view, family), Register{family});
-  }
-  notify_peers(Phase::registered);
-  enter(Step::registering);
+void Recovery::begin(Pass pass) {
+  pass_ = pass;
+  next_ = resources_.in_order().begin();
+  inbox_.leave_trimming(pass == Pass::trim_unused);
 }
 
-void Recovery::start_finding() {
-  for (const Resource& resource : resources_.in_order()) {
-    if (!resource.family->lost || resource.family->master || std::exchange(resource.family->asking, true)) continue;
-    ++finding_;
-    const ResourceName family = node_.family_of(resource.name);
-    node_.post(directory_node(node_.view, family), FindMaster{family});
+/// Returns the steps that it has taken, or 0 at the end of the pass.
+std::size_t Recovery::continue_pass() {
+  switch (pass_) {
+    case Pass::stop_resources:
+      return visit_next(&Recovery::stop_resource);
+    case Pass::erase_useless:
+      return visit_next(&Recovery::erase_if_useless);
+    case Pass::clear_directory:
+      return directory_.drop_entry() ? 1 : 0;
+    case Pass::clear_ranges:
+      return ranges_.forget_mastered_file();
+    case Pass::register_families:
+      return visit_next(&Recovery::register_family);
+    case Pass::find_masters:
+      return visit_next(&Recovery::find_master);
+    case Pass::report_locks:
+      return visit_next(&Recovery::report_locks);
+    case Pass::report_ranges:
+      return ranges_.report_next_file();
+    case Pass::resume_resources:
+      return visit_next(&Recovery::resume_resource);
+    case Pass::settle_families:
+      return visit_next(&Recovery::settle_family);
+    case Pass::trim_unused:
+      // A dead node may have left all its resources unused.
+      if (!resources_.has_too_many_unused()) return 0;
+      resources_.erase_oldest_unused();
+      return 1;
+    case Pass::none:
+      break;
   }
-  enter(Step::finding);
+  return 0;
 }
 
-void Recovery::start_reporting() {
-  enter(Step::reporting);
-  for (Resource& resource : resources_.in_order()) {
-    resource.family->agreed = resource.queue != nullptr;
-    for (OwnLock& lock : resource.owned) {
-      const bool known_here = mastered_.contains({node_.self, lock.id});
-      if (lock.granted && !known_here) own_.report(lock);
-    }
-  }
-  ranges_.report();
-  inbox_.handle_own();
-  notify_peers(Phase::reported);
+std::size_t Recovery::visit_next(void (Recovery::*visit)(Resource&)) {
+  if (next_ == resources_.in_order().end()) return 0;
+  Resource& resource = *next_++;
+  (this->*visit)(resource);
+  return 1;
 }
 
+void Recovery::end_pass() {
+  switch (pass_) {
+    case Pass::clear_ranges:
+      for (const auto& [node, peer] : peers_)
+        node_.post(*node_.view.find(node), Hello{});
+      return begin(Pass::none);
+    case Pass::register_families:
+      notify_peers(Phase::registered);
+      enter(Step::registering);
+      return begin(Pass::none);
+    case Pass::report_locks:
+      ranges_.begin_report();
+      return begin(Pass::report_ranges);
+    case Pass::report_ranges:
+      notify_peers(Phase::reported);
+      return begin(Pass::none);
+    case Pass::settle_families:
+      begin(Pass::trim_unused);
+      return start_running();
+    case Pass::find_masters:
+    case Pass::trim_unused:
+    case Pass::none:
+      return begin(Pass::none);
+    case Pass::stop_resources:
+    case Pass::erase_useless:
+    case Pass::clear_directory:
+    case Pass::resume_resources:
+      return begin(static_cast<Pass>(std::to_underlying(pass_) + 1));
+  }
+}
+
+void Recovery::erase_if_useless(Resource& resource) {
+  if (resource.owned.empty() && !resource.queue) resources_.erase(resource);
+}
+
+void Recovery::register_family(Resource& resource) {
+  if (!resource.queue) return;
+  mastered_.unblock_recovered(resource);
+  if (!is_first_of_family(resource)) return;
+  const ResourceName family = node_.family_of(resource.name);
+  node_.post(directory_node(node_.view, family), Register{family});
+}
+
+void Recovery::find_master(Resource& resource) {
+  if (!resource.family->lost || resource.family->master || std::exchange(resource.family->asking, true)) return;
+  ++finding_;
+  const ResourceName family = node_.family_of(resource.name);
+  node_.post(directory_node(node_.view, family), FindMaster{family});
+}
+
+void Recovery::report_locks(Resource& resource) {
+  resource.family->agreed = resource.queue != nullptr;
+  for (OwnLock& lock : resource.owned) {
+    const bool known_here = mastered_.contains({node_.self, lock.id});
+    if (lock.granted && !known_here) own_.report(lock);
+  }
+}
+
+void Recovery::resume_resource(Resource& resource) {
+  if (resource.queue) mastered_.resume(resource);
+  resources_.release_if_unused(resource);
+}
+
+// NOLINTNEXTLINE(readability-convert-member-functions-to-static): visit_next() takes a member.
+void Recovery::settle_family(Resource& resource) {
+  resource.family->lost = false;
+}
+
+/// The deferred operations of a peer must precede its next message. There are at most Limits::operations_in_flight,
+/// and one for each waiter for a file lock.
 void Recovery::start_running() {
-  for (Resource& resource : resources_.in_order()) {
-    if (resource.queue) mastered_.resume(resource);
-    resources_.release_if_unused(resource);
-  }
-  for (auto& [name, family] : resources_.families())
-    family.lost = false;
   node_.step = Step::running;
   node_.act(RunningAction{node_.view.number});
   own_.resume();
   ranges_.resume();
   inbox_.handle_own();
   inbox_.release_early();
+  while (inbox_.deliver_released()) {
+  }
 }
 
 void Recovery::notify_peers(Phase done) {
@@ -201,16 +314,13 @@ void Recovery::notify_peers(Phase done) {
 
 void Recovery::recovered(Member member) {
   node_.deaths.recovered(member);
-  unblock_recovered();
-}
-
-void Recovery::unblock_recovered() {
   for (Resource& resource : resources_.in_order()) {
     if (resource.queue && mastered_.unblock_recovered(resource)) ranges_.unblocked(resource.name);
   }
 }
 
 std::string Recovery::describe_state() const {
+  if (pass_ != Pass::none && !node_.running()) return "recovering, working on this node's locks";
   switch (node_.step) {
     case Step::no_view:
       return "not a member yet";

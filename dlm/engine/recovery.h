@@ -8,6 +8,14 @@
 ///
 /// Each phase ends with a barrier over all members. A further view change restarts the recovery. No state is lost:
 /// owners keep their locks, and resources keep the marks that block them for dead nodes.
+///
+/// A node may have millions of locks, and its heartbeats must not wait for them. So a phase consists of *passes*, which
+/// pause after Limits::recovery_slice steps. Anything may happen during a pause, because of these three facts:
+///
+/// - A pass treats each family by itself. A restart finds some families before that pass and some after it, and both
+///   are states in which a view may change.
+/// - Local users only add resources at the end of the list, and operations that wait for the end of the recovery.
+/// - No resource is erased, except by a pass.
 #pragma once
 
 #include <cstddef>
@@ -36,6 +44,8 @@ class Recovery {
         inbox_(inbox) {}
 
   void enter_view(const View& view);
+  /// Follows a PausedAction.
+  void start_slice();
   void connected(Member peer);
   /// The journal of a dead node was replayed.
   void recovered(Member member);
@@ -57,18 +67,45 @@ class Recovery {
     bool reported = false;
   };
 
+  /// In their order.
+  enum class Pass : std::uint8_t {
+    none,  ///< the recovery waits for a barrier, or is over
+    stop_resources,
+    erase_useless,
+    clear_directory,
+    clear_ranges,
+    register_families,
+    find_masters,
+    report_locks,
+    report_ranges,
+    resume_resources,
+    settle_families,
+    trim_unused,
+  };
+
   void go_out();
   void stop_for(const View& view);
-  void stop_family(Family& family);
   void step_on();
+  std::size_t advance();
+  bool pass_barrier();
   bool all_peers(bool Peer::* flag) const;
   void enter(Step step);
-  void start_registering();
-  void start_finding();
-  void start_reporting();
+  void begin(Pass pass);
+  std::size_t continue_pass();
+  std::size_t visit_next(void (Recovery::*visit)(Resource&));
+  void end_pass();
+
+  void stop_resource(Resource& resource);
+  void stop_family(Family& family);
+  void erase_if_useless(Resource& resource);
+  void register_family(Resource& resource);
+  void find_master(Resource& resource);
+  void report_locks(Resource& resource);
+  void resume_resource(Resource& resource);
+  void settle_family(Resource& resource);
   void start_running();
+
   void notify_peers(Phase done);
-  void unblock_recovered();
   std::string waiting_for(bool Peer::* flag, std::string_view what) const;
 
   ThisNode& node_;
@@ -80,6 +117,11 @@ class Recovery {
   Inbox& inbox_;
   std::map<NodeId, Peer> peers_;
   std::size_t finding_ = 0;  ///< families with a master lookup in flight
+  Pass pass_ = Pass::none;
+  ResourcesBy<InOrder>::iterator next_;  ///< for the pass to visit
+  std::size_t steps_left_ = 0;           ///< in this slice
+  bool is_stepping_ = false;
+  bool is_paused_ = false;  ///< a PausedAction awaits its start_slice()
   /// The newest future view in which a peer has sent hello.
   std::map<Member, ViewNumber> early_hellos_;
 };

@@ -17,8 +17,11 @@ namespace corral::dlm {
 struct Family;
 struct Resource;
 
+struct InOperations;
+using OperationHook = boost::intrusive::list_base_hook<boost::intrusive::tag<InOperations>>;
+
 /// The owner's record of a lock. The master's record is a QueuedLock.
-struct OwnLock : boost::intrusive::list_base_hook<> {
+struct OwnLock : boost::intrusive::list_base_hook<>, OperationHook {
   enum class Operation : std::uint8_t { none, request, convert, unlock };
   enum class Progress : std::uint8_t { unsent, backlogged, sent, queued };
 

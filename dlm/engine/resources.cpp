@@ -54,11 +54,6 @@ void Resources::release_if_unused(Resource& resource) {
   unused_.push_back(resource);
 }
 
-void Resources::trim_unused() {
-  while (has_too_many_unused())
-    erase(unused_.front());
-}
-
 void Resources::erase(Resource& resource) {
   CHECK_INVARIANT(resource.owned.empty());
   mark_used(resource);
@@ -80,13 +75,6 @@ void Resources::erase(Resource& resource) {
 void Resources::erase(Family& family) {
   for (std::size_t left = family.resources.size(); left > 0; --left)
     erase(family.resources.front());
-}
-
-void Resources::erase_useless() {
-  for (auto at = in_order_.begin(); at != in_order_.end();) {
-    Resource& resource = *at++;
-    if (resource.owned.empty() && !resource.queue) erase(resource);
-  }
 }
 
 std::optional<Member> Resources::master_of(const ResourceName& name) const {

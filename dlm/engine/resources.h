@@ -25,18 +25,15 @@ class Resources {
   void mark_used(Resource& resource);
   void release_if_unused(Resource& resource);
   bool has_too_many_unused() const { return unused_.size() > node_.limits.unused_resources; }
-  void trim_unused();
+  void erase_oldest_unused() { erase(unused_.front()); }
   /// The resource must be unused. Erasing a family's last resource also erases the family and its directory entry.
   void erase(Resource& resource);
   /// Erases all resources of the family.
   void erase(Family& family);
-  /// Erases the resources that this node neither holds locks on nor masters.
-  void erase_useless();
 
   /// The resources in order of creation.
   ResourcesBy<InOrder>& in_order() { return in_order_; }
   const ResourcesBy<InOrder>& in_order() const { return in_order_; }
-  std::unordered_map<ResourceName, Family>& families() { return families_; }
   std::size_t size() const { return resources_.size(); }
 
   /// Empty if the master is unknown.

@@ -44,6 +44,7 @@ struct OneFile {
       for (const Action& action : engine.take_actions()) {
         if (const auto* done = std::get_if<RangeCompleteAction>(&action))
           ended.emplace_back(done->operation, done->outcome.error);
+        if (std::holds_alternative<PausedAction>(action)) engine.continue_recovery();
         const auto* waits = std::get_if<RangeWaitsAction>(&action);
         if (waits != nullptr && !engine.find_range_deadlock(waits->operation).empty())
           engine.end_range_deadlock(waits->operation);

@@ -64,6 +64,7 @@ class FamilyRun {
   explicit FamilyRun(std::uint64_t seed)
       : random_(seed), nodes_(static_cast<std::uint32_t>(random_.between(2, 4))), cluster_(seed), model_(kGlocks) {
     cluster_.family_of = glock_family;
+    if (random_.chance(2, 3)) cluster_.limits.recovery_slice = random_.between(1, 8);
     for (std::uint32_t number = 0; number < nodes_; ++number)
       start(number);
     new_view();

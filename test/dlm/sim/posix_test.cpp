@@ -294,6 +294,7 @@ class RandomProcesses {
   static constexpr std::size_t kUsers = 3;  ///< on each node
   explicit RandomProcesses(std::uint64_t seed) : random_(seed), cluster_(seed + 99) {
     const auto count = static_cast<std::uint32_t>(random_.between(2, 5));
+    if (random_.chance(2, 3)) cluster_.limits.recovery_slice = random_.between(1, 8);
     cluster_.start_all(count);
     for (std::uint32_t i = 0; i < count; ++i) {
       nodes_.push_back(std::make_unique<Processes>(cluster_, i));

@@ -339,3 +339,27 @@ TEST_CASE("bytes that are no message, or that no peer may say, are refused and c
   CHECK(manager.dump().text() == before);
   CHECK(held->granted() == Mode::exclusive);
 }
+
+TEST_CASE("a recovery of many locks lets timers fire, and loses no lock") {
+  constexpr int kLocks = 640;
+  constexpr int kSlice = 16;
+  Cluster cluster(1);
+  cluster.limits.recovery_slice = kSlice;
+  cluster.start_all(1);
+  std::vector<OwnedLock> locks;
+  for (int number = 0; number < kLocks; ++number) {
+    locks.push_back(make_lock(cluster, 0, ResourceName(LockspaceId(1), std::to_string(number))));
+    REQUIRE(acquire(cluster, *locks.back(), Mode::exclusive) == 0);
+  }
+  cluster.node(0).manager.enter_view(cluster.next_view());
+  int timers = 0;
+  for (; !cluster.all_running(); ++timers)
+    cluster.run_for(1us);
+  CHECK(timers > kLocks / kSlice);
+
+  cluster.start(1);
+  cluster.change_view();
+  for (const OwnedLock& held : locks)
+    CHECK(acquire(cluster, *make_lock(cluster, 1, held->name()), Mode::protected_read, {.no_queue = true}) == EAGAIN);
+  CHECK(cluster.faults() == 0);
+}
