@@ -12,8 +12,10 @@ namespace {
 constexpr Duration kBetweenLooks = std::chrono::milliseconds(100);
 /// Each poll reads /proc, and a slow disk may have a thousand requests in flight.
 constexpr Duration kBetweenUnaskedLooks = std::chrono::milliseconds(500);
-/// Other work runs after this many polls, because thousands of processes may be blocked.
-constexpr std::size_t kLooksAtOnce = 128;
+/// Thousands of processes may be blocked, and polling them must not starve the work that they wait for. So after this
+/// many polls, other work gets a multiple of the time that they took.
+constexpr std::size_t kLooksAtOnce = 16;
+constexpr int kOthersShare = 7;
 
 /// Whether the caller can be killed without an INTERRUPT. Page cache I/O belongs to the host, whichever thread started
 /// it: other processes may wait for the same READ, and the WRITE carries their stores. The kernel always sends an
@@ -126,7 +128,9 @@ Task<void> RunningRequests::watch() {
     for (std::size_t looks = 1; next_to_look_at_ != nullptr; ++looks) {
       if (std::exchange(next_to_look_at_, next_to_look_at_->next_)->look(now)) look_again_ = true;
       if (looks % kLooksAtOnce != 0) continue;
+      const Duration pause = std::min(kOthersShare * (executor_.now() - now), kBetweenUnaskedLooks);
       co_await executor_.yield();
+      co_await executor_.sleep_for(pause);
       now = executor_.now();
     }
     if (!look_again_) break;

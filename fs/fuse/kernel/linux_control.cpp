@@ -28,9 +28,10 @@ constexpr HelperThreads::Limits kPeekThreads{.most_threads = 16, .stack_bytes = 
 /// A kernel without NOTIFY_PRUNE evicts all unused inodes once so many are unwanted. They take about 16 MiB here.
 constexpr std::uint32_t kMostUnpruned = 16384;
 
-/// An open counts as blocked when its thread was found asleep at so many looks.
-constexpr Duration kBetweenLooksAtOpen = std::chrono::milliseconds(100);
-constexpr unsigned kLooksUntilBlocked = 20;
+/// An open counts as blocked when its thread was found asleep at so many looks. Each reads /proc, and a thousand files
+/// may be opened at once.
+constexpr Duration kBetweenLooksAtOpen = std::chrono::milliseconds(250);
+constexpr unsigned kLooksUntilBlocked = 8;
 
 constexpr KernelControl::Target kRootTarget{.node = FUSE_ROOT_ID, .generation = 0};
 
