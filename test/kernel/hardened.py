@@ -181,7 +181,8 @@ class Hardened(Guest):
         self.check_clean_shutdown(host)
 
     def run_e2e_test(self, host, test, environment=""):
-        """It may take longer than one command."""
+        """It may take longer than one command. Its programs and its mounts would share one unit's limit on tasks."""
+        host.run("systemctl set-property --runtime shell.service TasksMax=infinity")
         host.run("exec >/tmp/test 2>&1; umask 022; CORRAL_TOOLS=/usr/sbin CORRAL_E2E_FAILURE_TIMEOUT=60 "
                  f"PYTHONPATH=/opt/e2e {environment} python3 -B -m unittest --failfast {test}; echo status $?",
                  background=True)
