@@ -56,8 +56,28 @@ std::optional<std::uint64_t> parse_size(std::string_view text) {
 
 std::optional<std::chrono::milliseconds> parse_duration(std::string_view text) {
   using Unit = std::pair<std::string_view, std::uint64_t>;
-  static constexpr std::array<Unit, 6> kUnits{
-      {{"", 1000}, {"s", 1000}, {"ms", 1}, {"m", 60'000}, {"min", 60'000}, {"h", 3'600'000}}};
+  constexpr std::uint64_t kSecond = 1000;
+  constexpr std::uint64_t kMinute = 60 * kSecond;
+  constexpr std::uint64_t kHour = 60 * kMinute;
+  static constexpr auto kUnits = std::to_array<Unit>({{"ms", 1},
+                                                      {"msec", 1},
+                                                      {"msecs", 1},
+                                                      {"", kSecond},
+                                                      {"s", kSecond},
+                                                      {"sec", kSecond},
+                                                      {"secs", kSecond},
+                                                      {"second", kSecond},
+                                                      {"seconds", kSecond},
+                                                      {"m", kMinute},
+                                                      {"min", kMinute},
+                                                      {"mins", kMinute},
+                                                      {"minute", kMinute},
+                                                      {"minutes", kMinute},
+                                                      {"h", kHour},
+                                                      {"hr", kHour},
+                                                      {"hrs", kHour},
+                                                      {"hour", kHour},
+                                                      {"hours", kHour}});
   // Twelve digits times the largest unit fit into 63 bits.
   constexpr std::uint64_t kDigitsBelow = 1'000'000'000'000;
   constexpr std::size_t kMostDecimals = 12;

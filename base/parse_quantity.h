@@ -13,8 +13,8 @@ namespace corral {
 /// of 1024. Returns nullopt on overflow.
 std::optional<std::uint64_t> parse_size(std::string_view text);
 
-/// Parses "5" or "5s", "1.5s", "1500ms", "2m" or "2min", or "1h". Returns nullopt unless the duration is a whole number
-/// of milliseconds.
+/// Parses "5" or "5s", "1.5s", "1500ms", "2m" or "2min", or "1h". The units may be spelled out, as in "5sec" or
+/// "2 hours". Returns nullopt unless the duration is a whole number of milliseconds.
 std::optional<std::chrono::milliseconds> parse_duration(std::string_view text);
 
 /// Like parse_duration(), for values that are stored in whole seconds.

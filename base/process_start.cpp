@@ -13,6 +13,7 @@
 #include "base/cpu_affinity.h"
 #include "base/descriptor_limit.h"
 #include "base/file_descriptor.h"
+#include "base/script_interpreter.h"
 #include "base/thread_sanitizer.h"
 
 namespace corral {
@@ -100,7 +101,8 @@ Result<pid_t> start_process(const std::string& path, const ProcessStart& how) {
   // vfork() returns after the child has executed the program or has exited.
   if (child > 0 && read(failures.get(), &error, sizeof(error)) != sizeof(error)) return child;
   if (child > 0) waitpid(child, nullptr, 0);
-  return fail(error, "{}: {}", path, std::strerror(error));
+  const auto problem = error == ENOENT || error == ENOEXEC ? interpreter_problem(path) : std::nullopt;
+  return fail(error, "{}: {}", path, problem.value_or(std::strerror(error)));
 }
 
 }  // namespace corral

@@ -23,6 +23,7 @@
 #include "tools/corral/help_formatter.h"
 #include "tools/corral/inspect/image_command.h"
 #include "tools/corral/inspect/inspect_commands.h"
+#include "tools/corral/outcome.h"
 #include "tools/corral/volume/add_journals_command.h"
 #include "tools/corral/volume/freeze_command.h"
 #include "tools/corral/volume/grow_command.h"
@@ -33,9 +34,12 @@
 #include "tools/corral/volume/trim_command.h"
 #include "tools/corral/volume/tune_command.h"
 #include "tools/corral/volume/volume_commands.h"
+#include "tools/input/standard_output.h"
 #include "tools/input/typed_input.h"
 
-int main(int argc, char** argv) {
+namespace {
+
+int run_command(int argc, char** argv) {
   CLI::App app("Administers Corral volumes.", "corral");
   app.formatter(std::make_shared<corral::HelpFormatter>());
   app.failure_message(corral::explain_usage_error);
@@ -87,4 +91,10 @@ int main(int argc, char** argv) {
     return app.exit(error) == 0 ? 0 : 2;
   }
   return status;
+}
+
+}  // namespace
+
+int main(int argc, char** argv) {
+  return corral::run_tool("corral", corral::kFailed, [=] { return run_command(argc, argv); });
 }

@@ -27,6 +27,10 @@ TEST_CASE("a time is in seconds unless it has a unit") {
     CHECK(parse_duration(text) == std::chrono::seconds(90));
     CHECK(parse_whole_seconds(text) == 90);
   }
+  for (const char* text : {"7200000msec", "7200sec", "7200 seconds", "120mins", "120 Minutes", "2hr", "2 hours"}) {
+    INFO(text);
+    CHECK(parse_duration(text) == std::chrono::hours(2));
+  }
   CHECK(parse_duration("0.1") == std::chrono::milliseconds(100));
   CHECK_FALSE(parse_whole_seconds("1500ms"));
   for (const char* wrong : {"", ".", "s", "-1", "nan", "inf", "1.2.3", "0.5ms", "1d", "5 ", "9999999999999999h"}) {

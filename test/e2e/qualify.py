@@ -84,6 +84,11 @@ class Verdicts(WithTarget):
         warnings = self.found(self.report(self.qualify(url, "--wait", "0s"), 1), "warning")
         self.assertIn("executes a discard", warnings["enforcement"])
 
+    def test_without_load(self):
+        report = self.pair(self.target(), 0)
+        self.assertIn("saturation", self.found(report, "untested"))
+        self.assertNotIn("saturation", self.found(report, "passed"))
+
     def test_defects(self):
         for defect, check, words in (("separate_tables", "shared keys", "not shared"),
                                      ("shared_nexus", "initiators", "one initiator"),

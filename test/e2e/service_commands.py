@@ -164,6 +164,16 @@ class Definitions(ServiceTest):
         self.assertEqual(self.service(two, "export").stdout, exported)
         self.umount_all()
 
+    def test_show_after_a_move(self):
+        one, two = self.mount_all()
+        self.service(one, "add", "app", "-c", self.command(), "--prefer", f"{one.name},{two.name}")
+        self.service(one, "move", "app", two.name)
+        self.assertIn(f"{two.name} (since the last move), {one.name}\n", self.service(one, "show", "app").stdout)
+        self.assertEqual(json.loads(self.service(one, "show", "app", "--json").stdout)["moved_to"], two.name)
+        self.service(one, "edit", "app", "--prefer", one.name)
+        self.assertRegex(self.service(one, "show", "app").stdout, f"Prefer: +{one.name}\n")
+        self.umount_all()
+
     def test_logs(self):
         one, two = self.mount_all()
         talk = r"printf 'out \033[2J\377\n'; echo err $CORRAL_MOUNT >&2"

@@ -194,10 +194,10 @@ void grow(const Image& image, const std::string& expected) {
 TEST_CASE("fsck.gfs2 finds nothing to say about volumes that corral grow has made larger", "[interop]") {
   for (const Shape& shape : kSmallerThanDevice) {
     const Image image(shape);
-    grow(image, "resource groups added");
+    grow(image, " added, ");
     grow(image, "nothing to add");
     std::filesystem::resize_file(image.path(), kGiB);
-    grow(image, "resource groups added");
+    grow(image, " added, ");
   }
 }
 

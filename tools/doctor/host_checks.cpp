@@ -10,12 +10,14 @@
 #include <sys/timex.h>
 #include <unistd.h>
 
+#include "base/counted.h"
 #include "base/disk/io/ring.h"
 #include "base/disk/storage_device.h"
 #include "base/event_loop.h"
 #include "base/file_descriptor.h"
 #include "base/first_line.h"
 #include "base/host_names.h"
+#include "base/script_interpreter.h"
 #include "dlm/cluster/area/area_format.h"
 #include "fs/fuse/kernel/kernel_assumptions.h"
 
@@ -125,11 +127,14 @@ void check_hooks(const HostFolders& folders, Findings& findings) {
     if (access(path.c_str(), X_OK) != 0) {
       sound = false;
       findings.warn("events", path + " is not executable, and is not run", "chmod +x " + path + ", or remove it");
+    } else if (const auto problem = interpreter_problem(path)) {
+      sound = false;
+      findings.warn("events", fmt::format("{} cannot run: {}", path, *problem), "correct the file, or remove it");
     } else {
       ++programs;
     }
   }
-  if (sound) findings.good("events", fmt::format("{} hooks in {}", programs, folders.hooks));
+  if (sound) findings.good("events", fmt::format("{} in {}", counted(programs, "hook"), folders.hooks));
 }
 
 void check_clock(Findings& findings) {

@@ -64,6 +64,19 @@ CLI::Validator byte_size() {
           "SIZE"};
 }
 
+CLI::Validator byte_rate() {
+  return {[](std::string& value) {
+            const std::size_t slash = std::min(value.find('/'), value.size());
+            const auto bytes = parse_size(value.substr(0, slash));
+            const std::string per = value.substr(slash);
+            if (!bytes || (!per.empty() && per != "/s" && per != "/sec"))
+              return fmt::format("{} is not a size per second such as 64M or 10MB/s", corral::quoted(value));
+            value = std::to_string(*bytes);
+            return std::string();
+          },
+          "SIZE"};
+}
+
 CLI::Validator time_in_seconds() {
   return {[](std::string& value) {
             const auto time = parse_duration(value);

@@ -8,6 +8,9 @@ namespace corral {
 /// Transforms the value of an option from a size (parse_size()) to bytes.
 CLI::Validator byte_size();
 
+/// The same for bytes per second. The size may end in "/s" or "/sec".
+CLI::Validator byte_rate();
+
 /// Transforms the value of an option from a time (parse_duration()) to seconds.
 CLI::Validator time_in_seconds();
 

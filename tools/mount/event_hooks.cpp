@@ -17,6 +17,7 @@
 #include "base/file_descriptor.h"
 #include "base/process_start.h"
 #include "base/result.h"
+#include "base/script_interpreter.h"
 
 namespace corral {
 
@@ -45,7 +46,9 @@ Result<> wait_for(pid_t child, const std::string& program) {
   if (!ended) return fail(ETIMEDOUT, "{}: took too long and was killed", program);
   if (WIFEXITED(status) && WEXITSTATUS(status) == 0) return {};
   if (WIFSIGNALED(status)) return fail(EIO, "{}: killed by signal {}", program, WTERMSIG(status));
-  return fail(EIO, "{}: exit status {}", program, WEXITSTATUS(status));
+  // With "#!/usr/bin/env sh" or "#!/bin/sh -e", the interpreter starts and then stumbles over the CR.
+  const auto problem = interpreter_problem(program);
+  return fail(EIO, "{}: exit status {}{}", program, WEXITSTATUS(status), problem ? "; " + *problem : "");
 }
 
 Result<> run_program(const std::string& program, const std::string& event, const std::string& json) {

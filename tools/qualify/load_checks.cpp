@@ -160,6 +160,14 @@ void check_timeouts(Bench& bench) {
 }
 
 Task<Result<>> check_saturation(Bench& bench) {
+  if (bench.options.load == 0s) {
+    bench.results.add(
+        {Grade::untested, "saturation", "the disk was not put under load", "repeat the test without --load 0"});
+    // A host with an earlier release still expects both.
+    CO_TRY_VOID(co_await bench.meeting.exchange());
+    CO_TRY_VOID(co_await bench.meeting.exchange());
+    co_return Result<>{};
+  }
   bench.results.step(fmt::format("saturating the disk for {} s", bench.options.load.count()));
   CO_TRY_VOID(co_await bench.meeting.exchange());
   const Time began = bench.now();

@@ -92,7 +92,10 @@ Task<Result<std::unique_ptr<IscsiDevice>>> IscsiDevice::open(EventLoop& loop, st
     CO_TRY(claim, claim_name(parsed, name));
   }
   // Writing to a connection that the target has closed is an error like any other, not a reason to die.
-  std::signal(SIGPIPE, SIG_IGN);
+  // A tool's own handler stays, because it still has to end the tool when the reader of its output exits.
+  struct sigaction on_broken_pipe{};
+  sigaction(SIGPIPE, nullptr, &on_broken_pipe);
+  if (on_broken_pipe.sa_handler == SIG_DFL) std::signal(SIGPIPE, SIG_IGN);
   CO_TRY(std::unique_ptr<IscsiSession> session,
          co_await IscsiSession::open(loop, std::move(parsed), name, !options.read_only, options.inherited.nexus));
   auto device = std::unique_ptr<IscsiDevice>(

@@ -174,6 +174,11 @@ TEST_CASE("hooks that are not run, and those that others can change") {
   Findings open_to_all;
   check_hooks(folders, open_to_all);
   CHECK(severities(open_to_all) == "problem events\n");
+  host.put("events.d/10-mail", "#!/bin/sh\r\n");
+  ::chmod((folders.hooks + "/10-mail").c_str(), 0755);
+  Findings from_windows;
+  check_hooks(folders, from_windows);
+  CHECK(severities(from_windows) == "warning events\n");
 }
 
 TEST_CASE("a limit after which the kernel would end a mount is told") {

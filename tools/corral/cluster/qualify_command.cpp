@@ -4,6 +4,7 @@
 #include <cstdio>
 #include <cstdlib>
 
+#include "base/counted.h"
 #include "base/host_names.h"
 #include "base/quoted.h"
 #include "base/system_random.h"
@@ -68,7 +69,7 @@ int QualifyCommand::clean() const {
   EventLoop loop;
   const Result<int> runs = loop.run_until_done(qualify::clean(loop, device_));
   if (!runs) return report(device_, std::unexpected(runs.error()));
-  fmt::print("Removed the remains of {} test runs.\n", *runs);
+  fmt::print("Removed the remains of {}.\n", counted(static_cast<std::uint64_t>(*runs), "test run"));
   return 0;
 }
 

@@ -262,7 +262,9 @@ Result<> ServiceCommand::show(const ServiceClient& client) const {
   TRY(const json report, client.report());
   TRY(json shown, ServiceClient::find(report, service_.name));
   const auto stored = services.find(service_.name);
-  shown["definition"] = stored != services.end() && stored->second ? document_of(*stored->second) : json();
+  const bool is_defined = stored != services.end() && stored->second;
+  shown["definition"] = is_defined ? document_of(*stored->second) : json();
+  shown["moved_to"] = is_defined ? stored->second->move_to : "";
   json_ ? print_service_json(shown) : fmt::print("{}", describe_service_details(shown));
   return {};
 }

@@ -32,12 +32,23 @@ std::string detail_line(std::string_view name, std::string_view value) {
   return text;
 }
 
-std::string describe_definition(const json& definition) {
-  std::string text =
-      detail_line("Command", definition.value("command", "")) + detail_line("Unit", definition.value("unit", "")) +
-      detail_line("Addresses", joined_field(definition, "addresses")) +
-      detail_line("Interface", definition.value("interface", "")) +
-      detail_line("Prefer", joined_field(definition, "prefer")) + detail_line("Check", definition.value("check", ""));
+/// The target of the last move outranks the definition's list, as in Placement::preference().
+std::string describe_preference(const json& definition, const std::string& moved_to) {
+  auto nodes = definition.value("prefer", std::vector<std::string>());
+  if (!moved_to.empty()) {
+    std::erase(nodes, moved_to);
+    nodes.insert(nodes.begin(), moved_to + " (since the last move)");
+  }
+  return fmt::format("{}", fmt::join(nodes, ", "));
+}
+
+std::string describe_definition(const json& definition, const std::string& moved_to) {
+  std::string text = detail_line("Command", definition.value("command", "")) +
+                     detail_line("Unit", definition.value("unit", "")) +
+                     detail_line("Addresses", joined_field(definition, "addresses")) +
+                     detail_line("Interface", definition.value("interface", "")) +
+                     detail_line("Prefer", describe_preference(definition, moved_to)) +
+                     detail_line("Check", definition.value("check", ""));
   if (!definition.value("check", "").empty())
     text += detail_line("Check interval", fmt::format("{} s", definition.value("check_interval_s", 0U))) +
             detail_line("Check failures", fmt::format("{}", definition.value("check_failures", 0U)));
@@ -71,7 +82,7 @@ std::string describe_service_details(const json& service) {
     text += detail_line("Problem", problem);
   if (service.at("definition").is_null()) return text;
   return text + detail_line("Last failure", service.value("trouble", "")) +
-         describe_definition(service.at("definition"));
+         describe_definition(service.at("definition"), service.value("moved_to", ""));
 }
 
 }  // namespace corral

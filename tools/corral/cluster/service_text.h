@@ -8,7 +8,7 @@
 namespace corral {
 
 std::string describe_service_list(const nlohmann::json& report);
-/// A service of a report, with its "definition".
+/// A service of a report, with its "definition" and "moved_to".
 std::string describe_service_details(const nlohmann::json& service);
 
 }  // namespace corral

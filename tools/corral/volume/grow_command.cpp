@@ -5,6 +5,7 @@
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
+#include "base/counted.h"
 #include "tools/corral/byte_size.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/volume/sole_mount.h"
@@ -24,7 +25,7 @@ void print(const std::string& target, const nlohmann::json& answer, bool dry_run
                bytes("spare_blocks"));
     return;
   }
-  fmt::print("{}: {} resource groups {}, {} in {} blocks; {} in total\n", target, groups,
+  fmt::print("{}: {} {}, {} in {} blocks; {} in total\n", target, counted(groups, "resource group"),
              dry_run ? "would be added" : "added", bytes("blocks"), answer.value("blocks", std::uint64_t{0}),
              bytes("total_blocks"));
 }

@@ -4,6 +4,7 @@
 
 #include <fmt/format.h>
 
+#include "base/counted.h"
 #include "base/host_names.h"
 #include "base/parse_number.h"
 #include "fs/core/space/quota_table.h"
@@ -43,7 +44,7 @@ const char* kind_of(QuotaId id) {
 }
 
 std::string limit_text(std::uint64_t blocks, std::uint32_t block_size) {
-  return blocks == 0 ? "-" : fmt::format("{} blocks ({})", blocks, describe_bytes(blocks * block_size));
+  return blocks == 0 ? "-" : fmt::format("{} ({})", counted(blocks, "block"), describe_bytes(blocks * block_size));
 }
 
 int failed(const Error& error) {

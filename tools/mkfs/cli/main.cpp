@@ -10,6 +10,7 @@
 #include "base/clock.h"
 #include "base/event_loop.h"
 #include "dlm/cluster/access/volume_gate.h"
+#include "tools/input/standard_output.h"
 #include "tools/mkfs/cli/command_line.h"
 #include "tools/mkfs/cli/signatures.h"
 #include "tools/mkfs/cli/terminal.h"
@@ -85,9 +86,9 @@ Result<> make_volume(const CommandLine& command) {
 int main(int argc, char** argv) {
   auto parsed = parse_command_line(argc, argv, SystemClock().wall());
   if (const auto* code = std::get_if<ExitCode>(&parsed)) return *code;
-  if (auto made = make_volume(std::get<CommandLine>(parsed)); !made) {
-    fmt::print(stderr, "mkfs.corral: {}\n", made.error().describe());
-    return 1;
-  }
-  return 0;
+  return run_tool("mkfs.corral", 1, [&parsed] {
+    const Result<> made = make_volume(std::get<CommandLine>(parsed));
+    if (!made) fmt::print(stderr, "mkfs.corral: {}\n", made.error().describe());
+    return made ? 0 : 1;
+  });
 }
