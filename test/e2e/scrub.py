@@ -89,6 +89,37 @@ class Scrub(cluster.ClusterTest):
         self.assertTrue(read(two.path("top/file")) == CONTENTS[:first] + bytes(end - first) + CONTENTS[end:])
         self.finish()
 
+    def test_paths_name_the_tree_that_the_user_means(self):
+        one, _ = self.damage("top/file", 1)
+        bound, link = os.path.join(self.folder, "bound"), os.path.join(self.folder, "link")
+        os.mkdir(bound)
+        os.symlink(one.root, link)
+        for name in ("top/many/top", "top/many/many", "many"):
+            os.mkdir(one.path(name))
+        run("mount", "--bind", one.path("top"), bound)
+        self.addCleanup(run, "umount", bound, check=False)
+        many, clean, damaged, refused = one.path("top/many"), 0, 4, 8
+        for cwd, arguments, code in (
+                (many, ("--repair", one.root, "."), clean), (many, (one.root, "./top"), clean),
+                (many, (one.root, "../file"), damaged), (many, (one.root, "7"), clean),
+                (many, (one.root, "top/file"), damaged), (many, (one.root, "/top"), damaged),
+                (many, ("--repair", one.root, "top"), refused), (many, ("--repair", one.root, "../../.."), refused),
+                (self.folder, ("--repair", one.root, "."), refused), (self.folder, ("link", "link/top/"), damaged),
+                (self.folder, (one.root, "bound/file"), damaged), (self.folder, (bound, "file"), damaged),
+                (bound, (bound, "."), damaged), (self.folder, ("--rate", "100MB/s", link, link + "/many"), clean)):
+            with self.subTest(cwd=cwd, arguments=arguments):
+                done = run(tool("corral"), "scrub", *arguments, cwd=cwd, check=False)
+                self.assertEqual(done.returncode, code, done.stdout + done.stderr)
+        self.assertEqual(scrub(bound, bound + "/many")[1]["inodes"], scrub(one.root, many)[1]["inodes"])
+        self.assertEqual(scrub(bound)[1]["inodes"], scrub(one.root, "top")[1]["inodes"])
+        for command, words in (("scrub", " 1 error found"), ("status", "Damage")):
+            said = run(tool("corral"), command, bound, check=False).stdout
+            self.assertIn(f"{bound}/file: ", said)
+            self.assertIn(words, said)
+        self.expect_eio(read, one.path("top/file"))
+        run("umount", bound)
+        self.finish()
+
     def test_the_entry_of_a_destroyed_dinode_is_removed(self):
         one, two = self.damage(f"top/{ODD_NAME}")
         self.expect_eio(os.stat, two.path("top", ODD_NAME))

@@ -4,22 +4,28 @@
 
 namespace corral {
 
-std::string damaged_path(const nlohmann::json& entry, const std::string& directory) {
+std::string damaged_path(const nlohmann::json& entry, const std::string& directory, const std::string& root) {
   if (!entry.value("path", nlohmann::json()).is_string()) return "";
   const std::string path = entry.value("path", "");
-  return escaped((path.starts_with('/') ? directory : "") + path) + ": ";
+  if (!path.starts_with('/')) return escaped(path) + ": ";
+  // The mount has escaped the path already.
+  const std::string shown = root == "/" ? "" : escaped(root);
+  if (!(path + "/").starts_with(shown + "/")) return escaped(path) + " (outside this bind mount): ";
+  return escaped(directory + path.substr(shown.size())) + ": ";
 }
 
-std::vector<DamageText> describe_damage(const nlohmann::json& damage, const std::string& directory) {
+std::vector<DamageText> describe_damage(const nlohmann::json& damage, const std::string& directory,
+                                        const std::string& root) {
   std::vector<DamageText> texts;
   if (!damage.is_object()) return texts;
-  const std::string scrub = "corral scrub " + (directory.empty() ? "MOUNTPOINT" : escaped(directory));
+  const std::string scrub = "corral scrub " + (directory.empty() || root != "/" ? "MOUNTPOINT" : escaped(directory));
   for (const nlohmann::json& entry : damage.value("entries", nlohmann::json::array())) {
     const std::string kind = entry.value("kind", "");
     std::string advice = scrub + " says what a repair would lose";
     if (kind == "data") advice = scrub + " --data gives the file's present path; delete or restore that file";
     if (kind == "resource-group" || kind == "leftover") advice = "run fsck.corral when no node has the volume mounted";
-    texts.push_back({damaged_path(entry, directory) + escaped(entry.value("problem", "")), advice, kind != "leftover"});
+    texts.push_back(
+        {damaged_path(entry, directory, root) + escaped(entry.value("problem", "")), advice, kind != "leftover"});
   }
   return texts;
 }

@@ -1,6 +1,7 @@
 #include "tools/corral/mounts.h"
 
 #include <algorithm>
+#include <deque>
 #include <filesystem>
 
 #include "base/disk/device_users.h"
@@ -13,6 +14,42 @@ namespace corral {
 
 namespace {
 constexpr std::chrono::milliseconds kAnswerLimit{3000};
+
+/// Null if there is none. The last mount on a directory covers the earlier ones.
+const CorralMount* top_mount_on(const std::vector<CorralMount>& mounts, const std::string& directory) {
+  const auto found = std::ranges::find(mounts.rbegin(), mounts.rend(), directory, &CorralMount::directory);
+  return found == mounts.rend() ? nullptr : &*found;
+}
+
+/// The innermost mount that contains a normal, absolute path, or null.
+const CorralMount* mount_above(const std::vector<CorralMount>& mounts, std::filesystem::path path) {
+  for (;; path = path.parent_path()) {
+    const CorralMount* mount = top_mount_on(mounts, path);
+    if (mount != nullptr || !path.has_relative_path()) return mount;
+  }
+}
+
+/// Like realpath(3), but names on Corral mounts are taken as written, and so are names that do not exist.
+std::filesystem::path resolve_outside(const std::vector<CorralMount>& mounts, const std::string& path) {
+  constexpr int kMostLinks = 40;
+  std::error_code error;
+  const std::filesystem::path absolute = std::filesystem::absolute(path, error);
+  std::deque<std::filesystem::path> names(absolute.begin(), absolute.end());
+  std::filesystem::path resolved;
+  for (int links = 0; !names.empty();) {
+    const std::filesystem::path name = std::move(names.front());
+    names.pop_front();
+    if (name.empty() || name == ".") continue;
+    resolved = name == ".." ? resolved.parent_path() : resolved / name;
+    if (links == kMostLinks || mount_above(mounts, resolved) != nullptr) continue;
+    const std::filesystem::path target = std::filesystem::read_symlink(resolved, error);
+    if (error) continue;
+    ++links;
+    resolved = resolved.parent_path();
+    names.insert(names.begin(), target.begin(), target.end());
+  }
+  return resolved;
+}
 
 }  // namespace
 
@@ -42,19 +79,29 @@ Result<std::vector<CorralMount>> corral_mounts() {
     mounts.push_back({.directory = entry.directory,
                       .device = behind_loop_device(entry.source),
                       .device_major = entry.device_major,
-                      .device_minor = entry.device_minor});
+                      .device_minor = entry.device_minor,
+                      .root = entry.root});
   }
   return mounts;
 }
 
-Result<CorralMount> mount_at(const std::string& path) {
-  std::error_code error;
-  std::string wanted = std::filesystem::absolute(path, error).lexically_normal();
-  if (wanted.size() > 1 && wanted.ends_with('/')) wanted.pop_back();
+Result<PathOnMount> mount_containing(const std::string& path) {
   TRY(const std::vector<CorralMount> mounts, corral_mounts());
-  // The last one covers those before it.
-  for (auto mount = mounts.rbegin(); mount != mounts.rend(); ++mount)
-    if (mount->directory == wanted) return *mount;
+  const std::filesystem::path resolved = resolve_outside(mounts, path);
+  const CorralMount* mount = mount_above(mounts, resolved);
+  if (mount == nullptr) return fail(ENOENT, "{}: not on a Corral mount", path);
+  if (resolved == mount->directory) return PathOnMount{*mount, mount->root};
+  return PathOnMount{*mount, mount->root / resolved.lexically_relative(mount->directory)};
+}
+
+Result<CorralMount> mount_at(const std::string& path) {
+  TRY(const std::vector<CorralMount> mounts, corral_mounts());
+  std::error_code error;
+  std::string written = std::filesystem::absolute(path, error).lexically_normal();
+  if (written.size() > 1 && written.ends_with('/')) written.pop_back();
+  // The path as written comes first, because a directory above the mount point may hang too.
+  if (const CorralMount* mount = top_mount_on(mounts, written)) return *mount;
+  if (const CorralMount* mount = top_mount_on(mounts, resolve_outside(mounts, path))) return *mount;
   return fail(ENOENT, "{}: not a Corral mount", path);
 }
 

@@ -18,6 +18,7 @@ struct CorralMount {
   std::string device;
   std::uint32_t device_major = 0;
   std::uint32_t device_minor = 0;
+  std::string root = "/";  ///< the directory of the volume that is shown; a bind mount may show a subdirectory
 
   /// Asks the mount's process; see ask_mount().
   Result<nlohmann::json> ask(const nlohmann::json& request) const;
@@ -30,7 +31,13 @@ struct CorralMount {
 
 /// Of this process's mount namespace. A mount that is seen in several places is listed once.
 Result<std::vector<CorralMount>> corral_mounts();
-/// The mount at that path, which is compared as it is written: it is not looked at. ENOENT.
+struct PathOnMount {
+  CorralMount mount;
+  std::string from_root;  ///< the path from the volume's root, with a leading slash
+};
+/// Finds the mount that contains a path of this host. Symbolic links are followed only outside Corral mounts. ENOENT.
+Result<PathOnMount> mount_containing(const std::string& path);
+/// The mount at that path. Symbolic links are followed only outside Corral mounts. ENOENT.
 Result<CorralMount> mount_at(const std::string& path);
 /// The same, or where `path` is empty the only mount of this host. EINVAL, with `advice`, where it has none or several.
 Result<CorralMount> mount_at_or_only(const std::string& path, std::string_view advice);

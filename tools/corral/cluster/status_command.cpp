@@ -109,6 +109,7 @@ Result<StatusReport> gather(const std::string& target, bool local, Duration time
   if (auto found = names_path(target) ? mount_at(target) : Result<CorralMount>(fail(ENOENT)); found) {
     mount = *found;
     report.directory = mount->directory;
+    report.mount_root = mount->root;
     report.device = mount->device;
   } else if (names_mount_point(target)) {
     return std::unexpected(found.error());

@@ -8,6 +8,7 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 
+#include "base/counted.h"
 #include "base/ondisk/field_table.h"
 #include "base/quoted.h"
 #include "dlm/cluster/area/settings.h"
@@ -312,7 +313,8 @@ std::string describe_mount(const json& mount, const std::optional<cluster::Obser
         line("Lost changes", fmt::format("{}{} file(s) may have lost changes; see corral lost",
                                          lost.value("overflowed", false) ? "more than " : "", lost.value("files", 0)));
   if (const auto dropped = mount.value("log_lines_dropped", std::uint64_t{0}); dropped != 0)
-    text += line("Log", fmt::format("{} lines were dropped, because the log was not being read", dropped));
+    text += line("Log", fmt::format("{} dropped, because the log was not being read",
+                                    counted(dropped, "line was", "lines were")));
   text += describe_paths(mount);
   if (const auto frozen = mount.find("frozen"); frozen != mount.end() && frozen->is_object())
     text += line("Frozen", describe_freeze(*frozen));
@@ -373,7 +375,7 @@ std::string StatusReport::text() const {
   if (absence.is_object()) text += describe_poor_links(absence);
   for (const std::string& problem : service_problems)
     text += line("Failover", problem);
-  const std::vector<DamageText> damages = describe_damage(damage, directory);
+  const std::vector<DamageText> damages = describe_damage(damage, directory, mount_root);
   for (std::size_t i = 0; i < damages.size(); ++i) {
     text += line(damages[i].fails_calls ? "Damage" : "Left for fsck", damages[i].found);
     if (i + 1 == damages.size() || damages[i + 1].advice != damages[i].advice)

@@ -38,7 +38,8 @@ std::string_view name_of(JournalState state);
 
 struct StatusReport {
   std::string device;
-  std::string directory;  ///< where asked by mount point
+  std::string directory;         ///< where asked by mount point
+  std::string mount_root = "/";  ///< see CorralMount::root
   std::string lock_table;
   std::string lock_protocol;  ///< empty where only the mount was asked
   /// None on a volume without a cluster area.

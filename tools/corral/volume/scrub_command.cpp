@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "base/clock.h"
+#include "base/counted.h"
 #include "base/ondisk/crc.h"
 #include "base/quoted.h"
 #include "base/system_random.h"
@@ -38,15 +39,39 @@ std::filesystem::path scrub_state_directory() {
   return home != nullptr ? std::filesystem::path(home) / ".local/state/corral/scrub" : "";
 }
 
-/// Takes a path below the mount point, or one from the volume's root. The kernel may be unable to look it up.
-Result<std::string> path_in_volume(const std::string& directory, const ScrubCommand::Arguments& typed) {
-  const std::string& given = typed.path;
-  std::filesystem::path path = std::filesystem::path(given).lexically_normal();
-  const auto below = path.lexically_relative(
-      std::filesystem::path(path.is_absolute() ? directory : typed.directory).lexically_normal());
-  path = !below.empty() && *below.begin() != ".." ? below : path.relative_path();
-  if (!path.empty() && *path.begin() == "..") return fail(EINVAL, "{}: not on the volume", escaped(given));
-  return path == "." ? "" : path.string();
+/// A damaged inode exists, although the kernel cannot look it up.
+bool may_exist(const std::filesystem::path& path) {
+  std::error_code error;
+  return std::filesystem::symlink_status(path, error).type() != std::filesystem::file_type::not_found;
+}
+
+/// The tree that the user means, from the volume's root. A path that leads onto the volume means what it does in the
+/// shell, and any other path starts at the mount point. A repair loses data, so a path with two meanings is refused.
+Result<std::filesystem::path> find_tree(const CorralMount& mount, const std::string& given) {
+  if (given.empty()) return mount.root;
+  const auto is_on_volume = [&mount](const Result<PathOnMount>& place) {
+    return place && place->mount.device_major == mount.device_major && place->mount.device_minor == mount.device_minor;
+  };
+  const std::filesystem::path typed(given);
+  const std::filesystem::path below = typed.lexically_normal().relative_path();
+  const auto is_dots = [](const std::filesystem::path& path) {
+    return !path.empty() && (*path.begin() == "." || *path.begin() == "..");
+  };
+  const bool may_start_at_mount = !is_dots(typed) && !is_dots(below);
+  std::filesystem::path from_mount = mount.root / below;
+  if (!from_mount.has_filename()) from_mount = from_mount.parent_path();
+  const Result<PathOnMount> in_shell = mount_containing(given);
+  if (!is_on_volume(in_shell)) {
+    if (!may_start_at_mount || (in_shell && typed.is_absolute()))
+      return fail(EINVAL, "{}: not on the volume", escaped(given));
+    return from_mount;
+  }
+  if (!may_start_at_mount || typed.is_absolute() || from_mount == in_shell->from_root ||
+      !is_on_volume(mount_containing(".")) || !may_exist(mount.directory / below))
+    return in_shell->from_root;
+  if (!may_exist(typed)) return from_mount;
+  return fail(EINVAL, "{0} is ambiguous: write ./{0} or {1}", escaped(given),
+              escaped((mount.directory / below).string()));
 }
 
 /// What an interrupted scrub continues from.
@@ -65,7 +90,11 @@ class ScrubRun {
       : arguments_(arguments), mount_(std::move(mount)), bar_(clock_, isatty(STDERR_FILENO) != 0) {}
 
   Result<int> run() {
-    TRY(const std::string path, path_in_volume(mount_.directory, arguments_));
+    TRY(const std::filesystem::path tree, find_tree(mount_, arguments_.path));
+    const std::string path = tree.relative_path();
+    if (arguments_.path.empty() && !path.empty())
+      fmt::print(stderr, "corral: {} is a bind mount, so only the volume's directory {} is checked\n",
+                 escaped(mount_.directory), escaped(mount_.root));
     json request{{"command", "scrub"},
                  {"path", std::vector<std::uint8_t>(path.begin(), path.end())},
                  {"data", arguments_.data},
@@ -146,7 +175,7 @@ class ScrubRun {
     if (arguments_.json) return;
     bar_.clear();
     for (const json& problem : finding.at("problems")) {
-      fmt::print("{}{}\n", damaged_path(finding, mount_.directory), escaped(problem.value("problem", "")));
+      fmt::print("{}{}\n", damaged_path(finding, mount_.directory, mount_.root), escaped(problem.value("problem", "")));
       if (const std::string repair = problem.value("repair", ""); !repair.empty())
         fmt::print("  {}: {}\n", remedy == "repaired" ? "repair" : "--repair would", escaped(repair));
     }
@@ -176,11 +205,12 @@ class ScrubRun {
       fmt::print("{}\n", all.dump(2));
       return code;
     }
-    for (const DamageText& text : describe_damage(damage, mount_.directory))
+    for (const DamageText& text : describe_damage(damage, mount_.directory, mount_.root))
       if (text.fails_calls ? is_whole_volume && !found_damage : is_whole_volume || state_.found != 0)
         fmt::print("On record: {}; {}\n", text.found, text.advice);
-    fmt::print("{}: {} inodes checked, {} errors found, {} repaired\n", escaped(mount_.directory),
-               reply.value("checked", std::uint64_t{0}), state_.found, state_.repaired);
+    fmt::print("{}: {} checked, {} found, {} repaired\n", escaped(mount_.directory),
+               counted(reply.value("checked", std::uint64_t{0}), "inode"), counted(state_.found, "error"),
+               state_.repaired);
     return code;
   }
 
@@ -211,7 +241,7 @@ ScrubCommand::ScrubCommand(CLI::App& app, int& status) {
   command->add_flag("--data", arguments_.data, "Also read the files' data");
   command->add_flag("--repair", arguments_.repair, "Repair what is safe, and say what is lost");
   command->add_option("--rate", arguments_.rate_bytes, "Bytes to read per second (default 64M; 0: no limit)")
-      ->transform(byte_size());
+      ->transform(byte_rate());
   command->add_flag("--restart", arguments_.restart, "Do not continue an interrupted scrub");
   command->add_flag("--json", arguments_.json, "Report as JSON");
   command->callback([this, &status] { status = run_scrub(arguments_); });
