@@ -9,6 +9,7 @@
 #include <fmt/ranges.h>
 #include <unistd.h>
 
+#include "base/counted.h"
 #include "base/disk/block_geometry.h"
 #include "base/disk/dm/underlying_disks.h"
 #include "base/disk/open_device.h"
@@ -175,11 +176,11 @@ Task<void> DiskLook::look_at_journals(const VolumeReader& volume, std::optional<
     findings_.note("journals", fmt::format("need replay: {}", fmt::join(dirty, ", ")),
                    "the next mount replays them, or run corral replay");
   if (!slots_in_use) {
-    findings_.good("journals", fmt::format("{} journals", journals->size()));
+    findings_.good("journals", counted(journals->size(), "journal"));
     co_return;
   }
   const std::size_t free = journals->size() - std::min(journals->size(), *slots_in_use);
-  const std::string words = fmt::format("{} journals, {} of them free", journals->size(), free);
+  const std::string words = fmt::format("{}, {} of them free", counted(journals->size(), "journal"), free);
   if (free == 0)
     findings_.warn("journals", words, "no further node can mount: add journals, or unmount on another node");
   else
@@ -216,6 +217,11 @@ Task<std::optional<ClusterFacts>> DiskLook::look_at_cluster(const VolumeReader& 
                       "fsck.corral, with the volume unmounted everywhere");
     co_return std::nullopt;
   }
+  if (header->secret == cluster::Secret{})
+    findings_.problem("secret",
+                      "the cluster secret is all zeros, as corral image restore of earlier releases left it, so anyone "
+                      "on the network can impersonate a node",
+                      "unmount the volume everywhere, and run corral tune --new-secret DEVICE");
   ClusterFacts facts{.port = header->settings.port,
                      .failure_timeout_ms = header->settings.failure_timeout_ms,
                      .needs_reservations = header->settings.fence == cluster::FencePolicy::scsi_pr,
@@ -241,8 +247,8 @@ Task<std::optional<ClusterFacts>> DiskLook::look_at_cluster(const VolumeReader& 
                                "node would be fenced",
                                facts.failure_timeout_ms),
                    "unmount the volume everywhere, and run corral config set DEVICE failure-timeout 30s");
-  findings_.good("cluster area", fmt::format("port {}, failure timeout {} ms, {} slots in use", facts.port,
-                                             facts.failure_timeout_ms, facts.occupied.size()));
+  findings_.good("cluster area", fmt::format("port {}, failure timeout {} ms, {} in use", facts.port,
+                                             facts.failure_timeout_ms, counted(facts.occupied.size(), "slot")));
   co_return facts;
 }
 

@@ -1,13 +1,13 @@
 #include "tools/image/metadata_filter.h"
 
 #include <algorithm>
+#include <functional>
 #include <vector>
 
 #include <sys/stat.h>
 
 #include "base/ondisk/crc.h"
 #include "base/ondisk/ea_walker.h"
-#include "dlm/cluster/area/area_format.h"
 #include "fs/fsck/dinode_mend.h"
 
 namespace corral::image {
@@ -81,22 +81,23 @@ bool looks_like_metadata(std::span<const std::byte> block) {
   return is_type(header.type) && header.format == format_of(header.meta_type());
 }
 
-void remove_secret(std::span<std::byte> block) {
+void replace_secret(std::span<std::byte> block, const cluster::Secret& replacement) {
   constexpr std::uint32_t kRecordMagic = 0x434F5241;
   constexpr std::uint32_t kHeaderType = 1;
   constexpr std::size_t kCrcOffset = 12;
   constexpr std::size_t kSecretOffset = 40;
+  const auto wanted = std::as_bytes(std::span(replacement));
   for (std::size_t at = 0; at + kBasicBlockBytes <= block.size(); at += kBasicBlockBytes) {
     if (view<be32>(block, at) != kRecordMagic || view<be32>(block, at + 4) != kHeaderType) continue;
     const auto secret = block.subspan(at + kSecretOffset, sizeof(cluster::Secret));
-    // The record may go on in blocks that are not at hand. But a CRC is linear: what clearing some bits does to it
+    // The record may go on in blocks that are not at hand. But a CRC is linear: what flipping some bits does to it
     // does not depend on the others.
     std::vector<std::byte> record(cluster::kRecordBytes);
     const std::uint32_t without = crc32c(record);
-    std::ranges::copy(secret, record.begin() + kSecretOffset);
+    std::ranges::transform(secret, wanted, record.begin() + kSecretOffset, std::bit_xor());
     auto& crc = view<be32>(block, at + kCrcOffset);
     crc = crc.value() ^ crc32c(record) ^ without;
-    fill(secret, 0);
+    std::ranges::copy(wanted, secret.begin());
   }
 }
 

@@ -6,6 +6,7 @@
 
 #include "base/ondisk/layout.h"
 #include "base/strong.h"
+#include "dlm/cluster/area/area_format.h"
 
 namespace corral::image {
 
@@ -24,8 +25,11 @@ void filter_metadata(std::span<std::byte> block, BlockNo number, bool system, Fi
 /// Of a block that something takes for metadata: whether it is, or was before one field of its header was damaged.
 bool looks_like_metadata(std::span<const std::byte> block);
 
-/// Zeroes the cluster's secret wherever a header of a cluster area stands in the block (at a multiple of 512 bytes),
+/// Sets the cluster's secret wherever a header of a cluster area stands in the block (at a multiple of 512 bytes),
 /// and corrects its checksum: one that was right is right again, one that was wrong stays wrong.
-void remove_secret(std::span<std::byte> block);
+void replace_secret(std::span<std::byte> block, const cluster::Secret& replacement);
+inline void remove_secret(std::span<std::byte> block) {
+  replace_secret(block, {});
+}
 
 }  // namespace corral::image

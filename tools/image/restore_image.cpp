@@ -4,6 +4,7 @@
 
 #include "base/aligned_buffer.h"
 #include "base/ondisk/geometry.h"
+#include "tools/image/metadata_filter.h"
 
 namespace corral::image {
 
@@ -19,10 +20,10 @@ class Restoring {
         superblock_(header.block_size) {}
 
   Task<Result<>> begin();
-  Task<Result<>> write(Frame frame);
-  Task<Result<>> end();
+  Task<Result<>> write_all(ImageReader& reader);
 
  private:
+  Task<Result<>> write(Frame frame);
   Task<Result<>> write_run(BlockNo first, std::span<const std::byte> contents);
 
   Device& device_;
@@ -39,9 +40,14 @@ bool is_empty(std::span<const std::byte> bytes) {
 
 Task<Result<>> Restoring::begin() {
   if (options_.empty_device) co_return Result<>{};
-  CO_TRY_VOID(co_await device_.write(geometry_.offset_bytes(geometry_.superblock()), superblock_.span(),
-                                     WriteMode::write_through));
-  co_return Result<>{};
+  const Result<> erased = co_await device_.write(geometry_.offset_bytes(geometry_.superblock()), superblock_.span(),
+                                                 WriteMode::write_through);
+  if (erased) co_return erased;
+  // A reservation or a write protection refuses a write before it starts. After any other error it may have landed.
+  const int code = erased.error().code();
+  const bool refused = code == EBADE || code == EROFS || code == EACCES || code == EPERM;
+  co_return std::unexpected(erased.error().within(
+      refused ? "nothing was written" : "the superblock may be erased, but nothing else was written"));
 }
 
 Task<Result<>> Restoring::write_run(BlockNo first, std::span<const std::byte> contents) {
@@ -50,6 +56,7 @@ Task<Result<>> Restoring::write_run(BlockNo first, std::span<const std::byte> co
   if (options_.empty_device && is_empty(contents)) co_return Result<>{};
   const std::span<std::byte> aligned = buffer_.span().first(contents.size());
   std::ranges::copy(contents, aligned.begin());
+  replace_secret(aligned, options_.secret);
   co_return co_await device_.write(geometry_.offset_bytes(first), aligned, WriteMode::cached);
 }
 
@@ -73,7 +80,12 @@ Task<Result<>> Restoring::write(Frame frame) {
   co_return Result<>{};
 }
 
-Task<Result<>> Restoring::end() {
+Task<Result<>> Restoring::write_all(ImageReader& reader) {
+  for (;;) {
+    CO_TRY(std::optional<Frame> frame, reader.next());
+    if (!frame) break;
+    CO_TRY_VOID(co_await write(*std::move(frame)));
+  }
   CO_TRY_VOID(co_await device_.flush());
   CO_TRY_VOID(co_await device_.write(geometry_.offset_bytes(geometry_.superblock()), superblock_.span(),
                                      WriteMode::write_through));
@@ -100,12 +112,10 @@ Task<Result<>> restore_metadata(Device& device, ImageReader& reader, Header head
                    device.name(), header.block_size, figures.sector_bytes);
   Restoring restoring(device, header, options);
   CO_TRY_VOID(co_await restoring.begin());
-  for (;;) {
-    CO_TRY(std::optional<Frame> frame, reader.next());
-    if (!frame) break;
-    CO_TRY_VOID(co_await restoring.write(*std::move(frame)));
-  }
-  co_return co_await restoring.end();
+  const Result<> done = co_await restoring.write_all(reader);
+  if (done || options.empty_device) co_return done;
+  co_return std::unexpected(
+      done.error().within(device.name() + " now holds no valid volume, only a part of the image"));
 }
 
 }  // namespace corral::image

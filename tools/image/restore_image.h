@@ -4,6 +4,7 @@
 #include "base/disk/device.h"
 #include "base/result.h"
 #include "base/task.h"
+#include "dlm/cluster/area/area_format.h"
 #include "fs/fsck/volume.h"
 #include "tools/image/image_file.h"
 
@@ -12,6 +13,7 @@ namespace corral::image {
 struct RestoreOptions {
   /// The device reads as zeros throughout (a new file): blocks of zeros need not be written.
   bool empty_device = false;
+  cluster::Secret secret{};   ///< for the cluster area, because an image has none
   fsck::Progress progress{};  ///< told the bytes of blocks written; the total is not known
 };
 
@@ -21,7 +23,8 @@ Result<Header> verify_image(ImageReader& reader);
 /// Writes the image's blocks to the device; all others stay as they are. `reader` is behind its begin(), which gave
 /// `header`. The superblock is taken away first and written last, so a device on which this was cut off, or ended with
 /// an error, is not taken for a volume. EINVAL, with nothing written, where the device is too small or has larger
-/// sectors than the volume has blocks; corrupt where the image is damaged.
+/// sectors than the volume has blocks; corrupt where the image is damaged. An error says what has become of a
+/// device that was not empty.
 Task<Result<>> restore_metadata(Device& device, ImageReader& reader, Header header, RestoreOptions options);
 
 }  // namespace corral::image

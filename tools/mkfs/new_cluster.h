@@ -12,6 +12,8 @@ namespace corral::mkfs {
 /// multipathd that takes 15 s: noop_out_interval, noop_out_timeout and fast_io_fail_tmo.
 constexpr std::uint32_t kMultipathFailureTimeoutMs = 30'000;
 
+cluster::Secret new_secret();
+
 /// A random UUID (version 4) and secret, and the default settings for this device.
 cluster::Header new_cluster(const std::string& device);
 

@@ -12,12 +12,14 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "base/counted.h"
 #include "dlm/cluster/access/volume_gate.h"
 #include "dlm/cluster/area/observation.h"
 #include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/output_file.h"
 #include "tools/fsck_corral/terminal.h"
+#include "tools/mkfs/new_cluster.h"
 
 namespace corral {
 
@@ -124,10 +126,11 @@ void tell(const Saved& saved, const std::string& device, const std::string& file
   if (!saved.living.empty())
     fmt::print(stderr, "{}: in use by {}: the image may not be consistent\n", device, fmt::join(saved.living, ", "));
   if (report.findings > 0)
-    fmt::print(stderr, "{}: damaged in {} places: all metadata that could be found was saved\n", device,
-               report.findings);
+    fmt::print(stderr, "{}: damaged in {}: all metadata that could be found was saved\n", device,
+               counted(report.findings, "place"));
   if (report.unreadable > 0)
-    fmt::print(stderr, "{}: {} blocks could not be read, and are zeros in the image\n", device, report.unreadable);
+    fmt::print(stderr, "{}: {} could not be read, and the image has zeros there\n", device,
+               counted(report.unreadable, "block"));
 }
 
 Json json_of(const Saved& saved, const std::string& device, const std::string& file) {
@@ -146,7 +149,7 @@ Json json_of(const Saved& saved, const std::string& device, const std::string& f
 /// Writes what `reader` is at, behind the header, to an open device.
 Result<> put_back(EventLoop& loop, Device& device, image::ImageReader& reader, image::Header header, bool empty) {
   ProgressBar bar(loop.clock(), isatty(STDERR_FILENO) != 0);
-  image::RestoreOptions options{.empty_device = empty, .progress = {}};
+  image::RestoreOptions options{.empty_device = empty, .secret = mkfs::new_secret(), .progress = {}};
   options.progress = [&bar](std::string_view phase, std::uint64_t done, std::uint64_t total) {
     bar.update(phase, done, total);
   };
@@ -253,9 +256,7 @@ Result<image::Header> ImageCommand::restore_to_device() const {
   const Result<> done = put_back(loop, *opened.device, reader, *header, false);
   loop.run_until_done(opened.device->close());
   if (done) return header;
-  // Refused before anything was written.
-  if (done.error().code() == EINVAL) return std::unexpected(done.error());
-  return std::unexpected(done.error().within(device_ + " now holds no valid volume, only a part of " + file_));
+  return std::unexpected(done.error());
 }
 
 int ImageCommand::restore() const {

@@ -23,8 +23,24 @@ Task<Result<>> renew_cluster_of(const VolumeReader& volume, bool is_copy) {
   co_return area.error().code() == ENOENT ? Result<>{} : std::unexpected(area.error());
 }
 
+Task<Result<>> replace_secret_of(const VolumeReader& volume, bool is_copy) {
+  // The secret is how a copy asks the original's nodes whether they use this disk, before it would fence them.
+  if (is_copy) co_return fail(EINVAL, "this is a copy of a disk: use -U random, which also replaces the secret");
+  const auto area = co_await cluster::ClusterArea::find(volume);
+  if (!area && area.error().code() == ENOENT)
+    co_return fail(ENOENT, "this is not a cluster volume, so it has no secret");
+  CO_TRY_VOID(area);
+  CO_TRY(cluster::Header header, co_await area->read_header());
+  header.secret = mkfs::new_secret();
+  // Damage to one copy of the header must not bring the old secret back.
+  for (int copy = 0; copy < 2; ++copy) {
+    CO_TRY(header, co_await area->write_header(header));
+  }
+  co_return Result<>{};
+}
+
 /// A volume in our care is given another protocol by adopt and release alone, which add and remove the cluster area.
-Task<Result<>> tune(Device& device, SuperblockChange change, bool is_copy, bool accepts_mapping) {
+Task<Result<>> tune(Device& device, SuperblockChange change, bool is_copy, bool accepts_mapping, bool replaces_secret) {
   CO_TRY(VolumeReader volume, co_await VolumeReader::open(device));
   const std::string& present = volume.superblock().lock_protocol;
   if (change.lock_protocol && present == mkfs::kLockCorral)
@@ -34,6 +50,7 @@ Task<Result<>> tune(Device& device, SuperblockChange change, bool is_copy, bool 
   resulting.lock_protocol = change.lock_protocol.value_or(present);
   resulting.lock_table = change.lock_table.value_or(volume.superblock().lock_table);
   if (auto checked = mkfs::check_options(resulting); !checked) co_return std::unexpected(checked.error());
+  if (replaces_secret && !change.uuid) CO_TRY_VOID(co_await replace_secret_of(volume, is_copy));
   if (accepts_mapping) {
     CO_TRY(const cluster::ClusterArea area, co_await cluster::ClusterArea::find(volume));
     CO_TRY_VOID(co_await accept_mapping(area));
@@ -52,6 +69,7 @@ TuneCommand::TuneCommand(CLI::App& app, int& status) {
   command->add_option("-U,--uuid", uuid_, "UUID of the volume, or \"random\"");
   command->add_option("-p,--lock-protocol", protocol_, "lock_dlm or lock_nolock")
       ->check(CLI::IsMember({"lock_dlm", "lock_nolock"}));
+  command->add_flag("--new-secret", replaces_secret_, "Replace the cluster secret");
   command->add_flag("--accept-mapping", accepts_mapping_, "Accept the extents to which a logical volume was moved");
   command->callback([this, &status] { status = run(); });
 }
@@ -74,8 +92,9 @@ Result<SuperblockChange> TuneCommand::wanted() const {
 
 int TuneCommand::run() const {
   auto change = wanted();
-  if (change && !change->lock_protocol && !change->lock_table && !change->uuid && !accepts_mapping_)
-    change = fail(EINVAL, "nothing to change: give -t, -U or -p, or --accept-mapping");
+  if (change && !change->lock_protocol && !change->lock_table && !change->uuid && !accepts_mapping_ &&
+      !replaces_secret_)
+    change = fail(EINVAL, "nothing to change: give -t, -U or -p, or --new-secret or --accept-mapping");
   if (!change) {
     fmt::print(stderr, "corral: {}\n", change.error().describe());
     return kUsage;
@@ -86,7 +105,8 @@ int TuneCommand::run() const {
   if (!opened) return report(device_, std::unexpected(opened.error()));
   const bool is_copy = !opened->copied_from.empty();
   if (renews) cluster::release_exclusive_claim(*opened);
-  const Result<> done = loop.run_until_done(tune(*opened->device, *std::move(change), is_copy, accepts_mapping_));
+  const Result<> done =
+      loop.run_until_done(tune(*opened->device, *std::move(change), is_copy, accepts_mapping_, replaces_secret_));
   const std::string next_step = cluster::next_step_for_copy(*opened);
   loop.run_until_done(opened->device->close());
   if (done && is_copy)

@@ -1,5 +1,5 @@
-/// corral tune [-t CLUSTER:NAME] [-U UUID] [-p PROTOCOL] [--accept-mapping] DEVICE: changes a volume that is not
-/// mounted.
+/// corral tune [-t CLUSTER:NAME] [-U UUID] [-p PROTOCOL] [--new-secret] [--accept-mapping] DEVICE: changes a volume
+/// that is not mounted.
 #pragma once
 
 #include <optional>
@@ -28,6 +28,7 @@ class TuneCommand {
   std::string protocol_;
   std::string uuid_;
   bool accepts_mapping_ = false;
+  bool replaces_secret_ = false;
 };
 
 }  // namespace corral
