@@ -128,6 +128,7 @@ Task<Result<>> Check::passes() {
   CO_TRY(const VolumeReader reader, co_await VolumeReader::open(disk_));
   CO_TRY(std::vector<OfflineJournal> found, co_await find_sound_journals(reader, all_named));
   if (!all_named) CO_TRY_VOID(co_await find_nameless_journals(superblock, found));
+  if (options_.before_writing) CO_TRY_VOID(co_await options_.before_writing(reader.geometry(), maps_of(found)));
   CO_TRY(JournalOutcome journals, co_await replay_journals(executor_, disk_, options_.write ? &device_ : nullptr,
                                                            findings_, log_, std::move(found), &device_));
   replayed_ = journals.replayed;
@@ -136,6 +137,7 @@ Task<Result<>> Check::passes() {
   if (journals.dirty) CO_TRY_VOID(co_await check_size());
   volume_.emplace(disk_, findings_, options_.progress ? options_.progress : [](auto, auto, auto) {}, superblock);
   Volume& volume = *volume_;
+  volume.mount_frees_unlinked = journals.work_left && !journals.dirty;
   report_.blocks = volume.blocks;
   const bool at_ease = (findings_.count() == 0 || journals.to_clear.empty()) && device_.bad_sectors().empty();
   if (options_.only_journals && !journals.dirty && all_named && at_ease) {

@@ -13,6 +13,7 @@
 #include "base/log.h"
 #include "fs/fsck/findings.h"
 #include "fs/fsck/volume.h"
+#include "journal/journal_map.h"
 
 namespace corral::fsck {
 
@@ -27,6 +28,8 @@ struct CheckOptions {
   /// If the device is shorter than the volume, discard what is past its end. Otherwise the check fails with ENXIO.
   bool truncate = false;
   Progress progress{};
+  /// Called with the journals that the check has found, before it writes anything. An error ends the check.
+  std::function<Task<Result<>>(ondisk::Geometry, std::vector<JournalMap>)> before_writing{};
 };
 
 struct CheckReport {

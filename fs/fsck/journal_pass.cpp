@@ -149,6 +149,8 @@ Task<Result<>> JournalPass::look_at(const OfflineJournal& journal) {
       problem = sound.error().describe();
     else if (damaged)
       problem = fmt::format("journal {}: the log header in its block {} is damaged", journal.id.value, *damaged);
+    else
+      outcome_.work_left |= head->clean() && head->has_work_left();
   }
   if (!problem.empty() && findings_.add({Kind::journal, journal.inode, problem,
                                          head ? "clear the journal, which holds nothing to replay"

@@ -16,6 +16,7 @@ struct JournalOutcome {
   bool dirty = false;            ///< at least one was
   bool replayed = false;         ///< at least one of them
   bool declined = false;         ///< at least one stays dirty
+  bool work_left = false;        ///< an intact, clean one has JournalHead::has_work_left()
   std::set<BlockNo> to_clear{};  ///< dinodes of journals whose contents are damaged; decided
 };
 

@@ -133,6 +133,7 @@ Task<Result<bool>> OrphanPass::free_if_deleted(InodeRecord& inode) {
   const bool deleted = inode.is(InodeRecord::kUnlinked) && !(inode.type == DT_DIR && inode.names > 1);
   const bool leftover = inode.is(InodeRecord::kSystem);
   if (!deleted && !leftover) co_return false;
+  if (is_left_to_mount(volume_, inode.number())) co_return true;
   const bool accepted =
       deleted ? volume_.found(Kind::unlinked_inode, inode.number(),
                               fmt::format("inode {} was unlinked but not freed", inode.address), "free it")
@@ -218,6 +219,12 @@ Task<Result<>> OrphanPass::run() {
 
 }  // namespace
 
+bool is_left_to_mount(Volume& volume, BlockNo number) {
+  const InodeRecord* inode = volume.mount_frees_unlinked ? volume.inodes.find(number) : nullptr;
+  return inode != nullptr && inode->is(InodeRecord::kUnlinked) && inode->link_count == 0 &&
+         volume.inodes.is_nameless(*inode);
+}
+
 Task<Result<>> reconnect_orphans(Volume& volume) {
   OrphanPass pass(volume);
   co_return co_await pass.run();
@@ -243,6 +250,7 @@ Task<Result<>> check_links(Volume& volume) {
   }
   for (const InodeRecord& inode : volume.inodes.inodes()) {
     if (inode.is(InodeRecord::kGone) || inode.names == inode.link_count || inode.names == 0) continue;
+    if (is_left_to_mount(volume, inode.number())) continue;
     if (!volume.found(Kind::link_count, inode.number(),
                       fmt::format("inode {}: link count {}, expected {}", inode.address, inode.link_count, inode.names),
                       fmt::format("set it to {}", inode.names)))

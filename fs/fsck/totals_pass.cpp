@@ -7,6 +7,7 @@
 #include "base/ondisk/statfs_file.h"
 #include "base/ondisk/validate.h"
 #include "fs/fsck/group_states.h"
+#include "fs/fsck/link_pass.h"
 #include "journal/offline/volume_reader.h"
 
 namespace corral::fsck {
@@ -47,6 +48,7 @@ class GroupCheck {
     std::uint64_t blocks = 0;
     BlockNo first{};
   };
+  unsigned wanted_byte(std::uint64_t index) const;
   Difference difference(const GroupStates& states) const;
   Task<Result<>> check_bitmap();
   Task<Result<>> write_bitmap();
@@ -59,10 +61,19 @@ class GroupCheck {
   const Group& group_;
 };
 
+/// The bitmap's byte for the group's blocks from `index` on.
+unsigned GroupCheck::wanted_byte(std::uint64_t index) const {
+  unsigned byte = volume_.map.wanted_byte(group_.first_index + index);
+  // "Unlinked" is "dinode" without its low bit.
+  for (unsigned i = 0; volume_.mount_frees_unlinked && i < kBlocksPerBitmapByte; ++i)
+    if ((byte >> 2 * i & 3) == 3 && is_left_to_mount(volume_, group_.data0 + index + i)) byte &= ~(1U << 2 * i);
+  return byte;
+}
+
 GroupCheck::Difference GroupCheck::difference(const GroupStates& states) const {
   Difference difference;
   for (std::uint64_t i = 0; i < group_.data; i += kBlocksPerBitmapByte) {
-    const unsigned wrong = states.bytes[i / kBlocksPerBitmapByte] ^ volume_.map.wanted_byte(group_.first_index + i);
+    const unsigned wrong = states.bytes[i / kBlocksPerBitmapByte] ^ wanted_byte(i);
     if (wrong == 0) continue;
     const unsigned blocks = (wrong | wrong >> 1) & 0x55;
     if (difference.blocks == 0)
@@ -105,7 +116,7 @@ Task<Result<>> GroupCheck::write_bitmap() {
     }
     for (std::size_t at = bitmap_offset(i); at < block.size() && index < group_.data;
          ++at, index += kBlocksPerBitmapByte)
-      block[at] = static_cast<std::byte>(volume_.map.wanted_byte(group_.first_index + index));
+      block[at] = static_cast<std::byte>(wanted_byte(index));
     volume_.write(group_.addr + i, block);
   }
   co_return Result<>{};

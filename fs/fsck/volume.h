@@ -74,6 +74,8 @@ class Volume final : public BlockSource {
   std::set<BlockNo> duplicates;       ///< blocks with more than one claim
   std::set<BlockNo> separated;        ///< inodes that got copies of such blocks: what is in them may be another's
   std::map<BlockNo, DamagedDirectory> damaged_directories;
+  /// A journal tells the next mount to free the unlinked inodes, as in a snapshot. They are no damage then.
+  bool mount_frees_unlinked = false;
 };
 
 }  // namespace corral::fsck

@@ -7,6 +7,7 @@
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
+#include "base/counted.h"
 #include "base/event_loop.h"
 #include "base/log.h"
 #include "base/ondisk/type_names.h"
@@ -134,9 +135,9 @@ void print(const OfflineReplay& one, bool dry_run) {
     fmt::print("journal {}: clean\n", one.journal.id.value);
     return;
   }
-  fmt::print("journal {}: {} {} of {} blocks, {} revoke tags\n", one.journal.id.value,
-             dry_run ? "would replay" : "replayed", one.report.plan.replayed_blocks, one.report.plan.blocks.size(),
-             one.report.plan.revokes);
+  fmt::print("journal {}: {} {} of {}, {}\n", one.journal.id.value, dry_run ? "would replay" : "replayed",
+             one.report.plan.replayed_blocks, counted(one.report.plan.blocks.size(), "block"),
+             counted(one.report.plan.revokes, "revoke tag"));
 }
 
 void print_blocks(const OfflineReplay& one, const std::vector<BlockContents>& contents) {
@@ -171,7 +172,8 @@ int ReplayCommand::run() const {
     fmt::print(stderr, "corral: {}\n", opened.error().describe());
     return kFailed;
   }
-  OfflineReplayOptions options{.dry_run = dry_run_, .only = {}};
+  // Only a mount can free the files that were deleted while the dead nodes had them open.
+  OfflineReplayOptions options{.dry_run = dry_run_, .only = {}, .leave_work = true};
   if (journal_) options.only = JournalId(*journal_);
   auto replays = loop.run_until_done(replay(loop.executor(), *opened->device, options, list_, Logger(sink)));
   const std::string next_step = cluster::next_step_for_copy(*opened);
