@@ -9,14 +9,20 @@
 #include <nlohmann/json.hpp>
 #include <unistd.h>
 
+#include "base/counted.h"
 #include "base/event_loop.h"
+#include "base/quoted.h"
 #include "dlm/cluster/access/vacancy_watch.h"
 #include "dlm/cluster/access/volume_gate.h"
 #include "fence/tool_fencer.h"
 #include "fs/fsck/check.h"
 #include "journal/offline/recorded_damage.h"
+#include "tools/corral/byte_size.h"
 #include "tools/fsck_corral/command_line.h"
+#include "tools/fsck_corral/roll_back.h"
 #include "tools/fsck_corral/terminal.h"
+#include "tools/fsck_corral/undo_device.h"
+#include "tools/input/standard_output.h"
 
 using namespace corral;
 using Mode = FsckCommand::Mode;
@@ -46,7 +52,11 @@ class Run {
  private:
   fsck::Outcome decide(const fsck::Finding& finding);
   void show(const fsck::Finding& finding, fsck::Outcome outcome);
-  Result<fsck::CheckReport> check(Device& device, fsck::Findings& findings);
+  Result<cluster::OpenedVolume> open();
+  Result<fsck::CheckReport> check(Device& device, fsck::CheckOptions options);
+  Result<fsck::CheckReport> check_with_undo(Device& device, const std::string& path);
+  int roll_back(const std::string& path);
+  int failed(const Error& error) const;
   int sum_up(const fsck::CheckReport& report);
   bool writes() const { return command_.mode != Mode::never; }
 
@@ -81,9 +91,9 @@ void Run::show(const fsck::Finding& finding, fsck::Outcome outcome) {
     fmt::print("  {}: {}\n", outcome == fsck::Outcome::repaired ? "repair" : "would", finding.repair);
 }
 
-Result<fsck::CheckReport> Run::check(Device& device, fsck::Findings& findings) {
+Result<fsck::CheckReport> Run::check(Device& device, fsck::CheckOptions options) {
   SystemLogSink sink("fsck.corral", command_.verbosity > 0 ? LogLevel::info : LogLevel::warning, true, false);
-  fsck::CheckOptions options;
+  fsck::Findings findings([this](const fsck::Finding& finding) { return decide(finding); });
   options.write = writes();
   options.only_journals = command_.preen && !command_.force;
   options.truncate = command_.truncate;
@@ -94,6 +104,21 @@ Result<fsck::CheckReport> Run::check(Device& device, fsck::Findings& findings) {
       loop_.run_until_done(fsck::check_volume(loop_.executor(), device, findings, std::move(options), Logger(sink)));
   bar_.clear();
   return report;
+}
+
+Result<fsck::CheckReport> Run::check_with_undo(Device& device, const std::string& path) {
+  TRY(undo::UndoFile file, undo::UndoFile::create(path));
+  undo::UndoDevice saving(loop_.executor(), device, std::move(file));
+  auto report = check(saving, {.before_writing = std::bind_front(&undo::UndoDevice::record_identity, &saving)});
+  const Result<> flushed = report ? loop_.run_until_done(saving.flush()) : std::unexpected(report.error());
+  if (flushed) return report;
+  const Error& error = flushed.error();
+  if (saving.has_written())
+    return fail(error.code(), "{}. The repair is incomplete, and --rollback {} reverts it", error.describe(),
+                escaped(path));
+  // The file would only be in the way of the next attempt.
+  unlink(path.c_str());
+  return fail(error.code(), "{}. The volume is unchanged", error.describe());
 }
 
 int Run::sum_up(const fsck::CheckReport& report) {
@@ -114,10 +139,11 @@ int Run::sum_up(const fsck::CheckReport& report) {
     return code;
   }
   if (command_.verbosity > 0)
-    fmt::print("{}: {} blocks, {} inodes, {} directories, {} bytes read\n", command_.device, report.blocks,
-               report.inodes, report.directories, report.bytes_read);
+    fmt::print("{}: {} blocks, {}, {}, {} bytes read\n", command_.device, report.blocks,
+               counted(report.inodes, "inode"), counted(report.directories, "directory", "directories"),
+               report.bytes_read);
   if (command_.verbosity >= 0 && report.findings > 0)
-    fmt::print("{}: {} errors found, {} repaired\n", command_.device, report.findings,
+    fmt::print("{}: {} found, {} repaired\n", command_.device, counted(report.findings, "error"),
                report.findings - std::min(report.findings, report.remaining));
   return code;
 }
@@ -132,26 +158,55 @@ Task<void> name_unreadable_files(Device& device) {
       fmt::print(stderr, "fsck.corral: {}; restore or delete that file\n", damage.describe());
 }
 
+Result<cluster::OpenedVolume> Run::open() {
+  auto opened = loop_.run_until_done(writes() ? cluster::open_for_repair(loop_, command_.device, make_tool_fencer)
+                                              : cluster::open_volume(loop_, command_.device, cluster::Purpose::read));
+  if (!opened) fmt::print(stderr, "fsck.corral: {}\n", opened.error().describe());
+  return opened;
+}
+
+int Run::failed(const Error& error) const {
+  const std::string reason = error.describe();
+  const std::string device = command_.device + ": ";
+  fmt::print(stderr, "fsck.corral: {}{}\n", reason.starts_with(device) ? "" : device, reason);
+  return fsck_exit::kFailed;
+}
+
+int Run::roll_back(const std::string& path) {
+  const auto file = undo::UndoFile::open(path);
+  if (!file) return failed(file.error());
+  const auto opened = open();
+  if (!opened) return fsck_exit::kFailed;
+  const auto report = loop_.run_until_done(undo::roll_back(*opened->device, *file, !writes()));
+  loop_.run_until_done(opened->device->close());
+  if (!report) return failed(report.error());
+  for (const undo::LostRange& lost : report->lost)
+    fmt::print(
+        stderr,
+        "fsck.corral: warning: {} bytes at byte {} were unreadable before the repair, and keep what it wrote{}\n",
+        lost.size_bytes, lost.offset_bytes,
+        lost.in_journal ? "; a replay takes that part of the journal for intact, so run fsck.corral before you mount"
+                        : "");
+  if (command_.verbosity < 0) return fsck_exit::kClean;
+  if (report->reverted_bytes == 0)
+    fmt::print("{}: there is nothing to roll back\n", command_.device);
+  else
+    fmt::print("{}: the repair {} rolled back ({})\n", command_.device, writes() ? "was" : "can be",
+               describe_bytes(report->reverted_bytes));
+  return fsck_exit::kClean;
+}
+
 int Run::main() {
-  const auto opened =
-      loop_.run_until_done(writes() ? cluster::open_for_repair(loop_, command_.device, make_tool_fencer)
-                                    : cluster::open_volume(loop_, command_.device, cluster::Purpose::read));
-  if (!opened) {
-    fmt::print(stderr, "fsck.corral: {}\n", opened.error().describe());
-    return fsck_exit::kFailed;
-  }
-  fsck::Findings findings([this](const fsck::Finding& finding) { return decide(finding); });
-  auto report = check(*opened->device, findings);
+  if (command_.rollback) return roll_back(*command_.rollback);
+  const auto opened = open();
+  if (!opened) return fsck_exit::kFailed;
+  auto report = command_.undo ? check_with_undo(*opened->device, *command_.undo) : check(*opened->device, {});
   if (report) loop_.run_until_done(name_unreadable_files(*opened->device));
   const Result<> stood_still = opened->watch != nullptr ? loop_.run_until_done(opened->watch->check()) : Result<>{};
   loop_.run_until_done(opened->device->close());
   if (!stood_still && stood_still.error().code() == EBUSY)
     report = std::unexpected(stood_still.error().within("the findings are void"));
-  if (report) return sum_up(*report);
-  const std::string reason = report.error().describe();
-  const std::string device = command_.device + ": ";
-  fmt::print(stderr, "fsck.corral: {}{}\n", reason.starts_with(device) ? "" : device, reason);
-  return fsck_exit::kFailed;
+  return report ? sum_up(*report) : failed(report.error());
 }
 
 /// Whatever has been written so far is in an order in which a further run goes on.
@@ -173,5 +228,7 @@ int main(int argc, char** argv) {
   mallopt(M_MMAP_THRESHOLD, 128 << 10);
   std::signal(SIGINT, cancel);
   std::signal(SIGTERM, cancel);
-  return Run(command).main();
+  // An undo file that reaches the limit of `ulimit -f` is like one on a full disk.
+  std::signal(SIGXFSZ, SIG_IGN);
+  return run_tool("fsck.corral", fsck_exit::kFailed, [&command] { return Run(command).main(); });
 }

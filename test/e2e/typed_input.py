@@ -4,6 +4,7 @@
 import fcntl
 import json
 import os
+import signal
 import struct
 import subprocess
 import sys
@@ -11,6 +12,7 @@ import unittest
 
 import cluster
 import support
+from faulty_target import FaultyTarget
 from support import Volume, run, tool, wait_until
 
 HOSTILE = "x\x1b[2J\x9b\nforged line"
@@ -70,6 +72,36 @@ class Input(unittest.TestCase):
             corral("df", name)
         self.refused("no block device of this host has LABEL=none", tool("corral"), "df", "LABEL=none")
 
+    def test_a_link_to_the_mount_point(self):
+        link, loop = (os.path.join(self.volume.folder, name) for name in ("link", "loop"))
+        os.symlink("../" + os.path.basename(self.volume.folder) + "/./mnt/", link)
+        os.symlink("loop", loop)
+        self.volume.mount("-o", f"addr=127.0.0.1,port={cluster.free_port()},commit=5sec")
+        self.assertIn(self.volume.root, corral("status", link).stdout)
+        corral("df", link + "/")
+        self.refused("not a Corral mount", tool("corral"), "locks", loop)
+        self.refused("not a size per second", tool("corral"), "scrub", "--rate", "1M/h", link)
+        corral("node", "leave", link)
+        self.assertFalse(self.volume.in_mount_table())
+
+    def test_hooks_that_cannot_start(self):
+        hooks, log = (os.path.join(self.volume.folder, name) for name in ("hooks", "log"))
+        os.mkdir(hooks)
+        cases = {"a": (b"#!/bin/sh\r\ntrue\r\n", "a: it has DOS line endings"),
+                 "b": (b"#!/usr/bin/env sh\r\ntrue\r\n", "b: exit status 127; it has DOS line endings"),
+                 "c": (b"#! /no/such -e\n", "c: its interpreter /no/such does not exist"),
+                 "d": (b"\xef\xbb\xbf#!/bin/sh\n", "d: it starts with a byte order mark")}
+        for name, (script, _) in cases.items():
+            cluster.write(os.path.join(hooks, name), script)
+            os.chmod(os.path.join(hooks, name), 0o755)
+        options = f"addr=127.0.0.1,port={cluster.free_port()},events={hooks}"
+        with open(log, "wb") as output:
+            mount = subprocess.Popen(self.volume.mount_command("-f", "-o", options), stderr=output)
+        self.addCleanup(mount.wait)
+        self.addCleanup(mount.terminate)
+        for _, words in cases.values():
+            wait_until(lambda: words.encode() in cluster.read(log), words)
+
     def test_the_secret_is_not_dumped(self):
         header = cluster.AreaHeader(self.image)
         secret = header.copies[0][header.SECRET:header.SECRET + 32]
@@ -77,6 +109,26 @@ class Input(unittest.TestCase):
         dumped = bytes.fromhex("".join(line[6:] for line in lines.splitlines()))
         self.assertTrue(dumped.startswith(struct.pack(">I", 0x434F5241)))
         self.assertNotIn(secret[:8], dumped)
+
+
+class UnwritableOutput(unittest.TestCase):
+    def test_a_closed_pipe_and_a_full_disk(self):
+        target = FaultyTarget(mebibytes=64)
+        self.addCleanup(target.stop)
+        device = target.url(0)
+        run(tool("mkfs.corral"), "-q", "-O", "-p", "lock_nolock", "-J", "8", device)
+        reader, unread = os.pipe()
+        os.close(reader)
+        self.addCleanup(os.close, unread)
+        # The first has more output than stdio buffers.
+        for command in ((tool("corral"), "dump", "block", device, "16"), (tool("corral"), "df", device),
+                        (tool("fsck.corral"), "-n", "--json", device)):
+            with self.subTest(command), open("/dev/full", "wb") as full:
+                done = subprocess.run(command, stdout=unread, stderr=subprocess.PIPE, text=True)
+                self.assertEqual((done.returncode, done.stderr), (-signal.SIGPIPE, ""))
+                done = subprocess.run(command, stdout=full, stderr=subprocess.PIPE, text=True)
+                self.assertEqual(done.returncode, 8)
+                self.assertIn("cannot write the output", done.stderr)
 
 
 class Output(cluster.ClusterTest):

@@ -26,6 +26,11 @@ std::variant<FsckCommand, int> parse_fsck_command(int argc, char** argv) {
   app.add_flag("--truncate", command.truncate, "Discard what is past the end of a device that is too short")
       ->excludes(preen_flag);
   app.add_flag("--json", command.json, "Report as JSON on standard output; never prompts");
+  auto* undo = app.add_option("--undo", command.undo, "Save each block to this new file before changing it");
+  undo->type_name("FILE")->excludes(never_flag);
+  app.add_option("--rollback", command.rollback, "Revert the repair that wrote this undo file; with -n, only test that")
+      ->type_name("FILE")
+      ->excludes(undo, preen_flag, "--truncate", "--json");
   app.add_option("device", command.device, "Block device or image file")->required();
   never_flag->excludes(yes_flag)->excludes(preen_flag);
   yes_flag->excludes(preen_flag);
@@ -38,7 +43,7 @@ std::variant<FsckCommand, int> parse_fsck_command(int argc, char** argv) {
   command.preen = preen;
   command.verbosity = quiet ? -1 : verbose;
   if (never) command.mode = FsckCommand::Mode::never;
-  if (yes || preen) command.mode = FsckCommand::Mode::yes;
+  if (yes || preen || (command.rollback && !never)) command.mode = FsckCommand::Mode::yes;
   return command;
 }
 

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <variant>
 
@@ -25,9 +26,11 @@ struct FsckCommand {
   };
   std::string device;
   Mode mode = Mode::ask;
-  bool preen = false;     ///< -a, -p: no more than the journals where that is enough
-  bool force = false;     ///< -f: a whole check although preening finds the volume clean
-  bool truncate = false;  ///< --truncate: cut the volume down to a device that is too short
+  bool preen = false;                   ///< -a, -p: no more than the journals where that is enough
+  bool force = false;                   ///< -f: a whole check although preening finds the volume clean
+  bool truncate = false;                ///< --truncate: cut the volume down to a device that is too short
+  std::optional<std::string> undo;      ///< --undo: the file to create
+  std::optional<std::string> rollback;  ///< --rollback: the undo file whose repair is reverted, in place of a check
   bool json = false;
   int verbosity = 0;  ///< -1 with -q; each -v adds one
 };
