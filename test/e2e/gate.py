@@ -79,7 +79,7 @@ ROWS = {
     "corral top": [("mount",)],
     "corral trim": [("alone", "DEVICE")],
     "corral tune": [("alone", "-U", "random", "DEVICE"), ("alone", "-t", "other:name", "DEVICE"),
-                    ("alone", "--accept-mapping", "DEVICE")],
+                    ("alone", "--accept-mapping", "DEVICE"), ("alone", "--new-secret", "DEVICE")],
     "corral unmap": [("mount",)],
     "corral upgrade": [("mount",)],
 }

@@ -100,6 +100,14 @@ class WithFolder(unittest.TestCase):
 
 
 class Undo(WithFolder):
+    clean: bytes
+    crashed: bytes
+    damaged: bytes
+    inode: int
+    indirect: int
+    master: int
+    journal: int
+
     @classmethod
     def setUpClass(cls):
         """`crashed` has a dirty journal and an open, deleted file. `damaged` has also lost an indirect block."""
@@ -308,7 +316,7 @@ class Manual(cluster.ClusterTest):
 
     def follow(self, heading):
         """Runs the commands under a heading of the page, and returns their exit statuses and their output."""
-        section = re.search(rf"^#+ {heading}\n(.*?)^#", read(PAGE).decode(), re.MULTILINE | re.DOTALL)[1]
+        [section] = re.findall(rf"^#+ {heading}\n(.*?)^#", read(PAGE).decode(), re.MULTILINE | re.DOTALL)
         place = os.path.join(self.folder, "look")
         os.makedirs(place, exist_ok=True)
         self.addCleanup(run, "umount", "-l", place, check=False)
