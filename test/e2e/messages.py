@@ -321,7 +321,7 @@ class OnTarget(unittest.TestCase):
         self.target.administer("--op", "new", *lun, "-b", self.image, "--blocksize", "4096")
         with open(self.image, "r+b") as image:
             image.truncate(150 << 20)
-        self.refuses("blocks could not be read, and are zeros in the image", tool("corral"), "image", "save", self.url,
+        self.refuses("could not be read, and the image has zeros there", tool("corral"), "image", "save", self.url,
                      os.path.join(self.folder, "saved"))
 
     def test_a_network_that_breaks_every_connection(self):

@@ -38,7 +38,7 @@ def zeroed(image, *blocks):
 
 
 class FailingTarget(FaultyTarget):
-    """Becomes write-protected after `writes_left` writes. The sectors in `bad` are unreadable until they are written."""
+    """Is write-protected after `writes_left` writes. The sectors in `bad` are unreadable until they are written."""
 
     def __init__(self, image):
         super().__init__(mebibytes=len(image) >> 20)
@@ -95,7 +95,8 @@ class WithFolder(unittest.TestCase):
 
     def assert_same(self, found, expected):
         if found != expected:
-            blocks = [at // BLOCK for at in range(0, len(expected), BLOCK) if found[at:at + BLOCK] != expected[at:at + BLOCK]]
+            blocks = [at // BLOCK for at in range(0, len(expected), BLOCK)
+                      if found[at:at + BLOCK] != expected[at:at + BLOCK]]
             self.fail(f"these blocks differ: {blocks[:20]}")
 
 
@@ -247,7 +248,7 @@ class Undo(WithFolder):
         area = dump("area", volume.image)["offset_bytes"] // BLOCK
         image = read(volume.image)
         target = self.target(zeroed(image, area + 1, area + 4, area + 5))
-        # The repair finds only slot 0 usable, and frees it when it ends. So it is repaired in a file, which needs no slot.
+        # On a LUN the repair would hold slot 0 too, and so never find it damaged. In a file it needs no slot.
         write(volume.image, target.disk[:])
         self.repair(volume.image)
         target.disk[:] = read(volume.image)
