@@ -32,6 +32,7 @@
 #include "tools/control/control_client.h"
 #include "tools/control/control_socket.h"
 #include "tools/input/typed_input.h"
+#include "tools/mount/dead_mount.h"
 #include "tools/mount/handover/crash_report.h"
 #include "tools/mount/handover/this_program.h"
 #include "tools/mount/handover/upgrade_check.h"
@@ -233,21 +234,28 @@ Result<std::string> absolute(const std::string& path) {
   return std::string(buffer.data());
 }
 
-/// Before a dead mount is detached: the holders would write into the folder beneath it.
-Result<> check_lock_holders(const CommandLine& line) {
-  const MountArguments& arguments = line.arguments;
-  const std::string directory = std::filesystem::absolute(arguments.directory);
-  if (arguments.remount || KernelMount::is_mounted_on(arguments.device, directory)) return {};
+/// Returns true if the mount point had a dead mount. It cannot be examined then, and its path is canonical.
+Result<bool> clear_earlier_mount(CommandLine& line) {
+  MountArguments& arguments = line.arguments;
+  if (arguments.remount) return false;
+  // realpath(3) would check a trailing slash with a call that fails on a dead mount.
+  const std::string typed = std::filesystem::absolute(arguments.directory + "/").lexically_normal().parent_path();
+  const std::string directory = absolute(typed).value_or(typed);
+  if (KernelMount::is_mounted_on(arguments.device, directory)) return false;
   SystemLogSink log(kProgram, LogLevel::info, true, !line.foreground);
-  return outlast_earlier_holders(arguments, {}, Logger(log));
+  TRY_VOID(outlast_earlier_holders(arguments, {}, Logger(log)));
+  TRY(const bool was_dead, cover_dead_mounts(directory, Logger(log)));
+  if (!was_dead) return false;
+  complain(fmt::format("{}: replacing a dead mount", arguments.directory));
+  arguments.directory = directory;
+  return true;
 }
 
 Result<> check_places(CommandLine& line) {
   MountArguments& arguments = line.arguments;
   TRY(arguments.device, absolute_device_name(arguments.device));
-  TRY_VOID(check_lock_holders(line));
-  TRY(const int dead, KernelMount::detach_dead_mounts(std::filesystem::absolute(arguments.directory)));
-  if (dead != 0) complain(fmt::format("{}: unmounted a dead mount", arguments.directory));
+  TRY(const bool is_covered, clear_earlier_mount(line));
+  if (is_covered) return {};
   TRY(arguments.directory, absolute(arguments.directory));
   struct stat status{};
   if (stat(arguments.directory.c_str(), &status) != 0)

@@ -615,7 +615,7 @@ sys.stdin.read()""", three.root], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         os.link(self.image, three.command[-2])
         three.command[three.command.index("-o") + 1] += ",lockholders=kill"
         three.start()
-        # First this: the dead mount looks like a ready one until it is detached.
+        # First this: the dead mount looks like a ready one until it is replaced.
         wait_until(lambda: f"{holder.pid} (flock)" in three.said(), "the holder is named", 90)
         wait_until(three.ready, "mounting again", 90)
         wait_until(lambda: not group_runs(holder), "the holder ends with its children")

@@ -72,15 +72,16 @@ int blkid_do_wipe(blkid_probe probe, int dry_run) {
   return fails("blkid_do_wipe") ? refuse(EIO) : next<int(blkid_probe, int)>("blkid_do_wipe")(probe, dry_run);
 }
 
-/// Plays a slow host with Linux 6.12, by the minor version in INIT.
+/// Plays a slow host with Linux 6.12, by the minor version in INIT, or a kernel that is too old.
 ssize_t readv(int file, const iovec* parts, int count) {
   const ssize_t length = next<ssize_t(int, const iovec*, int)>("readv")(file, parts, count);
   constexpr std::size_t kInspected = sizeof(fuse_in_header) + offsetof(fuse_init_in, flags);
-  if (!fails("slow-and-old") || length <= 0 || parts[0].iov_len < kInspected) return length;
+  const bool is_ancient = fails("ancient-protocol");
+  if ((!fails("slow-and-old") && !is_ancient) || length <= 0 || parts[0].iov_len < kInspected) return length;
   auto* header = static_cast<fuse_in_header*>(parts[0].iov_base);
   if (header->len != length) return length;
   auto* init = reinterpret_cast<fuse_init_in*>(header + 1);
-  if (header->opcode == FUSE_INIT) init->minor = std::min(init->minor, 41U);
+  if (header->opcode == FUSE_INIT) init->minor = std::min(init->minor, is_ancient ? 1U : 41U);
   usleep(2000);
   return length;
 }
@@ -112,6 +113,7 @@ int pthread_create(pthread_t* thread, const pthread_attr_t* attr, void* (*routin
 /// Another mount of the device may be quicker.
 int mount(const char* source, const char* target, const char* type, unsigned long flags, const void* data) noexcept {
   using Mount = int(const char*, const char*, const char*, unsigned long, const void*);
+  if (fails("mount-fuseblk") && type != nullptr && std::strcmp(type, "fuseblk.corral") == 0) return refuse(EINVAL);
   return fails("mount") ? refuse(EBUSY) : next<Mount>("mount")(source, target, type, flags, data);
 }
 

@@ -34,7 +34,7 @@ class Agent(unittest.TestCase):
         return done.returncode
 
     def mounts(self):
-        return run("findmnt", "-n", "--mountpoint", self.volume.root, check=False).stdout.count("fuseblk.corral")
+        return run("findmnt", "-n", "--mountpoint", self.volume.root, check=False).stdout.count(".corral ")
 
     def kill_mount(self):
         os.kill(self.volume.server(), signal.SIGKILL)
@@ -67,6 +67,14 @@ class Agent(unittest.TestCase):
                 self.assertEqual(self.mounts(), 0)
                 self.assertEqual(self.call("monitor"), NOT_RUNNING)
                 self.assertEqual(self.call("stop"), SUCCESS)
+
+    def test_after_a_failed_attempt_by_hand(self):
+        self.assertEqual(self.call("start"), SUCCESS, self.said)
+        self.kill_mount()
+        self.assertEqual(run(*self.volume.mount_command("-o", "oncrash=restart"), check=False).returncode, 32)
+        self.assertEqual(self.mounts(), 1)
+        for action, status in (("monitor", FAILED), ("stop", SUCCESS), ("start", SUCCESS), ("stop", SUCCESS)):
+            self.assertEqual(self.call(action), status, self.said)
 
     def test_mounts_beside_it(self):
         """One user is in the mount, and one is in a container. Written data must still reach the disk."""

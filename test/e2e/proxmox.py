@@ -311,6 +311,14 @@ class Storage(StorageTest):
         one.call("activate_storage", "san", "SCFG", IS_TASK="1")
         self.assertEqual(guest.wait(60), 128 + signal.SIGKILL)
         stop(one.start_guest())
+
+        # A failed attempt leaves a dead mount, so nothing is written to the host's root filesystem.
+        one.kill("mount.corral")
+        broken = {**self.storage, "options": "addr=nonsense"}
+        one.refuses("nonsense", "activate_storage", "san", "SCFG", IS_TASK="1", STORAGE=json.dumps(broken))
+        one.refuses("not connected", "status", "san", "SCFG")
+        one.call("activate_storage", "san", "SCFG", IS_TASK="1")
+        stop(one.start_guest())
         self.remove(one)
 
 

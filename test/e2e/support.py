@@ -165,7 +165,8 @@ class Volume:
             raise AssertionError(f"fsck.gfs2 -n: exit {done.returncode}\n{done.stdout}{done.stderr}")
 
     def remove(self):
-        if self.mounted():
+        # A dead mount can fail the lstat(2) of mounted().
+        if self.mounted() or self.in_mount_table():
             run("umount", "-l", self.root, check=False)
         for pid in self.processes():
             with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{pid}/comm") as name:

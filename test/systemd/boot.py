@@ -89,7 +89,7 @@ class BootAndShutdown(OneHost):
         self.host.run("systemctl", "start", "unordered")
         self.power_off()
         self.assertRegex(self.journal(), r"(?s)mount.corral.*membership left.*Stopping wire")
-        self.assertNotRegex(self.journal(), "Failed unmounting.*mydata|mydata.*Failed|rdering cycle")
+        self.assertNotRegex(self.journal(), "Failed unmounting.*mydata|(?<!remount@)mydata.*Failed|rdering cycle")
         bystander = f"{self.url}?initiator=iqn.2026-11.corral.test:bystander"
         listed = json.loads(run(tool("corral"), "node", "list", "--json", bystander).stdout)
         self.assertEqual([node["state"] for node in listed["nodes"]], slots * ["offline"])
@@ -149,6 +149,39 @@ class BootAndShutdown(OneHost):
         self.assertNotIn(server(), (None, first))
         self.host.run("corral", "upgrade", "/mydata")
         # The successor claims its slot before the crashed incarnation's is free.
+        self.work_and_power_off(slots=2)
+
+    def test_start_replaces_a_dead_mount(self):
+        self.host.write("etc/fstab", f"{self.url} /mydata corral _netdev,services 0 0\n")
+        self.host.start()
+        self.host.run("sync", "/mydata/ordered", "/mydata")
+
+        def server():
+            return json.loads(self.host.run("corral", "status", "--local", "--json", "/mydata").stdout)["mount"]["pid"]
+
+        def is_dead():
+            return "not connected" in self.host.run("ls", "/mydata", check=False).stderr
+
+        def start_and_wait():
+            self.host.run("systemctl", "start", "mydata.mount")
+            # systemd ends the job at the first change of the mount table.
+            self.host.run("systemctl", "start", "corral-remount@mydata.service")
+            self.assertIn("ordered", self.host.run("ls", "/mydata").stdout)
+        first = server()
+        self.host.run("systemctl", "start", "mydata.mount")
+        self.assertEqual(server(), first)
+        self.host.run("sh", "-c", f"kill -9 {first}")
+        wait_until(is_dead, "the mount is dead")
+        bystander = f"{self.url}?initiator=iqn.2026-11.corral.test:bystander"
+        run(tool("corral"), "node", "expel", "-y", bystander, "vm1")
+        self.assertIn("expelled", self.host.run("mount", "/mydata", check=False).stderr)
+        self.assertNotEqual(self.host.run("systemctl", "start", "mydata.mount", check=False).returncode, 0)
+        self.assertTrue(is_dead())
+        run(tool("corral"), "node", "admit", bystander, "vm1")
+        start_and_wait()
+        self.host.run("sh", "-c", f"kill -9 {server()}")
+        wait_until(is_dead, "the mount is dead again")
+        start_and_wait()
         self.work_and_power_off(slots=2)
 
     def test_crash_and_upgrade_in_a_mount_unit(self):

@@ -13,7 +13,6 @@
 #include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/sysmacros.h>
-#include <sys/vfs.h>
 #include <unistd.h>
 
 #include "base/disk/device_users.h"
@@ -24,33 +23,11 @@
 #include "fs/fuse/kernel/new_mount_api.h"
 #include "tools/control/control_listener.h"
 #include "tools/control/control_socket.h"
+#include "tools/mount/dead_mount.h"
 
 namespace corral {
 
 namespace {
-constexpr const char* kBlockType = "fuseblk.corral";
-constexpr const char* kPlainType = "fuse.corral";
-
-Result<struct statx> look_at(const std::string& path) {
-  struct statx status{};
-  // This sends no GETATTR. With an audit rule it sends a GETXATTR, so the server must be running, or be dead.
-  if (statx(AT_FDCWD, path.c_str(), AT_STATX_DONT_SYNC | AT_NO_AUTOMOUNT, STATX_TYPE | STATX_MNT_ID, &status) != 0)
-    return fail(errno, "{}: {}", path, strerror(errno));
-  return status;
-}
-
-/// Nothing else is mounted over it.
-bool is_in_sight(const MountEntry& mount) {
-  const Result<struct statx> status = look_at(mount.directory);
-  return status && ((status->stx_mask & STATX_MNT_ID) == 0 || status->stx_mnt_id == mount.id);
-}
-
-/// Its process has ended: calls on its files give an error until it is unmounted.
-bool is_dead(const MountEntry& mount) {
-  struct statfs status{};
-  return statfs(mount.directory.c_str(), &status) != 0 && errno == ENOTCONN;
-}
-
 bool is_block_device(const std::string& path) {
   struct stat status{};
   return stat(path.c_str(), &status) == 0 && S_ISBLK(status.st_mode);
@@ -78,15 +55,24 @@ void write_pages(const std::string& place, const Logger& log) {
 /// Reading the mount table takes /proc and a descriptor. Without them only the mount on `directory` is found.
 std::vector<MountEntry> mounts_to_end(const std::string& directory) {
   if (std::vector<MountEntry> table = read_mount_table(); !table.empty()) return table;
-  const Result<struct statx> status = look_at(directory);
+  const Result<struct statx> status = stat_mount_point(directory);
   if (!status) return {};
   return {{.id = status->stx_mnt_id,
            .device_major = status->stx_dev_major,
            .device_minor = status->stx_dev_minor,
            .root = "/",
            .directory = directory,
-           .type = kBlockType,
+           .type = kBlockMountType,
            .source = ""}};
+}
+
+Result<> mount_source(const std::string& source, const std::string& directory, const char* type, unsigned long flags,
+                      const std::string& options) {
+  const Result<> mounted = mount_in_place(directory, [&](const std::string& target) {
+    return ::mount(source.c_str(), target.c_str(), type, flags, options.c_str()) == 0 ? 0 : errno;
+  });
+  if (!mounted) return std::unexpected(mounted.error().within(fmt::format("mounting {} on {}", source, directory)));
+  return {};
 }
 
 Result<LoopDevice> attach_loop_device(const KernelMount::Request& request) {
@@ -109,8 +95,8 @@ Result<bool> KernelMount::mount_again(const std::string& source, const std::stri
     if (mount.directory == directory || is_dead(mount)) return false;
     // A mount of its own, which does not get what is mounted in the first one. With mount(2) alone, for Linux 5.10 has
     // no mount_setattr(2).
-    const bool mounted = ::mount(mount.directory.c_str(), directory.c_str(), nullptr, MS_BIND, nullptr) == 0 &&
-                         ::mount(nullptr, directory.c_str(), nullptr, MS_PRIVATE, nullptr) == 0 &&
+    TRY_VOID(mount_source(mount.directory, directory, nullptr, MS_BIND, {}));
+    const bool mounted = ::mount(nullptr, directory.c_str(), nullptr, MS_PRIVATE, nullptr) == 0 &&
                          ::mount(nullptr, directory.c_str(), nullptr, MS_REMOUNT | MS_BIND | flags, nullptr) == 0;
     if (!mounted)
       return fail(errno, "{} is mounted on {}; mounting it on {} as well: {}", source, mount.directory, directory,
@@ -125,21 +111,6 @@ bool KernelMount::is_mounted_on(const std::string& source, const std::string& di
   const auto top = std::ranges::find(table.rbegin(), table.rend(), directory, &MountEntry::directory);
   return top != table.rend() && top->is_corral() && top->source != source &&
          behind_loop_device(top->source) == source && !is_dead(*top);
-}
-
-Result<int> KernelMount::detach_dead_mounts(const std::string& directory) {
-  const std::string path = std::filesystem::path(directory + "/").lexically_normal().parent_path();
-  for (int detached = 0;; ++detached) {
-    const std::vector<MountEntry> table = read_mount_table();
-    const auto dead = std::find_if(table.rbegin(), table.rend(), [&](const MountEntry& mount) {
-      return (path == mount.directory || path.starts_with(mount.directory + "/")) && is_dead(mount);
-    });
-    if (dead == table.rend()) return detached;
-    const bool ours = dead->is_corral() && dead->directory == path;
-    if (!ours || umount2(path.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH) != 0)
-      return fail(ENOTCONN, "{}: the process of the mount on {} has exited: unmount that first (umount -l {})",
-                  directory, dead->directory, dead->directory);
-  }
 }
 
 Result<FileDescriptor> KernelMount::open_channel(const Request& request) {
@@ -158,6 +129,8 @@ Result<> KernelMount::mount(int fuse_device, Request request, const Logger& log)
     remember_mount();
     return {};
   }
+  const std::optional<MountEntry> dead = dead_mount_on(request_.directory);
+  replaces_dead_mount_ = dead.has_value();
   std::string options =
       fmt::format("fd={},rootmode=40000,user_id=0,group_id=0,default_permissions,allow_other", fuse_device);
   if (!request_.security_options.empty()) options += "," + request_.security_options;
@@ -176,6 +149,8 @@ Result<> KernelMount::mount(int fuse_device, Request request, const Logger& log)
     mounted = mount_plain(options);
   }
   if (mounted) remember_mount();
+  if (mounted && dead && dead->source != (block_device_.empty() ? request_.source : block_device_))
+    UtabEntry::erase(dead->source, dead->directory);
   if (mounted && !noted_) log.warning("systemd will not see the option _netdev: {}", noted_.error().describe());
   return mounted;
 }
@@ -187,16 +162,17 @@ Result<> KernelMount::mount_as_block_device(const std::string& device, const std
   if (stat(device.c_str(), &status) != 0) return fail(errno, "{}: {}", device, strerror(errno));
   const std::string socket = control_socket_path(major(status.st_rdev), minor(status.st_rdev));
   Result<FileDescriptor> listener = open_control_listener(socket);
-  if (::mount(device.c_str(), request_.directory.c_str(), kBlockType, request_.flags, options.c_str()) == 0) {
+  Result<> mounted = mount_source(device, request_.directory, kBlockMountType, request_.flags, options);
+  if (mounted) {
     block_device_ = device;
     device_number_ = {major(status.st_rdev), minor(status.st_rdev)};
     if (listener) control_listener_ = *std::move(listener);
     return {};
   }
-  const int error = errno;
   if (listener) unlink(socket.c_str());
-  if (error == EBUSY) return fail(EBUSY, "{} is in use, or already mounted on {}", device, request_.directory);
-  return fail(error, "mounting {} on {}: {}", device, request_.directory, strerror(error));
+  if (mounted.error().code() == EBUSY)
+    return fail(EBUSY, "{} is in use, or already mounted on {}", device, request_.directory);
+  return mounted;
 }
 
 bool KernelMount::claim_device() {
@@ -216,9 +192,7 @@ void KernelMount::note_netdev(const std::string& source) {
 
 Result<> KernelMount::mount_plain(const std::string& options) {
   note_netdev(request_.source);
-  if (::mount(request_.source.c_str(), request_.directory.c_str(), kPlainType, request_.flags, options.c_str()) == 0)
-    return {};
-  return fail(errno, "mounting {} on {}: {}", request_.source, request_.directory, strerror(errno));
+  return mount_source(request_.source, request_.directory, kPlainMountType, request_.flags, options);
 }
 
 /// The server reads no request yet, so this must not look the mount point up.
@@ -282,6 +256,19 @@ Result<KernelMount::Unmounted> KernelMount::unmount(const Logger& log) const {
     if (outcome != Unmounted::detached && one != Unmounted::not_ours) outcome = one;
   }
   return outcome;
+}
+
+void KernelMount::undo(const Logger& log) const {
+  if (!replaces_dead_mount_) {
+    [[maybe_unused]] const auto unmounted = unmount(log);
+    return;
+  }
+  for (const MountEntry& mount : read_mount_table()) {
+    const bool is_ours = mount.device_major == device_number_.major && mount.device_minor == device_number_.minor;
+    if (!is_ours || mount.directory != request_.directory) continue;
+    // The mount is dead too, so a failure only keeps the device busy.
+    if (const Result<> covered = cover_mount(mount, log); !covered) log.warning("{}", covered.error().describe());
+  }
 }
 
 Result<KernelMount::Unmounted> KernelMount::unmount_from(const std::string& place) {

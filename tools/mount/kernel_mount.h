@@ -53,13 +53,10 @@ class KernelMount {
   /// not always see that, and mounts it once more.
   static bool is_mounted_on(const std::string& source, const std::string& directory);
 
-  /// Detaches from `directory` the mounts of Corral whose process has ended, so that it can be looked at, and tells how
-  /// many there were. ENOTCONN where the folder is in another dead mount, with what to do.
-  static Result<int> detach_dead_mounts(const std::string& directory);
-
   /// An opened /dev/fuse. An ordinary user's is that of a mount that is there by then.
   Result<FileDescriptor> open_channel(const Request& request);
-  /// Mounts with that channel; the kernel's requests come from then on. EBUSY if the device is in use.
+  /// Mounts with that channel; the kernel's requests come from then on. EBUSY if the device is in use. A dead
+  /// mount on the directory is replaced (dead_mount.h).
   Result<> mount(int fuse_device, Request request, const Logger& log);
 
   /// st_dev of the mount's files; 0:0 where it could not be found out.
@@ -98,6 +95,8 @@ class KernelMount {
   };
   /// Unmounts wherever it is mounted, if need be with files still open. MountHold::binds exempts bind mounts.
   Result<Unmounted> unmount(const Logger& log) const;
+  /// Reverts mount() after a failed start. If that replaced a dead mount, the directory has one again.
+  void undo(const Logger& log) const;
   bool is_user_mount() const { return user_mount_ != nullptr; }
 
   /// MS_REMOUNT with generic flags (ro, nodev, ...): the front is not asked.
@@ -119,6 +118,7 @@ class KernelMount {
   FileDescriptor control_listener_;
   UtabEntry utab_;
   Result<> noted_;  ///< of the last note_netdev()
+  bool replaces_dead_mount_ = false;
   DeviceNumber device_number_;
   std::string block_device_;
   std::string backing_device_info_;  ///< folder of the mount's read-ahead setting

@@ -4,6 +4,7 @@
 #include <cstring>
 #include <filesystem>
 #include <fstream>
+#include <tuple>
 #include <utility>
 
 #include <fcntl.h>
@@ -25,11 +26,29 @@ std::string utab_field(const std::string& text) {
   return field;
 }
 
+std::string utab_path() {
+  const char* chosen = secure_getenv("LIBMOUNT_UTAB");
+  return chosen != nullptr ? chosen : "/run/mount/utab";
+}
+
+/// The start of a mount's line.
+std::string utab_place(const std::string& source, const std::string& target) {
+  return fmt::format("SRC={} TARGET={} ROOT=/ ", utab_field(source), utab_field(target));
+}
+
+/// The rest of the line from "OPTS=" on, or empty.
+std::string utab_options(const std::string& place) {
+  std::ifstream lines(utab_path());
+  for (std::string line; std::getline(lines, line);)
+    if (const std::size_t at = line.find(" OPTS="); line.starts_with(place) && at != std::string::npos)
+      return line.substr(at + 1);
+  return {};
+}
+
 /// Drops the lines that start with `dropped`, and appends `added`. As libmount does it: under flock on utab.lock, by
 /// renaming a new file (lock_simplelock() in libmount/src/lock.c, update_table() in tab_update.c).
 Result<> rewrite_utab(const std::string& dropped, const std::string& added) {
-  const char* chosen = secure_getenv("LIBMOUNT_UTAB");
-  const std::string path = chosen != nullptr ? chosen : "/run/mount/utab";
+  const std::string path = utab_path();
   mkdir(std::filesystem::path(path).parent_path().c_str(), 0755);
   const FileDescriptor lock(open((path + ".lock").c_str(), O_RDONLY | O_CREAT | O_CLOEXEC, 0644));
   if (!lock || flock(lock.get(), LOCK_EX) != 0) return fail(errno, "{}.lock: {}", path, std::strerror(errno));
@@ -51,11 +70,22 @@ Result<> rewrite_utab(const std::string& dropped, const std::string& added) {
 Result<> UtabEntry::write(const std::string& source, const std::string& target, const std::string& options) {
   remove();
   // A line for the same source and target was left by a mount that was killed.
-  const std::string place = fmt::format("SRC={} TARGET={} ROOT=/ ", utab_field(source), utab_field(target));
+  const std::string place = utab_place(source, target);
   const std::string start = fmt::format("{}ATTRS=pid={} ", place, getpid());
   TRY_VOID(rewrite_utab(place, fmt::format("{}OPTS={}\n", start, options)));
   written_ = start;
   return {};
+}
+
+void UtabEntry::copy(const std::string& source, const std::string& target, const std::string& new_source) {
+  const std::string options = utab_options(utab_place(source, target));
+  const std::string place = utab_place(new_source, target);
+  if (!options.empty()) std::ignore = rewrite_utab(place, place + options + '\n');
+}
+
+void UtabEntry::erase(const std::string& source, const std::string& target) {
+  const std::string place = utab_place(source, target);
+  if (!utab_options(place).empty()) std::ignore = rewrite_utab(place, {});
 }
 
 void UtabEntry::remove() {

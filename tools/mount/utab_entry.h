@@ -26,6 +26,10 @@ class UtabEntry {
   Result<> write(const std::string& source, const std::string& target, const std::string& options);
   /// Removes the line, unless umount(8) has.
   void remove();
+  /// For the cover of a dead mount (dead_mount.h), whose line no process owns. Gives `new_source` the options of the
+  /// line for `source`, if there is one. Failures do not stop a mount, and are ignored.
+  static void copy(const std::string& source, const std::string& target, const std::string& new_source);
+  static void erase(const std::string& source, const std::string& target);
   /// For a process that continues the mount.
   const std::string& line() const { return written_; }
   void adopt(std::string line) { written_ = std::move(line); }

@@ -1,4 +1,4 @@
-/// Constants of fsopen(2), fsconfig(2), fsmount(2) and fspick(2). They are in linux/mount.h, which conflicts with
+/// Constants of fsopen(2) and the other new mount calls. They are in linux/mount.h, which conflicts with
 /// sys/mount.h before glibc 2.36.
 #pragma once
 
@@ -11,5 +11,7 @@ constexpr unsigned kConfigCreate = 6;
 constexpr unsigned kConfigReconfigure = 7;
 constexpr unsigned kPickCloseOnExec = 1;
 constexpr unsigned kPickEmptyPath = 8;
+constexpr unsigned kOpenTreeClone = 1;
+constexpr unsigned kMoveMountFromDescriptor = 4;
 
 }  // namespace corral

@@ -142,7 +142,7 @@ Task<Result<>> mount_in_kernel(MountParts& mount) {
     mount.front->connection().disconnect();
     co_await mount.front->connection().ended();
     mount.front->connection().finish();
-    co_await mount.helpers.run([&mount] { [[maybe_unused]] auto undone = mount.kernel_mount.unmount(mount.log); });
+    co_await mount.helpers.run([&mount] { mount.kernel_mount.undo(mount.log); });
     co_return started;
   }
   mount.state.enter(MountPhase::serving);
