@@ -277,6 +277,14 @@ Task<Result<>> DiskFencing::let_in(std::string node) {
   co_return co_await write_header(std::move(header));
 }
 
+Task<Result<bool>> DiskFencing::accept_device() {
+  CO_TRY(cluster::Header header, co_await area_.read_header());
+  if (header.device_changed_ms == 0) co_return false;
+  header.device_changed_ms = 0;
+  CO_TRY_VOID(co_await write_header(std::move(header)));
+  co_return true;
+}
+
 /// Where there is a reservation this program registers first: only registrants can write.
 Task<Result<>> DiskFencing::write_header(cluster::Header header) {
   auto can = co_await capabilities();

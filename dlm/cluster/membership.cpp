@@ -362,6 +362,12 @@ Task<Result<>> Membership::free_slot(FreeSlot action) {
   CO_TRY(Header header, co_await environment_.area.read_header());
   Slot slot{.id = member.node, .cluster = header.cluster, .incarnation = member.incarnation};
   if (found.slot) slot.name = found.slot->name;
+  // With these, a later mount can tell whether it has a copy of the disk (access/clone_detector.h, device_change.h).
+  if (found.slot && found.slot->state != SlotState::joining && !found.slot->alone) {
+    slot.port = found.slot->port;
+    slot.addresses = found.slot->addresses;
+    slot.device = found.slot->device;
+  }
   if (found.slot && found.slot->fenced == FencedLife::earlier)
     slot.fenced = FencedLife::earlier;
   else if (action.may_write)

@@ -7,8 +7,11 @@
 #include <netinet/in.h>
 #include <unistd.h>
 
+#include "base/check.h"
 #include "base/disk/device_identity.h"
 #include "base/host_names.h"
+#include "dlm/cluster/access/device_change.h"
+#include "dlm/cluster/membership/clock_difference.h"
 #include "dlm/cluster/net/address.h"
 #include "fence/probe_writer.h"
 #include "fence/storage_check.h"
@@ -54,8 +57,11 @@ Task<Result<>> check_is_original(Executor& executor, cluster::CloneDetector& clo
          co_await cluster::find_nodes_elsewhere(executor, clone_detector, area));
   if (elsewhere.empty()) co_return Result<>{};
   const std::string& device = area.device().name();
-  co_return fail(EBUSY, "{}: a copy of the disk on which {} work{}: {}", device, cluster::describe_nodes(elsewhere),
-                 elsewhere.size() == 1 ? "s" : "", cluster::advice_for_copy(device));
+  co_return fail(EBUSY,
+                 "{}: a copy of the disk on which {} work{}: mount that disk instead, or unmount it everywhere first; "
+                 "to use the copy beside it, {}",
+                 device, cluster::describe_nodes(elsewhere), elsewhere.size() == 1 ? "s" : "",
+                 cluster::advice_for_copy(device));
 }
 
 /// Another volume of this host may have the cluster's port. Peers read this node's port from its slot, so any will do;
@@ -110,6 +116,29 @@ void ClusterMount::check_health(Executor& executor, const cluster::HealthSetting
   health_runs_->spawn(health_->run());
 }
 
+/// Only a member writes the header, because a reserved disk refuses the write of a node that has not registered.
+Task<void> ClusterMount::report_device_change(WallTime now, Logger log) {
+  CHECK_INVARIANT(arrival_.has_value());
+  const Arrival arrival = *std::exchange(arrival_, std::nullopt);
+  const std::string& device = arrival.area.device().name();
+  auto read = co_await arrival.area.read_header_and_view();
+  if (!read || !read->header || !read->view) {
+    log.warning("{}: cannot read the cluster area, so a change of device would not be noticed", device);
+    co_return;
+  }
+  Header& header = *read->header;
+  if (header.device_changed_ms == 0) {
+    if (!cluster::has_changed_device(arrival.slots, read->view->view, arrival.name, arrival.device)) co_return;
+    header.device_changed_ms = std::max<std::int64_t>(cluster::milliseconds_of(now), 1);
+    // EBUSY: another node that has joined at the same time has recorded it.
+    if (const auto written = co_await arrival.area.write_header(header); !written && written.error().code() != EBUSY)
+      log.warning("{}: cannot record the change of device: {}", device, written.error().describe());
+  }
+  const std::string text = cluster::describe_device_change(header.device_changed_ms, device);
+  log.warning("{}: {}", device, text);
+  node_->events().report_own_event("device-changed", text);
+}
+
 Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loop, NodeDevices& devices,
                                                                   Watchdog& watchdog, NodeSettings settings,
                                                                   LogSink& log, std::uint64_t random_seed,
@@ -142,6 +171,8 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
   // Before anything is written: what a node leaves behind on a disk, a reservation for instance, would be in the way
   // when the copy is made a volume of its own.
   if (!listener) CO_TRY_VOID(co_await check_is_original(loop.executor(), *mount->clone_detector_, *area));
+  CO_TRY(std::vector<cluster::FoundSlot> slots, co_await area->read_slots(cluster::kSlots));
+  mount->arrival_ = {.area = *area, .slots = std::move(slots), .name = options.name, .device = options.device};
   mount->programs_ = std::make_unique<SpawnedPrograms>(loop);
   const FencingParts parts{loop.executor(),         *area,        devices.writes, *mount->programs_, watchdog,
                            *mount->clone_detector_, options.name, logger};

@@ -4,6 +4,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -30,6 +31,9 @@ class ClusterMount {
                                                              std::uint64_t random_seed,
                                                              FileDescriptor listener = FileDescriptor());
   ClusterNode& node() { return *node_; }
+  /// Call once, after the node has joined. Records a change of device (dlm/cluster/access/device_change.h), and reports
+  /// one that is not accepted yet in the log and as an event.
+  Task<void> report_device_change(WallTime now, Logger log);
   /// TlsLinks::listener().
   int listener() const { return links_->listener(); }
 
@@ -37,6 +41,14 @@ class ClusterMount {
   ClusterMount() = default;
   void check_health(Executor& executor, const cluster::HealthSettings& settings, const Logger& log);
 
+  /// What the node has found before its claim overwrote a slot.
+  struct Arrival {
+    cluster::ClusterArea area;
+    std::vector<cluster::FoundSlot> slots;
+    std::string name;
+    std::uint64_t device;
+  };
+  std::optional<Arrival> arrival_;
   std::unique_ptr<cluster::TlsCloneDetector> clone_detector_;
   std::unique_ptr<SpawnedPrograms> programs_;
   std::unique_ptr<cluster::Fencer> fencer_;

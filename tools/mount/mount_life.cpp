@@ -149,6 +149,7 @@ Task<Result<>> MountLife::join() {
   joining_ = true;
   Result<> joined = co_await node.join();
   joining_ = false;
+  if (joined) co_await cluster_->report_device_change(loop_.clock().wall(), Logger(log_));
   co_return joined;
 }
 

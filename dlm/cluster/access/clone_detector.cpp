@@ -1,6 +1,7 @@
 #include "dlm/cluster/access/clone_detector.h"
 
 #include <algorithm>
+#include <bitset>
 #include <tuple>
 
 #include <fmt/format.h>
@@ -37,17 +38,26 @@ Task<Result<std::vector<std::string>>> find_nodes_elsewhere(Executor& executor, 
   CO_TRY(const std::vector<FoundSlot> before, co_await area.read_slots(kSlots));
   std::vector<std::string> elsewhere;
   const auto in_use = [](const FoundSlot& found) { return found.slot && found.slot->state != SlotState::free; };
-  if (std::ranges::none_of(before, in_use)) co_return elsewhere;
-  co_await executor.sleep_for(kSomeHeartbeats);
-  CO_TRY(std::vector<FoundSlot> slots, co_await area.read_slots(kSlots));
+  std::vector<FoundSlot> slots = before;
+  if (std::ranges::any_of(before, in_use)) {
+    co_await executor.sleep_for(kSomeHeartbeats);
+    CO_TRY(slots, co_await area.read_slots(kSlots));
+  }
+  // A node whose heartbeat shows here uses this disk, so there is no need to query it.
+  std::bitset<kSlots> beats;
+  for (std::size_t i = 0; i < slots.size(); ++i)
+    beats[i] = before[i].slot && slots[i].slot && age_of(*before[i].slot) != age_of(*slots[i].slot);
   Scope asked(executor);
   for (std::size_t i = 0; i < slots.size(); ++i) {
-    // A node whose heartbeat shows here uses this disk, so there is no need to query it.
-    const bool beats = before[i].slot && slots[i].slot && age_of(*before[i].slot) != age_of(*slots[i].slot);
-    if (in_use(slots[i]) && !beats) asked.spawn(ask_into(clone_detector, area, *std::move(slots[i].slot), elsewhere));
+    // A running cluster must admit its nodes whatever a former member does, and not wait for a host that is off.
+    const bool is_last_member = beats.none() && slots[i].slot && !slots[i].slot->addresses.empty();
+    if ((in_use(slots[i]) && !beats[i]) || is_last_member)
+      asked.spawn(ask_into(clone_detector, area, *std::move(slots[i].slot), elsewhere));
   }
   co_await asked.join();
   std::ranges::sort(elsewhere);
+  // A node that has returned in another slot is listed twice.
+  elsewhere.erase(std::ranges::unique(elsewhere).begin(), elsewhere.end());
   co_return elsewhere;
 }
 

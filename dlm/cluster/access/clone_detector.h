@@ -34,7 +34,7 @@ class CloneDetector {
 bool is_between_reads(const Slot& before, const Slot& said, const Slot& after);
 
 /// Returns the names of the nodes that certainly use another disk, of which this one is then a copy. Nodes whose
-/// heartbeat shows here are not queried.
+/// heartbeat shows here are not queried. If none shows, the former members in the free slots are queried too.
 Task<Result<std::vector<std::string>>> find_nodes_elsewhere(Executor& executor, CloneDetector& clone_detector,
                                                             ClusterArea area);
 

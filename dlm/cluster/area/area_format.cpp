@@ -20,6 +20,9 @@ namespace {
 
 constexpr std::uint32_t kRecordMagic = 0x434F5241;  // "CORA"
 
+/// The end of the year 9999.
+constexpr std::int64_t kLatestTimeMs = 253'402'300'799'999;
+
 enum class RecordType : std::uint32_t { header = 1, view = 2, slot = 3 };
 
 struct RecordHead {
@@ -55,8 +58,10 @@ struct HeaderBytes {
   std::array<AcknowledgementBytes, kSlots> acknowledged;
   std::array<char, kMostExpelledBytes> expelled;
   std::array<char, kMostHealthProgramBytes> health_program;
+  std::uint8_t reserved;
+  be64 device_changed_ms;
 };
-static_assert(sizeof(HeaderBytes) == 3327 && sizeof(HeaderBytes) <= kRecordBytes);
+static_assert(sizeof(HeaderBytes) == 3336 && sizeof(HeaderBytes) <= kRecordBytes);
 static_assert(offsetof(HeaderBytes, slots) == 72 && offsetof(HeaderBytes, agent_name) == 96 &&
               offsetof(HeaderBytes, acknowledged) == 1024 && offsetof(HeaderBytes, expelled) == 2048 &&
               offsetof(HeaderBytes, health_program) == 3072);
@@ -268,6 +273,7 @@ void encode_header(const Header& header, std::span<std::byte> record) {
   bytes.agent_name_bytes = static_cast<std::uint8_t>(settings.fence_agent.size());
   bytes.agent_options_bytes = static_cast<std::uint16_t>(settings.fence_agent_options.size());
   bytes.expelled_bytes = static_cast<std::uint16_t>(expelled.size());
+  bytes.device_changed_ms = static_cast<std::uint64_t>(header.device_changed_ms);
   const HealthSettings usual;
   if (settings.health.interval_s != usual.interval_s) bytes.health_interval_s = settings.health.interval_s;
   if (settings.health.failures != usual.failures) bytes.health_failures = settings.health.failures;
@@ -295,7 +301,11 @@ Result<Header> decode_header(std::span<const std::byte> record) {
                 .settings = {.failure_timeout_ms = bytes.failure_timeout_ms,
                              .quorum = static_cast<QuorumPolicy>(bytes.quorum.value()),
                              .port = bytes.port,
-                             .fence = static_cast<FencePolicy>(bytes.fence)}};
+                             .fence = static_cast<FencePolicy>(bytes.fence)},
+                .device_changed_ms = static_cast<std::int64_t>(bytes.device_changed_ms.value())};
+  if (header.device_changed_ms < 0 || header.device_changed_ms > kLatestTimeMs)
+    return fail_corrupt("cluster area: header: the time of the change of device, {} ms, is invalid",
+                        header.device_changed_ms);
   if (bytes.agent_name_bytes > kMostAgentNameBytes || bytes.agent_options_bytes > kMostAgentOptionsBytes ||
       bytes.expelled_bytes > kMostExpelledBytes)
     return fail_corrupt("cluster area: header: agent's name of {} bytes, options of {}, names of expelled nodes of {}",

@@ -106,7 +106,7 @@ struct FenceAcknowledgement {
   bool operator==(const FenceAcknowledgement&) const = default;
 };
 
-/// Written by operators' commands only.
+/// Written by operators' commands, and by a node that sets `device_changed_ms`.
 struct Header {
   std::uint64_t generation = 0;  ///< of this state of the record: the highest of the two copies is in force
   Uuid cluster{};
@@ -114,6 +114,8 @@ struct Header {
   Settings settings{};
   std::array<FenceAcknowledgement, kSlots> acknowledged{};  ///< the last one for each slot
   std::vector<std::string> expelled{};                      ///< names of nodes that are not to be let in
+  /// When a node found the volume on another device (access/device_change.h), since 1970; 0: never, or accepted since.
+  std::int64_t device_changed_ms = 0;
 
   bool operator==(const Header&) const = default;
 };

@@ -153,6 +153,11 @@ Observation Observer::conclude() const {
                       .state = state_of(slot, monitor_->life(slot.id), record_),
                       .silence = monitor_->silence(slot.id),
                       .admitted = {}};
+    if (slot.state == SlotState::free) {
+      // No node listens there now.
+      node.slot.addresses.clear();
+      node.slot.port = 0;
+    }
     // A program without a key: nothing at the disk would tell.
     if (slot.alone && slot.state != SlotState::free) node.admitted = !is_acknowledged(header_, slot);
     if (monitor_->life(slot.id) == Life::alive)

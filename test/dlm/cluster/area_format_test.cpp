@@ -22,6 +22,7 @@ Header sample_header() {
                              .fence_agent_options = "ip={node}-bmc"}};
   header.acknowledged[3] = {Incarnation(0xFEED), 17};
   header.expelled = {"one", "two.example"};
+  header.device_changed_ms = 1'700'000'000'000;
   header.cluster[0] = 0xAB;
   header.secret[31] = 0xCD;
   return header;
@@ -106,6 +107,7 @@ TEST_CASE("the records' bytes are those of the specification") {
   CHECK(std::memcmp(record.data() + 160, "ip={node}-bmc", 14) == 0);
   CHECK((byte(1024 + 16 * 3 + 6) == 0xFE && byte(1024 + 16 * 3 + 15) == 17));
   CHECK(std::memcmp(record.data() + 2048, "one\0two.example\0", 17) == 0);
+  CHECK((byte(3330) == 0x01 && byte(3331) == 0x8B && byte(3334) == 0x68));
   encode_view(sample_view(), record.span());
   CHECK((byte(7) == 2 && byte(47) == 12 && byte(51) == 1 && byte(55) == 3 && byte(59) == 2));
   CHECK((byte(63) == 1 && byte(96) == 0xAF && byte(97) == 0x63 && byte(103) == 0x8C));
@@ -226,6 +228,7 @@ TEST_CASE("an area from before there were ways of fencing reads as the default o
   header.settings.fence_agent_options.clear();
   header.acknowledged = {};
   header.expelled.clear();
+  header.device_changed_ms = 0;
   encode_header(header, record.span());
   // Nothing behind the port, as it was written then.
   for (std::size_t i = 86; i < kRecordBytes; ++i)

@@ -11,6 +11,7 @@
 #include "base/counted.h"
 #include "base/ondisk/field_table.h"
 #include "base/quoted.h"
+#include "dlm/cluster/access/device_change.h"
 #include "dlm/cluster/area/settings.h"
 #include "dlm/cluster/net/address.h"
 #include "tools/corral/damage_text.h"
@@ -91,6 +92,7 @@ json to_json(const cluster::Observation& seen, const std::vector<Member>& local)
             {"quorate", votes.quorate() && seen.any_node_alive()}}},
           {"nodes", std::move(nodes)},
           {"expelled", seen.header.expelled},
+          {"device_changed_ms", seen.header.device_changed_ms != 0 ? json(seen.header.device_changed_ms) : json()},
           {"absent", seen.absent_voters()},
           {"problems", seen.problems}};
 }
@@ -400,6 +402,8 @@ std::string StatusReport::text() const {
                     describe_latency(node)});
   }
   text += text_table(rows) + describe_absent_voters(*cluster) + describe_warnings(*cluster);
+  if (cluster->header.device_changed_ms != 0)
+    text += fmt::format("Warning: {}\n", cluster::describe_device_change(cluster->header.device_changed_ms, device));
   if (!cluster->header.expelled.empty())
     text += fmt::format("Expelled, until corral node admit: {}\n", fmt::join(cluster->header.expelled, ", "));
   for (const ObservedNode& node : cluster->nodes)

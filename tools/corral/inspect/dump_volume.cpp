@@ -236,7 +236,8 @@ DumpJson describe(const cluster::Header& header) {
           {"fence_agent", header.settings.fence_agent},
           {"fence_agent_options", header.settings.fence_agent_options},
           {"acknowledged", std::move(acknowledged)},
-          {"expelled", header.expelled}};
+          {"expelled", header.expelled},
+          {"device_changed_ms", header.device_changed_ms}};
 }
 
 DumpJson describe(const cluster::ViewRecord& record) {

@@ -9,6 +9,8 @@
 #include "dlm/cluster/access/volume_gate.h"
 #include "tools/adopt/accept_mapping.h"
 #include "tools/adopt/renew_cluster.h"
+#include "tools/corral/cluster/fencing_session.h"
+#include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/outcome.h"
 #include "tools/mkfs/new_cluster.h"
 #include "tools/mkfs/options.h"
@@ -60,6 +62,14 @@ Task<Result<>> tune(Device& device, SuperblockChange change, bool is_copy, bool 
   co_return co_await change_superblock(volume, std::move(change));
 }
 
+Task<Result<>> accept_device(DiskFencing& fencing, std::string device) {
+  CO_TRY(const bool has_changed, co_await fencing.accept_device());
+  if (has_changed) note_in_syslog(device, "an operator accepted the change of device");
+  fmt::print("{}: {}\n", device,
+             has_changed ? "accepted as the volume's device" : "no mount has recorded a change of device");
+  co_return Result<>{};
+}
+
 }  // namespace
 
 TuneCommand::TuneCommand(CLI::App& app, int& status) {
@@ -71,6 +81,10 @@ TuneCommand::TuneCommand(CLI::App& app, int& status) {
       ->check(CLI::IsMember({"lock_dlm", "lock_nolock"}));
   command->add_flag("--new-secret", replaces_secret_, "Replace the cluster secret");
   command->add_flag("--accept-mapping", accepts_mapping_, "Accept the extents to which a logical volume was moved");
+  CLI::Option* accept = command->add_flag("--accept-device", accepts_device_,
+                                          "Accept the device to which the volume was copied; it may be mounted");
+  for (const char* other : {"-t", "-U", "-p", "--new-secret", "--accept-mapping"})
+    accept->excludes(other);
   command->callback([this, &status] { status = run(); });
 }
 
@@ -91,6 +105,12 @@ Result<SuperblockChange> TuneCommand::wanted() const {
 }
 
 int TuneCommand::run() const {
+  if (accepts_device_) {
+    const std::string device = device_behind(device_);
+    return report(device, with_fencing(device, false, [&](Executor&, DiskFencing& fencing) {
+                    return accept_device(fencing, device);
+                  }));
+  }
   auto change = wanted();
   if (change && !change->lock_protocol && !change->lock_table && !change->uuid && !accepts_mapping_ &&
       !replaces_secret_)

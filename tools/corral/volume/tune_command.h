@@ -1,5 +1,5 @@
 /// corral tune [-t CLUSTER:NAME] [-U UUID] [-p PROTOCOL] [--new-secret] [--accept-mapping] DEVICE: changes a volume
-/// that is not mounted.
+/// that is not mounted. corral tune --accept-device TARGET also works on a mounted one.
 #pragma once
 
 #include <optional>
@@ -29,6 +29,7 @@ class TuneCommand {
   std::string uuid_;
   bool accepts_mapping_ = false;
   bool replaces_secret_ = false;
+  bool accepts_device_ = false;
 };
 
 }  // namespace corral

@@ -27,6 +27,7 @@ const KINDS: Record<string, { severity: Severity; describe: Describe }> = {
     severity: "success",
     describe: (event, about, by) => `${about} was recovered by ${by}${recovery(event)}`,
   },
+  "device-changed": { severity: "warning", describe: (_, about) => `${about} may have mounted a copy` },
   damage: { severity: "danger", describe: () => "The volume is damaged" },
   repaired: { severity: "warning", describe: (_, about) => `${about} repaired damage` },
   "node-joined": { severity: "success", describe: (_, about) => `${about} joined the cluster` },
