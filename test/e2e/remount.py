@@ -50,26 +50,25 @@ class Remount(unittest.TestCase):
         wait_until(lambda: not self.volume.processes(), "the mount process has exited")
 
     def watch(self, *prefix):
-        """Returns a function that ends the watch, and fails if the watcher has seen the bare directory."""
         watcher = subprocess.Popen([*prefix, sys.executable, "-c", WATCHER, self.root], stdin=subprocess.PIPE,
                                    stdout=subprocess.PIPE, text=True)
         self.addCleanup(watcher.wait)
         self.addCleanup(watcher.kill)
-        watcher.stdout.readline()
+        assert watcher.stdout and watcher.stdout.readline()
+        return watcher
 
-        def end():
-            looks, bare = map(int, watcher.communicate()[0].split())
-            self.assertEqual(bare, 0, f"of {looks} looks")
-        end.pid = watcher.pid
-        return end
+    def assert_never_bare(self, watcher):
+        looks, bare = map(int, watcher.communicate()[0].split())
+        self.assertEqual(bare, 0, f"of {looks} looks")
 
     def mounts(self, columns="FSTYPE", place=None):
-        return run("findmnt", "-rno", columns, "-M", place or self.root, "--nocanonicalize", check=False).stdout.splitlines()
+        return run("findmnt", "-rnCo", columns, "-M", place or self.root, check=False).stdout.splitlines()
 
     def assert_dead(self, root=None):
-        for call in (os.listdir, os.statvfs, lambda path: os.mkdir(os.path.join(path, "new"))):
+        root = root or self.root
+        for call, path in ((os.listdir, root), (os.statvfs, root), (os.mkdir, os.path.join(root, "new"))):
             with self.assertRaises(OSError) as caught:
-                call(root or self.root)
+                call(path)  # type: ignore[operator]
             self.assertEqual(caught.exception.errno, errno.ENOTCONN)
 
     def attempt_in_vain(self, *options, device=None, **how):
@@ -93,12 +92,12 @@ class Remount(unittest.TestCase):
         before = self.mounts("OPT-FIELDS", self.parent)
         self.crash("-o", "noexec")
         flags = self.mounts("VFS-OPTIONS,PROPAGATION")
-        end_watch = self.watch()
+        watcher = self.watch()
         for _ in range(2):
             self.assertNotIn("for a moment", self.attempt_in_vain(*REFUSED))
             self.assertEqual(self.mounts("FSTYPE,SOURCE"), [f"fuse.corral {self.volume.image}"])
         self.assertIn("replacing a dead mount", self.volume.mount("-o", "noexec").stderr)
-        end_watch()
+        self.assert_never_bare(watcher)
         self.assertEqual(self.mounts("VFS-OPTIONS,PROPAGATION"), flags)
         self.assertEqual(self.mounts("OPT-FIELDS", self.parent), before)
         self.assert_back_and_unmount()
@@ -122,13 +121,13 @@ class Remount(unittest.TestCase):
         """systemd gives one to every unit with PrivateTmp= or the like."""
         run("mount", "--make-shared", self.parent)
         self.crash()
-        end_watch = self.watch("unshare", "--mount", "--propagation", "slave")
-        inside = f"/proc/{end_watch.pid}/root{self.root}"
+        watcher = self.watch("unshare", "--mount", "--propagation", "slave")
+        inside = f"/proc/{watcher.pid}/root{self.root}"
         self.attempt_in_vain(*REFUSED)
         self.assert_dead(inside)
         self.volume.mount()
         self.assertEqual(os.listdir(inside), ["file"])
-        end_watch()
+        self.assert_never_bare(watcher)
         self.assert_back_and_unmount()
 
     def test_block_device_that_a_process_holds(self):
@@ -151,14 +150,14 @@ class Remount(unittest.TestCase):
 
     def test_failures_at_and_after_the_mount_call(self):
         self.crash()
-        end_watch = self.watch()
+        watcher = self.watch()
         library = os.path.join(os.environ["CORRAL_BUILD"], "test", "e2e", "libfailing-calls.so")
         for call, message in (("mount-fuseblk", "Invalid argument"), ("ancient-protocol", "protocol")):
             said = self.attempt_in_vain(env={**os.environ, "LD_PRELOAD": library, "CORRAL_FAILING": call})
             self.assertIn(message, said)
             self.assertEqual(self.mounts(), ["fuse.corral"])
         self.volume.mount()
-        end_watch()
+        self.assert_never_bare(watcher)
         self.assert_back_and_unmount()
 
     def test_remount_option(self):
@@ -174,7 +173,7 @@ class Remount(unittest.TestCase):
             self.assertEqual(os.listdir(self.root), ["bare"])
 
     def test_netdev_stays(self):
-        """systemd would otherwise take the mount point for a local one, and unmount the next mount after the network."""
+        """systemd would otherwise take the mount point for a local one, and unmount it after the network."""
         self.crash("-o", "_netdev")
         self.attempt_in_vain(*REFUSED)
         self.assertIn("_netdev", run("findmnt", "--mtab", "-no", "OPTIONS", "-M", self.root).stdout)
@@ -197,18 +196,18 @@ class Remount(unittest.TestCase):
         other = os.path.join(self.volume.folder, "mnt")
         run(tool("mount.corral"), device, other)
         self.addCleanup(run, "umount", other)
-        end_watch = self.watch()
+        watcher = self.watch()
         self.volume.mount(device=device)
-        end_watch()
+        self.assert_never_bare(watcher)
         self.assert_back_and_unmount()
 
     def test_attempts_at_once(self):
         self.crash()
-        end_watch = self.watch()
+        watcher = self.watch()
         attempts = [subprocess.Popen(self.volume.mount_command(*options), stderr=subprocess.DEVNULL)
                     for options in (REFUSED, REFUSED, (), REFUSED, REFUSED)]
         codes = [attempt.wait() for attempt in attempts]
-        end_watch()
+        self.assert_never_bare(watcher)
         self.assertEqual(codes[2], 0)
         self.assert_back_and_unmount()
 
