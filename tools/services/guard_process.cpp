@@ -46,8 +46,6 @@ constexpr Duration kLook = 1s;
 constexpr Duration kLookAtKilled = 10ms;
 constexpr Duration kSoonKilled = 1s;
 constexpr Duration kLookAtKept = 250ms;
-/// A check that takes longer has failed.
-constexpr Duration kLongestCheck = 30s;
 
 Duration read_clock(clockid_t id) {
   timespec time{};
@@ -112,6 +110,8 @@ class Guard {
   std::string check_command() const;
   void check();
   void note_check(bool well);
+  void note_freeze(bool frozen);
+  void discount_freeze();
   Time next_check() const;
   void stop();
   void kill_all(const std::string& reason, bool failed);
@@ -139,7 +139,10 @@ class Guard {
   Time check_due_{};  ///< the next check, or the running check's deadline
   Time started_{};
   std::uint32_t failed_checks_ = 0;
-  Time kill_due_{};  ///< when stopping takes too long
+  bool check_timed_out_ = false;   ///< the latest one
+  bool check_met_freeze_ = false;  ///< the same
+  std::optional<Time> frozen_;     ///< during a freeze, the time up to which it is discounted
+  Time kill_due_{};                ///< when stopping takes too long
   Time killed_{};
   std::string reason_;
   bool failed_ = false;
@@ -204,6 +207,7 @@ void Guard::take(const json& message) {
     slept_ = slept();
     say({{"renewed", true}});
   }
+  if (message.contains("frozen")) note_freeze(message.at("frozen") == true);
   if (message.contains("stop")) stop();
   if (message.contains("kill")) kill_all(message.value("kill", ""), true);
 }
@@ -246,8 +250,8 @@ Time Guard::next_look() const {
   const Time time = now();
   if (phase_ == Phase::killing) return time + (time - killed_ < kSoonKilled ? kLookAtKilled : kLookAtKept);
   Time next = std::min(time + kLook, until_ - (slept() - slept_));
-  if (!check_command().empty()) next = std::min(next, check_due_);
-  if (phase_ == Phase::stopping) next = std::min(next, kill_due_);
+  if (phase_ != Phase::stopping && !check_command().empty()) next = std::min(next, check_due_);
+  if (phase_ == Phase::stopping && !frozen_) next = std::min(next, kill_due_);
   return next;
 }
 
@@ -301,11 +305,35 @@ void Guard::check() {
   // A command that fails at startup exits within this time.
   if (check_command().empty()) return note_check(true);
   if (checking_ > 0) {
-    kill(-checking_, SIGKILL);
-    return;
+    // Do not wait for its exit, because it may hang in an uninterruptible system call.
+    kill(-std::exchange(checking_, -1), SIGKILL);
+    check_timed_out_ = true;
+    return note_check(false);
   }
   checking_ = start_command(check_command(), true);
-  check_due_ = now() + kLongestCheck;
+  check_due_ = now() + service_.check_timeout;
+  check_timed_out_ = false;
+  check_met_freeze_ = frozen_.has_value();
+}
+
+/// A freeze blocks the service's writes, and would block them on any other node too. So a check that overlaps a freeze
+/// cannot fail the service, and the service gets a full interval after the thaw.
+void Guard::note_freeze(bool frozen) {
+  if (frozen == frozen_.has_value()) return;
+  discount_freeze();
+  frozen_ = frozen ? std::optional(now()) : std::nullopt;
+  check_met_freeze_ = true;
+  failed_checks_ = 0;
+  if (!frozen && checking_ <= 0) check_due_ = next_check();
+}
+
+/// The start limit and the stop limit do not run during a freeze.
+void Guard::discount_freeze() {
+  if (!frozen_) return;
+  const Duration passed = now() - *frozen_;
+  *frozen_ += passed;
+  started_ += passed;
+  kill_due_ += passed;
 }
 
 /// Check often at first, because others are notified when the service becomes healthy.
@@ -322,16 +350,20 @@ void Guard::note_check(bool well) {
     if (std::exchange(phase_, Phase::running) == Phase::starting) say_state("running");
     return;
   }
+  if (check_met_freeze_) return;
   ++failed_checks_;
+  const std::string cause =
+      check_timed_out_ ? fmt::format("; the last one timed out after {} s", service_.check_timeout.count()) : "";
   if (phase_ == Phase::starting && now() - started_ >= service_.start_limit)
-    return kill_all(fmt::format("its check did not succeed within {} s", service_.start_limit.count()), true);
+    return kill_all(fmt::format("its check did not succeed within {} s{}", service_.start_limit.count(), cause), true);
   if (phase_ == Phase::running && failed_checks_ >= service_.check_failures)
-    kill_all(fmt::format("its check failed {} times in a row", failed_checks_), true);
+    kill_all(fmt::format("its check failed {} times in a row{}", failed_checks_, cause), true);
 }
 
 void Guard::stop() {
   if (phase_ == Phase::stopping || phase_ == Phase::killing) return;
   phase_ = Phase::stopping;
+  discount_freeze();
   kill_due_ = now() + service_.stop_limit;
   reason_ = "stopped";
   say_state("stopping");
@@ -385,7 +417,7 @@ int Guard::run() {
     if (phase_ == Phase::killing) kill_all(reason_, failed_);
     if (mount_ended_) kill_all("the mount process has exited", true);
     if (!may_run()) kill_all("the node's lease has expired", true);
-    if (phase_ == Phase::stopping && now() >= kill_due_) kill_all("killed: it did not stop in time", false);
+    if (phase_ == Phase::stopping && !frozen_ && now() >= kill_due_) kill_all("killed: it did not stop in time", false);
     if (phase_ != Phase::killing) {
       addresses_->maintain();
       check();

@@ -14,6 +14,7 @@
 ///
 ///   to the guard    {"name", "definition", "log", "parent", "until_ns"} with the socket, as the first message
 ///                   {"until_ns"} extends the deadline; {"stop"} stops cleanly; {"kill": the reason} kills at once
+///                   {"frozen": whether a freeze blocks writes} suspends or resumes the checks' verdicts and limits
 ///                   "kill" in the first message stops a systemd unit that another guard has left behind
 ///   from the guard  {"state": "starting", "running" or "stopping", "group": the cgroup directory}
 ///                   {"renewed"} for each deadline that it has accepted

@@ -98,6 +98,7 @@ Result<Service> Service::parse(std::string name, std::string_view text) {
   fields.take("prefer", service.prefer);
   fields.take("check", service.check);
   fields.take("check_interval_s", service.check_interval);
+  fields.take("check_timeout_s", service.check_timeout);
   fields.take("check_failures", service.check_failures);
   fields.take("start_limit_s", service.start_limit);
   fields.take("stop_limit_s", service.stop_limit);
@@ -112,7 +113,7 @@ Result<Service> Service::parse(std::string name, std::string_view text) {
 }
 
 std::string Service::text() const {
-  return json{{"format", kFormat},
+  json object{{"format", kFormat},
               {"command", command},
               {"unit", unit},
               {"addresses", addresses},
@@ -126,9 +127,10 @@ std::string Service::text() const {
               {"enabled", enabled},
               {"move_to", move_to},
               {"moves", moves},
-              {"starts", starts}}
-             .dump(2) +
-         "\n";
+              {"starts", starts}};
+  // Release 0.3.0 refuses a definition with this field, and must compute the same revision for one without it.
+  if (check_timeout != kDefaultCheckTimeout) object["check_timeout_s"] = check_timeout.count();
+  return object.dump(2) + "\n";
 }
 
 std::uint64_t Service::revision() const {
@@ -162,6 +164,8 @@ Result<> Service::validate_fields() const {
     return fail(EINVAL, "\"{}\" is not a valid network interface name", interface);
   if (check_interval < std::chrono::seconds(1) || check_interval > std::chrono::hours(1))
     return fail(EINVAL, "the check interval must be 1 to 3600 seconds");
+  if (check_timeout < std::chrono::seconds(1) || check_timeout > std::chrono::hours(1))
+    return fail(EINVAL, "the check timeout must be 1 to 3600 seconds");
   if (check_failures == 0) return fail(EINVAL, "the number of check failures must be at least 1");
   if (text().size() > kMostDefinitionBytes)
     return fail(EINVAL, "a definition has at most {} bytes: put a long command into a script", kMostDefinitionBytes);

@@ -13,6 +13,8 @@
 
 namespace corral {
 
+inline constexpr std::chrono::seconds kDefaultCheckTimeout{30};
+
 struct Service {
   std::string name;
   std::string command;                 ///< run by sh -c
@@ -22,13 +24,14 @@ struct Service {
   std::vector<std::string> prefer;     ///< node names in order of preference
   std::string check;                   ///< optional; run by sh -c, exits with 0 if healthy
   std::chrono::seconds check_interval{5};
-  std::uint32_t check_failures = 3;      ///< consecutive failures before failover
-  std::chrono::seconds start_limit{60};  ///< time allowed for the first successful check
-  std::chrono::seconds stop_limit{10};   ///< from SIGTERM to SIGKILL
-  bool enabled = true;                   ///< false if the service is stopped
-  std::string move_to;                   ///< target of the last move; empty for any other node
-  std::uint64_t moves = 0;               ///< incremented by each move command
-  std::uint64_t starts = 0;              ///< incremented by each start command, which clears failures
+  std::chrono::seconds check_timeout = kDefaultCheckTimeout;  ///< a check that runs longer has failed
+  std::uint32_t check_failures = 3;                           ///< consecutive failures before failover
+  std::chrono::seconds start_limit{60};                       ///< time allowed for the first successful check
+  std::chrono::seconds stop_limit{10};                        ///< from SIGTERM to SIGKILL
+  bool enabled = true;                                        ///< false if the service is stopped
+  std::string move_to;                                        ///< target of the last move; empty for any other node
+  std::uint64_t moves = 0;                                    ///< incremented by each move command
+  std::uint64_t starts = 0;  ///< incremented by each start command, which clears failures
 
   /// Parses the stored text. Fails with EINVAL and the reason.
   static Result<Service> parse(std::string name, std::string_view text);

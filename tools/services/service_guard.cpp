@@ -121,6 +121,11 @@ void ServiceGuard::allow_until(Time until) {
   send({{"until_ns", nanoseconds(until)}});
 }
 
+/// A message is dropped if the guard is not reading, so the caller repeats this one.
+void ServiceGuard::set_frozen(bool frozen) {
+  send({{"frozen", frozen}});
+}
+
 void ServiceGuard::stop() {
   send({{"stop", true}});
 }

@@ -40,6 +40,7 @@ class ServiceGuard {
   ServiceGuard& operator=(const ServiceGuard&) = delete;
 
   void allow_until(Time until);
+  void set_frozen(bool frozen);
   void stop();  ///< cleanly
   void kill(const std::string& reason);
 

@@ -7,6 +7,7 @@
 
 #include "base/mount_table.h"
 #include "base/ondisk/field_table.h"
+#include "fs/core/frozen_changes.h"
 #include "tools/services/service_files.h"
 #include "tools/services/shared_addresses.h"
 
@@ -117,7 +118,8 @@ Task<void> ServiceManager::keep_time() {
     if (const cluster::Membership* membership = parts_.node.membership()) {
       tick = std::min(tick, membership->core().timing().heartbeat_interval);
       for (const auto& [name, runner] : runners_)
-        if (membership->may_serve()) runner->allow_until(membership->lease_end());
+        if (membership->may_serve())
+          runner->allow_until(membership->lease_end(), are_changes_frozen(parts_.filesystem));
     }
     reconsider();
     std::map<std::string, std::string> problems;

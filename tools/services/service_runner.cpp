@@ -111,8 +111,11 @@ bool ServiceRunner::has_to_move(const Placement& placement) {
   return yields_;
 }
 
-void ServiceRunner::allow_until(Time until) {
-  if (guard_) guard_->allow_until(until);
+/// A node that is leaving cannot wait for the thaw, because its own unmount may be what thaws the volume.
+void ServiceRunner::allow_until(Time until, bool frozen) {
+  if (!guard_) return;
+  guard_->allow_until(until);
+  guard_->set_frozen(frozen && !ending_);
 }
 
 void ServiceRunner::end(bool at_once) {

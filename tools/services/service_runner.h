@@ -64,8 +64,8 @@ class ServiceRunner {
   void see_host(const HostNetwork& network, bool is_mounted_read_only);
   /// Starts, stops or moves the service as the nodes' reports require. It never waits.
   void steer(const std::vector<ServiceNode>& nodes);
-  /// Extends the guard's deadline.
-  void allow_until(Time until);
+  /// Extends the guard's deadline, and tells it whether a freeze blocks the service's writes.
+  void allow_until(Time until, bool frozen);
   /// Stops the service for good, and kills it if `at_once`.
   void end(bool at_once);
 

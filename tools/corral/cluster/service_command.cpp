@@ -27,7 +27,7 @@ constexpr Duration kLookAgain = std::chrono::milliseconds(100);
 /// How long a move waits for its target to become ready.
 constexpr Duration kTargetPatience = std::chrono::milliseconds(1500);
 
-constexpr std::array<std::pair<const char*, const char*>, 10> kFieldsOfOptions{
+constexpr std::array<std::pair<const char*, const char*>, 11> kFieldsOfOptions{
     {{"--command", "command"},
      {"--unit", "unit"},
      {"--address", "addresses"},
@@ -35,6 +35,7 @@ constexpr std::array<std::pair<const char*, const char*>, 10> kFieldsOfOptions{
      {"--prefer", "prefer"},
      {"--check", "check"},
      {"--check-interval", "check_interval_s"},
+     {"--check-timeout", "check_timeout_s"},
      {"--check-failures", "check_failures"},
      {"--start-limit", "start_limit_s"},
      {"--stop-limit", "stop_limit_s"}}};
@@ -172,6 +173,8 @@ void ServiceCommand::add_options_of_service(CLI::App& command) {
   command.add_option("--check", service_.check, "Health check that exits with 0 if healthy");
   command.add_option("--check-interval", check_interval_, "Seconds between checks (default 5)")
       ->transform(time_in_seconds());
+  command.add_option("--check-timeout", check_timeout_, "Seconds until a running check has failed (default 30)")
+      ->transform(time_in_seconds());
   command.add_option("--check-failures", service_.check_failures, "Consecutive failures before failover (default 3)");
   command.add_option("--start-limit", start_limit_, "Seconds for the first check to pass (default 60)")
       ->transform(time_in_seconds());
@@ -182,6 +185,7 @@ void ServiceCommand::add_options_of_service(CLI::App& command) {
 Result<json> ServiceCommand::given_fields() const {
   Service given = service_;
   given.check_interval = std::chrono::seconds(check_interval_);
+  given.check_timeout = std::chrono::seconds(check_timeout_);
   given.start_limit = std::chrono::seconds(start_limit_);
   given.stop_limit = std::chrono::seconds(stop_limit_);
   std::erase(given.addresses, "");

@@ -50,6 +50,7 @@ class ServiceCommand {
   std::string node_;
   Service service_;
   std::uint32_t check_interval_ = 5;
+  std::uint32_t check_timeout_ = kDefaultCheckTimeout.count();
   std::uint32_t start_limit_ = 60;
   std::uint32_t stop_limit_ = 10;
   double timeout_seconds_ = 60;

@@ -81,6 +81,7 @@ json document_of(const Service& service) {
   for (const char* field : kInternalFields)
     document.erase(field);
   document["name"] = service.name;
+  document["check_timeout_s"] = service.check_timeout.count();
   return document;
 }
 
@@ -120,8 +121,11 @@ Result<json> read_document(const std::string& path) {
 
 json export_of(const std::vector<Service>& services) {
   json list = json::array();
-  for (const Service& service : services)
+  for (const Service& service : services) {
     list.push_back(document_of(service));
+    // Release 0.3.0 cannot import this field.
+    if (service.check_timeout == kDefaultCheckTimeout) list.back().erase("check_timeout_s");
+  }
   return {{"format", kExportFormat}, {"services", std::move(list)}};
 }
 

@@ -1,0 +1,14 @@
+#include "fs/core/frozen_changes.h"
+
+#include "fs/core/filesystem.h"
+
+namespace corral {
+
+/// The node that freezes has its exclusive request in the glock's queue, and the other nodes get a callback.
+bool are_changes_frozen(Filesystem& filesystem) {
+  if (!filesystem.volume().writable()) return false;
+  const GlockRef glock = filesystem.glocks().get(kFreezeGlock.type, kFreezeGlock.number);
+  return filesystem.freezer().frozen() || glock->contended() || glock->wanted_elsewhere();
+}
+
+}  // namespace corral
