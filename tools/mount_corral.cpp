@@ -255,13 +255,16 @@ Result<> check_places(CommandLine& line) {
   return {};
 }
 
-/// The command line of the mount's process.
-Result<CommandLine> running_command_line(const std::string& directory) {
+Result<nlohmann::json> ask_mount_on(const std::string& directory, const nlohmann::json& request) {
   struct stat status{};
   if (stat(directory.c_str(), &status) != 0) return fail(errno, "{}: {}", directory, strerror(errno));
   constexpr std::chrono::milliseconds kAnswerLimit{3000};
-  const std::string socket = control_socket_path(major(status.st_dev), minor(status.st_dev));
-  TRY(const nlohmann::json answer, ask_mount(socket, {{"command", "status"}}, kAnswerLimit));
+  return ask_mount(control_socket_path(major(status.st_dev), minor(status.st_dev)), request, kAnswerLimit);
+}
+
+/// The command line of the mount's process.
+Result<CommandLine> running_command_line(const std::string& directory) {
+  TRY(const nlohmann::json answer, ask_mount_on(directory, {{"command", "status"}}));
   std::ifstream file(fmt::format("/proc/{}/cmdline", answer.value("pid", 0)));
   std::vector<std::string> words;
   for (std::string word; std::getline(file, word, '\0');)
@@ -304,6 +307,13 @@ int remount(const CommandLine& line) {
   }
   if (Result<> done = KernelMount::remount(arguments.directory, arguments.kernel_flags); !done) {
     complain(done.error().describe());
+    return kFailed;
+  }
+  // The kernel applies sync only to write(2), and does not tell the server. Release 0.3.0 refuses this command.
+  const bool synchronous = (arguments.kernel_flags & MS_SYNCHRONOUS) != 0;
+  const auto told = ask_mount_on(arguments.directory, {{"command", "remounted"}, {"sync", synchronous}});
+  if (!told && told.error().code() != EINVAL) {
+    complain(told.error().describe());
     return kFailed;
   }
   return 0;

@@ -56,6 +56,8 @@ class Front {
   Task<Result<GlockHolder>> own_data(BlockNo inode);
   /// Makes this node's kernel write back the file's dirty pages and invalidate all of its pages.
   Task<void> drop_pages(BlockNo inode);
+  /// A remount has changed the option sync.
+  void set_synchronous(bool synchronous) { context_.settings.synchronous = synchronous; }
   /// The inode was changed without a request.
   void invalidate_attributes(BlockNo inode) { context_.channel.invalidate_attributes(context_.numbers.to_node(inode)); }
 

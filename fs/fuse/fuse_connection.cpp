@@ -86,6 +86,7 @@ Task<void> FuseConnection::ended() {
   while (!context_.disconnected)
     co_await changed_.wait();
   co_await dispatcher_.tasks().join();
+  co_await slots_.join();
   for (const Message& request : dispatcher_.waiting_requests().take_all())
     context_.channel.answer(request, EIO, {}, true);
   co_await context_.caches.stop();
@@ -194,6 +195,7 @@ void FuseConnection::dispatch(Message message) {
     answer_statistics(std::move(request));
   } else {
     dispatcher_.serve(std::move(request));
+    if (opcode == FUSE_WRITE) slots_.note_write();
   }
 }
 
@@ -274,6 +276,7 @@ void FuseConnection::set_paused(bool paused) {
 std::string FuseConnection::obstacle_to_handover() {
   if (context_.disconnected || !dispatcher_.is_serving()) return "the mount is not serving";
   if (std::string unfinished = dispatcher_.describe_unfinished(); !unfinished.empty()) return unfinished;
+  if (!slots_.is_idle()) return "requests are still running";
   // If exec(2) closed the last reference to the superblock, it would wait for a reply to DESTROY.
   if (context_.caches.is_idle() && !std::exchange(released_for_pause_, true))
     context_.caches.context().spawn(context_.control.release_mount(KernelControl::kAllNodes));
@@ -289,6 +292,7 @@ SavedConnection FuseConnection::agreement() const {
 
 Result<> FuseConnection::adopt(const SavedConnection& connection, const SuperblockName& name) {
   take_agreement(connection.minor, connection.flags);
+  slots_.distrust_limit();
   if (!connection.reaches_mount) return {};
   return dynamic_cast<LinuxControl&>(context_.control).reach_mount_again(name);
 }

@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "base/event_loop.h"
+#include "fs/fuse/background_slots.h"
 #include "fs/fuse/dispatcher.h"
 #include "fs/fuse/kernel/request_throttle.h"
 
@@ -46,6 +47,7 @@ class FuseConnection {
   void finish();
   /// The counters, as a JSON object.
   std::string statistics() const;
+  BackgroundSlots& background_slots() { return slots_; }
 
   /// While paused, no request is read, and those that wait for a file lock are set aside.
   void set_paused(bool paused);
@@ -82,6 +84,7 @@ class FuseConnection {
   Signal changed_;  ///< the protocol is agreed, or the connection has ended
   std::optional<Request> destroy_;
   std::unique_ptr<EventLoop::Watch> watch_;
+  BackgroundSlots slots_{context_};
   RequestThrottle throttle_;
   Scope throttled_;  ///< runs resume_when_admitted()
 };

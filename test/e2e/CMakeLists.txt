@@ -64,6 +64,8 @@ corral_e2e(lifecycle_threads lifecycle.py 4096 ON_DISK WITHOUT_IO_URING Endings 
 corral_e2e(host_faults     host_faults.py 4096)
 corral_e2e(memory          memory.py    4096)
 corral_e2e(no_space        no_space.py  4096)
+corral_e2e(durability      durability.py 4096 PARTS 3)
+corral_e2e(freeze          freeze.py    4096)
 corral_e2e(lost_stores     lost_stores.py 4096)
 corral_e2e(typed_input     typed_input.py 4096)
 corral_e2e(nodes           nodes.py     4096 PARTS 2)

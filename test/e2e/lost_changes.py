@@ -142,7 +142,7 @@ class Fence(LossTest):
         # The record outlives the program and a further loss.
         upgrade(victim.root)
         self.lose()
-        for name in ("synced", "read", "quiet", "."):
+        for name in ("synced", "read", "quiet"):
             self.assertEqual(fsync_error(victim.path(name)), 0, name)
         self.assertEqual(fsync_error(other.path("data")), 0)
         for name in changed:
@@ -158,6 +158,17 @@ class Fence(LossTest):
         self.assertEqual(syncfs, [-1, 0] if requests(victim, "SYNCFS") else [0, 0])
         run(tool("corral"), "lost", "--clear", victim.root)
         self.assertEqual(lost(victim), {})
+        self.finish()
+
+    def test_fsync_of_the_root_reports_any_loss(self):
+        victim, _ = self.start()
+        write(victim.path("data"), OLD, sync=True)
+        fsync_error(victim.root)
+        overwrite(victim.path("data"), NEW)
+        self.lose()
+        self.assertEqual([fsync_error(victim.root) for _ in range(2)], [errno.EIO, 0])
+        self.assertEqual(fsync_error(victim.path("data")), errno.EIO)
+        self.assertIn("Earlier losses are unknown", run(tool("corral"), "lost", self.other.root).stdout)
         self.finish()
 
     def test_an_identity_is_never_reused(self):

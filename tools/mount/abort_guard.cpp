@@ -6,13 +6,10 @@
 #include <string>
 
 #include <fcntl.h>
-#include <fmt/format.h>
-#include <linux/mount.h>
 #include <poll.h>
 #include <sys/prctl.h>
 #include <sys/signalfd.h>
 #include <sys/socket.h>
-#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <syslog.h>
 #include <unistd.h>
@@ -20,6 +17,7 @@
 #include "base/companion_process.h"
 #include "base/disk/dm/device_mapper.h"
 #include "base/memory_lock.h"
+#include "tools/mount/connection_files.h"
 
 namespace corral {
 
@@ -27,25 +25,6 @@ namespace {
 constexpr int kDeath = SIGUSR1;
 /// The last message to the guard.
 constexpr char kOrderlyEnd = 0;
-
-/// glibc has no functions for these calls before 2.36.
-template <class... Arguments>
-int call(long number, Arguments... arguments) {
-  return static_cast<int>(syscall(number, arguments...));
-}
-
-/// The switch that aborts the mount's connection. What is opened stands for this very connection: when that is gone it
-/// does nothing, even if another mount has the number by then.
-FileDescriptor open_abort_switch(KernelMount::DeviceNumber mount) {
-  // Not by way of /sys/fs/fuse/connections, where nothing need be mounted.
-  const FileDescriptor type(call(SYS_fsopen, "fusectl", FSOPEN_CLOEXEC));
-  if (!type || call(SYS_fsconfig, type.get(), FSCONFIG_CMD_CREATE, nullptr, nullptr, 0) != 0) return FileDescriptor();
-  const FileDescriptor connections(call(SYS_fsmount, type.get(), FSMOUNT_CLOEXEC, 0));
-  if (!connections) return FileDescriptor();
-  // Connections are named by the kernel's own form of a device number.
-  const std::string name = fmt::format("{}/abort", mount.major << 20 | mount.minor);
-  return FileDescriptor(openat(connections.get(), name.c_str(), O_WRONLY | O_CLOEXEC));
-}
 
 void log_death(pid_t guarded) {
   openlog("mount.corral", 0, LOG_DAEMON);
@@ -75,7 +54,7 @@ void log_death(pid_t guarded) {
     const ssize_t got = read(telling, &mount, sizeof(mount));
     in_order = got == sizeof(kOrderlyEnd);
     if (got != sizeof(mount)) break;
-    abort_switch = open_abort_switch(mount);
+    abort_switch = open_connection_file(mount, "abort");
   }
   if (supervisor != 0) _exit(in_order ? 0 : sigqueue(supervisor, AbortGuard::death_signal(), {.sival_int = guarded}));
   if (!in_order) [[maybe_unused]]

@@ -18,7 +18,8 @@ FrontSettings front_settings(const MountArguments& arguments, bool clustered) {
   settings.acl = arguments.filesystem.acl;
   settings.selinux = access("/sys/fs/selinux", F_OK) == 0;
   settings.outlasts_request_timeout = is_set("/proc/sys/fs/fuse/default_request_timeout");
-  settings.synchronous_names = (arguments.kernel_flags & (MS_SYNCHRONOUS | MS_DIRSYNC)) != 0;
+  settings.synchronous = (arguments.kernel_flags & MS_SYNCHRONOUS) != 0;
+  settings.synchronous_names = (arguments.kernel_flags & MS_DIRSYNC) != 0;
   settings.strict = arguments.strict_coherence;
   settings.follows_client = arguments.follows_client;
   settings.files_survive = arguments.files_survive && clustered;

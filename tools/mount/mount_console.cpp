@@ -132,6 +132,10 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
   // This also works between incarnations, which is when operators need it.
   if (command_of(request) == "events") co_return history_.answer();
   if (command_of(request) == "lost") co_return answer_about_losses(parts_.front->continuity().losses(), request);
+  if (command_of(request) == "remounted") {
+    parts_.front->set_synchronous(request.value("sync", nlohmann::json()) == true);
+    co_return nlohmann::json::object();
+  }
   if (!report_ && command_of(request) == "absence")
     co_return nlohmann::json{{"device", parts_.arguments.device},
                              {"pid", getpid()},

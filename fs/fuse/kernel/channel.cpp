@@ -147,7 +147,7 @@ Message Channel::take_message(std::size_t length) {
     std::memcpy(memory.get() + head, receiving_.data(), rest);
     return Message(std::move(memory), length, {}, 0);
   }
-  if (rest > kCopyLimit)
+  if (rest > kCopyLimit && !compact_)
     return Message(std::move(memory), head, std::exchange(receiving_, buffers_.take(max_write_bytes_)), rest);
   DataBuffers::Buffer payload = buffers_.take(rest);
   std::memcpy(payload.data(), receiving_.data(), rest);

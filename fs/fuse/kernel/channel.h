@@ -74,6 +74,8 @@ class Channel {
   const KernelEnd& kernel() const { return *kernel_; }
   std::uint32_t max_write_bytes() const { return max_write_bytes_; }
   DataBuffers& buffers() { return buffers_; }
+  /// While WRITEs are going to wait for long, the data of each is copied into a buffer of its own size.
+  void set_compact(bool compact) { compact_ = compact; }
 
   enum class Received {
     message,
@@ -168,6 +170,7 @@ class Channel {
   /// Where requests arrive: what comes before a WRITE's data, and the rest.
   alignas(fuse_in_header) std::array<std::byte, sizeof(fuse_in_header) + sizeof(fuse_write_in)> receiving_head_;
   DataBuffers::Buffer receiving_;
+  bool compact_ = false;
   std::vector<Unwanted> held_;
   std::set<std::uint64_t> released_callers_;  ///< requests that are still running
   std::map<std::uint64_t, bool> withheld_;

@@ -19,8 +19,8 @@ struct FrontSettings {
   /// SELinux is enabled, so files may have labels. Without SELinux, `ls -l` still asks for the label of every file
   /// unless it gets EOPNOTSUPP.
   bool selinux = true;
-  /// Directory changes are durable before the reply (mount options sync and dirsync).
-  bool synchronous_names = false;
+  bool synchronous = false;        ///< the mount option sync, see requests/durability.h
+  bool synchronous_names = false;  ///< dirsync
   /// The host has a default request timeout (sysctl fs.fuse.default_request_timeout), after which the kernel aborts the
   /// whole connection. A process may wait longer for a lock, so the server asks for the maximum timeout.
   bool outlasts_request_timeout = false;

@@ -8,6 +8,7 @@
 #include <sys/xattr.h>
 
 #include "fs/fuse/kernel/caller_syscall.h"
+#include "fs/fuse/requests/durability.h"
 
 namespace corral {
 
@@ -55,10 +56,11 @@ Task<void> AttributeRequests::reply_to_refresh(Request request, std::shared_ptr<
   request.succeed_with(encode_attribute_answer(*attributes, context_.volume.block_size, Validity{}));
 }
 
-Task<Result<Attributes>> AttributeRequests::change_inode(BlockNo inode, const AttributeChange& change,
+Task<Result<Attributes>> AttributeRequests::change_inode(const Request& request, const AttributeChange& change,
                                                          const Caller& caller) {
-  CO_TRY(const Attributes changed, co_await context_.operations().attributes.set(inode, change, caller));
-  CO_TRY_VOID(co_await context_.stable_names(inode));
+  CO_TRY(const Attributes changed,
+         co_await context_.operations().attributes.set(context_.inode_of(request), change, caller));
+  CO_TRY_VOID(co_await make_durable(context_, request));
   co_return changed;
 }
 
@@ -66,13 +68,13 @@ Task<Result<Attributes>> AttributeRequests::change_inode(BlockNo inode, const At
 Task<Result<Attributes>> AttributeRequests::change_file(const Request& request, FileChange& file_change,
                                                         const AttributeChange& change, const Caller& caller) {
   CachedFile& file = file_change.file();
-  if (!change.size_bytes) co_return co_await change_inode(file.inode(), change, caller);
+  if (!change.size_bytes) co_return co_await change_inode(request, change, caller);
   CO_TRY(const std::uint64_t before, co_await file_change.begin_truncate(*change.size_bytes));
   file.size().observe(before);
   // EINTR makes the kernel invalidate the attributes. No application sees it.
   if (files_.undoes_failed_write(request) && *change.size_bytes < before && file.size().was_resized_elsewhere())
     co_return fail(EINTR);
-  Result<Attributes> changed = co_await change_inode(file.inode(), change, caller);
+  Result<Attributes> changed = co_await change_inode(request, change, caller);
   // A truncate that fails halfway has still set the size.
   const Result<Attributes> after = changed ? changed : co_await file.attributes();
   if (after) file_change.resized(before, after->size_bytes);
@@ -111,7 +113,7 @@ Task<void> AttributeRequests::set_attributes(Request request) {
       if (change.size_bytes && file->handles().all != 0) file->size().settle_in_background();
     }
   } else {
-    changed = co_await change_inode(inode, change, caller);
+    changed = co_await change_inode(request, change, caller);
   }
   if (!changed) co_return context_.refuse(request, changed.error());
   const std::uint64_t seconds = context_.caches.tell_unconditionally(*changed, stamp);
@@ -161,13 +163,13 @@ Task<void> AttributeRequests::set_xattr(Request request) {
   bool kill_setgid = (in.setxattr_flags & FUSE_SETXATTR_ACL_KILL_SGID) != 0;
   Result<> done = co_await context_.operations().attributes.set_xattr(context_.inode_of(request), std::move(name),
                                                                       {value.begin(), value.end()}, mode, kill_setgid);
-  co_await context_.reply_changed(std::move(request), std::move(done));
+  co_await reply_when_durable(context_, std::move(request), std::move(done));
 }
 
 Task<void> AttributeRequests::remove_xattr(Request request) {
   Result<> done =
       co_await context_.operations().attributes.remove_xattr(context_.inode_of(request), std::string(request.name(0)));
-  co_await context_.reply_changed(std::move(request), std::move(done));
+  co_await reply_when_durable(context_, std::move(request), std::move(done));
 }
 
 namespace {
@@ -250,6 +252,8 @@ Task<void> AttributeRequests::control(Request request) {
   Result<std::vector<std::byte>> out =
       co_await run_control(context_.inode_of(request), in.cmd, argument.first(in.in_size), caller);
   if (!out) co_return context_.refuse(request, out.error());
+  if (const Result<> stable = co_await make_durable(context_, request); !stable)
+    co_return context_.refuse(request, stable.error());
   // The kernel requires exactly the size that it requested.
   out->resize(in.out_size);
   request.succeed_with_head(fuse_ioctl_out{}, *out);

@@ -33,7 +33,7 @@ class AttributeRequests {
   Task<void> reply_to_refresh(Request request, std::shared_ptr<CachedFile> file);
   Task<Result<Attributes>> change_file(const Request& request, FileChange& file_change, const AttributeChange& change,
                                        const Caller& caller);
-  Task<Result<Attributes>> change_inode(BlockNo inode, const AttributeChange& change, const Caller& caller);
+  Task<Result<Attributes>> change_inode(const Request& request, const AttributeChange& change, const Caller& caller);
   Task<void> shut_down(Request request, std::uint64_t how_at);
   Task<Result<std::vector<std::byte>>> run_control(BlockNo inode, std::uint32_t command, std::span<const std::byte> in,
                                                    Caller caller);

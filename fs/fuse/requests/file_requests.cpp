@@ -8,6 +8,7 @@
 
 #include "base/process_state.h"
 #include "fs/fuse/cache/file_change.h"
+#include "fs/fuse/requests/durability.h"
 #include "fs/fuse/requests/early_reply.h"
 
 namespace corral {
@@ -341,11 +342,7 @@ bool FileRequests::undoes_failed_write(const Request& request) {
 FileOperations::WriteHow FileRequests::how_to_write(const Request& request) const {
   const auto& in = request.fixed<fuse_write_in>();
   FileOperations::WriteHow how;
-  how.flags = static_cast<int>(in.flags);
-  // The flags reflect O_DSYNC, RWF_DSYNC and the mount option sync (fuse_write_flags()). After a buffered write the
-  // kernel also sends an FSYNC (fuse_cache_write_iter()). It sends none after asynchronous O_DIRECT or with
-  // FOPEN_DIRECT_IO (fuse_direct_write_iter()).
-  if (!FileHandles::is_direct(in.fh) && (how.flags & O_DIRECT) == 0) how.flags &= ~O_SYNC;
+  how.flags = flags_of_write(in);
   how.from_pages = (in.write_flags & FUSE_WRITE_CACHE) != 0;
   how.write_back = (context_.agreed & FUSE_WRITEBACK_CACHE) != 0 && (in.write_flags & FUSE_WRITE_CACHE) != 0;
   how.kill_set_ids = (in.write_flags & FUSE_WRITE_KILL_SUIDGID) != 0;
@@ -482,7 +479,7 @@ Task<void> FileRequests::allocate(Request request) {
   auto beginning = zeroes && context_.caches.shared() ? begin_zeroing(request, change, end) : change.begin_with_size();
   const Result<std::uint64_t> size = co_await beginning;
   Result<> done = size ? co_await allocate_step(request, change, mode, *size) : std::unexpected(size.error());
-  if (done && FileHandles::is_synchronous(in.fh)) done = co_await context_.operations().files.fsync(inode, true);
+  if (done) done = co_await make_durable(context_, request);
   if (!done && zeroes) {
     // Part of the range may be zeroed, but the kernel drops its pages only after a success (fuse_file_fallocate()). The
     // eviction may wait for a READ, and that READ for the data glock.
@@ -564,8 +561,8 @@ Task<void> FileRequests::copy_range(Request request) {
              : std::unexpected(before.error());
   const std::uint64_t end = copied.value_or(0) != 0 ? in.off_out + *copied : 0;
   if (before) change.resized(*before, std::max(*before, end));
-  if (copied && FileHandles::is_synchronous(in.fh_out)) {
-    if (Result<> stable = co_await context_.operations().files.fsync(to, true); !stable)
+  if (copied) {
+    if (Result<> stable = co_await make_durable(context_, request); !stable)
       copied = std::unexpected(std::move(stable).error());
   }
   co_await change.finish(copied ? end : 0, true, copied.has_value());

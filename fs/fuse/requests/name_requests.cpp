@@ -9,6 +9,7 @@
 #include <sys/stat.h>
 
 #include "fs/fuse/cache/file_change.h"
+#include "fs/fuse/requests/durability.h"
 #include "fs/fuse/requests/open_permission.h"
 
 namespace corral {
@@ -69,7 +70,7 @@ Task<void> NameRequests::reply_new_entry(Request request, std::string name, Resu
   const KernelCaches::Stamp stamp = context_.caches.now();
   context_.caches.note_created(entry->attributes, directory);
   context_.losses.created({entry->attributes.inode, entry->attributes.generation}, directory, name, false);
-  if (Result<> stable = co_await context_.stable_names(directory); !stable) {
+  if (Result<> stable = co_await make_durable(context_, request, entry->attributes.inode); !stable) {
     take_back(*entry);
     co_return context_.refuse(request, stable.error());
   }
@@ -118,7 +119,7 @@ Task<void> NameRequests::make_link(Request request) {
     change.emplace(std::move(file), InodeLock::Holder{.unique = request.header().unique, .locked_page = {}});
   Result<Entry> entry = co_await context_.operations().names.link(inode, context_.inode_of(request), name);
   const std::uint64_t names_seconds = entry ? lease(request, name, entry->attributes) : 0;
-  Result<> done = entry ? co_await context_.stable_names(context_.inode_of(request)) : std::unexpected(entry.error());
+  Result<> done = entry ? co_await make_durable(context_, request, inode) : std::unexpected(entry.error());
   if (change && done) {
     const Result<Attributes> attributes = co_await change->finish_with_attributes();
     if (attributes)
@@ -147,7 +148,7 @@ Task<void> NameRequests::reply_created(Request request, std::string_view name, R
   Result<fuse_open_out> opened =
       co_await files_.open_file(inode, how.flags, request.header().pid, is_new ? Opening::created : Opening::found);
   if (opened) {
-    if (Result<> stable = co_await context_.stable_names(directory); !stable) {
+    if (Result<> stable = co_await make_durable(context_, request, inode); !stable) {
       files_.close_file(inode, how.flags, opened->fh);
       opened = std::unexpected(std::move(stable).error());
     }
@@ -282,14 +283,14 @@ Task<void> NameRequests::unlink(Request request) {
       co_await context_.operations().names.unlink(context_.inode_of(request), std::string(request.name(0)), &survivor);
   if (done) context_.caches.leases().removed(context_.inode_of(request), request.name(0));
   if (survivor.nlink != 0) co_await context_.caches.name_removed(survivor);
-  co_await context_.reply_changed(std::move(request), std::move(done));
+  co_await reply_when_durable(context_, std::move(request), std::move(done));
 }
 
 Task<void> NameRequests::remove_directory(Request request) {
   Result<> done =
       co_await context_.operations().names.remove_directory(context_.inode_of(request), std::string(request.name(0)));
   if (done) context_.caches.leases().removed(context_.inode_of(request), request.name(0));
-  co_await context_.reply_changed(std::move(request), std::move(done));
+  co_await reply_when_durable(context_, std::move(request), std::move(done));
 }
 
 Task<void> NameRequests::rename(Request request) {
@@ -325,8 +326,7 @@ Task<void> NameRequests::rename_to(Request request, std::uint64_t new_node, std:
     context_.caches.leases().moved(context_.inode_of(request), old_name, new_directory, new_name,
                                    mode == RenameMode::exchange);
   if (survivor.nlink != 0) co_await context_.caches.name_removed(survivor);
-  // A rename is one transaction, so one commit makes both directories durable.
-  co_await context_.reply_changed(std::move(request), std::move(done));
+  co_await reply_when_durable(context_, std::move(request), std::move(done));
 }
 
 Task<void> NameRequests::read_link(Request request) {

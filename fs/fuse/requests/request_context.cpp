@@ -109,17 +109,6 @@ void RequestContext::reply_bytes(Request& request, std::uint32_t limit, std::spa
   }
 }
 
-Task<void> RequestContext::reply_changed(Request request, Result<> changed) {
-  if (changed) changed = co_await stable_names(inode_of(request));
-  if (!changed) co_return refuse(request, changed.error());
-  request.succeed();
-}
-
-Task<Result<>> RequestContext::stable_names(BlockNo directory) {
-  if (!settings.synchronous_names) co_return Result<>{};
-  co_return co_await operations().files.fsync(directory, false);
-}
-
 Caller caller_of(const Request& request, std::uint32_t umask) {
   const fuse_in_header& header = request.header();
   Caller caller{.uid = header.uid, .gid = header.gid, .pid = header.pid, .umask = umask};

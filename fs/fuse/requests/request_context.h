@@ -58,10 +58,6 @@ struct RequestContext {
   void refuse(Request& request, const Error& error);
   /// Replies with an xattr value, or with its length if `limit` is 0.
   void reply_bytes(Request& request, std::uint32_t limit, std::span<const std::byte> bytes);
-  /// Replies to a directory or attribute change once it is as durable as the mount options require.
-  Task<void> reply_changed(Request request, Result<> changed);
-  /// With the mount option sync or dirsync, waits until the request's change is on disk.
-  Task<Result<>> stable_names(BlockNo directory);
 
   Executor& executor;
   KernelControl& control;

@@ -1,45 +1,10 @@
 #include "fs/fuse/requests/sync_requests.h"
 
 #include <fcntl.h>
-#include <linux/fs.h>
+
+#include "fs/fuse/requests/durability.h"
 
 namespace corral {
-
-namespace {
-template <class T>
-const T& arguments_of(const Message& request) {
-  return *reinterpret_cast<const T*>(request.arguments().data());
-}
-
-/// The file or directory that the request changes, or 0. The other inodes of a directory operation commit with it.
-std::uint64_t changed_node(const Message& request) {
-  switch (request.header().opcode) {
-    case FUSE_COPY_FILE_RANGE:
-      return arguments_of<fuse_copy_file_range_in>(request).nodeid_out;
-    case FUSE_IOCTL: {
-      const std::uint32_t command = arguments_of<fuse_ioctl_in>(request).cmd;
-      return command == FS_IOC_SETFLAGS || command == FS_IOC_FSSETXATTR ? request.header().nodeid : 0;
-    }
-    case FUSE_WRITE:
-    case FUSE_FALLOCATE:
-    case FUSE_SETATTR:
-    case FUSE_SETXATTR:
-    case FUSE_REMOVEXATTR:
-    case FUSE_CREATE:
-    case FUSE_MKNOD:
-    case FUSE_MKDIR:
-    case FUSE_SYMLINK:
-    case FUSE_LINK:
-    case FUSE_UNLINK:
-    case FUSE_RMDIR:
-    case FUSE_RENAME:
-    case FUSE_RENAME2:
-      return request.header().nodeid;
-    default:
-      return 0;
-  }
-}
-}  // namespace
 
 bool SyncRequests::owes_error(BlockNo inode, std::uint64_t handle) const {
   return context_.losses.any() && context_.losses.owes_error(context_.identity_of(inode), FileHandles::number(handle));
@@ -55,18 +20,29 @@ void SyncRequests::report_loss(Request& request, std::uint64_t handle) {
                              context_.handles.latest_number());
 }
 
-Task<void> SyncRequests::fsync(Request request) {
-  const auto in = request.fixed<fuse_fsync_in>();
+Task<Result<>> SyncRequests::sync_inode(const Request& request) {
+  CO_TRY_VOID(co_await collect_remote_changes(context_, request));
+  if (request.header().nodeid == FUSE_ROOT_ID) co_return co_await sync_volume();
   const BlockNo inode = context_.inode_of(request);
   const std::uint64_t mark = context_.losses.writers().mark();
   FileOperations& files = context_.operations().files;
-  const Result<> done = co_await (request.header().opcode == FUSE_FSYNCDIR
-                                      ? files.fsync_directory(inode)
-                                      : files.fsync(inode, (in.fsync_flags & FUSE_FSYNC_FDATASYNC) != 0));
-  if (!done) co_return context_.refuse(request, done.error());
+  const bool data_only = (request.fixed<fuse_fsync_in>().fsync_flags & FUSE_FSYNC_FDATASYNC) != 0;
+  CO_TRY_VOID(co_await (request.header().opcode == FUSE_FSYNCDIR ? files.fsync_directory(inode)
+                                                                 : files.fsync(inode, data_only)));
   context_.losses.writers().drop(inode, mark);
-  if (owes_error(inode, in.fh)) co_return report_loss(request, in.fh);
-  request.succeed();
+  co_return Result<>{};
+}
+
+Task<void> SyncRequests::fsync(Request request) {
+  if (const Result<> done = co_await sync_inode(request); !done) co_return context_.refuse(request, done.error());
+  Result<std::optional<SyncCaller>> untold;
+  if (request.header().nodeid == FUSE_ROOT_ID) untold = co_await find_untold_caller(request);
+  if (!untold) co_return context_.refuse(request, untold.error());
+  const std::uint64_t handle = request.fixed<fuse_fsync_in>().fh;
+  if (!*untold && !owes_error(context_.inode_of(request), handle)) co_return request.succeed();
+  report_loss(request, handle);
+  if (const std::optional<SyncCaller>& caller = *untold)
+    context_.losses.reported_to_syncfs(caller->process, caller->now);
 }
 
 Task<Result<>> SyncRequests::sync_volume() {
@@ -76,23 +52,29 @@ Task<Result<>> SyncRequests::sync_volume() {
   co_return Result<>{};
 }
 
+/// Returns the request's process if a sync of the whole volume owes it an error. The caller replies without suspending.
+Task<Result<std::optional<SyncCaller>>> SyncRequests::find_untold_caller(const Request& request) {
+  const LostChanges& losses = context_.losses;
+  while (losses.may_owe_syncfs_error() && context_.channel.has_caller(request.header().unique)) {
+    if (context_.caches.context().cut_off) co_return fail(EIO);
+    if (const std::optional<SyncCaller> caller = context_.control.sync_caller(request.header().pid))
+      co_return losses.owes_syncfs_error(caller->process, caller->started) ? caller : std::nullopt;
+    co_await context_.executor.sleep_for(std::chrono::milliseconds(1));
+  }
+  co_return std::nullopt;
+}
+
 /// While this request waits, the host cannot unmount any filesystem that sync(2) has not reached yet. The written data
 /// is durable, whichever node holds the locks by then.
 Task<void> SyncRequests::sync_all(Request request) {
   request.regardless();
   if (const Result<> done = co_await sync_volume(); !done) co_return context_.refuse(request, done.error());
-  LostChanges& losses = context_.losses;
-  while (losses.may_owe_syncfs_error() && context_.channel.has_caller(request.header().unique)) {
-    if (context_.caches.context().cut_off) co_return context_.refuse(request, Error(EIO));
-    if (const std::optional<SyncCaller> caller = context_.control.sync_caller(request.header().pid)) {
-      if (!losses.owes_syncfs_error(caller->process, caller->started)) break;
-      context_.refuse(request, Error(EIO));
-      if (caller->sees_error) losses.reported_to_syncfs(caller->process, caller->now);
-      co_return;
-    }
-    co_await context_.executor.sleep_for(std::chrono::milliseconds(1));
-  }
-  request.succeed();
+  const Result<std::optional<SyncCaller>> untold = co_await find_untold_caller(request);
+  if (!untold) co_return context_.refuse(request, untold.error());
+  const std::optional<SyncCaller>& caller = *untold;
+  if (!caller) co_return request.succeed();
+  context_.refuse(request, Error(EIO));
+  if (caller->sees_error) context_.losses.reported_to_syncfs(caller->process, caller->now);
 }
 
 void SyncRequests::note_writer(const Message& request) {
@@ -102,7 +84,9 @@ void SyncRequests::note_writer(const Message& request) {
   LostWriters& writers = context_.losses.writers();
   const bool has_old_writers = !writers.empty() && now >= next_drop_;
   if (writers.empty() || has_old_writers) next_drop_ = now + 2 * context_.filesystem->volume().options.commit_interval;
-  const auto* write = request.header().opcode == FUSE_WRITE ? &arguments_of<fuse_write_in>(request) : nullptr;
+  const auto* write = request.header().opcode == FUSE_WRITE
+                          ? reinterpret_cast<const fuse_write_in*>(request.arguments().data())
+                          : nullptr;
   const std::uint32_t thread = request.header().pid;
   if (write != nullptr && (write->write_flags & FUSE_WRITE_CACHE) != 0)
     note_mapper(inode, write->fh);

@@ -1,8 +1,12 @@
 /// Handles FSYNC, FSYNCDIR and SYNCFS, which fail if an earlier incarnation has lost changes (loss/lost_changes.h).
-/// It also tells that record what only the requests show: who has changed a file, and which stores were discarded.
+/// An fsync of the root acts as syncfs(2), which does not reach the server before Linux 6.18.
+///
+/// This class also tells that record what only the requests show: who has changed a file, and which stores were
+/// discarded.
 #pragma once
 
 #include <cstdint>
+#include <optional>
 
 #include "fs/fuse/requests/request_context.h"
 
@@ -30,7 +34,9 @@ class SyncRequests {
  private:
   CallerProcess writer_of(std::uint32_t thread, const fuse_write_in* write) const;
   void note_mapper(BlockNo inode, std::uint64_t handle);
+  Task<Result<>> sync_inode(const Request& request);
   Task<Result<>> sync_volume();
+  Task<Result<std::optional<SyncCaller>>> find_untold_caller(const Request& request);
   Task<void> drop_old_writers();
 
   RequestContext& context_;

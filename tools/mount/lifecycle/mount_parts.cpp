@@ -5,7 +5,9 @@
 #include <nlohmann/json.hpp>
 
 #include "base/host_names.h"
+#include "base/mount_table.h"
 #include "base/ondisk/field_table.h"
+#include "tools/mount/connection_files.h"
 #include "tools/mount/front_settings.h"
 
 namespace corral {
@@ -22,6 +24,14 @@ Duration spin_time(const MountArguments& arguments) {
 AbortGuard guard_for(Inheritance* inheritance, const SupervisorLink& supervisor) {
   if (inheritance == nullptr || inheritance->crash()) return AbortGuard(supervisor.process());
   return {inheritance->descriptor("guard"), inheritance->saved().upgrade->guard};
+}
+
+/// Empty if the mount is not in this namespace.
+std::optional<bool> is_mounted_with_sync(KernelMount::DeviceNumber number) {
+  for (const MountEntry& mount : read_mount_table())
+    if (mount.device_major == number.major && mount.device_minor == number.minor)
+      return ("," + mount.options + ",").contains(",sync,");
+  return std::nullopt;
 }
 }  // namespace
 
@@ -103,7 +113,11 @@ void MountParts::make_front(FileDescriptor channel, Filesystem* filesystem, std:
   fuse_device = device;
   FrontSettings settings = front_settings(arguments, is_clustered());
   if (is_clustered()) adapt_to_kernel(settings, kernel_trial, log);
+  // A process that continues a mount has its command line, which a remount may have outdated.
+  if (filesystem == nullptr)
+    settings.synchronous = is_mounted_with_sync(kernel_mount.device_number()).value_or(settings.synchronous);
   front = Front::on_device(loop, device, filesystem, facts, settings, log);
+  front->connection().background_slots().set_limit = BackgroundLimit(helpers, kernel_mount);
   front->watch_deadlocks([this](const std::string& what) { tell_own_event("deadlock", what); });
   front->watch_blocked_opens([this](const std::string& what) {
     log.warning("{}: {}", arguments.directory, what);

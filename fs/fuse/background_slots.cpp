@@ -1,0 +1,52 @@
+#include "fs/fuse/background_slots.h"
+
+#include <algorithm>
+
+#include "base/memory_reserve.h"
+#include "fs/core/frozen_changes.h"
+
+namespace corral {
+
+namespace {
+/// For speed only. Each write of the limit wakes one sleeping thread (fuse_conn_max_background_write() in
+/// fs/fuse/control.c), so it is repeated even if the limit stays the same.
+constexpr Duration kBetweenLooks = std::chrono::milliseconds(10);
+/// See fuse_conn_limit_write().
+constexpr std::size_t kHighestLimit = 65535;
+}  // namespace
+
+/// Other requests take slots too, such as a RELEASE that waits for the thaw.
+bool BackgroundSlots::are_scarce() const {
+  return context_.caches.context().transfers >= context_.settings.background_requests / 2U;
+}
+
+void BackgroundSlots::note_write() {
+  if (set_limit && is_idle() && are_scarce()) following_.spawn(follow());
+}
+
+/// Any request that the kernel sends next may be a WRITE of the largest size.
+std::size_t BackgroundSlots::limit_for_freeze() const {
+  const std::size_t usual = context_.settings.background_requests;
+  const std::size_t budget_bytes =
+      is_memory_short() ? 0 : std::max<std::size_t>(context_.volume.cache_bytes / 4 * 3, usual * kMaxFuseTransferBytes);
+  const std::size_t free_bytes = budget_bytes - std::min(budget_bytes, context_.channel.buffers().used_bytes());
+  const std::size_t further = std::min(usual, free_bytes / kMaxFuseTransferBytes);
+  return std::clamp(context_.caches.context().transfers + further, usual, kHighestLimit);
+}
+
+/// It watches for as long as slots are scarce, because no further WRITE arrives once they are all taken.
+Task<void> BackgroundSlots::follow() {
+  do {
+    co_await context_.executor.sleep_for(kBetweenLooks);
+    if (context_.disconnected) co_return;
+    const bool raises = are_scarce() && context_.filesystem != nullptr && are_changes_frozen(*context_.filesystem);
+    context_.channel.set_compact(raises);
+    if (!std::exchange(is_raised_, raises) && !raises) continue;
+    const Result<> set = co_await set_limit(raises ? limit_for_freeze() : context_.settings.background_requests);
+    if (!set && raises && !std::exchange(has_complained_, true))
+      context_.log.warning("reads may wait for the thaw, because FUSE's max_background cannot be raised: {}",
+                           set.error().describe());
+  } while (is_raised_ || are_scarce());
+}
+
+}  // namespace corral
