@@ -194,7 +194,7 @@ Result<json> ServiceCommand::given_fields() const {
   Service complete = given;
   if (complete.command.empty() && complete.unit.empty()) complete.command = "true";
   TRY_VOID(complete.validate_fields());
-  const json all = document_of(given);
+  const json all = full_document_of(given);
   json fields = json::object();
   for (const auto& [option, field] : kFieldsOfOptions)
     if (part_->count(option) != 0) fields[field] = all.at(field);

@@ -81,6 +81,11 @@ json document_of(const Service& service) {
   for (const char* field : kInternalFields)
     document.erase(field);
   document["name"] = service.name;
+  return document;
+}
+
+json full_document_of(const Service& service) {
+  json document = document_of(service);
   document["check_timeout_s"] = service.check_timeout.count();
   return document;
 }
@@ -121,11 +126,8 @@ Result<json> read_document(const std::string& path) {
 
 json export_of(const std::vector<Service>& services) {
   json list = json::array();
-  for (const Service& service : services) {
+  for (const Service& service : services)
     list.push_back(document_of(service));
-    // Release 0.3.0 cannot import this field.
-    if (service.check_timeout == kDefaultCheckTimeout) list.back().erase("check_timeout_s");
-  }
   return {{"format", kExportFormat}, {"services", std::move(list)}};
 }
 
@@ -140,7 +142,7 @@ Result<json> edit_document(const Service& service) {
   std::error_code error;
   std::string path = std::filesystem::temp_directory_path(error) / fmt::format("corral-{}-XXXXXX.json", service.name);
   const FileDescriptor file(mkostemps(path.data(), static_cast<int>(std::strlen(kDefinitionEnding)), O_CLOEXEC));
-  const json before = document_of(service);
+  const json before = full_document_of(service);
   const std::string text = before.dump(2) + "\n";
   if (!file || write(file.get(), text.data(), text.size()) != std::ssize(text))
     return fail(errno, "{}: {}", path, std::strerror(errno));
@@ -157,7 +159,7 @@ Result<json> edit_document(const Service& service) {
   // A deleted field gets its default. An unchanged one must not undo what another command has done meanwhile.
   Service defaults;
   defaults.name = service.name;
-  json changes = document_of(defaults);
+  json changes = full_document_of(defaults);
   changes.update(*after);
   for (const auto& [name, value] : before.items())
     if (changes.at(name) == value) changes.erase(name);

@@ -12,6 +12,8 @@
 namespace corral {
 
 nlohmann::json document_of(const Service& service);
+/// The same with the default check timeout, which document_of() leaves out so that release 0.3.0 can import it.
+nlohmann::json full_document_of(const Service& service);
 /// The service with those fields of a document replaced. Fails with EINVAL and the reason.
 Result<Service> with_fields(const Service& service, nlohmann::json fields);
 

@@ -7,6 +7,7 @@
 
 #include "base/quoted.h"
 #include "tools/corral/text_table.h"
+#include "tools/services/service.h"
 
 namespace corral {
 
@@ -40,7 +41,8 @@ std::string describe_definition(const json& definition) {
       detail_line("Prefer", joined_field(definition, "prefer")) + detail_line("Check", definition.value("check", ""));
   if (!definition.value("check", "").empty())
     text += detail_line("Check interval", fmt::format("{} s", definition.value("check_interval_s", 0U))) +
-            detail_line("Check timeout", fmt::format("{} s", definition.value("check_timeout_s", 0U))) +
+            detail_line("Check timeout",
+                        fmt::format("{} s", definition.value("check_timeout_s", kDefaultCheckTimeout.count()))) +
             detail_line("Check failures", fmt::format("{}", definition.value("check_failures", 0U)));
   return text + detail_line("Start limit", fmt::format("{} s", definition.value("start_limit_s", 0U))) +
          detail_line("Stop limit", fmt::format("{} s", definition.value("stop_limit_s", 0U)));
