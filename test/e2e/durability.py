@@ -175,8 +175,30 @@ class Way(NamedTuple):
     after: Callable = lambda path: None
 
 
-class Ways:
-    """A subclass has the mount `self.node`, and says how it crashes."""
+class Ways(unittest.TestCase):
+    """A subclass mounts `node`, and says how it crashes."""
+
+    node: Node
+    format: tuple[str, ...] = ()
+
+    def setUp(self):
+        self.folder = tempfile.mkdtemp(prefix="corral-e2e-durability-")
+        self.addCleanup(shutil.rmtree, self.folder)
+        self.image = os.path.join(self.folder, "volume.img")
+        run("truncate", "-s", "128M", self.image)
+        run(tool("mkfs.corral"), "-q", "-O", "-J", "8", *self.format, self.image)
+
+    def new_node(self, number, *options, image=None):
+        node = Node(self.folder, number, image or self.image, ",".join(("commit=600", *options)))
+        self.addCleanup(node.remove)
+        return node
+
+    def mount(self, options):
+        raise NotImplementedError
+
+    def crashed(self, place):
+        """A context manager for the root of a mount that shows what the crash has left."""
+        raise NotImplementedError
 
     def cross(self, way):
         self.mount(way.options)
@@ -270,23 +292,7 @@ def copy_image(source, target):
             os.pwrite(written.fileno(), os.pread(image, end - begin, begin), begin)
 
 
-class Volume(unittest.TestCase):
-    format: tuple[str, ...] = ()
-
-    def setUp(self):
-        self.folder = tempfile.mkdtemp(prefix="corral-e2e-durability-")
-        self.addCleanup(shutil.rmtree, self.folder)
-        self.image = os.path.join(self.folder, "volume.img")
-        run("truncate", "-s", "128M", self.image)
-        run(tool("mkfs.corral"), "-q", "-O", "-J", "8", *self.format, self.image)
-
-    def new_node(self, number, *options, image=None):
-        node = Node(self.folder, number, image or self.image, ",".join(("commit=600", *options)))
-        self.addCleanup(node.remove)
-        return node
-
-
-class SingleNode(Ways, Volume):
+class SingleNode(Ways):
     format = ("-p", "lock_nolock", "-j", "1")
 
     def mount(self, options):
@@ -294,6 +300,7 @@ class SingleNode(Ways, Volume):
 
     @contextlib.contextmanager
     def crashed(self, place):
+        assert self.node.process
         self.node.process.kill()
         self.node.process.wait()
         place.kept.close()
@@ -301,7 +308,7 @@ class SingleNode(Ways, Volume):
         yield start(self.node).root
 
 
-class Cluster(Ways, Volume):
+class Cluster(Ways):
     """A recovery for each pair would take minutes. So the nodes are paused while the disk is copied, and the copy has
     what killing all of them would have left."""
 
@@ -345,7 +352,8 @@ class Cluster(Ways, Volume):
             def open_elsewhere(path):
                 descriptors[path] = files.enter_context(opened(path.replace(self.node.root, self.nodes[1].root)))
 
-            self.cross_mounted(Way(CALLS | STORES, before=open_elsewhere, after=lambda path: os.fsync(descriptors[path])))
+            self.cross_mounted(Way(CALLS | STORES, before=open_elsewhere,
+                                   after=lambda path: os.fsync(descriptors[path])))
 
     def test_remount_with_sync(self):
         self.mount(())
@@ -354,6 +362,8 @@ class Cluster(Ways, Volume):
         upgrade(self.node.root)
         self.cross_mounted(Way({"mkdir": NAMES["mkdir"]}))
 
+
+del Ways  # not a test of its own
 
 if __name__ == "__main__":
     support.main()

@@ -34,7 +34,8 @@ def statistics(node):
 
 def write_asynchronously(path, count, size):
     """Has all these direct writes in flight at once, as far as the kernel lets it. Returns their results."""
-    io_setup, io_destroy, io_getevents, io_submit = {"x86_64": (206, 207, 208, 209), "aarch64": (0, 1, 4, 2)}[platform.machine()]
+    numbers = {"x86_64": (206, 207, 208, 209), "aarch64": (0, 1, 4, 2)}
+    io_setup, io_destroy, io_getevents, io_submit = numbers[platform.machine()]
     context, events = ctypes.c_ulong(), ctypes.create_string_buffer(32 * count)
     source = mmap.mmap(-1, size)
     address = ctypes.addressof(ctypes.c_char.from_buffer(source))
@@ -184,7 +185,8 @@ class Manual(ServiceTest):
     nodes_count = 2
 
     def follow(self, command, node, clone=""):
-        words = command.replace("/mydata", node.root).replace("CLONE", clone).replace(" /mnt", f" {self.folder}/mnt").split()
+        places = {"/mydata": node.root, "CLONE": clone, "/mnt": f"{self.folder}/mnt"}
+        words = [places.get(word, word) for word in command.split()]
         run(tool(words[0]), *words[1:])
 
     def repeat(self, name, command):
@@ -209,8 +211,8 @@ class Manual(ServiceTest):
             write(one.path("documents", name), contents)
         write(f"{self.folder}/database.py", DATABASE.encode())
         write(f"{self.folder}/seen", b"")
-        self.service(one, "add", "app", "--prefer", one.name, "--check-interval", "1", "--check-failures", "6", "--command",
-                     f"cd {self.folder}; echo $CORRAL_MOUNT >> app.starts; "
+        self.service(one, "add", "app", "--prefer", one.name, "--check-interval", "1", "--check-failures", "6",
+                     "--command", f"cd {self.folder}; echo $CORRAL_MOUNT >> app.starts; "
                      f"exec flock $CORRAL_MOUNT/db/lock {sys.executable} database.py $CORRAL_MOUNT/db/data >> commits",
                      "--check", f"cd {self.folder}; echo >> checks; test commits -nt seen && touch seen")
         users = [self.repeat("standby", f"flock -n {two.path('db/lock')} true"),
@@ -233,7 +235,8 @@ class Manual(ServiceTest):
             user.wait()
         self.assertEqual(self.starts(), [one])
         self.assertEqual((set(self.lines("standby")), set(self.lines("mirrors"))), ({"1"}, {"0"}))
-        self.assertEqual({name: read(f"{self.folder}/mirror/{name}") for name in os.listdir(f"{self.folder}/mirror")}, documents)
+        mirror = f"{self.folder}/mirror"
+        self.assertEqual({name: read(f"{mirror}/{name}") for name in os.listdir(mirror)}, documents)
 
         self.follow(commands_of("Using a copy")[0], two, clone)
         try:
