@@ -84,6 +84,12 @@ json document_of(const Service& service) {
   return document;
 }
 
+json full_document_of(const Service& service) {
+  json document = document_of(service);
+  document["check_timeout_s"] = service.check_timeout.count();
+  return document;
+}
+
 Result<Service> with_fields(const Service& service, json fields) {
   if (fields.value("name", json(service.name)) != service.name)
     return fail(EINVAL, "a service cannot be renamed: add a new one, and remove {}", service.name);
@@ -136,7 +142,7 @@ Result<json> edit_document(const Service& service) {
   std::error_code error;
   std::string path = std::filesystem::temp_directory_path(error) / fmt::format("corral-{}-XXXXXX.json", service.name);
   const FileDescriptor file(mkostemps(path.data(), static_cast<int>(std::strlen(kDefinitionEnding)), O_CLOEXEC));
-  const json before = document_of(service);
+  const json before = full_document_of(service);
   const std::string text = before.dump(2) + "\n";
   if (!file || write(file.get(), text.data(), text.size()) != std::ssize(text))
     return fail(errno, "{}: {}", path, std::strerror(errno));
@@ -153,7 +159,7 @@ Result<json> edit_document(const Service& service) {
   // A deleted field gets its default. An unchanged one must not undo what another command has done meanwhile.
   Service defaults;
   defaults.name = service.name;
-  json changes = document_of(defaults);
+  json changes = full_document_of(defaults);
   changes.update(*after);
   for (const auto& [name, value] : before.items())
     if (changes.at(name) == value) changes.erase(name);
