@@ -188,6 +188,10 @@ foreach(block_size ${round_trip_block_sizes})
   set_tests_properties(round_trip_${block_size} PROPERTIES WORKING_DIRECTORY ${CMAKE_CURRENT_SOURCE_DIR}
     LABELS interop TIMEOUT 1800)
 endforeach()
+corral_add_test(repair_volume ${CMAKE_CURRENT_SOURCE_DIR}/interop/repair-volume $<TARGET_FILE_DIR:mkfs.corral>
+  $<TARGET_FILE:test_scrub>)
+set_tests_properties(repair_volume PROPERTIES LABELS "interop;sweep" TIMEOUT 1800)
+set_property(TEST test_scrub_golden APPEND PROPERTY LABELS sweep)
 
 # test/search runs these with fresh seeds. corral-sim has the scenarios of test_simulation and test_kernel_model.
 set_property(TEST test_base test_cluster test_cluster_sim test_dlm_sim test_fs test_fsck test_image_golden test_scrub

@@ -116,7 +116,7 @@ suite_tsan() {
     run_ctest tsan -R '^test_(base|disk|disk_threads|control)$' && test/tsan-mounts build/tsan build/release
 }
 # The kernel's GFS2 and gfs2-utils as judges.
-suite_interop() { build release programs test_interop && run_ctest release -L interop; }
+suite_interop() { build release programs test_interop test_scrub && run_ctest release -L interop; }
 # Real mounts, which mostly wait: for failures to be detected, for nodes to rejoin. test/run builds their programs.
 # This ctest starts one directory lower, so that it does not share its log files with the ctest that runs beside it.
 suite_e2e() { run_ctest release/test -j "$((4 * jobs))" -L e2e; }

@@ -86,6 +86,7 @@ Result<fsck::CheckReport> Run::check(Device& device, fsck::Findings& findings) {
   fsck::CheckOptions options;
   options.write = writes();
   options.only_journals = command_.preen && !command_.force;
+  options.unattended = command_.preen;
   options.truncate = command_.truncate;
   options.progress = [this](std::string_view phase, std::uint64_t done, std::uint64_t total) {
     bar_.update(phase, done, total);

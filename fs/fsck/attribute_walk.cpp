@@ -151,6 +151,11 @@ Task<Result<>> InodeWalk::walk_attributes() {
       if (usable)
         kept.emplace_back(ruling_below.verdict == Verdict::copy ? ruling_below.place.value : below.block.value);
     }
+    // A list without any attributes may be another file's indirect block, so it is not written.
+    if (keep && bad > 0 && kept.empty() && policy_.repairs()) {
+      keep = false;
+      policy_.refuse(pointer, ruling);
+    }
     if (keep) ++blocks_;
     const BlockNo place = ruling.verdict == Verdict::copy ? ruling.place : pointer.block;
     // The list ends with the first 0, so what is left moves together.

@@ -30,6 +30,7 @@ Task<Result<>> check_tree(Volume& volume, bool list_inodes) {
       volume.findings.count() == found_before && volume.duplicates.empty() && volume.damaged_directories.empty();
   if (whole && !list_inodes && accept_names(volume)) co_return Result<>{};
   CO_TRY_VOID(co_await list_all_inodes(volume));
+  CO_TRY_VOID(co_await clear_stray_system_flags(volume));
   CO_TRY_VOID(co_await ensure_top_directories(volume));
   CO_TRY_VOID(co_await rebuild_directories(volume));
   CO_TRY_VOID(co_await separate_duplicates(volume));
@@ -37,7 +38,7 @@ Task<Result<>> check_tree(Volume& volume, bool list_inodes) {
 }
 
 Task<Result<>> check_structures(Volume& volume, SystemRepairs repairs, bool list_inodes) {
-  CO_TRY(repairs.index, co_await load_groups(volume));
+  CO_TRY(repairs.index, co_await load_groups(volume, GroupPurpose::repair));
   CO_TRY_VOID(co_await check_tree(volume, list_inodes));
   co_return co_await check_system_files(volume, std::move(repairs));
 }
@@ -78,6 +79,7 @@ class Check {
  private:
   Task<Result<>> passes();
   Task<Result<>> check_size();
+  Task<Result<>> verify_superblock(const ondisk::Superblock& superblock);
   Task<Result<>> find_nameless_journals(const ondisk::Superblock& superblock, std::vector<OfflineJournal>& journals);
   Task<Result<>> commit();
 
@@ -118,12 +120,21 @@ Task<Result<>> Check::check_size() {
                  holds.error().describe());
 }
 
+/// A replay writes a rebuilt superblock, so the volume that it leads to must be proven first.
+Task<Result<>> Check::verify_superblock(const ondisk::Superblock& superblock) {
+  CO_TRY_VOID(co_await check_size());
+  Findings unreported([](const Finding&) { return Outcome::repaired; });
+  Volume volume(disk_, unreported, [](auto, auto, auto) {}, superblock);
+  CO_TRY_VOID(co_await load_groups(volume, GroupPurpose::repair));
+  co_return Result<>{};
+}
+
 /// The size is checked again whenever a step may have uncovered more of the volume: a rebuilt superblock, or a journal
 /// that holds the rindex of a volume that has just grown.
 Task<Result<>> Check::passes() {
   CO_TRY_VOID(co_await check_size());
-  CO_TRY(const ondisk::Superblock superblock, co_await check_superblock(disk_, findings_));
-  if (findings_.count() > 0) CO_TRY_VOID(co_await check_size());
+  CO_TRY(const ondisk::Superblock superblock, co_await check_superblock(disk_, findings_, options_.unattended));
+  if (findings_.count() > 0) CO_TRY_VOID(co_await verify_superblock(superblock));
   bool all_named = true;
   CO_TRY(const VolumeReader reader, co_await VolumeReader::open(disk_));
   CO_TRY(std::vector<OfflineJournal> found, co_await find_sound_journals(reader, all_named));

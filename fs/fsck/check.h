@@ -26,6 +26,8 @@ struct CheckOptions {
   bool only_journals = false;
   /// If the device is shorter than the volume, discard what is past its end. Otherwise the check fails with ENXIO.
   bool truncate = false;
+  /// Nobody has asked for this repair, as at boot. A root or master directory that is only likely is then refused.
+  bool unattended = false;
   Progress progress{};
 };
 

@@ -8,6 +8,7 @@
 #include "base/ondisk/checksum.h"
 #include "base/ondisk/dirent_walker.h"
 #include "base/ondisk/validate.h"
+#include "fs/fsck/height_probe.h"
 
 namespace corral::fsck {
 
@@ -89,6 +90,26 @@ std::string mend_directory(BlockSource& volume, std::span<std::byte> block) {
   return fmt::format("set the height to {}", dinode.height.value());
 }
 
+/// A misdirected write has put another inode's dinode here. With a new address it would show that inode's contents.
+Task<Result<bool>> is_foreign_copy(BlockSource& volume, BlockNo inode, const Dinode& dinode) {
+  const BlockNo home(dinode.num.addr);
+  if (home == inode || !volume.contains(home)) co_return false;
+  CO_TRY(const BlockBytes original, co_await volume.read(home));
+  co_return check_dinode(original, home, volume.geometry) &&
+      view<Dinode>(original).num.formal_ino.value() == dinode.num.formal_ino;
+}
+
+Task<Result<std::string>> mend_height(BlockSource& volume, BlockNo inode, std::span<std::byte> block) {
+  auto& dinode = view<Dinode>(block);
+  const bool is_impossible = dinode.height > volume.geometry.max_height() ||
+                             (dinode.height == 0 && dinode.size > volume.geometry.stuffed_bytes());
+  if (!S_ISREG(dinode.mode) || !is_impossible) co_return "";
+  CO_TRY(const ProvenHeight height, co_await lost_height(volume, inode, block));
+  if (!height || *height == dinode.height) co_return "";
+  dinode.height = *height;
+  co_return fmt::format("set the height to {}", *height);
+}
+
 std::string mend_shape(BlockSource& volume, std::span<std::byte> block) {
   auto& dinode = view<Dinode>(block);
   const Geometry& geometry = volume.geometry;
@@ -107,15 +128,11 @@ std::string mend_shape(BlockSource& volume, std::span<std::byte> block) {
     dinode.height = 0;
     return "set the height to 0";
   }
-  if (dinode.height > geometry.max_height()) {
-    const std::uint64_t blocks = std::max<std::uint64_t>(1, geometry.blocks_for(dinode.size));
-    dinode.height = static_cast<std::uint16_t>(geometry.height_for_blocks(blocks));
-    return fmt::format("set the height to {}", dinode.height.value());
-  }
+  if (dinode.height > geometry.max_height()) return S_ISDIR(dinode.mode) ? mend_directory(volume, block) : "";
   if (S_ISDIR(dinode.mode) && (dinode.flags & kDinodeHashedDirectory) != 0) return mend_directory(volume, block);
   if (dinode.height == 0 && dinode.size > geometry.stuffed_bytes()) {
     dinode.size = geometry.stuffed_bytes();
-    return fmt::format("set the size to {}", dinode.size.value());
+    return fmt::format("set the size to {}; any data past it is lost", dinode.size.value());
   }
   if (dinode.size >> 63 != 0) {
     const std::uint64_t reach = dinode.height == 0 ? 0 : geometry.height_capacity_blocks(dinode.height);
@@ -144,8 +161,10 @@ bool has_dot_entry(std::span<const std::byte> block, BlockNo inode) {
   return false;
 }
 
-bool mend_dinode(BlockSource& volume, BlockNo inode, std::span<std::byte> block) {
-  if (signs_of_dinode(view<Dinode>(block), inode, volume) + kMostMissingSigns < kSigns) return false;
+Task<Result<bool>> mend_dinode(BlockSource& volume, BlockNo inode, std::span<std::byte> block) {
+  if (signs_of_dinode(view<Dinode>(block), inode, volume) + kMostMissingSigns < kSigns) co_return false;
+  CO_TRY(const bool is_foreign, co_await is_foreign_copy(volume, inode, view<Dinode>(block)));
+  if (is_foreign) co_return false;
   struct Repair {
     std::string problem;
     std::string repair;
@@ -156,16 +175,19 @@ bool mend_dinode(BlockSource& volume, BlockNo inode, std::span<std::byte> block)
     auto sound = check_dinode(better, inode, volume.geometry);
     if (sound) break;
     std::string repair = mend_identity(volume, inode, better);
+    if (repair.empty()) {
+      CO_TRY(repair, co_await mend_height(volume, inode, better));
+    }
     if (repair.empty()) repair = mend_shape(volume, better);
-    if (repair.empty() || repairs.size() == kMostRepairs) return false;
+    if (repair.empty() || repairs.size() == kMostRepairs) co_return false;
     repairs.push_back({sound.error().describe(), std::move(repair)});
   }
   // Only what leads to a sound inode is worth a question.
   for (Repair& one : repairs)
-    if (!volume.found(Kind::dinode, inode, std::move(one.problem), std::move(one.repair))) return false;
+    if (!volume.found(Kind::dinode, inode, std::move(one.problem), std::move(one.repair))) co_return false;
   std::ranges::copy(better, block.begin());
   volume.write(inode, block);
-  return true;
+  co_return true;
 }
 
 }  // namespace corral::fsck

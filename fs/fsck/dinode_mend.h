@@ -11,6 +11,6 @@ bool has_dot_entry(std::span<const std::byte> block, BlockNo inode);
 
 /// Makes the block pass check_dinode() if so little of it is damaged that it clearly is an inode; each repair is a
 /// finding. False where it is none, or a repair was declined. Writes what it changes.
-bool mend_dinode(BlockSource& volume, BlockNo inode, std::span<std::byte> block);
+Task<Result<bool>> mend_dinode(BlockSource& volume, BlockNo inode, std::span<std::byte> block);
 
 }  // namespace corral::fsck

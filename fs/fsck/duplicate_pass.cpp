@@ -48,7 +48,7 @@ class CollectClaims final : public WalkPolicy {
 /// Gives an inode copies of what is not its own.
 class Separate final : public WalkPolicy {
  public:
-  Separate(Volume& volume, const std::map<BlockNo, Claim>& owners, std::set<BlockNo>& taken, BlockNo inode)
+  Separate(Volume& volume, const std::map<BlockNo, Claim>& owners, std::map<BlockNo, Pointer>& taken, BlockNo inode)
       : volume_(volume), owners_(owners), taken_(taken), inode_(inode) {}
 
   Ruling rule(const Pointer& pointer) override {
@@ -57,25 +57,34 @@ class Separate final : public WalkPolicy {
     if (owner == owners_.end() && !pointer.below_copy) return {Verdict::keep};
     if (!pointer.below_copy) {
       const bool own = owner->second.inode == inode_ && owner->second.use == use_of(pointer.kind);
-      if (own && taken_.insert(pointer.block).second) return {Verdict::keep};
-      // A tree that leads into itself has no copy.
-      if (own && pointer.kind != PointerKind::data) return {Verdict::drop};
+      if (own && taken_.try_emplace(pointer.block, pointer).second) return {Verdict::keep};
+      // A tree that leads into itself has no copy. If two branches join, the second may be the right one.
+      if (own && pointer.kind != PointerKind::data) {
+        const Pointer& earlier = taken_.at(pointer.block);
+        if (pointer.kind != PointerKind::indirect || pointer.first < earlier.first + earlier.span)
+          return {Verdict::drop};
+      }
       if (pointer.kind == PointerKind::leaf) return {Verdict::keep};
     }
     const auto copy = volume_.map.allocate(use_of(pointer.kind));
-    if (!copy) return {Verdict::drop};
-    return {Verdict::copy, *copy};
+    lacks_space_ |= !copy;
+    return copy ? Ruling{Verdict::copy, *copy} : Ruling{Verdict::skip};
   }
   void refuse(const Pointer&, const Ruling& ruling) override {
     if (ruling.verdict == Verdict::copy) volume_.map.set_use(ruling.place, Use::none);
   }
-  bool repairs() const override { return true; }
+  void abandon(const Pointer& pointer, const Ruling& ruling) override {
+    volume_.map.set_use(ruling.verdict == Verdict::copy ? ruling.place : pointer.block, Use::none);
+  }
+  bool repairs() const override { return !lacks_space_; }
+  bool lacks_space() const { return lacks_space_; }
 
  private:
   Volume& volume_;
   const std::map<BlockNo, Claim>& owners_;
-  std::set<BlockNo>& taken_;
+  std::map<BlockNo, Pointer>& taken_;
   BlockNo inode_;
+  bool lacks_space_ = false;
 };
 
 class DuplicatePass {
@@ -92,7 +101,7 @@ class DuplicatePass {
   Claims claims_;
   std::map<BlockNo, Claim> owners_;
   std::map<BlockNo, std::vector<BlockNo>> foreign_;  ///< by inode
-  std::set<BlockNo> taken_;
+  std::map<BlockNo, Pointer> taken_;                 ///< the pointer that keeps each block
   bool declined_ = false;
 };
 
@@ -147,7 +156,7 @@ Task<Result<>> DuplicatePass::separate(BlockNo inode) {
         fmt::format("inode {}: {} of its blocks {} used twice (block {}, {} {})", inode.value, foreign->second.size(),
                     foreign->second.size() == 1 ? "is" : "are", first.value, owner == inode ? "by" : "also by",
                     owner == inode ? "itself" : fmt::format("inode {}", owner.value)),
-        "give it its own copies");
+        "give it its own copies; one of the owners has lost its own contents there");
     declined_ |= !accepted;
     if (!accepted) co_return Result<>{};
     volume_.separated.insert(inode);
@@ -155,6 +164,12 @@ Task<Result<>> DuplicatePass::separate(BlockNo inode) {
   Separate policy(volume_, owners_, taken_, inode);
   InodeWalk walk(volume_, inode, block, policy);
   CO_TRY_VOID(co_await walk.run());
+  // Nothing shows which owner is the damaged one, so neither may lose the block.
+  if (policy.lacks_space())
+    co_return fail(ENOSPC,
+                   "inode {} needs copies of the blocks that it shares, and the volume is full. The repairs were not "
+                   "written. Delete a file that the report does not name, and run fsck.corral again",
+                   inode.value);
   auto& dinode = view<Dinode>(block);
   bool changed = walk.dinode_changed();
   if (foreign != foreign_.end() && !walk.directory_fault() && dinode.blocks != walk.blocks()) {

@@ -2,13 +2,14 @@
 ///
 /// Without a group, every file in such a gap would be deleted. With a wrong one, its bitmap overwrites data. The number
 /// of surviving bitmap blocks gives a group's size to within the reach of one such block, and the next group's bitmap
-/// gives its end. Without this evidence, a group is as large as it can be before its bitmap overwrites data.
+/// gives its end. Without this evidence, a group is as large as it can be before its bitmap meets a referenced block.
+/// The caller verifies the result.
 #pragma once
 
 #include <cstdint>
 #include <vector>
 
-#include "fs/fsck/volume.h"
+#include "fs/fsck/references.h"
 
 namespace corral::fsck {
 
@@ -22,9 +23,13 @@ struct GroupGap {
   bool may_be_unused = false;      ///< the volume may end at `begin`, on a larger device
 };
 
-/// Whether the gap may have had a group with files.
-Task<Result<bool>> begins_with_metadata(Volume& volume, GroupGap gap);
-/// Returns the groups in order. Fails if so much space is without evidence that a guess would destroy too much.
-Task<Result<std::vector<Group>>> groups_in_gap(Volume& volume, GroupGap gap);
+struct InferredGroups {
+  std::vector<Group> groups;  ///< in order
+  /// A block of a new header or bitmap that may hold data of a file that has lost its name, or 0.
+  BlockNo unproven{};
+};
+
+/// Fails if too much space is without evidence.
+Task<Result<InferredGroups>> groups_in_gap(Volume& volume, const References& references, GroupGap gap);
 
 }  // namespace corral::fsck

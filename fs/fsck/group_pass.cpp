@@ -4,10 +4,11 @@
 #include <cstring>
 
 #include "base/ondisk/checksum.h"
-#include "base/ondisk/group_shape.h"
 #include "base/ondisk/new_journal.h"
+#include "base/ondisk/statfs_file.h"
 #include "base/ondisk/validate.h"
 #include "fs/fsck/group_gaps.h"
+#include "fs/fsck/group_states.h"
 #include "journal/offline/volume_reader.h"
 
 namespace corral::fsck {
@@ -31,6 +32,8 @@ class GroupFinder {
   explicit GroupFinder(Volume& volume) : volume_(volume), first_(volume.geometry.superblock() + 1) {}
 
   Task<Result<>> run();
+  /// Fails unless the groups hold every referenced block, and their headers and bitmaps overwrite none.
+  Task<Result<>> verify();
   std::vector<Group>& groups() { return groups_; }
   /// Empty: the index on the disk is right.
   const std::string& problem() const { return problem_; }
@@ -46,11 +49,13 @@ class GroupFinder {
   Task<Result<std::optional<Group>>> header_at(BlockNo block);
   bool overlaps(const Group& group) const;
   bool add(const Group& group);
-  Task<Result<bool>> is_superseded(Group group);
+  Task<Result<bool>> is_stale(Group group);
+  Task<Result<bool>> may_lack_groups();
+  Task<Result<>> add_referenced_groups();
   Task<Result<>> fill_gaps();
   Task<Result<>> fill_gap(BlockNo begin, BlockNo end);
   Task<Result<bool>> worth_searching(BlockNo begin, BlockNo end);
-  Task<Result<bool>> holds_something(BlockNo begin, BlockNo end);
+  Task<Result<>> collect_references();
   Task<Result<>> infer_groups(BlockNo begin, BlockNo end, std::uint64_t least_blocks = kLeastGroupBlocks);
 
   Volume& volume_;
@@ -60,6 +65,9 @@ class GroupFinder {
   std::uint64_t expected_ = 0;  ///< entries that the index has room for
   std::string problem_;
   std::string lookup_problem_;  ///< why the master directory does not lead to the rindex
+  std::string doubt_;           ///< why no layout can be proven
+  /// Collected only once the rindex is in doubt, so that a healthy volume is read once.
+  std::optional<References> references_;
 };
 
 bool GroupFinder::overlaps(const Group& group) const {
@@ -95,8 +103,14 @@ Task<Result<>> GroupFinder::take_entry(const ResourceGroupIndexEntry& entry, std
     co_return Result<>{};
   }
   Group group{.addr = BlockNo(entry.addr), .length = entry.length, .data0 = BlockNo(entry.data0), .data = entry.data};
-  CO_TRY(const std::optional<Group> header, co_await header_at(group.addr));
+  CO_TRY(std::optional<Group> header, co_await header_at(group.addr));
+  // A misdirected write has put another group's header here.
+  if (header && header->data0 != group.data0 && !is_in_place(*header)) header.reset();
   if (header && (header->data0 != group.data0 || header->data != group.data || header->length != group.length)) {
+    // Damage does not change several fields so that they still agree with each other.
+    if (is_in_place(group) && is_in_place(*header))
+      doubt_ =
+          fmt::format("the rindex and the header of resource group {} belong to different volumes", group.addr.value);
     note(fmt::format("rindex entry {}: {} data blocks from block {} on, but the group's header says {} from block {}",
                      index, group.data, group.data0.value, header->data, header->data0.value));
     group = *header;
@@ -170,28 +184,40 @@ Task<Result<>> GroupFinder::read_index() {
   co_return Result<>{};
 }
 
-/// Whether a block is in use in one of the groups that stand there without a gap.
-Task<Result<bool>> GroupFinder::holds_something(BlockNo begin, BlockNo end) {
-  while (begin < end) {
-    CO_TRY(const std::optional<Group> group, co_await header_at(begin));
-    if (!group || group->end() > end) co_return false;
-    CO_TRY(const BlockBytes header, co_await volume_.read(begin));
-    if (view<ResourceGroup>(header).free != group->data) co_return true;
-    begin = group->end();
-  }
-  co_return false;
+Task<Result<>> GroupFinder::collect_references() {
+  if (references_) co_return Result<>{};
+  CO_TRY(references_, co_await References::collect(volume_));
+  co_return Result<>{};
+}
+
+/// False if the statfs file counts no more blocks than the known groups have.
+Task<Result<bool>> GroupFinder::may_lack_groups() {
+  CO_TRY(const VolumeReader reader, co_await VolumeReader::open(volume_.disk));
+  const auto file = co_await reader.system_file("statfs");
+  if (!file && file.error().kind() == ErrorKind::device) co_return std::unexpected(file.error());
+  if (!file || !check_statfs_file(file->block(), file->number(), volume_.geometry)) co_return true;
+  std::uint64_t known = 0;
+  for (const Group& group : groups_)
+    known += group.data;
+  co_return view<StatfsChange>(file->block(), sizeof(Dinode)).total > known;
 }
 
 /// A space between groups hides one where the index is known to be wrong, or where a header stands in front of it.
-/// Behind the last group, headers of empty groups are what growing leaves that was cut off before it changed the index.
+/// After the last group, a header may also be an earlier volume's, or be left by growing that was cut off before it
+/// changed the index. No file references such a group.
 Task<Result<bool>> GroupFinder::worth_searching(BlockNo begin, BlockNo end) {
   if (end - begin < kLeastGroupBlocks) co_return false;
   if (!problem_.empty() || !doubtful_.empty()) co_return true;
   CO_TRY(const std::optional<Group> here, co_await header_at(begin));
-  if (here && here->end() <= end) {
-    if (end.value < volume_.blocks) co_return true;
-    CO_TRY(const bool in_use, co_await holds_something(begin, end));
-    if (in_use) co_return true;
+  const bool has_header = here && here->end() <= end;
+  if (has_header && end.value < volume_.blocks) co_return true;
+  CO_TRY(const bool lacks, co_await may_lack_groups());
+  if (lacks || has_header) {
+    CO_TRY_VOID(co_await collect_references());
+    if (references_->any(begin, end)) {
+      note(fmt::format("rindex: no entry for block {}, which a file references", references_->first(begin, end).value));
+      co_return true;
+    }
   }
   auto before = std::ranges::find(groups_, begin, &Group::end);
   if (before == groups_.end()) co_return false;
@@ -212,23 +238,34 @@ Task<Result<>> GroupFinder::infer_groups(BlockNo begin, BlockNo end, std::uint64
     gap.usual_length = before.length;
     gap.may_be_unused = end.value == volume_.blocks && intact && view<ResourceGroup>(header).skip == 0;
   }
-  CO_TRY(const std::vector<Group> inferred, co_await groups_in_gap(volume_, gap));
-  for (const Group& group : inferred)
+  CO_TRY_VOID(co_await collect_references());
+  CO_TRY(const InferredGroups inferred, co_await groups_in_gap(volume_, *references_, gap));
+  for (const Group& group : inferred.groups)
     add(group);
+  if (inferred.unproven)
+    doubt_ = fmt::format("a resource group header would overwrite block {}, which may belong to a file without a name",
+                         inferred.unproven.value);
   co_return Result<>{};
 }
 
-/// An earlier volume's header survives in the padding before the first stripe. mkfs fills the groups before the root
-/// and master directories with journals, so a header within such a group is the newer one.
-Task<Result<bool>> GroupFinder::is_superseded(Group group) {
-  if (!groups_.empty() && groups_.front().addr < group.addr) co_return false;
-  const BlockNo next_stripe = group.addr + volume_.geometry.blocks_for(GroupAlignment::kMaxWidthBytes);
-  const BlockNo end = std::min({group.end(), next_stripe, volume_.root(), volume_.master()});
-  for (BlockNo block = group.addr + 1; block < end; ++block) {
-    CO_TRY(const std::optional<Group> inner, co_await header_at(block));
-    if (inner && is_in_place(*inner)) co_return true;
+/// An earlier volume's header survives wherever this volume has written nothing. Its bitmap then disagrees with the
+/// files, or has a block in use that holds a header of this volume.
+Task<Result<bool>> GroupFinder::is_stale(Group group) {
+  CO_TRY_VOID(co_await collect_references());
+  CO_TRY(const GroupStates states, co_await read_states(volume_, group));
+  if (states.lost) co_return references_->any(group.addr, group.data0);
+  // A few blocks may disagree because the bitmap is damaged too.
+  std::int64_t agreement = 0;
+  for (BlockNo block = group.data0; block < group.end(); ++block) {
+    const BlockState state = states.at(block - group.data0);
+    if (references_->use(block) != Use::none) {
+      agreement += state == state_for(references_->use(block)) ? 1 : -1;
+    } else if (state != BlockState::free) {
+      CO_TRY(const std::optional<Group> inner, co_await header_at(block));
+      if (inner && is_in_place(*inner)) co_return true;
+    }
   }
-  co_return false;
+  co_return agreement < 0;
 }
 
 Task<Result<>> GroupFinder::fill_gap(BlockNo begin, BlockNo end) {
@@ -238,7 +275,7 @@ Task<Result<>> GroupFinder::fill_gap(BlockNo begin, BlockNo end) {
     CO_TRY(const std::optional<Group> group, co_await header_at(block));
     bool is_found = group && is_in_place(*group) && group->end() <= end;
     if (is_found) {
-      CO_TRY(const bool is_old, co_await is_superseded(*group));
+      CO_TRY(const bool is_old, co_await is_stale(*group));
       is_found = !is_old;
     }
     if (is_found && add(*group)) {
@@ -275,11 +312,49 @@ Task<Result<>> GroupFinder::add_headerless_groups() {
                        .end = i + 1 < known.size() ? known[i + 1].addr : BlockNo(volume_.blocks)};
     bool has_group = next >= known[i].end() || i + 1 < known.size();
     if (!has_group) {
-      CO_TRY(has_group, co_await begins_with_metadata(volume_, gap));
+      CO_TRY(has_group, co_await may_lack_groups());
     }
     if (has_group) CO_TRY_VOID(co_await infer_groups(gap.begin, gap.end));
   }
   co_return Result<>{};
+}
+
+/// Files in a gap prove a group there, whatever the rindex and the headers say.
+Task<Result<>> GroupFinder::add_referenced_groups() {
+  CO_TRY_VOID(co_await collect_references());
+  const std::vector<Group> known = groups_;
+  BlockNo begin = first_;
+  for (std::size_t i = 0; i <= known.size(); ++i) {
+    const BlockNo end = i < known.size() ? known[i].addr : BlockNo(volume_.blocks);
+    if (references_->any(begin, end)) CO_TRY_VOID(co_await infer_groups(begin, end));
+    if (i < known.size()) begin = known[i].end();
+  }
+  co_return Result<>{};
+}
+
+Task<Result<>> GroupFinder::verify() {
+  CHECK_INVARIANT(references_);
+  BlockNo begin = first_;
+  for (std::size_t i = 0; i <= groups_.size() && doubt_.empty(); ++i) {
+    const BlockNo end = i < groups_.size() ? groups_[i].data0 : BlockNo(volume_.blocks);
+    for (BlockNo block = references_->first(begin, end); block < end && doubt_.empty();
+         block = references_->first(block + 1, end)) {
+      CO_TRY(const BlockBytes bytes, co_await volume_.read(block));
+      // The block is what the layout says, so the pointer is wrong.
+      const bool is_bitmap =
+          i < groups_.size() && block >= groups_[i].addr &&
+          has_meta_type(bytes, block == groups_[i].addr ? MetaType::resource_group : MetaType::resource_group_bitmap);
+      if (!is_bitmap)
+        doubt_ =
+            fmt::format("a file references block {}, which no resource group that was found can hold", block.value);
+    }
+    if (i < groups_.size()) begin = groups_[i].end();
+  }
+  if (doubt_.empty()) co_return Result<>{};
+  co_return fail_corrupt(
+      "the resource groups cannot be proven: {}. The repairs were not written. They need the volume's own rindex or "
+      "resource group headers, so restore a backup",
+      doubt_);
 }
 
 Task<Result<>> GroupFinder::run() {
@@ -309,6 +384,7 @@ Task<Result<>> GroupFinder::run() {
   }
   if (counted < expected_) CO_TRY_VOID(co_await infer_groups(begin, BlockNo(volume_.blocks)));
   if (groups_.empty()) co_return fail_corrupt("{}: no resource group can be found", volume_.disk.name());
+  if (!problem_.empty()) CO_TRY_VOID(co_await add_referenced_groups());
   co_return Result<>{};
 }
 
@@ -324,11 +400,12 @@ ResourceGroupIndexEntry index_entry(const Group& group) {
   return entry;
 }
 
-Task<Result<std::optional<std::vector<ResourceGroupIndexEntry>>>> load_groups(Volume& volume) {
+Task<Result<std::optional<std::vector<ResourceGroupIndexEntry>>>> load_groups(Volume& volume, GroupPurpose purpose) {
   GroupFinder finder(volume);
   CO_TRY_VOID(co_await finder.run());
   std::optional<std::vector<ResourceGroupIndexEntry>> index;
   if (!finder.problem().empty()) {
+    if (purpose == GroupPurpose::repair) CO_TRY_VOID(co_await finder.verify());
     if (!volume.found(Kind::resource_index, BlockNo(0), finder.problem(),
                       fmt::format("write an index of {} resource groups", finder.groups().size())))
       co_return fail(ECANCELED, "without the resource groups nothing more can be checked");

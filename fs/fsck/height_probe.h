@@ -1,18 +1,28 @@
-/// The height of a file's tree, judged by the tree itself.
+/// Proves that a dinode records a wrong height.
+///
+/// A wrong height moves every byte of a file, so a lost or empty indirect block must never pass for one. Another height
+/// is accepted only if each pointer above its data leads to an indirect block, and if the tree then has exactly the
+/// blocks that the dinode counts. Where only one block tells the two heights apart, the data must also end at EOF.
+/// A tree that leads to any data at its recorded height is never lowered.
+/// Without this proof the recorded height stays, and with it everything that can be read.
+///
+/// Each function returns the proven height, or nothing.
 #pragma once
 
 #include <optional>
 
-#include "fs/fsck/volume.h"
+#include "fs/fsck/block_source.h"
 
 namespace corral::fsck {
 
-/// The dinode's own height if any of its first pointers leads through so many indirect blocks; else the height that
-/// one of them shows. `dinode` has a height of 2 or more.
-Task<Result<std::uint32_t>> likely_height(BlockSource& volume, std::span<const std::byte> dinode);
+using ProvenHeight = std::optional<std::uint16_t>;
 
-/// A height greater than the dinode's with which the tree has just as many blocks as the dinode counts.
-Task<Result<std::optional<std::uint32_t>>> greater_height(BlockSource& volume, BlockNo inode,
-                                                          std::span<const std::byte> dinode);
+/// For a valid dinode. Most healthy files cost one read for each level.
+Task<Result<ProvenHeight>> lower_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> dinode);
+/// For a valid dinode of a regular file, whose tree has `blocks` at the recorded height.
+Task<Result<ProvenHeight>> greater_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> dinode,
+                                          std::uint64_t blocks);
+/// For a regular file whose recorded height is impossible. The size may confirm the tree in place of the block count.
+Task<Result<ProvenHeight>> lost_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> dinode);
 
 }  // namespace corral::fsck

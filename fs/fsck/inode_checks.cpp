@@ -38,7 +38,8 @@ void check_file_type(BlockSource& volume, BlockNo inode, BlockBytes& block) {
     return volume.write(inode, block);
   }
   if (S_ISDIR(dinode.mode)) return;
-  const bool dot = dinode.height == 0 && has_dot_entry(block, inode);
+  // A file may hold any bytes, but it counts no entries.
+  const bool dot = dinode.height == 0 && dinode.entries != 0 && has_dot_entry(block, inode);
   const bool hashed =
       (dinode.flags & kDinodeHashedDirectory) != 0 && dinode.depth > 0 && dinode.size == sizeof(be64) << dinode.depth;
   const bool directory = dot || hashed;
@@ -58,10 +59,9 @@ void check_file_type(BlockSource& volume, BlockNo inode, BlockBytes& block) {
 
 Task<Result<>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& block) {
   auto& dinode = view<Dinode>(block);
-  if (dinode.height < 2) co_return Result<>{};
-  CO_TRY(const std::uint32_t likely, co_await likely_height(volume, block));
-  if (likely == dinode.height || !found_height(volume, inode, dinode, likely)) co_return Result<>{};
-  dinode.height = static_cast<std::uint16_t>(likely);
+  CO_TRY(const ProvenHeight lower, co_await lower_height(volume, inode, block));
+  if (!lower || !found_height(volume, inode, dinode, *lower)) co_return Result<>{};
+  dinode.height = *lower;
   volume.write(inode, block);
   co_return Result<>{};
 }
@@ -69,11 +69,15 @@ Task<Result<>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& bloc
 void check_block_count(BlockSource& volume, BlockNo inode, BlockBytes& block, const InodeWalk& walk) {
   auto& dinode = view<Dinode>(block);
   bool changed = walk.dinode_changed();
+  // A zeroed pointer looks like a hole, and only the block count shows it.
+  const std::string loss = dinode.blocks > walk.blocks() && walk.bad_pointers() == 0
+                               ? fmt::format("; up to {} blocks are lost", dinode.blocks - walk.blocks())
+                               : "";
   if (!walk.stopped() && !walk.directory_fault() && dinode.blocks != walk.blocks() &&
       volume.found(Kind::dinode, inode,
                    fmt::format("inode {}: says that it has {} blocks, expected {}", inode.value, dinode.blocks.value(),
                                walk.blocks()),
-                   fmt::format("set it to {}", walk.blocks()))) {
+                   fmt::format("set it to {}{}", walk.blocks(), loss))) {
     dinode.blocks = walk.blocks();
     changed = true;
   }
@@ -83,12 +87,10 @@ void check_block_count(BlockSource& volume, BlockNo inode, BlockBytes& block, co
 Task<Result<std::optional<std::uint16_t>>> find_greater_height(BlockSource& volume, BlockNo inode,
                                                                const BlockBytes& block, const InodeWalk& walk) {
   const auto& dinode = view<Dinode>(block);
-  if (dinode.blocks == walk.blocks() || dinode.height == 0 || !S_ISREG(dinode.mode) || walk.stopped() ||
-      walk.bad_pointers() != 0)
-    co_return std::nullopt;
-  CO_TRY(const std::optional<std::uint32_t> height, co_await greater_height(volume, inode, block));
+  if (!S_ISREG(dinode.mode) || walk.stopped() || walk.bad_pointers() != 0) co_return std::nullopt;
+  CO_TRY(const ProvenHeight height, co_await greater_height(volume, inode, block, walk.blocks()));
   if (!height || !found_height(volume, inode, dinode, *height)) co_return std::nullopt;
-  co_return static_cast<std::uint16_t>(*height);
+  co_return height;
 }
 
 }  // namespace corral::fsck

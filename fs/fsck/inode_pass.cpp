@@ -103,7 +103,10 @@ class InodePass {
 
 Task<Result<>> InodePass::look_at_state(BlockNo inode, BlockState state) {
   CO_TRY(BlockBytes block, co_await volume_.read(inode));
-  if (!check_dinode(block, inode, volume_.geometry) && !mend_dinode(volume_, inode, block)) co_return Result<>{};
+  if (!check_dinode(block, inode, volume_.geometry)) {
+    CO_TRY(const bool mended, co_await mend_dinode(volume_, inode, block));
+    if (!mended) co_return Result<>{};
+  }
   co_return co_await take(inode, std::move(block), state == BlockState::unlinked);
 }
 

@@ -48,8 +48,8 @@ Task<Result<>> InodeWalk::run() {
   const std::uint32_t height = dinode().height;
   if (height > 0) {
     const Holder holder{inode_, dinode_, sizeof(Dinode), false};
-    CO_TRY(const bool changed, co_await walk_pointers(holder, height));
-    dinode_changed_ |= changed;
+    CO_TRY(const Walked walked, co_await walk_pointers(holder, height));
+    dinode_changed_ |= walked == Walked::changed;
   }
   if (is_directory()) {
     if ((dinode().flags & kDinodeHashedDirectory) != 0) {
@@ -104,6 +104,7 @@ Task<Result<bool>> InodeWalk::follow(Pointer pointer, Ruling ruling, std::uint32
   if (pointer.kind == PointerKind::data) {
     if (ruling.verdict == Verdict::copy) CO_TRY_VOID(co_await content(pointer, ruling));
     ++blocks_;
+    ++data_seen_;
     co_return true;
   }
   CO_TRY(BlockBytes bytes, co_await content(pointer, ruling));
@@ -122,18 +123,29 @@ Task<Result<bool>> InodeWalk::follow(Pointer pointer, Ruling ruling, std::uint32
   }
   if (ruling.verdict == Verdict::stop) {
     stopped_ = true;
+    ++data_seen_;
     co_return true;
   }
   const bool copied = ruling.verdict == Verdict::copy;
   const BlockNo place = copied ? ruling.place : pointer.block;
   const Holder holder{place, bytes, sizeof(MetaHeader), copied, pointer.first};
-  CO_TRY(const bool changed, co_await walk_pointers(holder, height - 1));
-  if (changed) volume_.write(place, bytes);
-  co_return true;
+  const std::uint64_t data_before = data_seen_;
+  const std::size_t empty_before = empty_.size();
+  CO_TRY(const Walked walked, co_await walk_pointers(holder, height - 1));
+  if (walked == Walked::changed) volume_.write(place, bytes);
+  if (walked != Walked::useless) {
+    // Nothing is lost with such a block, so it covers no range.
+    if (data_seen_ == data_before)
+      empty_.emplace_back(Pointer{pointer.block, pointer.kind, pointer.below_copy}, ruling);
+    co_return true;
+  }
+  empty_.emplace_back(pointer, ruling);
+  for (; empty_.size() > empty_before; empty_.pop_back(), --blocks_)
+    policy_.abandon(empty_.back().first, empty_.back().second);
+  co_return false;
 }
 
-/// True if the holder's bytes were changed and are to be written.
-Task<Result<bool>> InodeWalk::walk_pointers(Holder holder, std::uint32_t height) {
+Task<Result<InodeWalk::Walked>> InodeWalk::walk_pointers(Holder holder, std::uint32_t height) {
   const bool directory = is_directory();
   const PointerKind last = directory ? PointerKind::table : PointerKind::data;
   const PointerKind kind = height == 1 ? last : PointerKind::indirect;
@@ -142,15 +154,19 @@ Task<Result<bool>> InodeWalk::walk_pointers(Holder holder, std::uint32_t height)
   for (std::uint32_t level = 1; level < height; ++level)
     span *= volume_.geometry.indirect_pointers();
   std::vector<std::size_t> dropped;
-  bool changed = false;
+  const std::uint64_t data_before = data_seen_;
+  Walked walked = Walked::unchanged;
   for (std::size_t i = 0; i < all.size(); ++i) {
     if (kind != PointerKind::data)
       slide_window(i, all.size(), [&](std::size_t next) { volume_.expect(BlockNo(all[next])); });
     if (all[i] == 0) continue;
     const Pointer pointer{BlockNo(all[i]), kind, holder.below_copy, holder.first + i * span, span};
     const Ruling ruling = policy_.rule(pointer);
-    stopped_ |= ruling.verdict == Verdict::skip;
-    if (ruling.verdict == Verdict::skip) continue;
+    if (ruling.verdict == Verdict::skip) {
+      stopped_ = true;
+      ++data_seen_;
+      continue;
+    }
     bool good = ruling.verdict != Verdict::drop;
     if (good) {
       CO_TRY(good, co_await follow(pointer, ruling, height));
@@ -159,28 +175,43 @@ Task<Result<bool>> InodeWalk::walk_pointers(Holder holder, std::uint32_t height)
       dropped.push_back(i);
     } else if (ruling.verdict == Verdict::copy) {
       all[i] = ruling.place.value;
-      changed = true;
+      walked = Walked::changed;
     }
   }
-  if (dropped.empty()) co_return changed;
+  if (dropped.empty()) co_return walked;
   bad_pointers_ += dropped.size();
   if (directory) {
     // A table with a hole in it is of no use: the directory is laid out anew from its leaves.
     fault(fmt::format("pointer {} of its block {} points to block {}, which is not part of its hash table", dropped[0],
                       holder.block.value, all[dropped[0]].value()));
-    co_return changed;
+    co_return walked;
   }
-  if (!policy_.repairs()) co_return changed;
+  if (!policy_.repairs()) co_return walked;
+  if (holder.block != inode_ && kind == PointerKind::indirect && data_seen_ == data_before) co_return Walked::useless;
+  co_return clear_pointers(holder, dropped, span) ? Walked::changed : walked;
+}
+
+/// Each pointer covers `span` file blocks. False: declined.
+bool InodeWalk::clear_pointers(Holder holder, std::span<const std::size_t> dropped, std::uint64_t span) {
+  auto all = pointers(holder.bytes, holder.header_bytes);
+  const std::uint64_t size = dinode().size;
+  const auto offset_of = [&](std::size_t index) {
+    const std::uint64_t block = holder.first + index * span;
+    return block < volume_.geometry.blocks_for(size) ? block << volume_.geometry.block_shift() : size;
+  };
+  const std::uint64_t begin = offset_of(dropped.front());
   const bool accepted = volume_.found(
       Kind::block_pointer, holder.block,
       fmt::format("inode {}: {} of the pointers in block {} point{} to no valid block (pointer {}: block {})",
                   inode_.value, dropped.size(), holder.block.value, dropped.size() == 1 ? "s" : "", dropped[0],
                   all[dropped[0]].value()),
-      "clear them; what they held reads as zeros");
-  if (!accepted) co_return changed;
+      begin == size ? "clear them; what they held was past EOF"
+                    : fmt::format("clear them; what they held in bytes {} to {} is lost, and reads as zeros", begin,
+                                  offset_of(dropped.back() + 1) - 1));
+  if (!accepted) return false;
   for (std::size_t i : dropped)
     all[i] = 0;
-  co_return true;
+  return true;
 }
 
 }  // namespace corral::fsck

@@ -5,6 +5,7 @@
 #include <optional>
 #include <span>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "fs/fsck/volume.h"
@@ -47,6 +48,8 @@ class WalkPolicy {
   virtual Ruling rule(const Pointer& pointer) = 0;
   /// The block turned out not to be what the pointer needs.
   virtual void refuse(const Pointer&, const Ruling&) {}
+  /// An indirect block that the policy has kept leads to no data, and the walk cuts it off.
+  virtual void abandon(const Pointer& pointer, const Ruling& ruling) { refuse(pointer, ruling); }
   /// Each sound dirent, "." and ".." too.
   virtual void see_entry(const ondisk::Dirent&) {}
   /// A block of dirents, sound as far as the walk can tell: a leaf, or the dinode of a stuffed directory.
@@ -86,6 +89,14 @@ class InodeWalk {
     bool below_copy;
     std::uint64_t first = 0;
   };
+  /// What a walk has made of a block of pointers.
+  enum class Walked : std::uint8_t {
+    unchanged,
+    changed,
+    /// It has bad pointers and leads to no data. It may be another file's block of a lower level, so it is not written.
+    /// The pointer to it is cleared instead.
+    useless,
+  };
   struct LeafPlace {
     BlockNo block;
     std::uint32_t first_slot;
@@ -96,7 +107,8 @@ class InodeWalk {
   ondisk::Dinode& dinode() const { return ondisk::view<ondisk::Dinode>(dinode_); }
   bool is_directory() const;
   void fault(std::string text);
-  Task<Result<bool>> walk_pointers(Holder holder, std::uint32_t height);
+  Task<Result<Walked>> walk_pointers(Holder holder, std::uint32_t height);
+  bool clear_pointers(Holder holder, std::span<const std::size_t> dropped, std::uint64_t span);
   Task<Result<bool>> follow(Pointer pointer, Ruling ruling, std::uint32_t height);
   Task<Result<BlockBytes>> content(const Pointer& pointer, const Ruling& ruling);
   Task<Result<bool>> mend_header(BlockBytes& bytes, BlockNo block, PointerKind kind);
@@ -119,6 +131,8 @@ class InodeWalk {
   std::uint64_t blocks_ = 1;
   std::uint64_t bad_pointers_ = 0;
   bool stopped_ = false;
+  std::uint64_t data_seen_ = 0;                    ///< pointers that lead to data, or to a part that was not looked at
+  std::vector<std::pair<Pointer, Ruling>> empty_;  ///< indirect blocks without any data below them
   std::optional<std::string> directory_fault_;
   std::vector<BlockNo> directory_blocks_;
   BlockBytes table_;

@@ -86,7 +86,7 @@ Task<void> keep_in_cluster(WorkingCopy& disk, std::vector<std::byte> block, Supe
 
 }  // namespace
 
-Task<Result<Superblock>> check_superblock(WorkingCopy& disk, Findings& findings) {
+Task<Result<Superblock>> check_superblock(WorkingCopy& disk, Findings& findings, bool unattended) {
   const std::size_t bytes = std::max<std::size_t>(disk.geometry().sector_bytes, kStepBytes);
   if (disk.geometry().size_bytes < kSuperblockOffsetBytes + bytes)
     co_return fail(EINVAL, "{}: {} bytes are too small for a GFS2 volume", disk.name(), disk.geometry().size_bytes);
@@ -123,6 +123,11 @@ Task<Result<Superblock>> check_superblock(WorkingCopy& disk, Findings& findings)
         "{}: there is no superblock, and no trace of a {} directory. Check the device's name, or restore a backup",
         disk.name(), tops.master ? "root" : "master");
   if (std::memcmp(&better, &superblock, sizeof(better)) == 0) co_return superblock;
+  if (unattended && !tops.proven)
+    co_return fail_corrupt(
+        "{}, and no bitmap confirms the root and master directories that were found. Nothing was repaired. Read the "
+        "report of fsck.corral -n, and repair with -y",
+        problem);
   if (better.lock_protocol != superblock.lock_protocol) co_await keep_in_cluster(disk, block, better);
   const bool accepted = findings.add(
       {Kind::superblock, BlockNo(kSuperblockOffsetBytes / better.block_size), problem,

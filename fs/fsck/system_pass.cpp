@@ -410,6 +410,17 @@ Task<Result<>> ensure_directory(Volume& volume, const InodeIdentity& identity, s
         "the {} directory (inode {}) is outside all resource groups, so the repairs were not written. Restore a "
         "backup",
         name, address.value);
+  // A dinode that needed a repair is what damage has left in the directory's place.
+  const bool holds_file = record != nullptr
+                              ? record->formal_ino != identity.formal_ino &&
+                                    !volume.disk.changes(volume.geometry.offset_bytes(address), sizeof(Dinode))
+                              : volume.map.use(address) != Use::none;
+  CO_TRY(const BlockBytes remains, co_await volume.read(address));
+  if (holds_file && std::ranges::any_of(remains, [](std::byte byte) { return byte != std::byte{0}; }))
+    co_return fail_corrupt(
+        "the {} directory is lost, and its block {} belongs to another file, so the repairs were not written. They "
+        "need the directory's true address, so restore the superblock from a backup",
+        name, address.value);
   if (!volume.found(Kind::dinode, address, fmt::format("the {} directory (inode {}) is lost", name, address.value),
                     "recreate it"))
     co_return fail(ECANCELED, "without a {} directory nothing more can be checked", name);
@@ -426,7 +437,49 @@ Task<Result<>> ensure_directory(Volume& volume, const InodeIdentity& identity, s
   co_return co_await take_inode(volume, address);
 }
 
+/// The inodes with the system flag that have a name in the system's tree, or else in the users' tree.
+Task<Result<std::set<BlockNo>>> system_files_named_by(Volume& volume, bool system) {
+  std::set<BlockNo> named;
+  const auto note = [&](const InodeIdentity& identity) {
+    const InodeRecord* inode = volume.inodes.find(BlockNo(identity.addr));
+    if (inode != nullptr && inode->is(InodeRecord::kSystem) && (system || inode->formal_ino == identity.formal_ino))
+      named.insert(inode->number());
+  };
+  note(system ? volume.superblock.master_dir : volume.superblock.root_dir);
+  for (const DirectoryRecord& directory : volume.inodes.directories()) {
+    const InodeRecord* record = volume.inodes.find(BlockNo(directory.address));
+    if (record == nullptr || (record->is(InodeRecord::kSystem) && record->number() != volume.root()) != system)
+      continue;
+    CO_TRY(const DirectoryContents contents, co_await read_directory(volume, record->number()));
+    for (const NameEntry& entry : contents.entries)
+      if (entry.name != "." && entry.name != "..") note(entry.inode);
+  }
+  co_return named;
+}
+
 }  // namespace
+
+Task<Result<>> clear_stray_system_flags(Volume& volume) {
+  CO_TRY(const std::set<BlockNo> genuine, co_await system_files_named_by(volume, true));
+  const auto is_suspect = [&](const InodeRecord& inode) {
+    return inode.is(InodeRecord::kSystem) && !genuine.contains(inode.number());
+  };
+  if (std::ranges::none_of(volume.inodes.inodes(), is_suspect)) co_return Result<>{};
+  CO_TRY(const std::set<BlockNo> named, co_await system_files_named_by(volume, false));
+  for (const BlockNo inode : named) {
+    if (genuine.contains(inode) ||
+        !volume.found(Kind::dinode, inode,
+                      fmt::format("inode {} is marked as a system file, but is one of the users' files", inode.value),
+                      "clear the flag"))
+      continue;
+    CO_TRY(BlockBytes block, co_await volume.read(inode));
+    view<Dinode>(block).flags = view<Dinode>(block).flags & ~kDinodeSystem;
+    volume.write(inode, block);
+    InodeRecord& record = *volume.inodes.find(inode);
+    record.flags = static_cast<decltype(record.flags)>(record.flags & ~InodeRecord::kSystem);
+  }
+  co_return Result<>{};
+}
 
 Task<Result<>> ensure_top_directories(Volume& volume) {
   CO_TRY_VOID(co_await ensure_directory(volume, volume.superblock.master_dir, "master", true));

@@ -15,6 +15,10 @@ struct SystemRepairs {
   std::set<BlockNo> journals_to_clear{};
 };
 
+/// A file that only the users' directories name is no system file, whatever its flag says. With the flag it would lose
+/// its name and be freed. Needs the list of all inodes.
+Task<Result<>> clear_stray_system_flags(Volume& volume);
+
 /// Makes the root and the master directory anew, at their old places, where they were lost; their names are then
 /// gathered as those of any damaged directory. Before rebuild_directories().
 Task<Result<>> ensure_top_directories(Volume& volume);

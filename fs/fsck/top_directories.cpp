@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <bit>
+#include <map>
 #include <set>
 #include <utility>
 #include <vector>
@@ -189,13 +190,20 @@ enum class TopEvidence : std::uint8_t {
   possible,    ///< The superblock names it, or no directory does.
 };
 
+struct TopChoice {
+  std::optional<InodeIdentity> inode;
+  bool proven = false;
+};
+
 /// mkfs puts the system directories and the root close together, so the nearest of equal candidates wins.
-std::optional<InodeIdentity> choose_top(const DinodeScan& scan, bool system,
-                                        const std::optional<InodeIdentity>& recorded, BlockNo neighbour) {
+TopChoice choose_top(const DinodeScan& scan, bool system, const std::optional<InodeIdentity>& recorded,
+                     BlockNo neighbour) {
   std::optional<InodeIdentity> best;
   std::pair<TopEvidence, std::uint64_t> best_rank;
+  std::map<TopEvidence, std::set<BlockNo>> candidates;
   const auto propose = [&](const InodeIdentity& inode, TopEvidence evidence) {
     const BlockNo address(inode.addr);
+    candidates[evidence].insert(address);
     const std::pair rank(evidence, std::max(address, neighbour) - std::min(address, neighbour));
     if (best && rank >= best_rank) return;
     best = inode;
@@ -213,7 +221,7 @@ std::optional<InodeIdentity> choose_top(const DinodeScan& scan, bool system,
     else if (!scan.named.contains(directory.address()) && !scan.named.contains(parent) && !scan.has_directory(parent))
       propose(parent ? directory.parent : directory.identity, TopEvidence::possible);
   }
-  return best;
+  return {best, best && best_rank.first != TopEvidence::possible && candidates[best_rank.first].size() == 1};
 }
 
 }  // namespace
@@ -251,8 +259,8 @@ Task<Result<TopDirectories>> find_top_directories(WorkingCopy& disk, TopDirector
   CO_TRY_VOID(co_await link_directories(volume, scan));
   const auto master =
       choose_top(scan, true, recorded.master, recorded.root ? BlockNo(recorded.root->addr) : likely_master);
-  const auto root = choose_top(scan, false, recorded.root, master ? BlockNo(master->addr) : likely_master);
-  co_return TopDirectories{block_size, master, root};
+  const auto root = choose_top(scan, false, recorded.root, master.inode ? BlockNo(master.inode->addr) : likely_master);
+  co_return TopDirectories{block_size, master.inode, root.inode, master.proven && root.proven};
 }
 
 }  // namespace corral::fsck

@@ -20,6 +20,7 @@ struct TopDirectories {
   std::uint32_t block_size = 0;
   std::optional<ondisk::InodeIdentity> master;
   std::optional<ondisk::InodeIdentity> root;
+  bool proven = false;  ///< each is the only candidate with more evidence than a missing name
 };
 
 /// `recorded` has what a valid superblock says, and is empty otherwise. The result has block size 0 if the device has

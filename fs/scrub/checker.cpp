@@ -129,10 +129,12 @@ Task<Result<>> Checker::examine_locked(Locked& locked, InodeBlocks& blocks, Repa
         verdict);
   CO_TRY(fsck::BlockBytes block, co_await blocks.read(address));
   const ondisk::Dinode as_read = ondisk::view<ondisk::Dinode>(block);
-  if (const Result<> valid = ondisk::check_dinode(block, address, blocks.geometry);
-      !valid && !fsck::mend_dinode(blocks, address, block))
-    co_return co_await judge_destroyed(locked, "its dinode is destroyed: " + valid.error().describe(), repairs,
-                                       verdict);
+  if (const Result<> valid = ondisk::check_dinode(block, address, blocks.geometry); !valid) {
+    CO_TRY(const bool mended, co_await fsck::mend_dinode(blocks, address, block));
+    if (!mended)
+      co_return co_await judge_destroyed(locked, "its dinode is destroyed: " + valid.error().describe(), repairs,
+                                         verdict);
+  }
   // A file may hold any bytes, even those of a directory, so this check needs the entry's word too.
   if (!S_ISREG(as_read.mode) || locked.is_top || locked.location.entry.type == DT_DIR)
     fsck::check_file_type(blocks, address, block);

@@ -62,6 +62,10 @@ void InodeExamination::refuse(const fsck::Pointer& pointer, const fsck::Ruling&)
 
 void InodeExamination::lose(const fsck::Pointer& pointer) {
   if (pointer.span == 0 || !S_ISREG(dinode().mode)) return;
+  // A block that is cut off includes what was lost below it.
+  while (!lost_.empty() && lost_.back().first >= pointer.first)
+    lost_.pop_back();
+  if (!lost_.empty() && lost_.back().second > pointer.first) lost_.back().second = pointer.first;
   if (lost_.empty() || lost_.back().second != pointer.first) lost_.emplace_back(pointer.first, 0);
   lost_.back().second = pointer.first + pointer.span;
 }
