@@ -17,8 +17,14 @@ namespace corral::fsck {
 
 using ProvenHeight = std::optional<std::uint16_t>;
 
+struct LowerHeight {
+  ProvenHeight height;
+  /// One stray pointer to another file's tree would look the same. Only a count of all owners can tell.
+  bool may_be_foreign = false;
+};
+
 /// For a valid dinode. Most healthy files cost one read for each level.
-Task<Result<ProvenHeight>> lower_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> dinode);
+Task<Result<LowerHeight>> lower_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> dinode);
 /// For a valid dinode of a regular file, whose tree has `blocks` at the recorded height.
 Task<Result<ProvenHeight>> greater_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> dinode,
                                           std::uint64_t blocks);

@@ -57,13 +57,13 @@ void check_file_type(BlockSource& volume, BlockNo inode, BlockBytes& block) {
   volume.write(inode, block);
 }
 
-Task<Result<>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& block) {
+Task<Result<bool>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& block) {
   auto& dinode = view<Dinode>(block);
-  CO_TRY(const ProvenHeight lower, co_await lower_height(volume, inode, block));
-  if (!lower || !found_height(volume, inode, dinode, *lower)) co_return Result<>{};
-  dinode.height = *lower;
+  CO_TRY(const LowerHeight lower, co_await lower_height(volume, inode, block));
+  if (!lower.height || !found_height(volume, inode, dinode, *lower.height)) co_return false;
+  dinode.height = *lower.height;
   volume.write(inode, block);
-  co_return Result<>{};
+  co_return lower.may_be_foreign;
 }
 
 void check_block_count(BlockSource& volume, BlockNo inode, BlockBytes& block, const InodeWalk& walk) {

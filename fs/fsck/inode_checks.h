@@ -9,7 +9,8 @@ namespace corral::fsck {
 
 // Before the walk.
 void check_file_type(BlockSource& volume, BlockNo inode, BlockBytes& block);
-Task<Result<>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& block);
+/// Returns LowerHeight::may_be_foreign of a height that it has changed.
+Task<Result<bool>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& block);
 
 // After the walk.
 /// Returns the height that explains a wrong block count. The caller sets it, and walks again.
