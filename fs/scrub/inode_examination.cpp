@@ -35,6 +35,7 @@ fsck::Ruling InodeExamination::rule(const fsck::Pointer& pointer) {
     return {drop};
   }
   if (pointer.kind == PointerKind::data) {
+    data_end_ = pointer.first + 1;
     if (!data_.empty() && data_.back().start + data_.back().length == pointer.block)
       ++data_.back().length;
     else
@@ -194,7 +195,10 @@ Task<Result<std::optional<DirectoryRemains>>> InodeExamination::run() {
     ondisk::view<ondisk::Dinode>(dinode_).height = *height;
     blocks_.write(inode, dinode_);
     InodeExamination again(blocks_, dinode_, verdict_, options_);
-    co_return co_await again.run();
+    auto remains = co_await again.run();
+    // A stray pointer to another file's taller tree can look the same. Only a count of all owners can tell.
+    if (again.data_end_ > blocks_.geometry.blocks_for(dinode().size)) verdict_.remedy = Remedy::fsck;
+    co_return remains;
   }
   const std::uint64_t counted = dinode().blocks;
   fsck::check_block_count(blocks_, inode, dinode_, walk);

@@ -278,11 +278,13 @@ void sweep_heights(const RepairJudge& judge, std::uint64_t sample) {
     // Empty indirect blocks count the same when they are taken for data.
     if (index % kChanges == 1 && file.data_blocks == 0) is_provable = false;
     if (image == judge.healthy()) continue;
-    // A scrub may leave it to fsck to lower a tree with one branch.
+    // A scrub may leave it to fsck to lower a tree with one branch, or to raise one with blocks past EOF.
     Bytes dinode = block_of(image, file.inode, judge.block_size());
     const auto branches = std::ranges::count_if(pointers_of(dinode), [](ondisk::be64 pointer) { return pointer != 0; });
     const int whole = judge_repairs(judge, image, file.inode);
-    if (is_provable) CHECK(whole >= (index % kChanges == 0 && branches == 1 ? 1 : 2));
+    const bool needs_fsck =
+        (index % kChanges == 0 && branches == 1) || (index % kChanges == 1 && file.path == "/reserved");
+    if (is_provable) CHECK(whole >= (needs_fsck ? 1 : 2));
   }
 }
 
