@@ -75,7 +75,7 @@ TEST_CASE("a lost rindex and header on a reformatted disk cost no file", "[repai
       const Repaired repaired = repair_with(Repairer::fsck, image);
       INFO("CORRAL_SEED=" << seed << " CORRAL_SEEDS=1, group " << lost << ": " << repaired.report.substr(0, 1000));
       CHECK_FALSE(repaired.refused);
-      CHECK(judge.violation(before, repaired, {}) == "");
+      CHECK_THAT(judge.violation(before, repaired, {}), Catch::Equals(""));
     }
   }
 }
@@ -86,7 +86,7 @@ TEST_CASE("a healthy volume does not adopt the earlier volume's groups after its
   options.block_count = IndexOnDisk(earlier).entries.at(2).addr;
   const DiskImage image = with_new_volume(earlier, options, 1);
   const Repaired checked = repair_with(Repairer::fsck, image);
-  CHECK(checked.report == "");
+  CHECK_THAT(checked.report, Catch::Equals(""));
   CHECK((checked.image == image));
 }
 
@@ -97,7 +97,7 @@ TEST_CASE("files prove a group that a shortened rindex and a lost header hide", 
   const ondisk::be64 size((index.entries.size() - 1) * sizeof(ondisk::ResourceGroupIndexEntry));
   image.write(index.inode.value * kDiskBlock + offsetof(ondisk::Dinode, size), std::as_bytes(std::span(&size, 1)));
   erase_blocks(image, index.entries.back().addr);
-  CHECK(judge.violation(judge.read(judge.healthy()), repair_with(Repairer::fsck, image), {}) == "");
+  CHECK_THAT(judge.violation(judge.read(judge.healthy()), repair_with(Repairer::fsck, image), {}), Catch::Equals(""));
 }
 
 TEST_CASE("a layout that a file contradicts is refused", "[repair]") {

@@ -211,21 +211,21 @@ int judge_repairs(const RepairJudge& judge, const DiskImage& image, BlockNo dama
   for (const Repairer repairer : {Repairer::fsck, Repairer::scrub}) {
     const Repaired repaired = repair_with(repairer, image);
     INFO((repairer == Repairer::fsck ? "fsck: " : "scrub: ") << repaired.report);
-    CHECK(judge.violation(before, repaired, {damaged}) == "");
+    CHECK_THAT(judge.violation(before, repaired, {damaged}), Catch::Equals(""));
     whole += judge.is_whole(repaired.image) ? 1 : 0;
     if (repairer != Repairer::fsck) continue;
     CHECK_FALSE(repaired.refused);
-    CHECK(repair_with(repairer, repaired.image).report == "");
+    CHECK_THAT(repair_with(repairer, repaired.image).report, Catch::Equals(""));
   }
   return whole;
 }
 
 void check_healthy(const RepairJudge& judge) {
   const Repaired checked = repair_with(Repairer::fsck, judge.healthy());
-  CHECK(checked.report == "");
+  CHECK_THAT(checked.report, Catch::Equals(""));
   CHECK((checked.image == judge.healthy()));
   const Repaired scrubbed = repair_with(Repairer::scrub, judge.healthy());
-  CHECK(scrubbed.report == "");
+  CHECK_THAT(scrubbed.report, Catch::Equals(""));
   CHECK(judge.is_whole(scrubbed.image));
 }
 
