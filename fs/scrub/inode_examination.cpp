@@ -35,6 +35,7 @@ fsck::Ruling InodeExamination::rule(const fsck::Pointer& pointer) {
     return {drop};
   }
   if (pointer.kind == PointerKind::data) {
+    data_end_ = pointer.first + 1;
     if (!data_.empty() && data_.back().start + data_.back().length == pointer.block)
       ++data_.back().length;
     else
@@ -62,6 +63,10 @@ void InodeExamination::refuse(const fsck::Pointer& pointer, const fsck::Ruling&)
 
 void InodeExamination::lose(const fsck::Pointer& pointer) {
   if (pointer.span == 0 || !S_ISREG(dinode().mode)) return;
+  // A block that is cut off includes what was lost below it.
+  while (!lost_.empty() && lost_.back().first >= pointer.first)
+    lost_.pop_back();
+  if (!lost_.empty() && lost_.back().second > pointer.first) lost_.back().second = pointer.first;
   if (lost_.empty() || lost_.back().second != pointer.first) lost_.emplace_back(pointer.first, 0);
   lost_.back().second = pointer.first + pointer.span;
 }
@@ -181,7 +186,8 @@ Task<Result<>> InodeExamination::check_allocation() {
 
 Task<Result<std::optional<DirectoryRemains>>> InodeExamination::run() {
   const BlockNo inode = verdict_.object;
-  CO_TRY_VOID(co_await fsck::check_height(blocks_, inode, dinode_));
+  CO_TRY(const bool may_be_foreign, co_await fsck::check_height(blocks_, inode, dinode_));
+  if (may_be_foreign) verdict_.remedy = Remedy::fsck;
   fsck::InodeWalk walk(blocks_, inode, dinode_, *this);
   CO_TRY_VOID(co_await walk.run());
   CO_TRY(const auto height, co_await fsck::find_greater_height(blocks_, inode, dinode_, walk));
@@ -189,7 +195,10 @@ Task<Result<std::optional<DirectoryRemains>>> InodeExamination::run() {
     ondisk::view<ondisk::Dinode>(dinode_).height = *height;
     blocks_.write(inode, dinode_);
     InodeExamination again(blocks_, dinode_, verdict_, options_);
-    co_return co_await again.run();
+    auto remains = co_await again.run();
+    // A stray pointer to another file's taller tree can look the same. Only a count of all owners can tell.
+    if (again.data_end_ > blocks_.geometry.blocks_for(dinode().size)) verdict_.remedy = Remedy::fsck;
+    co_return remains;
   }
   const std::uint64_t counted = dinode().blocks;
   fsck::check_block_count(blocks_, inode, dinode_, walk);
