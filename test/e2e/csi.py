@@ -440,7 +440,8 @@ class Mounts(TwoNodes):
         os.kill(supervisor, signal.SIGKILL)
         wait_until(lambda: "not connected" in run("stat", "-f", str(second), check=False).stderr, "the mount is dead")
         wait_until(lambda: not self.two.mount_status().get("pid"), "its process has exited")
-        failed = run(tool("mount.corral"), "-o", "addr=nonsense,lockholders=kill", self.disk, str(self.two.root), check=False)
+        failed = run(tool("mount.corral"), "-o", "addr=nonsense,lockholders=kill", self.disk, str(self.two.root),
+                     check=False)
         self.assertRegex(failed.stderr, "(?s)replacing a dead mount.*nonsense")
         self.assertTrue(self.condition().abnormal)
         (self.two.publish(self.claim, "kept") / "after").write_text("a new mount")

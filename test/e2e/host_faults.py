@@ -96,7 +96,8 @@ class OneHost(unittest.TestCase):
                              b"iscsi://host/iqn.2026-11.a:b/1 /srv/a-b corral _netdev 0 0\n"
                              b"/volume.img /local corral defaults 0 0\nhost:/ /nfs nfs _netdev 0 0\n")
         run(os.path.join(PACKAGE, "corral-generator"), units, env={**os.environ, "SYSTEMD_FSTAB": fstab})
-        made = {name: run("sh", "-c", 'cat "$0"/*.conf', os.path.join(units, name)).stdout for name in os.listdir(units)}
+        made = {name: run("sh", "-c", 'cat "$0"/*.conf', os.path.join(units, name)).stdout
+                for name in os.listdir(units)}
         self.assertEqual(set(made), {"my\\x20data.mount.d", "srv-a\\x2db.mount.d", "local.mount.d"})
         for name, text in made.items():
             self.assertIn(f"Requires=corral-remount@{name.removesuffix('.mount.d')}.service\n", text)

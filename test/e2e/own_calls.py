@@ -267,7 +267,8 @@ class Limits(TwoNodes):
         def withhold_descriptors():
             resource.prlimit(one.process.pid, resource.RLIMIT_NOFILE, (0, limits[1]))
 
-        together(lambda step: step(), [restore_limit, lambda: self.follow_changes("file", one, two, withhold_descriptors)])
+        together(lambda step: step(),
+                 [restore_limit, lambda: self.follow_changes("file", one, two, withhold_descriptors)])
         self.umount_all()
 
     def test_companions_close_the_mounts_descriptors_without_close_range(self):
