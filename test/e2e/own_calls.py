@@ -329,7 +329,7 @@ class Limits(TwoNodes):
             reader = os.open(two.path("file"), os.O_RDONLY | os.O_NOATIME)
             for contents in (b"again", b"later"):
                 os.pwrite(writer.fileno(), contents, 0)
-                self.assertEqual({os.pread(reader, 5, 0) for _ in range(20)}, {contents})
+                self.assertEqual({os.pread(reader, 5, 0) for _ in range(4100)}, {contents})
                 one.process.send_signal(signal.SIGSTOP)
                 wait_until(lambda: b") T " in read(f"/proc/{one.process.pid}/stat"), "the writer's node stops")
                 # A read that asked would return only after a fence.

@@ -9,8 +9,9 @@ namespace {
 constexpr Duration kFirstPatience = std::chrono::milliseconds(1);
 constexpr Duration kLongestPatience = std::chrono::milliseconds(100);
 constexpr Duration kBetweenSizeChecks = std::chrono::milliseconds(20);
-/// For speed only: a writer counts as idle after so many direct reads of other nodes.
-constexpr std::uint32_t kMostIdleWriteBacks = 16;
+/// A writer counts as idle after so many direct reads of other nodes. Their new handles are then cached, as before its
+/// first write, so a writer that merely waits for a CPU must stay below this.
+constexpr std::uint32_t kMostIdleWriteBacks = 4096;
 }  // namespace
 
 CachedFile::CachedFile(CacheContext& context, BlockNo inode, std::shared_ptr<KnownToKernel> known)
