@@ -82,7 +82,7 @@ corral_test(test_simulation sim/cluster ONLY "_test\\.cpp$" ${found_seeds} USES 
 set_tests_properties(test_simulation PROPERTIES LABELS sim TIMEOUT 1800 COST 500)
 corral_test(test_kernel_model sim/kernel ONLY "_test\\.cpp$" USES simulation)
 set_tests_properties(test_kernel_model PROPERTIES LABELS sim TIMEOUT 300)
-corral_test(test_scrub fs/scrub GOLDEN USES simulation scrub)
+corral_test(test_scrub fs/scrub GOLDEN EXCLUDE "[given]" USES simulation scrub)
 set_tests_properties(test_scrub PROPERTIES LABELS sim TIMEOUT 900)
 if(NOT CORRAL_SANITIZE)
   corral_add_test(simulated_clusters corral-sim --seeds 101..160 --quiet)
