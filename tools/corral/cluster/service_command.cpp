@@ -145,7 +145,7 @@ ServiceCommand::ServiceCommand(CLI::App& app, int& status) {
   with_json(named("show", "Show a service's state and definition", &ServiceCommand::show));
   CLI::App* edit = with_json(waiting("edit", "Change a service's definition", &ServiceCommand::edit));
   add_options_of_service(*edit);
-  edit->add_option("--file", file_, "JSON file with the fields to change, or - for standard input");
+  edit->add_option("--file", file_, "JSON file with the fields to change; - is stdin");
   CLI::App* logs = with_json(named("logs", "Show a service's output from all nodes", &ServiceCommand::logs));
   logs->add_option("-n,--lines", logs_.lines, "Number of lines (default 100)");
   logs->add_flag("-f,--follow", logs_.follow, "Keep printing new lines");

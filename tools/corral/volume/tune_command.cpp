@@ -81,10 +81,7 @@ TuneCommand::TuneCommand(CLI::App& app, int& status) {
       ->check(CLI::IsMember({"lock_dlm", "lock_nolock"}));
   command->add_flag("--new-secret", replaces_secret_, "Replace the cluster secret");
   command->add_flag("--accept-mapping", accepts_mapping_, "Accept the extents to which a logical volume was moved");
-  CLI::Option* accept = command->add_flag("--accept-device", accepts_device_,
-                                          "Accept the device to which the volume was copied; it may be mounted");
-  for (const char* other : {"-t", "-U", "-p", "--new-secret", "--accept-mapping"})
-    accept->excludes(other);
+  command->add_flag("--accept-device", accepts_device_, "Accept the device that a volume was copied to");
   command->callback([this, &status] { status = run(); });
 }
 
@@ -106,6 +103,10 @@ Result<SuperblockChange> TuneCommand::wanted() const {
 
 int TuneCommand::run() const {
   if (accepts_device_) {
+    if (!lock_table_.empty() || !uuid_.empty() || !protocol_.empty() || replaces_secret_ || accepts_mapping_) {
+      fmt::print(stderr, "corral: --accept-device cannot be combined with other changes; make them separately\n");
+      return kUsage;
+    }
     const std::string device = device_behind(device_);
     return report(device, with_fencing(device, false, [&](Executor&, DiskFencing& fencing) {
                     return accept_device(fencing, device);
