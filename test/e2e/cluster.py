@@ -677,9 +677,12 @@ os.mkdir("patient", dir_fd={quiet})"""], pass_fds=[quiet])
 
     def test_freeze_for_a_while(self):
         one, two, _ = self.mount_all()
+        before = time.monotonic()
         run(tool("corral"), "freeze", "--for", "3s", one.root)
         write(two.path("file"), b"written when it was over")
-        self.assertIn("the freeze has timed out", one.said())
+        self.assertGreaterEqual(time.monotonic() - before, 3)
+        # The log has a thread of its own.
+        wait_until(lambda: "the freeze has timed out" in one.said(), "the end of the freeze is logged")
         self.assertEqual(run(tool("corral"), "thaw", one.root, check=False).returncode, 1)
         self.umount_all()
 
