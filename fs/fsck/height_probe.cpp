@@ -146,6 +146,12 @@ Task<Result<ProvenHeight>> greater_height(BlockSource& volume, BlockNo inode, st
 Task<Result<ProvenHeight>> lost_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> block) {
   const auto& dinode = view<Dinode>(block);
   CO_TRY(const HeightTrial stuffed, co_await try_height(volume, inode, block, 0));
+  // A file that is all hole has no block to show its height. The least height for its size keeps every byte.
+  if (dinode.height == 0 && stuffed.has_count_of(dinode) && dinode.size >> 63 == 0 &&
+      !first_pointer(block, sizeof(Dinode))) {
+    for (std::uint16_t height = 1; height <= volume.geometry.max_height(); ++height)
+      if (volume.geometry.height_capacity_blocks(height) >= volume.geometry.blocks_for(dinode.size)) co_return height;
+  }
   const bool may_be_stuffed = dinode.height == 0 || dinode.size <= volume.geometry.stuffed_bytes();
   if (may_be_stuffed && stuffed.has_count_of(dinode)) co_return stuffed.height;
   CO_TRY(const HeightTrial tree, co_await tallest_tree(volume, inode, block, 1, volume.geometry.max_height()));
