@@ -1,6 +1,7 @@
 #include "fs/fsck/height_probe.h"
 
 #include <algorithm>
+#include <utility>
 
 #include <sys/stat.h>
 
@@ -146,17 +147,18 @@ Task<Result<ProvenHeight>> greater_height(BlockSource& volume, BlockNo inode, st
 Task<Result<ProvenHeight>> lost_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> block) {
   const auto& dinode = view<Dinode>(block);
   CO_TRY(const HeightTrial stuffed, co_await try_height(volume, inode, block, 0));
+  const Geometry& geometry = volume.geometry;
+  const bool fits_dinode = dinode.size <= geometry.stuffed_bytes();
   // A file that is all hole has no block to show its height. The least height for its size keeps every byte.
-  if (dinode.height == 0 && stuffed.has_count_of(dinode) && dinode.size >> 63 == 0 &&
-      !first_pointer(block, sizeof(Dinode))) {
-    for (std::uint16_t height = 1; height <= volume.geometry.max_height(); ++height)
-      if (volume.geometry.height_capacity_blocks(height) >= volume.geometry.blocks_for(dinode.size)) co_return height;
-  }
-  const bool may_be_stuffed = dinode.height == 0 || dinode.size <= volume.geometry.stuffed_bytes();
+  const bool is_all_hole = stuffed.has_count_of(dinode) && !first_pointer(block, sizeof(Dinode));
+  if (is_all_hole && !fits_dinode && std::in_range<std::int64_t>(dinode.size.value()))
+    co_return static_cast<std::uint16_t>(geometry.height_for_blocks(geometry.blocks_for(dinode.size)));
+  const bool may_be_stuffed = dinode.height == 0 || fits_dinode;
   if (may_be_stuffed && stuffed.has_count_of(dinode)) co_return stuffed.height;
-  CO_TRY(const HeightTrial tree, co_await tallest_tree(volume, inode, block, 1, volume.geometry.max_height()));
+  CO_TRY(const HeightTrial tree, co_await tallest_tree(volume, inode, block, 1, geometry.max_height()));
   if (tree.has_count_of(dinode) || (tree.end != 0 && ends_at_eof(volume, tree, dinode))) co_return tree.height;
-  co_return may_be_stuffed&& tree.end == 0 ? ProvenHeight(0) : std::nullopt;
+  if (tree.end == 0 && may_be_stuffed) co_return stuffed.height;
+  co_return std::nullopt;
 }
 
 }  // namespace corral::fsck
