@@ -278,7 +278,8 @@ Task<void> Membership::beat(Time due, Duration interval) {
 /// Whether to give up joining. A disk that replies with the same error again and again would block the mount for ever.
 bool Membership::is_final(const Error& not_admitted) {
   const int code = not_admitted.code();
-  if (code == EUSERS || code == EOPNOTSUPP || code == EACCES || code == EPERM || code == EPROTO) return true;
+  if (code == EUSERS || code == EOPNOTSUPP || code == EACCES || code == EPERM || code == EPROTO || code == EROFS)
+    return true;
   if (code != EIO && code != EBUSY) {
     not_admitted_since_.reset();
     return false;
@@ -292,9 +293,10 @@ Task<Result<>> Membership::write_claim(ClaimSlot action) {
   Mutex::Guard guard = co_await own_slot_.lock();
   if (Result<> admitted = co_await environment_.fencer.admit(action.slot.member()); !admitted) {
     admission_refused_ = is_final(admitted.error());
+    if (admission_refused_)
+      co_return std::unexpected(admitted.error().within("this node cannot register with the disk"));
     co_return admitted;
   }
-  not_admitted_since_.reset();
   if (action.victim)
     CO_TRY_VOID(co_await environment_.fencer.fence(*action.victim, silence_of(core_.monitor(), *action.victim)));
   // That may have taken long. A node that has claimed the slot meanwhile keeps it: no node knows of a life that is
@@ -304,7 +306,12 @@ Task<Result<>> Membership::write_claim(ClaimSlot action) {
   if (in_use || (now.slot && now.slot->incarnation >= action.slot.incarnation))
     co_return fail(EAGAIN, "another node has claimed slot {} meanwhile", action.slot.id.value);
   action.slot.key = environment_.fencer.key_of(action.slot.member());
-  co_return co_await environment_.area.write_slot(action.slot);
+  const Result<> written = co_await environment_.area.write_slot(action.slot);
+  // While the disk is reserved, tgt reports its write protection only by refusing a write.
+  admission_refused_ = !written && is_final(written.error());
+  if (admission_refused_)
+    co_return std::unexpected(written.error().within("the disk refuses this node's writes; check it at the storage"));
+  co_return written;
 }
 
 Task<void> Membership::carry_out(ClaimSlot action) {
@@ -313,7 +320,7 @@ Task<void> Membership::carry_out(ClaimSlot action) {
   if (!result && result.error().code() != EAGAIN && !admission_refused_)
     warnings_.warn(fmt::format("membership cannot claim a slot: {}", result.error().describe()));
   perform(core_.claimed(environment_.executor.now(), result));
-  if (admission_refused_) perform(core_.refuse(result.error().within("this node cannot register with the disk")));
+  if (admission_refused_) perform(core_.refuse(result.error()));
 }
 
 /// A host that sees less of the disk than another one does looks at it again.

@@ -115,7 +115,7 @@ class Membership final : private LinkUser {
   HeartbeatLatency latency_;
   Time looked_{};  ///< begin of the last scan that was taken in
   bool looks_at_size_ = false;
-  std::optional<Time> not_admitted_since_;  ///< the disk has rejected every attempt to register since then
+  std::optional<Time> not_admitted_since_;  ///< the disk has rejected every registration or claim since
   bool admission_refused_ = false;
   /// A slot has one writer at a time: heartbeats, claim and freeing of the own slot take turns.
   Mutex own_slot_;

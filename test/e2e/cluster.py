@@ -925,6 +925,23 @@ class OnLun(Sharing, Death, LunTest):
             write(node.path(node.name), b"after", sync=True)
         self.umount_all()
 
+    def test_write_protection_after_a_crash(self):
+        """The dead node's reservation hides the protection until the first write."""
+        one = self.new_node()
+        one.start()
+        wait_until(one.ready, "the node mounts", 90)
+        write(one.path("before"), b"synced", sync=True)
+        one.kill()
+        self.target.protect(True)
+        one.start()
+        self.assertNotEqual(one.process.wait(timeout=60), 0)
+        self.assertRegex(one.said(), "write.protected")
+        self.target.protect(False)
+        one.start()
+        wait_until(one.ready, "the node mounts again", 90)
+        self.assertEqual(read(one.path("before")), b"synced")
+        one.umount()
+
     def test_another_disk_for_a_while(self):
         """The target's administrator has put another disk in the place of the volume's, and puts it right again."""
         one, two, _ = self.mount_all()
