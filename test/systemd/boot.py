@@ -184,6 +184,18 @@ class BootAndShutdown(OneHost):
         start_and_wait()
         self.work_and_power_off(slots=2)
 
+    def test_start_of_the_service_replaces_a_dead_mount(self):
+        self.host.write("etc/fstab", f"{self.url} /mydata corral noauto,services 0 0\n")
+        self.enable("corral@mydata.service")
+        self.host.start()
+        self.host.run("sync", "/mydata/ordered", "/mydata")
+        status = json.loads(self.host.run("corral", "status", "--local", "--json", "/mydata").stdout)
+        self.host.run("sh", "-c", f"kill -9 {status['mount']['pid']}")
+        wait_until(lambda: "not connected" in self.host.run("ls", "/mydata", check=False).stderr, "the mount is dead")
+        self.host.run("systemctl", "start", "corral@mydata.service")
+        self.assertIn("ordered", self.host.run("ls", "/mydata").stdout)
+        self.work_and_power_off(slots=2)
+
     def test_crash_and_upgrade_in_a_mount_unit(self):
         self.test_crash_and_upgrade("_netdev")
 
