@@ -9,8 +9,8 @@ namespace {
 constexpr Duration kFirstPatience = std::chrono::milliseconds(1);
 constexpr Duration kLongestPatience = std::chrono::milliseconds(100);
 constexpr Duration kBetweenSizeChecks = std::chrono::milliseconds(20);
-/// A writer counts as idle after so many direct reads of other nodes. Their new handles are then cached, as before its
-/// first write, so a writer that merely waits for a CPU must stay below this.
+/// For speed only: a writer counts as idle after so many direct reads of other nodes. Their new handles are then
+/// cached, as before its first write. Both kinds of handle are coherent (FileRequests::bypasses_page_cache()).
 constexpr std::uint32_t kMostIdleWriteBacks = 4096;
 }  // namespace
 
