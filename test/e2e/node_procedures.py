@@ -1,13 +1,13 @@
 #!/usr/bin/env python3
-"""Runs the manual's procedures for remounting, replacing a node and moving to a new array, with the commands that the
-pages give. Two hosts run a database with a standby, and a mirror (procedure_users.py).
+"""Runs the manual's procedures for remounting, replacing a node, moving to a new array, restoring and repairing, with
+the commands that the pages give. Two hosts run a database with a standby, and a mirror (procedure_users.py).
 
-/dev/sdb and /dev/sdc become iscsi:// names, or the LUNs' files for dd. The test does what a step says in prose."""
+/dev/sdb, /dev/sdc and DEVICE become iscsi:// names, or the LUNs' files for dd. The test does what a step says in
+prose."""
 
 import glob
 import json
 import os
-import re
 import shutil
 import signal
 import sys
@@ -15,7 +15,8 @@ import tempfile
 import unittest
 
 import support
-from documented_commands import TREE, Host
+from documented_commands import Host
+from manual_steps import steps_of
 from package import Root
 from support import TOOLS, run, wait_until
 
@@ -24,14 +25,6 @@ import lab  # type: ignore[import]
 
 lab.DISK_BYTES = 96 << 20
 USERS = os.path.join(os.path.dirname(os.path.abspath(__file__)), "procedure_users.py")
-
-
-def steps_of(page, heading):
-    """The commands of each numbered step in that section."""
-    with open(os.path.join(TREE, page), encoding="utf-8") as file:
-        [section] = re.findall(rf"^#+ {heading}\n(.*?)(?=^#|\Z)", file.read(), re.MULTILINE | re.DOTALL)
-    steps = re.split(r"^\d\. ", section, flags=re.MULTILINE)[1:]
-    return [re.findall(r"^ {7}(\S.*)", step, re.MULTILINE) for step in steps]
 
 
 class Machine(Host):
@@ -66,6 +59,9 @@ class Machine(Host):
         with open(self.file(f"{role}.log")) as log:
             return log.read().split("\n")[:-1]
 
+    def commits(self):
+        return {line.split()[1] for line in self.log("database") if line.startswith("committed")}
+
     def wait_for(self, role, word):
         """Waits for a new line that starts with the word."""
         old = len(self.log(role))
@@ -91,7 +87,7 @@ class Procedures(unittest.TestCase):
         self.addCleanup(self.lab.take_down)
         self.lab.make_storage()
         self.lab.make_hosts()
-        self.urls = {"/dev/sdb": self.lab.url, "/dev/sdc": self.lab.url[:-1] + "2"}
+        self.urls = {"/dev/sdb": self.lab.url, "/dev/sdc": self.lab.url[:-1] + "2", "DEVICE": self.lab.url}
         self.files = {"/dev/sdb": self.lab.disk, "/dev/sdc": self.lab.disk + ".new"}
         self.machines = []
         for host in self.lab.hosts:
@@ -120,7 +116,18 @@ class Procedures(unittest.TestCase):
                 said = run("sh", "-c", command).stdout if needs_files else host.run(command)
         return said
 
-    def judge(self, master, standby):
+    def stop_and(self, unmount):
+        self.two.stop_users()
+        self.one.stop_users()
+        self.do(unmount, self.one, self.two)
+
+    def start_and_judge(self, reverted=frozenset()):
+        self.one.start_users("database", "mirror")
+        self.one.wait_for("database", "committed")
+        self.two.start_users("database", "mirror")
+        self.judge(master=self.one, standby=self.two, reverted=reverted)
+
+    def judge(self, master, standby, reverted=frozenset()):
         master.wait_for("database", "committed")
         standby.wait_for("database", "standing by")
         for host in (master, standby):
@@ -130,8 +137,7 @@ class Procedures(unittest.TestCase):
         stored = set(master.run("/usr/bin/python3 /users.py rows").split())
         for host in self.machines:
             self.assertNotIn("emptied", host.log("mirror"), host.name)
-            committed = {line.split()[1] for line in host.log("database") if line.startswith("committed")}
-            self.assertEqual(committed - stored, set(), host.name)
+            self.assertEqual(host.commits() - reverted - stored, set(), host.name)
             # A second master would have had its lock and database in the directory beneath the mount.
             self.assertEqual(glob.glob(host.file("mydata/*")), [], host.name)
 
@@ -183,9 +189,7 @@ class Procedures(unittest.TestCase):
             new.truncate(lab.DISK_BYTES + (32 << 20))
         self.lab.administer("--op", "new", "--mode", "logicalunit", "--tid", "1", "--lun", "2", "-b", new.name)
         unmount, copy, unmap, mount, accept = steps_of("docs/guide/backup.md", "Moving to a new array")
-        self.two.stop_users()
-        self.one.stop_users()
-        self.do(unmount, self.one, self.two)
+        self.stop_and(unmount)
         self.do(copy, self.one)
         self.assertEqual(unmap, [])
         # The old LUN stays, as if that step had been forgotten.
@@ -195,10 +199,43 @@ class Procedures(unittest.TestCase):
         self.assertIn("on another device", self.two.run("corral status /mydata"))
         self.do(accept, self.one)
         self.assertNotIn("on another device", self.two.run("corral status /mydata"))
-        self.one.start_users("database", "mirror")
+        self.start_and_judge()
+
+    def test_restore(self):
+        unmount, overwrite, check, mount = steps_of("docs/guide/backup.md", "Restore")
+        snapshot = self.lab.disk + ".snapshot"
+        promised = self.one.commits()
+        self.two.run("corral freeze /mydata")
+        run("cp", self.lab.disk, snapshot)
+        self.two.run("corral thaw /mydata")
         self.one.wait_for("database", "committed")
-        self.two.start_users("database", "mirror")
-        self.judge(master=self.one, standby=self.two)
+        self.one.wait_for("database", "committed")
+        self.stop_and(unmount)
+        later = self.one.commits() - promised
+        self.assertEqual(overwrite, [])
+        run("dd", f"if={snapshot}", f"of={self.lab.disk}", "bs=4M", "conv=notrunc")
+        self.do(check, self.one)
+        self.do(mount, self.one, self.two)
+        self.assertTrue(later - set(self.two.run("/usr/bin/python3 /users.py rows").split()), "nothing was reverted")
+        self.start_and_judge(reverted=later)
+
+    def test_repair(self):
+        """A directory is lost, and the mirrors must keep its file."""
+        unmount, repair, look, mount = steps_of("docs/guide/backup.md", "A damaged volume")
+        self.one.run("mkdir -p /mnt /mydata/letters && echo kept >/mydata/letters/letter")
+        directory = int(self.one.run("stat -c %i /mydata/letters"))
+        for host in (self.one, self.two):
+            wait_until(lambda host=host: os.path.exists(host.file("mirror/letters/letter")), "the mirror has it", 90)
+        self.stop_and(unmount)
+        run("dd", "if=/dev/zero", f"of={self.lab.disk}", "bs=4096", f"seek={directory}", "count=1", "conv=notrunc")
+        statuses = [self.do([f"{command} >/dev/null 2>&1; echo $?"], self.one).strip() for command in repair]
+        self.assertEqual(statuses, ["4", "1"])
+        self.assertIn("lost_file_", self.do([" && ".join(look)], self.one))
+        self.do(mount, self.one, self.two)
+        self.one.run("mkdir /mydata/letters && mv /mydata/lost+found/lost_file_* /mydata/letters/letter")
+        self.start_and_judge()
+        for host in (self.one, self.two):
+            self.assertEqual(host.run("cat /mirror/letters/letter").strip(), "kept")
 
 
 if __name__ == "__main__":

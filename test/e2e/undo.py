@@ -3,7 +3,6 @@
 
 import json
 import os
-import re
 import resource
 import shutil
 import signal
@@ -16,6 +15,7 @@ import cluster
 import support
 from cluster import AreaHeader, read, write
 from faulty_target import SECTOR, FaultyTarget, Refusal
+from manual_steps import commands_of, section_of, steps_of
 from support import TOOLS, Volume, run, tool
 
 BLOCK = 4096
@@ -23,7 +23,7 @@ MEBIBYTES = 48
 SUPERBLOCK = 65536
 DINODE_BYTES = 232
 CONTENTS = os.urandom(3 << 20)
-PAGE = os.path.join(os.path.dirname(os.path.realpath(__file__)), "../../docs/guide/backup.md")
+PAGE = "docs/guide/backup.md"
 
 
 def dump(what, *arguments):
@@ -315,16 +315,15 @@ class Images(WithFolder):
 class Manual(cluster.ClusterTest):
     nodes_count = 2
 
-    def follow(self, heading):
-        """Runs the commands under a heading of the page, and returns their exit statuses and their output."""
-        [section] = re.findall(rf"^#+ {heading}\n(.*?)^#", read(PAGE).decode(), re.MULTILINE | re.DOTALL)
+    def follow(self, commands):
+        """Returns the exit statuses and the output."""
         place = os.path.join(self.folder, "look")
         os.makedirs(place, exist_ok=True)
         self.addCleanup(run, "umount", "-l", place, check=False)
         done = [subprocess.run(line.replace("/mnt", place).replace("DEVICE", self.image), shell=True, cwd=self.folder,
                                env={**os.environ, "PATH": f"{TOOLS}:{os.environ['PATH']}"}, text=True,
                                stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=120)
-                for line in re.findall(r"^    (\S.*)", section, re.MULTILINE)]
+                for line in commands]
         return [one.returncode for one in done], "".join(one.stdout for one in done)
 
     def test_restore(self):
@@ -342,7 +341,7 @@ class Manual(cluster.ClusterTest):
         write(one.path("file"), b"later")
         self.umount_all()
         run("cp", "--sparse=always", self.image + ".snapshot", self.image)
-        statuses, said = self.follow("Restore")
+        statuses, said = self.follow(steps_of(PAGE, "Restore")[2])
         self.assertEqual(statuses, [0, 0, 0], said)
         one.start()
         support.wait_until(one.ready, "the node mounts", 90)
@@ -358,10 +357,11 @@ class Manual(cluster.ClusterTest):
         with open(self.image, "r+b") as image:
             os.pwrite(image.fileno(), bytes(BLOCK), inode * BLOCK)
         run("cp", "--sparse=always", self.image, self.image + ".before")
-        statuses, said = self.follow("A damaged volume")
+        _, repair, look, _ = steps_of(PAGE, "A damaged volume")
+        statuses, said = self.follow(repair + look)
         self.assertEqual(statuses, [4, 1, 0, 0, 0], said)
         self.assertIn("lost_file_", said)
-        statuses, said = self.follow("Undoing a repair")
+        statuses, said = self.follow(commands_of(section_of(PAGE, "Undoing a repair")))
         self.assertEqual(statuses, [0], said)
         run("cmp", self.image, self.image + ".before")
 
