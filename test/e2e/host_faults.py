@@ -97,10 +97,13 @@ class OneHost(unittest.TestCase):
                              b"/volume.img /local corral defaults 0 0\nhost:/ /nfs nfs _netdev 0 0\n")
         run(os.path.join(PACKAGE, "corral-generator"), units, env={**os.environ, "SYSTEMD_FSTAB": fstab})
         made = {name: run("sh", "-c", 'cat "$0"/*.conf', os.path.join(units, name)).stdout
-                for name in os.listdir(units)}
-        self.assertEqual(set(made), {"my\\x20data.mount.d", "srv-a\\x2db.mount.d", "local.mount.d"})
-        for name, text in made.items():
-            self.assertIn(f"Requires=corral-remount@{name.removesuffix('.mount.d')}.service\n", text)
+                for name in os.listdir(units) if name.endswith(".d")}
+        names = {"my\\x20data", "srv-a\\x2db", "local"}
+        self.assertEqual(set(os.listdir(units)) - set(made), {"corral-remount@.service"})
+        self.assertEqual(set(made), {d for name in names for d in (f"{name}.mount.d", f"corral@{name}.service.d")})
+        for name in names:
+            for unit in (f"{name}.mount", f"corral@{name}.service"):
+                self.assertIn(f"Requires=corral-remount@{name}.service\n", made[f"{unit}.d"])
         self.assertNotIn("network", made["local.mount.d"])
         self.assertIn("Before=remote-fs.target\n", made["my\\x20data.mount.d"])
         self.assertNotRegex(made["my\\x20data.mount.d"], "TimeoutSec|corral-wait")

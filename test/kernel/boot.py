@@ -29,7 +29,7 @@ PACKAGES = ("systemd", "systemd-sysv", "udev", "ifupdown", "iproute2", "kmod", "
 MODULES = ("virtio_pci", "virtio_blk", "virtio_net", "crc32c_generic", "crct10dif_generic", "ext4", "fuse", "sd_mod",
            "iscsi_tcp", "dm_multipath", "dm_service_time")
 PACKAGED = {"umount.corral": "usr/sbin", "corral-generator": "usr/lib/systemd/system-generators",
-            "corral@.service": "usr/lib/systemd/system", "corral-remount@.service": "usr/lib/systemd/system"}
+            "corral@.service": "usr/lib/systemd/system"}
 PROGRAMS = ("mount.corral", "mkfs.corral", "corral")
 GATEWAY = "10.0.2.2"  # qemu's name for this host's loopback address
 PLAIN_TARGET = f"{TARGET}-plain"

@@ -26,7 +26,6 @@ PROGRAMS = ("mount.corral", "mkfs.corral", "corral")
 PACKAGE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../tools/package")
 PACKAGED = {"umount.corral": "usr/sbin", "corral-generator": "usr/lib/systemd/system-generators",
             "corral@.service": "usr/lib/systemd/system", "corral-wait@.service": "usr/lib/systemd/system",
-            "corral-remount@.service": "usr/lib/systemd/system",
             "corral-scrub@.service": "usr/lib/systemd/system", "corral-scrub@.timer": "usr/lib/systemd/system"}
 LOOP_DEVICES = 64
 

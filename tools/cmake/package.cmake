@@ -18,7 +18,6 @@ install(FILES README.md CHANGELOG.md SECURITY.md DESTINATION share/doc/corral)
 install(DIRECTORY ${CMAKE_SOURCE_DIR}/docs/ DESTINATION share/doc/corral/docs
   FILES_MATCHING PATTERN "*.md" PATTERN "*.json" PATTERN "*.png" PATTERN man EXCLUDE)
 install(FILES ${CMAKE_SOURCE_DIR}/tools/package/corral@.service ${CMAKE_SOURCE_DIR}/tools/package/corral-wait@.service
-  ${CMAKE_SOURCE_DIR}/tools/package/corral-remount@.service
   ${CMAKE_SOURCE_DIR}/tools/package/corral-scrub@.service ${CMAKE_SOURCE_DIR}/tools/package/corral-scrub@.timer
   DESTINATION lib/systemd/system)
 install(PROGRAMS ${CMAKE_SOURCE_DIR}/tools/package/corral-generator DESTINATION lib/systemd/system-generators)
