@@ -4,6 +4,7 @@
 #include <cerrno>
 #include <cstring>
 #include <filesystem>
+#include <optional>
 #include <utility>
 
 #include <fcntl.h>
@@ -48,6 +49,12 @@ Result<> stop_and_close(const std::string& path, FileDescriptor device) {
               path);
 }
 
+std::optional<std::chrono::seconds> timeout_of(const FileDescriptor& device) {
+  int seconds = 0;
+  if (ioctl(device.get(), WDIOC_GETTIMEOUT, &seconds) != 0) return std::nullopt;
+  return std::chrono::seconds(seconds);
+}
+
 Result<> set_up(const std::string& path, const FileDescriptor& device, std::chrono::seconds timeout) {
   watchdog_info about{};
   if (ioctl(device.get(), WDIOC_GETSUPPORT, &about) != 0 || !outlives_its_user(about))
@@ -77,6 +84,7 @@ std::vector<std::string> HostWatchdog::devices() {
 }
 
 Result<> HostWatchdog::start(std::chrono::seconds timeout) {
+  timeout_ = device_ ? timeout_of(device_).value_or(timeout) : timeout;
   if (device_) return {};
   std::string why;
   const auto note = [&why](const std::string& text) { why += (why.empty() ? "" : "; ") + text; };
@@ -109,6 +117,14 @@ Result<> HostWatchdog::start(std::chrono::seconds timeout) {
 void HostWatchdog::keep_alive() {
   // Where it fails the host is reset, as it should be.
   if (device_) static_cast<void>(ioctl(device_.get(), WDIOC_KEEPALIVE, 0));
+}
+
+/// WDIOC_SETTIMEOUT also pings the watchdog (watchdog_ioctl() in drivers/watchdog/watchdog_dev.c).
+Result<> HostWatchdog::set_timeout(std::chrono::seconds timeout) {
+  Result<> set = set_up(path_, device_, timeout);
+  // The driver may have rounded it up, beyond what the other nodes wait for.
+  if (set || !set_up(path_, device_, timeout_)) timeout_ = timeout_of(device_).value_or(std::max(timeout, timeout_));
+  return set;
 }
 
 Result<> HostWatchdog::stop() {

@@ -19,6 +19,8 @@ class HostWatchdog final : public Watchdog {
   /// tell its user's death from its leave.
   Result<> start(std::chrono::seconds timeout) override;
   void keep_alive() override;
+  std::chrono::seconds timeout() const override { return timeout_; }
+  Result<> set_timeout(std::chrono::seconds timeout) override;
   /// Success where none is started. Without it the host is reset, also when this is destroyed, or the process ends.
   Result<> stop();
 
@@ -33,6 +35,7 @@ class HostWatchdog final : public Watchdog {
  private:
   std::string path_ = "/dev/watchdog";
   FileDescriptor device_;
+  std::chrono::seconds timeout_{};
 };
 
 }  // namespace corral

@@ -40,7 +40,11 @@ std::vector<pid_t> numbers_in(const std::filesystem::path& directory) {
 ScannedProcess::Descriptor read_fdinfo(const std::filesystem::path& file) {
   ScannedProcess::Descriptor info;
   std::string skipped;
-  std::ifstream(file) >> skipped >> skipped >> skipped >> std::oct >> info.flags >> skipped >> std::dec >> info.mount;
+  std::string label;
+  std::uint64_t inode = 0;
+  std::ifstream(file) >> skipped >> skipped >> skipped >> std::oct >> info.flags >> skipped >> std::dec >> info.mount >>
+      label >> inode;
+  if (label == "ino:") info.inode = inode;
   return info;
 }
 

@@ -42,6 +42,7 @@ class ScannedProcess {
   struct Descriptor {
     unsigned flags = 0;  ///< as for open(2)
     std::uint64_t mount = 0;
+    std::uint64_t inode = 0;  ///< 0 before Linux 5.14
   };
   struct File {
     mode_t type = 0;  ///< the S_IFMT bits

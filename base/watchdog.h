@@ -14,6 +14,10 @@ class Watchdog {
   /// why that cannot be, and what to do; nothing is started then.
   virtual Result<> start(std::chrono::seconds timeout) = 0;
   virtual void keep_alive() = 0;
+  /// Of a started one.
+  virtual std::chrono::seconds timeout() const = 0;
+  /// It may also act as keep_alive(). After an error, timeout() tells what the watchdog runs with.
+  virtual Result<> set_timeout(std::chrono::seconds timeout) = 0;
 };
 
 }  // namespace corral

@@ -4,6 +4,7 @@
 #include <map>
 #include <utility>
 
+#include "dlm/cluster/area/settings.h"
 #include "dlm/cluster/area/stand_in.h"
 #include "dlm/cluster/membership/membership_core.h"
 #include "fence/part_fencer.h"
@@ -275,6 +276,16 @@ Task<Result<>> DiskFencing::let_in(std::string node) {
   CO_TRY(cluster::Header header, co_await area_.read_header());
   if (std::erase(header.expelled, node) == 0) co_return fail(ENOENT, "node \"{}\" is not expelled", node);
   co_return co_await write_header(std::move(header));
+}
+
+Task<Result<std::uint64_t>> DiskFencing::change_setting(std::string name, std::string value) {
+  CO_TRY(cluster::Header header, co_await area_.read_header());
+  CO_TRY(header.settings, cluster::with_setting(header.settings, name, value));
+  CO_TRY_VOID(co_await write_header(std::move(header)));
+  const std::uint64_t generation = header_.generation;
+  CO_TRY(header, co_await area_.read_header());
+  CO_TRY_VOID(co_await write_header(std::move(header)));
+  co_return generation;
 }
 
 Task<Result<bool>> DiskFencing::accept_device() {

@@ -52,6 +52,8 @@ class DiskFencing {
   Task<Result<>> expel(std::string node);
   /// Takes that back. ENOENT where it is not expelled.
   Task<Result<>> let_in(std::string node);
+  /// Changes one setting in both copies of the header. Returns the generation of the first header that has it.
+  Task<Result<std::uint64_t>> change_setting(std::string name, std::string value);
   /// Clears Header::device_changed_ms, and returns whether it was set.
   Task<Result<bool>> accept_device();
   /// Removes the keys of no slot in use, and gives them. The holder's stays while nodes use the volume, for they take

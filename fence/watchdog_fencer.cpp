@@ -4,6 +4,13 @@
 
 namespace corral {
 
+void WatchdogFencer::set_watchdog_timeout(std::chrono::seconds timeout) {
+  if (timeout == refused_) return;
+  const Result<> set = parts_.watchdog.set_timeout(timeout);
+  refused_ = set ? std::chrono::seconds(0) : timeout;
+  if (!set) parts_.log.error("{}", set.error().describe());
+}
+
 /// Without its slot a victim is silent since the first call. If it lives it writes the slot anew, and is seen to live.
 Duration WatchdogFencer::silence_of(Member victim, std::optional<Duration> seen) {
   if (!seen) return parts_.executor.now() - without_slot_.try_emplace(victim, parts_.executor.now()).first->second;

@@ -26,6 +26,9 @@ class WatchdogFencer final : public cluster::Fencer {
   std::uint64_t key_of(Member member) const override { return fencing_key(cluster_, member, FencingWay::host); }
   Task<Result<>> fence(Member victim, std::optional<Duration> silence) override;
   void keep_alive() override { parts_.watchdog.keep_alive(); }
+  void set_timing(const cluster::Timing& timing) override { timing_ = timing; }
+  std::optional<std::chrono::seconds> watchdog_timeout() const override { return parts_.watchdog.timeout(); }
+  void set_watchdog_timeout(std::chrono::seconds timeout) override;
 
  private:
   Duration silence_of(Member victim, std::optional<Duration> seen);
@@ -33,6 +36,7 @@ class WatchdogFencer final : public cluster::Fencer {
   FencingParts parts_;
   cluster::Uuid cluster_;
   cluster::Timing timing_;
+  std::chrono::seconds refused_{};       ///< the timeout that the driver did not take at the last attempt
   std::map<Member, Time> without_slot_;  ///< first call for lives whose slots were written over
 };
 

@@ -10,36 +10,33 @@
 
 #include <CLI/CLI.hpp>
 #include <fcntl.h>
-#include <nlohmann/json.hpp>
+#include <fmt/ranges.h>
 #include <sys/auxv.h>
-#include <sys/mount.h>
 #include <sys/prctl.h>
 #include <sys/stat.h>
-#include <sys/sysmacros.h>
 #include <sys/wait.h>
-#include <sys/xattr.h>
 #include <unistd.h>
 
 #include "base/descriptor_limit.h"
 #include "base/descriptor_table.h"
 #include "base/disk/dm/device_mapper.h"
 #include "base/disk/open_device.h"
-#include "base/helper_threads.h"
 #include "base/memory_lock.h"
 #include "base/memory_reserve.h"
 #include "base/queued_log_sink.h"
 #include "dlm/cluster/program_version.h"
-#include "tools/control/control_client.h"
-#include "tools/control/control_socket.h"
 #include "tools/input/typed_input.h"
 #include "tools/mount/dead_mount.h"
+#include "tools/mount/first_look.h"
 #include "tools/mount/handover/crash_report.h"
 #include "tools/mount/handover/this_program.h"
 #include "tools/mount/handover/upgrade_check.h"
 #include "tools/mount/lock_holders.h"
 #include "tools/mount/mount_service.h"
+#include "tools/mount/mounted_volume.h"
 #include "tools/mount/scan_commands.h"
 #include "tools/mount/systemd/own_scope.h"
+#include "tools/mount/volume_options.h"
 #include "tools/services/guard_process.h"
 
 namespace {
@@ -184,8 +181,8 @@ void Starter::failed(int code) {
 
 struct CommandLine {
   MountArguments arguments;
-  std::vector<std::string> words;    ///< all of it
-  std::vector<std::string> options;  ///< as given
+  std::vector<std::string> words;         ///< all of it
+  std::optional<Result<bool>> clustered;  ///< after the first look at the volume
   bool foreground = false;
   bool verbose = false;
 };
@@ -194,6 +191,7 @@ struct CommandLine {
 CommandLine parse(int argc, char** argv) {
   CommandLine line;
   line.words.assign(argv, argv + argc);
+  std::vector<std::string> options;
   std::string unused;
   bool ignored = false;
   CLI::App app("Mounts a GFS2 volume.", kProgram);
@@ -201,7 +199,7 @@ CommandLine parse(int argc, char** argv) {
   app.add_option("device", line.arguments.device, "block device, image file or iscsi://host[:port]/target/lun")
       ->required();
   app.add_option("directory", line.arguments.directory, "mount point")->required();
-  app.add_option("-o", line.options, "mount options, separated by commas")->allow_extra_args(false);
+  app.add_option("-o", options, "mount options, separated by commas")->allow_extra_args(false);
   app.add_flag("-f", line.foreground, "stay in the foreground and log to stderr");
   app.add_flag("-v", line.verbose, "log more messages");
   app.add_flag("-n,-s", ignored, "ignored, for mount(8)");
@@ -216,11 +214,10 @@ CommandLine parse(int argc, char** argv) {
   normalize_input(app);
   try {
     app.parse(argc, argv);
-    for (const std::string& option : line.options) {
-      if (Result<> added = line.arguments.add_options(option); !added) {
-        complain(added.error().message());
-        std::exit(kUsage);
-      }
+    line.arguments.given = fmt::format("{}", fmt::join(options, ","));
+    if (Result<> added = line.arguments.add_options(line.arguments.given); !added) {
+      complain(added.error().message());
+      std::exit(kUsage);
     }
   } catch (const CLI::ParseError& error) {
     std::exit(app.exit(error) == 0 ? 0 : kUsage);
@@ -234,6 +231,23 @@ Result<std::string> absolute(const std::string& path) {
   return std::string(buffer.data());
 }
 
+/// Returns whether the volume is mounted as a cluster node.
+Result<bool> add_volume_options(MountArguments& arguments) {
+  TRY(const FirstLook look, take_first_look(arguments));
+  Result<MountArguments> both = with_volume_options(arguments, look.volume_options);
+  if (!both)
+    return fail(EINVAL,
+                "{0}: {1}; a newer release may have stored it: upgrade, or run corral config set {0} mount-options",
+                arguments.device, both.error().describe());
+  arguments = *std::move(both);
+  return look.clustered;
+}
+
+/// An error waits until the mount starts, so that a dead mount is covered first.
+void look_at_volume(CommandLine& line) {
+  if (!line.clustered) line.clustered = add_volume_options(line.arguments);
+}
+
 /// Returns true if the mount point had a dead mount. It cannot be examined then, and its path is canonical.
 Result<bool> clear_earlier_mount(CommandLine& line) {
   MountArguments& arguments = line.arguments;
@@ -242,6 +256,7 @@ Result<bool> clear_earlier_mount(CommandLine& line) {
   const std::string typed = std::filesystem::absolute(arguments.directory + "/").lexically_normal().parent_path();
   const std::string directory = absolute(typed).value_or(typed);
   if (KernelMount::is_mounted_on(arguments.device, directory)) return false;
+  if (!KernelMount::find_mount_elsewhere(arguments.device, directory)) look_at_volume(line);
   SystemLogSink log(kProgram, LogLevel::info, true, !line.foreground);
   TRY_VOID(outlast_earlier_holders(arguments, {}, Logger(log)));
   TRY(const bool was_dead, cover_dead_mounts(directory, Logger(log)));
@@ -264,68 +279,9 @@ Result<> check_places(CommandLine& line) {
   return {};
 }
 
-Result<nlohmann::json> ask_mount_on(const std::string& directory, const nlohmann::json& request) {
-  struct stat status{};
-  if (stat(directory.c_str(), &status) != 0) return fail(errno, "{}: {}", directory, strerror(errno));
-  constexpr std::chrono::milliseconds kAnswerLimit{3000};
-  return ask_mount(control_socket_path(major(status.st_dev), minor(status.st_dev)), request, kAnswerLimit);
-}
-
-/// The command line of the mount's process.
-Result<CommandLine> running_command_line(const std::string& directory) {
-  TRY(const nlohmann::json answer, ask_mount_on(directory, {{"command", "status"}}));
-  std::ifstream file(fmt::format("/proc/{}/cmdline", answer.value("pid", 0)));
-  std::vector<std::string> words;
-  for (std::string word; std::getline(file, word, '\0');)
-    words.push_back(word);
-  std::vector<char*> pointers;
-  pointers.reserve(words.size());
-  for (std::string& word : words)
-    pointers.push_back(word.data());
-  if (pointers.empty()) return fail(ESRCH, "{}: cannot inspect its process", directory);
-  return parse(static_cast<int>(pointers.size()), pointers.data());
-}
-
-/// The options that were given now may be those of fstab, most of which the mount has had from the beginning.
-Result<> check_remount(const CommandLine& line) {
-  TRY(const CommandLine running, running_command_line(line.arguments.directory));
-  for (const std::string& options : line.options)
-    TRY_VOID(running.arguments.check_remount(options));
-  return {};
-}
-
-/// -o remount: what the kernel alone decides can change; the rest is as mounted.
-int remount(const CommandLine& line) {
-  const MountArguments& arguments = line.arguments;
-  std::array<char, 4096> statistics{};
-  if (getxattr(arguments.directory.c_str(), FuseConnection::kStatisticsName, statistics.data(), statistics.size() - 1) <
-      0) {
-    complain(fmt::format("{} is not a Corral mount", arguments.directory));
-    return kFailed;
-  }
-  const auto state = nlohmann::json::parse(statistics.data(), nullptr, /*allow_exceptions=*/false);
-  const bool read_only = state.contains("read_only") && state["read_only"] == true;
-  const bool to_write = (arguments.kernel_flags & MS_RDONLY) == 0;
-  if (to_write && read_only) {
-    complain(fmt::format("{} was mounted read-only; to write, unmount it and mount it again", arguments.directory));
-    return kFailed;
-  }
-  if (const Result<> possible = check_remount(line); !possible) {
-    complain(possible.error().describe());
-    return kFailed;
-  }
-  if (Result<> done = KernelMount::remount(arguments.directory, arguments.kernel_flags); !done) {
-    complain(done.error().describe());
-    return kFailed;
-  }
-  // The kernel applies sync only to write(2), and does not tell the server. Release 0.3.0 refuses this command.
-  const bool synchronous = (arguments.kernel_flags & MS_SYNCHRONOUS) != 0;
-  const auto told = ask_mount_on(arguments.directory, {{"command", "remounted"}, {"sync", synchronous}});
-  if (!told && told.error().code() != EINVAL) {
-    complain(told.error().describe());
-    return kFailed;
-  }
-  return 0;
+int exit_code_of(const Result<>& result) {
+  if (!result) complain(result.error().describe());
+  return result ? 0 : kFailed;
 }
 
 int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheritance> inheritance = nullptr) {
@@ -361,18 +317,16 @@ int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheri
       if (!line.foreground) leave_terminal();
     };
   }
-  // A mount that serves waits for a refused thread. A new one would wait without a word.
-  if (!inheritance && !start_helper_thread([] {})) {
-    Logger(log).error(
-        "cannot start a thread: {}; check pids.max, ulimit -u, and that seccomp allows clone3 or gives ENOSYS",
-        strerror(errno));
+  if (const Result<> possible = inheritance ? Result<>() : check_can_start_threads(); !possible) {
+    log.write(LogLevel::error, possible.error().describe());
     return finish(kFailed);
   }
   keep_memory_reserve(kMemoryReserve);
   lock_memory(Logger(log));
   if (supervisor) set_map_owner(supervisor.process());
   Result<> done =
-      MountService(std::move(line.arguments), log, {line.words, std::move(supervisor), std::move(inheritance)})
+      MountService(std::move(line.arguments), log,
+                   {line.words, std::move(supervisor), std::move(inheritance), line.clustered.value_or(false)})
           .run(ready);
   if (!done && !usable) log.write(LogLevel::error, done.error().describe());
   return finish(done ? 0 : kFailed);
@@ -388,11 +342,24 @@ void enter_own_scope(MountArguments& arguments, pid_t starter) {
                       arguments.directory, needs_network.error().describe());
 }
 
+/// Release 0.3.0 passes on none.
+Result<> inherit_options(MountArguments& arguments, const Inheritance& inheritance) {
+  const FileDescriptor options = inheritance.descriptor("options");
+  if (!options) return {};
+  TRY(const std::string saved, read_stored_state(options.get()));
+  TRY(arguments, restore_options(arguments, saved));
+  return {};
+}
+
 /// The paths were resolved when the volume was first mounted.
 int take_over(CommandLine line, std::unique_ptr<Inheritance> inheritance) {
   prctl(PR_SET_NAME, kProgram);
   line.arguments.device = inheritance->saved().device;
   line.arguments.directory = inheritance->saved().directory;
+  if (const Result<> inherited = inherit_options(line.arguments, *inheritance); !inherited) {
+    inheritance->give_back(inherited.error());
+    return exit_code_of(inherited);
+  }
   return run(std::move(line), std::nullopt, std::move(inheritance));
 }
 
@@ -423,15 +390,12 @@ int main(int argc, char** argv) {
   CommandLine line = parse(argc, argv);
   line.arguments.finish();
   if (*inheritance) return take_over(std::move(line), *std::move(inheritance));
-  if (Result<> checked = check_places(line); !checked) {
-    complain(checked.error().describe());
-    return kFailed;
-  }
+  if (const Result<> checked = check_places(line); !checked) return exit_code_of(checked);
   if (line.arguments.remount && geteuid() != 0) {
     complain("only root can change the options of a mount");
     return kUsage;
   }
-  if (line.arguments.remount) return remount(line);
+  if (line.arguments.remount) return exit_code_of(remount(line.arguments));
   for (const std::string& remark : line.arguments.remarks)
     complain(remark);
   if (!line.arguments.without_effect.empty() && line.verbose)
@@ -439,18 +403,16 @@ int main(int argc, char** argv) {
   const MountArguments& wanted = line.arguments;
   if (KernelMount::is_mounted_on(wanted.device, wanted.directory)) {
     complain(fmt::format("{} is mounted on {} already", wanted.device, wanted.directory));
-    return 0;
+    return exit_code_of(check_same_mount(wanted));
   }
-  const Result<bool> again = KernelMount::mount_again(wanted.device, wanted.directory, wanted.kernel_flags);
-  if (!again) complain(again.error().describe());
-  if (again && *again && wanted.for_filesystem)
-    complain(fmt::format("{} is mounted already, and keeps its current options", wanted.device));
-  if (!again || *again) return again ? 0 : kFailed;
+  if (const auto first = KernelMount::find_mount_elsewhere(wanted.device, wanted.directory))
+    return exit_code_of(mount_on_second_directory(wanted, *first));
+  look_at_volume(line);
   if (line.foreground) return run(std::move(line), std::nullopt);
   const pid_t starter_process = getpid();
   Starter starter = Starter::fork_daemon();
   enter_own_scope(line.arguments, starter_process);
-  // The default depends on the cgroup's memory limit.
-  line.arguments.filesystem.cache_bytes = parse(argc, argv).arguments.filesystem.cache_bytes;
+  // The default size of the cache depends on the cgroup's memory limit.
+  line.arguments = with_volume_options(line.arguments, line.arguments.volume_options).value_or(line.arguments);
   return run(std::move(line), starter);
 }

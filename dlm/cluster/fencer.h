@@ -11,6 +11,7 @@
 #include "base/result.h"
 #include "base/task.h"
 #include "dlm/cluster/member.h"
+#include "dlm/cluster/timing.h"
 
 namespace corral::cluster {
 
@@ -61,6 +62,12 @@ class Fencer {
   /// Called each heartbeat interval as long as other nodes can take this process for alive: it has just written its
   /// heartbeat and holds its lease, or has no slot that they could take over.
   virtual void keep_alive() {}
+  /// Called after each scan, because the failure timeout may change.
+  virtual void set_timing(const Timing& /*timing*/) {}
+  /// How long after keep_alive() this host is reset, if it is.
+  virtual std::optional<std::chrono::seconds> watchdog_timeout() const { return std::nullopt; }
+  /// Called only right before keep_alive(). watchdog_timeout() shows whether it has worked.
+  virtual void set_watchdog_timeout(std::chrono::seconds /*timeout*/) {}
   /// The nodes that use the disk, and how this process knows that it still may.
   struct Users {
     std::vector<std::uint64_t> members;  ///< keys of the view

@@ -187,7 +187,9 @@ Task<void> Membership::scan_loop() {
     if (seen) {
       for (const Peer& peer : peers_)
         if (peer.refusal.empty()) core_.link_sampled(seen->ended, peer.member, environment_.links.quality(peer.member));
-      perform(core_.scanned(*seen));
+      Actions actions = core_.scanned(*seen);
+      environment_.fencer.set_timing(core_.timing());
+      perform(std::move(actions));
       fencing_.scanned();
       warnings_.scanned();
       if (!healing_.locked() && healer_.due_record()) scope_.spawn(heal_area());
@@ -215,7 +217,7 @@ Task<void> Membership::heal_area() {
 
 /// Others may have fenced this node if it has been silent since then.
 bool Membership::stood_still(std::optional<Time> since) const {
-  return since && environment_.executor.now() - *since >= core_.timing().failure_timeout;
+  return since && environment_.executor.now() - *since >= core_.timing().own_timeout;
 }
 
 /// After a long silence the others may have fenced this node, and its slot may be another node's. Where the target has
@@ -264,6 +266,11 @@ Task<void> Membership::beat(Time due, Duration interval) {
   slot->worst_ms = slot_milliseconds(latency_.worst());
   slot->wall_ms = milliseconds_of(environment_.executor.clock().wall());
   slot->disk_bytes = environment_.area.device().geometry().size_bytes;
+  // A watchdog gets a longer timeout only after that is published, and a shorter one is published only after it has it.
+  const std::chrono::seconds wanted = core_.timing().watchdog;
+  const std::chrono::seconds watchdog = environment_.fencer.watchdog_timeout().value_or(wanted);
+  slot->settings.timeout_ms = std::clamp(slot_milliseconds(watchdog), slot->settings.timeout_ms, kMostFailureTimeoutMs);
+  slot->settings.watchdog_differs = watchdog != wanted;
   const Result<> result = co_await environment_.area.write_slot(*std::move(slot));
   const Time ended = environment_.executor.now();
   latency_.add(due, ended);
@@ -271,7 +278,10 @@ Task<void> Membership::beat(Time due, Duration interval) {
   if (core_.self() == written) perform(core_.heartbeat_written(began, ended, result));
   if (!result && core_.phase() != MembershipCore::Phase::ended)
     warnings_.warn(fmt::format("membership cannot write this node's heartbeat: {}", result.error().describe()));
-  if (result && core_.is_well(began, ended)) environment_.fencer.keep_alive();
+  if (result && core_.is_well(began, ended)) {
+    if (watchdog != wanted) environment_.fencer.set_watchdog_timeout(wanted);
+    environment_.fencer.keep_alive();
+  }
   environment_.user.lease_renewed();
 }
 

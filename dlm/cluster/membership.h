@@ -60,6 +60,8 @@ class Membership final : private LinkUser {
   void journals_replayed() { core_.recoveries().journals_replayed(); }
   void volume_settled();
   void set_health(std::uint8_t health) { core_.set_health(health); }
+  void set_addresses(std::vector<Address> addresses) { core_.set_addresses(std::move(addresses)); }
+  void set_slot_settings(SlotSettings settings) { core_.set_slot_settings(std::move(settings)); }
   void set_final_mapping(SlotMapping mapping) { core_.set_final_mapping(mapping); }
   /// See MembershipCore::leave(); ended() tells when it is done.
   void leave();

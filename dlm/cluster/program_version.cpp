@@ -6,6 +6,10 @@
 
 namespace corral::cluster {
 
+std::string release_version() {
+  return CORRAL_VERSION;
+}
+
 std::string program_version(const std::string& program) {
   return fmt::format("{} " CORRAL_VERSION " (protocol between nodes: {})", program, ProtocolVersions{}.describe());
 }

@@ -39,7 +39,6 @@ Task<void> Continuity::withdraw(Cause cause) {
   if (cause == Cause::crash) {
     CHECK_INVARIANT(context_.filesystem == nullptr);
     dispatcher_.waiting_requests().begin_restart();
-    context_.survivors.let_readers_continue();
   }
   co_await (context_.filesystem != nullptr ? end_own_incarnation() : end_inherited_incarnation());
   co_await context_.caches.detach();
@@ -52,9 +51,7 @@ Task<void> Continuity::end_own_incarnation() {
   dispatcher_.stop_serving();
   endangered_ = false;
   context_.filesystem->stop_watching();
-  if (!context_.settings.files_survive) context_.survivors.give_up_all();
   context_.survivors.lose(context_.settings.files_survive);
-  context_.handles.void_directories();
   // A pause ends with the loss, because the kernel cannot drop its pages without replies.
   connection_.set_paused(false);
   dispatcher_.settle_held(EIO);
@@ -62,17 +59,22 @@ Task<void> Continuity::end_own_incarnation() {
   // What writes a page that is dropped must be answered meanwhile.
   co_await context_.caches.drop_all();
   co_await dispatcher_.tasks().join();
+  // A request that was still running may have got a lock.
+  context_.survivors.lose(context_.settings.files_survive);
   for (const BlockNo inode : context_.caches.open_files()) {
     const HandleCounts handles = context_.caches.file(inode)->handles();
+    context_.survivors.expect_handles(inode, handles.all);
     context_.lost_handles.lose(inode, handles.all, handles.writing != 0);
   }
 }
 
 /// No request has run in this process, so the handles are as the last process left them.
 Task<void> Continuity::end_inherited_incarnation() {
-  for (const BlockNo inode : context_.caches.open_files())
-    context_.lost_handles.lose(inode, context_.caches.file(inode)->handles().all,
-                               !context_.survivors.is_only_read(inode));
+  for (const BlockNo inode : context_.caches.open_files()) {
+    const std::uint32_t handles = context_.caches.file(inode)->handles().all;
+    context_.survivors.expect_handles(inode, handles);
+    context_.lost_handles.lose(inode, handles, !context_.survivors.is_only_read(inode));
+  }
   context_.survivors.lose(context_.settings.files_survive);
   context_.caches.cut_off();
   // Queued READs have locked their pages, which the invalidation must leave out.

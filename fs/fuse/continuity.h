@@ -23,7 +23,7 @@ class Continuity {
  public:
   enum class Cause : std::uint8_t {
     loss,   ///< the node was fenced, has lost its disk, or could not resume after an upgrade
-    crash,  ///< requests wait for attach(), and files that are only read stay usable
+    crash,  ///< requests wait for attach()
   };
 
   Continuity(RequestContext& context, RequestHandlers& handlers, Dispatcher& dispatcher, FuseConnection& connection)
@@ -36,6 +36,7 @@ class Continuity {
   int loss_record() const { return context_.loss_record.descriptor(); }
   /// Whether a program that does not know that record would confuse files that the kernel has.
   bool needs_loss_record() const { return !context_.numbers.aliases.empty() || context_.lost_handles.any_kept(); }
+  const LostHandles& lost_handles() const { return context_.lost_handles; }
   LostChanges& losses() const { return context_.losses; }
 
   /// While the node may soon be fenced, changes are made durable without delay.

@@ -56,8 +56,12 @@ class Front {
   Task<Result<GlockHolder>> own_data(BlockNo inode);
   /// Makes this node's kernel write back the file's dirty pages and invalidate all of its pages.
   Task<void> drop_pages(BlockNo inode);
-  /// A remount has changed the option sync.
-  void set_synchronous(bool synchronous) { context_.settings.synchronous = synchronous; }
+  /// Takes the settings that a remount can change.
+  void remounted(const FrontSettings& settings) {
+    context_.settings.synchronous = settings.synchronous;
+    context_.settings.drop_pages_at_open = settings.drop_pages_at_open;
+    context_.settings.directory_atime = settings.directory_atime;
+  }
   /// The inode was changed without a request.
   void invalidate_attributes(BlockNo inode) { context_.channel.invalidate_attributes(context_.numbers.to_node(inode)); }
 

@@ -107,7 +107,6 @@ void ClusterMount::check_health(Executor& executor, const cluster::HealthSetting
     };
     health_runs_->spawn(follow_tiebreaker(executor, *programs_, std::move(tiebreaker), tell_tie, log));
   }
-  if (settings.program.empty()) return;
   auto tell = [standing, node = node_.get()](std::uint8_t health) {
     standing->checked_health = health;
     node->set_health(standing->health());
@@ -198,6 +197,12 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
       return run_recovery_hook(*programs, hook, std::move(dead), std::move(json), logger);
     };
   mount->check_health(loop.executor(), header.settings.health, logger);
+  if (settings.addresses.empty()) {
+    mount->addresses_ = std::make_unique<AddressWatch>(
+        loop, options.addresses, std::bind_front(&ClusterNode::set_addresses, mount->node_.get()), logger);
+    if (const Result<> watching = mount->addresses_->start(); !watching)
+      logger.warning("{}; mount again after they change", watching.error().describe());
+  }
   co_return std::move(mount);
 }
 

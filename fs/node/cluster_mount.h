@@ -13,6 +13,7 @@
 #include "dlm/cluster/access/tls_clone_detector.h"
 #include "dlm/cluster/net/tls_links.h"
 #include "fence/fencing.h"
+#include "fs/node/address_watch.h"
 #include "fs/node/cluster_node.h"
 #include "fs/node/health_check.h"
 #include "fs/node/node_devices.h"
@@ -34,6 +35,8 @@ class ClusterMount {
   /// Call once, after the node has joined. Records a change of device (dlm/cluster/access/device_change.h), and reports
   /// one that is not accepted yet in the log and as an event.
   Task<void> report_device_change(WallTime now, Logger log);
+  /// Call after ClusterNode::on_settings.
+  void follow_settings() { health_->set_settings(node_->settings().health); }
   /// TlsLinks::listener().
   int listener() const { return links_->listener(); }
 
@@ -54,8 +57,9 @@ class ClusterMount {
   std::unique_ptr<cluster::Fencer> fencer_;
   std::unique_ptr<cluster::TlsLinks> links_;
   std::unique_ptr<ClusterNode> node_;
-  std::unique_ptr<HealthCheck> health_;  ///< where the cluster has a health program
+  std::unique_ptr<HealthCheck> health_;
   std::unique_ptr<Scope> health_runs_;
+  std::unique_ptr<AddressWatch> addresses_;  ///< unless they were given
 };
 
 /// Addresses as a slot carries them. EINVAL with the text that is none, or where there are more than a slot can hold.

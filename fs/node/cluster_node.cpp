@@ -306,6 +306,10 @@ void ClusterNode::share_obstacles() {
 }
 
 void ClusterNode::lease_renewed() {
+  if (incarnation_.membership && incarnation_.membership->core().node().header.settings != header_.settings) {
+    header_.settings = incarnation_.membership->core().node().header.settings;
+    if (on_settings) on_settings();
+  }
   const bool missing =
       incarnation_.membership && (incarnation_.membership->core().misses_member() || !incarnation_.unrecovered.empty());
   if (!missing)
@@ -326,6 +330,16 @@ void ClusterNode::ended(const MembershipEnded& event) {
 void ClusterNode::set_health(std::uint8_t health) {
   options_.health = health;
   if (incarnation_.membership) incarnation_.membership->set_health(health);
+}
+
+void ClusterNode::set_addresses(std::vector<cluster::Address> addresses) {
+  options_.addresses = std::move(addresses);
+  if (incarnation_.membership) incarnation_.membership->set_addresses(options_.addresses);
+}
+
+void ClusterNode::set_slot_settings(cluster::SlotSettings settings) {
+  options_.settings = std::move(settings);
+  if (incarnation_.membership) incarnation_.membership->set_slot_settings(options_.settings);
 }
 
 std::vector<cluster::PoorLink> ClusterNode::poor_links() const {

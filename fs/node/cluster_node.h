@@ -101,6 +101,8 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   std::vector<cluster::PoorLink> poor_links() const;
   /// After the membership's end, this is what it knew last.
   bool is_losing_partition() const;
+  /// As this node has last read them.
+  const cluster::Settings& settings() const { return header_.settings; }
   Duration failure_timeout() const { return cluster::Timing::of(header_.settings).failure_timeout; }
   /// To be told of what they see.
   NodeLease& lease() { return lease_; }
@@ -114,6 +116,8 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   /// Called once, on the loop's thread, when the node is a member no more without having left: nothing may be served,
   /// nothing written. Not from within any call of the node's.
   std::function<void(const Error& reason)> on_lost;
+  /// Optional. Called when an operator has changed the settings, before a heartbeat says that this node has them.
+  std::function<void()> on_settings;
   /// Optional. Runs for each member that has died, and the whole cluster's recovery waits for it (recovery_hook.h).
   std::function<Task<void>(std::string dead, std::string json)> recovery_hook;
   /// Optional. Tells the last node to leave which mapping the volume stays bound to (mapping_check.h).
@@ -125,6 +129,9 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
 
   /// 0 to 100: what this node says of itself to the others (health_check.h).
   void set_health(std::uint8_t health);
+  /// What its slot says from the next heartbeat on.
+  void set_addresses(std::vector<cluster::Address> addresses);
+  void set_slot_settings(cluster::SlotSettings settings);
   /// The filesystem has withdrawn: the node ends as if it had died, and the others recover its journal.
   void fail(const Error& reason);
   /// Leaves in order, after the filesystem was unmounted. Gives up after three failure timeouts; the others then take

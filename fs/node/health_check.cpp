@@ -31,13 +31,29 @@ HealthCheck::HealthCheck(Executor& executor, ProgramRunner& programs, cluster::H
 Task<void> HealthCheck::run() {
   for (;;) {
     const Time next = executor_.now() + std::chrono::seconds(settings_.interval_s);
-    co_await run_once();
-    co_await executor_.sleep_until(next);
+    changed_.reset();
+    if (settings_.program.empty()) {
+      co_await changed_.wait();
+    } else {
+      co_await run_once();
+      static_cast<void>(co_await changed_.wait_until(next));
+    }
   }
+}
+
+void HealthCheck::set_settings(const cluster::HealthSettings& settings) {
+  if (settings == settings_) return;
+  if (settings.program != settings_.program) {
+    failures_ = 0;
+    change(kSound, "it is no longer the health program");
+  }
+  settings_ = settings;
+  changed_.set();
 }
 
 Task<void> HealthCheck::run_once() {
   const auto ended = co_await programs_.run(settings_.program, "", std::chrono::seconds(settings_.interval_s));
+  if (changed_.is_set()) co_return;
   if (!ended) {
     failed(ended.error().describe());
   } else if (const std::optional<std::uint8_t> health = health_of(*ended)) {

@@ -14,6 +14,7 @@
 
 #include "base/log.h"
 #include "base/program_runner.h"
+#include "base/sync.h"
 #include "dlm/cluster/area/area_format.h"
 
 namespace corral {
@@ -27,8 +28,10 @@ class HealthCheck {
   HealthCheck(Executor& executor, ProgramRunner& programs, cluster::HealthSettings settings,
               std::function<void(std::uint8_t)> tell, Logger log);
 
-  /// Goes on until its frame is destroyed.
+  /// Goes on until its frame is destroyed. It is idle while there is no program.
   Task<void> run();
+  /// A run that is under way no longer counts. Another program starts from a health of 100.
+  void set_settings(const cluster::HealthSettings& settings);
 
  private:
   Task<void> run_once();
@@ -40,6 +43,7 @@ class HealthCheck {
   cluster::HealthSettings settings_;
   std::function<void(std::uint8_t)> tell_;
   Logger log_;
+  Event changed_{executor_};  ///< the settings, since the last run began
   std::uint8_t health_ = 100;
   std::uint32_t failures_ = 0;  ///< in a row
 };

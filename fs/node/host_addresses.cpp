@@ -63,19 +63,24 @@ std::optional<InterfaceAddress> candidate_of(const ifaddrs& one) {
 }
 }  // namespace
 
-std::vector<cluster::Address> choose_addresses(const std::vector<InterfaceAddress>& candidates) {
+std::vector<cluster::Address> choose_addresses(const std::vector<InterfaceAddress>& candidates,
+                                               const std::vector<cluster::Address>& published) {
   const bool all_fit = candidates.size() <= cluster::kMostAddresses;
   std::multimap<std::pair<Unlikeliness, bool>, cluster::Address> ranked;
   for (const InterfaceAddress& one : candidates)
     ranked.emplace(std::pair(all_fit ? Unlikeliness() : unlikeliness(one), !cluster::is_ipv4(one.address)),
                    one.address);
   std::vector<cluster::Address> chosen;
+  for (const cluster::Address& address : published)
+    if (std::ranges::find(candidates, address, &InterfaceAddress::address) != candidates.end())
+      chosen.push_back(address);
   for (const auto& [rank, address] : ranked)
-    if (chosen.size() < cluster::kMostAddresses) chosen.push_back(address);
+    if (chosen.size() < cluster::kMostAddresses && std::ranges::find(chosen, address) == chosen.end())
+      chosen.push_back(address);
   return chosen;
 }
 
-Result<std::vector<cluster::Address>> addresses_of_host() {
+Result<std::vector<cluster::Address>> addresses_of_host(const std::vector<cluster::Address>& published) {
   std::set<cluster::Address> floating = floating_addresses();
   ifaddrs* list = nullptr;
   if (getifaddrs(&list) != 0) return fail(errno, "cannot list this host's addresses: {}", std::strerror(errno));
@@ -86,7 +91,7 @@ Result<std::vector<cluster::Address>> addresses_of_host() {
   floating.merge(floating_addresses());
   std::erase_if(candidates, [&](const InterfaceAddress& one) { return floating.contains(one.address); });
   if (candidates.empty()) return std::vector{cluster::address_of(in6_addr(IN6ADDR_LOOPBACK_INIT))};
-  return choose_addresses(candidates);
+  return choose_addresses(candidates, published);
 }
 
 }  // namespace corral

@@ -70,6 +70,7 @@ corral_e2e(freeze          freeze.py    4096)
 corral_e2e(lost_stores     lost_stores.py 4096)
 corral_e2e(typed_input     typed_input.py 4096)
 corral_e2e(nodes           nodes.py     4096 PARTS 2)
+corral_e2e(settings        settings.py  4096 PARTS 2)
 corral_e2e(services      services.py  4096)
 # It measures downtime, which includes the start of a server from the system disk.
 set_tests_properties(e2e_services PROPERTIES RUN_SERIAL ON)

@@ -79,6 +79,29 @@ class OnFile(ClusterTest):
         self.check_no_recovery()
         self.finish()
 
+    @unittest.skipIf(IS_RETIRED, "that release shares no cluster with this build")
+    def test_settings_beside_an_older_member(self) -> None:
+        corral = tool("corral")
+        run(corral, "config", "set", self.bystander(), "mount-options", "lockholders=kill")
+        old, new = self.mount(self.new_node(), OLD), self.mount(self.new_node(), NEW)
+        release = run(OLD, "--version").stdout.split()[1]
+        for command in ("status", "doctor"):
+            said = run(corral, command, new.root, check=False).stdout
+            self.assertIn(f"node {old.name} runs an older release, {release}", said)
+        refused = run(corral, "config", "set", self.bystander(), "failure-timeout", "9s", check=False)
+        self.assertIn(f"node {old.name} runs release {release}", refused.stderr)
+        self.assertIn("would ignore the volume's mount options",
+                      run(corral, "upgrade", "--program", OLD, new.root, check=False).stderr)
+        old.umount()
+        run(released("corral"), "node", "expel", "-y", self.bystander(), old.name)
+        run(released("corral"), "node", "admit", self.bystander(), old.name)
+        wait_until(lambda: run(corral, "config", "get", new.root, "mount-options").stdout == "lockholders=kill\n",
+                   "the options are restored")
+        run(corral, "config", "set", self.bystander(), "failure-timeout", "30s")
+        refused = run(*old.command, check=False)
+        self.assertIn("the failure timeout has just been changed", refused.stderr)
+        self.finish()
+
     def check_join_is_refused(self, node: Node, program: str) -> None:
         done = run(*(program if word in (OLD, NEW) else word for word in node.command), check=False)
         self.assertNotEqual(done.returncode, 0)

@@ -20,6 +20,8 @@ class SimulatedWatchdog final : public Watchdog {
     return {};
   }
   void keep_alive() override { fed_ = world_.now(); }
+  std::chrono::seconds timeout() const override { return timeout_.value_or(std::chrono::seconds(0)); }
+  Result<> set_timeout(std::chrono::seconds timeout) override { return start(timeout); }
   bool resets() const { return timeout_ && world_.now() - fed_ >= *timeout_; }
   Time fed() const { return fed_; }
 

@@ -19,10 +19,12 @@
 #include "base/random.h"
 #include "dlm/cluster/access/volume_gate.h"
 #include "dlm/cluster/area/area.h"
+#include "dlm/cluster/area/differences.h"
 #include "dlm/cluster/area/observation.h"
 #include "dlm/cluster/membership/clock_difference.h"
 #include "dlm/cluster/membership/membership_message.h"
 #include "dlm/cluster/membership/membership_warnings.h"
+#include "dlm/cluster/program_version.h"
 #include "fence/disk_fencing.h"
 #include "journal/log_head.h"
 #include "journal/offline/journals.h"
@@ -246,7 +248,12 @@ Task<std::optional<ClusterFacts>> DiskLook::look_at_cluster(const VolumeReader& 
                                "hypervisor, during which the "
                                "node would be fenced",
                                facts.failure_timeout_ms),
-                   "unmount the volume everywhere, and run corral config set DEVICE failure-timeout 30s");
+                   "corral config set DEVICE failure-timeout 30s");
+  if (header->settings.mount_options.empty())
+    findings_.note("options", "the volume has no mount options, so a node may need an operator after a fence or crash",
+                   "corral config set DEVICE mount-options database (or vm, or files)");
+  else
+    findings_.good("options", "every node mounts with " + header->settings.mount_options);
   findings_.good("cluster area", fmt::format("port {}, failure timeout {} ms, {} in use", facts.port,
                                              facts.failure_timeout_ms, counted(facts.occupied.size(), "slot")));
   co_return facts;
@@ -459,6 +466,8 @@ Task<void> look_at_members(Executor& executor, Device& device, Findings& finding
   }
   tell_clocks(*seen, findings);
   tell_heartbeats(*seen, findings);
+  for (const cluster::Difference& one : cluster::find_differences(*seen, cluster::release_version()))
+    findings.warn("members", one.found, one.advice);
   std::vector<std::string> lost;
   for (const cluster::ObservedNode& node : seen->nodes) {
     if (node.alive())

@@ -86,24 +86,27 @@ KernelMount::~KernelMount() {
     LoopDevice::remove_stand_in(request_.volume);
 }
 
-Result<bool> KernelMount::mount_again(const std::string& source, const std::string& directory, unsigned long flags) {
+std::optional<MountEntry> KernelMount::find_mount_elsewhere(const std::string& source, const std::string& directory) {
   struct stat device{};
-  if (stat(source.c_str(), &device) != 0 || !S_ISBLK(device.st_mode)) return false;
+  if (stat(source.c_str(), &device) != 0 || !S_ISBLK(device.st_mode)) return std::nullopt;
   for (const MountEntry& mount : read_mount_table()) {
     const bool same = makedev(mount.device_major, mount.device_minor) == device.st_rdev;
     if (!same || !mount.is_corral() || mount.root != "/" || !is_in_sight(mount)) continue;
-    if (mount.directory == directory || is_dead(mount)) return false;
-    // A mount of its own, which does not get what is mounted in the first one. With mount(2) alone, for Linux 5.10 has
-    // no mount_setattr(2).
-    TRY_VOID(mount_source(mount.directory, directory, nullptr, MS_BIND, {}));
-    const bool mounted = ::mount(nullptr, directory.c_str(), nullptr, MS_PRIVATE, nullptr) == 0 &&
-                         ::mount(nullptr, directory.c_str(), nullptr, MS_REMOUNT | MS_BIND | flags, nullptr) == 0;
-    if (!mounted)
-      return fail(errno, "{} is mounted on {}; mounting it on {} as well: {}", source, mount.directory, directory,
-                  strerror(errno));
-    return true;
+    if (mount.directory == directory || is_dead(mount)) return std::nullopt;
+    return mount;
   }
-  return false;
+  return std::nullopt;
+}
+
+/// A mount of its own, which does not get what is mounted in the first one. With mount(2) alone, for Linux 5.10 has no
+/// mount_setattr(2).
+Result<> KernelMount::mount_again(const MountEntry& mount, const std::string& directory, unsigned long flags) {
+  TRY_VOID(mount_source(mount.directory, directory, nullptr, MS_BIND, {}));
+  if (::mount(nullptr, directory.c_str(), nullptr, MS_PRIVATE, nullptr) == 0 &&
+      ::mount(nullptr, directory.c_str(), nullptr, MS_REMOUNT | MS_BIND | flags, nullptr) == 0)
+    return {};
+  return fail(errno, "{} is mounted on {}; mounting it on {} as well: {}", mount.source, mount.directory, directory,
+              strerror(errno));
 }
 
 bool KernelMount::is_mounted_on(const std::string& source, const std::string& directory) {

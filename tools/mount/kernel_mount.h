@@ -18,6 +18,7 @@
 
 #include "base/file_descriptor.h"
 #include "base/log.h"
+#include "base/mount_table.h"
 #include "base/result.h"
 #include "tools/control/mount_holds.h"
 #include "tools/mount/loop_device.h"
@@ -45,9 +46,10 @@ class KernelMount {
   KernelMount(const KernelMount&) = delete;
   KernelMount& operator=(const KernelMount&) = delete;
 
-  /// Where the block device is a Corral mount already, mounts that on `directory` as well, as the kernel's own
-  /// filesystems do; of `flags` it has its own. False if it is mounted nowhere else.
-  static Result<bool> mount_again(const std::string& source, const std::string& directory, unsigned long flags);
+  /// The live mount of the block device, if it has one on another directory.
+  static std::optional<MountEntry> find_mount_elsewhere(const std::string& source, const std::string& directory);
+  /// Mounts that on `directory` as well, as the kernel's own filesystems do; of `flags` it has its own.
+  static Result<> mount_again(const MountEntry& mount, const std::string& directory, unsigned long flags);
 
   /// Whether it is mounted on `directory` already, by way of a loop device that was attached for that. mount(8) -a does
   /// not always see that, and mounts it once more.

@@ -105,6 +105,11 @@ Result<> choose(std::string_view name, std::string_view value, T& into,
   return fail(EINVAL, "option {}={}: the value must be one of {}", name, value, words);
 }
 
+AtimePolicy atime_policy(unsigned long flags) {
+  if ((flags & MS_NOATIME) != 0) return AtimePolicy::noatime;
+  return (flags & MS_STRICTATIME) != 0 ? AtimePolicy::strictatime : AtimePolicy::relatime;
+}
+
 /// A quarter of the memory of the host or the cgroup, but no more than 1 GiB.
 std::uint64_t default_cache_bytes() {
   struct sysinfo info{};
@@ -345,29 +350,47 @@ Result<> MountArguments::set_value(std::string_view name, std::string_view value
   return fail(EINVAL, "unknown mount option \"{}{}{}\"", name, value.empty() ? "" : "=", value);
 }
 
-Result<> MountArguments::check_remount(std::string_view options) const {
+bool MountArguments::is_like(const MountArguments& other, unsigned long flags) const {
   const auto settings = [](const MountArguments& a) {
     return std::tie(a.filesystem, a.node, a.security_options, a.writeback_cache, a.local_locks, a.metrics,
                     a.event_hooks, a.rejoin, a.services, a.spin, a.threads, a.files_survive, a.follows_client,
-                    a.strict_coherence, a.restarts, a.lost_writers);
+                    a.strict_coherence, a.restarts, a.lost_writers, a.end_lock_holders);
   };
+  // relatime is the default, and the last two flags have no effect.
+  const unsigned long compared = flags & ~static_cast<unsigned long>(MS_RELATIME | MS_SILENT | MS_LAZYTIME);
+  return settings(*this) == settings(other) && ((kernel_flags ^ other.kernel_flags) & compared) == 0;
+}
+
+Result<> MountArguments::check_remount(std::string_view options, unsigned long fixed_flags) const {
+  MountArguments changed = *this;
+  TRY_VOID(changed.add_options(options));
+  if (is_like(changed, fixed_flags)) return {};
+  std::string_view culprit = options;
   for (const std::string_view option : split_options(options)) {
-    MountArguments changed = *this;
+    changed = *this;
     TRY_VOID(changed.add_options(option));
-    if (settings(changed) != settings(*this))
-      return fail(EINVAL, "option {}: this cannot change while the volume is mounted: unmount it, and mount it again",
-                  option);
+    if (is_like(changed, fixed_flags)) continue;
+    culprit = option;
+    break;
   }
-  return {};
+  return fail(EINVAL, "option {}: this cannot change while the volume is mounted: unmount it, and mount it again",
+              culprit);
 }
 
 void MountArguments::finish() {
   if (filesystem.spectator) kernel_flags |= MS_RDONLY;
   filesystem.read_only = (kernel_flags & MS_RDONLY) != 0;
   filesystem.lazytime = (kernel_flags & MS_LAZYTIME) != 0;
-  filesystem.atime = (kernel_flags & MS_NOATIME) != 0       ? AtimePolicy::noatime
-                     : (kernel_flags & MS_STRICTATIME) != 0 ? AtimePolicy::strictatime
-                                                            : AtimePolicy::relatime;
+  filesystem.atime = atime_policy(kernel_flags);
+}
+
+/// The kernel keeps dirsync, and the atime flags unless one of them is given (path_mount() in fs/namespace.c).
+void MountArguments::remounted(unsigned long flags) {
+  constexpr unsigned long kAllAtimeFlags = kAtimeFlags | MS_NODIRATIME;
+  const unsigned long kept = MS_DIRSYNC | ((flags & kAllAtimeFlags) == 0 ? kAllAtimeFlags : 0);
+  kernel_flags = (kernel_flags & kept) | (flags & ~kept);
+  remounted_flags = kernel_flags;
+  filesystem.atime = atime_policy(kernel_flags);
 }
 
 }  // namespace corral

@@ -26,10 +26,13 @@ struct MountArguments {
 
   std::string device;
   std::string directory;
+  std::string given;           ///< the options of the command line
+  std::string volume_options;  ///< those of the volume that are in effect beneath them (volume_options.h)
   MountOptions filesystem = default_mount_options();
   NodeSettings node;
-  unsigned long kernel_flags = 0;  ///< MS_* for mount(2)
-  std::string security_options;    ///< SELinux contexts, for mount(2)
+  unsigned long kernel_flags = 0;                ///< MS_* for mount(2)
+  std::string security_options;                  ///< SELinux contexts, for mount(2)
+  std::optional<unsigned long> remounted_flags;  ///< of the last remount
   bool remount = false;
   bool needs_network = false;   ///< _netdev
   bool for_filesystem = false;  ///< options beyond the generic ones of mount(2) were given
@@ -56,11 +59,15 @@ struct MountArguments {
   /// Takes in an -o argument: comma-separated options, each `name` or `name=value`; the later of two that contradict
   /// each other wins. EINVAL names the option that is unknown or whose value is wrong, and what would be right.
   Result<> add_options(std::string_view options);
-  /// Whether a mount with these arguments, before finish(), can be given the options while it is there: those that
-  /// change nothing, and the generic ones of mount(2). EINVAL names the first other.
-  Result<> check_remount(std::string_view options) const;
+  /// Whether a running mount with these arguments can be given the options: those that change nothing, and the generic
+  /// ones of mount(2) that are not among `fixed_flags`. EINVAL names the first other.
+  Result<> check_remount(std::string_view options, unsigned long fixed_flags = 0) const;
+  /// Whether both give the same mount, apart from the generic flags of mount(2) that are not in `flags`.
+  bool is_like(const MountArguments& other, unsigned long flags) const;
   /// After the last option: settles what follows from several of them.
   void finish();
+  /// The kernel has accepted a remount with these flags.
+  void remounted(unsigned long flags);
   /// A comma within quotes belongs to the value (SELinux contexts).
   static std::vector<std::string_view> split_options(std::string_view options);
 

@@ -6,9 +6,12 @@
 #include <nlohmann/json.hpp>
 #include <unistd.h>
 
+#include "dlm/cluster/program_version.h"
+#include "tools/mount/handover/this_program.h"
 #include "tools/mount/loss_report.h"
 #include "tools/mount/mount_metrics.h"
 #include "tools/mount/mount_scrub.h"
+#include "tools/mount/volume_options.h"
 
 namespace corral {
 
@@ -74,6 +77,11 @@ std::string MountConsole::why_absent() const {
 void MountConsole::complete_status(nlohmann::json& status) const {
   parts_.services.add_to(status);
   status["lost_changes"] = summarize_losses(parts_.front->continuity().losses());
+  status["dead_descriptors"] = list_remaining(dead_descriptors_, parts_.front->continuity().lost_handles());
+  status["release"] = cluster::release_version();
+  // The kernel adds this to the link of a file that has no name any more (d_path()).
+  status["program_replaced"] = running_program().ends_with(" (deleted)");
+  status["options"] = describe_options(parts_.arguments);
   status["damage"] = summarize_damage(scrub_->damage());
 }
 
@@ -132,8 +140,12 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
   // This also works between incarnations, which is when operators need it.
   if (command_of(request) == "events") co_return history_.answer();
   if (command_of(request) == "lost") co_return answer_about_losses(parts_.front->continuity().losses(), request);
+  if (command_of(request) == "options")
+    co_return nlohmann::json{{"given", parts_.arguments.given}, {"saved", save_options(parts_.arguments)}};
   if (command_of(request) == "remounted") {
-    parts_.front->set_synchronous(request.value("sync", nlohmann::json()) == true);
+    const nlohmann::json flags = request.value("flags", nlohmann::json());
+    if (!flags.is_number_unsigned()) co_return fail(EINVAL, "\"flags\" must be those of mount(2)");
+    parts_.remounted(flags.get<unsigned long>());
     co_return nlohmann::json::object();
   }
   if (!report_ && command_of(request) == "absence")

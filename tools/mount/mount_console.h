@@ -23,6 +23,7 @@
 #include "fs/fuse/front.h"
 #include "tools/control/control_socket.h"
 #include "tools/control/metrics_endpoint.h"
+#include "tools/mount/dead_descriptors.h"
 #include "tools/mount/event_history.h"
 #include "tools/mount/event_hooks.h"
 #include "tools/mount/kernel_mount.h"
@@ -50,6 +51,7 @@ class MountConsole {
     /// MountLife::waits_for_thaw() of the next incarnation.
     std::function<bool()> waits_for_thaw;
     const std::unique_ptr<Front>& front;  ///< set from open() to close()
+    std::function<void(unsigned long flags)> remounted;
     std::function<void(const std::string& event, const std::string& detail)> tell_own_event;
   };
   /// All parts must outlive this object.
@@ -68,6 +70,8 @@ class MountConsole {
   void explain(std::string why) { why_none_ = std::move(why); }
   /// Keeps an ended incarnation's link problems for status output, until the next one serves.
   void note_poor_links(std::vector<cluster::PoorLink> links) { poor_links_ = std::move(links); }
+
+  void note_dead_descriptors(std::vector<DeadDescriptors> holders) { dead_descriptors_ = std::move(holders); }
 
   /// Takes operator events, such as those of NodeEvents::on_event and on_sight.
   void tell_event(std::string event, std::string json);
@@ -100,6 +104,7 @@ class MountConsole {
   EventHistory history_;
   std::string why_none_;
   std::vector<cluster::PoorLink> poor_links_;
+  std::vector<DeadDescriptors> dead_descriptors_;
   std::unique_ptr<MountReport> report_;      ///< for the current incarnation
   std::unique_ptr<MountCommands> commands_;  ///< for that incarnation, until its last command has finished
   std::unique_ptr<MountScrub> scrub_;        ///< likewise

@@ -13,24 +13,12 @@
 namespace corral {
 
 namespace {
-/// The lock protocol of Corral cluster volumes. Any other belongs to different cluster software, or to a single node.
-constexpr const char* kClusterProtocol = "lock_corral";
 /// A cancelled start that takes longer than this ends like a crash, and the others recover the node.
 constexpr Duration kTimeToGiveUp = std::chrono::seconds(60);
 
 /// On a small host, more threads would only take CPU time from the applications.
 unsigned suitable_threads() {
   return std::min(std::thread::hardware_concurrency() / 8 * 2, 4u);
-}
-
-/// The error names the nodes that would have to unmount.
-Task<std::unexpected<Error>> refuse_spectator(EventLoop& loop, std::string device) {
-  const auto unused = co_await cluster::open_volume(loop, device, cluster::Purpose::read);
-  if (unused) co_await unused->device->close();
-  co_return fail(EINVAL,
-                 "{}: option spectator: a cluster volume needs -o lockproto=lock_nolock,spectator, and no node may "
-                 "have it mounted{}",
-                 device, unused ? "" : "; " + unused.error().describe());
 }
 }  // namespace
 
@@ -41,26 +29,6 @@ MountLife::MountLife(EventLoop& loop, const MountArguments& arguments, LogSink& 
       token_(loop.executor()),
       begun_(loop.executor()),
       giving_up_(loop.executor()) {}
-
-Task<Result<bool>> MountLife::is_clustered(EventLoop& loop, const MountArguments& arguments) {
-  std::string protocol = arguments.filesystem.lock_protocol;
-  if (protocol.empty() || protocol == "lock_dlm") {
-    CO_TRY(const auto opened, co_await cluster::open_volume(loop, arguments.device, cluster::Purpose::look));
-    auto volume = co_await VolumeReader::open(*opened.device);
-    co_await opened.device->close();
-    if (!volume) co_return std::unexpected(volume.error());
-    const std::string& on_disk = volume->superblock().lock_protocol;
-    if (!protocol.empty() && on_disk == kClusterProtocol)
-      co_return fail(EINVAL,
-                     "{}: option lockproto=lock_dlm is for the kernel's GFS2, and this is a Corral volume: "
-                     "remove the option",
-                     arguments.device);
-    if (protocol.empty()) protocol = on_disk;
-  }
-  const bool clustered = protocol == kClusterProtocol;
-  if (clustered && arguments.filesystem.spectator) co_return co_await refuse_spectator(loop, arguments.device);
-  co_return clustered;
-}
 
 Task<Result<>> MountLife::begin(bool clustered, bool device_claimed) {
   Result<> begun = co_await while_beginning(open_join_and_mount(clustered, device_claimed));
@@ -138,7 +106,8 @@ Task<Result<>> MountLife::join() {
          co_await ClusterMount::prepare(loop_, *node_devices_, watchdog_, arguments_.node, log_, random_seed(),
                                         inherited_ ? std::move(inherited_->listener) : FileDescriptor()));
   ClusterNode& node = cluster_->node();
-  device_->outlast_outages(node.failure_timeout());
+  node.on_settings = [this] { follow_settings(); };
+  follow_settings();
   node.on_lost = [this](const Error& reason) { node_lost(reason); };
   node.lease().on_uncertain = on_uncertain;
   node.lease().on_doubt = on_doubt;
@@ -151,6 +120,12 @@ Task<Result<>> MountLife::join() {
   joining_ = false;
   if (joined) co_await cluster_->report_device_change(loop_.clock().wall(), Logger(log_));
   co_return joined;
+}
+
+void MountLife::follow_settings() {
+  device_->outlast_outages(cluster_->node().failure_timeout());
+  cluster_->follow_settings();
+  if (on_settings) on_settings(cluster_->node());
 }
 
 Task<Result<>> MountLife::resume_node() {

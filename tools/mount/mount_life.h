@@ -31,10 +31,6 @@ class MountLife {
   /// All outlive it.
   MountLife(EventLoop& loop, const MountArguments& arguments, LogSink& log);
 
-  /// Whether the volume belongs to a cluster, as the options or its superblock say. A first look at the device, which
-  /// others may be using.
-  static Task<Result<bool>> is_clustered(EventLoop& loop, const MountArguments& arguments);
-
   /// Opens the device, joins the cluster, mounts the volume. `device_claimed`: StorageOptions::claimed. Errors say what
   /// to do; ECANCELED after give_up().
   Task<Result<>> begin(bool clustered, bool device_claimed);
@@ -86,6 +82,9 @@ class MountLife {
   const std::optional<Loss>& loss() const { return loss_; }
   /// Told when there is one.
   std::function<void()> on_loss;
+  /// Told of the volume's settings before the node joins, and whenever they change. It must call
+  /// ClusterNode::set_slot_settings().
+  std::function<void(ClusterNode& node)> on_settings;
   /// NodeLease's on_uncertain and on_doubt, NodeEvents' on_event and on_sight.
   std::function<void()> on_uncertain;
   std::function<void(bool doubt)> on_doubt;
@@ -103,6 +102,7 @@ class MountLife {
   Task<Result<>> cancellation_scope(Task<Result<>> step);
   Task<void> stop_beginning();
   Task<Result<>> join();
+  void follow_settings();
   Task<Result<>> resume_node();
   Task<Result<>> mount();
   Device& device_of_filesystem();

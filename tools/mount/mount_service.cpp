@@ -11,6 +11,7 @@ namespace corral {
 
 MountService::MountService(MountArguments arguments, LogSink& log, Origin origin)
     : inheritance_(std::move(origin.inheritance)),
+      clustered_(std::move(origin.clustered)),
       mount_(std::move(arguments), log, std::move(origin.command_line), std::move(origin.supervisor),
              inheritance_.get()) {}
 
@@ -29,7 +30,7 @@ Task<Result<>> MountService::serve(std::function<void()> ready) {
   if (inheritance_) {
     CO_TRY(predecessor, co_await take_over(mount_, std::move(inheritance_)));
   } else {
-    CO_TRY_VOID(co_await mount_volume(mount_));
+    CO_TRY_VOID(co_await mount_volume(mount_, clustered_));
     mounted = co_await mount_in_kernel(mount_);
   }
   if (mounted) {

@@ -25,6 +25,7 @@ class MountService {
     std::vector<std::string> command_line;
     SupervisorLink supervisor;
     std::unique_ptr<Inheritance> inheritance;  ///< null for a new mount
+    Result<bool> clustered;                    ///< for a new mount: the result of first_look.h
   };
   /// Makes its event loop: after any fork.
   MountService(MountArguments arguments, LogSink& log, Origin origin);
@@ -39,6 +40,7 @@ class MountService {
   Task<Result<>> unmount_volume();
 
   std::unique_ptr<Inheritance> inheritance_;  ///< until the takeover
+  Result<bool> clustered_;
   MountParts mount_;
   Rejoin rejoin_{mount_};
   Scope rejoining_{mount_.loop.executor()};

@@ -384,7 +384,9 @@ bool IscsiSession::meet_obstacle(const scsi::Command& command, const scsi::Outco
 }
 
 void IscsiSession::outlast_outages(Duration time) {
-  if (target_.recovery == IscsiName().recovery) target_.recovery = std::max(target_.recovery, time);
+  if (target_.recovery != IscsiName().recovery && !extends_recovery_) return;
+  extends_recovery_ = true;
+  target_.recovery = std::max(IscsiName().recovery, time);
 }
 
 std::uint32_t IscsiSession::queue_depth() const {

@@ -139,7 +139,8 @@ class IscsiSession final : public scsi::Transport {
   Time down_since_{};
   Time next_report_{};
   Error last_error_{EIO};
-  bool power_on_seen_ = false;  ///< by a command of the connection that has just broken
+  bool extends_recovery_ = false;  ///< the URL leaves that time to outlast_outages()
+  bool power_on_seen_ = false;     ///< by a command of the connection that has just broken
   bool wrong_disk_ = false;
   bool closing_ = false;
   Signal changed_;  ///< connection_, closing_ or wrong_disk_ changed

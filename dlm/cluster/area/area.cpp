@@ -72,12 +72,23 @@ struct ClusterArea::Records {
     return decoded;
   }
   template <class T>
-  Result<T> newest_at(std::uint64_t at, Result<T> (*decode)(std::span<const std::byte>), std::string_view what) {
-    return newest(judge(at, decode(record_of(bytes, at)), what, 0),
-                  judge(at + 1, decode(record_of(bytes, at + 1)), what, 1));
+  std::array<Result<T>, 2> copies_at(std::uint64_t at, Result<T> (*decode)(std::span<const std::byte>),
+                                     std::string_view what) {
+    return {judge(at, decode(record_of(bytes, at)), what, 0), judge(at + 1, decode(record_of(bytes, at + 1)), what, 1)};
   }
-  Result<Header> header(std::uint64_t at) { return newest_at(at, decode_header, "header copy"); }
-  Result<ViewRecord> view(std::uint64_t at) { return newest_at(at, decode_view, "view copy"); }
+  /// After one write by an older release, the other copy still has the mount options.
+  Result<Header> header(std::uint64_t at) {
+    const auto copies = copies_at(at, decode_header, "header copy");
+    Result<Header> found = newest(copies[0], copies[1]);
+    for (const Result<Header>& copy : copies)
+      if (found && found->by_older_release && copy && !copy->by_older_release && copy->cluster == found->cluster)
+        found->settings.mount_options = copy->settings.mount_options;
+    return found;
+  }
+  Result<ViewRecord> view(std::uint64_t at) {
+    const auto copies = copies_at(at, decode_view, "view copy");
+    return newest(copies[0], copies[1]);
+  }
   FoundSlot slot(std::uint64_t at, NodeId id) {
     Result<Slot> found = judge(at, decode_slot(record_of(bytes, at), id), "slot", id.value);
     if (found) return {.slot = *std::move(found), .problem = {}, .bad_sector = bad_sector[at]};
@@ -127,6 +138,7 @@ Task<Result<Header>> ClusterArea::read_header() const {
 
 Task<Result<Header>> ClusterArea::write_header(Header header) const {
   ++header.generation;
+  header.by_older_release = false;
   CO_TRY_VOID(co_await write_record(kHeaderRecord + copy_of(header.generation), encode_header, header));
   CO_TRY(Header found, co_await read_header());
   if (found != header)

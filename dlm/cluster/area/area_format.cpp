@@ -60,8 +60,10 @@ struct HeaderBytes {
   std::array<char, kMostHealthProgramBytes> health_program;
   std::uint8_t reserved;
   be64 device_changed_ms;
+  std::uint8_t has_mount_options;  ///< 1 even if they are empty
+  std::array<char, kMostMountOptionsBytes> mount_options;
 };
-static_assert(sizeof(HeaderBytes) == 3336 && sizeof(HeaderBytes) <= kRecordBytes);
+static_assert(sizeof(HeaderBytes) == 3737 && sizeof(HeaderBytes) <= kRecordBytes);
 static_assert(offsetof(HeaderBytes, slots) == 72 && offsetof(HeaderBytes, agent_name) == 96 &&
               offsetof(HeaderBytes, acknowledged) == 1024 && offsetof(HeaderBytes, expelled) == 2048 &&
               offsetof(HeaderBytes, health_program) == 3072);
@@ -129,8 +131,16 @@ struct SlotBytes {
   be64 evicted;
   be64 disputed;
   std::uint8_t unplugged;
+  std::uint8_t settings_flags;
+  be32 timeout_ms;
+  be64 header_generation;
+  std::array<char, kMostReleaseBytes> release;
+  std::array<char, kMostSlotOptionsBytes> mount_options;
 };
-static_assert(sizeof(SlotBytes) == 311 && sizeof(SlotBytes) <= kSlotRecordBytes);
+constexpr unsigned kNeedsMount = 1;
+constexpr unsigned kOverrides = 2;
+constexpr unsigned kWatchdogDiffers = 4;
+static_assert(sizeof(SlotBytes) == 476 && sizeof(SlotBytes) <= kSlotRecordBytes);
 
 std::uint32_t crc_of(std::span<const std::byte> bytes) {
   std::vector<std::byte> copy(bytes.begin(), bytes.end());
@@ -171,6 +181,38 @@ Result<> check_record(std::span<const std::byte> checked, RecordType type, std::
 /// Printable, so that it can be shown and given to a program as it is.
 bool is_printable(std::string_view text) {
   return std::ranges::all_of(text, [](char c) { return c >= ' ' && c <= '~'; });
+}
+
+/// The text of a field that is padded with zeros.
+std::string unpadded(std::span<const char> field) {
+  return {field.begin(), std::ranges::find(field, '\0')};
+}
+
+void encode_slot_settings(const SlotSettings& settings, SlotBytes& bytes) {
+  CHECK_INVARIANT(settings.release.size() <= kMostReleaseBytes &&
+                  settings.mount_options.size() <= kMostSlotOptionsBytes);
+  bytes.settings_flags =
+      static_cast<std::uint8_t>((settings.needs_mount ? kNeedsMount : 0) | (settings.overrides ? kOverrides : 0) |
+                                (settings.watchdog_differs ? kWatchdogDiffers : 0));
+  bytes.timeout_ms = settings.timeout_ms;
+  bytes.header_generation = settings.generation;
+  std::ranges::copy(settings.release, bytes.release.begin());
+  std::ranges::copy(settings.mount_options, bytes.mount_options.begin());
+}
+
+Result<SlotSettings> decode_slot_settings(const SlotBytes& bytes, std::string_view what) {
+  SlotSettings settings{.release = unpadded(bytes.release),
+                        .timeout_ms = bytes.timeout_ms,
+                        .generation = bytes.header_generation,
+                        .mount_options = unpadded(bytes.mount_options),
+                        .needs_mount = (bytes.settings_flags & kNeedsMount) != 0,
+                        .overrides = (bytes.settings_flags & kOverrides) != 0,
+                        .watchdog_differs = (bytes.settings_flags & kWatchdogDiffers) != 0};
+  if (settings.timeout_ms > kMostFailureTimeoutMs)
+    return fail_corrupt("cluster area: {}: failure timeout of {} ms", what, settings.timeout_ms);
+  if (!is_printable(settings.release) || !is_printable(settings.mount_options))
+    return fail_corrupt("cluster area: {}: the release or the mount options are not printable", what);
+  return settings;
 }
 
 bool is_of_agent_name(char c) {
@@ -228,6 +270,8 @@ Result<> check_settings(const Settings& settings) {
     return fail(EINVAL, "'{}' is not a valid fence agent name", settings.fence_agent);
   if (settings.fence_agent_options.size() > kMostAgentOptionsBytes || !is_printable(settings.fence_agent_options))
     return fail(EINVAL, "fence-agent-options: must be at most {} printable ASCII characters", kMostAgentOptionsBytes);
+  if (settings.mount_options.size() > kMostMountOptionsBytes || !is_printable(settings.mount_options))
+    return fail(EINVAL, "mount-options: must be at most {} printable ASCII characters", kMostMountOptionsBytes);
   const HealthSettings& health = settings.health;
   if (!health.program.empty() && (!health.program.starts_with('/') || health.program.size() > kMostHealthProgramBytes ||
                                   !is_printable(health.program)))
@@ -274,6 +318,8 @@ void encode_header(const Header& header, std::span<std::byte> record) {
   bytes.agent_options_bytes = static_cast<std::uint16_t>(settings.fence_agent_options.size());
   bytes.expelled_bytes = static_cast<std::uint16_t>(expelled.size());
   bytes.device_changed_ms = static_cast<std::uint64_t>(header.device_changed_ms);
+  bytes.has_mount_options = 1;
+  std::ranges::copy(settings.mount_options, bytes.mount_options.begin());
   const HealthSettings usual;
   if (settings.health.interval_s != usual.interval_s) bytes.health_interval_s = settings.health.interval_s;
   if (settings.health.failures != usual.failures) bytes.health_failures = settings.health.failures;
@@ -302,7 +348,9 @@ Result<Header> decode_header(std::span<const std::byte> record) {
                              .quorum = static_cast<QuorumPolicy>(bytes.quorum.value()),
                              .port = bytes.port,
                              .fence = static_cast<FencePolicy>(bytes.fence)},
-                .device_changed_ms = static_cast<std::int64_t>(bytes.device_changed_ms.value())};
+                .device_changed_ms = static_cast<std::int64_t>(bytes.device_changed_ms.value()),
+                .by_older_release = bytes.has_mount_options == 0};
+  header.settings.mount_options = unpadded(bytes.mount_options);
   if (header.device_changed_ms < 0 || header.device_changed_ms > kLatestTimeMs)
     return fail_corrupt("cluster area: header: the time of the change of device, {} ms, is invalid",
                         header.device_changed_ms);
@@ -405,6 +453,7 @@ void encode_slot(const Slot& slot, std::span<std::byte> record) {
   bytes.evicted = slot.evidence.evicted.to_ullong();
   bytes.disputed = slot.evidence.disputed.to_ullong();
   bytes.unplugged = slot.evidence.unplugged ? 1 : 0;
+  encode_slot_settings(slot.settings, bytes);
   bytes.address_count = static_cast<std::uint8_t>(slot.addresses.size());
   std::ranges::copy(slot.addresses, bytes.addresses.begin());
   bytes.name_bytes = static_cast<std::uint8_t>(slot.name.size());
@@ -454,6 +503,7 @@ Result<Slot> decode_slot(std::span<const std::byte> record, NodeId id) {
                         bytes.name_bytes);
   if (bytes.fenced > static_cast<std::uint8_t>(FencedLife::earlier))
     return fail_corrupt("cluster area: {}: unknown fenced-incarnation marker {}", what, bytes.fenced);
+  TRY(slot.settings, decode_slot_settings(bytes, what));
   slot.addresses.assign(bytes.addresses.begin(), bytes.addresses.begin() + bytes.address_count);
   slot.name.assign(bytes.name.begin(), bytes.name.begin() + bytes.name_bytes);
   for (std::uint32_t i = 0; i < kSlots; ++i)

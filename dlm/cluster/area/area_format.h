@@ -47,11 +47,16 @@ constexpr std::uint8_t kRulesOfProofs = 1;
 constexpr std::uint8_t kRulesOfRecovered = 2;
 /// From this version on, nodes weigh SlotEvidence in a partition, and respect Slot::interval_ms.
 constexpr std::uint8_t kRulesOfEvidence = 3;
-constexpr std::uint8_t kRules = kRulesOfEvidence;
+/// From this version on, nodes follow changes of the settings, and publish and respect SlotSettings.
+constexpr std::uint8_t kRulesOfSettings = 4;
+constexpr std::uint8_t kRules = kRulesOfSettings;
 constexpr std::size_t kMostAddresses = 4;
 constexpr std::size_t kMostAgentNameBytes = 64;
 constexpr std::size_t kMostAgentOptionsBytes = 864;
 constexpr std::size_t kMostHealthProgramBytes = 255;
+constexpr std::size_t kMostMountOptionsBytes = 400;
+constexpr std::size_t kMostReleaseBytes = 24;
+constexpr std::size_t kMostSlotOptionsBytes = 128;
 constexpr std::size_t kMostExpelledBytes = 1024;  ///< of all names, each with the 0 that ends it
 
 /// Size of the area's file: where blocks are smaller than a record, it has room to begin at any block.
@@ -91,6 +96,7 @@ struct Settings {
   std::string fence_agent{};          ///< the program's name, with FencePolicy::agent; else empty
   std::string fence_agent_options{};  ///< "key=value key=value"
   HealthSettings health{};
+  std::string mount_options{};  ///< as for -o; every node applies them before its own
 
   bool operator==(const Settings&) const = default;
 };
@@ -116,6 +122,8 @@ struct Header {
   std::vector<std::string> expelled{};                      ///< names of nodes that are not to be let in
   /// When a node found the volume on another device (access/device_change.h), since 1970; 0: never, or accepted since.
   std::int64_t device_changed_ms = 0;
+  /// Release 0.3.0 or an older one has written it, and so has dropped any mount options. encode_header() ignores this.
+  bool by_older_release = false;
 
   bool operator==(const Header&) const = default;
 };
@@ -172,6 +180,19 @@ struct SlotEvidence {
   bool operator==(const SlotEvidence&) const = default;
 };
 
+/// What a node runs with. All is empty before kRulesOfSettings.
+struct SlotSettings {
+  std::string release{};
+  /// Other nodes must wait at least so long before they take this one for dead (membership/lease.h).
+  std::uint32_t timeout_ms = 0;
+  std::uint64_t generation = 0;   ///< of the newest header that the node has acted on
+  std::string mount_options{};    ///< those in effect that are no defaults; a last option "..." stands for more
+  bool needs_mount = false;       ///< a change of the volume's mount options waits for its next mount
+  bool overrides = false;         ///< its command line contradicts the volume's mount options
+  bool watchdog_differs = false;  ///< its watchdog does not run with the failure timeout
+  bool operator==(const SlotSettings&) const = default;
+};
+
 /// What a node says of itself, and its heartbeat.
 struct Slot {
   NodeId id{};
@@ -201,6 +222,7 @@ struct Slot {
   std::uint32_t recent_worst_ms = 0;  ///< see HeartbeatLatency
   std::uint32_t worst_ms = 0;
   SlotEvidence evidence{};
+  SlotSettings settings{};
 
   bool operator==(const Slot&) const = default;
   Member member() const { return {id, incarnation}; }

@@ -17,9 +17,12 @@ void AreaHealer::note(std::uint64_t record, bool damaged) {
 
 void AreaHealer::note(const ClusterArea::HeaderAndView& read) {
   const bool complete = !read.invalid[kHeaderRecord] && !read.invalid[kHeaderRecord + 1];
-  if (read.header && (complete || read.header->generation >= header_.generation)) header_ = *read.header;
+  if (read.header && (complete || read.header->generation >= header_.generation)) {
+    const std::string options = std::exchange(header_, *read.header).settings.mount_options;
+    if (header_.by_older_release && header_.settings.mount_options.empty()) header_.settings.mount_options = options;
+  }
   for (std::uint64_t record = 0; record < kFirstSlotRecord; ++record)
-    note(record, read.invalid[record] || read.bad_sector[record]);
+    note(record, read.invalid[record] || read.bad_sector[record] || (record == kHeaderRecord && has_dropped_options()));
 }
 
 void AreaHealer::note(const std::vector<FoundSlot>& slots) {
@@ -85,6 +88,12 @@ Task<Result<bool>> AreaHealer::heal_header(std::uint64_t copy) {
     CO_TRY(ours, co_await last_slot_is_ours());
   }
   if (newer || !ours || !damaged_since_[kHeaderRecord + copy] || !is_healer()) co_return false;
+  if (has_dropped_options()) {
+    CO_TRY(const Header written, co_await area_.write_header(header_));
+    CO_TRY_VOID(co_await area_.write_header(written));
+    log_.warning("cluster area: a command of an older release has dropped the mount options, which are restored");
+    co_return false;
+  }
   CO_TRY_VOID(co_await area_.restore_header(header_, copy));
   co_return true;
 }

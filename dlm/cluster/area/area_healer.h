@@ -2,7 +2,8 @@
 ///
 ///     slot     A live owner heals it with its next heartbeat. Otherwise it gets its last known contents, or a stand-in
 ///              (stand_in.h). That declares nobody dead: the owner then has a whole failure timeout to overwrite it.
-///     header   The damaged copy gets the newest header that this node has read.
+///     header   The damaged copy gets the newest header that this node has read. If a command of an older release has
+///              dropped the mount options, both copies get them back.
 ///     view     Only the leader writes views, so it is asked to record its view again.
 ///
 /// One node heals: the live member with the lowest slot, or a joining node if no member is alive. It waits until the
@@ -42,6 +43,7 @@ class AreaHealer {
   void note(std::uint64_t record, bool damaged);
   bool has_lasted(std::uint64_t record, Duration time) const;
   bool is_healer() const;
+  bool has_dropped_options() const { return header_.by_older_release && !header_.settings.mount_options.empty(); }
   std::optional<Slot> contents_for(NodeId id) const;
   Task<Result<bool>> heal_header(std::uint64_t copy);
   Task<Result<bool>> heal_slot(NodeId id);

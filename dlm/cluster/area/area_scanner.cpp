@@ -37,7 +37,11 @@ Task<Result<Scan>> AreaScanner::scan() {
   const bool view_lost = read.invalid[kViewRecord] && read.invalid[kViewRecord + 1];
   if (view_lost && node.is_member()) read.view = ViewRecord{.cluster = node.header.cluster};
   CO_TRY(scan.record, std::move(read.view));
-  if (read.header) scan.expelled = healer_.newest_header().expelled;
+  if (read.header) {
+    const Header& header = healer_.newest_header();
+    scan.expelled = header.expelled;
+    if (header.cluster == node.header.cluster) scan.settings = {header.generation, header.settings};
+  }
   CO_TRY(scan.slots, co_await read_slots(scan.record.view));
   if (node.is_member() && (view_lost || read.bad_sector[kViewRecord] || read.bad_sector[kViewRecord + 1])) {
     bool is_ours = !view_lost || read.header;

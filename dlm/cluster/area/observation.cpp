@@ -80,14 +80,22 @@ Task<Result<>> Observer::scan() {
   if (newer != slots_.end()) co_return fail(EPROTONOSUPPORT, "{}", newer->problem);
   read_at_ = executor_.clock().wall();
   monitor_->scanned(began, executor_.now(), slots_);
+  monitor_->set_timing(timing());
   co_return Result<>{};
+}
+
+Timing Observer::timing() const {
+  std::uint32_t longest_ms = 0;
+  for (const Slot* slot : monitor_->occupied())
+    longest_ms = std::max(longest_ms, slot->settings.timeout_ms);
+  return Timing::of(header_.settings, std::chrono::milliseconds(longest_ms));
 }
 
 /// A live owner rewrites a damaged slot with its next heartbeat, so that is waited for.
 bool Observer::certain(Duration watched) const {
-  const Timing timing = Timing::of(header_.settings);
+  const Timing times = timing();
   for (NodeId id(0); id.value < kSlots; ++id) {
-    const Duration wait = record_.view.find(id) ? timing.failure_timeout : timing.late_after;
+    const Duration wait = record_.view.find(id) ? times.failure_timeout : times.late_after;
     if (monitor_->is_damaged(id) && watched < wait) return false;
   }
   return std::ranges::all_of(monitor_->occupied(), [this](const Slot* slot) {
@@ -110,18 +118,18 @@ std::vector<std::string> Observation::absent_voters() const {
 
 Task<Result<Observation>> Observer::look() {
   CO_TRY_VOID(co_await look_at_header());
-  const Timing timing = Timing::of(header_.settings);
-  if (!monitor_) monitor_.emplace(timing);
+  if (!monitor_) monitor_.emplace(Timing::of(header_.settings));
+  const Duration interval = timing().heartbeat_interval;
   // Silence counts from the end of a reading to the begin of another one.
-  const Time give_up = executor_.now() + timing.failure_timeout + 5 * timing.heartbeat_interval;
+  const Time start = executor_.now() + 5 * interval;
   CO_TRY_VOID(co_await scan());
   const Time began = executor_.now();
   // What was seen alive by an earlier look may have died since.
   do {
     if (monitor_->occupied().empty() && certain({})) break;
-    co_await executor_.sleep_for(timing.heartbeat_interval);
+    co_await executor_.sleep_for(interval);
     CO_TRY_VOID(co_await scan());
-  } while (!certain(monitor_->last_scan() - began) && executor_.now() < give_up);
+  } while (!certain(monitor_->last_scan() - began) && executor_.now() < start + timing().failure_timeout);
   Observation observation = conclude();
   CO_TRY_VOID(co_await note_admitted_nodes(observation));
   co_return observation;

@@ -85,6 +85,7 @@ class Observer {
  private:
   Task<Result<>> look_at_header();
   Task<Result<>> scan();
+  Timing timing() const;
   bool certain(Duration watched) const;
   Observation conclude() const;
   Task<Result<>> note_admitted_nodes(Observation& observation) const;

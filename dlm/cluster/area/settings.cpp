@@ -112,7 +112,7 @@ Result<> check_agent_option(std::string_view option) {
 std::unexpected<Error> unknown(std::string_view name) {
   return fail(EINVAL,
               "unknown setting '{}': the settings are failure-timeout, quorum, port, fence, fence-agent-options, "
-              "health-program, health-interval and health-failures",
+              "health-program, health-interval, health-failures and mount-options",
               name);
 }
 
@@ -133,7 +133,24 @@ Result<> set_health(HealthSettings& health, std::string_view name, std::string_v
   return {};
 }
 
+/// Options may be separated by commas or blanks.
+std::string expand_profiles(std::string_view value) {
+  std::string words(value);
+  std::ranges::replace(words, ',', ' ');
+  std::string options;
+  for (const std::string_view word : agent_options(words)) {
+    const auto* const profile = std::ranges::find(kProfiles, word, &Profile::name);
+    if (!options.empty()) options += ',';
+    options += profile != kProfiles.end() ? profile->mount_options : word;
+  }
+  return options == "none" || options == "defaults" ? "" : options;
+}
+
 }  // namespace
+
+bool can_change_online(std::string_view name) {
+  return name == "failure-timeout" || name == "mount-options" || name.starts_with("health-");
+}
 
 std::vector<std::string_view> agent_options(std::string_view options) {
   std::vector<std::string_view> words;
@@ -155,7 +172,8 @@ std::vector<std::pair<std::string, std::string>> describe_settings(const Setting
           {"fence-agent-options", settings.fence_agent_options},
           {"health-program", settings.health.program},
           {"health-interval", fmt::format("{}s", settings.health.interval_s)},
-          {"health-failures", fmt::format("{}", settings.health.failures)}};
+          {"health-failures", fmt::format("{}", settings.health.failures)},
+          {"mount-options", settings.mount_options}};
 }
 
 Result<Settings> with_setting(Settings settings, std::string_view name, std::string_view value) {
@@ -175,6 +193,8 @@ Result<Settings> with_setting(Settings settings, std::string_view name, std::str
     for (const std::string_view option : agent_options(value))
       TRY_VOID(check_agent_option(option));
     settings.fence_agent_options = value;
+  } else if (name == "mount-options") {
+    settings.mount_options = expand_profiles(value);
   } else if (name.starts_with("health-")) {
     TRY_VOID(set_health(settings.health, name, value));
   } else {

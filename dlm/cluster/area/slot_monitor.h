@@ -24,6 +24,7 @@ enum class Life {
 class SlotMonitor {
  public:
   explicit SlotMonitor(const Timing& timing) : timing_(timing) {}
+  void set_timing(const Timing& timing) { timing_ = timing; }
 
   /// One reading of all slots: when it began and ended.
   void scanned(Time began, Time ended, const std::vector<FoundSlot>& slots);

@@ -88,6 +88,11 @@ struct Scan {
   /// The names of expelled nodes. Absent if the header could not be read.
   std::optional<std::vector<std::string>> expelled{};
   bool rewrite_view = false;  ///< a copy of the view is damaged
+  struct ReadSettings {
+    std::uint64_t generation = 0;  ///< of the header
+    Settings settings;
+  };
+  std::optional<ReadSettings> settings{};  ///< absent like `expelled`
 };
 
 }  // namespace corral::cluster

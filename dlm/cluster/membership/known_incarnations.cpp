@@ -5,6 +5,12 @@
 
 namespace corral::cluster {
 
+void KnownIncarnations::set_timing(const Timing& timing) {
+  timing_ = timing;
+  monitor_.set_timing(timing);
+  peers_.set_timing(timing);
+}
+
 void KnownIncarnations::scanned(const Scan& scan) {
   monitor_.scanned(scan.began, scan.ended, scan.slots);
   peers_.look(scan.ended);

@@ -29,6 +29,7 @@ class KnownIncarnations {
 
   // Inputs.
 
+  void set_timing(const Timing& timing);
   void scanned(const Scan& scan);
   /// Drops the pending fences, exits and fence records that the scan has made obsolete.
   void forget_outdated(const Scan& scan);

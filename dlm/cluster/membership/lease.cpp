@@ -2,9 +2,25 @@
 
 namespace corral::cluster {
 
+/// The next heartbeat starts later than the last one, so the rest of the lease is at most what it was then.
+Duration Lease::announce(Duration own_timeout) {
+  announced_ = Timing::lease_for(own_timeout);
+  const Duration rest = heartbeat_ ? covered_until_ - *heartbeat_ : Duration::zero();
+  return std::max(own_timeout, Timing::timeout_for(rest));
+}
+
+void Lease::heartbeat_written(Time began) {
+  heartbeat_ = began;
+  covered_until_ = std::max(covered_until_, began + announced_);
+}
+
+void Lease::confirmed(Time began, const Timing& timing) {
+  confirmed_until_ = std::max(confirmed_until_.value_or(Time{}), began + timing.lease);
+}
+
 Time Lease::end() const {
-  if (!heartbeat_ || !confirmed_) return {};
-  return std::min(*heartbeat_, *confirmed_) + timing_.lease;
+  if (!heartbeat_ || !confirmed_until_) return {};
+  return std::min(covered_until_, *confirmed_until_);
 }
 
 }  // namespace corral::cluster

@@ -1,6 +1,13 @@
 /// A member may serve for one lease period after the start of its last heartbeat write, and after the start of its last
 /// scan that showed it as a member. No node can have seen that heartbeat earlier, and the lease is shorter than the
 /// failure timeout. The lease therefore expires before another node can declare this one dead.
+///
+/// That also holds while the timeout changes, because each heartbeat publishes the timeout that the others must
+/// respect:
+///
+/// - A longer lease starts only with a heartbeat that has published the longer timeout.
+/// - A lease is never cut short, since the kernel, services and containers rely on its end. Each heartbeat publishes a
+///   timeout that covers the rest of it, so a shorter setting takes effect as the old lease runs out.
 #pragma once
 
 #include <optional>
@@ -11,15 +18,18 @@ namespace corral::cluster {
 
 class Lease {
  public:
-  explicit Lease(const Timing& timing) : timing_(timing) {}
+  explicit Lease(const Timing& timing) : announced_(timing.lease) {}
 
   void slot_claimed(Time now) { claimed_ = now; }
-  void heartbeat_written(Time began) { heartbeat_ = began; }
+  /// Returns the timeout that the next heartbeat must publish.
+  Duration announce(Duration own_timeout);
+  /// That heartbeat has reached the disk.
+  void heartbeat_written(Time began);
   /// A scan that started at that time showed this node as a member of its view.
-  void confirmed(Time began) { confirmed_ = began; }
+  void confirmed(Time began, const Timing& timing);
 
-  bool is_confirmed() const { return confirmed_.has_value(); }
-  /// The expiry time. It is in the past if there has been no lease yet.
+  bool is_confirmed() const { return confirmed_until_.has_value(); }
+  /// The expiry time. It is in the past if there has been no lease yet, and it never goes back.
   Time end() const;
   /// The start of the last successful heartbeat write.
   std::optional<Time> last_heartbeat() const { return heartbeat_; }
@@ -27,10 +37,11 @@ class Lease {
   std::optional<Time> slot_written() const { return std::max(heartbeat_, claimed_); }
 
  private:
-  Timing timing_;
+  Duration announced_;  ///< the lease that the heartbeat in flight will give
   std::optional<Time> claimed_;
   std::optional<Time> heartbeat_;
-  std::optional<Time> confirmed_;
+  Time covered_until_{};  ///< by heartbeats
+  std::optional<Time> confirmed_until_;
 };
 
 }  // namespace corral::cluster

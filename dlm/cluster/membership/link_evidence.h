@@ -15,6 +15,7 @@ namespace corral::cluster {
 class LinkEvidence {
  public:
   explicit LinkEvidence(const Timing& timing) : timing_(timing) {}
+  void set_timing(const Timing& timing) { timing_ = timing; }
 
   /// Takes one peer's counters, once for each scan.
   void sampled(Time now, Member peer, const LinkQuality& quality);

@@ -31,6 +31,7 @@ Actions MembershipCore::scanned(const Scan& scan) {
   // Journals may have been added since this node counted them.
   node_.options.journals = std::max(node_.options.journals, static_cast<std::uint32_t>(scan.slots.size()));
   node_.incarnations.scanned(scan);
+  node_.take_settings(scan);
   if (has_heartbeat()) node_.excuse_silence(scan.began, scan.ended);
   node_.take_record(scan);
   if (is_resuming()) resume(scan);
@@ -54,7 +55,7 @@ Actions MembershipCore::scanned(const Scan& scan) {
   if (!join_protocol_) {
     continue_as_member(scan);
   } else if (const std::optional<JoinProtocol::FirstView> in = join_protocol_->scanned(scan)) {
-    node_.lease.confirmed(scan.began);
+    node_.lease.confirmed(scan.began, node_.timing);
     expected_.take(in->record);
     install(scan.ended, in->record.view, in->founded);
   }
@@ -63,7 +64,8 @@ Actions MembershipCore::scanned(const Scan& scan) {
 
 bool MembershipCore::is_steady() const {
   return node_.is_member() && !node_.broken && !node_.is_leaving() && !misses_member() && !arbiter_.sees_split() &&
-         !leader_.is_busy() && recoveries_.all_done() && node_.lease.last_heartbeat();
+         !leader_.is_busy() && recoveries_.all_done() && node_.lease.last_heartbeat() &&
+         node_.timing.failure_timeout == node_.timing.own_timeout;
 }
 
 SavedMembership MembershipCore::save() const {
@@ -88,6 +90,9 @@ void MembershipCore::resume(const Scan& scan) {
   node_.promised_to = saved.promised_to;
   node_.heartbeat = saved.heartbeat;
   node_.fenced_before = saved.fenced_before;
+  // The setting may have changed since that heartbeat.
+  const std::uint32_t published = node_.incarnations.slot(saved.self.node)->settings.timeout_ms;
+  node_.lease.announce(published != 0 ? std::chrono::milliseconds(published) : node_.timing.own_timeout);
   node_.lease.heartbeat_written(saved.last_heartbeat);
   node_.broken = true;
   hurry(scan.ended);
@@ -124,7 +129,7 @@ void MembershipCore::check_record(const Scan& scan) {
     node_.broken = true;
     return;
   }
-  node_.lease.confirmed(scan.began);
+  node_.lease.confirmed(scan.began, node_.timing);
   expected_.take(scan.record);
 }
 

@@ -65,6 +65,9 @@ class MembershipCore {
 
   /// Sets the health that the next heartbeat reports.
   void set_health(std::uint8_t health) { node_.options.health = health; }
+  /// The same for its addresses, and for NodeOptions::settings.
+  void set_addresses(std::vector<Address> addresses) { node_.options.addresses = std::move(addresses); }
+  void set_slot_settings(SlotSettings settings) { node_.options.settings = std::move(settings); }
   /// Sets what the view without members records, before the reply to LastToLeave.
   void set_final_mapping(SlotMapping mapping) { node_.final_mapping = mapping; }
 

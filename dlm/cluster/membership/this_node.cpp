@@ -62,6 +62,34 @@ void ThisNode::end_if_fenced(const Error& error) {
   if (error.code() == ENOKEY && !is_member()) end(MembershipEnded::Why::lost, error);
 }
 
+void ThisNode::take_settings(const Scan& scan) {
+  const Duration before = timing.own_timeout;
+  if (scan.settings) {
+    header.generation = scan.settings->generation;
+    header.settings.failure_timeout_ms = scan.settings->settings.failure_timeout_ms;
+    header.settings.health = scan.settings->settings.health;
+    header.settings.mount_options = scan.settings->settings.mount_options;
+  }
+  std::erase_if(published_timeouts, [this](const auto& entry) {
+    return incarnations.has_left(entry.first) || (!view.contains(entry.first) && !record.view.contains(entry.first));
+  });
+  for (const Slot* slot : incarnations.occupied())
+    published_timeouts[slot->member()] = std::chrono::milliseconds(slot->settings.timeout_ms);
+  Duration longest{};
+  for (const auto& [member, timeout] : published_timeouts)
+    longest = std::max(longest, timeout);
+  timing = Timing::of(header.settings, longest);
+  incarnations.set_timing(timing);
+  evidence.set_timing(timing);
+  if (timing.own_timeout != before)
+    timeout_settles_at = std::max(timeout_settles_at, scan.ended + 2 * std::max(before, timing.failure_timeout));
+}
+
+/// A node of an older release reads the timeout once, before it claims a slot, and does not publish it.
+bool ThisNode::is_timeout_changing() const {
+  return timing.failure_timeout != timing.own_timeout || incarnations.monitor().last_scan() < timeout_settles_at;
+}
+
 /// While one copy of the record is being written, a reader gets the other, older copy. If that persists, a delayed
 /// write has overwritten newer records. A non-member then accepts the older record, and members rewrite the view
 /// (Leader::is_unrecorded()).
@@ -112,7 +140,11 @@ Slot ThisNode::next_slot(SlotState state) {
             .hears = incarnations.heard(),
             .device = options.device,
             .mapping = options.mapping,
-            .evidence = evidence.published(incarnations.monitor())};
+            .evidence = evidence.published(incarnations.monitor()),
+            .settings = options.settings};
+  slot.settings.generation = header.generation;
+  slot.settings.timeout_ms = static_cast<std::uint32_t>(
+      std::chrono::ceil<std::chrono::milliseconds>(lease.announce(timing.own_timeout)).count());
   return slot;
 }
 

@@ -2,6 +2,7 @@
 /// pending actions. The components hold the logic.
 #pragma once
 
+#include <map>
 #include <optional>
 #include <string>
 #include <utility>
@@ -28,6 +29,7 @@ struct NodeOptions {
   bool outlasted = false;    ///< Slot::outlasted
   SlotMapping mapping{};
   std::optional<SavedMembership> resumes{};  ///< the incarnation that this process continues in place of joining
+  SlotSettings settings{};                   ///< without the fields that membership fills in
 };
 
 /// Returns an incarnation number that is almost certainly unique, and higher than earlier ones unless the wall clock
@@ -58,6 +60,10 @@ struct ThisNode {
   /// Ends this incarnation if a command's error shows that it was fenced.
   void end_if_fenced(const Error& error);
 
+  /// Follows the settings that can change online, and the timeouts that the slots publish.
+  void take_settings(const Scan& scan);
+  /// True while a node may rely on another failure timeout than this one.
+  bool is_timeout_changing() const;
   /// Takes the view record that a scan found.
   void take_record(const Scan& scan);
   /// A disk that rejects all writes silences every node. The others' silence is therefore ignored while this node's own
@@ -95,6 +101,9 @@ struct ThisNode {
   LinkEvidence evidence{timing};
   Actions actions;
   bool ended = false;
+  /// As last seen. A member's outlasts its slot, because another node may overwrite that while the member lives.
+  std::map<Member, Duration> published_timeouts{};
+  Time timeout_settles_at{};
 
   Member self{};  ///< the incarnation in the last claimed slot
   std::uint64_t heartbeat = 0;

@@ -28,6 +28,7 @@ namespace corral::cluster {
 class ReachablePeers {
  public:
   explicit ReachablePeers(const Timing& timing) : timing_(timing) {}
+  void set_timing(const Timing& timing) { timing_ = timing; }
 
   /// A connection to this incarnation of the named node is up. `proves` says whether it will send a probe.
   void connected(Member peer, const std::string& name, bool proves);

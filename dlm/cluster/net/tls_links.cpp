@@ -80,7 +80,7 @@ struct TlsLinks::PeerState {
   Peer peer;
   std::size_t next_address = 0;
   Time next_attempt{};
-  std::uint64_t connection = 0;         ///< established, or (client's side) on its way; 0: none
+  std::uint64_t connection = 0;         ///< established, greeting, or a probe; 0: none
   std::optional<Address> reached_at;    ///< of the last connection that was established
   std::uint32_t packet_bytes = 0;       ///< of the same
   std::optional<Address> reached_from;  ///< of the same
@@ -198,8 +198,10 @@ LinkQuality TlsLinks::quality(Member peer) {
 }
 
 std::size_t TlsLinks::strangers() const {
-  return static_cast<std::size_t>(std::ranges::count_if(
-      connections_, [](const auto& entry) { return !entry.second->established && !entry.second->broken; }));
+  return static_cast<std::size_t>(std::ranges::count_if(connections_, [](const auto& entry) {
+    const Connection& one = *entry.second;
+    return one.side == TlsStream::Side::server && !one.established && !one.broken;
+  }));
 }
 
 bool TlsLinks::send(Member to, LinkChannel channel, std::vector<std::byte> message) {
@@ -306,8 +308,13 @@ void TlsLinks::read_from(Connection& connection) {
       connection.tls.receive(std::span(bytes).first(static_cast<std::size_t>(got)), connection.received);
   connection.tls.take_output(connection.output);
   if (!result) return fail_connection(connection, result.error().describe());
-  if (connection.side == TlsStream::Side::client && connection.tls.ready() && !connection.greeted)
+  if (connection.side == TlsStream::Side::client && connection.tls.ready() && !connection.greeted) {
+    // The peer keeps the connection that has greeted last, which need not be the one that this node would keep.
+    std::uint64_t& chosen = peers_.at(connection.peer).connection;
+    if (chosen != 0) return fail_connection(connection, "another address has replied sooner");
+    chosen = connection.number;
     send_greeting(connection);
+  }
   take_frames(connection);
 }
 
@@ -407,6 +414,8 @@ void TlsLinks::establish(Connection& connection, Member peer) {
     }
   }
   state.connection = connection.number;
+  for (const auto& [number, other] : connections_)
+    if (other->peer == peer && !other->established) fail_connection(*other, "another address has replied sooner");
   if (!state.peer.refusal.empty()) return;
   state.reached_at = peer_address_of(connection.socket.get());
   state.reached_from = local_address_of(connection.socket.get());
@@ -458,23 +467,38 @@ void TlsLinks::fail_connection(Connection& connection, int system_error) {
   fail_connection(connection, std::strerror(system_error));
 }
 
+/// The next in turn to which no attempt is under way.
+std::optional<Address> TlsLinks::next_address_of(PeerState& state) {
+  const std::vector<Address>& addresses = state.peer.addresses;
+  for (std::size_t left = addresses.size(); left > 0; --left) {
+    const Address& address = addresses[state.next_address++ % addresses.size()];
+    const bool is_tried = std::ranges::any_of(connections_, [&](const auto& entry) {
+      return entry.second->peer == state.peer.member && entry.second->address == address && !entry.second->broken;
+    });
+    if (!is_tried) return address;
+  }
+  return std::nullopt;
+}
+
 /// Asks a peer that is to connect to this node only whether it still listens. Connects to any other.
 void TlsLinks::connect_to(PeerState& state) {
   const Peer& peer = state.peer;
   const bool probe = peer.member.node > self_.node;
-  if (probe ? !state.reached_at : peer.addresses.empty()) return;
-  const Address address = probe ? *state.reached_at : peer.addresses[state.next_address++ % peer.addresses.size()];
-  const SocketAddress there(address, peer.port);
+  const std::optional<Address> address = probe ? state.reached_at : next_address_of(state);
+  if (!address) return;
+  const SocketAddress there(*address, peer.port);
   FileDescriptor socket(::socket(there.family(), SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
   if (!socket) return;
   const int result = ::connect(socket.get(), there.get(), there.size());
   const int error = result == 0 || errno == EINPROGRESS ? 0 : errno;
   Connection& connection = add(std::move(socket), TlsStream::Side::client);
   connection.peer = peer.member;
-  connection.address = address;
+  connection.address = *address;
   connection.probe = probe;
-  if (probe) connection.output.clear();
-  state.connection = connection.number;
+  if (probe) {
+    connection.output.clear();
+    state.connection = connection.number;
+  }
   if (error != 0) fail_connection(connection, error);
 }
 
@@ -496,7 +520,10 @@ void TlsLinks::reap() {
       peer->second.next_attempt = loop_.clock().now();
       if (!connection->told) peer->second.next_attempt += options_.retry_interval;
       // Where it was reached is where to look for it first.
-      if (connection->told && peer->second.next_address > 0) --peer->second.next_address;
+      const std::vector<Address>& addresses = peer->second.peer.addresses;
+      if (connection->told)
+        peer->second.next_address =
+            static_cast<std::size_t>(std::ranges::find(addresses, connection->address) - addresses.begin());
     }
     const bool refused = connection->refused && peer != peers_.end() && peer->second.reached_at == connection->address;
     if (connection->told) tell_users(&LinkUser::disconnected, connection->peer);

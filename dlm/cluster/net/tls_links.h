@@ -1,9 +1,10 @@
 /// The links of production: TCP with TLS 1.3 (tls_stream.h) on an EventLoop. IPv4 and IPv6.
 ///
-/// Of two nodes the one with the higher number connects, to the addresses that the other's slot gives, one after the
-/// other, again and again until there is a connection. Each side then greets: it names itself and the life that it
-/// wants. Only lives that set_peers() names come through, a newer connection of a peer in place of the older. Section
-/// "Links" of docs/internals/SPEC.md has the bytes.
+/// Of two nodes the one with the higher number connects, to the addresses that the other's slot gives, again and again
+/// until there is a connection. It does not wait for one address before it tries the next, because a dead address gives
+/// no reply. On the first connection that completes its handshake each side greets: it names itself and the life that
+/// it wants. Only lives that set_peers() names come through, a newer connection of a peer in place of the older.
+/// Section "Links" of docs/internals/SPEC.md has the bytes.
 ///
 /// When a connection has broken, either node asks the address that the peer was connected from whether a process
 /// listens at the peer's port, and tells users if the host says no.
@@ -95,6 +96,7 @@ class TlsLinks final : public LinkProvider, private Link {
   bool has_carrier_towards(const Peer& peer);
   void tell_users(void (LinkUser::*event)(Member), Member peer);
   bool is_ours_to_try(Member member, const PeerState& state) const;
+  std::optional<Address> next_address_of(PeerState& state);
   void connect_to(PeerState& peer);
   Connection& add(FileDescriptor socket, TlsStream::Side side);
   void send_frame(Connection& connection, std::uint8_t kind, std::span<const std::byte> payload);

@@ -157,7 +157,10 @@ std::shared_ptr<CachedFile> KernelCaches::add_handle(BlockNo inode) {
   if (added->handles().all++ == 0) {
     open_.emplace(inode, added);
     added->size().distrust_notices();
-    if (context_.references.take_doubt(inode)) lose_size_after_crash(inode);
+    if (context_.references.take_doubt(inode)) {
+      lose_size_after_crash(inode);
+      context_.channel.invalidate_attributes(context_.numbers.to_node(inode));
+    }
   }
   added->note_use();
   return added;
@@ -340,8 +343,8 @@ Task<void> KernelCaches::invalidate_attributes(BlockNo inode, Glock* demoting) {
   const InodeRef known = context_.filesystem != nullptr ? context_.filesystem->inodes().find(inode) : nullptr;
   while (!context_.channel.invalidate_attributes(context_.numbers.to_node(inode)) && known != nullptr &&
          known->lookups != 0 && !context_.cut_off) {
-    // That FORGET may never come if the count is inexact. Such an entry has an attribute timeout of 0
-    // (RequestContext::encode()), so a reply that is applied late affects only i_size.
+    // That FORGET may never come if the count is inexact. Such an entry has an attribute timeout of at most a
+    // jiffy (RequestContext::encode()), so of a reply that is applied late only i_size lasts.
     if (!context_.references.is_exact(inode)) co_return lose_size_after_crash(inode);
     // That LOOKUP may still be waiting for the glock (prepare()).
     if (demoting != nullptr) demoting->serve_while_invalidating();

@@ -27,6 +27,7 @@ class LossRecord {
     lost_handles,
     opener,
     told,
+    dead_handles,
   };
   struct Key {
     Kind kind;

@@ -11,6 +11,9 @@ void LostHandles::restore() {
   record_.read(LossRecord::Kind::lost_handles, [this](LossRecord::Key key, const LossRecord::Value& value) {
     kept_[BlockNo(key.first)] = {static_cast<std::int64_t>(value[0]), value[1] != 0};
   });
+  record_.read(LossRecord::Kind::dead_handles, [this](LossRecord::Key key, const LossRecord::Value& value) {
+    dead_[BlockNo(key.first)] = static_cast<std::int64_t>(value[0]);
+  });
 }
 
 void LostHandles::lose(BlockNo inode, std::uint32_t handles, bool writing) {
@@ -34,7 +37,17 @@ void LostHandles::forget(BlockNo inode) {
   if (kept_.erase(inode) != 0) record_.erase({LossRecord::Kind::lost_handles, inode.value});
 }
 
-void LostHandles::released(BlockNo inode, bool serving) {
+void LostHandles::count_dead(BlockNo inode, std::int64_t change) {
+  const std::int64_t handles = dead_[inode] += change;
+  if (handles > 0)
+    return record_.put({LossRecord::Kind::dead_handles, inode.value}, {static_cast<std::uint64_t>(handles)});
+  dead_.erase(inode);
+  record_.erase({LossRecord::Kind::dead_handles, inode.value});
+}
+
+void LostHandles::released(BlockNo inode, bool serving, bool is_current) {
+  if (serving || !is_current) count_dead(inode, -1);
+  if (!is_current) return;
   if (!serving)
     ++released_[inode];
   else if (const auto found = kept_.find(inode); found != kept_.end())
@@ -47,7 +60,10 @@ std::set<BlockNo> LostHandles::decide(const std::function<bool(BlockNo)>& surviv
   for (const auto& [inode, open] : std::exchange(undecided_, {})) {
     if (survives(inode)) {
       released_.erase(inode);
-    } else if (is_mounted(inode)) {
+      continue;
+    }
+    count_dead(inode, open.handles);
+    if (is_mounted(inode)) {
       const Open earlier = kept_[inode];
       keep(inode, {earlier.handles + open.handles, earlier.writing || open.writing});
     } else {
@@ -55,9 +71,11 @@ std::set<BlockNo> LostHandles::decide(const std::function<bool(BlockNo)>& surviv
       obsolete.insert(inode);
     }
   }
-  for (const auto& [inode, count] : std::exchange(released_, {}))
+  for (const auto& [inode, count] : std::exchange(released_, {})) {
+    count_dead(inode, -count);
     if (const auto found = kept_.find(inode); found != kept_.end())
       keep(inode, {found->second.handles - count, found->second.writing});
+  }
   return obsolete;
 }
 

@@ -30,8 +30,10 @@ class LostHandles {
 
   /// The lost incarnation has counted so many handles of the file.
   void lose(BlockNo inode, std::uint32_t handles, bool writing);
-  /// A handle that no incarnation counts has been released.
-  void released(BlockNo inode, bool serving);
+  /// A handle that no incarnation counts has been released. `is_current` is false if another inode has its block now.
+  void released(BlockNo inode, bool serving, bool is_current);
+  /// By inode, how many handles give EIO until they are closed. After a crash a count may be too high.
+  const std::map<BlockNo, std::int64_t>& dead() const { return dead_; }
   bool any_undecided() const { return !undecided_.empty(); }
   /// Before the next incarnation serves. Returns the files that need a new generation.
   std::set<BlockNo> decide(const std::function<bool(BlockNo)>& survives,
@@ -50,11 +52,13 @@ class LostHandles {
     bool writing = false;
   };
   void keep(BlockNo inode, Open open);
+  void count_dead(BlockNo inode, std::int64_t change);
 
   LossRecord& record_;
   std::map<BlockNo, Open> undecided_;
   std::map<BlockNo, std::int64_t> released_;  ///< between two incarnations
   std::map<BlockNo, Open> kept_;
+  std::map<BlockNo, std::int64_t> dead_;
 };
 
 /// The inodes at these paths from the volume's root. Paths that do not exist are left out.

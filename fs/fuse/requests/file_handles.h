@@ -24,8 +24,7 @@ class FileHandles {
 
   /// All earlier handles belong to a lost incarnation.
   void begin_incarnation() { first_of_incarnation_ = opened_ + 1; }
-  /// After a loss of membership, so do the handles of directories. They stay valid after a crash.
-  void void_directories() { first_of_directories_ = opened_ + 1; }
+  /// The handles of directories outlive an incarnation, except those that release 0.3.0 has voided before an upgrade.
   bool is_valid_for_directory(std::uint64_t handle) const { return handle >> 2 >= first_of_directories_; }
   void save(SavedFront& saved) const;
   void restore(const SavedFront& saved);

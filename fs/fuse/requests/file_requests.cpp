@@ -135,17 +135,18 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
     co_return std::unexpected(prepared.error());
   }
   syncs_.opened(out.fh, flags, thread);
-  if (!context_.settings.files_survive && !context_.ledger.is_kept()) co_return out;
+  if (!context_.caches.shared()) co_return out;
+  const bool may_wait = context_.settings.files_survive || context_.ledger.is_kept();
   const InodeRef known = context_.filesystem->inodes().find(inode);
   const Ledger::OpenFile record{.inode = inode,
                                 .handle = out.fh,
                                 .flags = flags,
-                                .opener = (flags & O_DIRECT) != 0 ? process_of_thread(thread) : 0,
+                                .opener = may_wait && (flags & O_DIRECT) != 0 ? process_of_thread(thread) : 0,
                                 .formal_number = known->formal_number(),
                                 .stamp = SurvivingFiles::needs_stamp(flags) ? known->stamp : 0,
                                 .changed_at = opened->changed_at};
   context_.ledger.note_opened(record);
-  if (!context_.settings.files_survive || context_.filesystem->volume().withdrawn) co_return out;
+  if (context_.filesystem->volume().withdrawn) co_return out;
   context_.survivors.opened(record);
   if (record.stamp != 0 && context_.ledger.is_kept()) context_.survivors.record_stamp(inode);
   co_return out;

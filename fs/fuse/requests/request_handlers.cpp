@@ -103,8 +103,8 @@ Task<void> RequestHandlers::run(Request request) {
 void RequestHandlers::refuse(Request request, bool is_serving) {
   const std::uint32_t opcode = request.header().opcode;
   if (opcode == FUSE_RELEASE) {
-    if (context_.numbers.is_current(request.header().nodeid))
-      context_.lost_handles.released(context_.inode_of(request), is_serving);
+    context_.lost_handles.released(context_.inode_of(request), is_serving,
+                                   context_.numbers.is_current(request.header().nodeid));
     syncs_.closed(request.fixed<fuse_release_in>().fh);
     context_.survivors.closed(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
     context_.ledger.note_closed(context_.inode_of(request), request.fixed<fuse_release_in>().fh);

@@ -98,6 +98,11 @@ void SurvivingFiles::give_up(BlockNo inode) {
   files_.erase(inode);
 }
 
+void SurvivingFiles::expect_handles(BlockNo inode, std::size_t handles) {
+  if (const auto found = files_.find(inode); found != files_.end() && found->second.flags.size() < handles)
+    give_up(inode);
+}
+
 void SurvivingFiles::give_up_all() {
   for (const BlockNo inode : inodes())
     give_up(inode);
@@ -108,10 +113,11 @@ std::uint32_t SurvivingFiles::opener(BlockNo inode) const {
   return found != files_.end() ? found->second.opener : 0;
 }
 
-void SurvivingFiles::lose(bool locks_survive) {
+void SurvivingFiles::lose(bool images_survive) {
   for (const BlockNo inode : inodes()) {
     const File& file = files_.at(inode);
-    if (!file.is_durable() || (!locks_survive && locks_.held().any_on(inode)) ||
+    const bool is_written = std::ranges::any_of(file.flags, [](const auto& handle) { return writes(handle.second); });
+    if (!file.is_durable() || (!images_survive && (is_written || locks_.held().any_on(inode))) ||
         (file.identity.stamp == 0 && !std::ranges::all_of(locks_.held().on(inode), announces_image)))
       give_up(inode);
   }
@@ -161,7 +167,7 @@ Task<Result<InodeRef>> SurvivingFiles::take_back(Filesystem& next, BlockNo inode
   const bool unchanged = identity.stamp != 0
                              ? stamp_of(locked->dinode()) == identity.stamp
                              : attributes_of(locked->dinode(), next.volume().geometry).ctime == identity.changed_at;
-  const bool is_only_read = readers_continue_ && identity.stamp == 0 && !locks_.held().any_on(inode);
+  const bool is_only_read = identity.stamp == 0 && !locks_.held().any_on(inode);
   if (!unchanged && !is_only_read) co_return fail(EBUSY, "it was changed or locked meanwhile");
   CO_TRY_VOID(co_await next.inodes().pin(locked->reference()));
   co_return locked->reference();
@@ -176,7 +182,6 @@ std::vector<BlockNo> SurvivingFiles::resume(Filesystem& next) {
       if (writes(flags)) ++inode->writers;
     }
   }
-  readers_continue_ = false;
   return inodes();
 }
 

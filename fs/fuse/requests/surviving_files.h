@@ -1,7 +1,9 @@
-/// Open files that stay usable in the mount's next incarnation (mount option onloss=wait), such as VM disk images.
+/// Open files that stay usable in the mount's next incarnation. A file without a local writer or lock always survives,
+/// unless it was removed: its readers rely on nothing that a fence or crash takes away.
 ///
-/// A file survives if none of its data was lost, no other node has changed or locked it in the meantime, and the next
-/// incarnation reacquires all locks that processes held on it. This can be verified for two kinds of file:
+/// With the mount option onloss=wait, VM disk images survive too.
+/// Such a file survives if none of its data was lost, no other node has changed or locked it in the meantime, and the
+/// next incarnation reacquires all locks that processes held on it. This can be verified for two kinds of file:
 ///
 /// - Files written only with O_DIRECT. Such a file has a stamp, and all its changes are durable
 /// (fs/core/file_stamps.h).
@@ -47,10 +49,10 @@ class SurvivingFiles {
 
   void save(SavedFront& saved) const;
   void restore(const SavedFront& saved);
-  /// After a crash: until resume(), a file that is only read and not locked survives even if it has changed.
-  void let_readers_continue() { readers_continue_ = true; }
-  /// Called when the incarnation is lost. Drops the files that cannot survive. Locks survive only with onloss=wait.
-  void lose(bool locks_survive);
+  /// Called when the incarnation is lost. Drops the files that cannot survive. `images_survive` is onloss=wait.
+  void lose(bool images_survive);
+  /// Drops the file if it has more handles than are recorded here. Release 0.3.0 may have opened the others.
+  void expect_handles(BlockNo inode, std::size_t handles);
   /// The file will not survive, in this process or in a successor, until all its handles are closed.
   void disqualify(BlockNo inode);
   void give_up(BlockNo inode);
@@ -89,7 +91,6 @@ class SurvivingFiles {
   Ledger& ledger_;
   Logger log_;
   std::map<BlockNo, File> files_;
-  bool readers_continue_ = false;
 };
 
 }  // namespace corral

@@ -79,7 +79,47 @@ Task<Result<>> try_a_copy(Simulation& simulation, cluster::ClusterArea original,
   co_return Result<>{};
 }
 
+/// The write bypasses the reservation, for which the real command registers.
+void write_timeout(Simulation& simulation, const cluster::ClusterArea& area, cluster::Header& header, Random& random) {
+  header.settings.failure_timeout_ms =
+      static_cast<std::uint32_t>(random.chance(1, 2) ? random.between(1000, 2000) : random.between(5000, 15'000));
+  simulation.trace.line("-", "fault", "the failure timeout is set to {} ms", header.settings.failure_timeout_ms);
+  std::vector<std::byte> record(cluster::kRecordBytes);
+  ++header.generation;
+  cluster::encode_header(header, record);
+  const std::uint64_t offset = area.offset_bytes() + (header.generation % 2 * cluster::kRecordBytes);
+  simulation.disk.end(simulation.disk.begin_write(offset, std::move(record), WriteMode::write_through), random);
+}
+
+void check_leases(Simulation& simulation) {
+  std::vector<const cluster::Membership*> members;
+  for (const auto& host : simulation.hosts)
+    if (host->state() == Host::State::up && host->mount().node->membership() != nullptr)
+      members.push_back(host->mount().node->membership());
+  for (const cluster::Membership* one : members)
+    for (const cluster::Membership* other : members)
+      if (one->may_serve() && other->core().view().number > one->core().view().number &&
+          !other->core().view().contains(one->core().self()))
+        simulation.fail_run(fmt::format("the lease of node {} outlasts the patience of node {}",
+                                        one->core().node().options.name, other->core().node().options.name));
+}
+
 }  // namespace
+
+Task<void> watch_timeout_changes(Simulation& simulation, Random random) {
+  Executor& executor = simulation.time.executor;
+  SimulatedDevice device(executor, simulation.disk, random.next());
+  const Result<cluster::ClusterArea> area = co_await area_on(device);
+  CHECK_INVARIANT(area.has_value());
+  Result<cluster::Header> header = co_await area->read_header();
+  CHECK_INVARIANT(header.has_value());
+  for (Time due = executor.now();; co_await executor.sleep_for(10ms)) {
+    check_leases(simulation);
+    if (executor.now() < due || simulation.faults_ended() || simulation.any_host_up(random) == nullptr) continue;
+    write_timeout(simulation, *area, *header, random);
+    due = executor.now() + random.between(10, 8000) * 1ms;
+  }
+}
 
 Task<void> watch_votes(Simulation& simulation) {
   for (;;) {

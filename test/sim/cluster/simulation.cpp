@@ -540,6 +540,7 @@ SimulationReport Simulation::run() {
   background_->spawn(supervise());
   background_->spawn(watch_recoveries());
   if (swarm.quorum == cluster::QuorumPolicy::majority) background_->spawn(watch_votes(*this));
+  if (swarm.changes_timeout) background_->spawn(watch_timeout_changes(*this, random.split()));
   if (swarm.copies_disk) background_->spawn(watch_copies(*this, random.split()));
   for (auto& host : hosts)
     host->boot();

@@ -22,9 +22,9 @@ std::string_view name_of(FaultKind kind) {
 
 namespace {
 
-constexpr std::string_view kScenarios[] = {"any",   "calm",      "mixed",         "deaths",   "network", "disk",
-                                           "power", "isolation", "watchdog",      "freeze",   "locks",   "growth",
-                                           "stall", "killed",    "small-packets", "majority", "copies",  "quotas"};
+constexpr std::string_view kScenarios[] = {
+    "any",   "calm",   "mixed", "deaths", "network",       "disk",     "power",  "isolation", "watchdog", "freeze",
+    "locks", "growth", "stall", "killed", "small-packets", "majority", "copies", "quotas",    "timeouts"};
 
 std::vector<FaultKind> faults_of(std::string_view scenario) {
   using enum FaultKind;
@@ -35,6 +35,7 @@ std::vector<FaultKind> faults_of(std::string_view scenario) {
   if (scenario == "stall") return {stalled_disk};
   if (scenario == "killed") return {kill, power_off, pause, split};
   if (scenario == "copies") return {kill, power_off, pause, split, leave};
+  if (scenario == "timeouts") return {kill, power_off, pause, split, stuck_path, cut_off, leave};
   if (scenario == "small-packets") return {small_packets};
   if (scenario == "power") return {rack_power, power_off};
   if (scenario == "isolation") return {split, one_way, stuck_path, lingering_commands, kill, cut_off};
@@ -58,7 +59,8 @@ std::vector<FaultKind> faults_of(std::string_view scenario) {
 void draw_faults(Swarm& swarm, std::string_view scenario, Random& random) {
   if (scenario == "calm" || scenario == "mixed") return;
   // Only together do they leave a node that hears nothing and can ask no other.
-  const bool all = scenario == "isolation" || scenario == "stall" || scenario == "small-packets";
+  const bool all =
+      scenario == "isolation" || scenario == "stall" || scenario == "small-packets" || scenario == "timeouts";
   const std::uint64_t share = all ? 3 : random.between(1, 3);
   for (const FaultKind kind : faults_of(scenario)) {
     if (random.chance(share, scenario == "any" ? 6 : 3)) swarm.faults.push_back(kind);
@@ -145,7 +147,8 @@ Result<Swarm> draw_swarm(std::string_view scenario, Random& random) {
   Swarm swarm;
   draw_faults(swarm, scenario, random);
   draw_equipment(swarm, random);
-  if (scenario == "watchdog") {
+  swarm.changes_timeout = scenario == "timeouts";
+  if (scenario == "watchdog" || (swarm.changes_timeout && random.chance(1, 3))) {
     swarm.fence = cluster::FencePolicy::watchdog;
     swarm.device = SimulatedDeviceOptions::realistic();
   }

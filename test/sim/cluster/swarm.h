@@ -90,6 +90,7 @@ struct Swarm {
   /// More than there are hosts: a node can come back while its last life still has a slot.
   std::uint32_t spare_journals = 0;
   bool copies_disk = false;
+  bool changes_timeout = false;
   bool target_has_abort = true;
   bool persisting_registrations = true;
   SimulatedDeviceOptions device = SimulatedDeviceOptions::realistic();
@@ -117,9 +118,9 @@ struct Swarm {
 /// measuring), "stall" (of the disk, for all nodes, which no node may die of), "deaths", "network", "disk", "power",
 /// "isolation" (from the others and from the disk), "watchdog" (a disk that keeps no node from writing), "killed"
 /// (processes that use the mounts, at any moment), "small-packets" (only these arrive between two nodes), "majority"
-/// (is needed to go on, while nodes die and come back), "copies" (of the disk, beside deaths and splits), and with any
-/// faults "freeze", "locks" (of fcntl and flock), "growth" (of the volume), "quotas" (of directories). EINVAL for
-/// another name.
+/// (is needed to go on, while nodes die and come back), "copies" (of the disk, beside deaths and splits), "timeouts"
+/// (the failure timeout keeps changing, beside deaths, splits and isolation), and with any faults "freeze", "locks" (of
+/// fcntl and flock), "growth" (of the volume), "quotas" (of directories). EINVAL for another name.
 std::string scenario_names();
 Result<Swarm> draw_swarm(std::string_view scenario, Random& random);
 

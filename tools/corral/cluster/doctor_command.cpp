@@ -23,6 +23,7 @@
 #include "tools/doctor/monitor_checks.h"
 #include "tools/doctor/network_checks.h"
 #include "tools/doctor/policy_checks.h"
+#include "tools/mount/dead_descriptors.h"
 #include "tools/mount/event_hooks.h"
 
 namespace corral {
@@ -89,6 +90,16 @@ void tell_poor_links(const json& node, Findings& findings) {
     findings.problem("packet size", link.value("trouble", ""), "compare: ip link; ping -M do -s 1472 HOST");
 }
 
+void tell_leftovers(const json& status, const std::string& directory, Findings& findings) {
+  if (status.value("program_replaced", false))
+    findings.warn("mount", fmt::format("the program of {} has been replaced since it started", directory),
+                  "corral upgrade " + directory);
+  if (const json holders = status.value("dead_descriptors", json::array()); !holders.empty())
+    findings.warn("mount",
+                  "files of these processes give EIO since a fence or crash: " + describe_dead_descriptors(holders),
+                  "restart or reload them");
+}
+
 /// What the mount has seen of its links, also in the lives that it has lost. False where it is no node on the device,
 /// or does not tell.
 bool check_mount(const CorralMount& mount, const std::string& device, Findings& findings) {
@@ -109,6 +120,7 @@ bool check_mount(const CorralMount& mount, const std::string& device, Findings& 
   if (status)
     for (const std::string& stall : status->value("stalls", std::vector<std::string>()))
       findings.problem("mount", stall, advice);
+  if (status) tell_leftovers(*status, mount.directory, findings);
   const json node = status ? told.value("cluster", json()) : told;
   if (node.is_object()) tell_poor_links(node, findings);
   return node.is_object();

@@ -54,6 +54,7 @@ Task<Result<json>> describe_cluster(Device& device) {
   co_return json{{"block_size", volume.geometry().block_size()},
                  {"failure_timeout_ms", header.settings.failure_timeout_ms},
                  {"fence", std::to_underlying(header.settings.fence)},
+                 {"mount_options", header.settings.mount_options},
                  {"fence_agent", header.settings.fence_agent},
                  {"quorum", std::to_underlying(header.settings.quorum)},
                  {"view", view.view.number.value},

@@ -12,10 +12,13 @@
 #include "base/ondisk/field_table.h"
 #include "base/quoted.h"
 #include "dlm/cluster/access/device_change.h"
+#include "dlm/cluster/area/differences.h"
 #include "dlm/cluster/area/settings.h"
 #include "dlm/cluster/net/address.h"
+#include "dlm/cluster/program_version.h"
 #include "tools/corral/damage_text.h"
 #include "tools/corral/text_table.h"
+#include "tools/mount/dead_descriptors.h"
 #include "tools/mount/mount_report.h"
 
 namespace corral {
@@ -64,6 +67,11 @@ json to_json(const ObservedNode& node, bool local) {
                 {"protocol_version", slot.protocol_version},
                 {"hears", std::move(hears)}};
   if (node.admitted) shown["may_write"] = *node.admitted;
+  if (slot.state != cluster::SlotState::free && !slot.alone) shown["release"] = cluster::release_of(slot);
+  if (slot.rules >= cluster::kRulesOfSettings)
+    shown.update({{"mount_options", slot.settings.mount_options},
+                  {"needs_mount", slot.settings.needs_mount},
+                  {"failure_timeout_ms", slot.settings.timeout_ms}});
   shown["waits_for_operator"] = node.waits_for_operator();
   return shown;
 }
@@ -118,8 +126,33 @@ std::vector<std::string> network_warnings(const cluster::Observation& seen) {
   return warnings;
 }
 
+std::vector<std::string> difference_warnings(const cluster::Observation& seen) {
+  std::vector<std::string> warnings;
+  for (const cluster::Difference& one : cluster::find_differences(seen, cluster::release_version()))
+    warnings.push_back(fmt::format("{}: {}", one.found, one.advice));
+  return warnings;
+}
+
+/// Nodes that are alike share a line.
+std::string describe_releases(const cluster::Observation& seen) {
+  std::map<std::string, std::vector<std::string>> names;
+  for (const ObservedNode& node : seen.nodes) {
+    if (!node.alive() || node.slot.alone) continue;
+    const std::string& options = node.slot.settings.mount_options;
+    const char* none = node.slot.rules >= cluster::kRulesOfSettings ? "defaults" : "unknown";
+    names[fmt::format("release {}, options {}", cluster::release_of(node.slot), options.empty() ? none : options)]
+        .push_back(node.slot.name);
+  }
+  std::string text;
+  for (const auto& [what, nodes] : names)
+    text += fmt::format("On {}: {}\n", fmt::join(nodes, ", "), what);
+  return text;
+}
+
 std::string describe_warnings(const cluster::Observation& seen) {
   std::string text;
+  for (const std::string& warning : difference_warnings(seen))
+    text += fmt::format("Warning: {}\n", warning);
   for (const ObservedNode& node : seen.nodes)
     if (node.has_slow_heartbeats)
       text += fmt::format("Warning: heartbeats of node {} have lately taken up to {} ms: {}\n", node.slot.name,
@@ -200,6 +233,7 @@ json StatusReport::to_json() const {
                  {"service_problems", service_problems},
                  {"exit_code", exit_code()}};
   if (cluster) report["cluster"]["network_warnings"] = network_warnings(*cluster);
+  if (cluster) report["cluster"]["differences"] = difference_warnings(*cluster);
   if (directory.empty()) return report;
   report["directory"] = directory;
   report["own_slot"] = own ? json(own->node.value) : json();
@@ -308,6 +342,11 @@ std::string describe_mount(const json& mount, const std::optional<cluster::Obser
     return node != nullptr ? fmt::format("{} (slot {})", node->slot.name, slot) : fmt::format("{}", slot);
   };
   std::string text = line("Mount process", fmt::format("{}", mount.value("pid", 0)));
+  if (const std::string options = mount.value("options", ""); !options.empty()) text += line("Options", options);
+  if (mount.value("program_replaced", false))
+    text += line("Warning", "the mount's program has been replaced since it started; corral upgrade runs the new one");
+  if (const json holders = mount.value("dead_descriptors", json::array()); !holders.empty())
+    text += line("Dead descriptors", describe_dead_descriptors(holders) + " get EIO until they reopen their files");
   if (mount.value("withdrawn", false)) text += line("Withdrawn", mount.value("withdraw_reason", ""));
   if (const json lost = mount.value("lost_changes", json::object());
       lost.value("files", 0) != 0 || lost.value("overflowed", false))
@@ -401,7 +440,8 @@ std::string StatusReport::text() const {
                     fmt::format("{:x}", node.slot.incarnation.value), describe_endpoint(node.slot),
                     describe_latency(node)});
   }
-  text += text_table(rows) + describe_absent_voters(*cluster) + describe_warnings(*cluster);
+  text +=
+      text_table(rows) + describe_releases(*cluster) + describe_absent_voters(*cluster) + describe_warnings(*cluster);
   if (cluster->header.device_changed_ms != 0)
     text += fmt::format("Warning: {}\n", cluster::describe_device_change(cluster->header.device_changed_ms, device));
   if (!cluster->header.expelled.empty())

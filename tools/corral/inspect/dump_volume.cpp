@@ -235,6 +235,7 @@ DumpJson describe(const cluster::Header& header) {
           {"fence", static_cast<unsigned>(header.settings.fence)},
           {"fence_agent", header.settings.fence_agent},
           {"fence_agent_options", header.settings.fence_agent_options},
+          {"mount_options", header.settings.mount_options},
           {"acknowledged", std::move(acknowledged)},
           {"expelled", header.expelled},
           {"device_changed_ms", header.device_changed_ms}};

@@ -118,6 +118,7 @@ std::string QuotaCommand::text(const json& answer) {
   const auto block_size = answer.value("block_size", 0u);
   std::string text =
       fmt::format("{:<6} {:>10} {:<16} {:>28} {:>28} {:>28}\n", "kind", "id", "name", "used", "limit", "warn");
+  bool is_miscounted = false;
   for (const json& record : answer.value("records", json::array())) {
     const auto used = record.value("used_blocks", std::int64_t{0});
     text += fmt::format(
@@ -127,7 +128,12 @@ std::string QuotaCommand::text(const json& answer) {
                     describe_bytes(static_cast<std::uint64_t>(std::max<std::int64_t>(used, 0)) * block_size)),
         limit_text(record.value("limit_blocks", std::uint64_t{0}), block_size),
         limit_text(record.value("warn_blocks", std::uint64_t{0}), block_size));
+    is_miscounted |= used < 0;
   }
+  if (is_miscounted)
+    text +=
+        "Some usage is negative, because files were written without quotas: unmount the volume everywhere, and run "
+        "corral quota check -y DEVICE\n";
   return text;
 }
 

@@ -14,7 +14,9 @@
 #include "tools/adopt/adopt.h"
 #include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/outcome.h"
+#include "tools/corral/volume/online_change.h"
 #include "tools/mkfs/new_cluster.h"
+#include "tools/mount/volume_options.h"
 
 namespace corral {
 
@@ -60,6 +62,13 @@ Task<Result<>> check_all_recovered(cluster::ClusterArea area) {
                    found.slot->name, found.slot->id.value);
   }
   co_return Result<>{};
+}
+
+/// Returns whether the setting turns on the quotas of users and groups.
+Result<bool> check_value(const std::string& name, const std::string& value) {
+  TRY(const cluster::Settings settings, cluster::with_setting({}, name, value));
+  TRY(const MountArguments arguments, with_volume_options({}, settings.mount_options));
+  return arguments.filesystem.quota != QuotaMode::off;
 }
 
 Task<Result<>> change_setting(Device& device, std::string name, std::string value) {
@@ -133,15 +142,12 @@ ConfigCommand::ConfigCommand(CLI::App& app, int& status) {
   get_command->add_option("name", name_, "Setting");
   get_command->add_flag("--json", json_, "Report as JSON");
   get_command->callback([this, &status] { status = get(); });
-  CLI::App* set_command = command->add_subcommand("set", "Change one setting of an unmounted volume");
-  set_command->add_option("device", device_, "Block device, image file or iscsi://host[:port]/target/lun")->required();
+  CLI::App* set_command = command->add_subcommand("set", "Change one setting");
+  set_command->add_option("target", device_, "Device, as for mount.corral, or mount point")->required();
   set_command->add_option("name", name_, "Setting")->required();
   set_command->add_option("value", value_, "New value")->required();
   set_command->callback([this, &status] { status = set(); });
 }
-
-// The settings may be looked at while nodes have the volume mounted, but not changed: nodes with different ones would
-// not agree on which nodes are dead.
 
 int ConfigCommand::get() const {
   const std::string device = device_behind(device_);
@@ -157,9 +163,22 @@ int ConfigCommand::set() const {
                                 "health-program '{}': this host has no such program; it takes no arguments, so put "
                                 "the command into a script",
                                 value_));
-  return report(device_, with_device(device_, cluster::Purpose::write, [&](EventLoop&, const OpenedVolume& volume) {
-                  return change_setting(*volume.device, name_, value_);
-                }));
+  const std::string device = device_behind(device_);
+  const auto counts_quotas = check_value(name_, value_);
+  if (!counts_quotas) return report(device, std::unexpected(counts_quotas.error()));
+  bool is_exclusive = false;
+  Result<> changed = with_device(device, cluster::Purpose::write, [&](EventLoop&, const OpenedVolume& volume) {
+    is_exclusive = true;
+    return change_setting(*volume.device, name_, value_);
+  });
+  if (!is_exclusive && changed.error().code() == EBUSY && cluster::can_change_online(name_))
+    changed = change_setting_online(device, name_, value_, changed.error());
+  if (changed && *counts_quotas)
+    fmt::print(
+        "Files that were written without quotas are not counted. If there are any, unmount the volume everywhere, and "
+        "run: corral quota check -y {}\n",
+        device);
+  return report(device, changed);
 }
 
 }  // namespace corral

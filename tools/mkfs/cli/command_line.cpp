@@ -11,6 +11,7 @@
 #include <uuid/uuid.h>
 
 #include "base/parse_number.h"
+#include "dlm/cluster/area/settings.h"
 #include "dlm/cluster/program_version.h"
 #include "tools/input/typed_input.h"
 #include "tools/mkfs/new_cluster.h"
@@ -66,6 +67,7 @@ struct RawOptions {
   CommandLine command;
   std::string extended;
   std::string uuid;
+  std::string profile;
   bool no_discard = false;
 };
 
@@ -77,6 +79,7 @@ void describe(CLI::App& app, RawOptions& raw) {
       ->type_name("CLUSTER:NAME");
   app.add_option("-j,--journals", format.journals, "Number of journals, one for each mounted node")
       ->capture_default_str();
+  app.add_option("--for", raw.profile, "Store mount options for database, vm or files")->type_name("USE");
   app.add_option("-J,--journal-size", format.journal_mebibytes,
                  "Journal size in MiB, 8 to 1024 (default: by volume size)");
   app.add_option("-b,--block-size", format.block_size, "Block size in bytes: 512, 1024, 2048 or 4096")
@@ -97,6 +100,15 @@ void describe(CLI::App& app, RawOptions& raw) {
   app.add_option("block-count", format.block_count, "Size of the volume in blocks (default: the whole device)");
 }
 
+Result<> apply_profile(const std::string& name, FormatOptions& format) {
+  const auto* const profile = std::ranges::find(cluster::kProfiles, name, &cluster::Profile::name);
+  if (profile == cluster::kProfiles.end()) return fail(EINVAL, "--for must be database, vm or files, not '{}'", name);
+  if (format.lock_protocol != "lock_corral")
+    return fail(EINVAL, "--for needs a cluster volume, not one with {}", format.lock_protocol);
+  format.cluster.settings.mount_options = profile->mount_options;
+  return {};
+}
+
 Result<> complete(RawOptions& raw, WallTime now) {
   raw.command.format.now = now;
   // An ordinary user could write nothing into a directory of root's.
@@ -107,6 +119,7 @@ Result<> complete(RawOptions& raw, WallTime now) {
   if (raw.command.device.empty()) return fail(EINVAL, "no device given");
   TRY_VOID(check_uuid(raw.uuid, raw.command));
   raw.command.format.cluster = new_cluster(raw.command.device);
+  if (!raw.profile.empty()) TRY_VOID(apply_profile(raw.profile, raw.command.format));
   return check_options(raw.command.format);
 }
 

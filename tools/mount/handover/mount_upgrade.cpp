@@ -14,6 +14,7 @@
 #include "dlm/cluster/program_version.h"
 #include "tools/mount/handover/this_program.h"
 #include "tools/mount/handover/upgrade_check.h"
+#include "tools/mount/volume_options.h"
 
 namespace corral {
 
@@ -173,6 +174,9 @@ Task<Result<>> MountUpgrade::try_upgrade(std::string path, std::string stamp) {
       .started = program_};
   NewProgram& program = attempt_->program;
   CO_TRY(program, co_await check_upgrade(parts_.loop, std::move(check), is_wanted));
+  if (!program.keeps_options && !parts_.arguments.volume_options.empty())
+    co_return fail(EBUSY, "{} would ignore the volume's mount options; unmount, and mount again with them instead",
+                   program.path);
   for (const cluster::Speaker& member : other_members(life.node()))
     if (!cluster::common_version(program.protocols, member.versions))
       co_return fail(EPROTONOSUPPORT, "{} supports protocol {}, and node {} supports {}; upgrade that node first",
@@ -238,6 +242,8 @@ Result<> MountUpgrade::hand_over(std::optional<SavedNode> node) {
   }
   TRY(const FileDescriptor stored, store_saved_mount(encode_saved_mount(saved)));
   descriptors["state"] = stored.get();
+  TRY(const FileDescriptor options, store_saved_mount(save_options(parts_.arguments)));
+  descriptors["options"] = options.get();
   if (file_stamp(attempt_->program.file.get()) != attempt_->program.stamp)
     return fail(EAGAIN, "{} has just been replaced; try again", attempt_->program.path);
   parts_.log.sink().flush(std::chrono::milliseconds(50));

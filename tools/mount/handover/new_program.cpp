@@ -117,6 +117,7 @@ Result<> read_versions(const OutputLines& lines, NewProgram& program) {
     return fail(EPROTO, "{} uses handover version {}, and the running program uses {}; unmount and mount again instead",
                 program.path, version, kHandoverVersion);
   program.keeps_losses = value_after(lines, "losses ") == "1";
+  program.keeps_options = value_after(lines, "options ") == "1";
   program.protocols = {newest, static_cast<std::uint8_t>(older)};
   std::getline(words >> std::ws, program.version);
   return {};

@@ -43,12 +43,18 @@ Result<FileDescriptor> store_saved_mount(const std::string& bytes) {
   return file;
 }
 
-Result<SavedMount> load_saved_mount(int file) {
+Result<std::string> read_stored_state(int file) {
   struct stat status{};
   if (fstat(file, &status) != 0) return fail(errno, "cannot read the mount's state: {}", std::strerror(errno));
   std::string bytes(static_cast<std::size_t>(status.st_size), '\0');
+  if (pread(file, bytes.data(), bytes.size(), 0) != status.st_size) return fail(EIO, "cannot read the mount's state");
+  return bytes;
+}
+
+Result<SavedMount> load_saved_mount(int file) {
+  TRY(const std::string bytes, read_stored_state(file));
   const std::string first = first_line_of_state();
-  if (pread(file, bytes.data(), bytes.size(), 0) != status.st_size || !bytes.starts_with(first))
+  if (!bytes.starts_with(first))
     return fail(EPROTO, "the mount's state is not of handover version {}", kHandoverVersion);
   std::optional<SavedMount> saved = from_archive<SavedMount>(std::string_view(bytes).substr(first.size()));
   if (!saved) return fail(EPROTO, "the mount's state is damaged");

@@ -45,6 +45,8 @@ struct SavedMount {
 std::string encode_saved_mount(const SavedMount& saved);
 /// Puts the bytes into a file in memory.
 Result<FileDescriptor> store_saved_mount(const std::string& bytes);
+/// The bytes of such a file.
+Result<std::string> read_stored_state(int file);
 /// Fails with EPROTO if the file has another version or is damaged.
 Result<SavedMount> load_saved_mount(int file);
 

@@ -10,6 +10,7 @@
 #include "base/ondisk/field_table.h"
 #include "tools/mount/connection_files.h"
 #include "tools/mount/front_settings.h"
+#include "tools/mount/volume_options.h"
 
 namespace corral {
 
@@ -60,6 +61,7 @@ MountParts::MountParts(MountArguments the_arguments, LogSink& the_sink, std::vec
                .upgrade = [this](nlohmann::json request) { return upgrade.answer(std::move(request)); },
                .waits_for_thaw = [this] { return life && life->waits_for_thaw(); },
                .front = front,
+               .remounted = std::bind_front(&MountParts::remounted, this),
                .tell_own_event = std::bind_front(&MountParts::tell_own_event, this)}),
       upgrade({.loop = loop,
                .arguments = arguments,
@@ -115,7 +117,7 @@ void MountParts::make_front(FileDescriptor channel, Filesystem* filesystem, std:
   fuse_device = device;
   FrontSettings settings = front_settings(arguments, is_clustered());
   if (is_clustered()) adapt_to_kernel(settings, kernel_trial, log);
-  // A process that continues a mount has its command line, which a remount may have outdated.
+  // Release 0.3.0 does not pass on the flags of a remount.
   if (filesystem == nullptr)
     settings.synchronous = is_mounted_with_sync(kernel_mount.device_number()).value_or(settings.synchronous);
   front = Front::on_device(loop, device, filesystem, facts, settings, log);
@@ -138,6 +140,7 @@ void MountParts::begin_lock_note() {
 
 void MountParts::new_life() {
   auto next = std::make_unique<MountLife>(loop, arguments, sink);
+  next->on_settings = std::bind_front(&MountParts::follow_settings, this);
   next->on_uncertain = [this] {
     if (front) front->continuity().drop_kernel_caches();
   };
@@ -160,6 +163,19 @@ void MountParts::new_life() {
     changed.notify_all();
   };
   life = std::move(next);
+}
+
+void MountParts::follow_settings(ClusterNode& node) {
+  node.set_slot_settings(follow_volume_options(arguments, node.settings().mount_options));
+  update_supervisor();
+}
+
+void MountParts::remounted(unsigned long flags) {
+  arguments.remounted(flags);
+  front->remounted(front_settings(arguments, is_clustered()));
+  if (life->is_mounted()) life->filesystem().set_atime_policy(arguments.filesystem.atime);
+  if (life->node() != nullptr) follow_settings(*life->node());
+  update_supervisor();
 }
 
 /// The kernel's cached inodes belong to the volume that was mounted first.
@@ -209,25 +225,32 @@ NamedDescriptors MountParts::lasting_descriptors() const {
 
 void MountParts::update_supervisor() {
   if (!supervisor || !state.has_started() || state.is_ending()) return;
-  std::string saved = encode_saved_mount(save_mount(false));
-  if (saved == supervised_state_) return;
+  const std::string saved = encode_saved_mount(save_mount(false));
+  const std::string options = save_options(arguments);
+  if (saved + options == supervised_state_) return;
   const Result<FileDescriptor> stored = store_saved_mount(saved);
+  const Result<FileDescriptor> stored_options = store_saved_mount(options);
   const FileDescriptor program = open_own_program();
-  if (!stored || !program) {
+  if (!stored || !stored_options || !program) {
     log.error("{}: a crash will end the mount: {}", arguments.directory,
-              stored ? "/proc/self/exe cannot be opened" : stored.error().describe());
+              program ? (stored ? stored_options : stored).error().describe() : "/proc/self/exe cannot be opened");
     return supervisor.ending();
   }
   NamedDescriptors descriptors = lasting_descriptors();
   descriptors["state"] = stored->get();
+  descriptors["options"] = stored_options->get();
   descriptors["program"] = program.get();
   supervisor.keep(descriptors);
-  supervised_state_ = std::move(saved);
+  supervised_state_ = saved + options;
 }
 
 void MountParts::tell_own_event(const std::string& event, const std::string& detail) {
+  tell_own_event_with(event, detail, nlohmann::json::object());
+}
+
+void MountParts::tell_own_event_with(const std::string& event, const std::string& detail, nlohmann::json about) {
   const std::string name = arguments.node.name.empty() ? host_name().value_or("") : arguments.node.name;
-  const nlohmann::json about{{"event", event}, {"node", name}, {"by", name}, {"detail", detail}};
+  about.update({{"event", event}, {"node", name}, {"by", name}, {"detail", detail}});
   const std::string text = about.dump(-1, ' ', true, nlohmann::json::error_handler_t::replace);
   log.info("event {}", text);
   console.tell_event(event, text);

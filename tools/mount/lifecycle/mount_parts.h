@@ -43,6 +43,8 @@ struct MountParts {
   /// Gives the supervisor what a successor needs after a crash.
   void update_supervisor();
   void tell_own_event(const std::string& event, const std::string& detail);
+  /// `about` has further fields.
+  void tell_own_event_with(const std::string& event, const std::string& detail, nlohmann::json about);
   /// Returns early if the mount ends.
   Task<void> pause(Duration time);
 
@@ -75,6 +77,8 @@ struct MountParts {
  private:
   SavedMount save_mount(bool with_tables) const;
   NamedDescriptors lasting_descriptors() const;
+  void follow_settings(ClusterNode& node);
+  void remounted(unsigned long flags);
 
   std::string supervised_state_;  ///< what the supervisor has
 };

@@ -1,5 +1,7 @@
 #include "tools/mount/lifecycle/rejoin.h"
 
+#include <nlohmann/json.hpp>
+
 #include "tools/mount/loss_report.h"
 #include "tools/mount/mounted_paths.h"
 #include "tools/mount/subleases.h"
@@ -8,6 +10,8 @@ namespace corral {
 
 Task<void> Rejoin::run(std::unique_ptr<Predecessor> predecessor) {
   predecessor_ = std::move(predecessor);
+  // An upgrade passes on the dead handles, but not who holds them.
+  if (mount_.state.is(MountPhase::serving)) co_await find_dead_descriptors();
   while ((mount_.is_clustered() || mount_.state.is(MountPhase::restarted)) && !mount_.state.is_ending()) {
     while (!mount_.life->loss() && !mount_.state.is_ending())
       co_await mount_.changed.wait();
@@ -46,10 +50,11 @@ Task<void> Rejoin::stay_lost() {
 }
 
 Task<void> Rejoin::replace(MountLife::Loss loss, Duration served) {
-  mount_.log.warning("{}: {}; {} fail with EIO until they are closed; rejoining the cluster{}",
-                     mount_.arguments.directory, loss.reason.describe(),
-                     predecessor_ ? "files that are open for writing" : "open files",
-                     mount_.arguments.files_survive ? "; I/O on surviving files (onloss=wait) blocks until then" : "");
+  mount_.log.warning(
+      "{}: {}; files that are open for writing or locked fail with EIO until they are closed; "
+      "rejoining the cluster{}",
+      mount_.arguments.directory, loss.reason.describe(),
+      mount_.arguments.files_survive ? "; I/O on surviving files (onloss=wait) blocks until then" : "");
   const std::string why = fmt::format("{}; rejoining the cluster", loss.reason.describe());
   mount_.console.explain(mount_.services.begun() ? why + " when its services have stopped" : why);
   co_await mount_.console.detach();
@@ -80,7 +85,7 @@ Task<void> Rejoin::rejoin(RejoinWaits& waits) {
   while (!mount_.state.is_ending()) {
     const Result<> begun = co_await begin_incarnation(mounted);
     if (mount_.state.is_ending()) co_return;
-    if (begun) co_return serve();
+    if (begun) co_return co_await serve();
     static_cast<void>(co_await mount_.life->end());
     if (begun.error().describe() != said)
       mount_.log.warning("{}: cannot rejoin yet: {}; trying again", mount_.arguments.directory,
@@ -103,15 +108,26 @@ Task<Result<>> Rejoin::begin_incarnation(std::vector<std::string> mounted) {
       mount_.front->continuity().attach(mount_.life->filesystem(), std::move(mounted)));
 }
 
-void Rejoin::serve() {
+Task<nlohmann::json> Rejoin::find_dead_descriptors() {
+  const LostHandles& handles = mount_.front->continuity().lost_handles();
+  auto holders = co_await corral::find_dead_descriptors(mount_.helpers, mount_.kernel_mount.device_number(), handles);
+  const nlohmann::json list = list_remaining(holders, handles);
+  mount_.console.note_dead_descriptors(std::move(holders));
+  co_return list;
+}
+
+Task<void> Rejoin::serve() {
   mount_.state.enter(MountPhase::serving);
   mount_.attach_life();
   predecessor_.reset();
   mount_.supervisor.serving();
   const LostChanges::Summary summary = mount_.front->continuity().losses().summary();
   if (summary.latest != 0) mount_.log.warning("{}: {}", mount_.arguments.directory, describe_latest_losses(summary));
-  mount_.tell_own_event("rejoined", describe_latest_losses(summary));
   mount_.front->continuity().losses().rejoined();
+  const nlohmann::json holders = co_await find_dead_descriptors();
+  std::string detail = describe_latest_losses(summary);
+  if (!holders.empty()) detail += "; these processes must reopen their files: " + describe_dead_descriptors(holders);
+  mount_.tell_own_event_with("rejoined", detail, {{"dead_descriptors", holders}});
   mount_.log.info("{}: rejoined the cluster", mount_.arguments.directory);
 }
 

@@ -30,7 +30,8 @@ class Rejoin {
   Task<void> replace(MountLife::Loss loss, Duration served);
   Task<void> rejoin(RejoinWaits& waits);
   Task<Result<>> begin_incarnation(std::vector<std::string> mounted);
-  void serve();
+  Task<void> serve();
+  Task<nlohmann::json> find_dead_descriptors();
 
   MountParts& mount_;
   std::unique_ptr<Predecessor> predecessor_;  ///< until the next incarnation serves

@@ -84,11 +84,11 @@ Task<Result<>> start_front(MountParts& mount) {
 }
 }  // namespace
 
-Task<Result<>> mount_volume(MountParts& mount) {
+Task<Result<>> mount_volume(MountParts& mount, Result<bool> clustered) {
   if (mount.arguments.node.maps_files) CO_TRY_VOID(MappedFiles::check(mount.arguments.device));
   if (const std::string& hook = mount.arguments.node.recovery_hook.path; !hook.empty())
     CO_TRY_VOID(check_recovery_hook(hook));
-  CO_TRY(mount.facts.shared, co_await MountLife::is_clustered(mount.loop, mount.arguments));
+  CO_TRY(mount.facts.shared, std::move(clustered));
   if (mount.is_clustered() && geteuid() != 0)
     co_return fail(EPERM,
                    "{}: only root can mount a cluster's volume as a node; an ordinary user can mount it on one host, "

@@ -6,7 +6,7 @@
 namespace corral {
 
 /// Begins the first incarnation. After an error there is none.
-Task<Result<>> mount_volume(MountParts& mount);
+Task<Result<>> mount_volume(MountParts& mount, Result<bool> clustered);
 /// Calls mount(2), and enters `serving`. After an error the caller must end the incarnation.
 Task<Result<>> mount_in_kernel(MountParts& mount);
 

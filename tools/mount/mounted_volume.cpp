@@ -1,0 +1,106 @@
+#include "tools/mount/mounted_volume.h"
+
+#include <fstream>
+
+#include <nlohmann/json.hpp>
+#include <sys/mount.h>
+
+#include "tools/control/control_client.h"
+#include "tools/control/control_socket.h"
+#include "tools/mount/kernel_mount.h"
+#include "tools/mount/volume_options.h"
+
+namespace corral {
+
+namespace {
+/// The process or the superblock has these, so they are the same for all mount points.
+constexpr unsigned long kSharedFlags = MS_SYNCHRONOUS | MS_DIRSYNC | MS_NOATIME | MS_STRICTATIME | MS_NODIRATIME;
+
+Result<nlohmann::json> ask_process_of(const MountEntry& mount, const nlohmann::json& request) {
+  constexpr std::chrono::milliseconds kAnswerLimit{3000};
+  return ask_mount(control_socket_path(mount.device_major, mount.device_minor), request, kAnswerLimit);
+}
+
+Result<MountEntry> corral_mount_on(const std::string& directory) {
+  const std::vector<MountEntry> table = read_mount_table();
+  const auto top = std::ranges::find(table.rbegin(), table.rend(), directory, &MountEntry::directory);
+  if (top == table.rend() || !top->is_corral()) return fail(EINVAL, "{} is not a Corral mount", directory);
+  return *top;
+}
+
+/// The arguments of all -o. That letter may follow flags, and precede its argument, in the same word.
+Result<std::string> options_of_process(int process) {
+  std::ifstream words(fmt::format("/proc/{}/cmdline", process));
+  if (!words) return fail(ESRCH, "cannot inspect the mount's process");
+  std::string options;
+  for (std::string word; std::getline(words, word, '\0');) {
+    const std::size_t letter = word.find_first_not_of("fnsv", 1);
+    if (!word.starts_with('-') || letter == std::string::npos || word[letter] != 'o') continue;
+    word.erase(0, letter + 1);
+    if (word.empty()) std::getline(words, word, '\0');
+    options += word + ',';
+  }
+  return options;
+}
+
+/// Release 0.3.0 does not know the command "options", and has only those of its command line.
+Result<MountArguments> running_arguments(const MountEntry& mount) {
+  MountArguments arguments;
+  const auto told = ask_process_of(mount, {{"command", "options"}});
+  if (told) {
+    arguments.given = told->value("given", "");
+    return restore_options(arguments, told->value("saved", ""));
+  }
+  if (told.error().code() != EINVAL) return std::unexpected(told.error());
+  TRY(const nlohmann::json status, ask_process_of(mount, {{"command", "status"}}));
+  TRY(arguments.given, options_of_process(status.value("pid", 0)));
+  return with_volume_options(arguments, "");
+}
+
+Result<MountArguments> check_against_running(const MountArguments& wanted, const MountEntry& mount,
+                                             unsigned long fixed_flags) {
+  Result<MountArguments> running = running_arguments(mount);
+  if (!running) return std::unexpected(running.error().within("cannot compare the options with those in effect"));
+  TRY_VOID(running->check_remount(wanted.given, fixed_flags));
+  return running;
+}
+
+/// mount(8) always gives ro or rw. A command without other options needs no reply from a process that may be hung.
+bool gives_no_options(const MountArguments& wanted, const MountEntry& mount) {
+  return !wanted.for_filesystem && (wanted.kernel_flags & ~static_cast<unsigned long>(MS_RDONLY)) == 0 &&
+         mount.options.starts_with(wanted.filesystem.read_only ? "ro," : "rw,");
+}
+}  // namespace
+
+Result<> remount(const MountArguments& wanted) {
+  TRY(const MountEntry mount, corral_mount_on(wanted.directory));
+  TRY(const MountArguments running, check_against_running(wanted, mount, MS_DIRSYNC));
+  if (!wanted.filesystem.read_only && running.filesystem.read_only)
+    return fail(EROFS, "{} was mounted read-only; to write, unmount it and mount it again", wanted.directory);
+  TRY(const MountArguments changed, with_volume_options(wanted, running.volume_options));
+  TRY_VOID(KernelMount::remount(wanted.directory, changed.kernel_flags));
+  // The kernel does not tell the server, which has most of the work of sync and of access times.
+  const auto told = ask_process_of(mount, {{"command", "remounted"}, {"flags", changed.kernel_flags}});
+  if (told) return {};
+  if (told.error().code() != EINVAL) return std::unexpected(told.error());
+  if (running.check_remount(wanted.given, kSharedFlags)) return {};
+  TRY_VOID(KernelMount::remount(wanted.directory, running.kernel_flags | MS_RELATIME));
+  return fail(EINVAL, "{}: the mount runs an older release, which cannot apply these options; run corral upgrade",
+              wanted.directory);
+}
+
+Result<> check_same_mount(const MountArguments& wanted) {
+  TRY(const MountEntry mount, corral_mount_on(wanted.directory));
+  if (!gives_no_options(wanted, mount)) TRY_VOID(check_against_running(wanted, mount, ~0UL));
+  return {};
+}
+
+Result<> mount_on_second_directory(const MountArguments& wanted, const MountEntry& first) {
+  TRY(const MountArguments running, check_against_running(wanted, first, kSharedFlags));
+  if (!wanted.filesystem.read_only && first.options.starts_with("ro,"))
+    return fail(EBUSY, "{} is mounted read-only on {}; add -o ro", wanted.device, first.directory);
+  TRY(const MountArguments second, with_volume_options(wanted, running.volume_options));
+  return KernelMount::mount_again(first, wanted.directory, second.kernel_flags);
+}
+
+}  // namespace corral
