@@ -47,6 +47,21 @@ void end_records(std::span<std::byte> bytes, std::size_t last) {
 
 }  // namespace
 
+/// Another inode has claimed the block first. That does not show which is its owner, so both keep it if it is of the
+/// right kind, and the duplicate pass gives one of them a copy.
+Task<Result<bool>> InodeWalk::shares_attributes(Pointer pointer, Ruling ruling) {
+  if (ruling.verdict != Verdict::stop) co_return false;
+  CO_TRY(BlockBytes block, co_await volume_.read(pointer.block));
+  if (pointer.kind == PointerKind::ea_indirect) {
+    const BlockNo first(pointers(std::span<std::byte>(block), sizeof(MetaHeader)).front());
+    if (!has_meta_type(block, MetaType::indirect) || !volume_.contains(first)) co_return false;
+    CO_TRY(block, co_await volume_.read(first));
+  }
+  const bool fits = has_meta_type(block, pointer.kind == PointerKind::ea_data ? MetaType::ea_data : MetaType::ea_block);
+  stopped_ |= fits;
+  co_return fits;
+}
+
 /// The pointers to the blocks of an attribute's value. False: they are not all usable, and those before are given up.
 Task<Result<bool>> InodeWalk::walk_ea_record(std::span<std::byte> bytes, std::size_t place, bool below_copy,
                                              bool& changed) {
@@ -60,6 +75,8 @@ Task<Result<bool>> InodeWalk::walk_ea_record(std::span<std::byte> bytes, std::si
     if (value == 0) continue;
     const Pointer pointer{BlockNo(value), PointerKind::ea_data, below_copy};
     const Ruling ruling = policy_.rule(pointer);
+    CO_TRY(const bool is_shared, co_await shares_attributes(pointer, ruling));
+    if (is_shared) continue;
     usable = is_kept(ruling);
     if (!usable) break;
     taken.push_back({pointer, ruling});
@@ -98,6 +115,7 @@ Task<Result<>> InodeWalk::walk_ea_block(Pointer pointer, Ruling ruling, bool& ke
                         fmt::format("inode {}: {}", inode_.value, record.error().describe()),
                         keep ? "remove this attribute and those after it" : "remove the attributes in this block");
       keep |= !accepted;
+      lost_attributes_ |= accepted;
       if (accepted && keep) end_records(bytes, good);
       changed |= accepted && keep;
       break;
@@ -114,6 +132,7 @@ Task<Result<>> InodeWalk::walk_ea_block(Pointer pointer, Ruling ruling, bool& ke
                                   inode_.value, pointer.block.value, at),
                       "remove the attribute")) {
       remove_record(bytes, before, at);
+      lost_attributes_ = true;
       changed = true;
       if (before == 0) before = good = at;
       continue;
@@ -130,6 +149,8 @@ Task<Result<>> InodeWalk::walk_attributes() {
   const bool indirect = (dinode().flags & kDinodeEaIndirect) != 0;
   const Pointer pointer{BlockNo(dinode().eattr), indirect ? PointerKind::ea_indirect : PointerKind::ea_block, false};
   const Ruling ruling = policy_.rule(pointer);
+  CO_TRY(const bool is_shared, co_await shares_attributes(pointer, ruling));
+  if (is_shared) co_return Result<>{};
   bool keep = is_kept(ruling);
   std::string problem = fmt::format("block {} is not a valid extended attribute block for it", pointer.block.value);
   if (keep && !indirect) {
@@ -145,8 +166,9 @@ Task<Result<>> InodeWalk::walk_attributes() {
     for (std::size_t i = 0; keep && i < all.size() && all[i] != 0; ++i) {
       const Pointer below{BlockNo(all[i]), PointerKind::ea_block, ruling.verdict == Verdict::copy};
       const Ruling ruling_below = policy_.rule(below);
-      bool usable = is_kept(ruling_below);
-      if (usable) CO_TRY_VOID(co_await walk_ea_block(below, ruling_below, usable));
+      CO_TRY(bool usable, co_await shares_attributes(below, ruling_below));
+      usable |= is_kept(ruling_below);
+      if (is_kept(ruling_below)) CO_TRY_VOID(co_await walk_ea_block(below, ruling_below, usable));
       if (!usable) ++bad;
       if (usable)
         kept.emplace_back(ruling_below.verdict == Verdict::copy ? ruling_below.place.value : below.block.value);
@@ -168,6 +190,7 @@ Task<Result<>> InodeWalk::walk_attributes() {
                         fmt::format("inode {}: {} of its blocks of extended attributes are lost", inode_.value, bad),
                         "remove them from the list");
     if (rewrite) {
+      lost_attributes_ |= bad > 0;
       std::ranges::fill(all, be64(0));
       std::ranges::copy(kept, all.begin());
       volume_.write(place, bytes);
@@ -185,6 +208,7 @@ Task<Result<>> InodeWalk::walk_attributes() {
                                          fmt::format("inode {}: {}", inode_.value, problem), "remove the attributes"))
     co_return Result<>{};
   dinode().eattr = 0;
+  lost_attributes_ = true;
   // A symbolic link's target may have been among them: what the inode itself holds takes its place.
   if (S_ISLNK(dinode().mode)) dinode().entries = 0;
   dinode().flags = dinode().flags & ~kDinodeEaIndirect;

@@ -66,6 +66,24 @@ Task<Result<bool>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& 
   co_return lower.may_be_foreign;
 }
 
+std::uint32_t mode_without_acl(std::uint32_t mode) {
+  return mode & (~std::uint32_t{S_IRWXG} | (mode & S_IRWXO) << 3);
+}
+
+void narrow_mode_after_loss(BlockSource& volume, BlockNo inode, BlockBytes& block, const InodeWalk& walk) {
+  auto& dinode = view<Dinode>(block);
+  const std::uint32_t narrowed = mode_without_acl(dinode.mode);
+  if (!walk.lost_attributes() || narrowed == dinode.mode ||
+      !volume.found(
+          Kind::extended_attributes, inode,
+          fmt::format("inode {}: an ACL may be among its lost attributes, and the mask would become the group's rights",
+                      inode.value),
+          fmt::format("change its mode from {:04o} to {:04o}", dinode.mode & ALLPERMS, narrowed & ALLPERMS)))
+    return;
+  dinode.mode = narrowed;
+  volume.write(inode, block);
+}
+
 void check_block_count(BlockSource& volume, BlockNo inode, BlockBytes& block, const InodeWalk& walk) {
   auto& dinode = view<Dinode>(block);
   bool changed = walk.dinode_changed();

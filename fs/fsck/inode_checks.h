@@ -16,6 +16,10 @@ Task<Result<bool>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& 
 /// Returns the height that explains a wrong block count. The caller sets it, and walks again.
 Task<Result<std::optional<std::uint16_t>>> find_greater_height(BlockSource& volume, BlockNo inode,
                                                                const BlockBytes& block, const InodeWalk& walk);
+/// With an ACL the mode's group bits are its mask (acl(5)). Without it they would become the group's own rights, so the
+/// group keeps only those of the others.
+std::uint32_t mode_without_acl(std::uint32_t mode);
+void narrow_mode_after_loss(BlockSource& volume, BlockNo inode, BlockBytes& block, const InodeWalk& walk);
 /// It also writes what the walk has changed in the dinode.
 void check_block_count(BlockSource& volume, BlockNo inode, BlockBytes& block, const InodeWalk& walk);
 

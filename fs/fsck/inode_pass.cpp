@@ -217,6 +217,7 @@ Task<Result<>> InodePass::take(BlockNo inode, BlockBytes block, bool unlinked) {
   ClaimBlocks claims(volume_, inode, view<Dinode>(block));
   InodeWalk walk(volume_, inode, block, claims);
   CO_TRY_VOID(co_await walk.run());
+  narrow_mode_after_loss(volume_, inode, block, walk);
   auto& dinode = view<Dinode>(block);
   CO_TRY(const std::optional<std::uint16_t> height, co_await find_greater_height(volume_, inode, block, walk));
   if (height) {

@@ -74,6 +74,8 @@ class InodeWalk {
   std::uint64_t blocks() const { return blocks_; }
   /// Some part was not looked at, because the policy said so: blocks() is too small.
   bool stopped() const { return stopped_; }
+  /// A repair has removed extended attributes.
+  bool lost_attributes() const { return lost_attributes_; }
   /// Pointers of the tree that lead nowhere.
   std::uint64_t bad_pointers() const { return bad_pointers_; }
   /// What is wrong with a directory's structure, if anything: the first such thing.
@@ -120,6 +122,7 @@ class InodeWalk {
   std::span<const ondisk::be64> slots() const;
 
   Task<Result<>> walk_attributes();
+  Task<Result<bool>> shares_attributes(Pointer pointer, Ruling ruling);
   Task<Result<>> walk_ea_block(Pointer pointer, Ruling ruling, bool& keep);
   Task<Result<bool>> walk_ea_record(std::span<std::byte> bytes, std::size_t place, bool below_copy, bool& changed);
 
@@ -131,6 +134,7 @@ class InodeWalk {
   std::uint64_t blocks_ = 1;
   std::uint64_t bad_pointers_ = 0;
   bool stopped_ = false;
+  bool lost_attributes_ = false;
   std::uint64_t data_seen_ = 0;                    ///< pointers that lead to data, or to a part that was not looked at
   std::vector<std::pair<Pointer, Ruling>> empty_;  ///< indirect blocks without any data below them
   std::optional<std::string> directory_fault_;

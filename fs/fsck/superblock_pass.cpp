@@ -54,7 +54,7 @@ Task<Result<bool>> leads_to_directory(WorkingCopy& disk, const InodeIdentity& in
 Task<Result<>> repair_top_pointer(WorkingCopy& disk, const TopDirectories& tops, bool system, InodeIdentity& pointer) {
   CO_TRY(const bool intact, co_await leads_to_directory(disk, pointer, tops.block_size, system));
   const std::optional<InodeIdentity>& found = system ? tops.master : tops.root;
-  if (!intact && found && (found->addr != pointer.addr || pointer.formal_ino == 0)) pointer = *found;
+  if (!intact && found) pointer = *found;
   co_return Result<>{};
 }
 

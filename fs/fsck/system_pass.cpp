@@ -401,10 +401,29 @@ Task<Result<>> SystemPass::run() {
 }
 
 /// An empty directory at the place where the superblock wants it.
+/// A mount looks the top directories up by the superblock's formal numbers, which the superblock pass has checked.
+Task<Result<>> check_formal_number(Volume& volume, const InodeIdentity& identity, std::string_view name) {
+  const BlockNo address(identity.addr);
+  const std::uint64_t found = volume.inodes.find(address)->formal_ino;
+  if (found == identity.formal_ino ||
+      !volume.found(Kind::dinode, address,
+                    fmt::format("the {} directory has the formal number {}, but the superblock has {}", name, found,
+                                identity.formal_ino.value()),
+                    "take the superblock's"))
+    co_return Result<>{};
+  CO_TRY(BlockBytes block, co_await volume.read(address));
+  view<Dinode>(block).num.formal_ino = identity.formal_ino;
+  volume.write(address, block);
+  volume.inodes.find(address)->formal_ino = identity.formal_ino;
+  volume.name_balance.upset();
+  co_return Result<>{};
+}
+
 Task<Result<>> ensure_directory(Volume& volume, const InodeIdentity& identity, std::string_view name, bool system) {
   const BlockNo address(identity.addr);
   const InodeRecord* record = volume.inodes.find(address);
-  if (record != nullptr && record->type == DT_DIR && record->is(InodeRecord::kSystem) == system) co_return Result<>{};
+  if (record != nullptr && record->type == DT_DIR && record->is(InodeRecord::kSystem) == system)
+    co_return co_await check_formal_number(volume, identity, name);
   if (!volume.map.contains(address))
     co_return fail_corrupt(
         "the {} directory (inode {}) is outside all resource groups, so the repairs were not written. Restore a "

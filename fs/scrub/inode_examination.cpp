@@ -86,11 +86,10 @@ void InodeExamination::list_lost_data() {
   }
 }
 
-/// With an ACL the mode's group bits are its mask (acl(5)). Without it they would become the group's own rights.
 void InodeExamination::lose_attributes() {
   verdict_.losses.emplace_back("extended attributes, which may include ACLs");
   const std::uint32_t mode = dinode().mode;
-  const std::uint32_t narrowed = mode & (~std::uint32_t{S_IRWXG} | (mode & S_IRWXO) << 3);
+  const std::uint32_t narrowed = fsck::mode_without_acl(mode);
   if (narrowed == mode) return;
   verdict_.losses.push_back(
       fmt::format("the group's rights: mode {:04o} becomes {:04o}", mode & ALLPERMS, narrowed & ALLPERMS));
@@ -159,8 +158,10 @@ std::optional<DirectoryRemains> InodeExamination::judge_directory(const fsck::In
     verdict_.losses.emplace_back("a leaf without names");
   // fsck finds the intact leaves of a damaged hash table, and so their names.
   const bool is_hashed = (dinode().flags & ondisk::kDinodeHashedDirectory) != 0;
-  const bool misses_leaves =
-      is_hashed && loses_names && walk.directory_fault() && (walk.bad_pointers() != 0 || sound_leaves_ == leaves_);
+  // A directory with more blocks than its attributes take has leaves, whatever its flag says.
+  const bool has_lost_table = is_hashed ? walk.bad_pointers() != 0 || sound_leaves_ == leaves_
+                                        : dinode().blocks > 1 + remains_.attribute_blocks;
+  const bool misses_leaves = loses_names && walk.directory_fault() && has_lost_table;
   const std::optional<ondisk::InodeIdentity> parent = options_.parent ? options_.parent : dot_dot_;
   if (misses_leaves || !parent) {
     verdict_.remedy = Remedy::fsck;
@@ -202,6 +203,8 @@ Task<Result<std::optional<DirectoryRemains>>> InodeExamination::run() {
   }
   const std::uint64_t counted = dinode().blocks;
   fsck::check_block_count(blocks_, inode, dinode_, walk);
+  // The surplus may be another file's blocks, and the low count is the only sign of that.
+  if (counted < dinode().blocks) verdict_.remedy = Remedy::fsck;
   list_lost_data();
   if (blocks_.loses_attributes()) lose_attributes();
   // A zeroed pointer looks like a hole, and only the block count shows it.
