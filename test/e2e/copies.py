@@ -68,6 +68,13 @@ class Copies(cluster.ClusterTest):
         self.assertEqual(read(b.path("file")), b"before")
         self.umount_all()
 
+    def test_refused_after_the_original_has_got_a_new_secret(self):
+        copy = self.use_and_copy()
+        run(tool("corral"), "tune", "--new-secret", self.image)
+        self.mount("b", self.image)
+        self.assert_refused("a", copy, by="b")
+        self.umount_all()
+
     def test_warning_lasts_until_the_device_is_accepted(self):
         copy = self.use_and_copy()
         # A host that was never a member, as at a second site.

@@ -10,6 +10,9 @@ constexpr Duration kSecondLook = std::chrono::milliseconds(250);
 Task<SameDisk> SlotCloneDetector::ask_once(const ClusterArea& area, const Slot& node, NodeId about) {
   const Result<FoundSlot> before = co_await area.read_slot(about);
   const SlotReply reply = co_await query(node, about);
+  // The secret changes only while no node runs, so this former member has another disk. Without proof of who replies,
+  // a node that has a slot here must still count as this disk's.
+  if (!reply.is_member && reply.has_other_secret && node.state == SlotState::free) co_return SameDisk::no;
   if (!reply.is_member) co_return SameDisk::no_reply;
   const Result<FoundSlot> after = co_await area.read_slot(about);
   if (!reply.slot || !before || !before->slot || !after || !after->slot) co_return SameDisk::undisclosed;

@@ -17,6 +17,7 @@ class SlotCloneDetector : public CloneDetector {
   struct SlotReply {
     bool is_member = false;  ///< the peer knows the cluster secret
     std::optional<Slot> slot;
+    bool has_other_secret = false;  ///< it knows the cluster's UUID, but refuses the secret; anyone could claim that
   };
   /// What the node's disk shows in slot `about` now.
   virtual Task<SlotReply> query(const Slot& node, NodeId about) = 0;

@@ -71,6 +71,7 @@ class Conversation {
     tls_.take_output(output_);
   }
   std::span<const std::byte> heard() const { return plain_; }
+  bool was_key_refused() const { return tls_.was_key_refused(); }
 
  private:
   bool send_some() {
@@ -116,6 +117,7 @@ TlsCloneDetector::SlotReply TlsCloneDetector::ask_at(const TlsKey& key, const Ad
     reply.is_member = true;
     conversation.say(question_about(about));
   }
+  reply.has_other_secret = conversation.was_key_refused();
   return reply;
 }
 
@@ -123,6 +125,7 @@ Task<void> TlsCloneDetector::ask_into(Address address, std::uint16_t port, NodeI
   auto said = std::make_shared<SlotReply>();
   co_await threads_.run([key = key_, address, port, about, said] { *said = ask_at(*key, address, port, about); });
   best.is_member = best.is_member || said->is_member;
+  best.has_other_secret = best.has_other_secret || said->has_other_secret;
   if (said->slot) best.slot = std::move(said->slot);
 }
 

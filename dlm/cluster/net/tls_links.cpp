@@ -307,6 +307,8 @@ void TlsLinks::read_from(Connection& connection) {
   const Result<> result =
       connection.tls.receive(std::span(bytes).first(static_cast<std::size_t>(got)), connection.received);
   connection.tls.take_output(connection.output);
+  // The alert tells a copy of the disk that its secret is outdated.
+  if (!result && !connection.established) flush(connection);
   if (!result) return fail_connection(connection, result.error().describe());
   if (connection.side == TlsStream::Side::client && connection.tls.ready() && !connection.greeted) {
     // The peer keeps the connection that has greeted last, which need not be the one that this node would keep.

@@ -103,6 +103,7 @@ struct TlsStream::Native {
   SSL* ssl = nullptr;
   BIO* incoming = nullptr;
   BIO* outgoing = nullptr;
+  int failure = 0;  ///< OpenSSL's reason code
 };
 
 TlsStream::TlsStream(const TlsKey& key, Side side) : native_(std::make_unique<Native>()) {
@@ -132,6 +133,12 @@ bool TlsStream::ready() const {
   return SSL_is_init_finished(native_->ssl) == 1;
 }
 
+/// A wrong PSK binder gets decrypt_error (RFC 8446 6.2), or illegal_parameter from OpenSSL 3.0 (tls_psk_do_binder()).
+/// An unknown identity gets handshake_failure, because the server has no certificate.
+bool TlsStream::was_key_refused() const {
+  return native_->failure == SSL_R_TLSV1_ALERT_DECRYPT_ERROR || native_->failure == SSL_R_SSLV3_ALERT_ILLEGAL_PARAMETER;
+}
+
 Result<> TlsStream::receive(std::span<const std::byte> bytes, std::vector<std::byte>& plain) {
   CHECK_INVARIANT(BIO_write(native_->incoming, bytes.data(), static_cast<int>(bytes.size())) ==
                   static_cast<int>(bytes.size()));
@@ -146,6 +153,7 @@ Result<> TlsStream::receive(std::span<const std::byte> bytes, std::vector<std::b
     const int error = SSL_get_error(native_->ssl, got);
     if (error == SSL_ERROR_WANT_READ) return {};
     if (error == SSL_ERROR_ZERO_RETURN) return fail(ECONNRESET, "the other side has closed the connection");
+    native_->failure = ERR_GET_REASON(ERR_peek_error());
     const char* reason = ERR_reason_error_string(ERR_get_error());
     ERR_clear_error();
     return fail(EPROTO, "TLS handshake with this cluster's key failed: {}", reason != nullptr ? reason : "aborted");

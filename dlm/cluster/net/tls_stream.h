@@ -42,6 +42,8 @@ class TlsStream {
   /// secret sends; the stream is of no use any more.
   Result<> receive(std::span<const std::byte> bytes, std::vector<std::byte>& plain);
   bool ready() const;
+  /// After an error: the server knows the cluster's UUID, but has another secret.
+  bool was_key_refused() const;
   /// Only when ready().
   void send(std::span<const std::byte> plain);
   /// Appends what is to go to the other side to `bytes`.
