@@ -259,7 +259,7 @@ Result<bool> clear_earlier_mount(CommandLine& line) {
   if (!KernelMount::find_mount_elsewhere(arguments.device, directory)) look_at_volume(line);
   SystemLogSink log(kProgram, LogLevel::info, true, !line.foreground);
   TRY_VOID(outlast_earlier_holders(arguments, {}, Logger(log)));
-  TRY(const bool was_dead, cover_dead_mounts(directory, Logger(log)));
+  TRY(const bool was_dead, cover_dead_mounts(directory, arguments.device, Logger(log)));
   if (!was_dead) return false;
   complain(fmt::format("{}: replacing a dead mount", arguments.directory));
   arguments.directory = directory;

@@ -71,6 +71,26 @@ class Remount(unittest.TestCase):
                 call(path)  # type: ignore[operator]
             self.assertEqual(caught.exception.errno, errno.ENOTCONN)
 
+    def test_bind_mounts_and_mounts_on_the_volume(self):
+        device = run("losetup", "--find", "--show", self.volume.image).stdout.strip()
+        self.addCleanup(run, "losetup", "--detach", device)
+        bound, inner = os.path.join(self.parent, "bound"), os.path.join(self.root, "inner")
+        os.makedirs(os.path.join(bound, "bare"))
+        self.volume.mount(device=device)
+        os.mkdir(inner)
+        run("sync", self.root)
+        run("mount", "--bind", inner, bound)
+        run("mount", "-t", "tmpfs", "tmpfs", inner)
+        self.kill()
+        said = self.volume.mount(device=device).stderr
+        self.assertIn(f"{inner}: this mount goes with the dead one", said)
+        self.assertIn(f"{bound}: this bind mount of the dead mount gives errors", said)
+        self.assert_dead(bound)
+        run("mount", "--bind", inner, bound)
+        self.assertEqual(os.listdir(bound), [])
+        run("umount", bound)
+        self.volume.umount()
+
     def attempt_in_vain(self, *options, device=None, **how):
         done = run(*self.volume.mount_command(*options, device=device), check=False, **how)
         self.assertEqual(done.returncode, 32, done.stderr)

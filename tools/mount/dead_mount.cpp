@@ -14,6 +14,7 @@
 #include <sys/mount.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
+#include <sys/sysmacros.h>
 #include <sys/vfs.h>
 #include <unistd.h>
 
@@ -179,6 +180,28 @@ bool hides_directory(const std::optional<MountEntry>& mount, const std::string& 
   return mount && mount->directory == directory && (mount->is_corral() || mount->type == "autofs");
 }
 
+/// A bind mount holds the block device too. That does not matter for an image file or a URL, which get a new loop
+/// device.
+void cover_binds_of(const MountEntry& dead, const std::string& device, const Logger& log) {
+  struct stat status{};
+  if (stat(device.c_str(), &status) != 0 || status.st_rdev != makedev(dead.device_major, dead.device_minor)) return;
+  for (const MountEntry& bind : read_mount_table()) {
+    const bool is_same = bind.device_major == dead.device_major && bind.device_minor == dead.device_minor;
+    if (!is_same || !bind.is_corral() || !is_in_sight(bind) || !is_dead(bind)) continue;
+    const Result<> covered = cover_mount(bind, log);
+    log.warning("{}: this bind mount of the dead mount {}", bind.directory,
+                covered ? "gives errors until you bind the volume there again"
+                        : "cannot be replaced: " + covered.error().describe());
+  }
+}
+
+void warn_of_mounts_on(const MountEntry& dead, const Logger& log) {
+  for (const MountEntry& mount : read_mount_table())
+    if (mount.parent == dead.id)
+      log.warning("{}: this mount goes with the dead one; mount it again before its applications start",
+                  mount.directory);
+}
+
 Result<> cover_all(const std::string& directory, const Logger& log) {
   TRY(const FileDescriptor lock, lock_subject(directory));
   while (const std::optional<MountEntry> dead = dead_mount_on(directory)) {
@@ -212,10 +235,12 @@ std::optional<MountEntry> dead_mount_on(const std::string& directory) {
   return std::nullopt;
 }
 
-Result<bool> cover_dead_mounts(const std::string& directory, const Logger& log) {
-  if (geteuid() == 0 && dead_mount_on(directory)) {
+Result<bool> cover_dead_mounts(const std::string& directory, const std::string& device, const Logger& log) {
+  if (const std::optional<MountEntry> old = geteuid() == 0 ? dead_mount_on(directory) : std::nullopt) {
+    warn_of_mounts_on(*old, log);
     if (const Result<> covered = cover_all(directory, log); !covered)
       return std::unexpected(covered.error().within(directory + ": replacing the dead mount"));
+    cover_binds_of(*old, device, log);
     return true;
   }
   const std::vector<MountEntry> table = read_mount_table();

@@ -41,8 +41,9 @@ bool is_dead(const MountEntry& mount);
 std::optional<MountEntry> dead_mount_on(const std::string& directory);
 
 /// Exchanges the dead mounts on a canonical path for a cover, and returns whether there were any. Fails with ENOTCONN
-/// and advice if the path is inside a dead mount, or if the dead mount is not Corral's.
-Result<bool> cover_dead_mounts(const std::string& directory, const Logger& log);
+/// and advice if the path is inside a dead mount, or if the dead mount is not Corral's. Bind mounts that hold `device`
+/// get covers too.
+Result<bool> cover_dead_mounts(const std::string& directory, const std::string& device, const Logger& log);
 /// Exchanges this mount for a cover. Its connection must have ended.
 Result<> cover_mount(const MountEntry& mount, const Logger& log);
 
