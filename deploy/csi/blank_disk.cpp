@@ -71,10 +71,10 @@ Result<> format_if_blank(const Host& host, const VolumeSettings& volume, const L
   if (!needed) return {};
   // mkfs.corral outlives the pod, because half a volume is not blank. Without -O it refuses a filesystem that somebody
   // has made during the scan.
-  TRY_VOID(host.run(
-      {.words = {host.program("mkfs.corral"), "-q", "-K", "-j", "3", "-t", "kubernetes:" + volume.name, volume.device},
-       .outlives_pod = true,
-       .inherited = lock.get()}));
+  TRY_VOID(host.run({.words = {host.program("mkfs.corral"), "-q", "-K", "-j", "3", "--for", "files", "-t",
+                               "kubernetes:" + volume.name, volume.device},
+                     .outlives_pod = true,
+                     .inherited = lock.get()}));
   log.info("formatted {}", volume.device);
   return {};
 }

@@ -117,7 +117,8 @@ class UserSearch {
     return file && ids_.contains(file->mount) ? file->type : 0;
   }
 
-  /// A directory leads to new files after the rejoin. An open file fails for good, unless onloss=wait lets it survive.
+  /// A directory leads to new files after the rejoin. An open file can at most be read, unless onloss=wait lets it
+  /// survive.
   bool is_inside(const ScannedProcess& process) const {
     if (type_behind(process, "cwd") != 0 || type_behind(process, "root") != 0) return true;
     return std::ranges::any_of(process.descriptors(), [&](const std::string& link) {

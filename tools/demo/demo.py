@@ -60,7 +60,8 @@ class Story:
 
     def format(self):
         self.tell.chapter("First command, once, on any node")
-        self.tell.show(self.hosts[0], "mkfs.corral", "-q", "-t", TABLE, "-j", str(max(5, len(self.hosts))), self.lab.url)
+        self.tell.show(self.hosts[0], "mkfs.corral", "-q", "-t", TABLE, "-j", str(max(5, len(self.hosts))),
+                       "--for", "files", self.lab.url)
 
     def mount(self, hosts):
         begin = time.monotonic()

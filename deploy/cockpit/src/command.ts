@@ -15,6 +15,8 @@ export interface NewVolume {
   cluster: string;
   name: string;
   journals: number;
+  /** What mkfs.corral takes for --for. */
+  profile: string;
   fence: string;
   erase: boolean;
   uuid: string;
@@ -31,7 +33,7 @@ function option(name: string, value: string): string[] {
  * and directories never start with "-" (isDevice(), isDirectory()).
  */
 export const commandsTo = {
-  create({ device, cluster, name, journals, fence, erase, uuid }: NewVolume): Command[] {
+  create({ device, cluster, name, journals, profile, fence, erase, uuid }: NewVolume): Command[] {
     const options = [
       ...(erase ? ["-O"] : []),
       ...(uuid ? ["-U", uuid] : []),
@@ -39,6 +41,8 @@ export const commandsTo = {
       `${cluster}:${name}`,
       "-j",
       String(journals),
+      "--for",
+      profile,
     ];
     const mkfs = ["mkfs.corral", "-q", ...options, device];
     return fence === DEFAULT_FENCING ? [mkfs] : [mkfs, ["corral", "config", "set", device, "fence", fence]];

@@ -30,16 +30,17 @@ describe("commands", () => {
       cluster: "a",
       name: "b",
       journals: 3,
+      profile: "vm",
       fence: "manual",
       erase: true,
       uuid: "u",
     };
     expect(commandsTo.create(volume).map(quoteCommand)).toEqual([
-      "mkfs.corral -q -O -U u -t a:b -j 3 /dev/sdb",
+      "mkfs.corral -q -O -U u -t a:b -j 3 --for vm /dev/sdb",
       "corral config set /dev/sdb fence manual",
     ]);
     const plain = { ...volume, fence: "scsi-pr", erase: false };
-    expect(commandsTo.create(plain).map(quoteCommand)).toEqual(["mkfs.corral -q -U u -t a:b -j 3 /dev/sdb"]);
+    expect(commandsTo.create(plain).map(quoteCommand)).toEqual(["mkfs.corral -q -U u -t a:b -j 3 --for vm /dev/sdb"]);
   });
 
   it("take only devices and directories as targets", () => {

@@ -23,8 +23,8 @@ interface Props {
   commands: Command[] | null;
   /** The button's label. */
   verb: string;
-  /** The notification after success. */
-  done: string;
+  /** The notification after success, or what makes it of the last command's output. */
+  done: string | ((output: string) => string);
   /** The text of a checkbox that the user must tick first. */
   agreement?: string;
   danger?: boolean;
@@ -54,14 +54,15 @@ function useCommands({ commands, done, onProgress, onSuccess }: Props) {
     setInFlight(remaining);
     setError("");
     try {
+      let output = "";
       for (const command of remaining ?? []) {
         process.running = run(command);
-        await process.running.output;
+        output = await process.running.output;
         if (process.cancelled) return;
         setSucceeded((before) => [...before, quoteCommand(command)]);
         onProgress?.();
       }
-      notify(done);
+      notify(typeof done === "string" ? done : done(output));
       close();
       onSuccess?.();
     } catch (cause) {

@@ -18,6 +18,12 @@ const FENCING: [string, string][] = [
   ["manual", "Manual: an operator powers the host off"],
 ];
 
+const PROFILES: [string, string][] = [
+  ["files", "Shared files"],
+  ["database", "Databases"],
+  ["vm", "Virtual machines"],
+];
+
 function describeDisk(disk: Disk): string {
   const holds = disk.holds ? `, holds ${disk.holds}` : "";
   return `${disk.device} (${bytes(disk.bytes)}${disk.model ? `, ${disk.model}` : ""}${holds})`;
@@ -122,6 +128,12 @@ function VolumeFields({ volume, onChange, disks, doctor, overwrites }: FieldsPro
           onChange={(fence) => onChange({ fence })}
           choices={FENCING}
         />
+        <ChoiceField
+          label="Profile"
+          value={volume.profile}
+          onChange={(profile) => onChange({ profile })}
+          choices={PROFILES}
+        />
       </div>
     </>
   );
@@ -132,6 +144,7 @@ const DEFAULTS: NewVolume = {
   cluster: "",
   name: "",
   journals: 5,
+  profile: "files",
   fence: DEFAULT_FENCING,
   erase: false,
   uuid: "",

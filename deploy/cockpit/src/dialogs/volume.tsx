@@ -93,10 +93,10 @@ export function ChangeSetting({ device, name, value }: { device: string; name: s
     <ActionDialog
       title={`Change ${name}`}
       verb="Change"
-      done={`${name} was changed.`}
+      done={(output) => output.trim() || `${name} was changed.`}
       commands={typed === value ? null : commandsTo.configure(device, name, typed)}
     >
-      <TextField label={name} value={typed} onChange={setTyped} help="Applies to all nodes at their next mount." />
+      <TextField label={name} value={typed} onChange={setTyped} help="The result says if a node needs a new mount." />
     </ActionDialog>
   );
 }

@@ -18,7 +18,10 @@ const DESCRIPTIONS: Record<string, string> = {
   "health-program": "Health check that each node runs",
   "health-interval": "Interval between health checks",
   "health-failures": "Consecutive failures that make a node unhealthy",
+  "mount-options": "Mount options of every node; a profile is database, vm or files",
 };
+
+const CHANGES_ONLINE = /^(failure-timeout|mount-options|health-.*)$/;
 
 export function SettingsTab({ volume: { target, mounted }, status }: { volume: Volume; status: Status | null }) {
   const { open } = useDialogs();
@@ -29,7 +32,7 @@ export function SettingsTab({ volume: { target, mounted }, status }: { volume: V
       {(reply) => (
         <>
           {inUse && (
-            <Alert isInline isPlain variant="info" title="To change settings, unmount the volume on all nodes." />
+            <Alert isInline isPlain variant="info" title="To change the other settings, unmount the volume on all nodes." />
           )}
           <Table aria-label="Settings" variant="compact">
             <TableHeader titles={["Setting", "Value", "Meaning"]} actions />
@@ -42,7 +45,7 @@ export function SettingsTab({ volume: { target, mounted }, status }: { volume: V
                   </Td>
                   <Td dataLabel="Meaning">{DESCRIPTIONS[name] ?? ""}</Td>
                   <Td isActionCell>
-                    {!inUse && (
+                    {(!inUse || CHANGES_ONLINE.test(name)) && (
                       <Button
                         variant="link"
                         size="sm"

@@ -30,7 +30,7 @@ sub prepare_device ($device, $storeid, $hosts) {
 
     my $name = substr $storeid =~ s/[^\w-]/_/gr, 0, 30;
     my $journals = min(max($hosts, 1) + $SPARE_JOURNALS, $MOST_JOURNALS);
-    my @mkfs = ('mkfs.corral', '-t', "pve:$name", '-j', $journals, $device);
+    my @mkfs = ('mkfs.corral', '-t', "pve:$name", '-j', $journals, '--for', 'vm', $device);
     die $error if $device =~ m{\Aiscsi://} || !-e $device;
     die "$error$device is not blank. To erase ALL its data, run: @mkfs\n" if !starts_with_zeros($device);
 
