@@ -9,7 +9,7 @@ thorough=(page model tidy-changed asan)
 # Only the release check runs these.
 heavy=(upgrades tsan package cockpit story load systemd guests fileservers kubernetes kernel coherence multipath fuzz
   hardened tidy planted sweeps)
-endurance=(killloop images handover databases gray)
+endurance=(killloop images handover databases profiles gray)
 # These run parts of other suites.
 selections=(changed smoke build)
 
@@ -207,6 +207,11 @@ suite_handover() {
 suite_databases() {
   tools/install-dependencies --databases && build release programs &&
     with_programs test/support/isolated --own-network --in-memory test/load/databases.py
+}
+# The application of each profile, on nodes that are fenced CORRAL_LOSSES times, and crash as often.
+suite_profiles() {
+  tools/install-dependencies --systemd && tools/install-dependencies --databases && build release programs &&
+    with_programs python3 test/e2e/own_mounts.py test/load/profiles.py
 }
 # Slow disks of several kinds, and each of three hosts as the lossy one, CORRAL_GRAY_ROUNDS times.
 suite_gray() {

@@ -1,5 +1,6 @@
 // Preloaded into a program (LD_PRELOAD), makes those library calls fail that CORRAL_FAILING names.
 #include <algorithm>
+#include <atomic>
 #include <cerrno>
 #include <chrono>
 #include <cstdarg>
@@ -98,8 +99,11 @@ int close_range(unsigned first, unsigned last, int flags) noexcept {
   return result;
 }
 
+/// mount.corral cannot start without its first child (tools/mount/first_look.h).
 pid_t fork() noexcept {
-  return is_refused_while("CORRAL_FAIL_FORKS_WHILE") ? refuse(EAGAIN) : next<pid_t()>("fork")();
+  static std::atomic<bool> has_forked = false;
+  return has_forked.exchange(true) && is_refused_while("CORRAL_FAIL_FORKS_WHILE") ? refuse(EAGAIN)
+                                                                                  : next<pid_t()>("fork")();
 }
 
 int pthread_create(pthread_t* thread, const pthread_attr_t* attr, void* (*routine)(void*), void* arg) noexcept {

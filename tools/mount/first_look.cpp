@@ -12,6 +12,7 @@
 #include "base/helper_threads.h"
 #include "dlm/cluster/access/volume_gate.h"
 #include "dlm/cluster/area/area.h"
+#include "journal/offline/volume_size.h"
 #include "tools/mount/handover/saved_mount.h"
 
 namespace corral {
@@ -37,7 +38,12 @@ Task<Result<std::string>> read_volume_options(const VolumeReader& volume) {
 }
 
 Task<Result<FirstLook>> look_at_device(Device& device, const MountArguments& arguments) {
-  CO_TRY(const VolumeReader volume, co_await VolumeReader::open(device));
+  const Result<VolumeReader> opened = co_await VolumeReader::open(device);
+  if (!opened) {
+    CO_TRY_VOID(co_await check_device_holds_volume(device));
+    co_return std::unexpected(opened.error());
+  }
+  const VolumeReader& volume = *opened;
   const std::string& on_disk = volume.superblock().lock_protocol;
   const std::string& given = arguments.filesystem.lock_protocol;
   if (given == "lock_dlm" && on_disk == kClusterProtocol)

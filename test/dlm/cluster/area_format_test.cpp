@@ -65,6 +65,8 @@ Slot sample_slot() {
   slot.recent_worst_ms = 7;
   slot.worst_ms = 9;
   slot.evidence = {.unplugged = true, .lossy = 1, .evicted = 2, .disputed = 4};
+  slot.settings = {
+      .release = "0.4.0", .timeout_ms = 2500, .generation = 6, .mount_options = "noatime", .overrides = true};
   return slot;
 }
 
@@ -115,11 +117,14 @@ TEST_CASE("the records' bytes are those of the specification") {
   encode_slot(sample_slot(), record.span());
   CHECK((byte(7) == 3 && byte(43) == 3 && byte(47) == 2 && byte(54) == 0xFE && byte(56) == 0x12 && byte(71) == 17));
   CHECK((byte(79) == 12 && byte(83) == 1 && byte(87) == 4 && byte(88) == 0x1B && byte(89) == 0x5F));
-  CHECK((byte(90) == 100 && byte(91) == 2 && byte(92) == 14 && byte(94) == 3 && byte(96) == 0xFE && byte(127) == 1));
+  CHECK((byte(90) == 100 && byte(91) == 2 && byte(92) == 14 && byte(94) == 4 && byte(96) == 0xFE && byte(127) == 1));
   CHECK(std::memcmp(record.data() + 160, "node-a.example", 15) == 0);
   CHECK((byte(224) == 1 && byte(225) == 2 && byte(231) == 0x80 && byte(232) == 0xFE && byte(239) == 0x10));
   CHECK((byte(242) == 0x01 && byte(243) == 0x8B && byte(246) == 0x68 && byte(248) == 1 && byte(249) == 0));
   CHECK((byte(277) == 250 && byte(281) == 7 && byte(285) == 9));
+  CHECK((byte(311) == 2 && byte(314) == 0x09 && byte(315) == 0xC4 && byte(323) == 6));
+  CHECK(std::memcmp(record.data() + 324, "0.4.0", 6) == 0);
+  CHECK(std::memcmp(record.data() + 348, "noatime", 8) == 0);
   CHECK((byte(293) == 1 && byte(301) == 2 && byte(309) == 4 && byte(310) == 1));
 }
 
@@ -191,7 +196,8 @@ TEST_CASE("settings are named, shown and checked") {
                                              {"fence-agent-options", ""},
                                              {"health-program", ""},
                                              {"health-interval", "2s"},
-                                             {"health-failures", "3"}});
+                                             {"health-failures", "3"},
+                                             {"mount-options", ""}});
   settings = *with_setting(settings, "health-program", "/usr/local/sbin/ping-gateway");
   settings = *with_setting(settings, "health-interval", "10s");
   settings = *with_setting(settings, "health-failures", "5");
@@ -230,9 +236,9 @@ TEST_CASE("an area from before there were ways of fencing reads as the default o
   header.expelled.clear();
   header.device_changed_ms = 0;
   encode_header(header, record.span());
-  // Nothing behind the port, as it was written then.
+  // Nothing behind the port, as it was written then, but the mark of a release that knows mount options.
   for (std::size_t i = 86; i < kRecordBytes; ++i)
-    REQUIRE(record.span()[i] == std::byte{0});
+    REQUIRE(record.span()[i] == std::byte{i == 3336});
   CHECK(*decode_header(record.span()) == header);
 }
 
