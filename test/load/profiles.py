@@ -21,7 +21,7 @@ import unittest
 from collections.abc import Callable, Iterator
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path[:0] = [os.path.join(HERE, "..", directory) for directory in ("e2e", "kernel", "systemd")]
+sys.path[1:1] = [os.path.join(HERE, "..", directory) for directory in ("e2e", "kernel", "systemd")]
 
 import hosts  # type: ignore[import]  # noqa: E402
 import support  # noqa: E402
@@ -122,11 +122,11 @@ class ProfileTest(unittest.TestCase):
         return f"iscsi://{self.target.address}:{self.target.port}/{TARGET}/1?initiator=iqn.2026-11.corral.test:host{number}"
 
     def strike(self, victim: Host, other: Host, crashes: bool) -> None:
-        recovered, rejoined = other.events("node-recovered")[-1:], victim.events("rejoined")[-1:]
+        recovered, rejoined = other.events("recovered")[-1:], victim.events("rejoined")[-1:]
         process = victim.mount_process()
         os.kill(process, signal.SIGKILL if crashes else signal.SIGSTOP)
         try:
-            wait_until(lambda: other.events("node-recovered")[-1:] != recovered, "the recovery", RECOVERY_SECONDS)
+            wait_until(lambda: other.events("recovered")[-1:] != recovered, "the recovery", RECOVERY_SECONDS)
         finally:
             if not crashes:
                 os.kill(process, signal.SIGCONT)
