@@ -49,6 +49,7 @@ std::vector<MountEntry> parse_mount_table(const std::string& mountinfo) {
         mount.directory;
     filesystem >> mount.type >> mount.source;
     if (!place || !filesystem || colon != ':') continue;
+    place >> mount.own_options;
     filesystem >> mount.options;
     for (std::string* field : {&mount.root, &mount.directory, &mount.source, &mount.options})
       *field = unescape(*field);

@@ -17,7 +17,8 @@ struct MountEntry {
   std::string directory;  ///< where it is mounted
   std::string type;
   std::string source;
-  std::string options{};  ///< the filesystem's own, as it shows them
+  std::string options{};      ///< the filesystem's own, as it shows them
+  std::string own_options{};  ///< of this mount point alone, such as noexec
 
   /// A whole Corral filesystem, or a folder of one that is bound somewhere.
   bool is_corral() const { return type == "fuseblk.corral" || type == "fuse.corral"; }

@@ -27,6 +27,7 @@
 #include "dlm/cluster/program_version.h"
 #include "tools/input/typed_input.h"
 #include "tools/mount/dead_mount.h"
+#include "tools/mount/dropped_options.h"
 #include "tools/mount/first_look.h"
 #include "tools/mount/handover/crash_report.h"
 #include "tools/mount/handover/this_program.h"
@@ -225,6 +226,16 @@ CommandLine parse(int argc, char** argv) {
   return line;
 }
 
+/// They go first, so that the options that mount(8) has passed on still win. A successor gets them with the words.
+Result<> add_dropped_options(CommandLine& line) {
+  const std::string dropped = options_dropped_by_parent(line.arguments.directory);
+  if (dropped.empty()) return {};
+  line.words.insert(line.words.begin() + 1, {"-o", dropped});
+  line.arguments.given = dropped + ',' + line.arguments.given;
+  TRY(line.arguments, with_volume_options(line.arguments, ""));
+  return {};
+}
+
 Result<std::string> absolute(const std::string& path) {
   std::array<char, PATH_MAX> buffer{};
   if (realpath(path.c_str(), buffer.data()) == nullptr) return fail(errno, "{}: {}", path, strerror(errno));
@@ -390,6 +401,7 @@ int main(int argc, char** argv) {
   CommandLine line = parse(argc, argv);
   line.arguments.finish();
   if (*inheritance) return take_over(std::move(line), *std::move(inheritance));
+  if (const Result<> added = add_dropped_options(line); !added) return exit_code_of(added);
   if (const Result<> checked = check_places(line); !checked) return exit_code_of(checked);
   if (line.arguments.remount && geteuid() != 0) {
     complain("only root can change the options of a mount");

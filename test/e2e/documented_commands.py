@@ -83,7 +83,8 @@ class DocumentedCommands(unittest.TestCase):
         self.addCleanup(root.remove)
         os.mkdir(os.path.join(root.path, "tools"))
         run("mount", "--bind", TOOLS, os.path.join(root.path, "tools"))
-        os.symlink("/tools/mount.corral", os.path.join(root.path, "usr/sbin/mount.corral"))
+        for helper in ("mount.corral", "mount.fuseblk.corral"):
+            os.symlink("/tools/mount.corral", os.path.join(root.path, "usr/sbin", helper))
         folder = tempfile.mkdtemp(prefix="corral-e2e-documented-")
         self.addCleanup(shutil.rmtree, folder)
         self.lab = Lab(os.path.join(folder, "lab"), TOOLS, HOSTS)

@@ -186,7 +186,10 @@ class MountedVolume(ClusterTest):
         self.assertFalse(os.path.ismount(second))
         self.assertEqual(run(tool("mount.corral"), "-o", self.given + ",ro", self.device, second).stderr, "")
         self.assertTrue(os.statvfs(second).f_flag & os.ST_RDONLY)
+        run(tool("mount.corral"), "-o", self.given + ",ro", self.device, second)
+        self.assertIn("already", run(tool("mount.corral"), "-o", self.given, self.device, second, check=False).stderr)
         run("umount", second)
+        self.assertFalse(os.path.ismount(second))
         node.umount()
 
     def test_remount(self):
@@ -210,6 +213,40 @@ class MountedVolume(ClusterTest):
         self.assertFalse(read_sets_atime())
         self.check_refusals(self.image, node.root)
         node.umount()
+
+    def test_a_remount_that_bypasses_the_helper(self):
+        node = self.mount_first(self.device)
+        run("mount", "-i", "-o", "remount,sync,noexec,relatime", self.device, node.root)
+        wait_until(lambda: status(node.root)[1]["mount"]["options"] == "lockholders=kill,sync,noexec", "status follows")
+        os.mkdir(node.path("directory"))
+        node.kill()
+        node.start()
+        wait_until(node.ready, "the next mount", 90)
+        self.assertEqual(os.listdir(node.root), ["directory"])
+        node.umount()
+
+    def test_options_that_mount_does_not_pass_on_win(self):
+        corral("config", "set", self.device, "mount-options", "vm,nosuid,nodev,noexec,sync")
+        root, helpers, fstab = (os.path.join(self.folder, name) for name in ("root", "sbin", "fstab"))
+        os.mkdir(root)
+        os.mkdir(helpers)
+        for name in ("mount.corral", "mount.fuseblk.corral"):
+            os.symlink(tool("mount.corral"), os.path.join(helpers, name))
+        run("mount", "-t", "overlay", "-o", f"lowerdir={helpers}:/sbin", "overlay", "/sbin")
+        self.addCleanup(run, "umount", "-l", "/sbin")
+        self.addCleanup(run, "umount", "-l", root, check=False)
+        write(fstab, f"{self.device} {root} corral defaults,addr=127.0.0.1,port={free_port()},suid,atime\n".encode())
+
+        def generic_options():
+            return set(status(root)[1]["mount"]["options"].split(",")) & {"nosuid", "nodev", "noexec", "sync", "noatime"}
+
+        run("mount", "--fstab", fstab, "-vo", "exec", root)
+        self.assertEqual(generic_options(), {"nodev", "sync"})
+        upgrade(root)
+        self.assertEqual(generic_options(), {"nodev", "sync"})
+        run("mount", "--fstab", fstab, "-o", "remount,async,exec", root)
+        self.assertEqual(generic_options(), {"nodev"})
+        run("umount", root)
 
 
 class OnLun(LunTest):
@@ -241,7 +278,7 @@ class OnLun(LunTest):
         for setting, value in (("failures", "1"), ("interval", "1s"), ("program", "/bin/false")):
             corral("config", "set", one.root, f"health-{setting}", value)
         wait_until(lambda: {slot["health"] for slot in slots(one.root).values()} == {0}, "the check runs")
-        corral("config", "set", one.root, "health-program", "")
+        corral("config", "set", one.root, "health-program", "none")
         self.assertEqual({slot["health"] for slot in slots(one.root).values()}, {100})
         self.umount_all()
 
@@ -269,6 +306,29 @@ class OnLun(LunTest):
         after = slots(one.root)
         self.assertEqual({name: slot["incarnation"] for name, slot in after.items()}, incarnations)
         self.assertEqual(after[one.name]["addresses"][1:], ["192.0.2.2", "203.0.113.2"])
+        self.umount_all()
+
+    def test_renumbered_storage_network(self):
+        corral("config", "set", self.bystander(), "failure-timeout", "5s")
+        one, two = self.mount_all()
+        host, subnet = self.network.names[1], self.network.subnet
+        run("ip", "netns", "exec", host, "sysctl", "net.ipv4.conf.eth0.promote_secondaries=1")
+        run("ip", "-n", host, "addr", "add", f"{subnet}.22/24", "dev", "eth0")
+        run("ip", "-n", host, "addr", "del", f"{subnet}.3/24", "dev", "eth0")
+        write(two.path("file"), b"not fenced", sync=True)
+        self.assertEqual(read(one.path("file")), b"not fenced")
+        self.assertNotIn("fenced", one.said())
+        self.umount_all()
+
+    def test_a_fenced_node_takes_a_profile_while_it_waits(self):
+        one, two = self.mount_all()
+        holder = self.work_under_lock(two)
+        wait_until(lambda: os.path.exists(one.path("work")), "work under a lock")
+        corral("fence", "node", self.bystander(), two.name)
+        wait_until(lambda: "waiting until they have closed" in two.said(), "the node waits", 60)
+        after_rejoin(two, lambda: corral("config", "set", one.root, "mount-options", "files"))
+        self.assertEqual(holder.wait(30), -signal.SIGKILL)
+        two.wait_until_unused()
         self.umount_all()
 
     def test_readers_and_directories_continue_after_a_fence(self):

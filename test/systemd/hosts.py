@@ -69,6 +69,7 @@ class Host:
         run("mount", "-t", "overlay", "-o", layers, "overlay", self.root)
         for program in PROGRAMS:
             shutil.copy(tool(program), self.inside("usr/sbin"))
+        os.symlink("mount.corral", self.inside("usr/sbin/mount.fuseblk.corral"))
         for file, directory in PACKAGED.items():
             os.makedirs(self.inside(directory), exist_ok=True)
             shutil.copy(os.path.join(PACKAGE, file), self.inside(directory))

@@ -92,10 +92,17 @@ void check_request_timeouts(const HostFolders& folders, Findings& findings) {
 }
 
 void check_helper(const HostFolders& folders, Findings& findings) {
-  if (access(folders.helper.c_str(), X_OK) == 0) return findings.good("mount helper", folders.helper + " exists");
+  constexpr const char* kRemedy = "install the package, or: cmake --install build/release --prefix /usr";
+  if (access(folders.helper.c_str(), X_OK) != 0)
+    return findings.warn(
+        "mount helper",
+        fmt::format("{}: {}: mount -t corral and /etc/fstab do not work", folders.helper, std::strerror(errno)),
+        kRemedy);
+  const std::string link = files::path(folders.helper).replace_filename("mount.fuseblk.corral");
+  if (access(link.c_str(), X_OK) == 0) return findings.good("mount helper", folders.helper + " exists");
   findings.warn("mount helper",
-                fmt::format("{}: {}: mount -t corral and /etc/fstab do not work", folders.helper, std::strerror(errno)),
-                "install the package, or: cmake --install build/release --prefix /usr");
+                fmt::format("{}: {}: mount -o remount ignores Corral's own options", link, std::strerror(errno)),
+                kRemedy);
 }
 
 void check_io_uring(const HostFolders& folders, Findings& findings) {

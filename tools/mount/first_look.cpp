@@ -61,17 +61,6 @@ Task<Result<FirstLook>> look_at_device(Device& device, const MountArguments& arg
   co_return look;
 }
 
-Task<Result<FirstLook>> open_and_look(EventLoop& loop, const MountArguments& arguments) {
-  CO_TRY(const auto opened, co_await cluster::open_volume(loop, arguments.device, cluster::Purpose::look));
-  Result<FirstLook> look = co_await look_at_device(*opened.device, arguments);
-  co_await opened.device->close();
-  if (look && look->clustered && arguments.filesystem.spectator)
-    co_return co_await refuse_spectator(loop, arguments.device);
-  // That mount has its own words for a volume that it cannot read.
-  if (!look && arguments.filesystem.lock_protocol == "lock_nolock") co_return FirstLook();
-  co_return look;
-}
-
 Result<FirstLook> look_in_this_process(const MountArguments& arguments) {
   TRY_VOID(check_can_start_threads());
   EventLoop loop;
@@ -87,6 +76,17 @@ Result<FirstLook> look_in_this_process(const MountArguments& arguments) {
   _exit(std::cmp_equal(write(output, bytes.data(), bytes.size()), bytes.size()) ? 0 : 1);
 }
 }  // namespace
+
+Task<Result<FirstLook>> open_and_look(EventLoop& loop, const MountArguments& arguments) {
+  CO_TRY(const auto opened, co_await cluster::open_volume(loop, arguments.device, cluster::Purpose::look));
+  Result<FirstLook> look = co_await look_at_device(*opened.device, arguments);
+  co_await opened.device->close();
+  if (look && look->clustered && arguments.filesystem.spectator)
+    co_return co_await refuse_spectator(loop, arguments.device);
+  // That mount has its own words for a volume that it cannot read.
+  if (!look && arguments.filesystem.lock_protocol == "lock_nolock") co_return FirstLook();
+  co_return look;
+}
 
 Result<> check_can_start_threads() {
   if (start_helper_thread([] {})) return {};

@@ -6,6 +6,7 @@
 
 #include <string>
 
+#include "base/event_loop.h"
 #include "tools/mount/mount_arguments.h"
 
 namespace corral {
@@ -17,6 +18,9 @@ struct FirstLook {
 
 /// Blocks. This process must have a single thread.
 Result<FirstLook> take_first_look(const MountArguments& arguments);
+
+/// The same in a process that runs already.
+Task<Result<FirstLook>> open_and_look(EventLoop& loop, const MountArguments& arguments);
 
 /// A mount that serves waits for a refused thread. A new one would wait without a word.
 Result<> check_can_start_threads();

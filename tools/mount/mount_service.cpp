@@ -4,6 +4,7 @@
 
 #include "tools/mount/lifecycle/start.h"
 #include "tools/mount/lifecycle/take_over.h"
+#include "tools/mount/remount_watch.h"
 #include "tools/mount/shortage_watch.h"
 #include "tools/mount/subleases.h"
 
@@ -34,6 +35,9 @@ Task<Result<>> MountService::serve(std::function<void()> ready) {
     mounted = co_await mount_in_kernel(mount_);
   }
   if (mounted) {
+    RemountWatch remounts(mount_.loop, mount_.helpers, mount_.kernel_mount.device_number(), mount_.arguments.directory,
+                          std::bind_front(&MountParts::remounted, &mount_));
+    if (const Result<> watched = remounts.start(); !watched) mount_.log.warning("{}", watched.error().describe());
     ready();
     rejoining_.spawn(rejoin_.run(std::move(predecessor)));
     co_await mount_.front->connection().ended();

@@ -8,6 +8,7 @@
 #include "tools/control/control_client.h"
 #include "tools/control/control_socket.h"
 #include "tools/mount/kernel_mount.h"
+#include "tools/mount/remount_watch.h"
 #include "tools/mount/volume_options.h"
 
 namespace corral {
@@ -15,6 +16,7 @@ namespace corral {
 namespace {
 /// The process or the superblock has these, so they are the same for all mount points.
 constexpr unsigned long kSharedFlags = MS_SYNCHRONOUS | MS_DIRSYNC | MS_NOATIME | MS_STRICTATIME | MS_NODIRATIME;
+constexpr unsigned long kOwnFlags = MS_RDONLY | MS_NOSUID | MS_NODEV | MS_NOEXEC | MS_NOSYMFOLLOW;
 
 Result<nlohmann::json> ask_process_of(const MountEntry& mount, const nlohmann::json& request) {
   constexpr std::chrono::milliseconds kAnswerLimit{3000};
@@ -67,7 +69,10 @@ Result<MountArguments> check_against_running(const MountArguments& wanted, const
 
 /// mount(8) always gives ro or rw. A command without other options needs no reply from a process that may be hung.
 bool gives_no_options(const MountArguments& wanted, const MountEntry& mount) {
-  return !wanted.for_filesystem && (wanted.kernel_flags & ~static_cast<unsigned long>(MS_RDONLY)) == 0 &&
+  MountArguments all_set;
+  all_set.kernel_flags = ~0UL;
+  return all_set.add_options(wanted.given) && !wanted.for_filesystem &&
+         ((wanted.kernel_flags | ~all_set.kernel_flags) & ~static_cast<unsigned long>(MS_RDONLY)) == 0 &&
          mount.options.starts_with(wanted.filesystem.read_only ? "ro," : "rw,");
 }
 }  // namespace
@@ -100,7 +105,13 @@ Result<> mount_on_second_directory(const MountArguments& wanted, const MountEntr
   if (!wanted.filesystem.read_only && first.options.starts_with("ro,"))
     return fail(EBUSY, "{} is mounted read-only on {}; add -o ro", wanted.device, first.directory);
   TRY(const MountArguments second, with_volume_options(wanted, running.volume_options));
-  return KernelMount::mount_again(first, wanted.directory, second.kernel_flags);
+  const Result<MountEntry> there = corral_mount_on(wanted.directory);
+  if (!there || there->device_major != first.device_major || there->device_minor != first.device_minor ||
+      there->root != "/")
+    return KernelMount::mount_again(first, wanted.directory, second.kernel_flags);
+  if (((flags_in_effect(*there) ^ second.kernel_flags) & kOwnFlags) == 0) return {};
+  return fail(EBUSY, "{} is mounted on {} already, with the options {}; unmount it there first", wanted.device,
+              wanted.directory, there->own_options);
 }
 
 }  // namespace corral

@@ -144,7 +144,7 @@ cluster::SlotSettings follow_volume_options(MountArguments& running, std::string
   }
   // `running` itself may differ by a remount, or by the default size of its cache.
   const Result<MountArguments> in_effect = with_volume_options(running, running.volume_options);
-  said.needs_mount = !wanted || !in_effect || !wanted->is_like(*in_effect, ~0UL);
+  said.needs_mount = !wanted || !in_effect || !(wanted->is_like(*in_effect, ~0UL) || wanted->is_like(running, ~0UL));
   said.overrides = wanted && !wanted->check_remount(options, ~0UL);
   said.mount_options = cut_to_slot(describe_options(running));
   return said;

@@ -78,6 +78,10 @@ std::vector<Difference> find_differences(const Observation& seen, const std::str
     if (slot->settings.needs_mount)
       found.push_back({fmt::format("node {} does not have the volume's current mount options", slot->name),
                        "unmount the volume there, and mount it again"});
+    const std::uint32_t timeout_ms = slot->settings.timeout_ms;
+    if (slot->rules >= kRulesOfSettings && timeout_ms != seen.header.settings.failure_timeout_ms)
+      found.push_back({fmt::format("node {} still has a failure timeout of {} ms", slot->name, timeout_ms),
+                       "it follows the change by itself, at the latest when that time has passed"});
     if (slot->settings.watchdog_differs)
       found.push_back({fmt::format("the watchdog of node {} does not run with the failure timeout", slot->name),
                        "see that node's log, and set a failure-timeout that its watchdog supports"});

@@ -118,7 +118,7 @@ std::unexpected<Error> unknown(std::string_view name) {
 
 Result<> set_health(HealthSettings& health, std::string_view name, std::string_view value) {
   if (name == "health-program") {
-    health.program = value;
+    health.program = value == "none" ? "" : value;
   } else if (name == "health-interval") {
     const std::uint64_t seconds = parse_whole_seconds(value).value_or(0);
     if (seconds == 0 || seconds > 65535) return fail(EINVAL, "{} '{}': must be 1s to 65535s", name, value);

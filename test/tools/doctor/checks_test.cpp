@@ -156,6 +156,16 @@ TEST_CASE("without /dev/fuse or the mount helper there is something to do") {
     CHECK_FALSE(finding.advice.empty());
 }
 
+TEST_CASE("a remount needs the helper under the kernel's name of the type") {
+  const Folder host;
+  Findings findings;
+  for (const char* name : {"/mount.corral", "/mount.fuseblk.corral"}) {
+    std::filesystem::create_symlink("/bin/sh", host.path() + name);
+    check_helper({.helper = host.path() + "/mount.corral"}, findings);
+  }
+  CHECK(severities(findings) == "warning mount helper\ngood mount helper\n");
+}
+
 TEST_CASE("hooks that are not run, and those that others can change") {
   const Folder host;
   const HostFolders folders{.hooks = host.path() + "/events.d"};

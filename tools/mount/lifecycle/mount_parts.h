@@ -40,6 +40,7 @@ struct MountParts {
   void share_file_locks();
   void attach_life();
 
+  void remounted(unsigned long flags);
   /// Gives the supervisor what a successor needs after a crash.
   void update_supervisor();
   void tell_own_event(const std::string& event, const std::string& detail);
@@ -78,7 +79,6 @@ struct MountParts {
   SavedMount save_mount(bool with_tables) const;
   NamedDescriptors lasting_descriptors() const;
   void follow_settings(ClusterNode& node);
-  void remounted(unsigned long flags);
 
   std::string supervised_state_;  ///< what the supervisor has
 };

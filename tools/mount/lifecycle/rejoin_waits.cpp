@@ -1,7 +1,9 @@
 #include "tools/mount/lifecycle/rejoin_waits.h"
 
+#include "tools/mount/first_look.h"
 #include "tools/mount/lock_holders.h"
 #include "tools/mount/loss_report.h"
+#include "tools/mount/volume_options.h"
 
 namespace corral {
 
@@ -28,10 +30,23 @@ Task<void> RejoinWaits::outlast_all() {
   co_await outlast_writers();
 }
 
+/// An administrator may choose a profile to end this very wait, and no incarnation reads the cluster area now.
+Task<void> RejoinWaits::follow_options() {
+  if (mount_.loop.executor().now() - options_read_ < kLookAtLockHolders) co_return;
+  const MountArguments arguments = mount_.arguments;
+  const Result<FirstLook> look = co_await open_and_look(mount_.loop, arguments);
+  options_read_ = mount_.loop.executor().now();
+  // An area that cannot be read shows no options either.
+  if (!look || look->volume_options.empty()) co_return;
+  follow_volume_options(mount_.arguments, look->volume_options);
+  mount_.update_supervisor();
+}
+
 Task<void> RejoinWaits::outlast_lock_holders() {
   const Continuity& continuity = mount_.front->continuity();
   std::string said;
   while (!mount_.state.is_ending() && !continuity.files_with_lost_locks().empty()) {
+    if (!mount_.arguments.end_lock_holders) co_await follow_options();
     std::vector<std::uint64_t> inodes;
     for (const BlockNo file : continuity.files_with_lost_locks())
       inodes.push_back(file.value);
@@ -86,8 +101,10 @@ Task<void> RejoinWaits::outlast_hold() {
 
 Task<void> RejoinWaits::outlast_writers() {
   LostWriters& writers = mount_.front->continuity().losses().writers();
-  const bool kills = mount_.arguments.lost_writers == MountArguments::LostWriters::kill;
   for (std::string said; !mount_.state.is_ending() && !writers.awaited().empty();) {
+    if (mount_.arguments.lost_writers == MountArguments::LostWriters::wait) co_await follow_options();
+    if (mount_.arguments.lost_writers == MountArguments::LostWriters::keep) break;
+    const bool kills = mount_.arguments.lost_writers == MountArguments::LostWriters::kill;
     std::vector<FileUser> running;
     co_await mount_.helpers.run([&running, kills, awaited = writers.awaited()] {
       running = running_writers(awaited);

@@ -18,7 +18,8 @@ namespace corral {
 class RejoinWaits {
  public:
   /// `lost` says why the last incarnation has ended.
-  RejoinWaits(MountParts& mount, std::string lost) : mount_(mount), lost_(std::move(lost)) {}
+  RejoinWaits(MountParts& mount, std::string lost)
+      : mount_(mount), lost_(std::move(lost)), options_read_(mount.loop.executor().now()) {}
 
   Task<void> outlast_all();
   Task<void> outlast_lock_holders();
@@ -26,12 +27,14 @@ class RejoinWaits {
   Task<void> back_off(Duration delay);
 
  private:
+  Task<void> follow_options();
   Task<bool> explain_hold();
   Task<void> outlast_hold();
   Task<void> outlast_writers();
 
   MountParts& mount_;
   std::string lost_;
+  Time options_read_;
   std::optional<std::string> logged_hold_;
 };
 
