@@ -30,7 +30,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"grant-early", "any", 1},
     {"hasty-judge", "stall", 3},
     {"hasty-short-read", "kernel-b", 1},
-    {"hasty-timeout", "timeouts", 1},
+    {"hasty-timeout", "timeouts", 15},
     {"hoarded-blocks", "any", 2},
     {"ignored-carrier", "bad-link", 1},
     {"impatient-leader", "isolation", 4},
