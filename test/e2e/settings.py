@@ -238,7 +238,8 @@ class MountedVolume(ClusterTest):
         write(fstab, f"{self.device} {root} corral defaults,addr=127.0.0.1,port={free_port()},suid,atime\n".encode())
 
         def generic_options():
-            return set(status(root)[1]["mount"]["options"].split(",")) & {"nosuid", "nodev", "noexec", "sync", "noatime"}
+            shown = status(root)[1]["mount"]["options"].split(",")
+            return set(shown) & {"nosuid", "nodev", "noexec", "sync", "noatime"}
 
         run("mount", "--fstab", fstab, "-vo", "exec", root)
         self.assertEqual(generic_options(), {"nodev", "sync"})

@@ -42,7 +42,8 @@ Restart=always
 """
 BROKER_SETTINGS = """<beans xmlns="http://www.springframework.org/schema/beans"
   xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"
-  xsi:schemaLocation="http://www.springframework.org/schema/beans http://www.springframework.org/schema/beans/spring-beans.xsd
+  xsi:schemaLocation="http://www.springframework.org/schema/beans
+    http://www.springframework.org/schema/beans/spring-beans.xsd
     http://activemq.apache.org/schema/core http://activemq.apache.org/schema/core/activemq-core.xsd">
   <broker xmlns="http://activemq.apache.org/schema/core" useJmx="false" brokerName="pair" dataDirectory="{local}">
     <persistenceAdapter><kahaDB directory="{store}" journalMaxFileLength="4mb"/></persistenceAdapter>
@@ -73,7 +74,8 @@ class Host:
 
     def events(self, name: str) -> list[object]:
         """Empty while no process serves the mount."""
-        return [event for event in json.loads(self.corral("events") or "{}").get("events", []) if event["event"] == name]
+        events = json.loads(self.corral("events") or "{}").get("events", [])
+        return [event for event in events if event["event"] == name]
 
 
 class SystemdHost(Host):
@@ -119,7 +121,8 @@ class ProfileTest(unittest.TestCase):
         self.addCleanup(self.target.stop)
 
     def device(self, number: int) -> str:
-        return f"iscsi://{self.target.address}:{self.target.port}/{TARGET}/1?initiator=iqn.2026-11.corral.test:host{number}"
+        portal = f"{self.target.address}:{self.target.port}"
+        return f"iscsi://{portal}/{TARGET}/1?initiator=iqn.2026-11.corral.test:host{number}"
 
     def strike(self, victim: Host, other: Host, crashes: bool) -> None:
         recovered, rejoined = other.events("recovered")[-1:], victim.events("rejoined")[-1:]
@@ -157,7 +160,8 @@ class Database(ProfileTest):
         programs = one.run("sh", "-c", "echo /usr/lib/postgresql/*/bin").strip()
         one.run("install", "-d", "-o", "postgres", "-m", "700", "/mydata/pg")
         one.run("setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups", f"{programs}/initdb", "/mydata/pg")
-        one.run("sh", "-c", f"echo host all all {self.network.subnet}.0/24 trust >>/mydata/pg/pg_hba.conf; sync /mydata")
+        one.run("sh", "-c", f"echo host all all {self.network.subnet}.0/24 trust >>/mydata/pg/pg_hba.conf")
+        one.run("sync", one.root)
         with self.server(one, programs):
             ask(one.address, "CREATE TABLE rows (number integer PRIMARY KEY)")
             writer = Writer(one.address)
@@ -175,7 +179,8 @@ class Database(ProfileTest):
         host.container.write("etc/systemd/system/pg.service", POSTGRESQL_UNIT.format(programs=programs))
         host.run("systemctl", "start", "pg")
         try:
-            wait_until(lambda: run("pg_isready", "-h", host.address, check=False).returncode == 0, "PostgreSQL starts", 120)
+            wait_until(lambda: run("pg_isready", "-h", host.address, check=False).returncode == 0,
+                       "PostgreSQL starts", 120)
             yield
         except BaseException:
             print(host.run("journalctl", "-n", "100"))
@@ -201,7 +206,8 @@ class Guest(ProfileTest):
                 self.lose(lambda: (one, two), lambda: len(steps))
             written = min(len(steps), SLOTS)
             expected = guest.run(f"for at in $(seq 0 {written - 1}); do cat data$at; done | md5sum")
-        self.assertEqual(run("sh", "-c", f"head -c {written * 64}K {two.root}/disk | md5sum").stdout.strip(), expected.strip())
+        stored = run("sh", "-c", f"head -c {written * 64}K {two.root}/disk | md5sum").stdout
+        self.assertEqual(stored.strip(), expected.strip())
         self.finish(one, two)
 
 
@@ -215,12 +221,12 @@ class Broker:
         with open(f"{local}/broker.xml", "w") as settings:
             settings.write(BROKER_SETTINGS.format(local=local, store=f"{host.root}/store", port=self.port))
 
-    def keep_running(self) -> None:
+    def keep_running(self, _turn: int) -> None:
         """Does what Restart=always does."""
         if self.process is None or self.process.poll() is not None:
-            command = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dactivemq.home=/usr/share/activemq",
-                       f"-Dactivemq.base={self.local}", "-jar", "/usr/share/activemq/bin/activemq.jar", "start",
-                       f"xbean:file:{self.local}/broker.xml"]
+            command = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
+                       "-Dactivemq.home=/usr/share/activemq", f"-Dactivemq.base={self.local}",
+                       "-jar", "/usr/share/activemq/bin/activemq.jar", "start", f"xbean:file:{self.local}/broker.xml"]
             with open(f"{self.local}/log", "ab") as log:
                 self.process = subprocess.Popen(command, user="activemq", cwd="/", stdin=subprocess.DEVNULL, stdout=log,
                                                 stderr=log)
@@ -262,11 +268,15 @@ class Stomp:
 
 class Files(ProfileTest):
     profile = "files"
+    brokers: list[Broker]
+    acknowledged: list[str]
+    master: int
 
     def produce(self, turn: int) -> None:
         """Tries both brokers, so that a second master would get messages too."""
         for index, broker in enumerate(self.brokers):
-            with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", broker.port), timeout=2) as connection:
+            address = ("127.0.0.1", broker.port)
+            with contextlib.suppress(OSError), socket.create_connection(address, timeout=2) as connection:
                 stomp = Stomp(connection)
                 for number in range(5):
                     stomp.publish(f"{turn}-{index}-{number}")
@@ -289,7 +299,7 @@ class Files(ProfileTest):
         with contextlib.ExitStack() as stack:
             for broker in self.brokers:
                 stack.callback(broker.kill)
-                stack.enter_context(repeating(lambda _, broker=broker: broker.keep_running()))
+                stack.enter_context(repeating(broker.keep_running))
             try:
                 with repeating(self.produce):
                     self.lose(lambda: (pair[self.master], pair[1 - self.master]), lambda: len(self.acknowledged))
