@@ -7,7 +7,6 @@
 #include <utility>
 
 #include <fcntl.h>
-#include <netinet/in.h>
 #include <poll.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
@@ -53,18 +52,6 @@ int pending_error(int socket) {
   int error = 0;
   socklen_t length = sizeof(error);
   return getsockopt(socket, SOL_SOCKET, SO_ERROR, &error, &length) == 0 ? error : errno;
-}
-
-/// TCP does not notice that its local address was removed, and retransmits until it times out.
-bool has_lost_its_address(int connection) {
-  sockaddr_storage local{};
-  socklen_t length = sizeof(local);
-  auto* address = reinterpret_cast<sockaddr*>(&local);
-  if (getsockname(connection, address, &length) != 0) return false;
-  static_assert(offsetof(sockaddr_in, sin_port) == offsetof(sockaddr_in6, sin6_port));
-  reinterpret_cast<sockaddr_in*>(&local)->sin_port = 0;
-  const FileDescriptor trial(socket(local.ss_family, SOCK_DGRAM | SOCK_CLOEXEC, 0));
-  return trial && bind(trial.get(), address, length) != 0 && errno == EADDRNOTAVAIL;
 }
 
 /// Login status classes and details, RFC 7143 11.13.5.
@@ -342,6 +329,14 @@ bool IscsiConnection::end_turn() {
 }
 
 /// Gives the connection up when a command takes too long: only a new session makes sure that it is not executed late.
+std::optional<sockaddr_storage> IscsiConnection::address_if_stalled(Duration time) const {
+  if (in_flight_.empty() || loop_.executor().now() - in_flight_.front()->sent < time) return std::nullopt;
+  sockaddr_storage local{};
+  socklen_t length = sizeof(local);
+  if (getsockname(iscsi_get_fd(context_), reinterpret_cast<sockaddr*>(&local), &length) != 0) return std::nullopt;
+  return local;
+}
+
 Task<void> IscsiConnection::watch_time() {
   Executor& executor = loop_.executor();
   while (!broken_.is_set()) {
@@ -350,8 +345,6 @@ Task<void> IscsiConnection::watch_time() {
     } else if (InFlight& oldest = *in_flight_.front(); executor.now() - oldest.sent > timeout_) {
       give_up(fmt::format("{} got no response within {} s", oldest.command.name,
                           std::chrono::duration_cast<std::chrono::seconds>(timeout_).count()));
-    } else if (has_lost_its_address(iscsi_get_fd(context_))) {
-      give_up("this host no longer has the connection's address");
     }
     co_await executor.sleep_for(std::min(kTick, timeout_));
   }

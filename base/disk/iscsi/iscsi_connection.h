@@ -8,9 +8,11 @@
 #include <cstdint>
 #include <list>
 #include <memory>
+#include <optional>
 #include <string>
 #include <vector>
 
+#include <sys/socket.h>
 #include <sys/uio.h>
 
 #include "base/disk/scsi/scsi.h"
@@ -71,6 +73,9 @@ class IscsiConnection final : private EventLoop::TurnHook {
   void give_up(std::string reason);
   /// Asks to leave in order; broken() tells when that is done.
   void begin_logout();
+
+  /// This end's address, if a command has been in flight for so long.
+  std::optional<sockaddr_storage> address_if_stalled(Duration time) const;
 
   /// Set when the connection is of no use any more.
   Event& broken() { return broken_; }

@@ -6,6 +6,7 @@
 #include <limits>
 #include <utility>
 
+#include <netinet/in.h>
 #include <poll.h>
 #include <sys/random.h>
 #include <sys/socket.h>
@@ -32,6 +33,15 @@ constexpr int kMostAttentions = 64;
 /// Retries are reported when they have lasted so long, and then at intervals.
 constexpr Duration kQuietRetries = 3s;
 constexpr Duration kBetweenReports = 30s;
+constexpr Duration kAddressCheck = 400ms;
+
+bool is_removed_from_host(sockaddr_storage address) {
+  static_assert(offsetof(sockaddr_in, sin_port) == offsetof(sockaddr_in6, sin6_port));
+  reinterpret_cast<sockaddr_in*>(&address)->sin_port = 0;
+  const FileDescriptor trial(socket(address.ss_family, SOCK_DGRAM | SOCK_CLOEXEC, 0));
+  return trial && bind(trial.get(), reinterpret_cast<const sockaddr*>(&address), sizeof(address)) != 0 &&
+         errno == EADDRNOTAVAIL;
+}
 
 /// The line is dropped if it would block the event loop.
 void print_delay(const std::string& message) {
@@ -166,6 +176,7 @@ Task<Result<std::unique_ptr<IscsiSession>>> IscsiSession::open(EventLoop& loop, 
   Result<> connected = co_await session->connect();
   if (!connected) co_return std::unexpected(connected.error().within(session->shown_name_));
   session->keeper_->spawn(session->keep_connected());
+  session->keeper_->spawn(session->watch_address());
   co_return std::move(session);
 }
 
@@ -343,6 +354,22 @@ Task<void> IscsiSession::keep_connected() {
     if (!connection_) break;
   }
   changed_.notify_all();
+}
+
+/// TCP does not notice that its local address was removed, and retransmits until it times out.
+Task<void> IscsiSession::watch_address() {
+  for (;;) {
+    co_await executor_.sleep_for(kAddressCheck);
+    const std::optional<sockaddr_storage> local =
+        connection_ ? connection_->address_if_stalled(kAddressCheck) : std::nullopt;
+    if (!local) continue;
+    const auto checked = connections_;
+    const auto is_removed = std::make_shared<bool>();
+    const auto check = [is_removed, address = *local] { *is_removed = is_removed_from_host(address); };
+    co_await helper_.run(check);
+    if (*is_removed && connection_ && connections_ == checked)
+      connection_->give_up("this host no longer has the connection's address");
+  }
 }
 
 Task<Result<IscsiConnection*>> IscsiSession::connected() {

@@ -108,6 +108,7 @@ class IscsiSession final : public scsi::Transport {
   Task<Result<std::vector<std::byte>>> query_on(IscsiConnection& connection, scsi::Command command);
   Task<Result<RegisteredKeys>> read_keys_on(IscsiConnection& connection);
   Task<void> keep_connected();
+  Task<void> watch_address();
   Task<Result<IscsiConnection*>> connected();
   Task<Result<IscsiConnection::Answer>> send(scsi::Command command, IscsiData data);
   Task<Result<scsi::Capacity>> read_capacity_on(IscsiConnection& connection);
