@@ -1,5 +1,6 @@
 #include "base/mount_table.h"
 
+#include <algorithm>
 #include <fstream>
 #include <sstream>
 
@@ -63,6 +64,12 @@ std::vector<MountEntry> read_mount_table(const std::string& path) {
   std::ostringstream text;
   text << file.rdbuf();
   return parse_mount_table(text.str());
+}
+
+std::optional<MountEntry> top_mount_on(const std::string& directory) {
+  const std::vector<MountEntry> table = read_mount_table();
+  const auto top = std::ranges::find(table.rbegin(), table.rend(), directory, &MountEntry::directory);
+  return top != table.rend() ? std::optional(*top) : std::nullopt;
 }
 
 }  // namespace corral

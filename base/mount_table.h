@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -30,5 +31,7 @@ struct MountEntry {
 std::vector<MountEntry> parse_mount_table(const std::string& mountinfo);
 /// Of a file such as /proc/17/mountinfo; empty if it cannot be read.
 std::vector<MountEntry> read_mount_table(const std::string& path = "/proc/self/mountinfo");
+/// The mount that this process sees on the directory, if there is one.
+std::optional<MountEntry> top_mount_on(const std::string& directory);
 
 }  // namespace corral

@@ -38,6 +38,14 @@ std::string process_status(const std::string& process) {
   return contents_of("/proc/" + process + "/status");
 }
 
+std::vector<std::string> words_of_process(int process, const std::string& file) {
+  std::istringstream text(contents_of("/proc/" + std::to_string(process) + "/" + file));
+  std::vector<std::string> words;
+  for (std::string word; std::getline(text, word, '\0');)
+    words.push_back(word);
+  return words;
+}
+
 std::vector<std::string> process_stat(const std::string& process) {
   return fields_of_stat(contents_of("/proc/" + process + "/stat"));
 }

@@ -29,6 +29,9 @@ constexpr std::size_t kLastCpu = 36;  ///< the CPU it last ran on
 constexpr std::size_t kRealTimePriority = 37;
 }  // namespace process_field
 
+/// The words of /proc/ID/cmdline or /proc/ID/environ, or none if there is no such process.
+std::vector<std::string> words_of_process(int process, const std::string& file);
+
 /// Returns 0 if there is no such thread.
 std::uint32_t process_of_thread(std::uint32_t thread);
 /// Returns 0 if there is no such process, or if its parent is in another PID namespace. Never waits for an exec(2).

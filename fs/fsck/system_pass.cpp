@@ -400,7 +400,6 @@ Task<Result<>> SystemPass::run() {
   co_return Result<>{};
 }
 
-/// An empty directory at the place where the superblock wants it.
 /// A mount looks the top directories up by the superblock's formal numbers, which the superblock pass has checked.
 Task<Result<>> check_formal_number(Volume& volume, const InodeIdentity& identity, std::string_view name) {
   const BlockNo address(identity.addr);
@@ -419,6 +418,7 @@ Task<Result<>> check_formal_number(Volume& volume, const InodeIdentity& identity
   co_return Result<>{};
 }
 
+/// An empty directory at the place where the superblock wants it.
 Task<Result<>> ensure_directory(Volume& volume, const InodeIdentity& identity, std::string_view name, bool system) {
   const BlockNo address(identity.addr);
   const InodeRecord* record = volume.inodes.find(address);

@@ -30,7 +30,7 @@ class HealthCheck {
 
   /// Goes on until its frame is destroyed. It is idle while there is no program.
   Task<void> run();
-  /// A run that is under way no longer counts. Another program starts from a health of 100.
+  /// A run in progress no longer counts. Another program starts from a health of 100.
   void set_settings(const cluster::HealthSettings& settings);
 
  private:

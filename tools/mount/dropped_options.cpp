@@ -3,13 +3,13 @@
 #include <algorithm>
 #include <array>
 #include <filesystem>
-#include <fstream>
 
 #include <CLI/CLI.hpp>
 #include <fmt/ranges.h>
 #include <mntent.h>
 #include <unistd.h>
 
+#include "base/process_state.h"
 #include "tools/mount/mount_arguments.h"
 
 namespace corral {
@@ -21,13 +21,20 @@ constexpr auto kDropped =
 std::string options_in_fstab(const std::string& fstab, const std::string& directory) {
   const std::unique_ptr<FILE, int (*)(FILE*)> file(setmntent(fstab.c_str(), "re"), endmntent);
   const std::filesystem::path wanted = std::filesystem::path(directory + "/").lexically_normal();
+  // mount(8) resolves symlinks. That could hang on another filesystem's entry, so only Corral's are resolved here.
+  const auto is_wanted = [&wanted](const mntent& entry) {
+    const std::filesystem::path typed = std::string(entry.mnt_dir) + "/";
+    if (typed.lexically_normal() == wanted) return true;
+    std::error_code ignored;
+    return std::string_view(entry.mnt_type).contains("corral") &&
+           std::filesystem::canonical(entry.mnt_dir, ignored) / "" == wanted;
+  };
   std::array<char, 8192> text{};
   mntent entry{};
   while (file && getmntent_r(file.get(), &entry, text.data(), text.size()) != nullptr)
-    if (std::filesystem::path(std::string(entry.mnt_dir) + "/").lexically_normal() == wanted) return entry.mnt_opts;
+    if (is_wanted(entry)) return entry.mnt_opts;
   return {};
 }
-}  // namespace
 
 std::string find_dropped_options(const std::vector<std::string>& command_line, const std::string& directory) {
   std::vector<std::string> lists;
@@ -55,12 +62,10 @@ std::string find_dropped_options(const std::vector<std::string>& command_line, c
   std::erase_if(options, [](std::string_view option) { return std::ranges::count(kDropped, option) == 0; });
   return fmt::format("{}", fmt::join(options, ","));
 }
+}  // namespace
 
 std::string options_dropped_by_parent(const std::string& directory) {
-  std::ifstream file(fmt::format("/proc/{}/cmdline", getppid()));
-  std::vector<std::string> words;
-  for (std::string word; std::getline(file, word, '\0');)
-    words.push_back(word);
+  const std::vector<std::string> words = words_of_process(getppid(), "cmdline");
   if (words.empty() || std::filesystem::path(words.front()).filename() != "mount") return {};
   return find_dropped_options(words, directory);
 }

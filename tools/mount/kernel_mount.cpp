@@ -110,10 +110,9 @@ Result<> KernelMount::mount_again(const MountEntry& mount, const std::string& di
 }
 
 bool KernelMount::is_mounted_on(const std::string& source, const std::string& directory) {
-  const std::vector<MountEntry> table = read_mount_table();
-  const auto top = std::ranges::find(table.rbegin(), table.rend(), directory, &MountEntry::directory);
-  return top != table.rend() && top->is_corral() && top->source != source &&
-         behind_loop_device(top->source) == source && !is_dead(*top);
+  const std::optional<MountEntry> top = top_mount_on(directory);
+  return top && top->is_corral() && top->source != source && behind_loop_device(top->source) == source &&
+         !is_dead(*top);
 }
 
 Result<FileDescriptor> KernelMount::open_channel(const Request& request) {

@@ -37,7 +37,8 @@ Task<Result<>> MountService::serve(std::function<void()> ready) {
   if (mounted) {
     RemountWatch remounts(mount_.loop, mount_.helpers, mount_.kernel_mount.device_number(), mount_.arguments.directory,
                           std::bind_front(&MountParts::remounted, &mount_));
-    if (const Result<> watched = remounts.start(); !watched) mount_.log.warning("{}", watched.error().describe());
+    if (const Result<> watched = co_await remounts.start(); !watched)
+      mount_.log.warning("{}", watched.error().describe());
     ready();
     rejoining_.spawn(rejoin_.run(std::move(predecessor)));
     co_await mount_.front->connection().ended();

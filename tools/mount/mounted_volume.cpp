@@ -1,10 +1,9 @@
 #include "tools/mount/mounted_volume.h"
 
-#include <fstream>
-
 #include <nlohmann/json.hpp>
 #include <sys/mount.h>
 
+#include "base/process_state.h"
 #include "tools/control/control_client.h"
 #include "tools/control/control_socket.h"
 #include "tools/mount/kernel_mount.h"
@@ -24,23 +23,21 @@ Result<nlohmann::json> ask_process_of(const MountEntry& mount, const nlohmann::j
 }
 
 Result<MountEntry> corral_mount_on(const std::string& directory) {
-  const std::vector<MountEntry> table = read_mount_table();
-  const auto top = std::ranges::find(table.rbegin(), table.rend(), directory, &MountEntry::directory);
-  if (top == table.rend() || !top->is_corral()) return fail(EINVAL, "{} is not a Corral mount", directory);
+  const std::optional<MountEntry> top = top_mount_on(directory);
+  if (!top || !top->is_corral()) return fail(EINVAL, "{} is not a Corral mount", directory);
   return *top;
 }
 
 /// The arguments of all -o. That letter may follow flags, and precede its argument, in the same word.
 Result<std::string> options_of_process(int process) {
-  std::ifstream words(fmt::format("/proc/{}/cmdline", process));
-  if (!words) return fail(ESRCH, "cannot inspect the mount's process");
+  const std::vector<std::string> words = words_of_process(process, "cmdline");
+  if (words.empty()) return fail(ESRCH, "cannot inspect the mount's process");
   std::string options;
-  for (std::string word; std::getline(words, word, '\0');) {
-    const std::size_t letter = word.find_first_not_of("fnsv", 1);
-    if (!word.starts_with('-') || letter == std::string::npos || word[letter] != 'o') continue;
-    word.erase(0, letter + 1);
-    if (word.empty()) std::getline(words, word, '\0');
-    options += word + ',';
+  for (auto word = words.begin(); word != words.end(); ++word) {
+    const std::size_t letter = word->find_first_not_of("fnsv", 1);
+    if (!word->starts_with('-') || letter == std::string::npos || (*word)[letter] != 'o') continue;
+    const bool is_apart = word->size() == letter + 1 && word + 1 != words.end();
+    options += (is_apart ? *++word : word->substr(letter + 1)) + ',';
   }
   return options;
 }

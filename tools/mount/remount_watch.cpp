@@ -46,19 +46,20 @@ RemountWatch::RemountWatch(EventLoop& loop, HelperThreads& helpers, KernelMount:
 
 /// The table is always readable, and reports a change as EPOLLPRI. The poll that reports it also resets it
 /// (mounts_poll() in fs/proc_namespace.c), so nothing is left to drain.
-Result<> RemountWatch::start() {
+Task<Result<>> RemountWatch::start() {
   table_ = FileDescriptor(open("/proc/self/mountinfo", O_RDONLY | O_CLOEXEC));
   if (table_) poller_ = FileDescriptor(epoll_create1(EPOLL_CLOEXEC));
   epoll_event change{.events = EPOLLPRI, .data = {}};
   if (!poller_ || epoll_ctl(poller_.get(), EPOLL_CTL_ADD, table_.get(), &change) != 0)
-    return fail(errno, "cannot watch /proc/self/mountinfo for remounts: {}", std::strerror(errno));
+    co_return fail(errno, "cannot watch /proc/self/mountinfo for remounts: {}", std::strerror(errno));
   const auto drain = [this] {
     changed_.set();
     return EventLoop::Drained::all;
   };
-  TRY(watch_, loop_.watch_readable(poller_.get(), drain));
-  scope_.spawn(follow());
-  return {};
+  CO_TRY(watch_, loop_.watch_readable(poller_.get(), drain));
+  const std::optional<unsigned long> flags = co_await read_flags();
+  scope_.spawn(follow(flags));
+  co_return Result<>{};
 }
 
 /// A read of the table waits for any mount or unmount that is in progress.
@@ -74,8 +75,7 @@ Task<std::optional<unsigned long>> RemountWatch::read_flags() {
   co_return *flags;
 }
 
-Task<void> RemountWatch::follow() {
-  std::optional<unsigned long> known = co_await read_flags();
+Task<void> RemountWatch::follow(std::optional<unsigned long> known) {
   for (;;) {
     co_await changed_.wait();
     changed_.reset();

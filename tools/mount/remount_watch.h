@@ -21,11 +21,12 @@ class RemountWatch {
   /// `tell` gets the flags of the mount on `directory` whenever they have changed.
   RemountWatch(EventLoop& loop, HelperThreads& helpers, KernelMount::DeviceNumber number, std::string directory,
                std::function<void(unsigned long)> tell);
-  Result<> start();
+  /// Returns when it knows the present flags, so that it misses no later remount.
+  Task<Result<>> start();
 
  private:
   Task<std::optional<unsigned long>> read_flags();
-  Task<void> follow();
+  Task<void> follow(std::optional<unsigned long> known);
 
   EventLoop& loop_;
   HelperThreads& helpers_;

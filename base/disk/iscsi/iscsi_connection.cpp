@@ -328,7 +328,6 @@ bool IscsiConnection::end_turn() {
   return broken_.is_set();
 }
 
-/// Gives the connection up when a command takes too long: only a new session makes sure that it is not executed late.
 std::optional<sockaddr_storage> IscsiConnection::address_if_stalled(Duration time) const {
   if (in_flight_.empty() || loop_.executor().now() - in_flight_.front()->sent < time) return std::nullopt;
   sockaddr_storage local{};
@@ -337,6 +336,7 @@ std::optional<sockaddr_storage> IscsiConnection::address_if_stalled(Duration tim
   return local;
 }
 
+/// Gives the connection up when a command takes too long: only a new session makes sure that it is not executed late.
 Task<void> IscsiConnection::watch_time() {
   Executor& executor = loop_.executor();
   while (!broken_.is_set()) {

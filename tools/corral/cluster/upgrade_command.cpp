@@ -10,6 +10,7 @@
 #include <fmt/format.h>
 #include <sys/sysmacros.h>
 
+#include "base/process_state.h"
 #include "base/system_random.h"
 #include "dlm/cluster/protocol_versions.h"
 #include "tools/control/control_client.h"
@@ -34,14 +35,6 @@ bool shares_namespace(pid_t process, const char* kind) {
 
 std::string stamp_at(const std::string& path) {
   return file_stamp(FileDescriptor(open(path.c_str(), O_PATH | O_CLOEXEC)).get());
-}
-
-std::vector<std::string> words_of_process(pid_t process, const char* file) {
-  std::ifstream text(fmt::format("/proc/{}/{}", process, file));
-  std::vector<std::string> words;
-  for (std::string word; std::getline(text, word, '\0');)
-    words.push_back(word);
-  return words;
 }
 
 /// A path means the file that this command sees, also if the mount process has another mount namespace.

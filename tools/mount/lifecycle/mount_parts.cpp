@@ -3,6 +3,7 @@
 #include <thread>
 
 #include <nlohmann/json.hpp>
+#include <sys/mount.h>
 #include <sys/sysmacros.h>
 
 #include "base/host_names.h"
@@ -10,6 +11,7 @@
 #include "base/ondisk/field_table.h"
 #include "tools/mount/connection_files.h"
 #include "tools/mount/front_settings.h"
+#include "tools/mount/remount_watch.h"
 #include "tools/mount/volume_options.h"
 
 namespace corral {
@@ -32,7 +34,7 @@ AbortGuard guard_for(Inheritance* inheritance, const SupervisorLink& supervisor)
 std::optional<bool> is_mounted_with_sync(KernelMount::DeviceNumber number) {
   for (const MountEntry& mount : read_mount_table())
     if (mount.device_major == number.major && mount.device_minor == number.minor)
-      return ("," + mount.options + ",").contains(",sync,");
+      return (flags_in_effect(mount) & MS_SYNCHRONOUS) != 0;
   return std::nullopt;
 }
 }  // namespace
@@ -62,7 +64,8 @@ MountParts::MountParts(MountArguments the_arguments, LogSink& the_sink, std::vec
                .waits_for_thaw = [this] { return life && life->waits_for_thaw(); },
                .front = front,
                .remounted = std::bind_front(&MountParts::remounted, this),
-               .tell_own_event = std::bind_front(&MountParts::tell_own_event, this)}),
+               .tell_own_event = [this](const std::string& event,
+                                        const std::string& detail) { tell_own_event(event, detail); }}),
       upgrade({.loop = loop,
                .arguments = arguments,
                .command_line = std::move(command_line),
@@ -244,11 +247,7 @@ void MountParts::update_supervisor() {
   supervised_state_ = saved + options;
 }
 
-void MountParts::tell_own_event(const std::string& event, const std::string& detail) {
-  tell_own_event_with(event, detail, nlohmann::json::object());
-}
-
-void MountParts::tell_own_event_with(const std::string& event, const std::string& detail, nlohmann::json about) {
+void MountParts::tell_own_event(const std::string& event, const std::string& detail, nlohmann::json about) {
   const std::string name = arguments.node.name.empty() ? host_name().value_or("") : arguments.node.name;
   about.update({{"event", event}, {"node", name}, {"by", name}, {"detail", detail}});
   const std::string text = about.dump(-1, ' ', true, nlohmann::json::error_handler_t::replace);

@@ -7,6 +7,8 @@
 #include <string>
 #include <vector>
 
+#include <nlohmann/json.hpp>
+
 #include "base/helper_threads.h"
 #include "fs/fuse/kernel/kernel_assumptions.h"
 #include "fs/fuse/kernel/own_mount.h"
@@ -43,9 +45,8 @@ struct MountParts {
   void remounted(unsigned long flags);
   /// Gives the supervisor what a successor needs after a crash.
   void update_supervisor();
-  void tell_own_event(const std::string& event, const std::string& detail);
   /// `about` has further fields.
-  void tell_own_event_with(const std::string& event, const std::string& detail, nlohmann::json about);
+  void tell_own_event(const std::string& event, const std::string& detail, nlohmann::json about = {});
   /// Returns early if the mount ends.
   Task<void> pause(Duration time);
 

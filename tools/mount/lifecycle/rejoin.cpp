@@ -127,7 +127,7 @@ Task<void> Rejoin::serve() {
   const nlohmann::json holders = co_await find_dead_descriptors();
   std::string detail = describe_latest_losses(summary);
   if (!holders.empty()) detail += "; these processes must reopen their files: " + describe_dead_descriptors(holders);
-  mount_.tell_own_event_with("rejoined", detail, {{"dead_descriptors", holders}});
+  mount_.tell_own_event("rejoined", detail, {{"dead_descriptors", holders}});
   mount_.log.info("{}: rejoined the cluster", mount_.arguments.directory);
 }
 
