@@ -82,8 +82,10 @@ void Membership::disconnected(Member peer) {
 }
 
 void Membership::refused(Member peer) {
+  const KnownIncarnations& known = core_.node().incarnations;
+  const bool was_refused = known.is_refused(peer);
   Actions actions = core_.refused(peer);
-  if (!actions.empty())
+  if (!was_refused && known.is_refused(peer))
     environment_.log.info("membership {}: its host refuses connections, so its process has exited",
                           core_.monitor().describe(peer));
   perform(std::move(actions));

@@ -123,6 +123,11 @@ std::optional<View> Leader::recorded(const Result<ViewRecord>& result) {
     if (member != node_.self)
       node_.send(member, {.type = MembershipMessage::Type::commit, .number = view.number.value});
   }
+  // A node that leaves would otherwise wait for its next scan.
+  for (const Member& member : node_.view.members) {
+    if (member != node_.self && !view.contains(member) && node_.incarnations.is_leaving(member))
+      node_.send(member, {.type = MembershipMessage::Type::commit, .number = view.number.value});
+  }
   if (view.contains(node_.self)) return view;
   node_.free_slot_and_end(MembershipEnded::Why::left, Error(0, "left the cluster"));
   return std::nullopt;

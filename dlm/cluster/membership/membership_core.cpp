@@ -198,7 +198,7 @@ void MembershipCore::install(Time now, View view, bool first) {
   node_.act(std::move(event));
   recoveries_.excuse_left(gone);
   // Scan at once: recovery starts with a scan, and so does the first lease of a node that has just joined.
-  if (!recoveries_.unrecovered().empty() || !node_.lease.is_confirmed()) node_.act(LookAgain{});
+  if ((!recoveries_.unrecovered().empty() && is_next_leader()) || !node_.lease.is_confirmed()) node_.act(LookAgain{});
 }
 
 Actions MembershipCore::claimed(Time now, const Result<>& result) {
@@ -264,13 +264,30 @@ Actions MembershipCore::disconnected(Member peer) {
   node_.incarnations.disconnected(peer);
   if (node_.view.contains(peer)) node_.broken = true;
   leader_.disconnected(peer);
+  // A node that leaves frees its slot before it closes its links.
+  if (recoveries_.unrecovered().contains(peer) && node_.incarnations.is_leaving(peer)) hurry_leader();
   return node_.take_actions();
 }
 
 Actions MembershipCore::refused(Member peer) {
   if (!node_.is_member() || !node_.incarnations.refused(peer)) return {};
-  node_.act(LookAgain{});
+  hurry_leader();
   return node_.take_actions();
+}
+
+/// True if this node leads, or will as soon as the nodes that have exited are declared dead.
+bool MembershipCore::is_next_leader() const {
+  const KnownIncarnations& known = node_.incarnations;
+  const auto first = std::ranges::find_if(node_.view.members, [&](Member member) {
+    return member == node_.self || !(known.is_refused(member) || known.is_dead(member) || known.has_left(member));
+  });
+  return is_leader() || (first != node_.view.members.end() && *first == node_.self);
+}
+
+/// The other members follow the leader's messages. If they scanned too, the reads would grow with the square of the
+/// cluster's size.
+void MembershipCore::hurry_leader() {
+  if (is_next_leader()) node_.act(LookAgain{});
 }
 
 Actions MembershipCore::received(Time now, Member from, const MembershipMessage& message) {
@@ -290,7 +307,9 @@ Actions MembershipCore::received(Time now, Member from, const MembershipMessage&
       if (phase() == Phase::asking && node_.record.view.contains(from)) join_protocol_->refused(message);
       break;
     case Type::leave:
-      if (node_.view.contains(from)) node_.incarnations.begins_to_leave(from);
+      if (!node_.view.contains(from) || node_.incarnations.is_leaving(from)) break;
+      node_.incarnations.begins_to_leave(from);
+      hurry_leader();
       break;
     case Type::reform:
       if (node_.view.contains(from) && number == node_.view.number) node_.broken = true;
@@ -304,7 +323,10 @@ Actions MembershipCore::received(Time now, Member from, const MembershipMessage&
       leader_.prepared(from, number);
       break;
     case Type::commit:
-      if (node_.has_promised(from, number)) install(now, node_.promised, false);
+      if (node_.has_promised(from, number))
+        install(now, node_.promised, false);
+      else if (node_.is_leaving() && number > node_.view.number)
+        node_.act(LookAgain{});
       break;
     case Type::recovered:
       if (node_.view.contains(from) && number == node_.view.number) recoveries_.recovered_by_leader(message.members);
@@ -314,7 +336,7 @@ Actions MembershipCore::received(Time now, Member from, const MembershipMessage&
       node_.incarnations.resumed(from);
       arbiter_.restart_split();
       hurry(now);
-      node_.act(LookAgain{});
+      hurry_leader();
       break;
     case Type::ping:
       break;
@@ -336,7 +358,7 @@ Actions MembershipCore::leave() {
   if (node_.ended) return {};
   if (node_.is_member()) {
     node_.incarnations.begins_to_leave(node_.self);
-    return {};
+    return {LookAgain{}};
   }
   if (phase() != Phase::starting) node_.act(FreeSlot{node_.self});
   node_.end(MembershipEnded::Why::left, Error(0, "left before it was a member"));
@@ -364,15 +386,28 @@ bool MembershipCore::misses_member() const {
          });
 }
 
+/// The shortest silence among the unrecovered nodes whose processes have exited, if there are any.
+std::optional<Duration> MembershipCore::silence_since_exit() const {
+  std::optional<Duration> shortest;
+  const auto add = [&](Member member) {
+    if (node_.incarnations.is_refused(member))
+      shortest = std::min(shortest.value_or(Duration::max()), monitor().silence(member.node));
+  };
+  std::ranges::for_each(node_.view.members, add);
+  std::ranges::for_each(recoveries_.unrecovered(), add);
+  return shortest;
+}
+
 Duration MembershipCore::scan_interval() const {
-  const auto refused = [this](const Member& member) { return node_.incarnations.is_refused(member); };
-  const bool has_exit = node_.is_member() && (std::ranges::any_of(node_.view.members, refused) ||
-                                              std::ranges::any_of(recoveries_.unrecovered(), refused));
   // A joining node waits for information that the other nodes publish in their heartbeats.
   const bool is_joining = phase() == Phase::claiming || phase() == Phase::asking;
   if (is_joining) return node_.timing.heartbeat_interval;
-  if (has_exit || monitor().last_scan() < hurried_until_) return node_.timing.hurried_scan;
-  return arbiter_.wants_probes() ? node_.timing.scan_interval / 4 : node_.timing.scan_interval;
+  const bool leads = node_.is_member() && is_next_leader();
+  if ((leads || node_.options.resumes) && monitor().last_scan() < hurried_until_) return node_.timing.hurried_scan;
+  const Duration usual = arbiter_.wants_probes() ? node_.timing.scan_interval / 4 : node_.timing.scan_interval;
+  const std::optional<Duration> silence = leads ? silence_since_exit() : std::nullopt;
+  // A fence can take hours, so the pace slows down. That delays the recovery by at most an eighth.
+  return silence ? std::min(usual, std::max(node_.timing.hurried_scan, *silence / 8)) : usual;
 }
 
 /// A joining node waits for heartbeats, and an older release takes a longer pause for the end of the process.

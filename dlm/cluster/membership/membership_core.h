@@ -111,6 +111,9 @@ class MembershipCore {
  private:
   void resume(const Scan& scan);
   void hurry(Time now) { hurried_until_ = now + node_.timing.failure_timeout; }
+  bool is_next_leader() const;
+  void hurry_leader();
+  std::optional<Duration> silence_since_exit() const;
   void continue_as_member(const Scan& scan);
   void check_record(const Scan& scan);
   bool is_due(Time& next) const;
