@@ -70,6 +70,13 @@ void Engine::expect_no_replies() {
     get_on_with(id);
 }
 
+/// A resource that is erased while it is blocked would leave its mark on the whole family.
+void Engine::forget_unused(LockspaceId lockspace) {
+  if (!node_.running() || !node_.deaths.unrecovered().empty() || resources_.has_too_many_unused()) return;
+  resources_.erase_unused(lockspace);
+  inbox_.handle_own();
+}
+
 std::uint64_t Engine::begin_range(const ResourceName& name, RangeAction action, const HeldRange& wanted) {
   const std::uint64_t operation = ranges_.begin(name, action, wanted);
   inbox_.handle_own();

@@ -15,7 +15,7 @@
 ///     Recovery        stops all work, and goes through the steps of a recovery together with the other nodes
 ///     MasteredLocks   drops what the dead node had, and blocks what it may have changed
 ///     Directory       begins anew: masters enter what they master, and what the dead one mastered gets a new master
-///     OwnLocks        reports to the masters what this node has, and sends again what was not answered
+///     OwnLocks        reports what the masters may not know, and sends again what was not answered
 ///     Recovery        unblocks what the dead node may have changed, when its journal is replayed
 ///
 /// RangeLocks are the locks on bytes of files (POSIX). Their requests go from owner to master, too.
@@ -49,6 +49,10 @@ class Engine {
   /// A down-conversion waits for no other lock and is not cancelled.
   Result<> cancel(LockId lock);
 
+  /// Gives up the mastership of the lockspace's unused families, and forgets which other nodes mastered such families.
+  /// The next request for one then needs neither this node nor its former master.
+  void forget_unused(LockspaceId lockspace);
+
   // POSIX locks of the node's own processes: see RangeLocks. The node must have a CW lock on the name for as long as
   // range_in_use() says that it has locks or operations there.
 
@@ -69,7 +73,8 @@ class Engine {
   void recovered(Member member);
   /// Follows a PausedAction.
   void continue_recovery() { recovery_.start_slice(); }
-  void connected(Member peer) { recovery_.connected(peer); }
+  /// `keeps_locks`: the link's protocol version has HelloSince.
+  void connected(Member peer, bool keeps_locks) { recovery_.connected(peer, keeps_locks); }
   void received(const FrameHeader& header, std::vector<Message> messages);
   /// This node leaves although others may never answer. What they were asked is done for this node, from now on at
   /// once: a lock that it gives up is gone, one that it does not have is not granted. Masters are told all the same.

@@ -25,7 +25,6 @@ struct QueuedLock : boost::intrusive::list_base_hook<> {
   Mode requested = Mode::null;  ///< valid unless the state is granted
   LockFlags flags;              ///< of the request
   Mode told = Mode::null;       ///< the strongest mode named in a blocking callback so far
-  bool confirmed = true;        ///< reported by its owner in the current view
   Time since{};                 ///< when it entered this state
 };
 

@@ -3,6 +3,7 @@
 #include <ranges>
 
 #include "base/check.h"
+#include "dlm/cluster/protocol_versions.h"
 #include "dlm/posix_locks.h"
 
 namespace corral::dlm {
@@ -52,6 +53,11 @@ void LockManager::expect_no_replies() {
   act();
 }
 
+void LockManager::forget_unused(LockspaceId lockspace) {
+  engine_.forget_unused(lockspace);
+  act();
+}
+
 Task<Result<>> LockManager::wait_until_running() {
   while (!running()) {
     if (out_of_cluster()) co_return fail(ESHUTDOWN);
@@ -73,7 +79,7 @@ void LockManager::received(Member from, std::span<const std::byte> message) {
 }
 
 void LockManager::connected(Member peer) {
-  engine_.connected(peer);
+  engine_.connected(peer, link_.version_with(peer) >= cluster::kProtocolOfKeptLocks);
   act();
 }
 

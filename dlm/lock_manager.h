@@ -49,6 +49,8 @@ class LockManager final : public LinkUser {
   void leave_cluster();
   /// See Engine::expect_no_replies().
   void expect_no_replies();
+  /// See Engine::forget_unused().
+  void forget_unused(LockspaceId lockspace);
   /// Operations of this node's own locks that have ended.
   std::uint64_t operations_ended() const { return operations_ended_; }
   /// Returns when the recovery of the present view is complete, or with ESHUTDOWN when this node is out.

@@ -124,7 +124,6 @@ void LockQueue::restore(QueuedLock& lock, Mode mode, Time now) {
     locks_.leave(lock);
   }
   lock.granted = mode;
-  lock.confirmed = true;
   locks_.enter(lock, State::granted, now);
 }
 

@@ -100,6 +100,13 @@ struct Hello {
   void fields(auto&) {}
 };
 
+/// Takes the place of Hello from cluster protocol version 7 on. `settled` is the last view whose reports the sender has
+/// all received, or 0 if it needs a report of every lock.
+struct HelloSince {
+  ViewNumber settled;
+  void fields(auto& f) { f(settled); }
+};
+
 /// Master to directory, after a change of view.
 struct Register {
   ResourceName family;
@@ -118,7 +125,8 @@ struct MasterIs {
 };
 
 /// Holder to master, after a change of view: I have this lock. The mode is the weakest that the owner may have. With
-/// `leaving` it was unlocked, which the master may have done already: if not, the value counts.
+/// `leaving` the owner does not have it: it was unlocked, or its request had no reply. A master that still has such a
+/// lock takes the value and drops the lock.
 struct Report {
   LockId lock;
   Mode mode = Mode::null;
@@ -169,7 +177,7 @@ struct RangeReport {
 /// In the order of their numbers on the wire, from 1.
 using Message =
     std::variant<Request, Convert, Unlock, Cancel, Reply, Blocking, YouAreMaster, Forget, Hello, Register, FindMaster,
-                 MasterIs, Report, PhaseDone, RangeRequest, RangeCancel, RangeReply, RangeReport>;
+                 MasterIs, Report, PhaseDone, RangeRequest, RangeCancel, RangeReply, RangeReport, HelloSince>;
 /// "Request", "Convert", ...
 std::string_view message_name(const Message& message);
 

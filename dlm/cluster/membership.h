@@ -82,6 +82,7 @@ class Membership final : private LinkUser {
   void connected(Member peer) override;
   void disconnected(Member peer) override;
   void refused(Member peer) override;
+  void version_differs(Member /*peer*/) override { look_again_.set(); }
 
   void perform(Actions actions);
   void perform_one(Action action);

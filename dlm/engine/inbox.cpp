@@ -13,7 +13,7 @@ bool is_one_of(const Message& message) {
 
 /// The first recovery phase in which a message can be handled.
 Step usable_from(const Message& message) {
-  if (is_one_of<Hello, Register, PhaseDone>(message)) return Step::hello;
+  if (is_one_of<Hello, HelloSince, Register, PhaseDone>(message)) return Step::hello;
   if (is_one_of<FindMaster, MasterIs>(message)) return Step::finding;
   if (is_one_of<Report, RangeReport>(message)) return Step::reporting;
   return Step::running;

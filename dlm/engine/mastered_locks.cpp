@@ -52,11 +52,12 @@ void MasteredLocks::request_here(Resource& resource, const Request& request) {
   const LockOwner owner{request.owner, request.lock};
   if (resource.queue->locks().size() >= node_.limits.locks_per_resource)
     return node_.post(request.owner, Reply{request.lock, ReplyCode::no_room, Mode::null, false, {}});
-  auto [found, added] = locks_.try_emplace(owner, Queued{QueuedLock(owner), &resource});
+  auto [found, added] = locks_.try_emplace(owner, owner, resource);
   if (!added) {
     resources_.release_if_unused(resource);
     return node_.fault(request.owner, "requests a lock that it has");
   }
+  by_owner_[request.owner].push_back(found->second);
   resources_.mark_used(resource);
   LockQueue::Events events;
   resource.queue->request(found->second.lock, request.mode, request.flags, node_.clock.recent(), events);
@@ -110,26 +111,51 @@ void MasteredLocks::tell_owners(Resource& resource, const LockQueue::Events& eve
                      names_holders ? holders_against(*resource.queue, lock.requested) : resource.queue->value()});
     if (!found->second.lock.is_linked()) locks_.erase(found);
   }
+  note_contention(resource);
   resources_.release_if_unused(resource);
 }
 
-/// For a resource mastered here: write locks of dead nodes block it, and live owners will report their locks again.
-void MasteredLocks::stop(Resource& resource) {
-  if (resource.family->lost) resources_.suspect_the_dead(resource);
-  LockQueue& queue = *resource.queue;
-  drop_waiting(queue);
-  std::vector<LockOwner> dead;
-  for (const QueuedLock& lock : queue.locks().granted()) {
-    find(lock.owner)->lock.confirmed = lock.owner.node == node_.self;
-    if (node_.view.contains(lock.owner.node)) continue;
-    dead.push_back(lock.owner);
-    if (value_transfer(lock.granted, std::nullopt) == ValueTransfer::write) queue.invalidate_value();
+void MasteredLocks::note_contention(Resource& resource) {
+  const LockLists& locks = resource.queue->locks();
+  WorkHook<InContended>& entry = resource;
+  const auto was_told = [](const QueuedLock& lock) { return lock.told != Mode::null; };
+  if (!locks.converting().empty() || !locks.waiting().empty()) {
+    if (!entry.is_linked()) contended_.push_back(resource);
+  } else if (entry.is_linked() && std::ranges::none_of(locks.granted(), was_told)) {
+    entry.unlink();
+  }
+}
+
+void MasteredLocks::stop() {
+  for (auto& [owner, locks] : by_owner_)
+    if (!node_.view.contains(owner)) of_dead_.splice(of_dead_.end(), locks);
+  std::erase_if(by_owner_, [](const auto& entry) { return entry.second.empty(); });
+}
+
+/// The owners repeat their requests, and the holders are then called back again.
+bool MasteredLocks::drop_waiters() {
+  if (contended_.empty()) return false;
+  Resource& resource = contended_.front();
+  contended_.pop_front();
+  drop_waiting(*resource.queue);
+  LockQueue::Events events;
+  resource.queue->resume(node_.clock.recent(), events);
+  CHECK_INVARIANT(events.empty());
+  resources_.release_if_unused(resource);
+  return true;
+}
+
+bool MasteredLocks::drop_first(Locks& locks) {
+  if (locks.empty()) return false;
+  Resource& resource = *locks.front().resource;
+  if (const QueuedLock& lock = locks.front().lock; !node_.view.contains(lock.owner.node)) {
+    if (value_transfer(lock.granted, std::nullopt) == ValueTransfer::write) resource.queue->invalidate_value();
     // Its journal may have been replayed before this node entered the view.
     const NodeId node = lock.owner.node.node;
-    if (writes(lock.granted) && node_.deaths.unrecovered(node)) queue.block_for(node);
+    if (writes(lock.granted) && node_.deaths.unrecovered(node)) resources_.block_for(resource, node);
   }
-  for (const LockOwner& owner : dead)
-    drop_granted(queue, owner);
+  drop_granted(locks.front());
+  return true;
 }
 
 /// Silently drops waiting requests, and reverts conversions to their granted mode.
@@ -137,9 +163,12 @@ void MasteredLocks::drop_waiting(LockQueue& queue) {
   queue.drop_waiting([this](QueuedLock& gone) { locks_.erase(gone.owner); });
 }
 
-void MasteredLocks::drop_granted(LockQueue& queue, const LockOwner& owner) {
-  queue.remove(find(owner)->lock);
+void MasteredLocks::drop_granted(Queued& queued) {
+  Resource& resource = *queued.resource;
+  const LockOwner owner = queued.lock.owner;
+  resource.queue->remove(queued.lock);
   locks_.erase(owner);
+  resources_.release_if_unused(resource);
 }
 
 void MasteredLocks::abandon(Family& family) {
@@ -151,29 +180,36 @@ void MasteredLocks::abandon(Resource& resource) {
   if (!resource.queue) return;
   LockQueue& queue = *resource.queue;
   drop_waiting(queue);
-  while (!queue.locks().granted().empty()) {
-    const LockOwner owner = queue.locks().granted().front().owner;
-    drop_granted(queue, owner);
-  }
+  while (!queue.locks().granted().empty())
+    drop_granted(*find(queue.locks().granted().front().owner));
+  resource.WorkHook<InContended>::unlink();
+  resource.WorkHook<InBlocked>::unlink();
   resource.queue.reset();
+  resources_.release_if_unused(resource);
 }
 
 void MasteredLocks::handle(Member from, const Report& report) {
+  // Requests may wait from then on, and a report must not find one.
+  if (node_.running()) return node_.fault(from, "reports a lock after the recovery");
   Resource* resource = resources_.find(report.name);
   const LockOwner owner{from, report.lock};
   if (report.leaving) {
     // A master that has processed the unlock has this value or a later one. A new master relies only on the holders'
     // reports.
-    if (const Queued* queued = find(owner)) queued->resource->queue->write_value(report.value);
-    return;
+    Queued* queued = find(owner);
+    if (queued == nullptr) return;
+    queued->resource->queue->write_value(report.value);
+    return drop_granted(*queued);
   }
   const Family* family = resources_.find_family(node_.family_of(report.name));
   if (family == nullptr || family->master != node_.self)
     return node_.fault(from, "reports a lock to a node that is not the master");
   // If the family's previous master died, this may be the first that this node learns of the resource.
   if (resource == nullptr) resource = &resources_.use(report.name);
-  auto [found, added] = locks_.try_emplace(owner, Queued{QueuedLock(owner), resource});
+  auto [found, added] = locks_.try_emplace(owner, owner, *resource);
   if (!added && found->second.resource != resource) return node_.fault(from, "reports a lock under another name");
+  found->second.unlink();
+  by_owner_[from].push_back(found->second);
   resources_.mark_used(*resource);
   LockQueue& queue = *resource->queue;
   if (!queue.admits_report(found->second.lock, report.mode))
@@ -183,41 +219,17 @@ void MasteredLocks::handle(Member from, const Report& report) {
   resource->value_certain |= report.mode > Mode::concurrent_read;
 }
 
-void MasteredLocks::resume(Resource& resource) {
+void MasteredLocks::adopt(Resource& resource) {
   LockQueue& queue = *resource.queue;
-  drop_unclaimed(queue);
-  const bool heard_of = !queue.locks().empty() || queue.value().sequence != 0;
-  const bool lost = resource.family->lost && heard_of;
-  if (lost && queue.locks().excludes_writers()) queue.unblock();
-  if (lost && !resource.value_certain) queue.invalidate_value();
-  LockQueue::Events events;
-  queue.resume(node_.clock.recent(), events);
-  CHECK_INVARIANT(events.empty());
+  if (queue.locks().empty() && queue.value().sequence == 0) return;
+  if (queue.locks().excludes_writers()) queue.unblock();
+  if (!resource.value_certain) queue.invalidate_value();
 }
 
-void MasteredLocks::drop_unclaimed(LockQueue& queue) {
-  std::vector<LockOwner> unclaimed;
-  for (const QueuedLock& lock : queue.locks().granted()) {
-    if (!lock.confirmed) unclaimed.push_back(lock.owner);
-  }
-  for (const LockOwner& owner : unclaimed)
-    drop_granted(queue, owner);
-}
-
-bool MasteredLocks::unblock_recovered(Resource& resource) {
-  LockQueue& queue = *resource.queue;
-  const std::set<NodeId> blocked_by = queue.blocked_by();
-  bool changed = false;
-  for (NodeId node : blocked_by) {
-    if (node_.deaths.unrecovered(node)) continue;
-    queue.unblock(node);
-    changed = true;
-  }
-  if (!changed || !node_.running()) return false;
+void MasteredLocks::unblocked(Resource& resource) {
   LockQueue::Events events;
-  queue.resume(node_.clock.recent(), events);
+  resource.queue->resume(node_.clock.recent(), events);
   tell_owners(resource, events);
-  return queue.blocked_by().empty();
 }
 
 }  // namespace corral::dlm

@@ -320,6 +320,19 @@ void OwnLocks::report(OwnLock& lock) {
   node_.post(*lock.resource->family->master, Report{lock.id, held, lock.leaving(), lock.value, lock.resource->name});
 }
 
+void OwnLocks::report_in_flight(const std::vector<Member>& masters) {
+  for (OwnLock& lock : operations_) {
+    if (!lock.pending.ever_sent) continue;
+    for (const Member master : masters) {
+      // The directory may have forwarded a request to any node.
+      if (!lock.granted)
+        node_.post(master, Report{lock.id, Mode::null, true, {}, lock.resource->name});
+      else if (lock.resource->family->master == master)
+        report(lock);
+    }
+  }
+}
+
 /// The master may have executed an in-flight operation and granted other locks on that basis. So the owner reports no
 /// more than the operation would leave, and a conversion restarts from there.
 Mode OwnLocks::surely_held(OwnLock& lock) {

@@ -51,6 +51,8 @@ class OwnLocks {
   void stop();
   /// Reports a granted lock to its master.
   void report(OwnLock& lock);
+  /// Tells these masters of the locks whose operation they may have seen, which are all that can differ there.
+  void report_in_flight(const std::vector<Member>& masters);
   /// Resends the unanswered operations.
   void resume();
   /// Fails every operation with this error.

@@ -9,23 +9,17 @@
 
 namespace corral::dlm {
 
-namespace {
-/// A family's resources are in the order of all resources, so a pass meets this one first.
-bool is_first_of_family(const Resource& resource) {
-  return &resource == &resource.family->resources.front();
-}
-}  // namespace
-
 void Recovery::enter_view(const View& view) {
   CHECK_INVARIANT(view.well_formed() && view.number > node_.view.number);
   if (!view.contains(node_.self)) return go_out();
   stop_for(view);
   for (const Member& member : view.members) {
     if (member == node_.self) continue;
-    auto early = early_hellos_.find(member);
-    peers_[member.node].hello = early != early_hellos_.end() && early->second == view.number;
+    const auto early = early_hellos_.find(member);
+    const bool has_greeted = early != early_hellos_.end() && early->second.view == view.number;
+    peers_[member.node] = {.hello = has_greeted, .settled = has_greeted ? early->second.settled : ViewNumber()};
   }
-  std::erase_if(early_hellos_, [&](const auto& early) { return early.second <= view.number; });
+  std::erase_if(early_hellos_, [&](const auto& early) { return early.second.view <= view.number; });
   steps_left_ = node_.limits.recovery_slice;
   step_on();
 }
@@ -60,21 +54,25 @@ void Recovery::stop_for(const View& view) {
   inbox_.forget_early();
   ranges_.stop();
   own_.stop();
-  begin(Pass::stop_resources);
+  mastered_.stop();
+  resources_.recheck_blocked();
+  // Unclaimed locks are dropped unless they are reported. Operations that ended without a reply are not listed.
+  if (mastered_.has_unclaimed() || own_.expects_no_replies()) settled_ = {};
+  announced_ = settled_;
+  begin(Pass::drop_waiters);
 }
 
-void Recovery::stop_resource(Resource& resource) {
-  if (is_first_of_family(resource)) stop_family(*resource.family);
-  if (resource.queue) mastered_.stop(resource);
-  resource.value_certain = false;
-  resources_.release_if_unused(resource);
-}
-
-void Recovery::stop_family(Family& family) {
+std::size_t Recovery::stop_family(Family& family) {
+  const std::size_t steps = family.lost ? family.resources.size() : 1;
   family.asking = false;
   if (family.master == node_.self && family.agreed) {
     // Not every node has reported the locks that it held from the previous master.
-    if (family.lost) resources_.doubt_the_dead(family);
+    if (!family.lost) return steps;
+    resources_.doubt_the_dead(family);
+    for (Resource& resource : family.resources) {
+      resources_.suspect_the_dead(resource);
+      resource.value_certain = false;
+    }
   } else if (family.master == node_.self) {
     // The nodes had not agreed on this master yet. The next recovery elects one again, and again assumes that the dead
     // held locks.
@@ -87,27 +85,56 @@ void Recovery::stop_family(Family& family) {
     family.lost = true;
   }
   if (!family.master && !family.holds_granted()) family.lost = false;
+  return steps;
 }
 
-void Recovery::connected(Member peer) {
+void Recovery::connected(Member peer, bool keeps_locks) {
+  links_keep_locks_[peer.node] = keeps_locks;
   // Messages sent without a connection were lost, and resending is harmless.
-  if (node_.step == Step::hello && pass_ == Pass::none && peer != node_.self && node_.view.contains(peer))
-    node_.post(peer, Hello{});
+  if (node_.step == Step::hello && pass_ == Pass::none && peer != node_.self && node_.view.contains(peer)) greet(peer);
+}
+
+/// A peer gets only one kind of hello in a view, because it may act on any that arrives.
+void Recovery::greet(Member peer) {
+  const auto link = links_keep_locks_.find(peer.node);
+  if (link == links_keep_locks_.end()) return;
+  bool& is_older = peers_.at(peer.node).is_older;
+  is_older = is_older || !link->second;
+  node_.post(peer, is_older ? Message(Hello{}) : Message(HelloSince{announced_}));
+}
+
+bool Recovery::keeps_locks_with(Member peer) const {
+  const Peer& state = peers_.at(peer.node);
+  return announced_ && state.settled == announced_ && !state.is_older;
+}
+
+std::vector<Member> Recovery::peers_where_kept(bool kept) const {
+  std::vector<Member> peers = node_.view.members;
+  std::erase_if(peers, [&](Member peer) { return peer == node_.self || keeps_locks_with(peer) != kept; });
+  return peers;
 }
 
 /// No peer can be past the hello phase of a view that this node has not entered.
 void Recovery::received_early(const FrameHeader& header, const std::vector<Message>& messages) {
+  EarlyHello early{.view = header.view, .settled = {}};
   for (const Message& message : messages) {
-    if (!std::holds_alternative<Hello>(message))
+    if (const auto* hello = std::get_if<HelloSince>(&message))
+      early.settled = hello->settled;
+    else if (!std::holds_alternative<Hello>(message))
       return node_.fault(header.from, "does not wait for this node to enter the view");
   }
   // Keep one entry per node, since an earlier incarnation sends nothing more.
-  std::erase_if(early_hellos_, [&](const auto& early) { return early.first.node == header.from.node; });
-  early_hellos_[header.from] = header.view;
+  std::erase_if(early_hellos_, [&](const auto& other) { return other.first.node == header.from.node; });
+  early_hellos_[header.from] = early;
 }
 
 void Recovery::handle(Member from, const Hello&) {
-  peers_.at(from.node).hello = true;
+  handle(from, HelloSince{});
+}
+
+void Recovery::handle(Member from, const HelloSince& hello) {
+  Peer& peer = peers_.at(from.node);
+  if (!std::exchange(peer.hello, true)) peer.settled = hello.settled;
   step_on();
 }
 
@@ -148,7 +175,7 @@ void Recovery::step_on() {
 
 /// Returns the steps that it has taken, or 0 if there is nothing to do.
 std::size_t Recovery::advance() {
-  if (inbox_.deliver_released()) return 1;
+  if (inbox_.deliver_released() || unblock_next()) return 1;
   if (pass_ == Pass::none) return pass_barrier() ? 1 : 0;
   if (const std::size_t steps = continue_pass(); steps != 0) return steps;
   end_pass();
@@ -157,6 +184,8 @@ std::size_t Recovery::advance() {
 
 bool Recovery::pass_barrier() {
   if (node_.step == Step::hello && all_peers(&Peer::hello)) {
+    for (const Member peer : peers_where_kept(false))
+      mastered_.expect_reports(peer);
     begin(Pass::register_families);
   } else if (node_.step == Step::registering && all_peers(&Peer::registered)) {
     enter(Step::finding);
@@ -165,7 +194,7 @@ bool Recovery::pass_barrier() {
     enter(Step::reporting);
     begin(Pass::report_locks);
   } else if (node_.step == Step::reporting && all_peers(&Peer::reported)) {
-    begin(Pass::resume_resources);
+    begin(Pass::drop_unclaimed);
   }
   return pass_ != Pass::none;
 }
@@ -181,17 +210,19 @@ void Recovery::enter(Step step) {
 
 void Recovery::begin(Pass pass) {
   pass_ = pass;
-  next_ = resources_.in_order().begin();
+  next_ = resources_.families().begin();
   inbox_.leave_trimming(pass == Pass::trim_unused);
 }
 
 /// Returns the steps that it has taken, or 0 at the end of the pass.
 std::size_t Recovery::continue_pass() {
   switch (pass_) {
-    case Pass::stop_resources:
-      return visit_next(&Recovery::stop_resource);
-    case Pass::erase_useless:
-      return visit_next(&Recovery::erase_if_useless);
+    case Pass::drop_waiters:
+      return mastered_.drop_waiters() ? 1 : 0;
+    case Pass::stop_families:
+      return visit_next(&Recovery::stop_family);
+    case Pass::drop_dead:
+      return mastered_.drop_dead() ? 1 : 0;
     case Pass::clear_directory:
       return directory_.drop_entry() ? 1 : 0;
     case Pass::clear_ranges:
@@ -204,8 +235,10 @@ std::size_t Recovery::continue_pass() {
       return visit_next(&Recovery::report_locks);
     case Pass::report_ranges:
       return ranges_.report_next_file();
-    case Pass::resume_resources:
-      return visit_next(&Recovery::resume_resource);
+    case Pass::drop_unclaimed:
+      return mastered_.drop_unclaimed() ? 1 : 0;
+    case Pass::adopt_families:
+      return visit_next(&Recovery::adopt_family);
     case Pass::settle_families:
       return visit_next(&Recovery::settle_family);
     case Pass::trim_unused:
@@ -219,29 +252,31 @@ std::size_t Recovery::continue_pass() {
   return 0;
 }
 
-std::size_t Recovery::visit_next(void (Recovery::*visit)(Resource&)) {
-  if (next_ == resources_.in_order().end()) return 0;
-  Resource& resource = *next_++;
-  (this->*visit)(resource);
-  return 1;
+std::size_t Recovery::visit_next(std::size_t (Recovery::*visit)(Family&)) {
+  return next_ != resources_.families().end() ? (this->*visit)(*next_++) : 0;
 }
 
 void Recovery::end_pass() {
   switch (pass_) {
     case Pass::clear_ranges:
       for (const auto& [node, peer] : peers_)
-        node_.post(*node_.view.find(node), Hello{});
+        greet(*node_.view.find(node));
       return begin(Pass::none);
     case Pass::register_families:
       notify_peers(Phase::registered);
       enter(Step::registering);
       return begin(Pass::none);
     case Pass::report_locks:
+      own_.report_in_flight(peers_where_kept(true));
       ranges_.begin_report();
       return begin(Pass::report_ranges);
     case Pass::report_ranges:
       notify_peers(Phase::reported);
       return begin(Pass::none);
+    case Pass::adopt_families:
+      // This comes first, because a new master that has missed this node's reports must not find it unsettled too.
+      settled_ = node_.view.number;
+      return begin(Pass::settle_families);
     case Pass::settle_families:
       begin(Pass::trim_unused);
       return start_running();
@@ -249,49 +284,56 @@ void Recovery::end_pass() {
     case Pass::trim_unused:
     case Pass::none:
       return begin(Pass::none);
-    case Pass::stop_resources:
-    case Pass::erase_useless:
+    case Pass::drop_waiters:
+    case Pass::stop_families:
+    case Pass::drop_dead:
     case Pass::clear_directory:
-    case Pass::resume_resources:
+    case Pass::drop_unclaimed:
       return begin(static_cast<Pass>(std::to_underlying(pass_) + 1));
   }
 }
 
-void Recovery::erase_if_useless(Resource& resource) {
-  if (resource.owned.empty() && !resource.queue) resources_.erase(resource);
+std::size_t Recovery::register_family(Family& family) {
+  if (family.master != node_.self) return 1;
+  const ResourceName name = node_.family_of(family.resources.front().name);
+  node_.post(directory_node(node_.view, name), Register{name});
+  return 1;
 }
 
-void Recovery::register_family(Resource& resource) {
-  if (!resource.queue) return;
-  mastered_.unblock_recovered(resource);
-  if (!is_first_of_family(resource)) return;
-  const ResourceName family = node_.family_of(resource.name);
-  node_.post(directory_node(node_.view, family), Register{family});
-}
-
-void Recovery::find_master(Resource& resource) {
-  if (!resource.family->lost || resource.family->master || std::exchange(resource.family->asking, true)) return;
+std::size_t Recovery::find_master(Family& family) {
+  if (!family.lost || family.master) return 1;
+  family.asking = true;
   ++finding_;
-  const ResourceName family = node_.family_of(resource.name);
-  node_.post(directory_node(node_.view, family), FindMaster{family});
+  const ResourceName name = node_.family_of(family.resources.front().name);
+  node_.post(directory_node(node_.view, name), FindMaster{name});
+  return 1;
 }
 
-void Recovery::report_locks(Resource& resource) {
-  resource.family->agreed = resource.queue != nullptr;
-  for (OwnLock& lock : resource.owned) {
-    const bool known_here = mastered_.contains({node_.self, lock.id});
-    if (lock.granted && !known_here) own_.report(lock);
+std::size_t Recovery::report_locks(Family& family) {
+  family.agreed = family.master == node_.self;
+  const bool is_known = !family.lost && (!family.master || family.agreed || keeps_locks_with(*family.master));
+  if (is_known) return 1;
+  for (Resource& resource : family.resources) {
+    for (OwnLock& lock : resource.owned) {
+      const bool known_here = mastered_.contains({node_.self, lock.id});
+      if (lock.granted && !known_here) own_.report(lock);
+    }
   }
+  return family.resources.size();
 }
 
-void Recovery::resume_resource(Resource& resource) {
-  if (resource.queue) mastered_.resume(resource);
-  resources_.release_if_unused(resource);
+std::size_t Recovery::adopt_family(Family& family) {
+  if (!family.lost || family.master != node_.self) return 1;
+  for (Resource& resource : family.resources)
+    MasteredLocks::adopt(resource);
+  family.lost = false;
+  return family.resources.size();
 }
 
 // NOLINTNEXTLINE(readability-convert-member-functions-to-static): visit_next() takes a member.
-void Recovery::settle_family(Resource& resource) {
-  resource.family->lost = false;
+std::size_t Recovery::settle_family(Family& family) {
+  family.lost = false;
+  return 1;
 }
 
 /// The deferred operations of a peer must precede its next message. There are at most Limits::operations_in_flight,
@@ -314,9 +356,19 @@ void Recovery::notify_peers(Phase done) {
 
 void Recovery::recovered(Member member) {
   node_.deaths.recovered(member);
-  for (Resource& resource : resources_.in_order()) {
-    if (resource.queue && mastered_.unblock_recovered(resource)) ranges_.unblocked(resource.name);
-  }
+  resources_.recheck_blocked();
+  if (is_paused_) return;
+  steps_left_ = node_.limits.recovery_slice;
+  step_on();
+}
+
+/// Before this node runs, nothing waits on the resource.
+bool Recovery::unblock_next() {
+  Resource* resource = resources_.unblock_next();
+  if (resource == nullptr || !node_.running()) return resource != nullptr;
+  mastered_.unblocked(*resource);
+  ranges_.unblocked(resource->name);
+  return true;
 }
 
 std::string Recovery::describe_state() const {

@@ -51,9 +51,21 @@ struct OwnLock : boost::intrusive::list_base_hook<>, OperationHook {
 struct InOrder;
 struct InUnused;
 struct InFamily;
+struct InContended;
+struct InBlocked;
+/// For the lists that let a recovery find its work without visiting every lock. An entry leaves when it is destroyed.
+template <typename Tag>
+using WorkHook = boost::intrusive::list_base_hook<boost::intrusive::tag<Tag>,
+                                                  boost::intrusive::link_mode<boost::intrusive::auto_unlink>>;
+template <typename Entry, typename Tag>
+using WorkList = boost::intrusive::list<Entry, boost::intrusive::base_hook<WorkHook<Tag>>,
+                                        boost::intrusive::constant_time_size<false>>;
+
 struct Resource : boost::intrusive::list_base_hook<boost::intrusive::tag<InOrder>>,
                   boost::intrusive::list_base_hook<boost::intrusive::tag<InUnused>>,
-                  boost::intrusive::list_base_hook<boost::intrusive::tag<InFamily>> {
+                  boost::intrusive::list_base_hook<boost::intrusive::tag<InFamily>>,
+                  WorkHook<InContended>,
+                  WorkHook<InBlocked> {
   ResourceName name;
   Family* family = nullptr;
   std::unique_ptr<LockQueue> queue;  ///< set if and only if this node masters the family
@@ -69,7 +81,7 @@ using ResourcesBy =
                            boost::intrusive::base_hook<boost::intrusive::list_base_hook<boost::intrusive::tag<Tag>>>>;
 
 /// A family exists as long as one of its resources does.
-struct Family {
+struct Family : WorkHook<InOrder> {
   std::optional<Member> master;     ///< a hint, but certain if this node holds locks
   ResourcesBy<InFamily> resources;  ///< those known here
   /// A master lookup is in flight through the directory, and the other requests wait for it.

@@ -38,6 +38,7 @@ Resource& Resources::use(const ResourceName& name) {
     resource.name = name;
     in_order_.push_back(resource);
     resource.family = &families_[node_.family_of(name)];
+    if (resource.family->resources.empty()) families_in_order_.push_back(*resource.family);
     resource.family->resources.push_back(resource);
     if (resource.family->master == node_.self) make_queue(resource);
   }
@@ -77,6 +78,14 @@ void Resources::erase(Family& family) {
     erase(family.resources.front());
 }
 
+void Resources::erase_unused(LockspaceId lockspace) {
+  for (auto next = unused_.begin(); next != unused_.end();) {
+    Resource& resource = *next++;
+    if (resource.name.lockspace() == lockspace && (!resource.queue || resource.queue->value().sequence == 0))
+      erase(resource);
+  }
+}
+
 std::optional<Member> Resources::master_of(const ResourceName& name) const {
   auto found = resources_.find(name);
   return found == resources_.end() ? std::nullopt : found->second.family->master;
@@ -103,6 +112,7 @@ void Resources::doubt_the_dead(Family& family) {
 void Resources::make_queue(Resource& resource) {
   CHECK_INVARIANT(!resource.queue);
   resource.queue = std::make_unique<LockQueue>();
+  resource.value_certain = false;
   suspect_the_dead(resource);
 }
 
@@ -111,9 +121,24 @@ void Resources::make_queue(Resource& resource) {
 void Resources::suspect_the_dead(Resource& resource) {
   for (NodeId dead : resource.family->doubted) {
     if (!node_.deaths.unrecovered(dead)) continue;
-    resource.queue->block_for(dead);
+    block_for(resource, dead);
     resource.queue->invalidate_value();
   }
+}
+
+void Resources::block_for(Resource& resource, NodeId dead) {
+  resource.queue->block_for(dead);
+  if (!resource.WorkHook<InBlocked>::is_linked()) blocked_.push_back(resource);
+}
+
+Resource* Resources::unblock_next() {
+  if (to_unblock_.empty()) return nullptr;
+  Resource& resource = to_unblock_.front();
+  to_unblock_.pop_front();
+  for (const std::set<NodeId> marks = resource.queue->blocked_by(); const NodeId node : marks)
+    if (!node_.deaths.unrecovered(node)) resource.queue->unblock(node);
+  if (!resource.queue->blocked_by().empty()) blocked_.push_back(resource);
+  return &resource;
 }
 
 }  // namespace corral::dlm

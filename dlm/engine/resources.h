@@ -30,10 +30,13 @@ class Resources {
   void erase(Resource& resource);
   /// Erases all resources of the family.
   void erase(Family& family);
+  /// Erases the unused resources of a lockspace, except those with a value block.
+  void erase_unused(LockspaceId lockspace);
 
   /// The resources in order of creation.
   ResourcesBy<InOrder>& in_order() { return in_order_; }
   const ResourcesBy<InOrder>& in_order() const { return in_order_; }
+  WorkList<Family, InOrder>& families() { return families_in_order_; }
   std::size_t size() const { return resources_.size(); }
 
   /// Empty if the master is unknown.
@@ -46,6 +49,12 @@ class Resources {
   void doubt_the_dead(Family& family);
   /// Blocks a locally mastered resource until those dead nodes are recovered.
   void suspect_the_dead(Resource& resource);
+  /// Blocks a locally mastered resource until this node is recovered.
+  void block_for(Resource& resource, NodeId dead);
+  /// Makes all blocked resources due for unblock_next(), because a dead node may have been recovered.
+  void recheck_blocked() { to_unblock_.splice(to_unblock_.end(), blocked_); }
+  /// Removes the recovered nodes from the marks of one such resource, and returns it. Null if none is due.
+  Resource* unblock_next();
 
  private:
   void make_queue(Resource& resource);
@@ -56,6 +65,9 @@ class Resources {
   std::unordered_map<ResourceName, Family> families_;
   ResourcesBy<InOrder> in_order_;
   ResourcesBy<InUnused> unused_;
+  WorkList<Family, InOrder> families_in_order_;
+  WorkList<Resource, InBlocked> blocked_;
+  WorkList<Resource, InBlocked> to_unblock_;
 };
 
 }  // namespace corral::dlm

@@ -38,7 +38,8 @@ std::vector<Message> one_of_each() {
           RangeRequest{15, RangeAction::test, held, name},
           RangeCancel{16, name},
           RangeReply{17, RangeCode::no_room, held},
-          RangeReport{held, name}};
+          RangeReport{held, name},
+          HelloSince{ViewNumber(18)}};
 }
 
 std::vector<std::byte> frame_of(const std::vector<Message>& messages) {

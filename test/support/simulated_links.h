@@ -117,6 +117,7 @@ class SimulatedLinks final : public cluster::LinkProvider, private Link {
   bool send(Member to, LinkChannel channel, std::vector<std::byte> message) override {
     return end_ != nullptr && end_->send(to, channel, std::move(message));
   }
+  std::uint32_t version_with(Member peer) const override { return end_ != nullptr ? end_->version_with(peer) : 0; }
   void take_slot() {
     ends_[self_.node] = this;
     end_ = &network_.add(self_);

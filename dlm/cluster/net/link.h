@@ -39,6 +39,8 @@ class LinkUser {
   /// After a break, perhaps more than once: the host that the peer was connected from says that no process listens at
   /// the peer's port. The peer has ended, unless something on the way answers in the host's place.
   virtual void refused(Member peer) { (void)peer; }
+  /// The peer has greeted with an unexpected protocol version. An upgrade has changed one of the two slots.
+  virtual void version_differs(Member /*peer*/) {}
 };
 
 class Link {
@@ -50,6 +52,8 @@ class Link {
   virtual void attach(LinkChannel channel, LinkUser* user) = 0;
   /// Hands a message over; never waits. False if there is no connection to this life of the peer: the message is lost.
   virtual bool send(Member to, LinkChannel channel, std::vector<std::byte> message) = 0;
+  /// The protocol version of the present connection to the peer, or 0 if there is none.
+  virtual std::uint32_t version_with(Member peer) const = 0;
 };
 
 }  // namespace corral

@@ -59,13 +59,14 @@ struct TlsLinks::Connection {
   FileDescriptor socket;
   TlsStream::Side side;
   TlsStream tls;
-  Member peer{};             ///< of a client's side from the begin, else once it has said so
-  Address address{};         ///< of a client's side: where it connects to
-  bool probe = false;        ///< only asks whether a process listens there
-  bool refused = false;      ///< the host says that none does
-  bool greeted = false;      ///< our greeting was sent
-  bool established = false;  ///< both sides have greeted
-  bool told = false;         ///< users know of it
+  Member peer{};              ///< of a client's side from the begin, else once it has said so
+  Address address{};          ///< of a client's side: where it connects to
+  bool probe = false;         ///< only asks whether a process listens there
+  bool refused = false;       ///< the host says that none does
+  bool greeted = false;       ///< our greeting was sent
+  std::uint32_t version = 0;  ///< of this side's greeting
+  bool established = false;   ///< both sides have greeted
+  bool told = false;          ///< users know of it
   bool broken = false;
   bool watching_writable = false;
   std::size_t stranger_bytes = 0;
@@ -159,6 +160,12 @@ void TlsLinks::set_peers(std::vector<Peer> peers) {
   work_.notify_all();
 }
 
+std::uint32_t TlsLinks::version_with(Member peer) const {
+  const auto known = peers_.find(peer);
+  const auto found = known != peers_.end() ? connections_.find(known->second.connection) : connections_.end();
+  return found != connections_.end() ? found->second->version : 0;
+}
+
 std::uint32_t TlsLinks::packet_bytes(Member peer) const {
   const auto found = peers_.find(peer);
   return found != peers_.end() ? found->second.packet_bytes : 0;
@@ -228,8 +235,9 @@ void TlsLinks::send_frame(Connection& connection, std::uint8_t kind, std::span<c
 }
 
 void TlsLinks::send_greeting(Connection& connection) {
+  connection.version = peers_.at(connection.peer).peer.protocol;
   Greeting greeting{.magic = kGreetingMagic,
-                    .version = peers_.at(connection.peer).peer.protocol,
+                    .version = connection.version,
                     .from_node = self_.node.value,
                     .to_node = connection.peer.node.value,
                     .from_incarnation = self_.incarnation.value,
@@ -246,7 +254,7 @@ TlsLinks::Connection& TlsLinks::add(FileDescriptor socket, TlsStream::Side side)
   auto connection = std::make_unique<Connection>(number, std::move(socket), key_, side);
   connection->deadline = loop_.clock().now() + options_.greeting_timeout;
   connection->tls.take_output(connection->output);
-  // A connection under way becomes writable when it stands.
+  // A socket that is connecting becomes writable when the connection is established.
   connection->watching_writable = side == TlsStream::Side::client;
   epoll_event event{.events = EPOLLIN | (connection->watching_writable ? EPOLLOUT : 0u), .data = {.u64 = number}};
   if (epoll_ctl(poll_.get(), EPOLL_CTL_ADD, connection->socket.get(), &event) != 0) connection->broken = true;
@@ -366,14 +374,17 @@ bool TlsLinks::take_greeting(Connection& connection, std::span<const std::byte> 
   // The peer may know of us before we know of it: it will try again.
   if (!wanted || !peers_.contains(from))
     return fail_connection(connection, from.describe() + " is not expected here"), false;
-  // Both nodes have found the same version in each other's slot.
-  if (greeting.version != peers_.at(from).peer.protocol)
-    return fail_connection(connection, fmt::format("it uses protocol version {}", greeting.version.value())), false;
   connection.peer = from;
   if (!client) {
     send_greeting(connection);
     // In a packet of its own: where only small ones arrive the peer is to learn at least that this node is there.
     flush(connection);
+  }
+  // Both nodes find the same version in each other's slot, unless one has read it before an upgrade.
+  if (greeting.version != connection.version) {
+    fail_connection(connection, fmt::format("it uses protocol version {}", greeting.version.value()));
+    tell_users(&LinkUser::version_differs, from);
+    return false;
   }
   establish(connection, from);
   return !connection.broken;
@@ -469,7 +480,7 @@ void TlsLinks::fail_connection(Connection& connection, int system_error) {
   fail_connection(connection, std::strerror(system_error));
 }
 
-/// The next in turn to which no attempt is under way.
+/// The next in turn to which no attempt is in flight.
 std::optional<Address> TlsLinks::next_address_of(PeerState& state) {
   const std::vector<Address>& addresses = state.peer.addresses;
   for (std::size_t left = addresses.size(); left > 0; --left) {

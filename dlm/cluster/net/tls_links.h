@@ -2,8 +2,8 @@
 ///
 /// Of two nodes the one with the higher number connects, to the addresses that the other's slot gives, again and again
 /// until there is a connection. It does not wait for one address before it tries the next, because a dead address gives
-/// no reply. On the first connection that completes its handshake each side greets: it names itself and the life that
-/// it wants. Only lives that set_peers() names come through, a newer connection of a peer in place of the older.
+/// no reply. On the first connection that completes its handshake each side greets: it names itself and the incarnation
+/// that it wants. Only lives that set_peers() names come through, a newer connection of a peer in place of the older.
 /// Section "Links" of docs/internals/SPEC.md has the bytes.
 ///
 /// When a connection has broken, either node asks the address that the peer was connected from whether a process
@@ -83,6 +83,7 @@ class TlsLinks final : public LinkProvider, private Link {
   Member self() const override { return self_; }
   void attach(LinkChannel channel, LinkUser* user) override { users_[static_cast<std::size_t>(channel)] = user; }
   bool send(Member to, LinkChannel channel, std::vector<std::byte> message) override;
+  std::uint32_t version_with(Member peer) const override;
 
   Result<> start_accepting();
   EventLoop::Drained drain();

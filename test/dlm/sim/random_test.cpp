@@ -24,12 +24,14 @@ struct Plan {
         users_per_node(static_cast<int>(random.between(1, 6))),
         resources(static_cast<int>(random.between(1, 12))),
         families(static_cast<int>(random.between(1, 12))),
-        faults(random.chance(4, 5)) {}
+        faults(random.chance(4, 5)),
+        mixes_releases(random.chance(1, 3)) {}
   std::uint32_t nodes;
   int users_per_node;
   int resources;
   int families;
   bool faults;
+  bool mixes_releases;
 };
 
 /// The whole of one run.
@@ -99,6 +101,8 @@ class Run {
   };
 
   void start(std::uint32_t number) {
+    cluster_.network.older.erase(NodeId(number));
+    if (plan_.mixes_releases && random_.chance(1, 3)) cluster_.network.older.insert(NodeId(number));
     Node& node = cluster_.start(number);
     for (int i = 0; i < plan_.users_per_node; ++i)
       node.users.spawn(use(*this, node, User{node.member, i}, random_.split()));
@@ -219,6 +223,16 @@ class Run {
         break;
       case 8:
         ask_for_view();
+        break;
+      case 9:
+        cluster_.node(one).manager.forget_unused(kSpace);
+        break;
+      case 10:
+        // The next fault strikes during the recovery.
+        ask_for_view();
+        cluster_.run_until([this] { return !cluster_.all_running(); }, cluster_.clock.now() + 20ms);
+        cluster_.run_for(std::chrono::microseconds(random_.between(0, 7000)));
+        if (cluster_.find(one) != nullptr && living_nodes().size() > 1) kill(one, random_.chance(1, 2));
         break;
       default:
         break;

@@ -340,6 +340,36 @@ TEST_CASE("bytes that are no message, or that no peer may say, are refused and c
   CHECK(held->granted() == Mode::exclusive);
 }
 
+TEST_CASE("a view change sends the locks that have changed, and all locks only to an older release") {
+  constexpr std::size_t kLocks = 2000;
+  const bool is_mixed = GENERATE(false, true);
+  Cluster cluster(1);
+  cluster.family_of = family_before_slash;
+  if (is_mixed) cluster.network.older.insert(NodeId(0));
+  cluster.start_all(3);
+  std::vector<OwnedLock> locks;
+  for (std::size_t number = 0; number < 2 * kLocks; ++number) {
+    const ResourceName name(LockspaceId(1), fmt::format("{}/{}", number / 2 % 8, number / 2));
+    locks.push_back(make_lock(cluster, number % 2, name));
+    REQUIRE(acquire(cluster, *locks.back(), Mode::protected_read) == 0);
+  }
+  std::size_t bytes = 0;
+  cluster.network.on_delivery = [&bytes](const Delivery& delivery) { bytes += delivery.message.size(); };
+  cluster.start(3);
+  cluster.change_view();
+  cluster.kill(2, false, true);
+  cluster.change_view();
+  cluster.network.on_delivery = nullptr;
+  CHECK((is_mixed ? bytes > 2 * 20 * kLocks : bytes < 2 * kLocks));
+
+  for (std::size_t number = 0; number < locks.size(); number += 2) {
+    CHECK(acquire(cluster, *locks[number], Mode::exclusive, {.no_queue = true}) == EAGAIN);
+    locks[number + 1].reset();
+    CHECK(acquire(cluster, *locks[number], Mode::exclusive) == 0);
+  }
+  CHECK(cluster.faults() == 0);
+}
+
 TEST_CASE("a recovery of many locks lets timers fire, and loses no lock") {
   constexpr int kLocks = 640;
   constexpr int kSlice = 16;

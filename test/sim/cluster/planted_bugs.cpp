@@ -35,6 +35,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"ignored-carrier", "bad-link", 1},
     {"impatient-leader", "isolation", 4},
     {"impatient-pin", "kernel-b", 1},
+    {"kept-unsettled-locks", "deaths", 1},
     {"leaked-block", "any", 2},
     {"lost-revoke", "power", 17, 1},
     {"lost-statfs-change", "any", 1},
@@ -72,6 +73,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"unprobed-links", "bad-link", 1},
     {"unproven-path", "paths", 1},
     {"unreported-locks", "any", 2},
+    {"unreported-operations", "deaths", 1},
     {"unrevoked-hand-over", "deaths", 44},
 }};
 }  // namespace
