@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <utility>
 
+#include <dirent.h>
+
 #include "base/ondisk/validate.h"
 #include "fs/core/names/directory_cookie.h"
 
@@ -11,6 +13,9 @@ namespace corral {
 namespace {
 /// The batch size for glocks that other nodes must demote. That work delays their own applications.
 constexpr std::size_t kWantedTogether = 512;
+/// Each file that is read earns so many requests for the data glocks of files that were looked up this recently.
+constexpr std::size_t kDataCreditPerRead = 8;
+constexpr Duration kReadFollowsWithin = std::chrono::seconds(1);
 
 /// Data that another node may change must not be cached. A glock with waiters, local or remote, may be in a demote that
 /// has already invalidated its cache.
@@ -38,15 +43,18 @@ Task<InodesAhead::Fetched> InodesAhead::fetch_some(const LockedInode& directory,
                                                    std::size_t entries) {
   std::vector<GlockRef> had;
   std::vector<GlockRef> to_be_had;
+  std::vector<DirectoryEntry> remote;
   Fetched fetched{};
   auto collect = [&](std::string_view name, const DirectoryEntry& entry, DirectoryCookie next) {
     fetched.reached = next;
     if (name != "." && name != ".." && !volume_.cache.contains(entry.address)) {
       GlockRef glock = volume_.glocks.get(GlockType::inode, entry.address.value);
-      if (may_read_under(*glock))
+      if (may_read_under(*glock)) {
         had.push_back(std::move(glock));
-      else if (is_to_be_had(*glock))
+      } else if (is_to_be_had(*glock)) {
         to_be_had.push_back(std::move(glock));
+        remote.push_back(entry);
+      }
     }
     return ++fetched.listed < entries;
   };
@@ -62,6 +70,7 @@ Task<InodesAhead::Fetched> InodesAhead::fetch_some(const LockedInode& directory,
       wanting_->spawn(want_and_read(std::move(to_be_had[i])));
     else
       asking_->spawn(ask_and_read(std::move(to_be_had[i])));
+    may_be_read(remote[i]);
   }
   co_return fetched;
 }
@@ -81,18 +90,21 @@ bool InodesAhead::is_coming(BlockNo inode) const {
 }
 
 Task<void> InodesAhead::listed(const LockedInode& directory) {
-  if (!volume_.glocks.clustered() || !credit_.is_trusted()) co_return;
+  if (!volume_.glocks.clustered()) co_return;
   std::unique_ptr<LookupAhead>& ahead = directory.inode().lookup_ahead;
   if (ahead == nullptr) ahead = std::make_unique<LookupAhead>();
+  if (!credit_.is_trusted()) co_return ahead->note_listing();
   co_await fetch_next(directory, ahead->begin());
 }
 
-Task<void> InodesAhead::looked_up(const LockedInode& directory, std::string_view name, BlockNo inode) {
+Task<void> InodesAhead::looked_up(const LockedInode& directory, std::string_view name, const DirectoryEntry& entry) {
+  const BlockNo inode = entry.address;
   const bool coming = is_coming(inode);
   const GlockName iopen{GlockType::iopen, inode.value};
   // Without a cluster, a glock costs no message and needs no prefetch.
   const bool costs = volume_.glocks.clustered() && !volume_.glocks.lock_space().unshared(iopen);
   if (!coming && costs && asking_ != nullptr) asking_->spawn(ask(volume_.glocks.get(iopen.type, iopen.number)));
+  if (!coming && costs) may_be_read(entry);
   std::unique_ptr<LookupAhead>& ahead = directory.inode().lookup_ahead;
   if (ahead == nullptr) {
     if (coming) co_return;
@@ -101,6 +113,31 @@ Task<void> InodesAhead::looked_up(const LockedInode& directory, std::string_view
   if (ahead->foresaw(place_of(HashedName(name).hash, name))) credit_.guessed_right();
   if (const std::size_t entries = ahead->note(coming, credit_.is_trusted()); entries != 0)
     co_await fetch_next(directory, entries);
+}
+
+void InodesAhead::may_be_read(const DirectoryEntry& entry) {
+  if (entry.type != DT_REG) return;
+  const Time now = volume_.executor.recent();
+  if (std::exchange(unread_until_, now + kReadFollowsWithin) < now) unread_.clear();
+  if (unread_.size() == kWantedTogether) unread_.pop_front();
+  unread_.push_back(entry.address);
+  ask_for_data();
+}
+
+void InodesAhead::will_read(BlockNo inode) {
+  if (volume_.glocks.lock_space().unshared({GlockType::data, inode.value})) return;
+  if (unread_until_ < volume_.executor.recent()) unread_.clear();
+  unread_.push_front(inode);
+  data_credit_ = std::min(data_credit_ + kDataCreditPerRead, kWantedTogether);
+  ask_for_data();
+}
+
+void InodesAhead::ask_for_data() {
+  for (; asking_ != nullptr && data_credit_ != 0 && !unread_.empty(); --data_credit_) {
+    const BlockNo inode = unread_.front();
+    unread_.pop_front();
+    asking_->spawn(ask(volume_.glocks.get(GlockType::data, inode.value)));
+  }
 }
 
 Task<void> InodesAhead::close() {

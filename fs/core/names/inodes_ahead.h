@@ -2,9 +2,11 @@
 ///
 /// Each inode needs two glocks (inode and iopen), and each glock costs a round trip. A directory scan would wait for
 /// them one by one. Batched requests share messages, and the node that created the files flushes them in one commit.
+/// While the files that are looked up are also read, their data glocks are requested too.
 #pragma once
 
 #include <cstddef>
+#include <deque>
 #include <memory>
 #include <string_view>
 #include <vector>
@@ -31,7 +33,9 @@ class InodesAhead {
   Task<void> listed(const LockedInode& directory);
   /// Call this before a looked-up inode is read, which waits for its dinode and then its iopen glock. If the lookups
   /// look like a scan, it prefetches the neighbouring entries (LookupAhead).
-  Task<void> looked_up(const LockedInode& directory, std::string_view name, BlockNo inode);
+  Task<void> looked_up(const LockedInode& directory, std::string_view name, const DirectoryEntry& entry);
+  /// A file without cached pages is being opened for reading.
+  void will_read(BlockNo inode);
   /// Stops prefetching, and returns when the outstanding requests have completed, which is soon.
   Task<void> close();
 
@@ -44,6 +48,8 @@ class InodesAhead {
   Task<void> fetch_next(const LockedInode& directory, std::size_t entries);
   bool is_coming(BlockNo inode) const;
   void read(const std::vector<GlockRef>& inodes);
+  void may_be_read(const DirectoryEntry& entry);
+  void ask_for_data();
   Task<void> ask(GlockRef glock);
   Task<void> ask_and_read(GlockRef inode);
   Task<void> want_and_read(GlockRef inode);
@@ -53,6 +59,9 @@ class InodesAhead {
   Volume& volume_;
   Directories& directories_;
   WalkCredit credit_;
+  std::deque<BlockNo> unread_;  ///< files that were just looked up or prefetched
+  Time unread_until_{};
+  std::size_t data_credit_ = 0;
   std::vector<GlockRef> came_;      ///< granted glocks whose dinodes will be read in one batch
   std::unique_ptr<Scope> asking_;   ///< try-locks; null after close()
   std::unique_ptr<Scope> wanting_;  ///< requests that wait for other nodes

@@ -63,6 +63,8 @@ class LookupAhead {
     misses_ = kFirstMisses;
     return kFirstEntries;
   }
+  /// A listing makes a scan likely, so the next miss starts the readahead.
+  void note_listing() { misses_ = std::max(misses_, kFirstMisses - 1); }
   DirectoryCookie next() const { return next_; }
   /// Records the readahead's progress. At the end of the directory it resets, and waits for new misses.
   void advance(DirectoryCookie next, std::size_t entries = 0) {

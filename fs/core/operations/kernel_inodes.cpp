@@ -8,6 +8,16 @@
 
 namespace corral {
 
+namespace {
+Result<LockedInode> admit_change_of_names(LockedInode directory, bool removes) {
+  if (!directory.is_directory()) return fail(ENOTDIR);
+  if (directory.dinode().nlink == 0) return fail(ENOENT);
+  const std::uint32_t forbidding = ondisk::kDinodeImmutable | (removes ? ondisk::kDinodeAppendOnly : 0);
+  if ((directory.dinode().flags & forbidding) != 0) return fail(EPERM);
+  return directory;
+}
+}  // namespace
+
 Task<Result<Entry>> KernelInodes::enter(const LockedInode& inode) {
   // An inode without links or local references may have been freed, and its dinode would still look the same.
   const Inode& known = inode.inode();
@@ -73,11 +83,12 @@ Task<Result<LockedInode>> KernelInodes::lock_to_change(BlockNo inode) {
 
 Task<Result<LockedInode>> KernelInodes::lock_to_change_names(BlockNo directory, bool removes) {
   CO_TRY(LockedInode locked, co_await lock_to_change(directory));
-  if (!locked.is_directory()) co_return fail(ENOTDIR);
-  if (locked.dinode().nlink == 0) co_return fail(ENOENT);
-  std::uint32_t forbidding = ondisk::kDinodeImmutable | (removes ? ondisk::kDinodeAppendOnly : 0);
-  if ((locked.dinode().flags & forbidding) != 0) co_return fail(EPERM);
-  co_return locked;
+  co_return admit_change_of_names(std::move(locked), removes);
+}
+
+Task<Result<LockedInode>> KernelInodes::read_to_change_names(InodeRef directory, GlockHolder holder, bool removes) {
+  CO_TRY(LockedInode locked, co_await fs_.inodes().read(std::move(directory), std::move(holder)));
+  co_return admit_change_of_names(std::move(locked), removes);
 }
 
 void KernelInodes::forget(BlockNo inode, std::uint64_t count) {

@@ -28,6 +28,8 @@ class KernelInodes {
   /// Locks a directory to change an entry. Fails with EPERM if its flags forbid that, and with ENOENT if it was
   /// removed.
   Task<Result<LockedInode>> lock_to_change_names(BlockNo directory, bool removes);
+  /// The same for a caller that has the directory's glock.
+  Task<Result<LockedInode>> read_to_change_names(InodeRef directory, GlockHolder holder, bool removes);
   /// Locks an inode shared, from a reference that does not pin it. Fails with ESTALE if it was freed or its block was
   /// reused.
   Task<Result<LockedInode>> lock_if_there(BlockNo inode, std::optional<std::uint64_t> formal_number);

@@ -26,7 +26,7 @@ Task<Result<Entry>> NameOperations::lookup(BlockNo directory, std::string name) 
   if (!locked.is_directory()) co_return fail(ENOTDIR);
   CO_TRY(DirectoryEntry found, co_await fs_.directories().lookup(locked, name));
   if (found.address == locked.address()) co_return co_await inodes_.enter(locked);
-  co_await fs_.ahead().looked_up(locked, name, found.address);
+  co_await fs_.ahead().looked_up(locked, name, found);
   CO_TRY(InodeRef inode, fs_.inodes().get(found.address, found.formal_number));
   inode->found_in = directory;
   Result<LockedInode> child = co_await inodes_.lock(std::move(inode), GlockMode::shared);
@@ -206,15 +206,22 @@ Task<Result<>> NameOperations::rename(Rename::Names names, InodeRef whiteout, Su
   InodeRef gone;
   {
     GlockHolder still;
-    if (names.old_directory != names.new_directory) {
-      CO_TRY(still, co_await fs_.rename_glock().acquire(GlockMode::exclusive));
-    }
     for (;;) {
+      const bool is_unordered = names.old_directory != names.new_directory && !still.held();
       Result<InodeRef> done = fail(EXDEV);
       {
         Rename rename(fs_, inodes_, names, whiteout);
-        done = co_await rename.run();
+        bool may_run = true;
+        if (is_unordered) {
+          CO_TRY(may_run, co_await rename.lock_for_files());
+        }
+        if (may_run) done = co_await rename.run();
         if (done && names.mode == RenameMode::replace) note_survivor(rename.replaced(), survivor);
+      }
+      if (!done && done.error().code() == EXDEV && is_unordered) {
+        // If the projects differ, both directories may be in a tree that is just becoming one.
+        CO_TRY(still, co_await fs_.rename_glock().acquire(GlockMode::exclusive));
+        continue;
       }
       if (!done && done.error().code() == EXDEV) {
         CO_TRY(const bool changed, co_await fs_.projects().complete_interrupted());

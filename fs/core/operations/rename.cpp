@@ -1,6 +1,7 @@
 #include "fs/core/operations/rename.h"
 
 #include <algorithm>
+#include <array>
 
 #include <dirent.h>
 
@@ -32,9 +33,14 @@ Task<Result<std::vector<BlockNo>>> Rename::path_above(BlockNo directory) {
 }
 
 Task<Result<InodeRef>> Rename::run() {
-  CO_TRY_VOID(co_await lock_directories());
+  const bool moves_files = crosses();
+  if (!moves_files) CO_TRY_VOID(co_await lock_directories());
   CO_TRY(const bool nothing_to_do, co_await find_names());
   if (nothing_to_do) co_return InodeRef();
+  for (const LockedInode* inode : {&moved_, &replaced_}) {
+    if (moves_files && inode->held() && inode->is_directory())
+      co_return fail_corrupt("inode {}: it is a directory, but its entry has another type", inode->address().value);
+  }
   CO_TRY_VOID(check());
   if (crosses()) CO_TRY_VOID(co_await fs_.projects().check_move(moved_, old_directory_, new_directory_));
   if (crosses() && names_.mode == RenameMode::exchange)
@@ -42,6 +48,48 @@ Task<Result<InodeRef>> Rename::run() {
   CO_TRY_VOID(co_await prepare());
   CO_TRY_VOID(co_await carry_out());
   co_return replaced_.held() && replaced_.inode().unlinked ? replaced_.reference() : InodeRef();
+}
+
+/// Only the rename glock keeps the directories' ancestry, and with it their lock order, from changing. So this waits
+/// for one glock and tries the other, and after a failure begins with that one.
+Task<Result<bool>> Rename::lock_in_any_order() {
+  constexpr int kMostRounds = 16;
+  constexpr int kMostRemoteRounds = 2;
+  CO_TRY_VOID(fs_.volume().check_writable());
+  CO_TRY(const InodeRef from, co_await inodes_.find(names_.old_directory));
+  CO_TRY(const InodeRef to, co_await inodes_.find(names_.new_directory));
+  std::array<Glock*, 2> glocks{&from->glock(), &to->glock()};
+  for (int round = 0, remote = 0; round < kMostRounds && remote < kMostRemoteRounds; ++round) {
+    const std::size_t first = round % 2;
+    Glock& other = *glocks[1 - first];
+    std::array<GlockHolder, 2> holders;
+    CO_TRY(holders[first], co_await glocks[first]->acquire(GlockMode::exclusive));
+    if (std::optional<GlockHolder> tried = other.try_acquire(GlockMode::exclusive)) {
+      holders[1 - first] = *std::move(tried);
+      CO_TRY(old_directory_, co_await inodes_.read_to_change_names(from, std::move(holders[0]), true));
+      CO_TRY(new_directory_, co_await inodes_.read_to_change_names(to, std::move(holders[1]), false));
+      co_return true;
+    }
+    if (other.node_mode() != GlockMode::exclusive || other.wanted_elsewhere()) ++remote;
+  }
+  co_return false;
+}
+
+/// find_names() reports the errors.
+Task<bool> Rename::names_directory(const LockedInode& directory, const std::string& name) {
+  const Result<DirectoryEntry> entry = co_await fs_.directories().lookup(directory, name);
+  co_return entry && entry->type == DT_DIR;
+}
+
+Task<Result<bool>> Rename::lock_for_files() {
+  CO_TRY(const bool is_locked, co_await lock_in_any_order());
+  if (!is_locked) co_return false;
+  const bool moves_directory = co_await names_directory(old_directory_, names_.old_name);
+  const bool replaces_directory = co_await names_directory(new_directory_, names_.new_name);
+  if (!moves_directory && !replaces_directory) co_return true;
+  old_directory_.release();
+  new_directory_.release();
+  co_return false;
 }
 
 Task<Result<>> Rename::lock_directories() {

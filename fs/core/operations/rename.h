@@ -33,8 +33,11 @@ class Rename {
   Rename(Filesystem& filesystem, KernelInodes& inodes, Names names, InodeRef whiteout)
       : fs_(filesystem), inodes_(inodes), names_(std::move(names)), whiteout_inode_(std::move(whiteout)) {}
 
-  /// Call this once, with the freeze glock, and with Filesystem::rename_glock() if the directories differ. Returns the
-  /// inode that lost its last link, if any. The locks are held until this object is destroyed.
+  /// Locks two different directories without Filesystem::rename_glock(), which only the move of a directory needs.
+  /// Returns false, and holds nothing, if a name is a directory's, or if the glocks are too contended.
+  Task<Result<bool>> lock_for_files();
+  /// Call this once, with the freeze glock. If the directories differ, it needs lock_for_files() or the rename glock.
+  /// Returns the inode that lost its last link, if any. The locks are held until this object is destroyed.
   Task<Result<InodeRef>> run();
   /// The inode that had the new name. It is not held if there was none, or if the rename was a no-op.
   const LockedInode& replaced() const { return replaced_; }
@@ -42,6 +45,8 @@ class Rename {
  private:
   Task<Result<std::vector<BlockNo>>> path_above(BlockNo directory);
   Task<Result<>> lock_directories();
+  Task<Result<bool>> lock_in_any_order();
+  Task<bool> names_directory(const LockedInode& directory, const std::string& name);
   Task<Result<bool>> find_names();
   Task<Result<>> lock_moved();
   Result<> check() const;
