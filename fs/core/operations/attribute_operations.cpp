@@ -182,7 +182,10 @@ bool AttributeOperations::access_is_due(const LockedInode& inode) const {
   if (fs_.volume().options.atime == AtimePolicy::strictatime) return true;
   constexpr std::int64_t kDaySeconds = 86'400;
   const Attributes times = attributes_of(dinode, fs_.volume().geometry);
-  return times.atime <= times.mtime || times.atime <= times.ctime || times.atime.seconds < now().seconds - kDaySeconds;
+  const WallTime time = now();
+  // An update would not get past a time in the future, so every read would repeat it and move the glock.
+  const auto is_behind = [&](WallTime changed) { return times.atime <= changed && changed <= time; };
+  return is_behind(times.mtime) || is_behind(times.ctime) || times.atime.seconds < time.seconds - kDaySeconds;
 }
 
 Task<void> AttributeOperations::accessed(BlockNo inode) {
