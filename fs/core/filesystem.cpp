@@ -5,6 +5,7 @@
 #include "base/ondisk/cluster_file.h"
 #include "fs/core/file_maps.h"
 #include "fs/core/filesystem_callbacks.h"
+#include "fs/core/idle_glocks.h"
 #include "fs/core/projects.h"
 #include "fs/core/space/quota_table.h"
 #include "fs/core/space/shared_totals.h"
@@ -71,6 +72,7 @@ Filesystem::Filesystem(Environment environment, MountOptions options, ondisk::Su
   attributes_ = std::make_unique<ExtendedAttributes>(volume_, *allocator_, superblock_.fs_format);
   freezer_ = std::make_unique<Freezer>(volume_, environment_.journal, [this] { return come_to_rest(); });
   reclaimer_ = std::make_unique<Reclaimer>(*this);
+  idle_glocks_ = std::make_unique<IdleGlocks>(volume_, *inodes_);
 }
 
 bool Filesystem::in_group(const Caller& caller, std::uint32_t gid) const {
@@ -81,6 +83,7 @@ Filesystem::~Filesystem() {
   // What still runs holds glocks, inodes and blocks: it goes first, then what it held, downwards.
   stop_watching();
   unsynced_.reset();
+  idle_glocks_.reset();
   glocks_.abandon();
   maps_->abandon();
   freezer_.reset();
@@ -137,6 +140,7 @@ Task<Result<>> Filesystem::open() {
     CO_TRY_VOID(co_await journal_->show_use());
     co_await recovery_work_->begin(replayed.work_left);
   }
+  if (glocks_.clustered()) idle_glocks_->start();
   co_return Result<>{};
 }
 
@@ -298,7 +302,8 @@ Task<Result<>> Filesystem::write_everything() {
   }
   co_await reclaimer_->finished();
   co_await glocks_.settle();
-  if (changing && volume_.writable()) co_return co_await journal_->shut_down(true, glocks_.waits_no_more());
+  const bool work_left = glocks_.waits_no_more() || recovery_work_->has_work_left();
+  if (changing && volume_.writable()) co_return co_await journal_->shut_down(true, work_left);
   co_return Result<>{};
 }
 
@@ -313,6 +318,8 @@ Task<Result<>> Filesystem::unmount() {
   stop_watching();
   if (unsynced_) co_await unsynced_->stop();
   maps_->abandon();
+  idle_glocks_->stop();
+  allocator_->stop_taking_spares();
   co_await ahead_->close();
   allocator_->totals().close();
   Result<> result;
@@ -335,6 +342,7 @@ Task<void> Filesystem::abandon_mount() {
     journal_->abandon();
     co_await journal_->stopped();
   }
+  idle_glocks_->stop();
   glocks_.refuse();
   glocks_.abandon();
   freezer_->abandon();

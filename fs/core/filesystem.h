@@ -32,6 +32,7 @@
 namespace corral {
 
 class FileMaps;
+class IdleGlocks;
 class Projects;
 class UnsyncedWatcher;
 
@@ -153,6 +154,7 @@ class Filesystem {
   std::unique_ptr<Projects> projects_;
   InodeRef root_;
   std::unique_ptr<RecoveryWork> recovery_work_;
+  std::unique_ptr<IdleGlocks> idle_glocks_;
 };
 
 }  // namespace corral

@@ -51,6 +51,7 @@ void intrusive_ptr_release(Inode* inode) {
 ondisk::Dinode& LockedInode::modify(Transaction& transaction) const {
   CHECK_INVARIANT(holder_.mode() == GlockMode::exclusive);
   auto& changed = transaction.modify_as<ondisk::Dinode>(*block_);
+  inode_->glock().set_worked_on();
   UnsyncedInodes* unsynced = inode_->table_.volume_.unsynced;
   // No later open can reach a deleted inode or a system file.
   if (unsynced != nullptr && !synchronous_ && changed.nlink != 0 && (changed.flags & ondisk::kDinodeSystem) == 0)
@@ -215,6 +216,7 @@ Task<Result<LockedInode>> InodeTable::read(InodeRef inode, GlockHolder holder) {
     co_return fail(ESTALE);
   }
   inode->seen_stamped = stamp_of(dinode) != 0;
+  inode->is_directory_ = S_ISDIR(dinode.mode.value());
   if (dinode.nlink == 0 && (inode->lookups != 0 || inode->opens != 0)) inode->unlinked = true;
   if (ondisk::project_of(dinode) != 0 && (dinode.flags & ondisk::kDinodeSystem) == 0 && on_project_seen)
     CO_TRY_VOID(co_await on_project_seen());
@@ -306,6 +308,21 @@ std::vector<InodeRef> InodeTable::dirty_inodes() {
 
 std::vector<InodeRef> InodeTable::unlinked_inodes() {
   return select([](const Inode& inode) { return inode.unlinked || inode.free_wanted; });
+}
+
+bool InodeTable::is_in_use(BlockNo address) const {
+  const auto found = inodes_.find(address);
+  return found != inodes_.end() && (found->second->references_ != 0 || !found->second->is_only_cached());
+}
+
+bool InodeTable::is_pinned(BlockNo address) const {
+  const auto found = inodes_.find(address);
+  return found != inodes_.end() && found->second->iopen.held();
+}
+
+void InodeTable::unpin_directory(BlockNo address) {
+  const auto found = inodes_.find(address);
+  if (found != inodes_.end() && found->second->is_directory_ && !is_in_use(address)) found->second->iopen.release();
 }
 
 void InodeTable::unpin_all() {

@@ -93,6 +93,7 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   std::uint64_t formal_number_;
   GlockRef glock_;
   std::uint32_t references_ = 0;
+  bool is_directory_ = false;  ///< when its dinode was last read
 };
 
 /// An inode whose glock is held and whose dinode block is in memory. Movable; releases the glock when destroyed.
@@ -199,6 +200,11 @@ class InodeTable {
   std::vector<InodeRef> dirty_inodes();
   /// Every inode that this node may have to free: known to have no links, or wanted free by another node. By address.
   std::vector<InodeRef> unlinked_inodes();
+  /// These three do not count as a use. An inode is in use if more than the kernel's cache refers to it.
+  bool is_in_use(BlockNo address) const;
+  bool is_pinned(BlockNo address) const;
+  /// If that is an unused directory, other nodes may free it from now on. It is verified at its next use.
+  void unpin_directory(BlockNo address);
   /// No inode has references any more: other nodes may free them.
   void unpin_all();
   /// The inode was freed, or the mount ends: nothing keeps it in the table but references.

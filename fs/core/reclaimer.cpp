@@ -242,12 +242,23 @@ Task<void> Reclaimer::look_again() {
     co_await reclaim_left_over(address);
 }
 
-Task<void> Reclaimer::sweep() {
-  auto visit = [this](BlockNo address) -> Task<Result<>> { return reclaim_one_left_over(address); };
-  Result<> swept = co_await fs_.allocator().for_each_unlinked(visit);
-  if (!swept && !volume_.withdrawn && !is_left_to_others(swept.error())) {
+Task<bool> Reclaimer::sweep(std::function<bool()> must_stop) {
+  const Result<> swept = co_await fs_.allocator().for_each_unlinked(
+      std::bind_front(&Reclaimer::reclaim_one_left_over, this), std::move(must_stop));
+  if (!swept && swept.error().code() == ECANCELED) co_return false;
+  report_sweep(swept);
+  co_return true;
+}
+
+Task<void> Reclaimer::sweep_held_groups() {
+  if (closed_ || !volume_.writable()) co_return;
+  report_sweep(
+      co_await fs_.allocator().for_each_held_unlinked(std::bind_front(&Reclaimer::reclaim_one_left_over, this)));
+}
+
+void Reclaimer::report_sweep(const Result<>& swept) const {
+  if (!swept && !volume_.withdrawn && !is_left_to_others(swept.error()))
     volume_.log.warning("cannot scan for unlinked inodes: {}", swept.error().describe());
-  }
 }
 
 bool Reclaimer::view_changed() {

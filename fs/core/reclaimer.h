@@ -12,6 +12,7 @@
 
 #include <cstdint>
 #include <deque>
+#include <functional>
 #include <set>
 #include <span>
 #include <vector>
@@ -43,8 +44,10 @@ class Reclaimer {
   void found(std::span<const BlockNo> unlinked);
   /// Another node wants to free the inode.
   void wanted_by_another(BlockNo address);
-  /// Scans all bitmaps for unlinked inodes that dead nodes had open.
-  Task<void> sweep();
+  /// Scans all bitmaps for unlinked inodes that dead nodes had open. Returns false if `must_stop` has ended that early.
+  Task<bool> sweep(std::function<bool()> must_stop);
+  /// The same for the groups whose unlinked inodes another node's sweep() cannot see on the disk yet.
+  Task<void> sweep_held_groups();
   /// Recent callbacks may have been lost in the view change. So this node retries the inodes that it recently left to
   /// other nodes, which notifies them again. Returns true if there are any, and the caller then calls look_again().
   bool view_changed();
@@ -65,6 +68,7 @@ class Reclaimer {
   Task<void> look_at_postponed();
   Task<Result<>> free_contents(const LockedInode& inode);
   Task<Result<bool>> may_free(Inode& inode, GlockHolder& iopen, Tries tries);
+  void report_sweep(const Result<>& swept) const;
   void leave_to_others(BlockNo address);
   Task<void> reclaim_left_over(BlockNo address);
   Task<Result<>> reclaim_one_left_over(BlockNo address);

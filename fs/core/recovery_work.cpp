@@ -14,6 +14,8 @@ namespace corral {
 namespace {
 /// The interval at which this node merges its deltas, even if no node asks (GFS2's statfs_quantum and quota_quantum).
 constexpr Duration kTotalsInterval = std::chrono::seconds(30);
+/// An unmount waits no longer for the scan for unlinked inodes. This decides only who completes it.
+constexpr Duration kLongestSweepAtEnd = std::chrono::seconds(2);
 }  // namespace
 
 RecoveryWork::RecoveryWork(Filesystem& filesystem, JournalId own_journal)
@@ -37,6 +39,7 @@ Task<void> RecoveryWork::begin(bool work_left) {
 
 Task<void> RecoveryWork::end() {
   ending_.set();
+  sweeps_until_ = std::min(sweeps_until_, fs_.volume().executor.now() + kLongestSweepAtEnd);
   co_await background_.join();
 }
 
@@ -140,7 +143,13 @@ Task<Result<>> RecoveryWork::take_over_project_changes(LockHow how) {
   co_return Result<>{};
 }
 
-void RecoveryWork::view_changed() {
+Task<void> RecoveryWork::sweep() {
+  const auto must_stop = [this] { return fs_.glocks().refusing() || fs_.volume().executor.now() >= sweeps_until_; };
+  if (!co_await fs_.reclaimer().sweep(must_stop)) has_work_left_ = true;
+}
+
+void RecoveryWork::view_changed(bool has_deaths) {
+  if (has_deaths) background_.spawn(fs_.reclaimer().sweep_held_groups());
   if (fs_.reclaimer().view_changed()) background_.spawn(fs_.reclaimer().look_again());
 }
 
@@ -164,7 +173,7 @@ Task<void> RecoveryWork::correct_root() {
 void RecoveryWork::reclaim_orphans() {
   if (fs_.journal() == nullptr) return;
   has_statfs_deltas_ = true;
-  background_.spawn(fs_.reclaimer().sweep());
+  background_.spawn(sweep());
   background_.spawn(merge_project_changes(LockHow::attempt_among_living));
 }
 

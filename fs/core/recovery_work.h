@@ -18,8 +18,10 @@ class RecoveryWork {
 
   /// Call this on a read-write mount, with the freeze glock. `work_left` means that nodes died before this mount.
   Task<void> begin(bool work_left);
-  /// Returns when all background work has stopped.
+  /// Returns when all background work has stopped. The scan of a large volume is cut short.
   Task<void> end();
+  /// True if it was, and the next mount has to repeat it.
+  bool has_work_left() const { return has_work_left_; }
 
   /// Call this after a dead node's journal is replayed, while its locks are still blocked. Invalidates cached copies of
   /// the replayed blocks, and then frees the node's unlinked inodes in the background.
@@ -27,7 +29,7 @@ class RecoveryWork {
   /// In the background, frees the unlinked inodes that no node has open, and merges dead nodes' statfs deltas.
   void reclaim_orphans();
   /// Recent messages may have been lost in the view change (Reclaimer::view_changed()).
-  void view_changed();
+  void view_changed(bool has_deaths);
 
   /// True if dead nodes may have left deltas in their statfs_change files.
   bool has_statfs_deltas() const { return has_statfs_deltas_; }
@@ -40,6 +42,7 @@ class RecoveryWork {
 
  private:
   Result<> invalidate_replayed(const ReplayReport& report);
+  Task<void> sweep();
   Task<void> maintain_statfs();
   Task<Result<>> merge_deltas_of_others();
   Task<void> merge_project_changes(LockHow how);
@@ -51,6 +54,8 @@ class RecoveryWork {
   bool has_statfs_deltas_ = false;
   bool project_merge_failed_ = false;
   bool root_shown_as_it_was_ = false;  ///< while a dead node holds its glock
+  bool has_work_left_ = false;
+  Time sweeps_until_ = Time::max();
   Event ending_;
   Scope background_;
 };

@@ -221,9 +221,14 @@ Task<void> ClusterNode::run_hook_and_enter_view(Member dead) {
 
 void ClusterNode::enter_view() {
   view_.unrecovered.assign(incarnation_.unrecovered.begin(), incarnation_.unrecovered.end());
+  // A node announces its departure only when its journal is clean, so nothing waits until it has freed its slot.
+  if (incarnation_.membership) {
+    const cluster::KnownIncarnations& known = incarnation_.membership->core().node().incarnations;
+    std::erase_if(view_.unrecovered, [&known](Member gone) { return known.is_leaving(gone); });
+  }
   incarnation_.lock_manager->enter_view(view_);
   notices_->enter_view(view_);
-  if (Filesystem* mounted = recovery_.filesystem()) mounted->recovery_work().view_changed();
+  if (Filesystem* mounted = recovery_.filesystem()) mounted->recovery_work().view_changed(!view_.unrecovered.empty());
 }
 
 /// What the node cannot go on without.

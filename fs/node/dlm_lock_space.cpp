@@ -11,10 +11,15 @@ namespace corral {
 
 namespace {
 constexpr std::size_t kDigitsOfBlock = 2;  ///< of a block's number, that tell the family's blocks apart
-constexpr std::uint64_t kFamilyBlocks = 256;
 /// A node that waits for a family waits no longer for the other one's glocks to come down together.
 constexpr Duration kLongestLyingDown = std::chrono::milliseconds(250);
 constexpr Duration kBetweenLooks = std::chrono::milliseconds(5);
+
+/// A family that this node writes in is promoted if the others have left it. They release idle glocks within three
+/// minutes (fs/core/idle_glocks.h), so that is tried after so many calls of tidy() without a callback, and again after
+/// twice, and after each multiple of four times as many.
+constexpr std::uint32_t kQuietRounds = 8;
+constexpr std::size_t kMostPromotions = 4096;
 
 constexpr std::array kFamilyTypes{GlockType::inode, GlockType::iopen, GlockType::data};
 
@@ -121,6 +126,8 @@ struct DlmLockSpace::Family final : dlm::LockListener {
       : space(in), number(of), lock(in.manager_, family_resource(of), this), changed(in.executor_) {}
   void blocking(dlm::Lock&, dlm::Mode requested) override {
     others_want = std::max(others_want, requested);
+    spare = false;
+    quiet_rounds = 0;
     space.attend(*this);
   }
   /// No other node has a glock of the family.
@@ -134,7 +141,8 @@ struct DlmLockSpace::Family final : dlm::LockListener {
   /// No other node is to give up anything for what is under way.
   bool only_guesses() const { return changes == guesses; }
   bool unused() const {
-    return changes == 0 && std::ranges::all_of(modes, [](GlockMode mode) { return mode == GlockMode::unlocked; });
+    return changes == 0 && !spare &&
+           std::ranges::all_of(modes, [](GlockMode mode) { return mode == GlockMode::unlocked; });
   }
   GlockMode& mode_of(GlockName name) {
     const auto type = std::ranges::find(kFamilyTypes, name.type) - kFamilyTypes.begin();
@@ -159,6 +167,10 @@ struct DlmLockSpace::Family final : dlm::LockListener {
   std::size_t writers = 0;                                             ///< of them, to more than shared
   std::size_t guesses = 0;  ///< of them, for which no other node is to give up anything
   dlm::Mode others_want = dlm::Mode::null;
+  std::uint32_t quiet_rounds = 0;
+  bool spare = false;  ///< wanted in EX, even without glocks
+  bool was_written = false;
+  bool is_promotion_due = false;
   bool tended = false;      ///< the lock is changing
   bool lying_down = false;  ///< not yet: its glocks come down to shared, if no request here wants more
   Result<> outcome;         ///< once it is an error, the lock can neither be had nor be shared
@@ -195,6 +207,8 @@ Task<LockAnswer> DlmLockSpace::change_inherited(GlockName name, GlockMode wanted
 }
 
 void DlmLockSpace::tell_client(GlockName name, GlockMode wanted) {
+  if (const auto family = families_.find(name.number / kFamilyBlocks); family != families_.end() && has_family(name))
+    family->second->quiet_rounds = 0;
   if (paused_ || inherited_.contains(name))
     kept_back_.emplace_back(name, wanted);
   else if (client_ != nullptr)
@@ -261,6 +275,7 @@ Task<LockAnswer> DlmLockSpace::change_in_family(GlockName name, GlockMode held, 
   ++family.changes;
   family.writers += writes;
   family.guesses += guesses;
+  family.was_written |= writes != 0;
   do {
     attend(family);
     // An attempt waits as well: a node that has the family shares it, whatever it does with its glocks.
@@ -288,7 +303,7 @@ Task<LockAnswer> DlmLockSpace::change_in_family(GlockName name, GlockMode held, 
 
 void DlmLockSpace::attend(Family& family) {
   if (family.tended || leaving_) return;
-  const bool due = family.lock.granted() ? family.unused() || family.must_make_way() : true;
+  const bool due = family.lock.granted() ? family.unused() || family.must_make_way() || family.is_promotion_due : true;
   if (due) tending_.spawn(tend(family));
 }
 
@@ -301,9 +316,13 @@ Task<void> DlmLockSpace::tend(Family& family) {
       family.outcome = co_await family.lock.release();
     } else if (!family.lock.granted()) {
       family.outcome = co_await enter(family);
+      family.spare &= family.alone();
       if (family.outcome && !family.lock.granted()) break;
     } else if (family.must_make_way()) {
+      family.spare = false;
       family.outcome = co_await make_way(family);
+    } else if (std::exchange(family.is_promotion_due, false)) {
+      family.outcome = co_await promote(family);
     } else {
       break;
     }
@@ -319,7 +338,7 @@ Task<Result<>> DlmLockSpace::enter(Family& family) {
   family.others_want = Mode::null;
   CO_TRY(bool entered, co_await acquire_at_once(family.lock, Mode::exclusive));
   for (const Mode mode : {Mode::protected_read, Mode::concurrent_write}) {
-    if (entered || !family.only_guesses()) break;
+    if (entered || !family.only_guesses() || family.changes == 0) break;
     CO_TRY(entered, co_await acquire_at_once(family.lock, mode));
   }
   if (entered || family.only_guesses()) co_return Result<>();
@@ -376,6 +395,48 @@ Task<bool> DlmLockSpace::lie_down(Family& family) {
   }
   family.lying_down = false;
   co_return left.empty() && family.writers == 0;
+}
+
+/// Makes the family this node's own again, if no other node has it. Its glocks then need no locks, and no master.
+Task<Result<>> DlmLockSpace::promote(Family& family) {
+  if (family.changes != 0 || family.alone()) co_return Result<>();
+  const bool has_locks = !family.all_read();
+  family.others_want = dlm::Mode::null;
+  CO_TRY(const bool is_alone, co_await acquire_at_once(family.lock, dlm::Mode::exclusive));
+  if (!is_alone || !has_locks) co_return Result<>();
+  Scope releases(executor_);
+  for (const GlockName name : family.names_where([](GlockMode mode) { return mode != GlockMode::unlocked; }))
+    releases.spawn(drop_own_lock(name, family.mode_of(name)));
+  co_await releases.join();
+  co_return Result<>();
+}
+
+/// A failure means that the node is out, and its locks with it.
+Task<void> DlmLockSpace::drop_own_lock(GlockName name, GlockMode mode) {
+  co_await change_lock(name, mode, GlockMode::unlocked, LockHow::wait, {});
+}
+
+void DlmLockSpace::set_spare(std::uint64_t block, bool spare) {
+  if (leaving_ || (!spare && !families_.contains(block / kFamilyBlocks))) return;
+  Family& family = family_of({GlockType::inode, block});
+  family.spare = spare && (family.alone() || !family.lock.granted());
+  attend(family);
+}
+
+void DlmLockSpace::tidy() {
+  if (paused_ || leaving_ || !inherited_.empty()) return;
+  std::vector<Family*> due;
+  for (const auto& [number, family] : families_) {
+    if (family->alone() || !family->was_written || due.size() == kMostPromotions) continue;
+    const std::uint32_t rounds = ++family->quiet_rounds;
+    if (rounds == kQuietRounds || rounds == 2 * kQuietRounds || rounds % (4 * kQuietRounds) == 0)
+      due.push_back(family.get());
+  }
+  for (Family* family : due) {
+    family->is_promotion_due = true;
+    attend(*family);
+  }
+  manager_.forget_unused(kGlocks);
 }
 
 /// Gets the lock of a glock that this node has granted itself. No other node can have it, not even a dead one.

@@ -68,6 +68,9 @@ class DlmLockSpace final : public LockSpace {
   void set_client(LockClient* client) override { client_ = client; }
   Task<LockAnswer> change(GlockName name, GlockMode held, GlockMode wanted, LockHow how, LockValue value) override;
   bool unshared(GlockName name) const override;
+  void set_spare(std::uint64_t block, bool spare) override;
+  void tidy() override;
+  std::size_t nodes() const override { return manager_.view().members.size(); }
   /// What waits for the family's lock goes on: that is soon over.
   void cancel(GlockName name) override;
   bool certain() const override { return lease_.certain(); }
@@ -119,6 +122,8 @@ class DlmLockSpace final : public LockSpace {
   Task<Result<>> enter(Family& family);
   Task<Result<>> make_way(Family& family);
   Task<bool> lie_down(Family& family);
+  Task<Result<>> promote(Family& family);
+  Task<void> drop_own_lock(GlockName name, GlockMode mode);
   Task<void> claim(GlockName name, GlockMode mode, Result<>& outcome);
 
   Executor& executor_;

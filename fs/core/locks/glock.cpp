@@ -73,6 +73,7 @@ bool Glock::admit_now(GlockMode mode) {
 
 void Glock::leave(GlockMode mode) {
   use_.leave(mode, now());
+  idleness_ = Idleness::used;
   advance();
 }
 

@@ -36,6 +36,7 @@
 #include "base/task.h"
 #include "fs/core/locks/glock_use.h"
 #include "fs/core/locks/lock_space.h"
+#include "fs/core/locks/peers.h"
 #include "journal/block_cache.h"
 
 namespace corral {
@@ -67,6 +68,15 @@ class [[nodiscard]] GlockHolder {
   GlockRef glock_;
   GlockMode mode_ = GlockMode::shared;
   bool keeps_data_version_ = false;
+};
+
+/// What this node has learned about the other nodes' handles of a file. They take the inode glock to open or resize the
+/// file, so all of it is dropped when this node's mode changes.
+struct PeerHandles {
+  std::optional<NodeSet> audience;  ///< in EX: the nodes that have the file open
+  std::uint32_t version = 0;        ///< counts the changes of the mode
+  bool has_no_writer = false;       ///< for speed only
+  bool have_size = false;           ///< in PR: every open handle's i_size is the file's size
 };
 
 class Glock : public boost::intrusive::list_base_hook<> {
@@ -117,6 +127,18 @@ class Glock : public boost::intrusive::list_base_hook<> {
   bool wanted_elsewhere() const { return demote_to_.has_value(); }
   /// True if other nodes have waited for longer than the hold time: a holder should let go and queue again.
   bool overdue() const { return demote_to_.has_value() && now() >= kept_until(); }
+  PeerHandles& peer_handles() { return peer_handles_; }
+
+  // For fs/core/idle_glocks.h.
+
+  /// This node has changed the file, apart from its access time, or uses the resource group.
+  void set_worked_on() { is_worked_on_ = true; }
+  bool is_worked_on() const { return is_worked_on_; }
+  Time used_at() const { return use_.used_at(); }
+  /// How far an idle inode's release has got. Each holder resets it.
+  enum class Idleness : std::uint8_t { used, released, evicting, kept };
+  Idleness idleness() const { return idleness_; }
+  void set_idleness(Idleness idleness) { idleness_ = idleness; }
 
  private:
   friend class GlockTable;
@@ -167,6 +189,7 @@ class Glock : public boost::intrusive::list_base_hook<> {
 
   // The node's mode
   void other_wants(GlockMode wanted);
+  void forget_peer_handles() { peer_handles_ = {.audience = {}, .version = peer_handles_.version + 1}; }
   /// How long other nodes wait for it, as it is used now.
   Time kept_until() const;
   bool must_change() const;
@@ -183,7 +206,10 @@ class Glock : public boost::intrusive::list_base_hook<> {
   std::uint32_t references_ = 0;
   GlockUse use_;
   WaitList queue_;
+  PeerHandles peer_handles_;
   bool unneeded_ = false;
+  bool is_worked_on_ = false;
+  Idleness idleness_ = Idleness::used;
 
   GlockMode node_mode_;
   bool changing_ = false;               ///< node_mode_ is on its way to another: no request is granted
@@ -217,6 +243,15 @@ class GlockTable final : public LockClient {
   /// All references and cached blocks must have gone.
   ~GlockTable() override;
   GlockRef get(GlockType type, std::uint64_t number);
+  /// Null if there is none. Unlike get(), this does not count as a use.
+  const Glock* find(GlockName name) const;
+  /// Visits about so many glocks from `position` on, and advances that. Returns false at the end. If the table grows
+  /// between two calls, some glocks are missed or visited twice. The visitor must not add or remove one.
+  bool visit(std::size_t& position, std::size_t count, const std::function<void(Glock&)>& visitor);
+  /// Begins to give the glock up, unless it is held or waited for.
+  void release(GlockName name);
+  /// The glocks whose mode is changing.
+  std::size_t changes() const { return changes_ != nullptr ? changes_->running() : 0; }
   LockSpace& lock_space() { return lock_space_; }
   /// True if other nodes may share the volume.
   bool clustered() const { return standing_mode_ != GlockMode::exclusive; }
@@ -233,6 +268,8 @@ class GlockTable final : public LockClient {
   /// Another node wants to free the inode, or memory is short: the upper layer should let go of what it does not use.
   /// Must not wait.
   std::function<void(BlockNo inode)> on_free_wanted;
+  /// The same for an inode that has been idle for long. Returns false if the upper layer has to be asked again later.
+  std::function<bool(BlockNo inode)> on_idle;
 
   /// True if demoting the file's data glock would cost the kernel its pages of an open file.
   std::function<bool(BlockNo inode)> has_dirtiable_pages;

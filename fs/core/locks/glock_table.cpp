@@ -42,6 +42,24 @@ GlockRef GlockTable::get(GlockType type, std::uint64_t number) {
   return GlockRef(glock.get());
 }
 
+const Glock* GlockTable::find(GlockName name) const {
+  const auto found = glocks_.find(name);
+  return found != glocks_.end() ? found->second.get() : nullptr;
+}
+
+bool GlockTable::visit(std::size_t& position, std::size_t count, const std::function<void(Glock&)>& visitor) {
+  for (const std::size_t end = std::min(position + count, glocks_.bucket_count()); position < end; ++position)
+    for (auto entry = glocks_.begin(position); entry != glocks_.end(position); ++entry)
+      visitor(*entry->second);
+  return position < glocks_.bucket_count();
+}
+
+void GlockTable::release(GlockName name) {
+  const Glock* found = find(name);
+  if (found == nullptr || found->held_by_anyone() || found->contended() || found->changing_ || settled_) return;
+  get(name.type, name.number)->other_wants(GlockMode::exclusive);
+}
+
 void GlockTable::abandon() {
   lock_space_.set_client(nullptr);
   changes_.reset();

@@ -2,6 +2,7 @@
 /// supplies the time.
 #pragma once
 
+#include <algorithm>
 #include <cstdint>
 #include <optional>
 #include <string>
@@ -59,6 +60,8 @@ class GlockUse {
   /// The node was granted a higher mode.
   void granted(Time now) { granted_at_ = now; }
   Time granted_at() const { return granted_at_; }
+  /// When a holder last left, or the node was granted a higher mode.
+  Time used_at() const { return std::max(granted_at_, idle_since_); }
   /// Treats the grant like a change, so that the write it was requested for has time to arrive.
   void expect_change() { changed_before_ = granted_at_; }
   /// Between these two calls a writer finishes its change without holding the glock. It counts as active.

@@ -48,6 +48,9 @@ inline constexpr GlockName kFreezeRecordGlock{GlockType::nondisk, 5};
 /// know all (shared_totals.h). Corral's own.
 inline constexpr GlockName kTotalsGlock{GlockType::nondisk, 6};
 
+/// The inode, iopen and data glocks of so many neighbouring blocks are a family (fs/node/dlm_lock_space.h).
+inline constexpr std::uint64_t kFamilyBlocks = 256;
+
 /// True if two nodes may have the modes at the same time.
 constexpr bool compatible(GlockMode a, GlockMode b) {
   if (a == GlockMode::unlocked || b == GlockMode::unlocked) return true;
@@ -115,6 +118,12 @@ class LockSpace {
   virtual Task<LockAnswer> change(GlockName name, GlockMode held, GlockMode wanted, LockHow how, LockValue value) = 0;
   /// True if any change of the lock is granted at once, for it is known that no other node has it.
   virtual bool unshared(GlockName) const { return false; }
+  /// Has the block's family become unshared() if no other node uses it, and stay so even without glocks.
+  virtual void set_spare(std::uint64_t /*block*/, bool /*spare*/) {}
+  /// Called twice a minute. Drops the dependencies on other nodes that are no longer needed.
+  virtual void tidy() {}
+  /// The members of the cluster.
+  virtual std::size_t nodes() const { return 1; }
   /// What a waiting change() has asked for is not wanted any more: it ends as denied, unless it is granted first.
   virtual void cancel(GlockName name) = 0;
   /// False while this node cannot tell whether its locks are still its own: it may have been fenced, and others have

@@ -111,6 +111,7 @@ Task<void> ModeChange::promote(GlockMode wanted) {
 void ModeChange::note_granted(GlockMode mode, const LockValue& value) {
   glock_.node_mode_ = mode;
   glock_.value_ = value;
+  glock_.forget_peer_handles();
   glock_.use_.granted(glock_.now());
 }
 
@@ -145,6 +146,7 @@ Task<void> ModeChange::demote(GlockMode to) {
     co_return;
   }
   ++table_.counters_.demotes;
+  glock_.forget_peer_handles();
   const LockAnswer reply =
       co_await table_.lock_space_.change(glock_.name_, glock_.node_mode_, to, LockHow::wait, glock_.value_);
   glock_.changing_ = false;
@@ -158,6 +160,7 @@ Task<void> ModeChange::demote(GlockMode to) {
 
 void ModeChange::note_demoted(GlockMode mode) {
   glock_.node_mode_ = mode;
+  glock_.forget_peer_handles();
   // A demote to a mode that is still held does not predict the next request.
   if (mode == GlockMode::unlocked) {
     glock_.use_.lose_data();

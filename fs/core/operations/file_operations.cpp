@@ -53,6 +53,7 @@ Task<Result<FileOperations::OpenedFile>> FileOperations::open(BlockNo inode, int
   }
   ++locked.inode().opens;
   if (writes) ++locked.inode().writers;
+  if (exclusive) fs_.allocator().expect_allocations();
   co_return OpenedFile{.access_is_due = attributes_.access_is_due(locked),
                        .size_bytes = locked.size_bytes(),
                        .changed_at = attributes_of(locked.dinode(), fs_.volume().geometry).ctime};

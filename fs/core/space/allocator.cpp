@@ -15,6 +15,8 @@ constexpr std::uint32_t kGoodRun = 128;
 /// Each full group that a search has read lets it read so many more headers at once.
 constexpr std::size_t kHeadersAheadPerGroup = 8;
 constexpr std::size_t kMostHeadersAhead = 128;
+/// The search for unlinked dinodes reads so many groups at a time.
+constexpr std::size_t kGlimpsedAtOnce = 32;
 
 template <class T>
 bool is_no_space(const Result<T>& result) {
@@ -39,6 +41,7 @@ Allocator::Impl::Impl(Allocator& owner, Volume& context)
       volume(context),
       tree(context, owner),
       groups(context),
+      spares(context, groups),
       statfs(context),
       totals(context, statfs),
       quota(context, owner, tree),
@@ -67,6 +70,7 @@ Task<Result<>> Allocator::open(SystemFiles files) {
 Task<void> Allocator::close() {
   impl_->closing = true;
   impl_->work.set();
+  co_await impl_->spares.close();
   co_await impl_->background.join();
   impl_->quota.close();
   impl_->statfs.close();
@@ -78,7 +82,16 @@ void Allocator::note_commit() {
 }
 
 void Allocator::forget_group(BlockNo header) {
+  impl_->spares.forget(header);
   impl_->groups.forget(header);
+}
+
+void Allocator::expect_allocations() {
+  impl_->spares.expect_allocations(impl_->recent_group());
+}
+
+void Allocator::stop_taking_spares() {
+  impl_->spares.stop();
 }
 
 Task<void> Allocator::forget_system_file(BlockNo inode) {
@@ -172,6 +185,7 @@ Release Allocator::Impl::make_release(std::vector<Release::State::Part> parts, s
       release.state_->damaged_groups.push_back(extents[i].index);
       continue;
     }
+    parts[i].use.set_worked_on();
     auto& blocks = parts[i].bitmap_blocks;
     blocks.push_back(0);  // the header
     for (const Extent& extent : extents[i].extents) {
@@ -195,6 +209,7 @@ Allotment Allocator::Impl::make_allotment(GroupUse use, const AllotmentRequest& 
   auto state = std::make_unique<Allotment::State>(*this, request);
   state->reserved = request.blocks + std::min(request.wished, group.available() - request.blocks);
   group.reserve(state->reserved);
+  use.set_worked_on();
   state->use = std::move(use);
   state->log_blocks =
       1 + std::min(state->reserved, group.length_blocks() - 1) + StatfsCounters::kLogBlocks + quota.log_blocks();
@@ -235,7 +250,17 @@ std::size_t Allocator::Impl::first_candidate(const AllotmentRequest& request) {
   std::size_t index = groups.count();
   if (request.window != nullptr) index = groups.find(request.window->next);
   if (index == groups.count()) index = groups.find(request.goal);
-  if (index < groups.count()) return index;
+  if (index == groups.count()) index = recent_group();
+  const auto has_room = [&](const ResourceGroup& group) {
+    const Time now = volume.clock.recent();
+    return group.may_allocate(now) && group.room_bound() >= request.blocks && is_roomy(group, request, now);
+  };
+  if (!volume.glocks.clustered()) return index;
+  return spares.choose(index, request.dinodes != 0 ? std::optional(request.goal) : std::nullopt, std::cref(has_room))
+      .value_or(index);
+}
+
+std::size_t Allocator::Impl::recent_group() {
   if (!recent) {
     // Nodes begin in different places, so that they rarely meet: the golden ratio spreads any number of them.
     const std::uint64_t fraction = volume.journal->id().value * std::uint64_t{0x9E3779B9} % (1ull << 32);
@@ -279,6 +304,7 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::find_group(AllotmentReq
     prepared.second = make_release(std::move(locked.parts), extents);
     prepared.first = make_allotment(std::move(locked.candidate), request);
     if (!groups.at(index).contains(request.goal)) recent = index;
+    if (choice == Choice::apart) spares.note_allocation(index, request.dinodes != 0);
     co_return prepared;
   }
   if (!picky) groups.tighten_most_free();
@@ -380,26 +406,52 @@ Task<Result<ondisk::BlockState>> Allocator::state_of(BlockNo block) {
   co_return use->bitmap().state_of(use->index_of(block));
 }
 
-Task<Result<>> Allocator::for_each_unlinked(std::function<Task<Result<>>(BlockNo)> visit) {
-  CO_TRY_VOID(co_await impl_->groups.refresh());
-  for (std::size_t index = 0; index < impl_->groups.count(); ++index) {
+/// Memory is consulted first, because a group that this node gives up meanwhile is written before.
+Task<void> Allocator::Impl::look_for_unlinked(std::size_t index, std::vector<std::size_t>& suspects) {
+  if (!groups.at(index).has_unlinked()) {
+    const std::optional<ResourceGroups::Glimpse> seen = co_await groups.glimpse(index, true);
+    if (seen && !seen->has_unlinked) co_return;
+  }
+  suspects.push_back(index);
+}
+
+Task<Result<>> Allocator::Impl::visit_unlinked(std::vector<std::size_t> suspects, const UnlinkedVisitor& visit) {
+  std::ranges::sort(suspects);
+  for (const std::size_t index : suspects) {
     std::vector<BlockNo> found;
     {
-      // Most groups of a large volume hold no dinodes: their headers say so.
-      CO_TRY(GroupUse use, co_await impl_->use_candidate(index, ResourceGroups::kHeaderOnly));
-      if (!use.held() || use->known_without_dinodes()) continue;
-      auto with_bitmaps = co_await impl_->groups.use(index, 0, true);
-      if (is_unusable_group(with_bitmaps)) continue;
-      CO_TRY(const GroupUse loaded, std::move(with_bitmaps));
-      for (std::uint32_t at = 0; at < loaded->blocks(); ++at) {
-        at = loaded->bitmap().find_state(ondisk::BlockState::unlinked, at);
-        if (at < loaded->blocks()) found.push_back(loaded->block_at(at));
+      CO_TRY(const GroupUse use, co_await use_candidate(index, 0));
+      for (std::uint32_t at = 0; use.held() && at < use->blocks(); ++at) {
+        at = use->bitmap().find_state(ondisk::BlockState::unlinked, at);
+        if (at < use->blocks()) found.push_back(use->block_at(at));
       }
     }
-    for (BlockNo block : found)
+    for (const BlockNo block : found)
       CO_TRY_VOID(co_await visit(block));
   }
   co_return Result<>{};
+}
+
+Task<Result<>> Allocator::for_each_unlinked(UnlinkedVisitor visit, std::function<bool()> must_stop) {
+  CO_TRY_VOID(co_await impl_->groups.refresh());
+  for (std::size_t index = 0; index < impl_->groups.count();) {
+    if (index != 0 && must_stop && must_stop()) co_return fail(ECANCELED);
+    std::vector<std::size_t> suspects;
+    Scope looks(impl_->volume.executor);
+    for (const std::size_t end = std::min(index + kGlimpsedAtOnce, impl_->groups.count()); index < end; ++index)
+      looks.spawn(impl_->look_for_unlinked(index, suspects));
+    co_await looks.join();
+    CO_TRY_VOID(co_await impl_->visit_unlinked(std::move(suspects), visit));
+  }
+  co_return Result<>{};
+}
+
+Task<Result<>> Allocator::for_each_held_unlinked(UnlinkedVisitor visit) {
+  std::vector<std::size_t> suspects;
+  for (std::size_t index = 0; index < impl_->groups.count(); ++index)
+    if (impl_->groups.at(index).has_unlinked()) suspects.push_back(index);
+  co_await impl_->volume.executor.yield();  // do not re-enter the caller
+  co_return co_await impl_->visit_unlinked(std::move(suspects), visit);
 }
 
 std::uint64_t Allocator::usable_of(std::uint64_t free_blocks) const {

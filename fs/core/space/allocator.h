@@ -167,6 +167,9 @@ class Allocator {
   /// The same of an inode's glock. Before the resource index is given up the device's size is looked at anew: the other
   /// node may be about to make the volume larger, and this node must be able to follow what then points there.
   Task<void> forget_system_file(BlockNo inode);
+  /// A file is open for writing, so it is time to take spare groups (spare_groups.h).
+  void expect_allocations();
+  void stop_taking_spares();
   /// A commit of the journal is stable: with -o discard, what it freed is discarded now.
   void note_commit();
   /// Lets go of what was read and is not in use, to give memory back.
@@ -204,9 +207,14 @@ class Allocator {
   /// What they have for the headers of the log.
   LogHeaderExtras header_extras() const;
 
-  /// Calls `visit` for every dinode in state unlinked of the resource groups, to free what a crash left (at mount, and
-  /// for a dead node). `visit` may allocate and free. Corrupt and unreadable groups are skipped.
-  Task<Result<>> for_each_unlinked(std::function<Task<Result<>>(BlockNo)> visit);
+  /// Calls `visit` for every dinode in state unlinked, to free what a crash has left. `visit` may allocate and free.
+  /// Corrupt and unreadable groups are skipped. The disk is searched without locks, and only groups with such dinodes
+  /// are locked. So those that another node has yet to write are left to its for_each_held_unlinked(). Fails with
+  /// ECANCELED if `must_stop` has returned true.
+  using UnlinkedVisitor = std::function<Task<Result<>>(BlockNo)>;
+  Task<Result<>> for_each_unlinked(UnlinkedVisitor visit, std::function<bool()> must_stop = {});
+  /// The same for the groups in which this node has seen any, as of this call.
+  Task<Result<>> for_each_held_unlinked(UnlinkedVisitor visit);
   /// FITRIM: discards free extents of at least `minimum_bytes` within the byte range; returns bytes discarded. One
   /// resource group at a time, which is let go between two extents where another node waits for it. EOPNOTSUPP where
   /// the device cannot discard, EINVAL for a range with no block in it, ECANCELED when it was stopped before its end.

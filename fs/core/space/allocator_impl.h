@@ -17,6 +17,7 @@
 #include "fs/core/space/quota_table.h"
 #include "fs/core/space/resource_groups.h"
 #include "fs/core/space/shared_totals.h"
+#include "fs/core/space/spare_groups.h"
 #include "fs/core/space/statfs_counters.h"
 
 namespace corral {
@@ -113,6 +114,9 @@ struct Allocator::Impl {
   Allotment make_allotment(GroupUse use, const AllotmentRequest& request);
   Release make_release(std::vector<Release::State::Part> parts, std::span<const GroupExtents> extents);
   std::size_t first_candidate(const AllotmentRequest& request);
+  std::size_t recent_group();
+  Task<void> look_for_unlinked(std::size_t index, std::vector<std::size_t>& suspects);
+  Task<Result<>> visit_unlinked(std::vector<std::size_t> suspects, const UnlinkedVisitor& visit);
   void change_statfs(Transaction& transaction, std::int64_t free, std::int64_t dinodes);
   Task<void> run_worker();
 
@@ -159,6 +163,7 @@ struct Allocator::Impl {
   Volume& volume;
   MetadataTree tree;
   ResourceGroups groups;
+  SpareGroups spares;
   StatfsCounters statfs;
   SharedTotals totals;
   QuotaTable quota;

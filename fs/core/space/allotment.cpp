@@ -51,8 +51,10 @@ Result<Extent> Allotment::take_blocks(Transaction& transaction, std::uint32_t wa
 
 Result<BlockNo> Allotment::set_dinode_aside() {
   CHECK_INVARIANT(available() > 0 && !state_->aside);
-  const BlockRun run = state_->choose(1, nullptr);
+  const bool is_provisioned = !state_->provisioned.empty();
+  BlockRun run = state_->choose(1, nullptr);
   if (run.length == 0) return state_->none_found();
+  if (!is_provisioned) run = state_->impl.spares.place_dinode(state_->use.index(), run).value_or(run);
   ResourceGroup& group = state_->use.group();
   group.unreserve(1);
   --state_->reserved;

@@ -36,15 +36,10 @@ const char* name_of(ondisk::BlockState state) {
 
 }  // namespace
 
-ResourceGroup::ResourceGroup(const ondisk::ResourceGroupIndexEntry& entry)
-    : GroupArea(entry), last_free_(entry.data), last_dinodes_(entry.data) {}
+ResourceGroup::ResourceGroup(const ondisk::ResourceGroupIndexEntry& entry) : GroupArea(entry), last_free_(entry.data) {}
 
 std::uint32_t ResourceGroup::room_bound() const {
   return loaded_ ? available() : last_free_;
-}
-
-bool ResourceGroup::known_without_dinodes() const {
-  return (loaded_ ? header().dinodes.value() : last_dinodes_) == 0;
 }
 
 Task<Result<>> ResourceGroup::load(BlockCache& cache, BlockOwner& owner, std::uint32_t least_free) {
@@ -71,7 +66,6 @@ Task<Result<>> ResourceGroup::read(BlockCache& cache, BlockOwner& owner, std::ui
   const auto& disk = first->as<ondisk::ResourceGroup>();
   last_free_ = free_as_read_ = disk.free;
   counted_ = true;
-  last_dinodes_ = disk.dinodes;
   no_allocate_ = (disk.flags & ondisk::kRgrpNoAllocate) != 0;
   if (last_free_ < least_free) co_return Result<>{};
 
@@ -105,7 +99,7 @@ Result<> ResourceGroup::check_counts(const Loaded& loaded) const {
 void ResourceGroup::unload() {
   CHECK_INVARIANT(loaded_ && loaded_->reserved == 0);
   last_free_ = header().free;
-  last_dinodes_ = header().dinodes;
+  had_unlinked_ = has_unlinked();
   loaded_.reset();
 }
 
@@ -120,7 +114,7 @@ void ResourceGroup::forget(Time now) {
   loaded_.reset();
   last_free_ = blocks();
   counted_ = false;
-  last_dinodes_ = blocks();
+  had_unlinked_ = false;
   no_allocate_ = false;
 }
 

@@ -51,8 +51,8 @@ class ResourceGroup : public GroupArea {
   bool is_counted() const { return counted_; }
   /// A hint: the group had fewer free blocks when this node last gave it up.
   bool was_short_of(std::uint32_t blocks) const { return times_forgotten_ != 0 && remembered_.free < blocks; }
-  /// True if the group was looked at and had no dinodes (unlinked ones included).
-  bool known_without_dinodes() const;
+  /// True if this node has seen unlinked dinodes in it since it got the glock. The disk may not show them yet.
+  bool has_unlinked() const { return loaded_ ? loaded_->unlinked != 0 : had_unlinked_; }
 
   // Loaded contents
 
@@ -147,13 +147,13 @@ class ResourceGroup : public GroupArea {
   template <class Change>
   void change_header(Transaction& transaction, Change change);
 
-  std::uint32_t last_free_;     ///< as last seen; all blocks before the first look
-  std::uint32_t last_dinodes_;  ///< likewise
+  std::uint32_t last_free_;  ///< as last seen; all blocks before the first look
   std::uint32_t free_as_read_ = 0;
   Remembered remembered_;
   std::uint64_t times_freed_ = 0;
   std::uint64_t times_forgotten_ = 0;
   bool counted_ = false;
+  bool had_unlinked_ = false;  ///< when it was unloaded
   bool no_allocate_ = false;
   bool damaged_ = false;
   Time unreadable_until_{};

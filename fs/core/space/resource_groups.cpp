@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cstring>
 
+#include "base/aligned_buffer.h"
 #include "base/ondisk/validate.h"
 #include "fs/core/system_inode.h"
 
@@ -28,6 +29,10 @@ ResourceGroup& GroupUse::group() const {
 
 bool GroupUse::overdue() const {
   return groups_->slots_[index_].active->glock->overdue();
+}
+
+void GroupUse::set_worked_on() const {
+  groups_->slots_[index_].active->glock->set_worked_on();
 }
 
 ResourceGroups::ResourceGroups(Volume& volume)
@@ -266,6 +271,26 @@ Task<void> ResourceGroups::count_ahead(std::size_t first, std::size_t groups) {
   const Time limit = volume_.executor.now() + kLongestCountAhead;
   while (attempts.running() != 0)
     if (!co_await done.wait_until(limit)) break;
+}
+
+Task<std::optional<ResourceGroups::Glimpse>> ResourceGroups::glimpse(std::size_t index, bool with_bitmaps) {
+  const ondisk::Geometry& geometry = volume_.geometry;
+  const BlockNo address = at(index).address();
+  AlignedBuffer blocks(geometry.block_size(), false);
+  if (!co_await volume_.device.read(geometry.offset_bytes(address), blocks.span())) co_return std::nullopt;
+  if (!ondisk::check_meta_header(blocks.span(), address, ondisk::MetaType::resource_group)) co_return std::nullopt;
+  const auto header = ondisk::view<ondisk::ResourceGroup>(blocks.span());
+  Glimpse seen{.free = header.free};
+  // Most groups of a large volume hold no dinodes.
+  if (!with_bitmaps || header.dinodes == 0) co_return seen;
+  blocks = AlignedBuffer(bytes_of(at(index)), false);
+  if (!co_await volume_.device.read(geometry.offset_bytes(address), blocks.span())) co_return std::nullopt;
+  for (std::uint32_t i = 0; i < at(index).length_blocks() && !seen.has_unlinked; ++i) {
+    const auto block = blocks.span().subspan(std::size_t{i} * geometry.block_size(), geometry.block_size());
+    const BitmapView bitmap(block.subspan(ondisk::bitmap_offset(i)));
+    seen.has_unlinked = bitmap.find(ondisk::BlockState::unlinked, 0) < bitmap.blocks();
+  }
+  co_return seen;
 }
 
 void ResourceGroups::tighten_most_free() {

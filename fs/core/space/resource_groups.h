@@ -51,6 +51,8 @@ class [[nodiscard]] GroupUse {
   ResourceGroup& group() const;
   /// Other nodes have waited for the group long enough (Glock::overdue).
   bool overdue() const;
+  /// See Glock::set_worked_on().
+  void set_worked_on() const;
   ResourceGroup* operator->() const { return &group(); }
 
  private:
@@ -103,6 +105,13 @@ class ResourceGroups {
   Task<Result<>> count_free(std::size_t index);
   /// Starts the reads of count_free() for so many groups from `first` on, except those that other nodes are using.
   Task<void> count_ahead(std::size_t first, std::size_t groups);
+  /// A group as the disk shows it, without the changes that its holder has yet to write. Only a hint.
+  struct Glimpse {
+    std::uint32_t free = 0;
+    bool has_unlinked = false;
+  };
+  /// Reads the group past the cache and takes no glock. Empty if it is unreadable, or does not look like a group.
+  Task<std::optional<Glimpse>> glimpse(std::size_t index, bool with_bitmaps);
   /// No undamaged group has more free blocks than this. tighten_most_free() visits all groups in memory to lower the
   /// bound.
   std::uint32_t most_free() const { return most_free_.value_or(kHeaderOnly); }

@@ -171,6 +171,7 @@ class FamilyRun {
     const bool lives = cluster_.find(number) != nullptr;
     const bool replayed =
         std::ranges::none_of(cluster_.unrecovered, [&](Member dead) { return dead.node.value == number; });
+    if (lives) look_ahead(spaces_.at(number)->glocks);
     if (!cluster_.unrecovered.empty() && random_.chance(1, 2)) return recover(cluster_.unrecovered.front());
     if (!random_.chance(1, 4)) return;
     if (lives && cluster_.nodes().size() > 1) {
@@ -179,6 +180,12 @@ class FamilyRun {
       start(number);
     }
     new_view();
+  }
+
+  void look_ahead(DlmLockSpace& glocks) {
+    glocks.set_spare(name_of(static_cast<int>(random_.below(kGlocks))).number, random_.chance(1, 2));
+    for (auto rounds = random_.below(20); rounds != 0; --rounds)
+      glocks.tidy();
   }
 
   void kill(std::uint32_t number) {
@@ -299,6 +306,53 @@ TEST_CASE("a node that reads what another one has changed gets neighbouring gloc
   CHECK(reader.wishes[first] == GlockMode::exclusive);
   CHECK(change(cluster, reader, first, GlockMode::shared, GlockMode::unlocked) == LockOutcome::granted);
   CHECK(change(cluster, maker, first, GlockMode::shared, GlockMode::exclusive) == LockOutcome::granted);
+}
+
+TEST_CASE("a writer gets its family back when the visitor has left") {
+  Cluster cluster(1);
+  cluster.family_of = glock_family;
+  cluster.start_all(2);
+  Space writer(cluster, cluster.node(0));
+  Space visitor(cluster, cluster.node(1));
+  const GlockName changed{GlockType::inode, 0x805c};
+  const GlockName read{GlockType::inode, 0x805d};
+  const auto let_time_pass = [&] {
+    for (int round = 0; round < 32; ++round) {
+      writer.glocks.tidy();
+      cluster.run_for(10ms);
+    }
+  };
+  CHECK(change(cluster, writer, changed, GlockMode::unlocked, GlockMode::exclusive) == LockOutcome::granted);
+  CHECK(change(cluster, visitor, read, GlockMode::unlocked, GlockMode::shared) == LockOutcome::granted);
+  let_time_pass();
+  CHECK_FALSE(writer.glocks.unshared(changed));
+  CHECK(change(cluster, visitor, read, GlockMode::shared, GlockMode::unlocked) == LockOutcome::granted);
+  let_time_pass();
+  CHECK(writer.glocks.unshared(changed));
+  CHECK(cluster.node(0).manager.locks() == 1);
+  CHECK(change(cluster, visitor, changed, GlockMode::unlocked, GlockMode::shared, LockHow::attempt) ==
+        LockOutcome::denied);
+}
+
+TEST_CASE("a spare family is held without glocks, until another node asks for it") {
+  Cluster cluster(1);
+  cluster.family_of = glock_family;
+  cluster.start_all(2);
+  Space here(cluster, cluster.node(0));
+  Space there(cluster, cluster.node(1));
+  const GlockName name{GlockType::inode, 0x805c};
+  here.glocks.set_spare(name.number, true);
+  cluster.run_for(10ms);
+  CHECK(here.glocks.unshared(name));
+  CHECK(change(cluster, there, name, GlockMode::unlocked, GlockMode::exclusive) == LockOutcome::granted);
+  cluster.run_for(10ms);
+  CHECK(cluster.node(0).manager.locks() == 0);
+
+  // A spare takes nothing from another node.
+  here.glocks.set_spare(name.number, true);
+  cluster.run_for(10ms);
+  CHECK(cluster.node(0).manager.locks() == 0);
+  CHECK(there.wishes.empty());
 }
 
 TEST_CASE("what a node had granted to itself no other gets before its journal was replayed") {

@@ -41,6 +41,9 @@ class WatchedLockSpace final : public LockSpace {
   void set_client(LockClient* client) override { real_.set_client(client); }
   Task<LockAnswer> change(GlockName name, GlockMode held, GlockMode wanted, LockHow how, LockValue value) override;
   bool unshared(GlockName name) const override { return real_.unshared(name); }
+  void set_spare(std::uint64_t block, bool spare) override { real_.set_spare(block, spare); }
+  void tidy() override { real_.tidy(); }
+  std::size_t nodes() const override { return real_.nodes(); }
   Peers* peers() override { return real_.peers(); }
   void cancel(GlockName name) override { real_.cancel(name); }
   bool certain() const override { return real_.certain(); }
