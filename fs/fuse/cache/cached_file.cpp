@@ -12,6 +12,23 @@ constexpr Duration kBetweenSizeChecks = std::chrono::milliseconds(20);
 /// For speed only: a writer counts as idle after so many direct reads of other nodes. Their new handles are then
 /// cached, as before its first write. Both kinds of handle are coherent (FileRequests::bypasses_page_cache()).
 constexpr std::uint32_t kMostIdleWriteBacks = 4096;
+
+/// Tells whether the node has had an inode glock in one mode, which no other node wanted, since this object was made.
+class UnchangedMode {
+ public:
+  explicit UnchangedMode(GlockRef glock)
+      : glock_(std::move(glock)), version_(glock_->peer_handles().version), was_wanted_(glock_->wanted_elsewhere()) {}
+  bool is(GlockMode mode) const {
+    return !was_wanted_ && !glock_->wanted_elsewhere() && glock_->node_mode() == mode &&
+           glock_->peer_handles().version == version_;
+  }
+  PeerHandles& peers() const { return glock_->peer_handles(); }
+
+ private:
+  GlockRef glock_;
+  std::uint32_t version_;
+  bool was_wanted_;
+};
 }  // namespace
 
 CachedFile::CachedFile(CacheContext& context, BlockNo inode, std::shared_ptr<KnownToKernel> known)
@@ -192,6 +209,7 @@ std::unexpected<Error> CachedFile::refuse_padding(const PageCache::Span& fill) {
 
 Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std::uint64_t offset,
                                                       std::span<std::byte> buffer) {
+  if (brake_.refuses(fill.range, context_.page_bytes, context_.executor.recent())) co_return fail_fill(fill);
   std::optional<Time> stuck_since;
   const std::uint64_t size_at_arrival = known_->size.low();
   bool met_shrink = offset >= size_at_arrival;
@@ -259,12 +277,16 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
 Task<bool> CachedFile::ask_for_writer() {
   Peers* peers = context_.peers();
   if (peers == nullptr) co_return false;
+  // A writer would have the data glock exclusively, and its OPEN would have taken the inode glock.
+  const UnchangedMode mode(inode_glock());
+  if (data_glock()->node_mode() != GlockMode::unlocked || mode.peers().has_no_writer) co_return false;
   const FileNotice notice{.kind = FileNotice::Kind::write_back, .inode = inode_.value};
   // Only the exclusive holder acknowledges with true, so its word is enough.
   if (last_writer_ != 0) last_writer_ = co_await peers->notify(last_writer_, notice);
   if (last_writer_ != 0) co_return true;
   const NodeSet holders = co_await peers->holders({GlockType::data, inode_.value}, GlockMode::shared);
   if (holders != 0) last_writer_ = co_await peers->notify(holders, notice);
+  if (mode.is(GlockMode::shared) || mode.is(GlockMode::exclusive)) mode.peers().has_no_writer = last_writer_ == 0;
   co_return last_writer_ != 0;
 }
 
@@ -322,33 +344,35 @@ Task<Result<GlockHolder>> CachedFile::own_data() {
 
 Task<NodeSet> CachedFile::possible_audience() {
   Peers* peers = context_.peers();
-  if (peers == nullptr || audience_ == NodeSet{0}) co_return 0;
+  if (peers == nullptr || inode_glock()->peer_handles().audience == NodeSet{0}) co_return 0;
   co_return co_await peers->holders({GlockType::iopen, inode_.value}, GlockMode::exclusive);
 }
 
 Task<void> CachedFile::announce(FileNotice::Kind kind, std::uint64_t size, NodeSet prepared) {
   Peers* peers = context_.peers();
-  if (peers == nullptr || (audience_ == NodeSet{0} && prepared == 0)) co_return;
-  const GlockRef glock = context_.filesystem->glocks().get(GlockType::inode, inode_.value);
-  const auto is_exclusive = [&] { return glock->node_mode() == GlockMode::exclusive && !glock->wanted_elsewhere(); };
-  const bool was_exclusive = is_exclusive();
-  const std::uint32_t demotions = inode_demotions_;
+  if (peers == nullptr) co_return;
+  const UnchangedMode mode(inode_glock());
+  const std::optional<NodeSet> audience = mode.peers().audience;
+  if (audience == NodeSet{0} && prepared == 0) co_return;
   // Otherwise nodes that append to one file would hand the glocks over after each record.
   const GlockRef data = data_glock();
   data->begin_finishing();
   NodeSet nodes =
-      audience_ ? *audience_ : co_await peers->holders({GlockType::iopen, inode_.value}, GlockMode::exclusive);
+      audience ? *audience : co_await peers->holders({GlockType::iopen, inode_.value}, GlockMode::exclusive);
   nodes |= prepared;
   if (nodes != 0) nodes = co_await peers->notify(nodes, {.kind = kind, .inode = inode_.value, .size = size});
   data->end_finishing();
   if (kind == FileNotice::Kind::truncated && (nodes & ~prepared) != 0 && handles_.dirtying != 0)
     remote_lowerings_.expect(nodes & ~prepared);
-  if (was_exclusive && is_exclusive() && demotions == inode_demotions_) audience_ = nodes;
+  if (mode.is(GlockMode::exclusive)) mode.peers().audience = nodes;
 }
 
-void CachedFile::note_inode_glock_demoted() {
-  audience_.reset();
-  ++inode_demotions_;
+/// No node can resize the file while this one holds the inode glock shared, and a later OPEN settles its own i_size.
+Task<void> CachedFile::repeat_growth_notice() {
+  const UnchangedMode mode(inode_glock());
+  if (mode.peers().have_size) co_return;
+  co_await announce(FileNotice::Kind::grown, 0);
+  if (mode.is(GlockMode::shared)) mode.peers().have_size = true;
 }
 
 Task<void> CachedFile::serve_later(Glock& glock, bool& served) {
@@ -386,6 +410,7 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   const bool must_pass_lock = within_write || (truncates_pages && handles_.all != 0);
   const bool must_drop = known_->cached_end != 0 && (others_write || handles_.page_writing != 0);
   if (!must_drop && !must_pass_lock) co_return;
+  brake_.note_eviction();
   bool served = false;
   Scope timer(context_.executor);
   timer.spawn(serve_later(glock, served));
@@ -394,6 +419,7 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   if (must_pin_to_evict() || must_pass_lock) pin = co_await lock_.pin(wanted);
   co_await pages_.evict(ByteRange{}, pin);
   glock.serve_while_invalidating(false);
+  if (must_drop && handles_.dirtying != 0) brake_.note_lost_pages(context_.executor.now());
   // Serving repeats the demotion, so a busy file needs a longer round each time.
   patience_ = served ? std::min(2 * patience_, kLongestPatience) : kFirstPatience;
   pin = {};

@@ -13,6 +13,7 @@
 #include "fs/fuse/cache/cache_context.h"
 #include "fs/fuse/cache/inode_lock.h"
 #include "fs/fuse/cache/page_cache.h"
+#include "fs/fuse/cache/readahead_brake.h"
 #include "fs/fuse/cache/remote_lowerings.h"
 #include "fs/fuse/cache/size_sync.h"
 #include "fs/fuse/state/known_to_kernel.h"
@@ -69,13 +70,14 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   /// glock, because they may need it.
   /// `prepared` are the nodes that wait for this notice (shrinks.h).
   Task<void> announce(FileNotice::Kind kind, std::uint64_t size, NodeSet prepared = 0);
+  /// The same for a reader that has seen the present size, and cannot know whether its notice has arrived everywhere.
+  Task<void> repeat_growth_notice();
   /// The other nodes that have the file open, or could open it without a LOOKUP.
   Task<NodeSet> possible_audience();
   /// How often the data glock has been demoted.
   std::uint32_t revocations() const { return revocations_; }
   std::uint32_t inode_demotions() const { return inode_demotions_; }
-  /// Other nodes may open the file from now on.
-  void note_inode_glock_demoted();
+  void note_inode_glock_demoted() { ++inode_demotions_; }
   /// Drops what `to` does not cover. Requests that wait for the data glock are served if that takes long.
   Task<void> before_demotion(Glock& glock, GlockMode to);
   /// Drops all pages, safely beside buffered writes.
@@ -102,6 +104,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
  private:
   static Task<void> keep_alive(std::shared_ptr<CachedFile> file, Task<void> task);
   Task<Result<>> prepare_pages(bool writes_pages);
+  GlockRef inode_glock() const { return context_.filesystem->glocks().get(GlockType::inode, inode_.value); }
   bool can_dirty(std::uint32_t flags, bool direct) const;
   GlockMode mode_to_read(const Glock& glock) const;
   bool must_exclude_readers() const;
@@ -119,10 +122,9 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   HandleCounts handles_;
   InodeLock lock_;
   PageCache pages_;
+  ReadaheadBrake brake_;
   SizeSync size_;
   RemoteLowerings remote_lowerings_{*this};
-  /// The other nodes that have the file open. It is known while the inode glock stays exclusive, since OPEN takes that.
-  std::optional<NodeSet> audience_;
   std::uint32_t inode_demotions_ = 0;
   std::uint32_t revocations_ = 0;
   std::uint32_t idle_write_backs_ = 0;  ///< for readers, since the last change, while no page was cached

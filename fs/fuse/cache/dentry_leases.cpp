@@ -17,6 +17,8 @@ constexpr Duration kBetweenSweeps = std::chrono::seconds(1);
 constexpr Duration kContention = std::chrono::seconds(1);
 /// For speed only: a lease that has expired still gives the notification this long.
 constexpr Duration kLeastWait = std::chrono::milliseconds(10);
+/// For speed only: a notification that takes longer may be waiting for the directory's lock.
+constexpr Duration kFirstLookAtThread = std::chrono::milliseconds(2);
 /// At about 160 bytes each, leases take at most a twelfth of cache=.
 constexpr std::size_t kCacheBytesPerLease = 2048;
 
@@ -174,7 +176,7 @@ bool DentryLeases::is_contended(BlockNo directory) const {
   return contended != contended_until_.end() && context_.executor.recent() < contended->second;
 }
 
-Task<Result<>> DentryLeases::confirm(BlockNo directory) {
+Task<Result<>> DentryLeases::confirm(BlockNo directory, std::uint32_t thread) {
   Executor& executor = context_.executor;
   forget_expired(executor.recent());
   if (!in_doubt(directory)) co_return Result<>{};
@@ -199,6 +201,11 @@ Task<Result<>> DentryLeases::confirm(BlockNo directory) {
   }
   const auto done = std::make_shared<Event>(executor);
   context_.spawn(invalidate(directory, std::move(changed), done));
+  for (Duration wait = kFirstLookAtThread; now + wait < expired; wait *= 4) {
+    if (co_await done->wait_until(now + wait)) break;
+    // While the directory is in doubt the kernel does not cache this reply, so its next walk asks again.
+    if (co_await context_.control.checks_to_change(thread)) co_return Result<>{};
+  }
   if (!co_await done->wait_until(expired) && !all_started) co_return fail(ESTALE);
   co_return Result<>{};
 }

@@ -9,9 +9,10 @@
 /// GETATTR waits until the leased names have been compared with the directory and those that changed are invalidated. A
 /// dentry that is still true is never invalidated, because that would detach what is mounted on it.
 ///
-/// That GETATTR may itself come from under the directory's lock. It then waits until the leases of the changed names
-/// have expired. A lease starts when its thread applies the reply, which that thread's next request proves, or its
-/// being seen elsewhere (KernelControl::find_elsewhere()).
+/// That GETATTR may itself come from under the directory's lock. It needs no invalidation if its thread is seen to
+/// check the permission for a change (KernelControl::checks_to_change()). Otherwise it waits until the leases of the
+/// changed names have expired. A lease starts when its thread applies the reply, which that thread's next request
+/// proves, or its being seen elsewhere (KernelControl::find_elsewhere()).
 #pragma once
 
 #include <cstdint>
@@ -57,9 +58,9 @@ class DentryLeases {
   bool in_doubt(BlockNo directory) const;
   /// For speed only: another node has just changed the directory, so caching its names would not pay.
   bool is_contended(BlockNo directory) const;
-  /// Returns when the kernel can use no dentry of the directory that was outdated before the call. Fails with ESTALE,
+  /// Returns when the thread can use no dentry of the directory that was outdated before the call. Fails with ESTALE,
   /// on which the kernel repeats the path walk, if that cannot be proved.
-  Task<Result<>> confirm(BlockNo directory);
+  Task<Result<>> confirm(BlockNo directory, std::uint32_t thread);
 
  private:
   /// No inode has this number.

@@ -44,10 +44,12 @@ void KernelCaches::listen(bool listening) {
   if (Peers* peers = context_.peers()) peers->set_listener(listening ? this : nullptr);
   glocks.on_invalidate = nullptr;
   glocks.on_free_wanted = nullptr;
+  glocks.on_idle = nullptr;
   glocks.has_dirtiable_pages = nullptr;
   if (!listening) return;
   glocks.on_invalidate = [this](Glock& glock, GlockMode to) { return count_demotion(glock, to); };
   glocks.on_free_wanted = [this](BlockNo inode) { prune(inode); };
+  glocks.on_idle = [this](BlockNo inode) { return evict_idle(inode); };
   glocks.has_dirtiable_pages = [this](BlockNo inode) {
     const auto open = open_.find(inode);
     return open != open_.end() && open->second->handles().dirtying != 0;
@@ -199,6 +201,24 @@ void KernelCaches::prune(BlockNo inode) {
   const InodeRef known = context_.filesystem->inodes().find(inode);
   if (known == nullptr || known->opens != 0 || known->lookups == 0 || context_.cut_off) return;
   context_.spawn(context_.control.prune(context_.numbers.to_node(inode)));
+}
+
+/// Before Linux 6.18 the kernel can only evict all unused inodes, with their pages. One such eviction serves a sweep.
+bool KernelCaches::evict_idle(BlockNo inode) {
+  constexpr Duration kBetweenEvictions = std::chrono::hours(1);
+  constexpr Duration kSweepTakes = std::chrono::seconds(20);
+  if (context_.cut_off) return false;
+  const Time now = context_.executor.recent();
+  const std::uint64_t node = context_.numbers.to_node(inode);
+  if (context_.recent_kernel) {
+    context_.spawn(context_.control.prune(node));
+    return true;
+  }
+  if (!evicted_all_at_ || now >= *evicted_all_at_ + kBetweenEvictions) {
+    evicted_all_at_ = now;
+    context_.spawn(context_.control.prune_all({node}));
+  }
+  return now < *evicted_all_at_ + kSweepTakes;
 }
 
 bool KernelCaches::release_caller(std::uint64_t unique) {

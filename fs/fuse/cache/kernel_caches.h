@@ -106,6 +106,7 @@ class KernelCaches final : public PeerListener {
  private:
   void listen(bool listening);
   KnownToKernel* find(BlockNo inode) const;
+  bool evict_idle(BlockNo inode);
   bool tell_size(Attributes& attributes);
   std::uint64_t timeout(BlockNo inode);
   /// If the lookup count is not exact, the kernel may instantiate the inode from an outdated reply at any time.
@@ -123,6 +124,7 @@ class KernelCaches final : public PeerListener {
   Shrinks shrinks_;
   std::unordered_map<BlockNo, std::shared_ptr<KnownToKernel>> known_;
   std::map<BlockNo, std::shared_ptr<CachedFile>> open_;
+  std::optional<Time> evicted_all_at_;
   std::uint32_t dropping_all_ = 0;
   std::uint32_t demotions_ = 0;  ///< calls of before_demotion() that have not returned
 };

@@ -343,7 +343,7 @@ Task<void> SizeSync::show_everywhere() {
   if (!attributes) co_return;
   if (attributes->size_bytes > shown_) {
     co_await show(attributes->size_bytes);
-    co_await file_.announce(FileNotice::Kind::grown, 0);
+    co_await file_.repeat_growth_notice();
   }
   if (distrusts != distrusts_) co_return;
   shown_ = attributes->size_bytes;

@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <array>
 #include <bit>
+#include <fstream>
+#include <ranges>
 #include <sstream>
 #include <string>
 
@@ -36,6 +38,15 @@ std::optional<Syscall> parse(std::string_view line) {
 std::string line_of(std::uint32_t thread) {
   return first_line(fmt::format("/proc/{}/syscall", thread));
 }
+
+/// The end of the status, from the counts of context switches on. Empty unless the state is S, T or t.
+std::optional<std::string> interruptible_sleep(std::uint32_t thread) {
+  const std::string status = process_status(std::to_string(thread));
+  const std::size_t switches = status.find("\nvoluntary_ctxt_switches:");
+  const bool sleeps =
+      status.contains("\nState:\tS") || status.contains("\nState:\tT") || status.contains("\nState:\tt");
+  return sleeps && switches != std::string::npos ? std::optional(status.substr(switches)) : std::nullopt;
+}
 }  // namespace
 
 bool waits_for_open_file_lock(std::uint32_t thread) {
@@ -49,9 +60,42 @@ bool is_wait_for_open_file_lock(std::string_view line) {
   return call && call->arguments[1] == F_OFD_SETLKW;
 }
 
-/// The thread's state would prove nothing: wait_event() sets it once more after the reply has woken the thread.
-bool sleeps_outside_filesystems(std::uint32_t thread) {
-  return !is_in_exec(thread) && is_wait_outside_filesystems(first_line(fmt::format("/proc/{}/wchan", thread)));
+/// The state alone would prove nothing: wait_event() sets it once more after the reply has woken the thread. wchan is
+/// "0" for a thread on a run queue from Linux 5.16 (get_wchan()), and syscall is "running" in every version
+/// (task_current_syscall()). The unchanged counts of context switches show that all files describe the same sleep.
+bool sleeps_outside_fuse(std::uint32_t thread) {
+  const std::optional<std::string> sleep = interruptible_sleep(thread);
+  return sleep && !is_in_exec(thread) &&
+         is_wait_outside_fuse(first_line(fmt::format("/proc/{}/wchan", thread)), line_of(thread)) &&
+         interruptible_sleep(thread) == sleep;
+}
+
+bool checks_to_change(std::uint32_t thread) {
+  if (thread == 0 || is_in_exec(thread)) return false;
+  const std::ifstream file(fmt::format("/proc/{}/stack", thread));
+  std::ostringstream stack;
+  stack << file.rdbuf();
+  return is_check_to_change(stack.str());
+}
+
+/// The callers of inode_permission() in fs/namei.c that hold the lock, and the functions into which they may be
+/// inlined. A path walk checks from may_lookup() or lookup_one_common(). An unknown name costs only time.
+bool is_check_to_change(std::string_view stack) {
+  static constexpr auto kChanges = std::to_array<std::string_view>(
+      {"may_create", "may_delete", "may_o_create", "lookup_open", "vfs_create", "vfs_link", "vfs_mkdir", "vfs_mknod",
+       "vfs_rename", "vfs_rmdir", "vfs_symlink", "vfs_unlink"});
+  bool checks = false;
+  for (const auto line : std::views::split(stack, '\n')) {
+    // A frame is "[<0>] function.suffix+offset/size [module]".
+    std::string_view function(line);
+    function.remove_prefix(std::min(function.size(), function.find(' ') + 1));
+    function = function.substr(0, function.find_first_of(".+"));
+    if (function.ends_with("_permission"))
+      checks = true;
+    else if (checks)
+      return std::ranges::any_of(kChanges, [function](std::string_view name) { return function.starts_with(name); });
+  }
+  return false;
 }
 
 /// Neither file waits for an exec(2). The first field of schedstat is in nanoseconds (proc_pid_schedstat()).
@@ -61,35 +105,12 @@ std::optional<std::chrono::nanoseconds> cpu_time_if_runnable(std::uint32_t threa
   return std::chrono::nanoseconds(std::strtoll(times.c_str(), nullptr, 10));
 }
 
-bool is_wait_outside_filesystems(std::string_view function) {
-  static constexpr auto kWaits = std::to_array<std::string_view>({"anon_pipe_read",
-                                                                  "anon_pipe_write",
-                                                                  "core_sys_select",
-                                                                  "do_epoll_wait",
-                                                                  "do_nanosleep",
-                                                                  "do_poll",
-                                                                  "do_select",
-                                                                  "do_signal_stop",
-                                                                  "do_sigtimedwait",
-                                                                  "do_sys_poll",
-                                                                  "do_wait",
-                                                                  "ep_poll",
-                                                                  "futex_do_wait",
-                                                                  "futex_wait",
-                                                                  "futex_wait_queue",
-                                                                  "futex_wait_queue_me",
-                                                                  "hrtimer_nanosleep",
-                                                                  "inet_csk_accept",
-                                                                  "pipe_read",
-                                                                  "pipe_write",
-                                                                  "poll_schedule_timeout",
-                                                                  "sigsuspend",
-                                                                  "unix_stream_data_wait",
-                                                                  "unix_stream_read_generic",
-                                                                  "__do_sys_pause",
-                                                                  "__skb_wait_for_more_packets"});
-  // The compiler appends suffixes such as ".constprop.0".
-  return std::ranges::find(kWaits, function.substr(0, function.find('.'))) != kWaits.end();
+/// READDIRPLUS starts its timeouts between copies to the caller's memory, where a page fault may wait for anything
+/// (parse_dirplusfile()).
+bool is_wait_outside_fuse(std::string_view function, std::string_view call) {
+  if (function.empty() || function == "0" || call == "running") return false;
+  if (const std::optional<Syscall> parsed = parse(call); parsed && parsed->number == SYS_getdents64) return false;
+  return !function.contains("fuse") && !function.starts_with("request_wait_answer") && !function.contains("userfault");
 }
 
 std::optional<std::uint32_t> read_memory(std::uint32_t thread, std::uint64_t address) {

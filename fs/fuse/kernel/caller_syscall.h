@@ -15,13 +15,21 @@ bool waits_for_open_file_lock(std::uint32_t thread);
 /// The same check on a line of that file: the system call number, then the arguments in hexadecimal (proc(5)).
 bool is_wait_for_open_file_lock(std::string_view line);
 
-/// Whether the thread sleeps in a wait that no filesystem call makes, such as poll(2). Reads /proc/THREAD/wchan, and
-/// returns false if that file does not tell. It may wait for an exec(2) that is just starting, so the event loop must
-/// not call it.
-bool sleeps_outside_filesystems(std::uint32_t thread);
+/// Whether the thread sleeps interruptibly or is stopped, and not in a wait for FUSE. No such wait lies between a reply
+/// and the start of its dentry timeout (fuse_lookup(), create_new_entry()). Returns false if /proc does not tell. It
+/// may wait for an exec(2) that is just starting, so the event loop must not call it.
+bool sleeps_outside_fuse(std::uint32_t thread);
 
-/// The same check on the contents of that file: the name of a kernel function, or "0".
-bool is_wait_outside_filesystems(std::string_view function);
+/// The same check on the contents of /proc/THREAD/wchan and /proc/THREAD/syscall. The second may be unreadable.
+bool is_wait_outside_fuse(std::string_view function, std::string_view call);
+
+/// Whether the thread's pending GETATTR is the permission check of a change, such as a create or rename. That check
+/// runs under the directory's lock, and is followed by no use of a cached dentry. Reads /proc/THREAD/stack, which needs
+/// CAP_SYS_ADMIN, and returns false if that does not tell. The event loop must not call it.
+bool checks_to_change(std::uint32_t thread);
+
+/// The same check on the contents of that file.
+bool is_check_to_change(std::string_view stack);
 
 /// Reads four bytes of the process's memory. Returns nullopt if the address is unmapped or inaccessible.
 std::optional<std::uint32_t> read_memory(std::uint32_t thread, std::uint64_t address);

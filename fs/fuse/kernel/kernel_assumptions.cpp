@@ -100,6 +100,13 @@ class TrialCaller {
     notify(Notification::root_attributes);
     return causes(FUSE_GETATTR, [this] { stat_name("d"); });
   }
+  bool shows_path_walk() {
+    notify(Notification::root_attributes);
+    board_.inspects_caller = true;
+    stat_name("d");
+    board_.inspects_caller = false;
+    return !board_.misjudged_caller;
+  }
   bool invalidates_dentry() {
     stat_name("d");
     notify(Notification::dentry);
@@ -182,6 +189,7 @@ constexpr auto kTests = std::to_array<Test>({
     {&TrialCaller::sends_barrier, {"sends no SETATTR for utimensat(2)", Fallback::refuse}},
     {&TrialCaller::passes_directory_lock, {"takes no directory lock for NOTIFY_INVAL_ENTRY", Fallback::own_barrier}},
     {&TrialCaller::checks_permission, {"walks a directory without valid attributes", Fallback::no_leases}},
+    {&TrialCaller::shows_path_walk, {"shows a path walk in /proc as another call", Fallback::no_leases}},
     {&TrialCaller::invalidates_dentry, {"keeps a dentry after NOTIFY_INVAL_ENTRY", Fallback::no_leases}},
     {&TrialCaller::awaits_write_back,
      {"calls a page clean before its write-back has ended", Fallback::older_kernel},

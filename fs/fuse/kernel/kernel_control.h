@@ -121,6 +121,8 @@ class KernelControl {
   /// Those threads that have certainly left the system calls of their earlier requests: they have exited, or were seen
   /// asleep in another call.
   virtual Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) = 0;
+  /// See checks_to_change() in caller_syscall.h.
+  virtual Task<bool> checks_to_change(std::uint32_t /*thread*/) { co_return false; }
   enum class Fate : std::uint8_t {
     alive,   ///< or unknown
     killed,  ///< a fatal signal is pending

@@ -545,14 +545,18 @@ void LinuxControl::note_own_request(std::uint32_t thread, bool is_pending) {
 Task<std::vector<std::uint32_t>> LinuxControl::find_elsewhere(std::vector<std::uint32_t> threads) {
   const auto found = std::make_shared<std::vector<std::uint32_t>>(std::move(threads));
   const auto look = [found] {
-    std::erase_if(*found,
-                  [](std::uint32_t thread) { return !has_exited(thread) && !sleeps_outside_filesystems(thread); });
+    std::erase_if(*found, [](std::uint32_t thread) { return !has_exited(thread) && !sleeps_outside_fuse(thread); });
     return Outcome{};
   };
   const Outcome outcome = co_await run(others_, 0, look, true);
   // The thread of an abandoned call still uses the list.
   if (outcome.error != 0) co_return std::vector<std::uint32_t>();
   co_return std::move(*found);
+}
+
+Task<bool> LinuxControl::checks_to_change(std::uint32_t thread) {
+  const auto look = [thread] { return Outcome{.error = corral::checks_to_change(thread) ? 0 : ENOENT}; };
+  co_return (co_await run(others_, 0, look, true)).error == 0;
 }
 
 std::optional<std::chrono::nanoseconds> LinuxControl::cpu_time_if_runnable(std::uint32_t thread) const {

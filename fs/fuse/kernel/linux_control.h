@@ -62,6 +62,7 @@ class LinuxControl final : public KernelControl {
   bool is_in_this_process(std::uint32_t thread) const override;
   void note_own_request(std::uint32_t thread, bool is_pending) override;
   Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) override;
+  Task<bool> checks_to_change(std::uint32_t thread) override;
   Fate fate(std::uint32_t thread) const override;
   std::optional<std::chrono::nanoseconds> cpu_time_if_runnable(std::uint32_t thread) const override;
   std::optional<SyncCaller> sync_caller(std::uint32_t thread) const override { return find_sync_caller(thread); }

@@ -15,18 +15,24 @@
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
+#include "fs/fuse/kernel/caller_syscall.h"
 #include "fs/fuse/kernel/handshake.h"
 
 namespace corral {
 
 namespace {
-/// Whether the process of this /proc/PID/stat sleeps uninterruptibly, as it does for a lock or for write-back.
-bool is_blocked(int stat) {
+/// The state in this /proc/PID/stat, or 0.
+char state_of(int stat) {
   std::array<char, 128> text{};
   const ssize_t length = pread(stat, text.data(), text.size(), 0);
   const std::string_view line(text.data(), static_cast<std::size_t>(std::max<ssize_t>(length, 0)));
   const std::size_t name_end = line.rfind(") ");
-  return name_end != std::string_view::npos && line.substr(name_end).starts_with(") D");
+  return name_end != std::string_view::npos && name_end + 2 < line.size() ? line[name_end + 2] : '\0';
+}
+
+/// Whether the process sleeps uninterruptibly, as it does for a lock or for write-back.
+bool is_blocked(int stat) {
+  return state_of(stat) == 'D';
 }
 
 class TrialServer {
@@ -149,10 +155,17 @@ class TrialServer {
     if (header_.opcode == FUSE_SETATTR && (argument<fuse_setattr_in>().valid & FATTR_ATIME) != 0)
       return refuse(TrialBoard::kRefusal);
     if (board_.invalidates_before_reply) invalidate(header_.nodeid, -1);
+    if (board_.inspects_caller) inspect_caller();
     fuse_attr_out out{};
     out.attr_valid = kHour;
     out.attr = attributes(header_.nodeid);
     reply(out);
+  }
+
+  void inspect_caller() const {
+    while (state_of(caller_stat_) == 'R')
+      usleep(20);
+    if (sleeps_outside_fuse(header_.pid) || checks_to_change(header_.pid)) board_.misjudged_caller = true;
   }
 
   void read_file() const {

@@ -21,12 +21,14 @@ struct TrialBoard {
   std::atomic<char> content = 0;  ///< of every byte
   std::atomic<Notification> notification{};
   std::atomic<bool> invalidates_before_reply = false;  ///< to GETATTR and SETATTR
+  std::atomic<bool> inspects_caller = false;           ///< during a GETATTR
   std::atomic<bool> sync_has_returned = false;
 
   // The server sets these.
   std::atomic<std::uint32_t> minor = 0;
   std::array<std::atomic<std::uint32_t>, protocol::kOpcodes> requests{};
-  std::atomic<bool> had_lock_owner = false;  ///< the last READ or WRITE
+  std::atomic<bool> had_lock_owner = false;    ///< the last READ or WRITE
+  std::atomic<bool> misjudged_caller = false;  ///< /proc showed it outside FUSE, or about to change a directory
   std::atomic<bool> is_notifying = false;
   std::atomic<std::uint32_t> notifier = 0;  ///< its name in /proc, once it is about to notify
   /// These stay true without /proc.

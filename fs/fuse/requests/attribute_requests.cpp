@@ -37,7 +37,7 @@ Task<void> AttributeRequests::get_attributes(Request request) {
   // This process's own calls use no dentries, and must not wait for each other.
   const bool is_own = origin != KernelControl::Origin::application;
   if (!is_own && caches.leases().in_doubt(inode)) {
-    const Result<> confirmed = co_await caches.leases().confirm(inode);
+    const Result<> confirmed = co_await caches.leases().confirm(inode, request.header().pid);
     if (!confirmed) co_return context_.refuse(request, confirmed.error());
   }
   Result<Attributes> attributes = co_await context_.operations().attributes.get(inode);

@@ -73,6 +73,8 @@ Task<bool> FileRequests::bypasses_page_cache(CachedFile& file, std::uint32_t fla
   if (access == O_RDONLY && file.handles().writing != 0) co_return true;
   // That writer may still be waiting for the data glock, and would not answer as its holder.
   if (access == O_RDONLY && std::exchange(file.known().met_writer, false)) co_return true;
+  // The request for the data glock overlaps with the search for a writer.
+  if (access == O_RDONLY && file.known().cached_end == 0) context_.filesystem->ahead().will_read(file.inode());
   co_return co_await file.ask_for_writer();
 }
 

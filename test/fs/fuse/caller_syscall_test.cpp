@@ -17,12 +17,29 @@ TEST_CASE("a process that waits for an open file description lock is told by its
     CHECK_FALSE(is_wait_for_open_file_lock(other));
 }
 
-TEST_CASE("only known waits prove that a thread is outside the filesystem") {
-  for (const char* wait : {"hrtimer_nanosleep", "do_wait", "poll_schedule_timeout.constprop.0"})
-    CHECK(is_wait_outside_filesystems(wait));
-  for (const char* other : {"", "0", "request_wait_answer", "fuse_lock_inode", "do_wait_intr", "d_alloc_parallel"})
-    CHECK_FALSE(is_wait_outside_filesystems(other));
-  CHECK_FALSE(sleeps_outside_filesystems(static_cast<std::uint32_t>(gettid())));
+TEST_CASE("any wait outside FUSE proves that a thread has applied its reply") {
+  for (const char* wait : {"hrtimer_nanosleep", "wait_woken", "poll_schedule_timeout.constprop.0"}) {
+    CHECK(is_wait_outside_fuse(wait, "45 0x3 0x7ffe8c1ff0d0 0x1 0x0 0x0 0x0 0x7ffe8c1ff0c8 0x7f489ef34d1a"));
+    CHECK(is_wait_outside_fuse(wait, ""));
+    CHECK_FALSE(is_wait_outside_fuse(wait, "running"));
+    CHECK_FALSE(is_wait_outside_fuse(wait, std::to_string(SYS_getdents64) + " 0x3 0x1 0x1 0x0 0x0 0x0 0x1 0x1"));
+  }
+  for (const char* other : {"", "0", "request_wait_answer", "__fuse_simple_request", "handle_userfault"})
+    CHECK_FALSE(is_wait_outside_fuse(other, ""));
+  CHECK_FALSE(sleeps_outside_fuse(static_cast<std::uint32_t>(gettid())));
+}
+
+TEST_CASE("a stack tells the permission check of a change from that of a path walk") {
+  const std::string check =
+      "[<0>] request_wait_answer+0x14a/0x2a0 [fuse]\n[<0>] fuse_do_getattr+0xe7/0x1e0 [fuse]\n"
+      "[<0>] fuse_permission+0x2f0/0x310 [fuse]\n[<0>] inode_permission+0xdb/0x1a0\n";
+  CHECK(is_check_to_change(check + "[<0>] may_delete+0x8e/0x210\n[<0>] vfs_rename+0x87/0xb70\n"));
+  CHECK(is_check_to_change(check + "[<0>] lookup_open.isra.0+0x2d0/0x5a0\n"));
+  CHECK_FALSE(is_check_to_change(check + "[<0>] link_path_walk+0x2a6/0x3c0\n[<0>] do_renameat2+0xc0/0x5a0\n"));
+  CHECK_FALSE(is_check_to_change(check + "[<0>] lookup_one_common+0xb2/0xe0\n[<0>] vfs_mkdir+0x10/0x1a0\n"));
+  CHECK_FALSE(is_check_to_change("[<0>] fuse_do_getattr+0xe7/0x1e0\n[<0>] vfs_rename+0x87/0xb70\n"));
+  CHECK_FALSE(is_check_to_change(check));
+  CHECK_FALSE(checks_to_change(0));
 }
 
 TEST_CASE("a process's memory is read where it has any") {
