@@ -9,7 +9,7 @@ thorough=(page model tidy-changed asan)
 # Only the release check runs these.
 heavy=(upgrades tsan package cockpit story load systemd guests fileservers kubernetes kernel coherence multipath fuzz
   hardened tidy planted sweeps)
-endurance=(killloop images handover databases profiles gray)
+endurance=(killloop images handover databases profiles gray bystanders)
 # These run parts of other suites.
 selections=(changed smoke build)
 
@@ -218,6 +218,8 @@ suite_gray() {
   build release programs && CORRAL_GRAY_ROUNDS=${CORRAL_GRAY_ROUNDS:-10} \
     with_programs test/support/isolated --own-network --in-memory test/e2e/gray.py
 }
+# Private writers beside nodes that hang, die and reboot, in clusters of 3 and of CORRAL_BYSTANDERS nodes.
+suite_bystanders() { build release programs && with_programs test/support/isolated --own-network test/load/bystanders.py; }
 suite_fuzz() { build fuzz fuzz_targets && test/fuzz/run "${CORRAL_FUZZ_SECONDS:-5}"; }
 build_for_tidy() { tools/install-dependencies --tidy && build release corral_commit; }
 # Lines from before the linters' baseline get no lint pass (test/changes.py).
