@@ -67,6 +67,7 @@ class LockManager final : public LinkUser {
   bool out_of_cluster() const { return engine_.out_of_cluster(); }
   Member self() const { return engine_.self(); }
   const View& view() const { return engine_.view(); }
+  bool masters(const ResourceName& name) const { return engine_.masters(name); }
   std::size_t locks() const { return engine_.locks(); }
   /// What this node's locks take, and those of others that it masters.
   std::uint64_t memory_bytes() const { return engine_.memory_bytes(); }

@@ -219,7 +219,9 @@ suite_gray() {
     with_programs test/support/isolated --own-network --in-memory test/e2e/gray.py
 }
 # Private writers beside nodes that hang, die and reboot, in clusters of 3 and of CORRAL_BYSTANDERS nodes.
-suite_bystanders() { build release programs && with_programs test/support/isolated --own-network test/load/bystanders.py; }
+suite_bystanders() {
+  build release programs && with_programs test/support/isolated --own-network --in-memory test/load/bystanders.py
+}
 suite_fuzz() { build fuzz fuzz_targets && test/fuzz/run "${CORRAL_FUZZ_SECONDS:-5}"; }
 build_for_tidy() { tools/install-dependencies --tidy && build release corral_commit; }
 # Lines from before the linters' baseline get no lint pass (test/changes.py).

@@ -378,10 +378,12 @@ void OwnLocks::end_without_reply(LockId id) {
   complete(lock, lowers || unlocks ? 0 : ECANCELED);
 }
 
-/// False if this node is the master, because the operation then completes at once, or after a cancel.
+/// False if this node is the master, because the operation then completes at once, or after a cancel. If it is only
+/// the directory node, it has forwarded the request.
 bool OwnLocks::waits_for_others(const OwnLock& lock) const {
   const Pending& pending = lock.pending;
-  const bool asked_here = pending.progress != Progress::unsent && pending.sent_to == node_.self;
+  const bool asked_here = pending.progress != Progress::unsent && pending.sent_to == node_.self &&
+                          lock.resource->family->master == node_.self;
   return pending.operation != Operation::none && !asked_here;
 }
 

@@ -51,12 +51,17 @@ void intrusive_ptr_release(Inode* inode) {
 ondisk::Dinode& LockedInode::modify(Transaction& transaction) const {
   CHECK_INVARIANT(holder_.mode() == GlockMode::exclusive);
   auto& changed = transaction.modify_as<ondisk::Dinode>(*block_);
-  inode_->glock().set_worked_on();
+  note_work();
   UnsyncedInodes* unsynced = inode_->table_.volume_.unsynced;
   // No later open can reach a deleted inode or a system file.
   if (unsynced != nullptr && !synchronous_ && changed.nlink != 0 && (changed.flags & ondisk::kDinodeSystem) == 0)
     unsynced->changed(*inode_);
   return changed;
+}
+
+void LockedInode::note_work() const {
+  for (InodeRef at = inode_; at != nullptr && !at->glock().is_worked_on(); at = inode_->table_.find(at->found_in))
+    at->glock().set_worked_on();
 }
 
 void LockedInode::note_named(BlockNo directory, std::string_view name) const {

@@ -120,6 +120,8 @@ class [[nodiscard]] LockedInode {
     CHECK_INVARIANT(holder_.mode() != GlockMode::shared);
     return ondisk::view<ondisk::Dinode>(transaction.modify_times(*block_));
   }
+  /// This node changes the file, and so keeps its glocks and those of the directories above it (idle_glocks.h).
+  void note_work() const;
   void keep_data_version() { holder_.keep_data_version(); }
   void release() { *this = LockedInode(); }
   /// The holder makes its changes durable before it returns, so they never count as unsynced

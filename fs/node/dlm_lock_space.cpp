@@ -483,6 +483,13 @@ bool DlmLockSpace::unshared(GlockName name) const {
   return family != families_.end() && family->second->alone() && !family->second->tended;
 }
 
+bool DlmLockSpace::is_decided_here(GlockName name) const {
+  const auto found = has_family(name) ? families_.find(name.number / kFamilyBlocks) : families_.end();
+  if (found == families_.end() || found->second->tended) return false;
+  const dlm::Lock& lock = found->second->lock;
+  return found->second->alone() || (lock.granted() == dlm::Mode::concurrent_write && manager_.masters(lock.name()));
+}
+
 Task<NodeSet> DlmLockSpace::holders(GlockName name, GlockMode mode) {
   constexpr NodeSet kAll = ~NodeSet{0};
   const auto found = families_.find(name.number / kFamilyBlocks);

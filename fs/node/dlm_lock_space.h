@@ -68,6 +68,7 @@ class DlmLockSpace final : public LockSpace {
   void set_client(LockClient* client) override { client_ = client; }
   Task<LockAnswer> change(GlockName name, GlockMode held, GlockMode wanted, LockHow how, LockValue value) override;
   bool unshared(GlockName name) const override;
+  bool is_decided_here(GlockName name) const override;
   void set_spare(std::uint64_t block, bool spare) override;
   void tidy() override;
   std::size_t nodes() const override { return manager_.view().members.size(); }

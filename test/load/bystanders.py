@@ -16,6 +16,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 
 import cluster  # noqa: E402
 import support  # noqa: E402
+from iscsi import TARGET, Target, free_port  # noqa: E402
 from support import run, tool, wait_until  # noqa: E402
 
 MIB = 1 << 20
@@ -37,12 +38,10 @@ def cpu_seconds(node):
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def bytes_read(nodes):
-    total = 0
-    for node in nodes:
-        with open(f"/proc/{node.process.pid}/io") as counts:
-            total += int(dict(line.split(": ") for line in counts)["read_bytes"])
-    return total
+def bytes_read(target):
+    """From its disk and, which is little here, from its sockets."""
+    with open(f"/proc/{target.process.pid}/io") as counts:
+        return int(dict(line.split(": ") for line in counts)["rchar"])
 
 
 def bytes_sent():
@@ -100,6 +99,9 @@ class Writer(threading.Thread):
 
 
 class Bystanders(cluster.ClusterTest):
+    """The nodes are sorted by slot, so the first one leads."""
+
+    is_on_lun = True
     options = ("spin=0",)
     timeout_seconds = 30
     pause_seconds = 0.05
@@ -111,7 +113,18 @@ class Bystanders(cluster.ClusterTest):
             self.image, timeout=600)
         run(tool("corral"), "config", "set", self.image, "failure-timeout", f"{self.timeout_seconds}s")
         self.writers = {}
-        self.mount_all()
+        if self.is_on_lun:
+            self.target = Target(self.image)
+            self.addCleanup(self.target.stop)
+        self.mount_all().sort(key=lambda node: cluster.status(node.root)[1]["own_slot"])
+
+    def new_node(self):
+        if not self.is_on_lun:
+            return super().new_node()
+        number = len(self.nodes) + 1
+        url = f"iscsi://127.0.0.1:{self.target.port}/{TARGET}/1?initiator=iqn.2026-11.corral.test:node-{number}"
+        options = ",".join(["addr=127.0.0.1", f"port={free_port()}", *self.options])
+        return self.keep(cluster.Node(self.folder, number, url, options))
 
     def write_on(self, *nodes):
         for node in nodes:
@@ -135,9 +148,10 @@ class Bystanders(cluster.ClusterTest):
         self.assertLess(longest, limit)
 
     def wait_until_recovered(self, node):
-        leader = next(other for other in self.nodes if other is not node)
-        wait_until(lambda: f"recovered node {node.name} " in leader.said().replace(",", " "), "the recovery",
-                   self.timeout_seconds + cluster.RECOVERY_SECONDS)
+        wait_until(lambda: self.was_recovered(node), "the recovery", self.timeout_seconds + cluster.RECOVERY_SECONDS)
+
+    def was_recovered(self, node):
+        return any(f"recovered node {node.name} " in other.said() for other in self.nodes)
 
     def hang(self, node):
         node.process.send_signal(signal.SIGSTOP)
@@ -156,7 +170,6 @@ class Bystanders(cluster.ClusterTest):
 
 class ThreeNodes(Bystanders):
     def beside(self, failure, limit):
-        """The first node is the leader."""
         self.write_on(*self.nodes)
         failing = self.nodes[0]
         self.stop_writing(failing)
@@ -189,7 +202,11 @@ class ThreeNodes(Bystanders):
         self.stop_writing()
         self.umount_all()
 
-    def test_many_cached_locks(self):
+
+class ManyLocks(Bystanders):
+    is_on_lun = False  # all traffic is between the nodes
+
+    def test_join_and_deaths(self):
         files = 100_000
         maker = self.nodes[0]
         for number in range(files):
@@ -219,6 +236,7 @@ class ThreeNodes(Bystanders):
 
 
 class HugeVolume(Bystanders):
+    is_on_lun = False
     nodes_count = 2
     size = 100 * TIB
 
@@ -263,16 +281,15 @@ class ManyNodes(Bystanders):
         self.mount(hung)
         self.stop_writing(killed)
         with self.longest_wait("kill", limit):
-            before = bytes_read(healthy)
+            before = bytes_read(self.target)
             self.kill(killed)
-            read = bytes_read(healthy) - before
+            read = bytes_read(self.target) - before
         report(f"the survivors read {read / MIB:.1f} MiB until the recovery")
         self.assertLess(read, 30 * MIB)
         self.stop_writing()
-        said = "".join(node.said() for node in self.nodes)
         for node in healthy:
-            self.assertEqual(cluster.status(node.root)[1]["mount"]["withdrawn"], False)
-            self.assertNotIn(f"recovered node {node.name} ", said.replace(",", " "))
+            self.assertFalse(cluster.status(node.root)[1]["mount"]["withdrawn"], node.name)
+            self.assertFalse(self.was_recovered(node), node.name)
         self.umount_all()
 
 

@@ -1,4 +1,6 @@
 // Nodes that share nothing do not notice each other (DESIGN.md, "Independence"). These tests count messages and waits.
+#include <set>
+
 #include "test/support/mounted_cluster.h"
 
 using namespace corral;
@@ -136,6 +138,7 @@ TEST_CASE("repeated work sends no message", "[locality]") {
 TEST_CASE("creates in another node's directory send no message after the first ones", "[locality]") {
   MountedCluster cluster(3, 1, volume_of(3, 2048));
   const BlockNo folder = cluster.must(create(cluster[0], cluster.root(), "folder", directory()));
+  cluster.must(find(cluster[kWriter], cluster.root(), "folder"));
   const auto create_files = [&](int first, int end) {
     for (int number = first; number < end; ++number)
       cluster.must(create(cluster[kWriter], folder, std::to_string(number), regular()));
@@ -145,6 +148,19 @@ TEST_CASE("creates in another node's directory send no message after the first o
   const MessageCount messages(cluster.network);
   create_files(3, 600);
   CHECK(messages.count() == 0);
+}
+
+TEST_CASE("new inodes stay together while another node looks at each", "[locality]") {
+  MountedCluster cluster(2, 1, volume_of(2, 2048));
+  const BlockNo folder = cluster.must(create(cluster[0], cluster.root(), "folder", directory()));
+  cluster.must(find(cluster[1], cluster.root(), "folder"));
+  std::set<std::uint64_t> families;
+  for (int number = 0; number < 100; ++number) {
+    families.insert(cluster.must(create(cluster[0], folder, std::to_string(number), regular())).value / kFamilyBlocks);
+    cluster.must(find(cluster[1], folder, std::to_string(number)));
+    cluster.pass(100ms);
+  }
+  CHECK(families.size() < 10);
 }
 
 TEST_CASE("readers of a file that is dated in the future do not move its glock", "[locality]") {
@@ -228,7 +244,7 @@ TEST_CASE("a death locks no group without unlinked inodes, and an unmount does n
     CHECK(cluster.clock.now() - began < 5s);
     cluster.mount(1);
   }
-  cluster.pass(10s);
+  cluster.pass(1min);
   CHECK(cluster.nodes[1]->node->lock_manager().locks() < 50);
   CHECK(cluster.must(cluster[1].statistics()).free_blocks == free_blocks);
 }

@@ -76,6 +76,7 @@ Task<Result<std::optional<std::size_t>>> transfer_directly(FileParts& parts, con
     CO_TRY_VOID(parts.volume.check_writable());
     CO_TRY(Transaction transaction, co_await parts.volume.journal->begin({.blocks = 1, .revokes = 0}));
     touch(parts.volume, inode.modify_times(transaction));
+    inode.note_work();
   }
   CO_TRY_VOID(co_await carry_all(parts.volume, pieces));
   co_return transfer.memory.size();

@@ -98,6 +98,7 @@ class FileWrite {
   void end_write(Transaction& transaction, std::uint64_t end) {
     if (!changes_dinode(end)) return;
     const bool grows = end > inode_.size_bytes();
+    inode_.note_work();
     auto& dinode = grows ? inode_.modify(transaction) : inode_.modify_times(transaction);
     if (grows) dinode.size = end;
     if (!options_.keep_times) touch(parts_.volume, dinode);

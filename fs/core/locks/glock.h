@@ -131,7 +131,7 @@ class Glock : public boost::intrusive::list_base_hook<> {
 
   // For fs/core/idle_glocks.h.
 
-  /// This node has changed the file, apart from its access time, or uses the resource group.
+  /// This node has changed the file or one below it, apart from an access time, or uses the resource group.
   void set_worked_on() { is_worked_on_ = true; }
   bool is_worked_on() const { return is_worked_on_; }
   Time used_at() const { return use_.used_at(); }

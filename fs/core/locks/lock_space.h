@@ -118,6 +118,8 @@ class LockSpace {
   virtual Task<LockAnswer> change(GlockName name, GlockMode held, GlockMode wanted, LockHow how, LockValue value) = 0;
   /// True if any change of the lock is granted at once, for it is known that no other node has it.
   virtual bool unshared(GlockName) const { return false; }
+  /// True if a request for the lock needs no other node, unless one holds that very lock.
+  virtual bool is_decided_here(GlockName name) const { return unshared(name); }
   /// Has the block's family become unshared() if no other node uses it, and stay so even without glocks.
   virtual void set_spare(std::uint64_t /*block*/, bool /*spare*/) {}
   /// Called twice a minute. Drops the dependencies on other nodes that are no longer needed.

@@ -70,7 +70,7 @@ bool SpareGroups::is_held(std::size_t index) const {
 }
 
 bool SpareGroups::is_local(BlockNo block) const {
-  return volume_.glocks.lock_space().unshared({GlockType::inode, block.value});
+  return volume_.glocks.lock_space().is_decided_here({GlockType::inode, block.value});
 }
 
 SpareGroups::Spare* SpareGroups::find(std::size_t index) {

@@ -294,6 +294,24 @@ TEST_CASE("a node that is out of the cluster fails what waits and grants nothing
   CHECK(cluster.node(1).manager.out_of_cluster());
 }
 
+TEST_CASE("a node that expects no replies ends a request that its own directory has forwarded") {
+  Cluster cluster(7);
+  cluster.start_all(2);
+  const ResourceName name = name_kept_by(cluster.node(0), NodeId(0));
+  auto held = make_lock(cluster, 1, name);
+  REQUIRE(acquire(cluster, *held, Mode::exclusive) == 0);
+  held.reset();
+  cluster.kill(1);
+  auto waiting = make_lock(cluster, 0, name);
+  Ended ended;
+  cluster.node(0).users.spawn(acquire_into(*waiting, Mode::exclusive, {}, {}, ended));
+  cluster.run_for(10ms);
+  REQUIRE_FALSE(ended);
+  cluster.node(0).manager.expect_no_replies();
+  cluster.run_for(10ms);
+  CHECK(ended == ECANCELED);
+}
+
 TEST_CASE("bytes that are no message, or that no peer may say, are refused and change nothing") {
   Cluster cluster(8);
   cluster.start_all(2);
