@@ -16,7 +16,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 
 import cluster  # noqa: E402
 import support  # noqa: E402
-from iscsi import TARGET, Target, free_port  # noqa: E402
+from iscsi import Target  # noqa: E402
 from support import run, tool, wait_until  # noqa: E402
 
 MIB = 1 << 20
@@ -114,17 +114,14 @@ class Bystanders(cluster.ClusterTest):
         run(tool("corral"), "config", "set", self.image, "failure-timeout", f"{self.timeout_seconds}s")
         self.writers = {}
         if self.is_on_lun:
-            self.target = Target(self.image)
+            self.network = cluster.Network(self.nodes_count)
+            self.addCleanup(self.network.end)
+            self.target = Target(self.image, f"{self.network.subnet}.1")
             self.addCleanup(self.target.stop)
         self.mount_all().sort(key=lambda node: cluster.status(node.root)[1]["own_slot"])
 
     def new_node(self):
-        if not self.is_on_lun:
-            return super().new_node()
-        number = len(self.nodes) + 1
-        url = f"iscsi://127.0.0.1:{self.target.port}/{TARGET}/1?initiator=iqn.2026-11.corral.test:node-{number}"
-        options = ",".join(["addr=127.0.0.1", f"port={free_port()}", *self.options])
-        return self.keep(cluster.Node(self.folder, number, url, options))
+        return cluster.LunTest.new_node(self) if self.is_on_lun else super().new_node()
 
     def write_on(self, *nodes):
         for node in nodes:

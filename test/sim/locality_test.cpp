@@ -230,6 +230,9 @@ TEST_CASE("spares hide no free space", "[locality]") {
 
 TEST_CASE("a death locks no group without unlinked inodes, and an unmount does not wait for the search", "[locality]") {
   MountedCluster cluster(2, 1, volume_of(2, std::uint64_t{64} << 10));
+  // The quota file gets its block.
+  cluster.must(create(cluster[0], cluster.root(), "kept", regular()));
+  cluster.pass(1min);
   const std::uint64_t free_blocks = cluster.must(cluster[1].statistics()).free_blocks;
   cluster.must(create(cluster[0], cluster.root(), "orphan", regular()));
   cluster.must(cluster[0].names.unlink(cluster.root(), "orphan"));
