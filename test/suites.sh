@@ -243,6 +243,10 @@ suite_planted() {
 suite_docs() {
   local page metric bad=0
   for page in docs/man/*.[1-8]; do mandoc -T lint -W warning "$page" || bad=1; done
+  if grep -nE "^\.Dl (.*['\"]|.{67})" docs/man/*.[1-8]; then
+    echo 'these examples cannot be pasted: write quotes as \(aq and \(dq, and put a long line into .Bd -literal'
+    bad=1
+  fi
   for metric in $(jq -r '.. | .expr? // empty' docs/grafana-dashboard.json | grep -o 'corral_[a-z_]*' | sort -u); do
     grep -qE "\"${metric%%_@(total|bucket|count|info)}\"" tools/mount/mount_metrics.cpp ||
       { echo "docs/grafana-dashboard.json: there is no $metric"; bad=1; }
