@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Repeated work sends no message, and readers do not fight (DESIGN.md, "Independence"). These tests need a real kernel."""
+"""Repeated work sends no message, and readers do not fight (DESIGN.md, "Independence")."""
 
 import json
 import mmap
@@ -81,7 +81,7 @@ class Independence(ClusterTest):
             for number in range(rounds):
                 with socket.create_connection(server.getsockname()) as client:
                     process = subprocess.Popen([sys.executable, "-c", idle, self.user.path(str(number), "release")],
-                                               stdin=client)
+                                               stdin=client.fileno())
                 self.addCleanup(process.wait)
                 peer = server.accept()[0]
                 self.addCleanup(peer.close)

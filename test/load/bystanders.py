@@ -98,11 +98,11 @@ class Writer(threading.Thread):
         assert delivered == list(range(self.rounds // 2 + 1, self.rounds + 1)), self.node.name
 
 
-class Bystanders(cluster.ClusterTest):
+class Bystanders(cluster.LunTest):
     """The nodes are sorted by slot, so the first one leads."""
 
     is_on_lun = True
-    options = ("spin=0",)
+    options: tuple[str, ...] = ("spin=0",)
     timeout_seconds = 30
     pause_seconds = 0.05
     size = 256 * GIB
@@ -121,7 +121,7 @@ class Bystanders(cluster.ClusterTest):
         self.mount_all().sort(key=lambda node: cluster.status(node.root)[1]["own_slot"])
 
     def new_node(self):
-        return cluster.LunTest.new_node(self) if self.is_on_lun else super().new_node()
+        return super().new_node() if self.is_on_lun else cluster.ClusterTest.new_node(self)
 
     def write_on(self, *nodes):
         for node in nodes:
