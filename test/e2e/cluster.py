@@ -350,6 +350,9 @@ class Sharing:
 
     def process_tells_of_itself(self):
         one, two = self.nodes[:2]
+        write(one.path("file"), b"")
+        # A file gets a lock of its own once two nodes use its lock family.
+        os.stat(two.path("file"))
         write(one.path("file"), b"held exclusively")
         locks = json.loads(run(tool("corral"), "locks", "--all", "--json", one.root).stdout)
         number = os.stat(one.path("file")).st_ino

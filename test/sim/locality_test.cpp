@@ -213,6 +213,25 @@ TEST_CASE("private work continues beside a node that hangs, dies or leaves", "[l
   CHECK(cluster.nodes[kWriter]->node->unrecovered().empty());
 }
 
+TEST_CASE("statfs waits for a hung node once", "[locality]") {
+  MountedCluster cluster(3, 1, volume_of(3, 2048));
+  PrivateWriter other(cluster, 0);
+  PrivateWriter writer(cluster, kWriter);
+  cluster.must(cluster[2].statistics());
+  cluster.must(other.do_round());
+  hang(cluster, 0);
+  const Time began = cluster.clock.now();
+  for (int call = 0; call < 20; ++call) {
+    cluster.must(cluster[kWriter].statistics());
+    cluster.must(writer.do_round());
+  }
+  CHECK(cluster.clock.now() - began < 2s);
+
+  cluster.pass(kFailureTimeout + 1min);
+  cluster.must(writer.do_round());
+  CHECK(cluster.must(cluster[2].statistics()).free_blocks == cluster.must(cluster[kWriter].statistics()).free_blocks);
+}
+
 TEST_CASE("spares hide no free space", "[locality]") {
   MountedCluster cluster(3, 1, volume_of(3, 512));
   for (std::uint32_t node = 0; node < 3; ++node)

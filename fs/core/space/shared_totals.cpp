@@ -7,6 +7,9 @@ namespace corral {
 namespace {
 /// A node that is alive answers much sooner; one that is dead has counted what its journal says.
 constexpr Duration kAnswerTakes = std::chrono::seconds(1);
+/// Longer than live nodes keep the statfs file's glock.
+constexpr Duration kHandOverTakes = std::chrono::seconds(3);
+constexpr Duration kHandOverBesideSilence = std::chrono::milliseconds(250);
 /// An operation that writes waits no longer than this for nodes that ask.
 constexpr Duration kNoticeTakes = std::chrono::milliseconds(10);
 /// Ten questions a second, and ten more after a second without any.
@@ -20,6 +23,8 @@ SharedTotals::SharedTotals(Volume& volume, StatfsCounters& counters)
     : volume_(volume),
       counters_(counters),
       glock_(volume.glocks.get(kTotalsGlock.type, kTotalsGlock.number)),
+      question_(volume.executor),
+      reading_(volume.executor),
       taken_(volume.executor),
       taking_(std::make_unique<Scope>(volume.executor)) {}
 
@@ -44,20 +49,23 @@ Task<void> SharedTotals::take() {
   taken_.notify_all();
 }
 
+/// df and umount(8) must not wait until a dead node is recovered, which may need an operator. They get the figures as
+/// this node saw them last.
 Task<Result<SpaceFigures>> SharedTotals::figures() {
-  co_await gather();
-  co_return co_await counters_.figures();
+  // The node that has not answered is likely to hold this glock too.
+  const Duration longest = co_await gather() ? kHandOverTakes : kHandOverBesideSilence;
+  if (co_await reading_.wait(counters_.glock(), GlockMode::shared, longest)) CO_TRY_VOID(co_await counters_.reread());
+  co_return counters_.figures();
 }
 
-Task<void> SharedTotals::gather() {
-  if (taking_ == nullptr || glock_->try_acquire(GlockMode::exclusive)) co_return;
-  const Time now = volume_.executor.now();
-  if (next_question_ > now) co_return;
-  next_question_ = std::max(next_question_, now - kSaved) + kBetweenQuestions;
-  Event answered(volume_.executor);
-  Scope asking(volume_.executor);  // asks no more when it goes
-  asking.spawn(ask(answered));
-  static_cast<void>(co_await answered.wait_until(now + kAnswerTakes));
+Task<bool> SharedTotals::gather() {
+  if (taking_ == nullptr || glock_->try_acquire(GlockMode::exclusive)) co_return true;
+  if (!question_.is_queued()) {
+    const Time now = volume_.executor.now();
+    if (next_question_ > now) co_return true;
+    next_question_ = std::max(next_question_, now - kSaved) + kBetweenQuestions;
+  }
+  co_return co_await question_.wait(*glock_, GlockMode::exclusive, kAnswerTakes);
 }
 
 void SharedTotals::expect_free(BlockNo inode) {
@@ -87,13 +95,6 @@ Task<void> SharedTotals::await_expected_frees(std::function<Task<Result<ondisk::
   }
 }
 
-Task<void> SharedTotals::ask(Event& answered) {
-  {
-    [[maybe_unused]] const auto holder = co_await glock_->acquire(GlockMode::exclusive);
-  }
-  answered.set();
-}
-
 Task<Result<>> SharedTotals::giving_up() {
   // Nothing is left to be added on a volume that is frozen. A failure is the journal's, which has reported it, or lack
   // of space, which passes.
@@ -103,6 +104,8 @@ Task<Result<>> SharedTotals::giving_up() {
 
 void SharedTotals::close() {
   taking_.reset();
+  question_.close();
+  reading_.close();
   taken_.notify_all();
 }
 

@@ -12,6 +12,7 @@
 #include <memory>
 
 #include "base/sync.h"
+#include "fs/core/locks/bounded_request.h"
 #include "fs/core/space/statfs_counters.h"
 #include "fs/core/volume.h"
 
@@ -30,8 +31,8 @@ class SharedTotals {
   /// With what other nodes have counted up to now.
   Task<Result<SpaceFigures>> figures();
   /// Returns when the others have added what they had counted. Does without them if one does not answer soon, and where
-  /// they were asked very often lately: each time costs them a commit.
-  Task<void> gather();
+  /// they were asked very often lately: each time costs them a commit. Returns false in the first case.
+  Task<bool> gather();
   /// An unlinked inode is cached on several nodes, and the last to drop it will free it.
   void expect_free(BlockNo inode);
   /// Call this before refusing an allocation. Waits until those inodes are freed, and lets the next gather() see that.
@@ -44,7 +45,6 @@ class SharedTotals {
 
  private:
   Task<void> take();
-  Task<void> ask(Event& answered);
 
   Volume& volume_;
   StatfsCounters& counters_;
@@ -56,6 +56,8 @@ class SharedTotals {
     Time until;
   };
   std::deque<ExpectedFree> expected_;  ///< oldest first
+  BoundedRequest question_;
+  BoundedRequest reading_;  ///< of the statfs file's glock
   Signal taken_;
   std::unique_ptr<Scope> taking_;  ///< null after close()
 };

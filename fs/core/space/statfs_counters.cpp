@@ -73,15 +73,17 @@ void StatfsCounters::grow(Transaction& transaction, std::uint64_t blocks) {
   change(transaction, static_cast<std::int64_t>(blocks), 0);
 }
 
-/// df and umount(8) are not to wait until a dead node is recovered, which an operator may have to see to. They get the
-/// figures as this node saw them last.
-Task<Result<SpaceFigures>> StatfsCounters::figures() {
-  if (co_await is_to_be_had(volume_.executor, master_->glock())) CO_TRY_VOID(co_await lock_master(GlockMode::shared));
+Task<Result<>> StatfsCounters::reread() {
+  CO_TRY_VOID(co_await lock_master(GlockMode::shared));
+  co_return Result<>{};
+}
+
+SpaceFigures StatfsCounters::figures() const {
   const std::int64_t total = std::max<std::int64_t>(0, wrapping_sum(master_counts_.total, local_.total));
   const std::int64_t free = std::clamp<std::int64_t>(wrapping_sum(master_counts_.free, local_.free), 0, total);
   const std::int64_t dinodes = std::max<std::int64_t>(0, wrapping_sum(master_counts_.dinodes, local_.dinodes));
-  co_return SpaceFigures{static_cast<std::uint64_t>(total), static_cast<std::uint64_t>(free),
-                         static_cast<std::uint64_t>(dinodes)};
+  return SpaceFigures{static_cast<std::uint64_t>(total), static_cast<std::uint64_t>(free),
+                      static_cast<std::uint64_t>(dinodes)};
 }
 
 Task<Result<>> StatfsCounters::sync() {

@@ -35,7 +35,10 @@ class StatfsCounters {
   /// The volume has so many blocks more, all of them free.
   void grow(Transaction& transaction, std::uint64_t blocks);
   /// Counts can be out of step after crashes of other implementations: never below 0, never more free than there are.
-  Task<Result<SpaceFigures>> figures();
+  SpaceFigures figures() const;
+  /// Takes the master file's glock, so that figures() includes what other nodes have merged.
+  Task<Result<>> reread();
+  Glock& glock() const { return master_->glock(); }
   /// Moves this node's changes into the master file.
   Task<Result<>> sync();
   /// Moves what the node of another statfs_changeN, held exclusively, has left there into the master file, and says so

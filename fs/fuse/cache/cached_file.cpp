@@ -410,7 +410,6 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   const bool must_pass_lock = within_write || (truncates_pages && handles_.all != 0);
   const bool must_drop = known_->cached_end != 0 && (others_write || handles_.page_writing != 0);
   if (!must_drop && !must_pass_lock) co_return;
-  brake_.note_eviction();
   bool served = false;
   Scope timer(context_.executor);
   timer.spawn(serve_later(glock, served));
