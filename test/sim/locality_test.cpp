@@ -248,7 +248,7 @@ TEST_CASE("spares hide no free space", "[locality]") {
 }
 
 TEST_CASE("a death locks no group without unlinked inodes, and an unmount does not wait for the search", "[locality]") {
-  MountedCluster cluster(2, 1, volume_of(2, std::uint64_t{64} << 10));
+  MountedCluster cluster(2, 1, volume_of(2, std::uint64_t{192} << 10));
   // The quota file gets its block.
   cluster.must(create(cluster[0], cluster.root(), "kept", regular()));
   cluster.pass(1min);
@@ -257,7 +257,8 @@ TEST_CASE("a death locks no group without unlinked inodes, and an unmount does n
   cluster.must(cluster[0].names.unlink(cluster.root(), "orphan"));
   cluster.must(cluster[0].sync());
   const bool is_cut_short = GENERATE(false, true);
-  if (is_cut_short) cluster.nodes[1]->device.set_latency({.least = 100ms, .most = 100ms});
+  // At this latency the search of 6,144 groups takes eight seconds.
+  if (is_cut_short) cluster.nodes[1]->device.set_latency({.least = 40ms, .most = 40ms});
   cluster.kill(0);
   cluster.wait_until_recovered();
   if (is_cut_short) {

@@ -35,12 +35,13 @@ Task<Result<>> MountService::serve(std::function<void()> ready) {
     mounted = co_await mount_in_kernel(mount_);
   }
   if (mounted) {
+    // After a crash, no request may be served before this has begun.
+    rejoining_.spawn(rejoin_.run(std::move(predecessor)));
     RemountWatch remounts(mount_.loop, mount_.helpers, mount_.kernel_mount.device_number(), mount_.arguments.directory,
                           std::bind_front(&MountParts::remounted, &mount_));
     if (const Result<> watched = co_await remounts.start(); !watched)
       mount_.log.warning("{}", watched.error().describe());
     ready();
-    rejoining_.spawn(rejoin_.run(std::move(predecessor)));
     co_await mount_.front->connection().ended();
   }
   // An unmount triggered by a signal blocks in the kernel until the following steps are done.
