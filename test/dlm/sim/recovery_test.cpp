@@ -378,7 +378,7 @@ TEST_CASE("a view change sends the locks that have changed, and all locks only t
   cluster.kill(2, false, true);
   cluster.change_view();
   cluster.network.on_delivery = nullptr;
-  CHECK((is_mixed ? bytes > 2 * 20 * kLocks : bytes < 2 * kLocks));
+  CHECK((is_mixed ? bytes > kLocks * 2 * 20 : bytes < 2 * kLocks));
 
   for (std::size_t number = 0; number < locks.size(); number += 2) {
     CHECK(acquire(cluster, *locks[number], Mode::exclusive, {.no_queue = true}) == EAGAIN);
