@@ -110,7 +110,11 @@ Task<void> InodesAhead::looked_up(const LockedInode& directory, std::string_view
     if (coming) co_return;
     ahead = std::make_unique<LookupAhead>();
   }
-  if (ahead->foresaw(place_of(HashedName(name).hash, name))) credit_.guessed_right();
+  if (ahead->foresaw(place_of(HashedName(name).hash, name))) {
+    credit_.guessed_right();
+    // Until the prefetch is trusted, each of another node's files costs a round trip. So the first hits count twice.
+    if (!credit_.is_trusted()) credit_.guessed_right();
+  }
   if (const std::size_t entries = ahead->note(coming, credit_.is_trusted()); entries != 0)
     co_await fetch_next(directory, entries);
 }
