@@ -76,7 +76,7 @@ def write_asynchronously(descriptor, data, meanwhile=lambda: None):
     support.system_call("syscall", io_setup, 1, ctypes.byref(context))
     support.system_call("syscall", io_submit, context, 1, ctypes.byref(ctypes.c_void_p(ctypes.addressof(iocb))))
     meanwhile()
-    support.system_call("syscall", io_getevents, context, 1, 1, event, None)
+    support.collect_events(io_getevents, context, 1, event)
     support.system_call("syscall", io_destroy, context)
     return struct.unpack("16xq8x", event.raw)[0]
 

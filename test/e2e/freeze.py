@@ -43,7 +43,7 @@ def write_asynchronously(path, count, size):
         iocb = ctypes.create_string_buffer(struct.pack("16xHhIQQq16x", 1, 0, file.fileno(), address, size, 0))
         system_call("syscall", io_setup, count, ctypes.byref(context))
         system_call("syscall", io_submit, context, count, (ctypes.c_void_p * count)(*[ctypes.addressof(iocb)] * count))
-        system_call("syscall", io_getevents, context, count, count, events, None)
+        support.collect_events(io_getevents, context, count, events)
         system_call("syscall", io_destroy, context)
     return [result for result, in struct.iter_unpack("16xq8x", events.raw)]
 

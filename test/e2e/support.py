@@ -40,6 +40,17 @@ def system_call(name, *arguments):
     return result
 
 
+def collect_events(io_getevents: int, context: ctypes.c_ulong, count: int, events: ctypes.Array) -> None:
+    """Fills `events`. A signal for another thread can end io_getevents(2) early, and the kernel does not restart it."""
+    done = 0
+    while done < count:
+        try:
+            done += system_call("syscall", io_getevents, context, count - done, count - done,
+                                ctypes.byref(events, 32 * done), None)
+        except InterruptedError:
+            continue
+
+
 def kernel_version():
     return tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
 
