@@ -9,10 +9,12 @@
 /// thread-safe.
 #pragma once
 
+#include <cstdint>
 #include <string>
 #include <utility>
 
 #include "base/task.h"
+#include "base/wait_clock.h"
 
 namespace corral {
 
@@ -39,6 +41,12 @@ class CancellationToken {
   bool waits() const { return waiting_ != nullptr; }
   /// The request has changed something, and must run to completion.
   bool changes() const { return changes_; }
+  WaitClock& wait_clock() { return wait_clock_; }
+  /// The application's thread that has made the request. It stays 0 for the kernel's and the server's own requests.
+  void set_thread(std::uint32_t thread) { thread_ = thread; }
+  static std::uint32_t current_thread() {
+    return detail::current_token != nullptr ? detail::current_token->thread_ : 0;
+  }
 
   /// Whether the current coroutine should fail with EINTR instead of blocking.
   static bool is_cancelled() {
@@ -56,6 +64,8 @@ class CancellationToken {
   Executor& executor_;
   Waiter* waiting_ = nullptr;
   Awaited awaited_;
+  WaitClock wait_clock_;
+  std::uint32_t thread_ = 0;
   bool cancelled_ = false;
   bool changes_ = false;
 };
@@ -67,6 +77,24 @@ class CancellationScope {
   ~CancellationScope() { detail::current_token = nullptr; }
   CancellationScope(const CancellationScope&) = delete;
   CancellationScope& operator=(const CancellationScope&) = delete;
+};
+
+/// Says what the current request waits for, while this object exists. The outermost scope decides.
+class WaitScope {
+ public:
+  explicit WaitScope(WaitKind kind) {
+    if (detail::current_token == nullptr || detail::current_token->wait_clock().kind != WaitKind::disk) return;
+    clock_ = &detail::current_token->wait_clock();
+    clock_->kind = kind;
+  }
+  ~WaitScope() {
+    if (clock_ != nullptr) clock_->kind = WaitKind::disk;
+  }
+  WaitScope(const WaitScope&) = delete;
+  WaitScope& operator=(const WaitScope&) = delete;
+
+ private:
+  WaitClock* clock_ = nullptr;
 };
 
 /// Wakes an awaiter when its request is cancelled. The awaiter must tolerate spurious wake-ups.

@@ -63,6 +63,22 @@ std::uint32_t parent_of_process(std::uint32_t process) {
   return id_in_status(process, "\nPPid:\t");
 }
 
+/// The lines are those of proc_pid_status(5). The kernel escapes a newline in the name.
+std::optional<ThreadFacts> facts_of_thread(std::uint32_t thread) {
+  const std::string status = process_status(std::to_string(thread));
+  const auto line = [&status](std::string_view label) {
+    const std::size_t at = status.find(label);
+    if (at == std::string::npos) return std::string();
+    return status.substr(at + label.size(), status.find('\n', at + 1) - at - label.size());
+  };
+  const auto last_number = [&line](std::string_view label) {
+    const std::string numbers = line(label);
+    return static_cast<std::uint32_t>(std::strtoul(numbers.c_str() + (numbers.rfind('\t') + 1), nullptr, 10));
+  };
+  if (status.empty() || line("\nState:\t").starts_with('Z')) return std::nullopt;
+  return ThreadFacts{last_number("\nTgid:\t"), last_number("\nPPid:\t"), last_number("\nUid:\t"), line("Name:\t")};
+}
+
 /// The new memory has a stack, but no text until load_elf_binary() ends (task_statm() in fs/proc/task_mmu.c).
 bool is_in_exec(std::uint32_t thread) {
   std::istringstream pages(contents_of("/proc/" + std::to_string(thread) + "/statm"));

@@ -7,6 +7,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -36,6 +37,15 @@ std::vector<std::string> words_of_process(int process, const std::string& file);
 std::uint32_t process_of_thread(std::uint32_t thread);
 /// Returns 0 if there is no such process, or if its parent is in another PID namespace. Never waits for an exec(2).
 std::uint32_t parent_of_process(std::uint32_t process);
+
+struct ThreadFacts {
+  std::uint32_t process = 0;
+  std::uint32_t parent = 0;
+  std::uint32_t uid = 0;  ///< the filesystem UID, which file servers change for each client
+  std::string name;
+};
+/// Empty if the thread has exited. Never waits for an exec(2).
+std::optional<ThreadFacts> facts_of_thread(std::uint32_t thread);
 
 /// True if exec(2) has replaced the thread's memory and has not loaded the program yet. Never waits for that call.
 bool is_in_exec(std::uint32_t thread);

@@ -2,6 +2,7 @@
 
 #include <array>
 
+#include "base/cancellation_token.h"
 #include "base/sanitizers.h"
 
 namespace corral {
@@ -95,6 +96,7 @@ std::size_t Executor::run_ready(std::size_t limit) {
     waiter->unlink();
     ++count;
     detail::current_token = waiter->token_;
+    if (waiter->token_ != nullptr) waiter->token_->wait_clock().charge(recent());
     waiter->handle.resume();
   }
   detail::current_token = nullptr;

@@ -78,6 +78,7 @@ Task<Result<Transaction>> Journal::begin(TransactionSize size) {
     co_return fail(ENOSPC, "journal {}: a transaction of {} blocks and {} revokes does not fit its {} blocks",
                    options_.id.value, size.blocks, size.revokes, log_.size_blocks());
   }
+  const WaitScope waiting(WaitKind::journal);
   Mutex::Guard turn = co_await begin_turn_.lock();
   for (;;) {
     if (failed_ || stopped_) co_return fail(EIO);
@@ -109,6 +110,7 @@ Task<Result<>> Journal::flush() {
 
 /// What was changed before the call, of these sets.
 Task<Result<>> Journal::commit_up_to(std::uint64_t set) {
+  const WaitScope waiting(WaitKind::journal);
   // An empty running set has nothing to wait for, but a set on its way to the log may hold the caller's changes.
   if (running_.empty()) set = std::min(set, running_.number() - 1);
   while (committed_set_ < set) {

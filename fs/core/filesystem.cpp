@@ -213,7 +213,9 @@ Task<Result<InodeRef>> Filesystem::system_inode(InodeRef directory, std::string 
   auto entry = co_await directories_->lookup(locked, name);
   if (!entry && entry.error().code() == ENOENT) co_return fail_corrupt("the system file {} is missing", name);
   CO_TRY_VOID(entry);
-  co_return inodes_->get(entry->address, entry->formal_number);
+  CO_TRY(InodeRef inode, inodes_->get(entry->address, entry->formal_number));
+  inode->set_found({}, name);
+  co_return inode;
 }
 
 Task<Result<Allocator::SystemFiles>> Filesystem::open_system_files() {

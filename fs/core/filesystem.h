@@ -79,7 +79,11 @@ class Filesystem {
 
   /// Call this before the first change by an application. The watcher is called until stop_watching().
   void watch_unsynced(UnsyncedWatcher& watcher);
-  void stop_watching() { volume_.unsynced = nullptr; }
+  /// This also removes GlockTable::observer.
+  void stop_watching() {
+    volume_.unsynced = nullptr;
+    glocks_.observer = nullptr;
+  }
 
   Operations& operations() { return operations_; }
   BlockNo root() const { return BlockNo(superblock_.root_dir.addr); }

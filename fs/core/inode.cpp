@@ -34,7 +34,15 @@ std::unexpected<Error> misnamed(BlockNo address, std::uint64_t in_entry, std::ui
 Inode::Inode(InodeTable& table, BlockNo address, std::uint64_t formal_number, GlockRef glock)
     : table_(table), address_(address), formal_number_(formal_number), glock_(std::move(glock)) {}
 
-Inode::~Inode() = default;
+Inode::~Inode() {
+  table_.name_bytes_ -= found_as_.size();
+}
+
+void Inode::set_found(BlockNo directory, std::string_view name) {
+  found_in = directory;
+  table_.name_bytes_ += name.size() - found_as_.size();
+  found_as_ = name;
+}
 
 bool Inode::is_only_cached() const {
   return lookups != 0 && opens == 0 && !unlinked && !free_wanted && dirty == nullptr;
@@ -60,6 +68,8 @@ ondisk::Dinode& LockedInode::modify(Transaction& transaction) const {
 }
 
 void LockedInode::note_work() const {
+  if (GlockObserver* observer = inode_->table_.volume_.glocks.observer)
+    observer->changed(address().value, GlockObserver::Change::contents);
   for (InodeRef at = inode_; at != nullptr && !at->glock().is_worked_on(); at = inode_->table_.find(at->found_in))
     at->glock().set_worked_on();
 }
@@ -141,7 +151,7 @@ std::size_t InodeTable::most_awake() const {
 
 std::uint64_t InodeTable::memory_bytes() const {
   const std::uint64_t awake = inodes_.size() * (kInodeBytes - sizeof(Glock));
-  return awake + resting_.size() * kRestingBytes + volume_.glocks.memory_bytes();
+  return awake + name_bytes_ + resting_.size() * kRestingBytes + volume_.glocks.memory_bytes();
 }
 
 void InodeTable::share_memory() {
@@ -178,6 +188,7 @@ Result<InodeRef> InodeTable::get(BlockNo address, std::uint64_t formal_number) {
     inode->formal_number_ = formal_number;
     inode->unlinked = inode->free_wanted = false;
     inode->window.reset();
+    inode->set_found({}, {});
   }
   return inode;
 }
@@ -189,6 +200,16 @@ InodeRef InodeTable::find(BlockNo address) {
   Inode& inode = add(address, rested.mapped().formal_number);
   inode.lookups = rested.mapped().lookups;
   return InodeRef(&inode);
+}
+
+const Inode* InodeTable::peek(BlockNo address) const {
+  const auto found = inodes_.find(address);
+  return found != inodes_.end() ? found->second.get() : nullptr;
+}
+
+void InodeTable::for_each(const std::function<void(const Inode&)>& visit) const {
+  for (const auto& [address, inode] : inodes_)
+    visit(*inode);
 }
 
 void InodeTable::discard(Inode& inode) {

@@ -17,6 +17,8 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <string>
+#include <string_view>
 #include <unordered_map>
 #include <vector>
 
@@ -48,6 +50,9 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   /// Number that tells this inode from earlier ones at the same address.
   std::uint64_t formal_number() const { return formal_number_; }
   Glock& glock() { return *glock_; }
+  const Glock& glock() const { return *glock_; }
+  /// When its dinode was last read.
+  bool is_directory() const { return is_directory_; }
 
   /// References of the kernel (FUSE lookups minus forgets) and of open files; an unlinked inode is freed when both are
   /// 0.
@@ -66,7 +71,11 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   /// On clustered mounts, the inode's iopen glock, shared from the first reference on (InodeTable::pin) for as long as
   /// the inode is in memory: no other node frees the inode meanwhile.
   GlockHolder iopen;
-  BlockNo found_in{};  ///< the directory of its last lookup, from which a report of damage gets its path
+  /// The directory and name by which this node has last found it, for reports. Another node may have renamed it since.
+  /// A system file has a name without a directory.
+  BlockNo found_in{};
+  const std::string& found_as() const { return found_as_; }
+  void set_found(BlockNo directory, std::string_view name);
   AllocationWindow window;
   std::unique_ptr<LookupAhead> lookup_ahead;  ///< of a directory in which names were looked up
   /// File data written but not yet on the disk; made on the first write. Owned here, defined in fs/core/data/file_data.
@@ -92,6 +101,7 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   BlockNo address_;
   std::uint64_t formal_number_;
   GlockRef glock_;
+  std::string found_as_;
   std::uint32_t references_ = 0;
   bool is_directory_ = false;  ///< when its dinode was last read
 };
@@ -165,6 +175,9 @@ class InodeTable {
   Result<InodeRef> get(BlockNo address, std::uint64_t formal_number);
   /// Null if this node does not know the inode. Wakes it if it rests.
   InodeRef find(BlockNo address);
+  /// For reports: null if the inode is unknown or rests. This does not count as a use.
+  const Inode* peek(BlockNo address) const;
+  void for_each(const std::function<void(const Inode&)>& visit) const;
   /// Takes the glock and reads the dinode. ESTALE if the block holds another inode (formal number) or none; a damaged
   /// dinode gives a corrupt error.
   Task<Result<LockedInode>> lock(InodeRef inode, GlockMode mode);
@@ -232,6 +245,7 @@ class InodeTable {
   Task<Result<GlockHolder>> hold_iopen(BlockNo address);
 
   Volume& volume_;
+  std::uint64_t name_bytes_ = 0;  ///< of all Inode::found_as()
   std::unordered_map<BlockNo, std::unique_ptr<Inode>> inodes_;
   std::unordered_map<BlockNo, KnownInode> resting_;  ///< none of them is in inodes_
   /// Those that only the kernel refers to, least recently used first.

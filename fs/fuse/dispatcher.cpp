@@ -139,7 +139,7 @@ void Dispatcher::serve(Request request) {
   if (has_process)
     tasks_.spawn(run(std::move(request)));
   else
-    tasks_.spawn(execute(std::move(request)));
+    tasks_.spawn(run_for_kernel(std::move(request)));
 }
 
 void Dispatcher::refuse(Request request) {
@@ -162,15 +162,27 @@ Task<void> Dispatcher::run_or_wait(Message request) {
 Task<void> Dispatcher::run(Request request) {
   const std::uint64_t unique = request.header().unique;
   const std::uint32_t thread = request.header().pid;
-  const bool is_own = request.header().opcode == FUSE_GETATTR && context_.is_own(request);
+  const bool is_of_server = context_.is_own(request);
+  const bool is_own = request.header().opcode == FUSE_GETATTR && is_of_server;
   if (is_own) context_.control.note_own_request(thread, true);
   RunningRequests::Running running(running_, request.message());
+  std::optional<Activity::Tracked> tracked;
+  if (!is_of_server) tracked.emplace(context_.activity, request, context_.inode_of(request), running.token());
   co_await execute(std::move(request));
   while (context_.channel.holds(unique)) {
     running.done();
+    const WaitScope waiting(WaitKind::locks);
     co_await held_settled_.wait();
   }
   if (is_own) context_.control.note_own_request(thread, false);
+}
+
+/// No process waits for the request, so its token is never cancelled. It only measures the waits.
+Task<void> Dispatcher::run_for_kernel(Request request) {
+  CancellationToken token(context_.executor);
+  const CancellationScope scope(token);
+  const Activity::Tracked tracked(context_.activity, request, context_.inode_of(request), token);
+  co_await execute(std::move(request));
 }
 
 /// True for an inode of a lost incarnation that may be gone. An open file was verified when it was opened or survived.

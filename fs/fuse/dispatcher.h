@@ -54,6 +54,7 @@ class Dispatcher {
   void refuse(Request request);
   Task<void> run_or_wait(Message request);
   Task<void> run(Request request);
+  Task<void> run_for_kernel(Request request);
   Task<void> execute(Request request);
   Task<void> verify_and_execute(Request request);
   bool let_process_go(std::uint64_t unique);

@@ -66,6 +66,8 @@ class Front {
   void invalidate_attributes(BlockNo inode) { context_.channel.invalidate_attributes(context_.numbers.to_node(inode)); }
 
   const FrontCounters& counters() const { return context_.counters; }
+  Activity& activity() { return context_.activity; }
+  const HeldFileLocks& held_file_locks() const { return context_.locks.held(); }
   /// The reads that have failed with EIO to end a deadlock (docs/guide/consistency.md). The watcher gets a sentence on
   /// each.
   std::uint64_t deadlocks() const { return context_.caches.context().deadlocks; }

@@ -51,6 +51,7 @@ class RunningRequests {
     Running(const Running&) = delete;
     /// The reply is ready but held. The caller may now be released, whatever the request was.
     void done() { can_be_left_alone_ = true; }
+    CancellationToken& token() { return token_; }
     Running& operator=(const Running&) = delete;
 
    private:

@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <set>
 
-#include "tools/services/json_fields.h"
+#include "base/json_fields.h"
 
 namespace corral {
 

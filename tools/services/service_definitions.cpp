@@ -4,8 +4,8 @@
 #include <utility>
 
 #include "base/fnv.h"
+#include "base/json_fields.h"
 #include "tools/services/definition_file.h"
-#include "tools/services/json_fields.h"
 #include "tools/services/service_files.h"
 #include "tools/services/service_lock.h"
 #include "tools/services/shared_addresses.h"

@@ -1,7 +1,7 @@
 // The requests of `corral service` and `corral status` to a ServiceManager.
 #include <algorithm>
 
-#include "tools/services/json_fields.h"
+#include "base/json_fields.h"
 #include "tools/services/service_log.h"
 #include "tools/services/service_manager.h"
 

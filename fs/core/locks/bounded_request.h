@@ -32,6 +32,7 @@ class BoundedRequest {
       asking_->spawn(ask(GlockRef(&glock), mode));
     }
     const Time due = began_ + longest;
+    const WaitScope waiting(WaitKind::locks);
     while (ends_ == ends && executor_.now() < due && !CancellationToken::is_cancelled())
       static_cast<void>(co_await ended_.wait_until(std::min(due, executor_.now() + kBetweenLooks)));
     co_return ends_ != ends;

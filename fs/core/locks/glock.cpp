@@ -127,6 +127,7 @@ bool Glock::Request::await_ready() {
 
 void Glock::Request::await_suspend(std::coroutine_handle<> waiting) {
   handle = waiting;
+  if (!glock.admits(mode)) waits_for_others_since = glock.now();
   glock.queue_.push_back(*this);
   const auto describe = [](const void* awaited) {
     const auto& wanted = *static_cast<const Glock*>(awaited);
@@ -139,6 +140,11 @@ void Glock::Request::await_suspend(std::coroutine_handle<> waiting) {
 bool Glock::Request::await_resume() {
   interruptible.end();
   const bool was_granted = std::exchange(granted, false);
+  if (const std::uint32_t thread = CancellationToken::current_thread(); was_granted && thread != 0) {
+    glock.last_thread_ = thread;
+    if (waits_for_others_since && glock.table_.observer != nullptr)
+      glock.table_.observer->waited(glock.name_, glock.now() - *waits_for_others_since, thread);
+  }
   if (!was_granted && !glock.table_.refusing_) {
     // Called off. Those behind may have waited for this one only.
     glock.request_gone();
@@ -167,6 +173,7 @@ Task<Result<GlockHolder>> Glock::acquire(GlockMode mode) {
   GlockRef self(this);
   if (table_.refusing_) co_return fail(EIO);
   if (CancellationToken::is_cancelled()) co_return fail(EINTR);
+  const WaitScope waiting(WaitKind::locks);
   const bool granted = co_await Request(*this, mode);
   if (!granted) co_return fail(table_.refusing_ ? EIO : EINTR);
   GlockHolder holder(std::move(self), mode);
@@ -195,6 +202,7 @@ void Glock::set_value(const LockValue& value) {
 }
 
 Task<Result<std::optional<GlockHolder>>> Glock::attempt(GlockMode mode, LockHow how) {
+  const WaitScope waiting(WaitKind::locks);
   GlockRef self(this);
   // A mode that is not enough is given up first, so that after a failed attempt nothing of this node is in the way of
   // the node that was told about it and tries next.

@@ -34,6 +34,7 @@
 #include "base/result.h"
 #include "base/sync.h"
 #include "base/task.h"
+#include "fs/core/locks/glock_observer.h"
 #include "fs/core/locks/glock_use.h"
 #include "fs/core/locks/lock_space.h"
 #include "fs/core/locks/peers.h"
@@ -86,6 +87,7 @@ class Glock : public boost::intrusive::list_base_hook<> {
   std::string describe() const;
   /// Cached blocks that this glock protects.
   BlockOwner& blocks() { return blocks_; }
+  const BlockOwner& blocks() const { return blocks_; }
 
   /// Waits for its turn, and until the node is certain of its locks. EIO when the mount has withdrawn, EINTR when the
   /// request is cancelled (base/cancellation_token.h).
@@ -128,6 +130,12 @@ class Glock : public boost::intrusive::list_base_hook<> {
   /// True if other nodes have waited for longer than the hold time: a holder should let go and queue again.
   bool overdue() const { return demote_to_.has_value() && now() >= kept_until(); }
   PeerHandles& peer_handles() { return peer_handles_; }
+  /// For operators: the application's thread that has acquired it last, or 0.
+  std::uint32_t last_thread() const { return last_thread_; }
+  /// The same, but 0 if that was so long ago that another process may have the ID.
+  std::uint32_t recent_thread() const {
+    return held_by_anyone() || now() - used_at() < std::chrono::minutes(1) ? last_thread_ : 0;
+  }
 
   // For fs/core/idle_glocks.h.
 
@@ -158,6 +166,7 @@ class Glock : public boost::intrusive::list_base_hook<> {
     InterruptibleWait interruptible;
     GlockMode mode;
     bool granted = false;
+    std::optional<Time> waits_for_others_since;
   };
 
   /// The cached blocks; the glock goes with the last of them if it has no references.
@@ -204,11 +213,13 @@ class Glock : public boost::intrusive::list_base_hook<> {
   GlockName name_;
   Blocks blocks_;
   std::uint32_t references_ = 0;
+  std::uint32_t last_thread_ = 0;
   GlockUse use_;
   WaitList queue_;
   PeerHandles peer_handles_;
   bool unneeded_ = false;
   bool is_worked_on_ = false;
+  bool is_called_back_ = false;  ///< another node, and not this one's cache, has set demote_to_
   Idleness idleness_ = Idleness::used;
 
   GlockMode node_mode_;
@@ -273,6 +284,7 @@ class GlockTable final : public LockClient {
 
   /// True if demoting the file's data glock would cost the kernel its pages of an open file.
   std::function<bool(BlockNo inode)> has_dirtiable_pages;
+  GlockObserver* observer = nullptr;
 
   /// The node dies: what is under way ends where it stands. Before anything that a keeper uses is destroyed.
   void abandon();

@@ -78,6 +78,7 @@ void GlockTable::blocked(GlockName name, GlockMode wanted) {
   if (found != glocks_.end()) {
     GlockRef glock(found->second.get());
     glock->other_wants(wanted);
+    glock->is_called_back_ = glock->demote_to_.has_value();
   }
   const auto tell = operations_of(name).wanted;
   if (wanted == GlockMode::exclusive && tell != nullptr) (keeper_->*tell)(name);

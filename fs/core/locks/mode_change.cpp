@@ -146,6 +146,8 @@ Task<void> ModeChange::demote(GlockMode to) {
     co_return;
   }
   ++table_.counters_.demotes;
+  if (glock_.is_called_back_ && table_.observer != nullptr)
+    table_.observer->handed_over(glock_.name_, glock_.node_mode_, glock_.recent_thread());
   glock_.forget_peer_handles();
   const LockAnswer reply =
       co_await table_.lock_space_.change(glock_.name_, glock_.node_mode_, to, LockHow::wait, glock_.value_);
@@ -168,6 +170,7 @@ void ModeChange::note_demoted(GlockMode mode) {
     glock_.exclusive_wanted_ = glock_.contended() && glock_.first_waiting().mode == GlockMode::exclusive;
   }
   if (glock_.demote_to_ && covers(*glock_.demote_to_, mode)) glock_.demote_to_.reset();
+  if (!glock_.demote_to_) glock_.is_called_back_ = false;
 }
 
 void ModeChange::lock_space_lost() {

@@ -208,7 +208,10 @@ Task<void> AttributeOperations::set_access_time(const LockedInode& inode) {
   const auto changing = fs_.volume().try_change();
   if (!changing) co_return;
   auto transaction = co_await fs_.volume().journal->begin({.blocks = 1, .revokes = 0});
-  if (transaction) set_atime(inode.modify_times(*transaction), now());
+  if (!transaction) co_return;
+  set_atime(inode.modify_times(*transaction), now());
+  if (GlockObserver* observer = fs_.glocks().observer)
+    observer->changed(inode.address().value, GlockObserver::Change::access_time);
 }
 
 Task<Result<std::uint32_t>> AttributeOperations::get_flags(BlockNo inode) {

@@ -185,7 +185,7 @@ Task<Result<Entry>> NameOperations::make(BlockNo directory, std::string name, Ne
     if (!inserted) co_return std::unexpected(fs_.volume().broken(inserted.error()));
     inode->note_named(directory, name);
   }
-  inode->inode().found_in = parent.address();
+  inode->inode().set_found(parent.address(), named ? name : "#" + std::to_string(inode->address().value));
   co_return inodes_.entered(*inode);
 }
 

@@ -14,6 +14,10 @@
 namespace corral {
 
 namespace {
+bool is_dot(std::string_view name) {
+  return name == "." || name == "..";
+}
+
 void note_survivor(const LockedInode& inode, NameOperations::Survivor* survivor) {
   if (survivor != nullptr && inode.held() && !inode.inode().unlinked)
     *survivor = {.inode = inode.address(), .nlink = inode.dinode().nlink};
@@ -28,7 +32,7 @@ Task<Result<Entry>> NameOperations::lookup(BlockNo directory, std::string name) 
   if (found.address == locked.address()) co_return co_await inodes_.enter(locked);
   co_await fs_.ahead().looked_up(locked, name, found);
   CO_TRY(InodeRef inode, fs_.inodes().get(found.address, found.formal_number));
-  inode->found_in = directory;
+  if (!is_dot(name)) inode->set_found(directory, name);
   Result<LockedInode> child = co_await inodes_.lock(std::move(inode), GlockMode::shared);
   // The directory is locked, so the inode cannot have been removed or replaced.
   if (name != ".." && (child ? child->dinode().nlink == 0 : child.error().code() == ESTALE))
@@ -97,9 +101,6 @@ struct ListedName {
   DirectoryCookie next;
 };
 
-bool is_dot(std::string_view name) {
-  return name == "." || name == "..";
-}
 }  // namespace
 
 Task<Result<>> NameOperations::list_plus(BlockNo directory, DirectoryCookie cookie, EntrySink sink) {
@@ -128,7 +129,7 @@ Task<Result<>> NameOperations::list_plus(BlockNo directory, DirectoryCookie cook
       entry.attributes.inode = listed.entry.address;
       entry.attributes.mode = static_cast<std::uint32_t>(DTTOIF(listed.entry.type));
       if (inode != nullptr) {
-        inode->found_in = directory;
+        inode->set_found(directory, listed.name);
         // A corrupt inode must not hide the other entries.
         auto child = co_await inodes_.lock(inode, GlockMode::shared);
         if (child && co_await fs_.inodes().pin(inode)) {

@@ -267,7 +267,8 @@ Task<Result<>> Rename::carry_out() {
                         {old_directory_.address(), old_directory_.inode().formal_number(), DT_DIR});
   }
   set_ctime(moved_.modify(transaction), time);
-  moved_.inode().found_in = to.address();
+  moved_.inode().set_found(to.address(), names_.new_name);
+  if (names_.mode == RenameMode::exchange) replaced_.inode().set_found(old_directory_.address(), names_.old_name);
   moved_.note_named(to.address(), names_.new_name);
   if (replaced_.held()) set_ctime(replaced_.modify(transaction), time);
   co_return Result<>{};

@@ -54,8 +54,13 @@ Task<void> SharedTotals::take() {
 Task<Result<SpaceFigures>> SharedTotals::figures() {
   // The node that has not answered is likely to hold this glock too.
   const Duration longest = co_await gather() ? kHandOverTakes : kHandOverBesideSilence;
-  if (co_await reading_.wait(counters_.glock(), GlockMode::shared, longest)) CO_TRY_VOID(co_await counters_.reread());
+  CO_TRY_VOID(co_await reread(longest));
   co_return counters_.figures();
+}
+
+Task<Result<>> SharedTotals::reread(Duration longest) {
+  if (co_await reading_.wait(counters_.glock(), GlockMode::shared, longest)) CO_TRY_VOID(co_await counters_.reread());
+  co_return Result<>{};
 }
 
 Task<bool> SharedTotals::gather() {

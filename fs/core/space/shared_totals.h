@@ -30,6 +30,8 @@ class SharedTotals {
   void counted();
   /// With what other nodes have counted up to now.
   Task<Result<SpaceFigures>> figures();
+  /// Reads the master file again, unless its glock takes longer than this. It asks no node for its changes.
+  Task<Result<>> reread(Duration longest);
   /// Returns when the others have added what they had counted. Does without them if one does not answer soon, and where
   /// they were asked very often lately: each time costs them a commit. Returns false in the first case.
   Task<bool> gather();

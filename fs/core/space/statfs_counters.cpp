@@ -59,11 +59,13 @@ Task<Result<LockedInode>> StatfsCounters::lock_master(GlockMode mode) {
   CO_TRY(LockedInode inode, co_await lock_system_inode(volume_, master_, mode));
   CO_TRY_VOID(check_counts_inode(inode, "statfs"));
   master_counts_ = read(inode.block());
+  master_version_ = glock().peer_handles().version;
   co_return inode;
 }
 
 void StatfsCounters::change(Transaction& transaction, std::int64_t free, std::int64_t dinodes) {
   local_.free = wrapping_sum(local_.free, free);
+  freed_blocks_ += static_cast<std::uint64_t>(free);
   local_.dinodes = wrapping_sum(local_.dinodes, dinodes);
   write(transaction, local_inode_.block(), local_);
 }

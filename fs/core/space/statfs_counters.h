@@ -23,6 +23,13 @@ struct SpaceFigures {
 
 class StatfsCounters {
  public:
+  struct Counts {
+    std::int64_t total = 0;
+    std::int64_t free = 0;
+    std::int64_t dinodes = 0;
+    bool operator==(const Counts&) const = default;
+  };
+
   explicit StatfsCounters(Volume& volume) : volume_(volume) {}
 
   /// `local` is null on a mount that writes nothing.
@@ -36,6 +43,13 @@ class StatfsCounters {
   void grow(Transaction& transaction, std::uint64_t blocks);
   /// Counts can be out of step after crashes of other implementations: never below 0, never more free than there are.
   SpaceFigures figures() const;
+  /// The two parts of figures(): the master file as last seen, and this node's changes that it lacks.
+  const Counts& master() const { return master_counts_; }
+  const Counts& local() const { return local_; }
+  /// The sum of this node's changes of the free blocks since the mount, modulo 2^64.
+  std::uint64_t freed_blocks() const { return freed_blocks_; }
+  /// True if no other node can have changed the master file since this one has seen it.
+  bool is_master_current() const { return glock().peer_handles().version == master_version_; }
   /// Takes the master file's glock, so that figures() includes what other nodes have merged.
   Task<Result<>> reread();
   Glock& glock() const { return master_->glock(); }
@@ -49,12 +63,6 @@ class StatfsCounters {
   void add_to(LogHeaderExtras& extras) const;
 
  private:
-  struct Counts {
-    std::int64_t total = 0;
-    std::int64_t free = 0;
-    std::int64_t dinodes = 0;
-    bool operator==(const Counts&) const = default;
-  };
   static Counts read(const Block& dinode);
   static ondisk::StatfsChange on_disk(const Counts& counts);
   static void write(Transaction& transaction, Block& dinode, const Counts& counts);
@@ -64,8 +72,10 @@ class StatfsCounters {
   Volume& volume_;
   InodeRef master_;
   LockedInode local_inode_;
-  Counts master_counts_;  ///< as last seen
+  Counts master_counts_;              ///< as last seen
+  std::uint32_t master_version_ = 0;  ///< of its glock's mode, then
   Counts local_;
+  std::uint64_t freed_blocks_ = 0;
 };
 
 }  // namespace corral

@@ -157,6 +157,7 @@ Task<Result<>> CachedFile::prepare_pages(bool writes_pages) {
 }
 
 Task<Result<>> CachedFile::prepare_handle(std::uint64_t size, bool writes_pages) {
+  const WaitScope waiting(WaitKind::locks);
   // This may wait for an eviction, and that for a READ, which must therefore not need the exclusive glock yet.
   handles_.upgrading += writes_pages ? 1 : 0;
   const Result<> prepared = co_await prepare_pages(writes_pages);
@@ -323,6 +324,7 @@ Task<Result<>> CachedFile::write_back_own_stores() {
 }
 
 Task<Result<>> CachedFile::collect_stores() {
+  const WaitScope waiting(WaitKind::locks);
   if (!context_.shared) co_return Result<>{};
   const GlockRef glock = data_glock();
   const auto mode = [&] {

@@ -177,6 +177,7 @@ bool DentryLeases::is_contended(BlockNo directory) const {
 }
 
 Task<Result<>> DentryLeases::confirm(BlockNo directory, std::uint32_t thread) {
+  const WaitScope waiting(WaitKind::locks);
   Executor& executor = context_.executor;
   forget_expired(executor.recent());
   if (!in_doubt(directory)) co_return Result<>{};

@@ -15,6 +15,7 @@ FileChange::~FileChange() {
 }
 
 Task<Result<>> FileChange::begin() {
+  const WaitScope waiting(WaitKind::locks);
   if (!file_->context().shared) co_return Result<>{};
   Volume& volume = file_->context().filesystem->volume();
   for (;;) {
@@ -72,6 +73,7 @@ Task<void> FileChange::undo_preparation() {
 /// Another node's pin may have to wait for a write there, and its lowering for a READ. Both need the data glock, so
 /// this node must be able to give it up until the reply.
 Task<void> FileChange::prepare_others(std::uint64_t size) {
+  const WaitScope waiting(WaitKind::locks);
   const NodeSet nodes = co_await file_->possible_audience();
   const bool has_writes = file_->handles().pending_writes != 0 && file_->context().shared;
   if ((nodes == 0 && !has_writes) || !file_->context().control.reaches_mount()) co_return;
@@ -103,6 +105,7 @@ void FileChange::resized(std::uint64_t before, std::uint64_t after) {
 }
 
 Task<void> FileChange::publish() {
+  const WaitScope waiting(WaitKind::locks);
   if (const std::optional<std::uint64_t> size = std::exchange(new_size_, std::nullopt); size || prepared_ != 0) {
     data_.release();
     // The other nodes may need the data glock before they can acknowledge.
@@ -119,6 +122,7 @@ Task<void> FileChange::publish() {
 }
 
 Task<void> FileChange::finish(std::uint64_t end, bool guarded, bool truncates_pages) {
+  const WaitScope waiting(WaitKind::locks);
   if (!file_->context().shared) co_return;
   // A direct write drops its pages only after it has raised i_size (fuse_direct_write_iter() in Linux 7.3).
   std::optional<ByteRange> unasked =

@@ -253,6 +253,7 @@ bool KernelCaches::needs_preparing(const Attributes& attributes) const {
 }
 
 Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_hold_inode_lock) {
+  const WaitScope waiting(WaitKind::locks);
   const std::shared_ptr<CachedFile> stale = file(attributes.inode);
   if (stale->size().has_missed_notices()) {
     const Result<> caught_up = co_await stale->size().catch_up();

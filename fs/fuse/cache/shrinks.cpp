@@ -93,6 +93,7 @@ bool Shrinks::delays_open(BlockNo inode) const {
 }
 
 Task<Result<>> Shrinks::outwait(BlockNo inode) {
+  const WaitScope waiting(WaitKind::locks);
   while (delays_open(inode)) {
     if (CancellationToken::is_cancelled()) co_return fail(EINTR);
     co_await changed_.wait_interruptibly();

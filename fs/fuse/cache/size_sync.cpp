@@ -45,6 +45,7 @@ void SizeSync::observe(std::uint64_t size) {
 /// An append holds the inode lock from reading i_size to its reply (fuse_dio_lock(), fuse_cache_write_iter()). So each
 /// one that follows the barrier reads the i_size that is known here.
 Task<void> SizeSync::outwait_stale_appends() {
+  const WaitScope waiting(WaitKind::locks);
   const KernelSize& kernel = file_.known().size;
   const auto is_current = [&] { return !kernel.is_lost() && !kernel.is_changing() && is_own_size(kernel.expected()); };
   if (!stale_eof_ || file_.handles().writing == 0 || !is_current()) co_return;
@@ -317,6 +318,7 @@ Task<std::uint64_t> SizeSync::look() {
 }
 
 Task<void> SizeSync::show(std::uint64_t size) {
+  const WaitScope waiting(WaitKind::locks);
   // A lowering in flight may aim at a size from before this growth, and `low` follows it only afterwards.
   const bool may_fall_short =
       file_.known().size.call() == KernelSize::Call::lowering && (refreshes_.empty() || refreshes_.back().size < size);
@@ -336,6 +338,7 @@ bool SizeSync::is_shown_everywhere(std::uint64_t end) const {
 /// The reader cannot tell whether the growth has returned, so it repeats the writer's notice. It leaves the size out,
 /// because a truncate may overtake it.
 Task<void> SizeSync::show_everywhere() {
+  const WaitScope waiting(WaitKind::locks);
   const Mutex::Guard guard = co_await showing_.lock();
   const std::uint32_t distrusts = distrusts_;
   const std::uint32_t demotions = file_.inode_demotions();

@@ -282,7 +282,7 @@ Task<void> FileRequests::read_past_pages(Request request) {
                      inode, {.offset_bytes = in.offset, .memory = bytes, .completion_hook = &early}, leaves_a_time)
                : co_await files.read_with_readahead(inode, in.offset, bytes);
   if (!length) co_return context_.refuse(request, length.error());
-  context_.counters.bytes_read += *length;
+  context_.count_read(request, inode, *length);
   if (early.settle()) co_return;
   // After the read, no application must see an i_size below the end of the data that it has read.
   if (const std::uint64_t end = in.offset + *length; file && *length != 0) {
@@ -323,7 +323,7 @@ Task<void> FileRequests::read_into_pages(Request request) {
       if (!length) co_return context_.refuse(request, length.error());
       // A reply that is held until the lease is valid again could miss an eviction, so the data is read again.
       if (request.succeed_now_with_bytes(buffer.span().first(*length))) {
-        context_.counters.bytes_read += *length;
+        context_.count_read(request, inode, *length);
         break;
       }
       if (!co_await context_.filesystem->glocks().lock_space().wait_until_certain())
@@ -366,7 +366,7 @@ Task<Result<std::size_t>> FileRequests::write_bytes(const Request& request, cons
                                           context_.inode_of(request), in.offset + done, data.subspan(done), how));
     done += written;
   } while (done < data.size() && (goes_past_pages(in) || how.from_pages));
-  context_.counters.bytes_written += done;
+  context_.count_written(request, context_.inode_of(request), done);
   co_return done;
 }
 
@@ -563,6 +563,8 @@ Task<void> FileRequests::copy_range(Request request) {
       before ? co_await context_.operations().files.copy_range(source->inode(), in.off_in, to, in.off_out, length)
              : std::unexpected(before.error());
   const std::uint64_t end = copied.value_or(0) != 0 ? in.off_out + *copied : 0;
+  context_.count_read(request, source->inode(), copied.value_or(0));
+  context_.count_written(request, to, copied.value_or(0));
   if (before) change.resized(*before, std::max(*before, end));
   if (copied) {
     if (Result<> stable = co_await make_durable(context_, request); !stable)

@@ -71,6 +71,17 @@ void RequestContext::use(Filesystem& next) {
   references.hand_over(next);
   // Only a cluster mount has a next incarnation that could report a loss.
   if (caches.shared()) next.watch_unsynced(losses);
+  if (caches.shared()) next.glocks().observer = &activity;
+}
+
+void RequestContext::count_read(const Request& request, BlockNo inode, std::uint64_t bytes) {
+  counters.bytes_read += bytes;
+  activity.add(request.header().pid, inode, {.read_bytes = bytes});
+}
+
+void RequestContext::count_written(const Request& request, BlockNo inode, std::uint64_t bytes) {
+  counters.bytes_written += bytes;
+  activity.add(request.header().pid, inode, {.written_bytes = bytes});
 }
 
 fuse_entry_out RequestContext::encode(const Entry& entry, const Validity& validity) {

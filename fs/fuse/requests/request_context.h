@@ -20,6 +20,7 @@
 #include "fs/fuse/requests/file_handles.h"
 #include "fs/fuse/requests/lock_requests.h"
 #include "fs/fuse/requests/surviving_files.h"
+#include "fs/fuse/state/activity.h"
 #include "fs/fuse/state/kernel_references.h"
 
 namespace corral {
@@ -58,6 +59,9 @@ struct RequestContext {
   void refuse(Request& request, const Error& error);
   /// Replies with an xattr value, or with its length if `limit` is 0.
   void reply_bytes(Request& request, std::uint32_t limit, std::span<const std::byte> bytes);
+  /// Counts the file data that the request has moved.
+  void count_read(const Request& request, BlockNo inode, std::uint64_t bytes);
+  void count_written(const Request& request, BlockNo inode, std::uint64_t bytes);
 
   Executor& executor;
   KernelControl& control;
@@ -78,6 +82,7 @@ struct RequestContext {
   FileHandles handles;
   SurvivingFiles survivors;
   FrontCounters counters;
+  Activity activity{executor, filesystem};
   std::uint64_t agreed = 0;   ///< the negotiated FUSE_INIT flags
   std::uint32_t minor = 0;    ///< of the kernel's protocol
   bool disconnected = false;  ///< no further request arrives

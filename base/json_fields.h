@@ -25,6 +25,18 @@ inline std::uint64_t number(const nlohmann::json& object, const std::string& nam
   return value.is_number_unsigned() ? value.get<std::uint64_t>() : 0;
 }
 
+/// Any number, or 0.
+inline double real(const nlohmann::json& object, const std::string& name) {
+  const nlohmann::json& value = field(object, name);
+  return value.is_number() ? value.get<double>() : 0;
+}
+
+inline const nlohmann::json& list(const nlohmann::json& object, const std::string& name) {
+  static const nlohmann::json kEmpty = nlohmann::json::array();
+  const nlohmann::json& value = field(object, name);
+  return value.is_array() ? value : kEmpty;
+}
+
 inline bool flag(const nlohmann::json& object, const std::string& name) {
   return field(object, name) == true;
 }
