@@ -187,6 +187,7 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
   mount->node_ = std::make_unique<ClusterNode>(
       ClusterNode::Environment{loop.executor(), devices.volume, devices.writes, *mount->links_, *mount->fencer_, log},
       *area, header, options, random);
+  mount->links_->on_absence_note = std::bind_front(&AbsentNodes::add, &mount->node_->absent_nodes());
   if (options.mapping.digest != 0)
     mount->node_->mapping_to_keep = [&loop, &device, logger](bool node_lost) {
       return find_mapping_to_keep(loop, device, node_lost, logger);

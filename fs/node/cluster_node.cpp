@@ -175,6 +175,11 @@ Link& ClusterNode::open(Member self) {
   return link;
 }
 
+void ClusterNode::set_peers(std::vector<cluster::Peer> peers) {
+  if (!peers.empty()) last_peers_ = peers;
+  environment_.links.set_peers(std::move(peers));
+}
+
 void ClusterNode::close() {
   if (incarnation_.lock_manager) incarnation_.lock_manager->leave_cluster();
   if (notices_) notices_->stop();
@@ -185,6 +190,7 @@ void ClusterNode::view_installed(const cluster::ViewInstalled& event) {
   if (incarnation_.ended) return;
   incarnation_.unrecovered.insert(event.gone.begin(), event.gone.end());
   events_.view_installed(event);
+  absent_nodes_.view_installed(event.view);
   view_ = event.view;
   for (const Member& gone : event.gone) {
     if (!needs_recovery_hook(gone)) continue;

@@ -38,6 +38,7 @@
 #include "dlm/cluster/membership.h"
 #include "dlm/lock_manager.h"
 #include "fs/core/filesystem.h"
+#include "fs/node/absent_nodes.h"
 #include "fs/node/dlm_file_locks.h"
 #include "fs/node/dlm_lock_space.h"
 #include "fs/node/fencing_monitor.h"
@@ -107,6 +108,13 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   /// To be told of what they see.
   NodeLease& lease() { return lease_; }
   NodeEvents& events() { return events_; }
+  AbsentNodes& absent_nodes() { return absent_nodes_; }
+  const AbsentNodes& absent_nodes() const { return absent_nodes_; }
+  /// Where the other nodes listen; after the membership's end, as it knew them last.
+  cluster::Contacts contacts() const { return {header_.cluster, header_.secret, last_peers_}; }
+  /// A member's name from its slot, or its numbers if the slot has been reused.
+  std::string name_of(Member member) const { return incarnation_.name_of(member); }
+  const std::string& name() const { return incarnation_.name; }
 
   /// The mounted filesystem, to be told of journals that were replayed. It is taken away before it is unmounted.
   void set_filesystem(Filesystem& filesystem);
@@ -149,7 +157,7 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   void lease_renewed() override;
   // LinkProvider: the lock manager's end of the links opens along with membership's.
   Link& open(Member self) override;
-  void set_peers(std::vector<cluster::Peer> peers) override { environment_.links.set_peers(std::move(peers)); }
+  void set_peers(std::vector<cluster::Peer> peers) override;
   void close() override;
   std::uint32_t packet_bytes(Member peer) const override { return environment_.links.packet_bytes(peer); }
   cluster::LinkQuality quality(Member peer) override { return environment_.links.quality(peer); }
@@ -177,6 +185,8 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   NodeLease lease_;
   FencingMonitor fencing_;
   JournalRecovery recovery_;
+  AbsentNodes absent_nodes_{incarnation_};
+  std::vector<cluster::Peer> last_peers_;
   View view_;                  ///< the newest that was installed
   bool fencing_kept_ = false;  ///< fencing_.maintain() runs
   bool left_ = false;

@@ -52,6 +52,7 @@ Task<Result<>> DlmFileLocks::until_certain() {
 }
 
 Task<Result<>> DlmFileLocks::set(BlockNo inode, FileLock wanted, LockWaiter* waiter) {
+  const WaitScope waiting(WaitKind::locks);
   CO_TRY_VOID(co_await until_certain());
   std::optional<Wait> wait;
   if (waiter != nullptr) wait.emplace(manager_, *waiter);
@@ -61,6 +62,7 @@ Task<Result<>> DlmFileLocks::set(BlockNo inode, FileLock wanted, LockWaiter* wai
 }
 
 Task<Result<std::optional<FileLockInTheWay>>> DlmFileLocks::test(BlockNo inode, FileLock wanted) {
+  const WaitScope waiting(WaitKind::locks);
   CO_TRY_VOID(co_await until_certain());
   auto found = co_await locks_of(wanted.kind).test(inode.value, range_of(wanted));
   if (!found) co_return std::unexpected(for_user(found.error()));

@@ -491,6 +491,7 @@ bool DlmLockSpace::is_decided_here(GlockName name) const {
 }
 
 Task<NodeSet> DlmLockSpace::holders(GlockName name, GlockMode mode) {
+  const WaitScope waiting(WaitKind::locks);
   constexpr NodeSet kAll = ~NodeSet{0};
   const auto found = families_.find(name.number / kFamilyBlocks);
   if (found == families_.end()) co_return kAll;

@@ -19,6 +19,7 @@ bool NodeLease::was_certain() const {
 }
 
 Task<bool> NodeLease::wait_until_certain() {
+  const WaitScope waiting(WaitKind::locks);
   while (!certain()) {
     if (incarnation_.ended || CancellationToken::is_cancelled()) co_return false;
     co_await incarnation_.changed.wait_interruptibly();

@@ -13,17 +13,6 @@ namespace corral {
 
 namespace {
 
-/// Parses the description of a glock that a process waits for.
-std::optional<GlockName> glock_called(std::string_view words) {
-  const std::size_t space = words.rfind(' ');
-  if (space == std::string_view::npos) return std::nullopt;
-  const auto number = parse_number<std::uint64_t>(words.substr(space + 1));
-  if (number && words.substr(0, space) == "inode") return GlockName{GlockType::inode, *number};
-  if (number && words.substr(0, space) == "the data of inode") return GlockName{GlockType::data, *number};
-  if (number && words.substr(0, space) == "resource group") return GlockName{GlockType::resource_group, *number};
-  return std::nullopt;
-}
-
 std::string name_in_slot(const ClusterNode& node, NodeId id) {
   const cluster::Membership* membership = node.membership();
   const cluster::Slot* slot = membership != nullptr ? membership->core().monitor().slot(id) : nullptr;
@@ -81,25 +70,48 @@ std::string_view explain_obstacle(Obstacle obstacle) {
 WaitReasons::WaitReasons(const ClusterNode& node)
     : node_(node), of_node_(find_trouble(node)), waited_for_(node.lock_manager().dump(dlm::DumpScope::waited_for)) {}
 
-std::string WaitReasons::of_lock(std::string_view awaited) const {
-  const std::optional<GlockName> glock = glock_called(awaited);
-  if (!glock) return {};
-  const dlm::ResourceName name = glock_resource(*glock);
-  std::optional<Member> master;
-  std::set<std::string> in_the_way;
+std::optional<GlockName> glock_called(std::string_view words) {
+  if (words == "the end of a freeze") return kFreezeGlock;
+  const std::size_t end = words.find_last_of(" /");
+  if (end == std::string_view::npos) return std::nullopt;
+  const std::string_view noun = words.substr(0, end);
+  const auto number = parse_number<std::uint64_t>(words.substr(end + 1));
+  if (!number) return std::nullopt;
+  if (noun == "inode") return GlockName{GlockType::inode, *number};
+  if (noun == "the data of inode") return GlockName{GlockType::data, *number};
+  if (noun == "resource group") return GlockName{GlockType::resource_group, *number};
+  const auto type = noun.starts_with("glock ") ? parse_number<std::uint8_t>(noun.substr(6)) : std::nullopt;
+  return type ? std::optional(GlockName{static_cast<GlockType>(*type), *number}) : std::nullopt;
+}
+
+WaitReasons::Blockers WaitReasons::of_glock(GlockName glock, NodeId waiter) const {
+  const dlm::ResourceName name = glock_resource(glock);
+  const dlm::ResourceName family = glock_family(name);
+  Blockers blockers;
   for (const dlm::DumpedResource& resource : waited_for_.resources) {
-    if (glock_family(resource.name) != glock_family(name)) continue;
-    master = resource.master;
+    if (glock_family(resource.name) != family) continue;
+    if (resource.master) blockers.master = resource.master->node;
     // The family lock ("2/805xx") is acquired before the inode's.
     if (resource.name != name && !resource.name.bytes().ends_with('x')) continue;
     for (const dlm::DumpedLock& lock : resource.locks) {
-      if (lock.owner.node != node_.self()) continue;
+      if (lock.owner.node.node != waiter) continue;
       for (const dlm::LockOwner& other : lock.waits_for)
-        in_the_way.insert(name_in_slot(node_, other.node.node));
+        blockers.in_the_way.insert(other.node.node);
     }
   }
-  if (!in_the_way.empty()) return fmt::format("blocked by {}", fmt::join(in_the_way, ", "));
-  return master ? name_in_slot(node_, master->node) + " masters the lock" : "";
+  return blockers;
+}
+
+std::string WaitReasons::of_lock(std::string_view awaited) const {
+  const std::optional<GlockName> glock = glock_called(awaited);
+  // The report of a freeze names the node itself.
+  if (!glock || *glock == kFreezeGlock) return {};
+  const Blockers blockers = of_glock(*glock, node_.self().node);
+  std::set<std::string> names;
+  for (const NodeId other : blockers.in_the_way)
+    names.insert(name_in_slot(node_, other));
+  if (!names.empty()) return fmt::format("blocked by {}", fmt::join(names, ", "));
+  return blockers.master ? name_in_slot(node_, *blockers.master) + " masters the lock" : "";
 }
 
 std::vector<Member> dead_nodes_of(const ClusterNode& node) {

@@ -1,6 +1,8 @@
 /// Explains why requests are blocked, using only this node's memory. It takes no lock and contacts no other node.
 #pragma once
 
+#include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -20,11 +22,23 @@ class WaitReasons {
   /// Names the lock's holders, or else its master. `awaited` is Glock::describe(). Empty if neither is known.
   std::string of_lock(std::string_view awaited) const;
 
+  struct Blockers {
+    std::optional<NodeId> master;
+    std::set<NodeId> in_the_way;  ///< known only to the master
+  };
+  /// What keeps the node in slot `waiter` from getting the glock.
+  Blockers of_glock(GlockName glock, NodeId waiter) const;
+  /// The lock manager's resources that have waiters.
+  const dlm::Dump& waited_for() const { return waited_for_; }
+
  private:
   const ClusterNode& node_;
   std::string of_node_;
   dlm::Dump waited_for_;
 };
+
+/// Parses the description of a glock that a request waits for (CancellationToken::waits_for()).
+std::optional<GlockName> glock_called(std::string_view words);
 
 /// The dead nodes whose journals await replay. That includes members that are not fenced yet.
 std::vector<Member> dead_nodes_of(const ClusterNode& node);

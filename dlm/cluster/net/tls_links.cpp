@@ -14,6 +14,7 @@
 #include "dlm/cluster/access/tls_clone_detector.h"
 #include "dlm/cluster/net/address.h"
 #include "dlm/cluster/net/tcp_socket.h"
+#include "dlm/cluster/net/tls_conversation.h"
 
 namespace corral::cluster {
 
@@ -32,12 +33,6 @@ constexpr std::size_t kStrangerBytesMax = 16384;
 
 constexpr std::uint8_t kGreeting = 0xFF;
 constexpr std::uint32_t kGreetingMagic = 0x434F524C;  // "CORL"
-
-struct FrameHead {
-  be32 length;  ///< of the payload
-  std::uint8_t kind;
-};
-static_assert(sizeof(FrameHead) == 5);
 
 struct Greeting {
   be32 magic;
@@ -227,10 +222,7 @@ bool TlsLinks::send(Member to, LinkChannel channel, std::vector<std::byte> messa
 }
 
 void TlsLinks::send_frame(Connection& connection, std::uint8_t kind, std::span<const std::byte> payload) {
-  std::vector<std::byte> frame(sizeof(FrameHead) + payload.size());
-  view<FrameHead>(frame) = {.length = static_cast<std::uint32_t>(payload.size()), .kind = kind};
-  std::ranges::copy(payload, frame.begin() + sizeof(FrameHead));
-  connection.tls.send(frame);
+  connection.tls.send(make_frame(kind, payload));
   connection.tls.take_output(connection.output);
 }
 
@@ -339,13 +331,15 @@ void TlsLinks::take_frames(Connection& connection) {
     const std::size_t left = received.size() - at;
     if (left < sizeof(FrameHead)) break;
     const FrameHead head = view<FrameHead>(received, at);
-    const std::size_t most = connection.established ? kLinkMessageBytesMax : sizeof(Greeting);
+    const std::size_t most_of_stranger = head.kind == kAbsenceNote ? kAbsenceNoteBytesMax : sizeof(Greeting);
+    const std::size_t most = connection.established ? kLinkMessageBytesMax : most_of_stranger;
     if (head.length > most)
       return fail_connection(connection, fmt::format("a message of {} bytes", head.length.value()));
     if (left < sizeof(FrameHead) + head.length) break;
     const auto payload = std::span<const std::byte>(received).subspan(at + sizeof(FrameHead), head.length);
     at += sizeof(FrameHead) + head.length;
     if (!connection.established && head.kind == kSlotQuery) return take_question(connection, payload);
+    if (!connection.established && head.kind == kAbsenceNote) return take_absence_note(connection, payload);
     if (!connection.established) {
       if (head.kind != kGreeting || !take_greeting(connection, payload)) return;
       continue;
@@ -398,6 +392,13 @@ void TlsLinks::take_question(Connection& connection, std::span<const std::byte> 
   const NodeId slot(view<be32>(frame));
   connection.received.clear();
   scope_.spawn(answer(connection.number, slot));
+}
+
+/// Closing the connection tells the sender that its note has arrived.
+void TlsLinks::take_absence_note(Connection& connection, std::span<const std::byte> frame) {
+  std::optional<AbsenceNote> note = decode_absence_note(frame);
+  if (note && connection.side == TlsStream::Side::server && on_absence_note) on_absence_note(*std::move(note));
+  fail_connection(connection, "it has left its note");
 }
 
 Task<void> TlsLinks::answer(std::uint64_t connection, NodeId slot) {

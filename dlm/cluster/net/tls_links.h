@@ -24,6 +24,7 @@
 #include "base/log.h"
 #include "base/sync.h"
 #include "dlm/cluster/area/area.h"
+#include "dlm/cluster/net/absence_note.h"
 #include "dlm/cluster/net/carrier.h"
 #include "dlm/cluster/net/link.h"
 #include "dlm/cluster/net/link_provider.h"
@@ -68,6 +69,7 @@ class TlsLinks final : public LinkProvider, private Link {
 
   /// Reads a slot from this node's disk, for programs that ask what it sees there (clone_detector.h).
   std::function<Task<Result<FoundSlot>>(NodeId slot)> read_slot;
+  std::function<void(AbsenceNote note)> on_absence_note;
 
   /// Connections of strangers at this moment.
   std::size_t strangers() const;
@@ -93,6 +95,7 @@ class TlsLinks final : public LinkProvider, private Link {
   bool take_greeting(Connection& connection, std::span<const std::byte> frame);
   void take_question(Connection& connection, std::span<const std::byte> frame);
   Task<void> answer(std::uint64_t connection, NodeId slot);
+  void take_absence_note(Connection& connection, std::span<const std::byte> frame);
   void establish(Connection& connection, Member peer);
   bool has_carrier_towards(const Peer& peer);
   void tell_users(void (LinkUser::*event)(Member), Member peer);
