@@ -4,6 +4,8 @@
 #include <deque>
 #include <filesystem>
 
+#include <unistd.h>
+
 #include "base/disk/device_users.h"
 #include "base/disk/open_device.h"
 #include "base/mount_table.h"
@@ -55,6 +57,17 @@ std::filesystem::path resolve_outside(const std::vector<CorralMount>& mounts, co
 
 Result<nlohmann::json> CorralMount::ask(const nlohmann::json& request) const {
   return ask_mount(control_socket_path(device_major, device_minor), request, kAnswerLimit);
+}
+
+Result<nlohmann::json> CorralMount::ask_cluster(const nlohmann::json& request, std::chrono::milliseconds extra) const {
+  auto answer = ask_mount(control_socket_path(device_major, device_minor), request, kAnswerLimit + extra);
+  if (answer) return answer;
+  const int code = answer.error().code();
+  if (geteuid() != 0 && (code == EACCES || code == ENOENT))
+    return fail(EACCES, "{}: only root may see the activity of other users", directory);
+  if (code == EINVAL && answer.error().message().contains("is not known"))
+    return fail(EINVAL, "{}: this node runs an older release; run corral upgrade, or ask on another node", directory);
+  return answer;
 }
 
 nlohmann::json CorralMount::absence(const Error& refusal) const {

@@ -1,6 +1,7 @@
 /// The Corral mounts of this host, as the kernel lists them. Nothing here touches a mount, which may hang.
 #pragma once
 
+#include <chrono>
 #include <cstdint>
 #include <string>
 #include <string_view>
@@ -22,6 +23,8 @@ struct CorralMount {
 
   /// Asks the mount's process; see ask_mount().
   Result<nlohmann::json> ask(const nlohmann::json& request) const;
+  /// For a command of tools/mount/insight/mount_insight.h, which takes `extra` longer. The errors say what to do.
+  Result<nlohmann::json> ask_cluster(const nlohmann::json& request, std::chrono::milliseconds extra = {}) const;
   /// After a question has failed with `refusal`: "device", "reason" and "poor_links" of a mount that the cluster has
   /// lost. Null for any other; one that hangs is not waited for again.
   nlohmann::json absence(const Error& refusal) const;

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <csignal>
-#include <fstream>
 #include <set>
 
 #include <fmt/ranges.h>
@@ -10,35 +9,14 @@
 #include <sys/sysmacros.h>
 
 #include "base/process_scan.h"
+#include "tools/mount/file_users.h"
+#include "tools/mount/process_owner.h"
 
 namespace corral {
 
 namespace {
 constexpr std::size_t kMostDescribed = 10;
 constexpr std::size_t kMostListed = 1000;
-
-/// A unit may have cgroups of its own below it.
-std::string unit_of(const ScannedProcess& process) {
-  std::string unit;
-  std::ifstream lines(process.directory() / "cgroup");
-  for (std::string line; std::getline(lines, line);) {
-    if (!line.starts_with("0::") && !line.contains(":name=systemd:")) continue;
-    for (const std::filesystem::path& name : std::filesystem::path(line))
-      if (name.extension() == ".service" || name.extension() == ".scope") unit = name;
-  }
-  return unit;
-}
-
-/// statx(2) fails once a lookup has found the file's new generation (fuse_make_bad() in fuse_iget()), but fdinfo still
-/// has the number.
-std::optional<BlockNo> inode_behind(const ScannedProcess& process, dev_t device, const std::string& link) {
-  const ScannedProcess::Descriptor descriptor = process.descriptor(link);
-  const auto mount = std::ranges::find(process.mounts(), descriptor.mount, &MountEntry::id);
-  if (descriptor.inode != 0 && mount != process.mounts().end())
-    return makedev(mount->device_major, mount->device_minor) == device ? std::optional(BlockNo(descriptor.inode))
-                                                                       : std::nullopt;
-  return process.file_on(device, link).transform([](const ScannedProcess::File& file) { return BlockNo(file.inode); });
-}
 
 std::vector<DeadDescriptors> scan_for_holders(ProcessScan& scan, dev_t device, const std::set<BlockNo>& dead) {
   std::vector<DeadDescriptors> holders;
@@ -50,7 +28,8 @@ std::vector<DeadDescriptors> scan_for_holders(ProcessScan& scan, dev_t device, c
     for (const ScannedProcess::Mapping& mapping : process.mappings())
       if (mapping.device == device && dead.contains(BlockNo(mapping.inode))) inodes.emplace(mapping.inode);
     if (!inodes.empty())
-      holders.push_back({process.id(), process.name(), unit_of(process), {inodes.begin(), inodes.end()}});
+      holders.push_back(
+          {process.id(), process.name(), owner_of_process(process.directory()).unit, {inodes.begin(), inodes.end()}});
   });
   return holders;
 }

@@ -1,6 +1,9 @@
 #include "tools/mount/event_history.h"
 
+#include <algorithm>
 #include <utility>
+
+#include "base/json_fields.h"
 
 namespace corral {
 
@@ -11,8 +14,13 @@ void EventHistory::add(const std::string& event, WallTime when) {
   if (!object.is_object()) return;
   object["time_ms"] = when.seconds * 1000 + when.nanoseconds / 1'000'000;
   events_.push_back(std::move(object));
-  if (events_.size() <= kMost) return;
-  events_.pop_front();
+  const auto is_contention = [](const json& one) { return json_fields::text(one, "event") == "contention"; };
+  if (std::cmp_greater(std::ranges::count_if(events_, is_contention), kMostOfContention))
+    events_.erase(std::ranges::find_if(events_, is_contention));
+  else if (events_.size() > kMost)
+    events_.pop_front();
+  else
+    return;
   ++left_out_;
 }
 

@@ -15,6 +15,8 @@ namespace corral {
 class EventHistory {
  public:
   static constexpr std::size_t kMost = 500;
+  /// A night of contention must not push the failures out.
+  static constexpr std::size_t kMostOfContention = 100;
 
   /// Adds a JSON object from fs/node/recovery_report.h.
   void add(const std::string& event, WallTime when);

@@ -6,6 +6,17 @@
 
 namespace corral {
 
+/// statx(2) fails once a lookup has found the file's new generation (fuse_make_bad() in fuse_iget()), but fdinfo still
+/// has the number.
+std::optional<BlockNo> inode_behind(const ScannedProcess& process, dev_t device, const std::string& link) {
+  const ScannedProcess::Descriptor descriptor = process.descriptor(link);
+  const auto mount = std::ranges::find(process.mounts(), descriptor.mount, &MountEntry::id);
+  if (descriptor.inode != 0 && mount != process.mounts().end())
+    return makedev(mount->device_major, mount->device_minor) == device ? std::optional(BlockNo(descriptor.inode))
+                                                                       : std::nullopt;
+  return process.file_on(device, link).transform([](const ScannedProcess::File& file) { return BlockNo(file.inode); });
+}
+
 /// The server replies at once to the request that audit adds to a statx(2) (Dispatcher::is_audit_that_would_wait()).
 std::vector<FileUser> users_of_files(KernelMount::DeviceNumber mount, const std::vector<std::uint64_t>& inodes) {
   return find_processes([device = makedev(mount.major, mount.minor), inodes](const ScannedProcess& process) {

@@ -2,14 +2,19 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <vector>
 
 #include "base/process_scan.h"
+#include "base/strong.h"
 #include "tools/mount/kernel_mount.h"
 
 namespace corral {
 
 using FileUser = NamedProcess;
+
+/// The inode behind a descriptor's link, if it is on the filesystem with this st_dev.
+std::optional<BlockNo> inode_behind(const ScannedProcess& process, dev_t device, const std::string& link);
 
 /// Returns the processes that have one of these inodes open or mapped, in any mount namespace, even on a dead or
 /// detached mount. Kernel threads such as nfsd are not found. This scans /proc, so call it on a helper thread.

@@ -61,6 +61,18 @@ Task<Result<FirstLook>> look_at_device(Device& device, const MountArguments& arg
   co_return look;
 }
 
+Task<Result<cluster::Contacts>> contacts_on(Device& device) {
+  CO_TRY(const VolumeReader volume, co_await VolumeReader::open(device));
+  CO_TRY(const cluster::ClusterArea area, co_await cluster::ClusterArea::find(volume));
+  CO_TRY(const cluster::Header header, co_await area.read_header());
+  CO_TRY(const std::vector<cluster::FoundSlot> slots, co_await area.read_slots(cluster::kSlots));
+  cluster::Contacts contacts{header.cluster, header.secret, {}};
+  for (const cluster::FoundSlot& found : slots)
+    if (found.slot && found.slot->state == cluster::SlotState::member)
+      contacts.peers.push_back({found.slot->member(), found.slot->addresses, found.slot->port});
+  co_return contacts;
+}
+
 Result<FirstLook> look_in_this_process(const MountArguments& arguments) {
   TRY_VOID(check_can_start_threads());
   EventLoop loop;
@@ -86,6 +98,13 @@ Task<Result<FirstLook>> open_and_look(EventLoop& loop, const MountArguments& arg
   // That mount has its own words for a volume that it cannot read.
   if (!look && arguments.filesystem.lock_protocol == "lock_nolock") co_return FirstLook();
   co_return look;
+}
+
+Task<Result<cluster::Contacts>> read_contacts(EventLoop& loop, std::string device) {
+  CO_TRY(const auto opened, co_await cluster::open_volume(loop, device, cluster::Purpose::look));
+  Result<cluster::Contacts> contacts = co_await contacts_on(*opened.device);
+  co_await opened.device->close();
+  co_return contacts;
 }
 
 Result<> check_can_start_threads() {

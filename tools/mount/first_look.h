@@ -7,6 +7,7 @@
 #include <string>
 
 #include "base/event_loop.h"
+#include "dlm/cluster/net/absence_note.h"
 #include "tools/mount/mount_arguments.h"
 
 namespace corral {
@@ -21,6 +22,9 @@ Result<FirstLook> take_first_look(const MountArguments& arguments);
 
 /// The same in a process that runs already.
 Task<Result<FirstLook>> open_and_look(EventLoop& loop, const MountArguments& arguments);
+
+/// Where the nodes listen, as the cluster area says.
+Task<Result<cluster::Contacts>> read_contacts(EventLoop& loop, std::string device);
 
 /// A mount that serves waits for a refused thread. A new one would wait without a word.
 Result<> check_can_start_threads();

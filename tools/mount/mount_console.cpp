@@ -4,10 +4,13 @@
 #include <utility>
 
 #include <nlohmann/json.hpp>
+#include <sys/sysmacros.h>
 #include <unistd.h>
 
+#include "base/host_names.h"
 #include "dlm/cluster/program_version.h"
 #include "tools/mount/handover/this_program.h"
+#include "tools/mount/insight/mount_insight.h"
 #include "tools/mount/loss_report.h"
 #include "tools/mount/mount_metrics.h"
 #include "tools/mount/mount_scrub.h"
@@ -26,6 +29,7 @@ constexpr Duration kLookAtWaits = 10s;
 MountConsole::MountConsole(Parts parts)
     : parts_(std::move(parts)),
       hooks_(parts_.loop, parts_.arguments.event_hooks, parts_.log),
+      beacon_(parts_.loop.executor(), [this] { return cluster::AbsenceNote{own_name(), why_absent()}; }),
       closing_(parts_.loop.executor()),
       watching_(parts_.loop.executor()) {}
 
@@ -73,9 +77,22 @@ std::string MountConsole::why_absent() const {
   return why_none_ + "; the volume is frozen, and the rejoin waits for corral thaw on another node";
 }
 
+std::string MountConsole::own_name() const {
+  if (!node_name_.empty()) return node_name_;
+  return parts_.arguments.node.name.empty() ? host_name().value_or("") : parts_.arguments.node.name;
+}
+
+nlohmann::json MountConsole::counters() const {
+  nlohmann::json counters = report_->counters();
+  insight_->add_to_counters(counters);
+  return counters;
+}
+
 /// Adds what outlives an incarnation.
 void MountConsole::complete_status(nlohmann::json& status) const {
   parts_.services.add_to(status);
+  insight_->add_to_status(status);
+  status["rejoins"] = rejoins_;
   status["lost_changes"] = summarize_losses(parts_.front->continuity().losses());
   status["dead_descriptors"] = list_remaining(dead_descriptors_, parts_.front->continuity().lost_handles());
   status["release"] = cluster::release_version();
@@ -86,13 +103,13 @@ void MountConsole::complete_status(nlohmann::json& status) const {
 }
 
 std::string MountConsole::metrics() const {
-  if (!report_) return open_metrics_of_lost_life();
+  if (!report_) return open_metrics_of_lost_life(rejoins_);
   nlohmann::json status = report_->status();
   complete_status(status);
-  return open_metrics(status, report_->counters());
+  return open_metrics(status, counters());
 }
 
-void MountConsole::attach(MountLife& life, Front& front) {
+void MountConsole::attach(MountLife& life, Front& front, KernelMount::DeviceNumber mount) {
   const std::string& directory = parts_.arguments.directory;
   poor_links_.clear();
   report_ =
@@ -104,12 +121,26 @@ void MountConsole::attach(MountLife& life, Front& front) {
                                                        .paths = life.paths(),
                                                        .listener = life.node() != nullptr ? life.listener() : -1});
   commands_ = std::make_unique<MountCommands>(life.filesystem(), directory, life.node());
-  scrub_ = std::make_unique<MountScrub>(life.filesystem(), parts_.tell_own_event,
+  const auto tell_event = [this](const std::string& event, const std::string& detail) {
+    parts_.tell_own_event(event, detail, nlohmann::json::object());
+  };
+  scrub_ = std::make_unique<MountScrub>(life.filesystem(), tell_event,
                                         [&front](BlockNo inode) { front.invalidate_attributes(inode); });
+  beacon_.stop();
+  if (life.node() != nullptr) node_name_ = life.node()->name();
+  insight_ = std::make_unique<MountInsight>(
+      MountInsight::Parts{.filesystem = life.filesystem(),
+                          .front = front,
+                          .node = life.node(),
+                          .own_name = own_name(),
+                          .device = makedev(mount.major, mount.minor),
+                          .tell_event = parts_.tell_own_event,
+                          .note_event = std::bind_front(&MountConsole::note_sight, this)});
 }
 
 bool MountConsole::is_idle() const {
-  return hooks_.is_idle() && (!commands_ || commands_->is_idle()) && (!scrub_ || scrub_->is_idle());
+  return hooks_.is_idle() && (!commands_ || commands_->is_idle()) && (!scrub_ || scrub_->is_idle()) &&
+         (!insight_ || insight_->is_idle());
 }
 
 Task<void> MountConsole::detach() {
@@ -118,9 +149,12 @@ Task<void> MountConsole::detach() {
   commands_.reset();
   if (scrub_) co_await scrub_->end();
   scrub_.reset();
+  if (insight_) co_await insight_->end();
+  insight_.reset();
 }
 
 void MountConsole::tell_event(std::string event, std::string json) {
+  if (event == "rejoined") ++rejoins_;
   note_sight(json);
   hooks_.run(std::move(event), std::move(json));
 }
@@ -157,10 +191,13 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
     co_return fail(ESHUTDOWN, "{}: the cluster has lost this node: {}", parts_.arguments.directory, why_absent());
   if (MountCommands::knows(request)) co_return co_await commands_->run(std::move(request), std::move(stop));
   const std::string command = command_of(request);
+  if (MountInsight::knows(request)) co_return co_await insight_->run(std::move(request), std::move(stop));
+  if (command == "counters") co_return counters();
   if (command == "scrub") co_return co_await scrub_->answer(std::move(request), std::move(stop));
   if (command == "services") co_return co_await parts_.services.answer(std::move(request), std::move(stop));
   CO_TRY(nlohmann::json answer, report_->answer(request));
   if (command == "status") complete_status(answer);
+  if (command == "locks") insight_->add_to_locks(answer);
   co_return answer;
 }
 
@@ -191,6 +228,7 @@ void MountConsole::begin_to_close() {
   metrics_.reset();
   report_.reset();
   closing_.set();
+  beacon_.stop();
 }
 
 void MountConsole::close() {

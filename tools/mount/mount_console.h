@@ -1,6 +1,6 @@
 /// The operator's interface to a mount, across its incarnations:
 ///
-///     control socket    queries and commands (mount_report.h, mount_commands.h)
+///     control socket    queries and commands (mount_report.h, mount_commands.h, insight/mount_insight.h)
 ///     metrics endpoint  the same figures for monitoring, with -o metrics
 ///     hooks, history    node and cluster events, live and on request
 ///     log               processes that have been blocked for a long time
@@ -23,6 +23,7 @@
 #include "fs/fuse/front.h"
 #include "tools/control/control_socket.h"
 #include "tools/control/metrics_endpoint.h"
+#include "tools/mount/absence_beacon.h"
 #include "tools/mount/dead_descriptors.h"
 #include "tools/mount/event_history.h"
 #include "tools/mount/event_hooks.h"
@@ -36,6 +37,7 @@
 
 namespace corral {
 
+class MountInsight;
 class MountScrub;
 
 class MountConsole {
@@ -52,7 +54,7 @@ class MountConsole {
     std::function<bool()> waits_for_thaw;
     const std::unique_ptr<Front>& front;  ///< set from open() to close()
     std::function<void(unsigned long flags)> remounted;
-    std::function<void(const std::string& event, const std::string& detail)> tell_own_event;
+    std::function<void(const std::string& event, const std::string& detail, nlohmann::json about)> tell_own_event;
   };
   /// All parts must outlive this object.
   explicit MountConsole(Parts parts);
@@ -63,11 +65,13 @@ class MountConsole {
   /// A crashed process has the port until it has exited.
   void open_metrics_endpoint();
   /// Attaches the incarnation that serves from now on.
-  void attach(MountLife& life, Front& front);
+  void attach(MountLife& life, Front& front, KernelMount::DeviceNumber mount);
   /// Detaches that incarnation before it ends. Returns when no command uses its volume.
   Task<void> detach();
   /// Sets the reason why no incarnation is serving.
   void explain(std::string why) { why_none_ = std::move(why); }
+  /// Passes that reason on to the members, until the next incarnation serves.
+  AbsenceBeacon& beacon() { return beacon_; }
   /// Keeps an ended incarnation's link problems for status output, until the next one serves.
   void note_poor_links(std::vector<cluster::PoorLink> links) { poor_links_ = std::move(links); }
 
@@ -93,6 +97,8 @@ class MountConsole {
  private:
   void open_control_socket(KernelMount::DeviceNumber mount, FileDescriptor listener);
   std::string why_absent() const;
+  std::string own_name() const;
+  nlohmann::json counters() const;
   void complete_status(nlohmann::json& status) const;
   std::string metrics() const;
   Task<Result<nlohmann::json>> answer(nlohmann::json request, std::stop_token stop);
@@ -108,6 +114,10 @@ class MountConsole {
   std::unique_ptr<MountReport> report_;      ///< for the current incarnation
   std::unique_ptr<MountCommands> commands_;  ///< for that incarnation, until its last command has finished
   std::unique_ptr<MountScrub> scrub_;        ///< likewise
+  std::unique_ptr<MountInsight> insight_;    ///< likewise
+  std::string node_name_;                    ///< of the last incarnation
+  std::uint64_t rejoins_ = 0;
+  AbsenceBeacon beacon_;
   std::unique_ptr<ControlSocket> control_;
   std::unique_ptr<MetricsEndpoint> metrics_;
   Event closing_;

@@ -1,6 +1,8 @@
 #include "tools/mount/mount_metrics.h"
 
+#include <algorithm>
 #include <cmath>
+#include <set>
 #include <span>
 #include <string_view>
 #include <vector>
@@ -72,10 +74,15 @@ constexpr Family kStates[] = {
      "Worst heartbeat latency since the join or upgrade"},
     {"corral_heartbeat_slow", "/cluster/heartbeat/slow",
      "1 if a recent heartbeat took an eighth of the failure timeout"},
+    {"corral_size_bytes", "/space/size_bytes", "Size of the volume"},
+    {"corral_free_bytes", "/space/free_bytes", "Free space of the volume"},
+    {"corral_space_low", "/space/low", "1 if the volume is nearly full"},
 };
 
-constexpr Family kDroppedLines{"corral_log_lines_dropped", "/log_lines_dropped",
-                               "Lines that a stalled log did not take"};
+constexpr Family kStatusCounters[] = {
+    {"corral_log_lines_dropped", "/log_lines_dropped", "Lines that a stalled log did not take"},
+    {"corral_rejoins", "/rejoins", "Rejoins of this node after a fence or crash"},
+};
 
 /// Backslashes, quotes and line ends are written as OpenMetrics wants them in labels.
 std::string label(std::string_view text) {
@@ -145,6 +152,38 @@ void add_stalls(std::string& out, const json& status) {
   out += fmt::format("corral_stalls {}\n", status.at("stalls").size());
 }
 
+void add_gauge(std::string& out, const char* name, const char* help, std::size_t value) {
+  head(out, name, "gauge", help);
+  out += fmt::format("{} {}\n", name, value);
+}
+
+void add_cluster(std::string& out, const json& status) {
+  if (status.contains("release")) {
+    head(out, "corral_release", "info", "The release that this node runs");
+    out += fmt::format("corral_release_info{{release=\"{}\"}} 1\n", label(status.value("release", "")));
+  }
+  if (status.contains("frozen"))
+    add_gauge(out, "corral_frozen", "1 while the volume is frozen", status.at("frozen").is_object() ? 1 : 0);
+  const json::json_pointer members("/cluster/members");
+  if (!status.contains(members)) return;
+  std::set<std::string> releases;
+  for (const json& member : status.at(members))
+    releases.insert(member.value("release", ""));
+  add_gauge(out, "corral_members", "Members of the cluster", status.at(members).size());
+  add_gauge(out, "corral_member_releases", "Different releases among the members", releases.size());
+  add_gauge(out, "corral_nodes_absent", "Nodes that have failed and not rejoined", status.at("absent").size());
+  add_gauge(out, "corral_contended_files", "Files that have kept moving between this node and others for 10 s",
+            std::ranges::count_if(status.at("contended"), [](const json& one) { return one.at("sustained") == true; }));
+}
+
+void add_waits(std::string& out, const json& counters) {
+  if (!counters.contains("wait_seconds")) return;
+  head(out, "corral_wait_seconds", "counter",
+       "Time that requests have waited for the disk, for locks or for the journal");
+  for (const auto& [kind, seconds] : counters.at("wait_seconds").items())
+    out += fmt::format("corral_wait_seconds_total{{kind=\"{}\"}} {}\n", kind, seconds.dump());
+}
+
 void add_services(std::string& out, const json& status) {
   if (status.contains("service_problems")) {
     head(out, "corral_service_problems", "gauge", "Reasons why a service does not run or could not fail over");
@@ -174,7 +213,7 @@ std::string open_metrics(const json& status, const json& counters) {
                      label(status.at("lock_table").get<std::string>()),
                      label(status.at("lock_protocol").get<std::string>()));
   add_values(out, kStates, "gauge", status);
-  add_values(out, {&kDroppedLines, 1}, "counter", status);
+  add_values(out, kStatusCounters, "counter", status);
   const json::json_pointer unrecovered("/cluster/not_recovered");
   if (status.contains(unrecovered)) {
     head(out, "corral_nodes_not_recovered", "gauge", "Dead nodes whose journals are not replayed yet");
@@ -182,18 +221,21 @@ std::string open_metrics(const json& status, const json& counters) {
   }
   add_paths(out, status.value("paths", json::array()));
   add_stalls(out, status);
+  add_cluster(out, status);
   add_services(out, status);
   add_values(out, kGauges, "gauge", counters);
   add_values(out, kCounters, "counter", counters);
   add_expired_waits(out, counters);
+  add_waits(out, counters);
   add_latencies(out, counters.at("requests"));
   out += "# EOF\n";
   return out;
 }
 
-std::string open_metrics_of_lost_life() {
+std::string open_metrics_of_lost_life(std::uint64_t rejoins) {
   std::string out;
   add_values(out, kStates, "gauge", {{"withdrawn", true}, {"cluster", {{"member", false}, {"serving", false}}}});
+  add_values(out, kStatusCounters, "counter", {{"rejoins", rejoins}});
   return out + "# EOF\n";
 }
 

@@ -1,8 +1,9 @@
 /// A mount's report (mount_report.h) in OpenMetrics' text format. Pure.
 ///
-/// Every family begins with corral_ and is described where it is made; docs/guide/operations.md lists what to watch.
+/// Every family begins with corral_ and is described where it is made; docs/reference/metrics.md lists them all.
 #pragma once
 
+#include <cstdint>
 #include <string>
 
 #include <nlohmann/json_fwd.hpp>
@@ -12,6 +13,6 @@ namespace corral {
 /// From the answers to "status" and "counters".
 std::string open_metrics(const nlohmann::json& status, const nlohmann::json& counters);
 /// While a node that the cluster has lost is on its way back: there is nothing else to tell.
-std::string open_metrics_of_lost_life();
+std::string open_metrics_of_lost_life(std::uint64_t rejoins);
 
 }  // namespace corral

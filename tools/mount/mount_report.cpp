@@ -12,6 +12,7 @@
 #include "base/longest_turn.h"
 #include "base/parse_number.h"
 #include "base/process_state.h"
+#include "dlm/cluster/area/differences.h"
 #include "fs/core/space/quota_table.h"
 #include "fs/core/space/statfs_counters.h"
 #include "fs/node/wait_reasons.h"
@@ -213,7 +214,6 @@ std::string describe_awaited(const json& waiting) {
 Result<json> MountReport::answer(const json& request) const {
   const std::string name = command_of(request);
   if (name == "status") return status();
-  if (name == "counters") return counters();
   if (name == "lease") return describe_lease(parts_.node, parts_.listener, parts_.filesystem.volume().clock.now());
   const auto all = request.find("all");
   if (name == "locks") return locks(all != request.end() && *all == true);
@@ -330,6 +330,12 @@ json MountReport::membership() const {
     shown["serving"] = membership->may_serve();
     shown["view"] = core.view().number.value;
     shown["leader"] = core.is_leader();
+    json& members = shown["members"] = json::array();
+    for (const Member& member : core.view().members)
+      if (core.monitor().holds(member))
+        members.push_back({{"node", node.name_of(member)},
+                           {"slot", member.node.value},
+                           {"release", cluster::release_of(*core.monitor().slot(member.node))}});
     const auto seconds = [](Duration time) { return std::chrono::duration<double>(time).count(); };
     const cluster::HeartbeatLatency& latency = membership->heartbeat_latency();
     shown["heartbeat"] = {{"seconds", seconds(latency.latest())},

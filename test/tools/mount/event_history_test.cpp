@@ -26,3 +26,14 @@ TEST_CASE("a mount remembers the last events, and how many there were before") {
   CHECK(answer["events"].front()["number"] == 3);
   CHECK(answer["left_out"] == 3);
 }
+
+TEST_CASE("a night of contention leaves the other events in the history") {
+  EventHistory history;
+  history.add(R"({"event": "fenced"})", {});
+  for (std::size_t i = 0; i < EventHistory::kMost; ++i)
+    history.add(json{{"event", "contention"}, {"number", i}}.dump(), {});
+  const json events = history.answer()["events"];
+  CHECK(events.size() == EventHistory::kMostOfContention + 1);
+  CHECK(events.front()["event"] == "fenced");
+  CHECK(events.back()["number"] == EventHistory::kMost - 1);
+}

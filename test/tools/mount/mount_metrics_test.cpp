@@ -8,7 +8,7 @@ using namespace corral;
 using nlohmann::json;
 
 TEST_CASE("a node that was lost is no member") {
-  CHECK(open_metrics_of_lost_life() == R"(# TYPE corral_withdrawn gauge
+  CHECK(open_metrics_of_lost_life(2) == R"(# TYPE corral_withdrawn gauge
 # HELP corral_withdrawn 1 if the mount has withdrawn and fails all requests
 corral_withdrawn 1
 # TYPE corral_member gauge
@@ -17,6 +17,9 @@ corral_member 0
 # TYPE corral_serving gauge
 # HELP corral_serving 1 while the node's lease is valid
 corral_serving 0
+# TYPE corral_rejoins counter
+# HELP corral_rejoins Rejoins of this node after a fence or crash
+corral_rejoins_total 2
 # EOF
 )");
 }

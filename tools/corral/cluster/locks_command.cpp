@@ -4,10 +4,13 @@
 
 #include <fmt/format.h>
 
+#include "base/counted.h"
 #include "base/quoted.h"
 #include "journal/offline/find_paths.h"
 #include "tools/corral/cluster/watched_volume.h"
+#include "tools/corral/insight/lock_waits.h"
 #include "tools/corral/outcome.h"
+#include "tools/mount/insight/cluster_activity.h"
 
 namespace corral {
 
@@ -108,7 +111,9 @@ class Lines {
 LocksCommand::LocksCommand(CLI::App& app, int& status) {
   CLI::App* command = app.add_subcommand("locks", "Show contended locks, with holders and waiters");
   command->add_option("directory", directory_, "Mount point")->required();
-  command->add_flag("-a,--all", all_, "Include uncontended locks");
+  CLI::Option* all = command->add_flag("-a,--all", all_, "Include uncontended locks");
+  command->add_flag("-c,--cluster", cluster_, "Show the waiting processes of all nodes, with paths and holders")
+      ->excludes(all);
   command->add_flag("-p,--paths", paths_, "Resolve inodes to paths by scanning the directories (slow)");
   command->add_flag("--json", json_, "Report as JSON");
   command->callback([this, &status] { status = run(); });
@@ -126,12 +131,23 @@ std::string LocksCommand::text(const json& answer) {
   if (!glocks.empty()) text += "Glocks of this mount that are changing state:\n";
   for (const json& glock : glocks)
     text += "    " + glock.get<std::string>() + '\n';
+  if (const auto waiting = answer.value("waiting_requests", std::uint64_t{0}); waiting != 0)
+    text += fmt::format("{} of this node {} for locks. corral locks --cluster names the holders.\n",
+                        counted(waiting, "request", "requests"), waiting == 1 ? "waits" : "wait");
+  const json contended = answer.value("contended", json::array());
+  if (!contended.empty()) text += "Moving between nodes; corral top --cluster names the processes:\n";
+  for (const json& one : contended)
+    text += fmt::format("    {}, {:.0f} times a second\n", escaped(contended_in_words(one)),
+                        one.value("hand_overs_per_s", 0.0));
   if (text.empty()) text = "This node sees no contended locks.\n";
   return text;
 }
 
 int LocksCommand::run() const {
   auto mount = mount_at(directory_);
+  if (cluster_)
+    return report_answer(mount ? ask_lock_waits(*mount) : std::unexpected(mount.error()), json_,
+                         [](const json& report) { fmt::print("{}", lock_waits_text(report)); });
   auto answer = mount ? mount->ask({{"command", "locks"}, {"all", all_}}) : std::unexpected(mount.error());
   if (!answer) {
     fmt::print(stderr, "corral: {}\n", answer.error().describe());

@@ -1,4 +1,4 @@
-/// corral locks [-ap] [--json] MOUNTPOINT: which nodes and processes wait for which lock, and which ones hold it.
+/// corral locks [-acp] [--json] MOUNTPOINT: which nodes and processes wait for which lock, and which ones hold it.
 #pragma once
 
 #include <string>
@@ -22,6 +22,7 @@ class LocksCommand {
   int run() const;
   std::string directory_;
   bool all_ = false;
+  bool cluster_ = false;
   bool paths_ = false;
   bool json_ = false;
 };

@@ -17,6 +17,7 @@
 #include "tools/control/mount_process.h"
 #include "tools/corral/answer_deadline.h"
 #include "tools/corral/cluster/status_report.h"
+#include "tools/corral/insight/lock_waits.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/seconds.h"
 #include "tools/input/typed_input.h"
@@ -61,6 +62,7 @@ std::map<Member, std::vector<std::string>> ask_mounts(StatusReport& report, cons
     report.damage = answer->value("damage", nlohmann::json());
     report.device = answer->value("device", report.device);
     report.mount = *std::move(answer);
+    add_holders_of_waiting(mount, report.mount);
   }
   return problems;
 }

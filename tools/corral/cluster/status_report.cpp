@@ -16,9 +16,12 @@
 #include "dlm/cluster/area/settings.h"
 #include "dlm/cluster/net/address.h"
 #include "dlm/cluster/program_version.h"
+#include "tools/corral/byte_size.h"
 #include "tools/corral/damage_text.h"
 #include "tools/corral/text_table.h"
 #include "tools/mount/dead_descriptors.h"
+#include "tools/mount/insight/cluster_activity.h"
+#include "tools/mount/insight/cluster_locks.h"
 #include "tools/mount/mount_report.h"
 
 namespace corral {
@@ -290,16 +293,46 @@ std::string describe_freeze(const json& frozen) {
                      fmt::localtime(since), until);
 }
 
+std::string describe_holders_of(const json& waiting) {
+  const json holders = waiting.value("holders", json::array());
+  if (holders.empty()) return {};
+  const std::string path = waiting.value("path", "");
+  return fmt::format("; {} is held by {}{}{}", path.empty() ? "the lock" : "the lock on " + path,
+                     holder_in_words(holders.front()),
+                     holders.size() > 1 ? fmt::format(", and {} more", holders.size() - 1) : "",
+                     waiting.value("deadlock", false) ? "; this is a deadlock between nodes" : "");
+}
+
+/// What the mount has learned about the volume's space and the other nodes.
+std::string describe_insight(const json& mount) {
+  std::string text;
+  const std::string directory = mount.value("directory", "");
+  if (const json space = mount.value("space", json::object()); space.contains("size_bytes")) {
+    const auto size = space.value("size_bytes", std::uint64_t{0});
+    const auto free = space.value("free_bytes", std::uint64_t{0});
+    text += line("Space", fmt::format("{} free of {}", describe_bytes(free), describe_bytes(size)));
+    if (space.value("low", false))
+      text += line("Warning", fmt::format("the volume is nearly full; see corral df --deleted {}", directory));
+  }
+  for (const json& one : mount.value("contended", json::array()))
+    if (one.value("sustained", false))
+      text += line("Contention", fmt::format("{} keeps moving between nodes; see corral top --cluster {}",
+                                             contended_in_words(one), directory));
+  for (const json& one : mount.value("absent", json::array()))
+    if (const std::string reason = one.value("reason", ""); !reason.empty())
+      text += line("Not rejoined", fmt::format("node {}: {}", one.value("node", ""), reason));
+  return text;
+}
+
 std::string describe_waits(const json& mount) {
   std::string text;
   for (const json& one : mount.value("waiting", json::array()))
-    text += line("Waiting", fmt::format("process {} ({}) for {} s{}", one.value("process", 0u), one.value("name", ""),
-                                        one.value("for_ms", std::int64_t{0}) / 1000, describe_awaited(one)));
+    text += line("Waiting", fmt::format("process {} ({}) for {} s{}{}", one.value("process", 0u), one.value("name", ""),
+                                        one.value("for_ms", std::int64_t{0}) / 1000, describe_awaited(one),
+                                        describe_holders_of(one)));
   if (const auto more = mount.value("waiting_left_out", 0u); more > 0)
     text += line("Waiting", fmt::format("{} more {}", more, more == 1 ? "process" : "processes"));
-  if (!text.empty())
-    text += line("See also",
-                 fmt::format("corral locks -p {}, here and on the lock's master", mount.value("directory", "")));
+  if (!text.empty()) text += line("See also", fmt::format("corral locks --cluster {}", mount.value("directory", "")));
   return text;
 }
 
@@ -357,6 +390,7 @@ std::string describe_mount(const json& mount, const std::optional<cluster::Obser
     text += line("Log", fmt::format("{} dropped, because the log was not being read",
                                     counted(dropped, "line was", "lines were")));
   text += describe_paths(mount);
+  text += describe_insight(mount);
   if (const auto frozen = mount.find("frozen"); frozen != mount.end() && frozen->is_object())
     text += line("Frozen", describe_freeze(*frozen));
   text += describe_waits(mount);

@@ -1,6 +1,7 @@
 #include "tools/corral/cluster/top_command.h"
 
 #include <algorithm>
+#include <cmath>
 #include <cstdio>
 #include <thread>
 #include <vector>
@@ -99,14 +100,26 @@ std::string request_lines(const json& before, const json& after, const Rates& ra
 }  // namespace
 
 TopCommand::TopCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("top", "Show request rates and latencies");
+  CLI::App* command = app.add_subcommand("top", "Show request rates and latencies, and who causes them");
   command->add_option("directory", directory_, "Mount point (default: all mounts of this host)");
+  CLI::Option* cluster =
+      command->add_flag("-c,--cluster", cluster_, "Show all nodes, with their busiest processes and files");
   command->add_flag("-b,--once", once_, "Print one interval and exit, without clearing the screen");
   command->add_option("-i,--interval", interval_seconds_, "Sampling interval in seconds")
       ->transform(time_in_seconds())
       ->capture_default_str()
       ->check(CLI::Range(0.1, 3600.0));
-  command->add_flag("--json", json_, "Print the raw counters as JSON, one line per interval");
+  command->add_flag("--json", json_, "Print JSON, one line per interval");
+  command->add_option("-s,--sort", layout_.order, "Sort by load, requests, read, write or wait")
+      ->transform(CLI::IsMember(activity_order_names(), CLI::ignore_case).description(""))
+      ->capture_default_str()
+      ->needs(cluster);
+  command->add_option("-n,--lines", layout_.rows, "Entries of each table (default: 10, or what fits)")
+      ->check(CLI::Range(1, 1000).description(""))
+      ->needs(cluster);
+  command->add_option("-w,--width", layout_.columns, "Columns (default: 80, or the terminal's)")
+      ->check(CLI::Range(80, 4096).description(""))
+      ->needs(cluster);
   command->callback([this, &status] { status = run(); });
 }
 
@@ -145,6 +158,12 @@ Result<std::vector<CorralMount>> TopCommand::mounts() const {
 }
 
 int TopCommand::run() const {
+  if (cluster_)
+    return run_cluster_top({.directory = directory_,
+                            .interval = std::chrono::milliseconds(std::llround(interval_seconds_ * 1000)),
+                            .once = once_,
+                            .json = json_,
+                            .layout = layout_});
   return json_ ? show_counters() : show_rates();
 }
 

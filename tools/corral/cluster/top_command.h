@@ -1,4 +1,5 @@
 /// corral top [--once] [--json] [MOUNTPOINT]: what a mount does, as rates per second; as JSON its counters.
+/// With --cluster it shows all nodes (tools/corral/insight/cluster_top.h).
 #pragma once
 
 #include <string>
@@ -8,6 +9,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/result.h"
+#include "tools/corral/insight/cluster_top.h"
 #include "tools/corral/mounts.h"
 
 namespace corral {
@@ -30,6 +32,8 @@ class TopCommand {
   std::string directory_;
   bool once_ = false;
   bool json_ = false;
+  bool cluster_ = false;
+  ActivityLayout layout_;
   double interval_seconds_ = 1;
 };
 

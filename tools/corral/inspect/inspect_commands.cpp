@@ -9,6 +9,7 @@
 #include "journal/offline/journals.h"
 #include "tools/corral/byte_size.h"
 #include "tools/corral/cluster/watched_volume.h"
+#include "tools/corral/insight/deleted_list.h"
 #include "tools/corral/inspect/dump_volume.h"
 #include "tools/corral/inspect/space_report.h"
 #include "tools/corral/outcome.h"
@@ -181,13 +182,18 @@ Task<Result<>> print_space(const VolumeReader& volume, SpaceRequest request) {
 DfCommand::DfCommand(CLI::App& app, int& status) {
   CLI::App* command = app.add_subcommand("df", "Show a volume's space usage");
   command->add_option("target", target_, "Device, as for mount.corral, or mount point")->required();
-  command->add_flag("-g,--groups", groups_, "List every resource group");
-  command->add_flag("-f,--fragmentation", fragmentation_, "Read the bitmaps and show the free extents");
+  CLI::Option* groups = command->add_flag("-g,--groups", groups_, "List every resource group");
+  CLI::Option* bitmaps =
+      command->add_flag("-f,--fragmentation", fragmentation_, "Read the bitmaps and show the free extents");
+  command->add_flag("-d,--deleted", deleted_, "List the deleted files that any node keeps open")
+      ->excludes(groups)
+      ->excludes(bitmaps);
   command->add_flag("--json", json_, "Report as JSON");
   command->callback([this, &status] { status = run(); });
 }
 
 int DfCommand::run() const {
+  if (deleted_) return list_deleted_files(target_, json_);
   const std::string device = device_behind(target_);
   const SpaceRequest request{.groups = groups_, .fragmentation = fragmentation_, .json = json_};
   return report(device, with_watched_volume(device, [&](Executor&, const VolumeReader& volume) {

@@ -36,6 +36,7 @@ class DfCommand {
   std::string target_;
   bool groups_ = false;
   bool fragmentation_ = false;
+  bool deleted_ = false;
   bool json_ = false;
 };
 

@@ -64,8 +64,7 @@ MountParts::MountParts(MountArguments the_arguments, LogSink& the_sink, std::vec
                .waits_for_thaw = [this] { return life && life->waits_for_thaw(); },
                .front = front,
                .remounted = std::bind_front(&MountParts::remounted, this),
-               .tell_own_event = [this](const std::string& event,
-                                        const std::string& detail) { tell_own_event(event, detail); }}),
+               .tell_own_event = std::bind_front(&MountParts::tell_own_event, this)}),
       upgrade({.loop = loop,
                .arguments = arguments,
                .command_line = std::move(command_line),
@@ -199,7 +198,7 @@ void MountParts::share_file_locks() {
 
 void MountParts::attach_life() {
   lock_note.set_valid(!life->loss());
-  console.attach(*life, *front);
+  console.attach(*life, *front, kernel_mount.device_number());
   maps.attach(life->filesystem(), life->mapping(), *front, arguments.directory);
   services.attach(*life);
   serves_since = loop.executor().now();

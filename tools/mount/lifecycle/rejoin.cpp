@@ -41,8 +41,15 @@ Task<void> Rejoin::withdraw() {
   co_await mount_.maps.detach();
 }
 
+void Rejoin::announce_absence() {
+  if (const ClusterNode* node = mount_.life->node(); node != nullptr && !mount_.state.is_ending())
+    mount_.console.beacon().start(node->contacts());
+}
+
 Task<void> Rejoin::stay_lost() {
   mount_.log.error("{}: every request fails with EIO until it is unmounted", mount_.arguments.directory);
+  mount_.console.explain(mount_.life->loss()->reason.describe() + "; it stays out until it is mounted again");
+  announce_absence();
   mount_.front->continuity().give_up();
   co_await mount_.maps.give_up();
   co_await mount_.services.end();
@@ -57,6 +64,7 @@ Task<void> Rejoin::replace(MountLife::Loss loss, Duration served) {
       mount_.arguments.files_survive ? "; I/O on surviving files (onloss=wait) blocks until then" : "");
   const std::string why = fmt::format("{}; rejoining the cluster", loss.reason.describe());
   mount_.console.explain(mount_.services.begun() ? why + " when its services have stopped" : why);
+  announce_absence();
   co_await mount_.console.detach();
   co_await revoke_subleases(mount_.loop.executor(), mount_.helpers, mount_.kernel_mount.device_number(), mount_.log);
   co_await mount_.services.end();
@@ -86,6 +94,7 @@ Task<void> Rejoin::rejoin(RejoinWaits& waits) {
     const Result<> begun = co_await begin_incarnation(mounted);
     if (mount_.state.is_ending()) co_return;
     if (begun) co_return co_await serve();
+    announce_absence();
     static_cast<void>(co_await mount_.life->end());
     if (begun.error().describe() != said)
       mount_.log.warning("{}: cannot rejoin yet: {}; trying again", mount_.arguments.directory,

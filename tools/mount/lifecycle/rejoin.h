@@ -26,6 +26,7 @@ class Rejoin {
 
  private:
   Task<void> withdraw();
+  void announce_absence();
   Task<void> stay_lost();
   Task<void> replace(MountLife::Loss loss, Duration served);
   Task<void> rejoin(RejoinWaits& waits);

@@ -35,6 +35,10 @@ Task<void> RejoinWaits::follow_options() {
   if (mount_.loop.executor().now() - options_read_ < kLookAtLockHolders) co_return;
   const MountArguments arguments = mount_.arguments;
   const Result<FirstLook> look = co_await open_and_look(mount_.loop, arguments);
+  // The successor of a crashed process has never seen the other nodes.
+  if (!mount_.console.beacon().has_receivers())
+    if (Result<cluster::Contacts> contacts = co_await read_contacts(mount_.loop, arguments.device))
+      mount_.console.beacon().start(*std::move(contacts));
   options_read_ = mount_.loop.executor().now();
   // An area that cannot be read shows no options either.
   if (!look || look->volume_options.empty()) co_return;
