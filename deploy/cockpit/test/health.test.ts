@@ -43,7 +43,8 @@ function after(change: (reply: Reply) => void, overrides?: Partial<Evidence>) {
 
 describe("a volume's health", () => {
   it.each([
-    [90, "success: Quorate"],
+    [89, "success: Quorate"],
+    [90, "warning: Low on space"],
     [100, "warning: Low on space"],
   ])("at %i percent of usage is %s", (usedBytes, state) => {
     expect(evaluate(healthy(), { usage: { sizeBytes: 100, usedBytes } }).state).toBe(state);

@@ -139,40 +139,26 @@ describe("the activity", () => {
 });
 
 describe("the waits", () => {
-  it("name the waiter, the resource and the blockers, longest first", () => {
-    const resource = {
-      type: "inode",
-      number: 77,
-      blocked_by: [2],
-      locks: [
-        { slot: 0, granted: "EX", requested: null },
-        { slot: 1, requested: "PR", for_ms: 10, waits_for: [{ slot: 0 }] },
-      ],
-      ranges: [
-        { slot: 1, process: 9, waiting: true, mode: "write", first: 0, last: 5, for_ms: 99, waits_for: [{ slot: 5 }] },
-      ],
-    };
-    expect(readWaits({ names: { 0: "one", 1: "two" }, resources: [resource] })).toEqual([
+  it("name the waiter, the file and the blockers, longest first", () => {
+    const process = { pid: 9, uid: 33, user: "", command: "php", unit: "web.service", container: "lxc 100" };
+    const waits = [
+      { node: "two", process: null, lock: "other nodes", for_ms: 10, reason: "node one is unreachable" },
       {
-        waiter: "two, process 9",
-        resource: "inode 77",
-        mode: "bytes 0 to 5, write lock",
+        ...{ node: "two", process, path: "/a", lock: "a write lock", for_ms: 99, deadlock: true },
+        holders: [{ node: "one", process: { pid: 5 }, missing: "it is unreachable" }],
+      },
+    ];
+    expect(readWaits({ waits })).toEqual([
+      {
+        waiter: "two: php (PID 9, user 33, lxc 100, web.service)",
+        path: "/a",
+        lock: "a write lock",
         forMs: 99,
-        blockers: ["node 5"],
+        blockers: ["one: a process (PID 5), but it is unreachable"],
+        deadlock: true,
       },
-      {
-        waiter: "two",
-        resource: "inode 77",
-        mode: "shared (PR)",
-        forMs: 10,
-        blockers: ["one", "the replay of node 2's journal"],
-      },
+      { waiter: "two", path: "", lock: "other nodes", forMs: 10, blockers: ["node one is unreachable"], deadlock: false },
     ]);
-    const whole = { slot: 1, process: 9, waiting: true, mode: "write", first: 0, last: 9223372036854775807 };
-    expect(readWaits({ resources: [{ path: "/a", ranges: [whole] }] })[0]).toMatchObject({
-      resource: "/a",
-      mode: "whole file, write lock",
-    });
     expect(readWaits(undefined)).toEqual([]);
   });
 });

@@ -4,13 +4,18 @@ import { PATHS, SPECIAL_NAMES, cluster } from "./samples";
 const range = <T>(count: number, make: (index: number) => T) =>
   Array.from({ length: count }, (_, index) => make(index));
 
-const WAITS = { slot: 1, requested: "EX", for_ms: 12_345, waits_for: [{ slot: 0 }, { slot: 2 }] };
+const LOAD = { requests_per_s: 1234, read_bytes_per_s: 5e7, written_bytes_per_s: 4e8, wait_percent: 150 };
+
+const specialName = (index: number) => SPECIAL_NAMES[index % SPECIAL_NAMES.length];
+const pathOf = (index: number) => `/directory${index}/${specialName(index)}`;
+const processOf = (index: number) => ({ pid: 100 + index, uid: 0, command: specialName(index), unit: "my.service" });
 
 /** The keys are the distinguishing arguments, joined by "-". */
 export function repliesOf(nodes: number): Record<string, unknown> {
   const status = cluster(nodes, 3);
   const names = status.cluster.nodes.map((node) => node.name);
   const nameOf = (index: number) => names[index % nodes] ?? "";
+  const sideOf = (index: number) => ({ node: nameOf(index), process: processOf(index) });
   const now = Date.now();
   return {
     status: { ...status, mount: { ...status.mount, paths: PATHS } },
@@ -20,13 +25,20 @@ export function repliesOf(nodes: number): Record<string, unknown> {
       left_out: 936,
       events: range(64, (index) => ({ event: "node-joined", node: nameOf(index), time_ms: now - 1000 * (64 - index) })),
     },
-    locks: {
-      names: Object.fromEntries(names.entries()),
-      resources: range(64, (index) => ({
-        path: `/directory${index}/${SPECIAL_NAMES[index % SPECIAL_NAMES.length]}`,
-        locks: [{ ...WAITS, slot: index }],
+    "top--cluster": {
+      missing: [{ node: "my-vm64", reason: "it is unreachable" }],
+      nodes: names.map((node) => ({ node, ...LOAD, latency_ms: 1.5, fsync_latency_ms: null })),
+      processes: range(64, (index) => ({ ...sideOf(index), ...processOf(index), ...LOAD, path: pathOf(index) })),
+      files: range(64, (index) => ({ ...LOAD, path: pathOf(index), nodes: range(2, sideOf) })),
+      contended: [{ path: pathOf(0), hand_overs_per_s: 248, lost_percent: 170, nodes: range(3, sideOf) }],
+    },
+    "locks--cluster": {
+      waits: range(64, (index) => ({
+        ...sideOf(index),
+        ...{ path: pathOf(index), lock: "an exclusive flock", for_ms: 12_345, holders: range(2, sideOf) },
       })),
     },
+    "df--deleted": { deleted: [{ path: pathOf(0), bytes: 1e9, nodes: [{ node: nameOf(0), processes: [processOf(0)] }] }] },
     df: {
       ...{ block_size: 4096, blocks: 5e9, free: 2e9, dinodes: 1e7 },
       groups: range(20_000, (index) => ({

@@ -4,6 +4,8 @@ import { describe, expect, it } from "vitest";
 import { readStatus } from "../src/model/status";
 import { NodesTab } from "../src/views/NodesTab";
 import { Commands } from "../src/views/parts";
+import { TopTables } from "../src/views/TopTab";
+import { repliesOf } from "./replies";
 import { SPECIAL_NAMES, cluster, withoutSome } from "./samples";
 
 /** The rendered text, without markup. */
@@ -30,6 +32,29 @@ describe("the nodes", () => {
       expect(text).toMatch(/Journals/);
       expect(text).not.toMatch(/undefined|NaN|\[object/);
     }
+  });
+});
+
+describe("the top tables", () => {
+  const reply = repliesOf(8)["top--cluster"];
+  const sorting = { order: "load", choose: () => {} };
+
+  it("show paths and commands as text, and name the missing nodes", () => {
+    const view = <TopTables reply={reply} sorting={sorting} />;
+    expect(renderToStaticMarkup(view)).not.toContain("<img");
+    expect(textOf(view)).toContain("/directory0/&lt;img src=x onerror=alert(1)&gt;");
+    expect(textOf(view)).toContain("my-vm64: it is unreachable");
+  });
+
+  it("follow the chosen order", () => {
+    const files = [1, 3, 2].map((rank) => ({ path: `/file${rank}`, wait_percent: rank }));
+    const view = <TopTables reply={{ files }} sorting={{ ...sorting, order: "wait_percent" }} />;
+    expect(textOf(view).match(/\/file\d/g)).toEqual(["/file3", "/file2", "/file1"]);
+  });
+
+  it("are shown as far as they are known", () => {
+    for (let seed = 1; seed <= 10; ++seed)
+      expect(textOf(<TopTables reply={withoutSome(reply, seed)} sorting={sorting} />)).not.toMatch(/undefined|NaN|\[object/);
   });
 });
 

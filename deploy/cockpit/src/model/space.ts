@@ -38,8 +38,8 @@ export interface Usage {
   usedBytes: number;
 }
 
-/** From this usage on, a volume counts as nearly full. */
-export const FULL_PERCENT = 95;
+/** From this usage on, a volume counts as nearly full, as for `corral status`. */
+export const FULL_PERCENT = 90;
 
 export function usageOfSpace({ blockSize, blocks, free }: Space): Usage | null {
   return blocks > 0 ? { sizeBytes: blocks * blockSize, usedBytes: (blocks - free) * blockSize } : null;

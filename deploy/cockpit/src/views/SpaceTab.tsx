@@ -1,10 +1,13 @@
 import { Content, Pagination, Title } from "@patternfly/react-core";
 import { Table, Tbody, Td, Tr } from "@patternfly/react-table";
 import { type CSSProperties, useState } from "react";
+import { at, list, number, text } from "../json";
+import { describeProcess } from "../model/processes";
 import { type Group, type Space, cellsOf, readSpace } from "../model/space";
 import { usePoll } from "../poll";
 import { bytes, count, percent } from "../format";
 import { WithReply, TableHeader } from "./parts";
+import { type Column, MissingNodes, ReportTable } from "./ReportTable";
 
 const SPACE_MS = 10_000;
 const MAX_CELLS = 512;
@@ -66,6 +69,32 @@ function GroupTable({ space }: { space: Space }) {
   );
 }
 
+function usersOf(use: unknown): string[] {
+  const [node, processes] = [text(use, "node"), list(use, "processes")];
+  return processes.length > 0 ? processes.map((process) => describeProcess(node, process)) : [node];
+}
+
+const DELETED: Column<unknown>[] = [
+  { title: "Former path", cell: (file) => text(file, "path") },
+  { title: "Used", cell: (file) => (at(file, "bytes") === null ? "unknown" : bytes(number(file, "bytes"))) },
+  { title: "Kept open by", cell: (file) => list(file, "nodes").flatMap(usersOf) },
+];
+
+function DeletedFiles({ directory }: { directory: string }) {
+  const polled = usePoll(["corral", "df", "--deleted", "--json", directory], SPACE_MS);
+  const empty = "No node keeps a deleted file open.";
+  return (
+    <WithReply polled={polled}>
+      {(reply) => (
+        <>
+          <MissingNodes reply={reply} />
+          <ReportTable title="Deleted files in use" columns={DELETED} rows={list(reply, "deleted")} empty={empty} />
+        </>
+      )}
+    </WithReply>
+  );
+}
+
 export function SpaceTab({ target, mounted }: { target: string; mounted: boolean }) {
   const polled = usePoll(["corral", "df", "--groups", "--json", target], SPACE_MS);
   return (
@@ -84,6 +113,7 @@ export function SpaceTab({ target, mounted }: { target: string; mounted: boolean
             )}
             <GroupMap groups={space.groups} />
             <GroupTable space={space} />
+            {mounted && <DeletedFiles directory={target} />}
           </>
         );
       }}

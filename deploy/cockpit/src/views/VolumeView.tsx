@@ -34,6 +34,7 @@ import { QuotasTab } from "./QuotasTab";
 import { ServicesTab } from "./ServicesTab";
 import { SettingsTab } from "./SettingsTab";
 import { SpaceTab } from "./SpaceTab";
+import { TopTab } from "./TopTab";
 
 interface Props {
   volume: Volume;
@@ -45,6 +46,7 @@ const Events = memo(EventsTab);
 const Services = memo(ServicesTab);
 const Space = memo(SpaceTab);
 const Quotas = memo(QuotasTab);
+const Top = memo(TopTab);
 
 type Action = [label: string, dialog: ReactElement];
 
@@ -143,6 +145,7 @@ function tabsOf({ volume, health }: Props, samples: Sample[]): [key: string, tit
   const { target, mounted } = volume;
   const tabs: [string, string, ReactElement | false][] = [
     ["nodes", "Nodes", <Nodes volume={volume} health={health} />],
+    ["top", "Top", mounted && <Top directory={target} />],
     ["waiting", "Locks", mounted && <LocksTab directory={target} mount={health.mount} />],
     ["activity", "Activity", mounted && <ActivityTab directory={target} samples={samples} />],
     ["events", "Events", mounted && <Events directory={target} />],

@@ -6,6 +6,7 @@ import { secondVolume } from "./creation.mjs";
 import { failedMounts, lostDisk, lostNode } from "./failures.mjs";
 import { openPlugin, reset, screenshots, startBrowser, startCockpit } from "./fixture.mjs";
 import { fstabEntries, specialMountPoints } from "./fstab.mjs";
+import { incidents } from "./incidents.mjs";
 import { manyNodes, mockTools } from "./many.mjs";
 import { services } from "./services.mjs";
 import { everyAction } from "./story.mjs";
@@ -19,6 +20,7 @@ const SCENARIOS = {
   fstabEntries,
   specialMountPoints,
   services,
+  incidents,
   manyNodes,
 };
 

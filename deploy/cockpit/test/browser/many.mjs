@@ -10,6 +10,7 @@ import { scratch, screenshot } from "./fixture.mjs";
 const NODES = 64;
 const MOCK = `#!/bin/sh
 case $1 in fence | quota | service | config) name=$1-$2 ;; *) name=$1 ;; esac
+case $2 in --cluster | --deleted) name=$1$2 ;; esac
 exec cat "$(dirname "$0")/$name.json"
 `;
 
@@ -39,7 +40,7 @@ export async function manyNodes({ view }) {
   await view.getByRole("button", { name: "my-cluster:storage" }).click();
   const rows = view.getByRole("grid", { name: "Nodes" }).getByRole("row");
   await rows.nth(NODES).waitFor();
-  for (const name of ["Nodes", "Locks", "Events", "Services", "Space", "Quotas", "Settings"]) {
+  for (const name of ["Nodes", "Top", "Locks", "Events", "Services", "Space", "Quotas", "Settings"]) {
     await tab(view, name);
     await view.getByLabel("Loading").first().waitFor({ state: "detached" });
     await screenshot(view, `many-${name.toLowerCase()}`);

@@ -108,7 +108,7 @@ export async function services({ view }) {
 
   // The standby node is no waiter.
   await tab(view, "Locks");
-  await view.getByText("This node sees no contended locks.").waitFor();
+  await view.getByText("No process is waiting for a lock.").waitFor();
   await view.getByText("No local process has been blocked").waitFor();
 
   // A node that was fenced no longer knows where the service runs.

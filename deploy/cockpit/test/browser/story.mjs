@@ -24,8 +24,9 @@ async function waitForLock(view, one, two) {
   const holder = start(["flock", "--no-fork", join(one.root, MARKUP), "sleep", "infinity"]);
   await actions.tab(view, "Locks");
   const waiter = start(["flock", join(two.root, MARKUP), "true"]);
-  await view.getByLabel("Resolve file paths").check();
-  await view.getByText(MARKUP).first().waitFor();
+  const waits = view.getByRole("grid", { name: "Waiters on all nodes" });
+  await waits.getByText(`/${MARKUP}`, { exact: true }).waitFor();
+  await waits.getByText(/: (sleep|flock) \(PID \d+/).nth(1).waitFor();
   await screenshot(view, "waiting");
   await actions.choose(view, "Actions", "Unmount");
   await actions.isRefused(view, "Unmount", /in use by process/);
