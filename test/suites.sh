@@ -192,7 +192,8 @@ suite_load() {
   build_release && python3 test/e2e/own_mounts.py test/load/run build/release/tools &&
     with_programs python3 test/e2e/own_mounts.py test/load/nodes.py &&
     with_programs python3 test/e2e/own_mounts.py test/load/beside_reader.py &&
-    with_programs python3 test/e2e/own_mounts.py test/load/turns.py
+    with_programs python3 test/e2e/own_mounts.py test/load/turns.py &&
+    with_programs test/support/isolated --own-network --in-memory test/load/watching.py
 }
 # qcow2 images on three nodes, of which one is killed, for CORRAL_IMAGES_SECONDS.
 suite_images() {
@@ -241,16 +242,13 @@ suite_planted() {
   build/planted/test/corral-sim --planted --seeds 1..60 --jobs "$jobs"
 }
 suite_docs() {
-  local page metric bad=0
+  local page bad=0
   for page in docs/man/*.[1-8]; do mandoc -T lint -W warning "$page" || bad=1; done
   if grep -nE "^\.Dl (.*['\"]|.{67})" docs/man/*.[1-8]; then
     echo 'these examples cannot be pasted: write quotes as \(aq and \(dq, and put a long line into .Bd -literal'
     bad=1
   fi
-  for metric in $(jq -r '.. | .expr? // empty' docs/grafana-dashboard.json | grep -o 'corral_[a-z_]*' | sort -u); do
-    grep -qE "\"${metric%%_@(total|bucket|count|info)}\"" tools/mount/mount_metrics.cpp ||
-      { echo "docs/grafana-dashboard.json: there is no $metric"; bad=1; }
-  done
+  test/documented_metrics.py || bad=1
   test/documented_messages.py || bad=1
   test/documented_links.py || bad=1
   test/planted/plant "$work/planted" >/dev/null || bad=1
