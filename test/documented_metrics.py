@@ -133,7 +133,8 @@ def scenario(rule: Rule, faulty: str, value: int) -> dict[str, object]:
     firing = 'count by (alertname) (ALERTS{alertstate="firing"})'
     return {"name": f"{rule.name} for {faulty}", "interval": f"{step}m", "input_series": inputs, "promql_expr_test": [
         {"expr": firing, "eval_time": f"{due - 1}m", "exp_samples": []},
-        {"expr": firing, "eval_time": f"{due}m", "exp_samples": [{"labels": f'{{alertname="{rule.name}"}}', "value": 1}]}]}
+        {"expr": firing, "eval_time": f"{due}m",
+         "exp_samples": [{"labels": f'{{alertname="{rule.name}"}}', "value": 1}]}]}
 
 
 def try_rules() -> int:

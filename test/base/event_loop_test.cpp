@@ -267,7 +267,8 @@ TEST_CASE("a watch may be destroyed in its own callback, and the descriptor watc
   auto twice = loop.watch_readable(pipe.ends[0], [] { return EventLoop::Drained::all; });
   REQUIRE(twice.error().code() == EEXIST);
   // On a busy machine a timer can be due before the loop has polled.
-  for (int turn = 0; turn < 1000 && first == 0; ++turn) loop.run_until_done(sleep_for(loop.executor(), 2ms));
+  for (int turn = 0; turn < 1000 && first == 0; ++turn)
+    loop.run_until_done(sleep_for(loop.executor(), 2ms));
   REQUIRE(first == 1);
   auto again = loop.watch_readable(pipe.ends[0], [&] {
     ++second;

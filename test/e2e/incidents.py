@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""In each incident, at most two commands on a node that is not involved name the host, and the process or file, at fault.
+"""In each incident, at most two commands on a node that is not involved name the host and process or file at fault.
 
 CORRAL_SHOW_OUTPUT=1 prints what the commands say, for the troubleshooting page."""
 
@@ -35,7 +35,7 @@ open('/proc/self/comm', 'w').write(sys.argv[1])
 path = sys.argv[2]
 """
 HOG = "file = os.open(path, os.O_WRONLY | os.O_CREAT)\nwhile True: os.pwrite(file, bytes(1 << 22), 0); os.fsync(file)"
-COMMITTER = "file = os.open(path, os.O_WRONLY | os.O_CREAT)\nwhile True: os.write(file, b'x'); os.fsync(file); time.sleep(.05)"
+COMMITTER = "file = open(path, 'wb', 0)\nwhile True: file.write(b'x'); os.fsync(file); time.sleep(.05)"
 APPENDER = "while True: open(path, 'ab').write(b'line\\n')"
 CREATOR = "while True: open(path, 'w').close(); os.unlink(path)"
 READER = "file = os.open(path, os.O_RDWR)\nwhile True: mmap.mmap(file, 0)[0]; time.sleep(.002)"
@@ -108,9 +108,10 @@ class IncidentTest(ClusterTest):
         return text
 
     def waits(self, count):
-        wait_until(lambda: sum(wait["for_ms"] > 1000 for wait in report("locks", "-c", self.idle.root)["waits"]) == count,
-                   f"{count} processes wait")
-        return report("locks", "--cluster", self.idle.root)["waits"]
+        def listed():
+            return report("locks", "--cluster", self.idle.root)["waits"]
+        wait_until(lambda: sum(wait["for_ms"] > 1000 for wait in listed()) == count, f"{count} processes wait")
+        return listed()
 
     def metrics(self):
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -122,7 +123,7 @@ class IncidentTest(ClusterTest):
 
     def cause_of(self, path):
         """The processes need a moment to start."""
-        found = {}
+        found: dict[str, str] = {}
 
         def has_cause():
             found.update(next((one for one in self.top()["contended"] if one["path"] == path), {}))
@@ -257,7 +258,8 @@ class Locks(IncidentTest):
 
     def test_deadlock(self):
         pair = [self.script("worker", LOCKER, node.path(first), node.path(second), stdin=subprocess.PIPE,
-                            stdout=subprocess.PIPE) for node, first, second in ((self.two, "a", "b"), (self.three, "b", "a"))]
+                            stdout=subprocess.PIPE)
+                for node, first, second in ((self.two, "a", "b"), (self.three, "b", "a"))]
         behind = self.script("late", LOCKER, self.two.path("c"), self.two.path("b"), stdin=subprocess.PIPE,
                              stdout=subprocess.PIPE)
         for process in (*pair, behind):
@@ -322,11 +324,12 @@ class Alarms(IncidentTest):
         corral("thaw", self.two.root)
         wait_until(lambda: self.metrics()["corral_frozen"] == 0, "the thaw shows")
         metrics = self.metrics()
-        self.assertEqual([metrics[f"corral_{name}"] for name in ("members", "member_releases", "nodes_absent", "rejoins_total")],
-                         [3, 1, 0, 0])
+        for name, value in (("members", 3), ("member_releases", 1), ("nodes_absent", 0), ("rejoins_total", 0)):
+            self.assertEqual(metrics[f"corral_{name}"], value, name)
         with open(REFERENCE) as page:
             documented = set(re.findall(r"^\| `(\w+)`", page.read(), re.MULTILINE))
-        self.assertEqual({re.sub(r"_(bucket|count|sum)$", "", name.split("{")[0]) for name in metrics} - documented, set())
+        served = {re.sub(r"_(bucket|count|sum)$", "", name.split("{")[0]) for name in metrics}
+        self.assertEqual(served - documented, set())
 
 
 class Rejoining(IncidentTest):
@@ -338,7 +341,7 @@ class Rejoining(IncidentTest):
         holder.stdout.readline()
         corral("node", "expel", "-y", self.two.root, self.three.name)
         corral("node", "admit", self.two.root, self.three.name)
-        wait_until(lambda: f"{holder.pid}" in json.dumps(status(self.idle.root)[1]["mount"]["absent"]), "its note arrives")
+        wait_until(lambda: str(holder.pid) in json.dumps(status(self.idle.root)[1]["mount"]["absent"]), "its note")
         self.assertRegex(corral("status", self.idle.root), rf"Not rejoined: +node node-3: .*file locks.*{holder.pid}")
         self.assertRegex(unwrapped(self.top_text()), r"Missing: node-3: it has not rejoined: .*scheduler")
         self.assertEqual(self.metrics()["corral_nodes_absent"], 1)

@@ -88,9 +88,9 @@ class OnFile(ClusterTest):
         for command in ("status", "doctor"):
             said = run(corral, command, new.root, check=False).stdout
             self.assertIn(f"node {old.name} runs an older release, {release}", said)
-        for command in (("top", "--cluster", "-b"), ("locks", "--cluster"), ("df", "--deleted")):
-            self.assertIn(f"Missing: {old.name}: it runs an older release", run(corral, *command, new.root).stdout)
-            self.assertIn("runs an older release", run(corral, *command, old.root, check=False).stderr)
+        for words in map(str.split, ("top --cluster -b", "locks --cluster", "df --deleted")):
+            self.assertIn(f"Missing: {old.name}: it runs an older release", run(corral, *words, new.root).stdout)
+            self.assertIn("runs an older release", run(corral, *words, old.root, check=False).stderr)
         self.assertNotIn("broke", new.said())
         refused = run(corral, "config", "set", self.bystander(), "failure-timeout", "9s", check=False)
         self.assertIn(f"node {old.name} runs release {release}", refused.stderr)

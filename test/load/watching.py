@@ -131,7 +131,8 @@ class Watching(ClusterTest):
             hog.kill()
             crowd.communicate()
             hog.wait()
-            wait_until(lambda: run("pgrep", "-g", str(crowd.pid), "-r", "R,S,D", check=False).returncode != 0, "all exit")
+            wait_until(lambda: run("pgrep", "-g", str(crowd.pid), "-r", "R,S,D", check=False).returncode != 0,
+                       "all exit")
 
     def test_many_files(self) -> None:
         """The files are deleted at once, so that the server itself keeps none of them."""

@@ -1,4 +1,6 @@
 // What the programs make of a mount's answers.
+#include <cmath>
+
 #include "test/support/catch.h"
 #include "tools/corral/cluster/locks_command.h"
 #include "tools/corral/cluster/top_command.h"
@@ -46,4 +48,29 @@ TEST_CASE("rates are of the time between two answers") {
   CHECK(text.find("Locks ") == std::string::npos);
   CHECK(text.find("  READ                       10.0         50.0           64\n") != std::string::npos);
   CHECK(text.find("READ ") < text.find("WRITE"));
+}
+
+TEST_CASE("the tables of 64 nodes with long names and huge figures fit any screen") {
+  json report = {{"missing", {{{"node", "gone"}, {"reason", std::string(200, 'r')}}}}};
+  const std::string long_text(300, 'x');
+  for (int slot = 0; slot < 64; ++slot) {
+    json row = {{"node", fmt::format("a-very-long-host-name-{}.example.org", slot)}, {"pid", 4'194'304u}};
+    for (const char* name : {"path", "user", "command", "unit", "advice"})
+      row[name] = long_text;
+    for (const char* name :
+         {"load", "requests_per_s", "read_bytes_per_s", "latency_ms", "disk_percent", "wait_percent"})
+      row[name] = std::pow(1.35, slot);
+    row["nodes"] = json::array({{{"node", row["node"]}, {"process", row}}});
+    for (const char* table : {"nodes", "processes", "files", "contended"})
+      report[table].push_back(row);
+  }
+  for (const std::size_t lines : {0, 10, 24, 50}) {
+    const std::string text = activity_text(report, "heading", {.order = "wait", .lines = lines});
+    for (const auto line : std::views::split(text, '\n'))
+      CHECK(line.size() <= 80);
+    CHECK((lines == 0 || std::cmp_less_equal(std::ranges::count(text, '\n'), lines)));
+    CHECK(text.contains("Missing: gone"));
+    CHECK(text.contains("host-name-63 "));
+    CHECK(text.contains("host-name-0 ") == (lines == 0));
+  }
 }
