@@ -125,6 +125,7 @@ json join_moving(const PeerReplies& replies) {
   for (auto& [number, evidence] : all) {
     // A file that has only moved once, as for a backup, is not fought over. A missing node may have the other half.
     if (evidence.hand_overs < (knows_all ? 2 : 1)) continue;
+    if (evidence.hand_overs < kHandOversForCause && json_fields::real(evidence.row, "lost_percent") < 1) continue;
     const Cause cause = cause_of(evidence, knows_all);
     evidence.row.update({{"cause", cause.name}, {"advice", cause.advice}});
     evidence.row["nodes"] = sorted_by(std::move(evidence.row["nodes"]), "lost_percent");

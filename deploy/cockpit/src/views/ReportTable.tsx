@@ -10,6 +10,7 @@ export interface Column<Row> {
   cell: (row: Row) => string | string[];
   /** The name of the order in which this column decides. */
   order?: string;
+  nowrap?: boolean;
 }
 
 export interface Sorting {
@@ -53,8 +54,8 @@ export function ReportTable<Row>({ title, columns, rows, empty, sorting }: Props
           <Tbody>
             {rows.map((row, place) => (
               <Tr key={place}>
-                {columns.map(({ title: label, cell, order }) => (
-                  <Td key={label} dataLabel={label} modifier={order ? "nowrap" : undefined}>
+                {columns.map(({ title: label, cell, order, nowrap }) => (
+                  <Td key={label} dataLabel={label} modifier={order || nowrap ? "nowrap" : undefined}>
                     <div>
                       {[cell(row)].flat().map((line, number) => (
                         <div key={number}>

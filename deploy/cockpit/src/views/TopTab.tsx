@@ -34,6 +34,7 @@ const latency = (title: string, field: string) => ({
   cell: (row: unknown) => (typeof at(row, field) === "number" ? `${number(row, field).toFixed(2)} ms` : "-"),
   order: field,
 });
+const host = { ...plain("Node", "node"), nowrap: true };
 const sides = { title: "Processes", cell: (row: unknown) => list(row, "nodes").map(describeSide) };
 
 const LOAD: Columns = [
@@ -42,7 +43,7 @@ const LOAD: Columns = [
   throughput("Written", "written_bytes_per_s"),
 ];
 const NODES: Columns = [
-  plain("Node", "node"),
+  host,
   ...LOAD,
   latency("Latency", "latency_ms"),
   latency("fsync", "fsync_latency_ms"),
@@ -58,7 +59,7 @@ const MOVING: Columns = [
   plain("Advice", "advice"),
 ];
 const PROCESSES: Columns = [
-  plain("Node", "node"),
+  host,
   {
     title: "Process",
     cell: (row) => [
