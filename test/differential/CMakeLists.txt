@@ -10,5 +10,9 @@ corral_add_test(e2e_differential --own-network --in-memory
 # Asynchronous writes beside truncates and pollers are rare among all calls, and have had deadlocks of their own.
 corral_add_test(e2e_differential_aio --own-network --in-memory python3 ${CMAKE_CURRENT_SOURCE_DIR}/nodes.py --seconds 15
   --patterns C-race --only pread,pwrite,direct,aio,uring,ftruncate,poll)
-set_tests_properties(e2e_differential e2e_differential_aio PROPERTIES LABELS "e2e;seeded" TIMEOUT 300 ENVIRONMENT
+# Parallel direct writes need a file without a lasting cached handle, and can deadlock with the server's own open.
+corral_add_test(e2e_differential_image --own-network --in-memory python3 ${CMAKE_CURRENT_SOURCE_DIR}/nodes.py --seconds 10
+  --round-time 500 --patterns C-image --only pread,pwrite,direct,load)
+set_tests_properties(e2e_differential e2e_differential_aio e2e_differential_image PROPERTIES
+  LABELS "e2e;seeded" TIMEOUT 300 ENVIRONMENT
   "CORRAL_TOOLS=${CMAKE_BINARY_DIR}/tools;CORRAL_BUILD=${CMAKE_BINARY_DIR};PYTHONDONTWRITEBYTECODE=1")

@@ -64,6 +64,7 @@ Actor::Range Actor::choose_range(uint64_t unit) {
 Actor::Range Actor::choose_range_to_write(uint64_t unit) {
   if (role_ != Role::striper) return choose_range(unit);
   const uint64_t row = random_.below(round_.limit / (round_.stripe * round_.writers));
+  if (round_.pattern == Pattern::image) return {(row * round_.writers + stripes_) * round_.stripe, round_.stripe};
   const uint64_t skipped = random_.one_in(2) ? 0 : random_.below(round_.stripe);
   return {(row * round_.writers + stripes_) * round_.stripe + skipped, random_.between(1, round_.stripe - skipped)};
 }
@@ -208,6 +209,18 @@ void Actor::poll() {
   read(Kind::pread, handles_[0], {0, round_.capacity});
 }
 
+void Actor::visit() {
+  open_into(handles_[0], Access::both, 0, false);
+  if (sometimes(Kind::load, 4)) {
+    load(random_.one_in(2));
+  } else {
+    poll();
+  }
+  for (Handle& handle : handles_) {
+    close(handle);
+  }
+}
+
 void Actor::write(Kind way) {
   Handle& handle = handle_for(Access::write);
   if (is_spliced(way) && (handle.appends() || handle.direct())) way = Kind::pwrite;
@@ -227,7 +240,7 @@ void Actor::write(Kind way) {
   }
   // ext4 lets direct overwrites run side by side and beside direct reads (ext4_dio_write_checks).
   if (handle.direct() && role_ != Role::owner && round_.options.local) return;
-  if (handle.direct() && role_ == Role::striper) return;
+  if (handle.direct() && round_.pattern == Pattern::one_page) return;
   write(way, handle, range, flags);
 }
 

@@ -48,6 +48,8 @@ class Actor {
   /// As tail -f does: one buffered descriptor, which reads up to the EOF again and again.
   void open_to_poll();
   void poll();
+  /// Opens the file without O_DIRECT, reads or loads some bytes, and closes it.
+  void visit();
   void unmap_all();
   void truncate_to(uint64_t size);
   /// An exception of docs/guide/consistency.md: after a race the server may still wait for the inode lock to lower

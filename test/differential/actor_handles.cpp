@@ -57,6 +57,8 @@ Actor::Handle& Actor::open_into(Handle& slot, Access access, int extra_flags, bo
     if (random_.one_in(4)) flags |= O_CREAT;
   }
   if (sometimes(Kind::direct, 4) && may_be_direct) flags |= O_DIRECT;
+  if (round_.pattern == Pattern::image && role_ == Role::striper && round_.options.kinds.has(Kind::direct))
+    flags |= O_DIRECT;
   flags |= extra_flags;
   std::unique_lock names(board_.names, std::defer_lock);
   if (role_ == Role::owner && random_.one_in(2)) names.lock();

@@ -33,9 +33,9 @@ constexpr std::array<std::string_view, static_cast<size_t>(Kind::count)> kKindNa
 };
 // clang-format on
 
-enum class Pattern { sequential, one_writer, flock, fcntl, close_open, race, one_page };
-constexpr std::array<std::string_view, 7> kPatternNames = {"sequential", "A",      "B-flock", "B-fcntl",
-                                                           "B-close",    "C-race", "C-page"};
+enum class Pattern { sequential, one_writer, flock, fcntl, close_open, race, one_page, image };
+constexpr std::array<std::string_view, 8> kPatternNames = {"sequential", "A",      "B-flock", "B-fcntl",
+                                                           "B-close",    "C-race", "C-page",  "C-image"};
 
 inline std::string_view name_of(Kind kind) {
   return kKindNames.at(static_cast<size_t>(kind));

@@ -47,7 +47,7 @@ void begin_writing(const Round& round, Actor& actor, size_t number, Random& rand
     wait_for_file(round);
     return wait_for_pollers(round);
   }
-  const bool striped = round.pattern == Pattern::one_page;
+  const bool striped = round.is_striped();
   actor.become(striped ? Role::striper : Role::owner);
   actor.create(striped ? round.limit : random.pick<uint64_t>({0, random.below(round.limit)}));
   if (round.pattern == Pattern::close_open || round.pollers != 0) actor.close_writable();
@@ -158,7 +158,7 @@ void race(const Round& round, size_t node, size_t number, Random random) {
   }
 }
 
-/// A writer of the pattern C-page. It shares every page with all other writers, but no byte.
+/// A writer of the patterns C-page and C-image. It shares pages with the other writers, but no byte.
 void write_stripes(const Round& round, size_t node, size_t number, Random random) {
   LogJudge judge = judge_of(round);
   judge.write_to_log(number);
@@ -198,6 +198,18 @@ void keep_polling(const Round& round, size_t node, Random random) {
   while (!round.board->finished) {
     actor.poll();
     std::this_thread::sleep_for(rest);
+  }
+}
+
+/// The kernel runs direct writes in parallel only while the file has no cached handle (fuse_dio_lock()). A visitor
+/// leaves pages behind, and its handle keeps appearing and disappearing beside those writes.
+void keep_visiting(const Round& round, size_t node, Random random) {
+  LogJudge judge = judge_of(round);
+  Actor actor(round, node, random.next(), judge);
+  actor.become(Role::waiting);
+  wait_for_file(round);
+  while (!round.board->finished) {
+    actor.visit();
   }
 }
 
@@ -282,6 +294,12 @@ Round::Round(const Options& run_options, uint64_t round_number)
   pollers = kinds.has(Kind::poll) && pattern != Pattern::sequential ? random.below(3) : 0;
   if (pattern == Pattern::race) limit = std::min(limit, 16 * kPage);
   if (pattern == Pattern::one_page) limit = std::min(limit, 3 * kPage);
+  if (pattern == Pattern::image) {
+    // The last page is mostly partial. open(2): no filesystem orders O_DIRECT against a mapping's stores.
+    stripe = kSector * random.pick<uint64_t>({1, 1, 3, 8});
+    limit = stripe * writers * random.between(1, 9);
+    kinds.leave_out(Kind::store);
+  }
   capacity = (pattern == Pattern::race ? (Burst::kMostChanges + 1) * limit : limit) / kPage * kPage + 2 * kPage;
 
   board->mode = kFirstMode;
@@ -307,12 +325,14 @@ std::vector<Process> processes_of(const Round& round) {
   const bool by_lock = round.pattern == Pattern::flock || round.pattern == Pattern::fcntl;
   const bool lock_other_file = random.one_in(4) && by_lock && round.kinds.has(Kind::lock_file);
   for (size_t number = 0; number < round.writers; ++number) {
-    const size_t node = round.pattern == Pattern::one_writer ? first_node : (first_node + number) % round.nodes();
+    const bool stays = round.pattern == Pattern::one_writer || (round.pattern == Pattern::image && number < 3);
+    const size_t node =
+        stays ? first_node : (first_node + number + (round.pattern == Pattern::image ? 1 : 0)) % round.nodes();
     const Random own(random.next());
     const auto write = [=, &round] {
       if (round.pattern == Pattern::sequential) return run_sequentially(round, own);
       if (round.pattern == Pattern::race) return race(round, node, number, own);
-      if (round.pattern == Pattern::one_page) return write_stripes(round, node, number, own);
+      if (round.is_striped()) return write_stripes(round, node, number, own);
       take_turns(round, node, number, lock_other_file, own);
     };
     processes.push_back({fmt::format("writer-{}", number), true, write});
@@ -328,6 +348,10 @@ std::vector<Process> processes_of(const Round& round) {
     const size_t node = random.below(round.nodes());
     const Random own(random.next());
     processes.push_back({fmt::format("poller-{}", number), false, [=, &round] { keep_polling(round, node, own); }});
+  }
+  if (round.pattern == Pattern::image) {
+    const Random own(random.next());
+    processes.push_back({"visitor", false, [=, &round] { keep_visiting(round, first_node, own); }});
   }
   if (round.kinds.has(Kind::bystanders)) add_bystanders(round, random, processes);
   return processes;

@@ -60,7 +60,7 @@ struct Round {
   /// Writes and truncates aim below `limit`. Racing appends may take the size up to `capacity`.
   uint64_t limit, capacity;
   uint64_t steps;
-  /// In the pattern C-page the writers own stripes of this width in turn.
+  /// In the patterns C-page and C-image the writers own stripes of this width in turn.
   uint64_t stripe;
   size_t writers, pollers;
   /// Bystanders call fchmod without telling the board.
@@ -70,6 +70,7 @@ struct Round {
 
   /// docs/guide/consistency.md: a node that has the file mapped must not shrink it beside another node's write.
   bool forbids_racing_mappings() const;
+  bool is_striped() const { return pattern == Pattern::one_page || pattern == Pattern::image; }
   size_t nodes() const { return options.directories.size(); }
   std::string path(size_t node, std::string_view name) const;
 };
