@@ -109,6 +109,7 @@ Task<Result<>> Continuity::attach(Filesystem& filesystem, std::vector<std::strin
   for (const BlockNo inode : context_.survivors.resume(filesystem)) {
     for (const auto& [handle, flags] : context_.survivors.handles(inode))
       context_.caches.add_handle(inode)->count_handle(flags, FileHandles::is_direct(handle), 1);
+    context_.caches.file(inode)->resume_parallel_writes();
     context_.caches.file(inode)->size().resume();
   }
   context_.ledger.drop_lost_handles(

@@ -87,6 +87,8 @@ struct CacheContext {
   bool notification_locks = true;
   /// FUSE_DIRECT_IO_ALLOW_MMAP (Linux 6.6).
   bool maps_direct_handles = false;
+  /// Linux 6.12 or later, with `maps_direct_handles`. See CachedFile::allow_parallel_writes().
+  bool has_parallel_writes = false;
   /// Dispatches every request that the kernel has queued. Returns false if max_background may have held others back.
   std::function<bool()> receive_requests;
   /// Counts the reads that the deadlock timer has failed (PageCache::ends_deadlock()), and describes each.

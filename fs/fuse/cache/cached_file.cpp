@@ -46,16 +46,38 @@ CachedFile::~CachedFile() {
 }
 
 void CachedFile::count_handle(std::uint32_t flags, bool direct, int step) {
+  CHECK_INVARIANT(direct || step < 0 || !handles_.parallel);
   const std::uint32_t access = flags & O_ACCMODE;
   if (access != O_WRONLY) handles_.reading += step;
   if (access != O_WRONLY && !direct) handles_.buffered_reading += step;
   if (access != O_WRONLY && direct) pages_.expect_silent_drops();
   if (access == O_RDONLY) return;
   handles_.writing += step;
+  if (handles_.writing == 0) handles_.parallel = false;
   if (handles_.buffered_writing == 0) harmless_gaps_ = context_.gaps.count();
   if (!direct) handles_.buffered_writing += step;
   if (can_dirty(flags, direct)) handles_.dirtying += step;
   if (can_write_pages(flags, direct)) handles_.page_writing += step;
+}
+
+bool CachedFile::allow_parallel_writes(std::uint32_t flags) {
+  if ((flags & O_ACCMODE) == O_RDONLY || (flags & (O_DIRECT | O_APPEND)) != O_DIRECT) return false;
+  if (handles_.parallel) return true;
+  const KernelControl& control = context_.control;
+  if (!context_.has_parallel_writes || !control.reaches_mount() || !control.counts_pages()) return false;
+  // A killed thread's buffered write may outlast its handle.
+  const bool uses_pages = handles_.buffered_reading != 0 || handles_.buffered_writing != 0 ||
+                          (lock_.holder() != nullptr && lock_.holder()->offset);
+  if (uses_pages || !cached_opens_.expired()) return false;
+  handles_.parallel = true;
+  // The server's own cached handle would keep the writes serial (fuse_dio_wr_exclusive_lock()).
+  if (used_mount_) context_.spawn(context_.control.release_mount(node()));
+  return true;
+}
+
+void CachedFile::resume_parallel_writes() {
+  handles_.parallel = context_.has_parallel_writes && context_.control.counts_pages() && handles_.writing != 0 &&
+                      handles_.buffered_reading == 0 && handles_.buffered_writing == 0;
 }
 
 bool CachedFile::can_write_pages(std::uint32_t flags, bool direct) const {
@@ -79,6 +101,15 @@ KernelControl::Target CachedFile::target() {
   return context_.target(inode_);
 }
 
+CachedFile::TargetToOpen CachedFile::target_to_open() {
+  TargetToOpen result{target(), nullptr};
+  result.direct = handles_.parallel;
+  if (result.direct) return result;
+  result.hold = cached_opens_.lock();
+  if (!result.hold) cached_opens_ = result.hold = std::make_shared<char>();
+  return result;
+}
+
 /// The open needs a GETATTR. Without a valid lease that would delay the invalidation of stale pages.
 bool CachedFile::may_need_open() const {
   return handles_.all != 0 && (known_->cached_end != 0 || known_->former_end != 0) && !context_.cut_off &&
@@ -89,7 +120,8 @@ bool CachedFile::may_need_open() const {
 Task<std::shared_ptr<void>> CachedFile::open_ahead() {
   std::shared_ptr<void> hold = opened_ahead_.lock();
   if (!hold) opened_ahead_ = hold = std::make_shared<char>();
-  co_await context_.control.open_ahead(target());
+  const TargetToOpen own = target_to_open();
+  co_await context_.control.open_ahead(own);
   co_return hold;
 }
 

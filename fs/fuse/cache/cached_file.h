@@ -42,6 +42,16 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   HandleCounts& handles() { return handles_; }
   /// Counts a handle with these open flags in (`step` 1) or out (-1), except in `all` and `opening`.
   void count_handle(std::uint32_t flags, bool direct, int step);
+  /// Whether a direct handle with these open flags gets FOPEN_PARALLEL_DIRECT_WRITES. It is counted already.
+  ///
+  /// The open of a cached handle waits for the parallel writes in flight (fuse_file_cached_io_open()). If the server
+  /// made such an open, those writes could be waiting for it. So from the first such handle until the last writer's
+  /// close, the server opens the file only directly (target_to_open()). That cannot show what cached readers and
+  /// writers do with their pages, so the file has no cached handle meanwhile: HandleCounts::parallel makes new handles
+  /// direct.
+  bool allow_parallel_writes(std::uint32_t flags);
+  /// After the handles that have survived an incarnation are counted. Any direct writer may have that flag.
+  void resume_parallel_writes();
   bool can_write_pages(std::uint32_t flags, bool direct) const;
   Task<Result<Attributes>> attributes() const { return context_.filesystem->operations().attributes.get(inode_); }
 
@@ -85,6 +95,11 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
 
   /// For a system call of KernelControl.
   KernelControl::Target target();
+  /// For the calls of KernelControl that open the file. Parallel writes do not begin while a cached open may follow.
+  struct TargetToOpen : KernelControl::Target {
+    std::shared_ptr<void> hold;
+  };
+  TargetToOpen target_to_open();
   /// Whether an operation must call open_ahead() before it takes a pin or the mutex of i_size.
   bool may_need_open() const;
   /// No release closes the file for as long as the result exists.
@@ -134,6 +149,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   std::uint32_t flushes_ = 0;  ///< since the last use, and without a RELEASE
   Time last_flush_{};
   std::weak_ptr<void> opened_ahead_;
+  std::weak_ptr<void> cached_opens_;  ///< see TargetToOpen
   bool used_mount_ = false;
   bool failure_logged_ = false;
   bool padding_logged_ = false;

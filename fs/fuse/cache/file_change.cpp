@@ -192,7 +192,7 @@ FileWrite::FileWrite(std::shared_ptr<CachedFile> the_file, What what)
   if (what.buffered) file().pages().add_buffered_write(span_);
   // Direct AIO releases the inode lock before the reply, unless it extends i_size (fuse_direct_IO()).
   const bool holds = what.buffered || what.appends || what.offset + what.bytes > file().known().size.high();
-  if (holds && context.shared) enter(as_holder());
+  if (holds && context.shared) enter(as_holder(what.offset + what.bytes <= file().known().size.low()));
   // The kernel invalidates the times when it submits AIO, not when that completes (fuse_direct_IO()). It may have
   // cached the old ones again since. KernelCaches::tell() lets it cache none until the reply.
   if (bool& cached = file().known().attributes; cached && !holds)
@@ -205,13 +205,14 @@ FileWrite::~FileWrite() {
   if (part_.is_linked()) file().pages().remove(part_);
 }
 
-InodeLock::Holder FileWrite::as_holder() const {
+InodeLock::Holder FileWrite::as_holder(bool within_size) const {
   const std::uint64_t last_page = span_.range.end - file().context().page_bytes;
   const bool fills_last_page = what_.offset <= last_page && what_.offset + what_.bytes == span_.range.end;
   return {.unique = what_.unique,
           .kind = InodeLock::Kind::write,
           .locked_page = what_.buffered && !fills_last_page ? std::optional(last_page) : std::nullopt,
-          .offset = what_.buffered ? std::optional(what_.offset) : std::nullopt};
+          .offset = what_.buffered ? std::optional(what_.offset) : std::nullopt,
+          .shares = within_size && file().handles().parallel};
 }
 
 Task<Result<>> FileWrite::begin_write() {
@@ -269,7 +270,7 @@ void FileWrite::written(std::uint64_t offset, std::size_t bytes, std::uint64_t s
   const std::uint64_t size = std::max(size_before, offset + bytes);
   // Other nodes will be waited for. They may be waiting for a barrier here, so this write must count as the holder.
   if (size != size_before && !holds_lock() && file().context().shared) {
-    enter(as_holder());
+    enter(as_holder(true));
     // It lay within i_size, so it may be AIO, whose reply does not raise i_size.
     note_grown_elsewhere();
     file().size().note_stale_eof(size_before);
@@ -297,7 +298,7 @@ Task<void> FileWrite::finish_write(std::size_t replied) {
     // From Linux 7.3 the refused bytes stay in the page cache ("fuse: don't clear folio uptodate on writethrough
     // errors"). A single-node mount cannot look at a partly written last page, which this request may keep locked.
     const ByteRange refused{.begin = context.pages_of(what_.offset + replied, 1).begin,
-                            .end = as_holder().locked_page.value_or(span_.range.end)};
+                            .end = as_holder(false).locked_page.value_or(span_.range.end)};
     if (refused.begin < refused.end) co_await pages.evict(refused, InodeLock::Pin());
   }
   if (misplaced && *placed_at_ < what_.offset && replied != 0) {

@@ -90,7 +90,7 @@ class FileWrite final : public FileChange, public FileOperations::Writer {
   void written(std::uint64_t offset, std::size_t bytes, std::uint64_t size_before) override;
 
  private:
-  InodeLock::Holder as_holder() const;
+  InodeLock::Holder as_holder(bool within_size) const;
   Task<Result<>> begin_direct();
 
   const What what_;

@@ -1,5 +1,7 @@
 #include "fs/fuse/cache/inode_lock.h"
 
+#include <algorithm>
+
 #include "fs/fuse/cache/cached_file.h"
 
 namespace corral {
@@ -15,6 +17,8 @@ std::shared_ptr<InodeLock::Holder> InodeLock::enter(Holder holder) {
     file_.known().cached_end = 0;
   if (holder.offset != continuation_) continuation_.reset();
   ++holders_seen_;
+  if (!holder.shares) sharers_.clear();
+  if (holder.shares && holder_ && holder_->shares) sharers_.push_back(holder_);
   holder_ = std::make_shared<Holder>(holder);
   changed_.notify_all();
   return holder_;
@@ -26,13 +30,18 @@ Task<void> InodeLock::wait_until_unpinned(const Holder& holder) {
 }
 
 void InodeLock::leave(const Holder& holder) {
-  if (holder_.get() == &holder) holder_.reset();
+  std::erase_if(sharers_, [&holder](const auto& other) { return other.get() == &holder; });
+  if (holder_.get() != &holder) return;
+  holder_ = sharers_.empty() ? nullptr : sharers_.back();
+  if (holder_) sharers_.pop_back();
 }
 
 bool InodeLock::release_caller(std::uint64_t unique) {
-  if (!holder_ || holder_->unique != unique) return true;
-  if (holder_->pins != 0) return false;
-  holder_.reset();
+  const auto sharer = std::ranges::find(sharers_, unique, &Holder::unique);
+  const std::shared_ptr<Holder> holder = sharer != sharers_.end() ? *sharer : holder_;
+  if (!holder || holder->unique != unique) return true;
+  if (holder->pins != 0) return false;
+  leave(*holder);
   changed_.notify_all();
   return true;
 }

@@ -9,6 +9,7 @@
 #include <cstdint>
 #include <memory>
 #include <optional>
+#include <vector>
 
 #include "base/sync.h"
 
@@ -34,6 +35,7 @@ class InodeLock {
     std::optional<std::uint64_t> offset{};  ///< of a buffered write
     bool shrinks = false;                   ///< a truncate whose reply may lower i_size
     bool yields = false;  ///< a truncate that has no pages and lets none be filled, so it delays no demotion
+    bool shares = false;  ///< a parallel direct write, which holds the lock shared (fuse_dio_lock())
     std::uint32_t pins = 0;
 
     bool is_direct_write() const { return kind == Kind::write && !offset; }
@@ -116,6 +118,8 @@ class InodeLock {
 
   CachedFile& file_;
   std::shared_ptr<Holder> holder_;
+  /// The other pending holders, if `holder_` shares the lock. No barrier can pass them, so each must stay available.
+  std::vector<std::shared_ptr<Holder>> sharers_;
   std::optional<std::uint64_t> continuation_;
   std::uint32_t holders_seen_ = 0;
   std::uint32_t waiting_ = 0;

@@ -169,7 +169,7 @@ void PageCache::note_unapplied(const Span& fill) {
 
 /// POSIX_FADV_DONTNEED spares such a page, and mincore(2) does not show it, so it would count as dropped. The reply
 /// has woken the thread, which does not sleep again before the page is up to date. Returns false at the limit.
-Task<bool> PageCache::outwait_unapplied(ByteRange range, Time limit) {
+Task<bool> PageCache::outwait_unapplied(KernelControl::Target own, ByteRange range, Time limit) {
   CacheContext& context = file_.context();
   // A copy, because READs arrive meanwhile.
   for (const auto replies = unapplied_; const auto& reply : replies) {
@@ -178,7 +178,7 @@ Task<bool> PageCache::outwait_unapplied(ByteRange range, Time limit) {
     for (Duration pause = std::chrono::microseconds(100);
          unapplied_.contains(reply.first) && context.control.cpu_time_if_runnable(reply.first).has_value();
          pause = std::min(2 * pause, kLongestGathering)) {
-      const Result<bool> uptodate = co_await context.control.is_uptodate(file_.target(), page.begin);
+      const Result<bool> uptodate = co_await context.control.is_uptodate(own, page.begin);
       if (context.cut_off || context.executor.now() >= limit) co_return false;
       if (uptodate.value_or(false)) break;
       co_await context.executor.sleep_for(pause);
@@ -228,7 +228,8 @@ std::vector<ByteRange> PageCache::droppable(ByteRange range, const InodeLock::Pi
 Task<void> PageCache::look_at_locked_page(const Span& gate, InodeLock::Holder& holder) {
   const ByteRange page = file_.context().pages_of(*holder.locked_page, 1);
   if (!page.overlaps(gate.range) || (!gate.unknown && !may_be_cached(page))) co_return;
-  Result<bool> is_unlocked = co_await file_.context().control.is_uptodate(file_.target(), page.begin);
+  const CachedFile::TargetToOpen own = file_.target_to_open();
+  Result<bool> is_unlocked = co_await file_.context().control.is_uptodate(own, page.begin);
   if (!is_unlocked && !file_.context().is_final(is_unlocked.error())) is_unlocked = co_await try_locked_page(page);
   if (is_unlocked.value_or(false)) holder.locked_page.reset();
 }
@@ -263,9 +264,11 @@ Task<void> PageCache::let_readers_leave_eof_page(const Span& gate, const InodeLo
       file_.handles().buffered_reading == 0 || held_by_writer || !context.control.reaches_mount())
     co_return;
   const Time limit = context.executor.now() + (eof_page_stays_in_use_ ? std::chrono::milliseconds(2) : kLongestReader);
-  const bool are_applied = co_await outwait_unapplied(page, limit);
+  const CachedFile::TargetToOpen own = file_.target_to_open();
+  CHECK_INVARIANT(!own.direct);
+  const bool are_applied = co_await outwait_unapplied(own, page, limit);
   for (Duration pause = std::chrono::microseconds(100); !context.cut_off; pause += pause / 2) {
-    const Result<bool> dropped = co_await context.control.drop_if_unused(file_.target(), page.begin);
+    const Result<bool> dropped = co_await context.control.drop_if_unused(own, page.begin);
     const bool is_proved = dropped ? *dropped && are_applied : context.is_final(dropped.error());
     if (!dropped || *dropped || gate.refilled) {
       if (!is_proved && !gate.refilled) ++context.expired.eof_page;
@@ -375,7 +378,8 @@ Task<bool> PageCache::empty_during_truncate(Span& gate, const InodeLock::Pin& pi
       const Dropping all{.range = {.end = file_.known().cached_end},
                          .retries_until = limit,
                          .passes_replies = true,
-                         .passes_copies = !file_.context().recent_kernel};
+                         .passes_copies = !file_.context().recent_kernel,
+                         .has_inode_lock = true};
       if (!co_await drop_unused(all, limit)) co_return false;
       if (!gate.refilled) note_emptied(gate.range);
     }
@@ -423,24 +427,41 @@ Task<bool> PageCache::drop_unused(Dropping what, Time limit) {
   co_return co_await emptied->wait();
 }
 
+/// A direct handle cannot tell that a page is not up to date, so the pages of pending READs are left out.
+Task<Result<KernelControl::PagesLeft>> PageCache::drop_once(KernelControl::Target own, ByteRange range) {
+  KernelControl& control = file_.context().control;
+  if (!own.direct) co_return co_await control.drop_unused(own, range);
+  auto worst = KernelControl::PagesLeft::none;
+  for (const std::vector<ByteRange> parts = droppable(range, InodeLock::Pin()); const ByteRange part : parts) {
+    CO_TRY(const KernelControl::PagesLeft left, co_await control.drop_unused(own, part));
+    worst = std::max(worst, left);
+  }
+  co_return worst;
+}
+
 Task<void> PageCache::run_dropping(Dropping what, std::shared_ptr<Completion<bool>> emptied) {
   using PagesLeft = KernelControl::PagesLeft;
   CacheContext& context = file_.context();
   Result<PagesLeft> left = fail(EBUSY);
   bool are_applied = true;
-  if (what.passes_replies) are_applied = co_await outwait_unapplied(what.range, what.retries_until);
-  if (are_applied) left = co_await context.control.drop_unused(file_.target(), what.range);
+  CachedFile::TargetToOpen own = file_.target_to_open();
+  // No parallel write is in flight under the exclusive inode lock, so a cached open cannot wait for one. If the caller
+  // gives up and releases the lock, nothing waits for the open any more.
+  const bool keeps_writes_serial = what.has_inode_lock && std::exchange(own.direct, false);
+  if (what.passes_replies) are_applied = co_await outwait_unapplied(own, what.range, what.retries_until);
+  if (are_applied) left = co_await drop_once(own, what.range);
   for (Duration pause = std::chrono::microseconds(500);
        left == PagesLeft::in_use && context.executor.now() < what.retries_until;
        pause = std::min(2 * pause, kLongestGathering)) {
     co_await context.executor.sleep_for(pause);
-    left = co_await context.control.drop_unused(file_.target(), what.range);
+    left = co_await drop_once(own, what.range);
   }
   bool is_empty = left == PagesLeft::none;
   if (is_empty && what.passes_copies)
     is_empty = (co_await context.control.pass_copies(file_.target(), what.range.end)).has_value();
   emptied->set(is_empty);
   changed_.notify_all();
+  if (keeps_writes_serial) co_await context.control.release_mount(file_.node());
 }
 
 /// Runs a step that may wait for the lock of a page. Returns how long the gate was open for that page's READ.
@@ -465,7 +486,8 @@ Task<void> PageCache::invalidate(std::vector<ByteRange> ranges) {
 
 Task<Result<>> PageCache::write_back(std::uint64_t end) {
   if (end == 0) co_return Result<>{};
-  const Result<> written = co_await file_.context().control.write_back(file_.target(), end);
+  const CachedFile::TargetToOpen own = file_.target_to_open();
+  const Result<> written = co_await file_.context().control.write_back(own, end);
   co_await wait_for_copies();
   co_return written;
 }

@@ -133,7 +133,7 @@ class PageCache {
   Task<void> look_at_locked_page(const Span& gate, InodeLock::Holder& holder);
   Task<bool> try_locked_page(ByteRange page);
   void note_unapplied(const Span& fill);
-  Task<bool> outwait_unapplied(ByteRange range, Time limit);
+  Task<bool> outwait_unapplied(KernelControl::Target own, ByteRange range, Time limit);
   void note_emptied(ByteRange range);
   Task<void> let_readers_leave_eof_page(const Span& gate, const InodeLock::Pin& pin);
   Task<Duration> run_behind(Span& gate, Task<void> step, Duration patience);
@@ -145,7 +145,9 @@ class PageCache {
     Time retries_until{};
     bool passes_replies = false;
     bool passes_copies = false;
+    bool has_inode_lock = false;  ///< the caller pins an exclusive holder
   };
+  Task<Result<KernelControl::PagesLeft>> drop_once(KernelControl::Target own, ByteRange range);
   Task<bool> drop_unused(Dropping what, Time limit);
   Task<void> run_dropping(Dropping what, std::shared_ptr<Completion<bool>> emptied);
 

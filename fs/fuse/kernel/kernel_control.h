@@ -63,10 +63,16 @@ class KernelControl {
 
   /// False if the calls below are not available.
   virtual bool reaches_mount() const = 0;
+  /// Whether drop_unused() works with Target::direct, which needs cachestat(2).
+  virtual bool counts_pages() const { return false; }
   /// Each call below fails with ESTALE if the kernel has no such inode.
   struct Target {
     std::uint64_t node = 0;
     std::uint32_t generation = 0;
+    /// The calls that open the file use a direct handle, whose open waits for no parallel write (fuse_file_io_open()).
+    /// Mapping such a handle would drop all pages (fuse_file_mmap()). So is_uptodate() and drop_if_unused() fail with
+    /// EOPNOTSUPP, and drop_unused() reports each remaining page as `in_use`, even if its READ is pending.
+    bool direct = false;
   };
   struct Seen {
     std::uint64_t size = 0;

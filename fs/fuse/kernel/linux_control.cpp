@@ -296,7 +296,9 @@ Result<> LinuxControl::reach_mount_again(SuperblockName name) {
 
 LinuxControl::KeptRef LinuxControl::kept_file(Target target) {
   const auto found = kept_.find(target.node);
-  if (found != kept_.end() && found->second->target.generation == target.generation) return found->second;
+  if (found != kept_.end() && found->second->target.generation == target.generation &&
+      found->second->target.direct == target.direct)
+    return found->second;
   // The root has the lowest node ID.
   if (kept_.size() >= most_held_descriptors_) kept_.erase(std::prev(kept_.end()));
   const KeptRef file = std::make_shared<KeptFile>(*this, target);
@@ -318,8 +320,8 @@ Task<void> LinuxControl::open_kept_file(KeptRef file, KeptRef root) {
       const OwnMount::Calling calling(*mount, Origin::other_call);
       const auto begin = [&opener] { *opener = static_cast<std::uint32_t>(gettid()); };
       if (!is_root) begin();
-      Result<FileDescriptor> opened =
-          is_root ? mount->open_root(begin) : mount->open(anchor.get(), target, O_RDONLY | O_NONBLOCK);
+      const int flags = O_RDONLY | O_NONBLOCK | (target.direct ? O_DIRECT : 0);
+      Result<FileDescriptor> opened = is_root ? mount->open_root(begin) : mount->open(anchor.get(), target, flags);
       *opener = 0;
       const auto park = [&parked](int descriptor) {
         const Result<> done = parked->park(descriptor);
@@ -476,6 +478,7 @@ Task<Result<>> LinuxControl::write_back(Target target, std::uint64_t end) {
 }
 
 Task<Result<bool>> LinuxControl::look_at_page(Target target, std::uint64_t offset, bool drop_first) {
+  if (target.direct) co_return fail(EOPNOTSUPP);
   const Outcome outcome = co_await with_kept_file(target, [probe = probe_, offset, drop_first](int file) {
     const Result<bool> uptodate = probe->look(file, offset, drop_first);
     return Outcome{.error = uptodate ? 0 : uptodate.error().code(), .uptodate = uptodate.value_or(false)};
@@ -494,8 +497,8 @@ Task<Result<bool>> LinuxControl::drop_if_unused(Target target, std::uint64_t off
 }
 
 Task<Result<KernelControl::PagesLeft>> LinuxControl::drop_unused(Target target, ByteRange range) {
-  const Outcome outcome = co_await with_kept_file(target, [probe = probe_, range](int file) {
-    const Result<PagesLeft> left = probe->drop_unused(file, range);
+  const Outcome outcome = co_await with_kept_file(target, [probe = probe_, range, direct = target.direct](int file) {
+    const Result<PagesLeft> left = direct ? PageProbe::drop_and_count(file, range) : probe->drop_unused(file, range);
     return Outcome{.error = left ? 0 : left.error().code(), .left = left.value_or(PagesLeft::none)};
   });
   if (outcome.error != 0) co_return fail(outcome.error);

@@ -47,6 +47,7 @@ class LinuxControl final : public KernelControl {
   Task<void> invalidate_entries(std::uint64_t directory, std::vector<std::string> names) override;
   Task<void> prune(std::uint64_t node) override;
   Task<void> prune_all(std::vector<std::uint64_t> nodes) override;
+  bool counts_pages() const override { return counts_pages_; }
   bool reaches_mount() const override { return reaches_mount_; }
   Task<Result<Seen>> peek(Target target) override;
   Task<Result<>> refresh(Target target) override;
@@ -112,6 +113,7 @@ class LinuxControl final : public KernelControl {
   std::shared_ptr<PageProbe> probe_;
   std::set<std::shared_ptr<Call>> calls_;
   std::shared_ptr<CallObserver> observer_;
+  const bool counts_pages_ = PageProbe::has_cachestat();
   bool reaches_mount_ = false;
   bool stopped_ = false;
   std::uint64_t abandons_ = 0;

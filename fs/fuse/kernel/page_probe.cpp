@@ -19,6 +19,7 @@ namespace corral {
 
 namespace {
 using PagesLeft = KernelControl::PagesLeft;
+constexpr long kCachestat = 451;  // on every architecture but Alpha and MIPS
 struct Probe {
   enum class Kind : std::uint8_t { look, drop_and_look, drop_range };
   std::uint64_t offset;
@@ -118,7 +119,6 @@ int drop_pages(int file, off_t begin, std::uint64_t length) {
 /// cachestat(2) counts every page of the range, even one whose READ is in flight (filemap_cachestat(), from Linux 6.5).
 /// So it proves an empty range, without a fork or a mapping. An older kernel, or a seccomp filter, gives an error.
 bool is_proved_empty(int file, std::uint64_t offset, std::uint64_t length, bool drop_first) {
-  constexpr long kCachestat = 451;  // on every architecture but Alpha and MIPS
   const std::array<std::uint64_t, 2> range{offset, length};
   std::array<std::uint64_t, 5> counts{};  // struct cachestat, which begins with nr_cache
   const auto is_empty = [&] {
@@ -177,6 +177,14 @@ Result<bool> PageProbe::look(int file, std::uint64_t offset, bool drop_first) co
   const Probe::Kind kind = drop_first ? Probe::Kind::drop_and_look : Probe::Kind::look;
   TRY(const int result, ask(socket_.get(), file, {.offset = offset, .length = 0, .kind = kind}));
   return result != 0;
+}
+
+bool PageProbe::has_cachestat() {
+  return syscall(kCachestat, -1, nullptr, nullptr, 0) != 0 && errno == EBADF;
+}
+
+PagesLeft PageProbe::drop_and_count(int file, ByteRange range) {
+  return is_proved_empty(file, range.begin, range.end - range.begin, true) ? PagesLeft::none : PagesLeft::in_use;
 }
 
 Result<PagesLeft> PageProbe::drop_unused(int file, ByteRange range) const {

@@ -35,6 +35,9 @@ class PageProbe {
   Result<bool> look(int file, std::uint64_t offset, bool drop_first) const;
   /// See KernelControl::drop_unused().
   Result<KernelControl::PagesLeft> drop_unused(int file, ByteRange range) const;
+  /// The same without a mapping, for KernelControl::Target::direct. It needs has_cachestat().
+  static KernelControl::PagesLeft drop_and_count(int file, ByteRange range);
+  static bool has_cachestat();
 
  private:
   FileDescriptor socket_;

@@ -48,6 +48,11 @@ struct NotifyPrune {
 constexpr std::uint32_t kMinorOfPrune = 45;
 constexpr std::uint32_t kMinorOfLinux61 = 37;
 
+/// FOPEN_PARALLEL_DIRECT_WRITES (7.38): writes within i_size through a direct handle share the inode lock. The rules
+/// for that changed until Linux 6.9, and were read from 6.12 on.
+constexpr std::uint32_t kOpenParallelWrites = 1U << 6;
+constexpr std::uint32_t kMinorOfLinux612 = 41;
+
 /// The error for a LOOKUP that cannot be served now. After any other error the kernel drops the dentry that it was
 /// revalidating, and detaches every mount on it and below it (fuse_dentry_revalidate(), d_invalidate()). Kernels before
 /// Linux 6.6 may make that exception only for ENOMEM.

@@ -59,7 +59,7 @@ bool FileRequests::may_keep_pages(const FileOperations::OpenedFile& opened, std:
 Task<bool> FileRequests::bypasses_page_cache(CachedFile& file, std::uint32_t flags, Opening opening) const {
   if (!context_.caches.shared()) co_return false;
   if (context_.settings.strict || !context_.control.reaches_mount()) co_return true;
-  if (context_.lost_handles.shares_inode(file.inode())) co_return true;
+  if (context_.lost_handles.shares_inode(file.inode()) || file.handles().parallel) co_return true;
   const std::uint32_t access = flags & O_ACCMODE;
   // An append that races with another node lands at a different offset than in the page cache. A direct read through a
   // cached handle stops at i_size.
@@ -110,11 +110,12 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
   const bool writes_image = context_.settings.files_survive && SurvivingFiles::needs_stamp(flags | O_DIRECT) &&
                             context_.caches.context().maps_direct_handles &&
                             context_.survivors.is_reserved_image(inode);
+  const std::uint32_t given_flags = flags;
   if (writes_image) flags |= O_DIRECT;
   Result<> prepared;
   if (context_.settings.files_survive && SurvivingFiles::needs_stamp(flags))
     prepared = co_await context_.operations().files.stamp(inode);
-  const bool direct = writes_image || co_await bypasses_page_cache(*file, flags, opening);
+  bool direct = writes_image || co_await bypasses_page_cache(*file, flags, opening);
   if (!direct && context_.lost_handles.may_have_leftover_pages(inode)) {
     co_await file->drop_unknown_pages();
     context_.lost_handles.forget(inode);
@@ -125,11 +126,13 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
     co_await file->drop_pages(InodeLock::Wanted::without_data_glock);
   // Nothing may suspend between here and CachedFile::prepare_handle(). A READ would ask for the exclusive data glock,
   // and could block the eviction that gives up the shared one.
+  direct |= file->handles().parallel;
   file->count_handle(flags, direct, 1);
   fuse_open_out out{};
   out.fh = context_.handles.make({.direct = direct, .synchronous = (flags & O_DSYNC) != 0});
   out.open_flags = (context_.locks.served() ? 0 : FOPEN_NOFLUSH) | (direct ? FOPEN_DIRECT_IO : 0) |
                    (keeps_pages || context_.caches.shared() ? FOPEN_KEEP_CACHE : 0);
+  if (direct && file->allow_parallel_writes(given_flags)) out.open_flags |= protocol::kOpenParallelWrites;
   if (prepared) prepared = co_await prepare_handle(*file, flags, direct, opened->size_bytes, opening);
   --file->handles().opening;
   if (!prepared) {
@@ -158,7 +161,7 @@ Task<void> FileRequests::open(Request request) {
   if (context_.is_own(request)) {
     fuse_open_out own{};
     own.fh = FileHandles::kOwn;
-    // KernelControl::pass_copies() must not continue in the page cache.
+    // See KernelControl::Target::direct. KernelControl::pass_copies() must not continue in the page cache either.
     const bool direct = (request.fixed<fuse_open_in>().flags & O_DIRECT) != 0;
     own.open_flags = FOPEN_KEEP_CACHE | FOPEN_NOFLUSH | (direct ? FOPEN_DIRECT_IO : 0);
     request.regardless();

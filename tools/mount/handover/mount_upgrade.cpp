@@ -213,6 +213,9 @@ std::string MountUpgrade::obstacle() {
 
 Result<> MountUpgrade::hand_over(std::optional<SavedNode> node) {
   TRY_VOID(check_losses_are_kept(attempt_->program, *parts_.front));
+  if (!attempt_->program.keeps_parallel_writes && parts_.front->continuity().has_parallel_writers())
+    return fail(EBUSY, "{} could deadlock on the files that are open for writing with O_DIRECT; close them first",
+                attempt_->program.path);
   const FileDescriptor previous = open_own_program();
   if (!previous) return fail(errno, "/proc/self/exe: {}", std::strerror(errno));
   const DeviceInheritance device = parts_.life->device().inheritance();

@@ -118,6 +118,7 @@ Result<> read_versions(const OutputLines& lines, NewProgram& program) {
                 program.path, version, kHandoverVersion);
   program.keeps_losses = value_after(lines, "losses ") == "1";
   program.keeps_options = value_after(lines, "options ") == "1";
+  program.keeps_parallel_writes = value_after(lines, "parallel ") == "1";
   program.protocols = {newest, static_cast<std::uint8_t>(older)};
   std::getline(words >> std::ws, program.version);
   return {};

@@ -14,8 +14,8 @@ namespace corral {
 
 std::string describe_this_program() {
   const cluster::ProtocolVersions protocols;
-  return fmt::format("handover {} {} {} {}\nprogram {}\nlosses 1\noptions 1\n", kHandoverVersion, protocols.newest,
-                     protocols.older, cluster::program_version("mount.corral"), running_program());
+  return fmt::format("handover {} {} {} {}\nprogram {}\nlosses 1\noptions 1\nparallel 1\n", kHandoverVersion,
+                     protocols.newest, protocols.older, cluster::program_version("mount.corral"), running_program());
 }
 
 std::string running_program(const std::string& process) {
