@@ -123,7 +123,7 @@ Task<void> AddressSpace::read_ahead(Thread& thread, FileRef file, std::uint64_t 
 /// docs/guide/consistency.md: a reader that stalls from before a shrink into the next growth can leave zeros in view.
 bool AddressSpace::may_be_growing() const {
   const auto is_servers = [](const auto& living) { return living.second->origin != Thread::Origin::application; };
-  return inode_.rwsem.locked() || std::ranges::any_of(inode_.threads.living, is_servers);
+  return inode_.is_locked() || std::ranges::any_of(inode_.threads.living, is_servers);
 }
 
 /// filemap_update_page()

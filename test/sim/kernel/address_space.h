@@ -42,6 +42,7 @@ class AddressSpace {
   /// The second part of fuse_notify_store(), when the copy fails.
   Task<void> touch_page(Thread& thread, std::uint64_t offset);
   bool is_uptodate(std::uint64_t offset) const;
+  bool is_present(std::uint64_t offset) const { return find(offset / kPageBytes) != nullptr; }
   bool is_mapped(std::uint64_t offset) const;
   /// POSIX_FADV_DONTNEED for whole pages (generic_fadvise())
   Task<void> advise_dont_need(Thread& thread, ByteRange range);

@@ -80,6 +80,7 @@ Task<void> Application::open(bool writes) {
   std::uint32_t flags = !writes ? O_RDONLY : random_.chance(1, 5) ? O_WRONLY : O_RDWR;
   if (writes && shared_.uses(Calls::appends) && random_.chance(1, 3)) flags |= O_APPEND;
   if (shared_.uses(Calls::direct) && random_.chance(1, 3)) flags |= O_DIRECT;
+  if (writes && shared_.is_image && random_.chance(3, 4)) flags = O_RDWR | O_DIRECT;
   return open_with(flags);
 }
 
@@ -100,6 +101,7 @@ Task<void> Application::set_lock(std::uint32_t type) {
 }
 
 Task<void> Application::change() {
+  if (shared_.is_image && random_.chance(1, 2)) return write(has_flag(O_APPEND));
   const Calls kind = pick({Calls::count, Calls::count, Calls::appends, Calls::appends, Calls::truncates,
                            Calls::fallocates, Calls::stores, Calls::stores, Calls::stores});
   const bool can_store = (file_->flags & O_ACCMODE) == O_RDWR && kernel_.can_map_shared(*file_);

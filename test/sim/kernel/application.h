@@ -39,6 +39,7 @@ struct ContendedFile {
   FileOracle oracle;
   std::uint32_t calls = 0;
   bool writers_race = false;  ///< on several nodes and without locks: pattern C
+  bool is_image = false;      ///< most writers use O_DIRECT, and overwrite
   std::function<void(std::string)> fail;
   std::uint64_t finished_calls = 0;
   std::uint64_t last_value = 0;

@@ -5,8 +5,31 @@ namespace corral::sim {
 Task<Mutex::Guard> KernelInode::lock(Thread& thread) {
   co_await thread.step("take the inode lock");
   Mutex::Guard guard = co_await rwsem.lock();
+  while (parallel_writes != 0)
+    co_await no_parallel_writes.wait();
   co_await thread.step("use the inode lock");
   co_return guard;
+}
+
+Task<bool> KernelInode::begin_parallel_write(Thread& thread, std::uint64_t end) {
+  co_await thread.step("share the inode lock");
+  const Mutex::Guard passing = co_await rwsem.lock();
+  if (caching_files != 0 || end > size) co_return false;
+  ++parallel_writes;
+  co_return true;
+}
+
+void KernelInode::end_parallel_write() {
+  if (--parallel_writes == 0) no_parallel_writes.notify_all();
+}
+
+Task<void> KernelInode::begin_caching(Thread& thread, OpenFile& file) {
+  if (std::exchange(file.caches, true)) co_return;
+  ++caching_files;
+  while (parallel_writes != 0) {
+    thread.where = "wait for parallel writes";
+    co_await no_parallel_writes.wait();
+  }
 }
 
 void KernelInode::set_size(std::uint64_t to, std::string_view why) {

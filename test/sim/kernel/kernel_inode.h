@@ -16,7 +16,9 @@ inline constexpr std::uint64_t kPageBytes = 4096;
 struct OpenFile {
   std::uint64_t handle = 0;
   std::uint32_t flags = 0;
-  bool direct = false;  ///< FOPEN_DIRECT_IO
+  bool direct = false;    ///< FOPEN_DIRECT_IO
+  bool parallel = false;  ///< FOPEN_PARALLEL_DIRECT_WRITES
+  bool caches = false;    ///< IOM_CACHED
   bool no_flush = false;
   bool mapped = false;
   std::uint32_t references = 1;
@@ -28,9 +30,19 @@ struct KernelInode {
   enum Stale : unsigned { kTimes = 1, kSize = 2, kMode = 4, kAll = 7 };
 
   KernelInode(Threads& the_threads, Connection& the_connection, const KernelRules& the_rules)
-      : threads(the_threads), connection(the_connection), rules(the_rules), rwsem(the_threads.executor) {}
+      : threads(the_threads),
+        connection(the_connection),
+        rules(the_rules),
+        rwsem(the_threads.executor),
+        no_parallel_writes(the_threads.executor) {}
 
   Task<Mutex::Guard> lock(Thread& thread);
+  /// fuse_dio_lock(). Returns false, and holds nothing, if the write needs the lock exclusively.
+  Task<bool> begin_parallel_write(Thread& thread, std::uint64_t end);
+  void end_parallel_write();
+  /// fuse_file_cached_io_open()
+  Task<void> begin_caching(Thread& thread, OpenFile& file);
+  bool is_locked() const { return rwsem.locked() || parallel_writes != 0; }
   void set_size(std::uint64_t to, std::string_view why);
   /// fuse_change_attributes_common()
   void take_attributes(const fuse_attr& attributes, std::uint64_t valid_seconds);
@@ -59,7 +71,11 @@ struct KernelInode {
   bool size_unstable = false;      ///< FUSE_I_SIZE_UNSTABLE
   unsigned stale = kAll;
   Time valid_until{};
-  Mutex rwsem;
+  Mutex rwsem;  ///< a shared holder only passes it
+  /// The two signs of fi->iocachectr. The first also counts the shared holders of the inode lock.
+  std::uint32_t parallel_writes = 0;
+  std::uint32_t caching_files = 0;
+  Signal no_parallel_writes;
 };
 
 /// Keeps the inode in the cache.

@@ -36,6 +36,7 @@ class KernelSimulation {
   bool files_survive() const { return options_.scenario == "kernel-wait"; }
   bool has_gaps() const { return options_.scenario == "kernel-gaps"; }
   bool cuts_page() const { return options_.scenario == "kernel-cut"; }
+  bool writes_image() const { return options_.scenario == "kernel-image"; }
   Pace draw_pace(bool may_starve);
   void fail_run(std::string what);
   void check(const Result<>& done, std::string_view what);
@@ -90,7 +91,7 @@ KernelSimulation::KernelSimulation(const SimulationOptions& options, std::uint32
   const auto chosen = std::ranges::find(kKernelScenarios, options.scenario) - kKernelScenarios.begin();
   if (cuts_page())
     pattern_ = Pattern::one_node;
-  else if (chosen != 0 && !files_survive() && !has_gaps())
+  else if (chosen != 0 && !files_survive() && !has_gaps() && !writes_image())
     pattern_ = rotates_log() ? Pattern::race : static_cast<Pattern>(chosen - 1);
   file_.calls = static_cast<std::uint32_t>(random_.next());
   if (random_.chance(1, 2)) file_.calls |= static_cast<std::uint32_t>(random_.next());
@@ -99,6 +100,8 @@ KernelSimulation::KernelSimulation(const SimulationOptions& options, std::uint32
     file_.calls = 1U << std::to_underlying(Calls::appends) | 1U << std::to_underlying(Calls::truncates);
   if (cuts_page()) file_.calls |= 1U << std::to_underlying(Calls::stores) | 1U << std::to_underlying(Calls::truncates);
   if (files_survive()) file_.calls |= 1U << std::to_underlying(Calls::direct);
+  if (writes_image()) file_.calls |= 1U << std::to_underlying(Calls::direct) | 1U << std::to_underlying(Calls::reopens);
+  file_.is_image = writes_image();
   file_.writers_race = pattern_ == Pattern::race;
   file_.fail = [this](std::string what) { fail_run(std::move(what)); };
 }

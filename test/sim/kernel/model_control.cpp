@@ -41,8 +41,8 @@ Task<Result<>> utimensat_own(ModelKernel& kernel, Thread& thread) {
   co_return !set && set.error().code() == KernelControl::kBarrierReply ? Result<>{} : set;
 }
 
-Task<Result<>> sync_file_range_own(ModelKernel& kernel, Thread& thread, FileRef& file, std::uint64_t end) {
-  CO_TRY(file, co_await kernel.open_inode(thread, O_RDONLY));
+Task<Result<>> sync_file_range_own(ModelKernel& kernel, Thread& thread, FileRef& file, std::uint64_t end, bool direct) {
+  CO_TRY(file, co_await kernel.open_inode(thread, O_RDONLY | (direct ? O_DIRECT : 0)));
   co_await kernel.pages.write_and_wait(thread, {.end = end});
   co_return Result<>{};
 }
@@ -69,6 +69,16 @@ Task<Result<KernelControl::PagesLeft>> fadvise_range_own(ModelKernel& kernel, Th
       co_return kernel.pages.is_mapped(offset) ? PagesLeft::mapped : PagesLeft::in_use;
   }
   co_return PagesLeft::none;
+}
+
+Task<Result<KernelControl::PagesLeft>> cachestat_own(ModelKernel& kernel, Thread& thread, FileRef& file,
+                                                     ByteRange range) {
+  CO_TRY(file, co_await kernel.open_inode(thread, O_RDONLY | O_DIRECT));
+  co_await kernel.pages.advise_dont_need(thread, range);
+  co_await thread.step("count the pages");
+  for (std::uint64_t offset = range.begin; offset < range.end; offset += kPageBytes)
+    if (kernel.pages.is_present(offset)) co_return KernelControl::PagesLeft::in_use;
+  co_return KernelControl::PagesLeft::none;
 }
 
 Task<Result<>> direct_read_own(ModelKernel& kernel, Thread& thread, FileRef& file, std::uint64_t end) {
@@ -147,19 +157,21 @@ Task<Result<>> ModelControl::lock_inode(Target target) {
                                [this](Thread& thread, FileRef&) { return utimensat_own(kernel_, thread); });
 }
 
-Task<Result<>> ModelControl::write_back(Target, std::uint64_t end) {
-  return run<void>("write-back", Origin::other_call, [this, end](Thread& thread, FileRef& file) {
-    return sync_file_range_own(kernel_, thread, file, end);
+Task<Result<>> ModelControl::write_back(Target target, std::uint64_t end) {
+  return run<void>("write-back", Origin::other_call, [this, target, end](Thread& thread, FileRef& file) {
+    return sync_file_range_own(kernel_, thread, file, end, target.direct);
   });
 }
 
-Task<Result<bool>> ModelControl::is_uptodate(Target, std::uint64_t offset) {
+Task<Result<bool>> ModelControl::is_uptodate(Target target, std::uint64_t offset) {
+  CHECK_INVARIANT(!target.direct);
   return run<bool>("mincore", Origin::other_call, [this, offset](Thread& thread, FileRef& file) {
     return mincore_own(kernel_, thread, file, offset, false);
   });
 }
 
-Task<Result<bool>> ModelControl::drop_if_unused(Target, std::uint64_t offset) {
+Task<Result<bool>> ModelControl::drop_if_unused(Target target, std::uint64_t offset) {
+  CHECK_INVARIANT(!target.direct);
   CO_TRY(const bool stays,
          co_await run<bool>("fadvise", Origin::other_call, [this, offset](Thread& thread, FileRef& file) {
            return mincore_own(kernel_, thread, file, offset, true);
@@ -167,9 +179,10 @@ Task<Result<bool>> ModelControl::drop_if_unused(Target, std::uint64_t offset) {
   co_return !stays;
 }
 
-Task<Result<KernelControl::PagesLeft>> ModelControl::drop_unused(Target, ByteRange range) {
-  return run<PagesLeft>("fadvise of a range", Origin::other_call, [this, range](Thread& thread, FileRef& file) {
-    return fadvise_range_own(kernel_, thread, file, range);
+Task<Result<KernelControl::PagesLeft>> ModelControl::drop_unused(Target target, ByteRange range) {
+  return run<PagesLeft>("fadvise of a range", Origin::other_call, [this, target, range](Thread& thread, FileRef& file) {
+    return target.direct ? cachestat_own(kernel_, thread, file, range)
+                         : fadvise_range_own(kernel_, thread, file, range);
   });
 }
 

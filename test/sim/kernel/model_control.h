@@ -21,6 +21,7 @@ class ModelControl final : public KernelControl {
   Task<void> invalidate_entries(std::uint64_t directory, std::vector<std::string> names) override;
   Task<void> prune(std::uint64_t node) override;
   bool reaches_mount() const override { return true; }
+  bool counts_pages() const override { return true; }
   Task<Result<Seen>> peek(Target target) override;
   Task<Result<>> refresh(Target target) override;
   Task<Result<>> lock_inode(Target target) override;

@@ -160,12 +160,15 @@ Task<Result<FileRef>> ModelKernel::open_inode(Thread& thread, std::uint32_t flag
   CO_TRY(const Connection::Reply reply, co_await ask(thread, FUSE_OPEN, fuse_open_in{.flags = flags, .open_flags = 0}));
   const auto out = reply.as<fuse_open_out>();
   ++inode.users;
+  const FileRef file =
+      std::make_shared<OpenFile>(OpenFile{.handle = out.fh,
+                                          .flags = flags,
+                                          .direct = (out.open_flags & FOPEN_DIRECT_IO) != 0,
+                                          .parallel = (out.open_flags & protocol::kOpenParallelWrites) != 0,
+                                          .no_flush = rules.skips_flush && (out.open_flags & FOPEN_NOFLUSH) != 0});
+  if (!file->direct) co_await inode.begin_caching(thread, *file);
   if ((out.open_flags & FOPEN_KEEP_CACHE) == 0) co_await pages.invalidate(thread, {});
-  co_return std::make_shared<OpenFile>(
-      OpenFile{.handle = out.fh,
-               .flags = flags,
-               .direct = (out.open_flags & FOPEN_DIRECT_IO) != 0,
-               .no_flush = rules.skips_flush && (out.open_flags & FOPEN_NOFLUSH) != 0});
+  co_return file;
 }
 
 /// fuse_vma_close(), fuse_flush() and fuse_release()
@@ -181,6 +184,7 @@ Task<Result<>> ModelKernel::close(Thread& thread, FileRef file) {
   }
   co_await thread.step("release the file");
   std::erase(pages.write_files, file);
+  if (file->caches) --inode.caching_files;
   inode.put(file);
   if (pages.error != 0) co_return fail(pages.error);
   co_return Result<>{};
@@ -190,6 +194,7 @@ Task<Result<>> ModelKernel::close(Thread& thread, FileRef file) {
 Task<void> ModelKernel::map(Thread& thread, FileRef file) {
   if (std::exchange(file->mapped, true)) co_return;
   if (file->direct) co_await pages.invalidate(thread, {});
+  if (can_map_shared(*file)) co_await inode.begin_caching(thread, *file);
   if (can_map_shared(*file) && (file->flags & O_ACCMODE) == O_RDWR) pages.write_files.push_back(file);
 }
 
@@ -269,8 +274,13 @@ Task<Result<std::string>> ModelKernel::splice(Thread& thread, FileRef file, std:
 
 /// fuse_cache_write_iter() and fuse_direct_write_iter()
 Task<Result<std::uint64_t>> ModelKernel::write(Thread& thread, FileRef file, Transfer how, std::string bytes) {
-  Mutex::Guard lock = co_await inode.lock(thread);
-  if (how.appends || (file->flags & O_APPEND) != 0) how.offset = inode.size;
+  const bool appends = how.appends || (file->flags & O_APPEND) != 0;
+  WriteLock lock;
+  if (file->parallel && !appends) {
+    if (co_await inode.begin_parallel_write(thread, how.offset + bytes.size())) lock.shared.reset(&inode);
+  }
+  if (!lock.shared) lock.exclusive = co_await inode.lock(thread);
+  if (appends) how.offset = inode.size;
   co_await thread.step("write at the chosen position");
   const bool direct = file->direct || (file->flags & O_DIRECT) != 0;
   CO_TRY_VOID(co_await (direct ? write_directly(thread, file, how, bytes, std::move(lock))
@@ -280,7 +290,7 @@ Task<Result<std::uint64_t>> ModelKernel::write(Thread& thread, FileRef file, Tra
 
 /// generic_file_direct_write() and fuse_direct_IO()
 Task<Result<>> ModelKernel::write_directly(Thread& thread, FileRef file, Transfer how, std::string bytes,
-                                           Mutex::Guard lock) {
+                                           WriteLock lock) {
   const ByteRange range{how.offset, how.offset + bytes.size()};
   if (!file->direct) {
     co_await pages.write_and_wait(thread, range);
@@ -294,7 +304,10 @@ Task<Result<>> ModelKernel::write_directly(Thread& thread, FileRef file, Transfe
     if (invalidates_early) co_await pages.invalidate(thread, range);
     inode.stale |= KernelInode::kTimes | KernelInode::kSize;
   }
-  if (!blocking) lock.release();
+  if (!blocking) {
+    lock.exclusive.release();
+    lock.shared.reset();
+  }
   CO_TRY(const Connection::Reply reply, co_await await_direct(thread, pending));
   if (reply.as<fuse_write_out>().size != bytes.size()) co_return fail(EIO);
   if (blocking) {
@@ -431,7 +444,7 @@ Task<Result<std::uint64_t>> ModelKernel::seek_data(Thread& thread, FileRef file,
 
 std::string ModelKernel::describe() const {
   return fmt::format("\n    {} (Linux {}): i_size {}{}{}{}{}", threads.host, rules.name, inode.size,
-                     inode.rwsem.locked() ? ", inode locked" : "", pages.describe(), threads.describe(),
+                     inode.is_locked() ? ", inode locked" : "", pages.describe(), threads.describe(),
                      connection.describe());
 }
 

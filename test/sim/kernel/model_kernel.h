@@ -75,6 +75,15 @@ class ModelKernel {
   /// A direct transfer that has been submitted.
   using Pending = std::shared_ptr<Completion<Connection::Reply>>;
 
+  /// The inode lock of a write, in one of its two modes.
+  struct WriteLock {
+    struct EndParallel {
+      void operator()(KernelInode* locked) const { locked->end_parallel_write(); }
+    };
+    Mutex::Guard exclusive;
+    std::unique_ptr<KernelInode, EndParallel> shared;
+  };
+
   template <class Arguments>
   Task<Result<Connection::Reply>> ask(Thread& thread, std::uint32_t opcode, Arguments in);
   Task<Result<>> walk_path(Thread& thread);
@@ -87,7 +96,7 @@ class ModelKernel {
   Task<Pending> submit_direct(Thread& thread, FileRef file, ByteRange range, std::string bytes, bool background);
   Task<Result<Connection::Reply>> await_direct(Thread& thread, Pending pending);
   Task<Result<std::string>> read_directly(Thread& thread, FileRef file, Transfer how, std::size_t length);
-  Task<Result<>> write_directly(Thread& thread, FileRef file, Transfer how, std::string bytes, Mutex::Guard lock);
+  Task<Result<>> write_directly(Thread& thread, FileRef file, Transfer how, std::string bytes, WriteLock lock);
   Task<Result<>> write_through_pages(Thread& thread, FileRef file, std::uint64_t offset, std::string bytes);
 
   Time dentry_valid_until_{};
