@@ -186,6 +186,50 @@ class Scanner(TwoNodes):
         self.umount_all()
 
 
+class ParallelWrites(TwoNodes):
+    def open(self, path, flags):
+        descriptor = os.open(path, flags)
+        self.files.callback(os.close, descriptor)
+        return descriptor
+
+    def write_in_parallel(self, node, descriptor, byte):
+        """A freeze keeps every reply back, so a second WRITE arrives only if the kernel shares the inode lock."""
+        def writes():
+            return json.loads(os.getxattr(node.root, "corral.statistics"))["requests"].get("WRITE", 0)
+
+        sector = mmap.mmap(-1, 512)
+        sector[:] = byte * 512
+        threads = [threading.Thread(target=os.pwrite, args=(descriptor, sector, 512 * number)) for number in range(10)]
+        before = writes()
+        run(tool("corral"), "freeze", node.root)
+        try:
+            for thread in threads:
+                thread.start()
+            wait_until(lambda: writes() == before + len(threads), "all writes are in flight")
+        finally:
+            run(tool("corral"), "thaw", node.root)
+            for thread in threads:
+                thread.join()
+
+    def test_writes_stay_parallel_beside_later_handles_and_after_an_upgrade(self):
+        if tuple(int(part) for part in re.findall(r"\d+", os.uname().release)[:2]) < (6, 12):
+            self.skipTest("parallel direct writes need Linux 6.12")
+        one, two = self.mount_all()
+        write(one.path("image"), bytes(5120))
+        with contextlib.ExitStack() as self.files:
+            guest = self.open(one.path("image"), os.O_RDWR | os.O_DIRECT)
+            for byte in (b"a", b"b"):
+                later = self.open(one.path("image"), os.O_RDWR)
+                with mmap.mmap(later, 0, mmap.MAP_PRIVATE) as mapping:
+                    self.assertNotEqual(mapping[-1:], byte)
+                    self.write_in_parallel(one, guest, byte)
+                    self.assertEqual(mapping[:], byte * 5120)
+                self.assertEqual(os.pread(later, 9000, 0), byte * 5120)
+                self.assertEqual(read(two.path("image")), byte * 5120)
+                run(tool("corral"), "upgrade", one.root)
+        self.umount_all()
+
+
 class Signals(TwoNodes):
     def test_sigterm_ends_a_mount_that_another_namespace_has_too(self):
         one, two = self.mount_all()
