@@ -9,6 +9,7 @@
 #include "base/ondisk/dinode_times.h"
 #include "base/ondisk/project.h"
 #include "base/ondisk/validate.h"
+#include "fs/core/names/leaves_ahead.h"
 #include "fs/core/names/lookup_ahead.h"
 #include "fs/core/unsynced_inodes.h"
 

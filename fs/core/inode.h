@@ -38,6 +38,7 @@ namespace corral {
 class Inode;
 class InodeTable;
 class DirtyData;
+class LeavesAhead;
 class LookupAhead;
 void intrusive_ptr_add_ref(Inode* inode);
 void intrusive_ptr_release(Inode* inode);
@@ -78,6 +79,7 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   void set_found(BlockNo directory, std::string_view name);
   AllocationWindow window;
   std::unique_ptr<LookupAhead> lookup_ahead;  ///< of a directory in which names were looked up
+  std::unique_ptr<LeavesAhead> leaves_ahead;  ///< of a hashed directory on a cluster mount
   /// File data written but not yet on the disk; made on the first write. Owned here, defined in fs/core/data/file_data.
   std::shared_ptr<DirtyData> dirty;
   /// Bytes of the file that a direct transfer is moving (fs/core/data/file_direct.h).

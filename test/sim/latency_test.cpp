@@ -150,6 +150,69 @@ TEST_CASE_METHOD(SlowCluster, "a hand-over leaves unrelated blocks in the log, a
   check_volume();
 }
 
+/// Two nodes that create files in one directory as fast as a kernel would send the requests.
+struct BusyDirectory : SlowCluster {
+  struct Cost {
+    double trips, reads;  ///< for each create
+  };
+  Cost measure(int entries, std::uint64_t iops, Duration pause = 300us) {
+    for (const auto& node : nodes)
+      node->device.set_latency({});
+    const BlockNo top = must(create(first(), root(), "spool", directory()));
+    const BlockNo file = must(create(first(), top, "file", regular()));
+    for (int i = 1; i < entries; ++i)
+      must(first().names.link(file, top, std::to_string(i)));
+    must(create(second(), must(find(second(), root(), "spool")), "other", regular()));
+    must(first().sync());
+    must(second().sync());
+    pass(5s);
+    array.iops = iops;
+    for (const auto& node : nodes) {
+      node->device.set_latency(kLatency);
+      node->device.add_throttle(array);
+    }
+    const auto reads = [this] { return nodes[0]->device.counters().reads + nodes[1]->device.counters().reads; };
+    const std::uint64_t reads_before = reads();
+    const Time end = clock.now() + 10s;
+    int creates = 0;
+    const auto work = [&](std::uint32_t node) -> Task<void> {
+      while (clock.now() < end && creates < 3000) {
+        const std::string name = fmt::format("new-{}", creates++);
+        const auto absent = co_await find((*this)[node], top, name);
+        CHECK_FALSE(absent.has_value());
+        const auto created = co_await create((*this)[node], top, name, regular());
+        CHECK(created.has_value());
+        co_await executor.sleep_for(pause);
+      }
+    };
+    std::vector<Task<void>> tasks;
+    tasks.push_back(work(0));
+    tasks.push_back(work(1));
+    const auto took = static_cast<double>(trips([&] { together(std::move(tasks)); }));
+    const Cost cost{took / creates, static_cast<double>(reads() - reads_before) / creates};
+    unmount_all();
+    return cost;
+  }
+  SimulatedThrottle array;
+};
+
+TEST_CASE_METHOD(BusyDirectory, "a busy node reads a shared directory's leaves together", "[latency]") {
+  CHECK(measure(3000, 1'000'000).trips <= 0.4);
+}
+
+TEST_CASE_METHOD(BusyDirectory, "a node stops reading leaves that it has no time to use", "[latency]") {
+  CHECK(measure(12'000, 1'000'000, 4ms).reads <= 2);
+}
+
+TEST_CASE_METHOD(BusyDirectory, "a huge shared directory is not read ahead, nor handed over after each lookup",
+                 "[latency]") {
+  const std::uint64_t iops = GENERATE(1'000'000, 500);
+  CAPTURE(iops);
+  const Cost cost = measure(100'000, iops);
+  CHECK(cost.reads <= 2);
+  CHECK(cost.trips <= (iops == 500 ? 4 : 2));
+}
+
 TEST_CASE("the size of a cluster's journal does not lengthen its replay", "[latency]") {
   SlowCluster cluster(128);
   const Journal& journal = *cluster.nodes[0]->filesystem->journal();

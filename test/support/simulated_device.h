@@ -104,6 +104,7 @@ class SimulatedDevice final : public Device {
     options_.read_latency = options_.write_latency = reads_and_writes;
     options_.flush_latency = {};
   }
+  void add_throttle(SimulatedThrottle& throttle) { options_.throttles.push_back(&throttle); }
   void use_pool(std::shared_ptr<SimulatedPool> pool) { pool_ = std::move(pool); }
 
   /// The faults are tried in the order of their adding; the first that strikes counts. The number names it for

@@ -10,6 +10,7 @@
 #include "fs/core/names/chain_guard.h"
 #include "fs/core/names/directory_growth.h"
 #include "fs/core/names/dirent_block.h"
+#include "fs/core/names/leaves_ahead.h"
 
 namespace corral {
 
@@ -31,6 +32,15 @@ void note_change(Transaction& transaction, const LockedInode& directory, Block& 
   auto& leaf = transaction.modify_as<Leaf>(block);
   leaf.seconds = dinode.mtime;
   leaf.nanoseconds = now.nanoseconds;
+}
+
+bool wants_all_leaves(Volume& volume, const LockedInode& directory, BlockNo leaf) {
+  if (!volume.glocks.clustered()) return false;
+  Inode& inode = directory.inode();
+  if (!inode.leaves_ahead) inode.leaves_ahead = std::make_unique<LeavesAhead>();
+  // Nearly all blocks of a hashed directory are leaves.
+  return inode.leaves_ahead->note(inode.glock().granted_at(), leaf, volume.cache.contains(leaf),
+                                  directory.dinode().blocks);
 }
 
 int subdirectories_of(const DirectoryEntry& entry) {
@@ -70,9 +80,14 @@ Task<Result<Directories::Location>> Directories::find(const LockedInode& directo
   const std::uint32_t index = DirectoryTable::index_of(directory, name.hash);
   CO_TRY(TablePiece piece, co_await table_.piece_at(directory, index));
   CO_TRY(BlockNo address, table_.leaf_at(directory, piece, index));
+  if (wants_all_leaves(volume_, directory, address)) co_await table_.read_all_ahead(directory);
+  Glock& glock = directory.inode().glock();
+  const bool waits = volume_.glocks.clustered() && !volume_.cache.find(directory.owner(), address);
   ChainGuard guard;
   while (address) {
     CO_TRY(BlockRef block, co_await table_.read_leaf(directory, address));
+    // A create begins with a lookup. With a reader's hold time, the node would lose the glock between the two.
+    if (waits && glock.node_mode() == GlockMode::exclusive && glock.wanted_elsewhere()) glock.note_streaming();
     CO_TRY(const Dirent* dirent, in_directory(directory, find_dirent(block->bytes(), address, name)));
     if (dirent != nullptr) co_return Location{entry_of(*dirent), std::move(block)};
     if (!guard.visit(address)) co_return table_.circular_chain(directory, address);
@@ -105,6 +120,7 @@ Task<Result<Directories::Insertion>> Directories::prepare_insert_hashed(const Lo
   const std::uint32_t index = DirectoryTable::index_of(directory, name.hash);
   CO_TRY(TablePiece piece, co_await table_.piece_at(directory, index));
   CO_TRY(BlockNo address, table_.leaf_at(directory, piece, index));
+  if (wants_all_leaves(volume_, directory, address)) co_await table_.read_all_ahead(directory);
   Insertion insertion;
   BlockRef first;
   BlockRef last;

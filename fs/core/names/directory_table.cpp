@@ -152,6 +152,13 @@ void DirectoryTable::read_ahead(const LockedInode& directory, const TablePiece& 
   volume_.cache.read_ahead(directory.owner(), leaves, check_leaf_block);
 }
 
+Task<void> DirectoryTable::read_all_ahead(const LockedInode& directory) {
+  const Result<TableRange> whole = co_await load(directory, 0, size(directory));
+  if (!whole) co_return;
+  for (const TablePiece& piece : whole->pieces_)
+    read_ahead(directory, piece, piece.first, piece.count);
+}
+
 Task<Result<>> DirectoryTable::grow(Transaction& transaction, Allotment& allotment, const LockedInode& directory,
                                     TableRange& whole, std::uint32_t doublings) {
   const std::uint32_t old_size = size(directory);

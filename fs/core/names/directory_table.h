@@ -90,6 +90,8 @@ class DirectoryTable {
   static std::unexpected<Error> circular_chain(const LockedInode& directory, BlockNo leaf);
   /// Starts reading up to `most` leaves that the piece points to from `index` on.
   void read_ahead(const LockedInode& directory, const TablePiece& piece, std::uint32_t index, std::size_t most);
+  /// The same for all leaves. An error shows when the block is needed.
+  Task<void> read_all_ahead(const LockedInode& directory);
 
   /// Doubles the table so many times. `whole` holds all of it and is brought up to date. Blocks come from the
   /// allotment; their number and the log's were asked of MetadataTree::allocation_cost for [0, tree_blocks()).
