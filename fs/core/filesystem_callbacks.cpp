@@ -1,6 +1,8 @@
 #include "fs/core/filesystem_callbacks.h"
 
 #include "base/disk/thin_pool.h"
+#include "fs/core/data/dirty_data.h"
+#include "fs/core/data/shared_tail.h"
 #include "fs/core/filesystem.h"
 #include "fs/core/space/quota_table.h"
 #include "fs/core/space/shared_totals.h"
@@ -21,8 +23,13 @@ Task<Result<>> FilesystemCallbacks::write_inode(Glock& glock) {
   if (!fs_.volume().writable()) co_return nothing_written();
   const BlockNo address(glock.name().number);
   Result<> written;
-  // Write the data first, because the commit would wait for it anyway.
-  if (InodeRef inode = fs_.inodes().find(address)) written = co_await fs_.data().write_back(*inode);
+  // The data goes first, because the node would withdraw if a full thin pool refused it during the commit. A short
+  // append needs no new space, so the commit writes it beside the log blocks, which saves a round trip.
+  if (InodeRef inode = fs_.inodes().find(address)) {
+    if (inode->tail && inode->dirty && inode->dirty->has_only_ordered(inode->tail->fetched()))
+      written = co_await fs_.journal()->flush();
+    if (written) written = co_await fs_.data().write_back(*inode);
+  }
   if (written) written = co_await write_blocks(glock);
   // The waiting node may be the one that is to free this inode. It cannot get the glock, so this node tries again.
   if (is_pool_full(written)) {

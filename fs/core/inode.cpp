@@ -9,6 +9,7 @@
 #include "base/ondisk/dinode_times.h"
 #include "base/ondisk/project.h"
 #include "base/ondisk/validate.h"
+#include "fs/core/data/shared_tail.h"
 #include "fs/core/names/leaves_ahead.h"
 #include "fs/core/names/lookup_ahead.h"
 #include "fs/core/unsynced_inodes.h"
@@ -234,8 +235,15 @@ Task<Result<LockedInode>> InodeTable::lock(InodeRef inode, GlockMode mode) {
 }
 
 Task<Result<LockedInode>> InodeTable::read(InodeRef inode, GlockHolder holder) {
-  CO_TRY(BlockRef block, co_await volume_.cache.read(inode->glock().blocks(), inode->address(), ondisk::check_dinode));
+  std::optional<Scope> beside;
+  if (SharedTail* tail = inode->tail.get(); tail != nullptr && tail->wants_fetch(volume_, *inode, holder.mode()))
+    beside.emplace(volume_.executor).spawn(tail->fetch(volume_, *inode, holder.mode()));
+  Result<BlockRef> found = co_await volume_.cache.read(inode->glock().blocks(), inode->address(), ondisk::check_dinode);
+  if (beside) co_await beside->join();
+  CO_TRY(BlockRef block, std::move(found));
   const auto& dinode = block->as<ondisk::Dinode>();
+  // A mapped file is immutable, and its blocks change without the glock (file_maps.h).
+  if (beside && (dinode.flags & ondisk::kDinodeImmutable) != 0) inode->tail->drop_copy();
   if (dinode.num.formal_ino != inode->formal_number()) {
     // Nothing but the entry that named it has told us the number.
     if (inode->lookups == 0 && inode->opens == 0 && !volume_.glocks.clustered())

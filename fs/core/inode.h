@@ -40,6 +40,7 @@ class InodeTable;
 class DirtyData;
 class LeavesAhead;
 class LookupAhead;
+class SharedTail;
 void intrusive_ptr_add_ref(Inode* inode);
 void intrusive_ptr_release(Inode* inode);
 using InodeRef = boost::intrusive_ptr<Inode>;
@@ -82,6 +83,7 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   std::unique_ptr<LeavesAhead> leaves_ahead;  ///< of a hashed directory on a cluster mount
   /// File data written but not yet on the disk; made on the first write. Owned here, defined in fs/core/data/file_data.
   std::shared_ptr<DirtyData> dirty;
+  std::unique_ptr<SharedTail> tail;  ///< of a file that this cluster node has appended to
   /// Bytes of the file that a direct transfer is moving (fs/core/data/file_direct.h).
   struct Claim : boost::intrusive::list_base_hook<boost::intrusive::link_mode<boost::intrusive::auto_unlink>> {
     std::uint64_t begin;

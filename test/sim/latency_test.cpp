@@ -117,6 +117,17 @@ struct SlowCluster : MountedCluster {
     work();
     return (clock.now() - began) / kTrip;
   }
+  /// The trips of calls that the nodes make in turn, each after the other's hold time.
+  std::int64_t trips_in_turns(int turns, const auto& call) {
+    Duration took{};
+    for (int i = 0; i < turns; ++i) {
+      pass(30ms);
+      const Time began = clock.now();
+      call((*this)[i % 2]);
+      took += clock.now() - began;
+    }
+    return took / kTrip;
+  }
   BlockNo add_file(const std::string& name, std::size_t bytes) {
     const BlockNo file = must(create(first(), root(), name, regular()));
     must(write(first(), file, 0, std::string(bytes, 'x')));
@@ -343,6 +354,71 @@ TEST_CASE_METHOD(SlowCluster, "a copy reads several MiB at a time", "[latency]")
   const BlockNo to = add_file("to", 0);
   must(first().sync());
   CHECK(trips([&] { CHECK(must(first().files.copy_range(from, 0, to, 0, 16 * kMebibyte)) == 16 * kMebibyte); }) <= 8);
+}
+
+TEST_CASE_METHOD(SlowCluster, "creates in turn cost one read and the four writes of a hand-over", "[latency]") {
+  constexpr int kTurns = 20;
+  int files = 0;
+  const auto add = [&](Operations& node) { must(create(node, root(), std::to_string(files++), regular())); };
+  trips_in_turns(4, add);
+  CHECK(trips_in_turns(kTurns, add) < 11 * kTurns / 2);
+}
+
+TEST_CASE_METHOD(SlowCluster, "appends in turn read and write their data beside the metadata", "[latency]") {
+  constexpr int kTurns = 20;
+  const bool reopens = GENERATE(false, true);
+  std::string expected(5000, 'x');
+  const BlockNo file = add_file("log", expected.size());
+  must(find(second(), root(), "log"));
+  const auto append = [&](Operations& node) {
+    if (reopens) must(node.files.open(must(find(node, root(), "log")), O_WRONLY | O_APPEND));
+    const std::string line = fmt::format("line at {}\n", expected.size());
+    must(write(node, file, 0, line, O_APPEND));
+    expected += line;
+    if (reopens) node.files.release(file, O_WRONLY | O_APPEND);
+  };
+  trips_in_turns(6, append);
+  CHECK(trips_in_turns(kTurns, append) < 11 * kTurns / 2);
+  CHECK(must(read_all(first(), file)) == expected);
+}
+
+TEST_CASE_METHOD(SlowCluster, "an append never uses an outdated copy of the last block", "[latency]") {
+  std::string expected(5000, 'x');
+  const BlockNo file = add_file("log", expected.size());
+  must(find(second(), root(), "log"));
+  for (int step = 0; step < 3000; ++step) {
+    Operations& node = (*this)[static_cast<std::uint32_t>(random.below(2))];
+    const std::string bytes(random.between(1, 60), static_cast<char>('a' + (step % 26)));
+    const std::size_t at = expected.size() - random.between(60, 200);
+    AttributeChange resize;
+    resize.size_bytes = at;
+    switch (random.below(12)) {
+      case 0:
+        must(write(node, file, at, bytes, random.chance(1, 2) ? O_DIRECT : 0));
+        expected.replace(at, bytes.size(), bytes);
+        break;
+      case 1:
+        must(node.files.fallocate(file, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, at, bytes.size()));
+        expected.replace(at, bytes.size(), bytes.size(), 0);
+        break;
+      case 2:
+        must(node.attributes.set(file, resize, kRoot));
+        expected.resize(at);
+        break;
+      case 3:
+        REQUIRE(must(read_all(node, file)) == expected);
+        break;
+      case 4:
+        must(node.files.fsync(file, false));
+        break;
+      default:
+        must(write(node, file, 0, bytes, O_APPEND));
+        expected += bytes;
+    }
+  }
+  CHECK(must(read_all(first(), file)) == expected);
+  unmount_all();
+  check_volume();
 }
 
 }  // namespace

@@ -97,6 +97,13 @@ void DirtyData::order(Transaction& transaction) {
   transaction.order(*this);
 }
 
+bool DirtyData::has_only_ordered(BlockNo device_block) const {
+  if (!writing_.empty() || waiting_.size() != 1) return false;
+  const DirtyChunk& chunk = waiting_.begin()->second;
+  return chunk.start == device_block && chunk.blocks == 1 && !chunk.failed &&
+         chunk.allocated_in == write_out_.volume().journal->running_set();
+}
+
 DirtyData::Piece DirtyData::piece(FileBlock block, std::uint64_t wanted) const {
   Piece piece{nullptr, wanted};
   for (const Chunks* chunks : {&waiting_, &writing_}) {

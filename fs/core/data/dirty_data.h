@@ -95,6 +95,8 @@ class DirtyData final
 
   /// The transaction, still open, points to data here that it allocated blocks for.
   void order(Transaction& transaction);
+  /// Only this block is dirty, and the commit of the running set will write it.
+  bool has_only_ordered(BlockNo device_block) const;
   /// Data waits here for space in the thin pool.
   bool is_refused() const { return refused_ && !empty(); }
 

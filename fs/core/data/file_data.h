@@ -24,6 +24,8 @@
 
 namespace corral {
 
+struct BlockCopy;
+
 class FileData {
  public:
   FileData(Volume& volume, Allocator& allocator, MetadataTree& tree, std::uint64_t dirty_limit_bytes);
@@ -45,6 +47,8 @@ class FileData {
     std::shared_ptr<PendingWrites> in_flight{};
     /// So may a write past EOF. The caller keeps the inode locked, and restores the size after an error.
     bool grows_in_flight = false;
+    /// If the write begins within this block, it need not read it (shared_tail.h).
+    const BlockCopy* first_block = nullptr;
   };
   Task<Result<std::size_t>> write(const LockedInode& inode, std::uint64_t offset, std::span<const std::byte> data,
                                   WriteOptions options);

@@ -15,7 +15,7 @@ bool FilePatch::covers(std::uint64_t block) const {
   return offset_ <= parts_.bytes_of(block) && parts_.bytes_of(block + 1) <= offset_ + length_;
 }
 
-Task<Result<AlignedBuffer>> FilePatch::read_base(std::uint64_t block) {
+Task<Result<AlignedBuffer>> FilePatch::read_base(std::uint64_t block, const BlockCopy* known) {
   CO_TRY(MappedRun run, co_await parts_.tree.map(inode_, FileBlock(block), 1));
   if (run.is_hole()) co_return AlignedBuffer();
   if (inode_.is_journaled_data()) {
@@ -24,7 +24,10 @@ Task<Result<AlignedBuffer>> FilePatch::read_base(std::uint64_t block) {
     co_return AlignedBuffer();
   }
   AlignedBuffer base(parts_.block_size(), false);
-  CO_TRY_VOID(co_await read_blocks(parts_, inode_, FileBlock(block), base.span()));
+  if (known != nullptr && known->address == run.start)
+    std::ranges::copy(known->bytes.span(), base.data());
+  else
+    CO_TRY_VOID(co_await read_blocks(parts_, inode_, FileBlock(block), base.span()));
   // Whatever lies behind the end of the file must not come to light when that moves.
   const std::uint64_t begin = parts_.bytes_of(block);
   const std::uint64_t size = inode_.size_bytes();
@@ -35,12 +38,12 @@ Task<Result<AlignedBuffer>> FilePatch::read_base(std::uint64_t block) {
   co_return base;
 }
 
-Task<Result<>> FilePatch::prepare() {
+Task<Result<>> FilePatch::prepare(const BlockCopy* known) {
   // Stuffed contents come into memory with the unstuffing.
   if (inode_.is_stuffed()) co_return Result<>{};
   const FileRange range = blocks();
   if (!covers(range.first)) {
-    CO_TRY(head_, co_await read_base(range.first));
+    CO_TRY(head_, co_await read_base(range.first, known));
   }
   if (range.end - range.first > 1 && !covers(range.end - 1)) {
     CO_TRY(tail_, co_await read_base(range.end - 1));

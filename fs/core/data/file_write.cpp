@@ -66,7 +66,7 @@ class FileWrite {
     if (is_direct(offset, data)) co_return co_await write_direct(offset, data, cost);
     has_buffered_ = true;
     FilePatch patch(parts_, inode_, offset, data);
-    CO_TRY_VOID(co_await patch.prepare());
+    CO_TRY_VOID(co_await patch.prepare(std::exchange(options_.first_block, nullptr)));
     if (inode_.is_stuffed() || cost.new_blocks > 0) {
       CO_TRY_VOID(co_await put_new(patch, cost));
     } else {

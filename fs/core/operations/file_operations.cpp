@@ -9,6 +9,7 @@
 
 #include "fs/core/data/direct_growth.h"
 #include "fs/core/data/read_windows.h"
+#include "fs/core/data/shared_tail.h"
 #include "fs/core/file_maps.h"
 #include "fs/core/file_stamps.h"
 #include "fs/core/filesystem.h"
@@ -34,6 +35,22 @@ bool is_plain_file(const LockedInode& inode) {
 bool wants_to_write(int flags) {
   return (flags & O_ACCMODE) != O_RDONLY;
 }
+
+std::optional<BlockCopy> take_tail_copy(const LockedInode& locked) {
+  SharedTail* tail = locked.inode().tail.get();
+  return tail != nullptr ? tail->take(locked) : std::nullopt;
+}
+
+Task<void> note_append(Filesystem& fs, const LockedInode& locked, std::uint64_t size_before) {
+  const std::uint64_t size = locked.size_bytes();
+  const std::uint32_t block_size = fs.volume().geometry.block_size();
+  if (locked.is_stuffed() || locked.is_journaled_data() || size % block_size == 0) co_return;
+  std::unique_ptr<SharedTail>& tail = locked.inode().tail;
+  if (!tail) tail = std::make_unique<SharedTail>();
+  if (!tail->appended(size_before, size)) co_return;
+  const Result<MappedRun> last = co_await fs.tree().map(locked, FileBlock(size / block_size), 1);
+  if (last && !last->is_hole()) tail->expect(last->start);
+}
 }  // namespace
 
 FileOperations::FileOperations(Filesystem& filesystem, KernelInodes& inodes, AttributeOperations& attributes)
@@ -51,6 +68,7 @@ Task<Result<FileOperations::OpenedFile>> FileOperations::open(BlockNo inode, int
     if ((bits & kDinodeImmutable) != 0) co_return fail(EPERM);
     if ((bits & kDinodeAppendOnly) != 0 && ((flags & O_APPEND) == 0 || (flags & O_TRUNC) != 0)) co_return fail(EPERM);
   }
+  locked.keep_data_version();
   ++locked.inode().opens;
   if (writes) ++locked.inode().writers;
   if (exclusive) fs_.allocator().expect_allocations();
@@ -246,6 +264,7 @@ Task<Result<std::size_t>> FileOperations::write(BlockNo inode, std::uint64_t off
 /// Returns nullopt if the write would change more than the file's data and timestamps.
 Task<Result<std::optional<std::size_t>>> FileOperations::write_concurrently(BlockNo inode, Write& write) {
   CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::deferred));
+  take_tail_copy(locked);
   windows_->writing(locked, write.offset, write.data.size());
   if (!is_plain_file(locked) || write.offset >= locked.size_bytes()) co_return std::nullopt;
   if (!has_own_stamp(locked) || co_await attributes_.has_privileges(locked)) co_return std::nullopt;
@@ -282,15 +301,21 @@ Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& writ
   if (write.appends() && !append_only && how.writer != nullptr && how.writer->keeps_offset(size_before))
     write.how.flags &= ~O_APPEND;
   if (write.appends()) write.offset = locked.size_bytes();
+  const std::optional<BlockCopy> tail = take_tail_copy(locked);
   windows_->writing(locked, write.offset, data.size());
   if (write.is_plain_direct() && !write.is_synchronous() && write.offset >= size_before &&
       data.size() >= kLeastFirstPartBytes)
     co_return co_await lead_growth(locked, write);
   const bool direct = (how.flags & O_DIRECT) != 0 && !how.write_back;
   if (direct) write.in_flight = std::make_shared<PendingWrites>(fs_.volume().executor);
-  const FileData::WriteOptions options{.direct = direct, .keep_times = how.write_back, .in_flight = write.in_flight};
+  const FileData::WriteOptions options{.direct = direct,
+                                       .keep_times = how.write_back,
+                                       .in_flight = write.in_flight,
+                                       .first_block = tail && write.offset == size_before ? &*tail : nullptr};
   CO_TRY(const std::size_t written, co_await fs_.data().write(locked, write.offset, data, options));
   if (how.writer != nullptr) how.writer->written(write.offset, written, size_before);
+  if (write.offset == size_before && !direct && fs_.glocks().clustered())
+    co_await note_append(fs_, locked, size_before);
   co_return written == data.size() ? write.data.size() : written;
 }
 
