@@ -2,9 +2,25 @@
 #include <algorithm>
 
 #include "base/ondisk/dinode_times.h"
+#include "fs/core/data/file_hole.h"
 #include "fs/core/data/file_parts.h"
 
 namespace corral {
+
+namespace {
+
+/// One append to a large file says little about the next, so its old size counts only up to this for its window.
+constexpr std::uint64_t kMostResumedBlocks = 256;
+
+/// A file that is extended after it was closed is likely to be extended again.
+void resume_window(const LockedInode& inode, FileRange blocks, std::uint64_t file_blocks) {
+  AllocationWindow& window = inode.inode().window;
+  if (window.next.value != 0 || blocks.end <= file_blocks || inode.is_stuffed() || inode.dinode().blocks <= 1) return;
+  const std::uint64_t grown = std::min<std::uint64_t>(inode.dinode().blocks, kMostResumedBlocks);
+  window.resume(MetadataTree::goal(inode), static_cast<std::uint32_t>(grown));
+}
+
+}  // namespace
 
 void touch(const Volume& volume, ondisk::Dinode& dinode) {
   const WallTime now = volume.clock.wall();
@@ -16,7 +32,19 @@ Task<Result<FileRoom>> find_room(FileParts& parts, const LockedInode& inode, Fil
                                  bool exempt_from_limits) {
   const FileBlock first(blocks.first);
   std::uint64_t count = blocks.end - blocks.first;
+  const std::uint64_t file_blocks = parts.volume.geometry.blocks_for(inode.size_bytes());
+  resume_window(inode, blocks, file_blocks);
+  CO_TRY(std::optional<Hole> hole, co_await describe_hole(parts.tree, inode, blocks, file_blocks));
   AllotmentRequest request;
+  if (hole) {
+    // The next zone has another place, so the caller must come again for it.
+    if (const std::uint64_t in_zone = hole->first + hole->span - first; in_zone < count) {
+      count = in_zone;
+      CO_TRY(cost, co_await parts.tree.allocation_cost(inode, first, count));
+    }
+    hole->data_blocks = cost.data_blocks;
+    request.hole = &*hole;
+  }
   request.goal = MetadataTree::goal(inode);
   request.blocks = cost.new_blocks;
   request.owner = ownership_of(inode.dinode());

@@ -69,6 +69,26 @@ Task<Result<MappedRun>> MetadataTree::map(const LockedInode& inode, FileBlock fi
   co_return run;
 }
 
+Task<Result<MappedRun>> MetadataTree::last_mapped(const LockedInode& inode, FileBlock first, FileBlock end) {
+  CHECK_INVARIANT(!inode.is_stuffed());
+  TreeNodes nodes(volume_, inode);
+  for (std::uint64_t position = std::min(end.value, nodes.shape().reach().end); position > first.value;) {
+    CO_TRY(const Descent at, co_await descend(nodes, position - 1, position));
+    const auto pointers = at.node.pointers();
+    std::uint32_t index = at.index;
+    while (index > 0 && pointers[index] == 0 && at.node.range_of(index).first > first.value)
+      --index;
+    const FileRange below = at.node.range_of(index);
+    if (pointers[index] != 0 && nodes.is_lowest(at.node)) {
+      const BlockNo address(pointers[index]);
+      CO_TRY_VOID(nodes.check_data(address, 1));
+      co_return MappedRun{FileBlock(below.first), 1, address};
+    }
+    position = pointers[index] != 0 ? below.end : below.first;
+  }
+  co_return MappedRun{first, 0, BlockNo()};
+}
+
 Task<Result<std::optional<FileBlock>>> MetadataTree::seek(const LockedInode& inode, FileBlock first, FileBlock end,
                                                           bool want_data) {
   // Nothing else waits where the tree is cached. A run costs about as much as reading 256 pointers.

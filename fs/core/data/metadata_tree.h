@@ -33,13 +33,17 @@ class MetadataTree {
   /// The run at `first`, at most `limit` blocks long. The inode must not be stuffed. Past the tree's reach: a hole.
   Task<Result<MappedRun>> map(const LockedInode& inode, FileBlock first, std::uint64_t limit);
 
+  /// The last mapped block in [first, end), as a run of one block. A hole if there is none.
+  Task<Result<MappedRun>> last_mapped(const LockedInode& inode, FileBlock first, FileBlock end);
+
   /// Near which block to look for this inode's next one (AllotmentRequest::goal).
   static BlockNo goal(const LockedInode& inode);
 
   /// What making blocks [first, first + count) exist costs at the most, from the tree as it is now.
   struct Cost {
-    std::uint32_t new_blocks = 0;  ///< to allocate: data, indirect blocks, height, unstuffing
-    std::uint32_t log_blocks = 0;  ///< to log: indirect blocks and the dinode (the allotment's own not included)
+    std::uint32_t new_blocks = 0;   ///< to allocate: data, indirect blocks, height, unstuffing
+    std::uint32_t data_blocks = 0;  ///< among the new blocks
+    std::uint32_t log_blocks = 0;   ///< to log: indirect blocks and the dinode (the allotment's own not included)
   };
   /// Reads the blocks it will change into the cache, so that allocate() does not fail for want of a read.
   Task<Result<Cost>> allocation_cost(const LockedInode& inode, FileBlock first, std::uint64_t count);

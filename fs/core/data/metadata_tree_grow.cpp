@@ -80,8 +80,11 @@ class Growth {
   std::uint64_t taken() const { return taken_; }
   BlockNo last() const { return last_; }
 
-  Result<Extent> take(std::uint64_t wanted) {
-    TRY(Extent extent, allotment_.take_blocks(transaction_, narrow(wanted), ownership_of(inode_.dinode())));
+  /// `data` is the first file block, unless the blocks are for metadata.
+  Result<Extent> take(std::uint64_t wanted, std::optional<FileBlock> data = std::nullopt) {
+    const Ownership owner = ownership_of(inode_.dinode());
+    TRY(Extent extent, data ? allotment_.take_data(transaction_, *data, narrow(wanted), owner)
+                            : allotment_.take_blocks(transaction_, narrow(wanted), owner));
     taken_ += extent.length;
     last_ = extent.start + (extent.length - 1);
     return extent;
@@ -150,7 +153,7 @@ class Growth {
         ++block;
         continue;
       }
-      TRY(Extent extent, take(holes));
+      TRY(Extent extent, take(holes, FileBlock(block)));
       auto changed = ondisk::pointers(transaction_.modify(*node.block), node.header_bytes());
       for (std::uint32_t i = 0; i < extent.length; ++i)
         changed[index + i] = extent.start.value + i;
@@ -214,6 +217,7 @@ Task<Result<MetadataTree::Cost>> MetadataTree::allocation_cost(const LockedInode
   }
   Cost cost;
   cost.new_blocks = narrow(missing.data + missing.nodes + added);
+  cost.data_blocks = narrow(missing.data);
   if (cost.new_blocks == 0 && !inode.is_stuffed()) co_return cost;
   std::uint64_t logged = 1 + added + (shape.height() - root.height);
   for (std::uint32_t level = 1; level < shape.height(); ++level)
@@ -238,7 +242,7 @@ Task<Result<>> MetadataTree::allocate(Transaction& transaction, Allotment& allot
     volume_.withdraw(grown.error());
     co_return grown;
   }
-  account(transaction, inode, growth.taken(), growth.last());
+  account(transaction, inode, growth.taken(), allotment.next_goal(goal(inode), growth.last()));
   co_return grown;
 }
 

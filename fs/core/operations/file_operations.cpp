@@ -81,8 +81,7 @@ void FileOperations::release(BlockNo inode, int flags) {
   InodeRef known = fs_.inodes().find(inode);
   if (known == nullptr || known->opens == 0) return;
   if (wants_to_write(flags) && known->writers != 0) --known->writers;
-  // Release the file's reservation window for other files.
-  if (--known->opens == 0) known->window.reset();
+  if (--known->opens == 0) kept_windows_.closed(fs_.inodes(), *known);
   if (known->opens == 0) known->stamp = 0;
   if (known->opens == 0) windows_->drop(inode);
   fs_.reclaimer().reclaim_if_unused(known);

@@ -18,6 +18,7 @@
 #include "fs/core/operations/attribute_operations.h"
 #include "fs/core/operations/kernel_inodes.h"
 #include "fs/core/operations/types.h"
+#include "fs/core/space/kept_windows.h"
 
 namespace corral {
 
@@ -113,6 +114,7 @@ class FileOperations {
   KernelInodes& inodes_;
   AttributeOperations& attributes_;
   std::unique_ptr<ReadWindows> windows_;
+  KeptWindows kept_windows_;
   std::map<BlockNo, std::weak_ptr<Growth>> growths_;
 };
 

@@ -15,6 +15,8 @@ constexpr std::uint32_t kGoodRun = 128;
 /// Each full group that a search has read lets it read so many more headers at once.
 constexpr std::size_t kHeadersAheadPerGroup = 8;
 constexpr std::size_t kMostHeadersAhead = 128;
+/// An allocation looks at so many groups for one that is not crowded.
+constexpr std::size_t kMostCrowdedSkipped = 256;
 /// The search for unlinked dinodes reads so many groups at a time.
 constexpr std::size_t kGlimpsedAtOnce = 32;
 
@@ -42,6 +44,7 @@ Allocator::Impl::Impl(Allocator& owner, Volume& context)
       tree(context, owner),
       groups(context),
       spares(context, groups),
+      placement(context, groups, spares),
       statfs(context),
       totals(context, statfs),
       quota(context, owner, tree),
@@ -71,6 +74,7 @@ Task<void> Allocator::close() {
   impl_->closing = true;
   impl_->work.set();
   co_await impl_->spares.close();
+  co_await impl_->placement.close();
   co_await impl_->background.join();
   impl_->quota.close();
   impl_->statfs.close();
@@ -207,6 +211,7 @@ Allotment Allocator::Impl::make_allotment(GroupUse use, const AllotmentRequest& 
   ResourceGroup& group = use.group();
   CHECK_INVARIANT(group.available() >= request.blocks);
   auto state = std::make_unique<Allotment::State>(*this, request);
+  state->request.hole = nullptr;  // the allotment outlives it
   state->reserved = request.blocks + std::min(request.wished, group.available() - request.blocks);
   group.reserve(state->reserved);
   use.set_worked_on();
@@ -255,7 +260,18 @@ std::size_t Allocator::Impl::first_candidate(const AllotmentRequest& request) {
     const Time now = volume.clock.recent();
     return group.may_allocate(now) && group.room_bound() >= request.blocks && is_roomy(group, request, now);
   };
-  if (!volume.glocks.clustered()) return index;
+  // Data in a crowded group would take the places of sparse files' blocks. A dinode stays near its directory.
+  const auto has_open_room = [&](const ResourceGroup& group) { return has_room(group) && !group.is_crowded(); };
+  if (!volume.glocks.clustered()) {
+    if (request.dinodes != 0 || !groups.at(index).is_crowded()) return index;
+    for (std::size_t i = 0; i < std::min(groups.count(), kMostCrowdedSkipped); ++i)
+      if (const std::size_t other = (recent_group() + i) % groups.count(); has_open_room(groups.at(other)))
+        return other;
+    return index;
+  }
+  if (request.dinodes == 0)
+    if (const std::optional<std::size_t> open = spares.choose(index, std::nullopt, std::cref(has_open_room)))
+      return *open;
   return spares.choose(index, request.dinodes != 0 ? std::optional(request.goal) : std::nullopt, std::cref(has_room))
       .value_or(index);
 }
@@ -309,6 +325,22 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::find_group(AllotmentReq
   }
   if (!picky) groups.tighten_most_free();
   co_return fail(ENOSPC);
+}
+
+Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::find_place(AllotmentRequest request) {
+  CO_TRY(std::optional<RegionPlacement::Place> place, co_await placement.find(request, recent_group()));
+  if (!place) co_return fail(ENOSPC);
+  Prepared prepared;
+  prepared.second = make_release({}, {});
+  prepared.first = make_allotment(std::move(place->use), request);
+  Allotment::State& state = *prepared.first.state_;
+  state.placed = {*request.hole, place->index, place->kind};
+  if (place->kind == RegionPlacement::Kind::new_region) {
+    state.region_claim.next = state.use->block_at(place->index);
+    state.use->set_aside(state.region_claim, request.hole->span);
+  }
+  spares.expect_allocations(recent_group());
+  co_return prepared;
 }
 
 Result<> Allocator::Impl::room_is_out_of_reach(std::uint32_t blocks) {
@@ -368,7 +400,9 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::prepare(AllotmentReques
         static_cast<std::uint32_t>(std::min<std::uint64_t>(request.wished, promise.blocks() - request.blocks));
   }
   const Choice first = volume.glocks.clustered() ? Choice::apart : Choice::roomy;
-  auto prepared = co_await find_group(request, sorted, first);
+  CHECK_INVARIANT(request.hole == nullptr || extents.empty());
+  auto prepared = co_await (request.hole != nullptr ? find_place(request) : find_group(request, sorted, first));
+  if (is_no_space(prepared) && request.hole != nullptr) prepared = co_await find_group(request, sorted, first);
   if (is_no_space(prepared) && first == Choice::apart) prepared = co_await find_group(request, sorted, Choice::roomy);
   if (is_no_space(prepared)) prepared = co_await find_group(request, sorted, Choice::any);
   if (is_no_space(prepared)) {

@@ -27,6 +27,7 @@
 
 namespace corral {
 
+struct Hole;
 class QuotaTable;
 class ResourceGroups;
 class SharedTotals;
@@ -60,6 +61,9 @@ struct AllotmentRequest {
   /// Before ENOSPC or a project's EDQUOT, wait for inodes that are being freed. False for a caller with a glock that
   /// freeing one may need. It then also gets ENOSPC instead of waiting for other allocations in its project.
   bool may_wait_for_frees = true;
+  /// The hole that the data blocks fill, if they should be placed by their offset (region_placement.h). It outlives
+  /// allot().
+  const Hole* hole = nullptr;
 };
 
 /// A resource group held exclusively with `blocks` free for the caller. Blocks not taken stay free.
@@ -79,6 +83,10 @@ class [[nodiscard]] Allotment {
   Result<Extent> take_blocks(Transaction& transaction, std::uint32_t wanted);
   /// The same, charged to another owner than the request's (a directory that grows for another user's new file).
   Result<Extent> take_blocks(Transaction& transaction, std::uint32_t wanted, Ownership owner);
+  /// The same for the file's data from `first` on, which goes to the place that was found for the request's hole.
+  Result<Extent> take_data(Transaction& transaction, FileBlock first, std::uint32_t wanted, Ownership owner);
+  /// The file's new di_goal, given its old one and the last block that was taken.
+  BlockNo next_goal(BlockNo goal, BlockNo last) const;
   /// Takes one block for a dinode. `generation` (formal_numbers.h) becomes both
   /// di_generation and the formal inode number, as the kernel has it.
   struct NewDinode {

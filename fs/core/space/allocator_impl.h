@@ -15,6 +15,7 @@
 #include "fs/core/space/allocator.h"
 #include "fs/core/space/growth_plan.h"
 #include "fs/core/space/quota_table.h"
+#include "fs/core/space/region_placement.h"
 #include "fs/core/space/resource_groups.h"
 #include "fs/core/space/shared_totals.h"
 #include "fs/core/space/spare_groups.h"
@@ -34,6 +35,11 @@ struct Allotment::State {
   /// Where to take at most `wanted` blocks; empty if nothing can be taken. `window` may be null.
   BlockRun choose(std::uint32_t wanted, const AllocationWindow* window);
   BlockRun choose(std::uint32_t wanted, const AllocationWindow* window, bool through_windows);
+  /// The free blocks, at most `wanted`, at the place of that file block. Empty if it has no place or the place is
+  /// taken.
+  BlockRun choose_placed(FileBlock block, std::uint32_t wanted) const;
+  /// The next blocks to provision, of which `wanted` remain. They are in the order in which the file will take them.
+  BlockRun choose_to_provision(std::uint32_t wanted, std::uint32_t most);
   /// Blocks to set aside for a file that has grown by so many.
   std::uint32_t blocks_ahead(const AllocationWindow& window) const;
   void move_window(AllocationWindow& window, BlockRun taken);
@@ -51,6 +57,14 @@ struct Allotment::State {
   std::uint32_t reserved = 0;         ///< blocks of the group that may still be taken
   std::optional<BlockRun> aside;      ///< held in the group for a dinode
   std::vector<BlockRun> provisioned;  ///< among `reserved`, but held in the group; they are taken first
+  /// Where the request's hole goes, if a place was found for it.
+  struct Placed {
+    Hole hole;
+    std::uint32_t index;  ///< of the block for Hole::first
+    RegionPlacement::Kind kind;
+  };
+  std::optional<Placed> placed;
+  AllocationWindow region_claim;  ///< keeps other requests from a new region until its first block is taken
   std::uint32_t log_blocks = 0;
   QuotaTable::Room room;
   QuotaTable::Promise promise;
@@ -102,6 +116,8 @@ struct Allocator::Impl {
     any,
   };
   Task<Result<Prepared>> find_group(AllotmentRequest request, std::span<const GroupExtents> extents, Choice choice);
+  /// ENOSPC if the request's hole has no place of its own.
+  Task<Result<Prepared>> find_place(AllotmentRequest request);
   /// EIO if the room that is wanted may be in groups that cannot be read just now: the volume may not be full.
   Result<> room_is_out_of_reach(std::uint32_t blocks);
   struct Locked {
@@ -164,6 +180,7 @@ struct Allocator::Impl {
   MetadataTree tree;
   ResourceGroups groups;
   SpareGroups spares;
+  RegionPlacement placement;
   StatfsCounters statfs;
   SharedTotals totals;
   QuotaTable quota;

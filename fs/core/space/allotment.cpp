@@ -45,8 +45,32 @@ Result<Extent> Allotment::take_blocks(Transaction& transaction, std::uint32_t wa
   AllocationWindow* window = state_->request.window;
   const BlockRun run = state_->choose(std::min(wanted, state_->reserved), window);
   TRY_VOID(state_->take(transaction, run, ondisk::BlockState::used, owner));
-  if (window != nullptr) state_->move_window(*window, run);
+  if (window != nullptr && !state_->placed) state_->move_window(*window, run);
   return Extent{state_->use->block_at(run.first), run.length};
+}
+
+Result<Extent> Allotment::take_data(Transaction& transaction, FileBlock first, std::uint32_t wanted, Ownership owner) {
+  if (available() == 0 || !state_->placed) return take_blocks(transaction, wanted, owner);
+  wanted = std::min(wanted, state_->reserved);
+  BlockRun run = state_->provisioned.empty() ? state_->choose_placed(first, wanted) : BlockRun{};
+  if (run.length == 0) run = state_->choose(wanted, nullptr);
+  TRY_VOID(state_->take(transaction, run, ondisk::BlockState::used, owner));
+  AllocationWindow* window = state_->request.window;
+  if (window != nullptr && state_->placed->kind == RegionPlacement::Kind::frontier) state_->move_window(*window, run);
+  return Extent{state_->use->block_at(run.first), run.length};
+}
+
+/// A goal within a region would send the file's next ordinary allocation to the places of other blocks.
+BlockNo Allotment::next_goal(BlockNo goal, BlockNo last) const {
+  if (!state_ || !state_->placed || state_->placed->kind == RegionPlacement::Kind::frontier) return last;
+  return state_->placed->kind == RegionPlacement::Kind::new_region ? state_->use->first_block() : goal;
+}
+
+BlockRun Allotment::State::choose_placed(FileBlock block, std::uint32_t wanted) const {
+  CHECK_INVARIANT(block >= placed->hole.first && block - placed->hole.first < placed->hole.span);
+  const std::uint32_t at = placed->index + static_cast<std::uint32_t>(block - placed->hole.first);
+  if (at >= use->blocks()) return {};
+  return {at, use->bitmap().run_length(at, wanted, nullptr, true)};
 }
 
 Result<BlockNo> Allotment::set_dinode_aside() {
@@ -94,6 +118,11 @@ BlockRun Allotment::State::choose(std::uint32_t wanted, const AllocationWindow* 
 
 BlockRun Allotment::State::choose(std::uint32_t wanted, const AllocationWindow* window, bool through_windows) {
   ResourceGroup& group = use.group();
+  // The indirect blocks of a placed file go to the start of the group, which has no regions.
+  if (placed) {
+    const BlockRun run = group.bitmap().find_run(0, wanted, nullptr, through_windows);
+    return {run.first, std::min(run.length, wanted)};
+  }
   std::uint32_t ahead = 0;
   if (window != nullptr && window->next.value != 0) {
     if (group.contains(window->next)) {
@@ -162,7 +191,9 @@ Result<> Allotment::State::take(Transaction& transaction, BlockRun run, ondisk::
   TRY_VOID(impl.quota.charge(transaction, owner, run.length, dinodes));
   group.unreserve(run.length);
   reserved -= run.length;
+  const std::uint32_t rotor = group.rotor();
   group.take(transaction, run, state, request.window);
+  if (placed) group.set_rotor(rotor);
   impl.change_statfs(transaction, -std::int64_t{run.length}, dinodes);
   return {};
 }

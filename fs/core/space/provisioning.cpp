@@ -28,6 +28,20 @@ BlockRun Allotment::State::next_provisioned(std::uint32_t wanted) {
   return run;
 }
 
+BlockRun Allotment::State::choose_to_provision(std::uint32_t wanted, std::uint32_t most) {
+  if (placed && wanted > placed->hole.data_blocks) {
+    wanted -= placed->hole.data_blocks;  // the indirect blocks come first
+  } else if (placed) {
+    // What was provisioned is held, so the first free blocks at the place are those of the next hole.
+    const BlockRun free = use->bitmap().next_free_run(placed->index);
+    if (free.length != 0 && free.first < placed->index + placed->hole.span)
+      return {free.first, use->bitmap().run_length(free.first, std::min(wanted, most), nullptr, true)};
+  }
+  wanted = std::min(wanted, most);
+  const BlockRun run = choose(wanted, request.window, false);
+  return run.length != 0 ? run : choose(wanted, request.window, true);
+}
+
 /// A committed dinode is not written in place for a commit interval. A bulk writer could fill the pool meanwhile, and
 /// other nodes would then block on files that were synced before it began.
 void Allocator::Impl::put_dinodes_first(const AllotmentRequest& request) {
@@ -57,9 +71,8 @@ Task<Result<>> Allocator::Impl::provision(Allotment::State& allotment) {
   ResourceGroup& group = allotment.use.group();
   const ondisk::Geometry& geometry = volume.geometry;
   for (std::uint32_t blocks = allotment.reserved; blocks != 0;) {
-    const auto wanted = std::min(blocks, static_cast<std::uint32_t>(geometry.blocks_for(kProvisionStepBytes)));
-    BlockRun run = allotment.choose(wanted, allotment.request.window, false);
-    if (run.length == 0) run = allotment.choose(wanted, allotment.request.window, true);
+    const auto most = static_cast<std::uint32_t>(geometry.blocks_for(kProvisionStepBytes));
+    const BlockRun run = allotment.choose_to_provision(blocks, most);
     if (run.length == 0) co_return allotment.none_found();
     // A damaged bitmap must not cost a block its contents. Taking the block reports the damage.
     for (std::uint32_t at = run.first; at < run.end(); ++at)

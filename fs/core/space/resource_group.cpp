@@ -11,6 +11,8 @@ namespace corral {
 
 namespace {
 constexpr Duration kRememberedFor = std::chrono::seconds(10);
+/// At least this share of a group lies before its regions. It holds their indirect blocks with any block size.
+constexpr std::uint32_t kShareBeforeRegions = 32;
 
 Result<> check_header_type(std::span<const std::byte> bytes, BlockNo number, const ondisk::Geometry&) {
   return ondisk::check_meta_header(bytes, number, ondisk::MetaType::resource_group);
@@ -100,6 +102,7 @@ void ResourceGroup::unload() {
   CHECK_INVARIANT(loaded_ && loaded_->reserved == 0);
   last_free_ = header().free;
   had_unlinked_ = has_unlinked();
+  was_crowded_ = is_crowded();
   loaded_.reset();
 }
 
@@ -115,12 +118,51 @@ void ResourceGroup::forget(Time now) {
   last_free_ = blocks();
   counted_ = false;
   had_unlinked_ = false;
+  was_crowded_ = lacks_empty_region_ = claimed_ = false;
   no_allocate_ = false;
 }
 
 bool ResourceGroup::may_have_room(std::uint32_t blocks, std::uint32_t run, Time now) const {
   if (loaded_) return available() >= blocks && loaded_->bitmap.may_have_run(run);
   return now >= remembered_.until || (remembered_.free >= blocks && remembered_.longest >= run);
+}
+
+std::uint32_t ResourceGroup::regions() const {
+  return (blocks() - blocks() / kShareBeforeRegions) / kZoneBlocks;
+}
+
+bool ResourceGroup::is_start_of_region(std::uint32_t index) const {
+  return index >= start_of_region(0) && index < blocks() && (blocks() - index) % kZoneBlocks == 0;
+}
+
+bool ResourceGroup::is_empty_region(std::uint32_t region) const {
+  CHECK_INVARIANT(region < regions());
+  return bitmap().run_length(start_of_region(region), kZoneBlocks, nullptr, true) == kZoneBlocks;
+}
+
+std::optional<std::uint32_t> ResourceGroup::find_empty_region(std::optional<std::uint32_t> after) const {
+  if (!may_have_empty_region()) return std::nullopt;
+  const std::uint32_t count = regions();
+  const std::uint32_t next =
+      after && *after >= start_of_region(0) ? (*after - start_of_region(0)) / kZoneBlocks + 1 : 0;
+  bool any_empty = false;
+  for (std::uint32_t i = 0; i < count; ++i) {
+    const std::uint32_t region = after ? (next + i) % count : count - 1 - i;
+    if (!is_empty_region(region)) continue;
+    if (bitmap().run_length(start_of_region(region), kZoneBlocks, nullptr, false) == kZoneBlocks)
+      return start_of_region(region);
+    any_empty = true;
+  }
+  // A window goes away unnoticed, so a region within one still counts.
+  lacks_empty_region_ = !any_empty;
+  return std::nullopt;
+}
+
+bool ResourceGroup::is_crowded() const {
+  if (!loaded_) return was_crowded_;
+  // A sequential writer leaves less than two regions free when it enters the last one.
+  if (header().dinodes >= regions() || bitmap().free() < 2 * kZoneBlocks) return false;
+  return !find_empty_region(std::nullopt) && lacks_empty_region_;
 }
 
 bool ResourceGroup::idle() const {
@@ -242,6 +284,7 @@ void ResourceGroup::hold(BlockRun run) {
 
 void ResourceGroup::unhold(BlockRun run) {
   loaded_->bitmap.unhold(run);
+  lacks_empty_region_ = claimed_ = false;
 }
 
 void ResourceGroup::set_flag(Transaction& transaction, std::uint32_t flag, bool on) {

@@ -22,6 +22,7 @@
 #include "fs/core/space/bitmap.h"
 #include "fs/core/space/group_area.h"
 #include "fs/core/space/group_bitmap.h"
+#include "fs/core/space/hole.h"
 #include "journal/journal.h"
 
 namespace corral {
@@ -53,6 +54,26 @@ class ResourceGroup : public GroupArea {
   bool was_short_of(std::uint32_t blocks) const { return times_forgotten_ != 0 && remembered_.free < blocks; }
   /// True if this node has seen unlinked dinodes in it since it got the glock. The disk may not show them yet.
   bool has_unlinked() const { return loaded_ ? loaded_->unlinked != 0 : had_unlinked_; }
+
+  // Regions (region_placement.h). They are counted from the end of the group, and leave its start to indirect blocks.
+
+  std::uint32_t regions() const;
+  bool is_start_of_region(std::uint32_t index) const;
+  /// True if all blocks of the region can be allocated. The group is loaded.
+  bool is_empty_region(std::uint32_t region) const;
+  /// Returns the first block of an empty region without a window: the next one after the block `after`, or else the
+  /// last one of the group. The group is loaded.
+  std::optional<std::uint32_t> find_empty_region(std::optional<std::uint32_t> after) const;
+  bool may_have_empty_region() const { return regions() != 0 && !lacks_empty_region_; }
+  /// True if the free space seems to consist of the gaps in sparse files' regions: there is much of it, but no empty
+  /// region, and the group is not one of small files.
+  bool is_crowded() const;
+  /// A hint: some file has regions here, or uses the end of the group.
+  bool is_claimed() const { return claimed_; }
+  void set_claimed() { claimed_ = true; }
+  /// A hint: another node had the glock when this node tried it.
+  bool is_refused(Time now) const { return now < refused_until_; }
+  void set_refused(Time until) { refused_until_ = until; }
 
   // Loaded contents
 
@@ -87,6 +108,7 @@ class ResourceGroup : public GroupArea {
   const GroupBitmap& bitmap() const { return loaded_->bitmap; }
   /// Where an allocation without a goal goes on.
   std::uint32_t rotor() const { return loaded_->rotor; }
+  void set_rotor(std::uint32_t index) { loaded_->rotor = index; }
   /// Marks a run used, or one block a dinode (or unlinked dinode). All of it can be taken; windows in its way other
   /// than `mine` are given up.
   void take(Transaction& transaction, BlockRun run, ondisk::BlockState state, const AllocationWindow* mine);
@@ -142,6 +164,7 @@ class ResourceGroup : public GroupArea {
   };
 
   Task<Result<>> read(BlockCache& cache, BlockOwner& owner, std::uint32_t least_free);
+  std::uint32_t start_of_region(std::uint32_t region) const { return blocks() - (regions() - region) * kZoneBlocks; }
   Result<> check_counts(const Loaded& loaded) const;
   Result<> expect_states(BlockRun run, ondisk::BlockState state, const char* what);
   template <class Change>
@@ -153,10 +176,14 @@ class ResourceGroup : public GroupArea {
   std::uint64_t times_freed_ = 0;
   std::uint64_t times_forgotten_ = 0;
   bool counted_ = false;
-  bool had_unlinked_ = false;  ///< when it was unloaded
+  bool had_unlinked_ = false;                ///< when it was unloaded
+  bool was_crowded_ = false;                 ///< when it was unloaded
+  mutable bool lacks_empty_region_ = false;  ///< found by a search, and no block was freed since
+  bool claimed_ = false;
   bool no_allocate_ = false;
   bool damaged_ = false;
   Time unreadable_until_{};
+  Time refused_until_{};
   std::unique_ptr<Loaded> loaded_;
 };
 

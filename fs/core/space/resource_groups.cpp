@@ -168,6 +168,11 @@ std::size_t ResourceGroups::find(BlockNo block) const {
   return slot->group.contains(block) ? static_cast<std::size_t>(slot - slots_.begin()) : count();
 }
 
+bool ResourceGroups::is_exclusive_here(std::size_t index) const {
+  const Glock* glock = volume_.glocks.find({GlockType::resource_group, slots_[index].group.address().value});
+  return glock != nullptr && glock->node_mode() == GlockMode::exclusive && !glock->overdue();
+}
+
 Task<Result<GroupUse>> ResourceGroups::use(std::size_t index, std::uint32_t least_free, bool again) {
   Slot& slot = slots_[index];
   while (!again && slot.active != nullptr && slot.active->holder.held() && slot.active->glock->overdue()) {

@@ -96,6 +96,8 @@ class ResourceGroups {
   /// See Allocator::usable_of().
   std::uint64_t usable_of(std::uint64_t free_blocks) const;
 
+  /// True if use() need not wait for another node: this node has the glock in EX, and no demote is due.
+  bool is_exclusive_here(std::size_t index) const;
   /// Has the group for use; it is loaded, unless fewer than `least_free` blocks are free in it. Where other nodes have
   /// waited for it long enough, does not join this node's users but queues behind the other nodes; `again`: the caller
   /// uses it already.

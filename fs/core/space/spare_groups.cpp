@@ -69,6 +69,10 @@ bool SpareGroups::is_held(std::size_t index) const {
   return glock != nullptr && glock->node_mode() == GlockMode::exclusive && !glock->wanted_elsewhere();
 }
 
+bool SpareGroups::contains(std::size_t index) const {
+  return std::ranges::find(spares_, index, &Spare::index) != spares_.end();
+}
+
 bool SpareGroups::is_local(BlockNo block) const {
   return volume_.glocks.lock_space().is_decided_here({GlockType::inode, block.value});
 }
@@ -212,6 +216,8 @@ Task<bool> SpareGroups::take_some() {
     const std::uint32_t least_free = group.blocks() / (failures_ < kSpareRounds ? kGoodSpareShare : kPoorSpareShare);
     const Time now = volume_.clock.recent();
     if (group.room_bound() < least_free || !group.may_allocate(now) || group.lately_given_up(now)) continue;
+    // The free space of a claimed group is meant for sparse files (region_placement.h).
+    if (group.is_claimed() && failures_ < kSpareRounds) continue;
     if (find(index) != nullptr || !in_flight_.insert(index).second) continue;
     --wanted;
     work_.spawn(take(index, least_free));

@@ -32,6 +32,13 @@ class SpareGroups {
   /// Returns `found` or another free block of the loaded group, whose glocks this node can grant itself.
   std::optional<BlockRun> place_dinode(std::size_t index, BlockRun found);
 
+  /// The spares' group numbers, in the order of their use.
+  std::size_t count() const { return spares_.size(); }
+  std::size_t at(std::size_t number) const { return spares_[number].index; }
+  bool contains(std::size_t index) const;
+  /// True if this node has the group's glock in EX, and no other node wants it.
+  bool is_held(std::size_t index) const;
+
   /// This node is likely to allocate. Without spares it looks for them from that group on.
   void expect_allocations(std::size_t first);
   /// This node allocates in the loaded group, which no other node has wanted lately.
@@ -51,7 +58,6 @@ class SpareGroups {
     std::deque<BlockNo> families;  ///< the first blocks of those that were requested, in ascending order
   };
 
-  bool is_held(std::size_t index) const;
   bool is_local(BlockNo block) const;
   bool has_place_for_dinode(std::size_t index, BlockNo goal);
   Spare* find(std::size_t index);
