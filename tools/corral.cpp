@@ -21,6 +21,7 @@
 #include "tools/corral/cluster/top_command.h"
 #include "tools/corral/cluster/upgrade_command.h"
 #include "tools/corral/help_formatter.h"
+#include "tools/corral/inspect/extents_command.h"
 #include "tools/corral/inspect/image_command.h"
 #include "tools/corral/inspect/inspect_commands.h"
 #include "tools/corral/outcome.h"
@@ -52,6 +53,7 @@ int run_command(int argc, char** argv) {
   corral::EventsCommand events(app, status);
   corral::LostCommand lost(app, status);
   corral::DfCommand df(app, status);
+  corral::ExtentsCommand extents(app, status);
   corral::JournalsCommand journals(app, status);
   corral::AddJournalsCommand add_journals(*app.get_subcommand("journals"), status);
   corral::DumpCommand dump(app, status);

@@ -9,6 +9,7 @@
 
 #include <nlohmann/json.hpp>
 
+#include "fs/core/file_extents.h"
 #include "fs/core/journal_addition.h"
 #include "fs/core/projects.h"
 #include "fs/core/space/quota_table.h"
@@ -96,7 +97,8 @@ MountCommands::MountCommands(Filesystem& filesystem, std::string directory, Clus
 bool MountCommands::knows(const json& request) {
   const std::string command = command_of(request);
   return command == "trim" || command == "quota-report" || command == "quota-set" || command == "quota-remove" ||
-         command == "grow" || command == "add-journals" || command == "freeze" || command == "thaw";
+         command == "grow" || command == "add-journals" || command == "freeze" || command == "thaw" ||
+         command == "extents";
 }
 
 Task<Result<json>> MountCommands::run(json request, std::stop_token stop) {
@@ -118,6 +120,7 @@ Task<Result<json>> MountCommands::run(json request, std::stop_token stop) {
 Task<Result<json>> MountCommands::dispatch(const json& request, std::stop_token stop) {
   const std::string command = command_of(request);
   if (command == "trim") co_return co_await trim(request, std::move(stop));
+  if (command == "extents") co_return co_await report_extents(request);
   if (command == "quota-report") co_return co_await report_quotas();
   const bool of_directory = request.contains("kind") && request["kind"] == "directory";
   if (command == "quota-remove" || (command == "quota-set" && of_directory))
@@ -146,6 +149,22 @@ Task<Result<json>> MountCommands::trim(const json& request, std::stop_token stop
          co_await filesystem_.allocator().trim(start.value_or(0), length.value_or(kEverything), minimum.value_or(0),
                                                std::move(stop), &skipped));
   co_return json{{"bytes_trimmed", bytes}, {"groups_blocked", skipped.blocked}, {"groups_damaged", skipped.damaged}};
+}
+
+Task<Result<json>> MountCommands::report_extents(const json& request) {
+  CO_TRY(const auto inode, number_in(request, "inode"));
+  CO_TRY(const auto first, number_in(request, "first"));
+  if (!inode) co_return fail(EINVAL, R"("inode" must name the file)");
+  CO_TRY(const FileExtents part, co_await list_extents(filesystem_, BlockNo(*inode), FileBlock(first.value_or(0))));
+  json extents = json::array();
+  for (const MappedRun& run : part.extents)
+    extents.push_back({run.first.value, run.start.value, run.length});
+  json reply{{"block_size", filesystem_.volume().geometry.block_size()},
+             {"size_bytes", part.size_bytes},
+             {"stuffed", part.is_stuffed},
+             {"extents", std::move(extents)}};
+  if (part.next) reply["next"] = part.next->value;
+  co_return reply;
 }
 
 Task<Result<json>> MountCommands::report_quotas() {

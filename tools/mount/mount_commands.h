@@ -13,6 +13,9 @@
 ///                   ->  "block_size", "older_nodes", and the fields of an entry of "directories" except "path"
 ///                   "older_nodes" is always false: every release that can be a member counts directory quotas.
 ///     quota-remove  "inode" or "path"
+///     extents       "inode" (of a file that the kernel knows), "first" (a file block; default: 0)
+///                   ->  "block_size", "size_bytes", "stuffed", "extents": [[file block, device block, blocks]], and
+///                       "next", which is the "first" of the next request, unless the list is complete
 ///     grow          "dry_run"
 ///                   ->  "block_size", "groups", "blocks" (that are added), "total_blocks", "spare_blocks"
 ///     add-journals  "count" (default: 1), "mebibytes" of each (default: as the volume's first one)
@@ -55,6 +58,7 @@ class MountCommands {
  private:
   Task<Result<nlohmann::json>> dispatch(const nlohmann::json& request, std::stop_token stop);
   Task<Result<nlohmann::json>> trim(const nlohmann::json& request, std::stop_token stop);
+  Task<Result<nlohmann::json>> report_extents(const nlohmann::json& request);
   Task<Result<nlohmann::json>> report_quotas();
   Task<Result<nlohmann::json>> set_quota(const nlohmann::json& request);
   Task<Result<nlohmann::json>> change_directory_quota(const nlohmann::json& request, std::stop_token stop);

@@ -66,6 +66,7 @@ TEST_CASE("a request that makes no sense gets an error") {
   Bench bench;
   for (const json& request :
        {json{{"command", "trim"}, {"start", -1}}, json{{"command", "trim"}, {"minimum", "much"}},
+        json{{"command", "extents"}}, json{{"command", "extents"}, {"inode", 1}, {"first", -1}},
         json{{"command", "quota-set"}, {"kind", "tribe"}, {"id", 1}, {"limit", 1}},
         json{{"command", "quota-set"}, {"id", 1}, {"limit", 1}}, json{{"command", "quota-set"}, {"kind", "user"}},
         json{{"command", "quota-set"}, {"kind", "user"}, {"id", std::uint64_t{1} << 32}, {"limit", 1}},

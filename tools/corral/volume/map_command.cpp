@@ -3,19 +3,18 @@
 #include <cerrno>
 #include <cstdio>
 #include <cstring>
-#include <filesystem>
 
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
-#include <sys/sysmacros.h>
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
 #include "base/quoted.h"
 #include "tools/corral/byte_size.h"
+#include "tools/corral/mounted_file.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
 #include "tools/input/typed_input.h"
@@ -25,27 +24,6 @@ namespace corral {
 using nlohmann::json;
 
 namespace {
-
-/// A file on a Corral mount. The descriptor keeps its inode known to the kernel and the mount.
-struct MountedFile {
-  FileDescriptor reference;
-  CorralMount mount;
-  std::uint64_t inode;
-  std::string path;
-};
-
-Result<MountedFile> find_file(const std::string& path) {
-  FileDescriptor reference(open(path.c_str(), O_PATH | O_CLOEXEC));
-  struct stat status{};
-  if (!reference || fstat(reference.get(), &status) != 0) return fail(errno, "{}", std::strerror(errno));
-  TRY(const std::vector<CorralMount> mounts, corral_mounts());
-  for (const CorralMount& mount : mounts) {
-    if (makedev(mount.device_major, mount.device_minor) != status.st_dev) continue;
-    std::error_code error;
-    return MountedFile{std::move(reference), mount, status.st_ino, std::filesystem::canonical(path, error)};
-  }
-  return fail(EINVAL, "not on a Corral mount of this host");
-}
 
 /// Finds the mapping by its device. This does not touch the volume, which may be blocked until the node rejoins.
 Result<MountedFile> find_mapped(const std::string& device) {
@@ -84,7 +62,7 @@ Result<> create_file(const std::string& path, std::uint64_t bytes) {
 }
 
 Result<json> command_file(const std::string& path, json request) {
-  TRY(const MountedFile file, path.starts_with("/dev/mapper/") ? find_mapped(path) : find_file(path));
+  TRY(const MountedFile file, path.starts_with("/dev/mapper/") ? find_mapped(path) : find_mounted_file(path));
   if (request.contains("size_bytes")) {
     const FileDescriptor grown(open(file.path.c_str(), O_PATH | O_CLOEXEC));
     if (grown) TRY_VOID(check_file_fits(grown.get(), request["size_bytes"].get<std::uint64_t>()));
