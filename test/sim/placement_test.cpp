@@ -1,0 +1,359 @@
+// Blocks are placed by their offset in the file (DESIGN.md, "Block placement"). These tests count extents and reads.
+#include <numeric>
+#include <set>
+
+#include <linux/falloc.h>
+
+#include "fs/core/file_extents.h"
+#include "test/support/fsck_corral.h"
+#include "test/support/mounted_cluster.h"
+
+using namespace corral;
+using namespace corral::test;
+
+namespace placement_test {
+namespace {
+
+constexpr std::uint64_t kBlock = 4096;
+constexpr std::uint64_t kMebi = 1 << 20;
+
+DiskImage volume_with(std::uint32_t journals, std::uint64_t mebibytes) {
+  mkfs::FormatOptions options;
+  options.journal_mebibytes = 8;
+  options.resource_group_mebibytes = 32;
+  options.journals = journals;
+  options.lock_table = "test:placement";
+  options.cluster.settings.failure_timeout_ms = 30'000;
+  return formatted_volume(options, mebibytes);
+}
+
+/// The offsets of all chunks of a file, in random order.
+std::vector<std::uint64_t> shuffled_offsets(Random& random, std::uint64_t size, std::uint64_t chunk) {
+  std::vector<std::uint64_t> offsets(size / chunk);
+  for (std::size_t i = 0; i < offsets.size(); ++i) {
+    offsets[i] = i * chunk;
+    std::swap(offsets[i], offsets[random.below(i + 1)]);
+  }
+  return offsets;
+}
+
+/// A file, and the node that uses it.
+struct Image {
+  Image(MountedCluster& in, std::uint32_t on, std::string called, std::uint64_t size)
+      : cluster(&in), node(on), name(std::move(called)), inode(in.must(create(in[on], in.root(), name, regular()))) {
+    AttributeChange change;
+    change.size_bytes = size;
+    in.must(in[on].attributes.set(inode, change, kRoot));
+  }
+  Operations& operations() const { return (*cluster)[node]; }
+  void move_to(std::uint32_t other) {
+    node = other;
+    REQUIRE(cluster->must(find(operations(), cluster->root(), name)) == inode);
+  }
+
+  Task<Result<std::size_t>> writing(std::uint64_t offset, std::size_t bytes, int flags, char fill) const {
+    AlignedBuffer data(bytes, false);
+    std::ranges::fill(data.span(), static_cast<std::byte>(fill));
+    co_return co_await operations().files.write(inode, offset, data.span().first(bytes), {.flags = flags});
+  }
+  void put(std::uint64_t offset, std::size_t bytes, int flags = O_DIRECT, char fill = 0) const {
+    if (cluster->must(writing(offset, bytes, flags, fill)) != bytes) FAIL("a short write");
+  }
+
+  std::vector<MappedRun> extents() const {
+    std::vector<MappedRun> all;
+    for (std::optional<FileBlock> first = FileBlock(0); first;) {
+      const FileExtents part = cluster->must(list_extents(*cluster->nodes[node]->filesystem, inode, *first));
+      all.insert(all.end(), part.extents.begin(), part.extents.end());
+      first = part.next;
+    }
+    return all;
+  }
+  std::uint64_t blocks() const { return cluster->must(operations().attributes.get(inode)).blocks_512 * 512 / kBlock; }
+  /// The device reads that a backup of the file takes.
+  std::uint64_t reads_for(std::uint64_t size) const {
+    const std::uint64_t before = cluster->nodes[node]->device.counters().reads;
+    AlignedBuffer buffer(kMebi, false);
+    for (std::uint64_t offset = 0; offset < size; offset += kMebi)
+      cluster->must(operations().files.read(inode, offset, buffer.span()));
+    return cluster->nodes[node]->device.counters().reads - before;
+  }
+  void remove() const {
+    cluster->must(operations().names.unlink(cluster->root(), name));
+    operations().inodes.forget(inode, 1);
+  }
+
+  MountedCluster* cluster;
+  std::uint32_t node;
+  std::string name;
+  BlockNo inode;
+};
+
+std::uint64_t free_blocks_of(MountedCluster& cluster) {
+  cluster.must(cluster[0].sync());
+  return cluster.must(cluster[0].statistics()).free_blocks;
+}
+
+void unmount_and_check(MountedCluster& cluster) {
+  cluster.unmount_all();
+  CHECK(fsck_corral(cluster.disk.contents()) == "");
+}
+
+void append_and_close(const Image& log, std::size_t bytes) {
+  log.cluster->must(log.operations().files.open(log.inode, O_WRONLY | O_APPEND));
+  log.put(0, bytes, O_APPEND);
+  log.operations().files.release(log.inode, O_WRONLY | O_APPEND);
+}
+
+}  // namespace
+
+TEST_CASE("a sparse image is contiguous and thin, in whatever order it is filled", "[placement]") {
+  const int flags = GENERATE(0, O_DIRECT);
+  const std::string order = GENERATE("random", "four streams", "backwards", "unaligned", "provisioned");
+  CAPTURE(flags, order);
+  constexpr std::uint64_t kSize = 16 * kMebi;
+  MountOptions options;
+  options.provision = order == "provisioned";
+  MountedCluster cluster(2, 1, volume_with(2, 500), options);
+  const Image image(cluster, 0, "image", kSize);
+  const std::uint64_t chunk = order == "random" ? kBlock : order == "unaligned" ? 41 * 512 : 4 * kBlock;
+  std::vector<std::uint64_t> offsets = shuffled_offsets(cluster.random, kSize, chunk);
+  if (order == "backwards") std::ranges::sort(offsets, std::greater());
+  if (order == "four streams")
+    std::ranges::sort(offsets, {}, [](std::uint64_t at) { return std::pair(at % (kSize / 4), at); });
+
+  const std::uint64_t free_before = free_blocks_of(cluster);
+  std::set<std::uint64_t> written;
+  for (std::size_t i = 0; i < offsets.size(); ++i) {
+    image.put(offsets[i], chunk, flags);
+    for (std::uint64_t block = offsets[i] / kBlock; block * kBlock < offsets[i] + chunk; ++block)
+      written.insert(block);
+    if (i != 20) continue;
+    // The image has a dinode and at most nine indirect blocks.
+    CHECK(image.blocks() <= written.size() + 10);
+    CHECK(free_before - free_blocks_of(cluster) == image.blocks() - 1);
+  }
+  CHECK(image.extents().size() <= 4);
+  unmount_and_check(cluster);
+}
+
+TEST_CASE("logs that are reopened for each line do not interleave", "[placement]") {
+  MountedCluster cluster(2, 1, volume_with(2, 500));
+  std::vector<Image> logs;
+  for (const char* name : {"a", "b", "c", "d"})
+    logs.emplace_back(cluster, 0, name, 0);
+  for (std::uint64_t line = 0; line < 2 * kMebi / 1000; ++line) {
+    for (const Image& log : logs)
+      append_and_close(log, 1000);
+    if (line != kMebi / 1000) continue;
+    cluster.unmount(0);
+    cluster.mount(0);
+    for (Image& log : logs)
+      log.move_to(0);
+  }
+  for (const Image& log : logs)
+    CHECK(log.extents().size() <= 16);
+  unmount_and_check(cluster);
+}
+
+TEST_CASE("files that are written once stay packed", "[placement]") {
+  MountedCluster cluster(1, 1, volume_with(1, 200));
+  std::vector<Image> files;
+  for (int i = 0; i < 50; ++i) {
+    const Image& file = files.emplace_back(cluster, 0, std::to_string(i), i % 2 == 0 ? 0 : 3 * kBlock);
+    cluster.must(cluster[0].files.open(file.inode, O_WRONLY));
+    for (std::uint64_t block = 0; block < 3; ++block)
+      file.put(block * kBlock, kBlock, 0);
+    cluster[0].files.release(file.inode, O_WRONLY);
+  }
+  for (const Image& file : files) {
+    REQUIRE(file.extents().size() == 1);
+    CHECK(file.extents()[0].start - files[0].inode < 50 * 4 + 10);
+  }
+}
+
+TEST_CASE("images that two nodes fill through a remount read like a contiguous file", "[placement]") {
+  const std::uint64_t seed = 1;
+  constexpr std::uint64_t kSize = 48 * kMebi;
+  constexpr std::uint64_t kChunk = 64 << 10;
+  MountedCluster cluster(2, seed, volume_with(2, 1024));
+  const auto remount = [&cluster] {
+    cluster.unmount_all();
+    cluster.mount(0);
+    cluster.mount(1);
+  };
+  Image plain(cluster, 0, "plain", 0);
+  for (std::uint64_t offset = 0; offset < kSize; offset += kMebi)
+    plain.put(offset, kMebi);
+  std::vector<Image> images;
+  std::vector<std::vector<std::uint64_t>> orders;
+  for (std::uint32_t i = 0; i < 8; ++i) {
+    images.emplace_back(cluster, i % 2, std::to_string(i), kSize);
+    orders.push_back(shuffled_offsets(cluster.random, kSize, kChunk));
+  }
+  // The guests write at the same time, so their searches for a region overlap.
+  const auto guest = [&](std::size_t i, std::size_t first, std::size_t end) -> Task<void> {
+    for (; first < end; ++first)
+      CHECK((co_await images[i].writing(orders[i][first], kChunk, i < 4 ? O_DIRECT : 0, 0)).has_value());
+  };
+  const auto fill = [&](std::size_t first, std::size_t end) {
+    std::vector<Task<void>> guests;
+    for (std::size_t i = 0; i < images.size(); ++i)
+      guests.push_back(guest(i, first, end));
+    cluster.together(std::move(guests));
+  };
+  // At the remount some zones are still empty. Half of the guests then move to the other node.
+  fill(0, 20);
+  remount();
+  for (std::uint32_t i = 0; i < images.size(); ++i)
+    images[i].move_to(i / 4);
+  fill(20, 200);
+  // Other files must not grow into the gaps.
+  for (std::uint32_t node = 0; node < 2; ++node) {
+    const Image other(cluster, node, fmt::format("other-{}", node), 0);
+    for (std::uint64_t offset = 0; offset < 64 * kMebi; offset += kMebi)
+      other.put(offset, kMebi);
+  }
+  fill(200, orders[0].size());
+
+  remount();
+  plain.move_to(0);
+  const std::uint64_t contiguous = plain.reads_for(kSize);
+  for (Image& image : images) {
+    image.move_to(0);
+    CHECK(7 * image.reads_for(kSize) <= 10 * contiguous);
+    CHECK(image.extents().size() <= 2 * kSize / (4 * kMebi));
+  }
+  unmount_and_check(cluster);
+}
+
+TEST_CASE("a range that was punched out is written to its old place", "[placement]") {
+  MountedCluster cluster(1, 1, volume_with(1, 200));
+  const Image image(cluster, 0, "image", GENERATE(0, 8 * kMebi));
+  for (std::uint64_t offset = 0; offset < 8 * kMebi; offset += kMebi)
+    image.put(offset, kMebi);
+  const std::size_t before = image.extents().size();
+  CHECK(before <= 5);
+  cluster.must(cluster[0].files.fallocate(image.inode, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, kMebi / 2, kMebi));
+  cluster.must(cluster[0].sync());
+  for (const std::uint64_t offset : shuffled_offsets(cluster.random, kMebi, kBlock))
+    image.put(kMebi / 2 + offset, kBlock);
+  CHECK(image.extents().size() == before);
+}
+
+TEST_CASE("sparse writes continue beside a hung node", "[placement]") {
+  MountedCluster cluster(3, GENERATE(1, 2, 3), volume_with(3, 2048));
+  // The first zones of the image are in groups that the hung node holds.
+  Image image(cluster, 0, "image", 1024 * kMebi);
+  for (std::uint64_t zone = 0; zone < 20; ++zone)
+    image.put(zone * 4 * kMebi, kBlock);
+  image.move_to(1);
+  cluster.must(cluster[1].files.open(image.inode, O_RDWR));
+  image.put(1023 * kMebi, kBlock);
+  cluster.pass(2s);
+  cluster.nodes[0]->device.add_fault({.effect = SimulatedFault::Effect::stuck});
+  cluster.nodes[0]->links.drop(true);
+
+  const Time began = cluster.clock.now();
+  Duration longest{};
+  int slow = 0;
+  for (int i = 0; i < 1000; ++i) {
+    const Time before = cluster.clock.now();
+    image.put(cluster.random.below(1024 * kMebi / kBlock) * kBlock, kBlock);
+    longest = std::max(longest, cluster.clock.now() - before);
+    slow += cluster.clock.now() - before >= 90ms ? 1 : 0;
+  }
+  CHECK(cluster.clock.now() - began < 20s);  // the node is not fenced yet
+  CHECK(longest < 200ms);
+  CHECK(slow == 1);
+  cluster.kill(0);
+  cluster.wait_until_recovered();
+  cluster[1].files.release(image.inode, O_RDWR);
+  unmount_and_check(cluster);
+}
+
+TEST_CASE("placement causes no early ENOSPC and shows no stale data on a volume that is churned at 90%",
+          "[placement]") {
+  MountedCluster cluster(2, 1, volume_with(2, 160));
+  Random& random = cluster.random;
+  const std::uint64_t total = free_blocks_of(cluster);
+  struct Churned {
+    Image image;
+    std::uint64_t chunk;
+    std::vector<std::uint64_t> unwritten;
+    std::vector<char> contents;  ///< the byte that fills each chunk
+  };
+  std::vector<Churned> files;
+  int made = 0;
+  const auto add = [&] {
+    // Images are overcommitted, and small files and logs come between them.
+    const bool is_image = random.chance(1, 2);
+    const std::uint64_t chunk = kBlock << random.between(is_image ? 3 : 0, is_image ? 6 : 3);
+    const std::uint64_t size = is_image ? random.between(4, 24) * kMebi : random.between(1, 64) * chunk;
+    Churned file{Image(cluster, made % 2, std::to_string(made), is_image ? size : 0), chunk,
+                 shuffled_offsets(random, size, chunk), std::vector<char>(size / chunk)};
+    if (!is_image) std::ranges::sort(file.unwritten, std::greater());
+    files.push_back(std::move(file));
+    ++made;
+  };
+  const auto verify = [&](const Churned& file) {
+    const std::string data = cluster.must(read_all(file.image.operations(), file.image.inode));
+    for (std::size_t i = 0; i * file.chunk < data.size(); ++i)
+      if (std::string_view(data).substr(i * file.chunk, file.chunk).find_first_not_of(file.contents[i]) != data.npos)
+        FAIL("file " << file.image.name << " has wrong data in chunk " << i);
+  };
+  const auto used = [&] {
+    return std::accumulate(files.begin(), files.end(), std::uint64_t{0},
+                           [](std::uint64_t sum, const Churned& file) { return sum + file.image.blocks(); });
+  };
+  for (std::uint64_t blocks = 0, churned = 0; churned < 2 * total;) {
+    while (std::ranges::count_if(files, [](const Churned& file) { return !file.unwritten.empty(); }) < 24)
+      add();
+    const std::size_t chosen = random.below(files.size());
+    Churned& file = files[chosen];
+    if (blocks >= total * 9 / 10) {
+      verify(file);
+      churned += file.image.blocks();
+      file.image.remove();
+      files.erase(files.begin() + static_cast<std::ptrdiff_t>(chosen));
+      blocks = used();
+    } else if (!file.unwritten.empty()) {
+      const std::uint64_t offset = file.unwritten.back();
+      file.unwritten.pop_back();
+      const char fill = file.contents[offset / file.chunk] = static_cast<char>(random.between(1, 127));
+      file.image.put(offset, file.chunk, random.chance(1, 2) ? O_DIRECT : 0, fill);
+      blocks += file.chunk / kBlock;
+    }
+    cluster.disk.forget_history();
+  }
+  CHECK(used() >= total * 7 / 10);
+
+  // Every block that remains can be written, although regions and windows cover most of them.
+  const Image last(cluster, 0, "last", 160 * kMebi);
+  Result<std::size_t> written;
+  for (const std::uint64_t offset : shuffled_offsets(random, 160 * kMebi, 4 * kBlock))
+    if (written = cluster.run(last.writing(offset, 4 * kBlock, O_DIRECT, 1)); !written) break;
+  REQUIRE_FALSE(written.has_value());
+  CHECK(written.error().code() == ENOSPC);
+  // The root directory has grown by a few blocks, and a write may need an indirect block in the same group.
+  CHECK(total - used() - last.blocks() <= 12);
+  for (const Churned& file : files)
+    verify(file);
+  unmount_and_check(cluster);
+}
+
+TEST_CASE("the cost of a write does not grow with a huge sparse file", "[placement]") {
+  MountedCluster cluster(1, 1, volume_with(1, 256));
+  constexpr std::uint64_t kSize = std::uint64_t{1} << 60;
+  const Image image(cluster, 0, "image", kSize);
+  std::set<std::uint64_t> written;
+  const std::uint64_t reads = cluster.nodes[0]->device.counters().reads;
+  // There are many more zones than regions, and more extents than one part of their list holds.
+  while (written.size() < 1500)
+    image.put(*written.insert(cluster.random.below(kSize / kBlock)).first * kBlock, kBlock);
+  CHECK(cluster.nodes[0]->device.counters().reads - reads < 50);
+  CHECK(std::ranges::equal(image.extents(), written, {}, [](const MappedRun& run) { return run.first.value; }));
+  unmount_and_check(cluster);
+}
+
+}  // namespace placement_test
