@@ -7,6 +7,7 @@
 #include "fs/core/file_extents.h"
 #include "test/support/fsck_corral.h"
 #include "test/support/mounted_cluster.h"
+#include "test/support/mounted_volume.h"
 
 using namespace corral;
 using namespace corral::test;
@@ -227,6 +228,72 @@ TEST_CASE("images that two nodes fill through a remount read like a contiguous f
   unmount_and_check(cluster);
 }
 
+TEST_CASE("after a remount other files stay out of the gaps in an idle image", "[placement]") {
+  constexpr std::uint64_t kZones = 70;
+  const auto begin_image = [](Operations& on, BlockNo root) -> Task<Result<>> {
+    // Fillers leave the image only groups that lie between the other free ones.
+    const auto resize = [&on](BlockNo file, std::uint64_t size) {
+      AttributeChange change;
+      change.size_bytes = size;
+      return on.attributes.set(file, change, kRoot);
+    };
+    std::vector<BlockNo> fillers;
+    for (const std::uint64_t mebibytes : {64, 500, 380}) {
+      CO_TRY(const BlockNo filler, co_await create(on, root, std::to_string(mebibytes), regular()));
+      CO_TRY_VOID(co_await on.files.fallocate(filler, 0, 0, mebibytes * kMebi));
+      fillers.push_back(filler);
+    }
+    CO_TRY_VOID(co_await resize(fillers[1], 0));
+    CO_TRY_VOID(co_await on.sync());
+    CO_TRY(const BlockNo image, co_await create(on, root, "image", regular()));
+    CO_TRY_VOID(co_await resize(image, kZones * 4 * kMebi));
+    for (std::uint64_t zone = 0; zone < kZones; ++zone)
+      CO_TRY_VOID(co_await write(on, image, (zone * 4 + 2) * kMebi, std::string(kBlock, 0)));
+    for (const BlockNo filler : fillers)
+      CO_TRY_VOID(co_await resize(filler, 0));
+    co_return Result<>{};
+  };
+  // Returns the number of the image's regions that another file has entered.
+  const auto write_other = [](Filesystem& filesystem) -> Task<Result<std::size_t>> {
+    Operations& on = filesystem.operations();
+    CO_TRY(const BlockNo other, co_await create(on, filesystem.root(), "other", regular()));
+    for (std::uint64_t offset = 0; offset < 256 * kMebi; offset += kMebi) {
+      CO_TRY_VOID(co_await write(on, other, offset, std::string(kMebi, 0)));
+      co_await filesystem.volume().executor.sleep_for(10ms);
+    }
+    CO_TRY(const BlockNo image, co_await find(on, filesystem.root(), "image"));
+    CO_TRY(const FileExtents zones, co_await list_extents(filesystem, image, FileBlock(0)));
+    std::size_t invaded = 0;
+    for (const MappedRun& middle : zones.extents) {
+      std::size_t used = 0;
+      for (std::uint64_t block = middle.start.value - 512; block < middle.start.value + 512; block += 16) {
+        CO_TRY(const ondisk::BlockState state, co_await filesystem.allocator().state_of(BlockNo(block)));
+        used += state != ondisk::BlockState::free ? 1 : 0;
+      }
+      invaded += used != 1 ? 1 : 0;
+    }
+    co_return invaded;
+  };
+  SECTION("in a cluster") {
+    MountedCluster cluster(1, 1, volume_with(1, 1024));
+    cluster.must(begin_image(cluster[0], cluster.root()));
+    cluster.unmount(0);
+    cluster.mount(0);
+    CHECK(cluster.must(write_other(*cluster.nodes[0]->filesystem)) == 0);
+  }
+  SECTION("with lock_nolock") {
+    SimulatedDisk disk(volume_with(1, 1024));
+    MountOptions options;
+    options.lock_protocol = "lock_nolock";
+    MountedVolume first(disk, options);
+    must(first.run(begin_image(first.operations(), first.filesystem->root())));
+    first.unmount();
+    MountedVolume second(disk, options);
+    CHECK(must(second.run(write_other(*second.filesystem))) == 0);
+    second.unmount();
+  }
+}
+
 TEST_CASE("a range that was punched out is written to its old place", "[placement]") {
   MountedCluster cluster(1, 1, volume_with(1, 200));
   const Image image(cluster, 0, "image", GENERATE(0, 8 * kMebi));
@@ -266,9 +333,11 @@ TEST_CASE("sparse writes continue beside a hung node", "[placement]") {
   CHECK(cluster.clock.now() - began < 20s);  // the node is not fenced yet
   CHECK(longest < 200ms);
   CHECK(slow == 1);
+  // The requests for the hung node's groups are still in flight at the unmount.
+  cluster[1].files.release(image.inode, O_RDWR);
+  cluster.unmount(1);
   cluster.kill(0);
   cluster.wait_until_recovered();
-  cluster[1].files.release(image.inode, O_RDWR);
   unmount_and_check(cluster);
 }
 

@@ -15,8 +15,8 @@ constexpr std::uint32_t kGoodRun = 128;
 /// Each full group that a search has read lets it read so many more headers at once.
 constexpr std::size_t kHeadersAheadPerGroup = 8;
 constexpr std::size_t kMostHeadersAhead = 128;
-/// An allocation looks at so many groups for one that is not crowded.
-constexpr std::size_t kMostCrowdedSkipped = 256;
+/// An allocation accepts a crowded group after it has read so many.
+constexpr std::size_t kMostCrowdedRead = 16;
 /// The search for unlinked dinodes reads so many groups at a time.
 constexpr std::size_t kGlimpsedAtOnce = 32;
 
@@ -260,15 +260,9 @@ std::size_t Allocator::Impl::first_candidate(const AllotmentRequest& request) {
     const Time now = volume.clock.recent();
     return group.may_allocate(now) && group.room_bound() >= request.blocks && is_roomy(group, request, now);
   };
+  if (!volume.glocks.clustered()) return index;
   // Data in a crowded group would take the places of sparse files' blocks. A dinode stays near its directory.
   const auto has_open_room = [&](const ResourceGroup& group) { return has_room(group) && !group.is_crowded(); };
-  if (!volume.glocks.clustered()) {
-    if (request.dinodes != 0 || !groups.at(index).is_crowded()) return index;
-    for (std::size_t i = 0; i < std::min(groups.count(), kMostCrowdedSkipped); ++i)
-      if (const std::size_t other = (recent_group() + i) % groups.count(); has_open_room(groups.at(other)))
-        return other;
-    return index;
-  }
   if (request.dinodes == 0)
     if (const std::optional<std::size_t> open = spares.choose(index, std::nullopt, std::cref(has_open_room)))
       return *open;
@@ -294,13 +288,15 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::find_group(AllotmentReq
   // Counting first costs a second lock request if the group has space, so it needs a reason.
   bool expects_full = !picky;
   std::size_t headers_read = 0;
+  std::size_t crowded_read = 0;
   std::size_t ahead_until = 0;
-  for (std::size_t i = 0; i < groups.count(); ++i) {
+  for (std::size_t i = 0; i < groups.count() && crowded_read < kMostCrowdedRead; ++i) {
     const std::size_t index = (start + i) % groups.count();
     ResourceGroup& group = groups.at(index);
     if (!group.may_allocate(volume.clock.recent()) || group.room_bound() < request.blocks) continue;
     if (picky && !is_roomy(group, request, volume.clock.recent())) continue;
     if (choice == Choice::apart && group.lately_given_up(volume.clock.recent())) continue;
+    if (choice == Choice::uncrowded && group.is_crowded()) continue;
     if (!group.is_counted() && (expects_full || group.was_short_of(request.blocks))) {
       if (i >= ahead_until) {
         ahead_until = std::min(i + std::min(kHeadersAheadPerGroup * headers_read, kMostHeadersAhead), groups.count());
@@ -315,6 +311,10 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::find_group(AllotmentReq
     CO_TRY(Locked locked, co_await lock_groups(extents, index, request.blocks));
     if (!locked.candidate.held() || !group.loaded() || !group.may_allocate(volume.clock.recent())) continue;
     if (group.available() < request.blocks || (picky && !is_roomy(group, request, volume.clock.recent()))) continue;
+    if (choice == Choice::uncrowded && group.is_crowded()) {
+      ++crowded_read;
+      continue;
+    }
 
     Prepared prepared;
     prepared.second = make_release(std::move(locked.parts), extents);
@@ -399,11 +399,12 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::prepare(AllotmentReques
     request.wished =
         static_cast<std::uint32_t>(std::min<std::uint64_t>(request.wished, promise.blocks() - request.blocks));
   }
-  const Choice first = volume.glocks.clustered() ? Choice::apart : Choice::roomy;
+  const Choice alone = request.dinodes == 0 ? Choice::uncrowded : Choice::roomy;
+  const Choice first = volume.glocks.clustered() ? Choice::apart : alone;
   CHECK_INVARIANT(request.hole == nullptr || extents.empty());
   auto prepared = co_await (request.hole != nullptr ? find_place(request) : find_group(request, sorted, first));
   if (is_no_space(prepared) && request.hole != nullptr) prepared = co_await find_group(request, sorted, first);
-  if (is_no_space(prepared) && first == Choice::apart) prepared = co_await find_group(request, sorted, Choice::roomy);
+  if (is_no_space(prepared) && first != Choice::roomy) prepared = co_await find_group(request, sorted, Choice::roomy);
   if (is_no_space(prepared)) prepared = co_await find_group(request, sorted, Choice::any);
   if (is_no_space(prepared)) {
     // What was freed can be used when that is committed (and discarded).

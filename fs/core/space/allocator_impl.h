@@ -111,7 +111,8 @@ struct Allocator::Impl {
   Task<Result<ProjectPromises>> promise_project(const AllotmentRequest& request);
   std::vector<GroupExtents> sort_extents(std::span<const Extent> extents) const;
   enum class Choice : std::uint8_t {
-    apart,  ///< roomy, and no other node has lately wanted it: where each node has its own, none waits
+    apart,      ///< roomy, and no other node has lately wanted it: where each node has its own, none waits
+    uncrowded,  ///< roomy, and not crowded; in a cluster the spares see to that
     roomy,
     any,
   };

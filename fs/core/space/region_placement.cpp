@@ -31,6 +31,8 @@ Task<RegionPlacement::Found> RegionPlacement::find(const AllotmentRequest& reque
   }
   if (!hole.deserves_region) co_return std::nullopt;
   next_unclaimed_ = next_unclaimed_.value_or(first_group);
+  // Otherwise the groups of a deleted image would look full until the volume runs out of space.
+  groups_.settle_all();
   co_return co_await new_region(search);
 }
 

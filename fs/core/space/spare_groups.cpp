@@ -162,7 +162,8 @@ void SpareGroups::note_allocation(std::size_t index, bool of_dinode) {
   if (is_stopped_) return;
   if (of_dinode && !std::exchange(creates_, true)) next_round_ = {};
   const ResourceGroup& group = groups_.at(index);
-  if (find(index) == nullptr && group.room_bound() >= group.blocks() / kPoorSpareShare && missing_blocks() != 0) {
+  if (find(index) == nullptr && group.room_bound() >= group.blocks() / kPoorSpareShare && missing_blocks() != 0 &&
+      !group.is_crowded()) {
     spares_.push_back({.index = index, .families = {}});
     next_ = index + 1;
   }
@@ -217,7 +218,7 @@ Task<bool> SpareGroups::take_some() {
     const Time now = volume_.clock.recent();
     if (group.room_bound() < least_free || !group.may_allocate(now) || group.lately_given_up(now)) continue;
     // The free space of a claimed group is meant for sparse files (region_placement.h).
-    if (group.is_claimed() && failures_ < kSpareRounds) continue;
+    if ((group.is_claimed() || group.is_crowded()) && failures_ < kSpareRounds) continue;
     if (find(index) != nullptr || !in_flight_.insert(index).second) continue;
     --wanted;
     work_.spawn(take(index, least_free));
@@ -225,11 +226,12 @@ Task<bool> SpareGroups::take_some() {
   const Time limit = volume_.executor.now() + kSpareRound;
   while (in_flight_.size() > older && !is_stopped_)
     if (!co_await changed_.wait_until(limit)) break;
-  co_return taken_ != taken_before;
+  co_return taken_ > taken_before;
 }
 
 /// Looking first keeps this node from becoming the master of groups that it will not use.
 Task<void> SpareGroups::take(std::size_t index, std::uint32_t least_free) {
+  const bool is_picky = failures_ < kSpareRounds;
   const auto is_wanted = [&] { return !is_stopped_ && find(index) == nullptr && missing_blocks() != 0; };
   const std::optional<ResourceGroups::Glimpse> seen = co_await groups_.glimpse(index, false);
   if (seen && seen->free >= least_free && is_wanted()) {
@@ -240,6 +242,11 @@ Task<void> SpareGroups::take(std::size_t index, std::uint32_t least_free) {
       spares_.push_back({.index = index, .families = {}});
       ++taken_;
       co_await complete(index);
+      // Only the bitmap shows a crowded group. It would never be used up, and so never be replaced.
+      if (is_picky && groups_.at(index).is_crowded()) {
+        drop_if([index](const Spare& spare) { return spare.index == index; });
+        --taken_;
+      }
     }
   }
   in_flight_.erase(index);
