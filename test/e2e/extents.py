@@ -80,15 +80,15 @@ class Extents(ClusterTest):
         order = random.Random(1).sample(range(4096), 4096)
         fill(one.path("full"), 16 * MIB, order)
         self.assertEqual(corral("extents", one.path("full")),
-                         f"{one.path('full')}: 4 extents in 4 fragments, 16.0 MiB of data, 4.0 MiB per fragment\n")
+                         f"{one.path('full')}: 5 extents in 5 fragments, 16.0 MiB of data, 3.2 MiB per fragment\n")
         fill(one.path("thin"), 16 * MIB, order[:100])
-        self.assertEqual(report(one.path("thin"))["fragment_count"], 4)
+        self.assertLessEqual(report(one.path("thin"))["fragment_count"], 5)
         self.assertLessEqual(os.stat(one.path("thin")).st_blocks * 512, 110 * BLOCK)
         self.umount_all()
 
     def test_the_manual_rewrites_a_fragmented_file(self):
         one, _ = self.mount_all()
-        # A file below 4 MiB gets no region, so writing it backwards fragments it.
+        # A file of less than one zone gets no region, so writing it backwards fragments it.
         old, new = one.path("disk.raw"), one.path("disk.raw.new")
         fill(old, 3 * MIB, reversed(range(512)))
         contents = read(old)

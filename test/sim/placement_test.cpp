@@ -5,6 +5,7 @@
 #include <linux/falloc.h>
 
 #include "fs/core/file_extents.h"
+#include "fs/core/space/hole.h"
 #include "test/support/fsck_corral.h"
 #include "test/support/mounted_cluster.h"
 #include "test/support/mounted_volume.h"
@@ -17,6 +18,7 @@ namespace {
 
 constexpr std::uint64_t kBlock = 4096;
 constexpr std::uint64_t kMebi = 1 << 20;
+constexpr std::uint64_t kZone = kZoneBlocks * kBlock;
 
 DiskImage volume_with(std::uint32_t journals, std::uint64_t mebibytes) {
   mkfs::FormatOptions options;
@@ -134,7 +136,7 @@ TEST_CASE("a sparse image is contiguous and thin, in whatever order it is filled
     CHECK(image.blocks() <= written.size() + 10);
     CHECK(free_before - free_blocks_of(cluster) == image.blocks() - 1);
   }
-  CHECK(image.extents().size() <= 4);
+  CHECK(image.extents().size() <= 5);
   unmount_and_check(cluster);
 }
 
@@ -223,7 +225,7 @@ TEST_CASE("images that two nodes fill through a remount read like a contiguous f
   for (Image& image : images) {
     image.move_to(0);
     CHECK(7 * image.reads_for(kSize) <= 10 * contiguous);
-    CHECK(image.extents().size() <= 2 * kSize / (4 * kMebi));
+    CHECK(image.extents().size() <= 2 * kSize / kZone);
   }
   unmount_and_check(cluster);
 }
@@ -246,9 +248,9 @@ TEST_CASE("after a remount other files stay out of the gaps in an idle image", "
     CO_TRY_VOID(co_await resize(fillers[1], 0));
     CO_TRY_VOID(co_await on.sync());
     CO_TRY(const BlockNo image, co_await create(on, root, "image", regular()));
-    CO_TRY_VOID(co_await resize(image, kZones * 4 * kMebi));
+    CO_TRY_VOID(co_await resize(image, kZones * kZone));
     for (std::uint64_t zone = 0; zone < kZones; ++zone)
-      CO_TRY_VOID(co_await write(on, image, (zone * 4 + 2) * kMebi, std::string(kBlock, 0)));
+      CO_TRY_VOID(co_await write(on, image, zone * kZone + kZone / 2, std::string(kBlock, 0)));
     for (const BlockNo filler : fillers)
       CO_TRY_VOID(co_await resize(filler, 0));
     co_return Result<>{};
@@ -266,7 +268,7 @@ TEST_CASE("after a remount other files stay out of the gaps in an idle image", "
     std::size_t invaded = 0;
     for (const MappedRun& middle : zones.extents) {
       std::size_t used = 0;
-      for (std::uint64_t block = middle.start.value - 512; block < middle.start.value + 512; block += 16) {
+      for (std::uint64_t block = middle.start.value - 496; block < middle.start.value + 496; block += 16) {
         CO_TRY(const ondisk::BlockState state, co_await filesystem.allocator().state_of(BlockNo(block)));
         used += state != ondisk::BlockState::free ? 1 : 0;
       }
@@ -294,6 +296,35 @@ TEST_CASE("after a remount other files stay out of the gaps in an idle image", "
   }
 }
 
+TEST_CASE("the reads for concurrent writes to a cold image overlap", "[placement]") {
+  MountedCluster cluster(1, 1, volume_with(1, 1024));
+  constexpr std::uint64_t kWrites = 16;
+  constexpr std::uint64_t kApart = 8 * kZone;
+  Image image(cluster, 0, "image", kWrites * kApart);
+  for (std::uint64_t offset = 0; offset < kWrites * kApart; offset += kZone)
+    image.put(offset, kBlock);
+  cluster.unmount(0);
+  cluster.mount(0);
+  image.move_to(0);
+  cluster.must(cluster[0].files.open(image.inode, O_RDWR));
+  cluster.pass(2s);
+  constexpr Duration kTrip = 5ms;
+  cluster.nodes[0]->device.set_latency({kTrip, kTrip});
+  // Each write needs another group. Half of them find their neighbour only in the zone's other indirect block.
+  const auto guest = [&image](std::uint64_t i) -> Task<void> {
+    CHECK(
+        (co_await image.writing(i * kApart + (i % 2 == 0 ? kBlock : kZone - kBlock), kBlock, O_DIRECT, 0)).has_value());
+  };
+  std::vector<Task<void>> guests;
+  for (std::uint64_t i = 0; i < kWrites; ++i)
+    guests.push_back(guest(i));
+  const Time began = cluster.clock.now();
+  const std::uint64_t reads = cluster.nodes[0]->device.counters().reads;
+  cluster.together(std::move(guests));
+  CHECK(cluster.nodes[0]->device.counters().reads - reads <= 4 * kWrites);
+  CHECK((cluster.clock.now() - began) / kTrip <= 7);
+}
+
 TEST_CASE("a range that was punched out is written to its old place", "[placement]") {
   MountedCluster cluster(1, 1, volume_with(1, 200));
   const Image image(cluster, 0, "image", GENERATE(0, 8 * kMebi));
@@ -313,7 +344,7 @@ TEST_CASE("sparse writes continue beside a hung node", "[placement]") {
   // The first zones of the image are in groups that the hung node holds.
   Image image(cluster, 0, "image", 1024 * kMebi);
   for (std::uint64_t zone = 0; zone < 20; ++zone)
-    image.put(zone * 4 * kMebi, kBlock);
+    image.put(zone * kZone, kBlock);
   image.move_to(1);
   cluster.must(cluster[1].files.open(image.inode, O_RDWR));
   image.put(1023 * kMebi, kBlock);

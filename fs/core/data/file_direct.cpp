@@ -4,6 +4,8 @@
 
 #include <boost/container/small_vector.hpp>
 
+#include "fs/core/data/file_hole.h"
+
 namespace corral {
 
 namespace {
@@ -49,6 +51,15 @@ Task<Result<Pieces>> find_pieces(FileParts& parts, const LockedInode& inode, Tra
   co_return pieces;
 }
 
+/// The write will come again with the glock in EX, where its reads would delay all other writes. Here they overlap. An
+/// error is left to that second attempt.
+Task<void> prepare_to_fill(FileParts& parts, const LockedInode& inode, const Transfer& transfer) {
+  if (!is_on_device(parts, inode, transfer)) co_return;
+  const auto hole =
+      co_await describe_hole(parts, inode, parts.blocks_of(transfer.offset_bytes, transfer.memory.size()));
+  if (hole && *hole) parts.allocator.expect_to_fill(**hole);
+}
+
 Task<void> carry_one(Device& device, Transfer piece, Result<>& result) {
   if (Result<> carried = co_await device.carry(piece); !carried) result = std::move(carried);
 }
@@ -70,7 +81,10 @@ Task<Result<std::optional<std::size_t>>> transfer_directly(FileParts& parts, con
   if (is_claimed(inode.inode(), claim)) co_return std::nullopt;
   inode.inode().claims.push_back(claim);
   CO_TRY(const Pieces pieces, co_await find_pieces(parts, inode, transfer));
-  if (pieces.empty() && transfer.writes) co_return std::nullopt;
+  if (pieces.empty() && transfer.writes) {
+    co_await prepare_to_fill(parts, inode, transfer);
+    co_return std::nullopt;
+  }
   if (pieces.empty()) co_return co_await read_file(parts, inode, transfer.offset_bytes, transfer.memory);
   if (transfer.writes) {
     CO_TRY_VOID(parts.volume.check_writable());

@@ -1,6 +1,7 @@
 #include "fs/core/data/file_hole.h"
 
 #include <algorithm>
+#include <numeric>
 
 namespace corral {
 
@@ -16,22 +17,24 @@ Task<std::optional<Hole::Neighbour>> last_neighbour_in(MetadataTree& tree, const
   co_return Hole::Neighbour{run->first, run->start};
 }
 
+/// This bisects the range, because MetadataTree::map() takes a long range for a sequential read, and reads ahead.
 Task<std::optional<Hole::Neighbour>> first_neighbour_in(MetadataTree& tree, const LockedInode& inode, FileRange range) {
-  // The first run may be a hole, but the second cannot be one.
-  while (!range.empty()) {
-    Result<MappedRun> run = co_await tree.map(inode, FileBlock(range.first), 1);
-    if (run && !run->is_hole()) co_return Hole::Neighbour{run->first, run->start};
-    if (run) run = co_await tree.map(inode, FileBlock(range.first), range.end - range.first);
-    if (!run) break;
-    range.first += run->length;
+  std::optional<Hole::Neighbour> found = co_await last_neighbour_in(tree, inode, range);
+  while (found && range.first < found->block.value) {
+    const std::uint64_t middle = std::midpoint(found->block.value, range.first);
+    if (const auto earlier = co_await last_neighbour_in(tree, inode, {range.first, middle}))
+      found = earlier;
+    else
+      range.first = middle;
   }
-  co_return std::nullopt;
+  co_return found;
 }
 
 }  // namespace
 
-Task<Result<std::optional<Hole>>> describe_hole(MetadataTree& tree, const LockedInode& inode, FileRange blocks,
-                                                std::uint64_t file_blocks) {
+Task<Result<std::optional<Hole>>> describe_hole(FileParts& parts, const LockedInode& inode, FileRange blocks) {
+  MetadataTree& tree = parts.tree;
+  const std::uint64_t file_blocks = parts.volume.geometry.blocks_for(inode.size_bytes());
   if (inode.is_stuffed() || (inode.dinode().flags & ondisk::kDinodeSystem) != 0) co_return std::nullopt;
   MappedRun run;
   for (; !blocks.empty(); blocks.first += run.length) {
@@ -48,18 +51,27 @@ Task<Result<std::optional<Hole>>> describe_hole(MetadataTree& tree, const Locked
   hole.span = static_cast<std::uint32_t>(std::min(blocks.end, zone.end) - blocks.first);
   hole.length = static_cast<std::uint32_t>(std::min<std::uint64_t>(run.length, hole.span));
   const std::uint64_t end = blocks.first + hole.length;
-  const auto left = co_await last_neighbour_in(tree, inode, {zone.first, blocks.first});
-  const FileRange after{end, std::min(zone.end, std::max(file_blocks, end))};
-  const auto right = co_await first_neighbour_in(tree, inode, after);
-  const FileRange whole{left ? left->block.value + 1 : zone.first, right ? right->block.value : after.end};
-  if (hole.is_past_eof() && whole.first == blocks.first) co_return std::nullopt;
+  const FileRange used{zone.first, std::min(zone.end, std::max(file_blocks, end))};
+  // The write's own indirect blocks come first, because the zone's others may cost a read.
+  const std::uint64_t leaf = parts.volume.geometry.indirect_pointers();
+  FileRange whole = intersection(used, {blocks.first / leaf * leaf, (end + leaf - 1) / leaf * leaf});
+  auto left = co_await last_neighbour_in(tree, inode, {whole.first, blocks.first});
+  auto right = co_await first_neighbour_in(tree, inode, {end, whole.end});
+  if (!left && !right) {
+    left = co_await last_neighbour_in(tree, inode, {used.first, whole.first});
+    right = co_await first_neighbour_in(tree, inode, {whole.end, used.end});
+    whole = used;
+  }
+  if (left) whole.first = left->block.value + 1;
+  if (right) whole.end = right->block.value;
+  if (hole.is_past_eof() && left && whole.first == blocks.first) co_return std::nullopt;
 
   if (left) hole.neighbours.push_back(*left);
   if (right) hole.neighbours.push_back(*right);
   if (left && right && whole.end - end < blocks.first - whole.first) std::ranges::reverse(hole.neighbours);
   // A file that grows by seeking past EOF, as in cp(1), seldom has its holes filled, so it stays packed.
-  hole.deserves_region =
-      !hole.is_past_eof() && file_blocks >= kZoneBlocks && whole.end - whole.first >= kLeastHoleForRegion;
+  hole.deserves_region = !hole.is_past_eof() && file_blocks >= kZoneBlocks &&
+                         (hole.neighbours.empty() || whole.end - whole.first >= kLeastHoleForRegion);
   if (hole.neighbours.empty() && !hole.deserves_region) co_return std::nullopt;
   if (hole.deserves_region && blocks.first == zone.first && zone.first != 0)
     if (const auto before = co_await last_neighbour_in(tree, inode, {zone.first - 1, zone.first}))

@@ -4,15 +4,13 @@
 
 #include <optional>
 
-#include "fs/core/data/metadata_tree.h"
-#include "fs/core/data/tree_node.h"
+#include "fs/core/data/file_parts.h"
 #include "fs/core/space/hole.h"
 
 namespace corral {
 
 /// Describes the first hole in `blocks`, up to the end of its zone. Hole::data_blocks is left to the caller. Returns
 /// nothing where the file's allocation window places the blocks as well, as for an append.
-Task<Result<std::optional<Hole>>> describe_hole(MetadataTree& tree, const LockedInode& inode, FileRange blocks,
-                                                std::uint64_t file_blocks);
+Task<Result<std::optional<Hole>>> describe_hole(FileParts& parts, const LockedInode& inode, FileRange blocks);
 
 }  // namespace corral

@@ -32,9 +32,8 @@ Task<Result<FileRoom>> find_room(FileParts& parts, const LockedInode& inode, Fil
                                  bool exempt_from_limits) {
   const FileBlock first(blocks.first);
   std::uint64_t count = blocks.end - blocks.first;
-  const std::uint64_t file_blocks = parts.volume.geometry.blocks_for(inode.size_bytes());
-  resume_window(inode, blocks, file_blocks);
-  CO_TRY(std::optional<Hole> hole, co_await describe_hole(parts.tree, inode, blocks, file_blocks));
+  resume_window(inode, blocks, parts.volume.geometry.blocks_for(inode.size_bytes()));
+  CO_TRY(std::optional<Hole> hole, co_await describe_hole(parts, inode, blocks));
   AllotmentRequest request;
   if (hole) {
     // The next zone has another place, so the caller must come again for it.

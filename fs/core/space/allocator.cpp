@@ -94,6 +94,10 @@ void Allocator::expect_allocations() {
   impl_->spares.expect_allocations(impl_->recent_group());
 }
 
+void Allocator::expect_to_fill(const Hole& hole) {
+  impl_->placement.expect(hole);
+}
+
 void Allocator::stop_taking_spares() {
   impl_->spares.stop();
 }

@@ -178,6 +178,8 @@ class Allocator {
   /// A file is open for writing, so it is time to take spare groups (spare_groups.h).
   void expect_allocations();
   void stop_taking_spares();
+  /// A write is about to fill the hole, so it is time to read the resource group of its place.
+  void expect_to_fill(const Hole& hole);
   /// A commit of the journal is stable: with -o discard, what it freed is discarded now.
   void note_commit();
   /// Lets go of what was read and is not in use, to give memory back.

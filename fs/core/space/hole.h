@@ -10,8 +10,9 @@
 namespace corral {
 
 /// A file is divided into aligned zones of this many blocks, and a resource group into regions of the same size. With
-/// 4 KiB blocks that is 4 MiB, so that few read requests cross the end of a region.
-constexpr std::uint32_t kZoneBlocks = 1024;
+/// 4 KiB blocks that is almost 4 MiB, so that few read requests cross the end of a region. It is exactly what two
+/// indirect blocks map, so that a write finds its neighbours in the indirect block that it must read anyway.
+constexpr std::uint32_t kZoneBlocks = 2 * 509;
 
 /// The part of a write that needs new blocks. It lies within one zone.
 struct Hole {
@@ -27,7 +28,7 @@ struct Hole {
   std::uint32_t length = 0;       ///< the unmapped blocks of the write that follow each other from `first` on
   std::uint32_t span = 0;         ///< from `first` to the end of the write
   std::uint32_t data_blocks = 0;  ///< the unmapped blocks within `span`
-  /// The nearest neighbour on each side. The nearer one comes first.
+  /// At most one neighbour on each side. The nearer one comes first.
   boost::container::static_vector<Neighbour, 2> neighbours{};
   /// The address of the block before `first`, if that is the last block of the previous zone. Otherwise 0.
   BlockNo predecessor{};

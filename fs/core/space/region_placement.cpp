@@ -15,6 +15,13 @@ constexpr std::uint32_t kMostRegionProbes = 16;
 constexpr Duration kRegionProbePause = std::chrono::seconds(1);
 /// A group that another node had is not requested again for this long.
 constexpr Duration kRefusalRemembered = std::chrono::seconds(10);
+
+/// True if the block has the same offset in a region of the group as in its zone.
+bool lies_in_region(const ResourceGroup& group, Hole::Neighbour neighbour) {
+  const std::uint32_t index = group.index_of(neighbour.address);
+  const auto offset = static_cast<std::uint32_t>(neighbour.block.value % kZoneBlocks);
+  return index >= offset && group.is_start_of_region(index - offset);
+}
 }  // namespace
 
 RegionPlacement::RegionPlacement(Volume& volume, ResourceGroups& groups, SpareGroups& spares)
@@ -46,7 +53,7 @@ Task<RegionPlacement::Found> RegionPlacement::beside(const Search& search, Hole:
   const BlockNo target(neighbour.address.value + (hole.first.value - neighbour.block.value));
   if (!group.contains(target) || !group.contains(target + (hole.length - 1))) co_return std::nullopt;
   const std::uint32_t at = group.index_of(target);
-  const bool is_in_region = at >= hole.offset_in_zone() && group.is_start_of_region(at - hole.offset_in_zone());
+  const bool is_in_region = lies_in_region(group, neighbour);
   // The neighbours in a fragmented file are scattered, and seldom have space beside them. They are not worth a
   // callback.
   CO_TRY(GroupUse held, co_await use(search, index, is_in_region ? Access::call_back : Access::if_unused));
@@ -77,7 +84,10 @@ Task<RegionPlacement::Found> RegionPlacement::new_region(Search& search) {
   found = co_await scan(search, *next_unclaimed_, true);
   if (found && *found) {
     next_unclaimed_ = (*found)->use.index();
-    if (!is_large) shared_ = next_unclaimed_;
+    if (is_large)
+      read_next_unclaimed(search);
+    else
+      shared_ = next_unclaimed_;
   }
   if (!goes_on()) co_return found;
   next_unclaimed_ = (*next_unclaimed_ + kMostScannedGroups) % groups_.count();
@@ -159,6 +169,37 @@ Task<Result<GroupUse>> RegionPlacement::use(const Search& search, std::size_t in
   if (held && (!group.loaded() || !group.may_allocate(volume_.clock.recent()) || group.available() < blocks))
     co_return GroupUse();
   co_return held;
+}
+
+void RegionPlacement::expect(const Hole& hole) {
+  if (hole.neighbours.empty()) return;
+  const Hole::Neighbour nearest = hole.neighbours.front();
+  const std::size_t index = groups_.find(nearest.address);
+  if (index < groups_.count() && lies_in_region(groups_.at(index), nearest)) read_ahead(index, Access::call_back);
+}
+
+/// Random writes to a new image use up a group's regions within a few dozen requests.
+void RegionPlacement::read_next_unclaimed(const Search& search) {
+  for (std::size_t i = 1; i <= kMostRegionProbes; ++i) {
+    const std::size_t index = (*next_unclaimed_ + i) % groups_.count();
+    if (groups_.at(index).is_claimed() || !may_have_region(search, index) || is_set_apart(search, index)) continue;
+    read_ahead(index, Access::if_unused);
+    return;
+  }
+}
+
+void RegionPlacement::read_ahead(std::size_t index, Access access) {
+  const ResourceGroup& group = groups_.at(index);
+  if (group.loaded() || !group.may_allocate(volume_.clock.recent()) || group.room_bound() == 0) return;
+  if (reading_.size() < kMostPlacementRequests && reading_.insert(index).second)
+    requests_.spawn(read_group(index, access));
+}
+
+/// An error shows again when a write needs the group.
+Task<void> RegionPlacement::read_group(std::size_t index, Access access) {
+  if (!is_held(index)) co_await wait_for_glock(index, access, volume_.executor.now() + kLongestPlacementWait);
+  if (is_held(index)) static_cast<void>(co_await groups_.use(index, 1));
+  reading_.erase(index);
 }
 
 Task<void> RegionPlacement::wait_for_glock(std::size_t index, Access access, Time deadline) {

@@ -16,6 +16,7 @@
 #include <cstdint>
 #include <map>
 #include <optional>
+#include <set>
 
 #include "base/sync.h"
 #include "base/task.h"
@@ -44,6 +45,8 @@ class RegionPlacement {
   using Found = Result<std::optional<Place>>;
   /// Finds the place for the request's hole. This node's first search for a region begins at `first_group`.
   Task<Found> find(const AllotmentRequest& request, std::size_t first_group);
+  /// Starts to lock and read the group that find() will need for the hole.
+  void expect(const Hole& hole);
 
   /// When no glock request can wait any more.
   Task<void> close();
@@ -72,6 +75,9 @@ class RegionPlacement {
   bool may_have_region(const Search& search, std::size_t index) const;
   /// Not held if the group cannot be had in time, or lacks the space.
   Task<Result<GroupUse>> use(const Search& search, std::size_t index, Access access);
+  void read_next_unclaimed(const Search& search);
+  void read_ahead(std::size_t index, Access access);
+  Task<void> read_group(std::size_t index, Access access);
   Task<void> wait_for_glock(std::size_t index, Access access, Time deadline);
   Task<void> request_glock(std::size_t index, Access access);
 
@@ -82,6 +88,7 @@ class RegionPlacement {
   std::optional<std::size_t> shared_;          ///< the last group from which files of any size have taken regions
   Time next_probe_{};
   std::map<std::size_t, Time> in_flight_;  ///< the groups whose glocks are requested, and since when
+  std::set<std::size_t> reading_;          ///< the groups that are being read ahead
   Signal granted_;
   Scope requests_;
 };
