@@ -48,7 +48,8 @@ class Extents(ClusterTest):
         self.assertEqual((found["comb"]["extent_count"], found["comb"]["size_bytes"]), (1502, 1 << 50))
         self.umount_all()
         for name, listed in found.items():
-            dumped = json.loads(run(tool("corral"), "dump", "--json", "inode", self.image, f"/{name}").stdout)["extents"]
+            dump = run(tool("corral"), "dump", "--json", "inode", self.image, f"/{name}").stdout
+            dumped = json.loads(dump)["extents"]
             # The dump ends at EOF.
             self.assertEqual([extent["file_block"] for extent in listed["extents"] if extent["file_block"] != 1 << 38],
                              [extent["file_block"] for extent in dumped])
@@ -110,8 +111,9 @@ class Extents(ClusterTest):
         os.symlink("block", one.path("link"))
         names = ("missing", "small\n", "fifo", "empty", "link")
         said = corral("extents", "-v", self.image, one.root, *map(one.path, names), code=8)
-        for line in (f"{self.image}: not on a Corral mount", f"{one.root}: not a regular file", "fifo: not a regular file",
-                     "missing: No such file", "small\\x0a: 0 extents (the data is stuffed in the dinode)\n",
+        for line in (f"{self.image}: not on a Corral mount", f"{one.root}: not a regular file",
+                     "fifo: not a regular file", "missing: No such file",
+                     "small\\x0a: 0 extents (the data is stuffed in the dinode)\n",
                      "empty: 0 extents\n", "link: 1 extent in 1 fragment, 4.0 KiB of data", "Device block"):
             self.assertIn(line, said)
         done = run(tool("corral"), "extents", "--json", one.path("missing"), one.path("block"), check=False)
