@@ -162,6 +162,17 @@ class Load(IncidentTest):
                          ("node-2", shell.pid, "sh", "cp"))
         self.assertGreater(busiest["written_bytes_per_s"], MIB)
 
+    def test_scrub(self):
+        self.start("sh", "-c", 'while "$0" scrub --data "$1"; do :; done', tool("corral"), self.three.root,
+                   stdout=subprocess.DEVNULL)
+
+        def jobs():
+            return {node["node"]: node["jobs"] for node in self.top("-d", "1")["nodes"] if node["jobs"]}
+        wait_until(lambda: jobs() == {"node-3": ["corral scrub"]}, "the scrub shows")
+        self.assertRegex(self.top_text("-d", "2"), r"\nnode-3 .*\n +Not counted: corral scrub\n")
+        self.stop_all()
+        wait_until(lambda: not jobs(), "the scrub no longer shows")
+
     def test_names_stay_text_and_private(self):
         self.script(HOSTILE, APPENDER, os.fsencode(self.two.path(HOSTILE + "é" * 100)) + b"\xff")
         wait_until(lambda: self.top()["processes"], "it is at work")
@@ -255,6 +266,26 @@ class Locks(IncidentTest):
         wait_until(lambda: status(self.two.root)[1]["mount"]["waiting"], "status lists the waiter")
         self.assertIn(f"the lock on /cron.lock is held by {named}", corral("status", "--local", self.two.root))
         self.assertIn("corral locks --cluster", corral("locks", self.two.root))
+
+    def test_shells_of_one_node(self):
+        """The second shell has the file open too, but holds nothing."""
+        command = ("sh", "-c", 'exec 9>"$0"; flock 9; echo; exec sleep 600', self.three.path("cron.lock"))
+        holder = self.start(*command, stdout=subprocess.PIPE)
+        holder.stdout.readline()
+        self.start(*command, stdout=subprocess.DEVNULL)
+        (wait,) = self.waits(1)
+        self.assertEqual([one["process"]["pid"] for one in wait["holders"]], [holder.pid])
+
+    def test_deadlock_of_shells(self):
+        script = 'exec 8>"$0" 9>"$1"; flock 8; echo; read go; flock 9'
+        pair = [self.start("sh", "-c", script, node.path(first), node.path(second), stdin=subprocess.PIPE,
+                           stdout=subprocess.PIPE)
+                for node, first, second in ((self.two, "a", "b"), (self.three, "b", "a"))]
+        for shell in pair:
+            shell.stdout.readline()
+        for shell in pair:
+            os.write(shell.stdin.fileno(), b"\n")
+        self.assertEqual([wait["deadlock"] for wait in self.waits(2)], [True, True])
 
     def test_deadlock(self):
         pair = [self.script("worker", LOCKER, node.path(first), node.path(second), stdin=subprocess.PIPE,

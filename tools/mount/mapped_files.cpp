@@ -124,6 +124,14 @@ void MappedFiles::attach(Filesystem& filesystem, const MappingGuard* mapping, Fr
   if (!mapped_.empty()) work_.spawn(resume_all());
 }
 
+std::vector<std::string> MappedFiles::files() const {
+  std::vector<std::string> paths;
+  paths.reserve(mapped_.size());
+  for (const auto& [inode, mapped] : mapped_)
+    paths.push_back(mapped.file);
+  return paths;
+}
+
 json MappedFiles::list() const {
   json maps = json::array();
   for (const auto& [inode, mapped] : mapped_)

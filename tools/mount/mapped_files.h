@@ -66,6 +66,8 @@ class MappedFiles {
   void attach(Filesystem& filesystem, const MappingGuard* mapping, Front& front, std::string directory);
   static bool knows(const nlohmann::json& request);
   Task<Result<nlohmann::json>> run(nlohmann::json request);
+  /// The paths by which the files were mapped.
+  std::vector<std::string> files() const;
 
   /// NodeLease::on_doubt.
   void set_doubt(bool doubt);

@@ -132,6 +132,7 @@ void MountConsole::attach(MountLife& life, Front& front, KernelMount::DeviceNumb
       MountInsight::Parts{.filesystem = life.filesystem(),
                           .front = front,
                           .node = life.node(),
+                          .jobs = jobs_,
                           .own_name = own_name(),
                           .device = makedev(mount.major, mount.minor),
                           .tell_event = parts_.tell_own_event,
@@ -168,6 +169,7 @@ void MountConsole::note_sight(const std::string& json) {
 }
 
 Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::stop_token stop) {
+  const DiskJobs::Running job(jobs_, command_of(request));
   if (MappedFiles::knows(request)) co_return co_await parts_.maps.run(std::move(request));
   if (command_of(request) == "upgrade" || command_of(request) == "upgrade-result")
     co_return co_await parts_.upgrade(std::move(request));

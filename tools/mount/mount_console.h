@@ -27,6 +27,7 @@
 #include "tools/mount/dead_descriptors.h"
 #include "tools/mount/event_history.h"
 #include "tools/mount/event_hooks.h"
+#include "tools/mount/insight/disk_jobs.h"
 #include "tools/mount/kernel_mount.h"
 #include "tools/mount/mapped_files.h"
 #include "tools/mount/mount_arguments.h"
@@ -108,6 +109,7 @@ class MountConsole {
   Parts parts_;
   EventHooks hooks_;
   EventHistory history_;
+  DiskJobs jobs_{[this] { return parts_.maps.files(); }};
   std::string why_none_;
   std::vector<cluster::PoorLink> poor_links_;
   std::vector<DeadDescriptors> dead_descriptors_;

@@ -46,6 +46,11 @@ describe("the top tables", () => {
     expect(textOf(view)).toContain("my-vm64: it is unreachable");
   });
 
+  it("name the work that sends no requests", () => {
+    const nodes = [{ node: "my-vm1", jobs: ["corral scrub", 7] }];
+    expect(textOf(<TopTables reply={{ nodes }} sorting={sorting} />)).toContain("corral scrub");
+  });
+
   it("follow the chosen order", () => {
     const files = [1, 3, 2].map((rank) => ({ path: `/file${rank}`, wait_percent: rank }));
     const view = <TopTables reply={{ files }} sorting={{ ...sorting, order: "wait_percent" }} />;

@@ -105,7 +105,7 @@ TopCommand::TopCommand(CLI::App& app, int& status) {
   CLI::Option* cluster =
       command->add_flag("-c,--cluster", cluster_, "Show all nodes, with their busiest processes and files");
   command->add_flag("-b,--once", once_, "Print one interval and exit, without clearing the screen");
-  command->add_option("-i,--interval", interval_seconds_, "Sampling interval in seconds")
+  command->add_option("-i,-d,--interval", interval_seconds_, "Sampling interval in seconds")
       ->transform(time_in_seconds())
       ->capture_default_str()
       ->check(CLI::Range(0.1, 3600.0));

@@ -84,10 +84,10 @@ class ActivityTables {
         fmt::format("{:<{}}  REQ/s READ/s WRITE/s  LATENCY    FSYNC  %DISK  %LOCK  %JRNL\n", "NODE", host_columns_),
         {}};
     for (const json& row : json_fields::list(report_, "nodes"))
-      section.entries.push_back(fmt::format("{} {} {:>8} {:>8} {:>6} {:>6} {:>6}\n", host_cell(row, host_columns_),
-                                            throughput_of(row), latency_in(row, "latency_ms"),
-                                            latency_in(row, "fsync_latency_ms"), count_in(row, "disk_percent"),
-                                            count_in(row, "locks_percent"), count_in(row, "journal_percent")));
+      section.entries.push_back(
+          fmt::format("{} {} {:>8} {:>8} {:>6} {:>6} {:>6}\n{}", host_cell(row, host_columns_), throughput_of(row),
+                      latency_in(row, "latency_ms"), latency_in(row, "fsync_latency_ms"), count_in(row, "disk_percent"),
+                      count_in(row, "locks_percent"), count_in(row, "journal_percent"), jobs_of(row)));
     return section;
   }
 
@@ -139,6 +139,13 @@ class ActivityTables {
 
  private:
   std::string detail(const std::string& text) const { return wrapped(text, columns_, 4, 6); }
+
+  std::string jobs_of(const json& node) const {
+    std::vector<std::string> jobs;
+    for (const json& job : json_fields::list(node, "jobs"))
+      if (job.is_string()) jobs.push_back(job);
+    return jobs.empty() ? "" : detail(fmt::format("Not counted: {}", fmt::join(jobs, ", ")));
+  }
 
   static std::string side_in_words(const json& side) {
     return fmt::format("{}: {}", json_fields::text(side, "node"),

@@ -258,14 +258,16 @@ Task<json> sample_activity(const InsightParts& parts, Duration interval, std::st
     co_return json{{"error", fmt::format("{} others are watching it already", kMostWatchers)}};
   const Latencies all_before = Latencies::of(parts.front, false);
   const Latencies syncs_before = Latencies::of(parts.front, true);
+  const DiskJobs::Mark jobs_before = parts.jobs.mark();
   Activity::Sample sample(activity, Activity::Sample::Scope::everything);
   if (!co_await sleep_unless_stopped(parts.executor, interval, std::move(stop))) co_return json::object();
   sample.stop();
-  const json latencies = {{"latency_ms", Latencies::of(parts.front, false).mean_ms_since(all_before)},
-                          {"fsync_latency_ms", Latencies::of(parts.front, true).mean_ms_since(syncs_before)}};
+  const json of_node = {{"latency_ms", Latencies::of(parts.front, false).mean_ms_since(all_before)},
+                        {"fsync_latency_ms", Latencies::of(parts.front, true).mean_ms_since(syncs_before)},
+                        {"jobs", parts.jobs.since(jobs_before)}};
   SampleReport report(parts, sample);
   json reply = co_await report.make();
-  reply["load"].update(latencies);
+  reply["load"].update(of_node);
   co_return reply;
 }
 

@@ -8,6 +8,7 @@
 
 #include "fs/fuse/front.h"
 #include "fs/node/peer_queries.h"
+#include "tools/mount/insight/disk_jobs.h"
 #include "tools/mount/insight/process_finder.h"
 
 namespace corral {
@@ -17,6 +18,7 @@ struct InsightParts {
   Filesystem& filesystem;
   Front& front;
   ClusterNode* node;  ///< null on a single-node mount
+  const DiskJobs& jobs;
   ProcessFinder& processes;
   PeerQueries& queries;
   /// Tells the log, the hooks and the history. `about` has further fields.

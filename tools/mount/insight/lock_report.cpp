@@ -175,19 +175,25 @@ class HolderReport {
     return thread != 0 && !found_ ? json{{"pid", thread}} : json();
   }
 
-  bool waits_for_file(std::uint32_t process, BlockNo inode) const {
+  bool waits_for_file(std::uint32_t process, BlockNo inode, bool or_descendant) const {
     return std::ranges::any_of(waits_, [&](const Activity::LockWait& wait) {
       const ProcessFacts* facts = facts_of(wait.thread);
-      return wait.file_lock && wait.inode == inode && facts != nullptr && facts->process == process;
+      return wait.file_lock && wait.inode == inode && facts != nullptr &&
+             (facts->process == process || (or_descendant && std::ranges::count(facts->ancestors, process) != 0));
     });
   }
 
-  /// The processes that may have inherited a lock.
+  /// The processes that may have inherited a lock. A shell has the file open while its flock(1) is still waiting, so it
+  /// counts only if no other process does.
   std::vector<json> heirs_of(BlockNo inode) const {
     std::vector<json> heirs;
     if (!users_) return heirs;
-    for (const auto& [id, user] : *users_)
-      if (user.files.contains(inode) && !waits_for_file(id, inode)) heirs.push_back(describe_process(user));
+    for (const bool or_descendant : {true, false}) {
+      for (const auto& [id, user] : *users_)
+        if (user.files.contains(inode) && !waits_for_file(id, inode, or_descendant))
+          heirs.push_back(describe_process(user));
+      if (!heirs.empty()) break;
+    }
     return heirs;
   }
 

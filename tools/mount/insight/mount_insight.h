@@ -22,6 +22,7 @@ class MountInsight {
     Filesystem& filesystem;
     Front& front;
     ClusterNode* node;
+    const DiskJobs& jobs;
     std::string own_name;
     dev_t device;  ///< st_dev of the mount's files
     decltype(InsightParts::tell_event) tell_event;

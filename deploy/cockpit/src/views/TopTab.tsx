@@ -50,6 +50,7 @@ const NODES: Columns = [
   share("Disk", "disk_percent"),
   share("Locks", "locks_percent"),
   share("Journal", "journal_percent"),
+  { title: "Not counted", cell: (row) => list(row, "jobs").filter((job) => typeof job === "string") },
 ];
 const MOVING: Columns = [
   { title: "Path", cell: (row) => text(row, "path") || `${text(row, "type")} ${text(row, "number")}` },
