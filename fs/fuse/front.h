@@ -68,7 +68,7 @@ class Front {
   const FrontCounters& counters() const { return context_.counters; }
   Activity& activity() { return context_.activity; }
   const HeldFileLocks& held_file_locks() const { return context_.locks.held(); }
-  /// The reads that have failed with EIO to end a deadlock (docs/guide/consistency.md). The watcher gets a sentence on
+  /// The reads that have failed with EIO to end a deadlock (docs/reference/races.md). The watcher gets a sentence on
   /// each.
   std::uint64_t deadlocks() const { return context_.caches.context().deadlocks; }
   void watch_deadlocks(std::function<void(const std::string&)> watcher) {

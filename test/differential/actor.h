@@ -52,7 +52,7 @@ class Actor {
   void visit();
   void unmap_all();
   void truncate_to(uint64_t size);
-  /// An exception of docs/guide/consistency.md: after a race the server may still wait for the inode lock to lower
+  /// An exception of docs/reference/races.md: after a race the server may still wait for the inode lock to lower
   /// i_size. This waits for that without sending a request, so a server that never does it counts as hung.
   void await_lowering();
   void reopen();

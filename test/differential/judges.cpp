@@ -92,7 +92,7 @@ class OrderSearch {
     return {first, last};
   }
 
-  /// An exception of docs/guide/consistency.md: the reply to an append adds its length to i_size, even if another node
+  /// An exception of docs/reference/races.md: the reply to an append adds its length to i_size, even if another node
   /// has truncated the file during that append. So do the appends that follow before i_size can be lowered.
   bool is_size_before_truncate(const Burst::Observed& one, size_t last) const {
     for (size_t cut = 0; cut < last; ++cut) {
@@ -110,7 +110,7 @@ class OrderSearch {
     return false;
   }
 
-  /// An exception of docs/guide/consistency.md: a direct read may stop at the EOF from before another node's write that
+  /// An exception of docs/reference/races.md: a direct read may stop at the EOF from before another node's write that
   /// has not returned, if a change of the reader's node overlaps that write.
   bool stops_at_former_eof(const Burst::Observed& one, const Observation& observation, size_t state) const {
     for (size_t place = 0; place < state; ++place) {
@@ -128,7 +128,7 @@ class OrderSearch {
     return false;
   }
 
-  /// An exception of docs/guide/consistency.md: a cached read can see a write of its own node that is in the page
+  /// An exception of docs/reference/races.md: a cached read can see a write of its own node that is in the page
   /// cache, but takes effect later.
   std::vector<Change> visible_changes(const Burst::Observed& one, size_t first, size_t last) const {
     std::vector<Change> visible;
@@ -141,7 +141,7 @@ class OrderSearch {
     return visible;
   }
 
-  /// An exception of docs/guide/consistency.md: after a direct read up to the EOF, the kernel reads the rest through
+  /// An exception of docs/reference/races.md: after a direct read up to the EOF, the kernel reads the rest through
   /// the page cache if i_size has grown meanwhile (generic_file_read_iter()).
   bool continues_past_eof(const Burst::Observed& one, size_t state, size_t last) const {
     const Contents& before = states_[state];

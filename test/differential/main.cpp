@@ -33,7 +33,7 @@ Each DIRECTORY is the same directory of one volume, on another node.
   --without LIST     leave out these of {}
   --only LIST        leave out all other kinds
   --with LIST        add rwf-noappend or split-write (a racing buffered write that starts within a page and
-                     crosses its end, or whose source faults). docs/guide/consistency.md names both as exceptions, so they
+                     crosses its end, or whose source faults). docs/reference/races.md names both as exceptions, so they
                      are left out by default
   --files N          test that many files at once, each with the next seed (2)
   --users N          run the processes as root and as N other users of one group, who must be able to write DIRECTORY

@@ -68,7 +68,7 @@ struct Round {
   Clock::time_point deadline;
   SharedMemory<Board> board;
 
-  /// docs/guide/consistency.md: a node that has the file mapped must not shrink it beside another node's write.
+  /// docs/reference/races.md: a node that has the file mapped must not shrink it beside another node's write.
   bool forbids_racing_mappings() const;
   bool is_striped() const { return pattern == Pattern::one_page || pattern == Pattern::image; }
   size_t nodes() const { return options.directories.size(); }

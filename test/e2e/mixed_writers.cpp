@@ -131,7 +131,7 @@ void write_number(const Node& node, Truth& truth, std::size_t writer, Random& ra
 }
 
 /// How each writer opens the file. O_APPEND is set on all of them afterwards, so the second one appends through the
-/// page cache. RWF_APPEND alone would not do (docs/guide/consistency.md).
+/// page cache. RWF_APPEND alone would not do (docs/reference/races.md).
 constexpr std::array<int, kWriters> kAppenders{O_WRONLY | O_APPEND, O_RDWR, O_RDWR | O_APPEND | O_DIRECT};
 
 void append_record(const Node& node, int file, Truth& truth, std::size_t writer, Random& random) {

@@ -217,7 +217,7 @@ class Log {
   }
 
   /// Changes and direct reads race. RWF_APPEND, stat and cached reads go by i_size, which is exact only while no change
-  /// is in flight (docs/guide/consistency.md). The differential tester judges them in races.
+  /// is in flight (docs/reference/races.md). The differential tester judges them in races.
   static inline std::shared_mutex changes_;
   LifeId node_;
   std::string path_;

@@ -35,7 +35,7 @@ def describe(path: str) -> object:
 
 
 def rename(old: str, new: str) -> None:
-    """docs/guide/consistency.md: within rename(2) the kernel cannot follow a directory that another node has moved."""
+    """docs/reference/races.md: within rename(2) the kernel cannot follow a directory that another node has moved."""
     try:
         os.rename(old, new)
     except OSError as error:

@@ -335,7 +335,7 @@ class Endings(cluster.ClusterTest):
                 brake.terminate()
 
     def test_killing_the_reader_ends_the_remaining_deadlock(self):
-        # docs/guide/consistency.md: a truncate with a dirty mapping, beside another node's writer and cached reader.
+        # docs/reference/races.md: a truncate with a dirty mapping, beside another node's writer and cached reader.
         one, two = self.mount_all()
         write(one.path("log"), RECORD)
         poller = self.start(POLLER, one.path("log"))

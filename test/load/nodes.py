@@ -372,7 +372,7 @@ class Files(Load):
                 except FileNotFoundError:
                     continue
                 except OSError as error:
-                    # Another node has moved the tree. docs/guide/consistency.md gives the remedy.
+                    # Another node has moved the tree. docs/reference/races.md gives the remedy.
                     if error.errno != errno.ESTALE:
                         raise
                     with contextlib.suppress(FileNotFoundError):

@@ -14,7 +14,7 @@ constexpr Duration kLongestDeadlock = std::chrono::seconds(10);
 constexpr Duration kProbePatience = std::chrono::seconds(2);
 /// For speed only: how long an eviction waits for the readers' next READs before it is repeated.
 constexpr Duration kLongestGathering = std::chrono::milliseconds(20);
-/// How long i_size waits for a reader that may be about to copy a page's padding (docs/guide/consistency.md).
+/// How long i_size waits for a reader that may be about to copy a page's padding (docs/reference/races.md).
 constexpr Duration kLongestReader = std::chrono::seconds(1);
 constexpr Duration kEnoughCpuTime = std::chrono::milliseconds(5);
 /// After this time a page counts as dirty, and a truncate does without the other nodes' pins (shrinks.h).

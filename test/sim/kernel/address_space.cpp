@@ -120,7 +120,7 @@ Task<void> AddressSpace::read_ahead(Thread& thread, FileRef file, std::uint64_t 
   inode_.connection.submit(std::move(call));
 }
 
-/// docs/guide/consistency.md: a reader that stalls from before a shrink into the next growth can leave zeros in view.
+/// docs/reference/races.md: a reader that stalls from before a shrink into the next growth can leave zeros in view.
 bool AddressSpace::may_be_growing() const {
   const auto is_servers = [](const auto& living) { return living.second->origin != Thread::Origin::application; };
   return inode_.is_locked() || std::ranges::any_of(inode_.threads.living, is_servers);

@@ -110,7 +110,7 @@ Task<void> Application::change() {
   if (kind == Calls::fallocates) return fallocate();
   if (kind == Calls::truncates || (is_full && shared_.uses(Calls::truncates) && random_.chance(1, 2)))
     return truncate(random_.below(std::min(shared_.oracle.greatest_size() + 6, kMostCells)));
-  // docs/guide/consistency.md: the server cannot tell a racing RWF_APPEND from a write at that offset.
+  // docs/reference/races.md: the server cannot tell a racing RWF_APPEND from a write at that offset.
   return write(has_flag(O_APPEND) || (kind == Calls::appends && !shared_.writers_race));
 }
 
@@ -139,7 +139,7 @@ Task<void> Application::write(bool appends) {
   shared_.oracle.end(id);
   shared_.excluding_stores -= excludes;
   if (!position) co_return complain("fails: " + position.error().describe());
-  // docs/guide/consistency.md: the reply cannot say where a racing append went.
+  // docs/reference/races.md: the reply cannot say where a racing append went.
   if (appends && !shared_.writers_race && !observation.size(*position / kCellBytes))
     complain(fmt::format("leaves the position at {}, but {}", *position / kCellBytes, observation.describe()));
 }
@@ -228,7 +228,7 @@ Task<void> Application::look() {
   return read(at, random_.between(1, kMostCells), kind);
 }
 
-/// docs/guide/consistency.md: a READ fails after ten seconds if it is deadlocked with a local write and another node's
+/// docs/reference/races.md: a READ fails after ten seconds if it is deadlocked with a local write and another node's
 /// truncate. The READs that take its place fail sooner.
 bool Application::may_have_ended_deadlock() const {
   const bool is_truncated_elsewhere = shared_.truncaters.size() > shared_.truncaters.count(kernel_.threads.host);

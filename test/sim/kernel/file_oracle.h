@@ -72,7 +72,7 @@ class FileOracle {
   };
 
   /// From now on, once two changes overlap, i_size may be any size that the file has had since. That holds until the
-  /// next call, and does not excuse an atomic read. It is for pattern C (docs/guide/consistency.md).
+  /// next call, and does not excuse an atomic read. It is for pattern C (docs/reference/races.md).
   void allow_lag(bool allowed);
   bool lags() const { return lags_; }
   bool is_certain() const { return states_.size() == 1; }

@@ -108,7 +108,7 @@ KernelSimulation::KernelSimulation(const SimulationOptions& options, std::uint32
 
 Pace KernelSimulation::draw_pace(bool may_starve) {
   if (rotates_log()) return {.slow_reader = may_starve};
-  // docs/guide/consistency.md: a stall of half a second can deadlock these calls.
+  // docs/reference/races.md: a stall of half a second can deadlock these calls.
   if (cuts_page()) return {.stalls_per_mille = stalls_per_mille_, .longest_stall = std::chrono::milliseconds(50)};
   return {.stalls_per_mille = may_starve && random_.chance(1, 2) ? 250 : stalls_per_mille_};
 }
