@@ -47,6 +47,7 @@ ROWS = {
     "corral dump rgrps": [("beside", "DEVICE")],
     "corral dump superblock": [("beside", "DEVICE")],
     "corral events": [("mount",)],
+    "corral extents": [("mount",)],
     "corral fence ack": [("beside", "-y", "DEVICE", "nobody")],
     "corral fence clear": [("beside", "--stale", "DEVICE")],
     "corral fence node": [("beside", "DEVICE", "nobody")],

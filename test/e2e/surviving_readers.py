@@ -69,7 +69,8 @@ class Resized(ClusterTest):
 
         def waits():
             place = read(f"/proc/self/task/{caller[0]}/stack") if caller else b""
-            return any(function in place for function in (b"fuse_", b"rwsem_down"))
+            # A tail call can leave no FUSE function on the stack of a reader that waits for its page.
+            return any(function in place for function in (b"fuse_", b"rwsem_down", b"folio_wait_bit"))
 
         result = threads.submit(run)
         wait_until(lambda: result.done() or waits(), f"{call.__name__} waits")
