@@ -461,3 +461,24 @@ TEST_CASE("no node is asked for the locks of what it has freed", "[coherence]") 
   cluster.unmount_all();
   cluster.check_volume();
 }
+
+TEST_CASE("a deleted file's quota is released in whatever order the nodes merge their changes", "[coherence]") {
+  MountedCluster cluster(2, run_seed());
+  const BlockNo root = cluster.root();
+  const auto quota = [&](std::uint32_t node) -> QuotaTable& {
+    return cluster.nodes[node]->filesystem->allocator().quota();
+  };
+  const BlockNo file = cluster.must(create(cluster[0], root, "spooled", regular()));
+  cluster.must(quota(0).sync());
+  const std::vector<QuotaRecord> before = cluster.must(quota(0).records());
+  REQUIRE_FALSE(before.empty());
+  cluster.must(write(cluster[0], file, 0, std::string(400'000, 'x')));
+  REQUIRE(cluster.must(find(cluster[1], root, "spooled")) == file);
+  AttributeChange truncation;
+  truncation.size_bytes = 0;
+  cluster.must(cluster[1].attributes.set(file, truncation, kRoot));
+  cluster.must(quota(1).sync());
+  cluster.must(quota(0).sync());
+  for (const QuotaRecord& record : before)
+    CHECK(cluster.must(quota(0).figures({record.kind, record.id})).used == record.figures.used);
+}

@@ -132,7 +132,8 @@ std::string QuotaCommand::text(const json& answer) {
   }
   if (is_miscounted)
     text +=
-        "Some usage is negative, because files were written without quotas: unmount the volume everywhere, and run "
+        "Some usage is negative. If that lasts for more than a minute, files were written without quotas: unmount the "
+        "volume everywhere, and run "
         "corral quota check -y DEVICE\n";
   return text;
 }
