@@ -156,6 +156,9 @@ void Continuity::inherit(Filesystem& filesystem, const SavedFront& saved) {
     if (const InodeRef inode = filesystem.inodes().find(address))
       (context_.caches.shared() ? inode->free_wanted : inode->unlinked) = true;
   context_.caches.attach(filesystem);
+  if (!context_.caches.shared()) return;
+  for (const BlockNo address : saved.unlinked)
+    context_.caches.prune(address);
 }
 
 Result<> Continuity::resume() {

@@ -7,6 +7,9 @@
 namespace corral {
 
 namespace {
+constexpr Duration kFirstPrunePause = std::chrono::seconds(1);
+constexpr Duration kLongestPrunePause = std::chrono::seconds(30);
+
 /// "For good", without coming near the kernel's limits.
 constexpr std::uint64_t kForeverSeconds = 10ull * 365 * 24 * 3600;
 /// For speed only: after this time a GETATTR is replied to without i_size being settled, and is not cached.
@@ -46,7 +49,7 @@ void KernelCaches::listen(bool listening) {
   glocks.on_free_wanted = nullptr;
   glocks.on_idle = nullptr;
   glocks.has_dirtiable_pages = nullptr;
-  if (!listening) return;
+  if (!listening) return pruned_.clear();
   glocks.on_invalidate = [this](Glock& glock, GlockMode to) { return count_demotion(glock, to); };
   glocks.on_free_wanted = [this](BlockNo inode) { prune(inode); };
   glocks.on_idle = [this](BlockNo inode) { return evict_idle(inode); };
@@ -205,6 +208,32 @@ void KernelCaches::prune(BlockNo inode) {
   const InodeRef known = context_.filesystem->inodes().find(inode);
   if (known == nullptr || known->opens != 0 || known->lookups == 0 || context_.cut_off) return;
   context_.spawn(context_.control.prune(context_.numbers.to_node(inode)));
+  if (!known->free_wanted || !context_.recent_kernel) return;
+  pruned_.try_emplace(inode, Repetition{context_.executor.recent() + kFirstPrunePause, kFirstPrunePause});
+  if (repeating_.running() == 0) repeating_.spawn(repeat_prunes());
+}
+
+/// The kernel skips a dentry that is in use (d_prune_aliases()), and sends nothing when that use ends. The user may be
+/// an O_PATH descriptor, or even the close(2) that has sent RELEASE, because __fput() drops the dentry after that.
+Task<void> KernelCaches::repeat_prunes() {
+  while (!pruned_.empty()) {
+    co_await context_.executor.sleep_for(kFirstPrunePause);
+    const Time now = context_.executor.now();
+    for (auto at = pruned_.begin(); at != pruned_.end();) {
+      auto& [inode, repetition] = *at;
+      const Inode* known = context_.filesystem->inodes().peek(inode);
+      if (known == nullptr || !known->free_wanted || known->lookups == 0) {
+        at = pruned_.erase(at);
+        continue;
+      }
+      if (now >= repetition.due) {
+        repetition.pause = std::min(2 * repetition.pause, kLongestPrunePause);
+        repetition.due = now + repetition.pause;
+        prune(inode);
+      }
+      ++at;
+    }
+  }
 }
 
 /// Before Linux 6.18 the kernel can only evict all unused inodes, with their pages. One such eviction serves a sweep.

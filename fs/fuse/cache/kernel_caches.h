@@ -108,6 +108,7 @@ class KernelCaches final : public PeerListener {
  private:
   void listen(bool listening);
   KnownToKernel* find(BlockNo inode) const;
+  Task<void> repeat_prunes();
   bool evict_idle(BlockNo inode);
   bool tell_size(Attributes& attributes);
   std::uint64_t timeout(BlockNo inode);
@@ -129,6 +130,12 @@ class KernelCaches final : public PeerListener {
   std::optional<Time> evicted_all_at_;
   std::uint32_t dropping_all_ = 0;
   std::uint32_t demotions_ = 0;  ///< calls of before_demotion() that have not returned
+  struct Repetition {
+    Time due;
+    Duration pause;
+  };
+  std::map<BlockNo, Repetition> pruned_;  ///< deleted inodes that the kernel has not forgotten yet
+  Scope repeating_{context_.executor};
 };
 
 }  // namespace corral
