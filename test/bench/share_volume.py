@@ -35,14 +35,46 @@ def show_again(server):
     return running
 
 
+def traffic():
+    """The time, the packets that this node has sent, and its disk reads, writes and flushes."""
+    with open("/sys/class/net/vec0/statistics/tx_packets") as packets, open("/sys/block/ubda/stat") as disk:
+        fields = [int(word) for word in disk.read().split()]
+        return time.monotonic(), int(packets.read()), fields[0] + fields[4] + fields[15]
+
+
+def settle():
+    """Writes what is cached, so that each phase pays for its own changes."""
+    subprocess.run(["sync", "."], check=True)
+    subprocess.run(["sync", "-f", "."], check=True)
+
+
 def together(metric, users, work):
     """What `work` counts on the first `users` nodes, while the others wait; each counts its own."""
+    settle()
     barrier(f"{metric} begins")
+    before = traffic()
     if NODE <= users:
-        start = time.monotonic()
         count = work()
-        print(f"{metric} {count / (time.monotonic() - start):.1f}", flush=True)
+        print(f"{metric} {count / (time.monotonic() - before[0]):.1f}\n{metric}_operations {count}", flush=True)
+        settle()
     barrier(f"{metric} ends")
+    for name, now, then in zip(("seconds", "packets", "commands"), traffic(), before):
+        print(f"{metric}_{name} {now - then:.3f}", flush=True)
+
+
+def idle():
+    time.sleep(5)
+    return 0
+
+
+def cached_reads(folder, passes):
+    def work():
+        names = os.listdir(folder)
+        for name in names * passes:
+            with open(f"{folder}/{name}", "rb", buffering=0) as file:
+                file.read(4096)
+        return len(names) * passes
+    return work
 
 
 def creates(folder, files):
@@ -101,12 +133,11 @@ def listing(folder, seconds):
 
 def locks(program, seconds):
     """In place of counting: the program says how often it took a lock."""
-    barrier("locks begin")
-    if NODE <= 2:
+    def work():
         done = subprocess.run([program, "ping_pong", "fcntl", "locked", str(seconds), "2"], check=True,
                               stdout=subprocess.PIPE, text=True)
-        print(f"fcntl_locks_2_nodes {float(done.stdout.split()[0]):.1f}", flush=True)
-    barrier("locks end")
+        return round(float(done.stdout.split()[0]) * seconds)
+    return work
 
 
 def measure(lock_workload, files, seconds):
@@ -118,13 +149,19 @@ def measure(lock_workload, files, seconds):
         for name in ("log", "bounced", "locked"):
             with open(name, "wb") as file:
                 file.write(bytes(8))
+    barrier("prepared")
+    os.mkdir(f"own{NODE}")
+    together("idle", NODES, idle)
+    together("creates_apart", NODES, creates(f"own{NODE}", files))
+    together("first_reads", 2, cached_reads("listed", 1))
+    together("cached_reads", 2, cached_reads("listed", 3))
     together("creates_1_node", 1, creates("alone", files))
     together("creates_2_nodes", 2, creates("two", files))
     together("creates_3_nodes", 3, creates("three", files))
     together("appends_2_nodes", 2, appends("log", files))
     together("write_bounces_2_nodes", 2, bounces("bounced", seconds))
     together("listing_while_changed", 2, listing("listed", seconds))
-    locks(lock_workload, seconds)
+    together("fcntl_locks_2_nodes", 2, locks(lock_workload, seconds))
 
 
 def main():
