@@ -17,7 +17,9 @@ std::string escape(std::string_view text, std::string_view also) {
   for (auto at = text.begin(); at != text.end();) {
     const auto begin = at;
     const utf::code_point point = utf::utf_traits<char>::decode(at, text.end());
-    const bool control = point < 0x20 || (point >= 0x7f && point < 0xa0);
+    // The embeddings, overrides and isolates of Unicode's bidirectional algorithm would reorder the rest of the line.
+    const bool reorders = (point >= 0x202a && point <= 0x202e) || (point >= 0x2066 && point <= 0x2069);
+    const bool control = point < 0x20 || (point >= 0x7f && point < 0xa0) || reorders;
     if (is_character(point) && !control && !also.contains(*begin)) {
       result.append(begin, at);
       continue;

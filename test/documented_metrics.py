@@ -30,7 +30,7 @@ FAULTS = {
     "CorralLeaseExpired": [("corral_serving", 0)],
     "CorralStalled": [("corral_stalls", 2), ("corral_nodes_not_recovered", 1)],
     "CorralNodeAbsent": [("corral_nodes_absent", 1)],
-    "CorralNodeRejoined": [("corral_rejoins_total", 1)],
+    "CorralNodeRejoined": [("corral_last_rejoin_timestamp_seconds", 600)],
     "CorralLostChanges": [("corral_lost_files", 3)],
     "CorralSpaceLow": [("corral_space_low", 1)],
     "CorralContention": [("corral_contended_files", 2)],

@@ -25,6 +25,7 @@ Task<bool> is_to_be_had(Executor& executor, Glock& glock) {
   Scope asking(executor);  // asks no more when it goes
   asking.spawn(have(glock, had));
   const Time latest = executor.now() + kLongestToHave;
+  const WaitScope waiting(WaitKind::locks);
   while (!had.is_set() && executor.now() < latest && !CancellationToken::is_cancelled())
     static_cast<void>(co_await had.wait_until(std::min(latest, executor.now() + kBetweenLooks)));
   co_return had.is_set();

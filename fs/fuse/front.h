@@ -67,6 +67,7 @@ class Front {
 
   const FrontCounters& counters() const { return context_.counters; }
   Activity& activity() { return context_.activity; }
+  bool serves_file_locks() const { return context_.locks.served(); }
   const HeldFileLocks& held_file_locks() const { return context_.locks.held(); }
   /// The reads that have failed with EIO to end a deadlock (docs/reference/races.md). The watcher gets a sentence on
   /// each.

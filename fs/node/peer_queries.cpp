@@ -45,13 +45,14 @@ bool PeerQueries::is_older(Member peer) const {
 }
 
 bool PeerQueries::send(Member to, const json& message) {
-  if (to == self()) {
-    handle(to, message);
-    return true;
-  }
   if (is_older(to)) return false;
   const std::string text = json_fields::dump(message);
   const auto bytes = std::as_bytes(std::span(text));
+  // This node parses the text too, because that changes the types of numbers.
+  if (to == self()) {
+    received(to, bytes);
+    return true;
+  }
   return bytes.size() <= kLinkMessageBytesMax &&
          node_->link().send(to, LinkChannel::queries, {bytes.begin(), bytes.end()});
 }

@@ -22,6 +22,8 @@ TEST_CASE("an escaped text has no control characters, and can be escaped again")
   const std::string once = corral::escaped("\"größer\" \\ \x1b[2J\n\xe4\xc2\x9b");
   CHECK(once == R"("größer" \ \x1b[2J\x0a\xe4\xc2\x9b)");
   CHECK(corral::escaped(once) == once);
+  const std::string right_to_left_override{'\xe2', '\x80', '\xae'};
+  CHECK(corral::escaped(right_to_left_override) == R"(\xe2\x80\xae)");
   CHECK(corral::is_utf8("größer\n"));
   CHECK_FALSE(corral::is_utf8("gr\xf6"));
 }

@@ -37,6 +37,14 @@ path = sys.argv[2]
 HOG = "file = os.open(path, os.O_WRONLY | os.O_CREAT)\nwhile True: os.pwrite(file, bytes(1 << 22), 0); os.fsync(file)"
 COMMITTER = "file = open(path, 'wb', 0)\nwhile True: file.write(b'x'); os.fsync(file); time.sleep(.05)"
 APPENDER = "while True: open(path, 'ab').write(b'line\\n')"
+SCATTERER = "import random\nwhile True: open(f'{path}/{random.randrange(2000)}', 'ab').write(b'line\\n')"
+SQLITE = """
+import sqlite3
+database = sqlite3.connect(path, timeout=600, isolation_level=None)
+database.execute('BEGIN EXCLUSIVE')
+print(flush=True)
+time.sleep(600)
+"""
 CREATOR = "while True: open(path, 'w').close(); os.unlink(path)"
 READER = "file = os.open(path, os.O_RDWR)\nwhile True: mmap.mmap(file, 0)[0]; time.sleep(.002)"
 ATIME = "while True: open(path, 'rb').read(); time.sleep(.002)"
@@ -162,6 +170,13 @@ class Load(IncidentTest):
                          ("node-2", shell.pid, "sh", "cp"))
         self.assertGreater(busiest["written_bytes_per_s"], MIB)
 
+    def test_own_node_samples_the_whole_interval(self):
+        self.two.umount()
+        self.three.umount()
+        begun = time.monotonic()
+        self.top("-i", "1.5")
+        self.assertGreater(time.monotonic() - begun, 1.5)
+
     def test_scrub(self):
         self.start("sh", "-c", 'while "$0" scrub --data "$1"; do :; done', tool("corral"), self.three.root,
                    stdout=subprocess.DEVNULL)
@@ -211,6 +226,15 @@ class Load(IncidentTest):
 
 
 class Contention(IncidentTest):
+    def test_many_files(self):
+        os.mkdir(self.two.path("sessions"))
+        for number in range(2000):
+            write(self.two.path("sessions", str(number)), b"")
+        for node in (self.two, self.three):
+            self.script("php-fpm", SCATTERER, node.path("sessions"))
+        self.assertEqual(self.cause_of("/sessions/*")["cause"], "shared-files")
+        wait_until(lambda: "/sessions/*" in [event["path"] for event in self.events("contention")], "the event", 120)
+
     def test_two_writers(self):
         os.mkdir(self.two.path("logs"))
         writers = {node.name: self.script("php-fpm", APPENDER, node.path("logs", "app.log")).pid
@@ -266,6 +290,18 @@ class Locks(IncidentTest):
         wait_until(lambda: status(self.two.root)[1]["mount"]["waiting"], "status lists the waiter")
         self.assertIn(f"the lock on /cron.lock is held by {named}", corral("status", "--local", self.two.root))
         self.assertIn("corral locks --cluster", corral("locks", self.two.root))
+
+    def test_sqlite_is_locked(self):
+        """SQLite never blocks in fcntl(2). It asks again after a pause."""
+        holder = self.script("migration", SQLITE, self.three.path("app.db"), stdout=subprocess.PIPE)
+        holder.stdout.readline()
+        waiter = self.script("webshop", SQLITE, self.two.path("app.db"), stdout=subprocess.PIPE)
+        (wait,) = self.waits(1)
+        self.assertEqual((wait["process"]["pid"], wait["path"], wait["retries"]), (waiter.pid, "/app.db", True))
+        self.assertEqual({(one["node"], one["process"]["pid"]) for one in wait["holders"]}, {("node-3", holder.pid)})
+        holder.kill()
+        waiter.stdout.readline()
+        self.waits(0)
 
     def test_shells_of_one_node(self):
         """The second shell has the file open too, but holds nothing."""
@@ -323,6 +359,29 @@ class Locks(IncidentTest):
 
 
 class Alarms(IncidentTest):
+    def deleted(self, *options):
+        """On an overloaded host the command keeps its two seconds, and says what it has left out."""
+        said = []
+
+        def is_complete():
+            said.append(corral("df", "--deleted", *options, self.idle.root))
+            return not re.search(r'took too long|"searched": ?false|not replied in time', said[-1])
+        wait_until(is_complete, "the command searches all processes")
+        return said[-1]
+
+    def test_space_of_a_path_descriptor(self):
+        """The kernel sends no request when such a descriptor is closed."""
+        if tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])) < (6, 18):
+            self.skipTest("this kernel cannot evict a single inode")
+        write(self.three.path("old"), bytes(MIB))
+        descriptor = os.open(self.three.path("old"), os.O_PATH)
+        try:
+            os.unlink(self.two.path("old"))
+            wait_until(lambda: "node-3" in self.deleted(), "the file is listed")
+        finally:
+            os.close(descriptor)
+        wait_until(lambda: not json.loads(self.deleted("--json"))["deleted"], "the file is freed", 90)
+
     def test_full_volume(self):
         self.assertEqual(self.metrics()["corral_space_low"], 0)
         size = int(self.metrics()["corral_free_bytes"]) - 20 * MIB
@@ -332,16 +391,16 @@ class Alarms(IncidentTest):
         os.unlink(self.two.path("debug.log"))
         wait_until(lambda: self.events("space-low"), "the idle node reports the event")
         self.assertIn("the volume is nearly full; see corral df --deleted", corral("status", self.idle.root))
-        self.assertRegex(corral("df", "--deleted", self.idle.root), rf"/debug.log\n +node-3: sleep \(PID {holder.pid},")
+        self.assertRegex(self.deleted(), rf"/debug.log\n +node-3: sleep \(PID {holder.pid},")
         self.assertEqual(self.metrics()["corral_space_low"], 1)
         for _ in range(2):
-            (deleted,) = report("df", "--deleted", self.idle.root)["deleted"]
+            (deleted,) = json.loads(self.deleted("--json"))["deleted"]
             self.assertEqual((deleted["path"], deleted["nodes"][0]["processes"][0]["pid"]), ("/debug.log", holder.pid))
             self.assertGreaterEqual(deleted["bytes"], size)
             corral("upgrade", self.three.root)
         self.stop_all()
+        wait_until(lambda: not report("df", "--deleted", self.idle.root)["deleted"], "the file is freed")
         wait_until(lambda: self.events("space-ok"), "the space is free again")
-        self.assertEqual(report("df", "--deleted", self.idle.root)["deleted"], [])
 
     def test_writer_that_has_left(self):
         with open(self.three.path("large"), "wb") as file:

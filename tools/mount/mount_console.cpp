@@ -93,6 +93,7 @@ void MountConsole::complete_status(nlohmann::json& status) const {
   parts_.services.add_to(status);
   insight_->add_to_status(status);
   status["rejoins"] = rejoins_;
+  status["last_rejoin_seconds"] = last_rejoin_seconds_;
   status["lost_changes"] = summarize_losses(parts_.front->continuity().losses());
   status["dead_descriptors"] = list_remaining(dead_descriptors_, parts_.front->continuity().lost_handles());
   status["release"] = cluster::release_version();
@@ -155,7 +156,10 @@ Task<void> MountConsole::detach() {
 }
 
 void MountConsole::tell_event(std::string event, std::string json) {
-  if (event == "rejoined") ++rejoins_;
+  if (event == "rejoined") {
+    ++rejoins_;
+    last_rejoin_seconds_ = parts_.loop.clock().wall().seconds;
+  }
   note_sight(json);
   hooks_.run(std::move(event), std::move(json));
 }

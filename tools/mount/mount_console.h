@@ -119,6 +119,7 @@ class MountConsole {
   std::unique_ptr<MountInsight> insight_;    ///< likewise
   std::string node_name_;                    ///< of the last incarnation
   std::uint64_t rejoins_ = 0;
+  std::int64_t last_rejoin_seconds_ = 0;  ///< since the epoch
   AbsenceBeacon beacon_;
   std::unique_ptr<ControlSocket> control_;
   std::unique_ptr<MetricsEndpoint> metrics_;

@@ -164,6 +164,10 @@ void add_cluster(std::string& out, const json& status) {
   }
   if (status.contains("frozen"))
     add_gauge(out, "corral_frozen", "1 while the volume is frozen", status.at("frozen").is_object() ? 1 : 0);
+  // After a crash the count of rejoins begins again, so a scrape may never see it rise.
+  if (status.contains("last_rejoin_seconds"))
+    add_gauge(out, "corral_last_rejoin_timestamp_seconds", "The Unix time of this node's last rejoin, or 0",
+              status.value("last_rejoin_seconds", std::int64_t{0}));
   const json::json_pointer members("/cluster/members");
   if (!status.contains(members)) return;
   std::set<std::string> releases;

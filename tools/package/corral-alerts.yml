@@ -42,7 +42,7 @@ groups:
           summary: "A node of {{ $labels.lock_table }} has failed and not rejoined."
           runbook: troubleshooting.md#a-node-does-not-rejoin
       - alert: CorralNodeRejoined
-        expr: increase(corral_rejoins_total[1h]) > 0
+        expr: (corral_last_rejoin_timestamp_seconds > 0) > time() - 3600
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} was fenced or has crashed within the last hour."

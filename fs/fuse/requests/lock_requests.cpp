@@ -85,6 +85,7 @@ Task<Result<>> LockRequests::lock(const Request& request, BlockNo inode, bool wa
   std::optional<Waiting> waiting;
   if (wait) waiting.emplace(*this, request.header());
   Result<> done = co_await locks_->set(inode, wanted, waiting ? &*waiting : nullptr);
+  if (on_attempt && (done || done.error().code() == EAGAIN)) on_attempt(inode, wanted, request.header().pid, !done);
   if (done && record) owners_.add(inode, handle, wanted.owner);
   if (done)
     held_.set(inode, wanted);

@@ -71,6 +71,8 @@ class LockRequests {
 
   /// Awaited after a lock is granted and before the reply.
   std::function<Task<void>(BlockNo inode)> on_granted;
+  /// Called when a lock is granted, or is refused because of a conflict.
+  std::function<void(BlockNo inode, const FileLock& wanted, std::uint32_t thread, bool is_refused)> on_attempt;
 
   /// SETLK, and with `wait` SETLKW.
   Task<void> set(Request request, BlockNo inode, bool wait);

@@ -59,6 +59,7 @@ RequestContext::RequestContext(Executor& the_executor, std::shared_ptr<const Ker
       caches(executor, channel, control, references, ledger, the_filesystem, volume),
       locks(ledger),
       survivors(locks, ledger, log) {
+  locks.on_attempt = std::bind_front(&Activity::note_lock_attempt, &activity);
   references.on_forgotten = [this](BlockNo inode) {
     caches.forget(inode);
     lost_handles.forget(inode);

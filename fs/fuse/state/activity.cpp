@@ -10,6 +10,10 @@ constexpr Duration kBetweenThreadReads = std::chrono::milliseconds(1);
 constexpr std::uint64_t kThreadReadsAtOnce = 100;
 /// A shorter wait for a glock that has not moved is the lock manager's ordinary work.
 constexpr Duration kLeastLostTime = std::chrono::microseconds(200);
+constexpr std::size_t kMostRefusals = 1024;
+/// Standbys ask for their lock as seldom as every ten seconds.
+constexpr Duration kLongestRetryPause = std::chrono::seconds(15);
+constexpr Duration kLateRetry = std::chrono::seconds(1);
 
 bool is_of_file_or_group(GlockName name) {
   return name.type == GlockType::inode || name.type == GlockType::data || name.type == GlockType::resource_group;
@@ -135,6 +139,31 @@ void Activity::changed(std::uint64_t inode, Change change) {
       ++(change == Change::contents ? moves->changes : moves->access_times);
 }
 
+bool Activity::Refusals::continue_at(Time now) const {
+  return last != first && now - last <= 2 * pause + kLateRetry;
+}
+
+void Activity::note_lock_attempt(BlockNo inode, const FileLock& wanted, std::uint32_t thread, bool is_refused) {
+  const auto key = std::tuple(inode, wanted.kind, wanted.owner, wanted.first);
+  const auto known = refusals_.find(key);
+  if (!is_refused) {
+    // A read lock may be granted while the owner's write lock is still refused.
+    if (known != refusals_.end() && (wanted.mode == FileLockMode::write || known->second.wanted.mode == wanted.mode))
+      refusals_.erase(known);
+    return;
+  }
+  const Time now = executor_.now();
+  if (known != refusals_.end() && known->second.thread == thread && now - known->second.last <= kLongestRetryPause) {
+    known->second = {wanted, thread, known->second.first, now, now - known->second.last};
+    return;
+  }
+  if (now >= next_refusal_sweep_) {
+    std::erase_if(refusals_, [now](const auto& entry) { return now - entry.second.last > kLongestRetryPause; });
+    next_refusal_sweep_ = now + kLateRetry;
+  }
+  if (refusals_.size() < kMostRefusals) refusals_.insert_or_assign(key, Refusals{wanted, thread, now, now});
+}
+
 std::vector<Activity::LockWait> Activity::lock_waits(std::size_t most, std::size_t& left_out) const {
   std::vector<LockWait> found;
   const Time now = executor_.now();
@@ -150,6 +179,14 @@ std::vector<Activity::LockWait> Activity::lock_waits(std::size_t most, std::size
     const std::optional<FileLock> file_lock = glock.empty() ? request.wanted_ : std::nullopt;
     found.push_back({request.unique_, request.thread_, request.opcode_, request.inode_, now - request.begun_,
                      std::move(glock), file_lock});
+  }
+  for (const auto& [key, refusals] : refusals_) {
+    if (!refusals.continue_at(now)) continue;
+    if (found.size() == most)
+      ++left_out;
+    else
+      found.push_back(
+          {0, refusals.thread, FUSE_SETLK, std::get<BlockNo>(key), now - refusals.first, {}, refusals.wanted, true});
   }
   return found;
 }

@@ -5,8 +5,10 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <optional>
 #include <string>
+#include <tuple>
 #include <vector>
 
 #include <boost/intrusive/list.hpp>
@@ -158,16 +160,32 @@ class Activity final : public GlockObserver {
     BlockNo inode;
     Duration since;
     std::string glock;                  ///< CancellationToken::waits_for()
-    std::optional<FileLock> file_lock;  ///< of a SETLKW
+    std::optional<FileLock> file_lock;  ///< of a SETLKW, or of the refused SETLK
+    bool retries = false;               ///< no request is waiting, but the process keeps asking
   };
-  /// The oldest requests that wait for locks or other nodes. `left_out` counts the rest.
+  /// The oldest requests that wait for locks or other nodes, and then the retried ones. `left_out` counts the rest.
   std::vector<LockWait> lock_waits(std::size_t most, std::size_t& left_out) const;
+
+  /// Notes the result of a request for a file lock. SQLite and many others wait by asking again and again.
+  void note_lock_attempt(BlockNo inode, const FileLock& wanted, std::uint32_t thread, bool is_refused);
 
   void handed_over(GlockName name, GlockMode from, std::uint32_t thread) override;
   void waited(GlockName name, Duration time, std::uint32_t thread) override;
   void changed(std::uint64_t inode, Change change) override;
 
  private:
+  /// The refusals of one lock to one owner, without a grant or a long pause between them.
+  struct Refusals {
+    FileLock wanted;
+    std::uint32_t thread;
+    Time first;
+    Time last;
+    Duration pause{};  ///< before the last one
+
+    /// The process has probably given up when it is overdue.
+    bool continue_at(Time now) const;
+  };
+
   void add_to(Sample& sample, std::uint32_t thread, BlockNo inode, const RequestLoad& load);
   void take_waits(Tracked& request);
   SeenName name_of(BlockNo inode) const;
@@ -179,6 +197,9 @@ class Activity final : public GlockObserver {
   std::vector<Sample*> samples_;
   std::vector<Sample*> full_samples_;  ///< those of Scope::everything
   WaitTimes waits_;
+  /// By inode, kind, owner and first byte.
+  std::map<std::tuple<BlockNo, FileLockKind, std::uint64_t, std::uint64_t>, Refusals> refusals_;
+  Time next_refusal_sweep_{};
 };
 
 }  // namespace corral

@@ -46,7 +46,7 @@ TEST_CASE("a file is called only read if every node says so") {
   CHECK(contended["advice"] == "It is only read, but opened with O_RDWR on n0: open it with O_RDONLY.");
   CHECK(contended["path"] == "/db/table");
   CHECK(contended["hand_overs_per_s"] == 20);
-  CHECK(join_activity({one, two, hung(2)})["contended"][0]["cause"] == "");
+  CHECK(join_activity({one, two, hung(2)})["contended"][0]["cause"].get<std::string>().empty());
   // The file is not among the third node's worst.
   CHECK(join_activity({one, two, replied(2, {{"changed", {7}}})})["contended"][0]["cause"] == "remote-readers");
 }
@@ -85,6 +85,8 @@ TEST_CASE("the master names a holder that does not reply") {
   CHECK(holder_in_words(join_locks(wanted, {waiter, master, hung(2)})["waits"][0]["holders"][0]) ==
         "node n2, a process (PID 99), but it hangs");
   CHECK(join_locks(wanted, {waiter, hung(1)})["waits"][0]["reason"] == "node n1 masters the lock, but it hangs");
+  CHECK(join_locks(wanted, {waiter, hung(2)})["waits"][0]["reason"] ==
+        "the nodes that have replied do not hold it, which leaves n2");
 }
 
 TEST_CASE("a cgroup's path gives the unit and the container") {

@@ -297,9 +297,9 @@ std::string describe_holders_of(const json& waiting) {
   const json holders = waiting.value("holders", json::array());
   if (holders.empty()) return {};
   const std::string path = waiting.value("path", "");
+  const std::size_t more = holders.size() - 1 + waiting.value("more_holders", std::size_t{0});
   return fmt::format("; {} is held by {}{}{}", path.empty() ? "the lock" : "the lock on " + path,
-                     holder_in_words(holders.front()),
-                     holders.size() > 1 ? fmt::format(", and {} more", holders.size() - 1) : "",
+                     holder_in_words(holders.front()), more != 0 ? fmt::format(", and {} more", more) : "",
                      waiting.value("deadlock", false) ? "; this is a deadlock between nodes" : "");
 }
 

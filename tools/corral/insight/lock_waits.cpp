@@ -27,9 +27,12 @@ std::string wait_text(const json& wait) {
                                  escaped(path.empty() ? lock : path));
   text += detail(fmt::format("waiter: node {}, {}", json_fields::text(wait, "node"),
                              process_in_words(json_fields::field(wait, "process"))));
-  text += detail(fmt::format("waits:  {:.1f} s for {}", json_fields::real(wait, "for_ms") / 1000, lock));
+  text += detail(fmt::format("waits:  {:.1f} s for {}{}", json_fields::real(wait, "for_ms") / 1000, lock,
+                             json_fields::flag(wait, "retries") ? ", by asking again and again" : ""));
   for (const json& holder : json_fields::list(wait, "holders"))
     text += detail("holder: " + holder_in_words(holder));
+  if (const std::uint64_t more = json_fields::number(wait, "more_holders"); more != 0)
+    text += detail(fmt::format("holder: {} more", more));
   if (const std::string reason = json_fields::text(wait, "reason"); !reason.empty())
     text += detail("reason: " + reason);
   return text;
@@ -50,11 +53,17 @@ std::string lock_waits_text(const json& report) {
   if (const std::uint64_t left_out = json_fields::number(report, "left_out"); left_out != 0)
     text += fmt::format("and {} more\n", left_out);
   if (std::ranges::any_of(waits, [](const json& wait) { return json_fields::flag(wait, "deadlock"); }))
-    text += "The processes of a deadlock wait for each other. End one of them.\n";
+    text += "These processes wait for each other, or their children do.\nIf that lasts, end one of them.\n";
+  const json& local_locks = json_fields::list(report, "local_locks");
   if (waits.empty())
     text += fmt::format(
-        "No process {}is waiting for a lock.\ncorral top --cluster shows the files that move between nodes.\n",
-        text.empty() ? "" : "on the other nodes ");
+        "No process {}is waiting for a {}.\ncorral top --cluster shows the files that move between nodes.\n",
+        text.empty() ? "" : "on the other nodes ", local_locks.empty() ? "lock" : "cluster lock");
+  for (const json& node : local_locks)
+    if (node.is_string())
+      text += wrapped(
+          fmt::format("The kernel of node {} keeps the file locks itself: run lslocks there.", node.get<std::string>()),
+          kLockColumns, 0, 4);
   return text;
 }
 
@@ -67,7 +76,7 @@ void add_holders_of_waiting(const CorralMount& mount, json& status) {
       if (json_fields::text(wait, "node") != json_fields::text(*report, "node") ||
           json_fields::number(wait, "thread") != json_fields::number(waiting, "process"))
         continue;
-      for (const char* name : {"path", "holders", "deadlock"})
+      for (const char* name : {"path", "holders", "more_holders", "deadlock"})
         waiting[name] = json_fields::field(wait, name);
       if (json_fields::text(waiting, "waits_for").empty()) waiting["waits_for"] = json_fields::text(wait, "lock");
       if (json_fields::text(waiting, "reason").empty()) waiting["reason"] = json_fields::text(wait, "reason");

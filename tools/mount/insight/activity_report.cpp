@@ -4,7 +4,9 @@
 #include <csignal>
 
 #include "base/quoted.h"
+#include "tools/mount/insight/cluster_activity.h"
 #include "tools/mount/insight/file_names.h"
+#include "tools/mount/insight/scattered_moves.h"
 
 namespace corral {
 
@@ -16,6 +18,8 @@ constexpr std::size_t kMostWatchers = 8;
 /// A reply has the first so many processes and files in each order that the client can sort by.
 constexpr std::size_t kRowsPerOrder = 15;
 constexpr std::size_t kMostMovingRows = 20;
+/// Fewer files that seldom move are listed one by one.
+constexpr std::size_t kLeastScatteredFiles = 8;
 /// Lighter threads are not looked up in /proc at the end of a sample.
 constexpr std::size_t kMostIdentified = 512;
 
@@ -82,7 +86,9 @@ class SampleReport {
         seconds_(std::max(in_seconds(sample.duration), 1e-3)),
         names_(parts.filesystem),
         files_(first_in_each_order(sample.files.entries())),
-        moving_(heaviest(sample.moving.entries(), kMostMovingRows, std::mem_fn(&Activity::Moves::weight))) {}
+        moving_(heaviest(sample.moving.entries(), kMostMovingRows, std::mem_fn(&Activity::Moves::weight))),
+        scattered_(sample,
+                   [](BlockNo, const Activity::Moves& moves) { return moves.hand_overs() >= kHandOversForCause; }) {}
 
   Task<json> make() {
     const Time due = parts_.executor.now() + kSearchLimit;
@@ -132,8 +138,14 @@ class SampleReport {
       if (!moves->second.is_resource_group) names_.want(moves->first, moves->second.name);
       threads.insert(moves->second.thread.leader);
     }
+    if (has_scattered_row()) {
+      names_.want(scattered_.directory);
+      threads.insert(scattered_.sum.thread.leader);
+    }
     return threads;
   }
+
+  bool has_scattered_row() const { return scattered_.files >= kLeastScatteredFiles; }
 
   const ProcessFacts* living(std::uint32_t thread) const {
     const auto found = found_ ? found_->find(thread) : std::map<std::uint32_t, ProcessFacts>::const_iterator();
@@ -218,27 +230,36 @@ class SampleReport {
     return rows;
   }
 
+  json moving_row(const char* type, std::uint64_t number, const std::string& path, const Activity::Moves& moves) const {
+    return {{"type", type},
+            {"number", number},
+            {"path", path},
+            {"hand_overs", moves.hand_overs()},
+            {"hand_overs_per_s", static_cast<double>(moves.hand_overs()) / seconds_},
+            {"lost_percent", percent(moves.lost)},
+            {"exclusive_data", moves.of_exclusive_data},
+            {"changes", moves.changes},
+            {"access_times", moves.access_times},
+            {"process", moves.thread.leader != 0 ? identity_of(moves.thread.leader) : json()}};
+  }
+
   void add_moving_rows(json& reply) const {
-    json& rows = reply["moving"] = json::array();
+    json rows = json::array();
+    json changed = json::array();
     for (const auto* entry : moving_) {
       const auto& [number, moves] = *entry;
       const bool is_directory = moves.name.is_directory || number == parts_.filesystem.root();
-      rows.push_back({{"type", moves.is_resource_group ? "resource group"
-                               : is_directory          ? "directory"
-                                                       : "file"},
-                      {"number", number.value},
-                      {"path", moves.is_resource_group ? "" : names_.path_of(number)},
-                      {"hand_overs", moves.hand_overs()},
-                      {"hand_overs_per_s", static_cast<double>(moves.hand_overs()) / seconds_},
-                      {"lost_percent", percent(moves.lost)},
-                      {"exclusive_data", moves.of_exclusive_data},
-                      {"changes", moves.changes},
-                      {"access_times", moves.access_times},
-                      {"process", moves.thread.leader != 0 ? identity_of(moves.thread.leader) : json()}});
+      rows.push_back(moves.is_resource_group ? moving_row("resource group", number.value, "", moves)
+                                             : moving_row(is_directory ? "directory" : "file", number.value,
+                                                          names_.path_of(number), moves));
     }
-    json& changed = reply["changed"] = json::array();
+    if (has_scattered_row()) {
+      rows.push_back(moving_row("files", kScatteredMoves, scattered_.path(names_), scattered_.sum));
+      if (scattered_.sum.changes != 0) changed.push_back(kScatteredMoves);
+    }
     for (const auto& [number, moves] : sample_.moving.entries())
       if (moves.changes != 0) changed.push_back(number.value);
+    reply.update({{"moving", std::move(rows)}, {"changed", std::move(changed)}});
   }
 
   const InsightParts& parts_;
@@ -247,6 +268,7 @@ class SampleReport {
   FileNames names_;
   std::vector<const std::pair<const BlockNo, Activity::FileLoad>*> files_;
   std::vector<const std::pair<const BlockNo, Activity::Moves>*> moving_;
+  ScatteredMoves scattered_;
   std::set<std::uint32_t> asked_;
   ProcessFinder::Found found_;
 };

@@ -12,9 +12,6 @@ namespace corral {
 using nlohmann::json;
 
 namespace {
-/// With fewer hand-overs in a sample, a change just before it could explain them.
-constexpr std::uint64_t kHandOversForCause = 4;
-
 constexpr std::array kRateFields{"load",         "requests_per_s", "read_bytes_per_s", "written_bytes_per_s",
                                  "wait_percent", "disk_percent",   "locks_percent",    "journal_percent"};
 
@@ -74,6 +71,11 @@ Cause cause_of(const MoveEvidence& evidence, bool knows_all) {
   const std::string type = json_fields::text(evidence.row, "type");
   if (type == "resource group" || evidence.hand_overs < kHandOversForCause) return {};
   if (json_fields::text(evidence.row, "path").starts_with("(system file")) return {};
+  if (type == "files") {
+    // One node's backup moves many files too, but each only once.
+    if (evidence.writers.size() < 2) return {};
+    return {"shared-files", "Several nodes write the same files: let one node work on each file."};
+  }
   if (evidence.writers.size() > 1 && type == "directory")
     return {"shared-directory", "Several nodes create or delete files in it: give each its own directory."};
   if (evidence.writers.size() > 1)

@@ -9,6 +9,9 @@
 
 namespace corral {
 
+/// With fewer hand-overs in a sample, a change just before it could explain them.
+inline constexpr std::uint64_t kHandOversForCause = 4;
+
 /// Samples all nodes at once.
 Task<nlohmann::json> survey_activity(const InsightParts& parts, Duration interval, std::stop_token stop);
 

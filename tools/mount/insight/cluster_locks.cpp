@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <bitset>
 
+#include <fmt/ranges.h>
+
 #include "base/json_fields.h"
 #include "tools/mount/insight/cluster_activity.h"
 #include "tools/mount/insight/file_names.h"
@@ -23,7 +25,7 @@ std::uint64_t age_of(const json& wait) {
 std::string lock_in_words(const json& key) {
   using json_fields::number;
   if (!key.contains("inode")) {
-    const std::string glock = json_fields::text(key, "glock");
+    std::string glock = json_fields::text(key, "glock");
     if (glock == "the end of a freeze") return glock;
     return glock.empty() ? "other nodes" : glock.starts_with("glock") ? glock : "the glock of " + glock;
   }
@@ -52,9 +54,13 @@ void add_holders(json& wait, std::size_t index, const PeerReplies& replies) {
   };
   std::vector<const json*> told_by_masters;
   const PeerReply* master = nullptr;
+  std::uint64_t more = 0;
+  std::vector<std::string> silent;
   for (const PeerReply& peer : replies) {
     const json& locks = json_fields::list(peer.reply, "locks");
+    if (!peer.missing.empty()) silent.push_back(peer.node);
     if (index >= locks.size()) continue;
+    more += json_fields::number(locks[index], "more_holders");
     wait["path"] = better_path(json_fields::text(wait, "path"), json_fields::text(locks[index], "path"));
     for (const json& holder : json_fields::list(locks[index], "holders"))
       add(holder);
@@ -70,6 +76,10 @@ void add_holders(json& wait, std::size_t index, const PeerReplies& replies) {
       add(*holder);
   if (holders.empty() && master != nullptr && !master->missing.empty())
     wait["reason"] = fmt::format("node {} masters the lock, but {}", master->node, master->missing);
+  else if (holders.empty() && !silent.empty() && json_fields::text(wait, "reason").empty())
+    wait["reason"] =
+        fmt::format("the nodes that have replied do not hold it, which leaves {}", fmt::join(silent, ", "));
+  wait["more_holders"] = more;
 }
 
 /// True if `other` is a wait of a process that holds the lock of `wait`, or of one of its descendants.
@@ -82,10 +92,12 @@ bool is_stuck_behind(const json& wait, const json& other) {
   });
 }
 
-/// Glocks are ordered, and cannot form a cycle.
+/// Glocks are ordered, and cannot form a cycle. A process that retries can give up.
 void mark_deadlocks(std::vector<json>& waits) {
   CHECK_INVARIANT(waits.size() <= kMostLockWaits);
-  const auto counts = [](const json& wait) { return wait.at("kind") != "glock" && age_of(wait) >= kDeadlockMs; };
+  const auto counts = [](const json& wait) {
+    return wait.at("kind") != "glock" && wait.at("retries") == false && age_of(wait) >= kDeadlockMs;
+  };
   std::vector<std::bitset<kMostLockWaits>> reaches(waits.size());
   for (std::size_t from = 0; from < waits.size(); ++from)
     for (std::size_t to = 0; to < waits.size() && counts(waits[from]); ++to)
@@ -114,6 +126,7 @@ json join_locks(const json& wanted, const PeerReplies& replies) {
       json& wait = waits.emplace_back(json{{"node", peer.node},
                                            {"kind", kind},
                                            {"lock", lock_in_words(key)},
+                                           {"retries", json_fields::flag(waiter, "retries")},
                                            {"index", asked - wanted.begin()},
                                            {"reason", json_fields::text(peer.reply, "trouble")},
                                            {"ancestors", json_fields::list(waiter, "ancestors")}});
@@ -137,7 +150,9 @@ Task<json> survey_locks(const InsightParts& parts, std::stop_token stop) {
   const PeerReplies first = co_await parts.queries.ask_all(first_question, kQuickReplyLimit, stop);
   std::vector<const json*> waits;
   std::uint64_t left_out = 0;
+  json local_locks = json::array();
   for (const PeerReply& peer : first) {
+    if (json_fields::flag(peer.reply, "local_locks")) local_locks.push_back(peer.node);
     left_out += json_fields::number(peer.reply, "left_out");
     for (const json& wait : json_fields::list(peer.reply, "waits"))
       waits.push_back(&wait);
@@ -152,9 +167,11 @@ Task<json> survey_locks(const InsightParts& parts, std::stop_token stop) {
     else
       ++left_out;
   }
-  if (wanted.empty()) co_return join_locks(wanted, first);
+  PeerReplies last = first;
   const json second_question = {{"ask", "holders"}, {"wanted", wanted}};
-  json report = join_locks(wanted, co_await parts.queries.ask_all(second_question, kSearchReplyLimit, stop, first));
+  if (!wanted.empty()) last = co_await parts.queries.ask_all(second_question, kSearchReplyLimit, stop, first);
+  json report = join_locks(wanted, last);
+  report["local_locks"] = std::move(local_locks);
   report["left_out"] = json_fields::number(report, "left_out") + left_out;
   co_return report;
 }

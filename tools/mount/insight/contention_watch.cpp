@@ -7,6 +7,7 @@
 #include "base/json_fields.h"
 #include "tools/mount/insight/cluster_activity.h"
 #include "tools/mount/insight/file_names.h"
+#include "tools/mount/insight/scattered_moves.h"
 
 namespace corral {
 
@@ -21,10 +22,27 @@ constexpr std::size_t kMostContendedListed = 10;
 constexpr std::size_t kMostEventsOfSurvey = 3;
 constexpr std::size_t kMostSidesInEvent = 4;
 
+bool moves_at(int per_second, const Activity::Moves& moves, Duration period) {
+  return std::cmp_greater_equal(moves.hand_overs(), per_second * period / std::chrono::seconds(1));
+}
+
+bool costs_much(const Activity::Moves& moves, Duration period) {
+  return moves.lost >= period / 10;
+}
+
 /// On a fast disk the rate is high. On a slow one, few hand-overs cost much time.
 bool is_contended(const Activity::Moves& moves, Duration period) {
-  const auto at_ten_a_second = static_cast<std::uint64_t>(period / std::chrono::milliseconds(100));
-  return moves.hand_overs() >= 2 && (moves.hand_overs() >= at_ten_a_second || moves.lost >= period / 10);
+  return moves.hand_overs() >= 2 && (moves_at(10, moves, period) || costs_much(moves, period));
+}
+
+json describe_contended(const char* type, std::uint64_t number, const std::string& path, const Activity::Moves& moves,
+                        Duration period, Duration lasted) {
+  return {{"type", type},
+          {"number", number},
+          {"path", path},
+          {"hand_overs_per_s", static_cast<double>(moves.hand_overs()) / std::chrono::duration<double>(period).count()},
+          {"for_ms", static_cast<std::uint64_t>(lasted / std::chrono::milliseconds(1))},
+          {"sustained", lasted >= kSustainedAfter}};
 }
 
 std::string contention_in_words(const json& entry, std::uint64_t for_ms) {
@@ -64,6 +82,12 @@ void ContentionWatch::close_period() {
     worst.push_back(&entry);
     since[entry.first.value] = since_.try_emplace(entry.first.value, period_begun_).first->second;
   }
+  const ScatteredMoves scattered(*sample_, [&](BlockNo inode, const Activity::Moves&) {
+    return since.contains(inode.value) && now - since.at(inode.value) >= kSustainedAfter;
+  });
+  // During a backup, one node only waits for files and the other only gives them up. In a fight each does both.
+  if (moves_at(4, scattered.sum, sample_->duration) && costs_much(scattered.sum, sample_->duration))
+    since[kScatteredMoves] = since_.try_emplace(kScatteredMoves, period_begun_).first->second;
   since_ = std::move(since);
   std::ranges::sort(worst, std::greater(), [](const auto* entry) { return entry->second.weight(); });
   worst.resize(std::min(worst.size(), kMostContendedListed));
@@ -72,15 +96,13 @@ void ContentionWatch::close_period() {
   for (const auto* entry : worst) {
     const auto& [number, moves] = *entry;
     names.want(number, moves.name);
-    const Duration lasted = now - since_.at(number.value);
-    contended_.push_back({{"type", moves.is_resource_group ? "resource group" : "inode"},
-                          {"number", number.value},
-                          {"path", moves.is_resource_group ? "" : names.path_of(number)},
-                          {"hand_overs_per_s", static_cast<double>(moves.hand_overs()) /
-                                                   std::chrono::duration<double>(sample_->duration).count()},
-                          {"for_ms", static_cast<std::uint64_t>(lasted / std::chrono::milliseconds(1))},
-                          {"sustained", lasted >= kSustainedAfter}});
+    contended_.push_back(describe_contended(moves.is_resource_group ? "resource group" : "inode", number.value,
+                                            moves.is_resource_group ? "" : names.path_of(number), moves,
+                                            sample_->duration, now - since_.at(number.value)));
   }
+  if (const auto began = since_.find(kScatteredMoves); began != since_.end() && now - began->second >= kSustainedAfter)
+    contended_.push_back(describe_contended("files", kScatteredMoves, scattered.path(names), scattered.sum,
+                                            sample_->duration, now - began->second));
   sample_.emplace(parts_.front.activity(), Activity::Sample::Scope::hand_overs);
   period_begun_ = now;
 }
@@ -94,10 +116,12 @@ Task<void> ContentionWatch::report(std::stop_token stop) {
     if (stop.stop_requested() || own.at("sustained") != true || told_at_.contains(number)) continue;
     if (++events > kMostEventsOfSurvey) break;
     const json& all = survey.at("contended");
-    const auto found =
-        std::ranges::find(all, number, [](const json& one) { return json_fields::number(one, "number"); });
+    auto found = std::ranges::find(all, number, [](const json& one) { return json_fields::number(one, "number"); });
+    // Files that replace each other look like a single one in a short survey.
+    if (found == all.end() && number == kScatteredMoves) found = all.begin();
     // The contention may have ended during the survey.
     json entry = found != all.end() ? *found : own;
+    if (number == kScatteredMoves) entry["path"] = own.at("path");
     if (found == all.end()) entry["nodes"].push_back({{"node", parts_.queries.own_name()}, {"process", nullptr}});
     const std::string detail = contention_in_words(entry, own.at("for_ms"));
     const json about = {{"path", entry.at("path")}, {"number", number}, {"cause", json_fields::text(entry, "cause")}};

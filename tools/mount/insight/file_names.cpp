@@ -10,7 +10,7 @@ namespace {
 constexpr std::string_view kDeletedMark = " (deleted)";
 
 std::string shortened(const std::string& raw) {
-  const std::string path = escaped(raw);
+  std::string path = escaped(raw);
   if (path.size() <= FileNames::kPathBytesMax) return path;
   // The cut may split a character.
   return "..." + escaped(path.substr(path.size() - FileNames::kPathBytesMax));
@@ -57,7 +57,7 @@ FileNames::Walked FileNames::walk(BlockNo inode) const {
   return {shortened(below)};
 }
 
-const std::string& better_path(const std::string& one, const std::string& other) {
+std::string better_path(const std::string& one, const std::string& other) {
   if (one.starts_with('/') != other.starts_with('/')) return one.starts_with('/') ? one : other;
   return one.starts_with('/') || one.size() >= other.size() ? one : other;
 }

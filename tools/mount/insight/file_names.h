@@ -40,6 +40,6 @@ class FileNames {
 };
 
 /// Of two nodes' paths for one inode, the one that says more.
-const std::string& better_path(const std::string& one, const std::string& other);
+std::string better_path(const std::string& one, const std::string& other);
 
 }  // namespace corral

@@ -102,7 +102,8 @@ class HolderReport {
     for (const Lock& lock : locks_)
       reply["locks"].push_back(describe_lock(lock));
     for (const Activity::LockWait& wait : waits_)
-      reply["waiters"].push_back(describe_waiter(wait));
+      if (!wait.retries || !found_ || facts_of(wait.thread) != nullptr)
+        reply["waiters"].push_back(describe_waiter(wait));
     co_return reply;
   }
 
@@ -117,6 +118,7 @@ class HolderReport {
     std::vector<Holder> here{};
     json elsewhere = json::array();
     std::optional<NodeId> master{};
+    std::size_t more_here = 0;
   };
 
   void find_glock_holders(const json& key, Lock& lock) const {
@@ -138,9 +140,13 @@ class HolderReport {
   void find_file_lock_holders(const json& key, Lock& lock) {
     const auto [held, is_new] = held_.try_emplace(*lock.inode);
     if (is_new) held->second = parts_.front.held_file_locks().on(*lock.inode);
-    for (const FileLock& one : held->second)
-      if (lock.here.size() < kMostHolders && is_in_way_of(key, self_, one))
+    for (const FileLock& one : held->second) {
+      if (!is_in_way_of(key, self_, one)) continue;
+      if (lock.here.size() < kMostHolders)
         lock.here.push_back({describe_held(self_, one), one.process, true});
+      else
+        ++lock.more_here;
+    }
     if (!reasons_) return;
     const bool is_flock = json_fields::flag(key, "flock");
     const dlm::ResourceName name(is_flock ? kFileLocks : kPosixLocks, fmt::format("{:x}", lock.inode->value));
@@ -211,6 +217,7 @@ class HolderReport {
       }
     }
     return {{"holders", std::move(holders)},
+            {"more_holders", lock.more_here},
             {"elsewhere", lock.elsewhere},
             {"master", lock.master ? json(lock.master->value) : json()},
             {"path", lock.inode ? names_.path_of(*lock.inode) : ""}};
@@ -223,6 +230,7 @@ class HolderReport {
     const std::optional<BlockNo> locked = inode_of_key(key);
     return {{"lock", key},
             {"thread", wait.thread},
+            {"retries", wait.retries},
             {"process", wait.thread != 0 ? process_of(wait.thread) : json{{"pid", 0}, {"command", "[kernel]"}}},
             {"ancestors", facts != nullptr ? facts->ancestors : std::vector<std::uint32_t>()},
             {"operation", operation != nullptr ? operation : ""},
@@ -249,7 +257,7 @@ json report_waits(const InsightParts& parts) {
   for (const Activity::LockWait& wait : parts.front.activity().lock_waits(kMostLockWaits, left_out))
     waits.push_back({{"lock", key_of(wait, parts.queries.self().node)},
                      {"for_ms", static_cast<std::uint64_t>(wait.since / std::chrono::milliseconds(1))}});
-  return {{"waits", std::move(waits)}, {"left_out", left_out}};
+  return {{"waits", std::move(waits)}, {"left_out", left_out}, {"local_locks", !parts.front.serves_file_locks()}};
 }
 
 Task<json> report_holders(const InsightParts& parts, json wanted) {

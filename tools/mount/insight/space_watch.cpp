@@ -35,7 +35,21 @@ SpaceWatch::SpaceWatch(const InsightParts& parts)
 json SpaceWatch::counters() const {
   return {{"master", encode_counts(counters_.master())},
           {"current", counters_.is_master_current()},
-          {"local", encode_counts(counters_.local())}};
+          {"local", encode_counts(counters_.local())},
+          {"mark", mark()}};
+}
+
+json SpaceWatch::mark() const {
+  const SpaceFigures own = counters_.figures();
+  return {{"total", own.total_blocks}, {"free", own.free_blocks}, {"freed", counters_.freed_blocks()}};
+}
+
+/// A change since this node's reply is not in the sum, so it must still count as a change.
+void SpaceWatch::take_mark(const json& mark) {
+  if (!mark.is_object()) return;
+  own_then_.total_blocks = json_fields::number(mark, "total");
+  own_then_.free_blocks = json_fields::number(mark, "free");
+  freed_then_ = json_fields::number(mark, "freed");
 }
 
 bool SpaceWatch::is_due() const {
@@ -75,35 +89,43 @@ Task<void> SpaceWatch::add_up(std::stop_token stop) {
   if (!is_whole) {
     // The counters of a node that hangs are out of reach. The last sum had them, so only this node's change is added.
     const std::uint64_t freed = counters_.freed_blocks() - freed_then_;
+    take_mark(mark());
     take(known_.total_blocks, not_negative(known_.free_blocks + freed));
-    if (freed != 0) tell_others();
+    if (freed != 0) tell_others(json::object());
     co_return;
   }
   const json& master = json_fields::field(current->reply, "master");
   std::uint64_t total = json_fields::number(master, "total");
   std::uint64_t free = json_fields::number(master, "free");
+  json marks = json::object();
   for (const PeerReply& peer : replies) {
+    marks[std::to_string(peer.slot)] = json_fields::field(peer.reply, "mark");
     total += json_fields::number(json_fields::field(peer.reply, "local"), "total");
     free += json_fields::number(json_fields::field(peer.reply, "local"), "free");
   }
   view_then_ = view;
   has_older_nodes_ = std::ranges::any_of(replies, &PeerReply::is_older);
+  take_mark(own_mark_in(marks));
   take(not_negative(total), not_negative(free));
-  tell_others();
+  tell_others(marks);
 }
 
-void SpaceWatch::tell_others() const {
-  parts_.queries.tell_all({{"about", "space"}, {"total", known_.total_blocks}, {"free", known_.free_blocks}});
+json SpaceWatch::own_mark_in(const json& marks) const {
+  return json_fields::field(marks, std::to_string(parts_.queries.self().node.value).c_str());
+}
+
+void SpaceWatch::tell_others(const json& marks) const {
+  parts_.queries.tell_all(
+      {{"about", "space"}, {"total", known_.total_blocks}, {"free", known_.free_blocks}, {"marks", marks}});
 }
 
 void SpaceWatch::heard(const json& news) {
+  take_mark(own_mark_in(json_fields::field(news, "marks")));
   take(json_fields::number(news, "total"), json_fields::number(news, "free"));
 }
 
 void SpaceWatch::take(std::uint64_t total_blocks, std::uint64_t free_blocks) {
   known_ = {.total_blocks = total_blocks, .free_blocks = std::min(free_blocks, total_blocks), .dinodes = 0};
-  own_then_ = counters_.figures();
-  freed_then_ = counters_.freed_blocks();
   known_at_ = parts_.executor.now();
   if (total_blocks == 0) return;
   const std::uint64_t usable = parts_.filesystem.allocator().usable_of(known_.free_blocks);

@@ -33,13 +33,17 @@ class SpaceWatch {
  private:
   bool is_due() const;
   Task<void> add_up(std::stop_token stop);
-  void tell_others() const;
+  /// This node's own figures, which come back with the sum that includes them.
+  nlohmann::json mark() const;
+  nlohmann::json own_mark_in(const nlohmann::json& marks) const;
+  void take_mark(const nlohmann::json& mark);
+  void tell_others(const nlohmann::json& marks) const;
   void take(std::uint64_t total_blocks, std::uint64_t free_blocks);
 
   const InsightParts& parts_;
   StatfsCounters& counters_;
   SpaceFigures known_;
-  SpaceFigures own_then_;  ///< this node's own figures when known_ was found
+  SpaceFigures own_then_;  ///< this node's own figures as known_ includes them
   std::uint64_t freed_then_;
   std::optional<Time> known_at_;
   ViewNumber view_then_{};

@@ -26,7 +26,11 @@ export function readWaits(reply: unknown): Wait[] {
       path: text(wait, "path"),
       lock: text(wait, "lock"),
       forMs: number(wait, "for_ms"),
-      blockers: [...list(wait, "holders").map(describeHolder), text(wait, "reason")].filter(Boolean),
+      blockers: [
+        ...list(wait, "holders").map(describeHolder),
+        number(wait, "more_holders") > 0 ? `and ${number(wait, "more_holders")} more` : "",
+        text(wait, "reason"),
+      ].filter(Boolean),
       deadlock: isTrue(wait, "deadlock"),
     }))
     .sort((one, other) => other.forMs - one.forMs);

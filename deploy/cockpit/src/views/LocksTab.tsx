@@ -1,6 +1,6 @@
 import { Alert, Title } from "@patternfly/react-core";
 import { Table, Tbody, Td, Tr } from "@patternfly/react-table";
-import { number } from "../json";
+import { list, number } from "../json";
 import type { MountState, WaitingProcess } from "../model/status";
 import { type Wait, readWaits } from "../model/waits";
 import { usePoll } from "../poll";
@@ -46,10 +46,11 @@ export function ClusterWaits({ reply }: { reply: unknown }) {
     <>
       <MissingNodes reply={reply} />
       {waits.some((wait) => wait.deadlock) && (
-        <Alert isInline variant="danger" title="Processes on several nodes wait for each other. End one of them." />
+        <Alert isInline variant="danger" title="Processes on several nodes wait for each other. If that lasts, end one of them." />
       )}
       <ReportTable title="Waiters on all nodes" columns={WAITS} rows={waits} empty="No process is waiting for a lock." />
       {omitted > 0 && <p>and {omitted} more</p>}
+      {list(reply, "local_locks").length > 0 && <p>The kernel keeps some nodes' file locks itself. lslocks lists those.</p>}
     </>
   );
 }
