@@ -461,17 +461,28 @@ Task<Result<>> FileRequests::allocate_step(const Request& request, FileChange& c
 
 /// The kernel zeroes the range's pages after the reply (fuse_file_fallocate()), so the data glock must be held from the
 /// zeroing to the reply. Growing the file to `end` and raising i_size both release it, and therefore come first.
-Task<Result<std::uint64_t>> FileRequests::begin_zeroing(const Request& request, FileChange& change, std::uint64_t end) {
+///
+/// A range past EOF has no bytes that a reader could have cached, so the step that grows the file may zero it as well.
+/// Unless another node then takes the data glock, the range needs no second pass. That pass would cost a stamped file a
+/// second commit for each new qcow2 cluster.
+Task<Result<>> FileRequests::zero_coherently(const Request& request, FileChange& change, std::uint64_t end) {
+  const auto in = request.fixed<fuse_fallocate_in>();
+  const auto mode = static_cast<int>(in.mode);
+  std::optional<std::uint32_t> zeroed_at;  // the data glock's revocations at that time
   for (std::optional<std::uint64_t> settled;;) {
     CO_TRY(const std::uint64_t size, co_await change.begin_with_size());
     if (size < end) {
-      CO_TRY_VOID(co_await allocate_step(request, change, 0, size));
+      zeroed_at = in.offset >= size ? std::optional(change.file().revocations()) : std::nullopt;
+      CO_TRY_VOID(co_await allocate_step(request, change, zeroed_at ? mode : 0, size));
       continue;
     }
-    if (size <= change.file().known().size.expected() || size == settled) co_return size;
+    const bool is_raised = size <= change.file().known().size.expected() || size == settled;
+    if (is_raised && zeroed_at != change.file().revocations())
+      co_return co_await allocate_step(request, change, mode, size);
     settled = size;
     change.resized(size, size);
     co_await change.publish();
+    if (is_raised) co_return Result<>{};
   }
 }
 
@@ -482,9 +493,13 @@ Task<void> FileRequests::allocate(Request request) {
   const std::uint64_t end = (mode & FALLOC_FL_KEEP_SIZE) == 0 ? in.offset + in.length : 0;
   FileChange change(context_.caches.file(inode), holder_of(request, InodeLock::Kind::change));
   const bool zeroes = (mode & (FALLOC_FL_ZERO_RANGE | FALLOC_FL_PUNCH_HOLE)) != 0;
-  auto beginning = zeroes && context_.caches.shared() ? begin_zeroing(request, change, end) : change.begin_with_size();
-  const Result<std::uint64_t> size = co_await beginning;
-  Result<> done = size ? co_await allocate_step(request, change, mode, *size) : std::unexpected(size.error());
+  Result<> done;
+  if (zeroes && context_.caches.shared()) {
+    done = co_await zero_coherently(request, change, end);
+  } else {
+    const Result<std::uint64_t> size = co_await change.begin_with_size();
+    done = size ? co_await allocate_step(request, change, mode, *size) : std::unexpected(size.error());
+  }
   if (done) done = co_await make_durable(context_, request);
   if (!done && zeroes) {
     // Part of the range may be zeroed, but the kernel drops its pages only after a success (fuse_file_fallocate()). The

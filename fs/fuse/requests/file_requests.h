@@ -63,8 +63,8 @@ class FileRequests {
   Task<Result<std::size_t>> write_bytes(const Request& request, const FileOperations::WriteHow& how);
   Task<void> write_back(Request request);
   Task<Result<>> allocate_step(const Request& request, FileChange& change, int mode, std::uint64_t before);
-  /// FileChange::begin_with_size() for ZERO_RANGE and PUNCH_HOLE on a cluster mount.
-  Task<Result<std::uint64_t>> begin_zeroing(const Request& request, FileChange& change, std::uint64_t end);
+  /// Carries out a ZERO_RANGE or PUNCH_HOLE on a cluster mount.
+  Task<Result<>> zero_coherently(const Request& request, FileChange& change, std::uint64_t end);
 
   RequestContext& context_;
   SyncRequests& syncs_;
