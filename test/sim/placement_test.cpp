@@ -1,5 +1,7 @@
 // Blocks are placed by their offset in the file (DESIGN.md, "Block placement"). These tests count extents and reads.
+#include <map>
 #include <numeric>
+#include <ranges>
 #include <set>
 
 #include <linux/falloc.h>
@@ -37,6 +39,27 @@ std::vector<std::uint64_t> shuffled_offsets(Random& random, std::uint64_t size, 
     offsets[i] = i * chunk;
     std::swap(offsets[i], offsets[random.below(i + 1)]);
   }
+  return offsets;
+}
+
+/// The same in ascending order, except that each write is delayed by fewer than `window` others.
+std::vector<std::uint64_t> offsets_in_window(Random& random, std::uint64_t size, std::uint64_t chunk,
+                                             std::uint64_t window) {
+  std::multimap<std::uint64_t, std::uint64_t> by_turn;
+  for (std::uint64_t i = 0; i < size / chunk; ++i)
+    by_turn.emplace(i + random.below(window), i * chunk);
+  const auto offsets = std::views::values(by_turn);
+  return {offsets.begin(), offsets.end()};
+}
+
+/// The writes to a qcow2 file with extended_l2=on whose guest writes at random. The first write to a cluster puts the
+/// cluster at EOF, and leaves the rest of it a hole.
+std::vector<std::uint64_t> subcluster_offsets(Random& random, std::uint64_t size, std::uint64_t chunk) {
+  constexpr std::uint64_t kCluster = 128 << 10;
+  std::map<std::uint64_t, std::uint64_t> clusters;
+  std::vector<std::uint64_t> offsets = shuffled_offsets(random, size, chunk);
+  for (std::uint64_t& offset : offsets)
+    offset = clusters.emplace(offset / kCluster, clusters.size()).first->second * kCluster + offset % kCluster;
   return offsets;
 }
 
@@ -137,6 +160,63 @@ TEST_CASE("a sparse image is contiguous and thin, in whatever order it is filled
     CHECK(free_before - free_blocks_of(cluster) == image.blocks() - 1);
   }
   CHECK(image.extents().size() <= 5);
+  unmount_and_check(cluster);
+}
+
+TEST_CASE("files that grow slightly out of order are nearly contiguous and thin", "[placement]") {
+  const int flags = GENERATE(0, O_DIRECT);
+  const std::string order = GENERATE("1 MiB window", "256 KiB window", "subclusters", "provisioned");
+  const std::uint32_t count = GENERATE(1, 3);
+  CAPTURE(flags, order, count);
+  // A file is larger than a resource group, which its gaps use up long before its data does.
+  constexpr std::uint64_t kSize = 48 * kMebi;
+  constexpr std::uint64_t kChunk = 4 * kBlock;
+  MountOptions options;
+  options.provision = order == "provisioned";
+  MountedCluster cluster(2, 1, volume_with(2, 500), options);
+  std::vector<Image> files;
+  std::vector<std::vector<std::uint64_t>> orders;
+  for (std::uint32_t i = 0; i < count; ++i) {
+    const Image& file = files.emplace_back(cluster, 0, std::to_string(i), 0);
+    cluster.must(cluster[0].files.open(file.inode, O_RDWR));
+    orders.push_back(order == "subclusters"
+                         ? subcluster_offsets(cluster.random, kSize, kChunk)
+                         : offsets_in_window(cluster.random, kSize, kChunk, order == "256 KiB window" ? 16 : 64));
+  }
+  const std::uint64_t free_before = free_blocks_of(cluster);
+  for (std::size_t write = 0; write < kSize / kChunk; ++write) {
+    for (std::uint32_t i = 0; i < count; ++i)
+      files[i].put(orders[i][write], kChunk, flags);
+    // The gaps are free. A file has at most three indirect blocks by now.
+    if (write == 20) CHECK(free_before - free_blocks_of(cluster) <= count * (21 * kChunk / kBlock + 3));
+  }
+  for (const Image& file : files) {
+    CHECK(file.extents().size() <= 64 * kSize / (16 * kMebi));
+    cluster[0].files.release(file.inode, O_RDWR);
+  }
+  unmount_and_check(cluster);
+}
+
+TEST_CASE("a sparse copy leaves no large gaps on the disk", "[placement]") {
+  MountedCluster cluster(1, 1, volume_with(1, 200));
+  const std::uint64_t stride = GENERATE(kZone, 64 * kMebi);
+  const Image copy(cluster, 0, "copy", 0);
+  for (std::uint64_t i = 1; i <= 50; ++i)
+    copy.put(i * stride, 4 * kBlock, 0);
+  const auto [lowest, highest] = std::ranges::minmax(copy.extents(), {}, &MappedRun::start);
+  CHECK(highest.start - lowest.start < 2 * copy.blocks());
+}
+
+TEST_CASE("the gaps of a growing file cause no early ENOSPC", "[placement]") {
+  MountedCluster cluster(1, 1, volume_with(1, 100));
+  const std::uint64_t total = free_blocks_of(cluster);
+  const Image file(cluster, 0, "file", 0);
+  Result<std::size_t> written = 0;
+  for (std::uint64_t offset = 0; written; offset += 64 * kBlock)
+    written = cluster.run(file.writing(offset, 16 * kBlock, O_DIRECT, 1));
+  CHECK(written.error().code() == ENOSPC);
+  // A write may need an indirect block in the same group as its data.
+  CHECK(total - file.blocks() <= 4);
   unmount_and_check(cluster);
 }
 

@@ -30,12 +30,30 @@ Task<std::optional<Hole::Neighbour>> first_neighbour_in(MetadataTree& tree, cons
   co_return found;
 }
 
+/// Hole::gap for a hole past EOF that begins at `first`.
+Task<std::uint32_t> gap_before(MetadataTree& tree, const LockedInode& inode, std::uint64_t first) {
+  const std::uint64_t reach = std::min<std::uint64_t>(first, kMostGapBlocks + 1);
+  const auto last = co_await last_neighbour_in(tree, inode, {first - reach, first});
+  const std::uint64_t gap = last ? first - last->block.value - 1 : first;
+  co_return gap <= kMostGapBlocks ? static_cast<std::uint32_t>(gap) : 0;
+}
+
+/// A stuffed file has no mapped blocks, so only its gap can place the write.
+std::optional<Hole> hole_in_stuffed(const LockedInode& inode, std::uint64_t file_blocks, FileRange blocks) {
+  if (blocks.first <= file_blocks || blocks.first > kMostGapBlocks || blocks.end > kZoneBlocks) return std::nullopt;
+  Hole hole{.dinode = inode.address(), .file_blocks = file_blocks, .first = FileBlock(blocks.first)};
+  hole.length = hole.span = static_cast<std::uint32_t>(blocks.end - blocks.first);
+  hole.gap = static_cast<std::uint32_t>(blocks.first - file_blocks);
+  return hole;
+}
+
 }  // namespace
 
 Task<Result<std::optional<Hole>>> describe_hole(FileParts& parts, const LockedInode& inode, FileRange blocks) {
   MetadataTree& tree = parts.tree;
   const std::uint64_t file_blocks = parts.volume.geometry.blocks_for(inode.size_bytes());
-  if (inode.is_stuffed() || (inode.dinode().flags & ondisk::kDinodeSystem) != 0) co_return std::nullopt;
+  if ((inode.dinode().flags & ondisk::kDinodeSystem) != 0) co_return std::nullopt;
+  if (inode.is_stuffed()) co_return hole_in_stuffed(inode, file_blocks, blocks);
   MappedRun run;
   for (; !blocks.empty(); blocks.first += run.length) {
     if (blocks.first == file_blocks) co_return std::nullopt;
@@ -69,10 +87,11 @@ Task<Result<std::optional<Hole>>> describe_hole(FileParts& parts, const LockedIn
   if (left) hole.neighbours.push_back(*left);
   if (right) hole.neighbours.push_back(*right);
   if (left && right && whole.end - end < blocks.first - whole.first) std::ranges::reverse(hole.neighbours);
-  // A file that grows by seeking past EOF, as in cp(1), seldom has its holes filled, so it stays packed.
+  // A file that grows by seeking past EOF, as in cp(1), seldom has its large holes filled, so it takes no region.
   hole.deserves_region = !hole.is_past_eof() && file_blocks >= kZoneBlocks &&
                          (hole.neighbours.empty() || whole.end - whole.first >= kLeastHoleForRegion);
-  if (hole.neighbours.empty() && !hole.deserves_region) co_return std::nullopt;
+  if (hole.is_past_eof() && !right) hole.gap = co_await gap_before(tree, inode, blocks.first);
+  if (hole.neighbours.empty() && !hole.deserves_region && hole.gap == 0) co_return std::nullopt;
   if (hole.deserves_region && blocks.first == zone.first && zone.first != 0)
     if (const auto before = co_await last_neighbour_in(tree, inode, {zone.first - 1, zone.first}))
       hole.predecessor = before->address;

@@ -13,6 +13,14 @@ constexpr std::uint32_t kWindowShare = 4;
 constexpr std::uint32_t kLeastWindow = 8;
 /// An extent at the goal is good enough if it holds this share of the request.
 constexpr std::uint32_t kGoalShare = 4;
+
+bool is_frontier(RegionPlacement::Kind kind) {
+  return kind == RegionPlacement::Kind::frontier || kind == RegionPlacement::Kind::growth;
+}
+
+void add_growth(AllocationWindow& window, std::uint32_t blocks) {
+  window.grown += std::min(blocks, std::numeric_limits<std::uint32_t>::max() - window.grown);
+}
 }  // namespace
 
 Allotment::Allotment() = default;
@@ -56,13 +64,17 @@ Result<Extent> Allotment::take_data(Transaction& transaction, FileBlock first, s
   if (run.length == 0) run = state_->choose(wanted, nullptr);
   TRY_VOID(state_->take(transaction, run, ondisk::BlockState::used, owner));
   AllocationWindow* window = state_->request.window;
-  if (window != nullptr && state_->placed->kind == RegionPlacement::Kind::frontier) state_->move_window(*window, run);
+  if (window != nullptr && is_frontier(state_->placed->kind)) {
+    // The window must also have space for the gaps of the next writes.
+    if (first == state_->placed->hole.first) add_growth(*window, state_->placed->hole.gap);
+    state_->move_window(*window, run);
+  }
   return Extent{state_->use->block_at(run.first), run.length};
 }
 
 /// A goal within a region would send the file's next ordinary allocation to the places of other blocks.
 BlockNo Allotment::next_goal(BlockNo goal, BlockNo last) const {
-  if (!state_ || !state_->placed || state_->placed->kind == RegionPlacement::Kind::frontier) return last;
+  if (!state_ || !state_->placed || is_frontier(state_->placed->kind)) return last;
   return state_->placed->kind == RegionPlacement::Kind::new_region ? state_->use->first_block() : goal;
 }
 
@@ -118,9 +130,12 @@ BlockRun Allotment::State::choose(std::uint32_t wanted, const AllocationWindow* 
 
 BlockRun Allotment::State::choose(std::uint32_t wanted, const AllocationWindow* window, bool through_windows) {
   ResourceGroup& group = use.group();
-  // The indirect blocks of a placed file go to the start of the group, which has no regions.
+  // The indirect blocks of a placed file go to the start of the group, which has no regions. A growing file may have
+  // left its gaps there, so its indirect blocks follow the data.
   if (placed) {
-    const BlockRun run = group.bitmap().find_run(0, wanted, nullptr, through_windows);
+    const bool follows = placed->kind == RegionPlacement::Kind::growth;
+    const BlockRun run = group.bitmap().find_run(follows ? placed->index + placed->hole.span : 0, wanted,
+                                                 follows ? request.window : nullptr, through_windows);
     return {run.first, std::min(run.length, wanted)};
   }
   std::uint32_t ahead = 0;
@@ -153,7 +168,7 @@ std::uint32_t Allotment::State::blocks_ahead(const AllocationWindow& window) con
 void Allotment::State::move_window(AllocationWindow& window, BlockRun taken) {
   ResourceGroup& group = use.group();
   const bool grows_on = window.next.value != 0;
-  window.grown += std::min(taken.length, std::numeric_limits<std::uint32_t>::max() - window.grown);
+  add_growth(window, taken.length);
   if (window.next == group.block_at(taken.first) && window.length > taken.length) {
     window.next += taken.length;  // keeps the windows in order
     window.length -= taken.length;

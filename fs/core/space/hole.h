@@ -14,6 +14,10 @@ namespace corral {
 /// indirect blocks map, so that a write finds its neighbours in the indirect block that it must read anyway.
 constexpr std::uint32_t kZoneBlocks = 2 * 509;
 
+/// A write that skips at most this many blocks past EOF is probably just ahead of other writes, which will fill the
+/// gap.
+constexpr std::uint32_t kMostGapBlocks = 256;
+
 /// The part of a write that needs new blocks. It lies within one zone.
 struct Hole {
   /// A mapped block of the same zone.
@@ -32,6 +36,8 @@ struct Hole {
   boost::container::static_vector<Neighbour, 2> neighbours{};
   /// The address of the block before `first`, if that is the last block of the previous zone. Otherwise 0.
   BlockNo predecessor{};
+  /// The unmapped blocks before `first`, if the hole is past EOF and they are at most kMostGapBlocks. Otherwise 0.
+  std::uint32_t gap = 0;
   bool deserves_region = false;  ///< if no neighbour has space beside it
 
   std::uint32_t offset_in_zone() const { return static_cast<std::uint32_t>(first.value % kZoneBlocks); }

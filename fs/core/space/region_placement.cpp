@@ -22,6 +22,16 @@ bool lies_in_region(const ResourceGroup& group, Hole::Neighbour neighbour) {
   const auto offset = static_cast<std::uint32_t>(neighbour.block.value % kZoneBlocks);
   return index >= offset && group.is_start_of_region(index - offset);
 }
+
+/// The free run that a write needs for its gap. The margin keeps it out of the gaps that other writes have left.
+std::uint32_t run_for_gap(const Hole& hole) {
+  return hole.gap + hole.span + kMostGapBlocks;
+}
+
+/// The block after which the file would be appended to.
+BlockNo frontier_of(const AllotmentRequest& request) {
+  return request.window != nullptr && request.window->next.value != 0 ? request.window->next : request.goal;
+}
 }  // namespace
 
 RegionPlacement::RegionPlacement(Volume& volume, ResourceGroups& groups, SpareGroups& spares)
@@ -36,6 +46,7 @@ Task<RegionPlacement::Found> RegionPlacement::find(const AllotmentRequest& reque
     Found found = co_await beside(search, neighbour);
     if (!found || *found) co_return found;
   }
+  if (hole.gap != 0) co_return co_await after_gap(search);
   if (!hole.deserves_region) co_return std::nullopt;
   next_unclaimed_ = next_unclaimed_.value_or(first_group);
   // Otherwise the groups of a deleted image would look full until the volume runs out of space.
@@ -65,8 +76,56 @@ Task<RegionPlacement::Found> RegionPlacement::beside(const Search& search, Hole:
   if (group.bitmap().run_length(first, length, search.request.window, is_in_region) < length) co_return std::nullopt;
   if (is_in_region) group.set_claimed();
   const bool has_right = std::ranges::any_of(hole.neighbours, [&](auto one) { return one.block > hole.first; });
-  const bool is_frontier = hole.is_past_eof() || (!is_in_region && !has_right);
-  co_return Place{std::move(held), at, is_frontier ? Kind::frontier : Kind::filling};
+  if (hole.is_past_eof())
+    co_return Place{std::move(held), at, is_in_region || hole.gap == 0 ? Kind::frontier : Kind::growth};
+  // The block on the right may be in the next indirect block. The goal must not move back into the gaps before it.
+  const bool is_before_goal = search.request.goal > target && search.request.goal - target <= kZoneBlocks;
+  co_return Place{std::move(held), at, is_in_region || has_right || is_before_goal ? Kind::filling : Kind::frontier};
+}
+
+/// Finds a free run for the hole and the gap before it, if possible where the file would be appended to.
+Task<RegionPlacement::Found> RegionPlacement::after_gap(Search& search) {
+  const std::size_t own = groups_.find(frontier_of(search.request));
+  Found found;
+  const auto goes_on = [&found] { return found && !*found; };
+  if (own < groups_.count()) found = co_await gap_in(search, own, Access::if_unused);
+  for (std::size_t i = 0; goes_on() && i < spares_.count(); ++i)
+    found = co_await gap_in(search, spares_.at(i), Access::held_only);
+  for (std::size_t i = 1; goes_on() && i < std::min(groups_.count(), kMostScannedGroups); ++i) {
+    const std::size_t index = (own + i) % groups_.count();
+    const bool is_probe = !groups_.at(index).loaded() || !is_held(index);
+    if ((is_probe && search.probes_left == 0) || groups_.at(index).is_claimed() || !may_have_gap(search, index))
+      continue;
+    found = co_await gap_in(search, index, Access::if_unused);
+    if (goes_on() && is_probe) count_failed_probe(search);
+  }
+  co_return found;
+}
+
+bool RegionPlacement::may_have_gap(const Search& search, std::size_t index) const {
+  const ResourceGroup& group = groups_.at(index);
+  const Time now = volume_.clock.recent();
+  const std::uint32_t run = run_for_gap(search.hole);
+  return group.room_bound() >= run && group.may_have_room(run, run, now) && !group.is_crowded() && may_use(index);
+}
+
+Task<RegionPlacement::Found> RegionPlacement::gap_in(const Search& search, std::size_t index, Access access) {
+  if (!may_have_gap(search, index)) co_return std::nullopt;
+  CO_TRY(GroupUse held, co_await use(search, index, access));
+  if (!held.held() || held->is_crowded()) co_return std::nullopt;
+  ResourceGroup& group = held.group();
+  AllocationWindow* window = search.request.window;
+  const BlockNo frontier = frontier_of(search.request);
+  const std::uint32_t from = group.contains(frontier) ? group.index_of(frontier) : group.rotor();
+  const BlockRun run = group.bitmap().find_run(from, run_for_gap(search.hole), window, false);
+  if (run.length < run_for_gap(search.hole)) co_return std::nullopt;
+  if (window != nullptr) {
+    // Another file could otherwise choose the same run before this write has begun its transaction.
+    window->unlink();
+    window->next = group.block_at(run.first);
+    group.set_aside(*window, search.hole.gap + search.hole.span);
+  }
+  co_return Place{std::move(held), run.first + search.hole.gap, Kind::growth};
 }
 
 Task<RegionPlacement::Found> RegionPlacement::new_region(Search& search) {
@@ -109,9 +168,20 @@ bool RegionPlacement::is_set_apart(const Search& search, std::size_t index) cons
 
 bool RegionPlacement::may_have_region(const Search& search, std::size_t index) const {
   const ResourceGroup& group = groups_.at(index);
-  const Time now = volume_.clock.recent();
   return group.may_have_empty_region() && group.room_bound() >= std::max(kZoneBlocks, search.request.blocks) &&
-         group.may_allocate(now) && (is_held(index) || (!group.lately_given_up(now) && !group.is_refused(now)));
+         may_use(index);
+}
+
+bool RegionPlacement::may_use(std::size_t index) const {
+  const ResourceGroup& group = groups_.at(index);
+  const Time now = volume_.clock.recent();
+  return group.may_allocate(now) && (is_held(index) || (!group.lately_given_up(now) && !group.is_refused(now)));
+}
+
+void RegionPlacement::count_failed_probe(Search& search) {
+  if (--search.probes_left != 0 && volume_.executor.now() < search.deadline) return;
+  search.probes_left = 0;
+  next_probe_ = volume_.executor.now() + kRegionProbePause;
 }
 
 Task<RegionPlacement::Found> RegionPlacement::scan(Search& search, std::size_t first, bool unclaimed_only) {
@@ -126,10 +196,8 @@ Task<RegionPlacement::Found> RegionPlacement::scan(Search& search, std::size_t f
     Found found = co_await region_in(search, index, Access::if_unused, unclaimed_only);
     if (!found || *found) co_return found;
     if (!is_probe) continue;
-    if (--search.probes_left == 0 || volume_.executor.now() >= search.deadline) {
-      search.probes_left = 0;
-      next_probe_ = volume_.executor.now() + kRegionProbePause;
-    } else {
+    count_failed_probe(search);
+    if (search.probes_left != 0) {
       // The next groups are probably full too, or belong to the same node. The scan starts again somewhere else.
       first = volume_.random.below(groups_.count());
       i = 0;

@@ -5,6 +5,9 @@
 /// a region with one used block is not empty, so no other zone takes it. Thus placement needs no state on the disk or
 /// in memory, and it survives a remount, a crash and a move to another node.
 ///
+/// A file that grows takes no regions. A write that leaves a small gap past EOF leaves the same gap on the disk, and
+/// the writes that fill the gap find it through their neighbours.
+///
 /// Other allocations avoid groups that are full of regions (ResourceGroup::is_crowded()), but may take any free block.
 /// A large file gets groups of its own, so that their glocks can follow it to another node.
 ///
@@ -36,6 +39,7 @@ class RegionPlacement {
     new_region,
     filling,   ///< in a region, or between two blocks of the file
     frontier,  ///< ahead of the file's other blocks, so its window and its goal must follow
+    growth,    ///< a frontier after a gap, outside the regions, so new indirect blocks follow the data
   };
   struct Place {
     GroupUse use;             ///< has the blocks that the request needs at the least
@@ -63,16 +67,22 @@ class RegionPlacement {
     const AllotmentRequest& request;
     const Hole& hole;
     Time deadline;
-    std::uint32_t probes_left;  ///< groups that may still be locked or read to look for a region
+    std::uint32_t probes_left;  ///< groups that may still be locked or read to look for a place
   };
 
   Task<Found> beside(const Search& search, Hole::Neighbour neighbour);
+  Task<Found> after_gap(Search& search);
+  Task<Found> gap_in(const Search& search, std::size_t index, Access access);
+  bool may_have_gap(const Search& search, std::size_t index) const;
   Task<Found> new_region(Search& search);
   Task<Found> scan(Search& search, std::size_t first, bool unclaimed_only);
   Task<Found> region_in(const Search& search, std::size_t index, Access access, bool unclaimed_only);
   bool is_held(std::size_t index) const { return !volume_.glocks.clustered() || spares_.is_held(index); }
   bool is_set_apart(const Search& search, std::size_t index) const;
   bool may_have_region(const Search& search, std::size_t index) const;
+  /// False if the group takes no allocations, or another node is known to use it.
+  bool may_use(std::size_t index) const;
+  void count_failed_probe(Search& search);
   /// Not held if the group cannot be had in time, or lacks the space.
   Task<Result<GroupUse>> use(const Search& search, std::size_t index, Access access);
   void read_next_unclaimed(const Search& search);
