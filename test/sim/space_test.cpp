@@ -364,7 +364,7 @@ TEST_CASE("a thin pool that fills under random work loses nothing that was synce
 
 TEST_CASE("a node whose journal overflows with refused blocks withdraws, and loses nothing that was synced",
           "[space]") {
-  CHECK_FALSE(work_on_filling_pool(201));
+  CHECK_FALSE(work_on_filling_pool(287));
 }
 
 }  // namespace
