@@ -122,7 +122,9 @@ std::uint64_t free_blocks_of(MountedCluster& cluster) {
 
 void unmount_and_check(MountedCluster& cluster) {
   cluster.unmount_all();
-  CHECK(fsck_corral(cluster.disk.contents()) == "");
+  const std::string findings = fsck_corral(cluster.disk.contents());
+  INFO(findings);
+  CHECK(findings.empty());
 }
 
 void append_and_close(const Image& log, std::size_t bytes) {
@@ -142,7 +144,7 @@ TEST_CASE("a sparse image is contiguous and thin, in whatever order it is filled
   options.provision = order == "provisioned";
   MountedCluster cluster(2, 1, volume_with(2, 500), options);
   const Image image(cluster, 0, "image", kSize);
-  const std::uint64_t chunk = order == "random" ? kBlock : order == "unaligned" ? 41 * 512 : 4 * kBlock;
+  const std::uint64_t chunk = order == "random" ? kBlock : order == "unaligned" ? std::uint64_t{41} * 512 : 4 * kBlock;
   std::vector<std::uint64_t> offsets = shuffled_offsets(cluster.random, kSize, chunk);
   if (order == "backwards") std::ranges::sort(offsets, std::greater());
   if (order == "four streams")
@@ -281,6 +283,7 @@ TEST_CASE("images that two nodes fill through a remount read like a contiguous f
   };
   const auto fill = [&](std::size_t first, std::size_t end) {
     std::vector<Task<void>> guests;
+    guests.reserve(images.size());
     for (std::size_t i = 0; i < images.size(); ++i)
       guests.push_back(guest(i, first, end));
     cluster.together(std::move(guests));
@@ -396,6 +399,7 @@ TEST_CASE("the reads for concurrent writes to a cold image overlap", "[placement
         (co_await image.writing(i * kApart + (i % 2 == 0 ? kBlock : kZone - kBlock), kBlock, O_DIRECT, 0)).has_value());
   };
   std::vector<Task<void>> guests;
+  guests.reserve(kWrites);
   for (std::uint64_t i = 0; i < kWrites; ++i)
     guests.push_back(guest(i));
   const Time began = cluster.clock.now();
