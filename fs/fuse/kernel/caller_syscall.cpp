@@ -80,10 +80,13 @@ bool checks_to_change(std::uint32_t thread) {
 
 /// The callers of inode_permission() in fs/namei.c that hold the lock, and the functions into which they may be
 /// inlined. A path walk checks from may_lookup() or lookup_one_common(). An unknown name costs only time.
+///
+/// path_openat() may also stand for may_open(), which holds no lock but is the last step of its walk. The trial at
+/// mount shows that it does not stand for may_lookup().
 bool is_check_to_change(std::string_view stack) {
   static constexpr auto kChanges = std::to_array<std::string_view>(
-      {"may_create", "may_delete", "may_o_create", "lookup_open", "vfs_create", "vfs_link", "vfs_mkdir", "vfs_mknod",
-       "vfs_rename", "vfs_rmdir", "vfs_symlink", "vfs_unlink"});
+      {"may_create", "may_delete", "may_o_create", "lookup_open", "path_openat", "vfs_create", "vfs_link", "vfs_mkdir",
+       "vfs_mknod", "vfs_rename", "vfs_rmdir", "vfs_symlink", "vfs_unlink"});
   bool checks = false;
   for (const auto line : std::views::split(stack, '\n')) {
     // A frame is "[<0>] function.suffix+offset/size [module]".

@@ -104,6 +104,11 @@ class TrialCaller {
     notify(Notification::root_attributes);
     board_.inspects_caller = true;
     stat_name("d");
+    // The walk of open(2) must have a frame of its own above path_openat(). See is_check_to_change().
+    for (const int flags : {O_RDONLY, O_PATH}) {
+      notify(Notification::root_attributes);
+      const FileDescriptor none(openat(root_, "absent", flags | O_CLOEXEC));
+    }
     board_.inspects_caller = false;
     return !board_.misjudged_caller;
   }
