@@ -224,13 +224,14 @@ Task<Result<QuotaFigures>> QuotaTable::figures(QuotaId id) {
   co_return QuotaFigures{record.limit, record.warn, sum(static_cast<std::int64_t>(record.value.value()), change)};
 }
 
-/// Adds this node's change to the record, as it is now, and clears it. The record may become negative, because the node
-/// that has written a file may merge its change after the node that has deleted it.
+/// Adds this node's change to the record, as it is now, and clears it. In a cluster the record may become negative,
+/// because the node that has written a file may merge its change after the node that has deleted it. Otherwise charges
+/// of a time without accounting are missing, and the record stops at zero, as in gfs2_adjust_quota().
 void QuotaTable::fold(Transaction& transaction, QuotaId id, ondisk::Quota& record) {
   Entry& entry = entries_[id];
   if (entry.slot) {
     const std::int64_t used = sum(static_cast<std::int64_t>(record.value.value()), entry.change);
-    record.value = static_cast<std::uint64_t>(used);
+    record.value = static_cast<std::uint64_t>(volume_.glocks.clustered() ? used : std::max<std::int64_t>(used, 0));
     write_change(transaction, id, entry, 0);
   }
   entry.record = QuotaFigures{record.limit, record.warn, static_cast<std::int64_t>(record.value.value())};
