@@ -77,10 +77,14 @@ std::optional<BlockNo> BlockMap::allocate(Use use) {
       const std::uint64_t index = group.first_index + search_from_;
       if (states_->get(index) != 0 || uses_.get(index) != 0) continue;
       uses_.set(index, static_cast<std::uint8_t>(use));
-      return group.data0 + search_from_++;
+      return allocated_.emplace_back(group.data0 + search_from_++);
     }
   }
   return std::nullopt;
+}
+
+bool BlockMap::is_new(BlockNo block) const {
+  return std::ranges::binary_search(allocated_, block);
 }
 
 }  // namespace corral::fsck

@@ -85,6 +85,8 @@ class BlockMap {
   /// A block that is free on the disk as well as by use, searched from the last one given; its use becomes `use`. Needs
   /// the states on the disk (checked).
   std::optional<BlockNo> allocate(Use use);
+  /// True for a block that allocate() has given out.
+  bool is_new(BlockNo block) const;
 
  private:
   const Group* find(BlockNo block) const;
@@ -97,6 +99,7 @@ class BlockMap {
   mutable std::size_t last_found_ = 0;
   std::size_t search_group_ = 0;
   std::uint64_t search_from_ = 0;
+  std::vector<BlockNo> allocated_;  ///< in ascending order
 };
 
 }  // namespace corral::fsck

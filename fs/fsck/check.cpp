@@ -168,7 +168,8 @@ Task<Result<>> Check::passes() {
   co_return Result<>{};
 }
 
-/// First what is found by following pointers, then what follows from it.
+/// First the new blocks, so that no pointer leads to an unwritten one after a power failure. Then what is found by
+/// following pointers, and then what follows from it.
 Task<Result<>> Check::commit() {
   auto in_header = [this](std::uint64_t offset) {
     const std::vector<Group>& groups = volume_->map.groups();
@@ -178,6 +179,10 @@ Task<Result<>> Check::commit() {
   };
   CO_TRY_VOID(co_await device_.check_still_bad());
   CO_TRY_VOID(co_await rewrite_bad_sectors(device_, std::move(to_rewrite_), findings_, log_));
+  const auto is_new = [this](std::uint64_t offset) {
+    return volume_->map.is_new(BlockNo(offset >> volume_->geometry.block_shift()));
+  };
+  CO_TRY_VOID(co_await disk_.write_ahead(is_new));
   CO_TRY_VOID(co_await disk_.commit(in_header));
   co_return replayed_ ? co_await settle_replayed(executor_, device_, log_) : Result<>{};
 }

@@ -203,6 +203,12 @@ Task<Result<>> WorkingCopy::write_sectors(std::function<bool(std::uint64_t)> wan
   co_return co_await device_.flush();
 }
 
+Task<Result<>> WorkingCopy::write_ahead(std::function<bool(std::uint64_t)> is_wanted) {
+  if (std::ranges::none_of(changes_, [&](const auto& change) { return is_wanted(change.first * kSectorBytes); }))
+    co_return Result<>{};
+  co_return co_await write_sectors(std::move(is_wanted));
+}
+
 Task<Result<>> WorkingCopy::commit(std::function<bool(std::uint64_t)> is_derived) {
   if (changes_.empty()) co_return Result<>{};
   CO_TRY_VOID(co_await write_sectors([&is_derived](std::uint64_t offset) { return !is_derived(offset); }));

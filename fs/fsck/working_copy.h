@@ -50,6 +50,8 @@ class WorkingCopy final : public Device {
   /// Whether anything was written there since the last commit().
   bool changes(std::uint64_t offset_bytes, std::uint64_t size_bytes) const;
 
+  /// Writes only the changes of these sectors, and flushes. commit() writes them again.
+  Task<Result<>> write_ahead(std::function<bool(std::uint64_t offset_bytes)> is_wanted);
   /// Writes what changed to the device in disk order: first those sectors for which `is_derived` is false, then, behind
   /// a flush, the rest, and a flush again.
   Task<Result<>> commit(std::function<bool(std::uint64_t offset_bytes)> is_derived);
