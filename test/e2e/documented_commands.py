@@ -36,15 +36,19 @@ ELSEWHERE = {
     r"pvcreate|vgcreate|lvcreate|pvscan|vgchange|modprobe|.*/dev/(my-vg|mapper)": "this machine has no device-mapper",
     r"overrides \{|no_path_retry|\}": "lines of multipath.conf",
     r".*/dev/vdb": "a disk without reservations, with a watchdog in place of them",
-    r"fenced node|jid=|recovered node": "lines of a log",
 }
 
 
 def commands(page):
-    """Line number and text of all lines in indented blocks."""
+    """Line number and text of all lines in indented blocks, and of those after root's prompt in blocks of output."""
+    in_output = False
     with open(os.path.join(TREE, page), encoding="utf-8") as file:
         for number, line in enumerate(file, 1):
-            if line.startswith("    ") and line.strip():
+            if line.startswith("```"):
+                in_output = line.strip() == "```text"
+            elif in_output and line.startswith("# "):
+                yield number, line[2:].strip()
+            elif not in_output and line.startswith("    ") and line.strip():
                 yield number, line.strip()
 
 
