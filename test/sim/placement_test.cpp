@@ -201,7 +201,7 @@ TEST_CASE("files that grow slightly out of order are nearly contiguous and thin"
 
 TEST_CASE("a sparse copy leaves no large gaps on the disk", "[placement]") {
   MountedCluster cluster(1, 1, volume_with(1, 200));
-  const std::uint64_t stride = GENERATE(kZone, 64 * kMebi);
+  const std::uint64_t stride = GENERATE(as<std::uint64_t>{}, kZone, 64 * kMebi);
   const Image copy(cluster, 0, "copy", 0);
   for (std::uint64_t i = 1; i <= 50; ++i)
     copy.put(i * stride, 4 * kBlock, 0);
