@@ -9,6 +9,7 @@ import json
 import mmap
 import os
 import shutil
+import re
 import signal
 import struct
 import subprocess
@@ -81,6 +82,20 @@ class Node:
         run("umount", "-l", self.root, check=False)
         if os.path.exists(self.log) and "to end a deadlock" in self.said():
             raise AssertionError(f"{self.name} has failed a read to end a deadlock:\n{self.said()}")
+
+
+def assert_logged(text, *nodes):
+    """One of the nodes logs this text, or a match of this compiled pattern. A thread of its own writes a node's log
+    (base/queued_log_sink.h), so a line can appear after the reply that follows it."""
+    pattern = re.compile(re.escape(text)) if isinstance(text, str) else text
+
+    def logs():
+        return "".join(node.said() for node in nodes)
+
+    try:
+        wait_until(lambda: pattern.search(logs()), f"the log has {text!r}")
+    except AssertionError as error:
+        raise AssertionError(f"{error}\n{logs()}") from None
 
 
 def together(work, nodes):
@@ -565,7 +580,7 @@ class OnFile(Sharing, Death, Locking, ClusterTest):
         writing = threading.Thread(target=write, args=(one.path("held"), b"overwritten"), daemon=True)
         writing.start()
         wait_until(lambda: not writing.is_alive(), "the write of another node", 60)
-        self.assertIn("resumed it (SIGCONT)", "".join(node.said() for node in self.nodes))
+        assert_logged("resumed it (SIGCONT)", *self.nodes)
         self.assertEqual(read(two.path("held")), b"overwritten")
         write(two.path("more"), b"here")
         self.assertEqual(read(one.path("more")), b"here")
@@ -758,12 +773,12 @@ os.mkdir("patient", dir_fd={quiet})"""], pass_fds=[quiet])
         header.change(AreaHeader.SECRET, b"another secret")
         two.start()
         two.process.wait(timeout=60)
-        self.assertIn(f"node {one.name} is alive", two.said())
-        self.assertIn("but unreachable", two.said())
+        assert_logged(f"node {one.name} is alive", two)
+        assert_logged("but unreachable", two)
         header.change(AreaHeader.VERSION, struct.pack(">I", 77))
         two.start()
         two.process.wait(timeout=60)
-        self.assertIn("format version 77", two.said())
+        assert_logged("format version 77", two)
         done = run(tool("corral"), "status", self.image, check=False)
         self.assertEqual(done.returncode, 8)
         self.assertIn("format version 77", done.stderr)
@@ -865,7 +880,7 @@ class OnLun(Sharing, Death, LunTest):
         lost, gained = self.lose_a_lock()
         three = self.nodes[2]
         wait_until(lambda: "waiting until they have closed these files or exited" in three.said(), "the process is named", 60)
-        self.assertIn("(flock)", three.said())
+        assert_logged("(flock)", three)
         self.assertIn(f"{lost.pid} (flock)", run(tool("corral"), "status", three.root, check=False).stdout)
         time.sleep(3 * FAILURE_TIMEOUT_SECONDS)
         self.check_one_at_work()
@@ -938,7 +953,7 @@ class OnLun(Sharing, Death, LunTest):
         self.target.protect(True)
         one.start()
         self.assertNotEqual(one.process.wait(timeout=60), 0)
-        self.assertRegex(one.said(), "write.protected")
+        assert_logged(re.compile("write.protected"), one)
         self.target.protect(False)
         one.start()
         wait_until(one.ready, "the node mounts again", 90)
@@ -957,7 +972,7 @@ class OnLun(Sharing, Death, LunTest):
         self.target.start()
         for node in self.nodes:
             wait_until(lambda: "cannot rejoin yet" in node.said(), f"{node.name} has lost its disk", 60)
-            self.assertIn("the LUN is now a different disk", node.said())
+            assert_logged("the LUN is now a different disk", node)
             done = run(tool("corral"), "status", node.root, check=False)
             self.assertNotEqual(done.returncode, 0)
             self.assertIn(TARGET, done.stdout + done.stderr)
@@ -1031,7 +1046,7 @@ class OnLun(Sharing, Death, LunTest):
 
         def recovered_then_go_on(one, two, three):
             self.wait_for_recovery(one, two)
-            self.assertIn("removed, generation", one.said() + two.said())
+            assert_logged("removed, generation", one, two)
             write(one.path("held"), b"y" * 4096)
             os.kill(three.process.pid, signal.SIGCONT)
             wait_until(lambda: "no longer a cluster member" in three.said(), "the fenced node notices", 30)

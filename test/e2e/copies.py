@@ -6,7 +6,7 @@ import re
 
 import cluster
 import support
-from cluster import events_of, read, status, write
+from cluster import assert_logged, events_of, read, status, write
 from iscsi import free_port
 from support import run, tool, wait_until
 
@@ -32,7 +32,7 @@ class Copies(cluster.ClusterTest):
     def assert_refused(self, name, device, by):
         node = self.start(name, device)
         self.assertEqual(node.process.wait(timeout=90), 32)
-        self.assertIn(f"a copy of the disk on which node {by} works", node.said())
+        assert_logged(f"a copy of the disk on which node {by} works", node)
 
     def copy(self, source, name):
         path = os.path.join(self.folder, name)

@@ -12,7 +12,7 @@ import time
 
 import cluster
 import support
-from cluster import Node, read, status, write
+from cluster import Node, assert_logged, read, status, write
 from iscsi import free_port
 from support import run, tool, wait_until
 
@@ -72,8 +72,8 @@ class WithoutAWay(FencingTest):
         node = self.new_node()
         node.start()
         node.process.wait(timeout=60)
-        self.assertIn("could not be fenced from this disk", node.said())
-        self.assertIn("fence manual", node.said())
+        assert_logged("could not be fenced from this disk", node)
+        assert_logged("fence manual", node)
         # One node alone needs none.
         run(tool("mount.corral"), "-o", "lockproto=lock_nolock", self.loops[0], node.root)
         run("umount", node.root)
@@ -87,7 +87,7 @@ class WithoutAWay(FencingTest):
         node = self.new_node()
         node.start()
         node.process.wait(timeout=60)
-        self.assertIn("there is no program fence_of_nobody", node.said())
+        assert_logged("there is no program fence_of_nobody", node)
         self.configure("fence", "scsi-pr")
 
     def test_no_watchdog(self):
@@ -97,7 +97,7 @@ class WithoutAWay(FencingTest):
         node = self.new_node()
         node.start()
         node.process.wait(timeout=60)
-        self.assertIn("there is no /dev/watchdog", node.said())
+        assert_logged("there is no /dev/watchdog", node)
         self.assertIn("watchdogs of the hosts", run(tool("corral"), "fence", "status", self.bystander()).stdout)
         self.configure("fence", "scsi-pr")
 
@@ -133,7 +133,7 @@ class Manual(FencingTest):
         done = self.ack(three, answer="yes\n")
         self.assertEqual(done.returncode, 0, done.stderr)
         self.wait_for_recovery(one, two)
-        self.assertIn("an operator confirmed", one.said() + two.said())
+        assert_logged("an operator confirmed", one, two)
         self.assertEqual(read(one.path("left behind")), b"synced")
         self.goes_on(one, two)
         # That word does not count for the next life.
@@ -173,7 +173,7 @@ class Manual(FencingTest):
         self.waits_for_operator(three, one, two)
         three.start()
         wait_until(three.ready, "mounting again", 90)
-        self.assertIn("its node has rejoined", one.said() + two.said())
+        assert_logged("its node has rejoined", one, two)
         self.goes_on(one, two, three)
         self.assertEqual(read(three.path("left behind")), b"synced")
         self.umount_all()

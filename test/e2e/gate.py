@@ -20,7 +20,7 @@ import unittest
 
 import cluster
 import support
-from cluster import AreaHeader, Node, read, write
+from cluster import AreaHeader, Node, assert_logged, read, write
 from fencing import FencingTest
 from iscsi import Target, free_port
 from support import run, tool, wait_until
@@ -232,7 +232,7 @@ class UsedAlone(GateTest):
         node = self.node_on(self.loops[0], "comer")
         node.start()
         node.process.wait(timeout=60)
-        self.assertIn("has exclusive access", node.said())
+        assert_logged("has exclusive access", node)
 
     def test_mounted(self):
         mount_point, process = self.start_alone()
@@ -431,8 +431,8 @@ class Copy(GateTest):
             other = self.node_on(copy, name)
             other.start()
             other.process.wait(timeout=60)
-            self.assertIn("a copy of the disk on which nodes", other.said())
-            self.assertIn(f"corral tune -U random {copy}", other.said())
+            assert_logged("a copy of the disk on which nodes", other)
+            assert_logged(f"corral tune -U random {copy}", other)
             self.nodes.append(other)
         del self.nodes[2:]
         self.assertFalse(os.path.exists(called))

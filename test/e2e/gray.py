@@ -9,7 +9,7 @@ import subprocess
 import time
 
 import support
-from cluster import RECOVERY_SECONDS, LunTest, Node, status, together, write
+from cluster import RECOVERY_SECONDS, LunTest, Node, assert_logged, status, together, write
 from impairments import SlowTarget, at_random, dropping
 from support import run, tool, wait_until
 
@@ -32,7 +32,7 @@ class GrayTest(LunTest):
     def assert_only_loses(self, faulty: Node) -> None:
         healthy = [node for node in self.nodes if node is not faulty]
         wait_until(lambda: any(LOST in node.said() for node in self.nodes), "an eviction", 300)
-        self.assertIn(LOST, faulty.said(), [node.said() for node in self.nodes])
+        assert_logged(LOST, faulty)
         self.wait_for_recovery(*healthy)
         for node in healthy:
             write(node.path(node.name), b"works", sync=True)
@@ -78,7 +78,7 @@ class SlowDisk(GrayTest):
         self.assertGreater(status(one.root)[1]["mount"]["cluster"]["heartbeat"]["worst_seconds"], 3)
         self.assertIn("reduce the load", run(tool("corral"), "doctor", self.bystander(), check=False).stdout)
         self.umount_all()
-        self.assertIn("a heartbeat took", one.said())
+        assert_logged("a heartbeat took", one)
         for node in self.nodes:
             self.assertNotIn("the clock of", node.said())
             self.assertNotIn(LOST, node.said())

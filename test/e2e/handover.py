@@ -11,6 +11,7 @@ import mmap
 import os
 import resource
 import shutil
+import re
 import signal
 import socket
 import stat
@@ -22,7 +23,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import support
-from cluster import ClusterTest, LunTest, Node, events_of, read, status, write
+from cluster import ClusterTest, LunTest, Node, assert_logged, events_of, read, status, write
 from lock_stories import User
 from service_support import ServiceTest
 from support import run, tool, wait_until
@@ -278,7 +279,7 @@ class CrashRules(ClusterTest):
         one, _, _ = self.mount_all()
         upgrade(one.root)
         crash(one, signal.SIGSEGV)
-        self.assertRegex(one.said(), r'signal 11 .*backtrace.*0x[0-9a-f]+.*"event":"crashed"')
+        assert_logged(re.compile(r'signal 11 .*backtrace.*0x[0-9a-f]+.*"event":"crashed"'), one)
         upgrade(one.root)
         self.umount_all()
 
@@ -575,7 +576,7 @@ class CrashRules(ClusterTest):
             old = process_of(one.root)
             os.kill(old, signal.SIGABRT)
         self.assertEqual(one.process.wait(60), 32)
-        self.assertIn("crashes in a row", one.said())
+        assert_logged("crashes in a row", one)
         run("umount", "-l", one.root)
         self.wait_for_recovery(*self.nodes[1:])
         self.umount_all()

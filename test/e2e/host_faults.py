@@ -154,7 +154,7 @@ class Ports(cluster.ClusterTest):
         one, two = self.mount_all()
         cluster.write(one.path("file"), b"shared")
         self.assertEqual(cluster.read(two.path("file")), b"shared")
-        self.assertIn("is in use on this host; listening on port", one.said() + two.said())
+        cluster.assert_logged("is in use on this host; listening on port", one, two)
         self.umount_all()
 
 

@@ -19,7 +19,7 @@ import time
 import urllib.request
 
 import support
-from cluster import ClusterTest, status, write
+from cluster import ClusterTest, assert_logged, status, write
 from iscsi import free_port
 from support import run, tool, wait_until
 
@@ -252,7 +252,7 @@ class Contention(IncidentTest):
         event = self.events("contention")[0]
         self.assertEqual(event["path"], "/logs/app.log")
         self.assertRegex(corral("events", self.idle.root), rf"contention .*/logs/app.log .*PID {writers['node-2']}\b")
-        self.assertIn('"event":"contention"', self.two.said() + self.three.said())
+        assert_logged('"event":"contention"', self.two, self.three)
 
     def test_known_causes(self):
         os.mkdir(self.two.path("spool"))

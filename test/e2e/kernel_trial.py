@@ -40,7 +40,7 @@ class KernelTrial(cluster.ClusterTest):
                 node = self.node_with(defect)
                 node.start()
                 self.assertNotEqual(node.process.wait(timeout=60), 0)
-                self.assertIn(f"this kernel {behaviour}: a cluster mount would show stale data", node.said())
+                cluster.assert_logged(f"this kernel {behaviour}: a cluster mount would show stale data", node)
         self.umount_all()
 
     def check_slower_mode(self, defect, behaviour):
@@ -48,7 +48,7 @@ class KernelTrial(cluster.ClusterTest):
         node = self.node_with(defect)
         node.start()
         support.wait_until(node.ready, "the node mounts", 90)
-        self.assertIn("each use of a directory costs a LOOKUP", node.said())
+        cluster.assert_logged("each use of a directory costs a LOOKUP", node)
         os.makedirs(node.path("outer", "inner"))
         for _ in range(100):
             os.stat(node.path("outer"))

@@ -174,7 +174,7 @@ class KillLoop(cluster.ClusterTest):
         node = self.nodes[number]
         node.process.send_signal(self.random.choice((signal.SIGABRT, signal.SIGSEGV)))
         node.process.wait(LONGEST_CALL_SECONDS)
-        self.assertIn(f"mount.corral[{node.process.pid}]: the mount process has died of signal", node.said())
+        cluster.assert_logged(f"mount.corral[{node.process.pid}]: the mount process has died of signal", node)
         self.fail_kill(number, seconds)
 
     def start_node(self, node):

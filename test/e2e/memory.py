@@ -13,7 +13,7 @@ import unittest
 
 import cluster
 import support
-from cluster import Node, read, together, write
+from cluster import Node, assert_logged, read, together, write
 from iscsi import free_port
 from support import Volume, run, tool, wait_until
 
@@ -92,7 +92,7 @@ class Memory(unittest.TestCase):
         dropped = "-ipc_lock,-sys_resource"
         unprivileged = ("setpriv", f"--bounding-set={dropped}", f"--inh-caps={dropped}")
         self.start(prefix=("prlimit", f"--memlock={limit}", *unprivileged))
-        self.assertIn("cannot lock the process in memory", self.node.said())
+        assert_logged("cannot lock the process in memory", self.node)
         self.assertFalse([name for name, _, _, flags in mappings(self.server()) if name == "[heap]" and "lo" in flags])
         write(self.node.path("file"), bytes(32 * MIB), sync=True)
         self.node.umount()
@@ -109,6 +109,7 @@ class Memory(unittest.TestCase):
             for number in small:
                 write(self.node.path(f"small{shortage}-{number}"), contents[number:number + 32768])
             together(lambda number: write(self.node.path(f"large{number}"), contents), writers)
+            wait_until(lambda: self.node.said().count("the kernel refuses memory") >= shortage, "the log shows it")
             self.assertEqual(self.node.said().count("the kernel refuses memory"), shortage)
             resource.prlimit(server, resource.RLIMIT_DATA, before)
             wait_until(lambda: self.node.said().count("memory is available again") == shortage, "the shortage ends")
@@ -143,7 +144,7 @@ class Memory(unittest.TestCase):
         resource.prlimit(server, resource.RLIMIT_DATA, (status_bytes(server, "VmData"), before[1]))
         together(transfer, paths)
         together(lambda path: write(path, contents), paths)
-        self.assertIn("the kernel refuses memory", self.node.said())
+        assert_logged("the kernel refuses memory", self.node)
         resource.prlimit(server, resource.RLIMIT_DATA, before)
         for path in paths:
             self.assertTrue(read_uncached(path) == contents)

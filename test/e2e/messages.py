@@ -16,7 +16,7 @@ import threading
 import unittest
 
 import support
-from cluster import Node
+from cluster import Node, assert_logged
 from iscsi import TARGET, Network, Target, free_port
 from support import Volume, in_own_mounts, run, tool, wait_until
 
@@ -377,7 +377,7 @@ class OnLoopDevices(unittest.TestCase):
         run(tool("corral"), "grow", nodes[0].root)
         nodes[1].start()
         wait_until(lambda: "the volume was grown to" in nodes[1].said(), "it is refused", 60)
-        self.assertIn("bytes, but here the device has", nodes[1].said())
+        assert_logged("bytes, but here the device has", nodes[1])
 
 
 if __name__ == "__main__":

@@ -12,7 +12,7 @@ import tempfile
 
 import cluster
 import support
-from cluster import Node, read, write
+from cluster import Node, assert_logged, read, write
 from iscsi import free_port
 from support import in_own_mounts, run, tool, wait_until
 
@@ -124,7 +124,7 @@ class Story:
         self.assertEqual(corral("fence", "status", one.root).stdout, corral("fence", "status", self.bystander()).stdout)
         self.put_out(three, one)
         wait_until(lambda: "cannot rejoin yet" in three.said(), f"{three.name} is told", 60)
-        self.assertIn(f"an operator has expelled node {three.name}", three.said())
+        assert_logged(f"an operator has expelled node {three.name}", three)
         done = corral("status", three.root, check=False)
         self.assertEqual(done.returncode, 3, done.stderr)
         self.assertIn(f"an operator has expelled node {three.name}", done.stdout)

@@ -11,7 +11,7 @@ import threading
 
 import cluster
 import support
-from cluster import ClusterTest, read, together, write
+from cluster import ClusterTest, assert_logged, read, together, write
 from operations import as_user
 from support import run, tool, wait_until
 
@@ -369,7 +369,7 @@ class Journals(OperatorTest):
         late = self.new_node()
         late.start()
         late.process.wait(timeout=90)
-        self.assertIn("corral journals add", late.said())
+        assert_logged("corral journals add", late)
 
         def work(node):
             if node is nodes[1]:

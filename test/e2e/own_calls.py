@@ -16,7 +16,7 @@ import tempfile
 import threading
 
 import support
-from cluster import FAILURE_TIMEOUT_SECONDS, ClusterTest, events_of, read, together, write
+from cluster import FAILURE_TIMEOUT_SECONDS, ClusterTest, assert_logged, events_of, read, together, write
 from handover import crash, process_of
 from support import run, tool, wait_until
 
@@ -111,7 +111,7 @@ class Crashes(TwoNodes):
         for fatal in (signal.SIGABRT, signal.SIGSEGV, signal.SIGXCPU):
             with self.sharing(one, two):
                 crash(one, fatal)
-            self.assertRegex(one.said(), rf"signal {fatal.value} .*backtrace.*0x[0-9a-f]+")
+            assert_logged(re.compile(rf"signal {fatal.value} .*backtrace.*0x[0-9a-f]+"), one)
         self.umount_all()
 
     def test_a_fault_in_a_helper_thread_ends_the_mount_and_is_logged(self):
@@ -123,7 +123,7 @@ class Crashes(TwoNodes):
             self.assertNotEqual(helper, server)
             support.system_call("syscall", TGKILL, server, helper, signal.SIGSEGV)
             self.assertEqual(one.process.wait(60), -signal.SIGSEGV)
-        self.assertRegex(one.said(), r"died of signal 11; backtrace in mount.corral.*: 0x[0-9a-f]+ 0x")
+        assert_logged(re.compile(r"died of signal 11; backtrace in mount.corral.*: 0x[0-9a-f]+ 0x"), one)
         self.wait_for_recovery(two)
         run("umount", "-l", one.root)
         self.umount_all()
@@ -356,7 +356,7 @@ class Limits(TwoNodes):
 
     def test_a_mount_without_file_handles_refuses_shared_mappings(self):
         one, two = self.mount_with("setpriv", "--bounding-set", "-dac_read_search")
-        self.assertIn("MAP_SHARED fails", one.said())
+        assert_logged("MAP_SHARED fails", one)
         self.follow_changes("file", one, two)
         with open(one.path("file"), "r+b") as file:
             with self.assertRaises(OSError) as refused:
@@ -404,7 +404,7 @@ class Limits(TwoNodes):
                 with memoryview(private)[4096:8192] as last_page, self.assertRaises(OSError) as refused:
                     os.write(copy.fileno(), last_page)
                 self.assertEqual(refused.exception.errno, errno.EFAULT)
-            self.assertIn("another node has truncated this open file", one.said())
+            assert_logged("another node has truncated this open file", one)
             with open(one.path("file"), "rb") as reopened:
                 self.assertEqual(spliced(reopened), b"x" * 5000)
         self.umount_all()

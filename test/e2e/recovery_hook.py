@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 import support
-from cluster import FAILURE_TIMEOUT_SECONDS, RECOVERY_SECONDS, ClusterTest, read, write
+from cluster import FAILURE_TIMEOUT_SECONDS, RECOVERY_SECONDS, ClusterTest, assert_logged, read, write
 from support import run, tool, wait_until
 
 # Appends its input to NAME.calls, and exits when the test creates NAME.go, or is over: a killed mount leaves its hook.
@@ -109,8 +109,8 @@ class RecoveryHook(ClusterTest):
         waiter = self.contend(dead, failing)
         dead.kill()
         self.assertEqual(waiter.wait(RECOVERY_SECONDS), 0)
-        self.assertIn('exit status 3, output "no server"', failing.said())
-        self.assertIn("did not exit within 1 s and was killed", hanging.said())
+        assert_logged('exit status 3, output "no server"', failing)
+        assert_logged("did not exit within 1 s and was killed", hanging)
         self.assertEqual([call["node"] for call in self.calls(2)], [dead.name])
         self.umount_all()
 

@@ -153,11 +153,11 @@ class Walkthrough(cluster.ClusterTest):
         replayer = next(node for node in living if node.name == event["by"])
         for line in (f"closing connection to node {victim.name}", f"jid={journal}: Trying to acquire journal lock...",
                      f"jid={journal}: Looking at journal...", f"jid={journal}: Done"):
-            self.assertIn(line, replayer.said())
+            cluster.assert_logged(line, replayer)
         for node in living:
             if node is not replayer:
                 wait_until(lambda: f"jid={journal}: Done, replayed by another node" in node.said(), "release", 30)
-                self.assertIn(f"jid={journal}: Busy, waiting", node.said())
+                cluster.assert_logged(f"jid={journal}: Busy, waiting", node)
 
     def lose(self, victim, cut, mend):
         """A node is cut off while all work; the others go on without it, and it comes back by itself."""
