@@ -26,11 +26,17 @@ bool has_exiting_flag(const std::vector<std::string>& fields) {
   return fields.size() > kFlags && (std::strtoul(fields[kFlags].c_str(), nullptr, 10) & kExiting) != 0;
 }
 
-std::uint32_t id_in_status(std::uint32_t thread, std::string_view label) {
-  const std::string status = process_status(std::to_string(thread));
+/// The lines are those of proc_pid_status(5). The kernel escapes a newline in the name.
+std::string line_in_status(const std::string& status, std::string_view label) {
   const std::size_t at = status.find(label);
-  if (at == std::string::npos) return 0;
-  return static_cast<std::uint32_t>(std::strtoul(status.c_str() + at + label.size(), nullptr, 10));
+  if (at == std::string::npos) return {};
+  return status.substr(at + label.size(), status.find('\n', at + 1) - at - label.size());
+}
+
+/// The last number of the line, or 0 if the line is missing.
+std::uint32_t id_in_status(const std::string& status, std::string_view label) {
+  const std::string numbers = line_in_status(status, label);
+  return static_cast<std::uint32_t>(std::strtoul(numbers.c_str() + (numbers.rfind('\t') + 1), nullptr, 10));
 }
 }  // namespace
 
@@ -56,27 +62,18 @@ std::vector<std::string> fields_of_stat(const std::string& stat) {
 }
 
 std::uint32_t process_of_thread(std::uint32_t thread) {
-  return id_in_status(thread, "\nTgid:\t");
+  return id_in_status(process_status(std::to_string(thread)), "\nTgid:\t");
 }
 
 std::uint32_t parent_of_process(std::uint32_t process) {
-  return id_in_status(process, "\nPPid:\t");
+  return id_in_status(process_status(std::to_string(process)), "\nPPid:\t");
 }
 
-/// The lines are those of proc_pid_status(5). The kernel escapes a newline in the name.
 std::optional<ThreadFacts> facts_of_thread(std::uint32_t thread) {
   const std::string status = process_status(std::to_string(thread));
-  const auto line = [&status](std::string_view label) {
-    const std::size_t at = status.find(label);
-    if (at == std::string::npos) return std::string();
-    return status.substr(at + label.size(), status.find('\n', at + 1) - at - label.size());
-  };
-  const auto last_number = [&line](std::string_view label) {
-    const std::string numbers = line(label);
-    return static_cast<std::uint32_t>(std::strtoul(numbers.c_str() + (numbers.rfind('\t') + 1), nullptr, 10));
-  };
-  if (status.empty() || line("\nState:\t").starts_with('Z')) return std::nullopt;
-  return ThreadFacts{last_number("\nTgid:\t"), last_number("\nPPid:\t"), last_number("\nUid:\t"), line("Name:\t")};
+  if (status.empty() || line_in_status(status, "\nState:\t").starts_with('Z')) return std::nullopt;
+  return ThreadFacts{id_in_status(status, "\nTgid:\t"), id_in_status(status, "\nPPid:\t"),
+                     id_in_status(status, "\nUid:\t"), line_in_status(status, "Name:\t")};
 }
 
 /// The new memory has a stack, but no text until load_elf_binary() ends (task_statm() in fs/proc/task_mmu.c).

@@ -11,6 +11,7 @@
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
 
+#include "base/deleted_mark.h"
 #include "base/disk/iscsi/iscsi_name.h"
 #include "base/filesystem_users.h"
 #include "base/first_line.h"
@@ -129,13 +130,11 @@ std::string find_loop_device(int descriptor) {
 
 std::string behind_loop_device(const std::string& path) {
   constexpr std::string_view kWithoutContents = "/memfd:";
-  constexpr std::string_view kDeleted = " (deleted)";
   if (!path.starts_with("/dev/loop")) return path;
   const std::string name = std::filesystem::path(path).filename();
   std::string backing = first_line("/sys/block/" + name + "/loop/backing_file");
   if (backing.starts_with(kWithoutContents)) {
-    backing.erase(0, kWithoutContents.size());
-    if (backing.ends_with(kDeleted)) backing.erase(backing.size() - kDeleted.size());
+    backing = without_deleted_mark(backing.substr(kWithoutContents.size()));
     const bool whole = backing.starts_with('/') || IscsiName::is_one(backing);
     if (!whole) return path;  // its name was too long for the kernel
   }

@@ -67,11 +67,11 @@ def idle():
     return 0
 
 
-def cached_reads(folder, passes):
+def cached_reads(directory, passes):
     def work():
-        names = os.listdir(folder)
+        names = os.listdir(directory)
         for name in names * passes:
-            with open(f"{folder}/{name}", "rb", buffering=0) as file:
+            with open(f"{directory}/{name}", "rb", buffering=0) as file:
                 file.read(4096)
         return len(names) * passes
     return work

@@ -9,17 +9,6 @@ using namespace corral::test;
 namespace {
 
 constexpr std::uint32_t kWriter = 1;
-constexpr Duration kFailureTimeout = 30s;
-
-DiskImage volume_of(std::uint32_t journals, std::uint64_t mebibytes) {
-  mkfs::FormatOptions options;
-  options.journal_mebibytes = 8;
-  options.resource_group_mebibytes = 32;
-  options.journals = journals;
-  options.lock_table = "test:locality";
-  options.cluster.settings.failure_timeout_ms = kFailureTimeout / 1ms;
-  return formatted_volume(options, mebibytes);
-}
 
 /// Counts the messages of all channels but the membership's, for as long as it exists.
 class MessageCount {
@@ -121,7 +110,7 @@ std::uint64_t bytes_read_by_all(const MountedCluster& cluster) {
 }  // namespace
 
 TEST_CASE("repeated work sends no message", "[locality]") {
-  MountedCluster cluster(3, 1, volume_of(3, 2048));
+  MountedCluster cluster(3, 1, san_volume(3, 2048));
   PrivateWriter other(cluster, 0);
   PrivateWriter writer(cluster, kWriter);
   // The other node has the rename glock.
@@ -136,7 +125,7 @@ TEST_CASE("repeated work sends no message", "[locality]") {
 }
 
 TEST_CASE("creates in another node's directory send no message after the first ones", "[locality]") {
-  MountedCluster cluster(3, 1, volume_of(3, 2048));
+  MountedCluster cluster(3, 1, san_volume(3, 2048));
   const BlockNo folder = cluster.must(create(cluster[0], cluster.root(), "folder", directory()));
   cluster.must(find(cluster[kWriter], cluster.root(), "folder"));
   const auto create_files = [&](int first, int end) {
@@ -151,7 +140,7 @@ TEST_CASE("creates in another node's directory send no message after the first o
 }
 
 TEST_CASE("new inodes stay together while another node looks at each", "[locality]") {
-  MountedCluster cluster(2, 1, volume_of(2, 2048));
+  MountedCluster cluster(2, 1, san_volume(2, 2048));
   const BlockNo folder = cluster.must(create(cluster[0], cluster.root(), "folder", directory()));
   cluster.must(find(cluster[1], cluster.root(), "folder"));
   std::set<std::uint64_t> families;
@@ -193,7 +182,7 @@ TEST_CASE("private work continues beside a node that hangs, dies or leaves", "[l
   const bool has_backed_up = GENERATE(false, true);
   const std::string fate = GENERATE("hangs", "dies", "leaves");
   CAPTURE(failing, has_backed_up, fate);
-  MountedCluster cluster(3, 1, volume_of(3, 2048));
+  MountedCluster cluster(3, 1, san_volume(3, 2048));
   const PrivateWriter other(cluster, failing);
   PrivateWriter writer(cluster, kWriter);
   if (has_backed_up) {
@@ -208,13 +197,13 @@ TEST_CASE("private work continues beside a node that hangs, dies or leaves", "[l
   if (fate == "leaves") {
     background.spawn([](MountedNode& node) -> Task<void> { CHECK(co_await node.stop()); }(*cluster.nodes[failing]));
   }
-  CHECK(writer.work_for(fate == "hangs" ? kFailureTimeout + 10s : 5s) < 200ms);
+  CHECK(writer.work_for(fate == "hangs" ? kSanFailureTimeout + 10s : 5s) < 200ms);
   CHECK(cluster.nodes[kWriter]->node->lock_manager().view().members.size() == 2);
   CHECK(cluster.nodes[kWriter]->node->unrecovered().empty());
 }
 
 TEST_CASE("statfs waits for a hung node once", "[locality]") {
-  MountedCluster cluster(3, 1, volume_of(3, 2048));
+  MountedCluster cluster(3, 1, san_volume(3, 2048));
   PrivateWriter other(cluster, 0);
   PrivateWriter writer(cluster, kWriter);
   cluster.must(cluster[2].statistics());
@@ -227,13 +216,13 @@ TEST_CASE("statfs waits for a hung node once", "[locality]") {
   }
   CHECK(cluster.clock.now() - began < 2s);
 
-  cluster.pass(kFailureTimeout + 1min);
+  cluster.pass(kSanFailureTimeout + 1min);
   cluster.must(writer.do_round());
   CHECK(cluster.must(cluster[2].statistics()).free_blocks == cluster.must(cluster[kWriter].statistics()).free_blocks);
 }
 
 TEST_CASE("spares hide no free space", "[locality]") {
-  MountedCluster cluster(3, 1, volume_of(3, 512));
+  MountedCluster cluster(3, 1, san_volume(3, 512));
   for (std::uint32_t node = 0; node < 3; ++node)
     PrivateWriter(cluster, node).work_for(0s);
   const BlockNo file = cluster.must(create(cluster[kWriter], cluster.root(), "all", regular()));
@@ -248,7 +237,7 @@ TEST_CASE("spares hide no free space", "[locality]") {
 }
 
 TEST_CASE("a death locks no group without unlinked inodes, and an unmount does not wait for the search", "[locality]") {
-  MountedCluster cluster(2, 1, volume_of(2, std::uint64_t{192} << 10));
+  MountedCluster cluster(2, 1, san_volume(2, std::uint64_t{192} << 10));
   // The quota file gets its block.
   cluster.must(create(cluster[0], cluster.root(), "kept", regular()));
   cluster.pass(1min);
@@ -274,10 +263,10 @@ TEST_CASE("a death locks no group without unlinked inodes, and an unmount does n
 
 TEST_CASE("only one survivor hurries its scans after a death", "[locality]") {
   constexpr std::uint32_t kNodes = 16;
-  MountedCluster cluster(kNodes, 1, volume_of(kNodes, 512));
-  cluster.pass(kFailureTimeout);
+  MountedCluster cluster(kNodes, 1, san_volume(kNodes, 512));
+  cluster.pass(kSanFailureTimeout);
   std::uint64_t before = bytes_read_by_all(cluster);
-  cluster.pass(kFailureTimeout);
+  cluster.pass(kSanFailureTimeout);
   const std::uint64_t at_rest = bytes_read_by_all(cluster) - before;
 
   // The fence does not complete.
@@ -285,7 +274,7 @@ TEST_CASE("only one survivor hurries its scans after a death", "[locality]") {
     cluster.nodes[node]->device.add_fault({.operations = SimulatedFault::reservations, .times = 3});
   before = bytes_read_by_all(cluster);
   cluster.kill(kNodes - 1);
-  cluster.pass(kFailureTimeout);
+  cluster.pass(kSanFailureTimeout);
   cluster.wait_until_recovered();
   CHECK(bytes_read_by_all(cluster) - before < at_rest + (std::uint64_t{16} << 20));
 }

@@ -22,16 +22,6 @@ constexpr std::uint64_t kBlock = 4096;
 constexpr std::uint64_t kMebi = 1 << 20;
 constexpr std::uint64_t kZone = kZoneBlocks * kBlock;
 
-DiskImage volume_with(std::uint32_t journals, std::uint64_t mebibytes) {
-  mkfs::FormatOptions options;
-  options.journal_mebibytes = 8;
-  options.resource_group_mebibytes = 32;
-  options.journals = journals;
-  options.lock_table = "test:placement";
-  options.cluster.settings.failure_timeout_ms = 30'000;
-  return formatted_volume(options, mebibytes);
-}
-
 /// The offsets of all chunks of a file, in random order.
 std::vector<std::uint64_t> shuffled_offsets(Random& random, std::uint64_t size, std::uint64_t chunk) {
   std::vector<std::uint64_t> offsets(size / chunk);
@@ -142,7 +132,7 @@ TEST_CASE("a sparse image is contiguous and thin, in whatever order it is filled
   constexpr std::uint64_t kSize = 16 * kMebi;
   MountOptions options;
   options.provision = order == "provisioned";
-  MountedCluster cluster(2, 1, volume_with(2, 500), options);
+  MountedCluster cluster(2, 1, san_volume(2, 500), options);
   const Image image(cluster, 0, "image", kSize);
   const std::uint64_t chunk = order == "random" ? kBlock : order == "unaligned" ? std::uint64_t{41} * 512 : 4 * kBlock;
   std::vector<std::uint64_t> offsets = shuffled_offsets(cluster.random, kSize, chunk);
@@ -175,7 +165,7 @@ TEST_CASE("files that grow slightly out of order are nearly contiguous and thin"
   constexpr std::uint64_t kChunk = 4 * kBlock;
   MountOptions options;
   options.provision = order == "provisioned";
-  MountedCluster cluster(2, 1, volume_with(2, 500), options);
+  MountedCluster cluster(2, 1, san_volume(2, 500), options);
   std::vector<Image> files;
   std::vector<std::vector<std::uint64_t>> orders;
   for (std::uint32_t i = 0; i < count; ++i) {
@@ -200,7 +190,7 @@ TEST_CASE("files that grow slightly out of order are nearly contiguous and thin"
 }
 
 TEST_CASE("a sparse copy leaves no large gaps on the disk", "[placement]") {
-  MountedCluster cluster(1, 1, volume_with(1, 200));
+  MountedCluster cluster(1, 1, san_volume(1, 200));
   const std::uint64_t stride = GENERATE(as<std::uint64_t>{}, kZone, 64 * kMebi);
   const Image copy(cluster, 0, "copy", 0);
   for (std::uint64_t i = 1; i <= 50; ++i)
@@ -210,7 +200,7 @@ TEST_CASE("a sparse copy leaves no large gaps on the disk", "[placement]") {
 }
 
 TEST_CASE("the gaps of a growing file cause no early ENOSPC", "[placement]") {
-  MountedCluster cluster(1, 1, volume_with(1, 100));
+  MountedCluster cluster(1, 1, san_volume(1, 100));
   const std::uint64_t total = free_blocks_of(cluster);
   const Image file(cluster, 0, "file", 0);
   Result<std::size_t> written = 0;
@@ -223,7 +213,7 @@ TEST_CASE("the gaps of a growing file cause no early ENOSPC", "[placement]") {
 }
 
 TEST_CASE("logs that are reopened for each line do not interleave", "[placement]") {
-  MountedCluster cluster(2, 1, volume_with(2, 500));
+  MountedCluster cluster(2, 1, san_volume(2, 500));
   std::vector<Image> logs;
   for (const char* name : {"a", "b", "c", "d"})
     logs.emplace_back(cluster, 0, name, 0);
@@ -242,7 +232,7 @@ TEST_CASE("logs that are reopened for each line do not interleave", "[placement]
 }
 
 TEST_CASE("files that are written once stay packed", "[placement]") {
-  MountedCluster cluster(1, 1, volume_with(1, 200));
+  MountedCluster cluster(1, 1, san_volume(1, 200));
   std::vector<Image> files;
   for (int i = 0; i < 50; ++i) {
     const Image& file = files.emplace_back(cluster, 0, std::to_string(i), i % 2 == 0 ? 0 : 3 * kBlock);
@@ -261,7 +251,7 @@ TEST_CASE("images that two nodes fill through a remount read like a contiguous f
   const std::uint64_t seed = 1;
   constexpr std::uint64_t kSize = 48 * kMebi;
   constexpr std::uint64_t kChunk = 64 << 10;
-  MountedCluster cluster(2, seed, volume_with(2, 1024));
+  MountedCluster cluster(2, seed, san_volume(2, 1024));
   const auto remount = [&cluster] {
     cluster.unmount_all();
     cluster.mount(0);
@@ -360,14 +350,14 @@ TEST_CASE("after a remount other files stay out of the gaps in an idle image", "
     co_return invaded;
   };
   SECTION("in a cluster") {
-    MountedCluster cluster(1, 1, volume_with(1, 1024));
+    MountedCluster cluster(1, 1, san_volume(1, 1024));
     cluster.must(begin_image(cluster[0], cluster.root()));
     cluster.unmount(0);
     cluster.mount(0);
     CHECK(cluster.must(write_other(*cluster.nodes[0]->filesystem)) == 0);
   }
   SECTION("with lock_nolock") {
-    SimulatedDisk disk(volume_with(1, 1024));
+    SimulatedDisk disk(san_volume(1, 1024));
     MountOptions options;
     options.lock_protocol = "lock_nolock";
     MountedVolume first(disk, options);
@@ -380,7 +370,7 @@ TEST_CASE("after a remount other files stay out of the gaps in an idle image", "
 }
 
 TEST_CASE("the reads for concurrent writes to a cold image overlap", "[placement]") {
-  MountedCluster cluster(1, 1, volume_with(1, 1024));
+  MountedCluster cluster(1, 1, san_volume(1, 1024));
   constexpr std::uint64_t kWrites = 16;
   constexpr std::uint64_t kApart = 8 * kZone;
   Image image(cluster, 0, "image", kWrites * kApart);
@@ -410,7 +400,7 @@ TEST_CASE("the reads for concurrent writes to a cold image overlap", "[placement
 }
 
 TEST_CASE("a range that was punched out is written to its old place", "[placement]") {
-  MountedCluster cluster(1, 1, volume_with(1, 200));
+  MountedCluster cluster(1, 1, san_volume(1, 200));
   const Image image(cluster, 0, "image", GENERATE(0, 8 * kMebi));
   for (std::uint64_t offset = 0; offset < 8 * kMebi; offset += kMebi)
     image.put(offset, kMebi);
@@ -424,7 +414,7 @@ TEST_CASE("a range that was punched out is written to its old place", "[placemen
 }
 
 TEST_CASE("sparse writes continue beside a hung node", "[placement]") {
-  MountedCluster cluster(3, GENERATE(1, 2, 3), volume_with(3, 2048));
+  MountedCluster cluster(3, GENERATE(1, 2, 3), san_volume(3, 2048));
   // The first zones of the image are in groups that the hung node holds.
   Image image(cluster, 0, "image", 1024 * kMebi);
   for (std::uint64_t zone = 0; zone < 20; ++zone)
@@ -458,7 +448,7 @@ TEST_CASE("sparse writes continue beside a hung node", "[placement]") {
 
 TEST_CASE("placement causes no early ENOSPC and shows no stale data on a volume that is churned at 90%",
           "[placement]") {
-  MountedCluster cluster(2, 1, volume_with(2, 160));
+  MountedCluster cluster(2, 1, san_volume(2, 160));
   Random& random = cluster.random;
   const std::uint64_t total = free_blocks_of(cluster);
   struct Churned {
@@ -527,7 +517,7 @@ TEST_CASE("placement causes no early ENOSPC and shows no stale data on a volume 
 }
 
 TEST_CASE("the cost of a write does not grow with a huge sparse file", "[placement]") {
-  MountedCluster cluster(1, 1, volume_with(1, 256));
+  MountedCluster cluster(1, 1, san_volume(1, 256));
   constexpr std::uint64_t kSize = std::uint64_t{1} << 60;
   const Image image(cluster, 0, "image", kSize);
   std::set<std::uint64_t> written;

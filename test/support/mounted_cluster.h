@@ -35,6 +35,19 @@ inline DiskImage shared_volume(std::uint32_t journals) {
   return formatted_volume(options, 160);
 }
 
+inline constexpr Duration kSanFailureTimeout = 30s;
+
+/// A volume with many resource groups, and with the failure timeout that mkfs.corral gives a multipath device.
+inline DiskImage san_volume(std::uint32_t journals, std::uint64_t mebibytes) {
+  mkfs::FormatOptions options;
+  options.journal_mebibytes = 8;
+  options.resource_group_mebibytes = 32;
+  options.journals = journals;
+  options.lock_table = "test:san";
+  options.cluster.settings.failure_timeout_ms = kSanFailureTimeout / 1ms;
+  return formatted_volume(options, mebibytes);
+}
+
 /// Nodes on one disk, one network, one clock.
 class MountedCluster {
  public:

@@ -8,6 +8,7 @@
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
+#include "base/deleted_mark.h"
 #include "base/first_line.h"
 #include "base/process_scan.h"
 #include "base/process_state.h"
@@ -96,7 +97,7 @@ Victims find_loop_users(ProcessScan& scan, dev_t device, const std::optional<Loo
 
 bool is_still_attached(const LoopDisk& disk) {
   const std::string backing = first_line(fmt::format("/sys/block/{}/loop/backing_file", disk.name));
-  return backing == disk.backing || backing == disk.backing + " (deleted)";
+  return backing == disk.backing || backing == disk.backing + std::string(kDeletedMark);
 }
 }  // namespace
 

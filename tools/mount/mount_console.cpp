@@ -7,6 +7,7 @@
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
+#include "base/deleted_mark.h"
 #include "base/host_names.h"
 #include "dlm/cluster/program_version.h"
 #include "tools/mount/handover/this_program.h"
@@ -97,8 +98,7 @@ void MountConsole::complete_status(nlohmann::json& status) const {
   status["lost_changes"] = summarize_losses(parts_.front->continuity().losses());
   status["dead_descriptors"] = list_remaining(dead_descriptors_, parts_.front->continuity().lost_handles());
   status["release"] = cluster::release_version();
-  // The kernel adds this to the link of a file that has no name any more (d_path()).
-  status["program_replaced"] = running_program().ends_with(" (deleted)");
+  status["program_replaced"] = running_program().ends_with(kDeletedMark);
   status["options"] = describe_options(parts_.arguments);
   status["damage"] = summarize_damage(scrub_->damage());
 }

@@ -10,6 +10,7 @@
 #include <nlohmann/json.hpp>
 #include <sys/stat.h>
 
+#include "base/counted.h"
 #include "base/quoted.h"
 #include "tools/corral/byte_size.h"
 #include "tools/corral/mounted_file.h"
@@ -108,9 +109,8 @@ void print_extents(const std::string& path, const ExtentReport& found) {
     return;
   }
   const std::uint64_t bytes = found.blocks * found.block_size;
-  fmt::print("{}: {} extent{} in {} fragment{}, {} of data, {} per fragment\n", escaped(path), found.count,
-             found.count == 1 ? "" : "s", found.fragments, found.fragments == 1 ? "" : "s", describe_bytes(bytes),
-             describe_bytes(bytes / found.fragments));
+  fmt::print("{}: {} in {}, {} of data, {} per fragment\n", escaped(path), counted(found.count, "extent"),
+             counted(found.fragments, "fragment"), describe_bytes(bytes), describe_bytes(bytes / found.fragments));
   if (!found.keeps_list) return;
   fmt::print("{:>14} {:>14} {:>10}  (of {} bytes)\n", "File block", "Device block", "Blocks", found.block_size);
   for (const FileExtent& extent : found.list)

@@ -21,7 +21,7 @@ class DiskJobs {
   /// `mapped_files` returns their paths.
   explicit DiskJobs(std::function<std::vector<std::string>()> mapped_files) : mapped_files_(std::move(mapped_files)) {}
 
-  /// Lives while a command of the control socket runs. Commands that do not load the disk are ignored.
+  /// Exists while a command of the control socket runs. Commands that do not load the disk are ignored.
   class Running {
    public:
     Running(DiskJobs& jobs, const std::string& command);

@@ -2,13 +2,12 @@
 
 #include <fmt/format.h>
 
+#include "base/deleted_mark.h"
 #include "base/quoted.h"
 
 namespace corral {
 
 namespace {
-constexpr std::string_view kDeletedMark = " (deleted)";
-
 std::string shortened(const std::string& raw) {
   std::string path = escaped(raw);
   if (path.size() <= FileNames::kPathBytesMax) return path;
@@ -32,8 +31,7 @@ void FileNames::learn(const ProcessFinder::Found& processes) {
   if (!processes) return;
   for (const auto& [id, process] : *processes)
     for (const auto& [inode, path] : process.files)
-      if (!path.empty())
-        learned_[inode] = path.substr(0, path.size() - (path.ends_with(kDeletedMark) ? kDeletedMark.size() : 0));
+      if (!path.empty()) learned_[inode] = without_deleted_mark(path);
 }
 
 /// Other nodes' renames can leave a loop among the names. The limit on the length ends it.

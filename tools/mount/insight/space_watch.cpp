@@ -111,7 +111,7 @@ Task<void> SpaceWatch::add_up(std::stop_token stop) {
 }
 
 json SpaceWatch::own_mark_in(const json& marks) const {
-  return json_fields::field(marks, std::to_string(parts_.queries.self().node.value).c_str());
+  return json_fields::field(marks, std::to_string(parts_.queries.self().node.value));
 }
 
 void SpaceWatch::tell_others(const json& marks) const {

@@ -48,7 +48,8 @@ void Rejoin::announce_absence() {
 
 Task<void> Rejoin::stay_lost() {
   mount_.log.error("{}: every request fails with EIO until it is unmounted", mount_.arguments.directory);
-  mount_.console.explain(mount_.life->loss()->reason.describe() + "; it stays out until it is mounted again");
+  mount_.console.explain(mount_.life->loss()->reason.describe() +
+                         "; it will not rejoin until the volume is mounted again");
   announce_absence();
   mount_.front->continuity().give_up();
   co_await mount_.maps.give_up();
