@@ -5,14 +5,32 @@
 
 #include <fcntl.h>
 #include <sys/eventfd.h>
+#include <sys/syscall.h>
 
 #include "base/memory_reserve.h"
 #include "base/sync.h"
+#include "base/thread_sanitizer.h"
 
 namespace corral {
 
 namespace {
 std::atomic<bool> tables_have_standard_error = true;
+
+/// ThreadSanitizer knows one table for each process (tsan_fd.cpp in LLVM), and would report two files that have the
+/// same number as a race. So each table gets numbers of its own, by filling the lower ones with calls that it does not
+/// see.
+void use_distinct_numbers([[maybe_unused]] int filler) {
+#if CORRAL_THREAD_SANITIZED
+  constexpr long kNumbersOfProcess = 1024;
+  constexpr long kNumbersOfTable = 64;
+  constexpr long kTables = 32;
+  static std::atomic<long> tables = 0;
+  const long first = kNumbersOfProcess + kNumbersOfTable * (tables++ % kTables);
+  long filled = 0;
+  while (filled >= 0 && filled < first)
+    filled = syscall(SYS_dup, filler);
+#endif
+}
 
 /// Gives the calling thread a table with only these descriptors. CLOSE_RANGE_UNSHARE needs Linux 5.9.
 bool separate_table(std::vector<int> kept) {
@@ -25,6 +43,7 @@ bool separate_table(std::vector<int> kept) {
     if (first < descriptor) close_range(static_cast<unsigned>(first), static_cast<unsigned>(descriptor) - 1, 0);
     first = descriptor + 1;
   }
+  use_distinct_numbers(kept.back());
   // The report of a crash must not go to a file that gets this number later.
   if (!has_standard_error) dup2(FileDescriptor(open("/dev/null", O_WRONLY | O_CLOEXEC)).get(), STDERR_FILENO);
   return true;
