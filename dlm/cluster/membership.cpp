@@ -201,6 +201,7 @@ Task<void> Membership::scan_loop() {
       environment_.user.lease_renewed();
     } else {
       warnings_.warn(fmt::format("membership cannot read the cluster area: {}", seen.error().describe()));
+      perform(core_.scan_failed(environment_.executor.now()));
     }
     scanned_.notify_all();
     co_await look_again_.wait_until(begin + core_.scan_interval());

@@ -208,17 +208,29 @@ Actions MembershipCore::claimed(Time now, const Result<>& result) {
 
 /// A failed heartbeat write may still reach the disk. The other nodes would then see a live node and wait forever for
 /// its locks, although it cannot serve. Such a node therefore ends its incarnation.
+void MembershipCore::end_if_heartbeats_fail(Time now) {
+  const std::optional<Time> last = node_.lease.slot_written();
+  if (heartbeat_error_ && last && now - *last >= node_.timing.failure_timeout)
+    node_.end(MembershipEnded::Why::lost, heartbeat_error_->within("this node cannot write its heartbeat"));
+}
+
 Actions MembershipCore::heartbeat_written(Time began, Time ended, const Result<>& result) {
   if (node_.ended) return {};
   if (result) {
+    heartbeat_error_.reset();
     node_.excuse_silence(ended, ended);
     node_.lease.heartbeat_written(began);
     return node_.take_actions();
   }
   node_.end_if_fenced(result.error());
-  const std::optional<Time> last = node_.lease.slot_written();
-  if (last && ended - *last >= node_.timing.failure_timeout)
-    node_.end(MembershipEnded::Why::lost, result.error().within("this node cannot write its heartbeat"));
+  heartbeat_error_ = result.error();
+  end_if_heartbeats_fail(ended);
+  return node_.take_actions();
+}
+
+/// After a silence of one timeout no heartbeat is tried until a scan has succeeded (Membership::look_first()).
+Actions MembershipCore::scan_failed(Time now) {
+  if (!node_.ended) end_if_heartbeats_fail(now);
   return node_.take_actions();
 }
 

@@ -34,6 +34,7 @@ class MembershipCore {
   Actions claimed(Time now, const Result<>& result);
   /// The result of a heartbeat write.
   Actions heartbeat_written(Time began, Time ended, const Result<>& result);
+  Actions scan_failed(Time now);
   Actions fenced(Time now, Member victim, const Result<>& result);
   Actions recorded(Time now, const Result<ViewRecord>& result);
   Actions connected(Member peer);
@@ -116,6 +117,7 @@ class MembershipCore {
   std::optional<Duration> silence_since_exit() const;
   void continue_as_member(const Scan& scan);
   void check_record(const Scan& scan);
+  void end_if_heartbeats_fail(Time now);
   bool is_due(Time& next) const;
   void notify_members();
   void probe_links(Time now);
@@ -128,6 +130,7 @@ class MembershipCore {
   Arbiter arbiter_;
   Leader leader_;
   std::optional<JoinProtocol> join_protocol_;  ///< until this node is in a view
+  std::optional<Error> heartbeat_error_;       ///< of the latest heartbeat
   Time hurried_until_{};                       ///< for speed only: after an upgrade, all nodes wait for the next view
   Time next_ping_{};
   Time next_probe_{};

@@ -386,6 +386,25 @@ TEST_CASE("a node whose disk hangs stops serving before it is fenced", "[sim]") 
   });
 }
 
+TEST_CASE("a node whose disk fails every command ends after the failure timeout, and not before", "[sim]") {
+  for_seeds(10, [](std::uint64_t seed) {
+    SimulatedCluster cluster({.seed = seed, .nodes = 3});
+    start_all(cluster);
+    let_rejoin(cluster, false);
+    const auto brief = cluster.node(0).device.add_fault({});
+    cluster.run_for(1s);
+    cluster.node(0).device.remove_fault(brief);
+    cluster.run_for(10s);
+    CHECK(cluster.node(0).serves());
+
+    cluster.node(0).device.add_fault({});
+    REQUIRE(cluster.run_until(10s, [&] { return cluster.node(0).end.has_value(); }));
+    const auto& end = cluster.node(0).end;
+    CHECK((end && end->why == MembershipEnded::Why::lost));
+    expect(cluster, 60s, {1, 2});
+  });
+}
+
 TEST_CASE("the last man stands", "[sim]") {
   for_seeds(20, [](std::uint64_t seed) {
     SimulatedCluster cluster({.seed = seed, .nodes = 5});
