@@ -87,8 +87,7 @@ void Run::show(const fsck::Finding& finding, fsck::Outcome outcome) {
   }
   if (command_.verbosity < 0) return;
   fmt::print("{}\n", finding.problem);
-  if (outcome == fsck::Outcome::repaired || command_.verbosity > 0)
-    fmt::print("  {}: {}\n", outcome == fsck::Outcome::repaired ? "repair" : "would", finding.repair);
+  fmt::print("  {}: {}\n", outcome == fsck::Outcome::repaired ? "repair" : "would", finding.repair);
 }
 
 Result<fsck::CheckReport> Run::check(Device& device, fsck::CheckOptions options) {

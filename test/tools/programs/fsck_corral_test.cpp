@@ -60,6 +60,7 @@ TEST_CASE("damage gives 4 when it is only looked at, 1 when it is repaired") {
   const CommandResult told = fsck("-n " + image.path());
   CHECK(told.exit_code == 4);
   CHECK(told.output.find("superblock: format") != std::string::npos);
+  CHECK(told.output.contains("\n  would: "));
   const CommandResult report = fsck("-n --json " + image.path());
   CHECK(report.exit_code == 4);
   const nlohmann::json json = nlohmann::json::parse(report.output);
