@@ -83,6 +83,12 @@ Task<void> Continuity::end_inherited_incarnation() {
   co_await context_.caches.drop_all();
 }
 
+std::vector<BlockNo> Continuity::files_with_dead_writers() const {
+  std::vector<BlockNo> files = context_.lost_handles.written();
+  std::erase_if(files, [this](BlockNo inode) { return context_.survivors.may_survive(inode); });
+  return files;
+}
+
 Task<Result<>> Continuity::attach(Filesystem& filesystem, std::vector<std::string> mounted) {
   CHECK_INVARIANT(context_.filesystem == nullptr && filesystem.root() == context_.volume.root);
   if (!context_.lost_handles.any_undecided()) mounted.clear();

@@ -51,6 +51,8 @@ class Continuity {
   Task<void> withdraw(Cause cause);
   /// After withdraw(): the files on which processes believe that they still hold locks.
   std::vector<BlockNo> files_with_lost_locks() const { return context_.survivors.with_lost_locks(); }
+  /// After withdraw(): the files that were open for writing, and do not survive.
+  std::vector<BlockNo> files_with_dead_writers() const;
   /// Attaches the next incarnation of the same volume. After an error that incarnation does not serve and must end, and
   /// files_with_lost_locks() may return more files. `mounted` are the paths in the volume that are mount points or
   /// sources of bind mounts.

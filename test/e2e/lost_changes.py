@@ -275,6 +275,21 @@ class Fence(LossTest):
         self.assertEqual([process.poll() for process in (writer, server, mapper)], [-signal.SIGKILL] * 3)
         self.finish()
 
+    def test_idle_writers_are_killed(self):
+        """A database that has synced everything would keep running on its dead descriptors."""
+        victim, _ = self.start("lostwriters=kill")
+        for name in ("table", "log", "only-read"):
+            write(victim.path(name), OLD)
+        run("sync", victim.root)
+        worker = "if os.fork() == 0: os.open('table', os.O_RDWR); os.write(ready[1], b'x'); signal.pause()"
+        server = self.application(f"import signal\nready = os.pipe()\n{worker}\nos.read(ready[0], 1)")
+        logger = self.application("file = open('log', 'ab')")
+        readers = [self.application(f"file = open({name!r})") for name in ("table", "only-read")]
+        self.lose()
+        self.assertEqual([process.poll() for process in readers], [None] * 2)
+        self.assertEqual([process.poll() for process in (server, logger)], [-signal.SIGKILL] * 2)
+        self.finish()
+
     def test_sigterm_ends_a_busy_mount(self):
         victim, _ = self.start()
         write(victim.path("file"), NEW)

@@ -1,7 +1,9 @@
 #include "tools/mount/file_users.h"
 
 #include <algorithm>
+#include <set>
 
+#include <fcntl.h>
 #include <sys/sysmacros.h>
 
 namespace corral {
@@ -29,6 +31,17 @@ std::vector<FileUser> users_of_files(KernelMount::DeviceNumber mount, const std:
       return mapping.device == device && std::ranges::count(inodes, mapping.inode) != 0;
     };
     return std::ranges::any_of(process.descriptors(), is_open) || std::ranges::any_of(process.mappings(), is_mapped);
+  });
+}
+
+std::vector<FileUser> writers_of_files(KernelMount::DeviceNumber mount, const std::vector<BlockNo>& inodes) {
+  const std::set<BlockNo> wanted(inodes.begin(), inodes.end());
+  return find_processes([device = makedev(mount.major, mount.minor), wanted](const ScannedProcess& process) {
+    return std::ranges::any_of(process.descriptors(), [&](const std::string& link) {
+      if ((process.descriptor(link).flags & O_ACCMODE) == O_RDONLY) return false;
+      const std::optional<BlockNo> inode = inode_behind(process, device, link);
+      return inode && wanted.contains(*inode);
+    });
   });
 }
 

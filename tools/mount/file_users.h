@@ -19,5 +19,7 @@ std::optional<BlockNo> inode_behind(const ScannedProcess& process, dev_t device,
 /// Returns the processes that have one of these inodes open or mapped, in any mount namespace, even on a dead or
 /// detached mount. Kernel threads such as nfsd are not found. This scans /proc, so call it on a helper thread.
 std::vector<FileUser> users_of_files(KernelMount::DeviceNumber mount, const std::vector<std::uint64_t>& inodes);
+/// The same for the processes that have a descriptor of one of them that is open for writing.
+std::vector<FileUser> writers_of_files(KernelMount::DeviceNumber mount, const std::vector<BlockNo>& inodes);
 
 }  // namespace corral

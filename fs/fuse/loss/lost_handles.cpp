@@ -20,6 +20,13 @@ void LostHandles::lose(BlockNo inode, std::uint32_t handles, bool writing) {
   undecided_[inode] = {handles, writing};
 }
 
+std::vector<BlockNo> LostHandles::written() const {
+  std::vector<BlockNo> inodes;
+  for (const auto& [inode, open] : undecided_)
+    if (open.writing) inodes.push_back(inode);
+  return inodes;
+}
+
 bool LostHandles::any_kept() const {
   return std::ranges::any_of(kept_, [](const auto& file) { return file.second.handles != 0; });
 }

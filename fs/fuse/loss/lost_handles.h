@@ -34,6 +34,8 @@ class LostHandles {
   void released(BlockNo inode, bool serving, bool is_current);
   /// By inode, how many handles give EIO until they are closed. After a crash a count may be too high.
   const std::map<BlockNo, std::int64_t>& dead() const { return dead_; }
+  /// The files that the lost incarnation had open for writing, until decide().
+  std::vector<BlockNo> written() const;
   bool any_undecided() const { return !undecided_.empty(); }
   /// Before the next incarnation serves. Returns the files that need a new generation.
   std::set<BlockNo> decide(const std::function<bool(BlockNo)>& survives,

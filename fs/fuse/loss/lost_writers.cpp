@@ -64,15 +64,18 @@ const CallerProcess* LostWriters::opener_of(std::uint64_t handle) const {
   return found != openers_.end() ? &found->second : nullptr;
 }
 
-void LostWriters::lose() {
-  for (const auto& [key, writer] : writers_) {
-    for (const std::uint32_t process : {writer.caller.process, writer.caller.main_process}) {
-      if (process == 0) continue;
-      std::uint64_t& seen_at = awaited_[process];
-      seen_at = std::max(seen_at, writer.caller.seen_at);
-      record_.put({LossRecord::Kind::awaited, process}, {seen_at});
-    }
+void LostWriters::await(const CallerProcess& writer) {
+  for (const std::uint32_t process : {writer.process, writer.main_process}) {
+    if (process == 0) continue;
+    std::uint64_t& seen_at = awaited_[process];
+    seen_at = std::max(seen_at, writer.seen_at);
+    record_.put({LossRecord::Kind::awaited, process}, {seen_at});
   }
+}
+
+void LostWriters::lose() {
+  for (const auto& [key, writer] : writers_)
+    await(writer.caller);
   drop_all(changes_);
 }
 

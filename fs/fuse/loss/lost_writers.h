@@ -35,6 +35,8 @@ class LostWriters {
 
   /// All writers on record have lost changes.
   void lose();
+  /// The process and its main process must exit before the next incarnation serves.
+  void await(const CallerProcess& writer);
   /// By PID, a time at which the process existed (CallerProcess::seen_at).
   const std::map<std::uint32_t, std::uint64_t>& awaited() const { return awaited_; }
   /// The awaited processes have exited.

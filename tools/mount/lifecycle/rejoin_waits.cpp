@@ -24,7 +24,10 @@ std::vector<std::uint32_t> processes_of(const std::vector<FileUser>& users) {
 
 Task<void> RejoinWaits::outlast_all() {
   // A process may be both a writer and a lock holder, so killing comes before waiting.
-  if (mount_.arguments.lost_writers == MountArguments::LostWriters::kill) co_await outlast_writers();
+  if (mount_.arguments.lost_writers == MountArguments::LostWriters::kill) {
+    co_await add_idle_writers();
+    co_await outlast_writers();
+  }
   co_await outlast_lock_holders();
   co_await outlast_hold();
   co_await outlast_writers();
@@ -103,6 +106,20 @@ Task<void> RejoinWaits::outlast_hold() {
   mount_.console.explain(lost_);
 }
 
+/// They become awaited writers, so that a successor of this process kills them too.
+Task<void> RejoinWaits::add_idle_writers() {
+  const std::vector<BlockNo> files = mount_.front->continuity().files_with_dead_writers();
+  if (files.empty()) co_return;
+  const auto found = std::make_shared<std::vector<CallerProcess>>();
+  const auto scan = [found, files, mount = mount_.kernel_mount.device_number()] {
+    for (const FileUser& user : writers_of_files(mount, files))
+      found->push_back(find_caller_process(static_cast<std::uint32_t>(user.process), true));
+  };
+  co_await mount_.helpers.run(scan);
+  for (const CallerProcess& writer : *found)
+    mount_.front->continuity().losses().writers().await(writer);
+}
+
 Task<void> RejoinWaits::outlast_writers() {
   LostWriters& writers = mount_.front->continuity().losses().writers();
   for (std::string said; !mount_.state.is_ending() && !writers.awaited().empty();) {
@@ -117,8 +134,8 @@ Task<void> RejoinWaits::outlast_writers() {
     mount_.front->dispatcher().waiting_requests().set_awaited(processes_of(running));
     if (running.empty()) break;
     if (const std::string names = describe_holders(running); std::exchange(said, names) != names)
-      mount_.log.warning("{}: local processes have made changes that may be lost; {}: {}", mount_.arguments.directory,
-                         kills ? "killed" : "waiting until they have exited", names);
+      mount_.log.warning("{}: local processes may have lost changes, or descriptors for writing; {}: {}",
+                         mount_.arguments.directory, kills ? "killed" : "waiting until they have exited", names);
     mount_.console.explain(
         fmt::format("{}, when the processes whose changes may be lost have exited: {}", lost_, said));
     co_await mount_.pause(kLookAtWriters);

@@ -3,7 +3,9 @@
 /// - A process that held an fcntl or flock lock must close the file or exit, because a process on another node may hold
 ///   that lock by now. -o lockholders=kill kills it. A new mount applies the same rule (tools/mount/lock_holders.h).
 /// - A process that holds the rejoin must release it (tools/control/mount_holds.h).
-/// - With -o lostwriters=wait or kill, a process whose changes may be lost must exit.
+/// - With -o lostwriters=wait or kill, a process whose changes may be lost must exit. kill also ends the processes that
+/// have
+///   a dead descriptor for writing, because an idle database would keep running and fail its queries.
 ///
 /// Each wait returns early if the mount ends.
 #pragma once
@@ -31,6 +33,7 @@ class RejoinWaits {
   Task<bool> explain_hold();
   Task<void> outlast_hold();
   Task<void> outlast_writers();
+  Task<void> add_idle_writers();
 
   MountParts& mount_;
   std::string lost_;
