@@ -67,7 +67,7 @@ export async function createVolume(view, device) {
   await field(view, "Nodes").fill("3");
   await isRefused(view, "Create", /character '<' in the cluster name '<b>test<\/b>'/);
   await field(view, "Cluster").fill("test");
-  await shows(view, `-t test:page -j 3 ${device}`);
+  await shows(view, `-t test:page -j 3 --for files ${device}`);
   await confirm(view, "Create");
 }
 
