@@ -287,6 +287,8 @@ class OtherSoftware(QuotaTest):
         os.mkdir(older.path("claim", "sub"))
         older.umount()
         wait_until(lambda: "older release" not in corral("quota", "report", node.root), "the older node has left")
+        # The report follows the links, but an upgrade follows the view, which changes later.
+        wait_until(lambda: node.said().count("runs with 1 members") == 2, "the view has changed")
         corral("upgrade", "--program", tool("mount.corral"), node.root)
         self.assertIs(json.loads(run(tool("corral"), "quota", "report", "--json", node.root).stdout)["older_nodes"],
                       False)
