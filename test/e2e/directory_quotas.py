@@ -287,9 +287,14 @@ class OtherSoftware(QuotaTest):
         os.mkdir(older.path("claim", "sub"))
         older.umount()
         wait_until(lambda: "older release" not in corral("quota", "report", node.root), "the older node has left")
-        # The report follows the links, but an upgrade follows the view, which changes later.
-        wait_until(lambda: node.said().count("runs with 1 members") == 2, "the view has changed")
-        corral("upgrade", "--program", tool("mount.corral"), node.root)
+
+        def upgrade() -> bool:
+            """Release 0.3.0 refuses until its next scan finds the older node's slot free, and does not show when."""
+            done = run(tool("corral"), "upgrade", "--program", tool("mount.corral"), node.root, check=False)
+            self.assertTrue(done.returncode == 0 or "runs a release without upgrades" in done.stderr, done.stderr)
+            return bool(done.returncode == 0)
+
+        wait_until(upgrade, "the mount is upgraded")
         self.assertIs(json.loads(run(tool("corral"), "quota", "report", "--json", node.root).stdout)["older_nodes"],
                       False)
         self.assertIn("not fully counted", corral("quota", "report", node.root))
