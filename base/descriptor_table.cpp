@@ -17,20 +17,34 @@ namespace {
 std::atomic<bool> tables_have_standard_error = true;
 
 /// ThreadSanitizer knows one table for each process (tsan_fd.cpp in LLVM), and would report two files that have the
-/// same number as a race. So each table gets numbers of its own, by filling the lower ones with calls that it does not
-/// see.
-void use_distinct_numbers([[maybe_unused]] int filler) {
+/// same number as a race. So each table gets numbers of its own: calls that it does not see fill the lower ones.
 #if CORRAL_THREAD_SANITIZED
+long fill_lowest_number() {
+  return syscall(SYS_openat, AT_FDCWD, "/dev/null", O_RDONLY | O_CLOEXEC);
+}
+
+void use_distinct_numbers() {
   constexpr long kNumbersOfProcess = 1024;
   constexpr long kNumbersOfTable = 64;
   constexpr long kTables = 32;
   static std::atomic<long> tables = 0;
   const long first = kNumbersOfProcess + kNumbersOfTable * (tables++ % kTables);
-  long filled = 0;
-  while (filled >= 0 && filled < first)
-    filled = syscall(SYS_dup, filler);
-#endif
+  for (long filled = 0; filled >= 0 && filled < first;)
+    filled = fill_lowest_number();
 }
+
+int with_distinct_number(int copy) {
+  const long moved = syscall(SYS_fcntl, copy, F_DUPFD_CLOEXEC, 0);
+  syscall(SYS_close, copy);
+  fill_lowest_number();
+  return static_cast<int>(moved);
+}
+#else
+void use_distinct_numbers() {}
+int with_distinct_number(int copy) {
+  return copy;
+}
+#endif
 
 /// Gives the calling thread a table with only these descriptors. CLOSE_RANGE_UNSHARE needs Linux 5.9.
 bool separate_table(std::vector<int> kept) {
@@ -43,7 +57,7 @@ bool separate_table(std::vector<int> kept) {
     if (first < descriptor) close_range(static_cast<unsigned>(first), static_cast<unsigned>(descriptor) - 1, 0);
     first = descriptor + 1;
   }
-  use_distinct_numbers(kept.back());
+  use_distinct_numbers();
   // The report of a crash must not go to a file that gets this number later.
   if (!has_standard_error) dup2(FileDescriptor(open("/dev/null", O_WRONLY | O_CLOEXEC)).get(), STDERR_FILENO);
   return true;
@@ -82,6 +96,10 @@ DescriptorTable::DescriptorTable(EventLoop& loop, const Mailbox& mailbox, std::v
   // Any allocation may signal it.
   if (memory_shortage_event() >= 0) kept.push_back(memory_shortage_event());
   starter_.start([this, kept = std::move(kept)] { is_separate_ = separate_table(kept); });
+}
+
+FileDescriptor DescriptorTable::take_copy(int kept) const {
+  return FileDescriptor(is_separate_ ? with_distinct_number(kept) : fcntl(kept, F_DUPFD_CLOEXEC, 0));
 }
 
 void DescriptorTable::leave_out_standard_error() {

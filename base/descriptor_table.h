@@ -49,6 +49,8 @@ class DescriptorTable {
   HelperThreads& starter() { return starter_; }
   /// Only for the table's threads.
   bool is_separate() const { return is_separate_; }
+  /// Only for the table's threads, once for each kept descriptor: its copy, which they may close.
+  FileDescriptor take_copy(int kept) const;
 
   /// For a daemon that has yet to replace its standard error. The reader of that pipe would wait for the copies.
   static void leave_out_standard_error();

@@ -33,8 +33,7 @@ ClonedDevice::ClonedDevice(EventLoop& loop, Mailbox& mailbox, const std::shared_
       table_(loop, mailbox, {first->descriptor(), sockets_[1].get()}),
       keeper_(loop, {.stack_bytes = std::size_t{48} << 10}, &table_.starter()) {
   keeper_.start([this, &mailbox, first = first]() mutable {
-    const int number = first->descriptor();
-    FileDescriptor copy(table_.is_separate() ? number : fcntl(number, F_DUPFD_CLOEXEC, 0));
+    FileDescriptor copy = table_.take_copy(first->descriptor());
     // Each table with a device needs this until its end: see hold_mount_namespace() in tools/mount_corral.cpp.
     if (table_.is_separate()) std::ignore = open("/proc/thread-self/ns/mnt", O_RDONLY | O_CLOEXEC);
     // Only a thread of the process's table may close the original.
