@@ -96,17 +96,24 @@ Task<void> CachedFile::keep_alive(std::shared_ptr<CachedFile> file, Task<void> t
   co_await file->release_mount_if_closing();
 }
 
+namespace {
+/// `holds` does not expire while a result exists.
+std::shared_ptr<void> share_hold(std::weak_ptr<void>& holds) {
+  std::shared_ptr<void> hold = holds.lock();
+  if (!hold) holds = hold = std::make_shared<char>();
+  return hold;
+}
+}  // namespace
+
 KernelControl::Target CachedFile::target() {
   used_mount_ = true;
   return context_.target(inode_);
 }
 
 CachedFile::TargetToOpen CachedFile::target_to_open() {
-  TargetToOpen result{target(), nullptr};
+  TargetToOpen result{target(), share_hold(any_opens_), nullptr};
   result.direct = handles_.parallel;
-  if (result.direct) return result;
-  result.hold = cached_opens_.lock();
-  if (!result.hold) cached_opens_ = result.hold = std::make_shared<char>();
+  if (!result.direct) result.cached_open = share_hold(cached_opens_);
   return result;
 }
 
@@ -118,8 +125,7 @@ bool CachedFile::may_need_open() const {
 }
 
 Task<std::shared_ptr<void>> CachedFile::open_ahead() {
-  std::shared_ptr<void> hold = opened_ahead_.lock();
-  if (!hold) opened_ahead_ = hold = std::make_shared<char>();
+  std::shared_ptr<void> hold = share_hold(opened_ahead_);
   const TargetToOpen own = target_to_open();
   co_await context_.control.open_ahead(own);
   co_return hold;
@@ -150,7 +156,7 @@ bool CachedFile::must_release_mount() const {
 
 Task<void> CachedFile::release_mount_if_closing() {
   if (!must_release_mount()) co_return;
-  used_mount_ = false;
+  used_mount_ = !any_opens_.expired();
   co_await context_.control.release_mount(node());
 }
 

@@ -96,8 +96,10 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   /// For a system call of KernelControl.
   KernelControl::Target target();
   /// For the calls of KernelControl that open the file. Parallel writes do not begin while a cached open may follow.
+  /// Any use of this object may open the file again after a release, so no release is final while it exists.
   struct TargetToOpen : KernelControl::Target {
-    std::shared_ptr<void> hold;
+    std::shared_ptr<void> any_open;
+    std::shared_ptr<void> cached_open;
   };
   TargetToOpen target_to_open();
   /// Whether an operation must call open_ahead() before it takes a pin or the mutex of i_size.
@@ -149,6 +151,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   std::uint32_t flushes_ = 0;  ///< since the last use, and without a RELEASE
   Time last_flush_{};
   std::weak_ptr<void> opened_ahead_;
+  std::weak_ptr<void> any_opens_;     ///< see TargetToOpen
   std::weak_ptr<void> cached_opens_;  ///< see TargetToOpen
   bool used_mount_ = false;
   bool failure_logged_ = false;

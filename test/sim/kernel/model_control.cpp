@@ -158,6 +158,7 @@ Task<Result<>> ModelControl::lock_inode(Target target) {
 }
 
 Task<Result<>> ModelControl::write_back(Target target, std::uint64_t end) {
+  kernel_.server_keeps_file = true;
   return run<void>("write-back", Origin::other_call, [this, target, end](Thread& thread, FileRef& file) {
     return sync_file_range_own(kernel_, thread, file, end, target.direct);
   });
@@ -165,6 +166,7 @@ Task<Result<>> ModelControl::write_back(Target target, std::uint64_t end) {
 
 Task<Result<bool>> ModelControl::is_uptodate(Target target, std::uint64_t offset) {
   CHECK_INVARIANT(!target.direct);
+  kernel_.server_keeps_file = true;
   return run<bool>("mincore", Origin::other_call, [this, offset](Thread& thread, FileRef& file) {
     return mincore_own(kernel_, thread, file, offset, false);
   });
@@ -172,6 +174,7 @@ Task<Result<bool>> ModelControl::is_uptodate(Target target, std::uint64_t offset
 
 Task<Result<bool>> ModelControl::drop_if_unused(Target target, std::uint64_t offset) {
   CHECK_INVARIANT(!target.direct);
+  kernel_.server_keeps_file = true;
   CO_TRY(const bool stays,
          co_await run<bool>("fadvise", Origin::other_call, [this, offset](Thread& thread, FileRef& file) {
            return mincore_own(kernel_, thread, file, offset, true);
@@ -180,6 +183,7 @@ Task<Result<bool>> ModelControl::drop_if_unused(Target target, std::uint64_t off
 }
 
 Task<Result<KernelControl::PagesLeft>> ModelControl::drop_unused(Target target, ByteRange range) {
+  kernel_.server_keeps_file = true;
   return run<PagesLeft>("fadvise of a range", Origin::other_call, [this, target, range](Thread& thread, FileRef& file) {
     return target.direct ? cachestat_own(kernel_, thread, file, range)
                          : fadvise_range_own(kernel_, thread, file, range);
@@ -189,6 +193,11 @@ Task<Result<KernelControl::PagesLeft>> ModelControl::drop_unused(Target target, 
 Task<Result<>> ModelControl::pass_copies(Target, std::uint64_t end) {
   return run<void>("direct read", Origin::other_call,
                    [this, end](Thread& thread, FileRef& file) { return direct_read_own(kernel_, thread, file, end); });
+}
+
+Task<void> ModelControl::release_mount(std::uint64_t node) {
+  if (node != FUSE_ROOT_ID) kernel_.server_keeps_file = false;
+  co_return;
 }
 
 Task<std::vector<std::uint32_t>> ModelControl::find_elsewhere(std::vector<std::uint32_t> threads) {

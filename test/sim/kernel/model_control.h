@@ -30,7 +30,7 @@ class ModelControl final : public KernelControl {
   Task<Result<bool>> drop_if_unused(Target target, std::uint64_t offset) override;
   Task<Result<PagesLeft>> drop_unused(Target target, ByteRange range) override;
   Task<Result<>> pass_copies(Target target, std::uint64_t end) override;
-  Task<void> release_mount(std::uint64_t /*node*/) override { co_return; }
+  Task<void> release_mount(std::uint64_t node) override;
   Origin origin(std::uint32_t thread) const override;
   Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) override;
   std::optional<std::chrono::nanoseconds> cpu_time_if_runnable(std::uint32_t thread) const override;

@@ -21,6 +21,8 @@ class ModelKernel {
   Task<Result<>> mount(Thread& thread);
   /// Sends DESTROY once nothing uses the inode.
   Task<void> unmount();
+  /// The server keeps the file open between its own calls, and that keeps the superblock alive.
+  bool server_keeps_file = false;
 
   Task<Result<FileRef>> open(Thread& thread, std::uint32_t flags);
   /// OPEN without a path walk.
