@@ -16,8 +16,8 @@ namespace corral {
 namespace {
 std::atomic<bool> tables_have_standard_error = true;
 
-/// ThreadSanitizer knows one table for each process (tsan_fd.cpp in LLVM), and would report two files that have the
-/// same number as a race. So each table gets numbers of its own: calls that it does not see fill the lower ones.
+/// ThreadSanitizer knows one table for each process (fdctx in LLVM's tsan_fd.cpp), and would report two files that have
+/// the same number as a race. So each table gets numbers of its own: calls that it does not see fill the lower ones.
 #if CORRAL_THREAD_SANITIZED
 long fill_lowest_number() {
   return syscall(SYS_openat, AT_FDCWD, "/dev/null", O_RDONLY | O_CLOEXEC);

@@ -61,19 +61,27 @@ std::vector<std::string> fields_of_stat(const std::string& stat) {
   return {std::istream_iterator<std::string>(words), {}};
 }
 
+std::uint32_t process_in_status(const std::string& status) {
+  return id_in_status(status, "\nTgid:\t");
+}
+
+std::uint32_t parent_in_status(const std::string& status) {
+  return id_in_status(status, "\nPPid:\t");
+}
+
 std::uint32_t process_of_thread(std::uint32_t thread) {
-  return id_in_status(process_status(std::to_string(thread)), "\nTgid:\t");
+  return process_in_status(process_status(std::to_string(thread)));
 }
 
 std::uint32_t parent_of_process(std::uint32_t process) {
-  return id_in_status(process_status(std::to_string(process)), "\nPPid:\t");
+  return parent_in_status(process_status(std::to_string(process)));
 }
 
 std::optional<ThreadFacts> facts_of_thread(std::uint32_t thread) {
   const std::string status = process_status(std::to_string(thread));
   if (status.empty() || line_in_status(status, "\nState:\t").starts_with('Z')) return std::nullopt;
-  return ThreadFacts{id_in_status(status, "\nTgid:\t"), id_in_status(status, "\nPPid:\t"),
-                     id_in_status(status, "\nUid:\t"), line_in_status(status, "Name:\t")};
+  return ThreadFacts{process_in_status(status), parent_in_status(status), id_in_status(status, "\nUid:\t"),
+                     line_in_status(status, "Name:\t")};
 }
 
 /// The new memory has a stack, but no text until load_elf_binary() ends (task_statm() in fs/proc/task_mmu.c).

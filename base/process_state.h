@@ -37,6 +37,9 @@ std::vector<std::string> words_of_process(int process, const std::string& file);
 std::uint32_t process_of_thread(std::uint32_t thread);
 /// Returns 0 if there is no such process, or if its parent is in another PID namespace. Never waits for an exec(2).
 std::uint32_t parent_of_process(std::uint32_t process);
+/// The same two from the text of /proc/ID/status.
+std::uint32_t process_in_status(const std::string& status);
+std::uint32_t parent_in_status(const std::string& status);
 
 struct ThreadFacts {
   std::uint32_t process = 0;

@@ -1,6 +1,5 @@
 #include "fs/fuse/kernel/caller_process.h"
 
-#include <cstdlib>
 #include <ctime>
 #include <string>
 
@@ -22,12 +21,6 @@ std::uint64_t ticks_since_boot() {
   return now.tv_sec * per_second + now.tv_nsec * per_second / 1'000'000'000;
 }
 
-std::uint32_t number_in_status(const std::string& status, std::string_view label) {
-  const std::size_t at = status.find(label);
-  if (at == std::string::npos) return 0;
-  return static_cast<std::uint32_t>(std::strtoul(status.c_str() + at + label.size(), nullptr, 10));
-}
-
 std::uint64_t number_in_stat(const std::vector<std::string>& stat, std::size_t field) {
   return field < stat.size() ? parse_number<std::uint64_t>(stat[field]).value_or(0) : 0;
 }
@@ -42,9 +35,8 @@ std::string command_name(std::uint32_t process) {
 CallerProcess find_caller_process(std::uint32_t thread, bool is_waiting) {
   constexpr std::uint64_t kForkedWithoutExec = 0x40;  // PF_FORKNOEXEC
   const std::string status = process_status(std::to_string(thread));
-  CallerProcess caller{
-      .process = number_in_status(status, "\nTgid:\t"), .main_process = 0, .seen_at = ticks_since_boot()};
-  const std::uint32_t parent = number_in_status(status, "\nPPid:\t");
+  CallerProcess caller{.process = process_in_status(status), .main_process = 0, .seen_at = ticks_since_boot()};
+  const std::uint32_t parent = parent_in_status(status);
   if (parent == 0) return caller;
   if (is_waiting &&
       (number_in_stat(process_stat(std::to_string(caller.process)), process_field::kFlags) & kForkedWithoutExec) == 0)
