@@ -179,9 +179,13 @@ std::vector<ScannedProcess::Mapping> ScannedProcess::mappings() const {
     unsigned major = 0, minor = 0;
     unsigned long long inode = 0;
     int path = 0;
+    char write = 0, sharing = 0;
     // Address range, permissions, offset, device, inode and path; see proc_pid_maps(5).
-    if (std::sscanf(line.c_str(), "%*s %*s %*s %x:%x %llu %n", &major, &minor, &inode, &path) == 3 && inode != 0)
-      found.push_back({makedev(major, minor), inode, line.substr(static_cast<std::size_t>(path))});
+    const int fields =
+        std::sscanf(line.c_str(), "%*s %*c%c%*c%c %*s %x:%x %llu %n", &write, &sharing, &major, &minor, &inode, &path);
+    if (fields == 5 && inode != 0)
+      found.push_back(
+          {makedev(major, minor), inode, line.substr(static_cast<std::size_t>(path)), write == 'w' && sharing == 's'});
   }
   return found;
 }

@@ -53,6 +53,7 @@ class ScannedProcess {
     dev_t device = 0;
     std::uint64_t inode = 0;
     std::string path;
+    bool writes_file = false;  ///< shared and writable
   };
 
   pid_t id() const { return id_; }

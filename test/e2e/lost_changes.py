@@ -278,16 +278,34 @@ class Fence(LossTest):
     def test_idle_writers_are_killed(self):
         """A database that has synced everything would keep running on its dead descriptors."""
         victim, _ = self.start("lostwriters=kill")
-        for name in ("table", "log", "only-read"):
+        for name in ("table", "log", "index", "only-read"):
             write(victim.path(name), OLD)
         run("sync", victim.root)
         worker = "if os.fork() == 0: os.open('table', os.O_RDWR); os.write(ready[1], b'x'); signal.pause()"
         server = self.application(f"import signal\nready = os.pipe()\n{worker}\nos.read(ready[0], 1)")
         logger = self.application("file = open('log', 'ab')")
+        mapper = self.application("mapping = mmap.mmap(os.open('index', os.O_RDWR), 0)\nos.closerange(3, 100)")
         readers = [self.application(f"file = open({name!r})") for name in ("table", "only-read")]
         self.lose()
         self.assertEqual([process.poll() for process in readers], [None] * 2)
-        self.assertEqual([process.poll() for process in (server, logger)], [-signal.SIGKILL] * 2)
+        self.assertEqual([process.poll() for process in (server, logger, mapper)], [-signal.SIGKILL] * 3)
+        self.finish()
+
+    def test_a_profile_that_ends_the_wait_kills_idle_writers(self):
+        victim, other = self.start()
+        run(tool("corral"), "config", "set", other.root, "mount-options", "lostwriters=wait")
+        victim.umount()
+        victim.start()
+        wait_until(victim.ready, "the node mounts with the stored option", 90)
+        write(victim.path("log"), OLD, sync=True)
+        logger = self.application("file = open('log', 'ab')")
+        writer = self.application("open('file', 'w').write('x')")
+        with self.rejoining():
+            self.strike(self.crashes)
+            wait_until(lambda: "waiting until they have exited" in victim.said(), "the node waits", 60)
+            self.assertIsNone(logger.poll())
+            run(tool("corral"), "config", "set", other.root, "mount-options", "database")
+        self.assertEqual([process.poll() for process in (writer, logger)], [-signal.SIGKILL] * 2)
         self.finish()
 
     def test_sigterm_ends_a_busy_mount(self):

@@ -3,6 +3,7 @@
 
 #include <cstdint>
 #include <optional>
+#include <set>
 #include <vector>
 
 #include "base/process_scan.h"
@@ -16,10 +17,13 @@ using FileUser = NamedProcess;
 /// The inode behind a descriptor's link, if it is on the filesystem with this st_dev.
 std::optional<BlockNo> inode_behind(const ScannedProcess& process, dev_t device, const std::string& link);
 
+enum class FileUse : std::uint8_t {
+  any,
+  writing,  ///< a descriptor that is open for writing, or a shared and writable mapping
+};
+
 /// Returns the processes that have one of these inodes open or mapped, in any mount namespace, even on a dead or
 /// detached mount. Kernel threads such as nfsd are not found. This scans /proc, so call it on a helper thread.
-std::vector<FileUser> users_of_files(KernelMount::DeviceNumber mount, const std::vector<std::uint64_t>& inodes);
-/// The same for the processes that have a descriptor of one of them that is open for writing.
-std::vector<FileUser> writers_of_files(KernelMount::DeviceNumber mount, const std::vector<BlockNo>& inodes);
+std::vector<FileUser> users_of_files(KernelMount::DeviceNumber mount, const std::set<BlockNo>& inodes, FileUse use);
 
 }  // namespace corral

@@ -24,10 +24,7 @@ std::vector<std::uint32_t> processes_of(const std::vector<FileUser>& users) {
 
 Task<void> RejoinWaits::outlast_all() {
   // A process may be both a writer and a lock holder, so killing comes before waiting.
-  if (mount_.arguments.lost_writers == MountArguments::LostWriters::kill) {
-    co_await add_idle_writers();
-    co_await outlast_writers();
-  }
+  if (mount_.arguments.lost_writers == MountArguments::LostWriters::kill) co_await outlast_writers();
   co_await outlast_lock_holders();
   co_await outlast_hold();
   co_await outlast_writers();
@@ -54,12 +51,10 @@ Task<void> RejoinWaits::outlast_lock_holders() {
   std::string said;
   while (!mount_.state.is_ending() && !continuity.files_with_lost_locks().empty()) {
     if (!mount_.arguments.end_lock_holders) co_await follow_options();
-    std::vector<std::uint64_t> inodes;
-    for (const BlockNo file : continuity.files_with_lost_locks())
-      inodes.push_back(file.value);
+    const std::vector<BlockNo> inodes = continuity.files_with_lost_locks();
     const auto found = std::make_shared<std::vector<FileUser>>();
     const auto scan = [found, inodes, mount = mount_.kernel_mount.device_number()] {
-      *found = users_of_files(mount, inodes);
+      *found = users_of_files(mount, {inodes.begin(), inodes.end()}, FileUse::any);
     };
     co_await mount_.helpers.run(scan);
     const std::vector<FileUser> users = std::move(*found);
@@ -112,7 +107,7 @@ Task<void> RejoinWaits::add_idle_writers() {
   if (files.empty()) co_return;
   const auto found = std::make_shared<std::vector<CallerProcess>>();
   const auto scan = [found, files, mount = mount_.kernel_mount.device_number()] {
-    for (const FileUser& user : writers_of_files(mount, files))
+    for (const FileUser& user : users_of_files(mount, {files.begin(), files.end()}, FileUse::writing))
       found->push_back(find_caller_process(static_cast<std::uint32_t>(user.process), true));
   };
   co_await mount_.helpers.run(scan);
@@ -122,10 +117,12 @@ Task<void> RejoinWaits::add_idle_writers() {
 
 Task<void> RejoinWaits::outlast_writers() {
   LostWriters& writers = mount_.front->continuity().losses().writers();
-  for (std::string said; !mount_.state.is_ending() && !writers.awaited().empty();) {
-    if (mount_.arguments.lost_writers == MountArguments::LostWriters::wait) co_await follow_options();
-    if (mount_.arguments.lost_writers == MountArguments::LostWriters::keep) break;
-    const bool kills = mount_.arguments.lost_writers == MountArguments::LostWriters::kill;
+  const MountArguments::LostWriters& policy = mount_.arguments.lost_writers;
+  for (std::string said; !mount_.state.is_ending();) {
+    if (policy == MountArguments::LostWriters::wait && !writers.awaited().empty()) co_await follow_options();
+    const bool kills = policy == MountArguments::LostWriters::kill;
+    if (kills && !std::exchange(has_idle_writers_, true)) co_await add_idle_writers();
+    if (policy == MountArguments::LostWriters::keep || writers.awaited().empty()) break;
     std::vector<FileUser> running;
     co_await mount_.helpers.run([&running, kills, awaited = writers.awaited()] {
       running = running_writers(awaited);
@@ -134,10 +131,10 @@ Task<void> RejoinWaits::outlast_writers() {
     mount_.front->dispatcher().waiting_requests().set_awaited(processes_of(running));
     if (running.empty()) break;
     if (const std::string names = describe_holders(running); std::exchange(said, names) != names)
-      mount_.log.warning("{}: local processes may have lost changes, or descriptors for writing; {}: {}",
+      mount_.log.warning("{}: local processes were writing to files when the node left the cluster; {}: {}",
                          mount_.arguments.directory, kills ? "killed" : "waiting until they have exited", names);
     mount_.console.explain(
-        fmt::format("{}, when the processes whose changes may be lost have exited: {}", lost_, said));
+        fmt::format("{}, when the processes that were writing to files have exited: {}", lost_, said));
     co_await mount_.pause(kLookAtWriters);
   }
   writers.stop_awaiting();

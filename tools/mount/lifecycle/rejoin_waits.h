@@ -3,9 +3,8 @@
 /// - A process that held an fcntl or flock lock must close the file or exit, because a process on another node may hold
 ///   that lock by now. -o lockholders=kill kills it. A new mount applies the same rule (tools/mount/lock_holders.h).
 /// - A process that holds the rejoin must release it (tools/control/mount_holds.h).
-/// - With -o lostwriters=wait or kill, a process whose changes may be lost must exit. kill also ends the processes that
-/// have
-///   a dead descriptor for writing, because an idle database would keep running and fail its queries.
+/// - With -o lostwriters=wait or kill, a process whose changes may be lost must exit. kill also ends the idle writers,
+///   which have a dead descriptor or mapping for writing: an idle database would keep running and fail its queries.
 ///
 /// Each wait returns early if the mount ends.
 #pragma once
@@ -39,6 +38,7 @@ class RejoinWaits {
   std::string lost_;
   Time options_read_;
   std::optional<std::string> logged_hold_;
+  bool has_idle_writers_ = false;  ///< add_idle_writers() has run
 };
 
 }  // namespace corral
