@@ -68,6 +68,8 @@ class Separate final : public WalkPolicy {
     }
     const auto copy = volume_.map.allocate(use_of(pointer.kind));
     lacks_space_ |= !copy;
+    if (copy && pointer.kind == PointerKind::data && volume_.map.use(pointer.block) == Use::metadata)
+      data_from_metadata_.emplace_back(pointer.block, *copy);
     return copy ? Ruling{Verdict::copy, *copy} : Ruling{Verdict::skip};
   }
   void refuse(const Pointer&, const Ruling& ruling) override {
@@ -78,6 +80,8 @@ class Separate final : public WalkPolicy {
   }
   bool repairs() const override { return !lacks_space_; }
   bool lacks_space() const { return lacks_space_; }
+  /// The data blocks that another pointer keeps as metadata, each with its copy.
+  const std::vector<std::pair<BlockNo, BlockNo>>& data_from_metadata() const { return data_from_metadata_; }
 
  private:
   Volume& volume_;
@@ -85,6 +89,7 @@ class Separate final : public WalkPolicy {
   std::map<BlockNo, Pointer>& taken_;
   BlockNo inode_;
   bool lacks_space_ = false;
+  std::vector<std::pair<BlockNo, BlockNo>> data_from_metadata_;
 };
 
 class DuplicatePass {
@@ -170,6 +175,12 @@ Task<Result<>> DuplicatePass::separate(BlockNo inode) {
                    "inode {} needs copies of the blocks that it shares, and the volume is full. The repairs were not "
                    "written. Delete a file that the report does not name, and run fsck.corral again",
                    inode.value);
+  // A file's data may look like an indirect block, and may have been repaired as one.
+  for (const auto& [original, copy] : policy.data_from_metadata()) {
+    AlignedBuffer data(volume_.geometry.block_size());
+    CO_TRY_VOID(co_await volume_.disk.read_unchanged(volume_.geometry.offset_bytes(original), data.span()));
+    volume_.write(copy, data.span());
+  }
   auto& dinode = view<Dinode>(block);
   bool changed = walk.dinode_changed();
   if (foreign != foreign_.end() && !walk.directory_fault() && dinode.blocks != walk.blocks()) {

@@ -44,6 +44,10 @@ class WorkingCopy final : public Device {
   /// At most kExpectedBytes are kept, and what has been fetched is dropped first.
   void expect(std::uint64_t offset_bytes, std::size_t size_bytes);
   static constexpr std::size_t kExpectedBytes = std::size_t{4} << 20;
+  /// Reads what the device has, without the changes since the last commit().
+  Task<Result<>> read_unchanged(std::uint64_t offset_bytes, std::span<std::byte> aligned) {
+    return device_.read(offset_bytes, aligned);
+  }
   /// Like write(), at once and from any memory.
   void put(std::uint64_t offset_bytes, std::span<const std::byte> bytes);
 

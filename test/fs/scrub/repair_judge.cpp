@@ -64,12 +64,16 @@ void list_below(SimulatedVolume& bench, const VolumeReader& reader, std::vector<
   }
 }
 
-bool is_same_block(const DiskImage& one, const DiskImage& other, BlockNo block, std::uint32_t block_size) {
-  std::vector<std::byte> first(block_size);
-  std::vector<std::byte> second(block_size);
-  one.read(block.value * block_size, first);
-  other.read(block.value * block_size, second);
-  return first == second;
+using FileData = std::map<std::uint64_t, std::vector<std::byte>>;
+
+/// By file block.
+FileData data_of(const DiskImage& image, const std::vector<FileExtent>& extents, std::uint32_t block_size) {
+  FileData data;
+  for (const FileExtent& extent : extents)
+    for (std::uint64_t i = 0; i < extent.length; ++i)
+      image.read((extent.start.value + i) * block_size,
+                 data.try_emplace(extent.first.value + i, block_size).first->second);
+  return data;
 }
 
 }  // namespace
@@ -154,7 +158,7 @@ RepairJudge::Readings RepairJudge::read(const DiskImage& image) const {
 }
 
 /// A mount cannot reach a file whose directory is lost, and reads nothing without the system files. Such a file's
-/// blocks must stay as they are, too.
+/// data must stay as it is, too, in its own blocks or in copies.
 std::string RepairJudge::harm_to_bystanders(const DiskImage& image, const std::set<BlockNo>& damaged) const {
   SimulatedVolume before(healthy_);
   SimulatedVolume after(image);
@@ -165,16 +169,11 @@ std::string RepairJudge::harm_to_bystanders(const DiskImage& image, const std::s
       continue;
     const auto now = extents_of(after, new_reader, file.inode);
     if (!now) return fmt::format("{}: {}", file.path, now.error().describe());
-    std::uint64_t blocks = 0;
-    for (const FileExtent& extent : *now)
-      blocks += extent.length;
-    for (const FileExtent& extent : must(extents_of(before, old_reader, file.inode))) {
-      blocks -= extent.length;
-      for (BlockNo block = extent.start; block < extent.start + extent.length; ++block)
-        if (!is_same_block(healthy_, image, block, block_size_))
-          return fmt::format("{}: its block {} was overwritten", file.path, block.value);
-    }
-    if (blocks != 0) return fmt::format("{} has lost or gained blocks", file.path);
+    const FileData was = data_of(healthy_, must(extents_of(before, old_reader, file.inode)), block_size_);
+    const FileData is = data_of(image, *now, block_size_);
+    if (was.size() != is.size()) return fmt::format("{} has lost or gained blocks", file.path);
+    if (const auto differs = std::ranges::mismatch(was, is).in1; differs != was.end())
+      return fmt::format("{}: its block {} has changed", file.path, differs->first);
   }
   return {};
 }
