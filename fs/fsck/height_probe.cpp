@@ -112,36 +112,37 @@ bool looks_stuffed(const BlockSource& volume, std::span<const std::byte> block) 
 
 }  // namespace
 
-Task<Result<LowerHeight>> lower_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> block) {
+Task<Result<OtherHeight>> lower_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> block) {
   const auto& dinode = view<Dinode>(block);
-  if (dinode.height == 0) co_return LowerHeight{};
+  if (dinode.height == 0) co_return OtherHeight{};
   if (looks_stuffed(volume, block)) {
     CO_TRY(const HeightTrial stuffed, co_await try_height(volume, inode, block, 0));
-    if (stuffed.has_count_of(dinode)) co_return LowerHeight{stuffed.height};
+    if (stuffed.has_count_of(dinode)) co_return OtherHeight{stuffed.height};
   }
-  if (dinode.height == 1) co_return LowerHeight{};
+  if (dinode.height == 1) co_return OtherHeight{};
   CO_TRY(const bool whole, co_await first_path_is_whole(volume, block));
-  if (whole) co_return LowerHeight{};
+  if (whole) co_return OtherHeight{};
   CO_TRY(const HeightTrial lower, co_await tallest_tree(volume, inode, block, 1, dinode.height - 1u));
-  if (!lower.has_count_of(dinode)) co_return LowerHeight{};
+  if (!lower.has_count_of(dinode)) co_return OtherHeight{};
   CO_TRY(const HeightTrial recorded, co_await try_height(volume, inode, block, dinode.height, UINT64_MAX));
   // The blocks of a hash table show their type, unlike a file's data.
   const bool confirmed = S_ISDIR(dinode.mode) || ends_at_eof(volume, lower, dinode);
-  if (recorded.end != 0 || recorded.misfits < (confirmed ? 1 : kEnoughWitnesses)) co_return LowerHeight{};
+  if (recorded.end != 0 || recorded.misfits < (confirmed ? 1 : kEnoughWitnesses)) co_return OtherHeight{};
   const auto branches =
       std::ranges::count_if(pointers(block, sizeof(Dinode)), [](const be64& pointer) { return pointer != 0; });
-  co_return LowerHeight{lower.height, !confirmed && branches == 1};
+  co_return OtherHeight{lower.height, !confirmed && branches == 1};
 }
 
-Task<Result<ProvenHeight>> greater_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> block,
-                                          std::uint64_t blocks) {
+Task<Result<OtherHeight>> greater_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> block,
+                                         std::uint64_t blocks) {
   const auto& dinode = view<Dinode>(block);
   const std::uint32_t most = volume.geometry.max_height();
-  if (dinode.height == 0 || dinode.height == most || dinode.blocks <= blocks) co_return std::nullopt;
+  if (dinode.height == 0 || dinode.height == most || dinode.blocks <= blocks) co_return OtherHeight{};
   CO_TRY(const HeightTrial greater, co_await tallest_tree(volume, inode, block, dinode.height + 1u, most));
-  if (!greater.has_count_of(dinode)) co_return std::nullopt;
-  if (greater.blocks - blocks < kEnoughWitnesses && !ends_at_eof(volume, greater, dinode)) co_return std::nullopt;
-  co_return greater.height;
+  if (!greater.has_count_of(dinode)) co_return OtherHeight{};
+  const bool confirmed = ends_at_eof(volume, greater, dinode);
+  if (greater.blocks - blocks < kEnoughWitnesses && !confirmed) co_return OtherHeight{};
+  co_return OtherHeight{greater.height, !confirmed};
 }
 
 Task<Result<ProvenHeight>> lost_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> block) {

@@ -17,17 +17,18 @@ namespace corral::fsck {
 
 using ProvenHeight = std::optional<std::uint16_t>;
 
-struct LowerHeight {
+struct OtherHeight {
   ProvenHeight height;
-  /// One stray pointer to another file's tree would look the same. Only a count of all owners can tell.
+  /// One stray pointer or misdirected write that leads to another file's tree would look the same. Only a count of all
+  /// owners can tell.
   bool may_be_foreign = false;
 };
 
 /// For a valid dinode. Most healthy files cost one read for each level.
-Task<Result<LowerHeight>> lower_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> dinode);
+Task<Result<OtherHeight>> lower_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> dinode);
 /// For a valid dinode of a regular file, whose tree has `blocks` at the recorded height.
-Task<Result<ProvenHeight>> greater_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> dinode,
-                                          std::uint64_t blocks);
+Task<Result<OtherHeight>> greater_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> dinode,
+                                         std::uint64_t blocks);
 /// For a regular file whose recorded height is impossible. The size may confirm the tree in place of the block count.
 Task<Result<ProvenHeight>> lost_height(BlockSource& volume, BlockNo inode, std::span<const std::byte> dinode);
 

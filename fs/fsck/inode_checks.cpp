@@ -4,7 +4,6 @@
 
 #include "base/ondisk/validate.h"
 #include "fs/fsck/dinode_mend.h"
-#include "fs/fsck/height_probe.h"
 
 namespace corral::fsck {
 
@@ -59,7 +58,7 @@ void check_file_type(BlockSource& volume, BlockNo inode, BlockBytes& block) {
 
 Task<Result<bool>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& block) {
   auto& dinode = view<Dinode>(block);
-  CO_TRY(const LowerHeight lower, co_await lower_height(volume, inode, block));
+  CO_TRY(const OtherHeight lower, co_await lower_height(volume, inode, block));
   if (!lower.height || !found_height(volume, inode, dinode, *lower.height)) co_return false;
   dinode.height = *lower.height;
   volume.write(inode, block);
@@ -102,13 +101,13 @@ void check_block_count(BlockSource& volume, BlockNo inode, BlockBytes& block, co
   if (changed) volume.write(inode, block);
 }
 
-Task<Result<std::optional<std::uint16_t>>> find_greater_height(BlockSource& volume, BlockNo inode,
-                                                               const BlockBytes& block, const InodeWalk& walk) {
+Task<Result<OtherHeight>> find_greater_height(BlockSource& volume, BlockNo inode, const BlockBytes& block,
+                                              const InodeWalk& walk) {
   const auto& dinode = view<Dinode>(block);
-  if (!S_ISREG(dinode.mode) || walk.stopped() || walk.bad_pointers() != 0) co_return std::nullopt;
-  CO_TRY(const ProvenHeight height, co_await greater_height(volume, inode, block, walk.blocks()));
-  if (!height || !found_height(volume, inode, dinode, *height)) co_return std::nullopt;
-  co_return height;
+  if (!S_ISREG(dinode.mode) || walk.stopped() || walk.bad_pointers() != 0) co_return OtherHeight{};
+  CO_TRY(const OtherHeight greater, co_await greater_height(volume, inode, block, walk.blocks()));
+  if (!greater.height || !found_height(volume, inode, dinode, *greater.height)) co_return OtherHeight{};
+  co_return greater;
 }
 
 }  // namespace corral::fsck

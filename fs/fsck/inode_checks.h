@@ -3,19 +3,20 @@
 
 #include <optional>
 
+#include "fs/fsck/height_probe.h"
 #include "fs/fsck/inode_walk.h"
 
 namespace corral::fsck {
 
 // Before the walk.
 void check_file_type(BlockSource& volume, BlockNo inode, BlockBytes& block);
-/// Returns LowerHeight::may_be_foreign of a height that it has changed.
+/// Returns OtherHeight::may_be_foreign of a height that it has changed.
 Task<Result<bool>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& block);
 
 // After the walk.
 /// Returns the height that explains a wrong block count. The caller sets it, and walks again.
-Task<Result<std::optional<std::uint16_t>>> find_greater_height(BlockSource& volume, BlockNo inode,
-                                                               const BlockBytes& block, const InodeWalk& walk);
+Task<Result<OtherHeight>> find_greater_height(BlockSource& volume, BlockNo inode, const BlockBytes& block,
+                                              const InodeWalk& walk);
 /// With an ACL the mode's group bits are its mask (acl(5)). Without it they would become the group's own rights, so the
 /// group keeps only those of the others.
 std::uint32_t mode_without_acl(std::uint32_t mode);

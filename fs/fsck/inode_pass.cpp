@@ -219,12 +219,12 @@ Task<Result<>> InodePass::take(BlockNo inode, BlockBytes block, bool unlinked) {
   CO_TRY_VOID(co_await walk.run());
   narrow_mode_after_loss(volume_, inode, block, walk);
   auto& dinode = view<Dinode>(block);
-  CO_TRY(const std::optional<std::uint16_t> height, co_await find_greater_height(volume_, inode, block, walk));
-  if (height) {
+  CO_TRY(const OtherHeight greater, co_await find_greater_height(volume_, inode, block, walk));
+  if (greater.height) {
     ReleaseBlocks release(volume_);
     InodeWalk back(volume_, inode, block, release);
     CO_TRY_VOID(co_await back.run());
-    dinode.height = *height;
+    dinode.height = *greater.height;
     volume_.write(inode, block);
     volume_.map.set_use(inode, Use::none);
     co_return co_await take(inode, std::move(block), unlinked);

@@ -35,7 +35,6 @@ fsck::Ruling InodeExamination::rule(const fsck::Pointer& pointer) {
     return {drop};
   }
   if (pointer.kind == PointerKind::data) {
-    data_end_ = pointer.first + 1;
     if (!data_.empty() && data_.back().start + data_.back().length == pointer.block)
       ++data_.back().length;
     else
@@ -191,15 +190,13 @@ Task<Result<std::optional<DirectoryRemains>>> InodeExamination::run() {
   if (may_be_foreign) verdict_.remedy = Remedy::fsck;
   fsck::InodeWalk walk(blocks_, inode, dinode_, *this);
   CO_TRY_VOID(co_await walk.run());
-  CO_TRY(const auto height, co_await fsck::find_greater_height(blocks_, inode, dinode_, walk));
-  if (height) {
-    ondisk::view<ondisk::Dinode>(dinode_).height = *height;
+  CO_TRY(const fsck::OtherHeight greater, co_await fsck::find_greater_height(blocks_, inode, dinode_, walk));
+  if (greater.height) {
+    if (greater.may_be_foreign) verdict_.remedy = Remedy::fsck;
+    ondisk::view<ondisk::Dinode>(dinode_).height = *greater.height;
     blocks_.write(inode, dinode_);
     InodeExamination again(blocks_, dinode_, verdict_, options_);
-    auto remains = co_await again.run();
-    // A stray pointer to another file's taller tree can look the same. Only a count of all owners can tell.
-    if (again.data_end_ > blocks_.geometry.blocks_for(dinode().size)) verdict_.remedy = Remedy::fsck;
-    co_return remains;
+    co_return co_await again.run();
   }
   const std::uint64_t counted = dinode().blocks;
   fsck::check_block_count(blocks_, inode, dinode_, walk);

@@ -55,7 +55,6 @@ class InodeExamination final : private fsck::WalkPolicy {
   const Options options_;
   std::set<BlockNo> metadata_;
   std::vector<Extent> data_;
-  std::uint64_t data_end_ = 0;                                 ///< the file block after the last data
   std::vector<std::pair<std::uint64_t, std::uint64_t>> lost_;  ///< ranges of file blocks
 
   // Of a directory.

@@ -278,12 +278,12 @@ void sweep_heights(const RepairJudge& judge, std::uint64_t sample) {
     // Empty indirect blocks count the same when they are taken for data.
     if (index % kChanges == 1 && file.data_blocks == 0) is_provable = false;
     if (image == judge.healthy()) continue;
-    // A scrub may leave it to fsck to lower a tree with one branch, or to raise one with blocks past EOF.
+    // A scrub may leave it to fsck to lower a tree with one branch, or to raise one whose data does not end at EOF.
     Bytes dinode = block_of(image, file.inode, judge.block_size());
     const auto branches = std::ranges::count_if(pointers_of(dinode), [](ondisk::be64 pointer) { return pointer != 0; });
     const int whole = judge_repairs(judge, image, file.inode);
-    const bool needs_fsck =
-        (index % kChanges == 0 && branches == 1) || (index % kChanges == 1 && file.path == "/reserved");
+    const bool ends_at_eof = file.path != "/reserved" && !file.path.starts_with("/extended");
+    const bool needs_fsck = (index % kChanges == 0 && branches == 1) || (index % kChanges == 1 && !ends_at_eof);
     if (is_provable) CHECK(whole >= (needs_fsck ? 1 : 2));
   }
 }
@@ -307,6 +307,17 @@ TEST_CASE("the loss of a tree's first indirect block of any level does not lower
     image.fill(block.value * kShapesBlock, kSector, std::byte{0});
     judge_repairs(shapes(), image, block);
   }
+}
+
+TEST_CASE("a misdirected write of an indirect block makes neither file worse", "[repair]") {
+  // These trees are taller, or have data that looks like indirect blocks.
+  const auto [victim, source] = GENERATE(std::pair("/extended3", "/punched4"), std::pair("/punched3", "/cut4"),
+                                         std::pair("/extended3", "/image"));
+  const BlockNo top = descend(shapes().healthy(), shapes().file(victim).inode, 1);
+  DiskImage image = shapes().healthy();
+  image.write(top.value * kShapesBlock, block_of(image, descend(image, shapes().file(source).inode, 1)));
+  INFO(victim << " has a block of " << source);
+  judge_repairs(shapes(), image, top);
 }
 
 TEST_CASE("a stray pointer does not get another file's indirect block repaired", "[repair]") {
