@@ -254,6 +254,19 @@ class Contention(IncidentTest):
         self.assertRegex(corral("events", self.idle.root), rf"contention .*/logs/app.log .*PID {writers['node-2']}\b")
         assert_logged('"event":"contention"', self.two, self.three)
 
+    def test_first_use_during_the_sample(self):
+        """Neither node has read the dinode when its glock first moves."""
+        os.mkdir(self.two.path("spool"))
+        top = self.start(tool("corral"), "top", "--cluster", "--once", "--json", "-i", "5", self.idle.root,
+                         stdout=subprocess.PIPE)
+        time.sleep(1)
+        while not select.select([top.stdout], [], [], 0)[0]:
+            for node in (self.three, self.two):
+                write(node.path("spool", node.name), b"")
+                os.unlink(node.path("spool", node.name))
+        (moving,) = (one for one in json.load(top.stdout)["contended"] if one["path"] == "/spool")
+        self.assertEqual((moving["type"], moving["cause"]), ("directory", "shared-directory"))
+
     def test_known_causes(self):
         os.mkdir(self.two.path("spool"))
         write(self.two.path("table"), bytes(MIB), sync=True)

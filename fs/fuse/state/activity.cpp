@@ -85,8 +85,12 @@ void Activity::Sample::stop() {
   std::erase(activity->full_samples_, this);
 }
 
+const Inode* Activity::find_inode(BlockNo inode) const {
+  return filesystem_ != nullptr ? filesystem_->inodes().peek(inode) : nullptr;
+}
+
 SeenName Activity::name_of(BlockNo inode) const {
-  const Inode* known = filesystem_ != nullptr ? filesystem_->inodes().peek(inode) : nullptr;
+  const Inode* known = find_inode(inode);
   return known != nullptr ? SeenName{known->found_in, known->found_as(), known->is_directory()} : SeenName{};
 }
 
@@ -109,7 +113,10 @@ void Activity::add_to(Sample& sample, std::uint32_t thread, BlockNo inode, const
 Activity::Moves& Activity::enter_moving(Sample& sample, GlockName name) {
   const auto [moves, is_new] = sample.moving.enter(BlockNo(name.number));
   if (is_new) moves.is_resource_group = name.type == GlockType::resource_group;
-  if (moves.name.name.empty() && !moves.is_resource_group) moves.name = name_of(BlockNo(name.number));
+  if (moves.is_resource_group) return moves;
+  if (moves.name.name.empty()) moves.name = name_of(BlockNo(name.number));
+  // The type is known only once the dinode has been read, and the first wait for its glock precedes that.
+  if (const Inode* known = find_inode(BlockNo(name.number))) moves.name.is_directory |= known->is_directory();
   return moves;
 }
 

@@ -188,6 +188,7 @@ class Activity final : public GlockObserver {
 
   void add_to(Sample& sample, std::uint32_t thread, BlockNo inode, const RequestLoad& load);
   void take_waits(Tracked& request);
+  const Inode* find_inode(BlockNo inode) const;
   SeenName name_of(BlockNo inode) const;
   Moves& enter_moving(Sample& sample, GlockName name);
 
