@@ -5,8 +5,6 @@
 /// blocks that the dinode counts. Where only one block tells the two heights apart, the data must also end at EOF.
 /// A tree that leads to any data at its recorded height is never lowered.
 /// Without this proof the recorded height stays, and with it everything that can be read.
-///
-/// Each function returns the proven height, or nothing.
 #pragma once
 
 #include <optional>
@@ -15,6 +13,7 @@
 
 namespace corral::fsck {
 
+/// Empty if no other height is proven.
 using ProvenHeight = std::optional<std::uint16_t>;
 
 struct OtherHeight {

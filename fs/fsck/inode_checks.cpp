@@ -56,13 +56,13 @@ void check_file_type(BlockSource& volume, BlockNo inode, BlockBytes& block) {
   volume.write(inode, block);
 }
 
-Task<Result<bool>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& block) {
+Task<Result<OtherHeight>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& block) {
   auto& dinode = view<Dinode>(block);
   CO_TRY(const OtherHeight lower, co_await lower_height(volume, inode, block));
-  if (!lower.height || !found_height(volume, inode, dinode, *lower.height)) co_return false;
+  if (!lower.height || !found_height(volume, inode, dinode, *lower.height)) co_return OtherHeight{};
   dinode.height = *lower.height;
   volume.write(inode, block);
-  co_return lower.may_be_foreign;
+  co_return lower;
 }
 
 std::uint32_t mode_without_acl(std::uint32_t mode) {

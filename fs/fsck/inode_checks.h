@@ -10,8 +10,8 @@ namespace corral::fsck {
 
 // Before the walk.
 void check_file_type(BlockSource& volume, BlockNo inode, BlockBytes& block);
-/// Returns OtherHeight::may_be_foreign of a height that it has changed.
-Task<Result<bool>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& block);
+/// Returns the height that it has set, if any.
+Task<Result<OtherHeight>> check_height(BlockSource& volume, BlockNo inode, BlockBytes& block);
 
 // After the walk.
 /// Returns the height that explains a wrong block count. The caller sets it, and walks again.

@@ -186,8 +186,8 @@ Task<Result<>> InodeExamination::check_allocation() {
 
 Task<Result<std::optional<DirectoryRemains>>> InodeExamination::run() {
   const BlockNo inode = verdict_.object;
-  CO_TRY(const bool may_be_foreign, co_await fsck::check_height(blocks_, inode, dinode_));
-  if (may_be_foreign) verdict_.remedy = Remedy::fsck;
+  CO_TRY(const fsck::OtherHeight lower, co_await fsck::check_height(blocks_, inode, dinode_));
+  if (lower.may_be_foreign) verdict_.remedy = Remedy::fsck;
   fsck::InodeWalk walk(blocks_, inode, dinode_, *this);
   CO_TRY_VOID(co_await walk.run());
   CO_TRY(const fsck::OtherHeight greater, co_await fsck::find_greater_height(blocks_, inode, dinode_, walk));
