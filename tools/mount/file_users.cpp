@@ -1,6 +1,7 @@
 #include "tools/mount/file_users.h"
 
 #include <algorithm>
+#include <set>
 
 #include <fcntl.h>
 #include <sys/sysmacros.h>
@@ -25,7 +26,8 @@ std::optional<BlockNo> inode_behind(const ScannedProcess& process, dev_t device,
   return inode_of(process, device, link, process.descriptor(link));
 }
 
-std::vector<FileUser> users_of_files(KernelMount::DeviceNumber mount, const std::set<BlockNo>& inodes, FileUse use) {
+std::vector<FileUser> users_of_files(KernelMount::DeviceNumber mount, const std::vector<BlockNo>& files, FileUse use) {
+  const std::set<BlockNo> inodes(files.begin(), files.end());
   return find_processes([device = makedev(mount.major, mount.minor), inodes, use](const ScannedProcess& process) {
     const auto is_open = [&](const std::string& link) {
       const ScannedProcess::Descriptor descriptor = process.descriptor(link);

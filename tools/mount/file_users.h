@@ -3,7 +3,6 @@
 
 #include <cstdint>
 #include <optional>
-#include <set>
 #include <vector>
 
 #include "base/process_scan.h"
@@ -22,8 +21,8 @@ enum class FileUse : std::uint8_t {
   writing,  ///< a descriptor that is open for writing, or a shared and writable mapping
 };
 
-/// Returns the processes that have one of these inodes open or mapped, in any mount namespace, even on a dead or
+/// Returns the processes that have one of these files open or mapped, in any mount namespace, even on a dead or
 /// detached mount. Kernel threads such as nfsd are not found. This scans /proc, so call it on a helper thread.
-std::vector<FileUser> users_of_files(KernelMount::DeviceNumber mount, const std::set<BlockNo>& inodes, FileUse use);
+std::vector<FileUser> users_of_files(KernelMount::DeviceNumber mount, const std::vector<BlockNo>& files, FileUse use);
 
 }  // namespace corral

@@ -39,9 +39,7 @@ std::vector<FileUser> earlier_holders(const std::string& device, const std::stri
   std::vector<FileUser> holders;
   for (const VoidLocks& locks : read_void_locks()) {
     if (locks.mount.device != device && locks.mount.volume != volume) continue;
-    std::set<BlockNo> inodes;
-    for (const std::uint64_t inode : locks.inodes)
-      inodes.emplace(inode);
+    const std::vector<BlockNo> inodes(locks.inodes.begin(), locks.inodes.end());
     for (FileUser& user : users_of_files(locks.mount.number, inodes, FileUse::any))
       if (!sees_other_filesystem(user, locks.mount.number)) holders.push_back(std::move(user));
   }

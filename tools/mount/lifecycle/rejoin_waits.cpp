@@ -54,7 +54,7 @@ Task<void> RejoinWaits::outlast_lock_holders() {
     const std::vector<BlockNo> inodes = continuity.files_with_lost_locks();
     const auto found = std::make_shared<std::vector<FileUser>>();
     const auto scan = [found, inodes, mount = mount_.kernel_mount.device_number()] {
-      *found = users_of_files(mount, {inodes.begin(), inodes.end()}, FileUse::any);
+      *found = users_of_files(mount, inodes, FileUse::any);
     };
     co_await mount_.helpers.run(scan);
     const std::vector<FileUser> users = std::move(*found);
@@ -107,7 +107,7 @@ Task<void> RejoinWaits::add_idle_writers() {
   if (files.empty()) co_return;
   const auto found = std::make_shared<std::vector<CallerProcess>>();
   const auto scan = [found, files, mount = mount_.kernel_mount.device_number()] {
-    for (const FileUser& user : users_of_files(mount, {files.begin(), files.end()}, FileUse::writing))
+    for (const FileUser& user : users_of_files(mount, files, FileUse::writing))
       found->push_back(find_caller_process(static_cast<std::uint32_t>(user.process), true));
   };
   co_await mount_.helpers.run(scan);
