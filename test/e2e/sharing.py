@@ -2,14 +2,18 @@
 """Ordinary programs share a file, and none may stall, fail or see a byte that nobody wrote. The guests run this too.
 CORRAL_SHARING_SECONDS is the duration of each mix."""
 
+import concurrent.futures
 import contextlib
+import fcntl
 import mmap
 import os
 import random
 import select
 import signal
+import struct
 import subprocess
 import sys
+import termios
 import threading
 import time
 
@@ -228,6 +232,36 @@ class Sharing(cluster.ClusterTest):
                 os.pwrite(self.open(two.path(name), os.O_WRONLY), b"n", 4096)
                 self.assertEqual(os.pread(descriptor, 2, 4096), b"n\0")
         self.umount_all()
+
+    def test_stat_shows_only_what_can_be_mapped(self):
+        """A page fault past i_size gets SIGBUS. A long write is several requests, and raises i_size after the last."""
+        one, _, _ = self.mount_all()
+        for name, flags in (("buffered", os.O_WRONLY), ("direct", os.O_WRONLY | os.O_APPEND)):
+            with self.subTest(name), contextlib.ExitStack() as self.opened:
+                write(one.path(name), RECORD)
+                self.watch_long_writes(self.open(one.path(name), os.O_RDONLY), self.open(one.path(name), flags))
+                os.unlink(one.path(name))
+        self.umount_all()
+
+    def watch_long_writes(self, reader, writer):
+        data, count = bytes(8 << 20), 4
+        written = 0
+
+        def grow():
+            nonlocal written
+            os.lseek(writer, 0, os.SEEK_END)
+            for _ in range(count):
+                written += os.write(writer, data)
+
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            growing = pool.submit(grow)
+            while not growing.done():
+                returned = len(RECORD) + written
+                size = os.fstat(reader).st_size
+                (i_size,) = struct.unpack("i", fcntl.ioctl(reader, termios.FIONREAD, bytes(4)))
+                self.assertTrue(returned <= size <= i_size, (returned, size, i_size))
+            growing.result()
+        self.assertEqual(os.fstat(reader).st_size, len(RECORD) + count * len(data))
 
     def start_script(self, script, path):
         process = self.opened.enter_context(subprocess.Popen([sys.executable, "-c", script, path], bufsize=0,

@@ -132,7 +132,7 @@ def run_e2e_scripts(guest: Machine) -> None:
     for tests in ("sharing.Sharing", "name_tester"):
         # unittest prints failures at its end. A run that continues after one may be killed before it gets there.
         said = guest.run(f"{environment} PYTHONPATH={shlex.quote(E2E)} {PYTHON} "
-                         f"-m unittest --failfast {tests} </dev/null")
+                         f"-X faulthandler -m unittest --failfast {tests} </dev/null")
         print(f"{tests}: {said.splitlines()[-3]}", flush=True)
 
 

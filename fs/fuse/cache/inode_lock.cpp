@@ -17,6 +17,7 @@ std::shared_ptr<InodeLock::Holder> InodeLock::enter(Holder holder) {
     file_.known().cached_end = 0;
   if (holder.offset != continuation_) continuation_.reset();
   ++holders_seen_;
+  last_thread_ = CancellationToken::current_thread();
   if (!holder.shares) sharers_.clear();
   if (holder.shares && holder_ && holder_->shares) sharers_.push_back(holder_);
   holder_ = std::make_shared<Holder>(holder);

@@ -81,6 +81,8 @@ class InodeLock {
   void let_yield(Holder& holder);
   const Holder* holder() const { return holder_.get(); }
   std::uint32_t holders_seen() const { return holders_seen_; }
+  /// The application's thread that has sent the latest holder, or 0.
+  std::uint32_t last_thread() const { return last_thread_; }
 
   enum class Wanted {
     any_holder,
@@ -122,6 +124,7 @@ class InodeLock {
   std::vector<std::shared_ptr<Holder>> sharers_;
   std::optional<std::uint64_t> continuation_;
   std::uint32_t holders_seen_ = 0;
+  std::uint32_t last_thread_ = 0;
   std::uint32_t waiting_ = 0;
   bool barrier_in_flight_ = false;
   std::uint32_t impossible_ = 0;  ///< counts the barriers that showed that no holder can exist

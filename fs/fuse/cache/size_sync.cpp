@@ -309,12 +309,23 @@ Task<void> SizeSync::read_back() {
 }
 
 /// It runs outside the mutex, whose holder may be waiting for the READ that calls this.
-Task<std::uint64_t> SizeSync::look() {
+Task<std::optional<std::uint64_t>> SizeSync::look() {
   const std::uint32_t holders = file_.lock().holders_seen();
   const auto seen = co_await file_.context().control.peek(file_.target());
   KernelSize& kernel = file_.known().size;
   if (seen && !kernel.is_changing() && holders == file_.lock().holders_seen()) kernel.saw(seen->size);
-  co_return seen ? seen->size : 0;
+  co_return seen ? std::optional(seen->size) : std::nullopt;
+}
+
+bool SizeSync::may_lag_behind(std::uint64_t size, std::uint32_t thread) const {
+  const KernelSize& kernel = file_.known().size;
+  const HandleCounts& handles = file_.handles();
+  // Otherwise i_size may also lack a growth that has returned.
+  const bool is_kept_true = handles.all > handles.opening && !kernel.is_lost() && !missed_notices_;
+  // A thread applies its reply before it sends another request.
+  const bool is_applied = thread != 0 && thread == file_.lock().last_thread() && size <= kernel.expected();
+  return size > kernel.low() && !is_applied && handles.reading != 0 && is_kept_true &&
+         file_.context().control.reaches_mount();
 }
 
 Task<void> SizeSync::show(std::uint64_t size) {

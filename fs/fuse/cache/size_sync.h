@@ -41,8 +41,11 @@ class SizeSync {
   bool awaits_refresh() const { return !refreshes_.empty() && !refreshes_.back().is_decided; }
   /// True if settling to this size would wait for the inode lock.
   bool needs_inode_lock(std::uint64_t size) const;
-  /// Reads i_size back once, to see whether the kernel has applied the last reply. Returns 0 if that fails.
-  Task<std::uint64_t> look();
+  /// Reads i_size back once, to see whether the kernel has applied the last reply. Empty if that fails.
+  Task<std::optional<std::uint64_t>> look();
+  /// True if the file could be mapped here, and the call that has grown it to `size` may have yet to raise i_size.
+  /// `thread` is the one that asks.
+  bool may_lag_behind(std::uint64_t size, std::uint32_t thread) const;
   /// A read past the page cache can see a growth before i_size shows it, and a later call would then find the former
   /// EOF. show() returns when this node's i_size has reached `size`, or the file has become shorter.
   Task<void> show(std::uint64_t size);

@@ -41,12 +41,26 @@ Task<void> AttributeRequests::get_attributes(Request request) {
     if (!confirmed) co_return context_.refuse(request, confirmed.error());
   }
   Result<Attributes> attributes = co_await context_.operations().attributes.get(inode);
-  if (attributes && !is_own && caches.needs_preparing(*attributes)) {
-    const bool has_handle = (request.fixed<fuse_getattr_in>().getattr_flags & FUSE_GETATTR_FH) != 0;
-    attributes = co_await caches.prepare(*attributes, has_handle);
+  const bool has_handle = (request.fixed<fuse_getattr_in>().getattr_flags & FUSE_GETATTR_FH) != 0;
+  // stat(2) shows the reply's size even if the kernel discards it (fuse_do_getattr()), but a page fault past i_size
+  // gets SIGBUS (filemap_fault()). So a growth stays hidden until i_size has it. No stat(2) passes a handle.
+  const auto file = attributes && !is_own && !has_handle && caches.shared() ? caches.active_file(inode) : nullptr;
+  std::optional<std::uint64_t> i_size;
+  if (file && file->size().may_lag_behind(attributes->size_bytes, request.header().pid)) {
+    i_size = co_await file->size().look();
+    co_await file->release_mount_if_closing();
+    attributes = co_await context_.operations().attributes.get(inode);
   }
+  if (attributes && !is_own && caches.needs_preparing(*attributes))
+    attributes = co_await caches.prepare(*attributes, has_handle);
   if (!attributes) co_return context_.refuse(request, attributes.error());
-  const Validity validity{.names_seconds = 0, .attributes_seconds = caches.tell(*attributes)};
+  Validity validity{.names_seconds = 0, .attributes_seconds = caches.tell(*attributes)};
+  if (i_size) i_size = std::max(*i_size, file->known().size.low());
+  // This cannot change i_size. If that has moved since the look, the kernel discards the reply.
+  if (i_size && *i_size < attributes->size_bytes) {
+    attributes->size_bytes = *i_size;
+    validity.attributes_seconds = 0;
+  }
   request.succeed_with(encode_attribute_answer(*attributes, context_.volume.block_size, validity));
 }
 
