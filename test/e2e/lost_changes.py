@@ -58,6 +58,17 @@ def lost(node: Node) -> dict[str, bool]:
     return {file["path"]: file["exists"] for file in listed}
 
 
+def directory_with_room(node: Node) -> str:
+    """Makes a directory whose new inodes follow it on the disk. The root's subdirectories are spread at random, also to
+    resource groups that are nearly full or that the node avoids."""
+    for _ in range(100):
+        directory = tempfile.mkdtemp(dir=node.root)
+        probes = [os.stat(tempfile.mkdtemp(dir=directory)).st_ino for _ in range(4)]
+        if probes[-1] == os.stat(directory).st_ino + len(probes):
+            return directory
+    raise AssertionError("no directory has its inodes beside it")
+
+
 class LossTest(LunTest):
     """`victim` commits only when it must."""
 
@@ -173,7 +184,7 @@ class Fence(LossTest):
 
     def test_an_identity_is_never_reused(self):
         victim, other = self.start()
-        os.mkdir(victim.path("d"))
+        os.rename(directory_with_room(victim), victim.path("d"))
         holder = self.application("file = open('lock', 'w'); fcntl.flock(file, fcntl.LOCK_EX)")
         fsync_error(victim.root)
         write(victim.path("d/file"), b"mine")
