@@ -116,6 +116,7 @@ Task<void> AddressSpace::read_ahead(Thread& thread, FileRef file, std::uint64_t 
     inode_.put(file);
   };
   ++file->references;
+  if (!co_await inode_.connection.wait_for_slot(thread)) co_return call.end({.error = EINTR, .bytes = {}});
   co_await thread.step("read ahead");
   inode_.connection.submit(std::move(call));
 }
@@ -200,6 +201,9 @@ Task<Result<std::size_t>> AddressSpace::write_some(Thread& thread, FileRef file,
   };
   const Connection::Reply reply = co_await inode_.connection.call(
       thread, {.opcode = FUSE_WRITE, .node = inode_.node, .arguments = wire(in), .payload = payload});
+  if (reply.error != 0 && !inode_.rules.keeps_failed_write)
+    for (const PageRef& page : pages)
+      page->uptodate = false;
   if (keeps_lock) unlock(*pages.back());
   if (reply.error != 0 || reply.as<fuse_write_out>().size != copied)
     co_return fail(reply.error != 0 ? reply.error : EIO);

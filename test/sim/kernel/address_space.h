@@ -21,6 +21,8 @@ class AddressSpace {
 
   /// filemap_read() and filemap_splice_read()
   Task<Result<std::string>> read(Thread& thread, FileRef file, std::uint64_t offset, std::size_t length);
+  /// POSIX_FADV_WILLNEED does this too.
+  Task<void> read_ahead(Thread& thread, FileRef file, std::uint64_t index);
   /// One round of fuse_perform_write(). Returns how many bytes it took.
   Task<Result<std::size_t>> write_some(Thread& thread, FileRef file, std::uint64_t offset, std::string bytes);
   /// Accesses to one page of a mapping. EFAULT stands for SIGBUS.
@@ -88,7 +90,6 @@ class AddressSpace {
 
   Connection::Call read_call(const OpenFile& file, const std::vector<PageRef>& pages) const;
   void fill(const std::vector<PageRef>& pages, const Connection::Reply& reply, std::uint64_t version);
-  Task<void> read_ahead(Thread& thread, FileRef file, std::uint64_t index);
   bool may_be_growing() const;
   Task<Result<PageRef>> lock_uptodate(Thread& thread, FileRef file, std::uint64_t index);
   Task<Result<PageRef>> fault(Thread& thread, FileRef file, std::uint64_t index);

@@ -1,7 +1,6 @@
 #include "test/sim/kernel/application.h"
 
 #include <array>
-#include <cstring>
 
 #include <fcntl.h>
 #include <linux/falloc.h>
@@ -12,16 +11,6 @@ namespace {
 constexpr std::array<std::string_view, static_cast<std::size_t>(Calls::count)> kCallNames{
     "appends", "truncates", "fallocates", "stores", "loads",  "direct", "aio",
     "splices", "seeks",     "chmods",     "links",  "fsyncs", "reopens"};
-
-/// '?' stands for bytes that no call writes.
-std::string cells_of(std::string_view bytes) {
-  std::string cells;
-  for (; !bytes.empty(); bytes.remove_prefix(std::min(bytes.size(), kCellBytes))) {
-    const bool whole = bytes.size() >= kCellBytes && std::memcmp(bytes.data(), bytes.data() + 1, kCellBytes - 1) == 0;
-    cells += !whole ? '?' : bytes.front() == '\0' ? '.' : bytes.front();
-  }
-  return cells;
-}
 }  // namespace
 
 std::string ContendedFile::describe_calls() const {
@@ -71,9 +60,9 @@ bool Application::can_read() const {
   return (file_->flags & O_ACCMODE) != O_WRONLY;
 }
 
-char Application::next_value() {
+char ContendedFile::next_value() {
   constexpr std::string_view kValues = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
-  return kValues[shared_.last_value++ % kValues.size()];
+  return kValues[last_value++ % kValues.size()];
 }
 
 Task<void> Application::open(bool writes) {
@@ -97,7 +86,7 @@ Task<void> Application::close() {
 }
 
 Task<void> Application::set_lock(std::uint32_t type) {
-  co_await expect_success(type == F_UNLCK ? "unlock" : "lock", kernel_.set_lock(thread_, file_, type));
+  co_await expect_success(type == F_UNLCK ? "unlock" : "lock", kernel_.set_lock(thread_, file_, {.type = type}));
 }
 
 Task<void> Application::change() {
@@ -122,7 +111,7 @@ Task<void> Application::write(bool appends) {
   const CellChange change{.kind = appends ? CellChange::Kind::append : CellChange::Kind::write,
                           .at = at,
                           .cells = random_.between(1, random_.chance(1, 4) ? kCellsPerPage + 3 : 2),
-                          .value = next_value(),
+                          .value = shared_.next_value(),
                           .by_pages = buffered};
   const ModelKernel::Transfer how{
       .offset = at * kCellBytes, .asynchronous = pick({Calls::aio, Calls::count}) == Calls::aio, .appends = appends};
@@ -201,7 +190,7 @@ Task<void> Application::store() {
   const std::size_t size = shared_.oracle.least_size();
   if (size == 0 || shared_.excluding_stores != 0) co_return;
   const std::size_t at = size - 1 - random_.below(random_.chance(1, 2) ? size : std::min(size, kCellsPerPage));
-  const CellChange change{.at = at, .cells = 1, .value = next_value()};
+  const CellChange change{.at = at, .cells = 1, .value = shared_.next_value()};
   ++shared_.storing;
   const FileOracle::ChangeId id = shared_.oracle.begin(change);
   co_await expect_success(fmt::format("store {} at {}", change.value, at),

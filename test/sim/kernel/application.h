@@ -35,6 +35,8 @@ enum class Calls : unsigned {
 struct ContendedFile {
   bool uses(Calls kind) const { return (calls >> static_cast<unsigned>(kind) & 1) != 0; }
   std::string describe_calls() const;
+  /// What the next write stores in its cells.
+  char next_value();
 
   FileOracle oracle;
   std::uint32_t calls = 0;
@@ -87,7 +89,6 @@ class Application {
   bool has_flag(std::uint32_t flag) const { return (file_->flags & flag) != 0; }
   bool can_read() const;
   bool may_have_ended_deadlock() const;
-  char next_value();
 
   Task<void> write(bool appends);
   Task<void> resize(CellChange change, std::string call, Task<Result<>> task);

@@ -1,12 +1,22 @@
 #include "test/sim/kernel/file_oracle.h"
 
 #include <algorithm>
+#include <cstring>
 #include <ranges>
 #include <vector>
 
 #include <fmt/ranges.h>
 
 namespace corral::sim {
+
+std::string cells_of(std::string_view bytes) {
+  std::string cells;
+  for (; !bytes.empty(); bytes.remove_prefix(std::min(bytes.size(), kCellBytes))) {
+    const bool whole = bytes.size() >= kCellBytes && std::memcmp(bytes.data(), bytes.data() + 1, kCellBytes - 1) == 0;
+    cells += !whole ? '?' : bytes.front() == '\0' ? '.' : bytes.front();
+  }
+  return cells;
+}
 
 bool FileOracle::is_done(const State& state, ChangeId id) {
   const auto found = state.begun.find(id);
@@ -18,12 +28,17 @@ FileOracle::State FileOracle::advance(State state, ChangeId id, const CellChange
   std::string& content = state.content;
   const Progress first{.next = change.kind == Kind::append ? content.size() : change.at, .left = change.cells};
   Progress& progress = state.begun.try_emplace(id, first).first->second;
-  const std::size_t part =
+  std::size_t part =
       change.by_pages ? std::min(progress.left, kCellsPerPage - progress.next % kCellsPerPage) : progress.left;
+  char value = change.value;
+  if (change.kind == Kind::copy) {
+    part = 1;
+    value = content.at(change.from + progress.next - change.at);
+  }
   const std::size_t end = progress.next + part;
   if (change.kind == Kind::truncate || (change.kind != Kind::punch && end > content.size())) content.resize(end, '.');
   for (std::size_t at = progress.next; at < std::min(end, content.size()); ++at)
-    content[at] = change.value;
+    content[at] = value;
   progress = {.next = end, .left = progress.left - part};
   return state;
 }
@@ -60,6 +75,14 @@ void FileOracle::end(ChangeId id) {
   in_flight_.erase(id);
   for (State state : std::exchange(states_, {})) {
     if (!is_done(state, id)) continue;
+    state.begun.erase(id);
+    states_.insert(std::move(state));
+  }
+}
+
+void FileOracle::abandon(ChangeId id) {
+  in_flight_.erase(id);
+  for (State state : std::exchange(states_, {})) {
     state.begun.erase(id);
     states_.insert(std::move(state));
   }

@@ -11,11 +11,15 @@
 #include <optional>
 #include <set>
 #include <string>
+#include <string_view>
 
 namespace corral::sim {
 
 inline constexpr std::uint64_t kCellBytes = 512;
 inline constexpr std::uint64_t kCellsPerPage = 8;
+
+/// '?' stands for bytes that no call writes.
+std::string cells_of(std::string_view bytes);
 
 struct CellChange {
   enum class Kind {
@@ -24,6 +28,7 @@ struct CellChange {
     truncate,  ///< to `at` cells
     extend,    ///< to at least `at` cells
     punch,     ///< a write of zeros that keeps the size
+    copy,      ///< a write of the cells that begin at `from`, which takes effect cell by cell
   };
   Kind kind = Kind::write;
   std::size_t at = 0;
@@ -31,6 +36,7 @@ struct CellChange {
   char value = '.';
   /// A buffered write takes effect page by page, in order, on ext4 too.
   bool by_pages = false;
+  std::size_t from = 0;
 };
 
 class FileOracle {
@@ -38,6 +44,8 @@ class FileOracle {
   using ChangeId = std::uint64_t;
   ChangeId begin(CellChange change);
   void end(ChangeId id);
+  /// The call was killed. It has had none, all or a prefix of its effect, and has no more from now on.
+  void abandon(ChangeId id);
 
   /// Lasts from before a system call until its result has been judged. Each function returns whether the result fits.
   class Observation {
@@ -76,6 +84,7 @@ class FileOracle {
   void allow_lag(bool allowed);
   bool lags() const { return lags_; }
   bool is_certain() const { return states_.size() == 1; }
+  std::size_t possibilities() const { return states_.size(); }
   /// Bounds on the size, lagging or not, whatever the changes in flight do.
   std::size_t least_size() const;
   std::size_t greatest_size() const;

@@ -63,12 +63,15 @@ void KernelInode::invalidate_attributes() {
 
 void KernelInode::put(const FileRef& file) {
   if (--file->references != 0) return;
-  const fuse_release_in in{.fh = file->handle, .flags = file->flags, .release_flags = 0, .lock_owner = 0};
+  const fuse_release_in in{.fh = file->handle,
+                           .flags = file->flags,
+                           .release_flags = file->flocked ? FUSE_RELEASE_FLOCK_UNLOCK : 0U,
+                           .lock_owner = file->flocked ? file->address : 0};
   connection.submit({.opcode = FUSE_RELEASE,
                      .node = node,
                      .arguments = wire(in),
                      .background = true,
-                     .end = [this](const Connection::Reply&) { --users; }});
+                     .end = [this, kept = std::move(file->until_released)](const Connection::Reply&) { --users; }});
 }
 
 }  // namespace corral::sim

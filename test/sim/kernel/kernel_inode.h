@@ -4,6 +4,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <vector>
 
 #include "test/sim/kernel/connection.h"
 #include "test/sim/kernel/kernel_rules.h"
@@ -22,6 +23,13 @@ struct OpenFile {
   bool no_flush = false;
   bool mapped = false;
   std::uint32_t references = 1;
+  bool flocked = false;  ///< ff->flock
+  /// The struct file, which owns flock and OFD locks. It is freed with its last descriptor or asynchronous write, and
+  /// does not wait for readahead or write-back.
+  std::uint64_t address = 0;
+  std::uint32_t users = 1;
+  /// The model keeps these objects until the reply to the RELEASE.
+  std::vector<std::shared_ptr<const void>> until_released{};
 };
 using FileRef = std::shared_ptr<OpenFile>;
 

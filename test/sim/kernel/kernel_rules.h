@@ -32,6 +32,8 @@ struct KernelRules {
   bool skips_absent_names = false;
   /// A page past i_size is filled with zeros, without a READ (iomap_block_needs_zeroing()).
   bool reads_by_iomap = false;
+  /// The pages of a failed buffered write stay up to date (fuse_send_write_pages()).
+  bool keeps_failed_write = false;
 };
 
 inline constexpr std::array<KernelRules, 4> kKernelRules{{
@@ -61,7 +63,8 @@ inline constexpr std::array<KernelRules, 4> kKernelRules{{
      .invalidates_last = true,
      .always_asynchronous = true,
      .has_zero_range = true,
-     .reads_by_iomap = true},
+     .reads_by_iomap = true,
+     .keeps_failed_write = true},
 }};
 
 }  // namespace corral::sim

@@ -1,12 +1,9 @@
 #include "test/sim/kernel/kernel_simulation.h"
 
 #include <fcntl.h>
-#include <sys/stat.h>
 
-#include "fs/fuse/front.h"
 #include "test/sim/kernel/application.h"
-#include "test/sim/kernel/model_control.h"
-#include "test/support/mounted_node.h"
+#include "test/sim/kernel/served_kernel.h"
 
 namespace corral::sim {
 
@@ -18,10 +15,7 @@ constexpr std::uint32_t kMostTurnsAtOnce = 10'000;
 
 enum class Pattern { one_node, turns, race };
 
-struct KernelHost {
-  std::unique_ptr<ModelKernel> kernel;
-  std::unique_ptr<test::MountedNode> node;
-  std::unique_ptr<Front> front;
+struct KernelHost : ServedKernel {
   std::vector<std::unique_ptr<Application>> writers;
   std::vector<std::unique_ptr<Application>> bystanders;
 };
@@ -44,7 +38,6 @@ class KernelSimulation {
 
   Task<void> play();
   Task<Result<>> mount(std::uint32_t number);
-  Task<Result<>> unmount(KernelHost& host);
   Task<void> play_round();
   Task<void> play_cuts();
   Task<void> wait_until_sizes_agree();
@@ -126,12 +119,8 @@ void KernelSimulation::check(const Result<>& done, std::string_view what) {
 
 std::string KernelSimulation::describe_waits() const {
   std::string text;
-  for (const KernelHost& host : hosts_) {
-    if (host.kernel) text += host.kernel->describe();
-    if (!host.node || !host.node->filesystem) continue;
-    for (const std::string& line : host.node->filesystem->glocks().waiting())
-      text += fmt::format("\n    {} {}", host.kernel->threads.host, line);
-  }
+  for (const KernelHost& host : hosts_)
+    text += host.describe_waits();
   return text;
 }
 
@@ -172,43 +161,21 @@ Task<Result<>> KernelSimulation::mount(std::uint32_t number) {
                                           random_.next(), SimulatedDeviceOptions::realistic());
   CO_TRY_VOID(co_await host.node->start(name, static_cast<std::uint32_t>(hosts_.size()), {}, random_.split()));
   if (number == 0) {
-    NewNode file;
-    file.mode = S_IFREG | 0644;
-    CO_TRY(const Entry entry, co_await host.node->operations().names.create(
-                                  host.node->root(), std::string(ModelKernel::kFileName), file, Caller{}));
-    inode_ = entry.attributes.inode;
-    host.node->operations().inodes.forget(inode_, 1);
+    CO_TRY(inode_, co_await host.create_file());
   }
   FrontSettings settings;
   settings.strict = random_.chance(1, 10);
   settings.files_survive = files_survive();
-  settings.grants_leases = settings.notification_locks = !rules.skips_absent_names;
-  host.front = std::make_unique<Front>(
-      executor_, host.kernel->connection.end(), std::make_unique<ModelControl>(*host.kernel, draw_pace(false)),
-      host.node->filesystem.get(), VolumeFacts::of(*host.node->filesystem), settings, Logger(host.node->log));
-  host.front->set_file_locks(host.node->node->file_locks());
+  CO_TRY_VOID(co_await host.mount(settings, draw_pace(false)));
   host.front->watch_deadlocks([this, name](const std::string& what) {
     if (pattern_ != Pattern::race) fail_run(fmt::format("{}: {}{}", name, what, describe_waits()));
   });
-  CO_TRY_VOID(host.front->connection().start());
-  Thread thread(host.kernel->threads, {});
-  CO_TRY_VOID(co_await host.kernel->mount(thread));
 
   const bool writes = number == 0 || pattern_ != Pattern::one_node;
   for (std::uint64_t left = writes ? random_.between(1, 2) : 0; left != 0; --left)
     host.writers.push_back(std::make_unique<Application>(*host.kernel, file_, draw_pace(false)));
   for (std::uint64_t left = random_.between(writes ? 0 : 1, 2); left != 0; --left)
     host.bystanders.push_back(std::make_unique<Application>(*host.kernel, file_, draw_pace(true)));
-  co_return Result<>{};
-}
-
-Task<Result<>> KernelSimulation::unmount(KernelHost& host) {
-  co_await host.kernel->unmount();
-  co_await host.front->connection().ended();
-  CO_TRY_VOID(co_await host.node->stop());
-  host.front->connection().finish();
-  host.front.reset();
-  host.node.reset();
   co_return Result<>{};
 }
 
@@ -239,7 +206,7 @@ Task<void> KernelSimulation::play() {
     host.kernel->evict_inode();
   co_await read_everywhere();
   for (KernelHost& host : hosts_)
-    check(co_await unmount(host), "unmounting");
+    check(co_await host.unmount(), "unmounting");
   ended_ = true;
 }
 

@@ -89,7 +89,9 @@ Task<Result<>> direct_read_own(ModelKernel& kernel, Thread& thread, FileRef& fil
 }  // namespace
 
 template <class T>
-Task<Result<T>> ModelControl::run(std::string name, Origin origin, Body<T> body) {
+Task<Result<T>> ModelControl::run(std::uint64_t node, std::string name, Origin origin, Body<T> body) {
+  // The kernel caches nothing of the other inodes (model_directory.h).
+  if (node != FUSE_ROOT_ID && node != kernel_.inode.node) co_return fail(ESTALE);
   const auto outcome = std::make_shared<Completion<Result<T>>>(kernel_.threads.executor);
   helpers_.spawn(help<T>(std::move(name), origin, std::move(body), outcome));
   co_return co_await outcome->wait();
@@ -116,35 +118,36 @@ Task<void> ModelControl::help(std::string name, Origin origin, Body<T> body,
   if (opened) static_cast<void>(co_await kernel_.close(thread, opened));
 }
 
-Task<void> ModelControl::invalidate_pages(std::uint64_t, std::vector<ByteRange> ranges) {
-  static_cast<void>(co_await run<void>("eviction", Origin::other_call, [this, ranges](Thread& thread, FileRef&) {
+Task<void> ModelControl::invalidate_pages(std::uint64_t node, std::vector<ByteRange> ranges) {
+  static_cast<void>(co_await run<void>(node, "eviction", Origin::other_call, [this, ranges](Thread& thread, FileRef&) {
     return notify_invalidate(kernel_, thread, ranges);
   }));
 }
 
-Task<bool> ModelControl::raise_size(std::uint64_t, std::uint64_t size) {
-  co_return (co_await run<void>(fmt::format("raise to {}", size), Origin::other_call,
+Task<bool> ModelControl::raise_size(std::uint64_t node, std::uint64_t size) {
+  co_return (co_await run<void>(node, fmt::format("raise to {}", size), Origin::other_call,
                                 [this, size](Thread& thread, FileRef&) { return notify_store(kernel_, thread, size); }))
       .has_value();
 }
 
-/// The file's name never changes, so the wait for the directory's lock is all that matters.
+/// No dentry that can change is cached, so the wait for the directory's lock is all that matters.
 Task<void> ModelControl::invalidate_entries(std::uint64_t, std::vector<std::string>) {
   if (kernel_.rules.skips_absent_names) co_return;
   const Mutex::Guard directory = co_await kernel_.directory_lock.lock();
 }
 
-Task<void> ModelControl::prune(std::uint64_t) {
-  kernel_.evict_inode();
+Task<void> ModelControl::prune(std::uint64_t node) {
+  if (node == kernel_.inode.node) kernel_.evict_inode();
   co_return;
 }
 
-Task<Result<KernelControl::Seen>> ModelControl::peek(Target) {
-  return run<Seen>("peek", Origin::other_call, [this](Thread&, FileRef&) { return statx_cached(kernel_); });
+Task<Result<KernelControl::Seen>> ModelControl::peek(Target target) {
+  return run<Seen>(target.node, "peek", Origin::other_call,
+                   [this](Thread&, FileRef&) { return statx_cached(kernel_); });
 }
 
-Task<Result<>> ModelControl::refresh(Target) {
-  return run<void>("refresh", Origin::refresh,
+Task<Result<>> ModelControl::refresh(Target target) {
+  return run<void>(target.node, "refresh", Origin::refresh,
                    [this](Thread& thread, FileRef&) { return statx_forced(kernel_, thread); });
 }
 
@@ -153,56 +156,63 @@ Task<Result<>> ModelControl::lock_inode(Target target) {
     const Mutex::Guard directory = co_await kernel_.directory_lock.lock();
     co_return Result<>{};
   }
-  co_return co_await run<void>("barrier", Origin::lock_inode,
+  co_return co_await run<void>(target.node, "barrier", Origin::lock_inode,
                                [this](Thread& thread, FileRef&) { return utimensat_own(kernel_, thread); });
 }
 
 Task<Result<>> ModelControl::write_back(Target target, std::uint64_t end) {
-  kernel_.server_keeps_file = true;
-  return run<void>("write-back", Origin::other_call, [this, target, end](Thread& thread, FileRef& file) {
+  kernel_.server_keeps_file |= target.node == kernel_.inode.node;
+  return run<void>(target.node, "write-back", Origin::other_call, [this, target, end](Thread& thread, FileRef& file) {
     return sync_file_range_own(kernel_, thread, file, end, target.direct);
   });
 }
 
 Task<Result<bool>> ModelControl::is_uptodate(Target target, std::uint64_t offset) {
   CHECK_INVARIANT(!target.direct);
-  kernel_.server_keeps_file = true;
-  return run<bool>("mincore", Origin::other_call, [this, offset](Thread& thread, FileRef& file) {
+  kernel_.server_keeps_file |= target.node == kernel_.inode.node;
+  return run<bool>(target.node, "mincore", Origin::other_call, [this, offset](Thread& thread, FileRef& file) {
     return mincore_own(kernel_, thread, file, offset, false);
   });
 }
 
 Task<Result<bool>> ModelControl::drop_if_unused(Target target, std::uint64_t offset) {
   CHECK_INVARIANT(!target.direct);
-  kernel_.server_keeps_file = true;
+  kernel_.server_keeps_file |= target.node == kernel_.inode.node;
   CO_TRY(const bool stays,
-         co_await run<bool>("fadvise", Origin::other_call, [this, offset](Thread& thread, FileRef& file) {
+         co_await run<bool>(target.node, "fadvise", Origin::other_call, [this, offset](Thread& thread, FileRef& file) {
            return mincore_own(kernel_, thread, file, offset, true);
          }));
   co_return !stays;
 }
 
 Task<Result<KernelControl::PagesLeft>> ModelControl::drop_unused(Target target, ByteRange range) {
-  kernel_.server_keeps_file = true;
-  return run<PagesLeft>("fadvise of a range", Origin::other_call, [this, target, range](Thread& thread, FileRef& file) {
-    return target.direct ? cachestat_own(kernel_, thread, file, range)
-                         : fadvise_range_own(kernel_, thread, file, range);
-  });
+  kernel_.server_keeps_file |= target.node == kernel_.inode.node;
+  return run<PagesLeft>(target.node, "fadvise of a range", Origin::other_call,
+                        [this, target, range](Thread& thread, FileRef& file) {
+                          return target.direct ? cachestat_own(kernel_, thread, file, range)
+                                               : fadvise_range_own(kernel_, thread, file, range);
+                        });
 }
 
-Task<Result<>> ModelControl::pass_copies(Target, std::uint64_t end) {
-  return run<void>("direct read", Origin::other_call,
+Task<Result<>> ModelControl::pass_copies(Target target, std::uint64_t end) {
+  return run<void>(target.node, "direct read", Origin::other_call,
                    [this, end](Thread& thread, FileRef& file) { return direct_read_own(kernel_, thread, file, end); });
 }
 
 Task<void> ModelControl::release_mount(std::uint64_t node) {
-  if (node != FUSE_ROOT_ID) kernel_.server_keeps_file = false;
+  if (node == kAllNodes || node == kernel_.inode.node) kernel_.server_keeps_file = false;
   co_return;
 }
 
 Task<std::vector<std::uint32_t>> ModelControl::find_elsewhere(std::vector<std::uint32_t> threads) {
   std::erase_if(threads, [this](std::uint32_t thread) { return kernel_.threads.living.contains(thread); });
   co_return threads;
+}
+
+KernelControl::Fate ModelControl::fate(std::uint32_t thread) const {
+  const auto found = kernel_.threads.living.find(thread);
+  if (found != kernel_.threads.living.end()) return found->second->fate;
+  return kernel_.threads.exited.contains(thread) ? Fate::exited : Fate::alive;
 }
 
 /// A thread that stalls uses no CPU time.

@@ -33,6 +33,7 @@ class ModelControl final : public KernelControl {
   Task<void> release_mount(std::uint64_t node) override;
   Origin origin(std::uint32_t thread) const override;
   Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) override;
+  Fate fate(std::uint32_t thread) const override;
   std::optional<std::chrono::nanoseconds> cpu_time_if_runnable(std::uint32_t thread) const override;
   /// The model loses no node, and unmounts only when no call is in flight.
   void abandon_system_calls() override {}
@@ -44,7 +45,7 @@ class ModelControl final : public KernelControl {
   template <class T>
   using Body = std::function<Task<Result<T>>(Thread&, FileRef& opened)>;
   template <class T>
-  Task<Result<T>> run(std::string name, Origin origin, Body<T> body);
+  Task<Result<T>> run(std::uint64_t node, std::string name, Origin origin, Body<T> body);
   template <class T>
   Task<void> help(std::string name, Origin origin, Body<T> body, std::shared_ptr<Completion<Result<T>>> outcome);
 

@@ -22,10 +22,9 @@ ModelKernel::ModelKernel(Executor& executor, Trace& trace, std::string host, Ran
   };
 }
 
-template <class Arguments>
-Task<Result<Connection::Reply>> ModelKernel::ask(Thread& thread, std::uint32_t opcode, Arguments in) {
+Task<Result<Connection::Reply>> ModelKernel::ask(Thread& thread, std::uint32_t opcode, std::string arguments) {
   Connection::Reply reply =
-      co_await connection.call(thread, {.opcode = opcode, .node = inode.node, .arguments = wire(in)});
+      co_await connection.call(thread, {.opcode = opcode, .node = inode.node, .arguments = std::move(arguments)});
   if (reply.error != 0) co_return fail(reply.error);
   co_return reply;
 }
@@ -37,13 +36,13 @@ Task<Result<>> ModelKernel::mount(Thread& thread) {
   in.minor = rules.minor;
   in.flags = static_cast<std::uint32_t>(flags);
   in.flags2 = static_cast<std::uint32_t>(flags >> 32);
-  CO_TRY(const Connection::Reply reply, co_await ask(thread, FUSE_INIT, in));
+  CO_TRY(const Connection::Reply reply, co_await ask(thread, FUSE_INIT, wire(in)));
   const auto out = reply.as<fuse_init_out>();
   // The model follows the paths that these flags choose, and no others.
   constexpr std::uint32_t kAssumed = FUSE_ASYNC_READ | FUSE_ASYNC_DIO | FUSE_BIG_WRITES | FUSE_EXPLICIT_INVAL_DATA;
   constexpr std::uint32_t kExcluded = FUSE_WRITEBACK_CACHE | FUSE_AUTO_INVAL_DATA | FUSE_ATOMIC_O_TRUNC;
   if ((out.flags & (kAssumed | kExcluded)) != kAssumed) co_return fail(EPROTO, "the model lacks these INIT flags");
-  connection.max_background = out.max_background;
+  connection.set_max_background(out.max_background);
   co_return Result<>{};
 }
 
@@ -107,7 +106,7 @@ Task<void> ModelKernel::change_attributes(Thread& thread, fuse_attr attributes, 
 Task<Result<std::uint64_t>> ModelKernel::get_attributes(Thread& thread, FileRef file) {
   const std::uint64_t version = inode.last_version;
   const fuse_getattr_in in{.getattr_flags = file ? FUSE_GETATTR_FH : 0U, .dummy = 0, .fh = file ? file->handle : 0};
-  CO_TRY(const Connection::Reply reply, co_await ask(thread, FUSE_GETATTR, in));
+  CO_TRY(const Connection::Reply reply, co_await ask(thread, FUSE_GETATTR, wire(in)));
   const auto out = reply.as<fuse_attr_out>();
   co_await change_attributes(thread, out.attr, out.attr_valid, version);
   co_return out.attr.size;
@@ -123,18 +122,24 @@ Task<Result<std::uint64_t>> ModelKernel::update_attributes(Thread& thread, FileR
 
 Task<Result<>> ModelKernel::set_attributes(Thread& thread, fuse_setattr_in in) {
   const Mutex::Guard lock = co_await inode.lock(thread);
+  co_return co_await set_attributes_locked(thread, in);
+}
+
+Task<Result<>> ModelKernel::set_attributes_locked(Thread& thread, fuse_setattr_in in) {
   const bool truncates = (in.valid & FATTR_SIZE) != 0;
   if (truncates) {
     co_await pages.stop_write_back(thread);
     inode.size_unstable = true;
   }
   const std::uint64_t version = inode.last_version;
-  const Result<Connection::Reply> reply = co_await ask(thread, FUSE_SETATTR, in);
+  const Result<Connection::Reply> reply = co_await ask(thread, FUSE_SETATTR, wire(in));
   const std::uint64_t old_size = inode.size;
   if (reply) {
     const auto out = reply->as<fuse_attr_out>();
     inode.take_attributes(out.attr, rules.expires_late_setattr && inode.version > version ? 0 : out.attr_valid);
     inode.set_size(out.attr.size, "SETATTR");
+  } else if (reply.error().code() == EINTR) {
+    inode.stale = KernelInode::kAll;
   }
   if (truncates) pages.resume_write_back();
   if (const std::uint64_t size = inode.size; size != old_size) {
@@ -157,7 +162,8 @@ Task<Result<FileRef>> ModelKernel::open(Thread& thread, std::uint32_t flags) {
 /// fuse_permission() and fuse_open()
 Task<Result<FileRef>> ModelKernel::open_inode(Thread& thread, std::uint32_t flags) {
   CO_TRY_VOID(co_await update_attributes(thread, nullptr, KernelInode::kMode));
-  CO_TRY(const Connection::Reply reply, co_await ask(thread, FUSE_OPEN, fuse_open_in{.flags = flags, .open_flags = 0}));
+  CO_TRY(const Connection::Reply reply,
+         co_await ask(thread, FUSE_OPEN, wire(fuse_open_in{.flags = flags, .open_flags = 0})));
   const auto out = reply.as<fuse_open_out>();
   ++inode.users;
   const FileRef file =
@@ -165,7 +171,8 @@ Task<Result<FileRef>> ModelKernel::open_inode(Thread& thread, std::uint32_t flag
                                           .flags = flags,
                                           .direct = (out.open_flags & FOPEN_DIRECT_IO) != 0,
                                           .parallel = (out.open_flags & protocol::kOpenParallelWrites) != 0,
-                                          .no_flush = rules.skips_flush && (out.open_flags & FOPEN_NOFLUSH) != 0});
+                                          .no_flush = rules.skips_flush && (out.open_flags & FOPEN_NOFLUSH) != 0,
+                                          .address = threads.open_files.allocate()});
   if (!file->direct) co_await inode.begin_caching(thread, *file);
   if ((out.open_flags & FOPEN_KEEP_CACHE) == 0) co_await pages.invalidate(thread, {});
   co_return file;
@@ -174,20 +181,27 @@ Task<Result<FileRef>> ModelKernel::open_inode(Thread& thread, std::uint32_t flag
 /// fuse_vma_close(), fuse_flush() and fuse_release()
 Task<Result<>> ModelKernel::close(Thread& thread, FileRef file) {
   if (file->mapped || !file->no_flush) co_await pages.write_and_wait(thread, {});
+  int error = 0;
   if (!file->no_flush) {
     if (rules.writes_back_copies) {
       const Mutex::Guard lock = co_await inode.lock(thread);
       co_await pages.sync_writes(thread);
     }
-    const fuse_flush_in in{.fh = file->handle, .unused = 0, .padding = 0, .lock_owner = thread.id};
-    CO_TRY_VOID(co_await ask(thread, FUSE_FLUSH, in));
+    const fuse_flush_in in{.fh = file->handle, .unused = 0, .padding = 0, .lock_owner = thread.descriptor_table};
+    if (const auto reply = co_await ask(thread, FUSE_FLUSH, wire(in)); !reply) error = reply.error().code();
   }
   co_await thread.step("release the file");
+  put_file(file);
+  if (error != 0 || pages.error != 0) co_return fail(error != 0 ? error : pages.error);
+  co_return Result<>{};
+}
+
+void ModelKernel::put_file(const FileRef& file) {
+  if (--file->users != 0) return;
   std::erase(pages.write_files, file);
   if (file->caches) --inode.caching_files;
   inode.put(file);
-  if (pages.error != 0) co_return fail(pages.error);
-  co_return Result<>{};
+  threads.open_files.free(file->address);
 }
 
 /// fuse_file_mmap()
@@ -196,145 +210,6 @@ Task<void> ModelKernel::map(Thread& thread, FileRef file) {
   if (file->direct) co_await pages.invalidate(thread, {});
   if (can_map_shared(*file)) co_await inode.begin_caching(thread, *file);
   if (can_map_shared(*file) && (file->flags & O_ACCMODE) == O_RDWR) pages.write_files.push_back(file);
-}
-
-/// Whether fuse_direct_IO() is on the way, which looks at i_size and sends background requests.
-bool ModelKernel::goes_through_direct_io(const OpenFile& file, Transfer how) const {
-  return !file.direct || (how.asynchronous && (rules.always_asynchronous || (file.flags & O_DIRECT) != 0));
-}
-
-/// fuse_direct_io(). It reads if there are no bytes.
-Task<ModelKernel::Pending> ModelKernel::submit_direct(Thread& thread, FileRef file, ByteRange range, std::string bytes,
-                                                      bool background) {
-  const bool writes = !bytes.empty();
-  const bool flushes = file->direct && rules.maps_direct_handles;
-  if (flushes) co_await pages.write_and_wait(thread, range);
-  if (pages.has_write_back(range)) {
-    Mutex::Guard lock;
-    if (!writes) lock = co_await inode.lock(thread);
-    co_await pages.sync_writes(thread);
-  }
-  if (flushes && writes) co_await pages.invalidate(thread, range);
-  // fuse_read_in has the same layout, and FUSE_READ_LOCKOWNER the same value.
-  const fuse_write_in in{.fh = file->handle,
-                         .offset = range.begin,
-                         .size = static_cast<std::uint32_t>(range.end - range.begin),
-                         .write_flags = FUSE_WRITE_LOCKOWNER,
-                         .lock_owner = thread.id,
-                         .flags = file->flags,
-                         .padding = 0};
-  const Pending pending = std::make_shared<Completion<Connection::Reply>>(threads.executor);
-  co_await thread.step("send a direct transfer");
-  connection.submit({.opcode = writes ? FUSE_WRITE : FUSE_READ,
-                     .node = inode.node,
-                     .arguments = wire(in) + bytes,
-                     .background = background,
-                     .end = [pending](const Connection::Reply& reply) { pending->set(reply); },
-                     .thread = thread.id});
-  co_return pending;
-}
-
-Task<Result<Connection::Reply>> ModelKernel::await_direct(Thread& thread, Pending pending) {
-  thread.where = "wait for a direct transfer";
-  Connection::Reply reply = co_await pending->wait();
-  if (reply.error != 0) co_return fail(reply.error);
-  co_return reply;
-}
-
-Task<Result<std::string>> ModelKernel::read_directly(Thread& thread, FileRef file, Transfer how, std::size_t length) {
-  const bool background = goes_through_direct_io(*file, how);
-  co_await thread.step("begin a direct read");
-  if (background && how.offset >= inode.size) co_return "";
-  const Pending pending = co_await submit_direct(thread, file, {how.offset, how.offset + length}, "", background);
-  CO_TRY(const Connection::Reply reply, co_await await_direct(thread, pending));
-  inode.stale |= KernelInode::kTimes;
-  co_return reply.bytes;
-}
-
-/// fuse_file_read_iter(), fuse_cache_read_iter() and generic_file_read_iter()
-Task<Result<std::string>> ModelKernel::read(Thread& thread, FileRef file, Transfer how, std::size_t length) {
-  if (file->direct) co_return co_await read_directly(thread, file, how, length);
-  if (how.offset + length > inode.size) CO_TRY_VOID(co_await update_attributes(thread, file, KernelInode::kSize));
-  std::string bytes;
-  if ((file->flags & O_DIRECT) != 0) {
-    co_await pages.write_and_wait(thread, {how.offset, how.offset + length});
-    CO_TRY(bytes, co_await read_directly(thread, file, how, length));
-    if (how.asynchronous) co_return bytes;
-  }
-  CO_TRY(const std::string rest, co_await pages.read(thread, file, how.offset + bytes.size(), length - bytes.size()));
-  co_return bytes + rest;
-}
-
-/// fuse_splice_read(). copy_splice_read() serves O_DIRECT.
-Task<Result<std::string>> ModelKernel::splice(Thread& thread, FileRef file, std::uint64_t offset, std::size_t length) {
-  if ((file->direct && rules.splices_directly) || (file->flags & O_DIRECT) != 0)
-    return read(thread, std::move(file), {.offset = offset}, length);
-  return pages.read(thread, std::move(file), offset, length);
-}
-
-/// fuse_cache_write_iter() and fuse_direct_write_iter()
-Task<Result<std::uint64_t>> ModelKernel::write(Thread& thread, FileRef file, Transfer how, std::string bytes) {
-  const bool appends = how.appends || (file->flags & O_APPEND) != 0;
-  WriteLock lock;
-  if (file->parallel && !appends) {
-    if (co_await inode.begin_parallel_write(thread, how.offset + bytes.size())) lock.shared.reset(&inode);
-  }
-  if (!lock.shared) lock.exclusive = co_await inode.lock(thread);
-  if (appends) how.offset = inode.size;
-  co_await thread.step("write at the chosen position");
-  const bool direct = file->direct || (file->flags & O_DIRECT) != 0;
-  CO_TRY_VOID(co_await (direct ? write_directly(thread, file, how, bytes, std::move(lock))
-                               : write_through_pages(thread, file, how.offset, bytes)));
-  co_return how.offset + bytes.size();
-}
-
-/// generic_file_direct_write() and fuse_direct_IO()
-Task<Result<>> ModelKernel::write_directly(Thread& thread, FileRef file, Transfer how, std::string bytes,
-                                           WriteLock lock) {
-  const ByteRange range{how.offset, how.offset + bytes.size()};
-  if (!file->direct) {
-    co_await pages.write_and_wait(thread, range);
-    co_await pages.invalidate(thread, range);
-  }
-  const bool background = goes_through_direct_io(*file, how);
-  const bool blocking = !background || !how.asynchronous || range.end > inode.size;
-  const bool invalidates_early = file->direct && rules.maps_direct_handles && !rules.invalidates_last;
-  const Pending pending = co_await submit_direct(thread, file, range, bytes, background);
-  if (background) {
-    if (invalidates_early) co_await pages.invalidate(thread, range);
-    inode.stale |= KernelInode::kTimes | KernelInode::kSize;
-  }
-  if (!blocking) {
-    lock.exclusive.release();
-    lock.shared.reset();
-  }
-  CO_TRY(const Connection::Reply reply, co_await await_direct(thread, pending));
-  if (reply.as<fuse_write_out>().size != bytes.size()) co_return fail(EIO);
-  if (blocking) {
-    co_await thread.step("apply the reply");
-    if (invalidates_early && !background) co_await pages.invalidate(thread, range);
-    inode.note_write(range.end);
-  } else {
-    inode.version = ++inode.last_version;  // fuse_aio_complete()
-  }
-  if (rules.invalidates_last || (blocking && !file->direct)) co_await pages.invalidate(thread, range);
-  co_await thread.step("end the direct write");
-  if (blocking && !file->direct) inode.set_size(std::max(inode.size, range.end), "generic_file_direct_write()");
-  co_return Result<>{};
-}
-
-/// fuse_perform_write()
-Task<Result<>> ModelKernel::write_through_pages(Thread& thread, FileRef file, std::uint64_t offset, std::string bytes) {
-  if (rules.zeroes_past_old_size && offset > inode.size) co_await pages.truncate(thread, {inode.size, offset});
-  inode.size_unstable = inode.size < offset + bytes.size();
-  for (std::size_t done = 0; done < bytes.size();) {
-    CO_TRY(const std::size_t part, co_await pages.write_some(thread, file, offset + done, bytes.substr(done)));
-    done += part;
-  }
-  inode.note_write(offset + bytes.size());
-  co_await thread.step("end the write");
-  inode.size_unstable = false;
-  co_return Result<>{};
 }
 
 Task<Result<>> ModelKernel::truncate(Thread& thread, FileRef file, std::uint64_t size) {
@@ -362,7 +237,10 @@ Task<Result<>> ModelKernel::fallocate(Thread& thread, FileRef file, std::uint32_
   inode.size_unstable = extends;
   const fuse_fallocate_in in{
       .fh = file->handle, .offset = range.begin, .length = range.end - range.begin, .mode = mode, .padding = 0};
-  CO_TRY_VOID(co_await ask(thread, FUSE_FALLOCATE, in));
+  if (const Result<Connection::Reply> reply = co_await ask(thread, FUSE_FALLOCATE, wire(in)); !reply) {
+    inode.size_unstable = false;
+    co_return std::unexpected(reply.error());
+  }
   if (extends) {
     if (rules.zeroes_past_old_size && range.end > inode.size) co_await pages.truncate(thread, {inode.size, range.end});
     inode.note_write(range.end);
@@ -380,7 +258,8 @@ Task<Result<>> ModelKernel::fsync(Thread& thread, FileRef file) {
   co_await pages.write_and_wait(thread, {});
   co_await pages.sync_writes(thread);
   if (pages.error != 0) co_return fail(pages.error);
-  CO_TRY_VOID(co_await ask(thread, FUSE_FSYNC, fuse_fsync_in{.fh = file->handle, .fsync_flags = 0, .padding = 0}));
+  CO_TRY_VOID(
+      co_await ask(thread, FUSE_FSYNC, wire(fuse_fsync_in{.fh = file->handle, .fsync_flags = 0, .padding = 0})));
   co_return Result<>{};
 }
 
@@ -407,12 +286,18 @@ Task<Result<>> ModelKernel::link(Thread& thread, std::string name) {
   co_return Result<>{};
 }
 
-Task<Result<>> ModelKernel::set_lock(Thread& thread, FileRef file, std::uint32_t type) {
+/// fuse_setlk() and fuse_file_flock(). Only the owner tells an OFD lock from a process's.
+Task<Result<>> ModelKernel::set_lock(Thread& thread, FileRef file, Lock lock) {
   fuse_lk_in in{};
   in.fh = file->handle;
-  in.owner = thread.id;
-  in.lk = {.start = 0, .end = INT64_MAX, .type = type, .pid = thread.id};
-  CO_TRY_VOID(co_await ask(thread, FUSE_SETLKW, in));
+  in.owner = lock.kind == LockKind::fcntl ? thread.descriptor_table : file->address;
+  in.lk_flags = lock.kind == LockKind::flock ? FUSE_LK_FLOCK : 0;
+  in.lk = {.start = lock.range.begin,
+           .end = std::min<std::uint64_t>(lock.range.end - 1, INT64_MAX),
+           .type = lock.type,
+           .pid = thread.id};
+  CO_TRY_VOID(co_await ask(thread, lock.waits ? FUSE_SETLKW : FUSE_SETLK, wire(in)));
+  file->flocked |= lock.kind == LockKind::flock;
   co_return Result<>{};
 }
 
@@ -438,7 +323,7 @@ Task<Result<std::uint64_t>> ModelKernel::seek_end(Thread& thread, FileRef file) 
 Task<Result<std::uint64_t>> ModelKernel::seek_data(Thread& thread, FileRef file, std::uint64_t offset) {
   const Mutex::Guard lock = co_await inode.lock(thread);
   const fuse_lseek_in in{.fh = file->handle, .offset = offset, .whence = SEEK_DATA, .padding = 0};
-  CO_TRY(const Connection::Reply reply, co_await ask(thread, FUSE_LSEEK, in));
+  CO_TRY(const Connection::Reply reply, co_await ask(thread, FUSE_LSEEK, wire(in)));
   co_return reply.as<fuse_lseek_out>().offset;
 }
 

@@ -14,6 +14,13 @@ Duration any_delay(Random& random, Duration longest) {
   return Duration(random.between(most / 2, most));
 }
 
+std::uint64_t Slab::allocate() {
+  if (freed_.empty()) return next_++;
+  const std::uint64_t address = freed_.back();
+  freed_.pop_back();
+  return address;
+}
+
 std::string Threads::describe() const {
   std::string text;
   for (const auto& [id, thread] : living)
@@ -29,6 +36,11 @@ Thread::Thread(Threads& all, Pace pace, Origin the_origin)
       pace_(pace),
       name_(fmt::format("t{}", id)) {
   all_.living.emplace(id, this);
+}
+
+Thread::~Thread() {
+  all_.living.erase(id);
+  if (fate != Fate::alive) all_.exited.insert(id);
 }
 
 Duration Thread::delay_before(std::string_view next) {

@@ -4,8 +4,11 @@
 #include <chrono>
 #include <cstdint>
 #include <map>
+#include <optional>
+#include <set>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/random.h"
 #include "base/task.h"
@@ -24,6 +27,19 @@ struct Pace {
 /// A time up to `longest`. Each order of magnitude from 50 microseconds on is equally likely.
 Duration any_delay(Random& random, Duration longest);
 
+/// The addresses of one kind of kernel object. The kernel's lock owner IDs are hashes of them (fuse_lock_owner_id()),
+/// and the slab allocator hands out the object that was freed last.
+class Slab {
+ public:
+  explicit Slab(std::uint64_t first) : next_(first) {}
+  std::uint64_t allocate();
+  void free(std::uint64_t address) { freed_.push_back(address); }
+
+ private:
+  std::uint64_t next_;
+  std::vector<std::uint64_t> freed_;
+};
+
 class Thread;
 
 struct Threads {
@@ -33,6 +49,9 @@ struct Threads {
   Random random;
   std::map<std::uint32_t, const Thread*> living{};
   std::uint32_t last_id = 0;
+  std::set<std::uint32_t> exited{};  ///< the former threads of each Process
+  Slab descriptor_tables{std::uint64_t{1} << 32};
+  Slab open_files{std::uint64_t{2} << 32};
 
   /// One line for each thread that is in the kernel.
   std::string describe() const;
@@ -41,8 +60,9 @@ struct Threads {
 class Thread {
  public:
   using Origin = KernelControl::Origin;
+  using Fate = KernelControl::Fate;
   Thread(Threads& all, Pace pace, Origin the_origin = Origin::application);
-  ~Thread() { all_.living.erase(id); }
+  ~Thread();
   Thread(const Thread&) = delete;
   Thread& operator=(const Thread&) = delete;
 
@@ -59,6 +79,11 @@ class Thread {
   std::string call;        ///< the system call, or empty in user space
   std::string_view where;  ///< what it does or waits for in that call
   bool has_unapplied_reply = false;
+  std::uint32_t uid = 0;
+  std::uint64_t descriptor_table = id;  ///< current->files, which owns fcntl locks
+  bool has_signal = false;              ///< signal_pending()
+  Fate fate = Fate::alive;
+  std::optional<Time> killed_at;  ///< when its process got a fatal signal
 
  private:
   Duration delay_before(std::string_view next);
