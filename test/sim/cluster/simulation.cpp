@@ -12,6 +12,7 @@
 #include "test/sim/cluster/path_simulation.h"
 #include "test/sim/cluster/user.h"
 #include "test/sim/kernel/kernel_simulation.h"
+#include "test/sim/kernel/kill_simulation.h"
 #include "test/sim/liveness/liveness_simulation.h"
 #include "test/sim/rejoin/rejoin_simulation.h"
 #include "test/support/format_image.h"
@@ -88,12 +89,19 @@ Result<SimulationReport> simulate(const SimulationOptions& options) {
     return simulate_liveness(options, std::move(plain));
   }
   Random random(options.seed);
-  const bool has_kernels = std::ranges::count(kKernelScenarios, options.scenario) != 0;
+  const bool has_kills = options.scenario == kKillScenario;
+  const bool has_kernels = has_kills || std::ranges::count(kKernelScenarios, options.scenario) != 0;
   TRY(Swarm swarm, draw_swarm(has_kernels ? "calm" : options.scenario, random));
   const std::uint32_t nodes =
       options.nodes != 0 ? options.nodes : static_cast<std::uint32_t>(random.split().between(2, has_kernels ? 3 : 5));
   if (nodes > kNodesMost) return fail(EINVAL, "{} nodes: at most {} are simulated", nodes, kNodesMost);
   if (options.time <= Duration{}) return fail(EINVAL, "the time to simulate must be more than nothing");
+  if (has_kills) {
+    Swarm patient;
+    patient.failure_timeout_ms = kKillFailureTimeoutMs;
+    TRY(DiskImage volume, volume_for(nodes, patient));
+    return simulate_kills(options, nodes, std::move(volume));
+  }
   if (has_kernels) {
     TRY(DiskImage plain, volume_with(nodes, kDiskMebibytes));
     return simulate_kernels(options, nodes, std::move(plain));

@@ -7,6 +7,7 @@
 #include <fmt/ranges.h>
 
 #include "test/sim/kernel/kernel_simulation.h"
+#include "test/sim/kernel/kill_simulation.h"
 
 namespace corral::sim {
 
@@ -137,8 +138,8 @@ void draw_more(Swarm& swarm, Random random) {
 }  // namespace
 
 std::string scenario_names() {
-  return fmt::format("{}, paths, rejoin, slow-disk, bad-link, gray, {}", fmt::join(kScenarios, ", "),
-                     fmt::join(kKernelScenarios, ", "));
+  return fmt::format("{}, paths, rejoin, slow-disk, bad-link, gray, {}, {}", fmt::join(kScenarios, ", "),
+                     fmt::join(kKernelScenarios, ", "), kKillScenario);
 }
 
 Result<Swarm> draw_swarm(std::string_view scenario, Random& random) {
