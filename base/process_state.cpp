@@ -112,9 +112,24 @@ bool shows_fatal_signal(const std::string& status) {
 }
 
 bool is_ending(const std::string& process) {
+  return is_ending(process, process_status(process));
+}
+
+bool is_ending(const std::string& process, const std::string& status) {
   // Reading stat may wait for an exec(2), which may wait for this mount. An exiting thread gives up its memory before
   // it closes its files (do_exit() in kernel/exit.c).
-  return !process_status(process).contains("\nVmSize:") && shows_exiting(contents_of("/proc/" + process + "/stat"));
+  return !status.contains("\nVmSize:") && shows_exiting(contents_of("/proc/" + process + "/stat"));
+}
+
+/// The threads take their own SIGKILLs, and the signal that has caused them stays pending (get_signal()).
+bool shows_deadly_process_signal(const std::string& status) {
+  const auto mask = [&status](std::string_view label) {
+    return std::strtoull(line_in_status(status, label).c_str(), nullptr, 16);
+  };
+  std::uint64_t harmless = mask("\nSigBlk:\t") | mask("\nSigIgn:\t") | mask("\nSigCgt:\t");
+  for (const int signal : {SIGCHLD, SIGCONT, SIGURG, SIGWINCH, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU})
+    harmless |= std::uint64_t{1} << (signal - 1);
+  return (mask("\nShdPnd:\t") & ~harmless) != 0;
 }
 
 bool shows_exiting(const std::string& stat) {

@@ -64,6 +64,10 @@ bool shows_fatal_signal(const std::string& status);
 
 /// True if the process is exiting (PF_EXITING).
 bool is_ending(const std::string& process);
+/// The same for a caller that has the text of /proc/ID/status.
+bool is_ending(const std::string& process, const std::string& status);
+/// Whether that text, of an exiting thread, shows that a signal to its process is the cause.
+bool shows_deadly_process_signal(const std::string& status);
 /// The same test on the text of /proc/ID/stat.
 bool shows_exiting(const std::string& stat);
 

@@ -116,6 +116,8 @@ class Semaphore {
   }
   /// co_await semaphore.acquire(n): returns when n units were taken for the caller, which release()s them.
   auto acquire(std::uint64_t units = 1) { return Request{*this, units}; }
+  /// The same, but it returns false and takes nothing if the coroutine's request is cancelled first.
+  auto acquire_unless_cancelled(std::uint64_t units = 1) { return InterruptibleRequest(*this, units); }
   void release(std::uint64_t units = 1) {
     available_ += units;
     grant_in_order();
@@ -137,6 +139,27 @@ class Semaphore {
     Semaphore& semaphore;
     std::uint64_t units;
     bool granted = false;
+  };
+
+  struct InterruptibleRequest {
+    InterruptibleRequest(Semaphore& semaphore, std::uint64_t units) : request(semaphore, units) {}
+    bool await_ready() {
+      request.granted = request.await_ready();
+      return request.granted || CancellationToken::is_cancelled();
+    }
+    void await_suspend(std::coroutine_handle<> waiting) {
+      request.await_suspend(waiting);
+      interruptible.begin(request);
+    }
+    bool await_resume() {
+      interruptible.end();
+      // Smaller requests may have been queued behind this one.
+      if (!request.granted) request.semaphore.grant_in_order();
+      return std::exchange(request.granted, false);
+    }
+
+    Request request;
+    InterruptibleWait interruptible;
   };
 
   void grant_in_order() {
@@ -180,6 +203,11 @@ class Mutex {
   bool locked() const { return semaphore_.available() == 0; }
   Task<Guard> lock() {
     co_await semaphore_.acquire();
+    co_return Guard(&semaphore_);
+  }
+  /// Empty if the coroutine's request is cancelled first.
+  Task<std::optional<Guard>> lock_unless_cancelled() {
+    if (!co_await semaphore_.acquire_unless_cancelled()) co_return std::nullopt;
     co_return Guard(&semaphore_);
   }
 

@@ -165,16 +165,19 @@ Task<Result<BlockRef>> BlockCache::read(BlockOwner& owner, BlockNo number, Block
     auto found = blocks_.find(number);
     if (found == blocks_.end()) {
       BlockRef block(&insert(owner, number));
-      // The cache owns the read. A prefetch may be destroyed while it waits, and the device still fills the buffer.
+      // The cache owns the read. The caller may be cancelled or destroyed, and the device still fills the buffer.
       const auto filled = std::make_shared<Completion<Result<>>>(background_.executor());
       background_.spawn(complete_fill(fill(block, check_block), filled));
+      co_await filled->wait_until_set_or_called_off();
+      if (!filled->is_set()) co_return fail(EINTR);
       CO_TRY_VOID(co_await filled->wait());
       CO_TRY_VOID(check(*block, owner, check_block));
       co_return block;
     }
     BlockRef block(found->second);
     if (block->reading_) {
-      co_await read_done_.wait();
+      if (CancellationToken::is_cancelled()) co_return fail(EINTR);
+      co_await read_done_.wait_interruptibly();
       continue;
     }
     if (shared_ && block->owner_ != &owner && block->references_ == 1 && block->clean()) {

@@ -79,10 +79,10 @@ Task<Result<Transaction>> Journal::begin(TransactionSize size) {
                    options_.id.value, size.blocks, size.revokes, log_.size_blocks());
   }
   const WaitScope waiting(WaitKind::journal);
-  Mutex::Guard turn = co_await begin_turn_.lock();
+  const std::optional<Mutex::Guard> turn = co_await begin_turn_.lock_unless_cancelled();
   for (;;) {
     if (failed_ || stopped_) co_return fail(EIO);
-    if (CancellationToken::is_cancelled()) co_return fail(EINTR);
+    if (!turn || CancellationToken::is_cancelled()) co_return fail(EINTR);
     if (!setting_aside_) {
       if (fits(size) && !is_replay_too_long()) break;
       ++counters_.waits_for_space;

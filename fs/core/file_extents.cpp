@@ -11,7 +11,8 @@ constexpr std::uint64_t kMostBlocksInPart = std::uint64_t{1} << 16;
 }  // namespace
 
 Task<Result<FileExtents>> list_extents(Filesystem& filesystem, BlockNo inode, FileBlock first) {
-  CO_TRY(const LockedInode locked, co_await filesystem.operations().inodes.lock(inode, GlockMode::shared));
+  CO_TRY(const InodeHold held, filesystem.operations().inodes.hold(inode));
+  CO_TRY(const LockedInode locked, co_await filesystem.operations().inodes.lock(held, GlockMode::shared));
   if (!locked.is_regular()) co_return fail(EINVAL, "inode {} is not a regular file", inode.value);
   FileExtents part{.size_bytes = locked.size_bytes(), .is_stuffed = locked.is_stuffed()};
   if (part.is_stuffed) co_return part;

@@ -51,11 +51,16 @@ Task<Result<>> extend_or_undo(Filesystem& filesystem, const LockedInode& inode, 
 }  // namespace
 
 /// Bypasses Operations, which would refuse a marked file.
-Task<Result<LockedInode>> FileMaps::lock(BlockNo inode, GlockMode mode) {
+Task<Result<LockedInode>> FileMaps::lock(const InodeHold& inode) {
   CO_TRY_VOID(fs_.volume().check_writable());
-  InodeRef known = fs_.inodes().find(inode);
-  if (known == nullptr) co_return fail(ESTALE, "inode {} is not known here", inode.value);
-  co_return co_await fs_.inodes().lock(std::move(known), mode);
+  if (inode.is_replaced()) co_return fail(ESTALE, "the file was removed");
+  co_return co_await fs_.inodes().lock(inode.reference(), GlockMode::exclusive);
+}
+
+Result<InodeHold> FileMaps::hold(BlockNo inode) {
+  Result<InodeHold> held = fs_.operations().inodes.hold(inode);
+  if (!held) return fail(ESTALE, "inode {} is not known here", inode.value);
+  return held;
 }
 
 Task<Result<std::optional<FileMaps::Mark>>> FileMaps::find_mark(const LockedInode& inode) {
@@ -161,15 +166,16 @@ Task<Result<>> FileMaps::own(const LockedInode& inode, std::uint64_t number) {
   const GlockRef map_lock = fs_.glocks().get(GlockType::flock, inode.address().value);
   CO_TRY(GlockHolder holder, co_await map_lock->acquire(GlockMode::deferred));
   Own& own = own_[inode.address()];
-  own.inode = inode.reference();
+  own.inode = InodeHold(inode.reference());
   own.lock = std::move(holder);
   own.number = number;
   co_return Result<>{};
 }
 
 Task<Result<MapClaim>> FileMaps::begin(BlockNo address, bool shared) {
+  CO_TRY(const InodeHold held, hold(address));
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
-  CO_TRY(const LockedInode inode, co_await lock(address, GlockMode::exclusive));
+  CO_TRY(const LockedInode inode, co_await lock(held));
   if (own_.contains(address)) co_return fail(EALREADY, "inode {} is mapped already", address.value);
   CO_TRY_VOID(co_await check_mappable(inode));
   CO_TRY_VOID(co_await find_extents(inode));
@@ -189,12 +195,12 @@ Task<Result<MapClaim>> FileMaps::begin(BlockNo address, bool shared) {
 }
 
 /// The kernel may have sent FORGET for it.
-Task<Result<InodeRef>> FileMaps::find_again(MapClaim claim) {
+Task<Result<InodeHold>> FileMaps::find_again(MapClaim claim) {
   CO_TRY(const Filesystem::FoundDinode found, co_await fs_.find_dinode(claim.inode, BlockState::dinode));
   if (found.dinode().num.formal_ino != claim.formal_number) co_return fail(ESTALE, "the file was removed");
   CO_TRY(InodeRef inode, fs_.inodes().get(claim.inode, claim.formal_number));
   CO_TRY_VOID(co_await fs_.inodes().pin(inode));
-  co_return inode;
+  co_return InodeHold(std::move(inode));
 }
 
 Task<Result<>> FileMaps::resume(MapClaim claim) {
@@ -208,14 +214,14 @@ Task<Result<>> FileMaps::inherit(MapClaim claim) {
   const GlockRef map_lock = fs_.glocks().get(GlockType::flock, claim.inode.value);
   CO_TRY(GlockHolder holder, co_await map_lock->acquire(GlockMode::deferred));
   own_[claim.inode] = {
-      .inode = std::move(inode), .lock = std::move(holder), .number = claim.number, .pages_gone = true};
+      .inode = InodeHold(std::move(inode)), .lock = std::move(holder), .number = claim.number, .pages_gone = true};
   co_return Result<>{};
 }
 
 Task<Result<>> FileMaps::take_back(MapClaim claim) {
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
-  CO_TRY(const InodeRef known, co_await find_again(claim));
-  CO_TRY(const LockedInode inode, co_await lock(claim.inode, GlockMode::exclusive));
+  CO_TRY(const InodeHold held, co_await find_again(claim));
+  CO_TRY(const LockedInode inode, co_await lock(held));
   CO_TRY(const std::optional<Mark> mark, co_await find_mark(inode));
   if (mark != with(Mark{}, claim.number))
     co_return fail(EBUSY, "another node has used the file meanwhile, or had it mapped, too");
@@ -223,7 +229,8 @@ Task<Result<>> FileMaps::take_back(MapClaim claim) {
 }
 
 Task<Result<std::vector<Extent>>> FileMaps::extents(BlockNo address) {
-  CO_TRY(const LockedInode inode, co_await lock(address, GlockMode::exclusive));
+  CO_TRY(const InodeHold held, hold(address));
+  CO_TRY(const LockedInode inode, co_await lock(held));
   const auto own = own_.find(address);
   if (own == own_.end()) co_return fail(ENOENT, "inode {} is not mapped here", address.value);
   own->second.pages_gone = true;  // before the first suspension
@@ -236,8 +243,9 @@ Task<Result<std::vector<Extent>>> FileMaps::extents(BlockNo address) {
 
 /// No other node can map the file while this one holds the inode's glock.
 Task<Result<>> FileMaps::grow(BlockNo address, std::uint64_t size_bytes) {
+  CO_TRY(const InodeHold held, hold(address));
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
-  CO_TRY(const LockedInode inode, co_await lock(address, GlockMode::exclusive));
+  CO_TRY(const LockedInode inode, co_await lock(held));
   const auto own = own_.find(address);
   if (own == own_.end()) co_return fail(ENOENT, "inode {} is not mapped here", address.value);
   const std::uint64_t before = inode.size_bytes();
@@ -257,8 +265,9 @@ Task<Result<>> FileMaps::grow(BlockNo address, std::uint64_t size_bytes) {
 }
 
 Task<Result<>> FileMaps::end(BlockNo address) {
+  CO_TRY(const InodeHold held, hold(address));
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
-  CO_TRY(const LockedInode inode, co_await lock(address, GlockMode::exclusive));
+  CO_TRY(const LockedInode inode, co_await lock(held));
   const auto own = own_.extract(address);
   if (own.empty()) co_return fail(ENOENT, "inode {} is not mapped here", address.value);
   const std::uint64_t number = own.mapped().number;
@@ -274,8 +283,9 @@ Task<Result<>> FileMaps::end(BlockNo address) {
 }
 
 Task<Result<>> FileMaps::clear(BlockNo address) {
+  CO_TRY(const InodeHold held, hold(address));
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
-  CO_TRY(const LockedInode inode, co_await lock(address, GlockMode::exclusive));
+  CO_TRY(const LockedInode inode, co_await lock(held));
   co_return co_await admit(inode);
 }
 

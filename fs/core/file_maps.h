@@ -87,17 +87,18 @@ class FileMaps {
 
  private:
   struct Own {
-    InodeRef inode;
+    InodeHold inode;
     GlockHolder lock;
     std::uint64_t number = 0;
     bool pages_gone = false;
   };
-  Task<Result<LockedInode>> lock(BlockNo inode, GlockMode mode);
+  Result<InodeHold> hold(BlockNo inode);
+  Task<Result<LockedInode>> lock(const InodeHold& inode);
   Task<Result<>> check_mappable(const LockedInode& inode);
   Task<Result<std::vector<Extent>>> find_extents(const LockedInode& inode);
   Task<Result<std::optional<Mark>>> find_mark(const LockedInode& inode);
   Task<Result<>> set_mark(const LockedInode& inode, Mark mark, bool marked);
-  Task<Result<InodeRef>> find_again(MapClaim claim);
+  Task<Result<InodeHold>> find_again(MapClaim claim);
   Task<Result<>> take_back(MapClaim claim);
   Task<Result<>> own(const LockedInode& inode, std::uint64_t number);
   Task<Result<>> unmark(const LockedInode& inode);

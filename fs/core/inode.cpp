@@ -58,6 +58,12 @@ void intrusive_ptr_release(Inode* inode) {
   if (--inode->references_ == 0) inode->table_.note_unused(*inode);
 }
 
+InodeHold::~InodeHold() {
+  if (inode_ == nullptr || --inode_->holds_ != 0 || inode_->is_referenced()) return;
+  const auto& on_unheld = inode_->table_.on_unheld;
+  if ((inode_->unlinked || inode_->free_wanted) && on_unheld) on_unheld(inode_);
+}
+
 ondisk::Dinode& LockedInode::modify(Transaction& transaction) const {
   CHECK_INVARIANT(holder_.mode() == GlockMode::exclusive);
   auto& changed = transaction.modify_as<ondisk::Dinode>(*block_);
@@ -183,7 +189,7 @@ Result<InodeRef> InodeTable::get(BlockNo address, std::uint64_t formal_number) {
   if (inode == nullptr) return InodeRef(&add(address, formal_number));
   if (inode->formal_number_ != formal_number) {
     // Only an inode that is referred to is sure to be still the one it was: other nodes do not free those.
-    const bool referred_to = inode->lookups != 0 || inode->opens != 0;
+    const bool referred_to = inode->is_referenced();
     const bool may_be_stale = volume_.glocks.clustered() && (!referred_to || !is_certain(*inode));
     if (!may_be_stale) return misnamed(address, formal_number, inode->formal_number_);
     if (inode->lookups != 0 && on_replaced) on_replaced(address, std::exchange(inode->lookups, 0));
@@ -202,6 +208,12 @@ InodeRef InodeTable::find(BlockNo address) {
   Inode& inode = add(address, rested.mapped().formal_number);
   inode.lookups = rested.mapped().lookups;
   return InodeRef(&inode);
+}
+
+Result<InodeHold> InodeTable::hold(BlockNo address) {
+  InodeRef inode = find(address);
+  if (inode == nullptr || !inode->is_referenced()) return fail(ESTALE);
+  return InodeHold(std::move(inode));
 }
 
 const Inode* InodeTable::peek(BlockNo address) const {
@@ -246,13 +258,13 @@ Task<Result<LockedInode>> InodeTable::read(InodeRef inode, GlockHolder holder) {
   if (beside && (dinode.flags & ondisk::kDinodeImmutable) != 0) inode->tail->drop_copy();
   if (dinode.num.formal_ino != inode->formal_number()) {
     // Nothing but the entry that named it has told us the number.
-    if (inode->lookups == 0 && inode->opens == 0 && !volume_.glocks.clustered())
+    if (!inode->is_referenced() && !volume_.glocks.clustered())
       co_return misnamed(inode->address(), inode->formal_number(), dinode.num.formal_ino);
     co_return fail(ESTALE);
   }
   inode->seen_stamped = stamp_of(dinode) != 0;
   inode->is_directory_ = S_ISDIR(dinode.mode.value());
-  if (dinode.nlink == 0 && (inode->lookups != 0 || inode->opens != 0)) inode->unlinked = true;
+  if (dinode.nlink == 0 && inode->is_referenced()) inode->unlinked = true;
   if (ondisk::project_of(dinode) != 0 && (dinode.flags & ondisk::kDinodeSystem) == 0 && on_project_seen)
     CO_TRY_VOID(co_await on_project_seen());
   co_return LockedInode(std::move(inode), std::move(holder), std::move(block));
@@ -293,7 +305,7 @@ Task<Result<std::optional<InodeTable::NewPlace>>> InodeTable::claim(BlockNo addr
 Result<LockedInode> InodeTable::make(NewPlace place, std::uint64_t formal_number) {
   const BlockNo address(place.glock.glock().name().number);
   if (InodeRef inode = find(address)) {
-    const bool referred_to = inode->lookups != 0 || inode->opens != 0;
+    const bool referred_to = inode->is_referenced();
     if (!volume_.glocks.clustered() || (referred_to && is_certain(*inode)))
       return fail_corrupt("block {} was allocated as a new inode, but inode {} is in use", address.value,
                           address.value);

@@ -56,10 +56,11 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   /// When its dinode was last read.
   bool is_directory() const { return is_directory_; }
 
-  /// References of the kernel (FUSE lookups minus forgets) and of open files; an unlinked inode is freed when both are
-  /// 0.
+  /// References of the kernel (FUSE lookups minus forgets) and of open files.
   std::uint64_t lookups = 0;
   std::uint32_t opens = 0;
+  /// Whether one of those, or an InodeHold, exists. An unlinked inode is freed when none does.
+  bool is_referenced() const { return lookups != 0 || opens != 0 || holds_ != 0; }
   /// Open files that may write. While there are any on a clustered mount, what is read for the kernel's page cache is
   /// read under the exclusive glock (FileOperations::open).
   std::uint32_t writers = 0;
@@ -93,6 +94,7 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   boost::intrusive::list<Claim, boost::intrusive::constant_time_size<false>> claims;
 
  private:
+  friend class InodeHold;
   friend class InodeTable;
   friend class LockedInode;
   friend void intrusive_ptr_add_ref(Inode* inode);
@@ -107,7 +109,35 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   GlockRef glock_;
   std::string found_as_;
   std::uint32_t references_ = 0;
+  std::uint32_t holds_ = 0;
   bool is_directory_ = false;  ///< when its dinode was last read
+};
+
+/// Keeps an inode from being freed, so that its block number means the same file after a wait. An InodeRef keeps only
+/// the object in memory. On a cluster mount the object's iopen glock keeps the other nodes from freeing the inode.
+class InodeHold {
+ public:
+  InodeHold() = default;
+  /// The inode must be referenced, locked or pinned. InodeTable::hold() checks that.
+  explicit InodeHold(InodeRef inode) : inode_(std::move(inode)), formal_number_(inode_->formal_number()) {
+    ++inode_->holds_;
+  }
+  InodeHold(InodeHold&& other) noexcept = default;
+  InodeHold& operator=(InodeHold&& other) noexcept {
+    std::swap(inode_, other.inode_);
+    std::swap(formal_number_, other.formal_number_);
+    return *this;
+  }
+  ~InodeHold();
+
+  const InodeRef& reference() const { return inode_; }
+  BlockNo address() const { return inode_->address(); }
+  /// An inode of an earlier incarnation has no iopen glock at first, and may turn out to be gone.
+  bool is_replaced() const { return inode_->formal_number() != formal_number_; }
+
+ private:
+  InodeRef inode_;
+  std::uint64_t formal_number_ = 0;
 };
 
 /// An inode whose glock is held and whose dinode block is in memory. Movable; releases the glock when destroyed.
@@ -179,6 +209,10 @@ class InodeTable {
   Result<InodeRef> get(BlockNo address, std::uint64_t formal_number);
   /// Null if this node does not know the inode. Wakes it if it rests.
   InodeRef find(BlockNo address);
+  /// Call this before the first wait. Fails with ESTALE unless the inode is referenced.
+  Result<InodeHold> hold(BlockNo address);
+  /// Called when the last hold ends of an inode that may have to be freed.
+  std::function<void(InodeRef inode)> on_unheld;
   /// For reports: null if the inode is unknown or rests. This does not count as a use.
   const Inode* peek(BlockNo address) const;
   void for_each(const std::function<void(const Inode&)>& visit) const;

@@ -28,9 +28,10 @@ Task<Result<Operations::Statistics>> Operations::statistics() {
 }
 
 Task<Result<Operations::Statistics>> Operations::statistics(BlockNo inode) {
+  CO_TRY(const InodeHold held, inodes.hold(inode));
   // This comes first, because it makes the other nodes merge their changes.
   CO_TRY(Statistics figures, co_await statistics());
-  CO_TRY(const auto project, co_await fs_.projects().find(inode));
+  CO_TRY(const auto project, co_await fs_.projects().find(held.address()));
   if (!project) co_return figures;
   const auto used = [](std::uint64_t stored) { return static_cast<std::int64_t>(stored) < 0 ? 0 : stored; };
   const std::uint64_t blocks = used(project->blocks);

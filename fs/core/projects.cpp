@@ -53,6 +53,7 @@ Task<Result<bool>> Projects::is_top(const LockedInode& inode) {
 
 Task<Result<std::optional<ondisk::ProjectRecord>>> Projects::find(BlockNo inode) {
   if (inode == fs_.root()) co_return std::nullopt;
+  CO_TRY(const InodeHold held, fs_.operations().inodes.hold(inode));
   QuotaTable& quota = fs_.allocator().quota();
   if (!quota.has_projects() && fs_.glocks().clustered() && !fs_.volume().withdrawn) {
     // Another node may have created the first project. But on a volume without any, df must not wait for a recovery.
@@ -60,7 +61,7 @@ Task<Result<std::optional<ondisk::ProjectRecord>>> Projects::find(BlockNo inode)
     if (co_await is_to_be_had(fs_.volume().executor, directory->glock())) CO_TRY_VOID(co_await open());
   }
   if (!quota.has_projects()) co_return std::nullopt;
-  CO_TRY(LockedInode locked, co_await fs_.operations().inodes.lock(inode, GlockMode::shared));
+  CO_TRY(LockedInode locked, co_await fs_.operations().inodes.lock(held, GlockMode::shared));
   const std::uint32_t project = ondisk::project_of(locked.dinode());
   locked.release();
   co_return co_await quota.project(project);

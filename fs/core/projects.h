@@ -90,7 +90,7 @@ class Projects {
   Task<Result<bool>> is_top(const LockedInode& inode);
   Task<Result<LockedInode>> lock_unreferenced(DirectoryEntry inode);
   Task<Result<std::uint32_t>> enclosing_project(BlockNo directory, std::optional<std::uint64_t> formal_number = {});
-  Task<Result<LockedInode>> lock_top(BlockNo directory);
+  Task<Result<LockedInode>> lock_top(const InodeHold& directory);
   Task<Result<>> add_entries(const LockedInode& directory, std::vector<DirectoryEntry>& entries);
   Task<Result<std::uint64_t>> move_contents(LockedInode top, std::uint32_t enclosing, std::stop_token stop);
   Task<Result<>> complete(const ondisk::ProjectRecord& record);

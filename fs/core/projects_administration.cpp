@@ -88,7 +88,7 @@ Task<Result<std::uint32_t>> Projects::enclosing_project(BlockNo directory, std::
   co_return co_await live_project_of(parent);
 }
 
-Task<Result<LockedInode>> Projects::lock_top(BlockNo directory) {
+Task<Result<LockedInode>> Projects::lock_top(const InodeHold& directory) {
   CO_TRY(LockedInode top, co_await fs_.operations().inodes.lock_to_change(directory));
   if (top.dinode().nlink == 0) co_return fail(ENOENT);
   co_return top;
@@ -191,6 +191,7 @@ Task<Result<bool>> Projects::complete_interrupted() {
 Task<Result<ProjectRecord>> Projects::set(BlockNo directory, ProjectLimits limits, std::stop_token stop,
                                           std::uint64_t* linked_outside) {
   if (directory == fs_.root()) co_return fail(EINVAL, "the volume's root directory cannot have a quota");
+  CO_TRY(const InodeHold held, fs_.operations().inodes.hold(directory));
   CO_TRY_VOID(fs_.volume().check_writable());
   QuotaTable& quota = fs_.allocator().quota();
   CO_TRY(const Attributes attributes, co_await fs_.operations().attributes.get(directory));
@@ -201,7 +202,7 @@ Task<Result<ProjectRecord>> Projects::set(BlockNo directory, ProjectLimits limit
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
   CO_TRY(const GlockHolder still, co_await fs_.rename_glock().acquire(GlockMode::exclusive));
   CO_TRY(const std::uint32_t enclosing, co_await enclosing_project(directory));
-  CO_TRY(LockedInode top, co_await lock_top(directory));
+  CO_TRY(LockedInode top, co_await lock_top(held));
   const std::uint32_t before = ondisk::project_of(top.dinode());
   CO_TRY(const bool exists, co_await is_top(top));
   std::uint32_t project = before;
@@ -242,10 +243,11 @@ Task<Result<ProjectRecord>> Projects::set(BlockNo directory, ProjectLimits limit
 }
 
 Task<Result<>> Projects::remove(BlockNo directory, std::stop_token stop) {
+  CO_TRY(const InodeHold held, fs_.operations().inodes.hold(directory));
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
   CO_TRY(const GlockHolder still, co_await fs_.rename_glock().acquire(GlockMode::exclusive));
   CO_TRY(const std::uint32_t enclosing, co_await enclosing_project(directory));
-  CO_TRY(LockedInode top, co_await lock_top(directory));
+  CO_TRY(LockedInode top, co_await lock_top(held));
   CO_TRY(const bool exists, co_await is_top(top));
   if (!exists) co_return fail(ENODATA, "the directory has no quota of its own");
   // The walk below does not complete an enclosing project that was incomplete before.

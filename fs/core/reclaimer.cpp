@@ -30,11 +30,22 @@ Reclaimer::Reclaimer(Filesystem& filesystem)
       volume_(filesystem.volume()),
       hurried_(volume_.executor),
       slots_(volume_.executor, kReclaimsAtOnce),
-      reclaims_(volume_.executor) {}
+      reclaims_(volume_.executor) {
+  fs_.inodes().on_unheld = [this](InodeRef inode) { reclaims_.spawn(reclaim_soon(std::move(inode))); };
+}
+
+Reclaimer::~Reclaimer() {
+  fs_.inodes().on_unheld = nullptr;
+}
+
+/// A hold also ends when its coroutine is destroyed, and no work may begin then.
+Task<void> Reclaimer::reclaim_soon(InodeRef inode) {
+  co_await volume_.executor.yield();
+  reclaim_if_unused(inode);
+}
 
 void Reclaimer::reclaim_if_unused(const InodeRef& inode) {
-  if ((!inode->unlinked && !inode->free_wanted) || inode->lookups != 0 || inode->opens != 0 || !volume_.writable())
-    return;
+  if ((!inode->unlinked && !inode->free_wanted) || inode->is_referenced() || !volume_.writable()) return;
   if (inode->unlinked || !is_another_removing())
     return reclaims_.spawn(reclaim(inode, inode->free_wanted ? Tries::once : Tries::twice));
   inode->free_wanted = false;
@@ -85,7 +96,7 @@ Task<void> Reclaimer::reclaim(InodeRef inode, Tries tries) {
   if (freed || is_left_to_others(freed.error())) co_return;
   if (freed.error().code() == ESTALE) {
     // Another node has freed and reused the block, and may rely on this node to free the new inode.
-    if (inode->lookups != 0 || inode->opens != 0) co_return;
+    if (inode->is_referenced()) co_return;
     inode->unlinked = inode->free_wanted = false;
     co_return co_await reclaim_left_over(inode->address());
   }
@@ -103,7 +114,7 @@ Task<Result<>> Reclaimer::free_inode(InodeRef inode, Tries tries) {
   if (!inode->unlinked && !inode->free_wanted) co_return Result<>{};  // it was freed meanwhile
   // The inode is referenced again, or its block was reused. Its iopen glock stops other nodes from freeing it, and the
   // last reference tries again.
-  if (inode->lookups != 0 || inode->opens != 0) co_return Result<>{};
+  if (inode->is_referenced()) co_return Result<>{};
   GlockHolder iopen;
   CO_TRY(const bool may, co_await may_free(*inode, iopen, tries));
   if (!may) {
@@ -176,7 +187,7 @@ void Reclaimer::leave_to_others(BlockNo address) {
 
 /// False for an inode that is only incidentally cached, because it may be the block's previous inode.
 bool Reclaimer::is_looked_after(const InodeRef& known) {
-  return known != nullptr && (known->unlinked || known->lookups != 0 || known->opens != 0);
+  return known != nullptr && (known->unlinked || known->is_referenced());
 }
 
 /// Handles a cached inode that the bitmap shows as unlinked. If this node already knows that, the inode is being freed.

@@ -33,6 +33,9 @@ bool is_left_to_others(const Error& error);
 class Reclaimer {
  public:
   explicit Reclaimer(Filesystem& filesystem);
+  ~Reclaimer();
+  Reclaimer(const Reclaimer&) = delete;
+  Reclaimer& operator=(const Reclaimer&) = delete;
 
   /// If the unlinked inode has no references any more, frees its blocks in the background.
   void reclaim_if_unused(const InodeRef& inode);
@@ -60,6 +63,7 @@ class Reclaimer {
 
  private:
   enum class Tries : std::uint8_t { once, twice };
+  Task<void> reclaim_soon(InodeRef inode);
   Task<void> reclaim(InodeRef inode, Tries tries);
   Task<Result<>> free_inode(InodeRef inode, Tries tries);
   Task<void> try_again(BlockNo address);

@@ -4,6 +4,8 @@
 
 #include <linux/capability.h>
 
+#include "fs/fuse/requests/durability.h"
+
 namespace corral {
 
 namespace {
@@ -44,15 +46,17 @@ std::optional<std::uint64_t> handle_of(const Request& request) {
 /// The inodes that a request names. The second is the first if there is only one.
 std::array<std::uint64_t, 2> nodes_of(const Request& request) {
   const std::uint32_t opcode = request.header().opcode;
+  const std::uint64_t first = request.header().nodeid;
+  if (opcode == FUSE_COPY_FILE_RANGE) return {first, request.fixed<fuse_copy_file_range_in>().nodeid_out};
   const bool has_second = opcode == FUSE_RENAME || opcode == FUSE_RENAME2 || opcode == FUSE_LINK;
-  return {request.header().nodeid, has_second ? request.fixed<std::uint64_t>() : request.header().nodeid};
+  return {first, has_second ? request.fixed<std::uint64_t>() : first};
 }
 }  // namespace
 
 Dispatcher::Dispatcher(RequestContext& context, RequestHandlers& handlers)
     : context_(context),
       handlers_(handlers),
-      running_(context.executor, [this](std::uint64_t unique) { return let_process_go(unique); }),
+      running_(context.executor, context.control),
       waiting_(context),
       latencies_(context.executor.clock()),
       serving_(context.filesystem != nullptr),
@@ -129,6 +133,7 @@ bool Dispatcher::reply_at_once(Request& request, std::optional<std::uint64_t> ha
 void Dispatcher::serve(Request request) {
   const std::optional<std::uint64_t> handle = handle_of(request);
   if (reply_at_once(request, handle)) return;
+  if (request.header().opcode == FUSE_FLUSH) waiting_.flush(request);
   if (handle && is_lost(request, *handle)) return refuse(std::move(request));
   for (const std::uint64_t node : nodes_of(request))
     if (!context_.numbers.is_current(node)) return context_.refuse(request, Error(ESTALE));
@@ -168,11 +173,16 @@ Task<void> Dispatcher::run(Request request) {
   RunningRequests::Running running(running_, request.message());
   std::optional<Activity::Tracked> tracked;
   if (!is_of_server) tracked.emplace(context_.activity, request, context_.inode_of(request), running.token());
+  const bool is_change = changed_node(request.message()) != 0;
   co_await execute(std::move(request));
+  // Even if it has found nothing to do, the caches count on the kernel's getting this reply.
+  if (is_change) CancellationToken::begin_to_change();
   while (context_.channel.holds(unique)) {
-    running.done();
     const WaitScope waiting(WaitKind::locks);
-    co_await held_settled_.wait();
+    if (CancellationToken::is_cancelled())
+      context_.channel.cancel_held(unique);
+    else
+      co_await held_settled_.wait_interruptibly();
   }
   if (is_own) context_.control.note_own_request(thread, false);
 }
@@ -192,29 +202,24 @@ bool Dispatcher::is_unverified(std::uint64_t node) const {
   return known != nullptr && known->lookups != 0 && known->opens == 0 && !inodes.is_certain(*known);
 }
 
+/// A handler names inodes by their numbers, also after a wait or after its reply. The holds keep them from being freed.
+/// An inode without one is unknown, which is for the handler to judge: a LOOKUP by file handle names such inodes.
 Task<void> Dispatcher::execute(Request request) {
+  KernelInodes& inodes = context_.operations().inodes;
+  const std::array<std::uint64_t, 2> nodes = nodes_of(request);
   const bool verifies = context_.rejoins != 0 && serving_ && request.header().opcode != FUSE_RELEASEDIR &&
-                        std::ranges::any_of(nodes_of(request), std::bind_front(&Dispatcher::is_unverified, this)) &&
+                        std::ranges::any_of(nodes, std::bind_front(&Dispatcher::is_unverified, this)) &&
                         !context_.is_own(request);
-  return verifies ? verify_and_execute(std::move(request)) : handlers_.run(std::move(request));
-}
-
-/// A handler names inodes by their addresses, and may wait before it locks them. Verifying pins them, so that their
-/// blocks cannot get other inodes meanwhile.
-Task<void> Dispatcher::verify_and_execute(Request request) {
-  for (const std::uint64_t node : nodes_of(request)) {
-    const Result<InodeRef> found = co_await context_.operations().inodes.find(context_.numbers.to_inode(node));
+  std::array<Result<InodeHold>, 2> holds{inodes.hold(context_.numbers.to_inode(nodes[0])), InodeHold()};
+  const std::size_t count = nodes[1] != nodes[0] ? 2 : 1;
+  if (count == 2) holds[1] = inodes.hold(context_.numbers.to_inode(nodes[1]));
+  // Verifying pins them against the other nodes.
+  for (std::size_t i = 0; verifies && i < count; ++i) {
+    const Result<InodeRef> found = holds[i] ? co_await inodes.verify(*holds[i]) : std::unexpected(holds[i].error());
     if (!found) co_return context_.refuse(request, found.error());
-    if (!context_.numbers.is_current(node)) co_return context_.refuse(request, Error(ESTALE));
+    if (!context_.numbers.is_current(nodes[i])) co_return context_.refuse(request, Error(ESTALE));
   }
   co_await handlers_.run(std::move(request));
-}
-
-bool Dispatcher::let_process_go(std::uint64_t unique) {
-  if (!context_.caches.release_caller(unique)) return false;
-  context_.channel.release_caller(unique);
-  held_settled_.notify_all();
-  return true;
 }
 
 /// Request::answer() has just read the clock.

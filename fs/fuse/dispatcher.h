@@ -1,7 +1,7 @@
 /// Decides whether a request runs now, waits for the next incarnation, or is refused, and whether its reply is sent.
 ///
-/// Each request runs as a coroutine, to completion, as on a local filesystem. But a killed process does not wait for
-/// other nodes (running_requests.h), and any signal interrupts a wait for a file lock.
+/// Each request runs as a coroutine, to completion, as on a local filesystem. But the request of a killed process is
+/// cancelled if it has changed nothing yet (running_requests.h), and any signal interrupts a wait for a file lock.
 ///
 /// On a cluster mount a reply is sent only while the node is certain of its locks. It is held otherwise, and becomes
 /// EIO if they prove to be lost.
@@ -56,8 +56,6 @@ class Dispatcher {
   Task<void> run(Request request);
   Task<void> run_for_kernel(Request request);
   Task<void> execute(Request request);
-  Task<void> verify_and_execute(Request request);
-  bool let_process_go(std::uint64_t unique);
   Channel::Verdict judge_answer() const;
   Task<void> settle_held_answers();
 

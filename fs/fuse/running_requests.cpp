@@ -4,8 +4,6 @@
 
 #include <fcntl.h>
 
-#include "base/process_state.h"
-
 namespace corral {
 
 namespace {
@@ -33,6 +31,18 @@ bool may_die_untold(const Message& request) {
       return true;
   }
 }
+
+const char* describe(WaitKind kind) {
+  switch (kind) {
+    case WaitKind::locks:
+      return "the cluster";
+    case WaitKind::journal:
+      return "the journal";
+    case WaitKind::disk:
+      break;
+  }
+  return "the disk";
+}
 }  // namespace
 
 bool is_cancellable(const Message& request) {
@@ -54,13 +64,6 @@ bool is_cancellable(const Message& request) {
   return request.header().pid != 0;  // with pid 0, no process waits
 }
 
-bool can_be_left_alone(const Message& request) {
-  const std::uint32_t opcode = request.header().opcode;
-  const bool locks = (opcode == FUSE_SETLK || opcode == FUSE_SETLKW) && is_cancellable(request);
-  // Every lookup count in a READDIRPLUS reply would have to be rolled back.
-  return !locks && opcode != FUSE_READDIRPLUS;
-}
-
 RunningRequests::Running::Running(RunningRequests& all, const Message& request)
     : all_(all),
       next_(all.first_),
@@ -71,12 +74,11 @@ RunningRequests::Running::Running(RunningRequests& all, const Message& request)
       looked_at_(since_),
       may_die_untold_(may_die_untold(request)),
       is_cancellable_(corral::is_cancellable(request)),
-      can_be_left_alone_(corral::can_be_left_alone(request)),
       token_(all.executor_) {
   if (next_ != nullptr) next_->previous_ = this;
   all.first_ = this;
   all.by_unique_[unique_] = this;
-  if (may_die_untold_ || !is_cancellable_) all.begin_to_watch();
+  if (may_die_untold_ && is_cancellable_) all.begin_to_watch();
 }
 
 RunningRequests::Running::~Running() {
@@ -94,25 +96,20 @@ void RunningRequests::signalled(std::uint64_t unique) {
   begin_to_watch();
 }
 
-/// Most requests complete before the first poll.
-bool RunningRequests::Running::is_dying(Time now) {
-  if (signalled_ && is_being_killed(std::to_string(thread_))) return true;
-  if (!is_cancellable_) return now - since_ >= kBetweenLooks && is_ending(std::to_string(thread_));
-  if (signalled_ || !may_die_untold_ || now - looked_at_ < kBetweenUnaskedLooks) return false;
+/// Returns true if the request must be polled again. Most requests complete before the first poll.
+bool RunningRequests::Running::look(Time now) {
+  if (killed_ || !is_cancellable_ || (!signalled_ && !may_die_untold_)) return false;
+  if (!signalled_ && now - looked_at_ < kBetweenUnaskedLooks) return true;
   looked_at_ = now;
-  return is_being_killed(std::to_string(thread_));
+  killed_ = all_.control_.fate(thread_) == KernelControl::Fate::killed;
+  if (killed_) token_.cancel();
+  return !killed_;
 }
 
-/// Returns true if the request must be polled again.
-bool RunningRequests::Running::look(Time now) {
-  if (caller_released_) return false;
-  if (killed_) {
-    caller_released_ = can_be_left_alone_ && all_.release_caller_(unique_);
-    return !caller_released_;
-  }
-  killed_ = is_dying(now);
-  if (killed_ && is_cancellable_) token_.cancel();
-  return killed_ || signalled_ || may_die_untold_ || !is_cancellable_;
+/// A cancelled request may have had its reply already (fail_if_killed()), and then its thread has exited.
+bool RunningRequests::Running::keeps_dying_process() const {
+  if (is_cancellable_) return killed_ && all_.control_.fate(thread_) == KernelControl::Fate::killed;
+  return all_.control_.fate(thread_) != KernelControl::Fate::alive;
 }
 
 void RunningRequests::begin_to_watch() {
@@ -142,9 +139,14 @@ Task<void> RunningRequests::watch() {
 std::vector<RunningRequests::Waiting> RunningRequests::waiting(Duration longer_than) const {
   std::vector<Waiting> found;
   const Time now = executor_.now();
-  for (const Running* one = first_; one != nullptr; one = one->next_)
-    if (one->token_.waits() && now - one->since_ >= longer_than)
-      found.push_back({one->thread_, one->opcode_, now - one->since_, one->token_.waits_for()});
+  for (const Running* one = first_; one != nullptr; one = one->next_) {
+    if (now - one->since_ < longer_than) continue;
+    const bool is_dying = one->keeps_dying_process();
+    std::string what = one->token_.waits_for();
+    if (is_dying && what.empty()) what = describe(one->token_.wait_kind());
+    if (is_dying || one->token_.waits())
+      found.push_back({one->thread_, one->opcode_, now - one->since_, std::move(what), is_dying});
+  }
   std::ranges::sort(found, std::ranges::greater(), &Waiting::since);
   return found;
 }

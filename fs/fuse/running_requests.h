@@ -1,5 +1,5 @@
-/// Tracks the FUSE requests that processes wait for, from arrival to reply. A killed process then need not wait for
-/// other nodes, and operators can see which requests are blocked.
+/// Tracks the FUSE requests that processes wait for, from arrival to reply. The request of a killed process can then be
+/// cancelled, and operators can see which requests are blocked.
 ///
 /// The kernel sends one INTERRUPT at the first signal of any kind (request_wait_answer() in fs/fuse/dev.c, Linux 5.10
 /// to 6.18). It does not report a later fatal signal. Once the server has read the request, even a killed process waits
@@ -11,14 +11,12 @@
 /// uninterruptibly (fuse_direct_IO() in fs/fuse/file.c). So the server also polls the thread of a long-running request
 /// without an INTERRUPT.
 ///
-/// Cancellation ends only requests that have not changed anything yet. Any other request continues, because there is no
-/// undo. It keeps everything that it changes locked until it completes, so its process need not wait and is released.
-/// An exiting process that waits for an unlock while it closes its files is released too. The kernel sends no INTERRUPT
-/// for such a process, because signals no longer reach it (exit_signals() in kernel/signal.c).
+/// Cancellation ends only requests that have not changed anything yet. Any other request continues, and its process
+/// waits for the true reply. Until then the kernel keeps the inode locked and referenced, and afterwards its caches
+/// show the change.
 #pragma once
 
 #include <cstdint>
-#include <functional>
 #include <string>
 #include <unordered_map>
 #include <vector>
@@ -26,21 +24,18 @@
 #include "base/cancellation_token.h"
 #include "base/sync.h"
 #include "fs/fuse/kernel/channel.h"
+#include "fs/fuse/kernel/kernel_control.h"
 
 namespace corral {
 
 /// A request that releases something cannot be cancelled. It comes from a close or unlock, perhaps by a dying process,
 /// and must complete. `request` must be well-formed.
 bool is_cancellable(const Message& request);
-/// Whether the caller may be released before the request completes. This is false for a lock request, because a lock
-/// granted to a dead process would never be released.
-bool can_be_left_alone(const Message& request);
 
 class RunningRequests {
  public:
-  /// `release_caller` replies to the request's thread, or returns false if that must wait.
-  RunningRequests(Executor& executor, std::function<bool(std::uint64_t unique)> release_caller)
-      : executor_(executor), release_caller_(std::move(release_caller)), watch_(executor) {}
+  RunningRequests(Executor& executor, const KernelControl& control)
+      : executor_(executor), control_(control), watch_(executor) {}
   ~RunningRequests() { CHECK_INVARIANT(first_ == nullptr); }
 
   /// One request that a process waits for; its coroutine carries this cancellation token.
@@ -49,15 +44,13 @@ class RunningRequests {
     Running(RunningRequests& all, const Message& request);
     ~Running();
     Running(const Running&) = delete;
-    /// The reply is ready but held. The caller may now be released, whatever the request was.
-    void done() { can_be_left_alone_ = true; }
     CancellationToken& token() { return token_; }
     Running& operator=(const Running&) = delete;
 
    private:
     friend class RunningRequests;
     bool look(Time now);
-    bool is_dying(Time now);
+    bool keeps_dying_process() const;
     RunningRequests& all_;
     Running* previous_ = nullptr;
     Running* next_;
@@ -68,10 +61,8 @@ class RunningRequests {
     Time looked_at_;  ///< time of the last poll without an INTERRUPT
     bool may_die_untold_;
     bool is_cancellable_;
-    bool can_be_left_alone_;
     bool signalled_ = false;
     bool killed_ = false;
-    bool caller_released_ = false;
     CancellationToken token_;
     CancellationScope cancellation_scope_{token_};
   };
@@ -84,8 +75,10 @@ class RunningRequests {
     std::uint32_t opcode;
     Duration since;
     std::string what;  ///< what the request waits for; empty if unknown
+    bool is_dying;     ///< its process was killed or is exiting, and cannot end before the reply
   };
-  /// Returns the requests older than `longer_than` that are blocked on a resource held by others, oldest first.
+  /// Returns the requests older than `longer_than` that are blocked on a resource held by others, or that keep a
+  /// process from ending. The oldest comes first.
   std::vector<Waiting> waiting(Duration longer_than) const;
 
  private:
@@ -93,7 +86,7 @@ class RunningRequests {
   Task<void> watch();
 
   Executor& executor_;
-  std::function<bool(std::uint64_t unique)> release_caller_;
+  const KernelControl& control_;
   Running* first_ = nullptr;
   std::unordered_map<std::uint64_t, Running*> by_unique_;
   Running* next_to_look_at_ = nullptr;  ///< where watch() continues after it has yielded

@@ -132,15 +132,21 @@ void LockRequests::save(SavedFront& saved) const {
   for (const BlockNo inode : held_.files())
     for (const FileLock& lock : held_.on(inode))
       saved.locks.push_back({inode, lock});
-  for (const auto& [inode, handle, owner] : owners_.all())
+  for (const auto& [inode, handle, kind, owner] : handles_.uses())
     saved.lock_owners.push_back({inode, handle, owner});
 }
 
+/// An owner with several handles is a process, whose FLUSH ignores them, or an open file that has replaced closed ones.
 void LockRequests::restore(const SavedFront& saved) {
-  for (const SavedFront::Lock& lock : saved.locks)
-    held_.set(lock.inode, lock.lock);
-  for (const SavedFront::LockOwner& owner : saved.lock_owners)
-    owners_.add(owner.inode, owner.handle, owner.owner);
+  std::map<std::pair<BlockNo, std::uint64_t>, std::uint64_t> newest_handle;
+  for (const SavedFront::LockOwner& owner : saved.lock_owners) {
+    std::uint64_t& handle = newest_handle[{owner.inode, owner.owner}];
+    handle = std::max(handle, owner.handle);
+  }
+  for (const SavedFront::Lock& lock : saved.locks) {
+    const auto found = newest_handle.find({lock.inode, lock.lock.owner});
+    record(lock.inode, found != newest_handle.end() ? found->second : LockHandles::kUnknown, lock.lock);
+  }
 }
 
 void SurvivingFiles::save(SavedFront& saved) const {

@@ -112,6 +112,19 @@ void WaitingRequests::interrupt(std::uint64_t unique) {
   });
 }
 
+void WaitingRequests::flush(const Request& flush) {
+  const auto is_of_owner = [owner = flush.fixed<fuse_flush_in>().lock_owner](const Waiting& waiting) {
+    return waiting.request.header().opcode == FUSE_WRITE &&
+           reinterpret_cast<const fuse_write_in*>(waiting.request.arguments().data())->lock_owner == owner;
+  };
+  if (std::ranges::none_of(waiting_, is_of_owner)) return;
+  if (context_.control.fate(flush.header().pid) == KernelControl::Fate::alive) return;
+  waiting_.remove_if([&](const Waiting& waiting) {
+    if (is_of_owner(waiting)) context_.channel.answer(waiting.request, EIO, {}, true);
+    return is_of_owner(waiting);
+  });
+}
+
 std::vector<Message> WaitingRequests::take_all() {
   std::vector<Message> all;
   all.reserve(waiting_.size());

@@ -32,6 +32,8 @@ class WaitingRequests {
   void add(Message request);
   /// Only the wait for a file lock ends at a signal.
   void interrupt(std::uint64_t unique);
+  /// If the process of this FLUSH is exiting, its asynchronous writes fail (requests/direct_writes.h).
+  void flush(const Request& flush);
   bool empty() const { return waiting_.empty(); }
   /// The next incarnation waits until these processes have released their lost locks, so they must not wait for it.
   void set_awaited(std::vector<std::uint32_t> processes) { awaited_ = std::move(processes); }

@@ -53,12 +53,15 @@ Task<Result<>> DlmFileLocks::until_certain() {
 
 Task<Result<>> DlmFileLocks::set(BlockNo inode, FileLock wanted, LockWaiter* waiter) {
   const WaitScope waiting(WaitKind::locks);
-  CO_TRY_VOID(co_await until_certain());
+  // An unlock promises nothing, so an exiting process need not wait for the lease.
+  const bool locks = wanted.mode != FileLockMode::unlocked;
+  if (locks) CO_TRY_VOID(co_await until_certain());
   std::optional<Wait> wait;
   if (waiter != nullptr) wait.emplace(manager_, *waiter);
   auto done = co_await locks_of(wanted.kind).set(inode.value, range_of(wanted), wait ? &*wait : nullptr);
   if (!done) co_return std::unexpected(for_user(done.error()));
-  co_return co_await until_certain();
+  CancellationToken::begin_to_change();
+  co_return locks ? co_await until_certain() : Result<>();
 }
 
 Task<Result<std::optional<FileLockInTheWay>>> DlmFileLocks::test(BlockNo inode, FileLock wanted) {

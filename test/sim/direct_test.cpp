@@ -31,7 +31,8 @@ struct GuestDisk : MountedCluster {
     co_return stamp_of(locked.dinode());
   }
   Task<Result<std::uint64_t>> place_of_first_block() {
-    CO_TRY(const LockedInode locked, co_await (*this)[0].inodes.lock(file, GlockMode::shared));
+    CO_TRY(const InodeHold held, (*this)[0].inodes.hold(file));
+    CO_TRY(const LockedInode locked, co_await (*this)[0].inodes.lock(held, GlockMode::shared));
     CO_TRY(const MappedRun run, co_await nodes[0]->filesystem->tree().map(locked, FileBlock(0), 1));
     co_return run.start.value* kBlock;
   }
@@ -95,7 +96,8 @@ TEST_CASE_METHOD(GuestDisk, "a preallocated file lies in few extents") {
 
 TEST_CASE_METHOD(GuestDisk, "a node does other things while it frees a large file") {
   must((*this)[0].files.fallocate(file, 0, 0, 100u << 20));
-  const LockedInode locked = must((*this)[0].inodes.lock_to_change(file));
+  const InodeHold held = (*this)[0].inodes.hold(file).value();
+  const LockedInode locked = must((*this)[0].inodes.lock_to_change(held));
   const std::uint64_t before = locked.dinode().blocks;
   const auto free_all = [](MetadataTree& tree, const LockedInode& inode) -> Task<void> {
     static_cast<void>(co_await tree.free_range(inode, FileBlock(0), MetadataTree::kToEnd));

@@ -241,6 +241,8 @@ Task<void> MappedFiles::lose_after_crash() {
 Task<Result<json>> MappedFiles::map(BlockNo inode, Mapped mapped, bool shared) {
   if (const auto found = mapped_.find(inode); found != mapped_.end())
     co_return fail(EALREADY, "it is mapped already, as /dev/mapper/{}", found->second.device.name);
+  const Result<InodeHold> held = filesystem_->operations().inodes.hold(inode);
+  if (!held) co_return fail(ESTALE, "inode {} is not known here", inode.value);
   // Other nodes write their dirty pages back before the mark refuses that.
   CO_TRY(GlockHolder data, co_await front_->own_data(inode));
   CO_TRY(mapped.claim, co_await filesystem_->maps().begin(inode, shared));

@@ -208,6 +208,7 @@ std::string describe_awaited(const json& waiting) {
     text += fmt::format(", with {} requests", requests);
   if (const std::string what = waiting.value("waits_for", ""); !what.empty()) text += ", for " + what;
   if (const std::string reason = waiting.value("reason", ""); !reason.empty()) text += ": " + reason;
+  if (waiting.value("dying", false)) text += "; it was killed or is exiting, and ends when this call has finished";
   return text;
 }
 
@@ -279,6 +280,7 @@ json MountReport::waiting(Duration longer_than) const {
                     {"for_ms", milliseconds(one.since)},
                     {"waits_for", one.what},
                     {"reason", reasons ? reason_for(one.opcode, one.what, *reasons) : ""},
+                    {"dying", one.is_dying},
                     {"requests", 1u}});
   }
   return list;

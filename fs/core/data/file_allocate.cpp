@@ -46,6 +46,7 @@ Task<Result<>> zero_on_disk(FileParts& parts, const LockedInode& inode, MappedRu
                             std::shared_ptr<PendingWrites> pending) {
   if (DirtyData* dirty = inode.inode().dirty.get())
     CO_TRY_VOID(co_await dirty->write_back({run.first.value, run.first.value + run.length}));
+  if (!CancellationToken::may_begin_change()) co_return fail(EINTR);
   parts.write_out.of(inode.inode()).write_through(run.first, run.start, run.length, nullptr, 0, pending);
   co_return Result<>{};
 }
@@ -112,10 +113,11 @@ Task<Result<>> punch(FileParts& parts, const LockedInode& inode, ByteRange range
   const FileRange touched = parts.blocks_of(range.begin, range.end - range.begin);
   if (DirtyData* dirty = inode.inode().dirty.get()) CO_TRY_VOID(co_await dirty->write_back(touched));
   const FileRange whole{parts.volume.geometry.blocks_for(range.begin), parts.block_of(range.end)};
+  // This comes first, because a killed process need not wait for the resource groups before anything has changed.
+  CO_TRY_VOID(co_await free_file_blocks(parts, inode, whole));
   const std::uint64_t head_end = std::min(range.end, parts.bytes_of(whole.first));
   CO_TRY_VOID(co_await zero_existing(parts, inode, {range.begin, head_end}));
   CO_TRY_VOID(co_await zero_existing(parts, inode, {std::max(head_end, parts.bytes_of(whole.end)), range.end}));
-  CO_TRY_VOID(co_await free_file_blocks(parts, inode, whole));
   co_return co_await finish(parts, inode, 0);
 }
 
@@ -157,7 +159,6 @@ Task<Result<std::uint64_t>> allocate_step(FileParts& parts, const LockedInode& i
 
 /// Runs one step, and returns the next offset.
 Task<Result<std::uint64_t>> preallocate(FileParts& parts, const LockedInode& inode, ByteRange range, bool zeroes) {
-  if (CancellationToken::is_abandoned()) co_return fail(EINTR);
   if (zeroes && !inode.is_stuffed()) CO_TRY_VOID(co_await zero_existing(parts, inode, range));
   CO_TRY(const std::uint64_t next,
          co_await allocate_step(parts, inode, parts.blocks_of(range.begin, range.end - range.begin)));
@@ -180,7 +181,9 @@ Task<Result<>> preallocate_for_a_while(FileParts& parts, const LockedInode& inod
     // Steps end on block boundaries.
     const std::uint64_t end =
         std::min(allocation.offset + allocation.length, begin - parts.offset_in_block(begin) + allocation.step_bytes);
-    const auto next = co_await preallocate(parts, inode, {begin, end}, (allocation.mode & FALLOC_FL_ZERO_RANGE) != 0);
+    Result<std::uint64_t> next = fail(EINTR);
+    if (allocation.done_bytes == 0 || !CancellationToken::is_abandoned())
+      next = co_await preallocate(parts, inode, {begin, end}, (allocation.mode & FALLOC_FL_ZERO_RANGE) != 0);
     if (!next) {
       // A full pool may refuse the zeros after the step has allocated its blocks.
       CO_TRY_VOID(co_await free_behind_end(parts, inode, {allocation.offset, is_pool_full(next) ? end : begin}));

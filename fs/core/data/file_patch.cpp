@@ -110,6 +110,7 @@ void FilePatch::store_journaled(MappedRun run, Transaction& transaction) {
 }
 
 Task<Result<>> FilePatch::store(Transaction* transaction) {
+  if (!CancellationToken::may_begin_change()) co_return fail(EINTR);
   const bool journaled = inode_.is_journaled_data();
   const bool orders = ordered_ && !journaled && parts_.volume.options.data == DataMode::ordered;
   const std::uint64_t allocated_in = orders ? parts_.volume.journal->running_set() : 0;

@@ -89,6 +89,7 @@ Task<Result<>> shrink(FileParts& parts, const LockedInode& inode, std::uint64_t 
 
 Task<Result<>> clear_behind_end(FileParts& parts, const LockedInode& inode) {
   if (inode.is_stuffed()) co_return Result<>{};
+  const InvisibleChange invisible;
   std::optional<FilePatch> tail;
   CO_TRY_VOID(co_await clear_block_from(parts, inode, inode.size_bytes(), tail));
   if (!tail) co_return Result<>{};

@@ -78,6 +78,7 @@ class FileWrite {
 
   /// The first write can then bypass memory too, where a commit would depend on it although the caller gets an error.
   Task<Result<>> unstuff_empty() {
+    const InvisibleChange invisible;
     CO_TRY(Transaction transaction, co_await parts_.volume.journal->begin({.blocks = 1}));
     Allotment nothing;
     co_return co_await unstuff_file(parts_, transaction, nothing, inode_);
@@ -195,6 +196,7 @@ class FileWrite {
 
   Task<Result<>> start_direct(FileRange blocks, const std::byte* data, std::uint64_t allocated_in,
                               std::shared_ptr<PendingWrites> pending) {
+    if (!CancellationToken::may_begin_change()) co_return fail(EINTR);
     while (!blocks.empty()) {
       CO_TRY(MappedRun run, co_await parts_.tree.map(inode_, FileBlock(blocks.first), blocks.end - blocks.first));
       CHECK_INVARIANT(!run.is_hole());

@@ -136,17 +136,18 @@ Task<Result<>> WriteOut::make_room() {
     if (in_flight_bytes_ == 0)
       co_return fail_device(EIO, "{}: {} bytes of file data cannot be written, and the cache is full",
                             volume_.device.name(), dirty_bytes_);
-    co_await progress_.wait();
+    if (CancellationToken::is_cancelled()) co_return fail(EINTR);
+    co_await progress_.wait_interruptibly();
   }
   co_return Result<>{};
 }
 
 Task<void> WriteOut::catch_up() {
-  while (is_behind()) {
+  while (is_behind() && !CancellationToken::is_cancelled()) {
     if (!rate_.is_writing()) start_all();
     // Data whose write has failed waits for an fsync, and make_room() bounds it.
     if (!rate_.is_writing()) break;
-    co_await progress_.wait();
+    co_await progress_.wait_interruptibly();
   }
 }
 

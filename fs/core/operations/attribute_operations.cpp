@@ -54,17 +54,19 @@ std::uint32_t user_flags(const LockedInode& inode) {
 /// umount(8) looks at the root before it unmounts, and so do all programs that list mounts. They are not to wait until
 /// a dead node is recovered, which an operator may have to see to: they are shown the root as this node saw it last.
 Task<Result<Attributes>> AttributeOperations::get(BlockNo inode) {
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
   const bool is_root = inode == fs_.root();
   if (is_root && root_seen_ && !co_await fs_.recovery_work().is_root_available()) co_return *root_seen_;
-  CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::shared));
+  CO_TRY(LockedInode locked, co_await inodes_.lock(held, GlockMode::shared));
   const Attributes attributes = attributes_of(locked.dinode(), fs_.volume().geometry);
   if (is_root) root_seen_ = attributes;
   co_return attributes;
 }
 
 Task<Result<Attributes>> AttributeOperations::set(BlockNo inode, AttributeChange change, Caller caller) {
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
-  CO_TRY(LockedInode locked, co_await inodes_.lock_to_change(inode));
+  CO_TRY(LockedInode locked, co_await inodes_.lock_to_change(held));
   const std::uint32_t flags = locked.dinode().flags;
   if ((flags & kDinodeImmutable) != 0) co_return fail(EPERM);
   const bool more_than_touches = change.mode || change.uid || change.gid || change.size_bytes || change.chosen_times;
@@ -188,17 +190,27 @@ bool AttributeOperations::access_is_due(const LockedInode& inode) const {
   return is_behind(times.mtime) || is_behind(times.ctime) || times.atime.seconds < time.seconds - kDaySeconds;
 }
 
-Task<void> AttributeOperations::accessed(BlockNo inode) {
+/// The reader may have had its reply. An attribute change that follows the read must not be undone, and another node's
+/// clock cannot tell whether it does.
+Task<void> AttributeOperations::accessed(BlockNo inode, std::optional<WallTime> read_at) {
+  const Result<InodeHold> held = inodes_.hold(inode);
+  if (!held) co_return;
+  const auto ctime_of = [this](const LockedInode& locked) {
+    return attributes_of(locked.dinode(), fs_.volume().geometry).ctime;
+  };
+  WallTime changed_at;
   {
     // Most reads find the time as it should be: they must not wait for each other.
-    auto locked = co_await inodes_.lock(inode, GlockMode::shared);
+    auto locked = co_await inodes_.lock(*held, GlockMode::shared);
     if (!locked || !access_is_due(*locked)) co_return;
+    changed_at = ctime_of(*locked);
   }
+  if (read_at && *read_at < changed_at && changed_at <= now()) co_return;
   // A reader does not wait for the end of a freeze: the next one after it sets the time.
   const auto changing = fs_.volume().try_change();
   if (!changing) co_return;
-  auto locked = co_await inodes_.lock_to_change(inode);
-  if (!locked) co_return;
+  auto locked = co_await inodes_.lock_to_change(*held);
+  if (!locked || ctime_of(*locked) != changed_at) co_return;
   locked->keep_data_version();
   co_await set_access_time(*locked);
 }
@@ -207,6 +219,7 @@ Task<void> AttributeOperations::set_access_time(const LockedInode& inode) {
   if (!access_is_due(inode)) co_return;
   const auto changing = fs_.volume().try_change();
   if (!changing) co_return;
+  const InvisibleChange invisible;
   auto transaction = co_await fs_.volume().journal->begin({.blocks = 1, .revokes = 0});
   if (!transaction) co_return;
   set_atime(inode.modify_times(*transaction), now());
@@ -215,14 +228,16 @@ Task<void> AttributeOperations::set_access_time(const LockedInode& inode) {
 }
 
 Task<Result<std::uint32_t>> AttributeOperations::get_flags(BlockNo inode) {
-  CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::shared));
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
+  CO_TRY(LockedInode locked, co_await inodes_.lock(held, GlockMode::shared));
   if (!locked.is_regular() && !locked.is_directory()) co_return fail(ENOTTY);
   co_return user_flags(locked);
 }
 
 Task<Result<>> AttributeOperations::set_flags(BlockNo inode, std::uint32_t flags, Caller caller) {
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
-  CO_TRY(LockedInode locked, co_await inodes_.lock_to_change(inode));
+  CO_TRY(LockedInode locked, co_await inodes_.lock_to_change(held));
   if (!locked.is_regular() && !locked.is_directory()) co_return fail(ENOTTY);
   const std::uint32_t old_flags = user_flags(locked);
   const std::uint32_t changed = old_flags ^ flags;
@@ -267,13 +282,15 @@ Result<AttributeName> AttributeOperations::parse_name(std::string_view full) con
 }
 
 Task<Result<std::vector<std::byte>>> AttributeOperations::get_xattr(BlockNo inode, std::string name) {
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
   CO_TRY(AttributeName parsed, parse_name(name));
-  CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::shared));
+  CO_TRY(LockedInode locked, co_await inodes_.lock(held, GlockMode::shared));
   co_return co_await fs_.attributes().get(locked, parsed);
 }
 
 Task<Result<std::vector<std::string>>> AttributeOperations::list_xattr(BlockNo inode) {
-  CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::shared));
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
+  CO_TRY(LockedInode locked, co_await inodes_.lock(held, GlockMode::shared));
   CO_TRY(std::vector<std::string> names, co_await fs_.attributes().list(locked));
   if (locked.is_symlink()) std::erase(names, kSymlinkTarget.full());
   std::erase(names, FileMaps::kMark.full());
@@ -282,9 +299,10 @@ Task<Result<std::vector<std::string>>> AttributeOperations::list_xattr(BlockNo i
 
 Task<Result<>> AttributeOperations::set_xattr(BlockNo inode, std::string name, std::vector<std::byte> value,
                                               SetMode mode, bool kill_setgid) {
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
   CO_TRY(AttributeName parsed, parse_name(name));
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
-  CO_TRY(LockedInode locked, co_await inodes_.lock_to_change(inode));
+  CO_TRY(LockedInode locked, co_await inodes_.lock_to_change(held));
   if ((locked.dinode().flags & (kDinodeImmutable | kDinodeAppendOnly)) != 0) co_return fail(EPERM);
   if (parsed.type == EaType::system) co_return co_await set_acl(locked, parsed, value, kill_setgid);
   co_return co_await fs_.attributes().set(locked, parsed, value, mode);
@@ -314,9 +332,10 @@ Task<Result<>> AttributeOperations::set_acl(const LockedInode& inode, AttributeN
 }
 
 Task<Result<>> AttributeOperations::remove_xattr(BlockNo inode, std::string name) {
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
   CO_TRY(AttributeName parsed, parse_name(name));
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
-  CO_TRY(LockedInode locked, co_await inodes_.lock_to_change(inode));
+  CO_TRY(LockedInode locked, co_await inodes_.lock_to_change(held));
   if ((locked.dinode().flags & (kDinodeImmutable | kDinodeAppendOnly)) != 0) co_return fail(EPERM);
   co_return co_await fs_.attributes().remove(locked, parsed);
 }

@@ -40,7 +40,8 @@ class AttributeOperations {
   Task<Result<Attributes>> get(BlockNo inode);
   Task<Result<Attributes>> set(BlockNo inode, AttributeChange change, Caller caller);
   /// Updates the atime after a read of a file, directory or symlink, as the mount option requires. Errors are ignored.
-  Task<void> accessed(BlockNo inode);
+  /// A read that began some time ago passes that time, and leaves the atime alone if the inode has changed since.
+  Task<void> accessed(BlockNo inode, std::optional<WallTime> read_at = std::nullopt);
   /// FS_IOC_GETFLAGS / FS_IOC_SETFLAGS (FS_*_FL bits) and FS_IOC_FSGETXATTR's xflags through them.
   Task<Result<std::uint32_t>> get_flags(BlockNo inode);
   Task<Result<>> set_flags(BlockNo inode, std::uint32_t flags, Caller caller);

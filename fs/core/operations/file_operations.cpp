@@ -59,9 +59,10 @@ FileOperations::FileOperations(Filesystem& filesystem, KernelInodes& inodes, Att
 FileOperations::~FileOperations() = default;
 
 Task<Result<FileOperations::OpenedFile>> FileOperations::open(BlockNo inode, int flags) {
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
   const bool writes = wants_to_write(flags);
   const bool exclusive = writes && fs_.glocks().clustered() && fs_.volume().writable();
-  CO_TRY(LockedInode locked, co_await inodes_.lock(inode, exclusive ? GlockMode::exclusive : GlockMode::shared));
+  CO_TRY(LockedInode locked, co_await inodes_.lock(held, exclusive ? GlockMode::exclusive : GlockMode::shared));
   if (writes || (flags & O_TRUNC) != 0) {
     CO_TRY_VOID(fs_.volume().check_writable());
     const std::uint32_t bits = locked.dinode().flags;
@@ -88,19 +89,22 @@ void FileOperations::release(BlockNo inode, int flags) {
 }
 
 Task<Result<>> FileOperations::stamp(BlockNo inode) {
-  CO_TRY(const InodeRef known, co_await inodes_.find(inode));
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
+  CO_TRY(const InodeRef known, co_await inodes_.verify(held));
   if (known->stamp == 0) known->stamp = 1 + fs_.volume().random.below(~std::uint64_t{0});
-  CO_TRY_VOID(co_await lock_and_stamp(inode));
+  CO_TRY_VOID(co_await lock_and_stamp(held));
   co_return co_await fsync(inode, true);
 }
 
 Task<void> FileOperations::note_lock(BlockNo inode) {
+  const Result<InodeHold> held = inodes_.hold(inode);
+  if (!held) co_return;
   {
-    const auto locked = co_await inodes_.lock(inode, GlockMode::shared);
+    const auto locked = co_await inodes_.lock(*held, GlockMode::shared);
     if (!locked || has_own_stamp(*locked)) co_return;
   }
   // A process that gets an error here, as on a read-only mount, cannot change the file either.
-  static_cast<void>(co_await lock_and_stamp(inode));
+  static_cast<void>(co_await lock_and_stamp(*held));
 }
 
 Task<void> FileOperations::unstamp(BlockNo inode) {
@@ -114,14 +118,14 @@ Task<void> FileOperations::unstamp(BlockNo inode) {
   if (locked && stamp_of(locked->dinode()) == own) static_cast<void>(co_await put_own_stamp(fs_.volume(), *locked));
 }
 
-Task<Result<>> FileOperations::lock_and_stamp(BlockNo inode) {
+Task<Result<>> FileOperations::lock_and_stamp(const InodeHold& inode) {
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
   CO_TRY(const LockedInode locked, co_await inodes_.lock_to_change(inode));
   co_return co_await put_own_stamp(fs_.volume(), locked);
 }
 
-Task<Result<LockedInode>> FileOperations::lock_to_read_data(BlockNo inode) {
-  CO_TRY(InodeRef known, co_await inodes_.find(inode));
+Task<Result<LockedInode>> FileOperations::lock_to_read_data(const InodeHold& inode) {
+  CO_TRY(InodeRef known, co_await inodes_.verify(inode));
   auto shared_is_enough = [this, &known] {
     return known->writers == 0 || known->glock().node_mode() == GlockMode::exclusive || !fs_.glocks().clustered() ||
            !fs_.volume().writable();
@@ -143,7 +147,8 @@ Task<Result<LockedInode>> FileOperations::lock_to_read_data(BlockNo inode) {
 }
 
 Task<Result<std::size_t>> FileOperations::read(BlockNo inode, std::uint64_t offset, std::span<std::byte> out) {
-  CO_TRY(LockedInode locked, co_await lock_to_read_data(inode));
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
+  CO_TRY(LockedInode locked, co_await lock_to_read_data(held));
   if (locked.is_directory()) co_return fail(EISDIR);
   if (!locked.is_regular()) co_return fail(EINVAL);
   co_return co_await fs_.data().read(locked, offset, out);
@@ -151,13 +156,15 @@ Task<Result<std::size_t>> FileOperations::read(BlockNo inode, std::uint64_t offs
 
 Task<Result<std::size_t>> FileOperations::read_with_readahead(BlockNo inode, std::uint64_t offset,
                                                               std::span<std::byte> out) {
-  CO_TRY(const LockedInode locked, co_await lock_to_read_data(inode));
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
+  CO_TRY(const LockedInode locked, co_await lock_to_read_data(held));
   if (!locked.is_regular()) co_return fail(locked.is_directory() ? EISDIR : EINVAL);
   co_return co_await windows_->read(fs_.data(), locked, offset, out, fs_.volume().options.cache_bytes);
 }
 
 Task<Result<std::size_t>> FileOperations::read_directly(BlockNo inode, Transfer transfer, bool leaves_a_time) {
-  CO_TRY(const InodeRef known, co_await inodes_.find(inode));
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
+  CO_TRY(const InodeRef known, co_await inodes_.verify(held));
   const GlockMode mode = known->writers != 0 ? GlockMode::deferred : GlockMode::shared;
   std::optional<std::size_t> length;
   {
@@ -236,18 +243,23 @@ Task<Result<std::size_t>> FileOperations::lead_growth(const LockedInode& locked,
 
 Task<Result<std::size_t>> FileOperations::write(BlockNo inode, std::uint64_t offset, std::span<const std::byte> data,
                                                 WriteHow how) {
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
   Write write{.offset = offset, .data = data, .how = how};
   std::optional<std::size_t> written;
   {
     CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
     if (write.is_plain_direct() && join_growth(inode, write)) {
-      CancellationToken::begin_to_change();
-      CO_TRY(written, co_await write.grown->wait());
+      const Result<std::size_t> grown = co_await write.grown->wait();
+      // EINTR means that the first write's process was killed before anything had changed.
+      if (grown || grown.error().code() != EINTR) {
+        CancellationToken::begin_to_change();
+        CO_TRY(written, grown);
+      }
     } else if (write.is_plain_direct()) {
-      CO_TRY(written, co_await write_concurrently(inode, write));
+      CO_TRY(written, co_await write_concurrently(held, write));
     }
     if (!written) {
-      const Result<std::size_t> placed = co_await write_alone(inode, write);
+      const Result<std::size_t> placed = co_await write_alone(held, write);
       // The inode is unlocked by now, so the allocating writes of a VM overlap on the device.
       const Result<> stored = write.in_flight ? co_await finish_pending(write.in_flight) : Result<>{};
       // A reader may have copied the bytes from this request's memory.
@@ -261,7 +273,7 @@ Task<Result<std::size_t>> FileOperations::write(BlockNo inode, std::uint64_t off
 }
 
 /// Returns nullopt if the write would change more than the file's data and timestamps.
-Task<Result<std::optional<std::size_t>>> FileOperations::write_concurrently(BlockNo inode, Write& write) {
+Task<Result<std::optional<std::size_t>>> FileOperations::write_concurrently(const InodeHold& inode, Write& write) {
   CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::deferred));
   take_tail_copy(locked);
   windows_->writing(locked, write.offset, write.data.size());
@@ -278,7 +290,7 @@ Task<Result<std::optional<std::size_t>>> FileOperations::write_concurrently(Bloc
   co_return written;
 }
 
-Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& write) {
+Task<Result<std::size_t>> FileOperations::write_alone(const InodeHold& inode, Write& write) {
   const WriteHow& how = write.how;
   CO_TRY(LockedInode locked, co_await inodes_.lock_to_change(inode));
   if (!locked.is_regular()) co_return fail(EINVAL);
@@ -294,7 +306,8 @@ Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& writ
   locked.set_synchronous(write.is_synchronous());
   const UnsyncedInodes::DataChange unsynced(fs_.volume(), locked);
   const Caller caller = how.caller && (locked.mode_bits() & S_ISGID) != 0 ? how.caller() : Caller{};
-  if (!how.write_back) CO_TRY_VOID(co_await attributes_.drop_privileges(locked, how.kill_set_ids, caller));
+  // The stores may be older than the privileges. Local filesystems drop none for a mapping either.
+  if (!how.from_pages) CO_TRY_VOID(co_await attributes_.drop_privileges(locked, how.kill_set_ids, caller));
   const std::uint64_t size_before = locked.size_bytes();
   const bool append_only = (locked.dinode().flags & kDinodeAppendOnly) != 0;
   if (write.appends() && !append_only && how.writer != nullptr && how.writer->keeps_offset(size_before))
@@ -320,8 +333,9 @@ Task<Result<std::size_t>> FileOperations::write_alone(BlockNo inode, Write& writ
 
 Task<Result<>> FileOperations::write_allocated(BlockNo inode, std::uint64_t offset, std::span<const std::byte> data,
                                                WriteHow how) {
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
   while (!data.empty()) {
-    CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::shared));
+    CO_TRY(LockedInode locked, co_await inodes_.lock(held, GlockMode::shared));
     CO_TRY(Extent extent, co_await extent_at(locked, offset, data.size()));
     locked.release();
     if (extent.bytes == 0) break;
@@ -335,8 +349,8 @@ Task<Result<>> FileOperations::write_allocated(BlockNo inode, std::uint64_t offs
 }
 
 Task<Result<>> FileOperations::fsync(BlockNo inode, bool data_only) {
-  InodeRef known = fs_.inodes().find(inode);
-  if (known == nullptr) co_return fail(ESTALE);
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
+  const InodeRef& known = held.reference();
   if (fs_.volume().withdrawn) co_return fail(EIO);
   if (fs_.volume().journal == nullptr) co_return Result<>{};
   CO_TRY_VOID(co_await fs_.data().write_back(*known));
@@ -351,10 +365,11 @@ Task<Result<>> FileOperations::fsync_directory(BlockNo inode) {
 }
 
 Task<Result<>> FileOperations::fallocate(BlockNo inode, int mode, std::uint64_t offset, std::uint64_t length) {
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
   FileData::Allocation allocation{.mode = mode, .offset = offset, .length = length};
   while (!allocation.is_done) {
     CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
-    CO_TRY(LockedInode locked, co_await inodes_.lock_to_change(inode));
+    CO_TRY(LockedInode locked, co_await inodes_.lock_to_change(held));
     if (!locked.is_regular()) co_return fail(locked.is_directory() ? EISDIR : ENODEV);
     const std::uint32_t bits = locked.dinode().flags;
     if ((bits & kDinodeImmutable) != 0) co_return fail(EPERM);
@@ -372,20 +387,25 @@ Task<Result<>> FileOperations::fallocate(BlockNo inode, int mode, std::uint64_t 
 }
 
 Task<Result<std::uint64_t>> FileOperations::seek(BlockNo inode, std::uint64_t offset, int whence) {
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
   if (whence != SEEK_DATA && whence != SEEK_HOLE) co_return fail(EINVAL);
-  CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::shared));
+  CO_TRY(LockedInode locked, co_await inodes_.lock(held, GlockMode::shared));
   if (!locked.is_regular()) co_return fail(EINVAL);
   co_return co_await fs_.data().seek(locked, offset, whence == SEEK_DATA);
 }
 
 Task<Result<std::size_t>> FileOperations::copy_range(BlockNo from, std::uint64_t from_offset, BlockNo to,
                                                      std::uint64_t to_offset, std::size_t length) {
+  CO_TRY(const InodeHold source, inodes_.hold(from));
+  CO_TRY(const InodeHold target, inodes_.hold(to));
   length = std::min(length, kCopyLimitBytes);
   AlignedBuffer buffer(std::min(length, kCopyStepBytes), false);
   std::size_t copied = 0;
-  while (copied < length) {
+  while (copied < length && (copied == 0 || !CancellationToken::is_abandoned())) {
+    const OptionalStep optional;
     const std::size_t step = std::min(buffer.size(), length - copied);
-    const auto done = co_await copy_step(from, from_offset + copied, to, to_offset + copied, buffer.span().first(step));
+    const auto done =
+        co_await copy_step(source, from_offset + copied, target, to_offset + copied, buffer.span().first(step));
     if (!done && copied == 0) co_return done;
     if (done.value_or(0) == 0) break;
     copied += *done;
@@ -406,8 +426,9 @@ Task<Result<FileOperations::Extent>> FileOperations::extent_at(const LockedInode
 }
 
 /// Copies at most one extent of the source. Returns 0 at its EOF.
-Task<Result<std::size_t>> FileOperations::copy_step(BlockNo from, std::uint64_t from_offset, BlockNo to,
-                                                    std::uint64_t to_offset, std::span<std::byte> buffer) {
+Task<Result<std::size_t>> FileOperations::copy_step(const InodeHold& from, std::uint64_t from_offset,
+                                                    const InodeHold& to, std::uint64_t to_offset,
+                                                    std::span<std::byte> buffer) {
   CO_TRY(LockedInode source, co_await inodes_.lock(from, GlockMode::shared));
   if (!source.is_regular()) co_return fail(EINVAL);
   CO_TRY(Extent extent, co_await extent_at(source, from_offset, buffer.size()));
@@ -421,14 +442,14 @@ Task<Result<std::size_t>> FileOperations::copy_step(BlockNo from, std::uint64_t 
       extent.bytes = std::min(extent.bytes, block_size - within);
   }
   if (extent.bytes == 0) co_return 0;
-  CO_TRY(const std::size_t got, co_await read(from, from_offset, buffer.first(extent.bytes)));
+  CO_TRY(const std::size_t got, co_await read(from.address(), from_offset, buffer.first(extent.bytes)));
   if (got == 0) co_return 0;
-  co_return co_await write(to, to_offset, buffer.first(got), {});
+  co_return co_await write(to.address(), to_offset, buffer.first(got), {});
 }
 
 /// Has the effect of writing up to `most` zeros, as far as the range is a hole or past EOF. Returns the number of bytes
 /// covered. Allocated blocks stay allocated, so a result of 0 means that the caller must write the zeros.
-Task<Result<std::size_t>> FileOperations::keep_hole(BlockNo inode, std::uint64_t offset, std::size_t most) {
+Task<Result<std::size_t>> FileOperations::keep_hole(const InodeHold& inode, std::uint64_t offset, std::size_t most) {
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
   CO_TRY(const LockedInode locked, co_await inodes_.lock_to_change(inode));
   // Leave these files to write(), which rejects forbidden changes and makes a change to a stamped file durable.

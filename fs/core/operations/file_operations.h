@@ -67,7 +67,7 @@ class FileOperations {
   /// `write_back`: the write comes from the page cache, and changes neither timestamps nor set-ID bits.
   /// `kill_set_ids`: FUSE_WRITE_KILL_SUIDGID.
   /// `from_pages`: the data was stored to pages earlier, so it is accepted even if the file has since become immutable.
-  /// Such a write never extends the file: data past EOF is dropped.
+  /// Such a write drops no privileges, and never extends the file: data past EOF is dropped.
   struct WriteHow {
     int flags = 0;
     bool from_pages = false;
@@ -92,11 +92,11 @@ class FileOperations {
                                        std::size_t length);
 
  private:
-  Task<Result<LockedInode>> lock_to_read_data(BlockNo inode);
-  Task<Result<>> lock_and_stamp(BlockNo inode);
+  Task<Result<LockedInode>> lock_to_read_data(const InodeHold& inode);
+  Task<Result<>> lock_and_stamp(const InodeHold& inode);
   struct Write;
-  Task<Result<std::optional<std::size_t>>> write_concurrently(BlockNo inode, Write& write);
-  Task<Result<std::size_t>> write_alone(BlockNo inode, Write& write);
+  Task<Result<std::optional<std::size_t>>> write_concurrently(const InodeHold& inode, Write& write);
+  Task<Result<std::size_t>> write_alone(const InodeHold& inode, Write& write);
   struct Growth;
   Task<Result<std::size_t>> lead_growth(const LockedInode& locked, Write& write);
   bool join_growth(BlockNo inode, Write& write);
@@ -106,9 +106,9 @@ class FileOperations {
     bool is_hole;
   };
   Task<Result<Extent>> extent_at(const LockedInode& inode, std::uint64_t offset, std::size_t most);
-  Task<Result<std::size_t>> copy_step(BlockNo from, std::uint64_t from_offset, BlockNo to, std::uint64_t to_offset,
-                                      std::span<std::byte> buffer);
-  Task<Result<std::size_t>> keep_hole(BlockNo inode, std::uint64_t offset, std::size_t most);
+  Task<Result<std::size_t>> copy_step(const InodeHold& from, std::uint64_t from_offset, const InodeHold& to,
+                                      std::uint64_t to_offset, std::span<std::byte> buffer);
+  Task<Result<std::size_t>> keep_hole(const InodeHold& inode, std::uint64_t offset, std::size_t most);
 
   Filesystem& fs_;
   KernelInodes& inodes_;

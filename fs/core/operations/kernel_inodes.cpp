@@ -21,7 +21,7 @@ Result<LockedInode> admit_change_of_names(LockedInode directory, bool removes) {
 Task<Result<Entry>> KernelInodes::enter(const LockedInode& inode) {
   // An inode without links or local references may have been freed, and its dinode would still look the same.
   const Inode& known = inode.inode();
-  if (inode.dinode().nlink == 0 && known.lookups == 0 && known.opens == 0) co_return fail(ESTALE);
+  if (inode.dinode().nlink == 0 && !known.is_referenced()) co_return fail(ESTALE);
   CO_TRY_VOID(co_await fs_.inodes().pin(inode.reference()));
   co_return entered(inode);
 }
@@ -41,15 +41,22 @@ Task<Result<LockedInode>> KernelInodes::lock(InodeRef inode, GlockMode mode) {
   co_return locked;
 }
 
-Task<Result<LockedInode>> KernelInodes::lock(BlockNo inode, GlockMode mode) {
-  CO_TRY(InodeRef known, co_await find(inode));
+Task<Result<LockedInode>> KernelInodes::lock(const InodeHold& inode, GlockMode mode) {
+  CO_TRY(InodeRef known, co_await verify(inode));
   co_return co_await lock(std::move(known), mode);
 }
 
-Task<Result<InodeRef>> KernelInodes::find(BlockNo inode) {
-  InodeRef known = fs_.inodes().find(inode);
-  if (known == nullptr) co_return fail(ESTALE);
-  if (known->lookups != 0 && !fs_.inodes().is_certain(*known)) co_return co_await find_again(std::move(known));
+Result<InodeHold> KernelInodes::hold(BlockNo inode) {
+  // The root is never freed, and the kernel counts no reference to it.
+  InodeRef root = inode == fs_.root() ? fs_.inodes().find(inode) : nullptr;
+  if (root != nullptr) return InodeHold(std::move(root));
+  return fs_.inodes().hold(inode);
+}
+
+Task<Result<InodeRef>> KernelInodes::verify(const InodeHold& inode) {
+  if (inode.is_replaced()) co_return fail(ESTALE);
+  const InodeRef& known = inode.reference();
+  if (inode.address() != fs_.root() && !fs_.inodes().is_certain(*known)) co_return co_await find_again(known);
   co_return known;
 }
 
@@ -67,7 +74,7 @@ Task<Result<LockedInode>> KernelInodes::lock_if_there(BlockNo inode, std::option
   const auto is_other = [&](std::uint64_t number) { return formal_number && *formal_number != number; };
   if (InodeRef known = fs_.inodes().find(inode); known != nullptr && known->lookups != 0) {
     if (is_other(known->formal_number())) co_return fail(ESTALE);
-    co_return co_await lock(inode, GlockMode::shared);
+    co_return co_await lock(InodeHold(std::move(known)), GlockMode::shared);
   }
   CO_TRY(Filesystem::FoundDinode found, co_await fs_.find_dinode(inode, ondisk::BlockState::dinode));
   const std::uint64_t number = found.dinode().num.formal_ino;
@@ -76,12 +83,12 @@ Task<Result<LockedInode>> KernelInodes::lock_if_there(BlockNo inode, std::option
   co_return co_await fs_.inodes().read(std::move(there), std::move(found.holder));
 }
 
-Task<Result<LockedInode>> KernelInodes::lock_to_change(BlockNo inode) {
+Task<Result<LockedInode>> KernelInodes::lock_to_change(const InodeHold& inode) {
   CO_TRY_VOID(fs_.volume().check_writable());
   co_return co_await lock(inode, GlockMode::exclusive);
 }
 
-Task<Result<LockedInode>> KernelInodes::lock_to_change_names(BlockNo directory, bool removes) {
+Task<Result<LockedInode>> KernelInodes::lock_to_change_names(const InodeHold& directory, bool removes) {
   CO_TRY(LockedInode locked, co_await lock_to_change(directory));
   co_return admit_change_of_names(std::move(locked), removes);
 }

@@ -18,16 +18,20 @@ class KernelInodes {
  public:
   explicit KernelInodes(Filesystem& filesystem) : fs_(filesystem) {}
 
-  /// Fails with ESTALE for an unknown node ID, or for an inode of an earlier incarnation that no longer exists.
-  Task<Result<InodeRef>> find(BlockNo inode);
-  /// Like find(), and locks the inode. An exclusive lock also completes an interrupted truncate.
-  Task<Result<LockedInode>> lock(BlockNo inode, GlockMode mode);
+  /// An operation calls this before its first wait, for each inode that it is given by number. Fails with ESTALE for an
+  /// unknown node ID.
+  Result<InodeHold> hold(BlockNo inode);
+  /// Fails with ESTALE for an inode of an earlier incarnation that no longer exists.
+  Task<Result<InodeRef>> verify(const InodeHold& inode);
+  /// Like verify(), and locks the inode. An exclusive lock also completes an interrupted truncate.
+  Task<Result<LockedInode>> lock(const InodeHold& inode, GlockMode mode);
+  /// Locks an inode that an entry of a locked directory names, or that the caller has verified and holds.
   Task<Result<LockedInode>> lock(InodeRef inode, GlockMode mode);
   /// Locks the inode for a change. Fails with EROFS, or with EIO after a withdraw.
-  Task<Result<LockedInode>> lock_to_change(BlockNo inode);
+  Task<Result<LockedInode>> lock_to_change(const InodeHold& inode);
   /// Locks a directory to change an entry. Fails with EPERM if its flags forbid that, and with ENOENT if it was
   /// removed.
-  Task<Result<LockedInode>> lock_to_change_names(BlockNo directory, bool removes);
+  Task<Result<LockedInode>> lock_to_change_names(const InodeHold& directory, bool removes);
   /// The same for a caller that has the directory's glock.
   Task<Result<LockedInode>> read_to_change_names(InodeRef directory, GlockHolder holder, bool removes);
   /// Locks an inode shared, from a reference that does not pin it. Fails with ESTALE if it was freed or its block was

@@ -151,8 +151,9 @@ Task<Result<InodeTable::NewPlace>> NameOperations::find_place(AllotmentRequest r
 }
 
 Task<Result<Entry>> NameOperations::make(BlockNo directory, std::string name, NewNode node, Caller caller, bool named) {
+  CO_TRY(const InodeHold held, inodes_.hold(directory));
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
-  CO_TRY(LockedInode parent, co_await inodes_.lock_to_change_names(directory, false));
+  CO_TRY(LockedInode parent, co_await inodes_.lock_to_change_names(held, false));
   Directories::Insertion insertion;
   if (named) {
     CO_TRY(insertion, co_await fs_.directories().prepare_insert(parent, name));
@@ -223,22 +224,25 @@ Task<Result<InodeRef>> NameOperations::create_system_inode(const LockedInode& pa
 }
 
 Task<Result<Entry>> NameOperations::link(BlockNo target, BlockNo directory, std::string name) {
+  CO_TRY(const InodeHold held_target, inodes_.hold(target));
+  CO_TRY(const InodeHold held_directory, inodes_.hold(directory));
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
-  Result<Entry> linked = co_await add_link(target, directory, name);
+  Result<Entry> linked = co_await add_link(held_target, held_directory, name);
   if (linked || linked.error().code() != EXDEV) co_return linked;
   // Both inodes may be in a tree that is just becoming a project.
   CO_TRY(const GlockHolder still, co_await fs_.rename_glock().acquire(GlockMode::exclusive));
   for (;;) {
-    linked = co_await add_link(target, directory, name);
+    linked = co_await add_link(held_target, held_directory, name);
     if (linked || linked.error().code() != EXDEV) co_return linked;
     CO_TRY(const bool changed, co_await fs_.projects().complete_interrupted());
     if (!changed) co_return linked;
   }
 }
 
-Task<Result<Entry>> NameOperations::add_link(BlockNo target, BlockNo directory, const std::string& name) {
+Task<Result<Entry>> NameOperations::add_link(const InodeHold& target, const InodeHold& directory,
+                                             const std::string& name) {
   CO_TRY(LockedInode parent, co_await inodes_.lock_to_change_names(directory, false));
-  if (target == directory) co_return fail(EPERM);
+  if (target.address() == directory.address()) co_return fail(EPERM);
   CO_TRY(LockedInode inode, co_await inodes_.lock(target, GlockMode::exclusive));
   if (inode.is_directory()) co_return fail(EPERM);
   if (is_protected(inode)) co_return fail(EPERM);
@@ -274,7 +278,7 @@ Task<Result<Entry>> NameOperations::add_link(BlockNo target, BlockNo directory, 
   dinode.nlink = dinode.nlink + 1;
   set_ctime(dinode, fs_.volume().clock.wall());
   inode.inode().unlinked = false;
-  inode.note_named(directory, name);
+  inode.note_named(directory.address(), name);
   co_return inodes_.entered(inode);
 }
 

@@ -25,8 +25,9 @@ void note_survivor(const LockedInode& inode, NameOperations::Survivor* survivor)
 }  // namespace
 
 Task<Result<Entry>> NameOperations::lookup(BlockNo directory, std::string name) {
+  CO_TRY(const InodeHold held, inodes_.hold(directory));
   if (name.size() > ondisk::kNameMaxBytes) co_return fail(ENAMETOOLONG);
-  CO_TRY(LockedInode locked, co_await inodes_.lock(directory, GlockMode::shared));
+  CO_TRY(LockedInode locked, co_await inodes_.lock(held, GlockMode::shared));
   if (!locked.is_directory()) co_return fail(ENOTDIR);
   CO_TRY(DirectoryEntry found, co_await fs_.directories().lookup(locked, name));
   if (found.address == locked.address()) co_return co_await inodes_.enter(locked);
@@ -50,7 +51,8 @@ Task<Result<Entry>> NameOperations::lookup_handle(BlockNo address, std::optional
 }
 
 Task<Result<Entry>> NameOperations::lookup_parent(BlockNo directory) {
-  CO_TRY(LockedInode locked, co_await inodes_.lock(directory, GlockMode::shared));
+  CO_TRY(const InodeHold held, inodes_.hold(directory));
+  CO_TRY(LockedInode locked, co_await inodes_.lock(held, GlockMode::shared));
   if (!locked.is_directory()) co_return fail(ENOTDIR);
   CO_TRY(DirectoryEntry found, co_await fs_.directories().lookup(locked, ".."));
   if (found.address == locked.address()) co_return co_await inodes_.enter(locked);
@@ -61,7 +63,8 @@ Task<Result<Entry>> NameOperations::lookup_parent(BlockNo directory) {
 }
 
 Task<Result<std::string>> NameOperations::read_link(BlockNo inode) {
-  CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::shared));
+  CO_TRY(const InodeHold held, inodes_.hold(inode));
+  CO_TRY(LockedInode locked, co_await inodes_.lock(held, GlockMode::shared));
   if (!locked.is_symlink()) co_return fail(EINVAL);
   if (target_is_attribute(locked.dinode())) co_return co_await read_long_target(locked);
   const std::uint64_t length = locked.size_bytes();
@@ -85,7 +88,8 @@ Task<Result<std::string>> NameOperations::read_long_target(const LockedInode& in
 }
 
 Task<Result<>> NameOperations::list(BlockNo directory, DirectoryCookie cookie, Directories::Sink sink) {
-  CO_TRY(LockedInode locked, co_await inodes_.lock(directory, GlockMode::shared));
+  CO_TRY(const InodeHold held, inodes_.hold(directory));
+  CO_TRY(LockedInode locked, co_await inodes_.lock(held, GlockMode::shared));
   if (!locked.is_directory()) co_return fail(ENOTDIR);
   if (cookie == 0) co_await fs_.ahead().listed(locked);
   co_return co_await fs_.directories().list(locked, cookie, sink);
@@ -104,7 +108,8 @@ struct ListedName {
 }  // namespace
 
 Task<Result<>> NameOperations::list_plus(BlockNo directory, DirectoryCookie cookie, EntrySink sink) {
-  CO_TRY(LockedInode locked, co_await inodes_.lock(directory, GlockMode::shared));
+  CO_TRY(const InodeHold held, inodes_.hold(directory));
+  CO_TRY(LockedInode locked, co_await inodes_.lock(held, GlockMode::shared));
   if (!locked.is_directory()) co_return fail(ENOTDIR);
   // The kernel starts every listing with READDIRPLUS, and continues with it only if the attributes are used.
   const std::size_t entries_ahead = cookie == 0 ? kEntriesPerStep : LookupAhead::kMostEntries;
@@ -154,11 +159,12 @@ Task<Result<>> NameOperations::remove_directory(BlockNo directory, std::string n
 }
 
 Task<Result<>> NameOperations::remove(BlockNo directory, std::string name, bool is_directory, Survivor* survivor) {
+  CO_TRY(const InodeHold held, inodes_.hold(directory));
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
   InodeRef removed;
   {
     if (name == "." || name == "..") co_return fail(name == "." ? EINVAL : ENOTEMPTY);
-    CO_TRY(LockedInode parent, co_await inodes_.lock_to_change_names(directory, true));
+    CO_TRY(LockedInode parent, co_await inodes_.lock_to_change_names(held, true));
     CO_TRY(Directories::Location location, co_await fs_.directories().locate(parent, name));
     if (location.entry.address == parent.address()) {
       co_return fail_corrupt("inode {}: its entry \"{}\" points to the directory itself", directory.value, name);
@@ -190,12 +196,16 @@ Task<Result<>> NameOperations::remove(BlockNo directory, std::string name, bool 
 Task<Result<>> NameOperations::rename(BlockNo old_directory, std::string old_name, BlockNo new_directory,
                                       std::string new_name, RenameMode mode, std::optional<Whiteout> whiteout,
                                       Survivor* survivor) {
-  Rename::Names names{old_directory, std::move(old_name), new_directory, std::move(new_name), mode};
+  CO_TRY(const InodeHold from, inodes_.hold(old_directory));
+  CO_TRY(const InodeHold to, inodes_.hold(new_directory));
+  Rename::Names names{from, std::move(old_name), to, std::move(new_name), mode};
   if (!whiteout) co_return co_await rename(std::move(names), nullptr, survivor);
   // Create it unlinked first. If it is never linked, the last reference frees it.
   NewNode device;
   device.mode = S_IFCHR;
+  std::optional<InvisibleChange> invisible(std::in_place);
   CO_TRY(const Entry made, co_await make(old_directory, {}, std::move(device), whiteout->owner, false));
+  invisible.reset();
   const BlockNo address = made.attributes.inode;
   const Result<> done = co_await rename(std::move(names), fs_.inodes().find(address), survivor);
   inodes_.forget(address, 1);
@@ -208,7 +218,7 @@ Task<Result<>> NameOperations::rename(Rename::Names names, InodeRef whiteout, Su
   {
     GlockHolder still;
     for (;;) {
-      const bool is_unordered = names.old_directory != names.new_directory && !still.held();
+      const bool is_unordered = names.old_directory.address() != names.new_directory.address() && !still.held();
       Result<InodeRef> done = fail(EXDEV);
       {
         Rename rename(fs_, inodes_, names, whiteout);

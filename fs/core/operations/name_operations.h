@@ -82,7 +82,7 @@ class NameOperations {
   Task<Result<LockedInode>> lay_out(Transaction& transaction, Allotment& allotment, InodeTable::NewPlace new_place,
                                     const LockedInode& directory, const NewNode& node, const NewInode& traits,
                                     bool named);
-  Task<Result<Entry>> add_link(BlockNo target, BlockNo directory, const std::string& name);
+  Task<Result<Entry>> add_link(const InodeHold& target, const InodeHold& directory, const std::string& name);
   Task<Result<>> remove(BlockNo directory, std::string name, bool is_directory, Survivor* survivor);
   Task<Result<>> rename(Rename::Names names, InodeRef whiteout, Survivor* survivor);
   Task<Result<std::string>> read_long_target(const LockedInode& inode);

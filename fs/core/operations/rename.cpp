@@ -56,8 +56,8 @@ Task<Result<bool>> Rename::lock_in_any_order() {
   constexpr int kMostRounds = 16;
   constexpr int kMostRemoteRounds = 2;
   CO_TRY_VOID(fs_.volume().check_writable());
-  CO_TRY(const InodeRef from, co_await inodes_.find(names_.old_directory));
-  CO_TRY(const InodeRef to, co_await inodes_.find(names_.new_directory));
+  CO_TRY(const InodeRef from, co_await inodes_.verify(names_.old_directory));
+  CO_TRY(const InodeRef to, co_await inodes_.verify(names_.new_directory));
   std::array<Glock*, 2> glocks{&from->glock(), &to->glock()};
   for (int round = 0, remote = 0; round < kMostRounds && remote < kMostRemoteRounds; ++round) {
     const std::size_t first = round % 2;
@@ -93,10 +93,10 @@ Task<Result<bool>> Rename::lock_for_files() {
 }
 
 Task<Result<>> Rename::lock_directories() {
-  const BlockNo old_directory = names_.old_directory;
-  const BlockNo new_directory = names_.new_directory;
+  const BlockNo old_directory = names_.old_directory.address();
+  const BlockNo new_directory = names_.new_directory.address();
   if (old_directory == new_directory) {
-    CO_TRY(old_directory_, co_await inodes_.lock_to_change_names(old_directory, true));
+    CO_TRY(old_directory_, co_await inodes_.lock_to_change_names(names_.old_directory, true));
     co_return Result<>{};
   }
   CO_TRY(std::vector<BlockNo> above_new, co_await path_above(new_directory));
@@ -107,11 +107,11 @@ Task<Result<>> Rename::lock_directories() {
   above_source_ = std::move(above_old);
   above_target_ = std::move(above_new);
   if (new_first) {
-    CO_TRY(new_directory_, co_await inodes_.lock_to_change_names(new_directory, false));
+    CO_TRY(new_directory_, co_await inodes_.lock_to_change_names(names_.new_directory, false));
   }
-  CO_TRY(old_directory_, co_await inodes_.lock_to_change_names(old_directory, true));
+  CO_TRY(old_directory_, co_await inodes_.lock_to_change_names(names_.old_directory, true));
   if (!new_first) {
-    CO_TRY(new_directory_, co_await inodes_.lock_to_change_names(new_directory, false));
+    CO_TRY(new_directory_, co_await inodes_.lock_to_change_names(names_.new_directory, false));
   }
   co_return Result<>{};
 }

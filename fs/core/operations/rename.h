@@ -23,9 +23,9 @@ enum class RenameMode { replace, no_replace, exchange };
 class Rename {
  public:
   struct Names {
-    BlockNo old_directory;
+    const InodeHold& old_directory;
     std::string old_name;
-    BlockNo new_directory;
+    const InodeHold& new_directory;
     std::string new_name;
     RenameMode mode;
   };

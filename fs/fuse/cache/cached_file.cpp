@@ -65,9 +65,7 @@ bool CachedFile::allow_parallel_writes(std::uint32_t flags) {
   if (handles_.parallel) return true;
   const KernelControl& control = context_.control;
   if (!context_.has_parallel_writes || !control.reaches_mount() || !control.counts_pages()) return false;
-  // A killed thread's buffered write may outlast its handle.
-  const bool uses_pages = handles_.buffered_reading != 0 || handles_.buffered_writing != 0 ||
-                          (lock_.holder() != nullptr && lock_.holder()->offset);
+  const bool uses_pages = handles_.buffered_reading != 0 || handles_.buffered_writing != 0;
   if (uses_pages || !cached_opens_.expired()) return false;
   handles_.parallel = true;
   // The server's own cached handle would keep the writes serial (fuse_dio_wr_exclusive_lock()).
@@ -90,6 +88,10 @@ bool CachedFile::can_dirty(std::uint32_t flags, bool direct) const {
 
 Task<void> CachedFile::keep_alive(std::shared_ptr<CachedFile> file, Task<void> task) {
   {
+    // Work on an inode that the kernel has forgotten, or of a lost incarnation, can only reach the kernel.
+    const CacheContext& context = file->context_;
+    Result<InodeHold> held = fail(ESTALE);
+    if (!context.cut_off && context.filesystem != nullptr) held = context.filesystem->inodes().hold(file->inode_);
     Task<void> work = std::move(task);  // its frame must go before the file
     co_await work;
   }
@@ -278,7 +280,8 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
     }
     CO_TRY(const std::size_t length, co_await context_.filesystem->operations().files.read(inode_, offset, buffer));
     const bool too_weak = data.held() && must_exclude_readers() && data.glock().node_mode() != GlockMode::exclusive;
-    if (too_weak || !pages_.may_fill(fill) || remote_lowerings_.delay(&fill)) continue;
+    if (too_weak || CancellationToken::is_cancelled() || !pages_.may_fill(fill) || remote_lowerings_.delay(&fill))
+      continue;
     // The kernel pads a short reply with zeros, and may discard the EOF that it implies (fuse_read_update_size()).
     if (length < buffer.size() && size_.size_before_lowering() > offset + length) co_return refuse_padding(fill);
     const bool invents_zeros = context_.shared && length < buffer.size() && known_->size.high() > offset + length;
@@ -313,7 +316,22 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
   co_return fail(EINTR);
 }
 
-Task<bool> CachedFile::ask_for_writer() {
+namespace {
+Task<void> complete(Task<NodeSet> call, std::shared_ptr<Completion<NodeSet>> answer) {
+  answer->set(co_await call);
+}
+}  // namespace
+
+Task<Result<NodeSet>> CachedFile::ask_peers(Task<NodeSet> call) {
+  const WaitScope waiting(WaitKind::locks);
+  const auto answer = std::make_shared<Completion<NodeSet>>(context_.executor);
+  spawn(complete(std::move(call), answer));
+  co_await answer->wait_until_set_or_called_off();
+  if (!answer->is_set()) co_return fail(EINTR);
+  co_return co_await answer->wait();
+}
+
+Task<Result<bool>> CachedFile::ask_for_writer() {
   Peers* peers = context_.peers();
   if (peers == nullptr) co_return false;
   // A writer would have the data glock exclusively, and its OPEN would have taken the inode glock.
@@ -321,10 +339,14 @@ Task<bool> CachedFile::ask_for_writer() {
   if (data_glock()->node_mode() != GlockMode::unlocked || mode.peers().has_no_writer) co_return false;
   const FileNotice notice{.kind = FileNotice::Kind::write_back, .inode = inode_.value};
   // Only the exclusive holder acknowledges with true, so its word is enough.
-  if (last_writer_ != 0) last_writer_ = co_await peers->notify(last_writer_, notice);
+  if (last_writer_ != 0) {
+    CO_TRY(last_writer_, co_await ask_peers(peers->notify(last_writer_, notice)));
+  }
   if (last_writer_ != 0) co_return true;
-  const NodeSet holders = co_await peers->holders({GlockType::data, inode_.value}, GlockMode::shared);
-  if (holders != 0) last_writer_ = co_await peers->notify(holders, notice);
+  CO_TRY(const NodeSet holders, co_await ask_peers(peers->holders({GlockType::data, inode_.value}, GlockMode::shared)));
+  if (holders != 0) {
+    CO_TRY(last_writer_, co_await ask_peers(peers->notify(holders, notice)));
+  }
   if (mode.is(GlockMode::shared) || mode.is(GlockMode::exclusive)) mode.peers().has_no_writer = last_writer_ == 0;
   co_return last_writer_ != 0;
 }
@@ -361,6 +383,18 @@ Task<Result<>> CachedFile::write_back_own_stores() {
   co_return written;
 }
 
+Task<Result<>> CachedFile::write_back_all_stores() {
+  if (context_.shared && known_->size.high() != 0) CO_TRY_VOID(co_await collect_stores());
+  if (handles_.dirtying == 0 || known_->cached_end == 0) co_return Result<>{};
+  // The kernel's wait for a frozen write-back could not be cancelled.
+  if (Volume& volume = context_.filesystem->volume(); !volume.try_change()) CO_TRY_VOID(co_await volume.change());
+  if (!context_.shared)
+    co_await pages_.evict(ByteRange{}, InodeLock::Pin());
+  else if (!co_await write_back_own_stores())
+    co_await drop_pages();
+  co_return Result<>{};
+}
+
 Task<Result<>> CachedFile::collect_stores() {
   const WaitScope waiting(WaitKind::locks);
   if (!context_.shared) co_return Result<>{};
@@ -370,7 +404,8 @@ Task<Result<>> CachedFile::collect_stores() {
   };
   // GCC 15.3 crashes if these are one condition.
   if (glock->try_acquire(mode())) co_return Result<>{};
-  if (co_await ask_for_writer()) co_return Result<>{};
+  CO_TRY(const bool has_writer, co_await ask_for_writer());
+  if (has_writer) co_return Result<>{};
   CO_TRY_VOID(co_await glock->acquire(mode()));
   co_return Result<>{};
 }
@@ -382,10 +417,10 @@ Task<Result<GlockHolder>> CachedFile::own_data() {
   co_return co_await glock->acquire(GlockMode::deferred);
 }
 
-Task<NodeSet> CachedFile::possible_audience() {
+Task<Result<NodeSet>> CachedFile::possible_audience() {
   Peers* peers = context_.peers();
   if (peers == nullptr || inode_glock()->peer_handles().audience == NodeSet{0}) co_return 0;
-  co_return co_await peers->holders({GlockType::iopen, inode_.value}, GlockMode::exclusive);
+  co_return co_await ask_peers(peers->holders({GlockType::iopen, inode_.value}, GlockMode::exclusive));
 }
 
 Task<void> CachedFile::announce(FileNotice::Kind kind, std::uint64_t size, NodeSet prepared) {

@@ -67,11 +67,13 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   /// Before a read that bypasses the page cache: what was stored through mappings on any node is in the file.
   Task<Result<>> collect_stores();
   /// Whether another node has the file open for writing. That node writes its dirty pages back.
-  Task<bool> ask_for_writer();
+  Task<Result<bool>> ask_for_writer();
   /// The other side of ask_for_writer().
   Task<bool> write_back_for_reader();
   /// What this node's mappings have dirtied is in the file.
   Task<Result<>> write_back_own_stores();
+  /// For a holder of the inode lock that is no truncate: what any node's mappings have dirtied is in the file.
+  Task<Result<>> write_back_all_stores();
 
   GlockRef data_glock() const { return context_.filesystem->glocks().get(GlockType::data, inode_.value); }
   /// The data glock, with the node's mode exclusive. Its local holders do not exclude each other.
@@ -83,7 +85,9 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   /// The same for a reader that has seen the present size, and cannot know whether its notice has arrived everywhere.
   Task<void> repeat_growth_notice();
   /// The other nodes that have the file open, or could open it without a LOOKUP.
-  Task<NodeSet> possible_audience();
+  Task<Result<NodeSet>> possible_audience();
+  /// Awaits a call of Peers. If the request is cancelled, this fails with EINTR and the call continues by itself.
+  Task<Result<NodeSet>> ask_peers(Task<NodeSet> call);
   /// How often the data glock has been demoted.
   std::uint32_t revocations() const { return revocations_; }
   std::uint32_t inode_demotions() const { return inode_demotions_; }
@@ -115,8 +119,15 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   void note_use() { flushes_ = 0; }
   bool must_release_mount() const;
   Task<void> release_mount_if_closing();
-  /// Runs background work that keeps this object alive.
+  /// Runs background work that keeps this object alive, and the inode from being freed.
   void spawn(Task<void> task) { context_.spawn(keep_alive(shared_from_this(), std::move(task))); }
+
+  /// What FileWrite::keep_growth() needs to know of the direct writes.
+  struct DirectWriters {
+    std::uint64_t grown_to = 0;                  ///< the size to which they have grown the file since the last truncate
+    std::optional<std::uint32_t> killed_thread;  ///< the last one that was killed in a write that failed
+  };
+  DirectWriters& direct_writers() { return direct_writers_; }
 
  private:
   static Task<void> keep_alive(std::shared_ptr<CachedFile> file, Task<void> task);
@@ -139,6 +150,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   HandleCounts handles_;
   InodeLock lock_;
   PageCache pages_;
+  DirectWriters direct_writers_;
   ReadaheadBrake brake_;
   SizeSync size_;
   RemoteLowerings remote_lowerings_{*this};

@@ -213,7 +213,8 @@ Task<Result<>> DentryLeases::confirm(BlockNo directory, std::uint32_t thread) {
 
 Task<Result<DentryLeases::Directory>> DentryLeases::find_changed(BlockNo directory) {
   Filesystem& filesystem = *context_.filesystem;
-  CO_TRY(const LockedInode locked, co_await filesystem.operations().inodes.lock(directory, GlockMode::shared));
+  CO_TRY(const InodeHold held, filesystem.operations().inodes.hold(directory));
+  CO_TRY(const LockedInode locked, co_await filesystem.operations().inodes.lock(held, GlockMode::shared));
   Directory changed = directories_[directory];
   if (!locked.is_directory() || locked.dinode().nlink == 0) co_return changed;
   for (auto entry = changed.names.begin(); entry != changed.names.end();) {

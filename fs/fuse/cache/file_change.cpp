@@ -50,7 +50,7 @@ Task<Result<std::uint64_t>> FileChange::begin_truncate(std::uint64_t size) {
     // Readers must not wait for the end of a freeze, so nothing stays prepared meanwhile.
     if (!volume.try_change()) CO_TRY_VOID(co_await volume.change());
     const Time still_pinned = executor.now() + Shrinks::kLongestPin / 2;
-    co_await prepare_others(size);
+    CO_TRY_VOID(co_await prepare_others(size));
     CO_TRY(data_, co_await file_->own_data());
     const bool relies_on_limit = prepared_ != 0 || (gate_.is_linked() && file_->handles().pending_writes != 0);
     if (volume.try_change() && (!relies_on_limit || executor.now() < still_pinned)) break;
@@ -72,20 +72,27 @@ Task<void> FileChange::undo_preparation() {
 
 /// Another node's pin may have to wait for a write there, and its lowering for a READ. Both need the data glock, so
 /// this node must be able to give it up until the reply.
-Task<void> FileChange::prepare_others(std::uint64_t size) {
+Task<Result<>> FileChange::prepare_others(std::uint64_t size) {
   const WaitScope waiting(WaitKind::locks);
-  const NodeSet nodes = co_await file_->possible_audience();
+  CO_TRY(const NodeSet nodes, co_await file_->possible_audience());
   const bool has_writes = file_->handles().pending_writes != 0 && file_->context().shared;
-  if ((nodes == 0 && !has_writes) || !file_->context().control.reaches_mount()) co_return;
+  if ((nodes == 0 && !has_writes) || !file_->context().control.reaches_mount()) co_return Result<>{};
   if (holder_) {
     file_->pages().add_gate(gate_);
-    if (!co_await file_->pages().empty_during_truncate(gate_, pin_self())) co_return file_->pages().remove(gate_);
+    if (!co_await file_->pages().empty_during_truncate(gate_, pin_self())) {
+      file_->pages().remove(gate_);
+      co_return Result<>{};
+    }
     file_->lock().let_yield(*holder_);
     co_await file_->pages().drain_writes(file_->context().executor.now() + Shrinks::kLongestPin);
   }
-  if (nodes == 0) co_return;
-  prepared_ = co_await file_->context().peers()->notify(
-      nodes, {.kind = FileNotice::Kind::truncated, .inode = file_->inode().value, .size = size, .in_advance = true});
+  if (nodes == 0) co_return Result<>{};
+  const FileNotice notice{
+      .kind = FileNotice::Kind::truncated, .inode = file_->inode().value, .size = size, .in_advance = true};
+  // If the request is cancelled meanwhile, any of them may come to wait for the second notice.
+  prepared_ = nodes;
+  CO_TRY(prepared_, co_await file_->ask_peers(file_->context().peers()->notify(nodes, notice)));
+  co_return Result<>{};
 }
 
 void FileChange::resized(std::uint64_t before, std::uint64_t after) {
@@ -106,6 +113,11 @@ void FileChange::resized(std::uint64_t before, std::uint64_t after) {
 
 Task<void> FileChange::publish() {
   const WaitScope waiting(WaitKind::locks);
+  if (prepared_ != 0 && CancellationToken::is_cancelled()) {
+    // Nothing has changed, so nothing depends on the acknowledgements.
+    const FileNotice notice{.kind = FileNotice::Kind::truncated, .inode = file_->inode().value};
+    static_cast<void>(co_await file_->ask_peers(file_->context().peers()->notify(std::exchange(prepared_, 0), notice)));
+  }
   if (const std::optional<std::uint64_t> size = std::exchange(new_size_, std::nullopt); size || prepared_ != 0) {
     data_.release();
     // The other nodes may need the data glock before they can acknowledge.
@@ -117,8 +129,9 @@ Task<void> FileChange::publish() {
   }
   if (!holder_ || !std::exchange(grown_elsewhere_, false)) co_return;
   data_.release();
-  // It fails only if the node has lost its locks, and then the reply fails too.
-  static_cast<void>(co_await file_->size().settle(SizeSync::Goal::at_least, pin_self()));
+  // It fails if the request is cancelled, or the node has lost its locks. The reply then fails too.
+  const Result<> settled = co_await file_->size().settle(SizeSync::Goal::at_least, pin_self());
+  if (!settled && CancellationToken::is_cancelled()) file_->size().settle_in_background();
 }
 
 Task<void> FileChange::finish(std::uint64_t end, bool guarded, bool truncates_pages) {
@@ -253,7 +266,7 @@ Task<Result<>> FileWrite::begin_direct() {
 
 bool FileWrite::may_reply_early() const {
   const bool within_size = !file().context().shared || what_.offset + what_.bytes <= file().known().size.low();
-  return !holds_lock() && within_size;
+  return !holds_lock() && within_size && file().direct_writers().killed_thread != what_.thread;
 }
 
 bool FileWrite::keeps_offset(std::uint64_t size) {
@@ -276,8 +289,29 @@ void FileWrite::written(std::uint64_t offset, std::size_t bytes, std::uint64_t s
     file().size().note_stale_eof(size_before);
   }
   resized(size_before, size);
+  if (size != size_before && !what_.buffered) file().direct_writers().grown_to = size;
   if (*placed_at_ > what_.offset) note_grown_elsewhere();
   if (what_.buffered && holds_lock()) file().lock().set_continuation(what_.offset + what_.bytes);
+}
+
+/// If one part of a direct write fails, the kernel leaves i_size alone and truncates what the other parts have added
+/// (fuse_direct_IO()). For a killed thread it takes that request back (request_wait_answer()), and the next append
+/// would land inside the file. So i_size is raised here, while the call still holds the inode lock. Its parts end in
+/// any order.
+Task<void> FileWrite::keep_growth(bool has_failed) {
+  CachedFile::DirectWriters& writers = file().direct_writers();
+  if (has_failed && CancellationToken::is_abandoned()) writers.killed_thread = what_.thread;
+  if (writers.killed_thread != what_.thread || writers.grown_to == 0) co_return;
+  if (!file().context().shared) {
+    co_await file().context().control.raise_size(file().node(), writers.grown_to);
+    co_return;
+  }
+  const KernelSize& kernel = file().known().size;
+  if (!holds_lock()) co_return;
+  if (has_failed && (kernel.low() == kernel.expected() || co_await file().size().look() >= kernel.expected()))
+    co_return;
+  CancellationToken::begin_to_change();
+  note_grown_elsewhere();
 }
 
 Task<void> FileWrite::finish_write(std::size_t replied) {
@@ -289,6 +323,7 @@ Task<void> FileWrite::finish_write(std::size_t replied) {
   pages.remove(part_);
   // The reply may wait for an eviction, the eviction for a READ, and that READ for the data glock.
   release_data();
+  if (!what_.buffered) co_await keep_growth(replied < what_.bytes);
   const bool misplaced = placed_at_.value_or(what_.offset) != what_.offset;
   if (holds_lock() && (misplaced || (what_.buffered && (replied < what_.bytes || span_.refilled)))) {
     const std::uint64_t first = std::min(what_.offset, placed_at_.value_or(what_.offset));

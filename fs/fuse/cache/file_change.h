@@ -49,7 +49,7 @@ class FileChange {
   bool holds_lock() const { return holder_ != nullptr; }
 
  private:
-  Task<void> prepare_others(std::uint64_t size);
+  Task<Result<>> prepare_others(std::uint64_t size);
   Task<void> undo_preparation();
 
   std::shared_ptr<CachedFile> file_;
@@ -69,6 +69,7 @@ class FileWrite final : public FileChange, public FileOperations::Writer {
  public:
   struct What {
     std::uint64_t unique = 0;
+    std::uint32_t thread = 0;
     std::uint64_t offset = 0;
     std::uint32_t bytes = 0;
     bool buffered = false;  ///< the kernel has copied the bytes into its pages
@@ -92,6 +93,7 @@ class FileWrite final : public FileChange, public FileOperations::Writer {
  private:
   InodeLock::Holder as_holder(bool within_size) const;
   Task<Result<>> begin_direct();
+  Task<void> keep_growth(bool has_failed);
 
   const What what_;
   PageCache::Span span_;  ///< a buffered write, or the gate of a direct one

@@ -37,16 +37,6 @@ void InodeLock::leave(const Holder& holder) {
   if (holder_) sharers_.pop_back();
 }
 
-bool InodeLock::release_caller(std::uint64_t unique) {
-  const auto sharer = std::ranges::find(sharers_, unique, &Holder::unique);
-  const std::shared_ptr<Holder> holder = sharer != sharers_.end() ? *sharer : holder_;
-  if (!holder || holder->unique != unique) return true;
-  if (holder->pins != 0) return false;
-  leave(*holder);
-  changed_.notify_all();
-  return true;
-}
-
 void InodeLock::let_yield(Holder& holder) {
   holder.yields = true;
   changed_.notify_all();

@@ -75,8 +75,6 @@ class InodeLock {
   /// The request may be replied to when this returns, after leave().
   Task<void> wait_until_unpinned(const Holder& holder);
   void leave(const Holder& holder);
-  /// The thread of this request is being killed. Returns false if it must not get its reply yet.
-  bool release_caller(std::uint64_t unique);
   /// Sets Holder::yields.
   void let_yield(Holder& holder);
   const Holder* holder() const { return holder_.get(); }

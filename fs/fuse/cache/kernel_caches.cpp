@@ -254,28 +254,6 @@ bool KernelCaches::evict_idle(BlockNo inode) {
   return now < *evicted_all_at_ + kSweepTakes;
 }
 
-bool KernelCaches::release_caller(std::uint64_t unique) {
-  // Truncate by path, chmod and link hold the lock of a file that is not open.
-  for (const auto& [inode, known] : known_) {
-    const std::shared_ptr<CachedFile> file = known->file.lock();
-    if (!file) continue;
-    if (!file->lock().release_caller(unique)) return false;
-    file->pages().release_caller(unique);
-  }
-  return true;
-}
-
-void KernelCaches::repair(BlockNo inode) {
-  if (listings_.contains(inode)) return context_.spawn(listings_.invalidate(inode));
-  if (!is_known(inode)) return;
-  const std::shared_ptr<CachedFile> changed = file(inode);
-  changed->known().drops_all_pages = false;
-  changed->spawn(changed->drop_pages());
-  if (!context_.shared || !S_ISREG(changed->known().permissions.mode)) return;
-  changed->known().size.lose_track(0);
-  if (changed->handles().all != 0) changed->size().settle_in_background();
-}
-
 bool KernelCaches::needs_preparing(const Attributes& attributes) const {
   if (links_.is_correcting(attributes.inode)) return true;
   const KnownToKernel* known = context_.shared && S_ISREG(attributes.mode) ? find(attributes.inode) : nullptr;

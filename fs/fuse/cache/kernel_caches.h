@@ -78,10 +78,6 @@ class KernelCaches final : public PeerListener {
   Task<void> name_removed(NameOperations::Survivor survivor);
   /// Has the kernel evict the inode if it is unused, because another node wants to free it.
   void prune(BlockNo inode);
-  /// The request's thread is being killed. Returns false if it must not get its reply yet.
-  bool release_caller(std::uint64_t unique);
-  /// The kernel has not seen the reply to a request that may have changed the file or directory.
-  void repair(BlockNo inode);
 
   /// Whether a reply to GETATTR or LOOKUP with these attributes should wait for prepare().
   bool needs_preparing(const Attributes& attributes) const;

@@ -58,11 +58,6 @@ void PageCache::set_yielding(Span& gate, bool yields) {
   changed_.notify_all();
 }
 
-void PageCache::release_caller(std::uint64_t unique) {
-  const auto found = std::ranges::find(fills_, unique, &Span::unique);
-  if (found != fills_.end()) found->unlink();
-}
-
 /// The kernel does not show for which page the write waits. After a shrink its offset mostly lies past the EOF, and a
 /// fault there is due its SIGBUS anyway. So the READs past the EOF fail first, and the write gets time to continue.
 bool PageCache::is_spared(const Span& fill, Duration stuck_for) const {

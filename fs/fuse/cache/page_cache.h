@@ -63,8 +63,6 @@ class PageCache {
   void remove(Span& span);
   /// The gate lets READs pass that block an eviction, or no longer does.
   void set_yielding(Span& gate, bool yields);
-  /// The thread of this READ has been killed, and its pages are no longer locked.
-  void release_caller(std::uint64_t unique);
 
   /// The thread of the last WRITE. It is the likely holder of the inode lock in a deadlock.
   void note_writer(std::uint32_t thread) { last_writer_ = thread; }

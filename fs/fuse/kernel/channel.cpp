@@ -166,8 +166,8 @@ int KernelEnd::reply(std::uint64_t unique, int error, std::span<const iovec> par
   return send({all.data(), parts.size() + 1});
 }
 
-Channel::Unwanted Channel::remember(const Message& request, int error, std::span<const iovec> parts) {
-  Unwanted answer{.request = request.header(), .arguments = {}, .error = error, .answer = {}};
+Channel::Unwanted Channel::remember(const Message& request, std::span<const iovec> parts) {
+  Unwanted answer{.request = request.header(), .arguments = {}, .answer = {}};
   const std::span<const std::byte> arguments = request.arguments();
   std::ranges::copy(arguments.first(std::min(arguments.size(), answer.arguments.size())), answer.arguments.begin());
   for (const iovec& part : parts) {
@@ -179,38 +179,27 @@ Channel::Unwanted Channel::remember(const Message& request, int error, std::span
 
 void Channel::answer(const Message& request, int error, std::span<const iovec> parts, bool regardless) {
   const std::uint64_t unique = request.header().unique;
-  if (!released_callers_.empty() && released_callers_.erase(unique) != 0) {
-    if (on_unwanted) on_unwanted(remember(request, error, parts));
-    return;
-  }
   if (error != 0) return send_failure(request.header(), request.arguments(), error);
   const Verdict verdict = !regardless && judge ? judge() : Verdict::give;
-  if (verdict == Verdict::refuse) {
-    if (gives_reference(request.header().opcode) && on_unwanted) on_unwanted(remember(request, 0, parts));
-    return send_failure(request.header(), request.arguments(), EIO);
-  }
+  if (verdict == Verdict::refuse) return replace_by_error(remember(request, parts), EIO);
   if (on_success) on_success(request);
   if (verdict == Verdict::give) return send_answer(unique, error, parts);
-  held_.push_back(remember(request, error, parts));
+  held_.push_back(remember(request, parts));
   if (on_held) on_held();
 }
 
 bool Channel::answer_now(const Message& request, std::span<const iovec> parts) {
-  if (judge && judge() == Verdict::hold && !released_callers_.contains(request.header().unique)) return false;
+  if (judge && judge() == Verdict::hold) return false;
   answer(request, 0, parts, false);
   return true;
 }
 
-void Channel::release_caller(std::uint64_t unique) {
-  send_answer(unique, EINTR, {});
+void Channel::cancel_held(std::uint64_t unique) {
   const auto held = std::ranges::find(held_, unique, [](const Unwanted& one) { return one.request.unique; });
-  if (held == held_.end()) {
-    released_callers_.insert(unique);
-    return;
-  }
-  const Unwanted answer = std::move(*held);
+  CHECK_INVARIANT(held != held_.end());
+  const Unwanted reply = std::move(*held);
   held_.erase(held);
-  if (on_unwanted) on_unwanted(answer);
+  replace_by_error(reply, EINTR);
 }
 
 bool Channel::holds(std::uint64_t unique) const {
@@ -219,13 +208,17 @@ bool Channel::holds(std::uint64_t unique) const {
 
 void Channel::settle_held(int error) {
   for (Unwanted& held : std::exchange(held_, {})) {
-    if (error != 0 && gives_reference(held.request.opcode) && on_unwanted) on_unwanted(held);
     iovec part{held.answer.data(), held.answer.size()};
     if (error != 0)
-      send_failure(held.request, held.arguments, error);
+      replace_by_error(held, error);
     else
       send_answer(held.request.unique, 0, {&part, 1});
   }
+}
+
+void Channel::replace_by_error(const Unwanted& reply, int error) {
+  if (gives_reference(reply.request.opcode) && on_unwanted) on_unwanted(reply);
+  send_failure(reply.request, reply.arguments, error);
 }
 
 void Channel::send_failure(const fuse_in_header& request, std::span<const std::byte> arguments, int error) {

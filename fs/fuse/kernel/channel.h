@@ -13,7 +13,6 @@
 #include <map>
 #include <memory>
 #include <optional>
-#include <set>
 #include <span>
 #include <string_view>
 #include <type_traits>
@@ -89,16 +88,10 @@ class Channel {
   void answer(const Message& request, int error, std::span<const iovec> parts, bool regardless);
   /// Sends a success reply. If the judge would hold the reply, this sends nothing and returns false.
   bool answer_now(const Message& request, std::span<const iovec> parts);
-  /// Records that Notifier::answer() has sent the reply.
-  void was_answered(std::uint64_t unique) { released_callers_.erase(unique); }
 
-  /// Releases a caller that is being killed. The kernel gets EINTR now, and the later reply goes to on_unwanted.
-  void release_caller(std::uint64_t unique);
-  bool has_caller(std::uint64_t unique) const { return !released_callers_.contains(unique); }
   struct Unwanted {
     fuse_in_header request;
     std::array<std::byte, 64> arguments;  ///< the first bytes of the arguments, as many as fit
-    int error;
     std::vector<std::byte> answer;
     template <class T>
     T part(std::size_t offset = 0) const {
@@ -107,7 +100,7 @@ class Channel {
       return part;
     }
   };
-  /// The kernel never sees this reply, so it knows neither its contents nor that anything has changed.
+  /// The kernel gets an error in place of this reply, and so never drops the references in it.
   std::function<void(const Unwanted& answer)> on_unwanted;
 
   /// What is to be done with an answer of success.
@@ -127,6 +120,8 @@ class Channel {
   /// Gives all that were held, as they were, or the error in their place.
   void settle_held(int error);
   bool holds(std::uint64_t unique) const;
+  /// Sends EINTR in place of a held reply. The request must have changed nothing.
+  void cancel_held(std::uint64_t unique);
 
   /// Until stop_withholding() the kernel is not given EIO for this request.
   void withhold_failure(std::uint64_t unique) { withheld_.emplace(unique, false); }
@@ -159,8 +154,9 @@ class Channel {
 
  private:
   Message take_message(std::size_t length);
-  static Unwanted remember(const Message& request, int error, std::span<const iovec> parts);
+  static Unwanted remember(const Message& request, std::span<const iovec> parts);
   void send_answer(std::uint64_t unique, int error, std::span<const iovec> parts);
+  void replace_by_error(const Unwanted& reply, int error);
   void send_failure(const fuse_in_header& request, std::span<const std::byte> arguments, int error);
 
   std::shared_ptr<const KernelEnd> kernel_;
@@ -172,7 +168,6 @@ class Channel {
   DataBuffers::Buffer receiving_;
   bool compact_ = false;
   std::vector<Unwanted> held_;
-  std::set<std::uint64_t> released_callers_;  ///< requests that are still running
   std::map<std::uint64_t, bool> withheld_;
 };
 
@@ -248,8 +243,9 @@ class Request {
   /// Records that another thread has sent the reply.
   void was_answered() {
     latencies_->add(header().opcode, begun_, latencies_->clock.recent());
-    std::exchange(channel_, nullptr)->was_answered(header().unique);
+    channel_ = nullptr;
   }
+  bool is_answered() const { return channel_ == nullptr; }
   /// With structures of the protocol, in order.
   template <class... T>
   void succeed_with(const T&... structures) {

@@ -131,8 +131,8 @@ class KernelControl {
   virtual Task<bool> checks_to_change(std::uint32_t /*thread*/) { co_return false; }
   enum class Fate : std::uint8_t {
     alive,   ///< or unknown
-    killed,  ///< a fatal signal is pending
-    exited,  ///< or exiting
+    killed,  ///< a fatal signal is pending, or the thread is exiting because of one
+    exited,  ///< or exiting by itself
   };
   virtual Fate fate(std::uint32_t /*thread*/) const { return Fate::alive; }
   /// See cpu_time_if_runnable() in caller_syscall.h.

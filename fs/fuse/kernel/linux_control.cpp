@@ -570,8 +570,11 @@ KernelControl::Fate LinuxControl::fate(std::uint32_t thread) const {
   // A thread outside this process's PID namespace has the ID 0.
   if (thread == 0) return Fate::alive;
   const std::string name = std::to_string(thread);
-  if (has_exited(thread) || is_ending(name)) return Fate::exited;
-  return is_being_killed(name) ? Fate::killed : Fate::alive;
+  const std::string status = process_status(name);
+  if (has_exited(thread) || status.contains("\nState:\tZ")) return Fate::exited;
+  // A killed process waits for its AIO while it exits (exit_aio()).
+  if (is_ending(name, status)) return shows_deadly_process_signal(status) ? Fate::killed : Fate::exited;
+  return shows_fatal_signal(status) ? Fate::killed : Fate::alive;
 }
 
 }  // namespace corral

@@ -72,8 +72,14 @@ Task<void> AttributeRequests::reply_to_refresh(Request request, std::shared_ptr<
 
 Task<Result<Attributes>> AttributeRequests::change_inode(const Request& request, const AttributeChange& change,
                                                          const Caller& caller) {
-  CO_TRY(const Attributes changed,
-         co_await context_.operations().attributes.set(context_.inode_of(request), change, caller));
+  const BlockNo inode = context_.inode_of(request);
+  const std::shared_ptr<CachedFile> file = context_.caches.active_file(inode);
+  // A store to a mapping sets the mtime when it is written back, unless the kernel keeps the times itself.
+  if (file && change.mtime && !change.size_bytes && (context_.agreed & FUSE_WRITEBACK_CACHE) == 0)
+    CO_TRY_VOID(co_await file->write_back_all_stores());
+  const Result<Attributes> changed = co_await context_.operations().attributes.set(inode, change, caller);
+  if (file && change.size_bytes) file->direct_writers().grown_to = 0;
+  CO_TRY_VOID(changed);
   CO_TRY_VOID(co_await make_durable(context_, request));
   co_return changed;
 }

@@ -121,10 +121,11 @@ int flags_of_write(const fuse_write_in& in) {
 Task<Result<>> collect_remote_changes(RequestContext& context, const Request& request) {
   if (!context.caches.shared()) co_return Result<>{};
   const BlockNo inode = context.inode_of(request);
+  CO_TRY(const InodeHold held, context.operations().inodes.hold(inode));
   if (request.header().opcode == FUSE_FSYNC)
     CO_TRY_VOID(co_await collect_remote_stores(context.caches.file(inode), request.header().unique));
   if (cached_dinode(*context.filesystem, inode) == nullptr)
-    CO_TRY_VOID(co_await context.operations().inodes.lock(inode, GlockMode::shared));
+    CO_TRY_VOID(co_await context.operations().inodes.lock(held, GlockMode::shared));
   co_return Result<>{};
 }
 

@@ -75,7 +75,8 @@ Task<bool> FileRequests::bypasses_page_cache(CachedFile& file, std::uint32_t fla
   if (access == O_RDONLY && std::exchange(file.known().met_writer, false)) co_return true;
   // The request for the data glock overlaps with the search for a writer.
   if (access == O_RDONLY && file.known().cached_end == 0) context_.filesystem->ahead().will_read(file.inode());
-  co_return co_await file.ask_for_writer();
+  // After EINTR the handle is never used.
+  co_return (co_await file.ask_for_writer()).value_or(true);
 }
 
 Task<Result<>> FileRequests::prepare_handle(CachedFile& file, std::uint32_t flags, bool direct, std::uint64_t size,
@@ -130,7 +131,8 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
   file->count_handle(flags, direct, 1);
   fuse_open_out out{};
   out.fh = context_.handles.make({.direct = direct, .synchronous = (flags & O_DSYNC) != 0});
-  out.open_flags = (context_.locks.served() ? 0 : FOPEN_NOFLUSH) | (direct ? FOPEN_DIRECT_IO : 0) |
+  const bool needs_flush = context_.direct_writes.opened(out.fh, flags) || context_.locks.served();
+  out.open_flags = (needs_flush ? 0 : FOPEN_NOFLUSH) | (direct ? FOPEN_DIRECT_IO : 0) |
                    (keeps_pages || context_.caches.shared() ? FOPEN_KEEP_CACHE : 0);
   if (direct && file->allow_parallel_writes(given_flags)) out.open_flags |= protocol::kOpenParallelWrites;
   if (prepared) prepared = co_await prepare_handle(*file, flags, direct, opened->size_bytes, opening);
@@ -171,8 +173,14 @@ Task<void> FileRequests::open(Request request) {
     if (const Result<> waited = co_await context_.caches.shrinks().outwait(context_.inode_of(request)); !waited)
       co_return context_.refuse(request, waited.error());
   }
-  Result<fuse_open_out> opened = co_await open_file(context_.inode_of(request), request.fixed<fuse_open_in>().flags,
-                                                    request.header().pid, Opening::known);
+  const std::uint32_t flags = request.fixed<fuse_open_in>().flags;
+  Result<fuse_open_out> opened;
+  {
+    const OnCancel killable = fail_if_killed(request);
+    opened = co_await open_file(context_.inode_of(request), flags, request.header().pid, Opening::known);
+  }
+  if (request.is_answered() && opened) close_file(context_.inode_of(request), flags, opened->fh);
+  if (request.is_answered()) co_return;
   if (!opened) co_return context_.refuse(request, opened.error());
   request.succeed_with(*opened);
 }
@@ -183,6 +191,7 @@ void FileRequests::close_file(BlockNo inode, std::uint32_t flags, std::uint64_t 
   context_.caches.remove_handle(*file);
   if (file->must_release_mount()) file->spawn(file->release_mount_if_closing());
   syncs_.closed(handle);
+  context_.direct_writes.closed(handle);
   context_.survivors.closed(inode, handle);
   context_.ledger.note_closed(inode, handle);
   context_.operations().files.release(inode, static_cast<int>(flags));
@@ -257,16 +266,28 @@ Task<void> FileRequests::read(Request request) {
 /// The kernel does not cache this reply, so a held reply cannot become stale.
 Task<void> FileRequests::read_past_pages(Request request) {
   const auto in = request.fixed<fuse_read_in>();
+  const CountedTransfer counted(context_.caches.context());
+  if ((in.flags & O_DIRECT) != 0 && context_.settings.follows_client) follower_.note(request.header().pid);
+  DataBuffers::Buffer buffer;
+  const Result<std::size_t> length = co_await read_bytes(request, buffer);
+  if (request.is_answered()) co_return;
+  if (!length) co_return context_.refuse(request, length.error());
+  request.succeed_with_bytes(buffer.span().first(*length));
+  buffer.reset();
+  if ((in.flags & (O_NOATIME | O_DIRECT)) == 0)
+    co_await context_.operations().attributes.accessed(context_.inode_of(request));
+}
+
+/// The request may have its reply afterwards.
+Task<Result<std::size_t>> FileRequests::read_bytes(Request& request, DataBuffers::Buffer& buffer) {
+  const auto in = request.fixed<fuse_read_in>();
   const BlockNo inode = context_.inode_of(request);
   const bool o_direct = (in.flags & O_DIRECT) != 0;
-  const bool leaves_a_time = (in.flags & O_NOATIME) == 0;
-  const CountedTransfer counted(context_.caches.context());
-  if (o_direct && context_.settings.follows_client) follower_.note(request.header().pid);
+  const OnCancel killable = fail_if_killed(request);
   const std::shared_ptr<CachedFile> file = context_.caches.shared() ? context_.caches.file(inode) : nullptr;
   if (file) {
     file->note_use();
-    if (Result<> collected = co_await file->collect_stores(); !collected)
-      co_return context_.refuse(request, collected.error());
+    CO_TRY_VOID(co_await file->collect_stores());
     // From Linux 6.6 the kernel does this itself (fuse_direct_io()).
     if (FileHandles::is_direct(in.fh) && !context_.caches.context().maps_direct_handles) {
       const Result<> written = co_await file->write_back_own_stores();
@@ -275,28 +296,24 @@ Task<void> FileRequests::read_past_pages(Request request) {
   }
   const std::size_t size = std::min(in.size, kMaxFuseTransferBytes);
   if (!read_throttle_.admits()) co_await read_throttle_.wait_until_admitted();
-  DataBuffers::Buffer buffer = read_buffers_.take(size);
+  buffer = read_buffers_.take(size);
   const std::span<std::byte> bytes = buffer.span().first(size);
   EarlyReply early(context_, request, bytes,
                    [&file, end = in.offset + size] { return !file || file->size().is_shown_everywhere(end); });
   FileOperations& files = context_.operations().files;
-  const Result<std::size_t> length =
-      o_direct ? co_await files.read_directly(
-                     inode, {.offset_bytes = in.offset, .memory = bytes, .completion_hook = &early}, leaves_a_time)
-               : co_await files.read_with_readahead(inode, in.offset, bytes);
-  if (!length) co_return context_.refuse(request, length.error());
-  context_.count_read(request, inode, *length);
-  if (early.settle()) co_return;
+  const Transfer transfer{.offset_bytes = in.offset, .memory = bytes, .completion_hook = &early};
+  CO_TRY(const std::size_t length, o_direct ? co_await files.read_directly(inode, transfer, (in.flags & O_NOATIME) == 0)
+                                            : co_await files.read_with_readahead(inode, in.offset, bytes));
+  context_.count_read(request, inode, length);
+  if (early.settle() || request.is_answered()) co_return length;
   // After the read, no application must see an i_size below the end of the data that it has read.
-  if (const std::uint64_t end = in.offset + *length; file && *length != 0) {
+  if (const std::uint64_t end = in.offset + length; file && length != 0) {
     if (!o_direct)
       co_await file->size().show(end);
     else if (!file->size().is_shown_everywhere(end))
       co_await file->size().show_everywhere();
   }
-  request.succeed_with_bytes(bytes.first(*length));
-  buffer.reset();
-  if (leaves_a_time && !o_direct) co_await context_.operations().attributes.accessed(inode);
+  co_return length;
 }
 
 Task<void> FileRequests::read_into_pages(Request request) {
@@ -304,6 +321,7 @@ Task<void> FileRequests::read_into_pages(Request request) {
   const BlockNo inode = context_.inode_of(request);
   const std::size_t size = std::min(in.size, kMaxFuseTransferBytes);
   const bool leaves_a_time = (in.flags & O_NOATIME) == 0;
+  const WallTime began = context_.executor.clock().wall();
   if (!context_.lost_handles.may_fill_pages(inode)) {
     // This EIO is no sign of a fence, so onloss=wait has nothing to wait for.
     context_.channel.stop_withholding(request.header().unique);
@@ -317,23 +335,30 @@ Task<void> FileRequests::read_into_pages(Request request) {
     fill.unique = request.header().unique;
     fill.thread = request.header().pid;
     file->pages().add_fill(fill);
+    // As fail_if_killed(). The reply unlocks the pages.
+    const OnCancel killable([&] {
+      file->pages().remove(fill);
+      request.fail(EINTR);
+    });
     // The access time of a locked file is set before the reply. Later it would disturb the lock's next holder.
     if (leaves_a_time && context_.locks.held().any_on(inode)) co_await context_.operations().attributes.accessed(inode);
     if (!read_throttle_.admits()) co_await read_throttle_.wait_until_admitted();
     DataBuffers::Buffer buffer = read_buffers_.take(size);
     for (;;) {
       const Result<std::size_t> length = co_await file->read_into_pages(fill, in.offset, buffer.span().first(size));
+      if (request.is_answered()) co_return;
       if (!length) co_return context_.refuse(request, length.error());
       // A reply that is held until the lease is valid again could miss an eviction, so the data is read again.
       if (request.succeed_now_with_bytes(buffer.span().first(*length))) {
         context_.count_read(request, inode, *length);
         break;
       }
-      if (!co_await context_.filesystem->glocks().lock_space().wait_until_certain())
-        co_return context_.refuse(request, Error(CancellationToken::is_cancelled() ? EINTR : EIO));
+      const bool is_certain = co_await context_.filesystem->glocks().lock_space().wait_until_certain();
+      if (request.is_answered()) co_return;
+      if (!is_certain) co_return context_.refuse(request, Error(EIO));
     }
   }
-  if (leaves_a_time) co_await context_.operations().attributes.accessed(inode);
+  if (leaves_a_time) co_await context_.operations().attributes.accessed(inode, began);
 }
 
 /// After a failed direct write past i_size the kernel truncates the file to i_size (fuse_do_truncate()). The request
@@ -419,10 +444,14 @@ Task<void> FileRequests::write(Request request) {
   file->pages().note_writer(request.header().pid);
   const std::uint64_t least_size = file->known().size.low();
   // A direct write carries its lock owner (fuse_send_write()). O_DIRECT falls back to buffered writes at times.
+  const bool is_buffered = (in.write_flags & FUSE_WRITE_LOCKOWNER) == 0;
+  std::optional<DirectWrites::Write> direct;
+  if (!is_buffered) direct.emplace(context_.direct_writes, request);
   FileWrite change(file, {.unique = request.header().unique,
+                          .thread = request.header().pid,
                           .offset = in.offset,
                           .bytes = in.size,
-                          .buffered = (in.write_flags & FUSE_WRITE_LOCKOWNER) == 0,
+                          .buffered = is_buffered,
                           .o_direct = (in.flags & O_DIRECT) != 0,
                           .appends = (in.flags & O_APPEND) != 0});
   const fuse_write_out all{.size = in.size, .padding = 0};
@@ -431,7 +460,8 @@ Task<void> FileRequests::write(Request request) {
   FileOperations::WriteHow how = how_to_write(request);
   how.writer = &change;
   how.completion_hook = &early;
-  Result<> begun = co_await change.begin_write();
+  Result<> begun = direct ? co_await direct->wait_for_turn() : Result<>{};
+  if (begun) begun = co_await change.begin_write();
   // The parts of a long write begin in order, but an earlier one may end after a later one has failed.
   if (!failed_writes_.empty()) failed_writes_.erase(in.fh);
   // No FSYNC follows this synchronous write, so the write itself reports an earlier loss.
@@ -440,7 +470,7 @@ Task<void> FileRequests::write(Request request) {
   const Result<std::size_t> written = begun ? co_await write_bytes(request, how) : std::unexpected(begun.error());
   // An append cannot be repeated by the next incarnation.
   if (change.has_appended()) context_.channel.stop_withholding(request.header().unique);
-  if (!written && context_.caches.shared() && (in.write_flags & FUSE_WRITE_LOCKOWNER) != 0)
+  if (!written && context_.caches.shared() && direct)
     failed_writes_[in.fh] = {.thread = request.header().pid, .least_size = least_size};
   if (written && early.settle()) co_return;
   co_await change.finish_write(written.value_or(0));
@@ -546,10 +576,12 @@ Task<void> FileRequests::test_lock(Request request) {
   return context_.locks.test(std::move(request), inode);
 }
 
-/// The kernel sends FLUSH at every close(2) if this server handles file locks.
+/// The kernel sends FLUSH at every close(2) of a handle without FOPEN_NOFLUSH.
 Task<void> FileRequests::flush(Request request) {
-  if (!context_.locks.served()) co_return request.fail(ENOSYS);
   request.regardless();
+  const bool is_locked = context_.locks.held().any_on(context_.inode_of(request));
+  co_await context_.direct_writes.flush(request, is_locked, context_.handles.latest_number());
+  if (!context_.locks.served()) co_return request.succeed();
   if (const auto file = context_.caches.active_file(context_.inode_of(request)); file && file->may_have_unsent_writes())
     co_await file->drop_unknown_pages();
   co_await context_.locks.closed(context_.inode_of(request), request.fixed<fuse_flush_in>().lock_owner);

@@ -58,6 +58,7 @@ class FileRequests {
   Task<Result<>> prepare_handle(CachedFile& file, std::uint32_t flags, bool direct, std::uint64_t size,
                                 Opening opening);
   Task<void> read_past_pages(Request request);
+  Task<Result<std::size_t>> read_bytes(Request& request, DataBuffers::Buffer& buffer);
   Task<void> read_into_pages(Request request);
   FileOperations::WriteHow how_to_write(const Request& request) const;
   Task<Result<std::size_t>> write_bytes(const Request& request, const FileOperations::WriteHow& how);

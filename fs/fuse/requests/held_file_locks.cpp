@@ -24,15 +24,6 @@ void HeldFileLocks::set(BlockNo inode, const FileLock& lock) {
   if (table.empty()) files_.erase(inode);
 }
 
-void HeldFileLocks::give_up(BlockNo inode, FileLockKind kind, std::uint64_t owner) {
-  if (!files_.contains(inode)) return;
-  FileLock everything;
-  everything.kind = kind;
-  everything.mode = FileLockMode::unlocked;
-  everything.owner = owner;
-  set(inode, everything);
-}
-
 std::vector<BlockNo> HeldFileLocks::files() const {
   std::vector<BlockNo> inodes;
   inodes.reserve(files_.size());

@@ -28,8 +28,6 @@ class HeldFileLocks {
   void set_watcher(LockedFilesWatcher* watcher);
   /// Records that the owner now holds the byte range in this mode.
   void set(BlockNo inode, const FileLock& lock);
-  /// Removes all of the owner's locks of this kind on the file.
-  void give_up(BlockNo inode, FileLockKind kind, std::uint64_t owner);
   bool empty() const { return files_.empty(); }
   bool any_on(BlockNo inode) const { return files_.contains(inode); }
   std::vector<BlockNo> files() const;

@@ -1,60 +1,64 @@
 #include "fs/fuse/requests/lock_requests.h"
 
+#include <ranges>
+
 #include "fs/fuse/kernel/caller_syscall.h"
 #include "fs/fuse/kernel/encode.h"
 
 namespace corral {
 
-void RecordLockOwners::add(BlockNo inode, std::uint64_t handle, std::uint64_t owner) {
-  if (!known_.emplace(inode, handle, owner).second) return;
-  by_owner_.emplace(inode, owner, handle);
-  ledger_.note_lock_owner(inode, handle, owner, true);
-}
-
-RecordLockOwners::Entries::iterator RecordLockOwners::erase(Entries::iterator entry) {
-  const auto& [inode, handle, owner] = *entry;
-  ledger_.note_lock_owner(inode, handle, owner, false);
-  by_owner_.erase({inode, owner, handle});
-  return known_.erase(entry);
-}
-
-void RecordLockOwners::keep_only(const HeldFileLocks& held) {
-  for (auto at = known_.begin(); at != known_.end();)
-    at = held.any_on(std::get<0>(*at)) ? std::next(at) : erase(at);
-}
-
-bool RecordLockOwners::remove(BlockNo inode, std::uint64_t owner) {
-  for (bool found = false;; found = true) {
-    const auto at = by_owner_.lower_bound({inode, owner, 0});
-    if (at == by_owner_.end() || std::get<0>(*at) != inode || std::get<1>(*at) != owner) return found;
-    erase(known_.find({inode, std::get<2>(*at), owner}));
-  }
-}
-
-std::vector<std::uint64_t> RecordLockOwners::remove_handle(BlockNo inode, std::uint64_t handle) {
-  std::vector<std::uint64_t> owners;
-  auto at = known_.lower_bound({inode, handle, 0});
-  while (at != known_.end() && std::get<0>(*at) == inode && std::get<1>(*at) == handle) {
-    owners.push_back(std::get<2>(*at));
-    at = erase(at);
-  }
-  return owners;
-}
-
-/// Tracks a SETLKW from its arrival to its reply.
-class LockRequests::Waiting final : public LockWaiter {
+namespace {
+/// Keeps an element in a multiset or multimap, and signals its removal.
+template <class Container>
+class Listed {
  public:
-  Waiting(LockRequests& requests, const fuse_in_header& header)
-      : requests_(requests), unique_(header.unique), thread_(header.pid) {
-    requests_.waiting_.emplace(unique_, this);
+  Listed(Container& container, const Container::value_type& element, Signal& removed)
+      : container_(container), place_(container.insert(element)), removed_(removed) {}
+  ~Listed() {
+    container_.erase(place_);
+    removed_.notify_all();
   }
-  ~Waiting() override { requests_.waiting_.erase(unique_); }
+  Listed(const Listed&) = delete;
+  Listed& operator=(const Listed&) = delete;
+
+ private:
+  Container& container_;
+  Container::iterator place_;
+  Signal& removed_;
+};
+}  // namespace
+
+/// One attempt of a SETLK or SETLKW to get its lock.
+class LockRequests::Attempt final : public LockWaiter {
+ public:
+  Attempt(LockRequests& requests, const fuse_in_header& header, LockOwner owner, bool waits)
+      : requests_(requests), unique_(header.unique), thread_(header.pid), owner_(owner), waits_(waits) {
+    if (waits_) requests_.waiting_.emplace(unique_, this);
+  }
+  ~Attempt() override { requests_.waiting_.erase(unique_); }
+  Attempt(const Attempt&) = delete;
+  Attempt& operator=(const Attempt&) = delete;
   bool of_process() const override { return !waits_for_open_file_lock(thread_); }
+
+  const LockOwner& owner() const { return owner_; }
+  bool waits() const { return waits_; }
+  /// Ends the request's wait with EINTR.
+  void stop() {
+    is_stopped_ = true;
+    interrupt();
+    requests_.changed_.notify_all();
+  }
+  bool is_stopped() const { return is_stopped_; }
+  /// After interrupt() alone, the request makes another attempt.
+  bool must_be_repeated() const { return interrupted() && !is_stopped_; }
 
  private:
   LockRequests& requests_;
   std::uint64_t unique_;
   std::uint32_t thread_;
+  LockOwner owner_;
+  bool waits_;
+  bool is_stopped_ = false;
 };
 
 Task<void> LockRequests::set(Request request, BlockNo inode, bool wait) {
@@ -62,10 +66,12 @@ Task<void> LockRequests::set(Request request, BlockNo inode, bool wait) {
   Result<FileLock> wanted = decode_lock(request.fixed<fuse_lk_in>());
   if (!wanted) co_return request.fail(wanted.error().code());
   Result<> done;
-  if (wanted->mode == FileLockMode::unlocked)
-    done = co_await unlock(request, inode, *wanted);
-  else
+  if (wanted->mode == FileLockMode::unlocked) {
+    request.regardless();
+    done = co_await unlock(inode, *wanted);
+  } else {
     done = co_await lock(request, inode, wait, *wanted);
+  }
   const bool was_suspended = suspended_.erase(request.header().unique) != 0;
   if (was_suspended && !done && done.error().code() == EINTR && !ended_)
     co_return on_suspended(std::move(request).take_message());
@@ -76,31 +82,45 @@ Task<void> LockRequests::set(Request request, BlockNo inode, bool wait) {
   request.fail(error == EINTR && ended_ ? EIO : error);
 }
 
+void LockRequests::record(BlockNo inode, std::uint64_t handle, const FileLock& lock) {
+  handles_.set(inode, handle, lock);
+  if (lock.mode != FileLockMode::unlocked || held_.any_on(inode)) held_.set(inode, lock);
+}
+
 Task<Result<>> LockRequests::lock(const Request& request, BlockNo inode, bool wait, FileLock wanted) {
+  const LockOwner owner{.inode = inode, .kind = wanted.kind, .id = wanted.owner};
   const std::uint64_t handle = request.fixed<fuse_lk_in>().fh;
-  const bool record = wanted.kind == FileLockKind::record;
-  // The owner is added before the call, so that a concurrent close sees it. It is added again afterwards, because a
-  // concurrent unlock of the whole file removes it.
-  if (record) owners_.add(inode, handle, wanted.owner);
-  std::optional<Waiting> waiting;
-  if (wait) waiting.emplace(*this, request.header());
-  Result<> done = co_await locks_->set(inode, wanted, waiting ? &*waiting : nullptr);
+  Result<> done;
+  for (bool again = true; again;) {
+    Attempt next(*this, request.header(), owner, wait);
+    done = co_await attempt(next, wanted);
+    again = !done && done.error().code() == EINTR && next.must_be_repeated();
+  }
   if (on_attempt && (done || done.error().code() == EAGAIN)) on_attempt(inode, wanted, request.header().pid, !done);
-  if (done && record) owners_.add(inode, handle, wanted.owner);
   if (done)
-    held_.set(inode, wanted);
-  else if (!record && done.error().code() == EAGAIN)  // a flock conversion releases the old lock first
-    held_.give_up(inode, FileLockKind::flock, wanted.owner);
+    record(inode, handle, wanted);
+  else if (wanted.kind == FileLockKind::flock && done.error().code() == EAGAIN)
+    record(inode, handle, owner.unlock_of_all());  // a conversion releases the old lock first
   co_return done;
 }
 
-Task<Result<>> LockRequests::unlock(const Request& request, BlockNo inode, FileLock which) {
-  const bool all = which.kind == FileLockKind::record && which.first == 0 && which.last == kLastByte;
-  if (all) owners_.remove(inode, which.owner);
-  held_.set(inode, which);
-  Result<> done = co_await locks_->set(inode, which, nullptr);
-  // The request was cancelled because the process is being killed. The close that follows must unlock.
-  if (!done && all) owners_.add(inode, request.fixed<fuse_lk_in>().fh, which.owner);
+/// An unlock in flight would take the new lock with it.
+Task<Result<>> LockRequests::attempt(Attempt& attempt, FileLock wanted) {
+  const WaitScope waiting(WaitKind::locks);
+  while (releasing_.contains(attempt.owner())) {
+    if (attempt.is_stopped() || CancellationToken::is_cancelled()) co_return fail(EINTR);
+    co_await changed_.wait_interruptibly();
+  }
+  const Listed sent(sent_, {attempt.owner(), &attempt}, changed_);
+  co_return co_await locks_->set(attempt.owner().inode, wanted, attempt.waits() ? &attempt : nullptr);
+}
+
+Task<Result<>> LockRequests::unlock(BlockNo inode, FileLock which) {
+  const Listed releasing(releasing_, {.inode = inode, .kind = which.kind, .id = which.owner}, changed_);
+  if (held_.any_on(inode)) held_.set(inode, which);
+  const Result<> done = co_await locks_->set(inode, which, nullptr);
+  // After EIO the range is void. After any other failure it is still locked, and a close must unlock it.
+  if (done || done.error().code() == EIO) handles_.set(inode, LockHandles::kUnknown, which);
   co_return done;
 }
 
@@ -119,69 +139,74 @@ Task<void> LockRequests::test(Request request, BlockNo inode) {
   request.succeed_with(encode_lock(*found));
 }
 
-Task<void> LockRequests::unlock_all(BlockNo inode, FileLockKind kind, std::uint64_t owner) {
-  FileLock everything;
-  everything.kind = kind;
-  everything.mode = FileLockMode::unlocked;
-  everything.owner = owner;
-  // This fails only if the locks are already void.
-  [[maybe_unused]] const Result<> unlocked = co_await locks_->set(inode, everything, nullptr);
-}
-
 Task<void> LockRequests::closed(BlockNo inode, std::uint64_t owner) {
-  held_.give_up(inode, FileLockKind::record, owner);
-  if (owners_.remove(inode, owner)) co_await unlock_all(inode, FileLockKind::record, owner);
+  const LockOwner process{.inode = inode, .kind = FileLockKind::record, .id = owner};
+  // This fails only if the locks are already void.
+  if (handles_.has_locks(process)) static_cast<void>(co_await unlock(inode, process.unlock_of_all()));
 }
 
-/// Returns the owners of the record locks that are released with the open file.
-std::vector<std::uint64_t> LockRequests::forget_released(BlockNo inode, const fuse_release_in& how) {
-  if ((how.release_flags & FUSE_RELEASE_FLOCK_UNLOCK) != 0) held_.give_up(inode, FileLockKind::flock, how.lock_owner);
-  std::vector<std::uint64_t> owners = owners_.remove_handle(inode, how.fh);
-  for (std::uint64_t owner : owners)
-    held_.give_up(inode, FileLockKind::record, owner);
-  return owners;
+std::vector<std::pair<LockOwner, std::uint64_t>> LockRequests::released_by(BlockNo inode,
+                                                                           const fuse_release_in& how) const {
+  std::vector<std::pair<LockOwner, std::uint64_t>> released;
+  for (const LockOwner& owner : handles_.owners_through(inode, how.fh))
+    released.emplace_back(owner, how.fh);
+  const LockOwner of_flock{.inode = inode, .kind = FileLockKind::flock, .id = how.lock_owner};
+  if ((how.release_flags & FUSE_RELEASE_FLOCK_UNLOCK) != 0) released.emplace_back(of_flock, LockHandles::kUnknown);
+  return released;
 }
 
 Task<void> LockRequests::released(BlockNo inode, fuse_release_in how) {
-  const std::vector<std::uint64_t> owners = forget_released(inode, how);
-  if ((how.release_flags & FUSE_RELEASE_FLOCK_UNLOCK) != 0)
-    co_await unlock_all(inode, FileLockKind::flock, how.lock_owner);
-  for (std::uint64_t owner : owners)
-    co_await unlock_all(inode, FileLockKind::record, owner);
+  for (const auto& [owner, handle] : released_by(inode, how))
+    if (handles_.has_locks(owner)) co_await release(owner, handle);
+}
+
+/// The owner's attempts come from a later open file. Which ranges they take over is known only when they have ended.
+/// One that waits may be waiting for a process that waits for this release, so it steps back.
+Task<void> LockRequests::release(LockOwner owner, std::uint64_t handle) {
+  const Listed releasing(releasing_, owner, changed_);
+  for (const auto& [its_owner, attempt] : std::ranges::subrange(sent_.lower_bound(owner), sent_.upper_bound(owner)))
+    attempt->interrupt();
+  while (sent_.contains(owner))
+    co_await changed_.wait();
+  // These fail only if the locks are already void.
+  for (const FileLock& range : handles_.take(owner, handle))
+    static_cast<void>(co_await unlock(owner.inode, range));
 }
 
 void LockRequests::note_letting_go(const Request& request, BlockNo inode) {
   const std::uint32_t opcode = request.header().opcode;
   if (opcode == FUSE_FLUSH) {
-    const std::uint64_t owner = request.fixed<fuse_flush_in>().lock_owner;
-    owners_.remove(inode, owner);
-    held_.give_up(inode, FileLockKind::record, owner);
+    const auto& in = request.fixed<fuse_flush_in>();
+    record(inode, in.fh, LockOwner{.inode = inode, .kind = FileLockKind::record, .id = in.lock_owner}.unlock_of_all());
   } else if (opcode == FUSE_RELEASE) {
-    forget_released(inode, request.fixed<fuse_release_in>());
+    for (const auto& [owner, handle] : released_by(inode, request.fixed<fuse_release_in>()))
+      for (const FileLock& range : handles_.take(owner, handle))
+        record(inode, handle, range);
   } else if (opcode == FUSE_SETLK || opcode == FUSE_SETLKW) {
-    const Result<FileLock> wanted = decode_lock(request.fixed<fuse_lk_in>());
-    if (wanted && wanted->mode == FileLockMode::unlocked) held_.set(inode, *wanted);
+    const auto& in = request.fixed<fuse_lk_in>();
+    const Result<FileLock> wanted = decode_lock(in);
+    if (wanted && wanted->mode == FileLockMode::unlocked) record(inode, in.fh, *wanted);
   }
 }
 
 void LockRequests::interrupt(std::uint64_t unique) {
   suspended_.erase(unique);
   auto found = waiting_.find(unique);
-  if (found != waiting_.end()) found->second->interrupt();
+  if (found != waiting_.end()) found->second->stop();
 }
 
 void LockRequests::suspend_waits() {
   for (const auto& [unique, waiter] : waiting_) {
-    if (waiter->interrupted()) continue;
+    if (waiter->is_stopped()) continue;
     suspended_.insert(unique);
-    waiter->interrupt();
+    waiter->stop();
   }
 }
 
 void LockRequests::end() {
   ended_ = true;
   for (const auto& [unique, waiter] : waiting_)
-    waiter->interrupt();
+    waiter->stop();
 }
 
 }  // namespace corral

@@ -5,9 +5,9 @@
 ///
 ///   FLUSH      is sent at every close(2), with the process as the owner. It releases the process's record locks on the
 ///              file, whichever descriptor they were taken through. Process exit closes all descriptors.
-///   RELEASE    is sent when an open file has no descriptor left. It releases the flock (FUSE_RELEASE_FLOCK_UNLOCK) and
-///              the open file description locks taken through that file (fh). The kernel does not mark OFD locks. They
-///              are the locks that no FLUSH has released, because a process's own FLUSH releases its record locks.
+///   RELEASE    is sent some time after an open file has lost its last descriptor. It releases the flock and the open
+///              file description locks taken through that file (lock_handles.h). The kernel does not mark OFD locks.
+///              They are the locks that no FLUSH has released, because a process's own FLUSH releases its record locks.
 ///   INTERRUPT  is sent when a process that waits for a lock receives a signal.
 ///
 /// All except INTERRUPT still matter after the node has lost its incarnation and its locks. Until a process has closed
@@ -18,42 +18,19 @@
 #include <functional>
 #include <map>
 #include <set>
-#include <tuple>
 #include <vector>
 
+#include "base/sync.h"
 #include "fs/core/locks/file_locks.h"
 #include "fs/fuse/kernel/channel.h"
 #include "fs/fuse/requests/held_file_locks.h"
+#include "fs/fuse/requests/lock_handles.h"
 
 namespace corral {
 
-/// Records which owner has taken record locks through which open file. Entries may be stale, which is safe because
-/// unlocking an unlocked range has no effect.
-class RecordLockOwners {
- public:
-  using Entries = std::set<std::tuple<BlockNo, std::uint64_t, std::uint64_t>>;  ///< inode, handle, owner
-
-  explicit RecordLockOwners(Ledger& ledger) : ledger_(ledger) {}
-  void add(BlockNo inode, std::uint64_t handle, std::uint64_t owner);
-  /// Removes the owner's entries for the file. Returns false if there were none.
-  bool remove(BlockNo inode, std::uint64_t owner);
-  /// Removes the open file's entries, and returns the owners of locks taken through it.
-  std::vector<std::uint64_t> remove_handle(BlockNo inode, std::uint64_t handle);
-  void keep_only(const HeldFileLocks& held);
-  const Entries& all() const { return known_; }
-  bool empty() const { return known_.empty(); }
-
- private:
-  Entries::iterator erase(Entries::iterator entry);
-
-  Ledger& ledger_;
-  Entries known_;
-  Entries by_owner_;  ///< the same entries as inode, owner, handle
-};
-
 class LockRequests {
  public:
-  explicit LockRequests(Ledger& ledger) : owners_(ledger), held_(ledger) {}
+  LockRequests(Executor& executor, Ledger& ledger) : handles_(ledger), held_(ledger), changed_(executor) {}
   LockRequests(const LockRequests&) = delete;
   LockRequests& operator=(const LockRequests&) = delete;
 
@@ -62,7 +39,6 @@ class LockRequests {
   void set_locks(FileLocks& locks, LockedFilesWatcher* watcher = nullptr) {
     locks_ = &locks;
     held_.set_watcher(watcher);
-    owners_.keep_only(held_);
   }
   /// Reacquires all locks held on the file in the lost incarnation. Fails with EAGAIN on a conflict with another node.
   Task<Result<>> take_anew(BlockNo inode);
@@ -98,18 +74,24 @@ class LockRequests {
   void end();
 
  private:
-  class Waiting;
+  class Attempt;
   Task<Result<>> lock(const Request& request, BlockNo inode, bool wait, FileLock wanted);
-  Task<Result<>> unlock(const Request& request, BlockNo inode, FileLock which);
-  Task<void> unlock_all(BlockNo inode, FileLockKind kind, std::uint64_t owner);
-  std::vector<std::uint64_t> forget_released(BlockNo inode, const fuse_release_in& how);
+  Task<Result<>> attempt(Attempt& attempt, FileLock wanted);
+  Task<Result<>> unlock(BlockNo inode, FileLock which);
+  Task<void> release(LockOwner owner, std::uint64_t handle);
+  /// The owners and handles whose ranges a RELEASE unlocks.
+  std::vector<std::pair<LockOwner, std::uint64_t>> released_by(BlockNo inode, const fuse_release_in& how) const;
+  void record(BlockNo inode, std::uint64_t handle, const FileLock& lock);
 
   FileLocks* locks_ = nullptr;
   bool ended_ = false;
   std::set<std::uint64_t> suspended_;  ///< the waits that suspend_waits() has interrupted, by request ID
-  RecordLockOwners owners_;
+  LockHandles handles_;
   HeldFileLocks held_;
-  std::map<std::uint64_t, LockWaiter*> waiting_;  ///< by request ID
+  std::map<std::uint64_t, Attempt*> waiting_;  ///< the attempts of SETLKW, by request ID
+  std::multimap<LockOwner, Attempt*> sent_;    ///< the attempts that `locks_` is working on
+  std::multiset<LockOwner> releasing_;         ///< these owners' attempts are not sent meanwhile
+  Signal changed_;                             ///< one of the last two has lost an element
 };
 
 }  // namespace corral

@@ -57,7 +57,8 @@ RequestContext::RequestContext(Executor& the_executor, std::shared_ptr<const Ker
       references(volume.root, ledger, loss_record),
       numbers(references.numbers()),
       caches(executor, channel, control, references, ledger, the_filesystem, volume),
-      locks(ledger),
+      locks(executor, ledger),
+      direct_writes(executor, control),
       survivors(locks, ledger, log) {
   locks.on_attempt = std::bind_front(&Activity::note_lock_attempt, &activity);
   references.on_forgotten = [this](BlockNo inode) {

@@ -17,6 +17,7 @@
 #include "fs/fuse/kernel/settings.h"
 #include "fs/fuse/loss/lost_changes.h"
 #include "fs/fuse/loss/lost_handles.h"
+#include "fs/fuse/requests/direct_writes.h"
 #include "fs/fuse/requests/file_handles.h"
 #include "fs/fuse/requests/lock_requests.h"
 #include "fs/fuse/requests/surviving_files.h"
@@ -79,6 +80,7 @@ struct RequestContext {
   const NodeNumbers& numbers;
   KernelCaches caches;
   LockRequests locks;
+  DirectWrites direct_writes;
   FileHandles handles;
   SurvivingFiles survivors;
   FrontCounters counters;
@@ -90,6 +92,12 @@ struct RequestContext {
  private:
   std::set<std::string> logged_;
 };
+
+/// For a request that only reads or flushes, and waits for something that cannot be interrupted, such as a disk
+/// command. While the result exists, a killed caller gets EINTR at once. The handler must then send no other reply.
+[[nodiscard]] inline OnCancel fail_if_killed(Request& request) {
+  return OnCancel([&request] { request.fail(EINTR); });
+}
 
 /// The process that sent the request, as far as the kernel reports it.
 Caller caller_of(const Request& request, std::uint32_t umask);

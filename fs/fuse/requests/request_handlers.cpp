@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <cstring>
 
+#include "fs/fuse/requests/durability.h"
+
 namespace corral {
 
 namespace {
@@ -96,8 +98,27 @@ bool RequestHandlers::is_well_formed(const Message& message) const {
 }
 
 Task<void> RequestHandlers::run(Request request) {
+  if (must_follow_direct_writes(request)) return run_after_direct_writes(std::move(request));
   const Handler& handler = handlers_[request.header().opcode];
   return handler.run(*this, std::move(request));
+}
+
+/// A WRITE looks after its own order. A direct write may have to evict dirty pages, whose write-back the kernel holds
+/// back during a truncate (fuse_set_nowrite()).
+bool RequestHandlers::must_follow_direct_writes(const Request& request) const {
+  const std::uint32_t opcode = request.header().opcode;
+  const std::uint64_t node = opcode != FUSE_WRITE ? changed_node(request.message()) : 0;
+  if (node == 0 || !context_.direct_writes.any_to(node) || context_.is_own(request)) return false;
+  if (opcode != FUSE_SETATTR || (request.fixed<fuse_setattr_in>().valid & FATTR_SIZE) == 0) return true;
+  const std::shared_ptr<CachedFile> file = context_.caches.file(context_.inode_of(request));
+  return file->handles().dirtying == 0 || file->known().cached_end == 0;
+}
+
+Task<void> RequestHandlers::run_after_direct_writes(Request request) {
+  const Result<> waited = co_await context_.direct_writes.outwait(changed_node(request.message()));
+  if (!waited) co_return context_.refuse(request, waited.error());
+  const Handler& handler = handlers_[request.header().opcode];
+  co_await handler.run(*this, std::move(request));
 }
 
 void RequestHandlers::refuse(Request request, bool is_serving) {
@@ -106,6 +127,7 @@ void RequestHandlers::refuse(Request request, bool is_serving) {
     context_.lost_handles.released(context_.inode_of(request), is_serving,
                                    context_.numbers.is_current(request.header().nodeid));
     syncs_.closed(request.fixed<fuse_release_in>().fh);
+    context_.direct_writes.closed(request.fixed<fuse_release_in>().fh);
     context_.survivors.closed(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
     context_.ledger.note_closed(context_.inode_of(request), request.fixed<fuse_release_in>().fh);
   }
@@ -144,32 +166,23 @@ int RequestHandlers::note_loss(const fuse_in_header& request, std::span<const st
   return protocol::lookup_failure(context_.minor);
 }
 
-/// The kernel holds no reference from a reply that it never received. After EINTR it revalidates attributes and
-/// dentries, because it cannot know what was done (fuse_do_setattr(), fuse_unlink(), fuse_rename_common() in
-/// fs/fuse/dir.c). It keeps its cached pages.
+/// The kernel holds no reference from a reply that it never received.
 void RequestHandlers::take_back(const Channel::Unwanted& answer) {
   if (context_.filesystem == nullptr) return;
   const BlockNo inode = context_.numbers.to_inode(answer.request.nodeid);
   std::uint32_t flags = 0;
   std::memcpy(&flags, answer.arguments.data(), sizeof(flags));
-  // The request may have changed a directory.
-  if (context_.caches.listings().contains(inode)) context_.caches.repair(inode);
+  // The kernel was meant to drop the listing, for an OPENDIR or for a new name.
+  if (Listings& listings = context_.caches.listings(); listings.contains(inode))
+    context_.caches.context().spawn(listings.invalidate(inode));
   switch (answer.request.opcode) {
-    case FUSE_RENAME:
-    case FUSE_RENAME2: {
-      fuse_rename_in in{};
-      std::memcpy(&in, answer.arguments.data(), sizeof(in));
-      context_.caches.repair(context_.numbers.to_inode(in.newdir));
-      break;
-    }
     case FUSE_OPENDIR:
       files_.close_directory(inode, answer.part<fuse_open_out>().fh);
       break;
     case FUSE_CREATE:
     case protocol::kTmpfile:
-      if (answer.error == 0)
-        files_.close_file(context_.numbers.to_inode(answer.part<fuse_entry_out>().nodeid), flags,
-                          answer.part<fuse_open_out>(sizeof(fuse_entry_out)).fh);
+      files_.close_file(context_.numbers.to_inode(answer.part<fuse_entry_out>().nodeid), flags,
+                        answer.part<fuse_open_out>(sizeof(fuse_entry_out)).fh);
       [[fallthrough]];
     case FUSE_LOOKUP:
     case FUSE_MKNOD:
@@ -183,17 +196,6 @@ void RequestHandlers::take_back(const Channel::Unwanted& answer) {
       if (const std::uint64_t handle = answer.part<fuse_open_out>().fh; handle != FileHandles::kOwn)
         files_.close_file(inode, flags, handle);
       break;
-    case FUSE_WRITE:
-    case FUSE_SETATTR:
-    case FUSE_FALLOCATE:
-      context_.caches.repair(inode);
-      break;
-    case FUSE_COPY_FILE_RANGE: {
-      fuse_copy_file_range_in in{};
-      std::memcpy(&in, answer.arguments.data(), sizeof(in));
-      context_.caches.repair(context_.numbers.to_inode(in.nodeid_out));
-      break;
-    }
     default:
       break;
   }

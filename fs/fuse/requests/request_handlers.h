@@ -40,6 +40,8 @@ class RequestHandlers {
     unsigned names = 0;           ///< zero-terminated strings behind it
   };
   static std::array<Handler, protocol::kOpcodes> make_handlers();
+  bool must_follow_direct_writes(const Request& request) const;
+  Task<void> run_after_direct_writes(Request request);
   void take_back(const Channel::Unwanted& answer);
 
   RequestContext& context_;

@@ -11,7 +11,7 @@ bool SyncRequests::owes_error(BlockNo inode, std::uint64_t handle) const {
 }
 
 void SyncRequests::report_loss(Request& request, std::uint64_t handle) {
-  const bool is_seen = context_.channel.has_caller(request.header().unique);
+  const bool is_seen = !CancellationToken::is_abandoned();
   // The next incarnation must not repeat the request, since it would succeed.
   context_.channel.stop_withholding(request.header().unique);
   context_.refuse(request, Error(EIO));
@@ -20,8 +20,9 @@ void SyncRequests::report_loss(Request& request, std::uint64_t handle) {
                              context_.handles.latest_number());
 }
 
-Task<Result<>> SyncRequests::sync_inode(const Request& request) {
+Task<Result<>> SyncRequests::sync_inode(Request& request) {
   CO_TRY_VOID(co_await collect_remote_changes(context_, request));
+  const OnCancel killable = fail_if_killed(request);
   if (request.header().nodeid == FUSE_ROOT_ID) co_return co_await sync_volume();
   const BlockNo inode = context_.inode_of(request);
   const std::uint64_t mark = context_.losses.writers().mark();
@@ -34,7 +35,9 @@ Task<Result<>> SyncRequests::sync_inode(const Request& request) {
 }
 
 Task<void> SyncRequests::fsync(Request request) {
-  if (const Result<> done = co_await sync_inode(request); !done) co_return context_.refuse(request, done.error());
+  const Result<> done = co_await sync_inode(request);
+  if (request.is_answered()) co_return;
+  if (!done) co_return context_.refuse(request, done.error());
   Result<std::optional<SyncCaller>> untold;
   if (request.header().nodeid == FUSE_ROOT_ID) untold = co_await find_untold_caller(request);
   if (!untold) co_return context_.refuse(request, untold.error());
@@ -55,7 +58,7 @@ Task<Result<>> SyncRequests::sync_volume() {
 /// Returns the request's process if a sync of the whole volume owes it an error. The caller replies without suspending.
 Task<Result<std::optional<SyncCaller>>> SyncRequests::find_untold_caller(const Request& request) {
   const LostChanges& losses = context_.losses;
-  while (losses.may_owe_syncfs_error() && context_.channel.has_caller(request.header().unique)) {
+  while (losses.may_owe_syncfs_error() && !CancellationToken::is_abandoned()) {
     if (context_.caches.context().cut_off) co_return fail(EIO);
     if (const std::optional<SyncCaller> caller = context_.control.sync_caller(request.header().pid))
       co_return losses.owes_syncfs_error(caller->process, caller->started) ? caller : std::nullopt;
@@ -68,7 +71,13 @@ Task<Result<std::optional<SyncCaller>>> SyncRequests::find_untold_caller(const R
 /// is durable, whichever node holds the locks by then.
 Task<void> SyncRequests::sync_all(Request request) {
   request.regardless();
-  if (const Result<> done = co_await sync_volume(); !done) co_return context_.refuse(request, done.error());
+  Result<> done;
+  {
+    const OnCancel killable = fail_if_killed(request);
+    done = co_await sync_volume();
+  }
+  if (request.is_answered()) co_return;
+  if (!done) co_return context_.refuse(request, done.error());
   const Result<std::optional<SyncCaller>> untold = co_await find_untold_caller(request);
   if (!untold) co_return context_.refuse(request, untold.error());
   const std::optional<SyncCaller>& caller = *untold;

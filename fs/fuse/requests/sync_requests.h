@@ -34,7 +34,7 @@ class SyncRequests {
  private:
   CallerProcess writer_of(std::uint32_t thread, const fuse_write_in* write) const;
   void note_mapper(BlockNo inode, std::uint64_t handle);
-  Task<Result<>> sync_inode(const Request& request);
+  Task<Result<>> sync_inode(Request& request);
   Task<Result<>> sync_volume();
   Task<Result<std::optional<SyncCaller>>> find_untold_caller(const Request& request);
   Task<void> drop_old_writers();

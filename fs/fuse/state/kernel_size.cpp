@@ -31,7 +31,6 @@ void KernelSize::will_raise(std::uint64_t end, bool guarded, bool drops_pages) {
     expected_ = end;
     if (!guarded && !is_lost()) trust_ = Trust::exposed;
   }
-  // An earlier reply is on record only if this request's thread was killed, and has released the lock.
   if (drops_pages && !reply_drops_pages()) reply_ = reply_sets_size() ? Reply::resizes : Reply::drops_pages;
   check();
 }

@@ -115,42 +115,21 @@ TEST_CASE("an answer that must wait is held and given later as it was, or as an 
   CHECK(nothing_answered(pair));
 }
 
-TEST_CASE("a process that is let go has its answer at once, and what comes later is taken back") {
+TEST_CASE("a held reply that is cancelled becomes EINTR, and its references are taken back") {
   Pair pair;
-  Channel::Verdict verdict = Channel::Verdict::give;
-  std::vector<int> unwanted;
-  pair.channel->judge = [&] { return verdict; };
-  pair.channel->on_unwanted = [&](const Channel::Unwanted& answer) {
-    unwanted.push_back(answer.error);
-    CHECK(answer.request.opcode == FUSE_GETATTR);
-    CHECK(answer.part<std::uint64_t>() == (answer.error == 0 ? 7u : 0u));
-  };
-  pair.send(FUSE_GETATTR, {});
+  std::vector<std::uint64_t> unwanted;
+  pair.channel->judge = [] { return Channel::Verdict::hold; };
+  pair.channel->on_unwanted = [&](const Channel::Unwanted& reply) { unwanted.push_back(reply.part<std::uint64_t>()); };
+  pair.send(FUSE_LOOKUP, {});
   Request request(*pair.channel, pair.receive(), pair.latencies);
-  const std::uint64_t result = 7;
-  SECTION("before it is done") {
-    pair.channel->release_caller(request.header().unique);
-    CHECK(pair.answer().header.error == -EINTR);
-    request.succeed_with(result);
-    CHECK(unwanted == std::vector{0});
-  }
-  SECTION("before it fails") {
-    pair.channel->release_caller(request.header().unique);
-    CHECK(pair.answer().header.error == -EINTR);
-    request.fail(ENOSPC);
-    CHECK(unwanted == std::vector{ENOSPC});
-  }
-  SECTION("while the answer is held") {
-    verdict = Channel::Verdict::hold;
-    const std::uint64_t unique = request.header().unique;
-    request.succeed_with(result);
-    CHECK(pair.channel->holds(unique));
-    pair.channel->release_caller(unique);
-    CHECK_FALSE(pair.channel->holds(unique));
-    CHECK(pair.answer().header.error == -EINTR);
-    CHECK(unwanted == std::vector{0});
-    pair.channel->settle_held(0);
-  }
+  const std::uint64_t unique = request.header().unique;
+  request.succeed_with(std::uint64_t{7});
+  CHECK(pair.channel->holds(unique));
+  pair.channel->cancel_held(unique);
+  CHECK_FALSE(pair.channel->holds(unique));
+  CHECK(pair.answer().header.error == -EINTR);
+  CHECK(unwanted == std::vector<std::uint64_t>{7});
+  pair.channel->settle_held(0);
   CHECK(nothing_answered(pair));
 }
 

@@ -17,9 +17,9 @@ TEST_CASE("a file counts as locked until its owners have given up every byte of 
   half.mode = FileLockMode::unlocked;
   half.last = 14;
   held.set(file, half);
-  held.give_up(file, FileLockKind::flock, 1);
+  held.set(file, {.kind = FileLockKind::flock, .mode = FileLockMode::unlocked, .owner = 1});
   CHECK_FALSE(held.empty());
-  held.give_up(file, FileLockKind::record, 2);
+  held.set(file, {.mode = FileLockMode::unlocked, .owner = 2});
   CHECK_FALSE(held.empty());
   half.first = 15;
   half.last = 100;

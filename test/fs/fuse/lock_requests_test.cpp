@@ -8,6 +8,7 @@
 #include <sys/socket.h>
 
 #include "base/sync.h"
+#include "fs/fuse/state/saved_front.h"
 #include "test/support/catch.h"
 #include "test/support/manual_clock.h"
 
@@ -24,6 +25,8 @@ class ModelLocks final : public FileLocks {
 
   Task<Result<>> set(BlockNo inode, FileLock wanted, LockWaiter* waiter) override {
     asked.push_back(wanted);
+    while (is_stalled)
+      co_await changed_.wait();
     const auto key = std::pair(inode, wanted.kind);
     if (wanted.mode == FileLockMode::unlocked) {
       if (std::exchange(calls_off, false)) co_return fail(EINTR);
@@ -47,6 +50,13 @@ class ModelLocks final : public FileLocks {
     co_return FileLockInTheWay{lock.mode, lock.first, lock.last, here, lock.process};
   }
 
+  /// The calls continue in the order of their arrival.
+  void end_stall() {
+    is_stalled = false;
+    changed_.notify_all();
+  }
+
+  bool is_stalled = false;
   std::map<std::pair<BlockNo, FileLockKind>, FileLock> held;
   std::vector<FileLock> asked;
   bool here = true;
@@ -133,7 +143,7 @@ struct Kernel {
   std::optional<Channel> channel;
   RequestLatencies latencies{clock};
   Ledger ledger;
-  LockRequests requests{ledger};
+  LockRequests requests{executor, ledger};
   Scope scope{executor};
   fuse_file_lock found{};
 
@@ -238,6 +248,89 @@ TEST_CASE("the end of an open file lets go of its flock and its own record locks
   REQUIRE(kernel.ask(FUSE_SETLK, {.owner = 1, .handle = 6}) == 0);
   kernel.release(4);
   CHECK(kernel.locks.held.size() == 1);
+}
+
+TEST_CASE("a late RELEASE leaves the lock of the next open file with the same owner") {
+  const std::uint32_t flags = GENERATE(std::uint32_t{0}, std::uint32_t{FUSE_LK_FLOCK});
+  const std::uint64_t flock_owner = flags != 0 ? 50 : 0;
+  Kernel kernel;
+  REQUIRE(kernel.ask(FUSE_SETLK, {.owner = 50, .handle = 4, .flags = flags}) == 0);
+  std::uint64_t again = 0;
+  SECTION("that was granted before") {
+    again = kernel.send(FUSE_SETLK, {.owner = 50, .handle = 8, .flags = flags});
+    kernel.release(4, flock_owner);
+  }
+  SECTION("that is on its way") {
+    kernel.locks.is_stalled = true;
+    again = kernel.send(FUSE_SETLK, {.owner = 50, .handle = 8, .flags = flags});
+    kernel.release(4, flock_owner);
+  }
+  SECTION("that is asked for while the unlock is on its way") {
+    kernel.locks.is_stalled = true;
+    kernel.release(4, flock_owner);
+    again = kernel.send(FUSE_SETLKW, {.owner = 50, .handle = 8, .flags = flags});
+  }
+  kernel.locks.end_stall();
+  REQUIRE(kernel.answer(again) == 0);
+  CHECK(kernel.ask(FUSE_SETLK, {.owner = 51, .handle = 12, .flags = flags}) == EAGAIN);
+  kernel.release(8, flock_owner);
+  CHECK(kernel.ask(FUSE_SETLK, {.owner = 51, .handle = 12, .flags = flags}) == 0);
+}
+
+TEST_CASE("a late RELEASE unlocks the ranges that the next open file has not taken over") {
+  Kernel kernel;
+  REQUIRE(kernel.ask(FUSE_SETLK, {.owner = 50, .handle = 4, .first = 0, .last = 99}) == 0);
+  REQUIRE(kernel.ask(FUSE_SETLK, {.owner = 50, .handle = 8, .first = 10, .last = 19}) == 0);
+  kernel.locks.asked.clear();
+  kernel.release(4);
+  std::vector<std::pair<std::uint64_t, std::uint64_t>> unlocked;
+  for (const FileLock& lock : kernel.locks.asked)
+    if (lock.mode == FileLockMode::unlocked) unlocked.emplace_back(lock.first, lock.last);
+  CHECK(unlocked == decltype(unlocked){{0, 9}, {20, 99}});
+  const std::vector<FileLock> held = kernel.requests.held().on(kFile);
+  REQUIRE(held.size() == 1);
+  CHECK((held.front().first == 10 && held.front().last == 19));
+}
+
+TEST_CASE("a late RELEASE does not wait for the next open file's wait, which continues") {
+  Kernel kernel;
+  REQUIRE(kernel.ask(FUSE_SETLK, {.owner = 50, .handle = 4}) == 0);
+  kernel.locks.held.begin()->second.owner = 60;  // the model has one range, and this stands for another
+  const std::uint64_t waiting = kernel.send(FUSE_SETLKW, {.owner = 50, .handle = 8});
+  kernel.release(4);
+  CHECK_FALSE(kernel.answer(waiting));
+  CHECK(kernel.requests.held().empty());
+  SECTION("until it is granted") {
+    REQUIRE(kernel.ask(FUSE_SETLK, {.owner = 60, .type = F_UNLCK}) == 0);
+    CHECK(kernel.answer(waiting) == 0);
+  }
+  SECTION("until a signal") {
+    kernel.requests.interrupt(waiting);
+    CHECK(kernel.answer(waiting) == EINTR);
+  }
+}
+
+TEST_CASE("an upgrade keeps each lock with its open file") {
+  SavedFront saved;
+  {
+    Kernel before;
+    REQUIRE(before.ask(FUSE_SETLK, {.owner = 50, .handle = 4, .flags = FUSE_LK_FLOCK}) == 0);
+    REQUIRE(before.ask(FUSE_SETLK, {.owner = 50, .handle = 8, .flags = FUSE_LK_FLOCK}) == 0);
+    before.requests.save(saved);
+  }
+  Kernel kernel;
+  SECTION("which this release has recorded") {
+    kernel.requests.restore(saved);
+    kernel.release(4, 50);
+    CHECK_FALSE(kernel.requests.held().empty());
+  }
+  SECTION("release 0.4.0 records none for an flock") {
+    saved.lock_owners.clear();
+    kernel.requests.restore(saved);
+    CHECK_FALSE(kernel.requests.held().empty());
+  }
+  kernel.release(8, 50);
+  CHECK(kernel.requests.held().empty());
 }
 
 TEST_CASE("a lock that is granted while its owner unlocks everything is known") {

@@ -30,8 +30,4 @@ TEST_CASE("a killed process waits for no lock, and gives back those that it has"
   CHECK_FALSE(is_cancellable(request_of(FUSE_SETLK, F_UNLCK)));
   CHECK_FALSE(is_cancellable(request_of(FUSE_SETLKW, F_UNLCK)));
   CHECK_FALSE(is_cancellable(request_of(FUSE_FLUSH, F_WRLCK)));
-  // A lock granted to a process that has ended would never be unlocked.
-  CHECK_FALSE(can_be_left_alone(request_of(FUSE_SETLKW, F_WRLCK)));
-  CHECK(can_be_left_alone(request_of(FUSE_SETLK, F_UNLCK)));
-  CHECK(can_be_left_alone(request_of(FUSE_FLUSH, F_WRLCK)));
 }

@@ -1,0 +1,74 @@
+/// Orders requests after the direct WRITEs that the kernel has sent before them.
+///
+/// An asynchronous write (AIO, io_uring) holds no lock of the kernel while it runs, and an exiting process does not
+/// wait for io_uring's (io_uring_files_cancel()). A local filesystem has sent such a write to the disk by then. Here it
+/// may wait for a glock or a thaw, and would land after its process has released its file locks and has exited. So:
+///
+///   - a FLUSH waits for its process's writes to the file;
+///   - if that process is exiting, the FLUSH cancels its writes to any file, and waits for those that have begun;
+///   - the writes of such a process that max_background has held back in the kernel are refused when they arrive;
+///   - a later change of the file, or an overlapping direct write, waits for the earlier writes.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <set>
+
+#include <boost/intrusive/list.hpp>
+
+#include "base/sync.h"
+#include "fs/fuse/kernel/channel.h"
+#include "fs/fuse/kernel/kernel_control.h"
+
+namespace corral {
+
+class DirectWrites {
+ public:
+  DirectWrites(Executor& executor, const KernelControl& control) : control_(control), ended_(executor) {}
+
+  /// One WRITE that carries its lock owner, from its arrival until it has had its last effect.
+  class Write : public boost::intrusive::list_base_hook<> {
+   public:
+    /// The current coroutine serves the request.
+    Write(DirectWrites& all, const Request& request);
+    ~Write();
+    Write(const Write&) = delete;
+    Write& operator=(const Write&) = delete;
+    /// Returns when the write may begin. Fails with EINTR if its process is gone.
+    Task<Result<>> wait_for_turn();
+
+   private:
+    friend class DirectWrites;
+    DirectWrites& all_;
+    CancellationToken* token_ = detail::current_token;
+    std::uint64_t serial_;
+    std::uint64_t node_;
+    std::uint64_t owner_;
+    ByteRange range_;
+  };
+
+  /// A handle was opened with these flags. Returns true if it can have asynchronous writes, and so needs FLUSH.
+  bool opened(std::uint64_t handle, std::uint32_t flags);
+  void closed(std::uint64_t handle);
+
+  bool any_to(std::uint64_t node) const;
+  /// Returns when the file's writes that have arrived so far have ended. Fails with EINTR if the caller is killed.
+  Task<Result<>> outwait(std::uint64_t node);
+  /// Serves a FLUSH, before it releases any file lock. `latest_handle` is the number of the last handle given out.
+  Task<void> flush(const Request& request, bool file_is_locked, std::uint64_t latest_handle);
+
+ private:
+  template <class Predicate>
+  Task<Result<>> outwait_if(std::uint64_t before_serial, Predicate is_awaited);
+  bool is_of_exited_process(const Request& write);
+
+  const KernelControl& control_;
+  boost::intrusive::list<Write> writes_;  ///< in the order of arrival
+  std::uint64_t next_serial_ = 0;
+  Signal ended_;
+  std::set<std::uint64_t> handles_;  ///< that can have asynchronous writes
+  /// The lock owners of exited processes, each with the number of the last handle that it can have had.
+  std::map<std::uint64_t, std::uint64_t> exited_;
+};
+
+}  // namespace corral
