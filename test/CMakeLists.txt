@@ -209,4 +209,4 @@ add_custom_target(sanitized_tests DEPENDS ${sanitized_tests})
 # What the tests with real mounts need. test/run builds the rest while they run.
 add_custom_target(programs DEPENDS mkfs.corral fsck.corral mount.corral corral)
 add_custom_target(e2e_programs DEPENDS programs corral-csi test_iscsi test_front kernel_reservations mount-history
-  mixed-writers failing-calls differential)
+  mixed-writers failing-calls differential late-effects)

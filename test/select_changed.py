@@ -24,6 +24,7 @@ RULES = [
     (r"test/fs/core/", "test_fs", "test_fs(_golden)?"),
     (r"test/(?=base|journal|dlm|fence|fs|tools)(?:\w+/)*(\w+)/", r"test_\1", r"test_\1(_golden|_sim)?"),
     (r"test/(sim|interop)/.*\.(cpp|h)$", r"test_\1", r"test_\1"),
+    (r"test/differential/late", "e2e_programs", "e2e_late_effects(_single)?"),
     (r"test/differential/", "e2e_programs", "e2e_differential"),
     (r"test/posix/", "programs", "e2e_conformance"),
     (r"test/e2e/support\.py", "programs", "e2e_operations"),

@@ -8,8 +8,8 @@ default=(e2e unit release interop)
 thorough=(page model tidy-changed asan)
 # Only the release check runs these.
 heavy=(upgrades tsan package cockpit story load systemd guests fileservers kubernetes kernel coherence multipath fuzz
-  hardened tidy planted sweeps)
-endurance=(killloop images handover databases profiles gray bystanders)
+  late-guest hardened tidy planted sweeps)
+endurance=(killloop images handover databases profiles gray bystanders late)
 # These run parts of other suites.
 selections=(changed smoke build)
 
@@ -140,6 +140,18 @@ suite_upgrades() {
 # The testers under each kernel series of Debian's archives. The differential tester runs for CORRAL_COHERENCE_SECONDS.
 suite_coherence() {
   build release programs differential && with_programs test/kernel/coherence.py "${CORRAL_COHERENCE_SECONDS:-120}" all
+}
+# Killed calls and retaken locks during stalls. ext4 tests the tester; two volumes then share CORRAL_LATE_SECONDS.
+suite_late() {
+  local run=(with_programs test/support/isolated --own-network --in-memory test/differential/late_effects.py)
+  local seconds=$((${CORRAL_LATE_SECONDS:-3600} / 3))
+  build release programs late-effects && "${run[@]}" ext4 --seconds 60 &&
+    "${run[@]}" cluster --seconds $((2 * seconds)) && "${run[@]}" single --seconds "$seconds"
+}
+# The same on Linux 6.1, for CORRAL_LATE_GUEST_SECONDS on each volume.
+suite_late-guest() {
+  build release programs late-effects &&
+    with_programs test/kernel/coherence.py "${CORRAL_LATE_GUEST_SECONDS:-360}" 6.1 --late-effects cluster,single
 }
 # Five nodes on one LUN: what the documentation promises, one loss after the other.
 suite_story() { build_release && run_ctest release -j 1 -L story; }

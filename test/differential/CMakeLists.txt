@@ -16,3 +16,17 @@ corral_add_test(e2e_differential_image --own-network --in-memory python3 ${CMAKE
 set_tests_properties(e2e_differential e2e_differential_aio e2e_differential_image PROPERTIES
   LABELS "e2e;seeded" TIMEOUT 300 ENVIRONMENT
   "CORRAL_TOOLS=${CMAKE_BINARY_DIR}/tools;CORRAL_BUILD=${CMAKE_BINARY_DIR};PYTHONDONTWRITEBYTECODE=1")
+
+# Nor does the tester of killed calls and retaken locks.
+file(GLOB late_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/late/*.cpp)
+corral_unity(late-effects late_sources)
+add_executable(late-effects ${late_sources})
+target_link_libraries(late-effects PRIVATE corral_options fmt::fmt PkgConfig::uring Threads::Threads)
+
+corral_add_test(e2e_late_effects --own-network --in-memory
+  python3 ${CMAKE_CURRENT_SOURCE_DIR}/late_effects.py cluster --seconds 7 --lanes 16)
+corral_add_test(e2e_late_effects_single --own-network --in-memory
+  python3 ${CMAKE_CURRENT_SOURCE_DIR}/late_effects.py single --seconds 10 --lanes 16)
+set_tests_properties(e2e_late_effects e2e_late_effects_single PROPERTIES
+  LABELS "e2e;seeded" TIMEOUT 300 ENVIRONMENT
+  "CORRAL_TOOLS=${CMAKE_BINARY_DIR}/tools;CORRAL_BUILD=${CMAKE_BINARY_DIR};PYTHONDONTWRITEBYTECODE=1")

@@ -4,10 +4,13 @@ It first checks what else depends on the kernel's version: cached listings, i_nl
 exec(2), the name tester and the mixes of e2e/sharing.py.
 
     coherence.py SECONDS SERIES [-o MOUNT_OPTIONS] [--ext4] [OPTION OF THE TESTER...]
+    coherence.py SECONDS SERIES --late-effects VOLUMES [OPTION OF late_effects.py...]
+
+The second form runs only differential/late_effects.py, for SECONDS on each volume of a list such as cluster,single.
 
 SERIES is a list such as 5.10,6.19, or "all" for each one that Debian's archives have. CORRAL_TOOLS is the directory of
-mount.corral. The tester is CORRAL_DIFFERENTIAL, or that of the build directory CORRAL_BUILD. Exit status 77 where this
-cannot be tried."""
+mount.corral. The tester is CORRAL_DIFFERENTIAL or CORRAL_LATE_EFFECTS, or that of the build directory CORRAL_BUILD.
+Exit status 77 where this cannot be tried."""
 
 import argparse
 import contextlib
@@ -20,7 +23,7 @@ import shutil
 import sys
 import tempfile
 
-from machines import LONGEST_COMMAND_SECONDS, Archive, Kernel, Machine, make_root, run
+from machines import LONGEST_COMMAND_SECONDS, Archive, Kernel, Machine, make_root, run, skip
 
 NODES = ("a", "b", "c")
 # A run is cut into several commands, each with time left to report a hang.
@@ -34,11 +37,20 @@ EVICTION_SERIES = ("5.10", "6.1", "6.12", "6.18")
 SUITES = ("bullseye", "bookworm", "trixie", "trixie-backports")
 PYTHON = "/usr/bin/python3"
 E2E = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "e2e")
+LATE_EFFECTS = os.path.join(os.path.dirname(E2E), "differential", "late_effects.py")
+LATE_EFFECTS_MODULES = ("configfs", "fuse", "loop", "crc32c_generic", "ext4", "sch_tbf")
+LATE_EFFECTS_PROGRAMS = ("fsck.gfs2", "fsck.ext4", "fsfreeze", "mkfs.ext4", "tc", "tgtadm", "tgtd")
+# Each slice also makes, remounts and checks its volume.
+LATE_EFFECTS_SLICE_SECONDS = LONGEST_COMMAND_SECONDS * 2 // 5
+# An emulated CPU needs longer for the calls that follow a signal, and those calls must still meet the stall.
+LATE_EFFECTS_OPTIONS = ("--lanes", "8", "--longest-stall", "2000", "--failure-timeout", "30s")
+# The images are stored in the guest's memory.
+LATE_EFFECTS_MEMORY_MIB = 3072
 
 
-def programs():
-    tester = os.environ.get("CORRAL_DIFFERENTIAL") or os.path.join(os.environ["CORRAL_BUILD"], "test", "differential",
-                                                                   "differential")
+def programs(name="differential"):
+    tester = (os.environ.get(f"CORRAL_{name.upper().replace('-', '_')}")
+              or os.path.join(os.environ["CORRAL_BUILD"], "test", "differential", name))
     names = ("mount.corral", "mkfs.corral", "fsck.corral", "corral")
     return [tester, *(os.path.join(os.environ["CORRAL_TOOLS"], name) for name in names)]
 
@@ -190,12 +202,34 @@ def test_kernel(series: str, kernel: Kernel, known: argparse.Namespace, argument
         guest.run(f"umount {' '.join(roots)} && while pidof mount.corral; do sleep 1; done && fsck.corral -n image")
 
 
+def test_late_effects(kernel: Kernel, known: argparse.Namespace, arguments: list[str]) -> None:
+    if missing := [name for name in LATE_EFFECTS_PROGRAMS if shutil.which(name) is None]:
+        skip(f"there is no {', '.join(missing)}")
+    tester, *tools = programs("late-effects")
+    initramfs = make_root(kernel, LATE_EFFECTS_MODULES, [tester, *tools, *map(shutil.which, LATE_EFFECTS_PROGRAMS)],
+                          files=[LATE_EFFECTS, "/etc/mke2fs.conf", *python_files()])
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(shutil.rmtree, os.path.dirname(initramfs))
+        guest = Machine(kernel, initramfs, memory_mib=LATE_EFFECTS_MEMORY_MIB)
+        cleanup.callback(guest.stop)
+        print(f"Linux {guest.run('uname -r')}", flush=True)
+        renice_khugepaged(guest)
+        guest.run(f"chmod 755 / /tmp && export CORRAL_TOOLS=/bin CORRAL_LATE_EFFECTS=/bin/{os.path.basename(tester)}")
+        for number, begun in enumerate(range(0, known.seconds, LATE_EFFECTS_SLICE_SECONDS)):
+            seconds = min(LATE_EFFECTS_SLICE_SECONDS, known.seconds - begun)
+            for volume in known.late_effects.split(","):
+                command = shlex.join([PYTHON, LATE_EFFECTS, volume, "--seed", str(known.seed + number),
+                                      "--seconds", str(seconds), *LATE_EFFECTS_OPTIONS, *arguments])
+                print(f"{volume}: {guest.run(f'{command} </dev/null')}", flush=True)
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, allow_abbrev=False)
     parser.add_argument("seconds", type=int)
     parser.add_argument("series")
     parser.add_argument("-o", dest="options", action="append", default=[], help="more options for each mount")
     parser.add_argument("--ext4", action="store_true", help="test the tester: use this kernel's ext4, not Corral")
+    parser.add_argument("--late-effects", metavar="VOLUMES", help="some of cluster,single,ext4")
     parser.add_argument("--seed", type=lambda text: int(text, 0),
                         default=os.environ.get("CORRAL_RUN_SEED", str(random.getrandbits(32))))
     known, arguments = parser.parse_known_args()
@@ -207,7 +241,11 @@ def main():
     failed = []
     for series in wanted:
         try:
-            test_kernel(series, Kernel(*available[series]), known, arguments)
+            kernel = Kernel(*available[series])
+            if known.late_effects:
+                test_late_effects(kernel, known, arguments)
+            else:
+                test_kernel(series, kernel, known, arguments)
         except RuntimeError as error:
             print(f"FAILED on Linux {series}: {error}", flush=True)
             failed.append(series)
