@@ -25,7 +25,7 @@ void BackgroundSlots::note_write() {
 }
 
 /// Any request that the kernel sends next may be a WRITE of the largest size.
-std::size_t BackgroundSlots::limit_for_freeze() const {
+std::size_t BackgroundSlots::raised_limit() const {
   const std::size_t usual = context_.settings.background_requests;
   const std::size_t budget_bytes =
       is_memory_short() ? 0 : std::max<std::size_t>(context_.volume.cache_bytes / 4 * 3, usual * kMaxFuseTransferBytes);
@@ -39,11 +39,12 @@ Task<void> BackgroundSlots::follow() {
   do {
     co_await context_.executor.sleep_for(kBetweenLooks);
     if (context_.disconnected) co_return;
-    const bool raises = are_scarce() && context_.filesystem != nullptr && are_changes_frozen(*context_.filesystem);
+    const bool is_frozen = context_.filesystem != nullptr && are_changes_frozen(*context_.filesystem);
+    const bool raises = are_scarce() && (is_frozen || context_.caches.context().evicting_writes != 0);
     context_.channel.set_compact(raises);
     if (!std::exchange(is_raised_, raises) && !raises) continue;
-    const Result<> set = co_await set_limit(raises ? limit_for_freeze() : context_.settings.background_requests);
-    if (!set && raises && !std::exchange(has_complained_, true))
+    const Result<> set = co_await set_limit(raises ? raised_limit() : context_.settings.background_requests);
+    if (!set && raises && is_frozen && !std::exchange(has_complained_, true))
       context_.log.warning("reads may wait for the thaw, because FUSE's max_background cannot be raised: {}",
                            set.error().describe());
   } while (is_raised_ || are_scarce());

@@ -1,9 +1,9 @@
-/// Keeps background request slots free for readers while a freeze blocks the writes.
+/// Keeps background request slots free for readers while the writes are blocked.
 ///
 /// Asynchronous direct I/O, write-back and readahead share one limit in the kernel, max_background. At that limit a
 /// read(2) that misses the page cache sleeps until a slot is free (fuse_block_alloc() in fs/fuse/dev.c), and a frozen
 /// WRITE keeps its slot until the thaw. So the server raises the limit beyond the blocked WRITEs, and restores it
-/// afterwards.
+/// afterwards. It does the same while a direct WRITE evicts pages, one of which such a reader may have locked.
 ///
 /// The server holds the data of each WRITE that it admits, so it stops raising the limit when that data would exceed
 /// three quarters of cache=. The requests in flight have one quarter at any time. The half that is meant for dirty data
@@ -34,7 +34,7 @@ class BackgroundSlots {
 
  private:
   bool are_scarce() const;
-  std::size_t limit_for_freeze() const;
+  std::size_t raised_limit() const;
   Task<void> follow();
 
   RequestContext& context_;

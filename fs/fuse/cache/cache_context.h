@@ -102,6 +102,7 @@ struct CacheContext {
   /// READs and WRITEs without a reply, and the number at which the kernel holds further background requests back.
   std::size_t transfers = 0;
   std::size_t max_background = 0;
+  std::size_t evicting_writes = 0;  ///< the direct WRITEs among them that wait for an eviction
   RequestGaps gaps;
 
  private:

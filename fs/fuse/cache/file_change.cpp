@@ -247,15 +247,22 @@ Task<Result<>> FileWrite::begin_write() {
 Task<Result<>> FileWrite::begin_direct() {
   PageCache& pages = file().pages();
   // A stale page must neither be read nor be written back over the new bytes. Dropping all pages once spares the
-  // following O_DIRECT writes this step.
-  const bool is_only_writer = file().handles().writing == 1;
+  // following O_DIRECT writes this step. One write does that, so that the others free their slots for the readahead
+  // that it may wait for.
+  const bool is_only_writer = file().handles().writing == 1 && file().handles().pending_writes == 1;
+  span_.has_slot = what_.o_direct;
   if (what_.o_direct && is_only_writer && pages.may_be_cached(span_.range)) span_.range = ByteRange{};
   if (what_.appends) span_.range.end = ByteRange::kNoEnd;
   if (Volume& volume = file().context().filesystem->volume(); !volume.try_change())
     CO_TRY_VOID(co_await volume.change());
   pages.add_gate(span_);
   for (;;) {
-    if (pages.may_be_cached(span_.range)) co_await pages.evict(span_, InodeLock::Pin());
+    if (pages.may_be_cached(span_.range)) {
+      std::size_t& evicting = file().context().evicting_writes;
+      ++evicting;
+      co_await pages.evict(span_, InodeLock::Pin());
+      --evicting;
+    }
     pages.set_yielding(span_, true);
     const Result<> begun = co_await begin();
     pages.set_yielding(span_, false);

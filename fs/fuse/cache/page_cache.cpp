@@ -314,9 +314,10 @@ Task<void> PageCache::evict(Span& gate, const InodeLock::Pin& pin) {
     // The EOF page must not be dropped from under its new readers.
     if (gate.refilled) continue;
     gate.serial = ++serial_;
-    patience += 2 * co_await run_behind(gate, invalidate(droppable(gate.range, pin)), patience);
+    bool is_complete = false;
+    patience += 2 * co_await run_behind(gate, invalidate(gate, droppable(gate.range, pin), is_complete), patience);
     if (gate.refilled) continue;
-    note_emptied(gate.range);
+    if (is_complete) note_emptied(gate.range);
     break;
   }
   gate.evicts = false;
@@ -474,29 +475,37 @@ Task<Duration> PageCache::run_behind(Span& gate, Task<void> step, Duration patie
   co_return executor.now() - opened;
 }
 
-Task<void> PageCache::invalidate(std::vector<ByteRange> ranges) {
+Task<void> PageCache::invalidate(const Span& gate, std::vector<ByteRange> ranges, bool& is_complete) {
   if (!ranges.empty()) co_await file_.context().control.invalidate_pages(file_.node(), std::move(ranges));
-  co_await wait_for_copies();
+  is_complete = co_await wait_for_copies(gate.has_slot);
 }
 
 Task<Result<>> PageCache::write_back(std::uint64_t end) {
   if (end == 0) co_return Result<>{};
   const CachedFile::TargetToOpen own = file_.target_to_open();
   const Result<> written = co_await file_.context().control.write_back(own, end);
-  co_await wait_for_copies();
+  co_await wait_for_copies(false);
   co_return written;
 }
 
 /// Before Linux 6.16 the kernel queues a copy of a dirty page and calls the page clean (fuse_writepage_locked()). It
 /// holds background requests back only while max_background of them are pending (flush_bg_queue()).
-Task<void> PageCache::wait_for_copies() {
+///
+/// Direct writes may hold all of those slots, so one with a slot does not wait for a free one, and this returns false.
+/// The kernel has written back its range before it sent the write (fuse_direct_io()). Only a store that races with the
+/// write can then undo it, as on a local filesystem.
+Task<bool> PageCache::wait_for_copies(bool has_slot) {
   CacheContext& context = file_.context();
-  if (context.recent_kernel || file_.handles().dirtying == 0 || context.cut_off) co_return;
-  while (!context.cut_off && !context.receive_requests())
+  if (context.recent_kernel || file_.handles().dirtying == 0 || context.cut_off) co_return true;
+  bool has_all = context.receive_requests();
+  while (!has_all && !has_slot && !context.cut_off) {
     co_await context.executor.sleep_for(std::chrono::milliseconds(1));
+    has_all = context.cut_off || context.receive_requests();
+  }
   const std::uint64_t last = serial_;
   while (!write_backs_.empty() && write_backs_.front().serial <= last)
     co_await changed_.wait();
+  co_return has_all || !has_slot;
 }
 
 }  // namespace corral

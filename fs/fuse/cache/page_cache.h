@@ -36,6 +36,7 @@ class PageCache {
     bool yields = false;    ///< of a gate: its write waits for the data glock, and so perhaps for another eviction
     bool refilled = false;  ///< of a gate or a buffered write: a READ has passed
     bool unknown = false;   ///< of a gate: see evict_unknown()
+    bool has_slot = false;  ///< of a gate: its write may hold a background request slot; see wait_for_copies()
   };
 
   PageCache(CachedFile& file, Executor& executor) : file_(file), changed_(executor) {}
@@ -135,9 +136,9 @@ class PageCache {
   void note_emptied(ByteRange range);
   Task<void> let_readers_leave_eof_page(const Span& gate, const InodeLock::Pin& pin);
   Task<Duration> run_behind(Span& gate, Task<void> step, Duration patience);
-  Task<void> invalidate(std::vector<ByteRange> ranges);
+  Task<void> invalidate(const Span& gate, std::vector<ByteRange> ranges, bool& is_complete);
   Task<void> invalidate_lost_stores();
-  Task<void> wait_for_copies();
+  Task<bool> wait_for_copies(bool has_slot);
   struct Dropping {
     ByteRange range;
     Time retries_until{};
