@@ -12,6 +12,17 @@ TEST_CASE("a thread is being killed when the kernel has marked it so, and not fo
   CHECK_FALSE(shows_fatal_signal(""));
 }
 
+TEST_CASE("an exiting thread was killed if its process has a signal pending that it does not survive") {
+  const auto status = [](const std::string& pending, const std::string& caught) {
+    return "Name:\tjob\nSigPnd:\t0\nShdPnd:\t" + pending + "\nSigBlk:\t0\nSigIgn:\t0\nSigCgt:\t" + caught + "\n";
+  };
+  CHECK(shows_deadly_process_signal(status("100", "0")));  // SIGKILL
+  CHECK(shows_deadly_process_signal(status("2", "0")));    // SIGINT
+  CHECK_FALSE(shows_deadly_process_signal(status("2", "2")));
+  CHECK_FALSE(shows_deadly_process_signal(status("10000", "0")));  // SIGCHLD
+  CHECK_FALSE(shows_deadly_process_signal(status("0", "0")));
+}
+
 TEST_CASE("a process that closes its files at its end is told from others") {
   const std::string rest = " 1 2 2 0 -1 ";
   CHECK(shows_exiting("77 (sh) D" + rest + "4194564 99 0"));  // PF_EXITING among other flags

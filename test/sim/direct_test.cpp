@@ -87,6 +87,32 @@ TEST_CASE_METHOD(GuestDisk, "a flush covers a write of which only its process kn
   CHECK(saver.flushes() == 2);
 }
 
+TEST_CASE_METHOD(GuestDisk, "a copy keeps its files while it waits, even if nothing else refers to them") {
+  Operations& operations = (*this)[0];
+  const BlockNo target = must(create(operations, root(), "target", regular()));
+  const std::uint64_t place = must(place_of_first_block());
+  const std::uint64_t fault = nodes[0]->device.add_fault({.effect = SimulatedFault::Effect::stuck,
+                                                          .operations = SimulatedFault::reads,
+                                                          .begin_bytes = place,
+                                                          .end_bytes = place + kBlock});
+  const auto copy = [](Operations& on, BlockNo from, BlockNo to, Result<std::size_t>& copied) -> Task<void> {
+    copied = co_await on.files.copy_range(from, 0, to, 0, 2 * kBlock);
+  };
+  Result<std::size_t> copied = 0;
+  Scope copying(executor);
+  copying.spawn(copy(operations, file, target, copied));
+  must(operations.names.unlink(root(), "target"));
+  operations.inodes.forget(target, 1);
+  pass(1s);
+  REQUIRE(copying.running() == 1);
+  Allocator& allocator = nodes[0]->filesystem->allocator();
+  CHECK(must(allocator.state_of(target)) == ondisk::BlockState::unlinked);
+  nodes[0]->device.remove_fault(fault);
+  pass(1s);
+  CHECK(copied.value_or(0) == 2 * kBlock);
+  CHECK(must(allocator.state_of(target)) == ondisk::BlockState::free);
+}
+
 TEST_CASE_METHOD(GuestDisk, "a preallocated file lies in few extents") {
   must((*this)[0].files.fallocate(file, 0, 0, 100u << 20));
   must(nodes[0]->filesystem->maps().begin(file));

@@ -41,13 +41,12 @@ Task<Result<>> DirectWrites::Write::wait_for_turn() {
                          [this](const Write& other) { return other.node_ == node_ && other.range_.overlaps(range_); });
 }
 
-/// A new process may have the same owner. Its writes come after all of the exited one's, because the kernel's queue of
-/// background requests is first in, first out (flush_bg_queue()). Synchronous ones can overtake them.
+/// A new process may have the same owner, and a thread that has submitted AIO may exit before its process.
 bool DirectWrites::is_of_exited_process(const Request& write) {
   const auto& in = write.fixed<fuse_write_in>();
   const auto found = exited_.find(in.lock_owner);
   return found != exited_.end() && FileHandles::number(in.fh) <= found->second &&
-         control_.fate(write.header().pid) != KernelControl::Fate::alive;
+         context_.control.fate(write.header().pid) != KernelControl::Fate::alive;
 }
 
 bool DirectWrites::opened(std::uint64_t handle, std::uint32_t flags) {
@@ -56,12 +55,12 @@ bool DirectWrites::opened(std::uint64_t handle, std::uint32_t flags) {
   return true;
 }
 
-/// A write keeps its handle open until its reply (fuse_file_put()).
 void DirectWrites::closed(std::uint64_t handle) {
-  if (handles_.erase(handle) == 0) return;
-  std::erase_if(exited_, [this](const auto& exited) {
-    return handles_.empty() || exited.second < FileHandles::number(*handles_.begin());
-  });
+  handles_.erase(handle);
+}
+
+void DirectWrites::forget_exited() {
+  if (!exited_.empty() && context_.receive_requests()) exited_.clear();
 }
 
 bool DirectWrites::any_to(std::uint64_t node) const {
@@ -80,8 +79,9 @@ Task<void> DirectWrites::flush(const Request& request, bool file_is_locked, std:
   // Only a close that could matter pays for the look at its thread.
   const bool may_have_unseen_writes = handles_.contains(in.fh) || (file_is_locked && !handles_.empty());
   if (!has_writes && !may_have_unseen_writes) co_return;
-  const bool exits = control_.fate(request.header().pid) != KernelControl::Fate::alive;
+  const bool exits = context_.control.fate(request.header().pid) != KernelControl::Fate::alive;
   if (exits) exited_[owner] = latest_handle;
+  forget_exited();
   for (const Write& write : writes_)
     if (exits && write.owner_ == owner) write.token_->cancel();
   const auto is_own = [=](const Write& write) { return write.owner_ == owner && (exits || write.node_ == node); };

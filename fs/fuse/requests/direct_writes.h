@@ -17,14 +17,14 @@
 #include <boost/intrusive/list.hpp>
 
 #include "base/sync.h"
+#include "fs/fuse/cache/cache_context.h"
 #include "fs/fuse/kernel/channel.h"
-#include "fs/fuse/kernel/kernel_control.h"
 
 namespace corral {
 
 class DirectWrites {
  public:
-  DirectWrites(Executor& executor, const KernelControl& control) : control_(control), ended_(executor) {}
+  explicit DirectWrites(CacheContext& context) : context_(context), ended_(context.executor) {}
 
   /// One WRITE that carries its lock owner, from its arrival until it has had its last effect.
   class Write : public boost::intrusive::list_base_hook<> {
@@ -56,18 +56,21 @@ class DirectWrites {
   Task<Result<>> outwait(std::uint64_t node);
   /// Serves a FLUSH, before it releases any file lock. `latest_handle` is the number of the last handle given out.
   Task<void> flush(const Request& request, bool file_is_locked, std::uint64_t latest_handle);
+  /// Forgets the exited processes if the kernel holds no request back. This may dispatch further requests.
+  void forget_exited();
 
  private:
   template <class Predicate>
   Task<Result<>> outwait_if(std::uint64_t before_serial, Predicate is_awaited);
   bool is_of_exited_process(const Request& write);
 
-  const KernelControl& control_;
+  CacheContext& context_;
   boost::intrusive::list<Write> writes_;  ///< in the order of arrival
   std::uint64_t next_serial_ = 0;
   Signal ended_;
   std::set<std::uint64_t> handles_;  ///< that can have asynchronous writes
-  /// The lock owners of exited processes, each with the number of the last handle that it can have had.
+  /// The lock owners of exited processes whose writes may be held back, each with the number of its last possible
+  /// handle.
   std::map<std::uint64_t, std::uint64_t> exited_;
 };
 

@@ -468,6 +468,7 @@ Task<void> FileRequests::write(Request request) {
   const bool reports_loss = begun && (how.flags & O_DSYNC) != 0 && syncs_.owes_error(file->inode(), in.fh);
   if (reports_loss) begun = fail(EIO);
   const Result<std::size_t> written = begun ? co_await write_bytes(request, how) : std::unexpected(begun.error());
+  if (direct) context_.direct_writes.forget_exited();
   // An append cannot be repeated by the next incarnation.
   if (change.has_appended()) context_.channel.stop_withholding(request.header().unique);
   if (!written && context_.caches.shared() && direct)

@@ -58,7 +58,7 @@ RequestContext::RequestContext(Executor& the_executor, std::shared_ptr<const Ker
       numbers(references.numbers()),
       caches(executor, channel, control, references, ledger, the_filesystem, volume),
       locks(executor, ledger),
-      direct_writes(executor, control),
+      direct_writes(caches.context()),
       survivors(locks, ledger, log) {
   locks.on_attempt = std::bind_front(&Activity::note_lock_attempt, &activity);
   references.on_forgotten = [this](BlockNo inode) {

@@ -1,0 +1,180 @@
+#!/usr/bin/env python3
+"""What a killed process waits for, what it leaves behind, and attribute changes beside the kernel's delayed work.
+
+Each test fixes the order of events with a freeze or a stopped node. test/differential/late tries random orders."""
+
+import contextlib
+import json
+import mmap
+import os
+import signal
+import struct
+import subprocess
+import sys
+
+import support
+from cluster import ClusterTest, read, write
+from support import run, tool, wait_until
+
+MIB = 1 << 20
+OLD_TIME_NS = 1_000_000_000 * 10**9
+# VFS_CAP_REVISION_2, with CAP_NET_RAW permitted.
+CAPABILITY = struct.pack("<5I", 0x02000000, 1 << 13, 0, 0, 0)
+
+# Each call grows the file by many WRITEs, which the kernel sends at once.
+GROW_DIRECTLY = """
+import mmap, os, sys
+file = os.open(sys.argv[1], os.O_WRONLY | os.O_DIRECT)
+data = mmap.mmap(-1, 200 << 20)
+data.write(b"x" * len(data))
+while True:
+    os.ftruncate(file, 0)
+    os.pwrite(file, data, 0)
+"""
+
+
+def local_status(node, *options):
+    """Without --local, status watches a silent node's heartbeat for the whole failure timeout."""
+    return run(tool("corral"), "status", "--local", *options, node.root, check=False).stdout
+
+
+def waiting_on(node):
+    return json.loads(local_status(node, "--json"))["mount"]["waiting"]
+
+
+@contextlib.contextmanager
+def stopped(node):
+    node.process.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        node.process.send_signal(signal.SIGCONT)
+
+
+class Calls:
+    """These hold for a cluster and for a single-node mount. `other` is the same volume, on another node if it has one."""
+
+    def start(self, *command, **how):
+        process = subprocess.Popen(command, **how)
+        self.addCleanup(process.kill)
+        return process
+
+    def test_killed_between_the_parts_of_a_direct_write(self):
+        path = os.path.join(self.root, "file")
+        for _ in range(20):
+            write(path, b"")
+            # An open file keeps its i_size in the kernel.
+            with open(path, "ab", buffering=0) as appender:
+                writer = self.start(sys.executable, "-c", GROW_DIRECTLY, path)
+                while os.stat(os.path.join(self.other, "file")).st_blocks * 512 < MIB:
+                    self.assertIsNone(writer.poll())
+                run(tool("corral"), "freeze", self.root)
+                writer.kill()
+                writer.wait(timeout=30)
+                run(tool("corral"), "thaw", self.root)
+                appender.write(b"end")
+            # The reply corrects i_size, which would hide the rest of the file on a single-node mount.
+            os.chmod(path, 0o600)
+            contents = read(os.path.join(self.other, "file"))
+            self.assertEqual(contents.find(b"end"), len(contents) - 3)
+            if 3 < len(contents) < 200 * MIB:
+                return
+        self.fail("no freeze has begun within a write")
+
+    def test_times_and_capabilities_outlast_earlier_stores(self):
+        path, elsewhere = os.path.join(self.root, "file"), os.path.join(self.other, "file")
+        write(path, bytes(8192), sync=True)
+        with open(path, "r+b") as file, mmap.mmap(file.fileno(), 0) as mapping:
+            mapping[0] = 1
+            os.utime(elsewhere, ns=(OLD_TIME_NS, OLD_TIME_NS))
+            mapping.flush()
+            self.assertEqual(os.stat(elsewhere).st_mtime_ns, OLD_TIME_NS)
+            mapping[4096] = 2
+            os.setxattr(elsewhere, "security.capability", CAPABILITY)
+            mapping.flush()
+        self.assertEqual(os.getxattr(elsewhere, "security.capability"), CAPABILITY)
+        self.assertEqual(read(elsewhere)[::4096], b"\1\2")
+
+
+class SingleNode(Calls, support.MountedTest):
+    def setUp(self):
+        super().setUp()
+        self.root = self.other = self.path()
+
+
+class Cluster(Calls, ClusterTest):
+    nodes_count = 2
+
+    def setUp(self):
+        super().setUp()
+        # A stopped node is not fenced meanwhile.
+        run(tool("corral"), "config", "set", self.image, "failure-timeout", "30s")
+        self.one, self.two = self.mount_all()
+        self.root, self.other = self.one.root, self.two.root
+
+    def tearDown(self):
+        self.umount_all()
+
+    @contextlib.contextmanager
+    def open_on_other_node(self, name, mode):
+        """Another process keeps the file open. A child of this one would inherit it, and its close would block."""
+        with open(self.two.path(name), mode, buffering=0) as file:
+            if file.writable():
+                file.write(b"before")
+            holder = self.start("sleep", "600", stdin=file)
+        try:
+            yield
+        finally:
+            holder.kill()
+            holder.wait()
+
+    def test_a_call_that_has_changed_something_finishes_first(self):
+        path = self.one.path("file")
+        write(path, b"one ")
+        with self.open_on_other_node("file", "rb"), open(path, "ab", buffering=0) as appender:
+            # The other node takes the glock for the first notices of growth, and trusts the later ones.
+            for letter in b"two ":
+                appender.write(bytes([letter]))
+            with stopped(self.two):
+                # The append is in the file, and waits until the other node knows the new size.
+                writer = self.start("printf", "three ", stdout=appender)
+                wait_until(lambda: waiting_on(self.one), "the append waits")
+                writer.kill()
+                wait_until(lambda: any(one["dying"] and one["process"] == writer.pid for one in waiting_on(self.one)),
+                           "status names the killed process", 30)
+                self.assertIn("it was killed or is exiting", local_status(self.one))
+                self.assertIsNone(writer.poll())
+            writer.wait(timeout=30)
+            appender.write(b"four")
+        self.assertEqual(read(self.two.path("file")), b"one two three four")
+
+    def test_calls_that_wait_for_a_stopped_node_can_be_killed(self):
+        commands = {
+            "truncate": "os.truncate(path, 1)",
+            "read": "os.read(os.open(path, os.O_RDONLY), 1)",
+            "copy": "os.copy_file_range(os.open(path, os.O_RDONLY), os.open(path + '.copy', os.O_WRONLY), 6)",
+            "punch": "os.execvp('fallocate', ['fallocate', '--punch-hole', '--length', '3', path])",
+            "times": "os.utime(path, (1, 1))",
+        }
+        with contextlib.ExitStack() as files:
+            for name in commands:
+                write(self.one.path(name + ".copy"), b"")
+                files.enter_context(self.open_on_other_node(name, "w+b"))
+                os.stat(self.one.path(name))
+            with stopped(self.two):
+                callers = [self.start(sys.executable, "-c", f"import os, sys; path = sys.argv[1]; {command}",
+                                      self.one.path(name)) for name, command in commands.items()]
+                wait_until(lambda: len(waiting_on(self.one)) == len(callers), "all calls wait", 30)
+                for caller in callers:
+                    caller.kill()
+                for caller in callers:
+                    caller.wait(timeout=10)
+        for node in self.nodes:
+            for name in commands:
+                self.assertEqual(read(node.path(name)), b"before")
+                self.assertGreater(os.stat(node.path(name)).st_mtime, 1)
+                self.assertEqual(read(node.path(name + ".copy")), b"")
+
+
+if __name__ == "__main__":
+    support.main()
