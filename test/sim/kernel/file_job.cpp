@@ -32,17 +32,27 @@ Task<void> FileJob::run(bool writes) {
   co_await exit();
 }
 
+void FileJob::inherit(const FileRef& file) {
+  process_.add_descriptor(file);
+  file_ = inherited_ = file;
+}
+
+std::uint32_t FileJob::draw_flags(bool writes) {
+  std::uint32_t flags = O_RDONLY;
+  if (writes) flags = rules_.writers_read && random_.chance(3, 4) ? O_RDWR : O_WRONLY;
+  if (writes && shared_.uses(Calls::appends) && random_.chance(1, 3)) flags |= O_APPEND;
+  if (shared_.uses(Calls::direct) && random_.chance(1, 2)) flags |= O_DIRECT;
+  return flags;
+}
+
 Task<void> FileJob::take_turn(bool writes) {
-  if (!file_) {
-    std::uint32_t flags = !writes ? O_RDONLY : rules_.writers_read && random_.chance(3, 4) ? O_RDWR : O_WRONLY;
-    if (writes && shared_.uses(Calls::appends) && random_.chance(1, 3)) flags |= O_APPEND;
-    if (shared_.uses(Calls::direct) && random_.chance(1, 2)) flags |= O_DIRECT;
-    file_ = co_await open(flags);
-  }
+  if (!file_) file_ = co_await open(draw_flags(writes));
   if (!is_alive() || !file_) co_return;
   bool has_turn = rules_.turns == JobRules::Turns::waitpid || rules_.turns == JobRules::Turns::one_node;
   if (!has_turn || random_.chance(1, 2)) {
-    const LockKind kind = rules_.lock_kinds[random_.below(rules_.lock_kinds.size())];
+    // A lock of the open file would stay with the parent.
+    const LockKind kind =
+        file_ == inherited_ ? LockKind::fcntl : rules_.lock_kinds[random_.below(rules_.lock_kinds.size())];
     // fcntl(2) wants a descriptor that is open for the lock's kind of access.
     const bool exclusive = writes || (kind == LockKind::flock && random_.chance(1, 2));
     const ModelKernel::Lock wanted{.kind = kind,

@@ -37,10 +37,15 @@ class FileJob : public Job {
  public:
   FileJob(const Setup& setup, ContendedFile& shared, JobRules& rules) : Job(setup), shared_(shared), rules_(rules) {}
 
+  /// Opens the file for the jobs that inherit it, as a shell's redirection does. Returns null if that fails.
+  Task<FileRef> open_for_children(bool writes) { return open(draw_flags(writes)); }
+  /// The job begins with its parent's open file.
+  void inherit(const FileRef& file);
   /// Returns as waitpid(2) does.
   Task<void> run(bool writes);
   /// Takes each kind of lock without waiting, and exits.
   Task<void> probe_locks();
+  Task<void> exit();
   auto outlast_writes() { return process_.outlast_writes(); }
 
  private:
@@ -48,10 +53,10 @@ class FileJob : public Job {
 
   /// Adds the kind of the handle to the name.
   void begin_file_call(const std::string& name);
+  std::uint32_t draw_flags(bool writes);
   Task<void> take_turn(bool writes);
   Task<FileRef> open(std::uint32_t flags);
   Task<void> close(FileRef file);
-  Task<void> exit();
   Task<void> close_other_descriptor();
 
   ByteRange draw_lock_range(LockKind kind);
@@ -77,6 +82,7 @@ class FileJob : public Job {
   ContendedFile& shared_;
   JobRules& rules_;
   FileRef file_;
+  FileRef inherited_;
   std::shared_ptr<LockOracle::Claim> claim_;
   ModelKernel::Lock lock_;  ///< what `claim_` stands for
 };

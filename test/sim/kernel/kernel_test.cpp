@@ -1,6 +1,8 @@
 // Modelled kernels on whole nodes, and the oracle that judges them.
 #include "test/sim/kernel/file_oracle.h"
 #include "test/sim/kernel/kernel_simulation.h"
+#include "test/sim/kernel/kill_simulation.h"
+#include "test/sim/kernel/lock_oracle.h"
 #include "test/support/catch.h"
 #include "test/support/environment.h"
 #include "test/support/sweep.h"
@@ -35,6 +37,18 @@ TEST_CASE("applications get only right results, however threads stall", "[simula
       if (report.wrong) FAIL(*report.wrong);
       CHECK(report.deeds > 30);
     }
+  }
+}
+
+TEST_CASE("a call has no effect after its process has exited, wherever a signal meets it", "[simulation][kernel]") {
+  const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
+  const std::uint64_t runs = test::sweep_seeds(40);
+  for (std::uint64_t seed = first; seed < first + runs; ++seed) {
+    INFO("replay with: corral-sim --seed " << seed << " --time 30 --scenario " << kKillScenario);
+    const SimulationReport report = run_kernels(seed, kKillScenario);
+    if (report.wrong) FAIL(*report.wrong);
+    CHECK(report.deeds > 300);
+    CHECK(report.deaths > 0);
   }
 }
 
@@ -117,10 +131,12 @@ TEST_CASE("onloss=wait does not withhold the EIO that ends a deadlock", "[simula
 }
 
 TEST_CASE("a seed replays a run with modelled kernels", "[simulation][kernel]") {
-  const SimulationReport once = run_kernels(1, "kernel");
-  CHECK(once.trace_lines > 100);
-  CHECK(run_kernels(1, "kernel").trace_hash == once.trace_hash);
-  CHECK(run_kernels(2, "kernel").trace_hash != once.trace_hash);
+  for (const std::string_view scenario : {kKernelScenarios.front(), kKillScenario}) {
+    const SimulationReport once = run_kernels(1, scenario);
+    CHECK(once.trace_lines > 100);
+    CHECK(run_kernels(1, scenario).trace_hash == once.trace_hash);
+    CHECK(run_kernels(2, scenario).trace_hash != once.trace_hash);
+  }
 }
 
 TEST_CASE("the oracle accepts no zeros in place of an append in flight", "[kernel]") {
@@ -165,4 +181,32 @@ TEST_CASE("the oracle wants SIGBUS past the last page, and nowhere else", "[kern
   CHECK_FALSE(observation.load(0, std::nullopt));
   CHECK(observation.load(kCellsPerPage, std::nullopt));
   CHECK_FALSE(observation.load(kCellsPerPage, '.'));
+}
+
+TEST_CASE("the oracle accepts a prefix of a killed copy, and nothing more of it later", "[kernel]") {
+  FileOracle oracle;
+  apply(oracle, {.cells = 2, .value = 'a'});
+  oracle.abandon(oracle.begin({.kind = CellChange::Kind::copy, .at = 2, .cells = 2, .from = 0}));
+  CHECK_FALSE(FileOracle::Observation(oracle).read(0, 8, "aa.a", false));
+  CHECK(FileOracle::Observation(oracle).read(0, 8, "aaa", false));
+  CHECK_FALSE(FileOracle::Observation(oracle).read(0, 8, "aaaa", false));
+}
+
+TEST_CASE("the oracle accepts no killed write over a later one", "[kernel]") {
+  FileOracle oracle;
+  oracle.abandon(oracle.begin({.cells = 2, .value = 'a'}));
+  apply(oracle, {.cells = 1, .value = 'b'});
+  CHECK_FALSE(FileOracle::Observation(oracle).read(0, 8, "aa", false));
+  CHECK(FileOracle::Observation(oracle).read(0, 8, "ba", false));
+}
+
+TEST_CASE("the lock oracle refuses only overlapping locks of one family", "[kernel]") {
+  LockOracle oracle;
+  const auto held = oracle.ask({.owner = "holder", .exclusive = true, .range = {0, 2}});
+  CHECK_FALSE(oracle.grant(*held));
+  CHECK_FALSE(oracle.grant(*oracle.ask({.owner = "flock", .is_flock = true, .exclusive = true})));
+  CHECK_FALSE(oracle.grant(*oracle.ask({.owner = "neighbour", .exclusive = true, .range = {2, 3}})));
+  CHECK_FALSE(held->is_contended);
+  CHECK(oracle.grant(*oracle.ask({.owner = "reader", .range = {1, 3}})) == "holder");
+  CHECK(held->is_contended);
 }

@@ -221,15 +221,24 @@ Job::Setup KillSimulation::draw_job(PausableHost& host) {
   return {.kernel = *host.served.kernel, .run = jobs_, .pace = pace_, .uid = kUsers[random_.below(kUsers.size())]};
 }
 
-/// Each job starts at the previous one's exit. Without a host, each runs on any.
+/// Each job starts at the previous one's exit. Without a host, each runs on any. On one host they may inherit a
+/// descriptor, so that successive processes have the same lock owner and the same handle.
 Task<void> KillSimulation::run_file_jobs(PausableHost* host, bool write) {
   const auto keep = [](std::unique_ptr<FileJob> job) -> Task<void> { co_await job->outlast_writes(); };
   co_await sleep_up_to(std::chrono::milliseconds(20));
+  std::optional<FileJob> parent;
+  FileRef inherited;
+  if (host != nullptr && random_.chance(1, 4)) {
+    parent.emplace(Job::Setup{.kernel = *host->served.kernel, .run = jobs_, .gets_signals = false}, file_, rules_);
+    inherited = co_await parent->open_for_children(write);
+  }
   for (std::uint64_t left = random_.between(1, 4); left != 0; --left) {
     auto job = std::make_unique<FileJob>(draw_job(host != nullptr ? *host : any_host()), file_, rules_);
+    if (inherited) job->inherit(inherited);
     co_await job->run(write);
     exited_jobs_.spawn(keep(std::move(job)));
   }
+  if (parent) co_await parent->exit();
 }
 
 Task<void> KillSimulation::run_name_jobs() {

@@ -5,9 +5,16 @@
 
 namespace corral::sim {
 
+namespace {
+void forget_other_inode(ModelKernel& kernel, std::uint64_t node) {
+  kernel.other_inodes.extract(node);
+  kernel.connection.submit({.opcode = FUSE_FORGET, .node = node, .arguments = wire(fuse_forget_in{.nlookup = 1})});
+}
+}  // namespace
+
 DirectoryCall::~DirectoryCall() {
   for (const std::uint64_t node : looked_up_)
-    kernel_.connection.submit({.opcode = FUSE_FORGET, .node = node, .arguments = wire(fuse_forget_in{.nlookup = 1})});
+    forget_other_inode(kernel_, node);
 }
 
 Task<Result<Connection::Reply>> DirectoryCall::ask(std::uint32_t opcode, std::uint64_t node, std::string arguments) {
@@ -20,7 +27,10 @@ Task<Result<Connection::Reply>> DirectoryCall::ask(std::uint32_t opcode, std::ui
 /// fuse_lookup_name() and create_new_entry()
 Task<Result<Connection::Reply>> DirectoryCall::ask_for_entry(std::uint32_t opcode, std::string arguments) {
   CO_TRY(Connection::Reply reply, co_await ask(opcode, FUSE_ROOT_ID, std::move(arguments)));
-  if (const std::uint64_t node = reply.as<fuse_entry_out>().nodeid; node != 0) looked_up_.push_back(node);
+  if (const std::uint64_t node = reply.as<fuse_entry_out>().nodeid; node != 0) {
+    looked_up_.push_back(node);
+    kernel_.other_inodes.insert(node);
+  }
   co_return reply;
 }
 
@@ -52,9 +62,7 @@ Task<Result<>> DirectoryCall::create(std::string name, std::uint32_t mode) {
   // The RELEASE keeps the inode until its reply (fuse_release_end()).
   looked_up_.pop_back();
   const fuse_release_in release{.fh = handle, .flags = kFlags, .release_flags = 0, .lock_owner = 0};
-  const auto forget = [&connection = kernel_.connection, node](const Connection::Reply&) {
-    connection.submit({.opcode = FUSE_FORGET, .node = node, .arguments = wire(fuse_forget_in{.nlookup = 1})});
-  };
+  const auto forget = [&kernel = kernel_, node](const Connection::Reply&) { forget_other_inode(kernel, node); };
   kernel_.connection.submit(
       {.opcode = FUSE_RELEASE, .node = node, .arguments = wire(release), .background = true, .end = forget});
   co_return Result<>{};

@@ -16,7 +16,7 @@ ModelKernel::ModelKernel(Executor& executor, Trace& trace, std::string host, Ran
       pages(inode),
       directory_lock(executor) {
   connection.on_invalidate = [this](std::uint64_t node) {
-    if (node != inode.node || !inode.present) return node == FUSE_ROOT_ID;
+    if (node != inode.node || !inode.present) return node == FUSE_ROOT_ID || other_inodes.contains(node);
     inode.invalidate_attributes();
     return true;
   };

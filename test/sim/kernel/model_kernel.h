@@ -7,6 +7,7 @@
 
 #include <cstdint>
 #include <functional>
+#include <set>
 #include <string>
 
 #include "test/sim/kernel/address_space.h"
@@ -86,6 +87,8 @@ class ModelKernel {
   KernelInode inode;
   AddressSpace pages;
   Mutex directory_lock;
+  /// The node IDs that calls on other names hold, once for each lookup (model_directory.h).
+  std::multiset<std::uint64_t> other_inodes;
 
  private:
   /// A direct transfer that has been submitted.
