@@ -11,6 +11,7 @@ import signal
 import struct
 import subprocess
 import sys
+import unittest
 
 import support
 from cluster import ClusterTest, read, write
@@ -51,8 +52,11 @@ def stopped(node):
         node.process.send_signal(signal.SIGCONT)
 
 
-class Calls:
-    """These hold for a cluster and for a single-node mount. `other` is the same volume, on another node if it has one."""
+class Calls(unittest.TestCase):
+    """These hold for a cluster and for a single-node mount."""
+
+    root: str
+    other: str  # the same volume, on another node if it has one
 
     def start(self, *command, **how):
         process = subprocess.Popen(command, **how)
@@ -175,6 +179,9 @@ class Cluster(Calls, ClusterTest):
                 self.assertGreater(os.stat(node.path(name)).st_mtime, 1)
                 self.assertEqual(read(node.path(name + ".copy")), b"")
 
+
+# Only its subclasses have a volume.
+del Calls
 
 if __name__ == "__main__":
     support.main()
