@@ -146,12 +146,13 @@ Task<Result<>> write_definition_file(Filesystem& filesystem, std::string content
   if (!file && file.error().code() == ENOENT)
     co_return co_await create_definition_file(filesystem, std::move(contents));
   CO_TRY_VOID(file);
+  const InodeHold held(*file);
   CO_TRY(const std::optional<Copy> before, co_await read_newest_copy(filesystem, *file));
   AlignedBuffer copy = encode_copy(contents, before ? before->generation + 1 : 1);
   const std::uint64_t valid = before ? before->number : 0;
-  CO_TRY_VOID(co_await write_copy(filesystem, (*file)->address(), 1 - valid, copy.span()));
+  CO_TRY_VOID(co_await write_copy(filesystem, held.address(), 1 - valid, copy.span()));
   // The change has taken effect, even if there is no space for its second copy.
-  [[maybe_unused]] const Result<> doubled = co_await write_copy(filesystem, (*file)->address(), valid, copy.span());
+  [[maybe_unused]] const Result<> doubled = co_await write_copy(filesystem, held.address(), valid, copy.span());
   co_return Result<>{};
 }
 

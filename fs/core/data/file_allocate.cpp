@@ -157,9 +157,14 @@ Task<Result<std::uint64_t>> allocate_step(FileParts& parts, const LockedInode& i
   co_return blocks.first + room.count;
 }
 
-/// Runs one step, and returns the next offset.
+/// Runs one step, and returns the next offset. A killed process need not wait for its locks, whatever earlier steps
+/// have done: the call fails part-way, as it does on a full volume.
 Task<Result<std::uint64_t>> preallocate(FileParts& parts, const LockedInode& inode, ByteRange range, bool zeroes) {
-  if (zeroes && !inode.is_stuffed()) CO_TRY_VOID(co_await zero_existing(parts, inode, range));
+  if (zeroes && !inode.is_stuffed()) {
+    const OptionalStep zeroing;
+    CO_TRY_VOID(co_await zero_existing(parts, inode, range));
+  }
+  const OptionalStep allocating;
   CO_TRY(const std::uint64_t next,
          co_await allocate_step(parts, inode, parts.blocks_of(range.begin, range.end - range.begin)));
   co_return std::min(range.end, parts.bytes_of(next));
@@ -176,6 +181,7 @@ Task<Result<>> free_behind_end(FileParts& parts, const LockedInode& inode, ByteR
 /// Runs steps until the range is done or other requests are due.
 Task<Result<>> preallocate_for_a_while(FileParts& parts, const LockedInode& inode, FileData::Allocation& allocation) {
   const Time began = parts.volume.executor.now();
+  const bool zeroes = (allocation.mode & FALLOC_FL_ZERO_RANGE) != 0;
   for (Time now = began; allocation.done_bytes < allocation.length && now - began < kTurn;) {
     const std::uint64_t begin = allocation.offset + allocation.done_bytes;
     // Steps end on block boundaries.
@@ -183,10 +189,12 @@ Task<Result<>> preallocate_for_a_while(FileParts& parts, const LockedInode& inod
         std::min(allocation.offset + allocation.length, begin - parts.offset_in_block(begin) + allocation.step_bytes);
     Result<std::uint64_t> next = fail(EINTR);
     if (allocation.done_bytes == 0 || !CancellationToken::is_abandoned())
-      next = co_await preallocate(parts, inode, {begin, end}, (allocation.mode & FALLOC_FL_ZERO_RANGE) != 0);
+      next = co_await preallocate(parts, inode, {begin, end}, zeroes);
     if (!next) {
       // A full pool may refuse the zeros after the step has allocated its blocks.
       CO_TRY_VOID(co_await free_behind_end(parts, inode, {allocation.offset, is_pool_full(next) ? end : begin}));
+      // A backup that compares times must notice the part that has been zeroed.
+      if (zeroes && !CancellationToken::is_cancelled()) static_cast<void>(co_await finish(parts, inode, 0));
       co_return std::unexpected(next.error());
     }
     allocation.done_bytes = *next - allocation.offset;

@@ -46,17 +46,21 @@ Task<Result<LockedInode>> KernelInodes::lock(const InodeHold& inode, GlockMode m
   co_return co_await lock(std::move(known), mode);
 }
 
+/// These two are never freed, and the kernel counts no reference to them.
+bool KernelInodes::is_permanent(BlockNo inode) const {
+  return inode == fs_.root() || inode == BlockNo(fs_.superblock().master_dir.addr);
+}
+
 Result<InodeHold> KernelInodes::hold(BlockNo inode) {
-  // The root is never freed, and the kernel counts no reference to it.
-  InodeRef root = inode == fs_.root() ? fs_.inodes().find(inode) : nullptr;
-  if (root != nullptr) return InodeHold(std::move(root));
+  InodeRef permanent = is_permanent(inode) ? fs_.inodes().find(inode) : nullptr;
+  if (permanent != nullptr) return InodeHold(std::move(permanent));
   return fs_.inodes().hold(inode);
 }
 
 Task<Result<InodeRef>> KernelInodes::verify(const InodeHold& inode) {
   if (inode.is_replaced()) co_return fail(ESTALE);
   const InodeRef& known = inode.reference();
-  if (inode.address() != fs_.root() && !fs_.inodes().is_certain(*known)) co_return co_await find_again(known);
+  if (!is_permanent(inode.address()) && !fs_.inodes().is_certain(*known)) co_return co_await find_again(known);
   co_return known;
 }
 

@@ -45,6 +45,7 @@ class KernelInodes {
   void forget(BlockNo inode, std::uint64_t count);
 
  private:
+  bool is_permanent(BlockNo inode) const;
   Task<Result<InodeRef>> find_again(InodeRef known);
 
   Filesystem& fs_;
