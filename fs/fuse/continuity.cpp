@@ -65,6 +65,7 @@ Task<void> Continuity::end_own_incarnation() {
     const HandleCounts handles = context_.caches.file(inode)->handles();
     context_.survivors.expect_handles(inode, handles.all);
     context_.lost_handles.lose(inode, handles.all, handles.writing != 0);
+    fail_readers_if_rolled_back(inode);
   }
 }
 
@@ -74,6 +75,7 @@ Task<void> Continuity::end_inherited_incarnation() {
     const std::uint32_t handles = context_.caches.file(inode)->handles().all;
     context_.survivors.expect_handles(inode, handles);
     context_.lost_handles.lose(inode, handles, !context_.survivors.is_only_read(inode));
+    fail_readers_if_rolled_back(inode);
   }
   context_.survivors.lose(context_.settings.files_survive);
   context_.caches.cut_off();
@@ -81,6 +83,12 @@ Task<void> Continuity::end_inherited_incarnation() {
   while (!context_.caches.context().receive_requests())
     co_await context_.executor.yield();
   co_await context_.caches.drop_all();
+}
+
+/// A reader may have seen the lost bytes, and its offset may lie beyond what replaces them.
+void Continuity::fail_readers_if_rolled_back(BlockNo inode) {
+  if (context_.survivors.is_only_read(inode) && context_.losses.is_rolled_back(context_.identity_of(inode)))
+    context_.survivors.give_up(inode);
 }
 
 std::vector<BlockNo> Continuity::files_with_dead_writers() const {

@@ -72,6 +72,7 @@ class Continuity {
  private:
   Task<void> end_own_incarnation();
   Task<void> end_inherited_incarnation();
+  void fail_readers_if_rolled_back(BlockNo inode);
   Task<void> sync_while_endangered();
   Task<void> drop_caches_once();
 

@@ -182,6 +182,24 @@ class Fence(LossTest):
         self.assertIn("Earlier losses are unknown", run(tool("corral"), "lost", self.other.root).stdout)
         self.finish()
 
+    def test_readers_of_rolled_back_files_get_an_error(self):
+        """A log shipper would skip what is written later below its offset."""
+        victim, _ = self.start()
+        for name in ("lost", "kept"):
+            write(victim.path(name), OLD, sync=True)
+        readers = {name: self.open(victim.path(name)) for name in ("lost", "kept")}
+        with open(victim.path("lost"), "ab") as log:
+            log.write(NEW)
+        self.assertEqual(os.pread(readers["lost"], 1, len(OLD)), NEW[:1])
+        self.lose()
+        self.assertEqual(error_of(os.pread, readers["lost"], 1, 0), errno.EIO)
+        self.assertEqual(os.pread(readers["kept"], 1, 0), OLD[:1])
+        # The file is still on the list, but a later reader has seen nothing that is lost.
+        later = self.open(victim.path("lost"))
+        self.lose()
+        self.assertEqual(os.pread(later, 2 * len(OLD), 0), OLD)
+        self.finish()
+
     def test_an_identity_is_never_reused(self):
         victim, other = self.start()
         os.rename(directory_with_room(victim), victim.path("d"))
@@ -348,6 +366,22 @@ class Fence(LossTest):
 
 class Crash(Fence):
     crashes = True
+
+    def test_a_reader_gets_its_error_after_two_crashes_in_a_row(self):
+        victim, _ = self.start()
+        for name in ("log", "lock"):
+            write(victim.path(name), OLD, sync=True)
+        # The lock delays the rejoin.
+        holder = self.application("file = open('lock'); fcntl.flock(file, fcntl.LOCK_EX)")
+        reader = self.open(victim.path("log"))
+        overwrite(victim.path("log"), NEW)
+        with self.rejoining():
+            for crashes in (1, 2):
+                os.kill(process_of(victim.root), signal.SIGKILL)
+                wait_until(lambda: victim.said().count("or exited: ") >= crashes, "the successor waits", 60)
+            holder.kill()
+        self.assertEqual(error_of(os.pread, reader, 1, 0), errno.EIO)
+        self.finish()
 
     def test_a_mount_in_a_chroot_stays(self):
         victim, _ = self.start()

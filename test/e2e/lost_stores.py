@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""Without space or quota, only the stores into a mapping's holes are lost, and all nodes agree on that."""
+"""Without space or quota, only the stores into a mapping's holes are lost, all nodes agree on that, and it is told."""
 
 import contextlib
 import errno
+import json
 import mmap
 import os
 
@@ -50,6 +51,17 @@ class LostStores(ClusterTest):
         self.assertEqual([page for page in ALLOCATED if pages[page] != STORED], [])
         self.assertTrue(set(pages) == {STORED, bytes(PAGE)})
 
+    def check_loss_is_reported(self, root, name):
+        """The kernel has given its own error to msync(2), and would forget an unseen one with the inode."""
+        # The command finds the paths on the disk.
+        run("sync", root)
+        listed = json.loads(run(tool("corral"), "lost", "--json", root).stdout)["list"]
+        self.assertEqual([(file["path"], file["reported"]) for file in listed], [("/" + name, False)])
+        self.assertIn("Lost changes", run(tool("corral"), "status", "--local", root, check=False).stdout)
+        synced = [run("sync", os.path.join(root, name), check=False) for _ in range(2)]
+        self.assertEqual([done.returncode for done in synced], [1, 0])
+        self.assertIn("Input/output error", synced[0].stderr)
+
     def check_in_cluster(self, name, error):
         one, two = self.nodes
         self.make_sparse(one.path(name))
@@ -60,6 +72,7 @@ class LostStores(ClusterTest):
             data = read(two.path(name))
             self.check_only_holes_are_lost(data)
             wait_until(lambda: memory[:] == data, "the nodes agree", 60)
+        self.check_loss_is_reported(one.root, name)
         self.umount_all()
 
     def test_full_volume(self):
@@ -81,6 +94,7 @@ class LostStores(ClusterTest):
         self.fill(path + ".filler")
         with self.failed_stores(path, errno.ENOSPC):
             pass
+        self.check_loss_is_reported(volume.root, "file")
         volume.umount()
         volume.mount()
         self.check_only_holes_are_lost(read(path))

@@ -6,6 +6,8 @@
 namespace corral {
 
 namespace {
+constexpr std::size_t kShareOfDiscarded = 10;
+
 LossRecord::Key file_key(LossRecord::Kind kind, UniqueInode inode) {
   return {kind, inode.address.value, inode.formal_number};
 }
@@ -128,6 +130,22 @@ void LostChanges::lose() {
     add_lost({address, file.formal_number}, file.name);
     record_.erase(file_key(LossRecord::Kind::unsynced, {address, file.formal_number}));
   }
+}
+
+bool LostChanges::is_rolled_back(UniqueInode inode) const {
+  return is_unsynced(inode.address) || (latest_ != 0 && (overflowed_ || lost_.contains(inode)));
+}
+
+/// Any user can cause this by exceeding a quota, so it must not make the record overflow, nor take a fence's room.
+bool LostChanges::discarded(UniqueInode inode) {
+  const auto listed = lost_.find(inode);
+  if (listed != lost_.end()) {
+    add_lost(inode, Name(listed->second.name));
+    return false;
+  }
+  if (lost_.size() >= most_files_ / kShareOfDiscarded) return false;
+  add_lost(inode, {});
+  return true;
 }
 
 LostChanges::Reports& LostChanges::unlisted(UniqueInode inode) {

@@ -1,9 +1,9 @@
 /// Remembers which files may have lost acknowledged changes, so that fsync can say so.
 ///
 /// A file is unsynced while the filesystem says so (fs/core/unsynced_inodes.h). If the incarnation is lost meanwhile,
-/// the file owes an error. The rule is Linux's for write-back errors (lib/errseq.c): each handle that is opened before
-/// the first report gets the error once, and later handles get none. SYNCFS names no handle, so there the rule applies
-/// to processes. This class does no I/O.
+/// the file owes an error. So does a file whose write-back has failed. The rule is Linux's for write-back errors
+/// (lib/errseq.c): each handle that is opened before the first report gets the error once, and later handles get none.
+/// SYNCFS names no handle, so there the rule applies to processes. This class does no I/O.
 #pragma once
 
 #include <array>
@@ -39,6 +39,11 @@ class LostChanges final : public UnsyncedWatcher {
 
   /// The incarnation is lost, and with it the changes to all unsynced files.
   void lose();
+  /// Whether the file's changes are lost by lose(), or have been since the last rejoin. The answer errs towards true.
+  bool is_rolled_back(UniqueInode inode) const;
+  /// The kernel discards pages of the file that could not be written. Its own record of the error ends when it evicts
+  /// the inode. Returns true if the file is new on the list.
+  bool discarded(UniqueInode inode);
   /// A new inode has this name. If its creator would have continued an existing file, as `>>` does, the inode inherits
   /// the error of a file that was rolled back together with that name.
   void created(UniqueInode inode, BlockNo directory, std::string_view name, bool continues);

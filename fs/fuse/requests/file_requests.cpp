@@ -426,9 +426,13 @@ Task<void> FileRequests::write_back(Request request) {
     // A fence causes this before the incarnation ends, and the kernel does not repeat a write-back.
     context_.survivors.disqualify(file->inode());
     if (context_.settings.tracks_writers) syncs_.note_writer(request.message());
-    // A withdrawn node drops all pages anyway.
-    if (context_.caches.shared() && !context_.filesystem->volume().withdrawn)
-      file->pages().drop_lost_stores(span.range);
+    // A withdrawn node drops all pages anyway, and counts the file as unsynced.
+    if (!context_.filesystem->volume().withdrawn) {
+      if (context_.caches.shared()) file->pages().drop_lost_stores(span.range);
+      if (context_.losses.discarded(context_.identity_of(file->inode())))
+        context_.log.warning("inode {} has lost changes, because their write-back failed: {}; see corral lost",
+                             file->inode().value, written.error().describe());
+    }
     co_return context_.refuse(request, written.error());
   }
   request.succeed_with(fuse_write_out{.size = static_cast<std::uint32_t>(*written), .padding = 0});

@@ -1,5 +1,5 @@
-/// Open files that stay usable in the mount's next incarnation. A file without a local writer or lock always survives,
-/// unless it was removed: its readers rely on nothing that a fence or crash takes away.
+/// Open files that stay usable in the mount's next incarnation. A file without a local writer or lock survives, unless
+/// it was removed or has lost changes: its readers rely on nothing that a fence or crash takes away.
 ///
 /// With the mount option onloss=wait, VM disk images survive too.
 /// Such a file survives if none of its data was lost, no other node has changed or locked it in the meantime, and the

@@ -37,6 +37,21 @@ TEST_CASE("each handle from before the first report gets the error once") {
   CHECK(losses.owes_error(file(1), 7));
 }
 
+TEST_CASE("failed write-back owes an error, and leaves room for a fence") {
+  LossRecord record;
+  LostChanges losses(record, 20);
+  CHECK(losses.discarded(file(1)));
+  losses.reported(file(1), 5, 5);
+  CHECK_FALSE(losses.owes_error(file(1), 5));
+  CHECK_FALSE(losses.discarded(file(1)));
+  CHECK(losses.owes_error(file(1), 5));
+  CHECK_FALSE(losses.is_rolled_back(file(1)));
+  for (std::uint64_t address = 2; address < 100; ++address)
+    losses.discarded(file(address));
+  CHECK(losses.summary().files == 2);
+  CHECK_FALSE(losses.owes_error(file(100), 5));
+}
+
 TEST_CASE("past its bound the record reports every older file, also in the next process") {
   LossRecord record;
   record.use(must(SharedTable::create("test")));

@@ -101,7 +101,7 @@ void print_lost_files(const json& reply) {
 }  // namespace
 
 LostCommand::LostCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("lost", "List the files that may have lost changes in a fence or crash");
+  CLI::App* command = app.add_subcommand("lost", "List the files that may have lost changes");
   command->add_option("directory", directory_, "Mount point, if this host has several");
   command->add_flag("--json", json_, "Report as JSON");
   command->add_flag("--no-paths", without_paths_, "Do not read the volume's directories to find the paths");
