@@ -4,6 +4,7 @@
 Each test fixes the order of events with a freeze or a stopped node. test/differential/late tries random orders."""
 
 import contextlib
+import fcntl
 import json
 import mmap
 import os
@@ -33,14 +34,44 @@ while True:
     os.pwrite(file, data, 0)
 """
 
+# Closes the file, so that its exit sends no FLUSH. After a line of input, io_uring writes one page to the file.
+WRITE_AFTER_CLOSE = """
+import ctypes, mmap, os, struct, sys
+SETUP, ENTER, REGISTER, REGISTER_FILES, WRITE, FIXED_FILE, SQES = 425, 426, 427, 2, 23, 1, 0x10000000
+call = ctypes.CDLL(None).syscall
+parameters = ctypes.create_string_buffer(120)
+ring = call(SETUP, 1, parameters)
+if ring < 0:
+    sys.exit()
+file = os.open(sys.argv[1], os.O_WRONLY | os.O_DIRECT)
+assert call(REGISTER, ring, REGISTER_FILES, ctypes.byref(ctypes.c_int(file)), 1) == 0
+os.close(file)
+data = mmap.mmap(-1, 4096)
+data.write(b"d" * 4096)
+address = ctypes.addressof(ctypes.c_char.from_buffer(data))
+struct.pack_into("BBHiQQI", mmap.mmap(ring, 64, offset=SQES), 0, WRITE, FIXED_FILE, 0, 0, 0, address, 4096)
+struct.pack_into("I", mmap.mmap(ring, 4096), struct.unpack_from("I", parameters, 44)[0], 1)
+print(flush=True)
+input()
+assert call(ENTER, ring, 1, 0, 0, None, 0) == 1
+input()
+"""
 
-def local_status(node, *options):
+
+def local_status(root, *options):
     """Without --local, status watches a silent node's heartbeat for the whole failure timeout."""
-    return run(tool("corral"), "status", "--local", *options, node.root, check=False).stdout
+    return run(tool("corral"), "status", "--local", *options, root, check=False).stdout
 
 
-def waiting_on(node):
-    return json.loads(local_status(node, "--json"))["mount"]["waiting"]
+def waiting_on(root):
+    return json.loads(local_status(root, "--json"))["mount"]["waiting"]
+
+
+def is_open_for_writing(path):
+    with open(path, "rb") as file, contextlib.suppress(BlockingIOError):
+        fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_RDLCK)
+        return False
+    return True
 
 
 @contextlib.contextmanager
@@ -84,6 +115,24 @@ class Calls(unittest.TestCase):
             if 3 < len(contents) < 200 * MIB:
                 return
         self.fail("no freeze has begun within a write")
+
+    def test_a_write_outlives_the_close_and_the_exit(self):
+        path = os.path.join(self.root, "file")
+        write(path, b"o" * 8192, sync=True)
+        with self.start(sys.executable, "-c", WRITE_AFTER_CLOSE, path, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                        bufsize=0) as writer:
+            if not writer.stdout.readline() and writer.wait() == 0:
+                self.skipTest("the kernel refuses io_uring")
+            run(tool("corral"), "freeze", self.root)
+            writer.stdin.write(b"\n")
+            wait_until(lambda: waiting_on(self.root), "the write waits")
+            writer.stdin.write(b"\n")
+        self.assertEqual(writer.returncode, 0)
+        run(tool("corral"), "thaw", self.root)
+        # This change waits for the earlier writes.
+        os.chmod(path, 0o600)
+        self.assertEqual(read(os.path.join(self.other, "file")), b"o" * 8192)
+        wait_until(lambda: not is_open_for_writing(path), "the kernel's worker closes the ring")
 
     def test_times_and_capabilities_outlast_earlier_stores(self):
         path, elsewhere = os.path.join(self.root, "file"), os.path.join(self.other, "file")
@@ -142,11 +191,11 @@ class Cluster(Calls, ClusterTest):
             with stopped(self.two):
                 # The append is in the file, and waits until the other node knows the new size.
                 writer = self.start("printf", "three ", stdout=appender)
-                wait_until(lambda: waiting_on(self.one), "the append waits")
+                wait_until(lambda: waiting_on(self.root), "the append waits")
                 writer.kill()
-                wait_until(lambda: any(one["dying"] and one["process"] == writer.pid for one in waiting_on(self.one)),
+                wait_until(lambda: any(one["dying"] and one["process"] == writer.pid for one in waiting_on(self.root)),
                            "status names the killed process", 30)
-                self.assertIn("it was killed or is exiting", local_status(self.one))
+                self.assertIn("it was killed or is exiting", local_status(self.root))
                 self.assertIsNone(writer.poll())
             writer.wait(timeout=30)
             appender.write(b"four")
@@ -168,7 +217,7 @@ class Cluster(Calls, ClusterTest):
             with stopped(self.two):
                 callers = [self.start(sys.executable, "-c", f"import os, sys; path = sys.argv[1]; {command}",
                                       self.one.path(name)) for name, command in commands.items()]
-                wait_until(lambda: len(waiting_on(self.one)) == len(callers), "all calls wait", 30)
+                wait_until(lambda: len(waiting_on(self.root)) == len(callers), "all calls wait", 30)
                 for caller in callers:
                     caller.kill()
                 for caller in callers:

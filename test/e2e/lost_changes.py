@@ -7,6 +7,7 @@ import errno
 import json
 import mmap
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -377,7 +378,8 @@ class Crash(Fence):
         overwrite(victim.path("log"), NEW)
         with self.rejoining():
             for crashes in (1, 2):
-                os.kill(process_of(victim.root), signal.SIGKILL)
+                said = run(tool("corral"), "status", "--local", victim.root, check=False).stdout
+                os.kill(int(re.findall(r"Mount process: +([1-9]\d*)", said)[0]), signal.SIGKILL)
                 wait_until(lambda: victim.said().count("or exited: ") >= crashes, "the successor waits", 60)
             holder.kill()
         self.assertEqual(error_of(os.pread, reader, 1, 0), errno.EIO)

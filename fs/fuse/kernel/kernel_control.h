@@ -135,6 +135,10 @@ class KernelControl {
     exited,  ///< or exiting by itself
   };
   virtual Fate fate(std::uint32_t /*thread*/) const { return Fate::alive; }
+  /// The ID of the thread's process, or 0 if that is unknown.
+  virtual std::uint32_t process_of(std::uint32_t /*thread*/) const { return 0; }
+  /// Whether no thread or zombie has this ID any more. This costs much less than fate().
+  virtual bool is_gone(std::uint32_t /*thread*/) const { return false; }
   /// See cpu_time_if_runnable() in caller_syscall.h.
   virtual std::optional<std::chrono::nanoseconds> cpu_time_if_runnable(std::uint32_t /*thread*/) const { return {}; }
   /// See find_sync_caller(). Without /proc, the first SYNCFS counts as the syncfs(2) of all processes.

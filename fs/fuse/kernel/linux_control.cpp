@@ -577,4 +577,12 @@ KernelControl::Fate LinuxControl::fate(std::uint32_t thread) const {
   return shows_fatal_signal(status) ? Fate::killed : Fate::alive;
 }
 
+std::uint32_t LinuxControl::process_of(std::uint32_t thread) const {
+  return process_of_thread(thread);
+}
+
+bool LinuxControl::is_gone(std::uint32_t thread) const {
+  return thread != 0 && has_exited(thread);
+}
+
 }  // namespace corral

@@ -65,6 +65,8 @@ class LinuxControl final : public KernelControl {
   Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) override;
   Task<bool> checks_to_change(std::uint32_t thread) override;
   Fate fate(std::uint32_t thread) const override;
+  std::uint32_t process_of(std::uint32_t thread) const override;
+  bool is_gone(std::uint32_t thread) const override;
   std::optional<std::chrono::nanoseconds> cpu_time_if_runnable(std::uint32_t thread) const override;
   std::optional<SyncCaller> sync_caller(std::uint32_t thread) const override { return find_sync_caller(thread); }
   void abandon_system_calls() override;

@@ -22,11 +22,13 @@ DirectWrites::Write::Write(DirectWrites& all, const Request& request)
     : all_(all),
       serial_(all.next_serial_++),
       node_(request.header().nodeid),
+      thread_(request.header().pid),
+      closer_(all.closer_of(request)),
       owner_(request.fixed<fuse_write_in>().lock_owner) {
   const auto& in = request.fixed<fuse_write_in>();
   range_ = {.begin = in.offset, .end = in.offset + in.size};
   // The handle may be older than this process, or have got its flag from fcntl(2).
-  if ((in.flags & O_DIRECT) != 0) all.handles_.insert(in.fh);
+  if ((in.flags & O_DIRECT) != 0) all.handles_.try_emplace(in.fh);
   if (all.is_of_exited_process(request)) token_->cancel();
   all.writes_.push_back(*this);
 }
@@ -41,6 +43,31 @@ Task<Result<>> DirectWrites::Write::wait_for_turn() {
                          [this](const Write& other) { return other.node_ == node_ && other.range_.overlaps(range_); });
 }
 
+/// The worker that has sent the write may exit long before its process.
+Result<> DirectWrites::Write::begin_to_store() {
+  const KernelControl& control = all_.context_.control;
+  if (closer_ != 0 && control.is_gone(closer_) && control.is_gone(thread_)) return fail(EINTR);
+  is_storing_ = true;
+  return {};
+}
+
+void DirectWrites::Write::end_storing() {
+  is_storing_ = false;
+  all_.ended_.notify_all();
+}
+
+std::uint32_t DirectWrites::closer_of(const Request& write) {
+  const auto& in = write.fixed<fuse_write_in>();
+  const auto handle = handles_.find(in.fh);
+  if (handle == handles_.end()) return 0;
+  const auto closer = handle->second.find(in.lock_owner);
+  if (closer == handle->second.end()) return 0;
+  if (!context_.control.is_gone(closer->second) || context_.control.is_gone(write.header().pid)) return closer->second;
+  // A new process has inherited the handle, and has got the same owner.
+  handle->second.erase(closer);
+  return 0;
+}
+
 /// A new process may have the same owner, and a thread that has submitted AIO may exit before its process.
 bool DirectWrites::is_of_exited_process(const Request& write) {
   const auto& in = write.fixed<fuse_write_in>();
@@ -51,7 +78,7 @@ bool DirectWrites::is_of_exited_process(const Request& write) {
 
 bool DirectWrites::opened(std::uint64_t handle, std::uint32_t flags) {
   if ((flags & O_DIRECT) == 0 || (flags & O_ACCMODE) == O_RDONLY) return false;
-  handles_.insert(handle);
+  handles_.try_emplace(handle);
   return true;
 }
 
@@ -71,6 +98,14 @@ Task<Result<>> DirectWrites::outwait(std::uint64_t node) {
   return outwait_if(next_serial_, [node](const Write& write) { return write.node_ == node; });
 }
 
+bool DirectWrites::any_storing(std::uint64_t node, ByteRange range) const {
+  return std::ranges::any_of(writes_, [=](const Write& write) { return write.stores_to(node, range); });
+}
+
+Task<Result<>> DirectWrites::outwait_storing(std::uint64_t node, ByteRange range) {
+  return outwait_if(next_serial_, [=](const Write& write) { return write.stores_to(node, range); });
+}
+
 Task<void> DirectWrites::flush(const Request& request, bool file_is_locked, std::uint64_t latest_handle) {
   const auto& in = request.fixed<fuse_flush_in>();
   const std::uint64_t node = request.header().nodeid;
@@ -81,6 +116,7 @@ Task<void> DirectWrites::flush(const Request& request, bool file_is_locked, std:
   if (!has_writes && !may_have_unseen_writes) co_return;
   const bool exits = context_.control.fate(request.header().pid) != KernelControl::Fate::alive;
   if (exits) exited_[owner] = latest_handle;
+  if (!exits && handles_.contains(in.fh)) handles_[in.fh][owner] = context_.control.process_of(request.header().pid);
   forget_exited();
   for (const Write& write : writes_)
     if (exits && write.owner_ == owner) write.token_->cancel();

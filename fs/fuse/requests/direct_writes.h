@@ -7,12 +7,14 @@
 ///   - a FLUSH waits for its process's writes to the file;
 ///   - if that process is exiting, the FLUSH cancels its writes to any file, and waits for those that have begun;
 ///   - the writes of such a process that max_background has held back in the kernel are refused when they arrive;
-///   - a later change of the file, or an overlapping direct write, waits for the earlier writes.
+///   - a process may close the file before io_uring's worker has sent its write, and then exit without a FLUSH. Such a
+///     write is refused if its process is gone when it could begin;
+///   - a later change of the file, or an overlapping direct write, waits for the earlier writes. A buffered write waits
+///     only for those that have begun, because the others may have to evict a page that it has locked.
 #pragma once
 
 #include <cstdint>
 #include <map>
-#include <set>
 
 #include <boost/intrusive/list.hpp>
 
@@ -36,13 +38,23 @@ class DirectWrites {
     Write& operator=(const Write&) = delete;
     /// Returns when the write may begin. Fails with EINTR if its process is gone.
     Task<Result<>> wait_for_turn();
+    /// The write has the data glock, and has evicted its pages. Fails with EINTR if its process is gone.
+    Result<> begin_to_store();
+    void end_storing();
 
    private:
     friend class DirectWrites;
+    bool stores_to(std::uint64_t node, ByteRange range) const {
+      return is_storing_ && node_ == node && range_.overlaps(range);
+    }
+
     DirectWrites& all_;
     CancellationToken* token_ = detail::current_token;
     std::uint64_t serial_;
     std::uint64_t node_;
+    std::uint32_t thread_;
+    std::uint32_t closer_ = 0;  ///< its process, if that has closed a descriptor of the handle before
+    bool is_storing_ = false;
     std::uint64_t owner_;
     ByteRange range_;
   };
@@ -54,6 +66,9 @@ class DirectWrites {
   bool any_to(std::uint64_t node) const;
   /// Returns when the file's writes that have arrived so far have ended. Fails with EINTR if the caller is killed.
   Task<Result<>> outwait(std::uint64_t node);
+  /// Orders a buffered WRITE.
+  bool any_storing(std::uint64_t node, ByteRange range) const;
+  Task<Result<>> outwait_storing(std::uint64_t node, ByteRange range);
   /// Serves a FLUSH, before it releases any file lock. `latest_handle` is the number of the last handle given out.
   Task<void> flush(const Request& request, bool file_is_locked, std::uint64_t latest_handle);
   /// Forgets the exited processes if the kernel holds no request back. This may dispatch further requests.
@@ -63,12 +78,14 @@ class DirectWrites {
   template <class Predicate>
   Task<Result<>> outwait_if(std::uint64_t before_serial, Predicate is_awaited);
   bool is_of_exited_process(const Request& write);
+  std::uint32_t closer_of(const Request& write);
 
   CacheContext& context_;
   boost::intrusive::list<Write> writes_;  ///< in the order of arrival
   std::uint64_t next_serial_ = 0;
   Signal ended_;
-  std::set<std::uint64_t> handles_;  ///< that can have asynchronous writes
+  /// The handles that can have asynchronous writes. Each has the processes that have closed it, by lock owner.
+  std::map<std::uint64_t, std::map<std::uint64_t, std::uint32_t>> handles_;
   /// The lock owners of exited processes whose writes may be held back, each with the number of its last possible
   /// handle.
   std::map<std::uint64_t, std::uint64_t> exited_;

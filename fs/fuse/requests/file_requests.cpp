@@ -464,15 +464,24 @@ Task<void> FileRequests::write(Request request) {
   FileOperations::WriteHow how = how_to_write(request);
   how.writer = &change;
   how.completion_hook = &early;
-  Result<> begun = direct ? co_await direct->wait_for_turn() : Result<>{};
+  Result<> begun;
+  if (direct)
+    begun = co_await direct->wait_for_turn();
+  else if (const ByteRange range{in.offset, in.offset + in.size};
+           context_.direct_writes.any_storing(request.header().nodeid, range))
+    begun = co_await context_.direct_writes.outwait_storing(request.header().nodeid, range);
   if (begun) begun = co_await change.begin_write();
+  if (begun && direct) begun = direct->begin_to_store();
   // The parts of a long write begin in order, but an earlier one may end after a later one has failed.
   if (!failed_writes_.empty()) failed_writes_.erase(in.fh);
   // No FSYNC follows this synchronous write, so the write itself reports an earlier loss.
   const bool reports_loss = begun && (how.flags & O_DSYNC) != 0 && syncs_.owes_error(file->inode(), in.fh);
   if (reports_loss) begun = fail(EIO);
   const Result<std::size_t> written = begun ? co_await write_bytes(request, how) : std::unexpected(begun.error());
-  if (direct) context_.direct_writes.forget_exited();
+  if (direct) {
+    direct->end_storing();
+    context_.direct_writes.forget_exited();
+  }
   // An append cannot be repeated by the next incarnation.
   if (change.has_appended()) context_.channel.stop_withholding(request.header().unique);
   if (!written && context_.caches.shared() && direct)

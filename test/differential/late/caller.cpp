@@ -31,6 +31,12 @@ int64_t result_of_batch(const Request& request, std::span<const int64_t> results
   return static_cast<int64_t>(request.length * request.parts);
 }
 
+/// A close may come before the writes have reached the filesystem, and the exit then tells it nothing.
+[[noreturn]] void abandon(int fd, const Request& request) {
+  if (request.number % 2 == 0) close(fd);
+  _exit(0);
+}
+
 int64_t write_by_aio(int fd, const Request& request) {
   // Destroying a context takes an RCU grace period, so it lasts until the process exits.
   static aio_context_t context = 0;
@@ -46,7 +52,7 @@ int64_t write_by_aio(int fd, const Request& request) {
     iocb* blocks[] = {&block};
     if (syscall(SYS_io_submit, context, 1, blocks) != 1) return -1;
   }
-  if (request.abandons) _exit(0);
+  if (request.abandons) abandon(fd, request);
   std::vector<int64_t> results;
   while (results.size() < request.parts) {
     io_event event = {};
@@ -68,7 +74,7 @@ int64_t write_by_uring(int fd, const Request& request) {
                         request.offset + part * request.length);
   }
   if (const int result = io_uring_submit(&ring); result < 0) return fail_as(-result);
-  if (request.abandons) _exit(0);
+  if (request.abandons) abandon(fd, request);
   std::vector<int64_t> results;
   while (results.size() < request.parts) {
     io_uring_cqe* completion = nullptr;
@@ -286,8 +292,13 @@ int64_t Caller::set_lock(const Request& request) const {
   return fcntl(file_, request.waits ? F_SETLKW : F_SETLK, &range);
 }
 
+/// Each step of a copy may have to win the source back from this job, so it rests before that could look like a hang.
 int64_t Caller::keep_busy(const Request& request) const {
+  const auto end = std::chrono::steady_clock::now() + std::chrono::seconds(5);
   for (uint8_t byte = source_byte(request.path);; std::this_thread::sleep_for(std::chrono::milliseconds(1))) {
+    while (std::chrono::steady_clock::now() > end) {
+      pause();
+    }
     const int64_t result = request.action == Action::keep_syncing     ? fsync(file_)
                            : request.action == Action::keep_rewriting ? pwrite(file_, &byte, 1, 0)
                                                                       : pread(file_, &byte, 1, 0);

@@ -1,6 +1,7 @@
 #include "test/differential/late/habits.h"
 
 #include <csignal>
+#include <utility>
 
 #include <fcntl.h>
 #include <linux/fs.h>
@@ -72,11 +73,25 @@ void Habits::react_to_death(const Request& request, uint8_t path) {
   if (path < kChangingPaths) home_path_ = path;
   // A filesystem may need a commit before it reuses the blocks of a removed file.
   const std::vector<Action> replace = {unlink, open, fsync, unlink, open, fsync, write};
-  const auto reactions = random_.pick<std::vector<Action>>(
-      {{write}, {write, write}, {write, fsync}, {ftruncate, write}, replace, replace, {stat, read}, {}});
+  const auto reactions = random_.pick<std::vector<Action>>({{write},
+                                                            {write, write},
+                                                            {write, fsync},
+                                                            {ftruncate, write},
+                                                            replace,
+                                                            replace,
+                                                            replace,
+                                                            replace,
+                                                            {stat, read},
+                                                            {}});
   std::ranges::copy_if(reactions, std::back_inserter(reactions_),
                        [&](Action action) { return !settings_.left_out[static_cast<size_t>(action)]; });
   if (std::ranges::find(reactions_, unlink) != reactions_.end()) actions_.push_back(unlink);
+}
+
+void Habits::make_long_call() {
+  if (is_reacting() || !has_range(actions_.front())) return;
+  reactions_.push_back(actions_.front());
+  wants_long_call_ = true;
 }
 
 bool Habits::may_be_missing(uint8_t path) const {
@@ -121,7 +136,10 @@ int Habits::draw_open_flags() {
 void Habits::draw_range(Request& request, int flags) {
   request.offset = random_.one_in(2) ? 0 : random_.below(file_size_);
   request.length = random_.one_in(2) ? random_.between(1, file_size_) : random_.magnitude(file_size_);
-  if (victim_ && !random_.one_in(4)) {
+  if (has_range(request.action) && std::exchange(wants_long_call_, false)) {
+    request.offset = 0;
+    request.length = file_size_;
+  } else if (victim_ && !random_.one_in(4)) {
     const uint64_t length = victim_->length * victim_->parts, skipped = random_.one_in(2) ? 0 : random_.below(length);
     request.offset = victim_->offset + skipped;
     request.length = random_.one_in(2) ? length - skipped : random_.magnitude(length - skipped);

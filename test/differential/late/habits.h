@@ -26,6 +26,8 @@ class Habits {
   /// A job has died in this call on this path. The next calls do what applications do then: they retry, overwrite,
   /// replace or inspect the file.
   void react_to_death(const Request& request, uint8_t path);
+  /// A stall is about to begin. The next call is long, so that the stall can meet it half-way.
+  void make_long_call();
   bool is_reacting() const { return !reactions_.empty(); }
 
   uint8_t draw_node();
@@ -58,6 +60,7 @@ class Habits {
   uint64_t furthest_;
   /// Whether most calls extend the file.
   bool grows_;
+  bool wants_long_call_ = false;
   /// The call in which a job has died, if it has a range.
   std::optional<Request> victim_;
   int open_flags_;

@@ -135,6 +135,7 @@ uint32_t RoundScript::meet_stall() {
   lane_.awaits_stall = false;
   start_neighbours(false);
   if (random_.one_in(habits_.copies() ? 2 : 3)) {
+    habits_.make_long_call();
     std::this_thread::sleep_for(kWarning - std::chrono::microseconds(random_.magnitude(kWarning.count())));
   } else {
     await(shared_.begun, stall);
