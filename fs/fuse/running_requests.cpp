@@ -144,7 +144,8 @@ std::vector<RunningRequests::Waiting> RunningRequests::waiting(Duration longer_t
     const bool is_dying = one->keeps_dying_process();
     std::string what = one->token_.waits_for();
     if (is_dying && what.empty()) what = describe(one->token_.wait_kind());
-    if (is_dying || one->token_.waits() || one->token_.wait_kind() == WaitKind::locks)
+    const bool change_waits = one->token_.changes() && one->token_.wait_kind() == WaitKind::locks;
+    if (is_dying || change_waits || one->token_.waits())
       found.push_back({one->thread_, one->opcode_, now - one->since_, std::move(what), is_dying});
   }
   std::ranges::sort(found, std::ranges::greater(), &Waiting::since);

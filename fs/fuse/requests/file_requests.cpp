@@ -335,8 +335,9 @@ Task<void> FileRequests::read_into_pages(Request request) {
     fill.unique = request.header().unique;
     fill.thread = request.header().pid;
     file->pages().add_fill(fill);
-    // As fail_if_killed(). The reply unlocks the pages.
+    // As fail_if_killed(). The reply unlocks the pages. The end of a deadlock cancels the wait too, and gives EIO.
     const OnCancel killable([&] {
+      if (fill.failed) return;
       file->pages().remove(fill);
       request.fail(EINTR);
     });
