@@ -15,16 +15,44 @@
 #include "base/file_descriptor.h"
 #include "base/script_interpreter.h"
 #include "base/thread_sanitizer.h"
+#include "base/trusted_program.h"
 
 namespace corral {
 
 namespace {
+/// What the child reports if it does not execute the program.
+struct StartFailure {
+  int error = 0;
+  int untrusted = -1;  ///< an index into ProcessStart::trusted, whose verdict follows
+};
+
+template <class Data>
+void report_to_parent(int pipe, const Data& data) {
+  [[maybe_unused]] const ssize_t written = write(pipe, &data, sizeof(data));
+}
+
+/// The child makes the check, because it can be killed if the program's filesystem hangs, and a thread cannot.
+void exit_unless_trusted(const std::vector<std::string>& programs, int failure) {
+  for (std::size_t i = 0; i < programs.size(); ++i) {
+    const ProgramVerdict verdict = judge_program(programs[i].c_str());
+    if (verdict.error == 0) continue;
+    report_to_parent(failure, StartFailure{.error = verdict.error, .untrusted = static_cast<int>(i)});
+    report_to_parent(failure, verdict);
+    _exit(127);
+  }
+}
+
+std::unexpected<Error> not_started(const std::string& path, int error) {
+  const auto problem = error == ENOENT || error == ENOEXEC ? interpreter_problem(path) : std::nullopt;
+  return fail(error, "{}: {}", path, problem.value_or(std::strerror(error)));
+}
+
 /// dup2() leaves FD_CLOEXEC alone if both descriptors are the same.
 bool move_descriptor(int from, int to) {
   return from == to ? fcntl(to, F_SETFD, 0) == 0 : dup2(from, to) == to;
 }
 
-/// Runs in the child of vfork(), with all signals blocked: system calls only. Writes errno to `failure`.
+/// Runs in the child of vfork(), with all signals blocked: system calls only. Reports a failure to the pipe.
 [[noreturn]] void execute(char* const* arguments, char* const* environment, const ProcessStart& how, int failure) {
   if (how.starting != nullptr) *how.starting = getpid();
   struct sigaction by_default{};
@@ -40,11 +68,11 @@ bool move_descriptor(int from, int to) {
     close_descriptors(STDERR_FILENO + 1, failure - 1);
     close_descriptors(failure + 1, ~0U);
   }
+  if (prepared) exit_unless_trusted(how.trusted, failure);
   sigset_t none;
   sigemptyset(&none);
   if (prepared && sigprocmask(SIG_SETMASK, &none, nullptr) == 0) execve(arguments[0], arguments, environment);
-  const int error = errno;
-  [[maybe_unused]] const ssize_t written = write(failure, &error, sizeof(error));
+  report_to_parent(failure, StartFailure{.error = errno});
   _exit(127);
 }
 
@@ -90,7 +118,7 @@ Result<pid_t> start_process(const std::string& path, const ProcessStart& how) {
   sigfillset(&all);
   pthread_sigmask(SIG_SETMASK, &all, &before);
   const pid_t child = spawn(arguments.data(), how.environment ? environment.data() : environ, how, failure.get());
-  int error = errno;
+  StartFailure failed{.error = errno};
   failure = FileDescriptor();
 #if CORRAL_THREAD_SANITIZED
   // Its vfork() is fork() (tsan_interceptors_posix.cpp in LLVM), so the read below must wait for the child.
@@ -99,10 +127,14 @@ Result<pid_t> start_process(const std::string& path, const ProcessStart& how) {
   pthread_sigmask(SIG_SETMASK, &before, nullptr);
   if (how.starting != nullptr) *how.starting = 0;
   // vfork() returns after the child has executed the program or has exited.
-  if (child > 0 && read(failures.get(), &error, sizeof(error)) != sizeof(error)) return child;
+  if (child > 0 && read(failures.get(), &failed, sizeof(failed)) != sizeof(failed)) return child;
   if (child > 0) waitpid(child, nullptr, 0);
-  const auto problem = error == ENOENT || error == ENOEXEC ? interpreter_problem(path) : std::nullopt;
-  return fail(error, "{}: {}", path, problem.value_or(std::strerror(error)));
+  if (failed.untrusted < 0) return not_started(path, failed.error);
+  const std::string& program = how.trusted[static_cast<std::size_t>(failed.untrusted)];
+  ProgramVerdict verdict;
+  if (read(failures.get(), &verdict, sizeof(verdict)) != sizeof(verdict) || verdict.flaw == ProgramVerdict::Flaw::none)
+    return not_started(program, failed.error);
+  return std::unexpected(verdict.refusal(program));
 }
 
 }  // namespace corral

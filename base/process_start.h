@@ -25,6 +25,8 @@ struct ProcessStart {
   bool own_group = false;                                 ///< in a process group of its own
   bool privileged = false;                                ///< without drop_memory_privileges()
   std::atomic<pid_t>* starting = nullptr;  ///< holds the PID during exec(2), so that another thread can kill it
+  /// The start fails unless each of these programs exists and passes the check of trusted_program.h.
+  std::vector<std::string> trusted{};
 };
 
 /// As exec(2) wants them, with a null at the end. The texts must outlive the result.

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <string>
+#include <vector>
 
 #include "base/result.h"
 #include "base/task.h"
@@ -25,7 +26,10 @@ class ProgramRunner {
   /// Runs the program without arguments, with `input` (at most kMostInputBytes) on its standard input. ETIMEDOUT: it
   /// did not end within `limit` and was killed, with all that it had started; EIO: a signal ended it; others: it could
   /// not be started. Where the waiting frame is destroyed it is killed as well.
-  virtual Task<Result<ProgramRun>> run(std::string path, std::string input, Duration limit) = 0;
+  /// `helpers` are the programs that the input tells it to run. EPERM: another user could change the program or a
+  /// helper (trusted_program.h).
+  virtual Task<Result<ProgramRun>> run(std::string path, std::string input, Duration limit,
+                                       std::vector<std::string> helpers) = 0;
 };
 
 }  // namespace corral

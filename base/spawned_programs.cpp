@@ -121,12 +121,8 @@ Task<Result<std::string>> SpawnedPrograms::find(std::string name) {
   co_return fail(ENOENT, "there is no program {} in {}", name, places);
 }
 
-Task<Result<ProgramRun>> SpawnedPrograms::run(std::string path, std::string input, Duration limit) {
-  return run(std::move(path), {}, std::move(input), limit);
-}
-
-Task<Result<ProgramRun>> SpawnedPrograms::run(std::string path, std::vector<std::string> arguments, std::string input,
-                                              Duration limit) {
+Task<Result<ProgramRun>> SpawnedPrograms::run(std::string path, std::string input, Duration limit,
+                                              std::vector<std::string> helpers) {
   CHECK_INVARIANT(input.size() <= kMostInputBytes);
   reap();
   const Time due = loop_.executor().now() + limit;
@@ -137,9 +133,10 @@ Task<Result<ProgramRun>> SpawnedPrograms::run(std::string path, std::vector<std:
     co_return fail(errno, "{}: cannot hand over its input: {}", path, std::strerror(errno));
   to.in = FileDescriptor();
   ProcessLauncher launcher(std::move(to.out), std::move(from.in));
-  const ProcessStart how{.arguments = std::move(arguments),
-                         .environment = {{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}},
-                         .own_group = true};
+  helpers.insert(helpers.begin(), path);
+  const ProcessStart how{.environment = {{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}},
+                         .own_group = true,
+                         .trusted = std::move(helpers)};
   CO_TRY(const pid_t pid, co_await launcher.start(loop_, path, how, due));
   Child child(*this, pid, std::move(from.out));
   CO_TRY_VOID(child.watch());

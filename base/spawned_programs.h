@@ -24,8 +24,8 @@ class SpawnedPrograms final : public ProgramRunner {
   SpawnedPrograms& operator=(const SpawnedPrograms&) = delete;
 
   Task<Result<std::string>> find(std::string name) override;
-  Task<Result<ProgramRun>> run(std::string path, std::string input, Duration limit) override;
-  Task<Result<ProgramRun>> run(std::string path, std::vector<std::string> arguments, std::string input, Duration limit);
+  Task<Result<ProgramRun>> run(std::string path, std::string input, Duration limit,
+                               std::vector<std::string> helpers) override;
 
  private:
   class Child;

@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/disk/device_identity.h"
+#include "base/trusted_program.h"
 #include "dlm/cluster/area/settings.h"
 #include "fence/acknowledgement.h"
 
@@ -33,6 +34,33 @@ Task<Result<std::string>> find_fence_agent(ProgramRunner& programs, std::string 
                  path.error().message());
 }
 
+std::vector<std::string> agent_scripts(std::string_view options, std::string_view node) {
+  std::vector<std::string> scripts;
+  for (const std::string_view option : cluster::agent_options(options)) {
+    const std::string_view key = option.substr(0, option.find('='));
+    // A name without a slash is found in the system's directories.
+    if ((key.ends_with("_script") || key.ends_with("-script")) &&
+        option.find('/', key.size()) != std::string_view::npos)
+      scripts.push_back(with_node(option.substr(key.size() + 1), node));
+  }
+  return scripts;
+}
+
+Result<> check_agent_trusted(const std::string& path, std::string_view options) {
+  TRY_VOID(check_program_trusted(path));
+  for (const std::string& script : agent_scripts(options, cluster::kNodePlaceholder))
+    TRY_VOID(check_program_trusted(script));
+  return {};
+}
+
+Task<Result<>> check_fence_agent(ProgramRunner& programs, Device& device, cluster::Settings settings) {
+  if (device.life_locks() != nullptr || settings.fence != cluster::FencePolicy::agent) co_return Result<>{};
+  CO_TRY(const std::string path, co_await find_fence_agent(programs, settings.fence_agent));
+  const Result<> trusted = check_agent_trusted(path, settings.fence_agent_options);
+  if (!trusted) co_return std::unexpected(trusted.error().within("this node could not fence"));
+  co_return Result<>{};
+}
+
 std::string agent_input(std::string_view options, std::string_view action, std::string_view node) {
   std::string input;
   const std::vector<std::string_view> given = cluster::agent_options(options);
@@ -56,7 +84,7 @@ AgentFencer::AgentFencer(FencingParts parts, cluster::Header header, std::string
 /// An agent that does not describe itself can still fence.
 Task<Result<>> AgentFencer::admit(Member self) {
   self_ = self;
-  const Result<ProgramRun> described = co_await parts_.programs.run(program_, "action=metadata\n", time_);
+  const Result<ProgramRun> described = co_await parts_.programs.run(program_, "action=metadata\n", time_, {});
   if (described) time_ = agent_time(header_.settings.fence_agent_options, described->output);
   co_return Result<>{};
 }
@@ -133,7 +161,8 @@ Task<Result<int>> AgentFencer::run(std::string_view action, std::string node) {
   const std::string input = agent_input(header_.settings.fence_agent_options, action, node);
   if (input.size() > ProgramRunner::kMostInputBytes)
     co_return fail(EINVAL, "fence-agent-options are too long with the name {} in them", node);
-  CO_TRY(const ProgramRun done, co_await parts_.programs.run(program_, input, time_));
+  std::vector<std::string> scripts = agent_scripts(header_.settings.fence_agent_options, node);
+  CO_TRY(const ProgramRun done, co_await parts_.programs.run(program_, input, time_, std::move(scripts)));
   constexpr std::size_t kMostLoggedBytes = 4096;
   std::istringstream lines(done.output.substr(0, kMostLoggedBytes));
   for (std::string line; std::getline(lines, line);)

@@ -12,6 +12,7 @@
 #include <set>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "fence/agent_time.h"
 #include "fence/fencing.h"
@@ -23,6 +24,15 @@ inline constexpr Duration kAgentPause = std::chrono::seconds(5);
 
 /// The path of the agent on this host; ENOENT with what to do.
 Task<Result<std::string>> find_fence_agent(ProgramRunner& programs, std::string name);
+
+/// The scripts that the options tell an agent to run for that node, such as password_script.
+std::vector<std::string> agent_scripts(std::string_view options, std::string_view node);
+
+/// Fails with EPERM if another user could change the agent or one of its scripts. Each run checks that again.
+Result<> check_agent_trusted(const std::string& path, std::string_view options);
+
+/// If the volume's nodes are fenced by an agent, checks that this host has it and may run it.
+Task<Result<>> check_fence_agent(ProgramRunner& programs, Device& device, cluster::Settings settings);
 
 /// What an agent gets to read: the options with the node's name where they ask for it, the action, and the name as
 /// plug, port and nodename where the options do not say them.

@@ -24,6 +24,7 @@
 #include "base/memory_lock.h"
 #include "base/memory_reserve.h"
 #include "base/queued_log_sink.h"
+#include "base/trusted_program.h"
 #include "dlm/cluster/program_version.h"
 #include "tools/input/typed_input.h"
 #include "tools/mount/dead_mount.h"
@@ -385,7 +386,12 @@ int main(int argc, char** argv) {
   if (const auto status = run_scan_command(std::vector<std::string>(argv + 1, argv + argc))) return *status;
   if (argc == 2 && std::strcmp(argv[1], kCheckUpgrade) == 0) return run_upgrade_check();
   if (argc > 1 && std::strcmp(argv[1], kCheckHandover) == 0) {
-    parse(argc - 1, argv + 1);
+    // Otherwise the refusal would first show during a recovery.
+    const std::string hook = parse(argc - 1, argv + 1).arguments.node.recovery_hook.path;
+    if (const Result<> trusted = check_program_trusted(hook); !trusted) {
+      complain(trusted.error().describe());
+      return kFailed;
+    }
     if (getauxval(AT_SECURE) != 0) {
       complain("starting this program changes the credentials or the security domain, so it ignores a handover");
       return kFailed;

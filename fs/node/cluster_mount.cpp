@@ -13,6 +13,7 @@
 #include "dlm/cluster/access/device_change.h"
 #include "dlm/cluster/membership/clock_difference.h"
 #include "dlm/cluster/net/address.h"
+#include "fence/agent_fencer.h"
 #include "fence/probe_writer.h"
 #include "fence/storage_check.h"
 #include "fs/node/host_addresses.h"
@@ -175,6 +176,8 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
   mount->programs_ = std::make_unique<SpawnedPrograms>(loop);
   const FencingParts parts{loop.executor(),         *area,        devices.writes, *mount->programs_, watchdog,
                            *mount->clone_detector_, options.name, logger};
+  // A node that could not fence does not join. One that takes over in an upgrade is a member already.
+  if (!listener) CO_TRY_VOID(co_await check_fence_agent(*mount->programs_, device, header.settings));
   CO_TRY(mount->fencer_, co_await choose_fencer(parts, header));
   if (!listener)
     CO_TRY_VOID(co_await check_storage(parts, {header, journals, random.next(), probe_writer_for(loop, device)}));

@@ -52,7 +52,7 @@ void HealthCheck::set_settings(const cluster::HealthSettings& settings) {
 }
 
 Task<void> HealthCheck::run_once() {
-  const auto ended = co_await programs_.run(settings_.program, "", std::chrono::seconds(settings_.interval_s));
+  const auto ended = co_await programs_.run(settings_.program, "", std::chrono::seconds(settings_.interval_s), {});
   if (changed_.is_set()) co_return;
   if (!ended) {
     failed(ended.error().describe());

@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "base/quoted.h"
+#include "base/trusted_program.h"
 
 namespace corral {
 
@@ -24,13 +25,15 @@ Result<> check_recovery_hook(const std::string& path) {
                 "option recovery_hook={}: the file is on a FUSE filesystem, which may block during a recovery; copy "
                 "it to a local disk",
                 path);
+  if (const Result<> trusted = check_program_trusted(path); !trusted)
+    return std::unexpected(trusted.error().within("option recovery_hook"));
   return {};
 }
 
 Task<void> run_recovery_hook(ProgramRunner& programs, RecoveryHook hook, std::string dead, std::string json,
                              Logger log) {
   log.info("the recovery of node {} waits for the recovery hook {}", dead, hook.path);
-  const Result<ProgramRun> run = co_await programs.run(hook.path, json + "\n", hook.timeout);
+  const Result<ProgramRun> run = co_await programs.run(hook.path, json + "\n", hook.timeout, {});
   if (run && run->exit_status == 0) co_return;
   const std::string why = run ? fmt::format("{}: exit status {}, output {}", hook.path, run->exit_status,
                                             corral::quoted(run->output.substr(0, run->output.find('\n'))))

@@ -17,7 +17,7 @@ Task<void> follow_tiebreaker(Executor& executor, ProgramRunner& programs, std::s
   constexpr Duration kTimeLimit = std::chrono::seconds(2);
   for (bool yields = false;;) {
     const Time next = executor.now() + kInterval;
-    const Result<ProgramRun> run = co_await programs.run(path, "", kTimeLimit);
+    const Result<ProgramRun> run = co_await programs.run(path, "", kTimeLimit, {});
     if (const bool failed = !run || run->exit_status != 0; failed != yields) {
       yields = failed;
       tell(yields);

@@ -23,6 +23,7 @@ sys.path.append(os.path.join(TREE, "tools/demo"))
 from lab import Lab  # pylint: disable=wrong-import-position
 
 HOSTS = ["my-vm1", "my-vm2"]
+CHAP_USER, CHAP_FILE, CHAP_SECRET = "corral", "/etc/corral/chap-secret", "a-secret-of-this-test"
 LONGEST_SECONDS = 120  # of one command
 # Lines that are no command, or are run elsewhere, and where.
 ELSEWHERE = {
@@ -95,6 +96,10 @@ class DocumentedCommands(unittest.TestCase):
         self.lab.make_folder()
         self.addCleanup(self.lab.take_down)
         self.lab.make_storage()
+        self.lab.administer("--op", "new", "--mode", "account", "--user", CHAP_USER, "--password", CHAP_SECRET)
+        self.lab.administer("--op", "bind", "--mode", "account", "--tid", "1", "--user", CHAP_USER)
+        root.run("install", "-D", "-m", "600", "/dev/stdin", CHAP_FILE, input=CHAP_SECRET)
+        self.url = self.lab.url.replace("//", f"//{CHAP_USER}%{CHAP_FILE}@")
         self.lab.make_hosts()
         self.hosts = []
         self.said = {}  # the output of each command
@@ -121,12 +126,12 @@ class DocumentedCommands(unittest.TestCase):
         if command.startswith(("mkfs.corral", "corral adopt")):
             self.new_disk()
         if command.startswith("corral adopt"):
-            self.hosts[0].run(f"mkfs.corral -q -p lock_dlm -t my-cluster:storage -j 2 -J 8 {self.lab.url}")
+            self.hosts[0].run(f"mkfs.corral -q -p lock_dlm -t my-cluster:storage -j 2 -J 8 {self.url}")
 
     def run_page(self, page):
         """Runs what has to do with /mydata on every host, the rest on the first; what was run already is not run again."""
         for number, line in commands(page):
-            command = line.replace("/dev/sdb", self.lab.url)
+            command = line.replace("/dev/sdb", self.url)
             if command in self.said or any(re.match(pattern, line) for pattern in ELSEWHERE):
                 continue
             with self.subTest(f"{page}:{number}: {line}"):
@@ -147,7 +152,7 @@ class DocumentedCommands(unittest.TestCase):
         status = self.said["corral status /mydata"]
         self.assertIn("Quorate", status)
         self.assertEqual(status.count("Online"), len(HOSTS))
-        keys = self.said[f"corral fence status {self.lab.url}"]
+        keys = self.said[f"corral fence status {self.url}"]
         self.assertIn("write exclusive, registrants only", keys)
         for host in HOSTS:
             self.assertIn(f"node {host}", keys)

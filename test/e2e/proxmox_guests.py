@@ -5,6 +5,7 @@ the order of qemu-server 9.2. Each docstring names the functions that it follows
 import contextlib
 import json
 import os
+import pathlib
 import shutil
 import signal
 import subprocess
@@ -19,6 +20,7 @@ from support import run, tool, wait_until
 EFI, TPM, CLOUD_INIT = (f"100/vm-100-{name}.qcow2" for name in ("disk-1", "disk-2", "cloudinit"))
 RAW = "200/vm-200-disk-0.raw"
 MIB = 1 << 20
+PLUGIN = pathlib.Path(CALL).resolve().parents[3] / "deploy/proxmox/PVE/Storage/Custom/Corral"
 POSTINST = os.path.join(os.path.dirname(CALL), "../../deploy/proxmox/postinst")
 # Stands in for device-mapper with a loop device, which the test provides.
 MAPPER = """#!/bin/bash
@@ -305,7 +307,11 @@ class Tie(GuestTest):
     def test_quorum_beats_the_name(self):
         one, two = self.one, self.two
         self.connect()
+        script = PLUGIN / "corosync-tiebreaker.sh"
         for host in (one, two):
+            # A mount would refuse the plugin's link into a checkout that another user can change.
+            if any(path.stat().st_uid != 0 or path.stat().st_mode & 0o022 for path in (script, *script.parents)):
+                host.run("install", "-D", str(script), "/run/corral/tiebreaker")
             host.run("sh", "-ec", """
                 mount -t tmpfs none /dev/shm; echo "$0" | tr ';' '\\n' > /run/corosync.conf
                 corosync -f -c /run/corosync.conf > /run/corosync.log 2>&1 &""", self.configuration)

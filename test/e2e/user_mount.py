@@ -21,7 +21,7 @@ class OrdinaryUser(unittest.TestCase):
         self.addCleanup(run, "umount", "--lazy", self.path("mnt"), check=False)
         os.mkdir(self.path("mnt"))
         # The user may not be able to search the build directory.
-        for name in ("mkfs.corral", "mount.corral"):
+        for name in ("corral", "mkfs.corral", "mount.corral"):
             shutil.copy(tool(name), self.path(name))
         with open(self.path("own.img"), "wb") as image:
             image.truncate(256 << 20)
@@ -52,6 +52,15 @@ class OrdinaryUser(unittest.TestCase):
         self.assertEqual(self.as_user("cat", self.path("mnt", "file")).stdout, "first\nsecond\n")
         refused = self.as_user("touch", self.path("mnt", "another"), check=False)
         self.assertIn("Read-only file system", refused.stderr)
+        self.as_user("fusermount3", "-u", self.path("mnt"))
+        wait_until(self.process_has_ended, "the process ends")
+
+    def test_the_owners_on_a_users_mount_are_not_trusted(self):
+        self.as_user(self.path("mkfs.corral"), "-q", "-O", "-p", "lock_nolock", "-j", "1", "-J", "8", self.path("own.img"))
+        self.as_user(self.path("mount.corral"), self.path("own.img"), self.path("mnt"))
+        refused = self.as_user(self.path("corral"), "config", "set", self.path("own.img"), "health-program",
+                               self.path("mnt", "check"), check=False)
+        self.assertIn(f"{self.path('mnt')} may be a user's FUSE mount", refused.stderr)
         self.as_user("fusermount3", "-u", self.path("mnt"))
         wait_until(self.process_has_ended, "the process ends")
 

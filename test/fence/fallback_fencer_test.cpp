@@ -32,9 +32,11 @@ class ScriptedPrograms final : public ProgramRunner {
     if (!installed) co_return fail(ENOENT, "there is no program {} in /usr/sbin", name);
     co_return "/usr/sbin/" + name;
   }
-  Task<Result<ProgramRun>> run(std::string path, std::string input, Duration limit) override {
+  Task<Result<ProgramRun>> run(std::string path, std::string input, Duration limit,
+                               std::vector<std::string> helpers) override {
     if (input == "action=metadata\n") co_return ProgramRun{0, description};
     limits.push_back(limit);
+    last_helpers = std::move(helpers);
     paths.push_back(std::move(path));
     inputs.push_back(std::move(input));
     REQUIRE_FALSE(answers.empty());
@@ -49,6 +51,7 @@ class ScriptedPrograms final : public ProgramRunner {
   std::vector<std::string> paths;
   std::vector<std::string> inputs;
   std::vector<Duration> limits;
+  std::vector<std::string> last_helpers;
 };
 
 /// A disk without reservations, with a cluster area in which node "dead" was a member and fell silent.
@@ -159,6 +162,15 @@ TEST_CASE("a node that is back needs no operator's word about the life before") 
   CHECK(own.fence(*must(own.choose("dead"))) == 0);
 }
 
+TEST_CASE("an agent's scripts are checked with each run") {
+  Disk disk(FencePolicy::agent);
+  disk.header.settings.fence_agent_options = "ip=a/b password_script=/etc/{node}.sh token_script=say api_path=/rest";
+  const auto fencer = disk.choose_fellow();
+  disk.programs.answers = {exits(0), exits(2)};
+  CHECK(disk.fence(*fencer) == 0);
+  CHECK(disk.programs.last_helpers == std::vector<std::string>{"/etc/dead.sh"});
+}
+
 TEST_CASE("an agent turns the node off, and must say that it is") {
   Disk disk(FencePolicy::agent);
   const auto fencer = disk.choose_fellow();
@@ -175,6 +187,7 @@ TEST_CASE("an agent turns the node off, and must say that it is") {
       {exits(1)},
       {exits(2)},  // it does not understand its options, and would say so of the status as well
       {fail(ETIMEDOUT, "too long")},
+      {fail(EPERM, "refused")},
       {exits(0), fail(EIO, "ended by a signal")},
   };
   for (const auto& failure : failures) {

@@ -12,6 +12,7 @@
 #include "base/counted.h"
 #include "base/disk/block_geometry.h"
 #include "base/disk/dm/underlying_disks.h"
+#include "base/disk/iscsi/iscsi_name.h"
 #include "base/disk/open_device.h"
 #include "base/file_descriptor.h"
 #include "base/host_watchdog.h"
@@ -25,12 +26,14 @@
 #include "dlm/cluster/membership/membership_message.h"
 #include "dlm/cluster/membership/membership_warnings.h"
 #include "dlm/cluster/program_version.h"
+#include "fence/agent_fencer.h"
 #include "fence/disk_fencing.h"
 #include "journal/log_head.h"
 #include "journal/offline/journals.h"
 #include "journal/offline/recorded_damage.h"
 #include "journal/offline/volume_size.h"
 #include "tools/adopt/group_blocks.h"
+#include "tools/doctor/host_checks.h"
 
 namespace corral::doctor {
 
@@ -48,8 +51,9 @@ const char* kind_of(Device& device) {
 /// The advice for a device that cannot be opened.
 std::string advice_for(const Error& error, const std::string& device) {
   if (error.code() == EACCES || error.code() == EPERM)
-    return names_path(device) ? "run this as root"
-                              : "the CHAP user or secret is wrong, or the target's ACL rejects this initiator";
+    return names_path(device) || geteuid() != 0
+               ? "run this as root"
+               : "the CHAP user or secret is wrong, or the target's ACL rejects this initiator";
   if (error.code() == ENOENT || error.code() == ENXIO || error.code() == ENODEV)
     return names_path(device) ? "lsblk shows the disks that this host sees"
                               : "iscsi-ls iscsi://HOST (libiscsi-bin) shows the target's names and LUNs";
@@ -224,6 +228,8 @@ Task<std::optional<ClusterFacts>> DiskLook::look_at_cluster(const VolumeReader& 
                       "the cluster secret is all zeros, as corral image restore of earlier releases left it, so anyone "
                       "on the network can impersonate a node",
                       "unmount the volume everywhere, and run corral tune --new-secret DEVICE");
+  check_trusted("health check", header->settings.health.program,
+                "this node counts as unhealthy in a network partition until you correct that", findings_);
   ClusterFacts facts{.port = header->settings.port,
                      .failure_timeout_ms = header->settings.failure_timeout_ms,
                      .needs_reservations = header->settings.fence == cluster::FencePolicy::scsi_pr,
@@ -389,6 +395,9 @@ void look_at_fallback(const cluster::Settings& settings, Findings& findings) {
   for (const char* folder : {"/usr/sbin", "/usr/bin"}) {
     const std::string path = fmt::format("{}/{}", folder, settings.fence_agent);
     if (access(path.c_str(), X_OK) != 0) continue;
+    if (const Result<> trusted = check_agent_trusted(path, settings.fence_agent_options); !trusted)
+      return findings.problem("fencing", trusted.error().describe(),
+                              "this host can neither fence a node nor mount the volume until you correct that");
     findings.good("fencing", fmt::format("the fence agent {} is installed; it was not tested against the hosts", path));
     return;
   }
@@ -501,6 +510,31 @@ std::optional<ClusterFacts> check_disk(const std::string& device, Findings& find
   with_device(device, findings, true,
               [&](Executor& executor, Device& opened) { return look_at_disk(executor, opened, findings, facts); });
   return facts;
+}
+
+void check_chap(const std::string& device, Findings& findings) {
+  const Result<IscsiName> name = IscsiName::parse(device);
+  if (!name) return;
+  constexpr const char* kExposure = "every user of this host can log in, and read and write the whole volume";
+  if (name->user.empty())
+    return findings.problem("CHAP", fmt::format("the URL has no CHAP credentials: {}", kExposure),
+                            "require CHAP on the target, and mount iscsi://USER%SECRET-FILE@HOST/...; an initiator "
+                            "ACL is not enough");
+  // The initiator also offers to log in without authentication, so credentials in the URL prove nothing.
+  std::string anonymous = device;
+  const std::string credentials = fmt::format("{}%{}@", name->user, name->secret_file);
+  anonymous.erase(anonymous.find(credentials), credentials.size());
+  EventLoop loop;
+  const auto opened = loop.run_until_done(cluster::open_volume(loop, anonymous, cluster::Purpose::look));
+  if (opened) {
+    loop.run_until_done(opened->device->close());
+    findings.problem("CHAP", fmt::format("the target also accepts a login without CHAP: {}", kExposure),
+                     "require CHAP on the target");
+  } else if (opened.error().code() == EACCES && geteuid() == 0) {
+    findings.good("CHAP", "the target refuses a login without CHAP");
+  } else {
+    findings.note("CHAP", "not known to be required: " + opened.error().describe());
+  }
 }
 
 void check_reservations(const std::string& device, Findings& findings) {

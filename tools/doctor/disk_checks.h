@@ -31,6 +31,9 @@ struct ClusterFacts {
 /// cluster's facts where the volume has a cluster area.
 std::optional<ClusterFacts> check_disk(const std::string& device, Findings& findings);
 
+/// For an iscsi:// URL that can be opened: whether the target requires CHAP. This tries one login without it.
+void check_chap(const std::string& device, Findings& findings);
+
 /// Persistent reservations: what the disk can do, and which nodes' keys it knows.
 void check_reservations(const std::string& device, Findings& findings);
 

@@ -14,7 +14,7 @@ enum class Severity : std::uint8_t {
   good,     ///< as it should be
   note,     ///< worth knowing
   warning,  ///< works, and costs something or may fail later
-  problem,  ///< a node will not mount, or will fail
+  problem,  ///< a node will not mount or will fail, or the volume is unprotected
 };
 std::string_view name_of(Severity severity);
 

@@ -18,8 +18,10 @@
 #include "base/first_line.h"
 #include "base/host_names.h"
 #include "base/script_interpreter.h"
+#include "base/trusted_program.h"
 #include "dlm/cluster/area/area_format.h"
 #include "fs/fuse/kernel/kernel_assumptions.h"
+#include "fs/node/tiebreaker.h"
 
 namespace corral::doctor {
 
@@ -118,6 +120,16 @@ void check_io_uring(const HostFolders& folders, Findings& findings) {
   findings.note("io_uring", fmt::format("{}; disks work, but slower", ring.error().describe()), remedy);
 }
 
+bool check_trusted(const char* check, const std::string& program, const char* consequence, Findings& findings) {
+  const Result<> trusted = check_program_trusted(program);
+  if (!trusted) findings.problem(check, trusted.error().describe(), consequence);
+  return trusted.has_value();
+}
+
+void check_tiebreaker(Findings& findings) {
+  check_trusted("tiebreaker", find_tiebreaker(), "this node loses every tie until you correct that", findings);
+}
+
 void check_hooks(const HostFolders& folders, Findings& findings) {
   std::error_code error;
   std::size_t programs = 0;
@@ -126,12 +138,9 @@ void check_hooks(const HostFolders& folders, Findings& findings) {
     struct stat status{};
     const std::string path = at->path();
     if (stat(path.c_str(), &status) != 0 || !S_ISREG(status.st_mode)) continue;
-    if ((status.st_mode & S_IWOTH) != 0 || ((status.st_mode & S_IWGRP) != 0 && status.st_gid != 0)) {
+    if (!check_trusted("events", path, "the hook does not run until you correct that", findings)) {
       sound = false;
-      findings.problem("events", fmt::format("{} is run as root, and others can write to it", path),
-                       "chmod go-w " + path);
-    }
-    if (access(path.c_str(), X_OK) != 0) {
+    } else if (access(path.c_str(), X_OK) != 0) {
       sound = false;
       findings.warn("events", path + " is not executable, and is not run", "chmod +x " + path + ", or remove it");
     } else if (const auto problem = interpreter_problem(path)) {

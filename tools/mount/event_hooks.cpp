@@ -56,7 +56,7 @@ Result<> run_program(const std::string& program, const std::string& event, const
   if (pipe2(ends.data(), O_CLOEXEC) != 0) return fail(errno, "pipe: {}", std::strerror(errno));
   FileDescriptor out(ends[0]);
   FileDescriptor in(ends[1]);
-  TRY(const pid_t child, start_process(program, {.arguments = {event}, .input = out.get()}));
+  TRY(const pid_t child, start_process(program, {.arguments = {event}, .input = out.get(), .trusted = {program}}));
   out = FileDescriptor();
   // A pipe takes far more than an event at once; a program that does not read it is no error.
   const std::string line = json + "\n";

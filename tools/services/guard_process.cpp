@@ -38,6 +38,8 @@ namespace {
 using nlohmann::json;
 using namespace std::chrono_literals;
 
+/// The shell has this exit status for a program that it may not run.
+constexpr int kCannotExecute = 126;
 /// The parent-death signal.
 constexpr int kDeath = SIGUSR1;
 /// The polling interval for conditions that send no notification.
@@ -76,6 +78,11 @@ Duration slept() {
   sigprocmask(SIG_SETMASK, &none, nullptr);
   for (int signal : {SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGPIPE})
     std::signal(signal, SIG_DFL);
+  if (const Result<> trusted = check_command_trusted(command); !trusted) {
+    const std::string line = trusted.error().describe() + "\n";
+    [[maybe_unused]] const ssize_t written = write(STDERR_FILENO, line.data(), line.size());
+    _exit(kCannotExecute);
+  }
   execl("/bin/sh", "sh", "-c", command.c_str(), nullptr);
   _exit(127);
 }
@@ -83,6 +90,8 @@ Duration slept() {
 std::string describe_end(int status) {
   if (WIFEXITED(status) && WEXITSTATUS(status) == kUnitIsEnabled)
     return "systemd would start its unit on every node at boot: run systemctl disable there";
+  if (WIFEXITED(status) && WEXITSTATUS(status) == kCannotExecute)
+    return "its program was refused or is not executable: see corral service logs";
   if (WIFSIGNALED(status)) return fmt::format("killed by signal {}", WTERMSIG(status));
   return fmt::format("exited with status {}", WEXITSTATUS(status));
 }

@@ -9,6 +9,7 @@
 
 #include "base/fnv.h"
 #include "base/quoted.h"
+#include "base/trusted_program.h"
 #include "tools/services/service_address.h"
 
 namespace corral {
@@ -76,7 +77,29 @@ class Fields {
   std::set<std::string> known_;
   std::string error_;
 };
+
+/// Removes the first word from a shell command line, and returns it without its quotes.
+std::string take_shell_word(std::string_view& line) {
+  line.remove_prefix(std::min(line.find_first_not_of(" \t\n"), line.size()));
+  std::string word;
+  for (char quote = 0; !line.empty(); line.remove_prefix(1)) {
+    const char c = line.front();
+    if (quote == 0 && std::string_view(" \t\n;&|<>()").contains(c)) break;
+    if (quote == 0 ? c == '\'' || c == '"' : c == quote)
+      quote = quote == 0 ? c : '\0';
+    else
+      word += c;
+  }
+  return word;
+}
 }  // namespace
+
+Result<> check_command_trusted(std::string_view command) {
+  std::string program = take_shell_word(command);
+  if (program == "exec") program = take_shell_word(command);
+  if (!program.starts_with('/')) return {};
+  return check_program_trusted(program);
+}
 
 bool is_service_name(std::string_view name) {
   return !name.empty() && name.size() <= kLongestName && name.front() != '.' && name.front() != '-' &&

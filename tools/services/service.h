@@ -48,6 +48,10 @@ struct Service {
 /// By name. An error says why the definition is refused.
 using Services = std::map<std::string, Result<Service>>;
 
+/// Fails with EPERM if the command line starts with a path, possibly after "exec", and another user could change that
+/// program (base/trusted_program.h). What else the shell would run cannot be known.
+Result<> check_command_trusted(std::string_view command);
+
 /// Letters, digits, "-", "_" and ".", at most 64, not beginning with a dot.
 bool is_service_name(std::string_view name);
 

@@ -1,5 +1,8 @@
 #include "dlm/cluster/access/volume_gate.h"
 
+#include <unistd.h>
+
+#include "base/disk/iscsi/iscsi_name.h"
 #include "base/disk/open_device.h"
 #include "base/disk/reservation.h"
 #include "dlm/cluster/access/exclusive_claim_process.h"
@@ -129,8 +132,18 @@ Task<Result<>> share_key(EventLoop& loop, Device& device, const ClaimRequest& cl
   co_return co_await fencer->resume(member, fencer->key_of(member));
 }
 
+/// The mode of a device or image file keeps ordinary users out, and so does that of a CHAP secret. A LUN without CHAP
+/// has no such protection, and the mount table shows its URL to everyone.
+Result<> check_may_log_in(const std::string& name) {
+  if (names_path(name) || geteuid() == 0) return {};
+  TRY(const IscsiName parsed, IscsiName::parse(name));
+  if (parsed.user.empty()) return fail(EACCES, "{}: only root may open an iSCSI LUN without CHAP", name);
+  return {};
+}
+
 Task<Result<OpenedVolume>> check_and_open(EventLoop& loop, std::string name, Purpose purpose, bool claimed,
                                           DeviceInheritance inherited, MakeToolFencer make_fencer) {
+  CO_TRY_VOID(check_may_log_in(name));
   std::optional<ClaimRequest> claim;
   OpenedVolume opened;
   std::shared_ptr<ExclusiveClaimProcess> sign;

@@ -18,7 +18,7 @@ class ScriptedRuns final : public ProgramRunner {
  public:
   explicit ScriptedRuns(Executor& executor) : executor_(executor) {}
   Task<Result<std::string>> find(std::string) override { co_return fail(ENOENT); }
-  Task<Result<ProgramRun>> run(std::string path, std::string input, Duration limit) override {
+  Task<Result<ProgramRun>> run(std::string path, std::string input, Duration limit, std::vector<std::string>) override {
     CHECK(path == "/sbin/look");
     CHECK(input.empty());
     CHECK(limit == expected_limit);

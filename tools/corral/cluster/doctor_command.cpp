@@ -12,6 +12,7 @@
 #include "base/disk/open_device.h"
 #include "base/quoted.h"
 #include "tools/corral/cluster/doctor_report.h"
+#include "tools/corral/cluster/service_client.h"
 #include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
@@ -71,6 +72,7 @@ void check_host(Findings& findings) {
   doctor::check_clock(findings);
   doctor::check_host_name(findings);
   doctor::check_hooks(folders, findings);
+  doctor::check_tiebreaker(findings);
   doctor::check_addresses(findings);
   doctor::check_selinux(folders.sys, findings);
   doctor::check_selinux_label(folders.sys, folders.helper, findings);
@@ -100,6 +102,19 @@ void tell_leftovers(const json& status, const std::string& directory, Findings& 
                   "restart or reload them");
 }
 
+/// A running service would meet a refusal only at its next failover.
+void check_service_programs(const std::string& directory, Findings& findings) {
+  const Result<ServiceClient> client = ServiceClient::open(directory);
+  if (!client) return;
+  for (const auto& [name, service] : client->definitions().value_or(Services())) {
+    if (!service) continue;
+    for (const std::string& command : {service->command, service->check})
+      if (const Result<> trusted = check_command_trusted(command); !trusted)
+        findings.problem("services", trusted.error().describe(),
+                         fmt::format("service {} cannot start on this node until you correct that", name));
+  }
+}
+
 /// What the mount has seen of its links, also in the lives that it has lost. False where it is no node on the device,
 /// or does not tell.
 bool check_mount(const CorralMount& mount, const std::string& device, Findings& findings) {
@@ -120,6 +135,12 @@ bool check_mount(const CorralMount& mount, const std::string& device, Findings& 
   if (status)
     for (const std::string& stall : status->value("stalls", std::vector<std::string>()))
       findings.problem("mount", stall, advice);
+  // The programs may be on the volume, which may hang.
+  if (status && status->contains("service_problems") && status->value("stalls", json::array()).empty())
+    bounded("services", kLimit, findings, [&](Findings& inner) {
+      check_service_programs(mount.directory, inner);
+      return json();
+    });
   if (status) tell_leftovers(*status, mount.directory, findings);
   const json node = status ? told.value("cluster", json()) : told;
   if (node.is_object()) tell_poor_links(node, findings);
@@ -171,6 +192,10 @@ Findings examine(const std::string& device) {
     return finding.check == "device" && finding.severity == Severity::problem;
   });
   if (!opened) return findings;
+  bounded("CHAP", kLimit, findings, [&](Findings& inner) {
+    doctor::check_chap(device, inner);
+    return json();
+  });
   bounded("reservations", kLimit, findings, [&](Findings& inner) {
     doctor::check_reservations(device, inner);
     return json();

@@ -194,6 +194,8 @@ Result<json> ServiceCommand::given_fields() const {
   Service complete = given;
   if (complete.command.empty() && complete.unit.empty()) complete.command = "true";
   TRY_VOID(complete.validate_fields());
+  TRY_VOID(check_command_trusted(given.command));
+  TRY_VOID(check_command_trusted(given.check));
   const json all = full_document_of(given);
   json fields = json::object();
   for (const auto& [option, field] : kFieldsOfOptions)

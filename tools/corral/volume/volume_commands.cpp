@@ -8,9 +8,12 @@
 
 #include "base/event_loop.h"
 #include "base/log.h"
+#include "base/spawned_programs.h"
+#include "base/trusted_program.h"
 #include "dlm/cluster/access/volume_gate.h"
 #include "dlm/cluster/area/area.h"
 #include "dlm/cluster/area/settings.h"
+#include "fence/agent_fencer.h"
 #include "tools/adopt/adopt.h"
 #include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/outcome.h"
@@ -64,9 +67,19 @@ Task<Result<>> check_all_recovered(cluster::ClusterArea area) {
   co_return Result<>{};
 }
 
+/// A program that this host lacks passes, because the host need not be a node.
+Result<> check_programs(const cluster::Settings& settings) {
+  TRY_VOID(check_program_trusted(settings.health.program));
+  EventLoop loop;
+  SpawnedPrograms programs(loop);
+  const std::string agent = loop.run_until_done(programs.find(settings.fence_agent)).value_or("");
+  return check_agent_trusted(agent, settings.fence_agent_options);
+}
+
 /// Returns whether the setting turns on the quotas of users and groups.
 Result<bool> check_value(const std::string& name, const std::string& value) {
   TRY(const cluster::Settings settings, cluster::with_setting({}, name, value));
+  TRY_VOID(check_programs(settings));
   TRY(const MountArguments arguments, with_volume_options({}, settings.mount_options));
   return arguments.filesystem.quota != QuotaMode::off;
 }

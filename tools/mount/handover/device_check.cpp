@@ -55,11 +55,8 @@ Task<Result<>> check_opened_device(EventLoop& loop, Device& device, UpgradedVolu
   if (!mounted.clustered) co_return Result<>{};
   CO_TRY(cluster::ClusterArea area, co_await cluster::ClusterArea::find(volume));
   CO_TRY(const cluster::Header header, co_await area.read_header());
-  if (device.life_locks() == nullptr && header.settings.fence == cluster::FencePolicy::agent) {
-    SpawnedPrograms programs(loop);
-    CO_TRY_VOID(co_await find_fence_agent(programs, header.settings.fence_agent));
-  }
-  co_return Result<>{};
+  SpawnedPrograms programs(loop);
+  co_return co_await check_fence_agent(programs, device, header.settings);
 }
 
 Result<> open_device_again(const UpgradedProcess& process, const UpgradedVolume& volume) {
