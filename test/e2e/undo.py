@@ -277,7 +277,7 @@ class Images(WithFolder):
         super().setUp()
         self.image = self.volume(protocol="lock_corral", table="test:undo").image
         self.saved = os.path.join(self.folder, "saved")
-        run(tool("corral"), "image", "save", self.image, self.saved)
+        run(tool("corral"), "image", "save", "--contents", self.image, self.saved)
 
     def secret(self):
         first, second = (copy[AreaHeader.SECRET:][:32] for copy in AreaHeader(self.image).copies)
@@ -288,11 +288,28 @@ class Images(WithFolder):
     def test_each_restore_makes_a_new_secret(self):
         secrets = {bytes(32), self.secret()}
         target = self.target(read(self.image))
-        run(tool("corral"), "image", "restore", "-y", self.saved, self.image)
+        os.unlink(self.image)
+        run(tool("corral"), "image", "restore", self.saved, self.image)
         secrets.add(self.secret())
         run(tool("corral"), "image", "restore", "-y", self.saved, target.url(0))
         write(self.image, target.disk[:])
         self.assertEqual(len(secrets | {self.secret()}), 4)
+
+    def test_a_restore_spares_the_data_of_its_own_volume(self):
+        before = read(self.image)
+        target = self.target(before)
+        for options, device, words in ((("--contents",), self.image, "the data of all its files"),
+                                       (("--contents", "--blank"), target.url(0), "saved with --blank"),
+                                       ((), target.url(0), "saved without --contents")):
+            run(tool("corral"), "image", "save", *options, self.image, self.saved)
+            done = run(tool("corral"), "image", "restore", "-y", self.saved, device, check=False)
+            self.assertEqual(done.returncode, 8)
+            self.assertIn(words, done.stderr)
+            self.assertTrue(target.disk[:] == read(self.image) == before)
+        # Another volume is overwritten on request.
+        run(tool("mkfs.corral"), "-q", "-O", "-p", "lock_nolock", "-j", "1", "-J", "8", target.url(0))
+        run(tool("corral"), "image", "restore", "-y", self.saved, target.url(0))
+        self.assertEqual(dump("superblock", target.url(0)), dump("superblock", self.image))
 
     def test_a_zero_secret_is_reported_and_replaced(self):
         AreaHeader(self.image).change(AreaHeader.SECRET, bytes(32))

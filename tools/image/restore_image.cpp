@@ -4,6 +4,7 @@
 
 #include "base/aligned_buffer.h"
 #include "base/ondisk/geometry.h"
+#include "base/ondisk/validate.h"
 #include "tools/image/metadata_filter.h"
 
 namespace corral::image {
@@ -20,7 +21,7 @@ class Restoring {
         superblock_(header.block_size) {}
 
   Task<Result<>> begin();
-  Task<Result<>> write_all(ImageReader& reader);
+  Task<Result<>> write_all(ImageReader& reader, std::optional<Frame> first);
 
  private:
   Task<Result<>> write(Frame frame);
@@ -80,7 +81,8 @@ Task<Result<>> Restoring::write(Frame frame) {
   co_return Result<>{};
 }
 
-Task<Result<>> Restoring::write_all(ImageReader& reader) {
+Task<Result<>> Restoring::write_all(ImageReader& reader, std::optional<Frame> first) {
+  if (first) CO_TRY_VOID(co_await write(*std::move(first)));
   for (;;) {
     CO_TRY(std::optional<Frame> frame, reader.next());
     if (!frame) break;
@@ -92,7 +94,38 @@ Task<Result<>> Restoring::write_all(ImageReader& reader) {
   co_return Result<>{};
 }
 
+std::optional<VolumeUuid> uuid_in(std::span<const std::byte> superblock) {
+  if (!ondisk::has_meta_type(superblock, ondisk::MetaType::superblock)) return std::nullopt;
+  return ondisk::view<ondisk::Superblock>(superblock).uuid;
+}
+
+/// save_metadata() writes the superblock into the first frame.
+std::optional<VolumeUuid> volume_in(const Frame& first, std::uint32_t block_size) {
+  const auto found = std::ranges::find(first.numbers, ondisk::Geometry(block_size).superblock());
+  if (found == first.numbers.end()) return std::nullopt;
+  const auto index = static_cast<std::size_t>(found - first.numbers.begin());
+  return uuid_in(std::span(first.contents).subspan(index * block_size, block_size));
+}
+
+/// What a restore over the image's own volume would destroy, with the way to restore anyway. Empty if nothing.
+std::string_view loss_on_own_volume(const Header& header, const RestoreOptions& options) {
+  if (options.empty_device) return "the data of all its files; restore to another name, or remove that file first";
+  if (!header.contents_kept)
+    return "its small files, because the image was saved without --contents; restore to a new file, or erase the "
+           "superblock first";
+  if (header.blanked)
+    return "its symlinks and xattrs, because the image was saved with --blank; restore to a new file, or erase the "
+           "superblock first";
+  return {};
+}
+
 }  // namespace
+
+Task<std::optional<VolumeUuid>> volume_on(Device& device) {
+  AlignedBuffer superblock(std::max<std::size_t>(device.geometry().sector_bytes, 4096));
+  const Result<> read = co_await device.read(ondisk::kSuperblockOffsetBytes, superblock.span());
+  co_return read ? uuid_in(superblock.span()) : std::nullopt;
+}
 
 Result<Header> verify_image(ImageReader& reader) {
   TRY(const Header header, reader.begin());
@@ -110,9 +143,21 @@ Task<Result<>> restore_metadata(Device& device, ImageReader& reader, Header head
   if (header.block_size % figures.sector_bytes != 0)
     co_return fail(EINVAL, "{}: blocks of {} bytes cannot be written on a device with sectors of {} bytes",
                    device.name(), header.block_size, figures.sector_bytes);
+  std::optional<Frame> first;
+  if (const std::string_view loss = loss_on_own_volume(header, options); options.overwritten && !loss.empty()) {
+    Result<std::optional<Frame>> next = reader.next();
+    if (!next) co_return std::unexpected(next.error().within("nothing was written"));
+    first = *std::move(next);
+    if (!first) co_return fail(EINVAL, "nothing was written: the image has no blocks");
+    if (volume_in(*first, header.block_size) == options.overwritten)
+      co_return fail(EEXIST,
+                     "nothing was written: the target holds the volume that the image was saved from, and the restore "
+                     "would destroy {}",
+                     loss);
+  }
   Restoring restoring(device, header, options);
   CO_TRY_VOID(co_await restoring.begin());
-  const Result<> done = co_await restoring.write_all(reader);
+  const Result<> done = co_await restoring.write_all(reader, std::move(first));
   if (done || options.empty_device) co_return done;
   co_return std::unexpected(
       done.error().within(device.name() + " now holds no valid volume, only a part of the image"));

@@ -146,10 +146,20 @@ Json json_of(const Saved& saved, const std::string& device, const std::string& f
           {"living", saved.living}};
 }
 
+/// None if there is no such file, or it holds no volume.
+std::optional<image::VolumeUuid> volume_in_file(EventLoop& loop, const std::string& path) {
+  const auto opened = loop.run_until_done(cluster::open_volume(loop, path, cluster::Purpose::look));
+  if (!opened) return std::nullopt;
+  const auto uuid = loop.run_until_done(image::volume_on(*opened->device));
+  loop.run_until_done(opened->device->close());
+  return uuid;
+}
+
 /// Writes what `reader` is at, behind the header, to an open device.
-Result<> put_back(EventLoop& loop, Device& device, image::ImageReader& reader, image::Header header, bool empty) {
+Result<> put_back(EventLoop& loop, Device& device, image::ImageReader& reader, image::Header header,
+                  image::RestoreOptions options) {
   ProgressBar bar(loop.clock(), isatty(STDERR_FILENO) != 0);
-  image::RestoreOptions options{.empty_device = empty, .secret = mkfs::new_secret(), .progress = {}};
+  options.secret = mkfs::new_secret();
   options.progress = [&bar](std::string_view phase, std::uint64_t done, std::uint64_t total) {
     bar.update(phase, done, total);
   };
@@ -231,7 +241,8 @@ Result<image::Header> ImageCommand::restore_to_file() const {
     return fail(errno, "{}: {}", output.path(), std::strerror(errno));
   TRY(const cluster::OpenedVolume opened,
       loop.run_until_done(cluster::open_volume(loop, output.path(), cluster::Purpose::fill)));
-  const Result<> done = put_back(loop, *opened.device, reader, *header, true);
+  const Result<> done = put_back(loop, *opened.device, reader, *header,
+                                 {.empty_device = true, .overwritten = volume_in_file(loop, device_)});
   loop.run_until_done(opened.device->close());
   if (!done) return std::unexpected(done.error().within(file_));
   TRY_VOID(output.finish());
@@ -253,7 +264,8 @@ Result<image::Header> ImageCommand::restore_to_device() const {
   EventLoop loop;
   TRY(const cluster::OpenedVolume opened,
       loop.run_until_done(cluster::open_volume(loop, device_, cluster::Purpose::format)));
-  const Result<> done = put_back(loop, *opened.device, reader, *header, false);
+  const Result<> done = put_back(loop, *opened.device, reader, *header,
+                                 {.overwritten = loop.run_until_done(image::volume_on(*opened.device))});
   loop.run_until_done(opened.device->close());
   if (done) return header;
   return std::unexpected(done.error());
