@@ -58,6 +58,9 @@ constexpr std::array kKnown{
     Known{"uid", {Fate::refused, "each file stores its own owner: leave it out, and use chown"}},
     Known{"gid", {Fate::refused, "each file stores its own group: leave it out, and use chgrp"}},
     Known{"umask", {Fate::refused, "each file stores its own mode: leave it out, and use chmod"}},
+    // Names that release 0.4.0 accepted. A volume could not store them.
+    Known{"follow", {Fate::refused, "its name is now cpu_affinity"}},
+    Known{"nofollow", {Fate::refused, "its name is now nocpu_affinity"}},
 };
 
 constexpr std::array kIgnored{

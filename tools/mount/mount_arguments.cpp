@@ -219,7 +219,7 @@ bool MountArguments::set_kernel_flag(std::string_view name) {
 }
 
 bool MountArguments::set_switch(std::string_view name) {
-  static const std::array<std::pair<std::string_view, void (*)(MountArguments&)>, 28> kSwitches{{
+  static const std::array<std::pair<std::string_view, void (*)(MountArguments&)>, 26> kSwitches{{
       {"remount", [](MountArguments& a) { a.remount = true; }},
       {"acl", [](MountArguments& a) { a.filesystem.acl = true; }},
       {"noacl", [](MountArguments& a) { a.filesystem.acl = false; }},
@@ -243,9 +243,6 @@ bool MountArguments::set_switch(std::string_view name) {
       {"nomap", [](MountArguments& a) { a.node.maps_files = false; }},
       {"cpu_affinity", [](MountArguments& a) { a.follows_client = true; }},
       {"nocpu_affinity", [](MountArguments& a) { a.follows_client = false; }},
-      // The released names of these two, which suggest symlinks.
-      {"follow", [](MountArguments& a) { a.follows_client = true; }},
-      {"nofollow", [](MountArguments& a) { a.follows_client = false; }},
       {"rejoin", [](MountArguments& a) { a.rejoin = true; }},
       {"norejoin", [](MountArguments& a) { a.rejoin = false; }},
       {"nowriteback_cache", [](MountArguments& a) { a.writeback_cache = false; }},

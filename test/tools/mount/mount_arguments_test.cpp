@@ -40,12 +40,15 @@ TEST_CASE("no options give GFS2's defaults") {
   CHECK(!arguments.for_filesystem);
 }
 
-TEST_CASE("cpu_affinity keeps its released name follow") {
+TEST_CASE("cpu_affinity is the default, and its former names are refused with the new ones") {
   CHECK(parse("").follows_client);
   CHECK(!parse("nocpu_affinity").follows_client);
-  CHECK(!parse("nofollow").follows_client);
-  CHECK(parse("nofollow,cpu_affinity").follows_client);
-  CHECK(parse("nocpu_affinity,follow").follows_client);
+  CHECK(parse("nocpu_affinity,cpu_affinity").follows_client);
+  for (const auto& [former, present] :
+       {std::pair("follow", " cpu_affinity"), std::pair("nofollow", " nocpu_affinity")}) {
+    const Result<> added = MountArguments().add_options(former);
+    CHECK((!added && added.error().message().ends_with(present)));
+  }
 }
 
 TEST_CASE("generic flags go to the kernel, the later one wins") {
