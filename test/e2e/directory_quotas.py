@@ -1,8 +1,7 @@
 #!/usr/bin/env python3
 """Directory quotas on three real mounts, and beside software that does not know them.
 
-CORRAL_OLDER_TOOLS names the directory of the binaries of a9f3277, and CORRAL_BRIDGE_TOOLS that of 0.3.0.
-Without them, the tests that need them are skipped."""
+CORRAL_OLDER_TOOLS names the directory of the binaries of a9f3277. Without it, the test that needs them is skipped."""
 
 import contextlib
 import errno
@@ -24,7 +23,6 @@ MIB = 1 << 20
 BLOCK = 4096
 NOBODY = 65534
 OLDER = os.environ.get("CORRAL_OLDER_TOOLS", "")
-BRIDGE = os.environ.get("CORRAL_BRIDGE_TOOLS", "")
 UML = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "interop", "uml")
 
 
@@ -261,46 +259,17 @@ class OtherSoftware(QuotaTest):
         self.assertEqual(df(node.path("claim", "new")), du(node.path("claim")))
         self.finish()
 
-    def older_node(self, tools: str = OLDER) -> Node:
-        node: Node = self.new_node()
-        node.command[0] = os.path.join(tools, "mount.corral")
-        node.start()
-        wait_until(node.ready, "the older release mounts", 90)
-        return node
-
-    @unittest.skipUnless(OLDER and BRIDGE, "it needs the programs of earlier releases (test/run upgrades)")
+    @unittest.skipUnless(OLDER, "it needs the programs of an earlier release (test/run upgrades)")
     def test_an_older_release_replays_and_writes(self) -> None:
         self.die_with_unmerged_usage()
-        older = self.older_node()
+        older: Node = self.new_node()
+        older.command[0] = os.path.join(OLDER, "mount.corral")
+        older.start()
+        wait_until(older.ready, "the older release mounts", 90)
         subprocess.run(self.CHANGES, shell=True, cwd=older.root, check=True)
-        newer = self.older_node(BRIDGE)
-        self.assertIn("older release", corral("quota", "report", newer.root))
         self.umount_all()
         run(os.path.join(OLDER, "fsck.corral"), "-n", self.image)
         self.repair()
-
-    @unittest.skipUnless(OLDER and BRIDGE, "it needs the programs of earlier releases (test/run upgrades)")
-    def test_the_report_remembers_an_older_release(self) -> None:
-        node = self.older_node(BRIDGE)
-        self.project(node, "claim", "--limit", "10M")
-        older = self.older_node()
-        os.mkdir(older.path("claim", "sub"))
-        older.umount()
-        wait_until(lambda: "older release" not in corral("quota", "report", node.root), "the older node has left")
-
-        def upgrade() -> bool:
-            """Release 0.3.0 refuses until its next scan finds the older node's slot free, and does not show when."""
-            done = run(tool("corral"), "upgrade", "--program", tool("mount.corral"), node.root, check=False)
-            self.assertTrue(done.returncode == 0 or "runs a release without upgrades" in done.stderr, done.stderr)
-            return bool(done.returncode == 0)
-
-        wait_until(upgrade, "the mount is upgraded")
-        self.assertIs(json.loads(run(tool("corral"), "quota", "report", "--json", node.root).stdout)["older_nodes"],
-                      False)
-        self.assertIn("not fully counted", corral("quota", "report", node.root))
-        self.project(node, "claim", "--limit", "11M")
-        fill(node.path("claim", "sub", "file"))
-        self.finish()
 
     def test_the_kernel_replays_and_writes(self) -> None:
         self.die_with_unmerged_usage()

@@ -185,8 +185,7 @@ Task<Result<json>> MountCommands::report_quotas() {
   co_return json{{"block_size", filesystem_.volume().geometry.block_size()},
                  {"quota", name_of(filesystem_.volume().options.quota)},
                  {"records", std::move(list)},
-                 {"directories", std::move(directories)},
-                 {"older_nodes", false}};
+                 {"directories", std::move(directories)}};
 }
 
 Task<Result<json>> MountCommands::change_directory_quota(const json& request, std::stop_token stop) {
@@ -207,7 +206,7 @@ Task<Result<json>> MountCommands::change_directory_quota(const json& request, st
     if (reply) (*reply)["linked_outside"] = linked_outside;
   }
   filesystem_.operations().inodes.forget(directory, 1);
-  if (reply) reply->update({{"block_size", geometry.block_size()}, {"older_nodes", false}});
+  if (reply) (*reply)["block_size"] = geometry.block_size();
   co_return reply;
 }
 

@@ -5,13 +5,12 @@
 ///     trim          "start", "length", "minimum" (default: everything)
 ///                   ->  "bytes_trimmed"
 ///     quota-report  ->  "block_size", "quota" (the mount's option), "records": [{"kind": "user" or "group", "id",
-///                       "used_blocks", "limit_blocks", "warn_blocks"}], "older_nodes", "directories": [{"id", "inode",
+///                       "used_blocks", "limit_blocks", "warn_blocks"}], "directories": [{"id", "inode",
 ///                       "path", "used_blocks", "limit_blocks", "used_inodes", "limit_inodes", "complete"}]
 ///     quota-set     "kind", "id", "limit", "warn" (0: none; not given: stays as it is)
 ///                   ->  "block_size", "quota" (the mount option), "limit_blocks", "warn_blocks" as they are now
 ///                   "kind": "directory", "inode" or "path" (from the volume's root), "limit", "inodes"
-///                   ->  "block_size", "older_nodes", and the fields of an entry of "directories" except "path"
-///                   "older_nodes" is always false: every release that can be a member counts directory quotas.
+///                   ->  "block_size" and the fields of an entry of "directories" except "path"
 ///     quota-remove  "inode" or "path"
 ///     extents       "inode" (of a file that the kernel knows), "first" (a file block; default: 0)
 ///                   ->  "block_size", "size_bytes", "stuffed", "extents": [[file block, device block, blocks]], and

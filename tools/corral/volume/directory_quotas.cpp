@@ -107,13 +107,6 @@ std::string describe_directory_limits(const std::string& path, const json& reply
                      reply.value("used_inodes", std::int64_t{0}));
 }
 
-void warn_of_older_nodes(const json& reply) {
-  if (reply.value("older_nodes", false))
-    fmt::print(stderr,
-               "corral: warning: a node of an older release ignores directory quotas; upgrade it, and then run corral "
-               "quota check -y\n");
-}
-
 json directory_differences(const ProjectCheck& check) {
   json list = json::array();
   for (const CheckedProject& project : check.projects) {

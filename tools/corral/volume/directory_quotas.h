@@ -19,7 +19,6 @@ Result<nlohmann::json> command_directory(const std::string& target, const std::s
 /// Empty if the report has no directories.
 std::string directory_table(const nlohmann::json& report);
 std::string describe_directory_limits(const std::string& path, const nlohmann::json& reply);
-void warn_of_older_nodes(const nlohmann::json& reply);
 
 /// The projects that are not correct, as a list and as lines.
 nlohmann::json directory_differences(const ProjectCheck& check);

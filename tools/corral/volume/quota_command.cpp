@@ -157,7 +157,6 @@ int QuotaCommand::report() const {
   fmt::print("{}", text(*answer));
   warn_where_off(*answer);
   fmt::print("{}", directory_table(*answer));
-  if (!answer->value("directories", json::array()).empty()) warn_of_older_nodes(*answer);
   return 0;
 }
 
@@ -174,7 +173,6 @@ int QuotaCommand::set_directory() const {
   const auto reply = command_directory(target_, account_, std::move(request));
   if (!reply) return failed(reply.error());
   fmt::print("{}\n", json_ ? reply->dump(2) : describe_directory_limits(account_, *reply));
-  warn_of_older_nodes(*reply);
   if (const auto files = reply->value("linked_outside", std::uint64_t{0}); files != 0)
     fmt::print(stderr,
                "corral: warning: files with a hard link outside the directory: {}; such a file stays in its first "
