@@ -242,8 +242,6 @@ class NodeService {
   std::string warning_about(const ClaimId& id) const {
     const auto volume = driver_.volumes.find(id.volume);
     if (volume == driver_.volumes.end()) return {};
-    if (driver_.ownerships.at(id.volume).is_contested(id.name))
-      return fmt::format("the claim is ReadWriteOnce, but is in use on another node too; {}", kContestedAdvice);
     const Result<FileDescriptor> root = volume->second.open_if_mounted();
     if (struct statvfs all{}; root && fstatvfs(root->get(), &all) == 0 && all.f_bavail * all.f_frsize < kFullBelowBytes)
       return fmt::format("the volume {} is full; delete files or claims, or run corral grow", id.volume);

@@ -24,18 +24,21 @@ namespace {
 constexpr off_t kKeeperByte = off_t{1} << 62;
 /// A record of fixed size is overwritten in place, in its dinode. That is atomic, and works on a full volume.
 constexpr std::size_t kOwnerBytes = 276;
+constexpr const char* kUnknownUse =
+    "was mounted by release 0.2.0, or its record is lost, so nothing keeps it on one node; delete its pods on this "
+    "node";
 
 off_t byte_of_claim(const std::string& name) {
   return kKeeperByte + 1 + static_cast<off_t>(fnv1a(name) >> 3);
 }
 
 /// Returns false on a conflict, which leaves the earlier lock as it was.
-Result<bool> lock_byte(const FileDescriptor& file, int command, off_t offset, short type) {
+Result<bool> lock_byte(const FileDescriptor& file, off_t offset, short type) {
   struct flock byte{};
   byte.l_type = type;
   byte.l_start = offset;
   byte.l_len = 1;
-  if (fcntl(file.get(), command, &byte) == 0) return command == F_OFD_SETLK || byte.l_type == F_UNLCK;
+  if (fcntl(file.get(), F_OFD_SETLK, &byte) == 0) return true;
   if (errno == EAGAIN || errno == EACCES) return false;
   return fail_errno("locking kubernetes/lock");
 }
@@ -61,7 +64,7 @@ class Ownership::Pass {
     if (!pass.keeper_ || pass.keeper_->identity() != ownership.keeper_) ownership.locked_.clear();
     // Unmounting a target would let its next container write to the host's disk.
     TRY_VOID(place_hold(pass.device_, MountHold::binds, "corral-csi unmounts the claims of pods"));
-    TRY_VOID(pass.inherit());
+    TRY_VOID(pass.find_unrecorded());
     Result<> done = work(pass);
     if (pass.keeper_) ownership.keeper_ = pass.keeper_->identity();
     if (pass.keeper_ && !published.any_locked()) pass.keeper_->dismiss(published, pass.device_);
@@ -93,7 +96,8 @@ class Ownership::Pass {
                     name);
     // The entry comes first, so that a lock is released even if the driver dies right after taking it.
     if (!published_.all().contains(name)) TRY_VOID(published_.set(name, Use::shared));
-    Result<> done = wanted.one_node ? make_exclusive(name) : make_shared(name);
+    if (use_of(name) == Use::unknown) return refuse(Status::failed_precondition, "{} {}", name, kUnknownUse);
+    Result<> done = wanted.one_node ? make_exclusive(name) : Result<>();
     if (done && is_new) done = admit(wanted);
     if (done) done = require_incarnation();
     if (done) done = bind();
@@ -109,9 +113,6 @@ class Ownership::Pass {
 
   Subtree subtree(const std::string& name) const { return {device_, data_path(name)}; }
   Use use_of(const std::string& name) const { return published_.all().at(name); }
-  bool is_inherited(const std::string& name) const {
-    return use_of(name) != Use::shared && use_of(name) != Use::exclusive;
-  }
   bool is_other(const Owner& owner) const { return !owner.node.empty() && owner.node != volume_.node(); }
 
   /// After a crash, a request waits for the rejoin (fs/fuse/waiting_requests.h), the rejoin for the keeper, and the
@@ -128,11 +129,11 @@ class Ownership::Pass {
     return Claims::open_mounted(volume_);
   }
 
-  Result<> inherit() {
+  Result<> find_unrecorded() {
     for (const MountEntry& mount : table_) {
       const std::optional<std::string> name = device_of(mount) == device_ ? claim_shown_by(mount) : std::nullopt;
       if (name && !published_.all().contains(*name) && !mounts_of(subtree(*name), table_).empty())
-        TRY_VOID(published_.set(*name, Use::inherited));
+        TRY_VOID(published_.set(*name, Use::unknown));
     }
     return {};
   }
@@ -148,9 +149,6 @@ class Ownership::Pass {
   Result<> admit(const Publication& wanted) {
     using Kind = ClaimUsers::Kind;
     const std::string& name = wanted.name;
-    if (use_of(name) == Use::contested)
-      return refuse(Status::failed_precondition, "{} is ReadWriteOnce, but is in use on another node too; {}", name,
-                    kContestedAdvice);
     TRY_VOID(add_user(name));
     if (!name.starts_with('/')) return {};
     // Persistent volumes with different access modes may name one directory. Each node adds itself before it looks for
@@ -175,22 +173,21 @@ class Ownership::Pass {
     return !claim;
   }
 
-  Result<bool> lock(const std::string& name, short type, int command = F_OFD_SETLK) {
+  Result<bool> lock(const std::string& name, short type) {
     if (!keeper_) {
       TRY(const Claims claims, open_claims());
       TRY(const FileDescriptor file, claims.open_lock_file());
-      TRY(const bool locked, lock_byte(file, F_OFD_SETLK, kKeeperByte, F_RDLCK));
+      TRY(const bool locked, lock_byte(file, kKeeperByte, F_RDLCK));
       if (!locked) return refuse(Status::aborted, "another program has locked all of kubernetes/lock");
       TRY(keeper_, Keeper::start(volume_, device_, file));
     }
     TRY_VOID(require_incarnation());
     TRY(const FileDescriptor file, keeper_->borrow());
-    return lock_byte(file, command, byte_of_claim(name), type);
+    return lock_byte(file, byte_of_claim(name), type);
   }
 
   Result<> unlock(const std::string& name) {
     ownership_.locked_.erase(name);
-    ownership_.set_contested(name, false);
     if (keeper_) TRY_VOID(lock(name, F_UNLCK));
     return {};
   }
@@ -220,7 +217,6 @@ class Ownership::Pass {
     TRY_VOID(hold_rejoin(device_));
     TRY(const std::uint64_t incarnation, volume_.incarnation());
     TRY_VOID(write_owner(name, incarnation));
-    ownership_.set_contested(name, false);
     return published_.set(name, Use::exclusive);
   }
 
@@ -235,7 +231,7 @@ class Ownership::Pass {
     if (free && is_taken) {
       const Result<SharedVolume::Members> members = volume_.members();
       free = members && !members->contains(owner.incarnation);
-      if (!free) TRY_VOID(lock(name, is_inherited(name) ? F_RDLCK : F_UNLCK));
+      if (!free) TRY_VOID(lock(name, F_UNLCK));
       TRY_VOID(members);
     }
     if (free) {
@@ -243,20 +239,10 @@ class Ownership::Pass {
       ownership_.locked_.insert(name);
       return {};
     }
-    if (!is_inherited(name))
-      return refuse(Status::failed_precondition,
-                    "{} is in use on {}, and its access mode allows one node; it is free when the pods there have "
-                    "stopped or that node is fenced",
-                    name, is_taken ? "node " + owner.node : "another node");
-    if (ownership_.set_contested(name, true))
-      volume_.log().warning("{} is ReadWriteOnce, but is in use on another node too; {}", name, kContestedAdvice);
-    return published_.set(name, Use::contested);
-  }
-
-  Result<> make_shared(const std::string& name) {
-    if (!is_inherited(name)) return {};
-    TRY_VOID(unlock(name));
-    return published_.set(name, Use::shared);
+    return refuse(Status::failed_precondition,
+                  "{} is in use on {}, and its access mode allows one node; it is free when the pods there have "
+                  "stopped or that node is fenced",
+                  name, is_taken ? "node " + owner.node : "another node");
   }
 
   Result<> release(const std::string& name) {
@@ -268,6 +254,7 @@ class Ownership::Pass {
     }
     TRY_VOID(unlock(name));
     ownership_.listed_.erase(name);
+    ownership_.unknown_.erase(name);
     TRY(const Claims claims, open_claims());
     TRY_VOID(ClaimUsers(volume_, claims, name).remove());
     return published_.remove(name);
@@ -276,31 +263,25 @@ class Ownership::Pass {
   Result<> settle(const std::string& name) {
     if (!published_.all().contains(name)) return {};
     if (!is_in_use(subtree(name), table_)) return release(name);
-    // The keeper may have ended the contest.
-    if (use_of(name) != Use::contested) ownership_.set_contested(name, false);
     if (!ownership_.listed_.contains(name))
       if (Result<> added = add_user(name); !added && status_of(added.error()) != Status::not_found) return added;
-    if (use_of(name) == Use::shared) return {};
-    if (!ownership_.locked_.contains(name)) return lock_again(name);
-    return use_of(name) == Use::contested ? make_exclusive(name) : Result<>();
+    if (use_of(name) == Use::unknown && ownership_.unknown_.insert(name).second)
+      volume_.log().warning("{} {}", name, kUnknownUse);
+    return use_of(name) == Use::exclusive && !ownership_.locked_.contains(name) ? lock_again(name) : Result<>();
   }
 
   /// The claim is mounted, but this driver has not locked it through this keeper.
   Result<> lock_again(const std::string& name) {
     TRY(const bool deleted, is_deleted(name));
     if (deleted) return give_up(name, "has been deleted");
-    const bool inherited = is_inherited(name);
-    TRY(const bool locked, lock(name, inherited ? F_RDLCK : F_WRLCK));
+    TRY(const bool locked, lock(name, F_WRLCK));
     TRY(const Owner owner, read_owner(name));
-    const bool needs_lock = !inherited || use_of(name) == Use::guarded;
-    if (needs_lock && is_other(owner) && (!inherited || (!locked && owner.incarnation != 0)))
-      return give_up(name, "has moved to node " + owner.node);
-    if (needs_lock && !locked) return refuse(Status::aborted, "another node has the lock of {}; trying again", name);
-    if (locked && use_of(name) == Use::inherited) TRY_VOID(published_.set(name, Use::guarded));
-    TRY_VOID(inherited ? warn_of_others(name, locked) : become_owner(name));
+    if (is_other(owner)) return give_up(name, "has moved to node " + owner.node);
+    if (!locked) return refuse(Status::aborted, "another node has the lock of {}; trying again", name);
+    TRY_VOID(become_owner(name));
     for (const ClaimMount& one : mounts_of(subtree(name)))
       TRY_VOID(uncover(one.mount.directory));
-    if (locked) ownership_.locked_.insert(name);
+    ownership_.locked_.insert(name);
     return {};
   }
 
@@ -327,15 +308,6 @@ class Ownership::Pass {
     return {};
   }
 
-  /// Only a claim for one node is ever locked for writing.
-  Result<> warn_of_others(const std::string& name, bool has_read_lock) {
-    if (!has_read_lock) return make_exclusive(name);
-    TRY(const bool alone, lock(name, F_WRLCK, F_OFD_GETLK));
-    if (!alone)
-      volume_.log().warning("{} is in use on another node too; if it is ReadWriteOnce, {}", name, kContestedAdvice);
-    return {};
-  }
-
   Ownership& ownership_;
   SharedVolume& volume_;
   PublishedClaims& published_;
@@ -359,16 +331,6 @@ Result<> Ownership::reconcile() {
   const dev_t device = device_of(*mount);
   if (!read_hold(device, MountHold::rejoin) || !has_lost_incarnation(device)) return {};
   return Pass::run(*this, &Pass::stand_in_for_keeper);
-}
-
-bool Ownership::is_contested(const std::string& name) const {
-  const std::lock_guard lock(contested_mutex_);
-  return contested_.contains(name);
-}
-
-bool Ownership::set_contested(const std::string& name, bool contested) {
-  const std::lock_guard lock(contested_mutex_);
-  return contested ? contested_.insert(name).second : contested_.erase(name) != 0;
 }
 
 }  // namespace corral::csi

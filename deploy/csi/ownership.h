@@ -7,9 +7,7 @@
 /// if that is still this node. While the claim is in use the file also has the node's incarnation, which keeps other
 /// nodes out even if somebody kills the keeper.
 ///
-/// A claim that release 0.2.0 has published gets a read lock. It disturbs no node that has the claim already, and no
-/// ReadWriteMany claim, but it keeps a ReadWriteOnce claim from starting on a further node. Its access mode is unknown,
-/// so a fence does not stop its pods. They are stopped after the rejoin if another node has taken the write lock.
+/// A claim whose access mode is unknown (Use::unknown) gets no lock, and no further pod on this node.
 #pragma once
 
 #include <functional>
@@ -41,25 +39,16 @@ class Ownership {
   /// Calls settle() if the mount is serving. If it waits for a keeper that was killed, this does the keeper's work.
   Result<> reconcile();
 
-  /// Whether a claim for one node is known to be in use on another too. This never hangs.
-  bool is_contested(const std::string& name) const;
-
  private:
   class Pass;
-  /// Returns whether that is news.
-  bool set_contested(const std::string& name, bool contested);
 
   SharedVolume& volume_;
   std::mutex passing_;
-  std::uint64_t keeper_ = 0;      ///< the identity of the keeper for which `locked_` is true
-  std::set<std::string> locked_;  ///< these claims need no more work
-  std::set<std::string> listed_;  ///< this node is among the ClaimUsers of these claims
-  std::set<std::string> moved_;   ///< the log has said that these claims have moved
-  mutable std::mutex contested_mutex_;
-  std::set<std::string> contested_;
+  std::uint64_t keeper_ = 0;       ///< the identity of the keeper for which `locked_` is true
+  std::set<std::string> locked_;   ///< these claims need no more work
+  std::set<std::string> listed_;   ///< this node is among the ClaimUsers of these claims
+  std::set<std::string> moved_;    ///< the log has said that these claims have moved
+  std::set<std::string> unknown_;  ///< the log has said that the use of these claims is unknown
 };
-
-constexpr const char* kContestedAdvice =
-    "stop its pods on all nodes but one, or add the mount option multinode to its persistent volume";
 
 }  // namespace corral::csi

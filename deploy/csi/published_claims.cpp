@@ -35,7 +35,8 @@ Result<PublishedClaims> PublishedClaims::lock(const std::string& directory, Wait
     TRY(const std::string text, read_all(file));
     if (text.find_first_of("sxigc") != 0 || file_name_for(text.substr(1)) + kUseSuffix != *name)
       return fail(EINVAL, "{}/{} is damaged; drain this node, and remove the file", directory, *name);
-    claims.uses_[text.substr(1)] = static_cast<Use>(text[0]);
+    // Release 0.4.0 had two more letters for a claim of unknown use.
+    claims.uses_[text.substr(1)] = text[0] == 'g' || text[0] == 'c' ? Use::unknown : static_cast<Use>(text[0]);
   }
 }
 

@@ -13,9 +13,7 @@ namespace corral::csi {
 enum class Use : char {
   shared = 's',     ///< any number of nodes may publish the claim
   exclusive = 'x',  ///< only this node may
-  inherited = 'i',  ///< release 0.2.0 has published it, in an unknown mode
-  guarded = 'g',    ///< it is inherited, and this node has had its read lock
-  contested = 'c',  ///< it is inherited and for one node, but another node has it too
+  unknown = 'i',    ///< it was found mounted without a record, as release 0.2.0 left its claims
 };
 
 /// An object holds a lock that excludes the keeper and the driver's other threads.

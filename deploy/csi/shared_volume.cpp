@@ -205,16 +205,13 @@ Result<> SharedVolume::keep_spare_journals() {
   return {};
 }
 
-Result<> SharedVolume::check_rejoin_hold() const {
-  const std::optional<MountEntry> mount = mount_on(mount_point_);
-  if (!mount || !read_hold(makedev(mount->device_major, mount->device_minor), MountHold::rejoin)) return {};
-  // Holds and this field came with the same release.
-  if (const nlohmann::json status = local_status(); status.empty() || status.contains("lost_changes")) return {};
+Result<> SharedVolume::check_release() const {
+  if (!mount_on(mount_point_)) return {};
+  if (const nlohmann::json status = local_status(); status.empty() || status.contains("release")) return {};
   return fail(ENOTSUP,
-              "the mount process is of release 0.2.0 or older, so a ReadWriteOnce claim can get two writers after a "
-              "fence if corral-keeper is killed; upgrade the mount: start the driver with --upgrade-mounts, or run "
-              "{} upgrade --program {} {}",
-              host_.program("corral"), host_.program("mount.corral"), mount_point_);
+              "the mount runs release 0.3.0 or older, which this driver does not support; upgrade the mount with the "
+              "driver of release 0.4.0 first, or drain this node and unmount {}",
+              mount_point_);
 }
 
 Result<> SharedVolume::upgrade_mount() const {

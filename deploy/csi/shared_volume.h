@@ -64,8 +64,8 @@ class SharedVolume {
   /// calls this periodically, and it reads the disk only after the membership has changed.
   Result<> keep_spare_journals();
 
-  /// Fails if the mount has a rejoin hold (keeper.h), but its process is too old to obey it.
-  Result<> check_rejoin_hold() const;
+  /// Fails if the mount process is of a release that this driver does not support.
+  Result<> check_release() const;
 
   /// Runs `corral upgrade` if the mount's program is not the installed one.
   Result<> upgrade_mount() const;

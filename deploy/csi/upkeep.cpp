@@ -39,7 +39,7 @@ void start_upkeep(SharedVolume& volume, Ownership& ownership, bool format, bool 
     start_job(log, Repeat::until_done, seconds(10),
               [&volume] { return format_if_blank(volume.host(), volume.settings(), volume.log()); });
   if (upgrade) start_job(log, Repeat::until_done, seconds(300), [&volume] { return volume.upgrade_mount(); });
-  start_job(log, Repeat::always, seconds(2), [&volume] { return volume.check_rejoin_hold(); });
+  start_job(log, Repeat::always, seconds(2), [&volume] { return volume.check_release(); });
   start_job(log, Repeat::always, seconds(2), [&volume] { return volume.keep_spare_journals(); });
   start_job(log, Repeat::always, seconds(60), [&volume, &ownership, done = false]() mutable -> Result<> {
     if (done || !mount_on(volume.mount_point())) return {};

@@ -28,7 +28,7 @@ while True:
         pass
     time.sleep(0.05)
 """
-# A proxy for a mount's control socket. Like release 0.2.0, it has no lost_changes in its status.
+# A proxy for a mount's control socket. Like release 0.3.0, it has no release in its status.
 OLDER_SOCKET = """import contextlib, os, socket, sys
 path, real = sys.argv[1:]
 listener = socket.create_server(path + ".proxy", family=socket.AF_UNIX)
@@ -39,7 +39,7 @@ while True:
         mount.connect(real)
         if request := client.makefile("rb").readline():
             mount.sendall(request)
-            client.sendall(mount.makefile("rb").readline().replace(b'"lost_changes"', b'"other"'))
+            client.sendall(mount.makefile("rb").readline().replace(b'"release"', b'"other"'))
 """
 
 
@@ -168,11 +168,13 @@ class Ownership(TwoNodes):
     def delete(self):
         self.one.controller.DeleteVolume(volume_id=self.claim)
 
-    def publish_as_old_release(self, driver):
-        """Release 0.2.0 leaves only a bind mount."""
+    def publish_as_old_release(self, driver, letter):
+        """Release 0.2.0 leaves only a bind mount. Release 0.4.0 records such a claim under one of three letters."""
         driver.kill()
+        if letter:
+            (driver.state / f"published/shared/{self.name}.use").write_text(letter + self.name)
         target = driver.kubelet / "pods/pod"
-        target.mkdir()
+        target.mkdir(exist_ok=True)
         run("mount", "--bind", f"{driver.root}/kubernetes/claims/{self.name}/data", str(target))
         self.addCleanup(driver.unpublish, self.claim, target)
         driver.start()
@@ -362,9 +364,9 @@ class Ownership(TwoNodes):
         self.assert_unwritable(target)
         self.assertEqual(log.read_text(), "moved")
 
-    def test_mount_without_holds(self):
+    def test_mount_of_a_retired_release(self):
         self.publish(self.two)
-        self.assertIn("lost_changes", self.two.mount_status())
+        self.assertIn("release", self.two.mount_status())
         for driver in (self.one, self.two):
             self.assertNotIn("upgrade the mount", driver.log.read_text())
         device = self.two.root.stat().st_dev
@@ -430,41 +432,17 @@ class Ownership(TwoNodes):
     def test_aborted_mount(self):
         self.check_end_of_mount(lambda _: run("umount", "-f", str(self.two.root), check=False))
 
-    def test_inherited_through_a_fence(self):
-        target = self.publish_as_old_release(self.two)
-        container = self.container(target)
-        with self.rejoining() as mount:
-            os.kill(mount, signal.SIGKILL)
-        self.two.unpublish(self.claim, self.two.kubelet / "pods/none")
-        (target / "file").touch()
-        self.must_wait(self.one)
-        self.refused(Code.FAILED_PRECONDITION, self.delete)
-        self.assertIsNone(container.poll())
-        # The move shows that the claim is for one node.
-        self.fence_and_move()
-        self.assertEqual(container.wait(60), -signal.SIGKILL)
-        self.two.wait_for_log(f"{self.name} has moved")
-        self.assert_unwritable(target)
-
-    def test_inherited_on_one_node(self):
-        target = self.publish_as_old_release(self.two)
-        self.must_wait(self.one)
-        self.one.unpublish(self.claim, self.publish(self.one, use=capability()))
-        self.two.unpublish(self.claim, target)
-        self.publish(self.one)
-
-    def test_inherited_on_two_nodes(self):
-        first, second = (self.publish_as_old_release(driver) for driver in (self.one, self.two))
-        self.two.wait_for_log("in use on another node too")
-        for driver in (self.one, self.two):
-            target = self.publish(driver)
-            (target / driver.name).touch()
-            self.assertIn("multinode", self.condition(driver, target).message)
-            self.assertIn("multinode", self.must_wait(driver, "new"))
-        self.one.unpublish(self.claim, first)
-        wait_until(lambda: not self.condition(self.two, second).abnormal, "the warning ends")
-        self.must_wait(self.one)
-        self.publish(self.one, use=capability("SINGLE_NODE_MULTI_WRITER", mount_flags=["multinode"]))
+    def test_unknown_use(self):
+        for letter in ("", "i", "g", "c"):
+            target = self.publish_as_old_release(self.two, letter)
+            self.two.wait_for_log(f"{self.name} was mounted by release 0.2.0")
+            self.assertIn("delete its pods on this node", self.must_wait(self.two, "new"))
+            self.refused(Code.FAILED_PRECONDITION, self.delete)
+            (target / "file").touch()
+            self.two.unpublish(self.claim, target)
+            new = self.publish(self.two, "new")
+            self.must_wait(self.one)
+            self.two.unpublish(self.claim, new)
 
     def test_a_second_access_mode(self):
         self.claim = self.one.create("both", volume_capabilities=[ONCE, capability()]).volume_id
