@@ -235,14 +235,10 @@ class Failover(ContainerTest):
         self.check_killed(self.two.start(*WAITING, "sh", "-c", "echo; cd /mnt/ct; read end"))
         self.two.run("umount", "/mnt/ct")
 
-    def test_mount_of_release_0_2_0(self):
+    def test_mount_of_release_0_2_0_is_refused(self):
         self.prepare()
         self.two.start("python3", "-c", OLDER_SOCKET)
-        container = self.run_container()
-        time.sleep(self.lease_seconds + 1)
-        self.assertEqual(self.write(container, "/later"), "0")
-        with self.fenced():
-            wait_until(lambda: is_killed(self.init), "the guard notices the fence")
+        self.two.refuses("upgrade it to release 0.4.0 first", *self.activation)
 
     def test_unused_mount_point_fails(self):
         self.storage["options"] += ",onloss=error"

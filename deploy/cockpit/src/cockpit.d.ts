@@ -11,7 +11,6 @@ interface CockpitProblem {
 }
 
 interface CockpitLocation {
-  path: string[];
   options: Record<string, string | string[] | undefined>;
   go(path: string[], options?: Record<string, string>): void;
 }

@@ -11,9 +11,8 @@ export interface Location {
 }
 
 function currentLocation(): Location {
-  // Bookmarks from earlier releases have both in the path.
-  const { path, options } = window.cockpit.location;
-  return { volume: options.volume?.toString() ?? path[0], tab: options.tab?.toString() ?? path[1] };
+  const { options } = window.cockpit.location;
+  return { volume: options.volume?.toString(), tab: options.tab?.toString() };
 }
 
 export function useLocation(): Location {

@@ -178,8 +178,11 @@ describe("a service", () => {
     ]);
   });
 
-  it("can move to its standby nodes, or to any other member of an older cluster", () => {
-    const services = [{ node: "a", standby: [] }, { node: "a" }];
+  it("can move only to its standby nodes", () => {
+    const services = [
+      { node: "a", standby: [] },
+      { node: "a", standby: ["b"] },
+    ];
     expect(readServices({ services, living: ["a", "b"] }).map((service) => service.standby)).toEqual([[], ["b"]]);
   });
 

@@ -15,19 +15,16 @@ export interface Service {
   unready: [string, string][];
 }
 
-export function readService(service: unknown, members: string[] = []): Service {
-  const node = text(service, "node");
-  // An older mount process reports neither standby nodes nor problems.
-  const standby = at(service, "standby") ? texts(service, "standby") : members.filter((member) => member !== node);
-  const problems = at(service, "problems") ? texts(service, "problems") : [];
+export function readService(service: unknown): Service {
+  const problems = texts(service, "problems");
   const failure = text(service, "trouble");
   const repeated = problems.some((problem) => problem.includes(failure));
   return {
     name: text(service, "name"),
-    node,
+    node: text(service, "node"),
     state: text(service, "state") || "unknown",
     enabled: isTrue(service, "enabled"),
-    standby,
+    standby: texts(service, "standby"),
     problems: failure && !repeated ? [...problems, `Last failure on this host: ${failure}`] : problems,
     unready: list(service, "nodes").flatMap((one) =>
       isTrue(one, "ready") ? [] : [[text(one, "name"), text(one, "reason")]],
@@ -36,7 +33,7 @@ export function readService(service: unknown, members: string[] = []): Service {
 }
 
 export function readServices(reply: unknown): Service[] {
-  return list(reply, "services").map((service) => readService(service, texts(reply, "living")));
+  return list(reply, "services").map(readService);
 }
 
 /** Only a service that has passed its health check is green. */

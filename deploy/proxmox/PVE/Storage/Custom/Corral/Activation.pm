@@ -280,7 +280,7 @@ my sub repair ($self) {
     replace_holder($self, $file) if has_lost_lock($self);
     if ($self->{reservation}->is_held()) {
 
-        # The plugin of release 0.2.0 has made neither a guard nor a link.
+        # An activation may have been killed before it made the link or the guard.
         note_reservation($self) if !-l $self->{link};
         start_guard($self) if lacks_guard($self);
     } elsif (lacks_guard($self)) {

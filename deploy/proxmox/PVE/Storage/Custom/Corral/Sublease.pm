@@ -3,7 +3,7 @@ package PVE::Storage::Custom::Corral::Sublease;
 # A sublease of this host's cluster lease (tools/mount/subleases.h). No other host gets this host's disks until the sublease
 # has expired or is released. Nothing here touches the mount or blocks past the expiry.
 #
-# A mount process of release 0.2.0 grants no time. Its sublease lasts until it reports a loss, or exits.
+# A single-node mount has no lease. Its sublease lasts until the mount revokes it, or exits.
 
 use v5.36;
 
@@ -47,14 +47,12 @@ my sub request ($self, $command) {
     return decode_json($line);
 }
 
-# Each request tries the new command first, because an upgrade can change the release in either direction.
 my sub request_lease ($self) {
     my $reply = request($self, 'lease') // return;
-    $reply = request($self, 'status') // return if !$reply->{ok} && $reply->{error} =~ /"lease" is not known/;
-    die "$reply->{error}\n" if !$reply->{ok};
-    my $cluster = $reply->{cluster} // return $reply;
-    die "this host's lease has expired\n" if !$cluster->{serving};
-    return { pid => $reply->{pid}, incarnation => $cluster->{incarnation} };
+    return $reply if $reply->{ok};
+    die "the mount runs release 0.2.0 or older; upgrade it to release 0.4.0 first, or unmount it\n"
+        if $reply->{error} =~ /"lease" is not known/;
+    die "$reply->{error}\n";
 }
 
 my sub close_port ($self) {
@@ -85,9 +83,6 @@ sub renew ($self) {
     my $incarnation = join q{ }, $lease->{pid}, $lease->{incarnation} // ();
     die "the cluster has lost this host\n" if ($self->{incarnation} //= $incarnation) ne $incarnation;
     if (!defined $lease->{remaining_ms}) {
-
-        # That release would not wait for the port at a rejoin.
-        close_port($self);
         delete $self->{expiry};
         return 1;
     }
