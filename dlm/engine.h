@@ -73,8 +73,7 @@ class Engine {
   void recovered(Member member);
   /// Follows a PausedAction.
   void continue_recovery() { recovery_.start_slice(); }
-  /// `keeps_locks`: the link's protocol version has HelloSince.
-  void connected(Member peer, bool keeps_locks) { recovery_.connected(peer, keeps_locks); }
+  void connected(Member peer) { recovery_.connected(peer); }
   void received(const FrameHeader& header, std::vector<Message> messages);
   /// This node leaves although others may never answer. What they were asked is done for this node, from now on at
   /// once: a lock that it gives up is gone, one that it does not have is not granted. Masters are told all the same.

@@ -3,7 +3,6 @@
 #include <ranges>
 
 #include "base/check.h"
-#include "dlm/cluster/protocol_versions.h"
 #include "dlm/posix_locks.h"
 
 namespace corral::dlm {
@@ -79,7 +78,7 @@ void LockManager::received(Member from, std::span<const std::byte> message) {
 }
 
 void LockManager::connected(Member peer) {
-  engine_.connected(peer, link_.version_with(peer) >= cluster::kProtocolOfKeptLocks);
+  engine_.connected(peer);
   act();
 }
 

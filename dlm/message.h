@@ -95,13 +95,13 @@ struct Forget {
   void fields(auto& f) { f(family); }
 };
 
-/// First message of a view to every member: "I have stopped and dropped the dead".
+/// The same as a HelloSince with 0. Only release 0.4.0 sends it, if it does not know the version of the link.
 struct Hello {
   void fields(auto&) {}
 };
 
-/// Takes the place of Hello from cluster protocol version 7 on. `settled` is the last view whose reports the sender has
-/// all received, or 0 if it needs a report of every lock.
+/// First message of a view to every member: "I have stopped and dropped the dead". `settled` is the last view whose
+/// reports the sender has all received, or 0 if it needs a report of every lock.
 struct HelloSince {
   ViewNumber settled;
   void fields(auto& f) { f(settled); }

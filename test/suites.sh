@@ -120,9 +120,9 @@ suite_interop() { build release programs test_interop test_scrub && run_ctest re
 # Real mounts, which mostly wait: for failures to be detected, for nodes to rejoin. test/run builds their programs.
 # This ctest starts one directory lower, so that it does not share its log files with the ctest that runs beside it.
 suite_e2e() { run_ctest release/test -j "$((4 * jobs))" -L e2e; }
-# Clusters that mix this build with each earlier release.
+# Each earlier release's volumes open, and its members share a cluster with this build or are refused.
 suite_upgrades() {
-  local commit tools bridge status=0
+  local commit tools status=0
   tools/install-dependencies --releases && build release programs || return
   for commit in $(cut -d ' ' -f 1 test/releases); do
     echo "release $commit"
@@ -131,10 +131,9 @@ suite_upgrades() {
   done
   tools=$(test/build-release "$last_release") && CORRAL_OTHER_TOOLS=$tools run_ctest release -R '^e2e_upgrades' || status=1
   CORRAL_RELEASE_TOOLS=$tools run_ctest release -R '^e2e_revokes$' || status=1
-  # Release 0.1.0 keeps services in files, knows no directory quotas, and shares a cluster only with 0.3.0 and earlier.
-  bridge=$(test/build-release a88921bf) && tools=$(test/build-release a9f3277) &&
-    CORRAL_BRIDGE_TOOLS=$bridge CORRAL_OLDER_TOOLS=$tools run_ctest release -R '^e2e_(service_upgrade|directory_quotas)$' ||
-    status=1
+  # Release 0.1.0 keeps services in files, and knows no directory quotas.
+  tools=$(test/build-release a9f3277) &&
+    CORRAL_OLDER_TOOLS=$tools run_ctest release -R '^e2e_(service_upgrade|directory_quotas)$' || status=1
   return $status
 }
 # The testers under each kernel series of Debian's archives. The differential tester runs for CORRAL_COHERENCE_SECONDS.

@@ -354,10 +354,11 @@ void enter_own_scope(MountArguments& arguments, pid_t starter) {
                       arguments.directory, needs_network.error().describe());
 }
 
-/// Release 0.3.0 passes on none.
+/// Release 0.3.0 and older ones pass on none. They have the same handover version, so this is what refuses them.
 Result<> inherit_options(MountArguments& arguments, const Inheritance& inheritance) {
   const FileDescriptor options = inheritance.descriptor("options");
-  if (!options) return {};
+  if (!options)
+    return fail(EPROTO, "the mount runs release 0.3.0 or older; upgrade it to release 0.4.0 first, or unmount it");
   TRY(const std::string saved, read_stored_state(options.get()));
   TRY(arguments, restore_options(arguments, saved));
   return {};

@@ -11,11 +11,13 @@ std::string ProtocolVersions::describe() const {
 }
 
 std::string upgrade_path(const ProtocolVersions& one, const ProtocolVersions& other) {
-  // The last release that can share a cluster with 0.1.0.
   constexpr std::uint32_t kProtocolOfRelease030 = 6;
-  return fmt::format(
-      "upgrade all older nodes to {} first, or unmount the volume everywhere and upgrade all nodes",
-      std::min(one.newest, other.newest) < kProtocolOfRelease030 ? "release 0.3.0" : "their next release");
+  const std::uint32_t older = std::min(one.newest, other.newest);
+  std::string_view steps = "their next release";
+  if (older == kProtocolOfRelease030) steps = "release 0.4.0";
+  if (older < kProtocolOfRelease030) steps = "release 0.3.0 and then 0.4.0";
+  return fmt::format("upgrade all older nodes to {} first, or unmount the volume everywhere and upgrade all nodes",
+                     steps);
 }
 
 std::string no_common_version(const Speaker& joiner, const Speaker& member) {

@@ -12,11 +12,7 @@ namespace corral::cluster {
 constexpr std::uint32_t kProtocolVersion = 7;
 /// How many earlier versions this release also supports. They include the last release's, so that a cluster can be
 /// upgraded node by node.
-constexpr std::uint8_t kOlderProtocols = 1;
-/// From this version on, a lock recovery keeps the locks that have not changed (dlm/engine/recovery.h).
-constexpr std::uint32_t kProtocolOfKeptLocks = 7;
-/// From this version on, nodes know the channel for queries (fs/node/peer_queries.h) and absence notes.
-constexpr std::uint32_t kProtocolOfQueries = 7;
+constexpr std::uint8_t kOlderProtocols = 0;
 
 /// A contiguous range of supported versions.
 struct ProtocolVersions {

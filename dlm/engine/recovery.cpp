@@ -88,24 +88,17 @@ std::size_t Recovery::stop_family(Family& family) {
   return steps;
 }
 
-void Recovery::connected(Member peer, bool keeps_locks) {
-  links_keep_locks_[peer.node] = keeps_locks;
+void Recovery::connected(Member peer) {
   // Messages sent without a connection were lost, and resending is harmless.
   if (node_.step == Step::hello && pass_ == Pass::none && peer != node_.self && node_.view.contains(peer)) greet(peer);
 }
 
-/// A peer gets only one kind of hello in a view, because it may act on any that arrives.
 void Recovery::greet(Member peer) {
-  const auto link = links_keep_locks_.find(peer.node);
-  if (link == links_keep_locks_.end()) return;
-  bool& is_older = peers_.at(peer.node).is_older;
-  is_older = is_older || !link->second;
-  node_.post(peer, is_older ? Message(Hello{}) : Message(HelloSince{announced_}));
+  node_.post(peer, HelloSince{announced_});
 }
 
 bool Recovery::keeps_locks_with(Member peer) const {
-  const Peer& state = peers_.at(peer.node);
-  return announced_ && state.settled == announced_ && !state.is_older;
+  return announced_ && peers_.at(peer.node).settled == announced_;
 }
 
 std::vector<Member> Recovery::peers_where_kept(bool kept) const {

@@ -12,8 +12,8 @@
 /// A node has *settled* a view when it has processed all reports of that view. If two nodes have last settled the same
 /// view, a master's record of the other's locks can be wrong only where an operation is in flight. The two then *keep*
 /// their locks: an owner reports only those operations, and the families whose master has died. Any other pair reports
-/// all locks, and the master drops the rest. That covers a joiner, an upgraded node, an older release, and a recovery
-/// that only one of the two has completed. Both nodes decide this from the same two HelloSince messages.
+/// all locks, and the master drops the rest. That covers a joiner, an upgraded node, and a recovery that
+/// only one of the two has completed. Both nodes decide this from the same two HelloSince messages.
 ///
 /// A node may have millions of locks, and its heartbeats must not wait for them. So a phase consists of *passes*, which
 /// pause after Limits::recovery_slice steps. Anything may happen during a pause, because of these three facts:
@@ -52,7 +52,7 @@ class Recovery {
   void enter_view(const View& view);
   /// Follows a PausedAction.
   void start_slice();
-  void connected(Member peer, bool keeps_locks);
+  void connected(Member peer);
   /// The journal of a dead node was replayed.
   void recovered(Member member);
   /// Takes messages for a view that this node has not entered yet.
@@ -72,8 +72,7 @@ class Recovery {
     bool hello = false;
     bool registered = false;
     bool reported = false;
-    ViewNumber settled{};   ///< from its HelloSince
-    bool is_older = false;  ///< it was sent a Hello, and so expects all locks
+    ViewNumber settled{};  ///< from its HelloSince
   };
 
   /// In their order.
@@ -139,8 +138,6 @@ class Recovery {
   bool is_paused_ = false;  ///< a PausedAction awaits its start_slice()
   ViewNumber settled_{};
   ViewNumber announced_{};  ///< `settled_` when this view began
-  /// Whether the last connection to each node had HelloSince.
-  std::map<NodeId, bool> links_keep_locks_;
   struct EarlyHello {
     ViewNumber view;
     ViewNumber settled;

@@ -34,10 +34,6 @@ class Continuity {
   void use_records(std::optional<SharedTable> ledger, SharedTable losses);
   const Ledger& ledger() const { return context_.ledger; }
   int loss_record() const { return context_.loss_record.descriptor(); }
-  /// Whether a program that does not know that record would confuse files that the kernel has.
-  bool needs_loss_record() const { return !context_.numbers.aliases.empty() || context_.lost_handles.any_kept(); }
-  /// Whether a program that does not know HandleCounts::parallel could deadlock.
-  bool has_parallel_writers() const { return context_.caches.has_parallel_writers(); }
   const LostHandles& lost_handles() const { return context_.lost_handles; }
   LostChanges& losses() const { return context_.losses; }
 

@@ -12,8 +12,7 @@ struct NoticeMessage {
   static constexpr std::uint8_t kAcknowledgement = 0x80;
   std::uint8_t type = 0;  ///< FileNotice::Kind, or kAcknowledgement
   std::uint8_t concerned = 0;
-  /// With `truncated` it means `in_advance`. With `write_back` it means the kind `lowered`, because release 0.2.0
-  /// acknowledges no unknown type.
+  /// With `truncated` it means `in_advance`. With `write_back` it means the kind `lowered`.
   std::uint8_t variant = 0;
   Obstacle obstacle = Obstacle::none;
   std::array<std::uint8_t, 4> unused{};
@@ -73,7 +72,7 @@ void FileNotices::enter_view(const View& view) {
     listener_->notices_missed(gone);
 }
 
-/// No notice has the number 0, so release 0.2.0 ignores this acknowledgement.
+/// No notice has the number 0, so this acknowledges nothing.
 void FileNotices::announce(Obstacle obstacle) {
   if (stopped_ || (obstacle == Obstacle::none && !obstacles_.contains(link_.self()))) return;
   note_obstacle(link_.self(), obstacle);

@@ -49,7 +49,7 @@ Result<> check_mapping(const VolumeMapping& mapping, std::uint64_t bytes, std::s
         "{}: this host maps the volume to other extents than its nodes last wrote to, so these extents may lack "
         "recent writes: see \"The volume was moved\" in the manual's page on storage",
         device);
-  // Members of release 0.2.0 record their mapping in their slots only.
+  // The view has no record if its leader cannot read its own mapping, or was of release 0.2.0 and has crashed.
   const bool in_use = std::ranges::any_of(slots, [identity](const cluster::FoundSlot& found) {
     return found.slot && found.slot->state == cluster::SlotState::member && found.slot->device == identity &&
            found.slot->mapping.digest != 0;

@@ -38,14 +38,7 @@ std::vector<Member> PeerQueries::members() const {
   return node_->membership()->core().view().members;
 }
 
-/// Such a node would break the link at a message on this channel.
-bool PeerQueries::is_older(Member peer) const {
-  const std::uint32_t version = peer == self() ? 0 : node_->link().version_with(peer);
-  return version != 0 && version < cluster::kProtocolOfQueries;
-}
-
 bool PeerQueries::send(Member to, const json& message) {
-  if (is_older(to)) return false;
   const std::string text = json_fields::dump(message);
   const auto bytes = std::as_bytes(std::span(text));
   // This node parses the text too, because that changes the types of numbers.
@@ -70,8 +63,7 @@ Task<PeerReplies> PeerQueries::ask_all(json question, Duration limit, std::stop_
     return open.replies[member] = {.node = member == self() ? own_name_ : node_->name_of(member),
                                    .slot = member.node.value,
                                    .reply = {},
-                                   .missing = std::move(missing),
-                                   .is_older = is_older(member)};
+                                   .missing = std::move(missing)};
   };
   if (node_ != nullptr)
     for (const Member& dead : node_->unrecovered())
@@ -88,7 +80,7 @@ Task<PeerReplies> PeerQueries::ask_all(json question, Duration limit, std::stop_
     open.awaited.insert(member);
     if (send(member, message)) continue;
     open.awaited.erase(member);
-    entry.missing = entry.is_older ? "it runs an older release" : "it is unreachable";
+    entry.missing = "it is unreachable";
   }
   const std::stop_callback on_stop(stop, [this] { replied_.notify_all(); });
   for (bool in_time = true; in_time && !open.awaited.empty() && !stop.stop_requested();)

@@ -25,7 +25,6 @@ struct PeerReply {
   std::uint32_t slot = 0;
   nlohmann::json reply;  ///< an object, or null if the node is missing
   std::string missing;   ///< why
-  bool is_older = false;
 };
 using PeerReplies = std::vector<PeerReply>;
 
@@ -64,7 +63,6 @@ class PeerQueries final : public LinkUser {
     std::set<Member> awaited;
   };
   std::vector<Member> members() const;
-  bool is_older(Member peer) const;
   bool send(Member to, const nlohmann::json& message);
   void handle(Member from, const nlohmann::json& message);
   Task<void> reply(Member to, std::uint64_t number, nlohmann::json question);

@@ -24,7 +24,9 @@ def released(name: str) -> str:
 
 
 OLD, NEW = released("mount.corral"), tool("mount.corral")
-IS_RETIRED = bool(RELEASE) and " 0.1.0" in run(OLD, "--version").stdout.splitlines()[0]
+VERSION = run(OLD, "--version").stdout.split()[1] if RELEASE else ""
+IS_RETIRED = VERSION.startswith(("0.1.", "0.2.", "0.3."))
+HAS_HANDOVER = not VERSION.startswith("0.1.")
 
 
 @unittest.skipUnless(RELEASE, "CORRAL_RELEASE_TOOLS is not set")
@@ -80,37 +82,57 @@ class OnFile(ClusterTest):
         self.finish()
 
     @unittest.skipIf(IS_RETIRED, "that release shares no cluster with this build")
-    def test_settings_beside_an_older_member(self) -> None:
+    def test_settings_and_queries_beside_an_older_member(self) -> None:
         corral = tool("corral")
-        run(corral, "config", "set", self.bystander(), "mount-options", "lockholders=kill")
+        run(released("corral"), "config", "set", self.bystander(), "mount-options", "lockholders=kill,nocpu_affinity")
         old, new = self.mount(self.new_node(), OLD), self.mount(self.new_node(), NEW)
-        release = run(OLD, "--version").stdout.split()[1]
-        for command in ("status", "doctor"):
-            said = run(corral, command, new.root, check=False).stdout
-            self.assertIn(f"node {old.name} runs an older release, {release}", said)
-        for words in map(str.split, ("top --cluster -b", "locks --cluster", "df --deleted")):
-            self.assertIn(f"Missing: {old.name}: it runs an older release", run(corral, *words, new.root).stdout)
-            self.assertIn("runs an older release", run(corral, *words, old.root, check=False).stderr)
-        self.assertNotIn("broke", new.said())
+        self.assertIn("lockholders=kill,nocpu_affinity", run(corral, "status", new.root).stdout)
+        for node in (old, new):
+            for words in map(str.split, ("top --cluster -b", "locks --cluster", "df --deleted")):
+                self.assertNotIn("Missing", run(corral, *words, node.root).stdout)
+        changed = run(corral, "config", "set", self.bystander(), "failure-timeout", "30s")
+        self.assertIn(f"in effect on {old.name}, {new.name}", changed.stdout)
+        self.finish()
+
+    @unittest.skipUnless(IS_RETIRED, "that release shares a cluster with this build")
+    def test_commands_beside_a_retired_member(self) -> None:
+        corral = tool("corral")
+        old = self.mount(self.new_node(), OLD)
+        said = run(corral, "status", self.bystander(), check=False).stdout
+        self.assertIn(f"node {old.name} runs an older release, 0.3.0 or older: upgrade all older nodes", said)
         refused = run(corral, "config", "set", self.bystander(), "failure-timeout", "9s", check=False)
-        self.assertIn(f"node {old.name} runs release {release}", refused.stderr)
-        self.assertIn("would ignore the volume's mount options",
-                      run(corral, "upgrade", "--program", OLD, new.root, check=False).stderr)
-        old.umount()
-        run(released("corral"), "node", "expel", "-y", self.bystander(), old.name)
-        run(released("corral"), "node", "admit", self.bystander(), old.name)
-        wait_until(lambda: run(corral, "config", "get", new.root, "mount-options").stdout == "lockholders=kill\n",
-                   "the options are restored")
-        run(corral, "config", "set", self.bystander(), "failure-timeout", "30s")
-        refused = run(*old.command, check=False)
-        self.assertIn("the failure timeout has just been changed", refused.stderr)
+        self.assertIn(f"node {old.name} runs release 0.3.0 or older", refused.stderr)
+        advice = "upgrade it to release 0.4.0 first"
+        self.assertIn(advice, run(NEW, "-o", "remount,noatime", self.image, old.root, check=False).stderr)
+        # Release 0.1.0 replies only if it runs services, as it does in service_upgrade.py.
+        if HAS_HANDOVER:
+            self.assertIn(advice, run(corral, "service", "stop", "--mount", old.root, "app", check=False).stderr)
+        self.finish()
+
+    @unittest.skipUnless(IS_RETIRED and HAS_HANDOVER, "that release is not retired, or has no handover")
+    def test_a_lone_node_is_handed_over_in_neither_direction(self) -> None:
+        """No member's protocol stands in the way, and the handover versions are equal."""
+        node = self.new_node()
+        for running, corral, program, advice in ((OLD, released("corral"), NEW, "upgrade it to release 0.4.0 first"),
+                                                 (NEW, tool("corral"), OLD, "unmount and mount again")):
+            self.mount(node, running)
+            with open(node.path("open"), "wb", buffering=0) as file:
+                done = run(corral, "upgrade", "--program", program, node.root, check=False)
+                self.assertEqual(done.returncode, 8, done.stderr)
+                self.assertIn(advice, done.stderr)
+                self.check_program(node, running)
+                file.write(b"goes on")
+            self.assertEqual(read(node.path("open")), b"goes on")
+            node.umount()
+        self.check_no_recovery()
         self.finish()
 
     def check_join_is_refused(self, node: Node, program: str) -> None:
         done = run(*(program if word in (OLD, NEW) else word for word in node.command), check=False)
         self.assertNotEqual(done.returncode, 0)
         if program == NEW:
-            advice = "to release 0.3.0 first, or unmount the volume everywhere"
+            steps = "0.4.0" if HAS_HANDOVER else "0.3.0 and then 0.4.0"
+            advice = f"to release {steps} first, or unmount the volume everywhere"
             self.assertIn(advice, done.stderr)
             self.assertIn(advice, " ".join(run(tool("corral"), "doctor", self.bystander(), check=False).stdout.split()))
         else:
@@ -207,11 +229,11 @@ class OnFile(ClusterTest):
         self.finish()
 
     def check_refusal(self) -> None:
-        """Release 0.1.0 has no handover, and its mount continues."""
+        """The mount of a retired release continues."""
         for options in ((), ("--program", NEW)):
             done = run(tool("corral"), "upgrade", *options, self.nodes[0].root, check=False)
             self.assertEqual(done.returncode, 8, done.stderr)
-            self.assertIn("to release 0.3.0 first", done.stderr)
+            self.assertIn("to release 0.4.0 first", done.stderr)
         self.check_program(self.nodes[0], OLD)
         self.check_coherence()
 

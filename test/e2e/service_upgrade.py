@@ -1,8 +1,7 @@
 #!/usr/bin/env python3
 """The definitions that release 0.1.0 kept in .corral are migrated once, and each service runs once meanwhile.
 
-CORRAL_OLDER_TOOLS names the directory of the programs of a9f3277, and CORRAL_BRIDGE_TOOLS that of 0.3.0. Without
-them, the tests that need them are skipped."""
+CORRAL_OLDER_TOOLS names the directory of the programs of a9f3277. Without it, the tests that need them are skipped."""
 
 import fcntl
 import json
@@ -13,11 +12,10 @@ import unittest
 import cluster
 import support
 from service_support import ServiceTest
-from support import run, tool, wait_until
+from support import run, wait_until
 
 OLDER = os.environ.get("CORRAL_OLDER_TOOLS", "")
 OLDER_CORRAL = os.path.join(OLDER, "corral")
-BRIDGE = os.environ.get("CORRAL_BRIDGE_TOOLS", "")
 
 
 class Migration(ServiceTest):
@@ -117,7 +115,7 @@ class Migration(ServiceTest):
         self.umount_all()
 
 
-@unittest.skipUnless(OLDER and BRIDGE, "it needs the programs of earlier releases (test/run upgrades)")
+@unittest.skipUnless(OLDER, "it needs the programs of an earlier release (test/run upgrades)")
 class FromTheFirstRelease(ServiceTest):
     def mount_with(self, node, tools):
         if node.process is not None and node.process.poll() is None:
@@ -134,7 +132,7 @@ class FromTheFirstRelease(ServiceTest):
     def test_upgrade_of_all_nodes_and_back(self):
         one, two = self.old_cluster()
         # The package is upgraded before the mount.
-        self.refused("is of release 0.1.0", two, "stop", "app")
+        self.refused("upgrade it to release 0.4.0 first", two, "stop", "app")
         two.umount()
         one.kill()
         self.runs_on(self.mount_with(two, support.TOOLS))
@@ -148,31 +146,6 @@ class FromTheFirstRelease(ServiceTest):
         self.assertEqual(self.report(one)["services"], [])
         os.rename(one.path(".corral/services/app.json.migrated"), one.path(".corral/services/app.json"))
         self.runs_on(one)
-        self.umount_all()
-
-    def test_rolling_upgrade(self):
-        one, two = self.old_cluster()
-        self.mount_with(two, BRIDGE)
-        upgrade = (tool("corral"), "upgrade", two.root, "--program")
-        self.assertEqual(run(*upgrade, tool("mount.corral"), check=False).returncode, 8)
-        self.refused("upgrade the nodes that run release 0.1.0", two, "stop", "app")
-        one.umount()
-        self.runs_on(two)
-        self.mount_with(one, BRIDGE)
-        wait_until(lambda: self.report(two)["store"] == "cluster", "the migration")
-
-        def is_locked():
-            return run("flock", "-n", one.path(".corral/services/app.lock"), "true", check=False).returncode != 0
-
-        # Release 0.3.0 holds this flock too, and hands it over.
-        for tools in (support.TOOLS, BRIDGE, support.TOOLS):
-            run(*upgrade, os.path.join(tools, "mount.corral"))
-            wait_until(lambda: is_locked() == (tools == BRIDGE), "only release 0.3.0 holds the flock")
-        self.assertEqual(self.starts(), [one, two])
-        self.service(two, "move", "app", one.name)
-        one.kill()
-        self.runs_on(two)
-        self.assertEqual(self.starts(), [one, two, one, two])
         self.umount_all()
 
     @unittest.skipUnless(shutil.which("rsync"), "there is no rsync")

@@ -27,10 +27,7 @@ class SimulatedNetwork::End final : public Link {
   bool send(Member to, LinkChannel channel, std::vector<std::byte> message) override {
     return network_.send(*this, to, channel, std::move(message));
   }
-  std::uint32_t version_with(Member peer) const override {
-    const bool is_older = network_.older.contains(self_.node) || network_.older.contains(peer.node);
-    return is_older ? cluster::ProtocolVersions().oldest() : cluster::kProtocolVersion;
-  }
+  std::uint32_t version_with(Member /*peer*/) const override { return cluster::kProtocolVersion; }
   LinkUser* user(LinkChannel channel) const { return users_[static_cast<std::size_t>(channel)]; }
   Connection& to(NodeId peer) { return connections_[peer]; }
   std::map<NodeId, Connection>& connections() { return connections_; }

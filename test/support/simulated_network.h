@@ -81,8 +81,6 @@ class SimulatedNetwork {
 
   /// The nodes whose ports stay open between two processes, as in an upgrade.
   std::set<NodeId> listening;
-  /// The nodes whose links have the oldest supported protocol version.
-  std::set<NodeId> older;
   /// The nodes that report no carrier.
   std::set<NodeId> unplugged;
   /// Called when an end has learnt that its connection to a peer broke: (the end, the peer).

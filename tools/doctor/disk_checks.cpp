@@ -448,7 +448,7 @@ void tell_clocks(const cluster::Observation& seen, Findings& findings) {
 
 void tell_heartbeats(const cluster::Observation& seen, Findings& findings) {
   for (const cluster::ObservedNode& node : seen.nodes) {
-    if (!node.alive() || node.slot.rules < cluster::kRulesOfEvidence || node.slot.alone) continue;
+    if (!node.alive() || node.slot.alone) continue;
     const std::string text =
         fmt::format("node {}: {} ms; at worst {} ms lately, and {} ms since it joined", node.slot.name,
                     node.slot.cycle_ms, node.slot.recent_worst_ms, node.slot.worst_ms);

@@ -3,7 +3,6 @@
 #include <nlohmann/json.hpp>
 #include <sys/mount.h>
 
-#include "base/process_state.h"
 #include "tools/control/control_client.h"
 #include "tools/control/control_socket.h"
 #include "tools/mount/kernel_mount.h"
@@ -28,32 +27,14 @@ Result<MountEntry> corral_mount_on(const std::string& directory) {
   return *top;
 }
 
-/// The arguments of all -o. That letter may follow flags, and precede its argument, in the same word.
-Result<std::string> options_of_process(int process) {
-  const std::vector<std::string> words = words_of_process(process, "cmdline");
-  if (words.empty()) return fail(ESRCH, "cannot inspect the mount's process");
-  std::string options;
-  for (auto word = words.begin(); word != words.end(); ++word) {
-    const std::size_t letter = word->find_first_not_of("fnsv", 1);
-    if (!word->starts_with('-') || letter == std::string::npos || (*word)[letter] != 'o') continue;
-    const bool is_apart = word->size() == letter + 1 && word + 1 != words.end();
-    options += (is_apart ? *++word : word->substr(letter + 1)) + ',';
-  }
-  return options;
-}
-
-/// Release 0.3.0 does not know the command "options", and has only those of its command line.
 Result<MountArguments> running_arguments(const MountEntry& mount) {
-  MountArguments arguments;
   const auto told = ask_process_of(mount, {{"command", "options"}});
-  if (told) {
-    arguments.given = told->value("given", "");
-    return restore_options(arguments, told->value("saved", ""));
-  }
-  if (told.error().code() != EINVAL) return std::unexpected(told.error());
-  TRY(const nlohmann::json status, ask_process_of(mount, {{"command", "status"}}));
-  TRY(arguments.given, options_of_process(status.value("pid", 0)));
-  return with_volume_options(arguments, "");
+  if (!told && told.error().code() == EINVAL)
+    return fail(EINVAL, "the mount runs release 0.3.0 or older; upgrade it to release 0.4.0 first, or unmount it");
+  if (!told) return std::unexpected(told.error());
+  MountArguments arguments;
+  arguments.given = told->value("given", "");
+  return restore_options(arguments, told->value("saved", ""));
 }
 
 Result<MountArguments> check_against_running(const MountArguments& wanted, const MountEntry& mount,
@@ -82,13 +63,8 @@ Result<> remount(const MountArguments& wanted) {
   TRY(const MountArguments changed, with_volume_options(wanted, running.volume_options));
   TRY_VOID(KernelMount::remount(wanted.directory, changed.kernel_flags));
   // The kernel does not tell the server, which has most of the work of sync and of access times.
-  const auto told = ask_process_of(mount, {{"command", "remounted"}, {"flags", changed.kernel_flags}});
-  if (told) return {};
-  if (told.error().code() != EINVAL) return std::unexpected(told.error());
-  if (running.check_remount(wanted.given, kSharedFlags)) return {};
-  TRY_VOID(KernelMount::remount(wanted.directory, running.kernel_flags | MS_RELATIME));
-  return fail(EINVAL, "{}: the mount runs an older release, which cannot apply these options; run corral upgrade",
-              wanted.directory);
+  TRY_VOID(ask_process_of(mount, {{"command", "remounted"}, {"flags", changed.kernel_flags}}));
+  return {};
 }
 
 Result<> check_same_mount(const MountArguments& wanted) {

@@ -16,7 +16,7 @@ struct SavedService {
   std::string definition;  ///< with which it was started
   std::uint64_t moves = 0;
   bool has_run = false;
-  std::vector<BlockNo> flocks;  ///< of its lock files, which releases up to 0.3.0 hold too
+  std::vector<BlockNo> flocks;  ///< unused, but it has a position in the handover state
   pid_t guard = -1;
   std::string state;
   std::string group;

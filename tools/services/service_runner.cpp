@@ -25,7 +25,6 @@ ServiceRunner::ServiceRunner(const Host& host, std::string name)
 
 void ServiceRunner::inherit(InheritedService inherited) {
   lock_ = inherit_named_lock(host_.node, name_);
-  inherited_flocks_ = std::move(inherited.saved.flocks);
   holds_ = true;
   guard_ = std::move(inherited.guard);
   guard_->set_changed(host_.changed);
@@ -41,7 +40,6 @@ SavedService ServiceRunner::save() const {
   saved.definition = instance_->service.text();
   saved.moves = instance_->moves;
   saved.has_run = instance_->has_run;
-  saved.flocks = inherited_flocks_;
   guard_->save(saved);
   return saved;
 }
@@ -140,9 +138,6 @@ ServiceReport ServiceRunner::report() const {
 }
 
 Task<void> ServiceRunner::supervise() {
-  // Nothing keeps these files open any more, so their inode numbers can be reused.
-  for (; !inherited_flocks_.empty(); inherited_flocks_.pop_back())
-    co_await release_flock(host_.node, inherited_flocks_.back());
   while (instance_ || (!ending_ && is_defined_)) {
     if (!instance_ && !is_chosen_) {
       co_await steered_.wait();

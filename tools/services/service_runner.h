@@ -108,7 +108,6 @@ class ServiceRunner {
   bool has_ended_ = false;
 
   std::unique_ptr<dlm::Lock> lock_;
-  std::vector<BlockNo> inherited_flocks_;  ///< SavedService::flocks, until they are released
   bool is_chosen_ = false;
   bool holds_ = false;   ///< the lock is held in order to run the service
   bool yields_ = false;  ///< see ServiceReport

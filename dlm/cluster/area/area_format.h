@@ -40,14 +40,9 @@ constexpr std::uint64_t kFirstSlotRecord = 4;
 constexpr std::uint64_t kAreaBytes = (kFirstSlotRecord + kSlots) * kRecordBytes;
 
 constexpr std::size_t kNameMostBytes = 64;
-/// Of the rules that nodes of this version go by, as their slots say. Nodes of version 0 (their slots have nothing
-/// there) give ties to the lowest slot and prove no link; see Voter and ReachablePeers.
-constexpr std::uint8_t kRulesOfProofs = 1;
-/// From this version on, nodes understand the message `recovered`.
-constexpr std::uint8_t kRulesOfRecovered = 2;
-/// From this version on, nodes weigh SlotEvidence in a partition, and respect Slot::interval_ms.
-constexpr std::uint8_t kRulesOfEvidence = 3;
-/// From this version on, nodes follow changes of the settings, and publish and respect SlotSettings.
+/// The version of the membership rules, which each slot carries. From this one on, nodes follow changes of the
+/// settings, and publish and respect SlotSettings. A slot with a lower one is of release 0.3.0 or older. Its node
+/// cannot share a view with this release, but tools observe it, and a member recovers it.
 constexpr std::uint8_t kRulesOfSettings = 4;
 constexpr std::uint8_t kRules = kRulesOfSettings;
 constexpr std::size_t kMostAddresses = 4;

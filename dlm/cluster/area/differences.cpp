@@ -31,10 +31,11 @@ void find_older_releases(const std::vector<const Slot*>& nodes, std::string newe
   for (const Slot* slot : nodes)
     if (is_older_release(newest, slot->settings.release)) newest = slot->settings.release;
   for (const Slot* slot : nodes) {
-    if (slot->rules >= kRulesOfSettings && !is_older_release(slot->settings.release, newest)) continue;
-    found.push_back({fmt::format("node {} runs an older release, {}{}", slot->name, release_of(*slot),
-                                 slot->rules < kRulesOfSettings ? ", which ignores the volume's mount options" : ""),
-                     "install the new package there, and run corral upgrade"});
+    const bool is_retired = slot->rules < kRulesOfSettings;
+    if (!is_retired && !is_older_release(slot->settings.release, newest)) continue;
+    found.push_back(
+        {fmt::format("node {} runs an older release, {}", slot->name, release_of(*slot)),
+         is_retired ? upgrade_path(slot->protocols(), {}) : "install the new package there, and run corral upgrade"});
   }
 }
 
@@ -57,9 +58,7 @@ void find_mixed_option(const std::vector<const Slot*>& nodes, const SharedOption
 }  // namespace
 
 std::string release_of(const Slot& slot) {
-  if (slot.rules >= kRulesOfSettings) return slot.settings.release;
-  if (slot.rules == kRulesOfEvidence) return "0.3.0";
-  return slot.rules == kRulesOfRecovered ? "0.2.0" : "0.1.0";
+  return slot.rules >= kRulesOfSettings ? slot.settings.release : "0.3.0 or older";
 }
 
 bool has_option(std::string_view options, std::string_view option) {

@@ -9,7 +9,7 @@
 
 namespace corral::cluster {
 
-/// The release of the slot's node. Nodes before kRulesOfSettings do not tell it, but their rules do.
+/// The release of the slot's node. Nodes before kRulesOfSettings do not tell it.
 std::string release_of(const Slot& slot);
 
 /// Whether the comma-separated options include this one.

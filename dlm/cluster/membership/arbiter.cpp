@@ -97,7 +97,7 @@ std::vector<Voter> Arbiter::living_voters() const {
                !node_.incarnations.has_left(member)) {
       // If another node overwrote its slot, its connectivity is unknown until its next heartbeat.
       voters.push_back(node_.incarnations.holds(member)
-                           ? Voter{member.node, slot->name, slot->health, slot->hears, slot->rules, slot->evidence}
+                           ? Voter{member.node, slot->name, slot->health, slot->hears, slot->evidence}
                            : Voter{member.node});
     }
   }

@@ -22,10 +22,6 @@ bool are_linked(const Voter& a, const Voter& b) {
   return a.hears[b.node.value] && b.hears[a.node.value];
 }
 
-bool all_follow(std::span<const Voter> voters, std::uint8_t rules) {
-  return std::ranges::all_of(voters, [rules](const Voter& voter) { return voter.rules >= rules; });
-}
-
 /// The evidence against a voter. Each kind outweighs any sum of the following kinds. A lossy link counts against both
 /// ends, so the node that all bad links have in common stands out.
 std::uint64_t suspicion_of(const Voter& voter, std::span<const Voter> voters) {
@@ -50,7 +46,7 @@ class CliqueSearch {
   CliqueSearch(std::span<const Voter> voters, QuorumPolicy policy) : voters_(voters), joined_(voters.size(), 0) {
     for (std::size_t a = 0; a < voters.size(); ++a) {
       if (voters[a].health != 0 || policy == QuorumPolicy::majority) counting_ |= bit(a);
-      suspicions_.push_back(all_follow(voters, kRulesOfEvidence) ? suspicion_of(voters[a], voters) : 0);
+      suspicions_.push_back(suspicion_of(voters[a], voters));
       for (std::size_t b = 0; b < voters.size(); ++b) {
         if (a != b && are_linked(voters[a], voters[b])) joined_[a] |= bit(b);
       }
@@ -120,8 +116,7 @@ class CliqueSearch {
 std::vector<NodeId> best_set(std::span<const Voter> voters, QuorumPolicy policy, bool reverses_ties) {
   CHECK_INVARIANT(std::ranges::is_sorted(voters, {}, &Voter::node) && voters.size() <= kSlots);
   std::vector<Voter> ordered(voters.begin(), voters.end());
-  const bool by_name = all_follow(voters, kRulesOfProofs);
-  if (by_name) std::ranges::sort(ordered, {}, [](const Voter& voter) { return std::tie(voter.name, voter.node); });
+  std::ranges::sort(ordered, {}, [](const Voter& voter) { return std::tie(voter.name, voter.node); });
   if (reverses_ties) std::ranges::reverse(ordered);
   std::vector<NodeId> nodes;
   for (Mask set = CliqueSearch(ordered, policy).best(); set != 0; set &= set - 1)

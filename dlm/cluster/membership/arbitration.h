@@ -18,7 +18,6 @@ struct Voter {
   std::string name{};           ///< empty where another node has its slot by now
   std::uint32_t health = 0;     ///< 0 to 100; at 0 it yields to sound ones
   std::bitset<kSlots> hears{};  ///< as its slot says
-  std::uint8_t rules = kRules;  ///< version of the rules that it goes by
   SlotEvidence evidence{};
 };
 
@@ -29,8 +28,8 @@ bool all_hear_each_other(std::span<const Voter> voters);
 std::size_t broken_links(std::span<const Voter> voters);
 
 /// The best set in which all hear each other, ascending. "Network partitions" in docs/internals/DESIGN.md lists the
-/// criteria. Every node that sees the same slots gets the same result, so a criterion counts only if all voters' rules
-/// have it.
+/// criteria. Every node that sees the same slots gets the same result, so a new criterion needs a new
+/// version of the rules (kRules).
 std::vector<NodeId> survivors(std::span<const Voter> voters, QuorumPolicy policy = QuorumPolicy::last_man_standing);
 /// The survivors that would have lost with the reverse order of names.
 std::vector<NodeId> survivors_by_name(std::span<const Voter> voters, QuorumPolicy policy);

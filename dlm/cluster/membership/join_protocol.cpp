@@ -141,7 +141,6 @@ void JoinProtocol::ask_members(const Scan& scan) {
     return;
   }
   phase_ = Asking{.unheard_since = scan.ended};
-  if (a_too_old_joiner_may_live()) return;
   for (const Member& member : node_.record.view.members)
     node_.send(member, {.type = MembershipMessage::Type::join, .number = node_.version_with(member.node).value_or(0)});
 }
@@ -174,15 +173,6 @@ bool JoinProtocol::may_live(Member member) const {
 bool JoinProtocol::a_lower_joiner_may_live() const {
   return std::ranges::any_of(node_.incarnations.occupied(), [this](const Slot* slot) {
     return slot->id < node_.self.node && node_.incarnations.life(slot->id) != Life::dead;
-  });
-}
-
-/// A leader of release 0.3.0 lacks Joiners::reaches_admitted(). It could admit such a joiner together with this node,
-/// and would then fence one of them. Only the newer node waits, until the older is a member or refused.
-bool JoinProtocol::a_too_old_joiner_may_live() const {
-  return std::ranges::any_of(node_.incarnations.occupied(), [this](const Slot* slot) {
-    return !node_.record.view.contains(slot->member()) && slot->protocol_version < node_.speaker().versions.oldest() &&
-           node_.incarnations.life(slot->id) != Life::dead;
   });
 }
 

@@ -69,7 +69,6 @@ class JoinProtocol {
   bool may_live(Member member) const;
   bool a_member_may_live() const;
   bool a_lower_joiner_may_live() const;
-  bool a_too_old_joiner_may_live() const;
   std::optional<Member> unheard_member() const;
   bool is_in_vain(const Scan& scan, Member unheard) const;
   Error unreachable(Member member) const;

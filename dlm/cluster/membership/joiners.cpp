@@ -52,11 +52,6 @@ std::optional<MembershipMessage> Joiners::objection_to(Member joiner, const Join
                              .text = no_common_version({slot.name, slot.protocols()}, node_.speaker())};
   if (node_.incarnations.expelled().contains(slot.name))
     return MembershipMessage{.type = MembershipMessage::Type::refuse, .text = expelled(slot.name).message()};
-  if (slot.rules < kRulesOfSettings && node_.is_timeout_changing())
-    return MembershipMessage{.type = MembershipMessage::Type::refuse,
-                             .text =
-                                 "the failure timeout has just been changed, which this node's release cannot "
-                                 "follow: upgrade it, or mount again after twice the longer of the two timeouts"};
   for (const Slot* other : node_.incarnations.occupied()) {
     if (other->id == joiner.node || other->name != slot.name) continue;
     // The joiner's previous incarnation may have ended just before it asked.

@@ -51,8 +51,7 @@ void KnownIncarnations::notice_writing_again(const Scan& scan) {
 
 void KnownIncarnations::connected(Member peer) {
   const Slot* slot = monitor_.holds(peer) ? monitor_.slot(peer.node) : nullptr;
-  const bool proves = slot != nullptr && slot->rules >= kRulesOfProofs;
-  peers_.connected(peer, slot != nullptr ? slot->name : peer.describe(), proves);
+  peers_.connected(peer, slot != nullptr ? slot->name : peer.describe());
   refused_.erase(peer);
 }
 

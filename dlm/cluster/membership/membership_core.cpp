@@ -422,10 +422,10 @@ Duration MembershipCore::scan_interval() const {
   return silence ? std::min(usual, std::max(node_.timing.hurried_scan, *silence / 8)) : usual;
 }
 
-/// A joining node waits for heartbeats, and an older release takes a longer pause for the end of the process.
+/// A joining node waits for heartbeats.
 Duration MembershipCore::heartbeat_interval() const {
   const bool may_relax = is_steady() && std::ranges::all_of(monitor().occupied(), [this](const Slot* slot) {
-                           return slot->rules >= kRulesOfEvidence && node_.view.contains(slot->member());
+                           return node_.view.contains(slot->member());
                          });
   return may_relax ? node_.timing.steady_heartbeat_interval(node_.view.members.size())
                    : node_.timing.heartbeat_interval;

@@ -40,7 +40,7 @@ void Recoveries::announce_recovered(Member member) {
   if (!unrecovered_.contains(member)) return;
   report_recovered(member);
   for (const Member& other : node_.view.members) {
-    if (!node_.incarnations.holds(other) || node_.incarnations.slot(other.node)->rules < kRulesOfRecovered) continue;
+    if (!node_.incarnations.holds(other)) continue;
     node_.send(other,
                {.type = MembershipMessage::Type::recovered, .number = node_.view.number.value, .members = {member}});
   }

@@ -63,7 +63,6 @@ void ThisNode::end_if_fenced(const Error& error) {
 }
 
 void ThisNode::take_settings(const Scan& scan) {
-  const Duration before = timing.own_timeout;
   if (scan.settings) {
     header.generation = scan.settings->generation;
     header.settings.failure_timeout_ms = scan.settings->settings.failure_timeout_ms;
@@ -81,13 +80,6 @@ void ThisNode::take_settings(const Scan& scan) {
   timing = Timing::of(header.settings, longest);
   incarnations.set_timing(timing);
   evidence.set_timing(timing);
-  if (timing.own_timeout != before)
-    timeout_settles_at = std::max(timeout_settles_at, scan.ended + 2 * std::max(before, timing.failure_timeout));
-}
-
-/// A node of an older release reads the timeout once, before it claims a slot, and does not publish it.
-bool ThisNode::is_timeout_changing() const {
-  return timing.failure_timeout != timing.own_timeout || incarnations.monitor().last_scan() < timeout_settles_at;
 }
 
 /// While one copy of the record is being written, a reader gets the other, older copy. If that persists, a delayed

@@ -62,8 +62,6 @@ struct ThisNode {
 
   /// Follows the settings that can change online, and the timeouts that the slots publish.
   void take_settings(const Scan& scan);
-  /// True while a node may rely on another failure timeout than this one.
-  bool is_timeout_changing() const;
   /// Takes the view record that a scan found.
   void take_record(const Scan& scan);
   /// A disk that rejects all writes silences every node. The others' silence is therefore ignored while this node's own
@@ -103,7 +101,6 @@ struct ThisNode {
   bool ended = false;
   /// As last seen. A member's outlasts its slot, because another node may overwrite that while the member lives.
   std::map<Member, Duration> published_timeouts{};
-  Time timeout_settles_at{};
 
   Member self{};  ///< the incarnation in the last claimed slot
   std::uint64_t heartbeat = 0;

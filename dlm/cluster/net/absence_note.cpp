@@ -30,7 +30,6 @@ void send_absence_note(const Contacts& contacts, const AbsenceNote& note) {
   const TlsKey key(contacts.cluster, contacts.secret);
   const std::string payload = (note.node + ' ' + note.reason).substr(0, kAbsenceNoteBytesMax);
   for (const Peer& peer : contacts.peers) {
-    // An older release closes the connection, and may have been upgraded since it was last seen.
     for (const Address& address : peer.addresses)
       if (leave_note_at(key, address, peer.port, payload)) break;
   }

@@ -12,10 +12,10 @@ constexpr int kTimeoutsRemembered = 6;
 constexpr Duration kSmallPacketsRemembered = std::chrono::minutes(2);
 }  // namespace
 
-void ReachablePeers::connected(Member peer, const std::string& name, bool proves) {
+void ReachablePeers::connected(Member peer, const std::string& name) {
   Route& route = routes_[name];
   if (route.lost == peer && broke_alone(route)) route.returns.push_back(now_);
-  Link& link = links_[peer] = {.name = name, .since = now_, .proven = !proves};
+  Link& link = links_[peer] = {.name = name, .since = now_};
   link.steady = is_steady(link);
 }
 

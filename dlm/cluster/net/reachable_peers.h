@@ -30,8 +30,8 @@ class ReachablePeers {
   explicit ReachablePeers(const Timing& timing) : timing_(timing) {}
   void set_timing(const Timing& timing) { timing_ = timing; }
 
-  /// A connection to this incarnation of the named node is up. `proves` says whether it will send a probe.
-  void connected(Member peer, const std::string& name, bool proves);
+  /// A connection to this incarnation of the named node is up.
+  void connected(Member peer, const std::string& name);
   /// The peer's probe has arrived.
   void proven(Member peer);
   void disconnected(Member peer);

@@ -26,7 +26,6 @@ struct FileNotice {
   std::uint64_t inode = 0;
   std::uint64_t size = 0;
   /// With `truncated`: the sender is about to shrink the file, and sends the notice again without this afterwards.
-  /// Release 0.2.0 ignores the flag, and finds the size unchanged.
   bool in_advance = false;
 };
 

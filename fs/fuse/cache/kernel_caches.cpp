@@ -157,10 +157,6 @@ std::shared_ptr<CachedFile> KernelCaches::shared_file(BlockNo inode) {
   return known != nullptr && S_ISREG(known->permissions.mode) ? file(inode) : nullptr;
 }
 
-bool KernelCaches::has_parallel_writers() const {
-  return std::ranges::any_of(open_, [](const auto& open) { return open.second->handles().parallel; });
-}
-
 std::shared_ptr<CachedFile> KernelCaches::add_handle(BlockNo inode) {
   std::shared_ptr<CachedFile> added = file(inode);
   if (added->handles().all++ == 0) {

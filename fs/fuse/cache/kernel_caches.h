@@ -60,8 +60,6 @@ class KernelCaches final : public PeerListener {
   void save(SavedFront& saved) const;
   void restore(const SavedFront& saved);
   std::vector<BlockNo> open_files() const;
-  /// See HandleCounts::parallel.
-  bool has_parallel_writers() const;
 
   /// The file's state, which exists for as long as a handle or a caller refers to it.
   std::shared_ptr<CachedFile> file(BlockNo inode);

@@ -15,7 +15,7 @@ void RemoteLowerings::expect(NodeSet nodes) {
 
 Task<void> RemoteLowerings::confirm(NodeSet nodes) {
   const FileNotice notice{.kind = FileNotice::Kind::lowered, .inode = file_.inode().value};
-  if (co_await file_.context().peers()->notify(nodes, notice) != nodes) in_doubt_ = true;
+  co_await file_.context().peers()->notify(nodes, notice);
   --unconfirmed_;
 }
 
@@ -31,7 +31,7 @@ bool RemoteLowerings::delay(const PageCache::Span* fill) const {
   if (fill != nullptr ? pages.blocks_eviction(*fill) || pages.will_be_dropped(*fill) : pages.is_evicting())
     return false;
   if (file_.size().is_cutting_page()) return false;
-  return unconfirmed_ != 0 ? file_.data_glock()->node_mode() == GlockMode::exclusive : is_demotion_due();
+  return file_.data_glock()->node_mode() == GlockMode::exclusive;
 }
 
 Task<void> RemoteLowerings::outwait(const PageCache::Span* fill) {
@@ -46,7 +46,6 @@ Task<void> RemoteLowerings::outwait(const PageCache::Span* fill) {
     if (!is_demotion_due()) due_since = executor.now();
     if (executor.now() - due_since > kLongestDemotion) blocked_at_ = file_.lock().holders_seen();
   }
-  if (!is_demotion_due()) in_doubt_ = false;
 }
 
 }  // namespace corral

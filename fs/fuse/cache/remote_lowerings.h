@@ -20,7 +20,7 @@ class RemoteLowerings {
 
   /// These nodes have acknowledged an unprepared truncate.
   void expect(NodeSet nodes);
-  bool are_expected() const { return unconfirmed_ != 0 || in_doubt_; }
+  bool are_expected() const { return unconfirmed_ != 0; }
   /// Whether a READ must wait. `fill` is null for a request that changes the file.
   bool delay(const PageCache::Span* fill) const;
   /// Returns when delay() is false, or the request is cancelled. The caller holds no glock.
@@ -32,8 +32,6 @@ class RemoteLowerings {
 
   CachedFile& file_;
   std::uint32_t unconfirmed_ = 0;
-  /// A node has acknowledged without confirming, as release 0.2.0 does. Only its lock request shows its lowering.
-  bool in_doubt_ = false;
   /// InodeLock::holders_seen() when a demotion was last found blocked. Nothing waits until the next holder.
   std::optional<std::uint32_t> blocked_at_;
 };

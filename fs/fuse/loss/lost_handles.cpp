@@ -27,10 +27,6 @@ std::vector<BlockNo> LostHandles::written() const {
   return inodes;
 }
 
-bool LostHandles::any_kept() const {
-  return std::ranges::any_of(kept_, [](const auto& file) { return file.second.handles != 0; });
-}
-
 void LostHandles::keep(BlockNo inode, Open open) {
   open.handles = std::max<std::int64_t>(open.handles, 0);
   if (open.handles == 0 && !open.writing) return forget(inode);

@@ -43,7 +43,6 @@ class LostHandles {
   /// The kernel no longer has the inode, or has dropped its leftover pages.
   void forget(BlockNo inode);
 
-  bool any_kept() const;
   bool shares_inode(BlockNo inode) const { return kept_.contains(inode) && kept_.at(inode).handles != 0; }
   bool may_have_leftover_pages(BlockNo inode) const { return kept_.contains(inode) && !shares_inode(inode); }
   bool may_fill_pages(BlockNo inode) const { return !shares_inode(inode) || !kept_.at(inode).writing; }

@@ -118,7 +118,6 @@ void fields(auto& visit, SavedFront::Cached& it) {
 }
 void fields(auto& visit, SavedFront::OpenFile& it) {
   HandleCounts& handles = it.handles;
-  // Release 0.3.0 knows only the first bit, and never gets the second (NewProgram::keeps_parallel_writes).
   std::uint32_t bits = (it.has_silent_drops ? 1U : 0U) | (handles.parallel ? 2U : 0U);
   visit(it.inode, handles.all, handles.reading, handles.buffered_reading, handles.writing, handles.buffered_writing,
         handles.dirtying, handles.page_writing, it.stamp, it.stale_eof, it.resized_elsewhere, it.continuation, bits);

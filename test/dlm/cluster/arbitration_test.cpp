@@ -63,15 +63,13 @@ TEST_CASE("a node that hears all others stays, the larger set wins, then health,
   CHECK(surviving({}).empty());
 }
 
-TEST_CASE("the first name wins among equals, and the lowest slot where a node of before takes part") {
+TEST_CASE("the first name wins among equals") {
   const NodePairs halves{{0, 2}, {0, 3}, {1, 2}, {1, 3}};
   std::vector<Voter> voters = voters_without(4, halves);
   const std::array names{"d", "c", "b", "a"};
   for (std::size_t i = 0; i < names.size(); ++i)
     voters[i].name = names[i];
   CHECK(surviving(voters) == Numbers{2, 3});
-  voters[3].rules = 0;
-  CHECK(surviving(voters) == Numbers{0, 1});
 }
 
 TEST_CASE("nodes that are not sound yield to sound ones, few as these may be") {

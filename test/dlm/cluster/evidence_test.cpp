@@ -17,10 +17,6 @@ TEST_CASE("evidence decides a partition before names do") {
   CHECK(winner() == "a");
   voters[2].evidence.lossy = 0b001;
   CHECK(winner() == "b");
-  // Release 0.2.0 would decide by name, and all nodes must agree.
-  voters[2].rules = kRulesOfRecovered;
-  CHECK(winner() == "a");
-  voters[2].rules = kRules;
   voters[1].evidence.unplugged = true;
   CHECK(winner() == "a");
   voters[0].health = 99;

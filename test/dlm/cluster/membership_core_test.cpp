@@ -56,6 +56,12 @@ class Alone {
               .leader = NodeId(0),
               .expected_nodes = 2};
   }
+  /// A connection comes up, and the peer's probe arrives.
+  void connect(Member peer) {
+    core.connected(peer);
+    for (const MembershipMessage& message : proof_of_link())
+      core.received(now, peer, message);
+  }
   /// Slot 1 as a life that writes heartbeats has it.
   void beat(Incarnation incarnation, SlotState state) {
     slots[1].state = state;
@@ -114,7 +120,7 @@ Member joined_with(Alone& alone) {
 /// The same, and both hear each other.
 Member connected_with(Alone& alone) {
   const Member other = joined_with(alone);
-  alone.core.connected(other);
+  alone.connect(other);
   alone.slots[1].hears.set(alone.self.node.value);
   return other;
 }
@@ -185,7 +191,7 @@ TEST_CASE("a member that has freed its slot is not fenced, also when another nod
   for (const bool taken : {false, true}) {
     Alone alone(0);
     const Member other = joined_with(alone);
-    alone.core.connected(other);
+    alone.connect(other);
     alone.core.received(alone.now, other, {.type = MembershipMessage::Type::leave});
     alone.slots[1].state = SlotState::free;
     const RecordView* record = nullptr;
@@ -256,7 +262,7 @@ TEST_CASE("a joiner goes by the recorded view although it has read a newer one")
     alone.slots[0].state = SlotState::member;
     alone.slots[0].incarnation = first.incarnation;
     ++alone.slots[0].heartbeat;
-    alone.core.connected(first);
+    alone.connect(first);
     const Actions actions = alone.scan();
     REQUIRE(find<RecordView>(actions) == nullptr);
     asks = std::ranges::any_of(actions, [&](const Action& action) {
@@ -394,7 +400,7 @@ TEST_CASE("a late answer about one view does not count for the next one") {
   // A connection that broke needs a new view, which the other member promises to be in.
   const auto record_next = [&] {
     alone.core.disconnected(other);
-    alone.core.connected(other);
+    alone.connect(other);
     goes_on();
     const std::uint64_t number = alone.core.view().number.value + 1;
     alone.core.received(alone.now, other, {.type = MembershipMessage::Type::prepared, .number = number});
@@ -450,7 +456,7 @@ TEST_CASE("an expelled member is fenced although its heart beats, and not let in
   const Member next{other.node, other.incarnation + 1};
   alone.slots[1] = {.id = next.node, .protocol_version = kProtocolVersion, .name = "other"};
   alone.scan();
-  alone.core.connected(next);
+  alone.connect(next);
   const SendMessage* refusal = nullptr;
   for (int scans = 0; scans < 10 && refusal == nullptr; ++scans) {
     alone.beat(next.incarnation, SlotState::joining);
@@ -509,7 +515,7 @@ TEST_CASE("a node that has a slot on a copy of the disk is told so") {
   alone.view(5, {alone.self});
   REQUIRE(find<ViewInstalled>(alone.scan()) != nullptr);
   const Member joiner{NodeId(1), Incarnation(700)};
-  alone.core.connected(joiner);
+  alone.connect(joiner);
   std::string refusal;
   for (int scans = 0; scans < 10 && refusal.empty(); ++scans) {
     alone.core.received(alone.now, joiner, {.type = MembershipMessage::Type::join, .number = kProtocolVersion});

@@ -25,14 +25,17 @@ TEST_CASE("a node that is too old or too new is told so, and what to do") {
   CHECK(no_common_version(old, young) ==
         "node b has a Corral that is too old for node a: it supports cluster protocol version 4, node a "
         "version 5 to 6; install the release of node a on node b");
-  CHECK(no_common_version(young, old)
-            .ends_with("version 4; upgrade all older nodes to release 0.3.0 first, or unmount the volume everywhere "
-                       "and upgrade all nodes"));
-  CHECK(upgrade_path({8, 1}, {6, 0}).contains("their next release"));
+  CHECK(
+      no_common_version(young, old)
+          .ends_with("version 4; upgrade all older nodes to release 0.3.0 and then 0.4.0 first, or unmount the volume "
+                     "everywhere and upgrade all nodes"));
+  CHECK(upgrade_path({}, {6, 2}).contains("to release 0.4.0 first"));
+  CHECK(upgrade_path({9, 1}, {7, 0}).contains("their next release"));
 }
 
-TEST_CASE("this release shares a cluster with 0.3.0, and not with 0.1.0") {
-  CHECK(common_version({}, {6, 2}) == 6);
+TEST_CASE("this release shares a cluster with 0.4.0, and with no earlier one") {
+  CHECK(common_version({}, {7, 1}) == 7);
+  CHECK_FALSE(common_version({}, {6, 2}));
   CHECK_FALSE(common_version({}, {5, 1}));
   CHECK_FALSE(common_version({}, {4, 0}));
 }

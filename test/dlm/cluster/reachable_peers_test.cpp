@@ -9,13 +9,18 @@ using namespace std::chrono_literals;
 namespace {
 const Timing kTiming = Timing::of({});
 constexpr Member kPeer{NodeId(1), Incarnation(7)};
+
+void connect(ReachablePeers& peers, Member peer, const std::string& name) {
+  peers.connected(peer, name);
+  peers.proven(peer);
+}
 }  // namespace
 
 TEST_CASE("a peer is heard when its proof has arrived") {
   ReachablePeers peers(kTiming);
   Time now = Time{} + 100s;
   peers.look(now);
-  peers.connected(kPeer, "b", true);
+  peers.connected(kPeer, "b");
   CHECK((peers.connected_to(kPeer) && !peers.hears(kPeer) && !peers.only_small_packets("b")));
   peers.look(now += kTiming.link_grace);
   CHECK(peers.only_small_packets("b"));
@@ -24,29 +29,26 @@ TEST_CASE("a peer is heard when its proof has arrived") {
   CHECK(peers.heard() == std::vector{kPeer});
   CHECK(peers.peers_dropping_large_packets().empty());
 
-  // A peer that sends no probe is an older release.
   peers.disconnected(kPeer);
   CHECK_FALSE(peers.hears(kPeer));
-  peers.connected(kPeer, "b", false);
-  CHECK(peers.hears(kPeer));
 }
 
 TEST_CASE("a connection that came back again and again has to hold before it counts") {
   ReachablePeers peers(kTiming);
   Time now = Time{} + 100s;
   peers.look(now);
-  peers.connected(kPeer, "b", false);
+  connect(peers, kPeer, "b");
   for (int returns = 1; returns <= 3; ++returns) {
     CHECK(peers.hears(kPeer));
     peers.disconnected(kPeer);
     peers.look(now += 1s);
-    peers.connected(kPeer, "b", false);
+    connect(peers, kPeer, "b");
   }
   CHECK_FALSE(peers.hears(kPeer));
   // Its next incarnation uses the same network path.
   constexpr Member kNext{NodeId(2), Incarnation(8)};
   peers.disconnected(kPeer);
-  peers.connected(kNext, "b", false);
+  connect(peers, kNext, "b");
   CHECK_FALSE(peers.hears(kNext));
   peers.look(now += kTiming.failure_timeout);
   CHECK(peers.hears(kNext));
@@ -57,15 +59,15 @@ TEST_CASE("connections that break together count again as soon as they are back"
   ReachablePeers peers(kTiming);
   Time now = Time{} + 100s;
   peers.look(now);
-  peers.connected(kPeer, "b", false);
-  peers.connected(kThird, "c", false);
+  connect(peers, kPeer, "b");
+  connect(peers, kThird, "c");
   const auto break_all = [&] {
     peers.disconnected(kPeer);
     peers.look(now += 500ms);
     peers.disconnected(kThird);
     peers.look(now += 1s);
-    peers.connected(kThird, "c", false);
-    peers.connected(kPeer, "b", false);
+    connect(peers, kThird, "c");
+    connect(peers, kPeer, "b");
     peers.look(now += 1s);
   };
   for (int i = 0; i < 5; ++i)
@@ -75,7 +77,7 @@ TEST_CASE("connections that break together count again as soon as they are back"
   for (int i = 0; i < 3; ++i) {
     peers.disconnected(kPeer);
     peers.look(now += 1s);
-    peers.connected(kPeer, "b", false);
+    connect(peers, kPeer, "b");
   }
   CHECK(peers.heard() == std::vector{kThird});
 }
@@ -85,7 +87,7 @@ TEST_CASE("a node that is started again and again has a sound connection") {
   peers.look(Time{} + 100s);
   for (std::uint64_t life = 1; life < 10; ++life) {
     const Member peer{NodeId(1), Incarnation(life)};
-    peers.connected(peer, "b", false);
+    connect(peers, peer, "b");
     CHECK(peers.hears(peer));
     peers.disconnected(peer);
   }

@@ -24,14 +24,12 @@ struct Plan {
         users_per_node(static_cast<int>(random.between(1, 6))),
         resources(static_cast<int>(random.between(1, 12))),
         families(static_cast<int>(random.between(1, 12))),
-        faults(random.chance(4, 5)),
-        mixes_releases(random.chance(1, 3)) {}
+        faults(random.chance(4, 5)) {}
   std::uint32_t nodes;
   int users_per_node;
   int resources;
   int families;
   bool faults;
-  bool mixes_releases;
 };
 
 /// The whole of one run.
@@ -101,8 +99,6 @@ class Run {
   };
 
   void start(std::uint32_t number) {
-    cluster_.network.older.erase(NodeId(number));
-    if (plan_.mixes_releases && random_.chance(1, 3)) cluster_.network.older.insert(NodeId(number));
     Node& node = cluster_.start(number);
     for (int i = 0; i < plan_.users_per_node; ++i)
       node.users.spawn(use(*this, node, User{node.member, i}, random_.split()));

@@ -358,12 +358,10 @@ TEST_CASE("bytes that are no message, or that no peer may say, are refused and c
   CHECK(held->granted() == Mode::exclusive);
 }
 
-TEST_CASE("a view change sends the locks that have changed, and all locks only to an older release") {
+TEST_CASE("a view change sends only the locks that have changed") {
   constexpr std::size_t kLocks = 2000;
-  const bool is_mixed = GENERATE(false, true);
   Cluster cluster(1);
   cluster.family_of = family_before_slash;
-  if (is_mixed) cluster.network.older.insert(NodeId(0));
   cluster.start_all(3);
   std::vector<OwnedLock> locks;
   for (std::size_t number = 0; number < 2 * kLocks; ++number) {
@@ -378,7 +376,7 @@ TEST_CASE("a view change sends the locks that have changed, and all locks only t
   cluster.kill(2, false, true);
   cluster.change_view();
   cluster.network.on_delivery = nullptr;
-  CHECK((is_mixed ? bytes > kLocks * 2 * 20 : bytes < 2 * kLocks));
+  CHECK(bytes < 2 * kLocks);
 
   for (std::size_t number = 0; number < locks.size(); number += 2) {
     CHECK(acquire(cluster, *locks[number], Mode::exclusive, {.no_queue = true}) == EAGAIN);

@@ -8,11 +8,11 @@ namespace {
 using nlohmann::json;
 constexpr Duration kAskAgain = std::chrono::milliseconds(50);
 
-/// Only the system file can be changed. Release 0.3.0 gives no reason why it has not created that file.
+/// Only the system file can be changed.
 Result<> check_migrated(const json& reply, const std::string& directory) {
   if (reply.value("store", "files") == "cluster") return {};
   return fail(EAGAIN, "{}: services cannot be changed until their definitions are migrated: {}", directory,
-              reply.value("migration_trouble", "upgrade the nodes that run release 0.1.0, and see corral status"));
+              reply.value("migration_trouble", ""));
 }
 
 Services services_of(const json& reply) {
@@ -49,10 +49,9 @@ Result<json> ServiceClient::find(const json& report, const std::string& name) {
 
 Result<json> ServiceClient::read() const {
   TRY(json reply, mount_.command({{"command", "services"}, {"read", true}}));
-  if (!reply.contains("definitions"))
+  if (!reply.contains("migration_trouble"))
     return fail(EOPNOTSUPP,
-                "{}: its mount process is of release 0.1.0: use the corral command of that release or of 0.3.0, or "
-                "unmount the volume everywhere and upgrade all nodes",
+                "{}: the mount runs release 0.3.0 or older; upgrade it to release 0.4.0 first, or unmount it",
                 mount_.directory);
   return reply;
 }

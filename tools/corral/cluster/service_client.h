@@ -16,7 +16,7 @@ class ServiceClient {
   /// An empty mount point stands for this host's only mount.
   static Result<ServiceClient> open(const std::string& mount_point);
 
-  /// ServiceManager::report(). A mount of release 0.1.0 has fewer fields.
+  /// ServiceManager::report().
   Result<nlohmann::json> report() const;
   /// One service of a report. Fails with ENOENT.
   static Result<nlohmann::json> find(const nlohmann::json& report, const std::string& name);

@@ -65,7 +65,8 @@ Result<> print_service_logs(const ServiceClient& client, const std::string& name
         client.mount().command(
             {{"command", "services"}, {"logs", name}, {"lines", std::max(most, 1U)}, {"after", after}}));
     if (!reply.contains("logs"))
-      return fail(EOPNOTSUPP, "{}: its mount process is of an older release, which keeps no logs: run corral upgrade",
+      return fail(EOPNOTSUPP,
+                  "{}: its mount process is of an older release, which keeps no logs: unmount it, and mount it again",
                   client.mount().directory);
     std::vector<NodeLine> lines = merge_logs(reply.at("logs"), after);
     // The log of a removed service is still shown.

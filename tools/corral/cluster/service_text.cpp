@@ -66,8 +66,6 @@ std::string describe_service_list(const json& report) {
     rows.push_back({one.value("name", ""), or_dash(one.value("node", "")), one.value("state", ""),
                     or_dash(joined_field(one, "standby")), one.value("trouble", "")});
   std::string text = text_table(rows);
-  if (!report.contains("problems") && !report.value("trouble", "").empty())
-    text += fmt::format("cannot be read: {}\n", escaped(report.value("trouble", "")));
   for (const std::string& problem : report.value("problems", std::vector<std::string>()))
     text += fmt::format("Problem: {}\n", escaped(problem));
   return text;

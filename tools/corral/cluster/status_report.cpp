@@ -110,7 +110,6 @@ json to_json(const cluster::Observation& seen, const std::vector<Member>& local)
 
 std::string describe_latency(const ObservedNode& node) {
   if (!node.alive() || node.slot.alone) return "-";
-  if (node.slot.rules < cluster::kRulesOfEvidence) return fmt::format("{} ms", node.slot.cycle_ms);
   return fmt::format("{} ms ({})", node.slot.cycle_ms, node.slot.worst_ms);
 }
 

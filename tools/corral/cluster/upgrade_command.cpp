@@ -10,14 +10,12 @@
 #include <fmt/format.h>
 #include <sys/sysmacros.h>
 
-#include "base/process_state.h"
 #include "base/system_random.h"
-#include "dlm/cluster/protocol_versions.h"
 #include "tools/control/control_client.h"
 #include "tools/control/control_socket.h"
 #include "tools/control/mount_process.h"
 #include "tools/corral/outcome.h"
-#include "tools/mount/handover/device_check.h"
+#include "tools/mount/handover/new_program.h"
 #include "tools/mount/handover/this_program.h"
 
 namespace corral {
@@ -49,38 +47,6 @@ void name_program(const std::string& given, pid_t process, nlohmann::json& reque
       shares_namespace(process, "pid") && stamp_at(fmt::format("/proc/{}/root{}", process, path)) != stamp;
   request["program"] = is_hidden ? fmt::format("/proc/{}/root{}", getpid(), path) : path;
   request["stamp"] = stamp;
-}
-
-/// A mount of release 0.2.0 lacks these checks, and does not follow a switched symlink. Returns the path for the
-/// request.
-Result<std::string> check_for_older_mount(const CorralMount& mount, pid_t pid, const nlohmann::json& status,
-                                          std::string path) {
-  const UpgradedProcess process{.pid = pid,
-                                .mount = makedev(mount.device_major, mount.device_minor),
-                                .command_line = words_of_process(pid, "cmdline"),
-                                .environment = words_of_process(pid, "environ")};
-  // The device's name may contain the relative path of a CHAP secret.
-  if (process.command_line.empty() || chdir(fmt::format("/proc/{}/cwd", pid).c_str()) != 0)
-    return fail(ESRCH, "cannot inspect its process {}", pid);
-  if (shares_namespace(pid, "net") && shares_namespace(pid, "uts"))
-    TRY_VOID(check_device_opens_again(process, {.device = status.value("device", mount.device),
-                                                .uuid = {},
-                                                .clustered = status.value("cluster", nlohmann::json()).is_object(),
-                                                .read_only = status.value("read_only", false)}));
-  if (path.empty()) path = find_installed_program(process, {});
-  if (path.empty()) return path;
-  TRY(const NewProgram program, check_new_program(process, path));
-  return program.path;
-}
-
-/// Release 0.1.0 cannot hand its mount over. After an unmount, its peers would not admit this release either.
-Result<> check_knows_upgrades(const CorralMount& mount) {
-  const Result<nlohmann::json> reply = mount.ask({{"command", "upgrade-result"}});
-  if (reply || !reply.error().describe().contains("\"upgrade-result\" is not known")) return {};
-  constexpr cluster::ProtocolVersions kRelease010{.newest = 5, .older = 1};
-  return fail(EOPNOTSUPP,
-              "it runs release 0.1.0, which needs an unmount and cannot share a cluster with this release: {}",
-              cluster::upgrade_path(kRelease010, {}));
 }
 
 /// The old program replies only if it continues. Otherwise the connection closes, and the new one has the result.
@@ -115,7 +81,7 @@ UpgradeCommand::UpgradeCommand(CLI::App& app, int& status) {
                       "Run this mount.corral (default: the path that the mount was started from)");
   command->add_flag("--json", json_, "Report as JSON, one object for each mount");
   command->callback([this, &status] {
-    // A check may change the working directory.
+    // The mount process has another working directory.
     std::error_code error;
     if (const auto path = std::filesystem::absolute(program_, error); !error) program_ = path;
     status = run();
@@ -126,17 +92,15 @@ Result<nlohmann::json> UpgradeCommand::upgrade(const CorralMount& mount) const {
   // Once the request is sent, silence does not mean failure: no process replies while the programs change.
   Result<nlohmann::json> status = mount.ask({{"command", "status"}});
   if (!status && status.error().code() == ETIMEDOUT) return status;
-  if (status && !status->contains("commit")) TRY_VOID(check_knows_upgrades(mount));
+  if (status && !status->contains("release"))
+    return fail(EOPNOTSUPP,
+                "it runs release 0.3.0 or older, which cannot share a cluster with this release: upgrade all nodes to "
+                "release 0.4.0 first, or unmount the volume everywhere and upgrade all nodes");
   const pid_t process = find_mount_process(control_socket_path(mount.device_major, mount.device_minor),
                                            status ? status->value("pid", 0) : 0)
                             .value_or(0);
   nlohmann::json request{{"command", "upgrade"}};
   if (!program_.empty()) name_program(program_, process, request);
-  if (status && !status->contains("commit") && shares_namespace(process, "mnt")) {
-    const Result<std::string> checked = check_for_older_mount(mount, process, *status, request.value("program", ""));
-    if (!checked) return std::unexpected(checked.error().within("not upgraded"));
-    if (!checked->empty()) request["program"] = *checked;
-  }
   const std::string program = fmt::format("/proc/{}/exe", process);
   const std::string before = stamp_at(program);
   TRY(nlohmann::json result, request_upgrade(mount, std::move(request)));

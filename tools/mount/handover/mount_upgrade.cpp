@@ -57,20 +57,6 @@ Result<> check_spare_descriptors() {
   return fail(EMFILE, "the mount process has too few file descriptors left; raise its limit of {} (prlimit --nofile)",
               limit.rlim_cur);
 }
-
-Result<> check_losses_are_kept(const NewProgram& program, const Front& front) {
-  if (program.keeps_losses) return {};
-  if (const LostChanges::Summary lost = front.continuity().losses().summary(); lost.unreported != 0 || lost.overflowed)
-    return fail(
-        EBUSY,
-        "{} would not report the changes that this mount has lost; see corral lost, and then run corral lost --clear",
-        program.path);
-  if (front.continuity().needs_loss_record())
-    return fail(EBUSY,
-                "{} would confuse files that were in use at the last fence or crash; unmount and mount again instead",
-                program.path);
-  return {};
-}
 }  // namespace
 
 MountUpgrade::MountUpgrade(Parts parts)
@@ -174,9 +160,6 @@ Task<Result<>> MountUpgrade::try_upgrade(std::string path, std::string stamp) {
       .started = program_};
   NewProgram& program = attempt_->program;
   CO_TRY(program, co_await check_upgrade(parts_.loop, std::move(check), is_wanted));
-  if (!program.keeps_options && !parts_.arguments.volume_options.empty())
-    co_return fail(EBUSY, "{} would ignore the volume's mount options; unmount, and mount again with them instead",
-                   program.path);
   for (const cluster::Speaker& member : other_members(life.node()))
     if (!cluster::common_version(program.protocols, member.versions))
       co_return fail(EPROTONOSUPPORT, "{} supports protocol {}, and node {} supports {}; upgrade that node first",
@@ -212,10 +195,6 @@ std::string MountUpgrade::obstacle() {
 }
 
 Result<> MountUpgrade::hand_over(std::optional<SavedNode> node) {
-  TRY_VOID(check_losses_are_kept(attempt_->program, *parts_.front));
-  if (!attempt_->program.keeps_parallel_writes && parts_.front->continuity().has_parallel_writers())
-    return fail(EBUSY, "{} could deadlock on the files that are open for writing with O_DIRECT; close them first",
-                attempt_->program.path);
   const FileDescriptor previous = open_own_program();
   if (!previous) return fail(errno, "/proc/self/exe: {}", std::strerror(errno));
   const DeviceInheritance device = parts_.life->device().inheritance();

@@ -116,10 +116,11 @@ Result<> read_versions(const OutputLines& lines, NewProgram& program) {
   if (!(words >> version >> newest >> older) || version != kHandoverVersion)
     return fail(EPROTO, "{} uses handover version {}, and the running program uses {}; unmount and mount again instead",
                 program.path, version, kHandoverVersion);
-  program.keeps_losses = value_after(lines, "losses ") == "1";
-  program.keeps_options = value_after(lines, "options ") == "1";
-  program.keeps_parallel_writes = value_after(lines, "parallel ") == "1";
   program.protocols = {newest, static_cast<std::uint8_t>(older)};
+  // The handover version has stayed the same while the state has grown, so this applies to a single node too.
+  if (program.protocols.newest < cluster::ProtocolVersions().oldest())
+    return fail(EPROTO, "{} is of a release that is too old to take this mount over; unmount and mount again instead",
+                program.path);
   std::getline(words >> std::ws, program.version);
   return {};
 }

@@ -27,9 +27,6 @@ struct NewProgram {
   std::string stamp{};  ///< file_stamp() from before the check
   std::string version{};
   cluster::ProtocolVersions protocols{};
-  bool keeps_losses = false;           ///< it understands fs/fuse/loss/loss_record.h
-  bool keeps_options = false;          ///< it understands tools/mount/volume_options.h
-  bool keeps_parallel_writes = false;  ///< it understands HandleCounts::parallel
 };
 
 /// A text that differs for another file, and after any change to this one. It reads only cached attributes.

@@ -14,6 +14,7 @@ namespace corral {
 
 std::string describe_this_program() {
   const cluster::ProtocolVersions protocols;
+  // Release 0.4.0 takes a program without the last three lines for an older one.
   return fmt::format("handover {} {} {} {}\nprogram {}\nlosses 1\noptions 1\nparallel 1\n", kHandoverVersion,
                      protocols.newest, protocols.older, cluster::program_version("mount.corral"), running_program());
 }

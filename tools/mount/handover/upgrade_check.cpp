@@ -28,7 +28,7 @@ void fields(auto& visit, UpgradeCheck& it) {
 void fields(auto& visit, UpgradeCheckReport& it) {
   NewProgram& program = it.program;
   visit(it.step, it.error, program.path, program.stamp, program.version, program.protocols.newest,
-        program.protocols.older, program.keeps_losses, program.keeps_options, program.keeps_parallel_writes);
+        program.protocols.older);
 }
 
 namespace {

@@ -13,7 +13,6 @@ namespace {
 /// A change of this part of the volume is reported at once, and a smaller one after kSmallChangeDelay.
 constexpr std::uint64_t kLargeChangeDivisor = 200;
 constexpr Duration kSmallChangeDelay = std::chrono::seconds(10);
-constexpr Duration kBetweenLooksAtOlderNodes = std::chrono::seconds(30);
 
 /// The counters are signed, and those of a damaged volume may be anything, so they travel and add up modulo 2^64.
 json encode_counts(const StatfsCounters::Counts& counts) {
@@ -63,7 +62,7 @@ bool SpaceWatch::is_due() const {
   const cluster::Membership* membership = parts_.node != nullptr ? parts_.node->membership() : nullptr;
   if (membership == nullptr || !membership->core().is_leader()) return false;
   // A node that leaves moves its changes into the statfs file, and may have told nobody.
-  return membership->core().view().number != view_then_ || (has_older_nodes_ && age >= kBetweenLooksAtOlderNodes);
+  return membership->core().view().number != view_then_;
 }
 
 Task<void> SpaceWatch::look(std::stop_token stop) {
@@ -75,7 +74,7 @@ Task<void> SpaceWatch::add_up(std::stop_token stop) {
   const ViewNumber view = membership != nullptr ? membership->core().view().number : ViewNumber{};
   const json question = {{"ask", "space"}};
   const auto has_master = [](const PeerReply& peer) { return json_fields::flag(peer.reply, "current"); };
-  const auto may_hang = [](const PeerReply& peer) { return !peer.missing.empty() && !peer.is_older; };
+  const auto may_hang = [](const PeerReply& peer) { return !peer.missing.empty(); };
   PeerReplies replies = co_await parts_.queries.ask_all(question, kQuickReplyLimit, stop);
   if (std::ranges::none_of(replies, has_master) && std::ranges::none_of(replies, may_hang) && !stop.stop_requested()) {
     is_reading_ = true;
@@ -104,7 +103,6 @@ Task<void> SpaceWatch::add_up(std::stop_token stop) {
     free += json_fields::number(json_fields::field(peer.reply, "local"), "free");
   }
   view_then_ = view;
-  has_older_nodes_ = std::ranges::any_of(replies, &PeerReply::is_older);
   take_mark(own_mark_in(marks));
   take(not_negative(total), not_negative(free));
   tell_others(marks);

@@ -47,7 +47,6 @@ class SpaceWatch {
   std::uint64_t freed_then_;
   std::optional<Time> known_at_;
   ViewNumber view_then_{};
-  bool has_older_nodes_ = false;  ///< their changes show only in the statfs file
   bool is_low_ = false;
   bool is_reading_ = false;
 };

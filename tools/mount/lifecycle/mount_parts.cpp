@@ -119,7 +119,7 @@ void MountParts::make_front(FileDescriptor channel, Filesystem* filesystem, std:
   fuse_device = device;
   FrontSettings settings = front_settings(arguments, is_clustered());
   if (is_clustered()) adapt_to_kernel(settings, kernel_trial, log);
-  // Release 0.3.0 does not pass on the flags of a remount.
+  // The options lack the flags of a remount if that happened under release 0.3.0, two upgrades ago.
   if (filesystem == nullptr)
     settings.synchronous = is_mounted_with_sync(kernel_mount.device_number()).value_or(settings.synchronous);
   front = Front::on_device(loop, device, filesystem, facts, settings, log);

@@ -39,9 +39,7 @@ Result<> adopt_connection(MountParts& mount, Inheritance& inheritance) {
     TRY(CrashReport report, CrashReport::open(inheritance.descriptor("crash")));
     mount.crash_report.emplace(std::move(report));
   }
-  // Release 0.2.0 keeps no such record.
-  FileDescriptor record = inheritance.descriptor("losses");
-  TRY(SharedTable losses, record ? SharedTable::open(std::move(record)) : SharedTable::create("corral-losses"));
+  TRY(SharedTable losses, SharedTable::open(inheritance.descriptor("losses")));
   mount.make_front(inheritance.descriptor("fuse"), nullptr, std::move(in_flight), std::move(ledger), std::move(losses));
   const std::optional<Inheritance::Crash>& crash = inheritance.crash();
   mount.front->continuity().restore(crash ? mount.front->continuity().ledger().read(mount.facts.root, crash->restarts)
