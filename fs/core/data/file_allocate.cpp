@@ -157,17 +157,20 @@ Task<Result<std::uint64_t>> allocate_step(FileParts& parts, const LockedInode& i
   co_return blocks.first + room.count;
 }
 
-/// Runs one step, and returns the next offset. A killed process need not wait for its locks, whatever earlier steps
-/// have done: the call fails part-way, as it does on a full volume.
+/// Runs one step, and returns the next offset.
 Task<Result<std::uint64_t>> preallocate(FileParts& parts, const LockedInode& inode, ByteRange range, bool zeroes) {
-  if (zeroes && !inode.is_stuffed()) {
-    const OptionalStep zeroing;
-    CO_TRY_VOID(co_await zero_existing(parts, inode, range));
-  }
-  const OptionalStep allocating;
+  if (zeroes && !inode.is_stuffed()) CO_TRY_VOID(co_await zero_existing(parts, inode, range));
   CO_TRY(const std::uint64_t next,
          co_await allocate_step(parts, inode, parts.blocks_of(range.begin, range.end - range.begin)));
   co_return std::min(range.end, parts.bytes_of(next));
+}
+
+/// A killed process waits for no further step, nor for its locks. The call fails part-way, as on a full volume.
+Task<Result<std::uint64_t>> preallocate_further(FileParts& parts, const LockedInode& inode, ByteRange range,
+                                                bool zeroes) {
+  if (CancellationToken::is_abandoned()) co_return fail(EINTR);
+  const OptionalStep optional;
+  co_return co_await preallocate(parts, inode, range, zeroes);
 }
 
 /// Blocks that an unfinished call allocated past EOF would be invisible to applications.
@@ -187,9 +190,8 @@ Task<Result<>> preallocate_for_a_while(FileParts& parts, const LockedInode& inod
     // Steps end on block boundaries.
     const std::uint64_t end =
         std::min(allocation.offset + allocation.length, begin - parts.offset_in_block(begin) + allocation.step_bytes);
-    Result<std::uint64_t> next = fail(EINTR);
-    if (allocation.done_bytes == 0 || !CancellationToken::is_abandoned())
-      next = co_await preallocate(parts, inode, {begin, end}, zeroes);
+    const auto step = allocation.done_bytes == 0 ? preallocate : preallocate_further;
+    const Result<std::uint64_t> next = co_await step(parts, inode, {begin, end}, zeroes);
     if (!next) {
       // A full pool may refuse the zeros after the step has allocated its blocks.
       CO_TRY_VOID(co_await free_behind_end(parts, inode, {allocation.offset, is_pool_full(next) ? end : begin}));
