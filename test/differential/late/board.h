@@ -61,7 +61,7 @@ struct SharedState {
 };
 
 /// The time between the announcement of a stall and its beginning. Calls that start in it are stalled half-way.
-constexpr std::chrono::microseconds kWarning{40'000};
+constexpr std::chrono::microseconds kWarning{150'000};
 
 /// Seconds since the first call, which the supervisor makes before it forks.
 double elapsed();

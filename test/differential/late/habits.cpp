@@ -72,7 +72,7 @@ void Habits::react_to_death(const Request& request, uint8_t path) {
   if (has_range(request.action)) victim_ = request;
   if (path < kChangingPaths) home_path_ = path;
   // A filesystem may need a commit before it reuses the blocks of a removed file.
-  const std::vector<Action> replace = {unlink, open, fsync, unlink, open, fsync, write};
+  const std::vector<Action> replace = {unlink, open, fsync, unlink, open, fsync, unlink, open, fsync, write};
   const auto reactions = random_.pick<std::vector<Action>>({{write},
                                                             {write, write},
                                                             {write, fsync},
@@ -88,10 +88,11 @@ void Habits::react_to_death(const Request& request, uint8_t path) {
   if (std::ranges::find(reactions_, unlink) != reactions_.end()) actions_.push_back(unlink);
 }
 
-void Habits::make_long_call() {
-  if (is_reacting() || !has_range(actions_.front())) return;
+bool Habits::make_long_call() {
+  if (is_reacting() || !has_range(actions_.front())) return false;
   reactions_.push_back(actions_.front());
   wants_long_call_ = true;
+  return true;
 }
 
 bool Habits::may_be_missing(uint8_t path) const {

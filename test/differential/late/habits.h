@@ -26,8 +26,9 @@ class Habits {
   /// A job has died in this call on this path. The next calls do what applications do then: they retry, overwrite,
   /// replace or inspect the file.
   void react_to_death(const Request& request, uint8_t path);
-  /// A stall is about to begin. The next call is long, so that the stall can meet it half-way.
-  void make_long_call();
+  /// A stall is about to begin. The next call is long, so that the stall can meet it half-way. Returns false if
+  /// this round's favourite call has no length.
+  bool make_long_call();
   bool is_reacting() const { return !reactions_.empty(); }
 
   uint8_t draw_node();

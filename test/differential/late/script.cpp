@@ -2,6 +2,7 @@
 
 #include <csignal>
 #include <thread>
+#include <utility>
 
 #include <fcntl.h>
 #include <fmt/format.h>
@@ -135,8 +136,9 @@ uint32_t RoundScript::meet_stall() {
   lane_.awaits_stall = false;
   start_neighbours(false);
   if (random_.one_in(habits_.copies() ? 2 : 3)) {
-    habits_.make_long_call();
-    std::this_thread::sleep_for(kWarning - std::chrono::microseconds(random_.magnitude(kWarning.count())));
+    if (habits_.make_long_call()) coming_stall_ = stall;
+    const uint64_t lead = random_.one_in(2) ? random_.below(kWarning.count()) : random_.magnitude(kWarning.count());
+    std::this_thread::sleep_for(kWarning - std::chrono::microseconds(lead));
   } else {
     await(shared_.begun, stall);
     // Lanes that all start at once would take each other's freed kernel objects (see pin_to_cpu() in lane.cpp).
@@ -203,8 +205,9 @@ void RoundScript::step() {
     open_file(player);
   } else if (action == Action::lock) {
     toggle_lock(player);
-  } else {
-    call(player, action);
+  } else if (call(player, action) && action == Action::unlink && has_doubt_) {
+    // A filesystem may free the file in the background.
+    std::this_thread::sleep_for(std::chrono::milliseconds(random_.below(60)));
   }
 }
 
@@ -298,6 +301,7 @@ bool RoundScript::call(Player& player, Request request, Interruption interruptio
     interruption = {};
   }
   Record& record = start_call(player, request);
+  if (has_range(request.action) && coming_stall_ != 0) await(shared_.begun, std::exchange(coming_stall_, 0));
   player.process.finish(record, interruption);
   note(player, record);
   return player.process.is_alive() && record.response.result >= 0;

@@ -74,6 +74,8 @@ class RoundScript {
   uint8_t jobs_started_ = 0;
   /// Signals are sent from some point of the round, and only until one call is in doubt.
   bool signals_ = false, has_doubt_ = false;
+  /// The next call with a range gets no signal before this stall has begun. 0 stands for none.
+  uint32_t coming_stall_ = 0;
   bool has_locked_ = false;
 };
 
