@@ -203,6 +203,7 @@ FileWrite::FileWrite(std::shared_ptr<CachedFile> the_file, What what)
   ++file().handles().pending_writes;
   span_.range = context.pages_of(what.offset, what.bytes);
   if (what.buffered) file().pages().add_buffered_write(span_);
+  if (is_irrevocable()) CancellationToken::begin_to_change();
   // Direct AIO releases the inode lock before the reply, unless it extends i_size (fuse_direct_IO()).
   const bool holds = what.buffered || what.appends || what.offset + what.bytes > file().known().size.high();
   if (holds && context.shared) enter(as_holder(what.offset + what.bytes <= file().known().size.low()));
@@ -226,6 +227,14 @@ InodeLock::Holder FileWrite::as_holder(bool within_size) const {
           .locked_page = what_.buffered && !fills_last_page ? std::optional(last_page) : std::nullopt,
           .offset = what_.buffered ? std::optional(what_.offset) : std::nullopt,
           .shares = within_size && file().handles().parallel};
+}
+
+/// The bytes are in the page cache already, and finish_write() could not take all of them out again.
+bool FileWrite::is_irrevocable() const {
+  const CacheContext& context = file().context();
+  if (context.shared || !context.recent_kernel || !what_.buffered) return false;
+  const std::optional<std::uint64_t> last_page = as_holder(false).locked_page;
+  return last_page && file().pages().may_be_cached(context.pages_of(*last_page, 1));
 }
 
 Task<Result<>> FileWrite::begin_write() {

@@ -92,6 +92,7 @@ class FileWrite final : public FileChange, public FileOperations::Writer {
 
  private:
   InodeLock::Holder as_holder(bool within_size) const;
+  bool is_irrevocable() const;
   Task<Result<>> begin_direct();
   Task<void> keep_growth(bool has_failed);
 
