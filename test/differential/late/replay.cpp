@@ -50,6 +50,8 @@ void perform_parts(Caller& caller, const Request& request, std::span<const uint6
 
 void perform_assumed(Caller& caller, const Request& request, Assumption& assumed) {
   if (assumed.effect == Assumption::Effect::beginning) caller.begin_change(request);
+  // mmap(2) and the first page fault update the atime.
+  if (assumed.effect == Assumption::Effect::beginning && request.action == Action::store) caller.touch();
   if (assumed.effect != Assumption::Effect::all) return;
   if (!has_range(request.action)) {
     perform_as_user(caller, request);

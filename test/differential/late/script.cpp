@@ -295,8 +295,14 @@ bool RoundScript::call(Player& player, Request request, Interruption interruptio
     // The replay finds the end of a prefix by its offset, so a copy must not move that end.
     request.source_offset = request.offset;
   }
+  const bool is_direct = (request.flags & O_DIRECT) != 0;
   // ext4 lets a direct write of io_uring complete after its process has exited.
-  if (settings_.local && request.action == Action::uring && (request.flags & O_DIRECT) != 0) {
+  const bool outlives_job = settings_.local && request.action == Action::uring && is_direct;
+  // A killed write may stay in the pages that a store has dirtied, and so not be a prefix (docs/reference/races.md).
+  const bool writes =
+      request.action == Action::write || request.action == Action::copy || is_asynchronous(request.action);
+  has_stored_ |= request.action == Action::store;
+  if (outlives_job || (has_stored_ && writes && !is_direct)) {
     request.abandons = false;
     interruption = {};
   }
