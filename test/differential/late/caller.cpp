@@ -81,7 +81,8 @@ int64_t write_by_uring(int fd, const Request& request) {
     const int result = io_uring_wait_cqe(&ring, &completion);
     if (result == -EINTR) continue;
     if (result < 0) return fail_as(-result);
-    results.push_back(completion->res);
+    // A pending signal can keep the kernel from starting a worker (io_should_retry_thread() in io_uring/io-wq.c).
+    results.push_back(completion->res == -ECANCELED ? -EINTR : completion->res);
     io_uring_cqe_seen(&ring, completion);
   }
   return result_of_batch(request, results);

@@ -39,9 +39,12 @@ void Habits::choose_actions() {
   const auto names = {unlink, rename, rename, link, symlink, mkdir, rmdir, open};
   const auto attributes = {chmod, utimens, utimens, xattr, capability};
   const auto others = {read, read, readahead, stat, fsync};
-  const uint64_t subject = random_.below(8);
+  // Half of a run's rounds share a subject. A fault that needs many coincidences is then found by some seeds soon.
+  Random of_run(mix(settings_.seed));
+  Random& chooser = random_.one_in(2) ? of_run : random_;
+  const uint64_t subject = chooser.below(8);
   if (subject < 4) {
-    const Action favourite = random_.pick(contents);
+    const Action favourite = chooser.pick(contents);
     add(4, {favourite});
     add(1, {write});
     add(random_.below(2), contents);
