@@ -165,8 +165,14 @@ void MembershipCore::probe_links(Time now) {
 void MembershipCore::notify_members() {
   using Type = MembershipMessage::Type;
   if (node_.is_leaving()) {
-    for (const Member& member : node_.view.members)
-      node_.send(member, {.type = Type::leave});
+    // The likely leader is told one scan later. A member that gets the next view first takes this node for dead, and
+    // runs its recovery hook. That is safe, but needless.
+    const std::vector<Member>& members = node_.view.members;
+    const bool spares_leader =
+        !std::exchange(has_said_leave_, true) && members.size() > 2 && members.front() != node_.self;
+    for (const Member& member : members)
+      if (!spares_leader || member != members.front()) node_.send(member, {.type = Type::leave});
+    if (spares_leader) node_.act(LookAgain{});
   }
   if (node_.broken && is_due(next_reform_)) {
     for (const Member& member : node_.view.members)

@@ -135,6 +135,7 @@ class MembershipCore {
   Time next_ping_{};
   Time next_probe_{};
   Time next_reform_{};  ///< reset by a new view or connection, which earlier messages have not reached
+  bool has_said_leave_ = false;
 };
 
 }  // namespace corral::cluster
