@@ -41,7 +41,8 @@ const char* describe(WaitKind kind) {
     case WaitKind::disk:
       break;
   }
-  return "the disk";
+  // This kind also stands for every wait that has named none.
+  return "its call to finish";
 }
 }  // namespace
 

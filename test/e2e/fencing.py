@@ -231,7 +231,8 @@ class Manual(FencingTest):
         self.umount_all()
 
     def test_killed_processes_need_no_operator(self):
-        """Neither for what a dead node has in use, even where something was done already, nor for a majority."""
+        """Neither for what a dead node has in use, even between two steps, nor for a majority. Only a call that has made
+        its change waits, and status names its process."""
         self.configure("quorum", "majority")
         one, two, three = self.mount_all()
         write(one.path("grown"), b"x" * 100_000)
@@ -250,10 +251,13 @@ class Manual(FencingTest):
                                for wait in shown()), "fallocate waits", 30)
         process.kill()
         self.assertNotEqual(process.wait(timeout=20), 0)
-        alone = {"start_new_session": True, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+        alone: dict = {"start_new_session": True, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
         busy = [subprocess.Popen(["flock", one.path("lock"), "sleep", "1000"], **alone)]
-        busy += [subprocess.Popen(["sh", "-c", f"while :; do {work} {one.path('busy')}; done"], **alone)
-                 for work in ("dd if=/dev/zero bs=4k count=1000 status=none conv=notrunc oflag=append >>", "ls -l", "touch")]
+        # A second change of one file would wait for the first in the kernel.
+        works = (("dd if=/dev/zero bs=4k count=1000 status=none conv=notrunc oflag=append >>", "busy"),
+                 ("ls -l", "busy"), ("touch", "touched"))
+        busy += [subprocess.Popen(["sh", "-c", f"while :; do {work} {one.path(name)}; done"], **alone)
+                 for work, name in works]
         time.sleep(1)
         two.kill()
         wait_until(lambda: not json.loads(run(tool("corral"), "status", "--json", one.root, check=False).stdout)
@@ -262,11 +266,19 @@ class Manual(FencingTest):
             os.killpg(process.pid, signal.SIGKILL)
         for process in busy:
             process.wait(timeout=20)
-        one.wait_until_unused()
+
+        def only_changes_remain():
+            users = set(map(int, run("fuser", "-m", one.root, check=False).stdout.split()))
+            waiting = json.loads(run(tool("corral"), "status", "--local", "--json", one.root, check=False).stdout)
+            return users <= {wait["process"] for wait in waiting["mount"]["waiting"]
+                             if wait["dying"] and wait["operation"] in ("WRITE", "SETATTR", "CREATE")}
+
+        wait_until(only_changes_remain, "the killed processes exit", 20)
         # With one of the others back there is a majority.
         two.start()
         self.assertEqual(self.ack(three, "-y").returncode, 0)
         wait_until(two.ready, "mounting again", 90)
+        one.wait_until_unused()
         self.goes_on(one, two)
         self.assertEqual(read(one.path("grown")), b"x" * 100_000)
         self.umount_all()
