@@ -64,7 +64,16 @@ Task<Result<>> FuseConnection::prepare_to_reach_mount(const SuperblockName& name
 }
 
 Task<Result<>> FuseConnection::reach_mount(const SuperblockName& name) {
-  return dynamic_cast<LinuxControl&>(context_.control).reach_mount(name);
+  const Result<> reached = co_await dynamic_cast<LinuxControl&>(context_.control).reach_mount(name);
+  may_reach_mount_ = reached.has_value();
+  choose_tracking();
+  co_return reached;
+}
+
+/// Tracking can end at any time, but it cannot begin once the kernel has been told a size.
+void FuseConnection::choose_tracking() {
+  context_.caches.context().tracks_files =
+      context_.caches.shared() || (may_reach_mount_ && (context_.agreed & FUSE_WRITEBACK_CACHE) == 0);
 }
 
 bool FuseConnection::has_unsafe_mappings() const {
@@ -230,6 +239,8 @@ void FuseConnection::take_agreement(std::uint32_t minor, std::uint64_t flags) {
   context_.minor = minor;
   context_.agreed = flags;
   handlers_.adapt_to_protocol();
+  choose_tracking();
+  context_.caches.context().sees_every_close = (flags & FUSE_POSIX_LOCKS) != 0;
   context_.caches.context().recent_kernel = minor >= protocol::kMinorOfPrune && context_.settings.trusts_version;
   context_.caches.context().notification_locks = context_.settings.notification_locks;
   context_.caches.context().maps_direct_handles = (flags & protocol::kDirectIoAllowMmap) != 0;
@@ -293,6 +304,7 @@ SavedConnection FuseConnection::agreement() const {
 }
 
 Result<> FuseConnection::adopt(const SavedConnection& connection, const SuperblockName& name) {
+  may_reach_mount_ = connection.reaches_mount;
   take_agreement(connection.minor, connection.flags);
   slots_.distrust_limit();
   if (!connection.reaches_mount) return {};

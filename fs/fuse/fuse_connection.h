@@ -69,6 +69,7 @@ class FuseConnection {
   void dispatch(Message message);
   bool is_well_formed(const Message& message) const;
   void initialize(Request request);
+  void choose_tracking();
   void take_agreement(std::uint32_t minor, std::uint64_t flags);
   void answer_statistics(Request request);
 

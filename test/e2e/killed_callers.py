@@ -34,16 +34,30 @@ while True:
     os.pwrite(file, data, 0)
 """
 
+# After a line of input, dirties the third page and writes all four. Only the first write asks for the capabilities.
+OVERWRITE = """
+import mmap, os, sys
+file = os.open(sys.argv[1], os.O_RDWR)
+os.pwrite(file, b"o", 0)
+mapping = mmap.mmap(file, 0)
+mapping.read()
+input("\\n")
+mapping[8192] = mapping[8192]
+os.pwrite(file, b"k" * 16384, 0)
+"""
+
 # Closes the file, so that its exit sends no FLUSH. After a line of input, io_uring writes one page to the file.
+# The second argument says how the descriptor gets O_DIRECT.
 WRITE_AFTER_CLOSE = """
-import ctypes, mmap, os, struct, sys
+import ctypes, fcntl, mmap, os, struct, sys
 SETUP, ENTER, REGISTER, REGISTER_FILES, WRITE, FIXED_FILE, SQES = 425, 426, 427, 2, 23, 1, 0x10000000
 call = ctypes.CDLL(None).syscall
 parameters = ctypes.create_string_buffer(120)
 ring = call(SETUP, 1, parameters)
 if ring < 0:
     sys.exit()
-file = os.open(sys.argv[1], os.O_WRONLY | os.O_DIRECT)
+file = os.open(sys.argv[1], os.O_WRONLY | (os.O_DIRECT if sys.argv[2] == "open" else 0))
+fcntl.fcntl(file, fcntl.F_SETFL, os.O_DIRECT)
 assert call(REGISTER, ring, REGISTER_FILES, ctypes.byref(ctypes.c_int(file)), 1) == 0
 os.close(file)
 data = mmap.mmap(-1, 4096)
@@ -65,6 +79,10 @@ def local_status(root, *options):
 
 def waiting_on(root):
     return json.loads(local_status(root, "--json"))["mount"]["waiting"]
+
+
+def count_writes(root):
+    return json.loads(os.getxattr(root, "corral.statistics"))["requests"]["WRITE"]
 
 
 def is_open_for_writing(path):
@@ -117,10 +135,16 @@ class Calls(unittest.TestCase):
         self.fail("no freeze has begun within a write")
 
     def test_a_write_outlives_the_close_and_the_exit(self):
+        self.exit_during_a_write("open")
+
+    def test_such_a_write_gets_its_flag_from_fcntl(self):
+        self.exit_during_a_write("fcntl")
+
+    def exit_during_a_write(self, direct_by):
         path = os.path.join(self.root, "file")
         write(path, b"o" * 8192, sync=True)
-        with self.start(sys.executable, "-c", WRITE_AFTER_CLOSE, path, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                        bufsize=0) as writer:
+        with self.start(sys.executable, "-c", WRITE_AFTER_CLOSE, path, direct_by, stdin=subprocess.PIPE,
+                        stdout=subprocess.PIPE, bufsize=0) as writer:
             if not writer.stdout.readline() and writer.wait() == 0:
                 self.skipTest("the kernel refuses io_uring")
             run(tool("corral"), "freeze", self.root)
@@ -133,6 +157,23 @@ class Calls(unittest.TestCase):
         os.chmod(path, 0o600)
         self.assertEqual(read(os.path.join(self.other, "file")), b"o" * 8192)
         wait_until(lambda: not is_open_for_writing(path), "the kernel's worker closes the ring")
+
+    def test_a_killed_write_into_dirty_pages_leaves_a_prefix(self):
+        path = os.path.join(self.root, "file")
+        write(path, b"o" * 16384, sync=True)
+        with self.start(sys.executable, "-c", OVERWRITE, path, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                        bufsize=0) as writer:
+            writer.stdout.readline()
+            run(tool("corral"), "freeze", self.root)
+            try:
+                writer.stdin.write(b"\n")
+                wait_until(lambda: waiting_on(self.root), "the write waits")
+                before = count_writes(self.root)
+                writer.kill()
+                wait_until(lambda: count_writes(self.root) > before, "the dirty page's write-back")
+            finally:
+                run(tool("corral"), "thaw", self.root)
+        self.assertRegex(read(os.path.join(self.other, "file")), b"^k*o*$")
 
     def test_times_and_capabilities_outlast_earlier_stores(self):
         path, elsewhere = os.path.join(self.root, "file"), os.path.join(self.other, "file")

@@ -39,6 +39,7 @@ struct CacheContext {
         filesystem(the_filesystem),
         numbers(the_references.numbers()),
         shared(volume.shared),
+        tracks_files(volume.shared),
         cache_bytes(volume.cache_bytes),
         page_bytes(the_control.page_bytes()),
         work_(the_executor) {}
@@ -75,11 +76,16 @@ struct CacheContext {
   Filesystem* filesystem;  ///< null between two incarnations
   const NodeNumbers& numbers;
   const bool shared;  ///< a cluster mount
+  /// The server follows each file's i_size and inode lock. A single-node mount does without that if it cannot reach
+  /// itself (kernel_control.h), or if the kernel's writeback cache owns the sizes.
+  bool tracks_files;
   const std::uint64_t cache_bytes;
   const std::uint64_t page_bytes;
 
   /// The node has lost its locks, or the mount has ended. No wait for the kernel can succeed any more.
   bool cut_off = false;
+  /// Each close(2) sends FLUSH, as it must where the server has the file locks.
+  bool sees_every_close = true;
   /// Linux 6.18 or later. Earlier kernels write back copies of pages, and apply the attributes in a reply to SETATTR or
   /// CREATE even if they were invalidated meanwhile.
   bool recent_kernel = false;

@@ -149,10 +149,11 @@ void CachedFile::note_flush() {
 }
 
 /// A FLUSH that no RELEASE follows was for a duplicate, as after a fork. The descriptor that remains has a FLUSH of its
-/// own.
+/// own. Where a close may send no FLUSH, any reply may be the last one before an unmount.
 bool CachedFile::must_release_mount() const {
   constexpr Duration kLongestClose = std::chrono::seconds(1);
   if (!used_mount_ || !opened_ahead_.expired()) return false;
+  if (!context_.sees_every_close) return true;
   return handles_.all == 0 || (flushes_ >= handles_.all && context_.executor.now() < last_flush_ + kLongestClose);
 }
 
@@ -284,12 +285,12 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
       continue;
     // The kernel pads a short reply with zeros, and may discard the EOF that it implies (fuse_read_update_size()).
     if (length < buffer.size() && size_.size_before_lowering() > offset + length) co_return refuse_padding(fill);
-    const bool invents_zeros = context_.shared && length < buffer.size() && known_->size.high() > offset + length;
+    const bool invents_zeros = context_.tracks_files && length < buffer.size() && known_->size.high() > offset + length;
     const bool passes_size = length != 0 && passes_growth(fill, offset + length);
     if (!invents_zeros && !passes_size && size_.admit_fill(offset, buffer.first(length))) {
       pages_.note_filled(fill);
       met_shrink |= offset + length < size_at_arrival;
-      if (context_.shared && met_shrink && length < buffer.size()) pages_.note_padding_reader(fill.thread);
+      if (context_.tracks_files && met_shrink && length < buffer.size()) pages_.note_padding_reader(fill.thread);
       co_return length;
     }
     data.release();
@@ -384,11 +385,11 @@ Task<Result<>> CachedFile::write_back_own_stores() {
 }
 
 Task<Result<>> CachedFile::write_back_all_stores() {
-  if (context_.shared && known_->size.high() != 0) CO_TRY_VOID(co_await collect_stores());
+  if (known_->size.high() != 0) CO_TRY_VOID(co_await collect_stores());
   if (handles_.dirtying == 0 || known_->cached_end == 0) co_return Result<>{};
   // The kernel's wait for a frozen write-back could not be cancelled.
   if (Volume& volume = context_.filesystem->volume(); !volume.try_change()) CO_TRY_VOID(co_await volume.change());
-  if (!context_.shared)
+  if (!context_.tracks_files)
     co_await pages_.evict(ByteRange{}, InodeLock::Pin());
   else if (!co_await write_back_own_stores())
     co_await drop_pages();
@@ -501,14 +502,13 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
 }
 
 bool CachedFile::may_have_unsent_writes() const {
-  return context_.gaps.count() != harmless_gaps_ && handles_.buffered_writing != 0 && context_.shared &&
+  return context_.gaps.count() != harmless_gaps_ && handles_.buffered_writing != 0 && context_.tracks_files &&
          context_.recent_kernel;
 }
 
 Task<void> CachedFile::drop_unknown_pages() {
   const std::uint64_t gaps = context_.gaps.count();
-  InodeLock::Pin pin;
-  if (context_.shared) pin = co_await lock_.pin(InodeLock::Wanted::without_data_glock);
+  const InodeLock::Pin pin = co_await lock_.pin(InodeLock::Wanted::without_data_glock);
   co_await pages_.evict_unknown(pin);
   harmless_gaps_ = std::max(harmless_gaps_, gaps);
 }

@@ -6,7 +6,7 @@ namespace corral {
 
 FileChange::FileChange(std::shared_ptr<CachedFile> file, std::optional<InodeLock::Holder> holder)
     : file_(std::move(file)) {
-  if (holder && file_->context().shared) enter(*holder);
+  if (holder && file_->context().tracks_files) enter(*holder);
 }
 
 FileChange::~FileChange() {
@@ -75,7 +75,7 @@ Task<void> FileChange::undo_preparation() {
 Task<Result<>> FileChange::prepare_others(std::uint64_t size) {
   const WaitScope waiting(WaitKind::locks);
   CO_TRY(const NodeSet nodes, co_await file_->possible_audience());
-  const bool has_writes = file_->handles().pending_writes != 0 && file_->context().shared;
+  const bool has_writes = file_->handles().pending_writes != 0;
   if ((nodes == 0 && !has_writes) || !file_->context().control.reaches_mount()) co_return Result<>{};
   if (holder_) {
     file_->pages().add_gate(gate_);
@@ -96,7 +96,7 @@ Task<Result<>> FileChange::prepare_others(std::uint64_t size) {
 }
 
 void FileChange::resized(std::uint64_t before, std::uint64_t after) {
-  if (!file_->context().shared) return;
+  if (!file_->context().tracks_files) return;
   KernelSize& kernel = file_->known().size;
   file_->size().observe(before);
   file_->size().set_own_size(after);
@@ -136,10 +136,11 @@ Task<void> FileChange::publish() {
 
 Task<void> FileChange::finish(std::uint64_t end, bool guarded, bool truncates_pages) {
   const WaitScope waiting(WaitKind::locks);
-  if (!file_->context().shared) co_return;
+  if (!file_->context().tracks_files) co_return;
   // A direct write drops its pages only after it has raised i_size (fuse_direct_write_iter() in Linux 7.3).
   std::optional<ByteRange> unasked =
       guarded ? std::nullopt : file_->pages().unasked(file_->known().size.expected(), end);
+  bool has_released = false;
   for (SizeSync& size = file_->size();;) {
     if (holder_) grown_elsewhere_ |= size.take_deferred_growth();
     if (new_size_ || prepared_ != 0 || (holder_ && grown_elsewhere_))
@@ -152,6 +153,8 @@ Task<void> FileChange::finish(std::uint64_t end, bool guarded, bool truncates_pa
       co_await file_->pages().outwait_padding_readers();
     else if (const std::optional<ByteRange> range = std::exchange(unasked, std::nullopt))
       co_await file_->pages().drop_unasked(*range, false);
+    else if (file_->must_release_mount() && !std::exchange(has_released, true))
+      co_await file_->release_mount_if_closing();
     else
       break;
   }
@@ -171,6 +174,7 @@ Task<Result<Attributes>> FileChange::finish_with_attributes() {
   // The mutex's holder may wait for a READ, and that READ for the data glock.
   data_.release();
   co_await file_->size().outwait_overtaking();
+  if (file_->must_release_mount()) co_await file_->release_mount_if_closing();
   KernelSize& kernel = file_->known().size;
   for (;;) {
     co_await file_->lock().wait_until_unpinned(*holder_);
@@ -206,7 +210,7 @@ FileWrite::FileWrite(std::shared_ptr<CachedFile> the_file, What what)
   if (is_irrevocable()) CancellationToken::begin_to_change();
   // Direct AIO releases the inode lock before the reply, unless it extends i_size (fuse_direct_IO()).
   const bool holds = what.buffered || what.appends || what.offset + what.bytes > file().known().size.high();
-  if (holds && context.shared) enter(as_holder(what.offset + what.bytes <= file().known().size.low()));
+  if (holds && context.tracks_files) enter(as_holder(what.offset + what.bytes <= file().known().size.low()));
   // The kernel invalidates the times when it submits AIO, not when that completes (fuse_direct_IO()). It may have
   // cached the old ones again since. KernelCaches::tell() lets it cache none until the reply.
   if (bool& cached = file().known().attributes; cached && !holds)
@@ -232,7 +236,7 @@ InodeLock::Holder FileWrite::as_holder(bool within_size) const {
 /// The bytes are in the page cache already, and finish_write() could not take all of them out again.
 bool FileWrite::is_irrevocable() const {
   const CacheContext& context = file().context();
-  if (context.shared || !context.recent_kernel || !what_.buffered) return false;
+  if (context.tracks_files || !context.recent_kernel || !what_.buffered) return false;
   const std::optional<std::uint64_t> last_page = as_holder(false).locked_page;
   return last_page && file().pages().may_be_cached(context.pages_of(*last_page, 1));
 }
@@ -280,8 +284,20 @@ Task<Result<>> FileWrite::begin_direct() {
   }
 }
 
+/// A dirty page cannot be dropped without its write-back, and that stores the bytes that the kernel has copied into it.
+Task<bool> FileWrite::take_back() {
+  PageCache& pages = file().pages();
+  if (!what_.buffered || !holds_lock() || file().handles().dirtying == 0) co_return true;
+  release_data();
+  pages.set_yielding(span_, true);
+  co_await pages.evict(span_.range, pin_self());
+  pages.set_yielding(span_, false);
+  span_.refilled = true;
+  co_return !span_.written_back;
+}
+
 bool FileWrite::may_reply_early() const {
-  const bool within_size = !file().context().shared || what_.offset + what_.bytes <= file().known().size.low();
+  const bool within_size = !file().context().tracks_files || what_.offset + what_.bytes <= file().known().size.low();
   return !holds_lock() && within_size && file().direct_writers().killed_thread != what_.thread;
 }
 
@@ -298,7 +314,7 @@ void FileWrite::written(std::uint64_t offset, std::size_t bytes, std::uint64_t s
   if (!placed_at_) placed_at_ = offset;
   const std::uint64_t size = std::max(size_before, offset + bytes);
   // Other nodes will be waited for. They may be waiting for a barrier here, so this write must count as the holder.
-  if (size != size_before && !holds_lock() && file().context().shared) {
+  if (size != size_before && !holds_lock() && file().context().tracks_files) {
     enter(as_holder(true));
     // It lay within i_size, so it may be AIO, whose reply does not raise i_size.
     note_grown_elsewhere();
@@ -318,7 +334,7 @@ Task<void> FileWrite::keep_growth(bool has_failed) {
   CachedFile::DirectWriters& writers = file().direct_writers();
   if (has_failed && CancellationToken::is_abandoned()) writers.killed_thread = what_.thread;
   if (writers.killed_thread != what_.thread || writers.grown_to == 0) co_return;
-  if (!file().context().shared) {
+  if (!file().context().tracks_files) {
     co_await file().context().control.raise_size(file().node(), writers.grown_to);
     co_return;
   }
@@ -347,7 +363,8 @@ Task<void> FileWrite::finish_write(std::size_t replied) {
                          pin_self());
   } else if (what_.buffered && replied < what_.bytes && context.recent_kernel) {
     // From Linux 7.3 the refused bytes stay in the page cache ("fuse: don't clear folio uptodate on writethrough
-    // errors"). A single-node mount cannot look at a partly written last page, which this request may keep locked.
+    // errors"). A mount that tracks no files cannot look at a partly written last page, which this request may keep
+    // locked.
     const ByteRange refused{.begin = context.pages_of(what_.offset + replied, 1).begin,
                             .end = as_holder(false).locked_page.value_or(span_.range.end)};
     if (refused.begin < refused.end) co_await pages.evict(refused, InodeLock::Pin());

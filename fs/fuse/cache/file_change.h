@@ -2,7 +2,7 @@
 ///
 /// The steps are: begin() takes the data glock; the caller carries the change out and reports it with resized(); one of
 /// the finish functions tells the other nodes, and records what the reply will do to the kernel. The caller replies
-/// right after that, without suspending. On a single-node mount only the handling of local pages remains.
+/// right after that, without suspending. Without CacheContext::tracks_files only the handling of pages remains.
 #pragma once
 
 #include <cstdint>
@@ -80,6 +80,9 @@ class FileWrite final : public FileChange, public FileOperations::Writer {
   ~FileWrite() override;
 
   Task<Result<>> begin_write();
+  /// For a cancelled write. Returns false if some of its bytes may be in the file. The caller must then carry it out,
+  /// because a killed write leaves a prefix of its bytes, and these need not be one.
+  Task<bool> take_back();
   /// True if nothing is left to do once the bytes are on the disk.
   bool may_reply_early() const;
   bool has_appended() const { return what_.appends && placed_at_.has_value(); }

@@ -143,8 +143,8 @@ std::shared_ptr<CachedFile> KernelCaches::file(BlockNo inode) {
   std::shared_ptr<KnownToKernel>& known = known_[inode];
   if (!known) {
     known = std::make_shared<KnownToKernel>();
-    // A single-node mount keeps no record of the files that it has only told attributes of.
-    known->attributes = !context_.shared;
+    // Such a mount keeps no record of the files that it has only told attributes of.
+    known->attributes = !context_.tracks_files;
   }
   std::shared_ptr<CachedFile> file = known->file.lock();
   // Not make_shared: the weak reference would keep the file's memory.
@@ -152,8 +152,8 @@ std::shared_ptr<CachedFile> KernelCaches::file(BlockNo inode) {
   return file;
 }
 
-std::shared_ptr<CachedFile> KernelCaches::shared_file(BlockNo inode) {
-  const KnownToKernel* known = context_.shared ? find(inode) : nullptr;
+std::shared_ptr<CachedFile> KernelCaches::tracked_file(BlockNo inode) {
+  const KnownToKernel* known = context_.tracks_files ? find(inode) : nullptr;
   return known != nullptr && S_ISREG(known->permissions.mode) ? file(inode) : nullptr;
 }
 
@@ -177,7 +177,7 @@ void KernelCaches::remove_handle(CachedFile& file) {
   // A system call holds its file open, so every write has raised i_size by now.
   KernelSize& size = file.known().size;
   if (size.reply() == KernelSize::Reply::none && file.lock().holder() == nullptr) size.lock_was_taken(false);
-  if (!context_.shared && file.known().cached_end == 0) known_.erase(file.inode());
+  if (!context_.tracks_files && file.known().cached_end == 0) known_.erase(file.inode());
   open_.erase(file.inode());
 }
 
@@ -252,7 +252,7 @@ bool KernelCaches::evict_idle(BlockNo inode) {
 
 bool KernelCaches::needs_preparing(const Attributes& attributes) const {
   if (links_.is_correcting(attributes.inode)) return true;
-  const KnownToKernel* known = context_.shared && S_ISREG(attributes.mode) ? find(attributes.inode) : nullptr;
+  const KnownToKernel* known = context_.tracks_files && S_ISREG(attributes.mode) ? find(attributes.inode) : nullptr;
   if (known == nullptr) return false;
   const bool may_be_discarded = links_.safe_count(attributes) != attributes.nlink;
   return !known->size.is_harmless(attributes.size_bytes) ||
@@ -300,7 +300,7 @@ Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_h
 std::uint64_t KernelCaches::tell(Attributes& attributes) {
   // The kernel discards no reply that instantiates the inode.
   const bool is_first = !is_known(attributes.inode) && context_.references.is_exact(attributes.inode);
-  const bool has_size = !context_.shared || tell_size(attributes);
+  const bool has_size = !context_.tracks_files || tell_size(attributes);
   const std::uint64_t seconds = timeout(attributes.inode);
   if (links_.may_tell(attributes, is_first)) return has_size ? seconds : 0;
   context_.channel.invalidate_attributes(context_.numbers.to_node(attributes.inode));
@@ -343,7 +343,7 @@ bool KernelCaches::tell_size(Attributes& attributes) {
 }
 
 void KernelCaches::note_created(const Attributes& attributes, BlockNo directory) {
-  if (!context_.shared) return;
+  if (!context_.tracks_files) return;
   std::shared_ptr<KnownToKernel>& known = known_[attributes.inode];
   if (!known) known = std::make_shared<KnownToKernel>();
   known->size.will_instantiate(attributes.size_bytes);
@@ -354,9 +354,8 @@ void KernelCaches::note_created(const Attributes& attributes, BlockNo directory)
 std::uint64_t KernelCaches::tell_unconditionally(const Attributes& attributes, Stamp read_at) {
   links_.told(attributes, true);
   const std::uint64_t seconds = timeout(attributes.inode);
-  if (!context_.shared) return seconds;
   if (KnownToKernel* known = find(attributes.inode)) known->permissions = permissions_of(attributes);
-  return context_.recent_kernel && read_at == now() ? seconds : 0;
+  return !context_.shared || (context_.recent_kernel && read_at == now()) ? seconds : 0;
 }
 
 std::uint64_t KernelCaches::tell_name(BlockNo directory, std::string_view name, const Attributes& found,

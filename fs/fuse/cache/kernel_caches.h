@@ -40,6 +40,7 @@ class KernelCaches final : public PeerListener {
   /// False if the kernel was told nothing of the inode.
   bool is_directory(BlockNo inode) const;
   bool shared() const { return context_.shared; }
+  bool tracks_files() const { return context_.tracks_files; }
   DentryLeases& leases() { return leases_; }
   LinkCounts& links() { return links_; }
   Listings& listings() { return listings_; }
@@ -63,8 +64,8 @@ class KernelCaches final : public PeerListener {
 
   /// The file's state, which exists for as long as a handle or a caller refers to it.
   std::shared_ptr<CachedFile> file(BlockNo inode);
-  /// file() for a regular file on a cluster mount, else null.
-  std::shared_ptr<CachedFile> shared_file(BlockNo inode);
+  /// file() for a regular file on a mount that tracks files, else null.
+  std::shared_ptr<CachedFile> tracked_file(BlockNo inode);
   /// Null if the file is neither open nor being worked on.
   std::shared_ptr<CachedFile> active_file(BlockNo inode) const;
   /// Counts a handle in HandleCounts::all.

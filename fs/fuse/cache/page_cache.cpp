@@ -40,7 +40,15 @@ void PageCache::add_fill(Span& fill) {
 void PageCache::add_buffered_write(Span& write) {
   write.refilled = filled_ && filled_->overlaps(write.range);
   filled_.reset();
+  write.written_back =
+      std::ranges::any_of(write_backs_, [&](const Span& other) { return other.range.overlaps(write.range); });
   add(buffered_writes_, write);
+}
+
+void PageCache::add_write_back(Span& write) {
+  for (Span& buffered : buffered_writes_)
+    buffered.written_back |= buffered.range.overlaps(write.range);
+  add(write_backs_, write);
 }
 
 bool PageCache::has_part_ending_at(std::uint64_t offset) const {
@@ -114,12 +122,13 @@ bool PageCache::may_fill(const Span& fill) const {
     return overlaps(gate) && !(gate.open && fill.serial > gate.serial) &&
            !((gate.yields || gate.evicts) && blocks_eviction(fill));
   };
-  return std::ranges::none_of(buffered_writes_, overlaps) && std::ranges::none_of(gates_, is_closed);
+  const auto is_pending = [&](const Span& write) { return overlaps(write) && !write.yields; };
+  return std::ranges::none_of(buffered_writes_, is_pending) && std::ranges::none_of(gates_, is_closed);
 }
 
 bool PageCache::may_write_back(const Span& write) const {
   return std::ranges::none_of(buffered_writes_, [&write](const Span& other) {
-    return other.serial < write.serial && other.range.overlaps(write.range);
+    return other.serial < write.serial && !other.yields && other.range.overlaps(write.range);
   });
 }
 
@@ -154,7 +163,7 @@ void PageCache::note_filled(const Span& fill) {
 void PageCache::note_unapplied(const Span& fill) {
   constexpr std::size_t kBetweenSweeps = 256;
   const CacheContext& context = file_.context();
-  if (!context.shared || fill.range.end - fill.range.begin > context.page_bytes) return;
+  if (!context.tracks_files || fill.range.end - fill.range.begin > context.page_bytes) return;
   if (unapplied_.size() >= 2 * unapplied_after_sweep_ + kBetweenSweeps) {
     std::erase_if(unapplied_, [&context](const auto& one) { return !context.control.cpu_time_if_runnable(one.first); });
     unapplied_after_sweep_ = unapplied_.size();

@@ -29,14 +29,15 @@ class PageCache {
     std::uint64_t serial = 0;                        ///< the order of arrival
     CancellationToken* awaits_data_glock = nullptr;  ///< of a READ: its cancellation token, meanwhile
     Time awaits_since{};
-    bool failed = false;    ///< of a READ: see fail_waiting_fills()
-    bool past_eof = false;  ///< of a READ: it waits for i_size to be lowered, and has no byte of the file
-    bool open = false;      ///< of a gate: its notification may be waiting for a READ
-    bool evicts = false;    ///< of a gate: its eviction is running, and is repeated after a refill
-    bool yields = false;    ///< of a gate: its write waits for the data glock, and so perhaps for another eviction
-    bool refilled = false;  ///< of a gate or a buffered write: a READ has passed
-    bool unknown = false;   ///< of a gate: see evict_unknown()
-    bool has_slot = false;  ///< of a gate: its write may hold a background request slot; see wait_for_copies()
+    bool failed = false;        ///< of a READ: see fail_waiting_fills()
+    bool past_eof = false;      ///< of a READ: it waits for i_size to be lowered, and has no byte of the file
+    bool open = false;          ///< of a gate: its notification may be waiting for a READ
+    bool evicts = false;        ///< of a gate: its eviction is running, and is repeated after a refill
+    bool yields = false;        ///< of a gate: its write waits for the data glock, and so perhaps for another eviction
+    bool written_back = false;  ///< of a buffered write: a write-back of its pages has arrived
+    bool refilled = false;      ///< of a gate or a buffered write: a READ has passed
+    bool unknown = false;       ///< of a gate: see evict_unknown()
+    bool has_slot = false;      ///< of a gate: its write may hold a background request slot; see wait_for_copies()
   };
 
   PageCache(CachedFile& file, Executor& executor) : file_(file), changed_(executor) {}
@@ -55,14 +56,14 @@ class PageCache {
     filled_ = ByteRange{};
   }
   /// A WRITE of dirty pages, until its reply.
-  void add_write_back(Span& write) { add(write_backs_, write); }
+  void add_write_back(Span& write);
   /// Keeps READs from filling the range.
   void add_gate(Span& gate) { add(gates_, gate); }
   /// A direct WRITE that a later part of the same system call must not overtake. Its range is in bytes.
   void add_part(Span& part) { add(parts_, part); }
   bool has_part_ending_at(std::uint64_t offset) const;
   void remove(Span& span);
-  /// The gate lets READs pass that block an eviction, or no longer does.
+  /// The gate lets READs pass that block an eviction, or no longer does. A buffered write that yields lets all pass.
   void set_yielding(Span& gate, bool yields);
 
   /// The thread of the last WRITE. It is the likely holder of the inode lock in a deadlock.

@@ -314,6 +314,7 @@ Task<std::optional<std::uint64_t>> SizeSync::look() {
   const auto seen = co_await file_.context().control.peek(file_.target());
   KernelSize& kernel = file_.known().size;
   if (seen && !kernel.is_changing() && holders == file_.lock().holders_seen()) kernel.saw(seen->size);
+  if (file_.must_release_mount()) co_await file_.release_mount_if_closing();
   co_return seen ? std::optional(seen->size) : std::nullopt;
 }
 

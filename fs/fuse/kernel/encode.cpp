@@ -132,12 +132,14 @@ Result<std::uint32_t> decode_extended_flags(const fsxattr& wanted, std::uint32_t
   return flags;
 }
 
+bool DirectoryListing::has_room(std::size_t head_bytes, std::string_view name) const {
+  return bytes_.size() + FUSE_REC_ALIGN(head_bytes + FUSE_NAME_OFFSET + name.size()) <= limit_bytes_;
+}
+
 bool DirectoryListing::append(std::span<const std::byte> head, const fuse_dirent& dirent, std::string_view name) {
-  std::size_t plain = head.size() + FUSE_NAME_OFFSET + name.size();
-  std::size_t padded = FUSE_REC_ALIGN(plain);
-  std::size_t begin = bytes_.size();
-  if (begin + padded > limit_bytes_) return false;
-  bytes_.resize(begin + padded);
+  if (!has_room(head.size(), name)) return false;
+  const std::size_t begin = bytes_.size();
+  bytes_.resize(begin + FUSE_REC_ALIGN(head.size() + FUSE_NAME_OFFSET + name.size()));
   std::byte* out = bytes_.data() + begin;
   if (!head.empty()) std::memcpy(out, head.data(), head.size());
   std::memcpy(out + head.size(), &dirent, FUSE_NAME_OFFSET);

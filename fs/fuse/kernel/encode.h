@@ -87,9 +87,11 @@ class DirectoryListing {
   /// With attributes; `entry` null for "." and "..", of which the kernel wants the name alone.
   bool add_plus(std::string_view name, BlockNo inode, std::uint8_t type, const fuse_entry_out* entry,
                 DirectoryCookie next);
+  bool has_room_for_plus(std::string_view name) const { return has_room(sizeof(fuse_entry_out), name); }
   std::span<const std::byte> bytes() const { return bytes_; }
 
  private:
+  bool has_room(std::size_t head_bytes, std::string_view name) const;
   bool append(std::span<const std::byte> head, const fuse_dirent& dirent, std::string_view name);
   std::size_t limit_bytes_;
   std::vector<std::byte> bytes_;

@@ -44,11 +44,10 @@ Task<void> AttributeRequests::get_attributes(Request request) {
   const bool has_handle = (request.fixed<fuse_getattr_in>().getattr_flags & FUSE_GETATTR_FH) != 0;
   // stat(2) shows the reply's size even if the kernel discards it (fuse_do_getattr()), but a page fault past i_size
   // gets SIGBUS (filemap_fault()). So a growth stays hidden until i_size has it. No stat(2) passes a handle.
-  const auto file = attributes && !is_own && !has_handle && caches.shared() ? caches.active_file(inode) : nullptr;
+  const auto file = attributes && !is_own && !has_handle && caches.tracks_files() ? caches.active_file(inode) : nullptr;
   std::optional<std::uint64_t> i_size;
   if (file && file->size().may_lag_behind(attributes->size_bytes, request.header().pid)) {
     i_size = co_await file->size().look();
-    co_await file->release_mount_if_closing();
     attributes = co_await context_.operations().attributes.get(inode);
   }
   if (attributes && !is_own && caches.needs_preparing(*attributes))
@@ -84,7 +83,7 @@ Task<Result<Attributes>> AttributeRequests::change_inode(const Request& request,
   co_return changed;
 }
 
-/// A regular file on a cluster mount.
+/// A regular file on a mount that tracks files.
 Task<Result<Attributes>> AttributeRequests::change_file(const Request& request, FileChange& file_change,
                                                         const AttributeChange& change, const Caller& caller) {
   CachedFile& file = file_change.file();
@@ -104,7 +103,7 @@ Task<Result<Attributes>> AttributeRequests::change_file(const Request& request, 
 Task<void> AttributeRequests::set_attributes(Request request) {
   const auto in = request.fixed<fuse_setattr_in>();
   const BlockNo inode = context_.inode_of(request);
-  const std::shared_ptr<CachedFile> file = context_.caches.shared_file(inode);
+  const std::shared_ptr<CachedFile> file = context_.caches.tracked_file(inode);
   if (context_.control.origin(request.header().pid) == KernelControl::Origin::lock_inode) {
     if (file) co_await file->lock().hold_barrier(request.header().unique);
     co_return request.fail(KernelControl::kBarrierReply);

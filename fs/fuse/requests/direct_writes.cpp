@@ -23,12 +23,10 @@ DirectWrites::Write::Write(DirectWrites& all, const Request& request)
       serial_(all.next_serial_++),
       node_(request.header().nodeid),
       thread_(request.header().pid),
-      closer_(all.closer_of(request)),
+      process_(all.unwatched_process_of(request)),
       owner_(request.fixed<fuse_write_in>().lock_owner) {
   const auto& in = request.fixed<fuse_write_in>();
   range_ = {.begin = in.offset, .end = in.offset + in.size};
-  // The handle may be older than this process, or have got its flag from fcntl(2).
-  if ((in.flags & O_DIRECT) != 0) all.handles_.try_emplace(in.fh);
   if (all.is_of_exited_process(request)) token_->cancel();
   all.writes_.push_back(*this);
 }
@@ -46,7 +44,7 @@ Task<Result<>> DirectWrites::Write::wait_for_turn() {
 /// The worker that has sent the write may exit long before its process.
 Result<> DirectWrites::Write::begin_to_store() {
   const KernelControl& control = all_.context_.control;
-  if (closer_ != 0 && control.is_gone(closer_) && control.is_gone(thread_)) return fail(EINTR);
+  if (process_ != 0 && control.is_gone(process_) && control.is_gone(thread_)) return fail(EINTR);
   is_storing_ = true;
   return {};
 }
@@ -56,16 +54,20 @@ void DirectWrites::Write::end_storing() {
   all_.ended_.notify_all();
 }
 
-std::uint32_t DirectWrites::closer_of(const Request& write) {
+std::uint32_t DirectWrites::unwatched_process_of(const Request& write) {
   const auto& in = write.fixed<fuse_write_in>();
-  const auto handle = handles_.find(in.fh);
-  if (handle == handles_.end()) return 0;
-  const auto closer = handle->second.find(in.lock_owner);
-  if (closer == handle->second.end()) return 0;
-  if (!context_.control.is_gone(closer->second) || context_.control.is_gone(write.header().pid)) return closer->second;
-  // A new process has inherited the handle, and has got the same owner.
-  handle->second.erase(closer);
-  return 0;
+  if ((in.flags & O_DIRECT) == 0 && !handles_.contains(in.fh)) return 0;
+  const KernelControl& control = context_.control;
+  const std::uint32_t thread = write.header().pid;
+  // The handle may be older than this process, or have got its flag from fcntl(2).
+  Handle& handle = handles_[in.fh];
+  if (const auto known = handle.unwatched.find(in.lock_owner); known != handle.unwatched.end()) {
+    if (!control.is_gone(known->second) || control.is_gone(thread)) return known->second;
+    // A new process has inherited the handle, and has got the same owner.
+    handle.unwatched.erase(known);
+  }
+  if (handle.was_known_at_open) return 0;
+  return handle.unwatched[in.lock_owner] = control.process_of(thread);
 }
 
 /// A new process may have the same owner, and a thread that has submitted AIO may exit before its process.
@@ -78,7 +80,7 @@ bool DirectWrites::is_of_exited_process(const Request& write) {
 
 bool DirectWrites::opened(std::uint64_t handle, std::uint32_t flags) {
   if ((flags & O_DIRECT) == 0 || (flags & O_ACCMODE) == O_RDONLY) return false;
-  handles_.try_emplace(handle);
+  handles_[handle].was_known_at_open = true;
   return true;
 }
 
@@ -116,7 +118,8 @@ Task<void> DirectWrites::flush(const Request& request, bool file_is_locked, std:
   if (!has_writes && !may_have_unseen_writes) co_return;
   const bool exits = context_.control.fate(request.header().pid) != KernelControl::Fate::alive;
   if (exits) exited_[owner] = latest_handle;
-  if (!exits && handles_.contains(in.fh)) handles_[in.fh][owner] = context_.control.process_of(request.header().pid);
+  if (!exits && handles_.contains(in.fh))
+    handles_[in.fh].unwatched[owner] = context_.control.process_of(request.header().pid);
   forget_exited();
   for (const Write& write : writes_)
     if (exits && write.owner_ == owner) write.token_->cancel();

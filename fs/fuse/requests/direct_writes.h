@@ -8,7 +8,8 @@
 ///   - if that process is exiting, the FLUSH cancels its writes to any file, and waits for those that have begun;
 ///   - the writes of such a process that max_background has held back in the kernel are refused when they arrive;
 ///   - a process may close the file before io_uring's worker has sent its write, and then exit without a FLUSH. Such a
-///     write is refused if its process is gone when it could begin;
+///     write is refused if its process is gone when it could begin. So is a write to a handle that got O_DIRECT from
+///     fcntl(2), for which the kernel may send no FLUSH at all;
 ///   - a later change of the file, or an overlapping direct write, waits for the earlier writes. A buffered write waits
 ///     only for those that have begun, because the others may have to evict a page that it has locked.
 #pragma once
@@ -53,7 +54,7 @@ class DirectWrites {
     std::uint64_t serial_;
     std::uint64_t node_;
     std::uint32_t thread_;
-    std::uint32_t closer_ = 0;  ///< its process, if that has closed a descriptor of the handle before
+    std::uint32_t process_ = 0;  ///< if it is in Handle::unwatched
     bool is_storing_ = false;
     std::uint64_t owner_;
     ByteRange range_;
@@ -78,14 +79,18 @@ class DirectWrites {
   template <class Predicate>
   Task<Result<>> outwait_if(std::uint64_t before_serial, Predicate is_awaited);
   bool is_of_exited_process(const Request& write);
-  std::uint32_t closer_of(const Request& write);
+  std::uint32_t unwatched_process_of(const Request& write);
 
   CacheContext& context_;
   boost::intrusive::list<Write> writes_;  ///< in the order of arrival
   std::uint64_t next_serial_ = 0;
   Signal ended_;
-  /// The handles that can have asynchronous writes. Each has the processes that have closed it, by lock owner.
-  std::map<std::uint64_t, std::map<std::uint64_t, std::uint32_t>> handles_;
+  struct Handle {
+    bool was_known_at_open = false;  ///< so each close has sent a FLUSH, and that was recorded
+    /// By lock owner, the processes that may exit without a further FLUSH of this handle.
+    std::map<std::uint64_t, std::uint32_t> unwatched;
+  };
+  std::map<std::uint64_t, Handle> handles_;  ///< those that can have asynchronous writes
   /// The lock owners of exited processes whose writes may be held back, each with the number of its last possible
   /// handle.
   std::map<std::uint64_t, std::uint64_t> exited_;

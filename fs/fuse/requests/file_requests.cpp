@@ -81,13 +81,14 @@ Task<bool> FileRequests::bypasses_page_cache(CachedFile& file, std::uint32_t fla
 
 Task<Result<>> FileRequests::prepare_handle(CachedFile& file, std::uint32_t flags, bool direct, std::uint64_t size,
                                             Opening opening) {
-  if (!context_.caches.shared()) co_return Result<>{};
+  if (!context_.caches.tracks_files()) co_return Result<>{};
   if (opening == Opening::known) {
     const Result<> prepared = co_await file.prepare_handle(size, file.can_write_pages(flags, direct));
     if (prepared && (flags & O_APPEND) != 0) co_await file.size().outwait_stale_appends();
     // The next holder of the inode lock proves that the copy is over. Later copies see this handle.
     if (prepared && (flags & O_ACCMODE) == O_RDWR && may_be_copied_to(file))
       co_await file.lock().pin(InodeLock::Wanted::without_data_glock);
+    if (file.must_release_mount()) co_await file.release_mount_if_closing();
     co_return prepared;
   }
   // Another node has resized the file before it counted as open here. The size cannot be settled before this reply.
@@ -121,9 +122,12 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
     co_await file->drop_unknown_pages();
     context_.lost_handles.forget(inode);
   }
+  // Without a FLUSH, the killed writer's exit has not waited for this.
+  if (!context_.caches.context().sees_every_close && file->may_have_unsent_writes())
+    co_await file->drop_unknown_pages();
   const bool keeps_pages = may_keep_pages(*opened, flags);
   // The kernel would invalidate the pages without the inode lock, at any later time.
-  if (context_.caches.shared() && !keeps_pages && !direct && file->handles().buffered_writing == 0)
+  if (context_.caches.tracks_files() && !keeps_pages && !direct && file->handles().buffered_writing == 0)
     co_await file->drop_pages(InodeLock::Wanted::without_data_glock);
   // Nothing may suspend between here and CachedFile::prepare_handle(). A READ would ask for the exclusive data glock,
   // and could block the eviction that gives up the shared one.
@@ -133,7 +137,7 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
   out.fh = context_.handles.make({.direct = direct, .synchronous = (flags & O_DSYNC) != 0});
   const bool needs_flush = context_.direct_writes.opened(out.fh, flags) || context_.locks.served();
   out.open_flags = (needs_flush ? 0 : FOPEN_NOFLUSH) | (direct ? FOPEN_DIRECT_IO : 0) |
-                   (keeps_pages || context_.caches.shared() ? FOPEN_KEEP_CACHE : 0);
+                   (keeps_pages || context_.caches.tracks_files() ? FOPEN_KEEP_CACHE : 0);
   if (direct && file->allow_parallel_writes(given_flags)) out.open_flags |= protocol::kOpenParallelWrites;
   if (prepared) prepared = co_await prepare_handle(*file, flags, direct, opened->size_bytes, opening);
   --file->handles().opening;
@@ -248,7 +252,7 @@ Task<void> FileRequests::lock_granted(BlockNo inode) {
   if (const InodeRef known = context_.filesystem->inodes().find(inode);
       context_.settings.files_survive || (known != nullptr && known->seen_stamped))
     co_await context_.operations().files.note_lock(inode);
-  const std::shared_ptr<CachedFile> file = context_.caches.shared_file(inode);
+  const std::shared_ptr<CachedFile> file = context_.caches.tracked_file(inode);
   if (!file) co_return;
   // After missed notices the lock's new holder gets the size here. A lowering that is still in flight would drop the
   // pages that the holder dirties.
@@ -429,7 +433,7 @@ Task<void> FileRequests::write_back(Request request) {
     if (context_.settings.tracks_writers) syncs_.note_writer(request.message());
     // A withdrawn node drops all pages anyway, and counts the file as unsynced.
     if (!context_.filesystem->volume().withdrawn) {
-      if (context_.caches.shared()) file->pages().drop_lost_stores(span.range);
+      if (context_.caches.tracks_files()) file->pages().drop_lost_stores(span.range);
       if (context_.losses.discarded(context_.identity_of(file->inode())))
         context_.log.warning("inode {} has lost changes, because their write-back failed: {}; see corral lost",
                              file->inode().value, written.error().describe());
@@ -478,7 +482,12 @@ Task<void> FileRequests::write(Request request) {
   // No FSYNC follows this synchronous write, so the write itself reports an earlier loss.
   const bool reports_loss = begun && (how.flags & O_DSYNC) != 0 && syncs_.owes_error(file->inode(), in.fh);
   if (reports_loss) begun = fail(EIO);
-  const Result<std::size_t> written = begun ? co_await write_bytes(request, how) : std::unexpected(begun.error());
+  Result<std::size_t> written = begun ? co_await write_bytes(request, how) : std::unexpected(begun.error());
+  if (!written && CancellationToken::is_cancelled() && !co_await change.take_back()) {
+    CancellationToken::begin_to_change();
+    begun = co_await change.begin_write();
+    written = begun ? co_await write_bytes(request, how) : std::unexpected(begun.error());
+  }
   if (direct) {
     direct->end_storing();
     context_.direct_writes.forget_exited();
@@ -551,7 +560,7 @@ Task<void> FileRequests::allocate(Request request) {
     // eviction may wait for a READ, and that READ for the data glock.
     change.release_data();
     const ByteRange pages = context_.caches.context().pages_of(in.offset, in.length);
-    if (!context_.caches.shared()) change.file().pages().note_cached(pages);
+    if (!context_.caches.tracks_files()) change.file().pages().note_cached(pages);
     co_await change.file().pages().evict(pages, InodeLock::Pin());
   }
   co_await change.finish(done ? end : 0, true, done.has_value());
@@ -596,10 +605,10 @@ Task<void> FileRequests::flush(Request request) {
   request.regardless();
   const bool is_locked = context_.locks.held().any_on(context_.inode_of(request));
   co_await context_.direct_writes.flush(request, is_locked, context_.handles.latest_number());
-  if (!context_.locks.served()) co_return request.succeed();
   if (const auto file = context_.caches.active_file(context_.inode_of(request)); file && file->may_have_unsent_writes())
     co_await file->drop_unknown_pages();
-  co_await context_.locks.closed(context_.inode_of(request), request.fixed<fuse_flush_in>().lock_owner);
+  if (context_.locks.served())
+    co_await context_.locks.closed(context_.inode_of(request), request.fixed<fuse_flush_in>().lock_owner);
   // RELEASE is asynchronous, so this is the last moment before the application may unmount.
   if (const std::shared_ptr<CachedFile> file = context_.caches.active_file(context_.inode_of(request))) {
     file->note_flush();
@@ -615,10 +624,8 @@ Task<void> FileRequests::copy_range(Request request) {
   const BlockNo to = context_.numbers.to_inode(in.nodeid_out);
   if (context_.is_lost(to, in.fh_out)) co_return context_.refuse(request, Error(EIO));
   // After the reply the kernel discards the range's pages even if they are dirty (__fuse_copy_file_range()). This error
-  // makes it copy by read and write instead, for this call only. That fills holes, which a single-node mount spares a
-  // file's only writer.
-  const HandleCounts handles = context_.caches.file(to)->handles();
-  if (handles.dirtying != 0 && (context_.caches.shared() || handles.writing > 1)) co_return request.fail(EOPNOTSUPP);
+  // makes it copy by read and write instead, for this call only.
+  if (context_.caches.file(to)->handles().dirtying != 0) co_return request.fail(EOPNOTSUPP);
   FileChange change(context_.caches.file(to), holder_of(request, InodeLock::Kind::change));
   const std::shared_ptr<CachedFile> source = context_.caches.file(context_.inode_of(request));
   const Result<> collected = co_await source->collect_stores();

@@ -115,7 +115,7 @@ Task<void> NameRequests::make_link(Request request) {
   const std::string name(request.name(sizeof(in)));
   const BlockNo inode = context_.numbers.to_inode(in.oldnodeid);
   std::optional<FileChange> change;
-  if (auto file = context_.caches.shared_file(inode))
+  if (auto file = context_.caches.tracked_file(inode))
     change.emplace(std::move(file), InodeLock::Holder{.unique = request.header().unique, .locked_page = {}});
   Result<Entry> entry = co_await context_.operations().names.link(inode, context_.inode_of(request), name);
   const std::uint64_t names_seconds = entry ? lease(request, name, entry->attributes) : 0;
@@ -368,11 +368,14 @@ Task<void> NameRequests::list_plus(Request request) {
   const BlockNo directory = context_.inode_of(request);
   // Only single-node mounts get this request, and their dentries and attributes never expire.
   auto add = [this, directory, &listing](std::string_view name, Entry entry, DirectoryCookie next) {
-    fuse_entry_out head = context_.encode(entry, {context_.caches.tell_name(directory, name, entry.attributes, 0),
-                                                  context_.caches.tell(entry.attributes)});
-    bool known = entry.attributes.generation != 0;
-    auto type = static_cast<std::uint8_t>(IFTODT(entry.attributes.mode));
-    return listing.add_plus(name, entry.attributes.inode, type, known ? &head : nullptr, next);
+    const auto type = static_cast<std::uint8_t>(IFTODT(entry.attributes.mode));
+    // Only what the kernel gets may be recorded as told.
+    if (entry.attributes.generation == 0 || !listing.has_room_for_plus(name))
+      return listing.add_plus(name, entry.attributes.inode, type, nullptr, next);
+    const Validity validity{.names_seconds = context_.caches.tell_name(directory, name, entry.attributes, 0),
+                            .attributes_seconds = context_.caches.tell(entry.attributes)};
+    const fuse_entry_out head = context_.encode(entry, validity);
+    return listing.add_plus(name, entry.attributes.inode, type, &head, next);
   };
   Result<> listed = co_await context_.operations().names.list_plus(context_.inode_of(request), in.offset, add);
   if (!listed) co_return context_.refuse(request, listed.error());

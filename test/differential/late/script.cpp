@@ -298,11 +298,7 @@ bool RoundScript::call(Player& player, Request request, Interruption interruptio
   const bool is_direct = (request.flags & O_DIRECT) != 0;
   // ext4 lets a direct write of io_uring complete after its process has exited.
   const bool outlives_job = settings_.local && request.action == Action::uring && is_direct;
-  // A killed write may stay in the pages that a store has dirtied, and so not be a prefix (docs/reference/races.md).
-  const bool writes =
-      request.action == Action::write || request.action == Action::copy || is_asynchronous(request.action);
-  has_stored_ |= request.action == Action::store;
-  if (outlives_job || (has_stored_ && writes && !is_direct)) {
+  if (outlives_job) {
     request.abandons = false;
     interruption = {};
   }

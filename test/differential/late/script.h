@@ -76,7 +76,7 @@ class RoundScript {
   bool signals_ = false, has_doubt_ = false;
   /// The next call with a range gets no signal before this stall has begun. 0 stands for none.
   uint32_t coming_stall_ = 0;
-  bool has_locked_ = false, has_stored_ = false;
+  bool has_locked_ = false;
 };
 
 }  // namespace differential::late

@@ -260,12 +260,12 @@ TEST_CASE("a late RELEASE leaves the lock of the next open file with the same ow
     again = kernel.send(FUSE_SETLK, {.owner = 50, .handle = 8, .flags = flags});
     kernel.release(4, flock_owner);
   }
-  SECTION("that is on its way") {
+  SECTION("that is in flight") {
     kernel.locks.is_stalled = true;
     again = kernel.send(FUSE_SETLK, {.owner = 50, .handle = 8, .flags = flags});
     kernel.release(4, flock_owner);
   }
-  SECTION("that is asked for while the unlock is on its way") {
+  SECTION("that is asked for while the unlock is in flight") {
     kernel.locks.is_stalled = true;
     kernel.release(4, flock_owner);
     again = kernel.send(FUSE_SETLKW, {.owner = 50, .handle = 8, .flags = flags});

@@ -65,17 +65,16 @@ Task<Result<int>> open_front(MountParts& mount) {
 Task<Result<>> start_front(MountParts& mount) {
   FuseConnection& connection = mount.front->connection();
   const SuperblockName name = mount.superblock_name();
-  Result<> reached;
-  if (mount.is_clustered()) reached = co_await connection.prepare_to_reach_mount(name);
+  Result<> reached = co_await connection.prepare_to_reach_mount(name);
   CO_TRY_VOID(connection.start());
   CO_TRY_VOID(co_await connection.ready());
-  if (mount.is_clustered() && reached) reached = co_await connection.reach_mount(name);
+  if (reached) reached = co_await connection.reach_mount(name);
   if (!reached && connection.has_unsafe_mappings())
     co_return fail(reached.error().code(),
                    "{}: this process cannot open its own mount by file handle: {}; allow that in the host's security "
                    "policy",
                    mount.arguments.directory, reached.error().describe());
-  if (!reached)
+  if (!reached && mount.is_clustered())
     mount.log.warning(
         "{}: this process cannot open its own mount by file handle: {}; there is no page cache, MAP_SHARED fails with "
         "ENODEV, and file sizes can lag behind other nodes' truncates; give it CAP_DAC_READ_SEARCH",
