@@ -20,6 +20,7 @@
 #include "base/descriptor_limit.h"
 #include "base/descriptor_table.h"
 #include "base/disk/dm/device_mapper.h"
+#include "base/disk/iscsi/iscsi_name.h"
 #include "base/disk/open_device.h"
 #include "base/memory_lock.h"
 #include "base/memory_reserve.h"
@@ -344,6 +345,17 @@ int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheri
   return finish(done ? 0 : kFailed);
 }
 
+/// Such a node would be fenced at every shutdown, and lose its unsynced changes.
+Result<> check_shutdown_order(const CommandLine& line) {
+  const MountArguments& wanted = line.arguments;
+  const bool uses_network = line.clustered.value_or(false).value_or(false) || IscsiName::is_one(wanted.device);
+  if (!uses_network || !is_unmounted_after_network(wanted.directory).value_or(false)) return {};
+  return fail(EINVAL,
+              "{}: systemd would unmount this volume after it has stopped the network, which loses unsynced changes; "
+              "add _netdev to its options in /etc/fstab or its mount unit, and run systemctl daemon-reload",
+              wanted.directory);
+}
+
 /// A mount in its caller's unit is better than no mount.
 void enter_own_scope(MountArguments& arguments, pid_t starter) {
   const Result<bool> needs_network = leave_callers_unit(arguments.directory, starter);
@@ -427,6 +439,7 @@ int main(int argc, char** argv) {
   if (const auto first = KernelMount::find_mount_elsewhere(wanted.device, wanted.directory))
     return exit_code_of(mount_on_second_directory(wanted, *first));
   look_at_volume(line);
+  if (const Result<> ordered = check_shutdown_order(line); !ordered) return exit_code_of(ordered);
   if (line.foreground) return run(std::move(line), std::nullopt);
   const pid_t starter_process = getpid();
   Starter starter = Starter::fork_daemon();

@@ -93,6 +93,15 @@ class Callers(boot.OneHost):
         self.own_scope()
         self.check_shutdown(network=False)
 
+    def test_entry_of_fstab_that_lacks_netdev(self):
+        self.host.write("etc/fstab", f"{self.url} /mydata corral noauto 0 0\n")
+        self.host.start()
+        self.assertIn("add _netdev", self.host.run("mount", "/mydata", check=False).stderr)
+        self.assertNotEqual(self.host.run("systemctl", "start", "mydata.mount", check=False).returncode, 0)
+        self.assertEqual(self.host.run("findmnt", "/mydata", check=False).stdout, "")
+        self.host.run("sh", "-c", "sed -i s/noauto/noauto,_netdev/ /etc/fstab && systemctl daemon-reload")
+        self.host.run("mount", "/mydata")
+
     def test_units_of_the_mount_keep_it(self):
         self.host.write("etc/fstab", f"{self.url} /mydata corral _netdev,noauto 0 0\n")
         self.unit("forking", "[Service]\nType=forking\nExecStart=mount /mydata\nExecStop=umount /mydata\n")

@@ -74,7 +74,7 @@ void check_fstab(const std::string& etc, const std::string& device, Findings& fi
         device_of_fstab_source(line.mnt_fsname) != device_of_fstab_source(device))
       continue;
     findings.warn("fstab",
-                  fmt::format("{} is mounted before the network is up, and unmounted after it is down", line.mnt_dir),
+                  fmt::format("{} would be unmounted after the network is down, so its mount is refused", line.mnt_dir),
                   "add _netdev to its options in /etc/fstab");
   }
 }

@@ -75,6 +75,19 @@ Result<> enter_scope_on_network(const std::string& description) {
 }
 }  // namespace
 
+Result<bool> is_unmounted_after_network(const std::string& directory) {
+  const std::string unit = unit_name_of_path(directory) + ".mount";
+  if (own_cgroup_name().starts_with("corral@") || unit.size() > kMostUnitNameBytes) return false;
+  TRY(std::optional<SystemdConnection> systemd, SystemdConnection::open());
+  if (!systemd) return false;
+  TRY(const bool is_seen, shares_mounts_with_systemd());
+  if (!is_seen) return false;
+  // A unit without a file stands for another mount on that directory.
+  TRY(const std::vector<std::string> file, systemd->property(unit, "Unit", "FragmentPath"));
+  if (file.empty() || file.front().empty()) return false;
+  return is_local_mount_unit(*systemd, unit);
+}
+
 Result<bool> leave_callers_unit(const std::string& directory, pid_t starter) {
   const std::string caller = own_cgroup_name();
   if (caller.ends_with(".mount") || caller.starts_with("corral@")) return false;
