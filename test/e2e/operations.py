@@ -433,20 +433,23 @@ class Contents(MountedTest):
 
     def test_copy_file_range_keeps_holes(self):
         """In a new file and in a sparse one. Data that the target has there becomes zeros."""
-        size = 40 << 20
+        size = (40 << 20) + 5
         source = os.open(self.path("from"), os.O_RDWR | os.O_CREAT)
         for offset in (0, 5_000_001):
             os.pwrite(source, b"data", offset)
         os.ftruncate(source, size)
-        for name, old_size, old_data in (("new", 0, b""), ("sparse", size, b""), ("used", 9 << 20, b"old" * 9000)):
-            target = os.open(self.path(name), os.O_RDWR | os.O_CREAT)
+        # A file that could be mapped keeps them only in a copy of whole pages, as Go's io.Copy makes.
+        for name, old_size, old_data, access, shift in (
+                ("new", 0, b"", os.O_WRONLY, 7), ("sparse", size, b"", os.O_WRONLY, 7),
+                ("used", 9 << 20, b"old" * 9000, os.O_WRONLY, 7), ("mappable", 0, b"", os.O_RDWR, 0)):
+            target = os.open(self.path(name), access | os.O_CREAT)
             os.ftruncate(target, old_size)
             os.pwrite(target, old_data, 3 << 20)
             copied = 0
-            while step := os.copy_file_range(source, target, size, copied, copied + 7):
+            while step := os.copy_file_range(source, target, size, copied, copied + shift):
                 copied += step
             os.close(target)
-            self.assertTrue(self.read(name) == bytes(7) + self.read("from"), name)
+            self.assertTrue(self.read(name) == bytes(shift) + self.read("from"), name)
             self.assertLess(os.stat(self.path(name)).st_blocks * 512, 2 << 20 if old_data else 128 << 10, name)
         os.close(source)
 

@@ -38,13 +38,18 @@ bool goes_past_pages(const fuse_write_in& in) {
   return (in.flags & O_DIRECT) != 0 && (in.write_flags & FUSE_WRITE_CACHE) == 0;
 }
 
-/// The kernel may still have to discard the pages of a COPY_FILE_RANGE (copy_range()). Its handle is then open, and
-/// cannot dirty pages. A FALLOCATE looks the same.
+/// The kernel may still have to discard the pages of a COPY_FILE_RANGE (copy_bytes()), which need not be whole if no
+/// handle could dirty them. The copy's handle is then open. A FALLOCATE looks the same.
 bool may_be_copied_to(CachedFile& file) {
   const InodeLock::Holder* holder = file.lock().holder();
   const bool is_pending = holder != nullptr && holder->kind == InodeLock::Kind::change;
   return file.handles().writing > file.handles().dirtying &&
          (is_pending || file.known().size.reply() == KernelSize::Reply::drops_pages);
+}
+
+/// See FileRequests::copy_bytes().
+bool may_copy_whole_pages(const fuse_copy_file_range_in& in, CachedFile& to) {
+  return in.off_out % to.context().page_bytes == 0 && !to.pages().may_be_cached(ByteRange{});
 }
 }  // namespace
 
@@ -617,23 +622,39 @@ Task<void> FileRequests::flush(Request request) {
   request.succeed();
 }
 
-Task<void> FileRequests::copy_range(Request request) {
-  auto in = request.fixed<fuse_copy_file_range_in>();
-  if (in.flags != 0) co_return context_.refuse(request, Error(EINVAL));
+/// After the reply the kernel discards the range's pages even if they are dirty (__fuse_copy_file_range()). So a file
+/// that could be mapped gets only whole pages, and only while none is cached. EOPNOTSUPP makes the kernel copy by read
+/// and write instead, for this call only. That fills holes.
+Task<Result<std::size_t>> FileRequests::copy_bytes(const fuse_copy_file_range_in& in, CachedFile& from,
+                                                   CachedFile& to) {
   std::size_t length = std::min<std::uint64_t>(in.len, kMaxCopyBytes);
+  PageCache::Span gate;
+  if (to.handles().dirtying != 0) {
+    CO_TRY(const Attributes source, co_await from.attributes());
+    length = std::min(length, source.size_bytes - std::min(source.size_bytes, in.off_in));
+    length -= length % to.context().page_bytes;
+    if (length == 0 || !may_copy_whole_pages(in, to)) co_return fail(EOPNOTSUPP);
+    to.pages().add_gate(gate);
+  }
+  const Result<std::size_t> copied =
+      co_await context_.operations().files.copy_range(from.inode(), in.off_in, to.inode(), in.off_out, length);
+  to.pages().remove(gate);
+  co_return copied;
+}
+
+Task<void> FileRequests::copy_range(Request request) {
+  const auto in = request.fixed<fuse_copy_file_range_in>();
+  if (in.flags != 0) co_return context_.refuse(request, Error(EINVAL));
   const BlockNo to = context_.numbers.to_inode(in.nodeid_out);
   if (context_.is_lost(to, in.fh_out)) co_return context_.refuse(request, Error(EIO));
-  // After the reply the kernel discards the range's pages even if they are dirty (__fuse_copy_file_range()). This error
-  // makes it copy by read and write instead, for this call only.
-  if (context_.caches.file(to)->handles().dirtying != 0) co_return request.fail(EOPNOTSUPP);
-  FileChange change(context_.caches.file(to), holder_of(request, InodeLock::Kind::change));
+  const std::shared_ptr<CachedFile> target = context_.caches.file(to);
+  if (target->handles().dirtying != 0 && !may_copy_whole_pages(in, *target)) co_return request.fail(EOPNOTSUPP);
+  FileChange change(target, holder_of(request, InodeLock::Kind::change));
   const std::shared_ptr<CachedFile> source = context_.caches.file(context_.inode_of(request));
   const Result<> collected = co_await source->collect_stores();
   const Result<std::uint64_t> before =
       collected ? co_await change.begin_with_size() : std::unexpected(collected.error());
-  Result<std::size_t> copied =
-      before ? co_await context_.operations().files.copy_range(source->inode(), in.off_in, to, in.off_out, length)
-             : std::unexpected(before.error());
+  Result<std::size_t> copied = before ? co_await copy_bytes(in, *source, *target) : std::unexpected(before.error());
   const std::uint64_t end = copied.value_or(0) != 0 ? in.off_out + *copied : 0;
   context_.count_read(request, source->inode(), copied.value_or(0));
   context_.count_written(request, to, copied.value_or(0));

@@ -63,6 +63,7 @@ class FileRequests {
   FileOperations::WriteHow how_to_write(const Request& request) const;
   Task<Result<std::size_t>> write_bytes(const Request& request, const FileOperations::WriteHow& how);
   Task<void> write_back(Request request);
+  Task<Result<std::size_t>> copy_bytes(const fuse_copy_file_range_in& in, CachedFile& from, CachedFile& to);
   Task<Result<>> allocate_step(const Request& request, FileChange& change, int mode, std::uint64_t before);
   /// Carries out a ZERO_RANGE or PUNCH_HOLE on a cluster mount.
   Task<Result<>> zero_coherently(const Request& request, FileChange& change, std::uint64_t end);
