@@ -89,9 +89,15 @@ class SingleNodeFiles(support.MountedTest):
         for number in range(20):
             self.write(str(number), bytes(3 * PAGE))
             self.assertEqual(os.stat(self.path(str(number))).st_size, 3 * PAGE)
-            self.assertEqual(self.read(str(number)), bytes(3 * PAGE))
         sent = self.requests() - before
-        self.assertEqual([sent[name] for name in ("CREATE", "OPEN", "SETATTR", "LOOKUP")], [20, 20, 0, 20])
+        self.assertEqual([sent[name] for name in ("CREATE", "OPEN", "SETATTR", "LOOKUP")], [20, 0, 0, 20])
+        before = self.requests()
+        for number in range(20):
+            descriptor = os.open(self.path(str(number)), os.O_RDONLY)
+            self.assertEqual(os.fstat(descriptor).st_size, len(os.read(descriptor, 3 * PAGE)))
+            os.close(descriptor)
+        sent = self.requests() - before
+        self.assertEqual([sent[name] for name in ("OPEN", "GETATTR", "LOOKUP")], [20, 0, 0])
         for number in range(20):
             os.stat(self.path(str(number)))
         before = self.requests()

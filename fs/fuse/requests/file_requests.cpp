@@ -131,8 +131,12 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
   if (!context_.caches.context().sees_every_close && file->may_have_unsent_writes())
     co_await file->drop_unknown_pages();
   const bool keeps_pages = may_keep_pages(*opened, flags);
-  // The kernel would invalidate the pages without the inode lock, at any later time.
-  if (context_.caches.tracks_files() && !keeps_pages && !direct && file->handles().buffered_writing == 0)
+  // The kernel invalidates the pages without the inode lock, at any later time. The server's own eviction costs a
+  // GETATTR, which a single-node mount spares a file's only handle.
+  const bool kernel_drops =
+      !keeps_pages && (!context_.caches.tracks_files() || (!context_.caches.shared() && file->handles().all == 1));
+  if (kernel_drops) file->pages().expect_silent_drops();
+  if (!keeps_pages && !kernel_drops && !direct && file->handles().buffered_writing == 0)
     co_await file->drop_pages(InodeLock::Wanted::without_data_glock);
   // Nothing may suspend between here and CachedFile::prepare_handle(). A READ would ask for the exclusive data glock,
   // and could block the eviction that gives up the shared one.
@@ -141,8 +145,8 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
   fuse_open_out out{};
   out.fh = context_.handles.make({.direct = direct, .synchronous = (flags & O_DSYNC) != 0});
   const bool needs_flush = context_.direct_writes.opened(out.fh, flags) || context_.locks.served();
-  out.open_flags = (needs_flush ? 0 : FOPEN_NOFLUSH) | (direct ? FOPEN_DIRECT_IO : 0) |
-                   (keeps_pages || context_.caches.tracks_files() ? FOPEN_KEEP_CACHE : 0);
+  out.open_flags =
+      (needs_flush ? 0 : FOPEN_NOFLUSH) | (direct ? FOPEN_DIRECT_IO : 0) | (kernel_drops ? 0 : FOPEN_KEEP_CACHE);
   if (direct && file->allow_parallel_writes(given_flags)) out.open_flags |= protocol::kOpenParallelWrites;
   if (prepared) prepared = co_await prepare_handle(*file, flags, direct, opened->size_bytes, opening);
   --file->handles().opening;
