@@ -211,8 +211,7 @@ CommandLine parse(int argc, char** argv) {
       "Common mount options (man mount.corral has all):\n"
       "  node=NAME, addr=ADDRESS, port=NUMBER   how the other nodes know this one\n"
       "  lockproto=lock_nolock                  mount alone, without a cluster\n"
-      "  lostwriters=kill, lockholders=kill     end applications that a fence has hit\n"
-      "  onloss=wait, oncrash=restart           let VM disks survive a fence or crash\n"
+      "  onloss=wait                            let VM disks survive a fence or crash\n"
       "  cache=SIZE, metrics=ADDRESS, quota=on, services, map, discard, noatime, ro");
   normalize_input(app);
   try {
@@ -319,7 +318,9 @@ int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheri
     if (starter) starter->succeeded();
   };
   SupervisorLink supervisor(inheritance ? inheritance->descriptor("supervisor") : FileDescriptor());
-  if (line.arguments.restarts && !inheritance) {
+  // Only a node that rejoins can restart.
+  if (line.arguments.restarts && line.arguments.rejoin && !inheritance &&
+      line.clustered.value_or(false).value_or(false)) {
     if (const std::optional<int> status = supervise(line.words, Logger(log), ready, supervisor)) {
       return finish(*status);
     }

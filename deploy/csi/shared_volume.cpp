@@ -102,7 +102,7 @@ Result<> SharedVolume::mount() const {
   // The attempt of another thread may have ended since the caller looked.
   if (open_if_mounted()) return {};
   if (mkdir(mount_point_.c_str(), 0700) != 0 && errno != EEXIST) return fail_errno("creating {}", mount_point_);
-  // Without lockholders=kill, one pod's file lock would keep a fenced node from rejoining, for all pods.
+  // These override the volume's options. One pod's file lock must not keep the node from rejoining, for all pods.
   std::string options = "oncrash=restart,lockholders=kill,node=" + member_name();
   if (!settings_.options.empty()) options += "," + settings_.options;
   const Command command{.words = {host_.program("mount.corral"), "-o", options, settings_.device, mount_point_},

@@ -47,6 +47,7 @@ class Continuity {
   Task<void> withdraw(Cause cause);
   /// After withdraw(): the files on which processes believe that they still hold locks.
   std::vector<BlockNo> files_with_lost_locks() const { return context_.survivors.with_lost_locks(); }
+  std::vector<FileLock> locks_on(BlockNo inode) const { return context_.locks.held().on(inode); }
   /// After withdraw(): the files that were open for writing, and do not survive.
   std::vector<BlockNo> files_with_dead_writers() const;
   /// Attaches the next incarnation of the same volume. After an error that incarnation does not serve and must end, and

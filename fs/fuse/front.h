@@ -49,6 +49,7 @@ class Front {
   void set_file_locks(FileLocks& locks, LockedFilesWatcher* watcher = nullptr) {
     context_.locks.set_locks(locks, watcher);
   }
+  bool is_clustered() const { return context_.volume.shared; }
   void watch_locked_files(LockedFilesWatcher& watcher) { context_.locks.set_watcher(&watcher); }
 
   /// Call this before a file's data is changed outside the filesystem. No other node caches pages of the file while the

@@ -126,7 +126,7 @@ class CorralVolume:
         return [*[pause("disk", self.target.process.pid)] * 3, ("freeze", freeze, thaw),
                 ("link", f"{qdisc} add dev lo root tbf rate 100mbit burst 256k latency 2s",
                  f"{qdisc} del dev lo root"),
-                *(pause(node.name, node.process.pid) for node in peers * 2 if node.process)]
+                *(pause(node.name, node.pid) for node in peers * 2 if node.process)]
 
     def remount(self) -> None:
         self.umount()

@@ -69,15 +69,30 @@ class Node:
         run("umount", self.root)
         self.process.wait(timeout=60)
 
+    @property
+    def pid(self):
+        """Of the mount process. `process` is its supervisor, if it has one."""
+        return support.mount_process_of(self.process.pid)
+
+    def send_signal(self, number):
+        os.kill(self.pid, number)
+
+    def wait_until_stopped(self):
+        threads = f"/proc/{self.pid}/task"
+        wait_until(lambda: all(b") T " in read(f"{threads}/{thread}/stat") for thread in os.listdir(threads)),
+                   f"{self.name} stops")
+
+    def end(self):
+        """Kills the supervisor and the mount process, as a power failure would."""
+        support.kill_mount(self.process)
+
     def kill(self):
-        self.process.kill()
-        self.process.wait()
+        self.end()
         run("umount", "-l", self.root)
 
     def remove(self):
-        if self.process is not None and self.process.poll() is None:
-            self.process.kill()
-            self.process.wait()
+        if self.process is not None:
+            self.end()
         # Whether a dead mount is one cannot be asked.
         run("umount", "-l", self.root, check=False)
         if os.path.exists(self.log) and "to end a deadlock" in self.said():
@@ -576,7 +591,7 @@ class OnFile(Sharing, Death, Locking, ClusterTest):
         self.mount_all()
         one, two = self.nodes[:2]
         write(two.path("held"), b"not synced")
-        os.kill(two.process.pid, signal.SIGSTOP)
+        os.kill(two.pid, signal.SIGSTOP)
         writing = threading.Thread(target=write, args=(one.path("held"), b"overwritten"), daemon=True)
         writing.start()
         wait_until(lambda: not writing.is_alive(), "the write of another node", 60)
@@ -619,8 +634,7 @@ sys.stdin.read()""", three.root], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
             fcntl.flock(file, fcntl.LOCK_UN)
             bystander = subprocess.Popen(["sleep", "600"], stdout=file)
         self.addCleanup(lambda: (bystander.kill(), bystander.wait()))
-        three.process.kill()
-        three.process.wait()
+        three.end()
         done = run(*three.command, check=False, timeout=20)
         self.assertEqual(done.returncode, 32)
         self.assertIn(f"{holder.pid} (flock)", done.stderr)
@@ -865,9 +879,9 @@ class OnLun(Sharing, Death, LunTest):
         lost = self.work_under_lock(three, *how)
         wait_until(lambda: os.path.exists(two.path("work")), "work under a lock", 30)
         gained = self.work_under_lock(one)
-        os.kill(three.process.pid, signal.SIGSTOP)
+        os.kill(three.pid, signal.SIGSTOP)
         wait_until(lambda: b"node-1" in read(two.path("work")), "the lock is passed on", RECOVERY_SECONDS)
-        os.kill(three.process.pid, signal.SIGCONT)
+        os.kill(three.pid, signal.SIGCONT)
         return lost, gained
 
     def check_one_at_work(self):
@@ -910,7 +924,6 @@ class OnLun(Sharing, Death, LunTest):
         self.umount_all()
 
     def test_lost_lock_ends_its_holder(self):
-        self.options = ("lockholders=kill",)
         # The shell that does the work does not have the file open.
         lost, gained = self.lose_a_lock("--close")
         wait_until(lambda: not group_runs(lost), "the holder ends with its children", 30)
@@ -1000,12 +1013,12 @@ class OnLun(Sharing, Death, LunTest):
                                   stderr=subprocess.PIPE, text=True)
         self.addCleanup(writer.kill)
         wait_until(lambda: os.stat(three.path("large")).st_size > 16 << 20, "large writes are under way", 60)
-        os.kill(three.process.pid, signal.SIGSTOP)
+        os.kill(three.pid, signal.SIGSTOP)
         self.wait_for_recovery(one, two)
         one.umount()
         two.umount()
         before = read(self.image)
-        os.kill(three.process.pid, signal.SIGCONT)
+        os.kill(three.pid, signal.SIGCONT)
         self.assertIn("Input/output error", writer.communicate(timeout=60)[1])
         wait_until(lambda: "no longer a cluster member" in three.said(), "the fenced node notices", 30)
         three.umount()
@@ -1042,13 +1055,13 @@ class OnLun(Sharing, Death, LunTest):
             os.mkdir(node.path("below"))
             folder.append(os.open(node.path("below"), os.O_RDONLY | os.O_DIRECTORY))
             run("sync", "-f", node.root)
-            os.kill(node.process.pid, signal.SIGSTOP)
+            os.kill(node.pid, signal.SIGSTOP)
 
         def recovered_then_go_on(one, two, three):
             self.wait_for_recovery(one, two)
             assert_logged("removed, generation", one, two)
             write(one.path("held"), b"y" * 4096)
-            os.kill(three.process.pid, signal.SIGCONT)
+            os.kill(three.pid, signal.SIGCONT)
             wait_until(lambda: "no longer a cluster member" in three.said(), "the fenced node notices", 30)
             wait_until(lambda: "rejoined the cluster" in three.said(), "the fenced node comes back", 60)
             self.check_void(held[0], mapped[0])

@@ -279,7 +279,7 @@ class Coherence(cluster.ClusterTest):
         self.follow_sizes(self.open(one.path("used"), os.O_RDWR | os.O_CREAT), two.path("used"))
 
         def devices():
-            for descriptor in os.scandir(f"/proc/{one.process.pid}/fd"):
+            for descriptor in os.scandir(f"/proc/{one.pid}/fd"):
                 with contextlib.suppress(FileNotFoundError):
                     yield descriptor.stat().st_dev
 
@@ -349,8 +349,8 @@ class Coherence(cluster.ClusterTest):
         for byte in (b"o", b"l", b"d"):
             os.write(appender, byte)
         with concurrent.futures.ThreadPoolExecutor() as pool, contextlib.ExitStack() as at_end:
-            at_end.callback(two.process.send_signal, signal.SIGCONT)
-            two.process.send_signal(signal.SIGSTOP)
+            at_end.callback(two.send_signal, signal.SIGCONT)
+            two.send_signal(signal.SIGSTOP)
             appended = pool.submit(os.write, appender, b"new")
             support.wait_until(lambda: os.pread(appender, 10, 3) == b"new", "a read sees the append", 10)
             self.assertEqual(kernel_size(observer), 6)

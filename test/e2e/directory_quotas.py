@@ -203,7 +203,7 @@ class Commands(QuotaTest):
 
 class Failures(QuotaTest):
     def test_usage_survives_failures_and_upgrades(self) -> None:
-        one, two, three = self.new_node("oncrash=restart"), self.new_node("quota=on"), self.new_node()
+        one, two, three = self.new_node(), self.new_node("quota=on"), self.new_node()
         for node in self.nodes:
             node.start()
             wait_until(node.ready, "mounting", 90)

@@ -82,12 +82,12 @@ class Survival(cluster.LunTest):
     @contextlib.contextmanager
     def fenced(self, node, other):
         before = other.said().count("recovered node")
-        os.kill(node.process.pid, signal.SIGSTOP)
+        os.kill(node.pid, signal.SIGSTOP)
         try:
             wait_until(lambda: other.said().count("recovered node") > before, "recovery", cluster.RECOVERY_SECONDS)
             yield
         finally:
-            os.kill(node.process.pid, signal.SIGCONT)
+            os.kill(node.pid, signal.SIGCONT)
 
     def check_lost(self, file):
         with self.assertRaises(OSError) as refused:
@@ -172,13 +172,13 @@ class Survival(cluster.LunTest):
             mapped = self.open(two, "mapped", os.O_RDWR)
         with mmap.mmap(mapped.fileno(), BLOCK) as memory:
             memory[0] = 0
-            os.kill(two.process.pid, signal.SIGSTOP)
+            os.kill(two.pid, signal.SIGSTOP)
             try:
                 fence.communicate(b"\n", timeout=60)
                 libc, zero = ctypes.CDLL(None), ctypes.c_int64(0)
                 self.assertEqual(libc.sync_file_range(mapped.fileno(), zero, zero, SYNC_FILE_RANGE_WRITE), 0)
             finally:
-                os.kill(two.process.pid, signal.SIGCONT)
+                os.kill(two.pid, signal.SIGCONT)
             self.assertEqual(fence.returncode, 0)
             wait_until(lambda: "rejoined the cluster" in two.said(), "the node comes back", 60)
         self.assertEqual(read(one.path("mapped"))[:1], b"a")

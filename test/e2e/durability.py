@@ -328,14 +328,14 @@ class Cluster(Ways):
     @contextlib.contextmanager
     def crashed(self, place):
         for node in self.nodes:
-            node.process.send_signal(signal.SIGSTOP)
+            node.send_signal(signal.SIGSTOP)
         try:
             for node in self.nodes:
-                os.waitid(os.P_PID, node.process.pid, os.WSTOPPED)
+                node.wait_until_stopped()
             copy_image(self.image, self.copy)
         finally:
             for node in self.nodes:
-                node.process.send_signal(signal.SIGCONT)
+                node.send_signal(signal.SIGCONT)
         run(tool("corral"), "thaw", self.node.root, check=False)
         # Otherwise the reader would watch the members' heartbeats for a failure timeout.
         with opened(self.copy, os.O_WRONLY) as image:

@@ -73,8 +73,8 @@ class Blocking(LunTest):
         self.options = ("recovery_hook=/bin/true",)
         one, two = self.mount_all()
         trace = os.path.join(self.folder, "trace")
-        blocking = blocking_descriptors(one.process.pid)
-        with subprocess.Popen(["strace", "-y", "-o", trace, "-p", str(one.process.pid)],
+        blocking = blocking_descriptors(one.pid)
+        with subprocess.Popen(["strace", "-y", "-o", trace, "-p", str(one.pid)],
                               stderr=subprocess.PIPE) as tracer:
             try:
                 assert tracer.stderr and b"attached" in tracer.stderr.readline()
@@ -103,7 +103,7 @@ class Blocking(LunTest):
             log.write(bytes(fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ)))
             node.process = subprocess.Popen(node.command, stderr=log)
             wait_until(node.ready, "the mount", 90)
-            node.process.send_signal(signal.SIGUSR1)
+            node.send_signal(signal.SIGUSR1)
             self.assert_stays_member(node)
             self.umount_all()
         self.assertEqual(node.process.returncode, 0)
@@ -131,11 +131,11 @@ class Blocking(LunTest):
         run("touch", *(two.path(name) for name in names))
         script = ("import fcntl, os, sys; files = [open(name, 'r+') for name in sys.argv[1:]]\n"
                   "for file in files: fcntl.lockf(file, fcntl.LOCK_EX)\n"
-                  f"os.kill({two.process.pid}, {signal.SIGSTOP}); os.execv('/bin/true', ['true'])")
+                  f"os.kill({two.pid}, {signal.SIGSTOP}); os.execv('/bin/true', ['true'])")
         user = subprocess.Popen([sys.executable, "-c", script, *(one.path(name) for name in names)])
-        wait_until(lambda: b"(stopped)" in read(f"/proc/{two.process.pid}/status"), "the stop")
+        wait_until(lambda: b"(stopped)" in read(f"/proc/{two.pid}/status"), "the stop")
         time.sleep(1.5)
-        two.process.send_signal(signal.SIGCONT)
+        two.send_signal(signal.SIGCONT)
         self.assertEqual(user.wait(30), 0)
         self.umount_all()
 

@@ -219,11 +219,11 @@ class Manual(FencingTest):
         """No node took over what it had, so it goes on where it was."""
         one, two, three = self.mount_all()
         write(three.path("held"), b"x" * 4096)
-        os.kill(three.process.pid, signal.SIGSTOP)
+        os.kill(three.pid, signal.SIGSTOP)
         try:
             self.waits_for_operator(three, one, two)
         finally:
-            os.kill(three.process.pid, signal.SIGCONT)
+            os.kill(three.pid, signal.SIGCONT)
         self.assertEqual(read(one.path("held")), b"x" * 4096)
         self.goes_on(one, two, three)
         self.assertNotIn("recovered node", one.said() + two.said())
@@ -349,12 +349,12 @@ exit 1
     def mount_all(self):
         nodes = super().mount_all()
         for node in nodes:
-            write(os.path.join(self.folder, f"{node.name}.pid"), str(node.process.pid).encode())
+            write(os.path.join(self.folder, f"{node.name}.pid"), str(node.pid).encode())
         return nodes
 
     def test_turned_off(self):
         def stop(node):
-            os.kill(node.process.pid, signal.SIGSTOP)
+            os.kill(node.pid, signal.SIGSTOP)
 
         def recovered(one, two, three):
             self.wait_for_recovery(one, two)

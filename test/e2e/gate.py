@@ -299,12 +299,12 @@ class OnlyRead(GateTest):
             self.assertEqual(read(reader.path("read")), b"old" * 10000)
             with open(reader.path("unread"), "rb") as unread:
                 if stands_still:
-                    reader.process.send_signal(signal.SIGSTOP)
+                    reader.send_signal(signal.SIGSTOP)
                 node.start()
                 wait_until(node.ready, "a node comes", 60)
                 write(node.path("unread"), b"new" * 10000)
                 node.umount()
-                reader.process.send_signal(signal.SIGCONT)
+                reader.send_signal(signal.SIGCONT)
                 self.assertRaisesRegex(OSError, "Input/output error", unread.read)
             wait_until(lambda: f"node {node.name} has started to use the volume" in reader.said(), "the log says why")
             reader.umount()

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A mount that outlives its process: `corral upgrade`, and a crash with `-o oncrash=restart`."""
+"""A mount that outlives its process: `corral upgrade`, and a crash."""
 
 import contextlib
 import ctypes
@@ -137,7 +137,7 @@ class Upgrades(ClusterTest):
 
             self.assertEqual([node["incarnation"] for node in status(two.root)[1]["cluster"]["nodes"]],
                              [node["incarnation"] for node in nodes])
-            self.assertEqual(process_of(one.root), one.process.pid)
+            self.assertEqual(process_of(one.root), one.pid)
             self.assertIn(("upgraded", one.name), events_of(one))
             self.assertEqual(read(two.path("file"))[:3], b"mma")
             with open(three.path("file"), "r+b") as other:
@@ -171,7 +171,6 @@ class Upgrades(ClusterTest):
 
 
 class Crashes(ClusterTest):
-    options: Any = ("oncrash=restart",)
 
     def test_crash_keeps_mount_points_and_readers(self):
         one, two, _ = self.mount_all()
@@ -227,7 +226,7 @@ class UpgradeLimits(ClusterTest):
                 self.assertEqual(done.returncode, 8, program)
                 self.assertIn("not upgraded", done.stderr)
             self.assertIn("has given the mount back", done.stderr)
-            self.assertTrue(os.path.samefile(f"/proc/{one.process.pid}/exe", tool("mount.corral")))
+            self.assertTrue(os.path.samefile(f"/proc/{one.pid}/exe", tool("mount.corral")))
             upgrade(one.root)
         self.umount_all()
 
@@ -273,7 +272,6 @@ class UpgradeAlone(support.MountedTest):
 
 
 class CrashRules(ClusterTest):
-    options: Any = ("oncrash=restart",)
 
     def test_a_fault_is_reported_with_its_backtrace(self):
         one, _, _ = self.mount_all()
@@ -509,7 +507,6 @@ class CrashRules(ClusterTest):
         self.check_stays_lost(one, mapped)
 
     def test_lock_holders_are_killed(self):
-        self.options += ("lockholders=kill",)
         one, two, _ = self.mount_all()
         write(one.path("lock"), b"")
         holder, waiter = (User(self, node.path("lock")) for node in (one, two))
@@ -583,7 +580,7 @@ class CrashRules(ClusterTest):
 
 
 class WithServices(ServiceTest):
-    options: Any = ("services", "oncrash=restart")
+    options: Any = ("services",)
 
     def ticks(self, node):
         return self.service(node, "logs", "-n", "1000", "app").stdout.count("tick")

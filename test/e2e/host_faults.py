@@ -174,7 +174,7 @@ class Memory(cluster.ClusterTest):
             os.mkdir(node.path(directory))
             for number in range(files):
                 os.mknod(node.path(directory, str(number)))
-            pages = int(cluster.read(f"/proc/{node.process.pid}/statm").split()[1])
+            pages = int(cluster.read(f"/proc/{node.pid}/statm").split()[1])
             resident.append(pages * os.sysconf("SC_PAGE_SIZE"))
         growth = [(after - before) / files for before, after in zip(resident, resident[1:])]
         self.assertLess(statistics.median(growth), 250, growth)

@@ -355,7 +355,7 @@ class Locks(IncidentTest):
     def test_hung_node(self):
         write(self.two.path("file"), b"")
         write(self.three.path("file"), b"changed")
-        self.three.process.send_signal(signal.SIGSTOP)
+        self.three.send_signal(signal.SIGSTOP)
         try:
             reader = self.start("cat", self.two.path("file"), stdout=subprocess.DEVNULL)
             (wait,) = self.waits(1)
@@ -368,7 +368,7 @@ class Locks(IncidentTest):
                 self.assertLess(time.monotonic() - begun, 2)
             self.assertGreater(self.top("--sort", "wait")["processes"][0]["locks_percent"], 90)
         finally:
-            self.three.process.send_signal(signal.SIGCONT)
+            self.three.send_signal(signal.SIGCONT)
 
 
 class Alarms(IncidentTest):

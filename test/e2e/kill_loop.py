@@ -128,7 +128,8 @@ class KillLoop(cluster.ClusterTest):
 
     def new_node(self):
         number = len(self.nodes) + 1
-        return self.keep(cluster.Node(self.folder, number, self.url(f"node-{number}"), "port=7007",
+        # The subject is what users see that outlive a loss.
+        return self.keep(cluster.Node(self.folder, number, self.url(f"node-{number}"), "port=7007,lostwriters=keep,lockholders=wait",
                                       self.network.inside(number)))
 
     def say(self, text):
@@ -172,9 +173,10 @@ class KillLoop(cluster.ClusterTest):
     def fail_crash(self, number, seconds):
         """Unlike SIGKILL, these signals would dump core. The users share files meanwhile."""
         node = self.nodes[number]
-        node.process.send_signal(self.random.choice((signal.SIGABRT, signal.SIGSEGV)))
-        node.process.wait(LONGEST_CALL_SECONDS)
-        cluster.assert_logged(f"mount.corral[{node.process.pid}]: the mount process has died of signal", node)
+        crashed = node.pid
+        os.kill(crashed, self.random.choice((signal.SIGABRT, signal.SIGSEGV)))
+        wait_until(lambda: not os.path.exists(f"/proc/{crashed}"), "the exit", LONGEST_CALL_SECONDS)
+        cluster.assert_logged(f"mount.corral[{crashed}]: the mount process has died of signal", node)
         self.fail_kill(number, seconds)
 
     def start_node(self, node):
@@ -191,10 +193,10 @@ class KillLoop(cluster.ClusterTest):
             time.sleep(0.05)
 
     def fail_stop(self, number, seconds):
-        process = self.nodes[number].process
-        os.kill(process.pid, signal.SIGSTOP)
+        process = self.nodes[number].pid
+        os.kill(process, signal.SIGSTOP)
         time.sleep(seconds)
-        os.kill(process.pid, signal.SIGCONT)
+        os.kill(process, signal.SIGCONT)
 
     def fail_network(self, number, seconds):
         wire = ("ip", "-n", self.network.names[number], "link", "set", "eth0")

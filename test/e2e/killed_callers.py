@@ -94,11 +94,11 @@ def is_open_for_writing(path):
 
 @contextlib.contextmanager
 def stopped(node):
-    node.process.send_signal(signal.SIGSTOP)
+    node.send_signal(signal.SIGSTOP)
     try:
         yield
     finally:
-        node.process.send_signal(signal.SIGCONT)
+        node.send_signal(signal.SIGCONT)
 
 
 class Calls(unittest.TestCase):

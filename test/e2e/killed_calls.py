@@ -103,7 +103,7 @@ class WithTheGuard(KilledTest):
             run("mount", "-t", "fusectl", "none", "/sys/fs/fuse/connections")
             self.addCleanup(run, "umount", "/sys/fs/fuse/connections")
         # A child process closes the test's files, so none may be started while their write-back waits.
-        self.device, self.guard = os.stat(one.root).st_dev, guard_of(one.process.pid)
+        self.device, self.guard = os.stat(one.root).st_dev, guard_of(one.pid)
         return one, two
 
     def kill_with_guard(self, node):
@@ -138,7 +138,7 @@ class WithTheGuard(KilledTest):
             writing = in_background(os.pwrite, file, page, 0)
             wait_until(lambda: sleepers_in(os.getpid(), PWRITE64), "the write waits for its source")
             truncating = in_background(os.truncate, two.path("file"), 4096)
-            wait_until(lambda: sleepers_in(one.process.pid, UTIMENSAT), "the barrier waits for the inode lock")
+            wait_until(lambda: sleepers_in(one.pid, UTIMENSAT), "the barrier waits for the inode lock")
             self.kill_with_guard(one)
             self.assert_aborted(in_background(os.statvfs, one.root))
             self.assertIsNone(one.process.poll(), "the barrier has not waited")
@@ -161,7 +161,7 @@ class WithTheGuard(KilledTest):
         mapping[0] = 2
         # A fault in this thread would keep Python's global lock.
         reading = in_background(os.write, self.sink(), other_mapping)
-        wait_until(lambda: requests(one, "WRITE") > before and is_notification_blocked(one.process.pid),
+        wait_until(lambda: requests(one, "WRITE") > before and is_notification_blocked(one.pid),
                    "the eviction waits for its WRITE")
         self.kill_with_guard(one)
         self.assert_aborted(in_background(os.statvfs, one.root))
@@ -181,20 +181,20 @@ class WithTheGuard(KilledTest):
     def test_an_unmount_does_not_keep_the_connection(self):
         """A container gets SIGKILL when SIGTERM takes too long. Here umount(2) waits for a reply to DESTROY."""
         one, two = self.mount_all()
-        two.process.send_signal(signal.SIGSTOP)
+        two.send_signal(signal.SIGSTOP)
         try:
             one.process.terminate()
-            wait_until(lambda: sleepers_in(one.process.pid, UMOUNT2) and not os.path.ismount(one.root),
+            wait_until(lambda: sleepers_in(one.pid, UMOUNT2) and not os.path.ismount(one.root),
                        "the unmount waits for the other node")
             self.kill_with_guard(one)
             self.assertEqual(one.process.wait(SECONDS), -signal.SIGKILL)
         finally:
-            two.process.send_signal(signal.SIGCONT)
+            two.send_signal(signal.SIGCONT)
         self.umount_all()
 
 
 class Supervised(KilledTest):
-    options = ("oncrash=restart", "onloss=wait")
+    options = ("onloss=wait",)
 
     def test_a_guest_survives_a_second_crash_during_the_barrier_of_a_rejoin(self):
         if support.kernel_version() < (6, 16):

@@ -4,6 +4,7 @@
 import contextlib
 import ctypes
 import errno
+import fcntl
 import json
 import mmap
 import os
@@ -14,7 +15,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, BinaryIO
 
 import support
 from cluster import RECOVERY_SECONDS, LunTest, Node, read, status, write
@@ -80,7 +81,7 @@ class LossTest(LunTest):
 
     def start(self, *options: str) -> tuple[Node, Node]:
         self.other = self.new_node()
-        self.options = ("commit=600", *(["oncrash=restart"] if self.crashes else []), *options)
+        self.options = ("commit=600", *options)
         self.victim = self.new_node()
         for node in self.nodes:
             node.start()
@@ -105,6 +106,14 @@ class LossTest(LunTest):
         self.files.enter_context(process)
         assert process.stdout and process.stdout.readline()
         return process
+
+    def delay_rejoin(self) -> BinaryIO:
+        """Until the file is closed. This process has started the mount, so it is not killed for its lock."""
+        write(self.victim.path("lock"), b"", sync=True)
+        file = open(self.victim.path("lock"), "rb")
+        self.files.callback(error_of, file.close)
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return file
 
     @contextlib.contextmanager
     def rejoining(self) -> Iterator[None]:
@@ -204,7 +213,7 @@ class Fence(LossTest):
     def test_an_identity_is_never_reused(self):
         victim, other = self.start()
         os.rename(directory_with_room(victim), victim.path("d"))
-        holder = self.application("file = open('lock', 'w'); fcntl.flock(file, fcntl.LOCK_EX)")
+        holder = self.delay_rejoin()
         fsync_error(victim.root)
         write(victim.path("d/file"), b"mine")
         os.mkdir(victim.path("d/directory"))
@@ -215,7 +224,7 @@ class Fence(LossTest):
             self.strike(self.crashes)
             write(other.path("d/secret"), b"secret")
             os.mkdir(other.path("d/private"))
-            holder.kill()
+            error_of(holder.close)
         for _ in range(2):
             self.assertIn(error_of(os.pread, held[0], 9, 0), (errno.EIO, errno.ESTALE))
             self.assertIn(error_of(lambda: os.mkdir("x", dir_fd=held[1])), (errno.EIO, errno.ESTALE))
@@ -229,7 +238,7 @@ class Fence(LossTest):
         self.finish()
 
     def test_the_holder_of_a_read_lock_is_killed(self):
-        victim, _ = self.start("lockholders=kill", "onloss=wait")
+        victim, _ = self.start("onloss=wait")
         write(victim.path("lock"), b"", sync=True)
         holder = self.application("file = open('lock'); fcntl.lockf(file, fcntl.LOCK_SH)")
         headless = self.application("file = open('lock'); fcntl.lockf(file, fcntl.LOCK_SH); print(flush=True)\n"
@@ -291,14 +300,15 @@ class Fence(LossTest):
         self.finish()
 
     def test_writers_of_lost_changes_are_killed(self):
-        victim, _ = self.start("lostwriters=kill")
+        victim, _ = self.start()
         write(victim.path("mapped"), OLD, sync=True)
         mapper = self.application("pages = mmap.mmap(os.open('mapped', os.O_RDWR), 0); pages[0] = 1")
         careful = self.application("file = open('safe', 'wb', 0); file.write(b'x'); os.fsync(file); file.close()")
         writer = self.application("open('file', 'w').write('x')")
         server = self.application("if os.fork() == 0: os.mkdir('by-a-worker'); os._exit(0)\nos.wait()")
         direct = "os.write(os.open('direct', os.O_CREAT | os.O_WRONLY | os.O_DIRECT), mmap.mmap(-1, 4096))"
-        parent = self.application(f'subprocess.check_call([sys.executable, "-c", "{IMPORTS}; {direct}"])')
+        parent = self.application(
+            f'subprocess.check_call([sys.executable, "-c", "{IMPORTS}; {direct}"], start_new_session=True)')
         reader = self.application("open('file').read()")
         self.lose()
         self.assertEqual([process.poll() for process in (careful, parent, reader)], [None] * 3)
@@ -307,7 +317,7 @@ class Fence(LossTest):
 
     def test_idle_writers_are_killed(self):
         """A database that has synced everything would keep running on its dead descriptors."""
-        victim, _ = self.start("lostwriters=kill")
+        victim, _ = self.start()
         for name in ("table", "log", "index", "only-read"):
             write(victim.path(name), OLD)
         run("sync", victim.root)
@@ -370,10 +380,8 @@ class Crash(Fence):
 
     def test_a_reader_gets_its_error_after_two_crashes_in_a_row(self):
         victim, _ = self.start()
-        for name in ("log", "lock"):
-            write(victim.path(name), OLD, sync=True)
-        # The lock delays the rejoin.
-        holder = self.application("file = open('lock'); fcntl.flock(file, fcntl.LOCK_EX)")
+        write(victim.path("log"), OLD, sync=True)
+        holder = self.delay_rejoin()
         reader = self.open(victim.path("log"))
         overwrite(victim.path("log"), NEW)
         with self.rejoining():
@@ -381,7 +389,7 @@ class Crash(Fence):
                 said = run(tool("corral"), "status", "--local", victim.root, check=False).stdout
                 os.kill(int(re.findall(r"Mount process: +([1-9]\d*)", said)[0]), signal.SIGKILL)
                 wait_until(lambda: victim.said().count("or exited: ") >= crashes, "the successor waits", 60)
-            holder.kill()
+            error_of(holder.close)
         self.assertEqual(error_of(os.pread, reader, 1, 0), errno.EIO)
         self.finish()
 
@@ -445,7 +453,7 @@ print(later(lambda: os.stat('file').st_size), flush=True)""")
         self.finish()
 
     def test_a_mount_outlives_the_writer_that_started_it(self):
-        self.start("lostwriters=kill")
+        self.start()
         bystander = os.path.join(self.files.enter_context(tempfile.TemporaryDirectory()), "corral-restart")
         os.symlink("/bin/cat", bystander)
         script = self.application(f"subprocess.Popen([{bystander!r}]); os.mkdir('lost')")

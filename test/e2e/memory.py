@@ -65,7 +65,7 @@ class Memory(unittest.TestCase):
             self.skipTest("there is no CAP_IPC_LOCK")
 
     def test_locked_after_upgrade_and_crash(self):
-        self.start(",oncrash=restart,services")
+        self.start(",services")
         self.need_lock()
         run(tool("corral"), "service", "add", "idle", "--command", "exec sleep 600")
         first = self.server()
@@ -168,7 +168,7 @@ class Memory(unittest.TestCase):
 
     def test_shared_tables_have_no_holes(self):
         """Under strict overcommit, a store to a hole can raise SIGBUS."""
-        self.start(",oncrash=restart")
+        self.start()
         directory = f"/proc/{self.server()}/fd"
         tables = {os.readlink(entry.path): entry.stat() for entry in os.scandir(directory)
                   if re.match("/memfd:corral-(ledger|losses|requests|crash)", os.readlink(entry.path))}

@@ -78,12 +78,12 @@ class Story:
         self.assertIn("not a Corral mount", corral("node", "leave", three.root, check=False).stderr)
         # A mount whose process stands still is not waited for without end. The other node would wake it: it stands too.
         for node in (one, two):
-            os.kill(node.process.pid, signal.SIGSTOP)
+            os.kill(node.pid, signal.SIGSTOP)
         try:
             done = corral("node", "leave", "--timeout", "1", two.root, check=False)
         finally:
             for node in (one, two):
-                os.kill(node.process.pid, signal.SIGCONT)
+                os.kill(node.pid, signal.SIGCONT)
         self.assertEqual(done.returncode, 5)
         self.assertIn("still unmounting", done.stderr)
         two.process.wait(timeout=60)
@@ -264,10 +264,10 @@ class Waits(cluster.ClusterTest):
         corral("config", "set", self.loops[NODES], "failure-timeout", "10s")
         one, two, _ = self.mount_all()
         write(two.path("file"), b"")
-        two.process.send_signal(signal.SIGSTOP)
+        two.send_signal(signal.SIGSTOP)
         reader = self.start("cat", one.path("file"))
         said = self.shown(one, "(cat)")
-        two.process.send_signal(signal.SIGCONT)
+        two.send_signal(signal.SIGCONT)
         self.assertRegex(said, r"for inode \d+: (blocked by node node-2|node node-\d masters the lock)")
         reader.wait(timeout=30)
         self.umount_all()

@@ -157,7 +157,7 @@ class Trim(OperatorTest):
             self.assertIn(command.returncode, (0, 8), said)
         # One that is interrupted leaves a mount that goes on. It waits for the resource groups of a paused node.
         corral("trim", three.root)
-        three.process.send_signal(signal.SIGSTOP)
+        three.send_signal(signal.SIGSTOP)
         try:
             command = subprocess.Popen([tool("corral"), "trim", two.root], stdout=subprocess.DEVNULL,
                                        stderr=subprocess.DEVNULL)
@@ -165,7 +165,7 @@ class Trim(OperatorTest):
             command.send_signal(signal.SIGINT)
             self.assertNotEqual(command.wait(timeout=60), 0)
         finally:
-            three.process.send_signal(signal.SIGCONT)
+            three.send_signal(signal.SIGCONT)
         corral("trim", three.root)
         self.assertEqual(read(two.path("file-1")), b"x" * 20_000)
         self.umount_all()

@@ -106,7 +106,6 @@ class Crashes(TwoNodes):
             self.assertFalse(thread.is_alive())
 
     def test_a_supervised_process_restarts_after_any_fatal_signal(self):
-        self.options = ("oncrash=restart",)
         one, two = self.mount_all()
         for fatal in (signal.SIGABRT, signal.SIGSEGV, signal.SIGXCPU):
             with self.sharing(one, two):
@@ -115,9 +114,10 @@ class Crashes(TwoNodes):
         self.umount_all()
 
     def test_a_fault_in_a_helper_thread_ends_the_mount_and_is_logged(self):
+        self.options = ("oncrash=abort",)
         one, two = self.mount_all()
         with self.sharing(one, two):
-            server = one.process.pid
+            server = one.pid
             helper = next(thread for thread in threads_of(server)[::-1]
                           if not read(f"/proc/{server}/task/{thread}/comm").startswith(b"iou-"))
             self.assertNotEqual(helper, server)
@@ -248,7 +248,7 @@ class Signals(TwoNodes):
     def test_sigterm_unmounts_without_a_free_descriptor(self):
         one, two = self.mount_all()
         write(one.path("file"), b"kept")
-        resource.prlimit(one.process.pid, resource.RLIMIT_NOFILE, (0, 0))
+        resource.prlimit(one.pid, resource.RLIMIT_NOFILE, (0, 0))
         one.process.terminate()
         self.assertEqual(one.process.wait(60), 0)
         self.assertNotIn(one.root.encode(), read("/proc/self/mountinfo"))
@@ -300,16 +300,16 @@ class Limits(TwoNodes):
 
     def test_a_shared_file_waits_for_descriptors_and_the_log_says_why(self):
         one, two = self.mount_all()
-        limits = resource.prlimit(one.process.pid, resource.RLIMIT_NOFILE)
+        limits = resource.prlimit(one.pid, resource.RLIMIT_NOFILE)
 
         def restore_limit():
             try:
                 wait_until(lambda: "the system refuses descriptors" in one.said(), "the refusal is logged", 60)
             finally:
-                resource.prlimit(one.process.pid, resource.RLIMIT_NOFILE, limits)
+                resource.prlimit(one.pid, resource.RLIMIT_NOFILE, limits)
 
         def withhold_descriptors():
-            resource.prlimit(one.process.pid, resource.RLIMIT_NOFILE, (0, limits[1]))
+            resource.prlimit(one.pid, resource.RLIMIT_NOFILE, (0, limits[1]))
 
         together(lambda step: step(),
                  [restore_limit, lambda: self.follow_changes("file", one, two, withhold_descriptors)])
@@ -349,7 +349,7 @@ class Limits(TwoNodes):
         wait_until(lambda: len(read(refusal)) > 3, "the fork is repeated")
         os.unlink(refusal)
         self.follow_changes("file", one, two)
-        wait_until(lambda: run("pgrep", "-x", "-P", str(one.process.pid), "corral-probe", check=False).stdout,
+        wait_until(lambda: run("pgrep", "-x", "-P", str(one.pid), "corral-probe", check=False).stdout,
                    "the probe runs")
         self.assertNotIn("own mount", one.said())
         self.umount_all()
@@ -374,12 +374,12 @@ class Limits(TwoNodes):
             for contents in (b"again", b"later"):
                 os.pwrite(writer.fileno(), contents, 0)
                 self.assertEqual({os.pread(reader, 5, 0) for _ in range(4100)}, {contents})
-                one.process.send_signal(signal.SIGSTOP)
-                wait_until(lambda: b") T " in read(f"/proc/{one.process.pid}/stat"), "the writer's node stops")
+                one.send_signal(signal.SIGSTOP)
+                wait_until(lambda: b") T " in read(f"/proc/{one.pid}/stat"), "the writer's node stops")
                 # A read that asked would return only after a fence.
                 self.assertEqual(os.pread(reader, 5, 0), contents)
                 self.assertNotIn(("node-lost", one.name), events_of(two))
-                one.process.send_signal(signal.SIGCONT)
+                one.send_signal(signal.SIGCONT)
             os.close(reader)
         self.umount_all()
 

@@ -48,7 +48,7 @@ class OnFile(ClusterTest):
 
     def check_program(self, node: Node, program: str) -> None:
         assert node.process is not None
-        self.assertTrue(os.path.samefile(f"/proc/{node.process.pid}/exe", program), f"{node.name} runs {program}")
+        self.assertTrue(os.path.samefile(f"/proc/{node.pid}/exe", program), f"{node.name} runs {program}")
 
     def lock_user(self, node: Node) -> User:
         user = User(self, node.path("lock"))

@@ -116,8 +116,8 @@ class Rescue(unittest.TestCase):
         keys = set(table.keys.values())
         self.fsck("-y", 8)
         self.assertEqual(set(table.keys.values()), keys)
-        self.node.process.send_signal(signal.SIGSTOP)
-        os.waitpid(self.node.process.pid, os.WUNTRACED)
+        self.node.send_signal(signal.SIGSTOP)
+        self.node.wait_until_stopped()
         for code in (1, 0):
             self.fsck("-y", code)
             self.assertIsNotNone(table.holder)

@@ -256,7 +256,7 @@ class Truth(ServiceTest):
         self.assertEqual(self.starts(), [one, one])
         self.refused("exited with status 7", two, "move", "app", three.name)
         self.wait_for(three, standby=[two.name])
-        guard = int(run("pgrep", "-P", str(one.process.pid), "-x", "corral-service").stdout)
+        guard = int(run("pgrep", "-P", str(one.pid), "-x", "corral-service").stdout)
         os.kill(guard, signal.SIGSTOP)
         try:
             self.status_says("does not respond", two.root)
@@ -275,7 +275,7 @@ class Truth(ServiceTest):
         """Nothing starts, nothing claims to run, and an unmount does not wait, while the holder cannot be fenced."""
         one, two, _ = self.mount_all()
         self.service(one, "add", "app", "-c", self.command(), "--prefer", f"{one.name},{two.name}")
-        freezer = freeze_process(self, one.process.pid)
+        freezer = freeze_process(self, one.pid)
         self.wait_for(two, state="unknown", node=one.name)
         wait_until(lambda: cluster.status(two.root)[1]["stalls"], "status shows the stall")
         self.status_says("is unreachable", two.root, exit_status=7)

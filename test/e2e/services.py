@@ -116,7 +116,7 @@ class Services(cluster.OnLun):
         os.kill(int(self.lives()[-1][3]), signal.SIGKILL)
 
     def guard_of(self, node):
-        return int(run("pgrep", "-P", str(node.process.pid), "-x", "corral-service").stdout)
+        return int(run("pgrep", "-P", str(node.pid), "-x", "corral-service").stdout)
 
     def kill_while_guard_is_slow(self, node):
         """No other node may take the service over before the guard has stopped it."""
@@ -185,9 +185,9 @@ class Services(cluster.OnLun):
         # Only the guard is left to stop the server.
         self.mount_again(self.strike(lambda node: node.process.kill(), GAP_AFTER_END))
         self.mount_again(self.strike(self.kill_while_guard_is_slow, GAP_AFTER_END))
-        paused = self.strike(lambda node: os.kill(node.process.pid, signal.SIGSTOP), GAP_AFTER_SILENCE)
+        paused = self.strike(lambda node: os.kill(node.pid, signal.SIGSTOP), GAP_AFTER_SILENCE)
         before = len(paused.said())
-        os.kill(paused.process.pid, signal.SIGCONT)
+        os.kill(paused.pid, signal.SIGCONT)
         wait_until(lambda: "rejoined the cluster" in paused.said()[before:], f"{paused.name} comes back", 60)
         cut_off = self.strike(lambda node: self.wire(node, "down"), GAP_AFTER_SILENCE)
         before = len(cut_off.said())

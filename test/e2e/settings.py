@@ -57,21 +57,19 @@ class VolumeOptions(ClusterTest):
         self.assertEqual(holder.ask("flock exclusive"), "ok")
         return holder
 
-    def test_mkfs_and_doctor_recommend_a_profile(self):
+    def test_mkfs_and_doctor_ask_for_no_profile(self):
         mkfs = (tool("mkfs.corral"), "-O", "-t", "test:cluster", "-j", "2", "-J", "8", self.image)
-        self.assertIn("mount-options database", run(*mkfs).stdout)
-        self.assertIn("mount-options database", corral("doctor", self.image, check=False).stdout)
+        self.assertNotIn("mount-options", run(*mkfs).stdout + corral("doctor", self.image, check=False).stdout)
         self.assertIn("database, vm or files", run(*mkfs, "--for", "web", check=False).stderr)
-        self.assertNotIn("choose a profile", run(*mkfs, "--for", "database").stdout)
+        self.assertIn(DATABASE, run(*mkfs, "--for", "database").stdout)
         self.assertEqual(corral("config", "get", self.image, "mount-options").stdout, DATABASE + "\n")
-        self.assertNotIn("mount-options database", corral("doctor", self.image, check=False).stdout)
 
     def test_every_node_gets_them_and_the_command_line_wins(self):
         self.store("database,nosuid")
         one, two = self.mount(), self.mount("lostwriters=keep,suid")
         self.assertEqual({name: slot["mount_options"] for name, slot in slots(self.image).items()},
-                         {one.name: DATABASE + ",nosuid", two.name: "oncrash=restart,lockholders=kill"})
-        self.assertIn(f"options {DATABASE},nosuid", corral("status", two.root).stdout)
+                         {one.name: "nosuid", two.name: "lostwriters=keep"})
+        self.assertIn("options nosuid", corral("status", two.root).stdout)
         run(tool("mount.corral"), "-o", "remount,nodev", self.image, one.root)
         self.assertEqual([bool(os.statvfs(node.root).f_flag & os.ST_NOSUID) for node in self.nodes], [True, False])
         holder = self.lock(one)
@@ -88,7 +86,8 @@ class VolumeOptions(ClusterTest):
         self.assertEqual(corral("config", "get", self.image, "mount-options").stdout, "\n")
 
     def test_online_change(self):
-        one, two = self.mount("oncrash=restart"), self.mount("lockholders=wait")
+        self.store("lockholders=wait")
+        one, two = self.mount(), self.mount("lockholders=wait")
         said = self.store("lockholders=kill", two.root)
         self.assertIn(f"in effect on {one.name}\n", said)
         self.assertIn(f"node {two.name} overrides", said)
@@ -156,7 +155,7 @@ class MountedVolume(ClusterTest):
         self.device = run("losetup", "--find", "--show", self.image).stdout.strip()
         self.addCleanup(run, "losetup", "--detach", self.device, check=False)
         corral("config", "set", self.device, "fence", "manual")
-        self.given = f"addr=127.0.0.1,port={free_port()},noatime,lockholders=kill"
+        self.given = f"addr=127.0.0.1,port={free_port()},noatime"
 
     def mount_first(self, device):
         node = self.keep(Node(self.folder, 1, device, self.given))
@@ -165,7 +164,7 @@ class MountedVolume(ClusterTest):
         return node
 
     def check_refusals(self, device, directory, *more):
-        for option in ("lockholders=wait", "lostwriters=kill", "quota=on", "dirsync", *more):
+        for option in ("lockholders=wait", "lostwriters=keep", "quota=on", "dirsync", *more):
             done = run(tool("mount.corral"), "-o", f"{self.given},{option}", device, directory, check=False)
             self.assertEqual(done.returncode, 32, option)
             self.assertIn(f"option {option}: this cannot change", done.stderr)
@@ -193,7 +192,6 @@ class MountedVolume(ClusterTest):
         node.umount()
 
     def test_remount(self):
-        self.given += ",oncrash=restart"
         node = self.mount_first(self.image)
 
         def read_sets_atime():
@@ -217,7 +215,7 @@ class MountedVolume(ClusterTest):
     def test_a_remount_that_bypasses_the_helper(self):
         node = self.mount_first(self.device)
         run("mount", "-i", "-o", "remount,sync,noexec,relatime", self.device, node.root)
-        wait_until(lambda: status(node.root)[1]["mount"]["options"] == "lockholders=kill,sync,noexec", "status follows")
+        wait_until(lambda: status(node.root)[1]["mount"]["options"] == "sync,noexec", "status follows")
         os.mkdir(node.path("directory"))
         node.kill()
         node.start()
@@ -259,9 +257,9 @@ class OnLun(LunTest):
     def test_failure_timeout(self):
         one, two = self.mount_all()
         self.assertIn("in effect on node-1, node-2\n", self.set_timeout(one.root, 4 * FAILURE_TIMEOUT_SECONDS))
-        two.process.send_signal(signal.SIGSTOP)
+        two.send_signal(signal.SIGSTOP)
         time.sleep(2 * FAILURE_TIMEOUT_SECONDS)
-        two.process.send_signal(signal.SIGCONT)
+        two.send_signal(signal.SIGCONT)
         write(two.path("file"), b"not fenced")
         self.assertIn("in effect on node-1, node-2\n", self.set_timeout(self.bystander(), FAILURE_TIMEOUT_SECONDS))
         self.assertEqual({slot["failure_timeout_ms"] for slot in slots(one.root).values()},
@@ -322,6 +320,7 @@ class OnLun(LunTest):
         self.umount_all()
 
     def test_a_fenced_node_takes_a_profile_while_it_waits(self):
+        corral("config", "set", self.image, "mount-options", "lockholders=wait,lostwriters=keep")
         one, two = self.mount_all()
         holder = self.work_under_lock(two)
         wait_until(lambda: os.path.exists(one.path("work")), "work under a lock")
@@ -346,12 +345,12 @@ class OnLun(LunTest):
             self.assertEqual((readers["changed"].read(), os.listdir(directory)), (b"before", []))
 
             def change_meanwhile():
-                two.process.send_signal(signal.SIGSTOP)
+                two.send_signal(signal.SIGSTOP)
                 self.wait_for_recovery(one)
                 write(one.path("changed"), b"changed and longer")
                 write(one.path("directory", "new"), b"")
                 os.unlink(one.path("removed"))
-                two.process.send_signal(signal.SIGCONT)
+                two.send_signal(signal.SIGCONT)
 
             after_rejoin(two, change_meanwhile)
             self.assertEqual(os.pread(readers["changed"].fileno(), 100, 0), b"changed and longer")

@@ -200,9 +200,9 @@ class Sharing(cluster.ClusterTest):
             self.assertEqual(read(f"{two}-{number}"), RECORD)
 
     def kill_before_the_write_is_read(self, node, descriptor):
-        node.process.send_signal(signal.SIGSTOP)
+        node.send_signal(signal.SIGSTOP)
         try:
-            os.waitid(os.P_PID, node.process.pid, os.WSTOPPED)
+            node.wait_until_stopped()
             if (writer := os.fork()) == 0:
                 try:
                     os.pwrite(descriptor, b"k" * 4096, 4096)
@@ -212,7 +212,7 @@ class Sharing(cluster.ClusterTest):
             os.kill(writer, signal.SIGKILL)
             wait_until(lambda: int(stat_fields(writer)[6]) & PF_EXITING, "the writer exits")
         finally:
-            node.process.send_signal(signal.SIGCONT)
+            node.send_signal(signal.SIGCONT)
         os.waitpid(writer, 0)
 
     def test_a_killed_writer_leaves_no_page(self):
@@ -358,7 +358,7 @@ class Endings(cluster.ClusterTest):
         for _ in range(8):
             self.start(POLLER.replace("1 << 20, 0", "1, 1 << 20"), one.path("log")).stdout.readline()
         with subprocess.Popen(["strace", "-o", os.devnull, "-e", "trace=writev", "-e", "inject=writev:delay_enter=3000",
-                               "-p", str(one.process.pid)], stderr=subprocess.PIPE) as brake:
+                               "-p", str(one.pid)], stderr=subprocess.PIPE) as brake:
             try:
                 assert brake.stderr and b"attached" in brake.stderr.readline()
                 for size in range(90, 0, -10):

@@ -12,6 +12,7 @@ import json
 import lzma
 import os
 import re
+import select
 import shutil
 import signal
 import socket
@@ -96,6 +97,39 @@ def wait_until(condition, what, seconds=30):
         if time.monotonic() > end:
             raise AssertionError(f"waited {seconds} s in vain: {what}")
         time.sleep(0.02)
+
+
+def children_of(process: int) -> dict[int, str]:
+    """The names of the main thread's children, oldest first."""
+    names = {}
+    with contextlib.suppress(OSError), open(f"/proc/{process}/task/{process}/children") as children:
+        for child in children.read().split():
+            with contextlib.suppress(OSError), open(f"/proc/{child}/comm") as name:
+                names[int(child)] = name.read().strip()
+    return names
+
+
+def mount_process_of(started: int) -> int:
+    """The mount process of `mount.corral -f`: the supervisor's latest child, or without a supervisor that process."""
+    with contextlib.suppress(OSError), open(f"/proc/{started}/comm") as name:
+        if name.read() == "corral-restart\n":
+            return ([started] + [child for child, name in children_of(started).items() if name == "mount.corral"])[-1]
+    return started
+
+
+def kill_mount(started: subprocess.Popen) -> None:
+    """Ends a `mount.corral -f` for good. The mount process dies with its supervisor, and this waits for both."""
+    if started.poll() is not None:
+        return
+    with contextlib.ExitStack() as stack:
+        handles = []
+        with contextlib.suppress(ProcessLookupError):
+            handles.append(os.pidfd_open(mount_process_of(started.pid)))
+            stack.callback(os.close, handles[0])
+        started.kill()
+        started.wait()
+        if handles and not select.select(handles, [], [], 120)[0]:
+            raise AssertionError("the killed mount process does not exit")
 
 
 def fuse_mounts():

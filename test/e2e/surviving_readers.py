@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Files that stay open through a crash (`-o oncrash=restart`), and that another node resizes before the rejoin."""
+"""Files that stay open through a crash, and that another node resizes before the rejoin."""
 
 import contextlib
 import fcntl
@@ -27,7 +27,6 @@ def sent(file):
 
 
 class Resized(ClusterTest):
-    options = ("oncrash=restart",)
 
     def reads(self, file, content):
         self.assertEqual(os.pread(file, ALL, 0), content)
@@ -124,7 +123,7 @@ class Resized(ClusterTest):
 
 
 class ResizedWithDirectHandles(Resized):
-    options = ("oncrash=restart,coherence=strict",)
+    options = ("coherence=strict",)
 
 
 if __name__ == "__main__":

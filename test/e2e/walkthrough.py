@@ -227,8 +227,8 @@ class Walkthrough(cluster.ClusterTest):
         self.assertEqual(self.disk.type(), WRITE_EXCLUSIVE_REGISTRANTS_ONLY)
         five, three = self.nodes[4], self.nodes[2]
 
-        self.lose(five, lambda: os.kill(five.process.pid, signal.SIGSTOP),
-                  lambda: os.kill(five.process.pid, signal.SIGCONT))
+        self.lose(five, lambda: os.kill(five.pid, signal.SIGSTOP),
+                  lambda: os.kill(five.pid, signal.SIGCONT))
 
         wire = ("ip", "-n", self.network.names[2], "link", "set", "eth0")
         self.lose(three, lambda: self.outside(*wire, "down"), lambda: self.outside(*wire, "up"))

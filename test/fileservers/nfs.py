@@ -35,7 +35,7 @@ class Nfs(lab.Lab):
         cls.make_volume("myimage")
         for node in cls.nodes:
             for device, directory in (("/dev/mapper/myblock", "/myblock"), ("/lab/myimage.img", "/myimage")):
-                node.shell(f"mkdir {directory}; mount.corral -o dirsync,lockholders=kill {device} {directory}")
+                node.shell(f"mkdir {directory}; mount.corral -o dirsync {device} {directory}")
         cls.nodes[0].run("install", "-d", "-m", "1777", *(f"{export}/nfs" for export in EXPORTS[1:]))
         cls.follow("nfs.md", cls.adapt)
         shutil.copy(os.path.join(lab.HERE, "libnfs_client.py"), cls.folder)

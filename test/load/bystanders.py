@@ -33,7 +33,7 @@ def counters(node):
 
 
 def cpu_seconds(node):
-    with open(f"/proc/{node.process.pid}/stat") as stat:
+    with open(f"/proc/{node.pid}/stat") as stat:
         fields = stat.read().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
@@ -151,7 +151,7 @@ class Bystanders(cluster.LunTest):
         return any(f"recovered node {node.name} " in other.said() for other in self.nodes)
 
     def hang(self, node):
-        node.process.send_signal(signal.SIGSTOP)
+        node.send_signal(signal.SIGSTOP)
         self.wait_until_recovered(node)
         node.kill()
 

@@ -2,7 +2,7 @@
 """PostgreSQL, MariaDB and SQLite commit on a node that is fenced and crashes in turn. No commit may be missing.
 
   CORRAL_LOSSES          the number of fences, and of crashes (100)
-  CORRAL_LOSS_OPTIONS    the mount options (lockholders=kill,lostwriters=kill)
+  CORRAL_LOSS_OPTIONS    the mount options (none)
 
 The databases are no Corral services. A server that exits is started again, as systemd would do."""
 
@@ -23,7 +23,7 @@ from lost_changes import LossTest  # noqa: E402
 from support import run, wait_until  # noqa: E402
 
 LOSSES = int(os.environ.get("CORRAL_LOSSES", "100"))
-OPTIONS = os.environ.get("CORRAL_LOSS_OPTIONS", "lockholders=kill,lostwriters=kill")
+OPTIONS = os.environ.get("CORRAL_LOSS_OPTIONS", "")
 AS_NOBODY = ["setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups"]
 ROWS = 5000  # of 1.5 KB, which is more than the buffers hold
 

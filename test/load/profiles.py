@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Each profile keeps its application safe and running through fences and crashes, with no operator.
+"""Applications stay safe and running through fences and crashes, with no operator.
 
-A volume is made with `mkfs.corral --for PROFILE`, and two hosts mount it without options. Nothing else is configured.
+Two hosts mount a volume without options. Only the guest's volume has a profile, because the guest must not be killed.
 
   CORRAL_LOSSES   the number of fences, and of crashes, for each application (20)"""
 
@@ -13,12 +13,13 @@ import re
 import shutil
 import signal
 import socket
+import sqlite3
 import subprocess
 import sys
 import tempfile
 import time
 import unittest
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path[1:1] = [os.path.join(HERE, "..", directory) for directory in ("e2e", "kernel", "systemd")]
@@ -50,6 +51,45 @@ BROKER_SETTINGS = """<beans xmlns="http://www.springframework.org/schema/beans"
     <transportConnectors><transportConnector uri="stomp://127.0.0.1:{port}"/></transportConnectors>
   </broker>
 </beans>
+"""
+ORDERS = """import sqlite3, sys, time
+database = sqlite3.connect(sys.argv[1] + "/db", timeout=60, isolation_level=None)
+database.execute("PRAGMA synchronous=EXTRA")
+for _ in range(100):
+    number = database.execute("INSERT INTO orders DEFAULT VALUES").lastrowid
+    with open(sys.argv[2], "a") as results:
+        print(number, file=results)
+    time.sleep(0.02)
+"""
+LOGGER = "for line in $(seq 40); do echo $$-$line >> $0/log || exit; sleep 0.05; done; sync $0/log"
+# It keeps its offset for as long as its descriptor works, and starts over after an error.
+SHIPPER = """import sys, time
+with open(sys.argv[2]) as results:
+    shipped = set(results.read().split())
+with open(sys.argv[1] + "/log") as log, open(sys.argv[2], "a", buffering=1) as results:
+    for _ in range(300):
+        for line in set(log.read().replace("\\0", " ").split()) - shipped:
+            print(line, file=results)
+        time.sleep(0.05)
+"""
+# A lock is broken only if no script runs that has made it: the local flock shows that. A script whose lock or copy was
+# rolled back finds out too late, unless it is killed.
+LOCKED_SCRIPT = """set -e
+exec 9> $1.owners
+flock -s 9
+if ! mkdir $0/lock; then
+  flock -u 9
+  if flock -n 9; then rm -r $0/lock; fi
+  sleep 0.1; exit
+fi
+echo $$ > $1.$$; timeout 60 cp $1.$$ $0/lock/copy
+sleep 0.5
+until ls $0/ > $1.$$.names; do sleep 0.1; done
+grep -qx lock $1.$$.names || echo stolen >> $1
+copy=$(cat $0/lock/copy); [ "$copy" = $$ ] || echo stolen >> $1
+mv $0/lock/copy $0/$$; sync $0; rm $1.$$
+echo $$ >> $1
+rmdir $0/lock
 """
 
 
@@ -114,7 +154,8 @@ class ProfileTest(unittest.TestCase):
         os.chmod(self.directory, 0o755)
         self.image = os.path.join(self.directory, "volume.img")
         run("truncate", "-s", "1G", self.image)
-        run(tool("mkfs.corral"), "-q", "-t", "test:profiles", "-j", "3", "--for", self.profile, self.image)
+        run(tool("mkfs.corral"), "-q", "-t", "test:profiles", "-j", "3",
+            *(["--for", self.profile] if self.profile else []), self.image)
         self.network = Network(2)
         self.addCleanup(self.network.end)
         self.target = Target(self.image, f"{self.network.subnet}.1")
@@ -143,7 +184,7 @@ class ProfileTest(unittest.TestCase):
             if loss < 2 * LOSSES:
                 time.sleep(random.uniform(0, 1.5))
                 self.strike(*roles(), crashes=loss % 4 in (1, 2))
-        print(f"{self.profile}: {acknowledged()} writes were acknowledged in {2 * LOSSES} losses", flush=True)
+        print(f"{self.id()}: {acknowledged()} writes were acknowledged in {2 * LOSSES} losses", flush=True)
 
     def finish(self, *pair: Host) -> None:
         for host in pair:
@@ -153,8 +194,6 @@ class ProfileTest(unittest.TestCase):
 
 
 class Database(ProfileTest):
-    profile = "database"
-
     def test_postgresql_under_systemd(self):
         one, two = SystemdHost(self, 1), SystemdHost(self, 2)
         programs = one.run("sh", "-c", "echo /usr/lib/postgresql/*/bin").strip()
@@ -267,7 +306,6 @@ class Stomp:
 
 
 class Files(ProfileTest):
-    profile = "files"
     brokers: list[Broker]
     acknowledged: list[str]
     master: int
@@ -308,6 +346,60 @@ class Files(ProfileTest):
                 print(run("tail", "-n", "40", *(f"{broker.local}/log" for broker in self.brokers)).stdout)
                 raise
         self.finish(*pair)
+
+
+class Scripts(ProfileTest):
+    """Each job runs in a session of its own, and is started again when it has ended, as by cron or systemd."""
+
+    def setUp(self):
+        super().setUp()
+        self.pair = [Host(self, 1), Host(self, 2)]
+        self.results = f"{self.directory}/results"
+        run("touch", self.results)
+
+    def lines(self) -> list[str]:
+        with open(self.results) as results:
+            return results.read().split()
+
+    def run_through_losses(self, *jobs: tuple[Host, list[str]]) -> None:
+        """A job gets the mount point and the local file for its results, and must end by itself within seconds."""
+        with contextlib.ExitStack() as stack:
+            for host, command in jobs:
+                def start(_turn: int, words: Sequence[str] = (*command, host.root, self.results)) -> None:
+                    run(*words, check=False, start_new_session=True, timeout=300)
+                stack.enter_context(repeating(start))
+            self.lose(lambda: (self.pair[0], self.pair[1]), lambda: len(self.lines()))
+
+    def test_sqlite_gives_no_order_number_twice(self):
+        run(sys.executable, "-c", "import sqlite3, sys; sqlite3.connect(sys.argv[1]).execute("
+            "'CREATE TABLE orders (number INTEGER PRIMARY KEY)')", f"{self.pair[0].root}/db")
+        run("sync", self.pair[0].root)
+        self.run_through_losses(*((host, [sys.executable, "-c", ORDERS]) for host in self.pair))
+        with contextlib.closing(sqlite3.connect(f"{self.pair[1].root}/db")) as database:
+            self.assertEqual(database.execute("PRAGMA integrity_check").fetchall(), [("ok",)])
+            stored = {str(number) for number, in database.execute("SELECT number FROM orders")}
+        self.assertEqual(len(self.lines()), len(set(self.lines())))
+        self.assertEqual(set(self.lines()) - stored, set())
+        self.finish(*self.pair)
+
+    def test_a_log_shipper_skips_no_line(self):
+        one, two = self.pair
+        run("sh", "-c", "touch $0/log; sync $0", one.root)
+        self.run_through_losses((one, ["sh", "-c", LOGGER]), (one, [sys.executable, "-c", SHIPPER]))
+        run("sync", f"{one.root}/log", check=False)
+        run(sys.executable, "-c", SHIPPER, one.root, self.results)
+        with open(f"{two.root}/log") as log:
+            self.assertEqual(set(log.read().replace("\0", " ").split()) - set(self.lines()), set())
+        self.finish(*self.pair)
+
+    def test_scripts_with_a_mkdir_lock(self):
+        self.run_through_losses(*((host, ["sh", "-c", LOCKED_SCRIPT]) for host in self.pair))
+        lines = self.lines()
+        self.assertNotIn("stolen", lines)
+        for line in lines:
+            with open(f"{self.pair[1].root}/{line}") as archived:
+                self.assertEqual(archived.read(), line + "\n")
+        self.finish(*self.pair)
 
 
 if __name__ == "__main__":

@@ -39,7 +39,7 @@ time.sleep(3600)
 
 def server_of(node: Node) -> int:
     assert node.process is not None
-    return node.process.pid
+    return node.pid
 
 
 def resident_mib(node: Node) -> float:

@@ -61,7 +61,7 @@ class Story:
     def format(self):
         self.tell.chapter("First command, once, on any node")
         self.tell.show(self.hosts[0], "mkfs.corral", "-q", "-t", TABLE, "-j", str(max(5, len(self.hosts))),
-                       "--for", "files", self.lab.url)
+                       self.lab.url)
 
     def mount(self, hosts):
         begin = time.monotonic()

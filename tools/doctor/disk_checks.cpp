@@ -255,10 +255,7 @@ Task<std::optional<ClusterFacts>> DiskLook::look_at_cluster(const VolumeReader& 
                                "node would be fenced",
                                facts.failure_timeout_ms),
                    "corral config set DEVICE failure-timeout 30s");
-  if (header->settings.mount_options.empty())
-    findings_.note("options", "the volume has no mount options, so a node may need an operator after a fence or crash",
-                   "corral config set DEVICE mount-options database (or vm, or files)");
-  else
+  if (!header->settings.mount_options.empty())
     findings_.good("options", "the volume's mount options are " + header->settings.mount_options);
   findings_.good("cluster area", fmt::format("port {}, failure timeout {} ms, {} in use", facts.port,
                                              facts.failure_timeout_ms, counted(facts.occupied.size(), "slot")));

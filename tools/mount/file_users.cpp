@@ -26,21 +26,28 @@ std::optional<BlockNo> inode_behind(const ScannedProcess& process, dev_t device,
   return inode_of(process, device, link, process.descriptor(link));
 }
 
-std::vector<FileUser> users_of_files(KernelMount::DeviceNumber mount, const std::vector<BlockNo>& files, FileUse use) {
+std::vector<UserOfFiles> users_of_files(KernelMount::DeviceNumber mount, const std::vector<BlockNo>& files,
+                                        FileUse use) {
+  if (files.empty()) return {};
   const std::set<BlockNo> inodes(files.begin(), files.end());
-  return find_processes([device = makedev(mount.major, mount.minor), inodes, use](const ScannedProcess& process) {
-    const auto is_open = [&](const std::string& link) {
-      const ScannedProcess::Descriptor descriptor = process.descriptor(link);
-      if (use == FileUse::writing && (descriptor.flags & O_ACCMODE) == O_RDONLY) return false;
-      const std::optional<BlockNo> inode = inode_of(process, device, link, descriptor);
-      return inode && inodes.contains(*inode);
-    };
-    // A mapping keeps its file open, with its locks, after the descriptor is closed.
-    const auto is_mapped = [&](const ScannedProcess::Mapping& mapping) {
-      return (use == FileUse::any || mapping.writes_file) && mapping.device == device &&
-             inodes.contains(BlockNo(mapping.inode));
-    };
-    return std::ranges::any_of(process.descriptors(), is_open) || std::ranges::any_of(process.mappings(), is_mapped);
+  return scan_processes([device = makedev(mount.major, mount.minor), inodes, use](ProcessScan& scan) {
+    std::vector<UserOfFiles> users;
+    scan.for_each([&](const ScannedProcess& process) {
+      std::set<BlockNo> used;
+      for (const std::string& link : process.descriptors()) {
+        const ScannedProcess::Descriptor descriptor = process.descriptor(link);
+        if (use == FileUse::writing && (descriptor.flags & O_ACCMODE) == O_RDONLY) continue;
+        if (const auto inode = inode_of(process, device, link, descriptor); inode && inodes.contains(*inode))
+          used.insert(*inode);
+      }
+      // A mapping keeps its file open, with its locks, after the descriptor is closed.
+      for (const ScannedProcess::Mapping& mapping : process.mappings())
+        if ((use == FileUse::any || mapping.writes_file) && mapping.device == device &&
+            inodes.contains(BlockNo(mapping.inode)))
+          used.emplace(mapping.inode);
+      if (!used.empty()) users.push_back({{process.id(), process.name()}, std::move(used)});
+    });
+    return users;
   });
 }
 

@@ -3,6 +3,7 @@
 
 #include <cstdint>
 #include <optional>
+#include <set>
 #include <vector>
 
 #include "base/process_scan.h"
@@ -21,8 +22,12 @@ enum class FileUse : std::uint8_t {
   writing,  ///< a descriptor that is open for writing, or a shared and writable mapping
 };
 
+struct UserOfFiles : FileUser {
+  std::set<BlockNo> files;
+};
 /// Returns the processes that have one of these files open or mapped, in any mount namespace, even on a dead or
 /// detached mount. Kernel threads such as nfsd are not found. This scans /proc, so call it on a helper thread.
-std::vector<FileUser> users_of_files(KernelMount::DeviceNumber mount, const std::vector<BlockNo>& files, FileUse use);
+std::vector<UserOfFiles> users_of_files(KernelMount::DeviceNumber mount, const std::vector<BlockNo>& files,
+                                        FileUse use);
 
 }  // namespace corral

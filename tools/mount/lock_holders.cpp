@@ -6,13 +6,11 @@
 
 #include <fmt/format.h>
 
-#include "base/descendants.h"
-#include "base/first_line.h"
 #include "base/mount_table.h"
-#include "base/parse_number.h"
-#include "base/process_state.h"
-#include "fs/fuse/kernel/caller_process.h"
+#include "base/quoted.h"
 #include "tools/mount/lock_note.h"
+#include "tools/mount/loss_files.h"
+#include "tools/mount/loss_report.h"
 
 namespace corral {
 
@@ -35,15 +33,71 @@ bool sees_other_filesystem(const FileUser& user, KernelMount::DeviceNumber numbe
   });
 }
 
-std::vector<FileUser> earlier_holders(const std::string& device, const std::string& volume) {
-  std::vector<FileUser> holders;
+/// A locker that is unknown was outside this PID namespace, or has locked the file under release 0.4.0.
+void classify(const UserOfFiles& user, const std::vector<LostWriters::Locker>& lockers, LockHolders& holders) {
+  const std::optional<ProcessIdentity> identity = identify_process(static_cast<std::uint32_t>(user.process));
+  if (!identity) return;
+  const std::uint64_t cgroup = cgroup_of_process(identity->process);
+  std::set<BlockNo> without_locker = user.files;
+  bool is_heir = false;
+  bool is_suspect = false;
+  for (const LostWriters::Locker& locker : lockers) {
+    without_locker.erase(locker.inode);
+    if (!user.files.contains(locker.inode) || !locker.job.may_share_cgroup(cgroup)) continue;
+    is_heir |= locker.job.uid == identity->uid;
+    is_suspect |= locker.job.uid == 0;
+  }
+  if (is_heir) holders.heirs.push_back({find_job(*identity, true), Lost::lock});
+  if (is_heir || is_suspect || !without_locker.empty()) holders.suspects.push_back(user);
+}
+
+LockHolders holders_among(const std::vector<UserOfFiles>& users, const std::vector<LostWriters::Locker>& lockers) {
+  LockHolders holders;
+  holders.users.assign(users.begin(), users.end());
+  std::set<pid_t> in_jobs;
+  const auto add_if_holding = [&](const LostWriters::Locker& locker, const std::function<bool(pid_t)>& is_in_job) {
+    bool holds = false;
+    for (const UserOfFiles& user : users) {
+      if (!user.files.contains(locker.inode) || !is_in_job(user.process)) continue;
+      holds = true;
+      in_jobs.insert(user.process);
+    }
+    if (holds) holders.jobs.push_back({locker.job, Lost::lock});
+    return holds;
+  };
+  for (const LostWriters::Locker& locker : lockers) {
+    // The common case needs no listing of all processes.
+    const Job::Member& caller = locker.job.members.front();
+    const auto is_caller = [&caller](pid_t process) {
+      return std::cmp_equal(process, caller.process) && !still_running({{caller.process, caller.seen_at}}).empty();
+    };
+    if (add_if_holding(locker, is_caller)) continue;
+    const JobProcesses job = find_job_processes({{locker.job, Lost::lock}});
+    add_if_holding(
+        locker, [&job](pid_t process) { return std::ranges::count(job.members, process, &JobProcess::process) != 0; });
+  }
+  for (const JobProcess& member : find_job_processes(holders.jobs).members)
+    in_jobs.insert(member.process);
+  for (const UserOfFiles& user : users) {
+    if (in_jobs.contains(user.process))
+      holders.in_jobs.push_back(user);
+    else
+      classify(user, lockers, holders);
+  }
+  return holders;
+}
+
+LockHolders earlier_holders(const std::string& device, const std::string& volume) {
+  std::vector<UserOfFiles> users;
+  std::vector<LostWriters::Locker> lockers;
   for (const VoidLocks& locks : read_void_locks()) {
     if (locks.mount.device != device && locks.mount.volume != volume) continue;
     const std::vector<BlockNo> inodes(locks.inodes.begin(), locks.inodes.end());
-    for (FileUser& user : users_of_files(locks.mount.number, inodes, FileUse::any))
-      if (!sees_other_filesystem(user, locks.mount.number)) holders.push_back(std::move(user));
+    for (UserOfFiles& user : users_of_files(locks.mount.number, inodes, FileUse::any))
+      if (!sees_other_filesystem(user, locks.mount.number)) users.push_back(std::move(user));
+    std::ranges::move(recorded_lockers(locks.mount.volume), std::back_inserter(lockers));
   }
-  return holders;
+  return users.empty() ? LockHolders() : holders_among(users, lockers);
 }
 }  // namespace
 
@@ -51,48 +105,51 @@ std::string describe_holders(const std::vector<FileUser>& holders) {
   if (holders.empty()) return "none that are visible from here, perhaps an NFS server on this host, or corral-keeper";
   std::string text;
   for (std::size_t i = 0; i < std::min(holders.size(), kMostNamed); ++i)
-    text += fmt::format("{}{} ({})", i == 0 ? "" : ", ", holders[i].process, holders[i].name);
+    text += fmt::format("{}{} ({})", i == 0 ? "" : ", ", holders[i].process, escaped(holders[i].name));
   return holders.size() > kMostNamed ? fmt::format("{} and {} more", text, holders.size() - kMostNamed) : text;
 }
 
-void kill_holders(const std::vector<FileUser>& holders) {
-  std::vector<pid_t> processes;
-  // Never kill init.
-  for (const FileUser& holder : holders)
-    if (holder.process != 1) processes.push_back(holder.process);
-  kill_with_descendants(std::move(processes));
+LockHolders find_lock_holders(KernelMount::DeviceNumber mount, const std::vector<BlockNo>& files,
+                              const std::vector<LostWriters::Locker>& lockers) {
+  return holders_among(users_of_files(mount, files, FileUse::any), lockers);
 }
 
-std::vector<FileUser> running_writers(const std::map<std::uint32_t, std::uint64_t>& writers) {
-  constexpr std::uint64_t kKernelThread = 0x200000;  // PF_KTHREAD
-  std::vector<FileUser> running;
-  for (const auto& [process, seen_at] : writers) {
-    const std::optional<std::uint64_t> started = start_of_process(process);
-    const std::vector<std::string> stat = process_stat(std::to_string(process));
-    if (process == 1 || !started || *started > seen_at || stat.size() <= process_field::kFlags) continue;
-    if ((parse_number<std::uint64_t>(stat[process_field::kFlags]).value_or(0) & kKernelThread) == 0)
-      running.push_back({static_cast<pid_t>(process), first_line(fmt::format("/proc/{}/comm", process))});
+std::vector<Hit> find_descriptor_holders(KernelMount::DeviceNumber mount, const std::vector<BlockNo>& files,
+                                         const std::map<BlockNo, std::set<std::uint32_t>>& opening_users) {
+  std::vector<Hit> hits;
+  for (const UserOfFiles& user : users_of_files(mount, files, FileUse::writing)) {
+    const std::optional<ProcessIdentity> identity = identify_process(static_cast<std::uint32_t>(user.process));
+    const auto counts = [&](BlockNo file) {
+      const auto openers = opening_users.find(file);
+      return openers == opening_users.end() || openers->second.contains(0) || openers->second.contains(identity->uid);
+    };
+    if (identity && std::ranges::any_of(user.files, counts))
+      hits.push_back({find_job(*identity, true), Lost::descriptor});
   }
-  return running;
+  return hits;
 }
 
+/// A dead mount gets no RELEASE, so nothing shows whether an heir holds a lock. Only the explicit option kills one.
 Result<> outlast_earlier_holders(const MountArguments& arguments, const std::string& volume, const Logger& log) {
-  const bool kills = arguments.end_lock_holders;
-  const auto give_up = std::chrono::steady_clock::now() + (kills ? kTimeToDie : kTimeToEnd);
+  const bool kills_heirs = arguments.end_lock_holders && arguments.names_lock_holders;
+  auto give_up = std::chrono::steady_clock::now() + kTimeToEnd;
   for (bool first = true;; first = false) {
-    const std::vector<FileUser> holders = earlier_holders(arguments.device, volume);
-    if (holders.empty()) return {};
+    LockHolders holders = earlier_holders(arguments.device, volume);
+    std::ranges::copy(holders.suspects, std::back_inserter(holders.in_jobs));
+    if (holders.in_jobs.empty()) return {};
     if (std::chrono::steady_clock::now() >= give_up)
       return fail(EBUSY,
                   "{}: processes of this host still have files open that were locked through an earlier mount, and "
                   "other nodes may hold the locks now: {}; {}",
-                  arguments.device, describe_holders(holders),
-                  kills ? "they cannot be killed: mount again when they have exited"
-                        : "kill them and mount again, or mount with -o lockholders=kill");
-    if (kills) kill_holders(holders);
-    if (kills && first)
-      log.warning("{}: other nodes may now hold the file locks that local processes held; killed: {}",
-                  arguments.directory, describe_holders(holders));
+                  arguments.device, describe_holders(holders.in_jobs),
+                  kills_heirs ? "they cannot be killed: mount again when they have exited"
+                              : "kill them and mount again, or mount with -o lockholders=kill");
+    if (first && arguments.end_lock_holders) {
+      if (kills_heirs) std::ranges::move(holders.heirs, std::back_inserter(holders.jobs));
+      const JobProcesses ended = end_jobs(holders.jobs);
+      log_ended(ended, arguments.directory, log);
+      if (!ended.members.empty()) give_up += kTimeToDie;
+    }
     std::this_thread::sleep_for(kBetweenLooks);
   }
 }

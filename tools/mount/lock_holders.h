@@ -1,16 +1,21 @@
 /// Finds local processes that believe they hold file locks from an incarnation or mount that has ended. Another node
 /// may hold those locks now, so the volume is not served here until these processes have closed the files.
 ///
+/// /proc does not show through which descriptor a file was locked. A holder is therefore a process that has the file
+/// open and belongs to the job that has locked it. A process that has inherited the descriptor and left the job, as a
+/// daemon does, cannot be told from a reader with the same user and cgroup. Both are called heirs here.
+///
 /// All functions scan /proc, so do not call them on the event loop thread.
 #pragma once
 
-#include <map>
 #include <string>
 #include <vector>
 
 #include "base/log.h"
 #include "base/result.h"
+#include "fs/fuse/loss/lost_writers.h"
 #include "tools/mount/file_users.h"
+#include "tools/mount/job_ending.h"
 #include "tools/mount/mount_arguments.h"
 
 namespace corral {
@@ -18,16 +23,25 @@ namespace corral {
 /// Lists the first few, for a message.
 std::string describe_holders(const std::vector<FileUser>& holders);
 
-/// Also kills their descendants, because a child may do the work for which its parent holds the lock (flock -o).
-void kill_holders(const std::vector<FileUser>& holders);
+struct LockHolders {
+  std::vector<Hit> jobs;          ///< the lockers' jobs that still have their file open
+  std::vector<FileUser> in_jobs;  ///< their processes that have it open
+  std::vector<Hit> heirs;
+  /// Those outside the jobs that may hold a lock: the heirs, and others that must not be killed on suspicion.
+  std::vector<FileUser> suspects;
+  std::vector<FileUser> users;  ///< all that have one of the files open
+};
+LockHolders find_lock_holders(KernelMount::DeviceNumber mount, const std::vector<BlockNo>& files,
+                              const std::vector<LostWriters::Locker>& lockers);
 
-/// The writers of lost changes (LostWriters::awaited()) that still run. A rejoin treats them like lock holders. Init
-/// and kernel threads are left out, because they never exit.
-std::vector<FileUser> running_writers(const std::map<std::uint32_t, std::uint64_t>& writers);
+/// The jobs of the processes that have these files open or mapped for writing. A user can pass a descriptor to another
+/// user's process, so a process counts only if its own user or root has opened the file, or if the opener is unknown.
+std::vector<Hit> find_descriptor_holders(KernelMount::DeviceNumber mount, const std::vector<BlockNo>& files,
+                                         const std::map<BlockNo, std::set<std::uint32_t>>& opening_users);
 
-/// For a new mount: returns when no process has a file open that was locked through an earlier mount (lock_note.h) of
-/// the same device, or of this UUID if it is known. With lockholders=kill it kills them. Fails with EBUSY and their
-/// names if they remain after a short wait.
+/// For a new mount: returns when no process may hold a lock from an earlier mount (lock_note.h) of the same device, or
+/// of this UUID if it is known. Unless lockholders=wait, it ends the holders' jobs. Fails with EBUSY and the names of
+/// those that remain after a short wait.
 Result<> outlast_earlier_holders(const MountArguments& arguments, const std::string& volume, const Logger& log);
 
 }  // namespace corral

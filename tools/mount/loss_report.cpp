@@ -15,6 +15,29 @@ std::string describe_latest_losses(const LostChanges::Summary& summary) {
                      summary.latest == 1 ? "file" : "files");
 }
 
+void log_ended(const JobProcesses& ended, const std::string& directory, const Logger& log) {
+  for (const JobProcess& one : ended.members)
+    log.warning("{}: killed process {} ({}) of user {}, because {}", directory, one.process, escaped(one.name), one.uid,
+                one.reason());
+  for (const JobProcess& one : ended.spared)
+    log.warning("{}: process {} ({}) keeps running although {}, because the mount depends on it", directory,
+                one.process, escaped(one.name), one.reason());
+}
+
+std::vector<nlohmann::json> events_about(const std::vector<JobProcess>& killed) {
+  constexpr std::size_t kProcessesPerEvent = 100;
+  std::vector<nlohmann::json> events;
+  for (std::size_t i = 0; i < killed.size(); ++i) {
+    const JobProcess& one = killed[i];
+    if (i % kProcessesPerEvent == 0) events.push_back({{"detail", ""}, {"processes", nlohmann::json::array()}});
+    events.back()["processes"].push_back(
+        {{"process", one.process}, {"name", escaped(one.name)}, {"uid", one.uid}, {"reason", one.reason()}});
+    auto& detail = events.back()["detail"].get_ref<std::string&>();
+    detail += fmt::format("{}{} ({}): {}", detail.empty() ? "" : "; ", one.process, escaped(one.name), one.reason());
+  }
+  return events;
+}
+
 Result<nlohmann::json> answer_about_losses(LostChanges& losses, const nlohmann::json& request) {
   constexpr std::size_t kFilesPerReply = 2000;
   const nlohmann::json after = request.value("after", nlohmann::json::array({0U, 0U}));

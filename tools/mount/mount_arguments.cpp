@@ -267,6 +267,8 @@ Result<> MountArguments::set_value(std::string_view name, std::string_view value
     return choose(name, value, fs.errors, {{"withdraw", ErrorPolicy::withdraw}, {"panic", ErrorPolicy::panic}});
   if (name == "coherence") return choose(name, value, strict_coherence, {{"cached", false}, {"strict", true}});
   if (name == "onloss") return choose(name, value, files_survive, {{"error", false}, {"wait", true}});
+  if (name == "oncrash") demands_restart = value == "restart";
+  if (name == "lockholders") names_lock_holders = true;
   if (name == "oncrash") return choose(name, value, restarts, {{"abort", false}, {"restart", true}});
   if (name == "lostwriters")
     return choose(name, value, lost_writers,

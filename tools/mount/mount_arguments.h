@@ -41,12 +41,14 @@ struct MountArguments {
   std::optional<MetricsAddress> metrics;
   std::string event_hooks = EventHooks::kFolder;  ///< folder
   bool rejoin = true;                             ///< a node that the cluster has lost comes back by itself
-  bool end_lock_holders = false;                  ///< processes whose locks were lost are killed, not waited for
+  bool end_lock_holders = true;                   ///< processes whose locks were lost are killed, not waited for
+  bool names_lock_holders = false;                ///< lockholders= was given
   enum class LostWriters { keep, wait, kill };
-  LostWriters lost_writers = LostWriters::keep;   ///< what a rejoin does about processes whose changes were lost
+  LostWriters lost_writers = LostWriters::kill;   ///< what a rejoin does about processes whose changes were lost
   bool strict_coherence = false;                  ///< no handle uses the page cache
   bool files_survive = false;                     ///< requests for guests' disks wait for the next life
-  bool restarts = false;                          ///< a successor continues the mount after a crash
+  bool restarts = true;                           ///< a successor continues the mount after a crash
+  bool demands_restart = false;                   ///< oncrash=restart was given, so a mount that cannot restart fails
   bool follows_client = true;                     ///< see ClientFollower
   bool services = false;                          ///< this node runs services that are written down on the volume
   Duration spin = std::chrono::microseconds(50);  ///< see EventLoop

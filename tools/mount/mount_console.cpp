@@ -100,6 +100,11 @@ void MountConsole::complete_status(nlohmann::json& status) const {
   status["release"] = cluster::release_version();
   status["program_replaced"] = running_program().ends_with(kDeletedMark);
   status["options"] = describe_options(parts_.arguments);
+  status["supervised"] = parts_.is_supervised;
+  if (!parts_.is_supervised && parts_.arguments.restarts && parts_.arguments.rejoin)
+    status["supervisor_missing"] = parts_.front->is_clustered()
+                                       ? "this mount was upgraded in place; unmount and mount it to get one"
+                                       : "only a cluster node has one; mount a cluster volume as root to get it";
   status["damage"] = summarize_damage(scrub_->damage());
 }
 

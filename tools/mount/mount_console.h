@@ -54,6 +54,7 @@ class MountConsole {
     /// MountLife::waits_for_thaw() of the next incarnation.
     std::function<bool()> waits_for_thaw;
     const std::unique_ptr<Front>& front;  ///< set from open() to close()
+    bool is_supervised = false;
     std::function<void(unsigned long flags)> remounted;
     std::function<void(const std::string& event, const std::string& detail, nlohmann::json about)> tell_own_event;
   };

@@ -4,6 +4,7 @@
 
 #include "tools/mount/lifecycle/start.h"
 #include "tools/mount/lifecycle/take_over.h"
+#include "tools/mount/loss_files.h"
 #include "tools/mount/remount_watch.h"
 #include "tools/mount/shortage_watch.h"
 #include "tools/mount/subleases.h"
@@ -72,7 +73,13 @@ Task<Result<>> MountService::unmount_volume() {
   co_await revoke_subleases(mount_.loop.executor(), mount_.helpers, mount_.kernel_mount.device_number(), mount_.log);
   co_await mount_.maps.close();
   mount_.console.close();
+  const bool was_mounted = mount_.life->is_mounted();
   Result<> unmounted = co_await mount_.life->end();
+  if (mount_.front) {
+    LostChanges& losses = mount_.front->continuity().losses();
+    if (was_mounted && unmounted && !mount_.life->loss()) losses.all_durable();
+    if (!losses.any() && !losses.any_unsynced()) remove_loss_record(mount_.front->continuity().loss_record());
+  }
   if (!unmounted) mount_.log.error("unmounting {}: {}", mount_.arguments.device, unmounted.error().describe());
   co_return unmounted;
 }

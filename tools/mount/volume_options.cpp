@@ -58,7 +58,7 @@ Result<> check_volume_options(std::string_view options) {
                   option);
     TRY_VOID(arguments.add_options(option));
   }
-  if (arguments.restarts && !arguments.rejoin)
+  if (arguments.demands_restart && !arguments.rejoin)
     return fail(EINVAL, "mount-options: oncrash=restart contradicts norejoin");
   return {};
 }
@@ -69,9 +69,9 @@ Result<MountArguments> with_volume_options(const MountArguments& arguments, std:
   TRY_VOID(alone.add_options(arguments.given));
   MountArguments both;
   TRY_VOID(both.add_options(options));
-  // Only a node that rejoins can restart.
-  if (!alone.rejoin || alone.filesystem.lock_protocol == "lock_nolock") both.restarts = false;
-  if (alone.restarts) both.rejoin = true;
+  // A stored option must not fail a mount that cannot restart.
+  both.demands_restart = false;
+  if (alone.demands_restart) both.rejoin = true;
   TRY_VOID(both.add_options(arguments.given));
   both.device = arguments.device;
   both.directory = arguments.directory;
@@ -92,10 +92,10 @@ std::string describe_options(const MountArguments& arguments) {
       {!fs.acl, "noacl"},
       {fs.quota == QuotaMode::on, "quota=on"},
       {fs.quota == QuotaMode::account, "quota=account"},
-      {arguments.restarts, "oncrash=restart"},
+      {!arguments.restarts, "oncrash=abort"},
       {!arguments.rejoin, "norejoin"},
-      {arguments.end_lock_holders, "lockholders=kill"},
-      {arguments.lost_writers != LostWriters::keep, lost_writers_option(arguments.lost_writers)},
+      {!arguments.end_lock_holders, "lockholders=wait"},
+      {arguments.lost_writers != LostWriters::kill, lost_writers_option(arguments.lost_writers)},
       {arguments.files_survive, "onloss=wait"},
       {arguments.strict_coherence, "coherence=strict"},
       {flag(MS_SYNCHRONOUS), "sync"},
@@ -128,8 +128,7 @@ std::string describe_options(const MountArguments& arguments) {
   return options;
 }
 
-/// Only a rejoin reads the two options that change at once. Writers are recorded from their open(2) on, so a mount that
-/// has not recorded them cannot start to.
+/// Only a rejoin reads the two options that change at once.
 cluster::SlotSettings follow_volume_options(MountArguments& running, std::string_view options) {
   cluster::SlotSettings said{.release = cluster::release_version().substr(0, cluster::kMostReleaseBytes)};
   const Result<MountArguments> wanted = with_volume_options(running, options);
@@ -138,7 +137,7 @@ cluster::SlotSettings follow_volume_options(MountArguments& running, std::string
     running.volume_options =
         with_option(running.volume_options, running.end_lock_holders ? "lockholders=kill" : "lockholders=wait");
   }
-  if (wanted && wanted->lost_writers != running.lost_writers && running.lost_writers != LostWriters::keep) {
+  if (wanted && wanted->lost_writers != running.lost_writers) {
     running.lost_writers = wanted->lost_writers;
     running.volume_options = with_option(running.volume_options, lost_writers_option(running.lost_writers));
   }

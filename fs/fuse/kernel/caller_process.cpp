@@ -14,6 +14,11 @@
 namespace corral {
 
 namespace {
+std::uint64_t number_in_stat(const std::vector<std::string>& stat, std::size_t field) {
+  return field < stat.size() ? parse_number<std::uint64_t>(stat[field]).value_or(0) : 0;
+}
+}  // namespace
+
 std::uint64_t ticks_since_boot() {
   static const auto per_second = static_cast<std::uint64_t>(sysconf(_SC_CLK_TCK));
   timespec now{};
@@ -21,28 +26,13 @@ std::uint64_t ticks_since_boot() {
   return now.tv_sec * per_second + now.tv_nsec * per_second / 1'000'000'000;
 }
 
-std::uint64_t number_in_stat(const std::vector<std::string>& stat, std::size_t field) {
-  return field < stat.size() ? parse_number<std::uint64_t>(stat[field]).value_or(0) : 0;
+std::uint64_t number_in_stat_of(std::uint32_t process, std::size_t field) {
+  return number_in_stat(process_stat(std::to_string(process)), field);
 }
 
-std::string command_name(std::uint32_t process) {
-  return first_line(fmt::format("/proc/{}/comm", process));
-}
-}  // namespace
-
-/// Reading /proc/PID/stat waits for an exec(2) of that process, and exec(2) waits for asynchronous requests. Then the
-/// name alone decides. The name also excludes a parent that has only adopted the process.
-CallerProcess find_caller_process(std::uint32_t thread, bool is_waiting) {
+bool is_forked_without_exec(std::uint32_t process) {
   constexpr std::uint64_t kForkedWithoutExec = 0x40;  // PF_FORKNOEXEC
-  const std::string status = process_status(std::to_string(thread));
-  CallerProcess caller{.process = process_in_status(status), .main_process = 0, .seen_at = ticks_since_boot()};
-  const std::uint32_t parent = parent_in_status(status);
-  if (parent == 0) return caller;
-  if (is_waiting &&
-      (number_in_stat(process_stat(std::to_string(caller.process)), process_field::kFlags) & kForkedWithoutExec) == 0)
-    return caller;
-  if (command_name(parent) == command_name(caller.process)) caller.main_process = parent;
-  return caller;
+  return (number_in_stat_of(process, process_field::kFlags) & kForkedWithoutExec) != 0;
 }
 
 std::optional<std::uint64_t> start_of_process(std::uint32_t process) {

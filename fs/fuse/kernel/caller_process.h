@@ -6,16 +6,10 @@
 
 namespace corral {
 
-struct CallerProcess {
-  std::uint32_t process = 0;  ///< 0 if it is outside this PID namespace
-  /// The parent, if the process is a worker that it has forked without exec(2), such as a PostgreSQL backend; else 0.
-  std::uint32_t main_process = 0;
-  /// A process with one of these PIDs that has started later is another one.
-  std::uint64_t seen_at = 0;
-};
-
-/// `is_waiting` is false for a request that may be asynchronous.
-CallerProcess find_caller_process(std::uint32_t thread, bool is_waiting);
+std::uint64_t ticks_since_boot();
+/// A field of process_stat(), or 0. Like the next two, this waits for an exec(2) of the process.
+std::uint64_t number_in_stat_of(std::uint32_t process, std::size_t field);
+bool is_forked_without_exec(std::uint32_t process);
 /// Empty if the process has exited, even if its parent has not reaped it yet.
 std::optional<std::uint64_t> start_of_process(std::uint32_t process);
 

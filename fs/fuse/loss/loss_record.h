@@ -1,5 +1,5 @@
 /// Shared memory for what a lost incarnation leaves behind. It passes to the next process at an upgrade and after a
-/// crash. docs/internals/SPEC.md has the records.
+/// crash, and to the next mount. docs/internals/SPEC.md has the records.
 ///
 /// Each user keeps its own state, mirrors every change here, and reads the record once, in a new process. Without a
 /// table nothing is mirrored.
@@ -28,6 +28,10 @@ class LossRecord {
     opener,
     told,
     dead_handles,
+    job,
+    job_member,
+    locker,
+    loser,
   };
   struct Key {
     Kind kind;

@@ -69,6 +69,11 @@ void LostChanges::durable(BlockNo inode) {
     record_.erase(file_key(LossRecord::Kind::unsynced, {inode, file.mapped().formal_number}));
 }
 
+void LostChanges::all_durable() {
+  while (!unsynced_.empty())
+    durable(unsynced_.begin()->first);
+}
+
 void LostChanges::named(BlockNo inode, BlockNo directory, std::string_view name) {
   const auto found = unsynced_.find(inode);
   if (found == unsynced_.end()) return;

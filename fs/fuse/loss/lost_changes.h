@@ -37,6 +37,8 @@ class LostChanges final : public UnsyncedWatcher {
   bool any_unsynced() const { return !unsynced_.empty(); }
   LostWriters& writers() { return writers_; }
 
+  /// The volume was unmounted cleanly.
+  void all_durable();
   /// The incarnation is lost, and with it the changes to all unsynced files.
   void lose();
   /// Whether the file's changes are lost by lose(), or have been since the last rejoin. The answer errs towards true.

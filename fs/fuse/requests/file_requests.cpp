@@ -154,7 +154,7 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
     close_file(inode, flags, out.fh);
     co_return std::unexpected(prepared.error());
   }
-  syncs_.opened(out.fh, flags, thread);
+  syncs_.opened(inode, out.fh, flags, thread);
   if (!context_.caches.shared()) co_return out;
   const bool may_wait = context_.settings.files_survive || context_.ledger.is_kept();
   const InodeRef known = context_.filesystem->inodes().find(inode);
@@ -473,8 +473,15 @@ Task<void> FileRequests::write(Request request) {
                           .o_direct = (in.flags & O_DIRECT) != 0,
                           .appends = (in.flags & O_APPEND) != 0});
   const fuse_write_out all{.size = in.size, .padding = 0};
-  EarlyReply early(context_, request, std::as_bytes(std::span(&all, 1)),
-                   [&] { return !context_.settings.tracks_writers && change.may_reply_early(); });
+  // An early reply bypasses the channel. An fsync that runs meanwhile drops the first note, so settle() needs another.
+  const auto note_writer = [&] {
+    if (context_.settings.tracks_writers) syncs_.note_writer(request.message());
+  };
+  EarlyReply early(context_, request, std::as_bytes(std::span(&all, 1)), [&] {
+    if (!change.may_reply_early()) return false;
+    note_writer();
+    return true;
+  });
   FileOperations::WriteHow how = how_to_write(request);
   how.writer = &change;
   how.completion_hook = &early;
@@ -505,7 +512,7 @@ Task<void> FileRequests::write(Request request) {
   if (change.has_appended()) context_.channel.stop_withholding(request.header().unique);
   if (!written && context_.caches.shared() && direct)
     failed_writes_[in.fh] = {.thread = request.header().pid, .least_size = least_size};
-  if (written && early.settle()) co_return;
+  if (written && early.settle()) co_return note_writer();
   co_await change.finish_write(written.value_or(0));
   if (written)
     co_return request.succeed_with(fuse_write_out{.size = static_cast<std::uint32_t>(*written), .padding = 0});

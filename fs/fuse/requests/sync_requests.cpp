@@ -6,6 +6,14 @@
 
 namespace corral {
 
+namespace {
+bool is_through_handle(const Message& request) {
+  const std::uint32_t opcode = request.header().opcode;
+  if (opcode != FUSE_SETATTR) return opcode == FUSE_WRITE || opcode == FUSE_FALLOCATE || opcode == FUSE_COPY_FILE_RANGE;
+  return (reinterpret_cast<const fuse_setattr_in*>(request.arguments().data())->valid & FATTR_FH) != 0;
+}
+}  // namespace
+
 bool SyncRequests::owes_error(BlockNo inode, std::uint64_t handle) const {
   return context_.losses.any() && context_.losses.owes_error(context_.identity_of(inode), FileHandles::number(handle));
 }
@@ -86,9 +94,21 @@ Task<void> SyncRequests::sync_all(Request request) {
   if (caller->sees_error) context_.losses.reported_to_syncfs(caller->process, caller->now);
 }
 
+void SyncRequests::note_locker(const Message& request) {
+  const auto& in = *reinterpret_cast<const fuse_lk_in*>(request.arguments().data());
+  if (in.lk.type != F_UNLCK)
+    context_.losses.writers().locked(in.fh, context_.numbers.to_inode(request.header().nodeid), in.owner,
+                                     jobs_.of(request.header().pid, true, context_.executor.recent()));
+}
+
 void SyncRequests::note_writer(const Message& request) {
+  if (request.header().opcode == FUSE_SETLK || request.header().opcode == FUSE_SETLKW) return note_locker(request);
   const BlockNo inode = context_.numbers.to_inode(changed_node(request));
   if (!context_.losses.is_unsynced(inode) || context_.filesystem == nullptr) return;
+  // A guest's change is durable before its reply, although another one in flight leaves the image unsynced.
+  if (context_.settings.files_survive && context_.survivors.may_survive(inode) &&
+      !context_.survivors.is_only_read(inode) && is_through_handle(request))
+    return;
   const Time now = context_.executor.recent();
   LostWriters& writers = context_.losses.writers();
   const bool has_old_writers = !writers.empty() && now >= next_drop_;
@@ -96,21 +116,16 @@ void SyncRequests::note_writer(const Message& request) {
   const auto* write = request.header().opcode == FUSE_WRITE
                           ? reinterpret_cast<const fuse_write_in*>(request.arguments().data())
                           : nullptr;
-  const std::uint32_t thread = request.header().pid;
-  if (write != nullptr && (write->write_flags & FUSE_WRITE_CACHE) != 0)
-    note_mapper(inode, write->fh);
-  else if (!writers.renew(inode, thread))
-    writers.add(inode, thread, writer_of(thread, write));
+  writers.add(inode, writer_of(request.header().pid, write));
   if (has_old_writers && !context_.caches.context().cut_off) context_.caches.context().spawn(drop_old_writers());
 }
 
-/// A direct write may be asynchronous, so its open has told more about the process.
-CallerProcess SyncRequests::writer_of(std::uint32_t thread, const fuse_write_in* write) const {
-  if (write == nullptr || (write->flags & O_DIRECT) == 0) return find_caller_process(thread, true);
-  CallerProcess caller = find_caller_process(thread, false);
-  const CallerProcess* opener = context_.losses.writers().opener_of(write->fh);
-  if (opener != nullptr && opener->process == caller.process && opener->main_process == 0) caller.main_process = 0;
-  return caller;
+/// A direct write may be asynchronous, so its thread may have exited.
+JobId SyncRequests::writer_of(std::uint32_t thread, const fuse_write_in* write) {
+  const bool is_write_back = write != nullptr && (write->write_flags & FUSE_WRITE_CACHE) != 0;
+  const bool is_waiting = write == nullptr || (write->flags & O_DIRECT) == 0;
+  const JobId job = is_write_back ? 0 : jobs_.of(thread, is_waiting, context_.executor.recent());
+  return job == 0 && write != nullptr ? context_.losses.writers().opener_of(write->fh) : job;
 }
 
 /// A file that changes all the time is never durable as a whole, and would keep its former writers for good.
@@ -118,19 +133,14 @@ Task<void> SyncRequests::drop_old_writers() {
   static_cast<void>(co_await sync_volume());
 }
 
-void SyncRequests::opened(std::uint64_t handle, std::uint32_t flags, std::uint32_t thread) {
-  if (context_.settings.tracks_writers && ((flags & O_ACCMODE) == O_RDWR || (flags & O_DIRECT) != 0))
-    context_.losses.writers().opened(handle, find_caller_process(thread, true));
-}
-
-void SyncRequests::note_mapper(BlockNo inode, std::uint64_t handle) {
-  LostWriters& writers = context_.losses.writers();
-  if (const CallerProcess* opener = writers.opener_of(handle)) writers.add(inode, opener->process, *opener);
+void SyncRequests::opened(BlockNo inode, std::uint64_t handle, std::uint32_t flags, std::uint32_t thread) {
+  if (context_.settings.tracks_writers && (flags & O_ACCMODE) != O_RDONLY)
+    context_.losses.writers().opened(handle, inode, jobs_.of(thread, true, context_.executor.recent()));
 }
 
 void SyncRequests::lose_stores(BlockNo inode, std::uint64_t handle) {
   context_.losses.unsynced(context_.identity_of(inode));
-  note_mapper(inode, handle);
+  context_.losses.writers().add(inode, context_.losses.writers().opener_of(handle));
 }
 
 }  // namespace corral

@@ -8,13 +8,14 @@
 #include <cstdint>
 #include <optional>
 
+#include "fs/fuse/loss/caller_jobs.h"
 #include "fs/fuse/requests/request_context.h"
 
 namespace corral {
 
 class SyncRequests {
  public:
-  explicit SyncRequests(RequestContext& context) : context_(context) {}
+  explicit SyncRequests(RequestContext& context) : context_(context), jobs_(context.losses.writers()) {}
 
   Task<void> fsync(Request request);
   Task<void> sync_all(Request request);
@@ -23,23 +24,24 @@ class SyncRequests {
   bool owes_error(BlockNo inode, std::uint64_t handle) const;
   void report_loss(Request& request, std::uint64_t handle);
 
-  /// With lostwriters: the request is about to get a reply of success, or is a write-back that has failed.
+  /// The request is about to get a reply of success, or is a write-back that has failed.
   void note_writer(const Message& request);
   /// The write-back of a mapping names no thread, so the process that has opened its handle counts as the writer.
-  void opened(std::uint64_t handle, std::uint32_t flags, std::uint32_t thread);
+  void opened(BlockNo inode, std::uint64_t handle, std::uint32_t flags, std::uint32_t thread);
   void closed(std::uint64_t handle) { context_.losses.writers().closed(handle); }
   /// The kernel discards the pages whose write-back a lost incarnation has refused.
   void lose_stores(BlockNo inode, std::uint64_t handle);
 
  private:
-  CallerProcess writer_of(std::uint32_t thread, const fuse_write_in* write) const;
-  void note_mapper(BlockNo inode, std::uint64_t handle);
+  JobId writer_of(std::uint32_t thread, const fuse_write_in* write);
+  void note_locker(const Message& request);
   Task<Result<>> sync_inode(Request& request);
   Task<Result<>> sync_volume();
   Task<Result<std::optional<SyncCaller>>> find_untold_caller(const Request& request);
   Task<void> drop_old_writers();
 
   RequestContext& context_;
+  CallerJobs jobs_;
   Time next_drop_{};
 };
 

@@ -58,7 +58,12 @@ TEST_CASE("past its bound the record reports every older file, also in the next 
   LostChanges crashed(record, 2);
   for (const std::uint64_t address : {1, 2, 3})
     crashed.unsynced(file(address));
-  crashed.writers().add(BlockNo(3), 11, {.process = 10, .main_process = 9, .seen_at = 50});
+  const Job job{.members = {{.process = 10, .seen_at = 50}, {.process = 9, .seen_at = 50}}, .uid = 7};
+  crashed.writers().add(BlockNo(3), crashed.writers().add_job(job));
+  // Only the jobs that nothing refers to are collected.
+  for (std::uint32_t process = 100; process < 2000; ++process)
+    crashed.writers().add_job({.members = {{.process = process}}});
+  CHECK(crashed.writers().jobs().size() < 300);
   if (GENERATE(false, true)) crashed.lose();
 
   LossRecord inherited;
@@ -68,7 +73,9 @@ TEST_CASE("past its bound the record reports every older file, also in the next 
   losses.lose();
   CHECK(losses.summary().files == 2);
   CHECK(losses.summary().latest == 3);
-  CHECK(losses.writers().awaited() == std::map<std::uint32_t, std::uint64_t>{{9, 50}, {10, 50}});
+  const std::vector<Job> losers = losses.writers().losers();
+  REQUIRE(losers.size() == 1);
+  CHECK((losers[0].uid == 7 && losers[0].members.size() == 2 && losers[0].members[1].process == 9));
   losses.created(file(5), BlockNo(9), "new", true);
   CHECK_FALSE(losses.owes_error(file(5), 1));
   for (const std::uint64_t address : {1, 2, 3, 4}) {

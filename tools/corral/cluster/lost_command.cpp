@@ -89,13 +89,9 @@ void print_lost_files(const json& reply) {
   }
   std::ranges::sort(rows.begin() + 1, rows.end(), [](const auto& a, const auto& b) { return a[2] < b[2]; });
   const bool overflowed = reply.value("overflowed", false);
-  fmt::print("{}", rows.size() > 1 || overflowed
-                       ? text_table(rows)
-                       : "No file has lost changes on this node since it mounted the volume.\n");
+  fmt::print("{}", rows.size() > 1 || overflowed ? text_table(rows) : "No file has lost changes on this host.\n");
   if (overflowed) fmt::print("The record has overflowed, so any other file may have lost changes too.\n");
-  fmt::print(
-      "Earlier losses are unknown: the record ends with a mount, as at a power failure or a crash without "
-      "oncrash=restart.\n");
+  fmt::print("Earlier losses are unknown: the record ends with a reboot or a power failure.\n");
 }
 
 }  // namespace

@@ -56,14 +56,6 @@ void warn_of_small_blocks(const CommandLine& command, const DeviceGeometry& geom
              command.format.block_size, geometry.physical_sector_bytes);
 }
 
-std::string describe_profile(const std::string& device, const std::string& options) {
-  if (!options.empty()) return fmt::format("Every node mounts with {}.\n", options);
-  return fmt::format(
-      "A node of this volume may need an operator after a fence or crash. To avoid that, choose a profile:\n"
-      "  corral config set {} mount-options database    # or: vm, files\n",
-      device);
-}
-
 Result<> make_volume(const CommandLine& command) {
   EventLoop loop;
   TRY(const cluster::OpenedVolume opened,
@@ -86,8 +78,8 @@ Result<> make_volume(const CommandLine& command) {
   loop.run_until_done(device->close());
   if (!written) return written;
   if (!command.quiet) fmt::print("{}", summary(command.device, device->geometry(), *image));
-  if (!command.quiet && command.format.lock_protocol == "lock_corral")
-    fmt::print("{}", describe_profile(command.device, command.format.cluster.settings.mount_options));
+  if (const std::string& options = command.format.cluster.settings.mount_options; !command.quiet && !options.empty())
+    fmt::print("Every node mounts with {}.\n", options);
   return {};
 }
 

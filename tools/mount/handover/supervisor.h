@@ -1,8 +1,9 @@
-/// The process that keeps a mount's FUSE connection and starts a successor when the mount process crashes (mount option
-/// oncrash=restart). It is named corral-restart.
+/// The process that keeps a mount's FUSE connection and starts a successor when the mount process crashes.
+/// It is named corral-restart.
 ///
 /// It is the process that was started, and the mount process is its child. A script that knows only the first PID can
-/// therefore signal it, wait for it and kill it as without the option. If it dies, the mount ends.
+/// therefore signal it, wait for it and kill it. Only SIGSTOP does not reach the mount process. If it dies, the mount
+/// ends.
 ///
 /// It does not understand the mount's state. It keeps the descriptors that it was last sent, the program among them,
 /// and passes them on. So it need not be upgraded along with the mount process.

@@ -11,6 +11,7 @@
 #include "base/ondisk/field_table.h"
 #include "tools/mount/connection_files.h"
 #include "tools/mount/front_settings.h"
+#include "tools/mount/loss_report.h"
 #include "tools/mount/remount_watch.h"
 #include "tools/mount/volume_options.h"
 
@@ -63,6 +64,7 @@ MountParts::MountParts(MountArguments the_arguments, LogSink& the_sink, std::vec
                .upgrade = [this](nlohmann::json request) { return upgrade.answer(std::move(request)); },
                .waits_for_thaw = [this] { return life && life->waits_for_thaw(); },
                .front = front,
+               .is_supervised = static_cast<bool>(supervisor),
                .remounted = std::bind_front(&MountParts::remounted, this),
                .tell_own_event = std::bind_front(&MountParts::tell_own_event, this)}),
       upgrade({.loop = loop,
@@ -252,6 +254,17 @@ void MountParts::tell_own_event(const std::string& event, const std::string& det
   const std::string text = about.dump(-1, ' ', true, nlohmann::json::error_handler_t::replace);
   log.info("event {}", text);
   console.tell_event(event, text);
+}
+
+Task<void> MountParts::end_jobs(std::vector<Hit> hits) {
+  if (hits.empty()) co_return;
+  JobProcesses ended;
+  co_await helpers.run([&] { ended = corral::end_jobs(hits); });
+  for (const JobProcess& member : ended.members)
+    front->continuity().losses().writers().await(static_cast<std::uint32_t>(member.process), ended.seen_at);
+  log_ended(ended, arguments.directory, log);
+  for (const nlohmann::json& event : events_about(ended.members))
+    tell_own_event("killed", event["detail"], event);
 }
 
 Task<void> MountParts::pause(Duration time) {

@@ -14,6 +14,7 @@
 #include "fs/fuse/kernel/own_mount.h"
 #include "tools/mount/handover/crash_report.h"
 #include "tools/mount/handover/mount_upgrade.h"
+#include "tools/mount/job_ending.h"
 #include "tools/mount/lifecycle/mount_state.h"
 #include "tools/mount/lock_note.h"
 
@@ -47,6 +48,8 @@ struct MountParts {
   void update_supervisor();
   /// `about` has further fields.
   void tell_own_event(const std::string& event, const std::string& detail, nlohmann::json about = {});
+  /// Kills the jobs, and reports that. Their processes become LostWriters::awaited().
+  Task<void> end_jobs(std::vector<Hit> hits);
   /// Returns early if the mount ends.
   Task<void> pause(Duration time);
 

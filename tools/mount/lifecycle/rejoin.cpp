@@ -134,6 +134,8 @@ Task<void> Rejoin::serve() {
   const LostChanges::Summary summary = mount_.front->continuity().losses().summary();
   if (summary.latest != 0) mount_.log.warning("{}: {}", mount_.arguments.directory, describe_latest_losses(summary));
   mount_.front->continuity().losses().rejoined();
+  // A later loser has stored to a mapping, and was dealt with as the holder of a descriptor.
+  mount_.front->continuity().losses().writers().forget_losers();
   const nlohmann::json holders = co_await find_dead_descriptors();
   std::string detail = describe_latest_losses(summary);
   if (!holders.empty()) detail += "; these processes must reopen their files: " + describe_dead_descriptors(holders);

@@ -1,8 +1,6 @@
 #include "tools/mount/lifecycle/rejoin_waits.h"
 
 #include "tools/mount/first_look.h"
-#include "tools/mount/lock_holders.h"
-#include "tools/mount/loss_report.h"
 #include "tools/mount/volume_options.h"
 
 namespace corral {
@@ -12,7 +10,10 @@ using namespace std::chrono_literals;
 namespace {
 /// The polling interval for stale lock holders. A close is noticed at once.
 constexpr Duration kLookAtLockHolders = 5s;
+/// The kernel has queued a dead process's RELEASE before its exit, and this leaves time to serve it.
+constexpr Duration kBeforeHeirs = 1s;
 constexpr Duration kLookAtWriters = 50ms;
+constexpr Duration kLookAtWaitedJobs = 500ms;
 constexpr Duration kLookAtHold = 100ms;
 
 std::vector<std::uint32_t> processes_of(const std::vector<FileUser>& users) {
@@ -20,11 +21,16 @@ std::vector<std::uint32_t> processes_of(const std::vector<FileUser>& users) {
   std::ranges::transform(users, processes.begin(), &FileUser::process);
   return processes;
 }
+
+std::vector<BlockNo> take_new(std::vector<BlockNo> files, std::set<BlockNo>& searched) {
+  std::erase_if(files, [&searched](BlockNo file) { return !searched.insert(file).second; });
+  return files;
+}
 }  // namespace
 
 Task<void> RejoinWaits::outlast_all() {
   // A process may be both a writer and a lock holder, so killing comes before waiting.
-  if (mount_.arguments.lost_writers == MountArguments::LostWriters::kill) co_await outlast_writers();
+  co_await end_hit_jobs();
   co_await outlast_lock_holders();
   co_await outlast_hold();
   co_await outlast_writers();
@@ -46,36 +52,93 @@ Task<void> RejoinWaits::follow_options() {
   mount_.update_supervisor();
 }
 
+/// The record also has the owners that have unlocked since. An upgrade from release 0.4.0 leaves only a lock's PID.
+Task<LockHolders> RejoinWaits::find_holders(std::vector<BlockNo> files) {
+  const Continuity& continuity = mount_.front->continuity();
+  std::map<std::pair<BlockNo, std::uint64_t>, std::uint32_t> held;
+  for (const BlockNo file : files)
+    for (const FileLock& lock : continuity.locks_on(file))
+      held[{file, lock.owner}] = lock.process;
+  std::vector<LostWriters::Locker> lockers = continuity.losses().writers().lockers();
+  std::erase_if(lockers, [&held](const auto& locker) { return !held.contains({locker.inode, locker.owner}); });
+  for (const LostWriters::Locker& locker : lockers)
+    held.erase({locker.inode, locker.owner});
+  LockHolders holders;
+  co_await mount_.helpers.run([&, mount = mount_.kernel_mount.device_number()] {
+    for (const auto& [lock, process] : held)
+      if (const std::optional<ProcessIdentity> identity = identify_process(process))
+        lockers.push_back({lock.first, lock.second, find_job(*identity, false)});
+    holders = find_lock_holders(mount, files, lockers);
+  });
+  co_return holders;
+}
+
+/// All jobs are ended in one step, so that none sees another die.
+Task<void> RejoinWaits::end_hit_jobs() {
+  const Continuity& continuity = mount_.front->continuity();
+  const bool kills_writers = mount_.arguments.lost_writers == MountArguments::LostWriters::kill;
+  std::vector<BlockNo> locked;
+  if (mount_.arguments.end_lock_holders) locked = take_new(continuity.files_with_lost_locks(), searched_for_lockers_);
+  // A helper may hold the lock for the writer, as the Proxmox VE plugin does for a guest.
+  const std::vector<BlockNo> written =
+      kills_writers ? take_new(continuity.files_with_dead_writers(), searched_for_writers_) : locked;
+  std::vector<Hit> hits;
+  if (kills_writers) hits = hits_of_losers(continuity.losses().writers());
+  if (!locked.empty()) std::ranges::move((co_await find_holders(locked)).jobs, std::back_inserter(hits));
+  const auto openers = continuity.losses().writers().opening_users({written.begin(), written.end()});
+  co_await mount_.helpers.run([&, mount = mount_.kernel_mount.device_number()] {
+    std::ranges::move(find_descriptor_holders(mount, written, openers), std::back_inserter(hits));
+  });
+  co_await end(std::move(hits));
+}
+
+/// Returns when the killed processes have exited, also those that a crashed predecessor has killed.
+Task<void> RejoinWaits::end(std::vector<Hit> hits) {
+  LostWriters& writers = mount_.front->continuity().losses().writers();
+  co_await mount_.end_jobs(std::move(hits));
+  if (mount_.arguments.lost_writers == MountArguments::LostWriters::kill) writers.forget_losers();
+  while (!mount_.state.is_ending() && !writers.awaited().empty()) {
+    std::vector<FileUser> running;
+    co_await mount_.helpers.run([&running, awaited = writers.awaited()] { running = still_running(awaited); });
+    mount_.front->dispatcher().waiting_requests().set_awaited(processes_of(running));
+    if (running.empty()) break;
+    mount_.console.explain(
+        fmt::format("{}, when these killed processes have exited: {}", lost_, describe_holders(running)));
+    co_await mount_.pause(kLookAtWriters);
+  }
+  writers.stop_awaiting();
+}
+
 Task<void> RejoinWaits::outlast_lock_holders() {
   const Continuity& continuity = mount_.front->continuity();
   std::string said;
-  while (!mount_.state.is_ending() && !continuity.files_with_lost_locks().empty()) {
+  for (bool has_waited = false; !mount_.state.is_ending() && !continuity.files_with_lost_locks().empty();
+       has_waited = true) {
     if (!mount_.arguments.end_lock_holders) co_await follow_options();
-    const std::vector<BlockNo> inodes = continuity.files_with_lost_locks();
-    const auto found = std::make_shared<std::vector<FileUser>>();
-    const auto scan = [found, inodes, mount = mount_.kernel_mount.device_number()] {
-      *found = users_of_files(mount, inodes, FileUse::any);
-    };
-    co_await mount_.helpers.run(scan);
-    const std::vector<FileUser> users = std::move(*found);
-    const auto kill = [users] { kill_holders(users); };
-    if (mount_.arguments.end_lock_holders) co_await mount_.helpers.run(kill);
+    co_await end_hit_jobs();
+    LockHolders holders = co_await find_holders(continuity.files_with_lost_locks());
+    const bool may_end_heirs = mount_.arguments.end_lock_holders && holders.in_jobs.empty() && !holders.heirs.empty();
+    if (may_end_heirs && has_waited) co_await end(std::move(holders.heirs));
+    if (continuity.files_with_lost_locks().empty()) break;
+    const std::vector<FileUser>& users = holders.in_jobs.empty() ? holders.users : holders.in_jobs;
     mount_.front->dispatcher().waiting_requests().set_awaited(processes_of(users));
     const std::string names = describe_holders(users);
-    const char* what =
-        mount_.arguments.end_lock_holders ? "killed" : "waiting until they have closed these files or exited";
     // The owner of a hold may keep its locked file where no scan finds it.
     bool is_held = false;
     if (users.empty()) is_held = co_await explain_hold();
     if (!is_held) {
       if (std::exchange(said, names) != names)
-        mount_.log.warning("{}: other nodes may now hold the file locks that local processes held; {}: {}",
-                           mount_.arguments.directory, what, names);
+        mount_.log.warning(
+            "{}: other nodes may now hold the file locks that local processes held; waiting until they "
+            "have closed these files or exited: {}",
+            mount_.arguments.directory, names);
       mount_.console.explain(fmt::format(
           "{}, when the processes that held file locks have closed those files or exited: {}", lost_, names));
     }
-    if (!continuity.files_with_lost_locks().empty())
-      static_cast<void>(co_await mount_.changed.wait_until(mount_.loop.executor().now() + kLookAtLockHolders));
+    const Time next = mount_.loop.executor().now() + (may_end_heirs ? kBeforeHeirs : kLookAtLockHolders);
+    while (!mount_.state.is_ending() && !continuity.files_with_lost_locks().empty() &&
+           mount_.loop.executor().now() < next)
+      static_cast<void>(co_await mount_.changed.wait_until(next));
   }
   mount_.front->dispatcher().waiting_requests().set_awaited({});
   mount_.console.explain(lost_);
@@ -101,43 +164,30 @@ Task<void> RejoinWaits::outlast_hold() {
   mount_.console.explain(lost_);
 }
 
-/// They become awaited writers, so that a successor of this process kills them too.
-Task<void> RejoinWaits::add_idle_writers() {
-  const std::vector<BlockNo> files = mount_.front->continuity().files_with_dead_writers();
-  if (files.empty()) co_return;
-  const auto found = std::make_shared<std::vector<CallerProcess>>();
-  const auto scan = [found, files, mount = mount_.kernel_mount.device_number()] {
-    for (const FileUser& user : users_of_files(mount, files, FileUse::writing))
-      found->push_back(find_caller_process(static_cast<std::uint32_t>(user.process), true));
-  };
-  co_await mount_.helpers.run(scan);
-  for (const CallerProcess& writer : *found)
-    mount_.front->continuity().losses().writers().await(writer);
-}
-
+/// This waits only with lostwriters=wait.
 Task<void> RejoinWaits::outlast_writers() {
   LostWriters& writers = mount_.front->continuity().losses().writers();
-  const MountArguments::LostWriters& policy = mount_.arguments.lost_writers;
   for (std::string said; !mount_.state.is_ending();) {
-    if (policy == MountArguments::LostWriters::wait && !writers.awaited().empty()) co_await follow_options();
-    const bool kills = policy == MountArguments::LostWriters::kill;
-    if (kills && !std::exchange(has_idle_writers_, true)) co_await add_idle_writers();
-    if (policy == MountArguments::LostWriters::keep || writers.awaited().empty()) break;
+    const std::vector<Hit> hits = hits_of_losers(writers);
+    if (mount_.arguments.lost_writers == MountArguments::LostWriters::wait && !hits.empty()) co_await follow_options();
+    if (mount_.arguments.lost_writers != MountArguments::LostWriters::wait) break;
     std::vector<FileUser> running;
-    co_await mount_.helpers.run([&running, kills, awaited = writers.awaited()] {
-      running = running_writers(awaited);
-      if (kills) kill_holders(running);
+    co_await mount_.helpers.run([&] {
+      for (const JobProcess& member : find_job_processes(hits).members)
+        running.push_back({member.process, member.name});
     });
     mount_.front->dispatcher().waiting_requests().set_awaited(processes_of(running));
     if (running.empty()) break;
     if (const std::string names = describe_holders(running); std::exchange(said, names) != names)
-      mount_.log.warning("{}: local processes were writing to files when the node left the cluster; {}: {}",
-                         mount_.arguments.directory, kills ? "killed" : "waiting until they have exited", names);
+      mount_.log.warning(
+          "{}: local processes were writing to files when the node left the cluster; waiting until they have exited: "
+          "{}",
+          mount_.arguments.directory, names);
     mount_.console.explain(
         fmt::format("{}, when the processes that were writing to files have exited: {}", lost_, said));
-    co_await mount_.pause(kLookAtWriters);
+    co_await mount_.pause(kLookAtWaitedJobs);
   }
-  writers.stop_awaiting();
+  if (!mount_.state.is_ending()) co_await end_hit_jobs();
   mount_.console.explain(lost_);
 }
 

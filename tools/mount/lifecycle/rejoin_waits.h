@@ -1,18 +1,21 @@
 /// The local processes that a mount waits for before it rejoins. The status says what it is waiting for.
 ///
+/// - A job that has lost changes, a file lock or a descriptor for writing is killed, and must exit (job_ending.h). An
+///   idle database would otherwise keep running and fail its queries. lostwriters= and lockholders= can forbid the
+///   kill.
 /// - A process that held an fcntl or flock lock must close the file or exit, because a process on another node may hold
-///   that lock by now. -o lockholders=kill kills it. A new mount applies the same rule (tools/mount/lock_holders.h).
+///   that lock by now. A new mount applies the same rule (tools/mount/lock_holders.h).
 /// - A process that holds the rejoin must release it (tools/control/mount_holds.h).
-/// - With -o lostwriters=wait or kill, a process whose changes may be lost must exit. kill also ends the idle writers,
-///   which have a dead descriptor or mapping for writing: an idle database would keep running and fail its queries.
 ///
 /// Each wait returns early if the mount ends.
 #pragma once
 
 #include <optional>
+#include <set>
 #include <string>
 
 #include "tools/mount/lifecycle/mount_parts.h"
+#include "tools/mount/lock_holders.h"
 
 namespace corral {
 
@@ -32,13 +35,17 @@ class RejoinWaits {
   Task<bool> explain_hold();
   Task<void> outlast_hold();
   Task<void> outlast_writers();
-  Task<void> add_idle_writers();
+  Task<LockHolders> find_holders(std::vector<BlockNo> files);
+  Task<void> end_hit_jobs();
+  Task<void> end(std::vector<Hit> hits);
 
   MountParts& mount_;
   std::string lost_;
   Time options_read_;
   std::optional<std::string> logged_hold_;
-  bool has_idle_writers_ = false;  ///< add_idle_writers() has run
+  /// A file's jobs are ended once. A second search would take the death of a background command for its exit.
+  std::set<BlockNo> searched_for_writers_;
+  std::set<BlockNo> searched_for_lockers_;
 };
 
 }  // namespace corral

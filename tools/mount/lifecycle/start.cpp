@@ -5,6 +5,8 @@
 #include "tools/mount/front_settings.h"
 #include "tools/mount/lifecycle/signals.h"
 #include "tools/mount/lock_holders.h"
+#include "tools/mount/loss_files.h"
+#include "tools/mount/loss_report.h"
 
 namespace corral {
 
@@ -35,6 +37,20 @@ Task<Result<>> outlast_earlier_mounts(MountParts& mount) {
   co_return outlasted;
 }
 
+/// The record has the unsynced changes of an earlier mount that has died. A killed process never runs again, so the
+/// mount need not wait for its exit.
+Task<void> report_earlier_losses(MountParts& mount) {
+  LostChanges& losses = mount.front->continuity().losses();
+  losses.lose();
+  if (const LostChanges::Summary summary = losses.summary(); summary.latest != 0)
+    mount.log.warning("{}: in an earlier mount, {}", mount.arguments.directory, describe_latest_losses(summary));
+  losses.rejoined();
+  if (mount.arguments.lost_writers == MountArguments::LostWriters::kill)
+    co_await mount.end_jobs(hits_of_losers(losses.writers()));
+  losses.writers().forget_losers();
+  losses.writers().stop_awaiting();
+}
+
 /// Returns the descriptor for mount(2).
 Task<Result<int>> open_front(MountParts& mount) {
   std::optional<RequestsInFlight> in_flight;
@@ -45,7 +61,7 @@ Task<Result<int>> open_front(MountParts& mount) {
     CO_TRY(CrashReport report, CrashReport::create());
     mount.crash_report.emplace(std::move(report)).start_recording();
   }
-  CO_TRY(SharedTable losses, SharedTable::create("corral-losses"));
+  CO_TRY(SharedTable losses, create_loss_record(mount.volume_uuid(), mount.log));
   Result<FileDescriptor> opened = fail(ENODEV);
   co_await mount.helpers.run([&] { opened = mount.kernel_mount.open_channel(mount.mount_request()); });
   CO_TRY(FileDescriptor channel, std::move(opened));
@@ -59,6 +75,7 @@ Task<Result<int>> open_front(MountParts& mount) {
   mount.make_front(std::move(channel), &mount.life->filesystem(), std::move(in_flight), std::move(ledger),
                    std::move(losses));
   mount.share_file_locks();
+  co_await report_earlier_losses(mount);
   co_return descriptor;
 }
 
@@ -93,7 +110,7 @@ Task<Result<>> mount_volume(MountParts& mount, Result<bool> clustered) {
                    "{}: only root can mount a cluster's volume as a node; an ordinary user can mount it on one host, "
                    "with -o lockproto=lock_nolock",
                    mount.arguments.device);
-  if (mount.arguments.restarts && (!mount.is_clustered() || !mount.arguments.rejoin))
+  if (mount.arguments.demands_restart && (!mount.is_clustered() || !mount.arguments.rejoin))
     co_return fail(
         EINVAL, "{}: option oncrash=restart needs a cluster volume, and contradicts norejoin and lockproto=lock_nolock",
         mount.arguments.device);

@@ -1,0 +1,134 @@
+#include "fs/fuse/kernel/caller_job.h"
+
+#include <algorithm>
+#include <atomic>
+#include <chrono>
+#include <csignal>
+#include <cstdlib>
+#include <fstream>
+#include <future>
+#include <system_error>
+#include <thread>
+
+#include <fmt/format.h>
+
+#include "base/process_state.h"
+#include "fs/fuse/kernel/caller_process.h"
+
+namespace corral {
+
+namespace {
+/// A script can nest without bound, and the lookup delays all requests.
+constexpr std::size_t kMostMembers = 32;
+constexpr std::chrono::milliseconds kLongestCgroupRead{200};
+
+/// From the label to the end of its line, as in proc_pid_status(5).
+std::string field_of(const std::string& status, std::string_view label) {
+  const std::size_t at = status.find(label);
+  if (at == std::string::npos) return {};
+  return status.substr(at + label.size(), status.find('\n', at + 1) - at - label.size());
+}
+
+std::uint32_t first_number(const std::string& field) {
+  return static_cast<std::uint32_t>(std::strtoul(field.c_str(), nullptr, 10));
+}
+
+/// POSIX has such a shell ignore both signals in an asynchronous list.
+bool ignores_keyboard(const ProcessIdentity& process) {
+  return process.ignores(SIGINT) && process.ignores(SIGQUIT);
+}
+
+/// Reading /proc/PID/stat waits for an exec(2) of that process, and exec(2) waits for asynchronous requests. Then the
+/// name alone decides. The name also excludes a parent that has only adopted the process.
+bool is_worker_of(const ProcessIdentity& process, const ProcessIdentity& parent, bool is_waiting) {
+  return process.name == parent.name && (!is_waiting || is_forked_without_exec(process.process));
+}
+
+/// A migration between cgroups can hold up the read while it waits for a process that waits for this mount, so the
+/// event loop leaves the read to a thread. If that stalls, the cgroups are unknown, and are compared when the job ends.
+std::vector<std::uint64_t> cgroups_of(const std::vector<ProcessIdentity>& processes) {
+  static std::atomic<int> stalled = 0;
+  std::vector<std::uint64_t> unknown(processes.size());
+  if (stalled > 0) return unknown;
+  const auto is_settled = std::make_shared<std::atomic<bool>>(false);
+  std::packaged_task<std::vector<std::uint64_t>()> read([processes, is_settled] {
+    std::vector<std::uint64_t> cgroups(processes.size());
+    std::ranges::transform(processes, cgroups.begin(), cgroup_of_process, &ProcessIdentity::process);
+    if (is_settled->exchange(true)) --stalled;
+    return cgroups;
+  });
+  std::future<std::vector<std::uint64_t>> cgroups = read.get_future();
+  try {
+    std::thread(std::move(read)).detach();
+  } catch (const std::system_error&) {
+    return unknown;
+  }
+  if (cgroups.wait_for(kLongestCgroupRead) == std::future_status::ready || is_settled->exchange(true))
+    return cgroups.get();
+  ++stalled;
+  return unknown;
+}
+}  // namespace
+
+std::optional<ProcessIdentity> identify_process(std::uint32_t thread) {
+  const std::string status = process_status(std::to_string(thread));
+  if (status.empty()) return std::nullopt;
+  return ProcessIdentity{.process = process_in_status(status),
+                         .parent = parent_in_status(status),
+                         .group = first_number(field_of(status, "\nNSpgid:\t")),
+                         .session = first_number(field_of(status, "\nNSsid:\t")),
+                         .uid = first_number(field_of(status, "\nUid:\t")),
+                         .ignored_signals = std::strtoull(field_of(status, "\nSigIgn:\t").c_str(), nullptr, 16),
+                         .is_in_container = field_of(status, "\nNSpid:\t").contains('\t'),
+                         .name = field_of(status, "Name:\t")};
+}
+
+/// The hash is FNV-1a, since every release must compute the same one.
+std::uint64_t cgroup_of_process(std::uint32_t process) {
+  std::ifstream file(fmt::format("/proc/{}/cgroup", process));
+  std::uint64_t hash = 0;
+  for (std::string line; std::getline(file, line);) {
+    // Version 1 shows the root for a process that is exiting, and other hierarchies come and go.
+    if (!line.starts_with("0::") && !line.contains(":name=systemd:") && !line.contains(":memory:")) continue;
+    if (hash == 0) hash = 0xcbf29ce484222325;
+    for (const char byte : line)
+      hash = (hash ^ static_cast<unsigned char>(byte)) * 0x100000001b3;
+  }
+  return hash;
+}
+
+bool Job::describes(const ProcessIdentity& caller) const {
+  const Member& first = members.front();
+  return first.process == caller.process && first.group == caller.group && first.session == caller.session &&
+         uid == caller.uid && parent == caller.parent;
+}
+
+Job find_job(const ProcessIdentity& caller, bool is_waiting) {
+  Job job{.members = {}, .uid = caller.uid, .parent = caller.parent};
+  const std::uint64_t now = ticks_since_boot();
+  std::vector<ProcessIdentity> chain{caller};
+  while (const std::optional<ProcessIdentity> parent = identify_process(chain.back().parent)) {
+    const bool is_related =
+        parent->session == chain.back().session || (chain.size() == 1 && is_worker_of(caller, *parent, is_waiting));
+    if (parent->uid != job.uid || !is_related || chain.size() == kMostMembers) {
+      job.outer_group = parent->group;
+      break;
+    }
+    chain.push_back(*parent);
+  }
+  const std::vector<std::uint64_t> cgroups = cgroups_of(chain);
+  job.cgroup = cgroups.front();
+  for (std::size_t i = 0; i < chain.size(); ++i) {
+    const ProcessIdentity& process = chain[i];
+    if (!job.may_share_cgroup(cgroups[i])) {
+      job.outer_group = process.group;
+      break;
+    }
+    const bool is_background = i + 1 < chain.size() && !process.is_in_container && ignores_keyboard(process) &&
+                               !ignores_keyboard(chain[i + 1]);
+    job.members.push_back({process.process, process.group, process.session, is_background, now});
+  }
+  return job;
+}
+
+}  // namespace corral

@@ -1,0 +1,232 @@
+#!/usr/bin/env python3
+"""Which processes a fence or crash ends, and which it must not end."""
+
+import contextlib
+import errno
+import json
+import os
+import pty
+import signal
+import socket
+import subprocess
+import sys
+
+import support
+from cluster import assert_logged, read, write
+from lost_changes import NEW, OLD, LossTest, fsync_error, lost, overwrite
+from support import run, tool, wait_until
+
+AS_USER = "setpriv --reuid 4001 --regid 4001 --clear-groups"
+AS_OTHER = "setpriv --reuid 4002 --regid 4002 --clear-groups"
+# A script reports its PID, and then waits.
+READY = "echo $$; exec sleep 600"
+
+
+def runs(process: int) -> bool:
+    with contextlib.suppress(OSError):
+        return read(f"/proc/{process}/stat").rsplit(b") ", 1)[1][:1] not in b"ZT"
+    return False
+
+
+class JobTest(LossTest):
+    def begin(self, *options: str) -> None:
+        os.chmod(self.folder, 0o755)
+        victim, _ = self.start(*options)
+        os.chmod(victim.root, 0o777)
+        for name in ("lock", "file"):
+            write(victim.path(name), OLD)
+            os.chmod(victim.path(name), 0o666)
+        run("sync", victim.root)
+
+    def track(self, process: int) -> int:
+        handle = os.pidfd_open(process)
+
+        def end() -> None:
+            with contextlib.suppress(ProcessLookupError):
+                signal.pidfd_send_signal(handle, signal.SIGKILL)
+            os.close(handle)
+            wait_until(lambda: not runs(process), "the exit")
+
+        self.files.callback(end)
+        return process
+
+    def script(self, text: str, reports: int = 1, **how) -> list[int]:
+        """Runs in a session of its own, in the victim's root. Returns the PIDs that it prints."""
+        process = subprocess.Popen(["sh", "-c", text], cwd=self.victim.root, stdin=subprocess.DEVNULL,
+                                   stdout=subprocess.PIPE, **{"start_new_session": True, **how})
+        self.files.enter_context(process)
+        self.files.callback(process.kill)
+        assert process.stdout
+        return [self.track(int(process.stdout.readline())) for _ in range(reports)]
+
+    def check(self, ended: dict[str, list[int]], spared: dict[str, list[int]]) -> None:
+        self.assertEqual({name: [runs(one) for one in group] for name, group in {**ended, **spared}.items()},
+                         {name: [name in spared] * len(group) for name, group in {**ended, **spared}.items()},
+                         self.victim.said()[-4000:])
+
+    def reasons(self) -> dict[int, str]:
+        events = json.loads(run(tool("corral"), "events", "--json", self.victim.root).stdout)["events"]
+        return {one["process"]: one["reason"] for event in events if event["event"] == "killed"
+                for one in event["processes"]}
+
+
+class Fence(JobTest):
+    def test_the_script_of_an_exited_writer_is_ended(self):
+        self.begin()
+        spared = {"synced": self.script(f"cp /etc/passwd synced; sync .; {READY}"),
+                  "reader": self.script(f"cat file > /dev/null; {READY}")}
+        ended = {
+            "cp": self.script(f"cp /etc/passwd one; {READY}"),
+            "wrappers": self.script(f"timeout 60 nice sh -c 'cp /etc/passwd two; true'; {READY}"),
+            "mkdir lock": self.script(f"mkdir guard; sleep 600 & echo $!; {READY}", 2),
+            "orphan": self.script("cp /etc/passwd three; sleep 600 & echo $!"),
+            "exited in the background": self.script(f"sleep 600 & echo $!; cp /etc/passwd four & wait $!; {READY}", 2),
+            "awaited": self.script("echo $$; sh -c 'mkdir five; echo $$; exec sleep 600' & wait", 2),
+            "container": self.script("unshare --pid --fork sh -c 'mkdir six; read -r pid rest < /proc/self/stat; "
+                                     "echo $pid; exec sleep 600'"),
+        }
+        manager, sibling, server = self.script(f"echo $$; sleep 600 & echo $!; sh -c 'mkdir seven; {READY}' & wait", 3)
+        self.lose()
+        self.check({**ended, "server": [server]}, {**spared, "manager": [manager, sibling]})
+        reasons = self.reasons()
+        self.assertLessEqual({server, *sum(ended.values(), [])}, set(reasons))
+        self.assertRegex(reasons[ended["cp"][0]], r"^process \d+ of its job lost changes$")
+        assert_logged(f"killed process {ended['cp'][0]} (sleep) of user 0, because process ", self.victim)
+        self.finish()
+
+    def test_only_the_holders_of_a_lock_are_ended(self):
+        self.begin()
+        for name in ("shell", "daemon"):
+            write(self.victim.path(name), b"", sync=True)
+        ended = {"flock -o": self.script(f"{AS_USER} flock -o lock sh -c '{READY}'"),
+                 "shell": self.script(f"exec 9< shell; flock 9; {READY}"),
+                 "daemon": self.script(f"{AS_USER} flock daemon setsid -f sh -c '{READY}'")}
+        spared = {"root": self.script(f"exec 7< lock 8< daemon; {READY}"),
+                  "same user": self.script(f"exec {AS_USER} sh -c 'exec 7< lock; {READY}'"),
+                  "other user": self.script(f"exec {AS_OTHER} sh -c 'exec 7< lock 8< daemon 9< shell; {READY}'"),
+                  "has unlocked": self.script(f"exec 9< file; flock -s 9; flock -u 9; {READY}")}
+        ended["shared"] = self.script(f"exec 9< file; flock -s 9; {READY}")
+        self.lose()
+        self.check(ended, spared)
+        self.assertIn("lost a file lock", self.reasons()[ended["shell"][0]])
+        self.finish()
+
+    def test_nobody_gets_somebody_else_killed(self):
+        self.begin()
+        work = "sh -c 'mkdir $$; echo $$; exec sleep 600'"
+        # A batch scheduler runs the jobs of two users, and two jobs of one, in its own process group.
+        scheduler, *others, batch_job = self.script(
+            f"echo $$; {AS_OTHER} sleep 600 & echo $!; {AS_USER} sleep 600 & echo $!; {AS_USER} {work}; true", 4)
+        # cron and sshd give root's commands a session of their own.
+        cron, cron_job = self.script(f"echo $$; setsid -w {work}; exec sleep 600", 2)
+        # A daemon's own loss does not end its users' sessions.
+        sshd, session = self.script(f"mkdir log; echo $$; setsid {AS_USER} sh -c '{READY}' & wait", 2)
+        ours, theirs = socket.socketpair()
+        with ours, theirs:
+            python = "/usr/bin/python3 -c 'import os, socket, time; s = socket.socket(fileno={}); {}; time.sleep({})'"
+            self.script("echo $$; exec " + AS_USER + " " + python.format(
+                theirs.fileno(), 'socket.send_fds(s, [b"x"], [os.open("file", os.O_WRONLY)])', 600),
+                pass_fds=[theirs.fileno()])
+            receiver = self.script("exec " + python.format(
+                ours.fileno(), "socket.recv_fds(s, 1, 1); print(os.getpid(), flush=True)", 600), pass_fds=[ours.fileno()])
+        self.lose()
+        self.check({"jobs": [batch_job, cron_job, sshd]},
+                   {"other jobs": others, "cron": [cron], "session": [session], "given a descriptor": receiver})
+        self.assertNotIn(scheduler, self.reasons())
+        self.finish()
+
+    def test_a_container_runtime_is_not_ended(self):
+        tops = run("findmnt", "-rno", "TARGET", "-t", "cgroup2", check=False).stdout.split()
+        if not tops or not os.access(tops[0], os.W_OK):
+            self.skipTest("there is no writable cgroup2")
+        group = os.path.join(tops[0], f"corral-test-{os.getpid()}")
+        os.mkdir(group)
+        self.addCleanup(os.rmdir, group)
+        self.begin()
+        runtime, container = self.script(
+            f"echo $$; sh -c 'echo $$ > {group}/cgroup.procs; mkdir new; {READY}'; exec sleep 600", 2)
+        self.lose()
+        self.check({"container": [container]}, {"runtime": [runtime]})
+        self.finish()
+
+    def login(self, shell: str, command: str) -> tuple[int, int]:
+        """Returns the shell, and the PID that the command has written to $report."""
+        report = os.path.join(self.folder, f"report{len(os.listdir(self.folder))}")
+        master, terminal = pty.openpty()
+        self.files.callback(os.close, master)
+        process = subprocess.Popen(["setsid", "--ctty", shell, "-i"], stdin=terminal, stdout=terminal, stderr=terminal,
+                                   cwd=self.victim.root, env={"PATH": os.environ["PATH"], "report": report,
+                                                              "HOME": self.folder})
+        os.close(terminal)
+        self.files.enter_context(process)
+        self.track(process.pid)
+        os.write(master, command.encode() + b"\n")
+        wait_until(lambda: os.path.exists(report) and read(report), "the command runs")
+        return process.pid, self.track(int(read(report)))
+
+    def test_a_login_shell_is_ended_only_for_its_own_loss(self):
+        self.begin()
+        spared, ended = {}, {}
+        for shell in ("bash", "dash"):
+            spared[shell] = list(self.login(shell, f"sleep 600 & cp /etc/passwd {shell}; /bin/ls > {shell}.list; "
+                                                   "echo $! > $report"))
+            login, script = self.login(shell, f"sh -c 'mkdir {shell}.d; echo $$ > $report; exec sleep 600'")
+            spared[f"{shell} with a script"], ended[f"script in {shell}"] = [login], [script]
+            ended[f"own loss of {shell}"] = [self.login(shell, f"echo x > {shell}.own; echo $$ > $report")[0]]
+        self.lose()
+        self.check(ended, spared)
+        self.finish()
+
+    def test_the_rejoin_waits_for_a_holder_that_cannot_be_killed(self):
+        self.begin()
+        reader = self.script(f"exec 7< lock; {READY}")
+        holder = self.delay_rejoin()
+        with self.rejoining():
+            self.strike(self.crashes)
+            named = f"or exited: {os.getpid()} ({os.path.basename(sys.executable)[:6]}"
+            wait_until(lambda: named in run(tool("corral"), "status", self.victim.root, check=False).stdout,
+                       "the status names the holder", 30)
+            with contextlib.suppress(OSError):
+                holder.close()
+        self.check({}, {"reader": reader})
+        self.finish()
+
+
+class Crash(Fence):
+    crashes = True
+
+
+class NewMount(JobTest):
+    """The supervisor is killed too."""
+
+    def mount_again(self) -> None:
+        self.victim.start()
+        wait_until(lambda: self.victim.ready() and "file" in run("ls", self.victim.root, check=False).stdout,
+                   "the new mount", 90)
+
+    def test_the_record_outlives_the_mount(self):
+        self.begin()
+        ended = {"script": self.script(f"cp /etc/passwd copy; {READY}"),
+                 "holder": self.script(f"exec {AS_USER} flock lock sh -c '{READY}'")}
+        spared = {"reader": self.script(f"exec 7< lock; {READY}")}
+        overwrite(self.victim.path("file"), NEW)
+        self.victim.end()
+        self.mount_again()
+        self.check(ended, spared)
+        self.assertIn(ended["script"][0], self.reasons())
+        self.assertEqual(lost(self.victim), {"/": True, "/copy": False, "/file": True})
+        self.victim.umount()
+        self.mount_again()
+        self.assertEqual([fsync_error(self.victim.path("file")) for _ in range(2)], [errno.EIO, 0])
+        run(tool("corral"), "lost", "--clear", self.victim.root)
+        # A clean unmount loses nothing.
+        spared["writer"] = self.script(f"cp /etc/passwd kept; cd /; {READY}")
+        self.victim.umount()
+        self.mount_again()
+        self.assertEqual(lost(self.victim), {})
+        self.check({}, spared)
+        self.finish()
+
+
+if __name__ == "__main__":
+    support.main()
