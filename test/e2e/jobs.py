@@ -168,8 +168,9 @@ class Fence(JobTest):
         self.begin()
         spared, ended = {}, {}
         for shell in ("bash", "dash"):
-            spared[shell] = list(self.login(shell, f"sleep 600 & cp /etc/passwd {shell}; /bin/ls > {shell}.list; "
-                                                   "echo $! > $report"))
+            # dash opens a command's redirection itself, so that would be its own loss.
+            more = "/bin/ls > list; " * (shell == "bash")
+            spared[shell] = list(self.login(shell, f"sleep 600 & cp /etc/passwd {shell}; {more}echo $! > $report"))
             login, script = self.login(shell, f"sh -c 'mkdir {shell}.d; echo $$ > $report; exec sleep 600'")
             spared[f"{shell} with a script"], ended[f"script in {shell}"] = [login], [script]
             ended[f"own loss of {shell}"] = [self.login(shell, f"echo x > {shell}.own; echo $$ > $report")[0]]

@@ -19,12 +19,14 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import unittest
 
 TOOLS = os.environ.get("CORRAL_TOOLS", "")
 BLOCK_SIZE = int(os.environ.get("CORRAL_E2E_BLOCK_SIZE", "4096"))
 SKIPPED = 77
+PR_SET_CHILD_SUBREAPER = 36
 # Only test/search draws seeds.
 SEED = int(os.environ.get("CORRAL_SEED") or os.environ.get("CORRAL_RUN_SEED") or "1", 0)
 
@@ -130,6 +132,31 @@ def kill_mount(started: subprocess.Popen) -> None:
         started.wait()
         if handles and not select.select(handles, [], [], 120)[0]:
             raise AssertionError("the killed mount process does not exit")
+
+
+def adopt_mounts() -> None:
+    """A mount never kills its ancestors. This makes the test one for mounts that run as daemons, so that it can use
+    their files through a fence. Its orphans are reaped as init would do. It must start processes through `subprocess`."""
+    own: set[int] = set()
+    starting = threading.Lock()
+    start = subprocess.Popen.__init__
+
+    def start_own(process, *arguments, **how) -> None:
+        with starting:
+            start(process, *arguments, **how)
+            own.add(process.pid)
+
+    def reap() -> None:
+        while True:
+            time.sleep(0.05)
+            with starting:
+                for child in children_of(os.getpid()).keys() - own:
+                    with contextlib.suppress(OSError):
+                        os.waitpid(child, os.WNOHANG)
+
+    setattr(subprocess.Popen, "__init__", start_own)
+    system_call("prctl", PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    threading.Thread(target=reap, daemon=True).start()
 
 
 def fuse_mounts():

@@ -1,5 +1,6 @@
 #include "tools/mount/loss_files.h"
 
+#include <algorithm>
 #include <cerrno>
 #include <cstdlib>
 #include <cstring>
@@ -13,6 +14,7 @@
 #include <sys/stat.h>
 
 #include "base/first_line.h"
+#include "tools/mount/lock_note.h"
 
 namespace corral {
 
@@ -21,6 +23,8 @@ namespace files = std::filesystem;
 using Kind = LossRecord::Kind;
 
 constexpr const char* kDirectory = "/run/corral/losses";
+/// Marks a record that was taken over. It tells the lockers from the readers for as long as its lock note exists.
+constexpr const char* kOnlyLockers = ".lockers";
 constexpr off_t kFirstBytes = 64 << 10;
 
 /// PIDs and start times mean something only in one PID namespace, and until a reboot, which /run may survive.
@@ -85,7 +89,13 @@ Result<SharedTable> create_loss_record(const std::string& volume, const Logger& 
     log.warning("the record of lost changes will end with this mount: {}", record.error().describe());
   if (!lasts) record = SharedTable::create("corral-losses");
   if (!record) return record;
+  const bool has_void_locks =
+      std::ranges::any_of(read_void_locks(), [&volume](const VoidLocks& locks) { return locks.mount.volume == volume; });
   for (const files::path& path : records_named(volume + '.')) {
+    if (path.extension() == kOnlyLockers) {
+      if (!has_void_locks) unlink(path.c_str());
+      continue;
+    }
     const FileDescriptor file(open(path.c_str(), O_RDONLY | O_CLOEXEC));
     if (!file || flock(file.get(), LOCK_EX | LOCK_NB) != 0) continue;
     if (const Result<SharedTable> earlier = copy_of(file)) {
@@ -94,7 +104,10 @@ Result<SharedTable> create_loss_record(const std::string& volume, const Logger& 
       log.warning("{}: {}; any file may have lost changes", path.native(), earlier.error().describe());
       record->put({std::to_underlying(Kind::summary)}, {1, 0, 1});
     }
-    if (lasts) unlink(path.c_str());
+    if (lasts && has_void_locks)
+      rename(path.c_str(), (path.native() + kOnlyLockers).c_str());
+    else if (lasts)
+      unlink(path.c_str());
   }
   return record;
 }
