@@ -544,4 +544,5 @@ class Refusals(DriverTest):
 
 
 if __name__ == "__main__":
+    support.adopt_mounts()
     support.main()

@@ -477,4 +477,5 @@ class Ownership(TwoNodes):
 
 
 if __name__ == "__main__":
+    support.adopt_mounts()
     support.main()

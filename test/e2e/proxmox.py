@@ -323,4 +323,5 @@ class Storage(StorageTest):
 
 
 if __name__ == "__main__":
+    support.adopt_mounts()
     support.main()

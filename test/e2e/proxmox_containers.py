@@ -418,4 +418,5 @@ class WithoutFence(ContainerTest):
 
 
 if __name__ == "__main__":
+    support.adopt_mounts()
     support.main()

@@ -343,4 +343,5 @@ class Installation(unittest.TestCase):
 
 
 if __name__ == "__main__":
+    support.adopt_mounts()
     support.main()

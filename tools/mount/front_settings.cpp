@@ -23,7 +23,8 @@ FrontSettings front_settings(const MountArguments& arguments, bool clustered) {
   settings.strict = arguments.strict_coherence;
   settings.follows_client = arguments.follows_client;
   settings.files_survive = arguments.files_survive && clustered;
-  settings.tracks_writers = clustered;
+  // An ordinary user's record cannot outlive the mount.
+  settings.tracks_writers = clustered || geteuid() == 0;
   // Their buffers take at most a quarter of cache=.
   settings.background_requests = static_cast<std::uint16_t>(std::clamp<std::uint64_t>(
       arguments.filesystem.cache_bytes / 4 / kMaxFuseTransferBytes, settings.background_requests, 1024));

@@ -89,8 +89,8 @@ Result<SharedTable> create_loss_record(const std::string& volume, const Logger& 
     log.warning("the record of lost changes will end with this mount: {}", record.error().describe());
   if (!lasts) record = SharedTable::create("corral-losses");
   if (!record) return record;
-  const bool has_void_locks =
-      std::ranges::any_of(read_void_locks(), [&volume](const VoidLocks& locks) { return locks.mount.volume == volume; });
+  const bool has_void_locks = std::ranges::any_of(
+      read_void_locks(), [&volume](const VoidLocks& locks) { return locks.mount.volume == volume; });
   for (const files::path& path : records_named(volume + '.')) {
     if (path.extension() == kOnlyLockers) {
       if (!has_void_locks) unlink(path.c_str());

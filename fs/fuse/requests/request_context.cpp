@@ -71,8 +71,8 @@ RequestContext::RequestContext(Executor& the_executor, std::shared_ptr<const Ker
 void RequestContext::use(Filesystem& next) {
   filesystem = &next;
   references.hand_over(next);
-  // Only a cluster mount has a next incarnation that could report a loss.
-  if (caches.shared()) next.watch_unsynced(losses);
+  // A loss is reported by a cluster node's next incarnation, or by the next mount.
+  if (caches.shared() || settings.tracks_writers) next.watch_unsynced(losses);
   if (caches.shared()) next.glocks().observer = &activity;
 }
 

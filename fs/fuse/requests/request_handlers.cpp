@@ -70,10 +70,10 @@ RequestHandlers::RequestHandlers(RequestContext& context)
       names_(context, files_),
       attributes_(context, files_) {
   context_.channel.on_unwanted = [this](const Channel::Unwanted& answer) { take_back(answer); };
-  if (!context_.caches.shared()) return;
-  context_.locks.on_granted = [this](BlockNo inode) { return files_.lock_granted(inode); };
   if (context_.settings.tracks_writers)
     context_.channel.on_success = std::bind_front(&SyncRequests::note_writer, &syncs_);
+  if (!context_.caches.shared()) return;
+  context_.locks.on_granted = [this](BlockNo inode) { return files_.lock_granted(inode); };
 }
 
 void RequestHandlers::adapt_to_protocol() {
