@@ -324,6 +324,8 @@ int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheri
     if (const std::optional<int> status = supervise(line.words, Logger(log), ready, supervisor)) {
       return finish(*status);
     }
+  }
+  if (supervisor && !inheritance) {
     if (starter) std::exchange(starter, std::nullopt)->forget();
     ready = [&] {
       usable = true;

@@ -75,7 +75,8 @@ class Node:
         return support.mount_process_of(self.process.pid)
 
     def send_signal(self, number):
-        os.kill(self.pid, number)
+        if self.process.poll() is None:
+            os.kill(self.pid, number)
 
     def wait_until_stopped(self):
         threads = f"/proc/{self.pid}/task"
@@ -635,7 +636,7 @@ sys.stdin.read()""", three.root], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
             bystander = subprocess.Popen(["sleep", "600"], stdout=file)
         self.addCleanup(lambda: (bystander.kill(), bystander.wait()))
         three.end()
-        done = run(*three.command, check=False, timeout=20)
+        done = run(*three.command, "-o", "lockholders=wait", check=False, timeout=20)
         self.assertEqual(done.returncode, 32)
         self.assertIn(f"{holder.pid} (flock)", done.stderr)
         self.assertIn(f"{many.pid} (python", done.stderr)
@@ -645,7 +646,7 @@ sys.stdin.read()""", three.root], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         # The volume is known under another name, too.
         three.command[-2] = os.path.join(self.folder, "other name")
         os.link(self.image, three.command[-2])
-        three.command[three.command.index("-o") + 1] += ",lockholders=kill"
+        three.command[three.command.index("-o") + 1] += ",lostwriters=keep"  # the bystander has lost changes
         three.start()
         # First this: the dead mount looks like a ready one until it is replaced.
         wait_until(lambda: f"{holder.pid} (flock)" in three.said(), "the holder is named", 90)
@@ -891,6 +892,7 @@ class OnLun(Sharing, Death, LunTest):
 
     def test_lost_lock(self):
         """A node comes back when no process there goes on as if it had its lock."""
+        self.options = ("lockholders=wait", "lostwriters=keep")
         lost, gained = self.lose_a_lock()
         three = self.nodes[2]
         wait_until(lambda: "waiting until they have closed these files or exited" in three.said(), "the process is named", 60)
@@ -907,6 +909,7 @@ class OnLun(Sharing, Death, LunTest):
 
     def test_lost_lock_and_new_mount(self):
         """The lost mount's process lives on, out of sight."""
+        self.options = ("lockholders=wait", "lostwriters=keep")
         lost, gained = self.lose_a_lock()
         three = self.nodes[2]
         wait_until(lambda: f"{lost.pid} (flock)" in three.said(), "the process is named", 60)

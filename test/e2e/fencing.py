@@ -349,7 +349,7 @@ exit 1
     def mount_all(self):
         nodes = super().mount_all()
         for node in nodes:
-            write(os.path.join(self.folder, f"{node.name}.pid"), str(node.pid).encode())
+            write(os.path.join(self.folder, f"{node.name}.pid"), str(node.process.pid).encode())
         return nodes
 
     def test_turned_off(self):

@@ -471,7 +471,7 @@ class CrashRules(ClusterTest):
         self.umount_all()
 
     def test_a_second_crash_does_not_revive_a_file(self):
-        self.options += ("onloss=wait",)
+        self.options += ("onloss=wait", "lockholders=wait", "lostwriters=keep")
         one, _, _ = self.mount_all()
         for name in ("mapped", "lock"):
             write(one.path(name), bytes(1 << 20), sync=True)

@@ -129,7 +129,11 @@ class Fence(JobTest):
                 pass_fds=[theirs.fileno()])
             receiver = self.script("exec " + python.format(
                 ours.fileno(), "socket.recv_fds(s, 1, 1); print(os.getpid(), flush=True)", 600), pass_fds=[ours.fileno()])
+        # runuser stops itself when its child stops.
+        wrapper, wrapped = self.script(f"echo $$; exec runuser -u nobody -- {work}", 2)
         self.lose()
+        wait_until(lambda: not os.path.exists(f"/proc/{wrapped}"), "runuser reaps its child")
+        self.assertNotIn(wrapper, self.reasons())
         self.check({"jobs": [batch_job, cron_job, sshd]},
                    {"other jobs": others, "cron": [cron], "session": [session], "given a descriptor": receiver})
         self.assertNotIn(scheduler, self.reasons())

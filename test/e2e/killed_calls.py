@@ -131,6 +131,8 @@ class WithTheGuard(KilledTest):
             os.close(descriptor)
 
     def test_a_barrier_does_not_keep_the_connection(self):
+        # A supervised mount prefers a barrier that can be killed.
+        self.options = ("oncrash=abort",)
         one, two = self.mount_all()
         write(one.path("file"), bytes(1 << 20), sync=True)
         file = os.open(one.path("file"), os.O_WRONLY | os.O_DIRECT)

@@ -71,7 +71,7 @@ class Host:
 
     def start_guest(self, **variables):
         task = self.start(CALL, "activate_volume", "san", "SCFG", DISK, LINGER="1", IS_TASK="1", **variables)
-        # lockholders=kill stops a process first, and nsenter would stop itself for good if that were its own child.
+        # The shell and nsenter belong to the guest's job.
         guest = self.start("sh", "-c", '"$@"; exit $?', "sh", "python3", "-c", GUEST, FILE)
         stop(task)
         return guest
@@ -94,6 +94,10 @@ class Host:
             for pid in pids:
                 os.kill(pid, number)
         wait_until(lambda: all(map(has_exited, pids)), "the killed processes exit")
+
+    def kill_mount(self):
+        self.kill("corral-restart", "mount.corral")
+        wait_until(lambda: not self.processes("corral-guard"), "the guard exits")
 
     def clean_up(self):
         """What pvestatd does periodically, to its end."""
@@ -284,7 +288,7 @@ class Storage(StorageTest):
         one.run(tool("corral"), "node", "expel", "-y", ROOT, "host-2")
         successor = one.start_guest()
         rejoin()
-        self.assertEqual(guest.wait(60), 128 + signal.SIGKILL)
+        self.assertEqual(guest.wait(60), -signal.SIGKILL)
         two.refuses(ELSEWHERE, "activate_volume", "san", "SCFG", DISK)
         stop(successor)
         self.remove(one, two)
@@ -306,14 +310,14 @@ class Storage(StorageTest):
         wait_until(lambda: not one.processes("call"), "no process is left behind")
 
         guest = one.start_guest()
-        os.kill(server, signal.SIGKILL)
+        one.kill_mount()
         one.refuses("not connected", "status", "san", "SCFG")
         one.call("activate_storage", "san", "SCFG", IS_TASK="1")
-        self.assertEqual(guest.wait(60), 128 + signal.SIGKILL)
+        self.assertEqual(guest.wait(60), -signal.SIGKILL)
         stop(one.start_guest())
 
         # A failed attempt leaves a dead mount, so nothing is written to the host's root filesystem.
-        one.kill("mount.corral")
+        one.kill_mount()
         broken = {**self.storage, "options": "addr=nonsense"}
         one.refuses("nonsense", "activate_storage", "san", "SCFG", IS_TASK="1", STORAGE=json.dumps(broken))
         one.refuses("not connected", "status", "san", "SCFG")

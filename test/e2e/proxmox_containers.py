@@ -196,15 +196,13 @@ class Failover(ContainerTest):
         self.prepare()
         container, ports = self.run_container(), self.listeners()
         with paused(*self.two.processes(GUARD)):
-            os.kill(self.server, signal.SIGKILL)
-            wait_until(lambda: not self.two.processes("mount.corral"), "the mount process exits")
+            self.two.kill("corral-restart", "mount.corral")
             time.sleep(0.5)
             self.assertEqual(self.listeners(), ports)
         self.take_over()
         self.check_killed(container)
 
     def test_crash_and_restart(self):
-        self.storage["options"] += ",oncrash=restart"
         self.prepare()
         container, ports = self.run_container(), self.listeners()
         with paused(*self.two.processes(GUARD)):
@@ -252,7 +250,7 @@ class Failover(ContainerTest):
         self.two.clean_up()
         self.assertEqual(self.write(container, "/data/again"), "0")
 
-        os.kill(self.two.processes("mount.corral")[0], signal.SIGKILL)
+        self.two.kill_mount()
         self.two.call("activate_storage", "san", "SCFG", IS_TASK="1")
         self.check_killed(container)
 

@@ -171,7 +171,6 @@ class VirtualMachines(GuestTest):
         self.check_continues(guest)
 
     def test_defaults_survive_a_crash(self):
-        self.storage["options"] += ",oncrash=restart"
         self.add(self.one, self.two)
         self.create(self.two)
         guest = self.start(self.two)

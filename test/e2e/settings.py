@@ -368,8 +368,8 @@ class OnLun(LunTest):
         write(two.path("log"), b"", sync=True)
 
         def hold():
-            with open(two.path("log"), "ab") as file:
-                holder = subprocess.Popen(["sleep", "600"], stdout=file)
+            with open(two.path("log"), "rb") as file:
+                holder = subprocess.Popen(["sleep", "600"], stdin=file)
             self.addCleanup(holder.wait)
             self.addCleanup(holder.kill)
             return holder
@@ -378,7 +378,9 @@ class OnLun(LunTest):
             return [one["process"] for one in status(two.root)[1]["mount"]["dead_descriptors"]]
 
         daemon = hold()
-        self.fence(two)
+        # The readers of a file that is open for writing get errors, and are not killed.
+        with contextlib.suppress(OSError), open(two.path("log"), "ab"):
+            self.fence(two)
         self.assertRegex(corral("events", two.root).stdout, rf"rejoined.*must reopen their files: sleep \({daemon.pid}")
         upgrade(two.root)
         wait_until(lambda: named() == [daemon.pid], "the new program names it too")

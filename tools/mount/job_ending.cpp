@@ -1,10 +1,12 @@
 #include "tools/mount/job_ending.h"
 
 #include <algorithm>
+#include <chrono>
 #include <csignal>
 #include <optional>
 #include <set>
 #include <span>
+#include <thread>
 #include <tuple>
 
 #include <fmt/format.h>
@@ -195,6 +197,27 @@ void send_signal(pid_t process, std::uint64_t seen_at, int signal) {
   if (handle && has_run_since(static_cast<std::uint32_t>(process), seen_at))
     syscall(SYS_pidfd_send_signal, handle.get(), signal, nullptr, 0);
 }
+
+bool is_in_state(pid_t process, char state) {
+  return process_status(std::to_string(process)).contains(fmt::format("\nState:\t{}", state));
+}
+
+/// su, runuser and nsenter stop themselves when their child stops, and would never see its death. They may be nested,
+/// and one that has seen a stop is running until it has stopped.
+void continue_ancestors(const std::set<pid_t>& ancestors, std::uint64_t seen_at) {
+  constexpr int kMostLooks = 200;
+  for (int look = 0; look < kMostLooks; ++look) {
+    bool is_settled = true;
+    for (const pid_t ancestor : ancestors) {
+      const bool is_running = is_in_state(ancestor, 'R');
+      const bool is_stopped = is_in_state(ancestor, 'T');
+      if (is_stopped) send_signal(ancestor, seen_at, SIGCONT);
+      is_settled &= !is_running && !is_stopped;
+    }
+    if (is_settled) return;
+    std::this_thread::sleep_for(std::chrono::milliseconds(2));
+  }
+}
 }  // namespace
 
 std::vector<Hit> hits_of_losers(const LostWriters& writers) {
@@ -221,6 +244,7 @@ JobProcesses end_jobs(const std::vector<Hit>& hits) {
   constexpr int kMostListings = 100;
   JobProcesses ended;
   std::map<pid_t, std::uint64_t> stopped;
+  std::set<pid_t> ancestors;
   bool found_more = true;
   for (int listing = 0; found_more && listing < kMostListings; ++listing) {
     JobProcesses found = find_job_processes(hits);
@@ -228,6 +252,9 @@ JobProcesses end_jobs(const std::vector<Hit>& hits) {
     for (const JobProcess& member : found.members) {
       if (!stopped.emplace(member.process, found.seen_at).second) continue;
       found_more = true;
+      for (auto parent = static_cast<pid_t>(parent_of_process(static_cast<std::uint32_t>(member.process)));
+           parent > 1 && !serves_a_mount(parent) && !is_in_state(parent, 'T') && ancestors.insert(parent).second;)
+        parent = static_cast<pid_t>(parent_of_process(static_cast<std::uint32_t>(parent)));
       send_signal(member.process, found.seen_at, SIGSTOP);
       ended.members.push_back(member);
     }
@@ -236,6 +263,7 @@ JobProcesses end_jobs(const std::vector<Hit>& hits) {
   }
   for (const auto& [process, seen_at] : stopped)
     send_signal(process, seen_at, SIGKILL);
+  continue_ancestors(ancestors, ended.seen_at);
   return ended;
 }
 

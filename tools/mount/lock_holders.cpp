@@ -90,14 +90,26 @@ LockHolders holders_among(const std::vector<UserOfFiles>& users, const std::vect
 LockHolders earlier_holders(const std::string& device, const std::string& volume) {
   std::vector<UserOfFiles> users;
   std::vector<LostWriters::Locker> lockers;
+  std::vector<Hit> writers;
   for (const VoidLocks& locks : read_void_locks()) {
     if (locks.mount.device != device && locks.mount.volume != volume) continue;
     const std::vector<BlockNo> inodes(locks.inodes.begin(), locks.inodes.end());
     for (UserOfFiles& user : users_of_files(locks.mount.number, inodes, FileUse::any))
       if (!sees_other_filesystem(user, locks.mount.number)) users.push_back(std::move(user));
     std::ranges::move(recorded_lockers(locks.mount.volume), std::back_inserter(lockers));
+    // A helper may hold the lock for the writer, as the Proxmox VE plugin does for a guest.
+    std::map<BlockNo, std::set<std::uint32_t>> locking_users;
+    for (const BlockNo inode : inodes)
+      locking_users[inode] = {};
+    for (const LostWriters::Locker& locker : lockers)
+      locking_users[locker.inode].insert(locker.job.uid);
+    for (Hit& hit : find_descriptor_holders(locks.mount.number, inodes, locking_users))
+      if (std::ranges::count(users, static_cast<pid_t>(hit.job.members.front().process), &UserOfFiles::process) != 0)
+        writers.push_back(std::move(hit));
   }
-  return users.empty() ? LockHolders() : holders_among(users, lockers);
+  LockHolders holders = users.empty() ? LockHolders() : holders_among(users, lockers);
+  std::ranges::move(writers, std::back_inserter(holders.jobs));
+  return holders;
 }
 }  // namespace
 

@@ -103,7 +103,7 @@ void MountConsole::complete_status(nlohmann::json& status) const {
   status["supervised"] = parts_.is_supervised;
   if (!parts_.is_supervised && parts_.arguments.restarts && parts_.arguments.rejoin)
     status["supervisor_missing"] = parts_.front->is_clustered()
-                                       ? "this mount was upgraded in place; unmount and mount it to get one"
+                                       ? "it was upgraded in place or could not fork; unmount and mount it to get one"
                                        : "only a cluster node has one; mount a cluster volume as root to get it";
   status["damage"] = summarize_damage(scrub_->damage());
 }

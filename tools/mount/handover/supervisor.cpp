@@ -248,12 +248,9 @@ std::optional<int> supervise(const std::vector<std::string>& arguments, const Lo
   FileDescriptor socket;
   const pid_t child = supervisor.fork_child(socket);
   if (child > 0) return supervisor.run(signals);
-  if (child < 0) {
-    log.error("fork: {}", std::strerror(errno));
-    return kMountFailed;
-  }
+  if (child < 0) log.warning("there is no supervisor, so a crash will end the mount: fork: {}", std::strerror(errno));
   sigprocmask(SIG_SETMASK, &before, nullptr);
-  link = SupervisorLink(std::move(socket));
+  if (child == 0) link = SupervisorLink(std::move(socket));
   return std::nullopt;
 }
 

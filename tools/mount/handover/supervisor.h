@@ -51,6 +51,7 @@ class SupervisorLink {
 
 /// Forks the mount process. There it sets `link` and returns nothing. In the supervisor it returns the exit status when
 /// the mount has ended. `on_serving` is called once, when the mount is usable. No thread may have been started.
+/// If the fork fails, this process becomes the mount process, without a link.
 std::optional<int> supervise(const std::vector<std::string>& arguments, const Logger& log,
                              const std::function<void()>& on_serving, SupervisorLink& link);
 
