@@ -221,7 +221,7 @@ class Failover(ContainerTest):
             with self.fenced():
                 successor = self.start(self.one)
             stop(hook)
-            self.assertEqual(hook.returncode, 128 + signal.SIGKILL)
+            self.assertEqual(hook.returncode, -signal.SIGKILL)
             two.refuses(ELSEWHERE, *self.mapping, **self.hook())
         self.assertEqual(self.write(successor, "/alone"), "0")
 

@@ -214,7 +214,7 @@ class VirtualMachines(GuestTest):
             self.rewrite(self.one, EFI)
         self.assertNotEqual(writer.wait(60), 0)
         stop(qemu)
-        self.assertEqual(qemu.returncode, 128 + signal.SIGKILL)
+        self.assertEqual(qemu.returncode, -signal.SIGKILL)
         self.one.run("qemu-io", "-r", "-c", "read -P 1 0 360k", file_of(EFI))
 
     def test_restore_and_start(self):

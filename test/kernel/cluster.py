@@ -339,7 +339,7 @@ class Reservations(Machines):
 
     def test_alone(self):
         """What a lone node leaves at the disk is never in the way of its next life."""
-        for leave in ("umount /mnt && wait", "killall -9 mount.corral; wait; umount -l /mnt", "umount /mnt && wait"):
+        for leave in ("umount /mnt && wait", "killall -9 corral-restart mount.corral; wait; umount -l /mnt", "umount /mnt && wait"):
             self.mount(self.one)
             self.one.run("echo there >>/mnt/file && sync /mnt/file")
             self.one.run(leave)
@@ -409,7 +409,7 @@ class Maps(MappingMachines):
         self.assertEqual(one.run(f"dd if={device} bs=1M iflag=direct 2>/dev/null | tr -d c | wc -c"), "0")
 
         # Killed along with its guard: the disk keeps the device's writes away, and the next mount ends the device.
-        one.run("killall -9 corral-guard; killall -9 mount.corral; umount -l /mnt")
+        one.run("killall -9 corral-guard; killall -9 corral-restart mount.corral; umount -l /mnt")
         self.assertEqual(two.run("cat /mnt/disk | tr -d c | wc -c"), "0")
         one.run(f"[ -b {device} ] && ! dd if=/dev/zero of={device} bs=4k count=1 oflag=direct 2>/dev/null")
         self.mount(one)
@@ -417,7 +417,7 @@ class Maps(MappingMachines):
         # Killed alone: the guard ends the device.
         one.run("corral map /mnt/disk")
         one.run("for process in $(pidof mount.corral); do "
-                "grep -q mount.corral /proc/$process/comm && kill -9 $process; done; true")
+                "grep -q corral-restart /proc/$process/comm && kill -9 $process; done; true")
         self.wait(one, f"[ ! -e {device} ]")
         two.run("rm /mnt/disk")
         one.run("umount -l /mnt")

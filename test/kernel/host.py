@@ -40,7 +40,7 @@ class Host(unittest.TestCase):
         host.run("umount /mnt")
         self.assertEqual(host.run(f"mount.corral {device} /mnt && cat /mnt/file"), "kept")
         # Mounting over a mount whose process has died gives a working mount.
-        host.run("killall -9 mount.corral; while pidof mount.corral >/dev/null; do sleep 0.1; done")
+        host.run("killall -q -9 corral-restart; killall -q -9 mount.corral; while pidof mount.corral >/dev/null; do sleep 0.1; done")
         self.assertIn("dead mount", host.run(f"mount.corral {device} /mnt 2>&1"))
         self.assertEqual(host.run("cat /mnt/file; umount /mnt"), "kept")
 

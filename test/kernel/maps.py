@@ -61,7 +61,9 @@ class Mapping(Machines):
     def kill_with_guard(self, node, directory):
         """The mount's devices stay behind."""
         server = json.loads(node.run(f"corral status --local --json {directory}"))["mount"]["pid"]
-        node.run(f"kill -9 $(cat /proc/{server}/task/{server}/children) && kill -9 {server} && umount -l {directory}")
+        parent = int(node.run(f"sed -n 's/^PPid://p' /proc/{server}/status"))
+        children = " ".join(f"/proc/{process}/task/{process}/children" for process in (server, parent))
+        node.run(f"kill -STOP {parent} {server} && kill -9 $(cat {children}) {parent} && umount -l {directory}")
 
 
 class SharedDisk(Mapping):

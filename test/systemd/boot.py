@@ -133,7 +133,7 @@ class BootAndShutdown(OneHost):
         self.work_and_power_off()
 
     def test_crash_and_upgrade(self, options="noauto"):
-        self.host.write("etc/fstab", f"{self.url} /mydata corral {options},services,oncrash=restart 0 0\n")
+        self.host.write("etc/fstab", f"{self.url} /mydata corral {options},services 0 0\n")
         if options == "noauto":
             self.enable("corral@mydata.service")
         self.host.start()
@@ -170,7 +170,7 @@ class BootAndShutdown(OneHost):
         first = server()
         self.host.run("systemctl", "start", "mydata.mount")
         self.assertEqual(server(), first)
-        self.host.run("sh", "-c", f"kill -9 {first}")
+        self.host.run("pkill", "-KILL", "-x", "corral-restart")
         wait_until(is_dead, "the mount is dead")
         bystander = f"{self.url}?initiator=iqn.2026-11.corral.test:bystander"
         run(tool("corral"), "node", "expel", "-y", bystander, "vm1")
@@ -179,7 +179,7 @@ class BootAndShutdown(OneHost):
         self.assertTrue(is_dead())
         run(tool("corral"), "node", "admit", bystander, "vm1")
         start_and_wait()
-        self.host.run("sh", "-c", f"kill -9 {server()}")
+        self.host.run("pkill", "-KILL", "-x", "corral-restart")
         wait_until(is_dead, "the mount is dead again")
         start_and_wait()
         self.work_and_power_off(slots=2)
@@ -189,8 +189,7 @@ class BootAndShutdown(OneHost):
         self.enable("corral@mydata.service")
         self.host.start()
         self.host.run("sync", "/mydata/ordered", "/mydata")
-        status = json.loads(self.host.run("corral", "status", "--local", "--json", "/mydata").stdout)
-        self.host.run("sh", "-c", f"kill -9 {status['mount']['pid']}")
+        self.host.run("pkill", "-KILL", "-x", "corral-restart")
         wait_until(lambda: "not connected" in self.host.run("ls", "/mydata", check=False).stderr, "the mount is dead")
         self.host.run("systemctl", "start", "corral@mydata.service")
         self.assertIn("ordered", self.host.run("ls", "/mydata").stdout)

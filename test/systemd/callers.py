@@ -62,7 +62,7 @@ class Callers(boot.OneHost):
         self.unit("database", DATABASE.format(directory))
         self.host.start()
         self.host.run("systemd-run", "--scope", "--unit=session-1", "--property=SendSIGHUP=yes",
-                      "mount", "-t", "corral", "-o", "oncrash=restart", self.url, directory)
+                      "mount", "-t", "corral", self.url, directory)
         scope = self.own_scope()
         self.assertEqual(self.show(scope, "Delegate"), "yes")
         self.assertIn("open-iscsi.service", self.show(scope, "After").split())

@@ -137,7 +137,7 @@ class OnHosts(unittest.TestCase):
         return processes("mount.corral", [host])[0]
 
     def kill_mount(self, host):
-        os.kill(self.mount_process(host), signal.SIGKILL)
+        os.kill(processes("corral-restart", [host])[0], signal.SIGKILL)
 
     def has_address(self):
         return [host for host in self.hosts if f" {self.address}/" in host.run("ip", "-4", "addr").stdout]

@@ -53,10 +53,10 @@ export const commandsTo = {
   ],
   /** Mounts a volume that is listed in /etc/fstab. */
   mountEntry: (directory: string): Command[] => [["mount", directory]],
-  /** The second command waits until the process has exited. */
-  kill: (pid: number): Command[] => [
-    ["kill", "-KILL", String(pid)],
-    ["tail", `--pid=${pid}`, "-f", "/dev/null"],
+  /** The later commands wait until the processes have exited. */
+  kill: (pids: number[]): Command[] => [
+    ["kill", "-KILL", ...pids.map(String)],
+    ...pids.map((pid) => ["tail", `--pid=${pid}`, "-f", "/dev/null"]),
   ],
   unmount: (directory: string): Command[] => [["corral", "node", "leave", directory]],
   freeze: (directory: string, minutes: number): Command[] => [

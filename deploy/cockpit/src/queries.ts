@@ -121,7 +121,8 @@ function useUsage(volume: Volume, mount: MountState | null): Usage | null {
 }
 
 export interface MountProcess {
-  pid: number;
+  /** The mount process, and its supervisor if it has one. */
+  pids: number[];
   options: string[];
 }
 
@@ -134,11 +135,13 @@ export function useMountProcess(directory: string | null): MountProcess | null |
   const number = text(freshReply(mount), "filesystems", 0, "maj:min").trim();
   // ss shows the temporary name to which the socket was bound, with the suffix ".new".
   const listeners = usePoll(number ? ["ss", "-Hxlp", "src", `/run/corral/${number}.sock*`] : null, FAST_MS, textOf);
-  // A child has the socket, too, until it calls exec. Nothing then tells the two processes apart.
-  const pids = [...(freshReply(listeners) ?? "").matchAll(/pid=(\d+)/g)];
-  const pid = pids.length === 1 ? Number(pids[0]?.[1]) : 0;
+  // The supervisor has the socket too, and would replace a mount process that is killed alone.
+  const pids = [...(freshReply(listeners) ?? "").matchAll(/"(?:mount\.corral|corral-restart)",pid=(\d+)/g)]
+    .map((match) => Number(match[1]))
+    .sort((a, b) => a - b);
+  const pid = pids[0] ?? 0;
   const cmdline = usePoll(pid ? ["cat", `/proc/${pid}/cmdline`] : null, ONCE, textOf);
   if (directory === null || mount.error || listeners.error || cmdline.error) return null;
   if (freshReply(listeners) !== undefined && !pid) return null;
-  return cmdline.reply === undefined ? undefined : { pid, options: optionsOfProcess(cmdline.reply) };
+  return cmdline.reply === undefined ? undefined : { pids, options: optionsOfProcess(cmdline.reply) };
 }

@@ -121,7 +121,7 @@ function removalOf(
   if (failure === "withdrawn") return commandsTo.unmount(directory);
   if (failure !== "hung") return "The mount process responds again, so there is no need to mount again.";
   return process
-    ? commandsTo.kill(process.pid)
+    ? commandsTo.kill(process.pids)
     : "The mount process was not found. Kill it on the host, then try again.";
 }
 
@@ -162,7 +162,7 @@ export function MountAgain({ volume }: { volume: Volume }) {
         applications reopen them. Synced data is safe.
       </Content>
       {kills && (
-        <Alert isInline variant="warning" title={`This kills the mount process (PID ${process.pid})`}>
+        <Alert isInline variant="warning" title={`This kills the mount process (PID ${process.pids.join(", ")})`}>
           With watchdog fencing, that resets this host. With manual fencing, the other nodes wait for your confirmation.
         </Alert>
       )}

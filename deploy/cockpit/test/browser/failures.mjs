@@ -150,9 +150,9 @@ export async function failedMounts({ view }) {
   run("sync", join(one.root, "synced"));
   await hasState(card(view, one.root), "Quorate", "success");
 
-  one.process.kill("SIGSTOP");
+  one.signal("SIGSTOP");
   await mountAgain(view, one, "Mount hangs", async () => {
-    await shows(view, `kill -KILL ${one.process.pid}\n`);
+    await shows(view, `kill -KILL ${[one.process.pid, one.pid].sort((a, b) => a - b).join(" ")}\n`);
     assert.equal(await field(view, "Other options").inputValue(), `${one.options},noatime`);
     await field(view, "Mount at boot").check();
     await screenshot(view, "mount-again");
@@ -163,7 +163,8 @@ export async function failedMounts({ view }) {
     `${own} ${one.root} corral ${one.options},noatime,_netdev,nofail 0 0\n`,
   );
 
-  process.kill(mountStatus(one.root).pid, "SIGKILL");
+  const supervisor = run("ps", "-o", "ppid=", "-p", String(mountStatus(one.root).pid));
+  process.kill(Number(supervisor), "SIGKILL");
   await card(view, one.root).getByText("The mount process has died").waitFor();
   await screenshot(view, "dead-mount");
   await mountAgain(view, one, "Mount is dead", () => shows(view, `mount ${one.root}`));
@@ -179,10 +180,10 @@ export async function failedMounts({ view }) {
   assert.match(run("findmnt", "-no", "OPTIONS", one.root), /noatime/);
 
   // The open dialog must not kill a process that has resumed.
-  two.process.kill("SIGSTOP");
+  two.signal("SIGSTOP");
   await card(view, two.root).getByRole("button", { name: "Mount again" }).click();
   await dialog(view).locator("#agreement").check();
-  two.process.kill("SIGCONT");
+  two.signal("SIGCONT");
   await dialog(view).getByText("The mount process responds again").waitFor();
   assert.ok(await dialog(view).getByRole("button", { name: "Mount again", exact: true }).isDisabled());
   await press(view, "Cancel");

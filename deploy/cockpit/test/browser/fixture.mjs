@@ -185,6 +185,8 @@ export async function screenshot(view, name) {
   await page.setViewportSize(size);
 }
 
+const servers = [];
+
 export class Node {
   /** `basename` is the last component of its mount point. */
   constructor(name, basename = name) {
@@ -197,6 +199,13 @@ export class Node {
     mkdirSync(this.root, { recursive: true });
     this.process = start(["mount.corral", "-f", "-o", [this.options, ...others].join(","), device, this.root]);
     await waitUntil(`${this.name} is mounted`, () => mountStatus(this.root));
+    this.pid = mountStatus(this.root).pid;
+    servers.push(this.pid);
+  }
+
+  /** Signals the mount process. `process` is its supervisor. */
+  signal(name) {
+    process.kill(this.pid, name);
   }
 
   async kill() {
@@ -214,6 +223,7 @@ export class Node {
 /** Unmounts all volumes, including those that the plugin has mounted, and stops all processes of a scenario. */
 export async function reset() {
   for (const child of children) child.kill("SIGCONT");
+  for (const pid of servers.splice(0)) attempt("kill", "-CONT", String(pid));
   for (const { directory } of JSON.parse(run("corral", "top", "--json", "--once")))
     attempt("corral", "node", "leave", "--force", "--timeout", "10", directory);
   for (const child of children) child.kill("SIGKILL");

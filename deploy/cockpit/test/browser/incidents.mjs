@@ -40,7 +40,7 @@ export async function incidents({ view }) {
     closeSync(kept);
   }
 
-  three.process.kill("SIGSTOP");
+  three.signal("SIGSTOP");
   await tab(view, "Top");
   await view.getByText("my-vm3: it has not replied in time").waitFor();
 }
