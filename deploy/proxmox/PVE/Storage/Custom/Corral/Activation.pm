@@ -224,11 +224,21 @@ sub guarded_path ($self) {
     return $self->{guard}->is_valid() ? $path : ();
 }
 
+# The mount kills only a lock's holders. qemu does not use this byte, and a lock on it lets the image survive a fence
+# (announces_image() in fs/fuse/requests/surviving_files.cpp). An OFD lock outlasts the close of other descriptors.
+my sub lock_pin ($handle, $path) {
+    my ($F_OFD_SETLK, $byte) = (37, 299);
+    my $lock = pack 's s x4 q q i x4', Fcntl::F_RDLCK(), Fcntl::SEEK_SET(), $byte, 1, 0;
+    fcntl $handle, $F_OFD_SETLK, $lock or die "cannot lock $path: $!\n";
+    return;
+}
+
 # Like guarded_path(), and keeps the disk open in this process, which may stall before it uses the path. If a fence then
 # voids the lock, the mount kills this process before it serves again. An open device fails, and keeps its number.
 sub pin ($self) {
     my $path = $self->guarded_path() // return;
     sysopen my $handle, $path, O_RDONLY or die "$path: $!\n";
+    lock_pin($handle, $path) if -f $handle;
     $self->guarded_path() // return;
     $pins{ $self->{file} } = $handle;
     return $path;
