@@ -10,6 +10,7 @@ import signal
 import socket
 import subprocess
 import sys
+from collections.abc import Sequence
 
 import support
 from cluster import assert_logged, read, write
@@ -50,10 +51,10 @@ class JobTest(LossTest):
         self.files.callback(end)
         return process
 
-    def script(self, text: str, reports: int = 1, **how) -> list[int]:
+    def script(self, text: str, reports: int = 1, pass_fds: Sequence[int] = ()) -> list[int]:
         """Runs in a session of its own, in the victim's root. Returns the PIDs that it prints."""
         process = subprocess.Popen(["sh", "-c", text], cwd=self.victim.root, stdin=subprocess.DEVNULL,
-                                   stdout=subprocess.PIPE, **{"start_new_session": True, **how})
+                                   stdout=subprocess.PIPE, start_new_session=True, pass_fds=pass_fds)
         self.files.enter_context(process)
         self.files.callback(process.kill)
         assert process.stdout
@@ -128,7 +129,8 @@ class Fence(JobTest):
                 theirs.fileno(), 'socket.send_fds(s, [b"x"], [os.open("file", os.O_WRONLY)])', 600),
                 pass_fds=[theirs.fileno()])
             receiver = self.script("exec " + python.format(
-                ours.fileno(), "socket.recv_fds(s, 1, 1); print(os.getpid(), flush=True)", 600), pass_fds=[ours.fileno()])
+                ours.fileno(), "socket.recv_fds(s, 1, 1); print(os.getpid(), flush=True)", 600),
+                pass_fds=[ours.fileno()])
         # runuser stops itself when its child stops.
         wrapper, wrapped = self.script(f"echo $$; exec runuser -u nobody -- {work}", 2)
         self.lose()

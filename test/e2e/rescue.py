@@ -2,7 +2,6 @@
 """The mounts and tools that rescue a LUN with a damaged cluster area or with dead nodes."""
 
 import json
-import os
 import shutil
 import signal
 import tempfile
