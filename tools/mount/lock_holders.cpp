@@ -149,7 +149,7 @@ Result<> outlast_earlier_holders(const MountArguments& arguments, const std::str
     LockHolders holders = earlier_holders(arguments.device, volume);
     std::ranges::copy(holders.suspects, std::back_inserter(holders.in_jobs));
     if (holders.in_jobs.empty()) return {};
-    if (std::chrono::steady_clock::now() >= give_up)
+    if (!first && std::chrono::steady_clock::now() >= give_up)
       return fail(EBUSY,
                   "{}: processes of this host still have files open that were locked through an earlier mount, and "
                   "other nodes may hold the locks now: {}; {}",
