@@ -86,11 +86,11 @@ class Ownership(TwoNodes):
         assert process.stdout and process.stdout.readline()
         return process
 
-    def container(self, source):
+    def container(self, source, program=CONTAINER):
         inside = self.directory / "inside"
         inside.mkdir(exist_ok=True)
         return self.start("unshare", "-m", "sh", "-c", 'mount --rbind "$1" "$2" && exec "$3" -c "$4" "$2"', "-",
-                          source, inside, sys.executable, CONTAINER)
+                          source, inside, sys.executable, program)
 
     def condition(self, driver, target):
         return driver.statistics(self.claim, target).volume_condition
@@ -232,7 +232,8 @@ class Ownership(TwoNodes):
         sub_path = self.sub_path(target)
         users = [self.container(target), self.container(sub_path),
                  self.start(sys.executable, "-c", CONTAINER, ".", cwd=target / "sub")]
-        bystander = self.container(shared)
+        # The mount would kill a writer.
+        bystander = self.container(shared, "import signal; print(flush=True); signal.pause()")
         self.two.kill()
         try:
             new = self.fence_and_move()

@@ -71,7 +71,7 @@ class Host:
 
     def start_guest(self, **variables):
         task = self.start(CALL, "activate_volume", "san", "SCFG", DISK, LINGER="1", IS_TASK="1", **variables)
-        # The shell and nsenter belong to the guest's job.
+        # The shell belongs to the guest's job, and nsenter passes its fatal signal on.
         guest = self.start("sh", "-c", '"$@"; exit $?', "sh", "python3", "-c", GUEST, FILE)
         stop(task)
         return guest

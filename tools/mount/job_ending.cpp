@@ -255,7 +255,9 @@ JobProcesses end_jobs(const std::vector<Hit>& hits) {
       for (auto parent = static_cast<pid_t>(parent_of_process(static_cast<std::uint32_t>(member.process)));
            parent > 1 && !serves_a_mount(parent) && !is_in_state(parent, 'T') && ancestors.insert(parent).second;)
         parent = static_cast<pid_t>(parent_of_process(static_cast<std::uint32_t>(parent)));
-      send_signal(member.process, found.seen_at, SIGSTOP);
+      // A parent outside this PID namespace, such as nsenter, could not be continued.
+      if (parent_of_process(static_cast<std::uint32_t>(member.process)) != 0)
+        send_signal(member.process, found.seen_at, SIGSTOP);
       ended.members.push_back(member);
     }
     ended.spared = std::move(found.spared);
