@@ -30,7 +30,7 @@ GUARDED = {
     "fcntl": r"F_(GETFL|SETFL|GETFD|SETFD|DUPFD_CLOEXEC|OFD_SETLK)\b",
     "ioctl": r"FIONBIO|FIONREAD",
     "newfstatat": r'<(anon_inode|pipe|socket):.*, "",',
-    "ftruncate fallocate": r"</memfd:",
+    "ftruncate fallocate": r"</(memfd:|run/corral/losses/)",
     # Other files of /proc/PID may wait for that process's exec(2).
     "openat newfstatat statx access readlink":
         r'["<]/(sys/|run/corral/|memfd:|proc/(self/|sys/|\d+/(status|comm|schedstat|[ug]id_map)))',

@@ -171,7 +171,7 @@ class Memory(unittest.TestCase):
         self.start()
         directory = f"/proc/{self.server()}/fd"
         tables = {os.readlink(entry.path): entry.stat() for entry in os.scandir(directory)
-                  if re.match("/memfd:corral-(ledger|losses|requests|crash)", os.readlink(entry.path))}
+                  if re.match("/memfd:corral-(ledger|requests|crash)|/run/corral/losses/", os.readlink(entry.path))}
         self.assertEqual(len(tables), 4)
         for name, table in tables.items():
             self.assertGreaterEqual(table.st_blocks * 512, table.st_size, name)
