@@ -27,6 +27,8 @@ def sent(file):
 
 
 class Resized(ClusterTest):
+    # The holder of a lock must be able to delay the rejoin.
+    options: tuple[str, ...] = ("lockholders=wait", "lostwriters=keep")
 
     def reads(self, file, content):
         self.assertEqual(os.pread(file, ALL, 0), content)
@@ -123,7 +125,7 @@ class Resized(ClusterTest):
 
 
 class ResizedWithDirectHandles(Resized):
-    options = ("coherence=strict",)
+    options = (*Resized.options, "coherence=strict")
 
 
 if __name__ == "__main__":
