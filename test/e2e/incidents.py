@@ -437,6 +437,7 @@ class Alarms(IncidentTest):
 
 class Rejoining(IncidentTest):
     failure_timeout = "3s"
+    options = ("lockholders=wait", "lostwriters=keep")
 
     def test_node_does_not_rejoin(self):
         holder = self.script("scheduler", LOCKER, self.three.path("state.lock"), self.three.path("other"),

@@ -97,6 +97,9 @@ class KilledTest(ClusterTest):
 class WithTheGuard(KilledTest):
     """As when a container is killed. A connection that is not aborted would make sync(2) hang on the whole host."""
 
+    # A supervisor would keep the connection open, and has a guard of its own.
+    options = ("oncrash=abort",)
+
     def mount_all(self):
         one, two = super().mount_all()
         if not os.path.ismount("/sys/fs/fuse/connections"):
@@ -131,8 +134,6 @@ class WithTheGuard(KilledTest):
             os.close(descriptor)
 
     def test_a_barrier_does_not_keep_the_connection(self):
-        # A supervised mount prefers a barrier that can be killed.
-        self.options = ("oncrash=abort",)
         one, two = self.mount_all()
         write(one.path("file"), bytes(1 << 20), sync=True)
         file = os.open(one.path("file"), os.O_WRONLY | os.O_DIRECT)

@@ -153,8 +153,8 @@ class Refusals(unittest.TestCase):
         corral = tool("corral")
         saved = os.path.join(volume.folder, "saved")
         self.assertIn("the image may not be consistent", run(corral, "image", "save", volume.image, saved).stderr)
-        os.kill(pid, signal.SIGKILL)
-        support.wait_until(lambda: not os.path.exists(f"/proc/{pid}"), "the server to end")
+        support.kill_node(pid)
+        support.wait_until(lambda: not volume.processes(), "the server to end")
         run("umount", volume.root)
         self.refuses("can be fenced only by the current method", corral, "config", "set", volume.image, "fence",
                      "manual")

@@ -9,7 +9,6 @@ import glob
 import json
 import os
 import shutil
-import signal
 import sys
 import tempfile
 import unittest
@@ -69,7 +68,7 @@ class Machine(Host):
                    f"{self.name}: {role}: {word}", 90)
 
     def crash_mount(self):
-        os.kill(json.loads(self.run("corral status --local --json /mydata"))["mount"]["pid"], signal.SIGKILL)
+        support.kill_node(json.loads(self.run("corral status --local --json /mydata"))["mount"]["pid"])
         wait_until(lambda: "not connected" in self.run("stat -f /mydata 2>&1 || true"), "the mount is dead")
 
     def remove(self):

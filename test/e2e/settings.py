@@ -375,13 +375,14 @@ class OnLun(LunTest):
             return holder
 
         def named():
-            return [one["process"] for one in status(two.root)[1]["mount"]["dead_descriptors"]]
+            holders = [one["process"] for one in status(two.root)[1]["mount"]["dead_descriptors"]]
+            return [holder for holder in holders if holder != os.getpid()]
 
         daemon = hold()
         # The readers of a file that is open for writing get errors, and are not killed.
         with contextlib.suppress(OSError), open(two.path("log"), "ab"):
             self.fence(two)
-        self.assertRegex(corral("events", two.root).stdout, rf"rejoined.*must reopen their files: sleep \({daemon.pid}")
+        self.assertRegex(corral("events", two.root).stdout, rf"rejoined.*must reopen their files: .*sleep \({daemon.pid}")
         upgrade(two.root)
         wait_until(lambda: named() == [daemon.pid], "the new program names it too")
         later = hold()

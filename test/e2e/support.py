@@ -119,8 +119,18 @@ def mount_process_of(started: int) -> int:
     return started
 
 
+def kill_node(server: int) -> None:
+    """Kills a mount process and its supervisor, which is stopped first so that it starts no successor."""
+    with open(f"/proc/{server}/stat") as stat:
+        supervisor = int(stat.read().rpartition(")")[2].split()[1])
+    with open(f"/proc/{supervisor}/comm") as name:
+        assert name.read() == "corral-restart\n"
+    for process, number in ((supervisor, signal.SIGSTOP), (server, signal.SIGKILL), (supervisor, signal.SIGKILL)):
+        os.kill(process, number)
+
+
 def kill_mount(started: subprocess.Popen) -> None:
-    """Ends a `mount.corral -f` for good. The mount process dies with its supervisor, and this waits for both."""
+    """Ends a `mount.corral -f` for good. This waits for the mount process and its supervisor."""
     if started.poll() is not None:
         return
     with contextlib.ExitStack() as stack:
@@ -128,6 +138,9 @@ def kill_mount(started: subprocess.Popen) -> None:
         with contextlib.suppress(ProcessLookupError):
             handles.append(os.pidfd_open(mount_process_of(started.pid)))
             stack.callback(os.close, handles[0])
+            # The mount process must not see its connection aborted, and leave the cluster cleanly.
+            started.send_signal(signal.SIGSTOP)
+            signal.pidfd_send_signal(handles[0], signal.SIGKILL)
         started.kill()
         started.wait()
         if handles and not select.select(handles, [], [], 120)[0]:
