@@ -141,7 +141,7 @@ class Procedures(unittest.TestCase):
             self.assertEqual(glob.glob(host.file("mydata/*")), [], host.name)
 
     def remount(self, host):
-        stop, mount, check = steps_of("docs/guide/fence-and-crash.md", "Surviving a crash")
+        stop, mount, check = steps_of("docs/guide/fence-and-crash.md", "Replacing a dead mount")
         self.assertEqual(stop, [])
         self.do(mount, host)
         self.assertIn("Quorate", self.do(check, host))
