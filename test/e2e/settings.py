@@ -382,7 +382,8 @@ class OnLun(LunTest):
         # The readers of a file that is open for writing get errors, and are not killed.
         with contextlib.suppress(OSError), open(two.path("log"), "ab"):
             self.fence(two)
-        self.assertRegex(corral("events", two.root).stdout, rf"rejoined.*must reopen their files: .*sleep \({daemon.pid}")
+        self.assertRegex(corral("events", two.root).stdout,
+                         rf"rejoined.*must reopen their files: .*sleep \({daemon.pid}")
         upgrade(two.root)
         wait_until(lambda: named() == [daemon.pid], "the new program names it too")
         later = hold()

@@ -115,7 +115,8 @@ def mount_process_of(started: int) -> int:
     """The mount process of `mount.corral -f`: the supervisor's latest child, or without a supervisor that process."""
     with contextlib.suppress(OSError), open(f"/proc/{started}/comm") as name:
         if name.read() == "corral-restart\n":
-            return ([started] + [child for child, name in children_of(started).items() if name == "mount.corral"])[-1]
+            servers = [child for child, called in children_of(started).items() if called == "mount.corral"]
+            return servers[-1] if servers else started
     return started
 
 
