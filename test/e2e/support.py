@@ -150,7 +150,8 @@ def kill_mount(started: subprocess.Popen) -> None:
 
 def adopt_mounts() -> None:
     """A mount never kills its ancestors. This makes the test one for mounts that run as daemons, so that it can use
-    their files through a fence. Its orphans are reaped as init would do. It must start processes through `subprocess`."""
+    their files through a fence. Its orphans are reaped as init would do. It must start processes through
+    `subprocess`."""
     own: set[int] = set()
     starting = threading.Lock()
     start = subprocess.Popen.__init__
