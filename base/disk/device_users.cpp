@@ -8,6 +8,7 @@
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
+#include <linux/major.h>
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
 
@@ -23,6 +24,10 @@ namespace corral {
 namespace {
 namespace filesystem = std::filesystem;
 
+/// How the backing file of a stand-in begins. tools/package/61-corral.rules has them too.
+constexpr std::string_view kInMemory = "/memfd:";
+constexpr std::string_view kServed = "/corral:";
+
 std::vector<std::string> words_of(const std::string& line) {
   std::istringstream stream(line);
   std::vector<std::string> words;
@@ -31,9 +36,13 @@ std::vector<std::string> words_of(const std::string& line) {
   return words;
 }
 
+std::string backing_file_of(const filesystem::path& device) {
+  return first_line("/sys/block" / device.filename() / "loop/backing_file");
+}
+
 void add_mounts(dev_t device, std::vector<std::string>& users) {
   for (const MountEntry& mount : read_mount_table())
-    if (makedev(mount.device_major, mount.device_minor) == device) users.push_back("mounted on " + mount.directory);
+    if (is_mount_of(mount, device)) users.push_back("mounted on " + mount.directory);
 }
 
 void add_swap(dev_t device, std::vector<std::string>& users) {
@@ -128,23 +137,42 @@ std::string find_loop_device(int descriptor) {
   return {};
 }
 
+/// A path outside /dev may be an image file on a filesystem that hangs.
+bool is_mount_of(const MountEntry& mount, dev_t device) {
+  if (makedev(mount.device_major, mount.device_minor) == device) return true;
+  struct stat status{};
+  return mount.is_corral() && mount.device_major == LOOP_MAJOR && mount.source.starts_with("/dev/") &&
+         stat(mount.source.c_str(), &status) == 0 && S_ISBLK(status.st_mode) && status.st_rdev == device;
+}
+
+/// A file name cannot contain a slash.
+std::string stand_in_file_name(const std::string& volume) {
+  constexpr std::size_t kLongestName = 1024;  // FUSE_NAME_MAX
+  std::string name(kServed.substr(1));
+  for (const char byte : volume)
+    name += byte == '/' || byte == '%' ? fmt::format("%{:02X}", byte) : std::string(1, byte);
+  return name.size() <= kLongestName ? name : std::string(kServed.substr(1));
+}
+
+std::string behind_backing_file(const std::string& backing) {
+  const bool is_served = backing.starts_with(kServed);
+  if (!is_served && !backing.starts_with(kInMemory)) return backing;
+  std::string name(without_deleted_mark(backing.substr((is_served ? kServed : kInMemory).size())));
+  for (std::size_t at = 0; is_served && (at = name.find('%', at)) != std::string::npos; ++at)
+    name.replace(at, 3, name.compare(at, 3, "%2F") == 0 ? "/" : "%");
+  // Otherwise the name was too long for the kernel.
+  return name.starts_with('/') || IscsiName::is_one(name) ? name : "";
+}
+
 std::string behind_loop_device(const std::string& path) {
-  constexpr std::string_view kWithoutContents = "/memfd:";
   if (!path.starts_with("/dev/loop")) return path;
-  const std::string name = std::filesystem::path(path).filename();
-  std::string backing = first_line("/sys/block/" + name + "/loop/backing_file");
-  if (backing.starts_with(kWithoutContents)) {
-    backing = without_deleted_mark(backing.substr(kWithoutContents.size()));
-    const bool whole = backing.starts_with('/') || IscsiName::is_one(backing);
-    if (!whole) return path;  // its name was too long for the kernel
-  }
-  return backing.empty() ? path : backing;
+  const std::string behind = behind_backing_file(backing_file_of(path));
+  return behind.empty() ? path : behind;
 }
 
 std::string behind_stand_in(const std::string& path) {
-  const std::string name = std::filesystem::path(path).filename();
-  const bool stand_in = first_line("/sys/block/" + name + "/loop/backing_file").starts_with("/memfd:");
-  return stand_in ? behind_loop_device(path) : path;
+  const std::string backing = backing_file_of(path);
+  return backing.starts_with(kInMemory) || backing.starts_with(kServed) ? behind_loop_device(path) : path;
 }
 
 }  // namespace corral

@@ -4,6 +4,10 @@
 #include <string>
 #include <vector>
 
+#include <sys/types.h>
+
+#include "base/mount_table.h"
+
 namespace corral {
 
 /// For example "mounted on /srv/data" or "locked by process 4711 (mount.corral)"; several are joined with ", ". Empty
@@ -23,6 +27,13 @@ bool is_locked_by_nobody_alive(int descriptor);
 /// The loop device that has the file as its backing, such as "/dev/loop3"; empty if none has.
 std::string find_loop_device(int descriptor);
 
+/// Whether the mount has this block device. A mount on a stand-in has another number, and only shows the device's name.
+bool is_mount_of(const MountEntry& mount, dev_t device);
+
+/// The name for a stand-in's backing file from which the functions below can tell the volume's device, file or URL.
+std::string stand_in_file_name(const std::string& volume);
+/// The file or volume that a loop device's backing_file in /sys stands for. Empty if a stand-in does not tell.
+std::string behind_backing_file(const std::string& backing);
 /// What the path of a block device stands for: behind a loop device the file or the name that was told when it was
 /// attached, else itself.
 std::string behind_loop_device(const std::string& path);

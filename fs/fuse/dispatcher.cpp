@@ -205,6 +205,7 @@ bool Dispatcher::is_unverified(std::uint64_t node) const {
 /// A handler names inodes by their numbers, also after a wait or after its reply. The holds keep them from being freed.
 /// An inode without one is unknown, which is for the handler to judge: a LOOKUP by file handle names such inodes.
 Task<void> Dispatcher::execute(Request request) {
+  const BackgroundRequests::Running listed(background_, request);
   KernelInodes& inodes = context_.operations().inodes;
   const std::array<std::uint64_t, 2> nodes = nodes_of(request);
   const bool verifies = context_.rejoins != 0 && serving_ && request.header().opcode != FUSE_RELEASEDIR &&

@@ -11,6 +11,7 @@
 #include <functional>
 #include <string>
 
+#include "fs/fuse/background_requests.h"
 #include "fs/fuse/requests/request_handlers.h"
 #include "fs/fuse/running_requests.h"
 #include "fs/fuse/waiting_requests.h"
@@ -41,6 +42,9 @@ class Dispatcher {
   /// Says what has not finished, or nothing.
   std::string describe_unfinished() const;
   const RunningRequests& running_requests() const { return running_; }
+  BackgroundRequests& background_requests() { return background_; }
+  /// Whether a request that is no longer running still lacks its reply.
+  bool has_delayed_replies() const { return settling_ || !waiting_.empty(); }
   WaitingRequests& waiting_requests() { return waiting_; }
   const std::array<LatencyHistogram, protocol::kOpcodes>& latencies() const { return latencies_.of; }
 
@@ -63,6 +67,7 @@ class Dispatcher {
   RequestHandlers& handlers_;
   RunningRequests running_;
   WaitingRequests waiting_;
+  BackgroundRequests background_{context_.executor};
   RequestLatencies latencies_;
   bool serving_;
   bool settling_ = false;  ///< settle_held_answers() is running

@@ -12,11 +12,6 @@ namespace {
 /// Requests taken per turn of the loop, so that others get their turn.
 constexpr int kRequestsPerTurn = 16;
 
-/// The kernel may send such a request long after its thread has queued it.
-bool is_background(std::uint32_t opcode) {
-  return opcode == FUSE_READ || opcode == FUSE_WRITE || opcode == FUSE_RELEASE || opcode == FUSE_RELEASEDIR;
-}
-
 bool asks_for_statistics(const Request& request) {
   return request.header().nodeid == FUSE_ROOT_ID &&
          request.name(sizeof(fuse_getxattr_in)) == FuseConnection::kStatisticsName;
@@ -289,7 +284,7 @@ void FuseConnection::set_paused(bool paused) {
 std::string FuseConnection::obstacle_to_handover() {
   if (context_.disconnected || !dispatcher_.is_serving()) return "the mount is not serving";
   if (std::string unfinished = dispatcher_.describe_unfinished(); !unfinished.empty()) return unfinished;
-  if (!slots_.is_idle()) return "requests are still running";
+  if (!slots_.is_idle() || !stand_in_sync_.is_idle()) return "requests are still running";
   // If exec(2) closed the last reference to the superblock, it would wait for a reply to DESTROY.
   if (context_.caches.is_idle() && !std::exchange(released_for_pause_, true))
     context_.caches.context().spawn(context_.control.release_mount(KernelControl::kAllNodes));

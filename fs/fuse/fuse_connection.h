@@ -16,6 +16,7 @@
 #include "fs/fuse/background_slots.h"
 #include "fs/fuse/dispatcher.h"
 #include "fs/fuse/kernel/request_throttle.h"
+#include "fs/fuse/stand_in_sync.h"
 
 namespace corral {
 
@@ -48,6 +49,9 @@ class FuseConnection {
   /// The counters, as a JSON object.
   std::string statistics() const;
   BackgroundSlots& background_slots() { return slots_; }
+  StandInSync& stand_in_sync() { return stand_in_sync_; }
+  /// False while paused, and once the connection has ended.
+  bool reads_requests() const { return !paused_ && !context_.disconnected; }
 
   /// While paused, no request is read, and those that wait for a file lock are set aside.
   void set_paused(bool paused);
@@ -86,6 +90,7 @@ class FuseConnection {
   std::optional<Request> destroy_;
   std::unique_ptr<EventLoop::Watch> watch_;
   BackgroundSlots slots_{context_};
+  StandInSync stand_in_sync_{context_, handlers_, dispatcher_};
   RequestThrottle throttle_;
   Scope throttled_;  ///< runs resume_when_admitted()
 };

@@ -19,6 +19,7 @@
 #include <sys/ioctl.h>
 #include <sys/mount.h>
 #include <sys/uio.h>
+#include <sys/utsname.h>
 #include <unistd.h>
 
 namespace {
@@ -73,9 +74,20 @@ int blkid_do_wipe(blkid_probe probe, int dry_run) {
   return fails("blkid_do_wipe") ? refuse(EIO) : next<int(blkid_probe, int)>("blkid_do_wipe")(probe, dry_run);
 }
 
-/// Plays a slow host with Linux 6.12, by the minor version in INIT, or a kernel that is too old.
+int uname(utsname* name) noexcept {
+  const int result = next<int(utsname*)>("uname")(name);
+  if (fails("no-syncfs")) std::strcpy(name->release, "6.12.0");
+  return result;
+}
+
+/// Plays a slow host with Linux 6.12, by the minor version in INIT, or a kernel that is too old, or one without SYNCFS.
 ssize_t readv(int file, const iovec* parts, int count) {
   const ssize_t length = next<ssize_t(int, const iovec*, int)>("readv")(file, parts, count);
+  if (fails("no-syncfs") && length > 0 && parts[0].iov_len >= sizeof(fuse_in_header)) {
+    // The server replies ENOSYS to BMAP, and the kernel then sends no further SYNCFS.
+    auto* request = static_cast<fuse_in_header*>(parts[0].iov_base);
+    if (request->len == length && request->opcode == FUSE_SYNCFS) request->opcode = FUSE_BMAP;
+  }
   constexpr std::size_t kInspected = sizeof(fuse_in_header) + offsetof(fuse_init_in, flags);
   const bool is_ancient = fails("ancient-protocol");
   if ((!fails("slow-and-old") && !is_ancient) || length <= 0 || parts[0].iov_len < kInspected) return length;

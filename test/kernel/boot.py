@@ -27,9 +27,9 @@ SUITE = "bookworm"
 PACKAGES = ("systemd", "systemd-sysv", "udev", "ifupdown", "iproute2", "kmod", "open-iscsi", "multipath-tools", "lvm2",
             "libfuse3-3", "liburing2", "libssl3")
 MODULES = ("virtio_pci", "virtio_blk", "virtio_net", "crc32c_generic", "crct10dif_generic", "ext4", "fuse", "sd_mod",
-           "iscsi_tcp", "dm_multipath", "dm_service_time")
+           "iscsi_tcp", "dm_multipath", "dm_service_time", "loop")
 PACKAGED = {"umount.corral": "usr/sbin", "corral-generator": "usr/lib/systemd/system-generators",
-            "corral@.service": "usr/lib/systemd/system"}
+            "corral@.service": "usr/lib/systemd/system", "61-corral.rules": "usr/lib/udev/rules.d"}
 PROGRAMS = ("mount.corral", "mkfs.corral", "corral")
 GATEWAY = "10.0.2.2"  # qemu's name for this host's loopback address
 PLAIN_TARGET = f"{TARGET}-plain"
@@ -105,9 +105,9 @@ def install_system(root: str, tools: str, packages: tuple[str, ...], files: dict
     run("chroot", root, "systemctl", "mask", "getty.target", "ldconfig.service")
 
 
-def make_system_disk(image: str, tools: str) -> None:
+def make_system_disk(image: str, tools: str, files: dict[str, str]) -> None:
     root = f"{image}.root"
-    install_system(root, tools, PACKAGES, FILES)
+    install_system(root, tools, PACKAGES, files)
     run("mkfs.ext4", "-q", "-d", root, image, "1G")
     shutil.rmtree(root)
 
@@ -130,7 +130,7 @@ class BootAndShutdown(unittest.TestCase):
         directory = os.path.dirname(self.initramfs)
         self.addCleanup(shutil.rmtree, directory)
         self.system = os.path.join(directory, "system")
-        make_system_disk(self.system, self.tools)
+        make_system_disk(self.system, self.tools, FILES)
         luns = [os.path.join(directory, name) for name in VOLUMES]
         for lun in luns:
             run("truncate", "-s", "256M", lun)

@@ -3,6 +3,7 @@
 #include <array>
 #include <cerrno>
 #include <csignal>
+#include <map>
 #include <string>
 
 #include <fcntl.h>
@@ -42,7 +43,7 @@ void log_death(pid_t guarded) {
   sigprocmask(SIG_BLOCK, &death, nullptr);
   prctl(PR_SET_PDEATHSIG, kDeath);
   const FileDescriptor deaths(signalfd(-1, &death, SFD_CLOEXEC));
-  FileDescriptor abort_switch;
+  std::map<std::pair<std::uint32_t, std::uint32_t>, FileDescriptor> abort_switches;
   bool in_order = false;
   while (getppid() == guarded) {
     std::array<pollfd, 2> events{{{telling, POLLIN, 0}, {deaths.get(), POLLIN, 0}}};
@@ -54,13 +55,15 @@ void log_death(pid_t guarded) {
     const ssize_t got = read(telling, &mount, sizeof(mount));
     in_order = got == sizeof(kOrderlyEnd);
     if (got != sizeof(mount)) break;
-    abort_switch = open_connection_file(mount, "abort");
+    if (FileDescriptor file = open_connection_file(mount, "abort"))
+      abort_switches[{mount.major, mount.minor}] = std::move(file);
   }
   if (supervisor != 0) _exit(in_order ? 0 : sigqueue(supervisor, AbortGuard::death_signal(), {.sival_int = guarded}));
-  if (!in_order) [[maybe_unused]]
-    const ssize_t aborted = write(abort_switch.get(), "1", 1);
+  if (in_order) abort_switches.clear();
+  for (const auto& [mount, file] : abort_switches) [[maybe_unused]]
+    const ssize_t aborted = write(file.get(), "1", 1);
   const bool stopped = fail_maps(*kernel_device_mapper(), maps).has_value();
-  if (!in_order && abort_switch) log_death(guarded);
+  if (!abort_switches.empty()) log_death(guarded);
   _exit(stopped ? 0 : 1);
 }
 }  // namespace

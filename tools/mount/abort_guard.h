@@ -28,7 +28,7 @@ class AbortGuard {
   AbortGuard(const AbortGuard&) = delete;
   AbortGuard& operator=(const AbortGuard&) = delete;
 
-  /// The mount to be ended.
+  /// Adds a FUSE connection to be ended: the mount's, or that of its stand-in (sync_device.h).
   void watch(KernelMount::DeviceNumber mount) const;
   /// Ends it now, as if this process had died.
   void abort();

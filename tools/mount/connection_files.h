@@ -3,7 +3,10 @@
 
 #include <cstddef>
 #include <memory>
+#include <optional>
 #include <string_view>
+
+#include <fcntl.h>
 
 #include "base/file_descriptor.h"
 #include "base/helper_threads.h"
@@ -12,9 +15,12 @@
 
 namespace corral {
 
-/// Opens such a file for writing, even if nothing is mounted on /sys/fs/fuse/connections. After a failure the result is
+/// Opens such a file, even if nothing is mounted on /sys/fs/fuse/connections. After a failure the result is
 /// empty, and errno is set. The descriptor refers to this very connection, even if another mount gets its number later.
-FileDescriptor open_connection_file(KernelMount::DeviceNumber mount, std::string_view name);
+FileDescriptor open_connection_file(KernelMount::DeviceNumber mount, std::string_view name, int access = O_WRONLY);
+
+/// The requests that the kernel has made and that have no reply yet, including those that wait for a background slot.
+std::optional<std::size_t> count_waiting_requests(KernelMount::DeviceNumber mount);
 
 /// The connection's max_background. The file is opened on first use.
 class BackgroundLimit {

@@ -184,7 +184,7 @@ bool hides_directory(const std::optional<MountEntry>& mount, const std::string& 
 /// device.
 void cover_binds_of(const MountEntry& dead, const std::string& device, const Logger& log) {
   struct stat status{};
-  if (stat(device.c_str(), &status) != 0 || status.st_rdev != makedev(dead.device_major, dead.device_minor)) return;
+  if (stat(device.c_str(), &status) != 0 || !is_mount_of(dead, status.st_rdev)) return;
   for (const MountEntry& bind : read_mount_table()) {
     const bool is_same = bind.device_major == dead.device_major && bind.device_minor == dead.device_minor;
     if (!is_same || !bind.is_corral() || !is_in_sight(bind) || !is_dead(bind)) continue;

@@ -4,6 +4,7 @@
 #include <cerrno>
 #include <cstring>
 #include <filesystem>
+#include <thread>
 #include <tuple>
 
 #include <fcntl.h>
@@ -24,6 +25,7 @@
 #include "tools/control/control_listener.h"
 #include "tools/control/control_socket.h"
 #include "tools/mount/dead_mount.h"
+#include "tools/mount/device_alias.h"
 
 namespace corral {
 
@@ -67,9 +69,12 @@ std::vector<MountEntry> mounts_to_end(const std::string& directory) {
 }
 
 Result<> mount_source(const std::string& source, const std::string& directory, const char* type, unsigned long flags,
-                      const std::string& options) {
-  const Result<> mounted = mount_in_place(directory, [&](const std::string& target) {
+                      const std::string& options, const DeviceAlias* alias = nullptr) {
+  const MountCall call = [&](const std::string& target) {
     return ::mount(source.c_str(), target.c_str(), type, flags, options.c_str()) == 0 ? 0 : errno;
+  };
+  const Result<> mounted = mount_in_place(directory, [&](const std::string& target) {
+    return alias != nullptr ? alias->mount(target, call) : call(target);
   });
   if (!mounted) return std::unexpected(mounted.error().within(fmt::format("mounting {} on {}", source, directory)));
   return {};
@@ -82,7 +87,7 @@ Result<LoopDevice> attach_loop_device(const KernelMount::Request& request) {
 }  // namespace
 
 KernelMount::~KernelMount() {
-  if (device_number_.major == LOOP_MAJOR && (!names_path(request_.source) || is_block_device(request_.source)))
+  if (LoopDevice::may_be_stand_in(device_number_.major, device_number_.minor))
     LoopDevice::remove_stand_in(request_.volume);
 }
 
@@ -90,7 +95,7 @@ std::optional<MountEntry> KernelMount::find_mount_elsewhere(const std::string& s
   struct stat device{};
   if (stat(source.c_str(), &device) != 0 || !S_ISBLK(device.st_mode)) return std::nullopt;
   for (const MountEntry& mount : read_mount_table()) {
-    const bool same = makedev(mount.device_major, mount.device_minor) == device.st_rdev;
+    const bool same = is_mount_of(mount, device.st_rdev) || mount.source == source;
     if (!same || !mount.is_corral() || mount.root != "/" || !is_in_sight(mount)) continue;
     if (mount.directory == directory || is_dead(mount)) return std::nullopt;
     return mount;
@@ -111,8 +116,9 @@ Result<> KernelMount::mount_again(const MountEntry& mount, const std::string& di
 
 bool KernelMount::is_mounted_on(const std::string& source, const std::string& directory) {
   const std::optional<MountEntry> top = top_mount_on(directory);
-  return top && top->is_corral() && top->source != source && behind_loop_device(top->source) == source &&
-         !is_dead(*top);
+  if (!top || !top->is_corral() || behind_loop_device(top->source) != source) return false;
+  const bool is_image_on_stand_in = top->device_major == LOOP_MAJOR && !is_block_device(source);
+  return (top->source != source || is_image_on_stand_in) && !is_dead(*top);
 }
 
 Result<FileDescriptor> KernelMount::open_channel(const Request& request) {
@@ -139,7 +145,9 @@ Result<> KernelMount::mount(int fuse_device, Request request, const Logger& log)
   std::string block_options = fmt::format("{},blksize={}", options, request_.block_size);
 
   Result<> mounted;
-  if (request_.claimed) {
+  if (!request_.sync_device.empty()) {
+    mounted = mount_on_sync_device(block_options, log);
+  } else if (request_.claimed) {
     mounted = mount_placeholder(block_options);
   } else if (is_block_device(request_.source)) {
     mounted = mount_as_block_device(stable_device_path(request_.source), block_options);
@@ -151,20 +159,33 @@ Result<> KernelMount::mount(int fuse_device, Request request, const Logger& log)
     mounted = mount_plain(options);
   }
   if (mounted) remember_mount();
-  if (mounted && dead && dead->source != (block_device_.empty() ? request_.source : block_device_))
+  if (mounted && dead && dead->source != (block_device_.empty() ? request_.source : shown_source_))
     UtabEntry::erase(dead->source, dead->directory);
   if (mounted && !noted_) log.warning("systemd will not see the option _netdev: {}", noted_.error().describe());
   return mounted;
 }
 
-Result<> KernelMount::mount_as_block_device(const std::string& device, const std::string& options) {
-  note_netdev(device);
+Result<> KernelMount::mount_on_sync_device(const std::string& options, const Logger& log) {
+  const std::string& device = request_.sync_device;
+  if (request_.claimed || !names_path(request_.source)) return mount_as_block_device(device, options);
+  const std::string name = stable_device_path(request_.source);
+  if (is_block_device(request_.source) && !claim_device())
+    return fail(errno, "{} is in use, or already mounted on {}", name, request_.directory);
+  const Result<DeviceAlias> alias = DeviceAlias::make(device, name);
+  if (!alias) log.warning("the mount table will show {} in place of {}: {}", device, name, alias.error().describe());
+  return mount_as_block_device(device, options, alias ? &*alias : nullptr);
+}
+
+Result<> KernelMount::mount_as_block_device(const std::string& device, const std::string& options,
+                                            const DeviceAlias* alias) {
+  shown_source_ = alias != nullptr ? alias->name() : device;
+  note_netdev(shown_source_);
   // The mount gets the number of its block device (set_bdev_super() in fs/super.c).
   struct stat status{};
   if (stat(device.c_str(), &status) != 0) return fail(errno, "{}: {}", device, strerror(errno));
   const std::string socket = control_socket_path(major(status.st_rdev), minor(status.st_rdev));
   Result<FileDescriptor> listener = open_control_listener(socket);
-  Result<> mounted = mount_source(device, request_.directory, kBlockMountType, request_.flags, options);
+  Result<> mounted = mount_source(shown_source_, request_.directory, kBlockMountType, request_.flags, options, alias);
   if (mounted) {
     block_device_ = device;
     device_number_ = {major(status.st_rdev), minor(status.st_rdev)};
@@ -173,13 +194,23 @@ Result<> KernelMount::mount_as_block_device(const std::string& device, const std
   }
   if (listener) unlink(socket.c_str());
   if (mounted.error().code() == EBUSY)
-    return fail(EBUSY, "{} is in use, or already mounted on {}", device, request_.directory);
+    return fail(EBUSY, "{} is in use, or already mounted on {}", shown_source_, request_.directory);
   return mounted;
 }
 
 bool KernelMount::claim_device() {
   claim_ = FileDescriptor(open(request_.source.c_str(), O_RDONLY | O_EXCL | O_CLOEXEC));
   return static_cast<bool>(claim_);
+}
+
+/// The supervisor has been told to close its copy, and may not have run since.
+void KernelMount::release_claim() {
+  constexpr int kAttempts = 200;
+  if (!claim_) return;
+  claim_ = FileDescriptor();
+  for (int attempt = 0; attempt < kAttempts && !claim_device() && errno == EBUSY; ++attempt)
+    std::this_thread::sleep_for(std::chrono::milliseconds(5));
+  claim_ = FileDescriptor();
 }
 
 Result<> KernelMount::mount_placeholder(const std::string& options) {

@@ -9,6 +9,9 @@
 /// So it is also done for a block device on hosts that forbid writing to mounted ones (bdev_allow_write_mounted=0, or a
 /// kernel built without CONFIG_BLK_DEV_WRITE_MOUNTED, from Linux 6.8 on): there a device that this process has open for
 /// writing cannot be mounted, nor written when it is (bdev_may_open() in the kernel's block/bdev.c).
+///
+/// Before Linux 6.18 every mount is on the stand-in of sync_device.h. The mount table still shows the name of the block
+/// device or the image file, and this process holds the block device exclusively in the kernel's place.
 #pragma once
 
 #include <cstdint>
@@ -27,6 +30,8 @@
 
 namespace corral {
 
+class DeviceAlias;
+
 class KernelMount {
  public:
   struct Request {
@@ -39,6 +44,7 @@ class KernelMount {
     bool claimed = false;
     VolumeIdentity volume{};
     bool needs_network = false;  ///< _netdev
+    std::string sync_device{};   ///< the path of the device of sync_device.h, if there is one
   };
 
   KernelMount() = default;
@@ -72,7 +78,7 @@ class KernelMount {
   FileDescriptor take_control_listener() { return std::move(control_listener_); }
   /// The reason of this hold on the mount, if it has one.
   std::optional<std::string> hold(MountHold kind) const;
-  /// The source of the kernel's mount, or empty if its type is not fuseblk.
+  /// The block device of the kernel's mount, or empty if its type is not fuseblk.
   const std::string& block_device() const { return block_device_; }
 
   /// For a process that continues the mount.
@@ -84,6 +90,8 @@ class KernelMount {
   };
   Saved save() const { return {device_number_, block_device_, backing_device_info_, utab_.line()}; }
   int claim() const { return claim_.get(); }
+  /// Lets other programs use the block device, which they expect as soon as umount(2) returns.
+  void release_claim();
   void restore(const Saved& saved, Request request, FileDescriptor claim);
 
   /// How far the kernel may read ahead of a sequential reader. Failing to set it is no error: it only costs speed.
@@ -108,7 +116,9 @@ class KernelMount {
   /// Opens the block device exclusively. False where another program or mount of this host has done so already.
   bool claim_device();
   Result<> mount_placeholder(const std::string& options);
-  Result<> mount_as_block_device(const std::string& device, const std::string& options);
+  Result<> mount_on_sync_device(const std::string& options, const Logger& log);
+  Result<> mount_as_block_device(const std::string& device, const std::string& options,
+                                 const DeviceAlias* alias = nullptr);
   Result<> mount_plain(const std::string& options);
   void note_netdev(const std::string& source);
   void remember_mount();
@@ -123,6 +133,7 @@ class KernelMount {
   bool replaces_dead_mount_ = false;
   DeviceNumber device_number_;
   std::string block_device_;
+  std::string shown_source_;         ///< in the mount table; only mount() sets it
   std::string backing_device_info_;  ///< folder of the mount's read-ahead setting
 };
 

@@ -9,6 +9,7 @@
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <linux/loop.h>
+#include <linux/major.h>
 #include <sys/ioctl.h>
 #include <sys/mman.h>
 
@@ -82,25 +83,36 @@ void remove_unused_stand_ins(const FileDescriptor& control) {
   }
 }
 
-/// probe_gfs2() in libblkid/src/superblocks/gfs.c wants the magic number, both format numbers and 32 MiB. The
-/// superblock has no block size and no root directory, so nothing can mount it.
 Result<FileDescriptor> stand_in_contents(const std::string& name, const VolumeIdentity& volume) {
-  constexpr off_t kBytes = 32 << 20;
   constexpr std::size_t kLongestName = 249;  // memfd_create(2)
+  const std::vector<std::byte> superblock =
+      read_stand_in(volume, ondisk::kSuperblockOffsetBytes, sizeof(ondisk::Superblock));
+  // The kernel shows the name in /sys, whatever has become of this process.
+  FileDescriptor backing(memfd_create(name.size() > kLongestName ? "placeholder" : name.c_str(), MFD_CLOEXEC));
+  if (!backing || ftruncate(backing.get(), kStandInBytes) != 0 ||
+      pwrite(backing.get(), superblock.data(), superblock.size(), ondisk::kSuperblockOffsetBytes) < 0)
+    return fail(errno, "memfd_create: {}", strerror(errno));
+  return backing;
+}
+}  // namespace
+
+/// libblkid wants the magic number and both format numbers. The superblock has no block size and no root directory, so
+/// nothing can mount it.
+std::vector<std::byte> read_stand_in(const VolumeIdentity& volume, std::uint64_t offset, std::size_t size) {
   ondisk::Superblock superblock{};
   superblock.header.set(ondisk::MetaType::superblock);
   superblock.fs_format = ondisk::kFilesystemFormatMin;
   superblock.multihost_format = ondisk::kMultihostFormat;
   superblock.uuid = volume.uuid;
   ondisk::set_text(superblock.lock_table, volume.label);
-  // The kernel shows the name in /sys, whatever has become of this process.
-  FileDescriptor backing(memfd_create(name.size() > kLongestName ? "placeholder" : name.c_str(), MFD_CLOEXEC));
-  if (!backing || ftruncate(backing.get(), kBytes) != 0 ||
-      pwrite(backing.get(), &superblock, sizeof(superblock), ondisk::kSuperblockOffsetBytes) != sizeof(superblock))
-    return fail(errno, "memfd_create: {}", strerror(errno));
-  return backing;
+  std::vector<std::byte> bytes(size);
+  std::uint64_t position = ondisk::kSuperblockOffsetBytes;
+  for (const std::byte byte : std::as_bytes(std::span(&superblock, 1))) {
+    if (position >= offset && position - offset < size) bytes[position - offset] = byte;
+    ++position;
+  }
+  return bytes;
 }
-}  // namespace
 
 Result<LoopDevice> LoopDevice::attach(const std::string& file, bool read_only) {
   FileDescriptor backing(open(file.c_str(), (read_only ? O_RDONLY : O_RDWR) | O_CLOEXEC));
@@ -110,6 +122,15 @@ Result<LoopDevice> LoopDevice::attach(const std::string& file, bool read_only) {
 
 Result<LoopDevice> LoopDevice::attach_stand_in(const std::string& name, const VolumeIdentity& volume) {
   TRY(const FileDescriptor backing, stand_in_contents(name, volume));
+  return attach_stand_in(backing, name, volume);
+}
+
+bool LoopDevice::may_be_stand_in(std::uint32_t device_major, std::uint32_t device_minor) {
+  return device_major == LOOP_MAJOR && device_minor >= kFirstStandIn;
+}
+
+Result<LoopDevice> LoopDevice::attach_stand_in(const FileDescriptor& backing, const std::string& name,
+                                               const VolumeIdentity& volume) {
   TRY(const FileDescriptor control, open_loop_control());
   remove_unused_stand_ins(control);
   const unsigned number = stand_in_number(volume);

@@ -4,6 +4,7 @@
 #include <array>
 #include <cstdint>
 #include <string>
+#include <vector>
 
 #include "base/file_descriptor.h"
 #include "base/result.h"
@@ -15,6 +16,11 @@ struct VolumeIdentity {
   std::array<std::uint8_t, 16> uuid{};
   std::string label{};  ///< the lock table
 };
+
+/// probe_gfs2() in libblkid/src/superblocks/gfs.c wants this much.
+inline constexpr std::uint64_t kStandInBytes = 32 << 20;
+/// These bytes of the volume's stand-in.
+std::vector<std::byte> read_stand_in(const VolumeIdentity& volume, std::uint64_t offset, std::size_t size);
 
 struct LoopDevice {
   std::string path;
@@ -28,6 +34,10 @@ struct LoopDevice {
   /// from the UUID, so st_dev is the same on every node and after every mount, as incremental backups and Samba
   /// expect. Any free loop device is used if that number is taken or has no device node, as in a container.
   static Result<LoopDevice> attach_stand_in(const std::string& name, const VolumeIdentity& volume);
+  /// The same with a backing file that has the contents of read_stand_in().
+  static Result<LoopDevice> attach_stand_in(const FileDescriptor& backing, const std::string& name,
+                                            const VolumeIdentity& volume);
+  static bool may_be_stand_in(std::uint32_t device_major, std::uint32_t device_minor);
 
   /// Removes the volume's stand-in, if it is unused. Waits a moment for an unmount to release it.
   static void remove_stand_in(const VolumeIdentity& volume);

@@ -137,20 +137,28 @@ std::vector<std::string_view> MountArguments::split_options(std::string_view opt
   return split;
 }
 
-Duration default_commit_interval(std::string_view kernel_release) {
+std::string kernel_release() {
+  utsname kernel{};
+  uname(&kernel);
+  return kernel.release;
+}
+
+bool sends_syncfs(std::string_view kernel_release) {
   std::pair<unsigned, unsigned> version;
   const char* end = kernel_release.data() + kernel_release.size();
   // NOLINTNEXTLINE(bugprone-suspicious-stringview-data-usage): from_chars() gets both ends.
   const char* dot = std::from_chars(kernel_release.data(), end, version.first).ptr;
   if (dot != end) std::from_chars(dot + 1, end, version.second);
-  return version >= std::pair(6U, 18U) ? MountOptions().commit_interval : std::chrono::seconds(5);
+  return version >= std::pair(6U, 18U);
+}
+
+Duration default_commit_interval(std::string_view kernel_release) {
+  return sends_syncfs(kernel_release) ? MountOptions().commit_interval : std::chrono::seconds(5);
 }
 
 MountOptions default_mount_options() {
-  utsname kernel{};
-  uname(&kernel);
   MountOptions options;
-  options.commit_interval = default_commit_interval(kernel.release);
+  options.commit_interval = default_commit_interval(kernel_release());
   return options;
 }
 

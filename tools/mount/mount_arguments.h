@@ -15,8 +15,11 @@
 
 namespace corral {
 
-/// The commit interval without the option commit=, on the kernel with this release string. Before Linux 6.18 sync(2)
-/// and syncfs(2) do not reach a FUSE server (fuse_sync_fs() in fs/fuse/inode.c), so the interval is shorter there.
+std::string kernel_release();
+/// Whether that kernel sends SYNCFS to a mount of type fuseblk, as Linux 6.18 does (fuse_sync_fs() in fs/fuse/inode.c).
+bool sends_syncfs(std::string_view kernel_release);
+/// The commit interval without the option commit=. It is shorter without SYNCFS, because a mount may lack the stand-in
+/// for that (sync_device.h).
 Duration default_commit_interval(std::string_view kernel_release);
 /// The filesystem's options on the running kernel, before any are given.
 MountOptions default_mount_options();

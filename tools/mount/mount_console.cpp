@@ -99,6 +99,7 @@ void MountConsole::complete_status(nlohmann::json& status) const {
   status["dead_descriptors"] = list_remaining(dead_descriptors_, parts_.front->continuity().lost_handles());
   status["release"] = cluster::release_version();
   status["program_replaced"] = running_program().ends_with(kDeletedMark);
+  status["missing_sync"] = parts_.missing_sync();
   status["options"] = describe_options(parts_.arguments);
   status["damage"] = summarize_damage(scrub_->damage());
 }

@@ -56,6 +56,8 @@ class MountConsole {
     const std::unique_ptr<Front>& front;  ///< set from open() to close()
     std::function<void(unsigned long flags)> remounted;
     std::function<void(const std::string& event, const std::string& detail, nlohmann::json about)> tell_own_event;
+    /// SyncDevice::what_is_missing()
+    std::function<std::string()> missing_sync;
   };
   /// All parts must outlive this object.
   explicit MountConsole(Parts parts);

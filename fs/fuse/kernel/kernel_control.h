@@ -117,6 +117,10 @@ class KernelControl {
   virtual Task<void> release_mount(std::uint64_t node) = 0;
   static constexpr std::uint64_t kAllNodes = 0;
 
+  /// The first of these calls makes a mount, which needs a lock that sync(2) or syncfs(2) may hold. This lets the calls
+  /// that are waiting for that lock continue.
+  virtual Task<Result<>> unblock_calls() { co_return Result<>{}; }
+
   /// Which of the calls above has caused a request with this thread ID.
   enum class Origin { application, refresh, lock_inode, other_call };
   virtual Origin origin(std::uint32_t thread) const = 0;

@@ -312,7 +312,10 @@ Task<void> LinuxControl::open_kept_file(KeptRef file, KeptRef root) {
   file->was_tried = true;
   file->looks_asleep = 0;
   Result<std::shared_ptr<ParkedFile>> anchor = nullptr;
-  if (root) anchor = co_await await_root(root);
+  if (root)
+    anchor = co_await await_root(root);
+  else
+    opening_roots_.insert(file);
   Outcome outcome{.error = anchor ? 0 : anchor.error().code()};
   if (anchor) {
     const auto open = [mount = mount_, anchor = *anchor, is_root = !root, target = file->target, parked = file->parked,
@@ -331,6 +334,8 @@ Task<void> LinuxControl::open_kept_file(KeptRef file, KeptRef root) {
     };
     outcome = co_await run_until_not_refused(others_, file->target.node, open);
   }
+  // unblock_calls() may have opened the root meanwhile.
+  if (!root && opening_roots_.erase(file) == 0) co_return;
   file->error = outcome.error;
   file->state = outcome.error == 0 ? KeptFile::State::open : KeptFile::State::closed;
   file->changed.notify_all();
@@ -528,6 +533,26 @@ Task<void> LinuxControl::release_mount(std::uint64_t node) {
   kept_.erase(node);
   kept_.erase(FUSE_ROOT_ID);
   if (mount_) co_await run(closer_, 0, [] { return Outcome{}; }, true);
+}
+
+Task<Result<>> LinuxControl::unblock_calls() {
+  if (mount_ && mount_->is_mounting_without_root()) co_return fail(EDEADLK, "an on-access scanner blocks the root");
+  for (const KeptRef& root : std::vector(opening_roots_.begin(), opening_roots_.end())) {
+    const auto open = [mount = mount_, parked = root->parked] {
+      const OwnMount::Calling calling(*mount, Origin::other_call);
+      const Result<FileDescriptor> opened = mount->open_visible_root();
+      const Result<> done = opened ? parked->park(opened->get()) : std::unexpected(opened.error());
+      return Outcome{.error = done ? 0 : done.error().code()};
+    };
+    const Outcome outcome = co_await run_until_not_refused(others_, root->target.node, open);
+    if (!opening_roots_.contains(root)) continue;
+    if (outcome.error != 0) co_return fail(outcome.error, "opening the mount point: {}", std::strerror(outcome.error));
+    opening_roots_.erase(root);
+    root->error = 0;
+    root->state = KeptFile::State::open;
+    root->changed.notify_all();
+  }
+  co_return Result<>{};
 }
 
 KernelControl::Origin LinuxControl::origin(std::uint32_t thread) const {

@@ -59,6 +59,7 @@ class LinuxControl final : public KernelControl {
   Task<Result<PagesLeft>> drop_unused(Target target, ByteRange range) override;
   Task<Result<>> pass_copies(Target target, std::uint64_t end) override;
   Task<void> release_mount(std::uint64_t node) override;
+  Task<Result<>> unblock_calls() override;
   Origin origin(std::uint32_t thread) const override;
   bool is_in_this_process(std::uint32_t thread) const override;
   void note_own_request(std::uint32_t thread, bool is_pending) override;
@@ -135,6 +136,7 @@ class LinuxControl final : public KernelControl {
   HelperThreads others_;
   HelperThreads closer_;                   ///< has one thread, so that the end of a call proves all earlier closes
   std::map<std::uint64_t, KeptRef> kept_;  ///< by node, until release_mount()
+  std::set<KeptRef> opening_roots_;        ///< also those that release_mount() has dropped
   Scope opening_;
 };
 

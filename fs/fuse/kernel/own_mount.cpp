@@ -52,8 +52,7 @@ Result<> check_file_handles() {
 
 Result<> ParkedFile::park(int file) {
   const std::lock_guard lock(mutex_);
-  CHECK_INVARIANT(socket_ < 0);
-  if (is_closed_) return {};
+  if (is_closed_ || socket_ >= 0) return {};
   std::array<int, 2> ends{};
   if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends.data()) != 0) return fail(errno);
   const FileDescriptor sender(ends[1]);
@@ -131,6 +130,19 @@ Result<FileDescriptor> OwnMount::detached_mount() {
 Result<FileDescriptor> OwnMount::open_root(const std::function<void()>& before_open) {
   TRY(const FileDescriptor mount, detached_mount());
   before_open();
+  return open_root_of(mount);
+}
+
+/// A bind mount of a subdirectory serves too, because a handle is not confined to its anchor's directory.
+Result<FileDescriptor> OwnMount::open_visible_root() {
+  const FileDescriptor visible = visible_mount();
+  if (!visible) return fail(ENOENT);
+  TRY(const FileDescriptor copy,
+      descriptor_or_error(syscall(SYS_open_tree, visible.get(), "", kOpenTreeClone | O_CLOEXEC | AT_EMPTY_PATH)));
+  return open_root_of(copy);
+}
+
+Result<FileDescriptor> OwnMount::open_root_of(const FileDescriptor& mount) {
   constexpr int kFlags = O_RDONLY | O_DIRECTORY | O_CLOEXEC;
   return open_watched(kFlags, [directory = mount.get()] { return openat(directory, ".", kFlags); });
 }
@@ -182,7 +194,10 @@ Result<FileDescriptor> OwnMount::open(ParkedFile* root, KernelControl::Target ta
     TRY(const FileDescriptor directory, root->borrow());
     return open_from(directory.get());
   }
-  TRY(const FileDescriptor mount, detached_mount());
+  ++mounting_without_root_;
+  Result<FileDescriptor> made = detached_mount();
+  --mounting_without_root_;
+  TRY(const FileDescriptor mount, std::move(made));
   if (unshare(CLONE_FS) != 0 || fchdir(mount.get()) != 0) return fail(errno);
   Result<FileDescriptor> file = open_from(AT_FDCWD);
   if (chdir("/") != 0) return fail(errno);

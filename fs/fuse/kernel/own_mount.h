@@ -42,7 +42,7 @@ Result<> check_file_handles();
 /// process a user of the mount, which `fuser -km` kills.
 class ParkedFile {
  public:
-  /// Does nothing after close().
+  /// Does nothing after close(), or if a file is parked.
   Result<> park(int file);
   /// A duplicate. Fails with ENOTCONN if nothing is parked.
   Result<FileDescriptor> borrow();
@@ -77,6 +77,11 @@ class OwnMount {
   Result<FileDescriptor> detached_mount();
   /// The root directory of a detached mount. open_by_handle_at(2) takes no O_PATH descriptor.
   Result<FileDescriptor> open_root(const std::function<void()>& before_open);
+  /// The same from a copy of a mount that this process sees. That needs neither s_umount nor the block device, but it
+  /// looks the mount point up, and makes that mount busy for a moment.
+  Result<FileDescriptor> open_visible_root();
+  /// Whether an open() without a root may be waiting for those locks. Any thread may call this.
+  bool is_mounting_without_root() const { return mounting_without_root_ != 0; }
   /// `root` has the result of open_root(). If it is null, the thread's working directory takes its place. That is
   /// slower, but opens nothing that an on-access scanner is asked about.
   Result<FileDescriptor> open(ParkedFile* root, KernelControl::Target target, int flags);
@@ -89,6 +94,7 @@ class OwnMount {
  private:
   Origin set_origin(Origin origin);
   Result<FileDescriptor> open_watched(int flags, const std::function<int()>& open);
+  Result<FileDescriptor> open_root_of(const FileDescriptor& mount);
   FileDescriptor visible_mount() const;
   Result<FileDescriptor> create_mount(int fuse_device, bool read_only) const;
 
@@ -97,6 +103,7 @@ class OwnMount {
   std::mutex origins_mutex_;
   std::map<std::uint32_t, Origin> origins_;
   std::atomic<std::size_t> callers_ = 0;
+  std::atomic<std::size_t> mounting_without_root_ = 0;
   std::mutex mount_mutex_;
   FileDescriptor shrinking_mount_;
   std::mutex opens_mutex_;

@@ -32,6 +32,7 @@ class RequestHandlers {
 
   void save(SavedFront& saved) const { files_.save(saved); }
   void restore(const SavedFront& saved) { files_.restore(saved); }
+  SyncRequests& syncs() { return syncs_; }
 
  private:
   struct Handler {

@@ -1,5 +1,5 @@
 /// Handles FSYNC, FSYNCDIR and SYNCFS, which fail if an earlier incarnation has lost changes (loss/lost_changes.h).
-/// An fsync of the root acts as syncfs(2), which does not reach the server before Linux 6.18.
+/// An fsync of the root acts as syncfs(2). Before Linux 6.18 the kernel sends no SYNCFS (stand_in_sync.h).
 ///
 /// This class also tells that record what only the requests show: who has changed a file, and which stores were
 /// discarded.
@@ -18,6 +18,8 @@ class SyncRequests {
 
   Task<void> fsync(Request request);
   Task<void> sync_all(Request request);
+  /// Makes all changes that have reached the server stable.
+  Task<Result<>> sync_volume();
 
   /// Whether a request that promises durability must fail, with report_loss().
   bool owes_error(BlockNo inode, std::uint64_t handle) const;
@@ -35,7 +37,6 @@ class SyncRequests {
   CallerProcess writer_of(std::uint32_t thread, const fuse_write_in* write) const;
   void note_mapper(BlockNo inode, std::uint64_t handle);
   Task<Result<>> sync_inode(Request& request);
-  Task<Result<>> sync_volume();
   Task<Result<std::optional<SyncCaller>>> find_untold_caller(const Request& request);
   Task<void> drop_old_writers();
 

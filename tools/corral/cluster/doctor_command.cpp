@@ -157,6 +157,15 @@ void check_links(const std::string& device, bool peers_live, Findings& findings)
                   "corral doctor on each node, or: ping -M do -s 1472 HOST");
 }
 
+void check_sync(const std::string& device, Findings& findings) {
+  for (const CorralMount& mount : corral_mounts().value_or(std::vector<CorralMount>())) {
+    if (mount.device != device || mount.root != "/") continue;
+    const json status = mount.ask({{"command", "status"}}).value_or(json::object());
+    if (const std::string missing = status.value("missing_sync", ""); !missing.empty())
+      findings.warn("sync", missing, "until then, use fsync(2) or: sync " + mount.directory);
+  }
+}
+
 /// Reading slots and connecting; what takes as long as the cluster's failure timeout says.
 void check_cluster(const std::string& device, const ClusterFacts& facts, Findings& findings) {
   const auto mounts = corral_mounts();
@@ -178,6 +187,7 @@ Findings examine(const std::string& device) {
     check_host(inner);
     return json();
   });
+  check_sync(device, findings);
   const json facts = bounded("device", kLimit, findings, [&](Findings& inner) {
     const std::optional<ClusterFacts> found = doctor::check_disk(device, inner);
     return found ? json(*found) : json();

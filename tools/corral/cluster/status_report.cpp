@@ -377,6 +377,7 @@ std::string describe_mount(const json& mount, const std::optional<cluster::Obser
   if (const std::string options = mount.value("options", ""); !options.empty()) text += line("Options", options);
   if (mount.value("program_replaced", false))
     text += line("Warning", "the mount's program has been replaced since it started; corral upgrade runs the new one");
+  if (const std::string missing = mount.value("missing_sync", ""); !missing.empty()) text += line("Warning", missing);
   if (const json holders = mount.value("dead_descriptors", json::array()); !holders.empty())
     text += line("Dead descriptors", describe_dead_descriptors(holders) + " get EIO until they reopen their files");
   if (mount.value("withdrawn", false)) text += line("Withdrawn", mount.value("withdraw_reason", ""));

@@ -7,6 +7,8 @@
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
 
+#include "base/disk/device_users.h"
+
 namespace corral {
 
 namespace {
@@ -36,7 +38,7 @@ bool PathDependence::includes_disk(const std::filesystem::path& sysfs, int depth
   std::error_code error;
   if (std::filesystem::exists(sysfs / "partition", error)) return includes_disk(sysfs / "..", depth);
   if (std::string file; std::getline(std::ifstream(sysfs / "loop/backing_file"), file))
-    return includes_path(file, depth);
+    return includes_path(behind_backing_file(file), depth);
   for (std::filesystem::directory_iterator at(sysfs / "slaves", error), end; !error && at != end; at.increment(error))
     if (includes_disk(at->path(), depth)) return true;
   return false;

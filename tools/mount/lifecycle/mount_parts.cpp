@@ -64,7 +64,8 @@ MountParts::MountParts(MountArguments the_arguments, LogSink& the_sink, std::vec
                .waits_for_thaw = [this] { return life && life->waits_for_thaw(); },
                .front = front,
                .remounted = std::bind_front(&MountParts::remounted, this),
-               .tell_own_event = std::bind_front(&MountParts::tell_own_event, this)}),
+               .tell_own_event = std::bind_front(&MountParts::tell_own_event, this),
+               .missing_sync = [this] { return sync_device.what_is_missing(!kernel_mount.block_device().empty()); }}),
       upgrade({.loop = loop,
                .arguments = arguments,
                .command_line = std::move(command_line),
@@ -84,6 +85,7 @@ MountParts::MountParts(MountArguments the_arguments, LogSink& the_sink, std::vec
       leaving(loop.executor()),
       changed(loop.executor()) {
   maps.on_change = [this] { update_supervisor(); };
+  sync_device.sync = [this] { return sync_for_device(); };
 }
 
 std::string MountParts::volume_uuid() const {
@@ -124,6 +126,7 @@ void MountParts::make_front(FileDescriptor channel, Filesystem* filesystem, std:
     settings.synchronous = is_mounted_with_sync(kernel_mount.device_number()).value_or(settings.synchronous);
   front = Front::on_device(loop, device, filesystem, facts, settings, log);
   front->connection().background_slots().set_limit = BackgroundLimit(helpers, kernel_mount);
+  front->connection().stand_in_sync().count_queued = [this] { return sync_device.count_requests(kernel_mount); };
   front->watch_deadlocks([this](const std::string& what) { tell_own_event("deadlock", what); });
   front->watch_blocked_opens([this](const std::string& what) {
     log.warning("{}: {}", arguments.directory, what);
@@ -131,6 +134,15 @@ void MountParts::make_front(FileDescriptor channel, Filesystem* filesystem, std:
   });
   front->dispatcher().on_lost_locks_gone = [this] { changed.notify_all(); };
   front->continuity().use_records(std::move(ledger), std::move(losses));
+}
+
+/// An upgrade leaves the sync to the next program, and an unmount ends it by writing the volume.
+Task<Result<>> MountParts::sync_for_device() {
+  while (!sync_device.outcome()) {
+    if (front->connection().reads_requests()) co_return co_await front->connection().stand_in_sync().sync();
+    co_await loop.executor().sleep_for(std::chrono::milliseconds(5));
+  }
+  co_return *sync_device.outcome();
 }
 
 void MountParts::begin_lock_note() {
@@ -218,6 +230,7 @@ NamedDescriptors MountParts::lasting_descriptors() const {
   const std::shared_ptr<const FuseDevice> fuse = fuse_device.lock();
   return {{"fuse", fuse->descriptor()},
           {"claim", kernel_mount.claim()},
+          {"sync", sync_device.descriptor()},
           {"control", console.listener()},
           {"ledger", front->continuity().ledger().descriptor()},
           {"losses", front->continuity().loss_record()},

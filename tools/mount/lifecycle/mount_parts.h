@@ -16,6 +16,7 @@
 #include "tools/mount/handover/mount_upgrade.h"
 #include "tools/mount/lifecycle/mount_state.h"
 #include "tools/mount/lock_note.h"
+#include "tools/mount/sync_device.h"
 
 namespace corral {
 
@@ -68,6 +69,7 @@ struct MountParts {
   VolumeIdentity volume;  ///< as the first incarnation found it
   VolumeFacts facts;      ///< the same
   KernelMount kernel_mount;
+  SyncDevice sync_device{loop, log};
   MappedFiles maps;
   MountServices services;
   MountConsole console;
@@ -79,6 +81,7 @@ struct MountParts {
  private:
   SavedMount save_mount(bool with_tables) const;
   NamedDescriptors lasting_descriptors() const;
+  Task<Result<>> sync_for_device();
   void follow_settings(ClusterNode& node);
 
   std::string supervised_state_;  ///< what the supervisor has

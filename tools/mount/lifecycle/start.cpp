@@ -128,6 +128,11 @@ Task<Result<>> mount_in_kernel(MountParts& mount) {
       co_return claimed;
     }
   }
+  request.sync_device = co_await mount.sync_device.attach(request.source, request.volume);
+  if (!request.sync_device.empty()) {
+    mount.guard.watch(mount.sync_device.connection());
+    mount.supervisor.mounted(mount.sync_device.connection());
+  }
   Result<> mounted;
   co_await mount.helpers.run([&] { mounted = mount.kernel_mount.mount(descriptor, request, mount.log); });
   if (!mounted) {
@@ -137,10 +142,12 @@ Task<Result<>> mount_in_kernel(MountParts& mount) {
   mount.guard.watch(mount.kernel_mount.device_number());
   mount.supervisor.mounted(mount.kernel_mount.device_number());
   mount.begin_lock_note();
+  co_await mount.sync_device.start();
   if (const Result<> started = co_await start_front(mount); !started) {
     mount.front->connection().disconnect();
     co_await mount.front->connection().ended();
     mount.front->connection().finish();
+    co_await mount.sync_device.stop({});
     co_await mount.helpers.run([&mount] { mount.kernel_mount.undo(mount.log); });
     co_return started;
   }

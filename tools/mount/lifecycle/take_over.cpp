@@ -31,6 +31,7 @@ Result<> adopt_connection(MountParts& mount, Inheritance& inheritance) {
   mount.facts = saved.connection.volume;
   mount.kernel_mount.restore(saved.kernel, mount.mount_request(), inheritance.descriptor("claim"));
   mount.guard.watch(mount.kernel_mount.device_number());
+  TRY_VOID(mount.sync_device.inherit(inheritance.descriptor("sync"), mount.volume));
   std::optional<RequestsInFlight> in_flight;
   std::optional<SharedTable> ledger;
   if (mount.supervisor) {
@@ -89,6 +90,7 @@ Task<Result<>> resume_incarnation(MountParts& mount, Inheritance& inheritance, c
 
 Result<> open_after_takeover(MountParts& mount, MountPhase phase, FileDescriptor control) {
   mount.state.enter(phase);
+  mount.sync_device.resume();
   TRY_VOID(watch_signals(mount));
   unblock_mount_signals();
   mount.console.open(mount.kernel_mount.device_number(), std::move(control));
