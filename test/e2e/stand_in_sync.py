@@ -12,9 +12,11 @@ import json
 import mmap
 import os
 import signal
+import subprocess
 import time
 import unittest
 
+import cluster
 import support
 from iscsi import free_port
 from support import Volume, run, system_call, tool, wait_until
@@ -32,7 +34,7 @@ def old_kernel():
 
 
 def status_of(root):
-    return json.loads(run(tool("corral"), "status", "--local", "--json", root, check=False).stdout)["mount"]
+    return json.loads(run(tool("corral"), "status", "--local", "--json", root, check=False).stdout).get("mount") or {}
 
 
 class StandInTest(unittest.TestCase):
@@ -40,7 +42,7 @@ class StandInTest(unittest.TestCase):
 
     def setUp(self):
         self.threads = concurrent.futures.ThreadPoolExecutor(8)
-        self.volume = Volume(64, 2, "lock_dlm", "test:sync") if self.clustered else Volume(48)
+        self.volume = Volume(64, 2, "lock_corral", "test:sync") if self.clustered else Volume(48)
         self.addCleanup(self.volume.remove)
         self.root = self.volume.root
         self.markers = 0
@@ -77,7 +79,7 @@ class StandInTest(unittest.TestCase):
 
     def count_after(self, call, descriptor, marker):
         """The server is stopped as soon as the call has returned."""
-        server = self.volume.server()
+        server = status_of(self.root)["pid"]
         self.start(call, descriptor).result(PATIENCE_SECONDS)
         os.kill(server, signal.SIGSTOP)
         try:
@@ -134,7 +136,9 @@ class Durability:
         file, mapping = self.map_file(1)
         for pages, call in enumerate(CALLS, 2):
             marker = self.marker()
-            mapping[0] = 0
+            # A child that starts later would close the file, and so wait for the thaw itself.
+            thaw = subprocess.Popen(["sh", "-c", 'read -r line; exec "$0" thaw "$1"', tool("corral"), self.root],
+                                    stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
             run(tool("corral"), "freeze", self.root)
             try:
                 before = self.volume.statistics()["running"]
@@ -144,7 +148,7 @@ class Durability:
                 waiting = self.start(call, file)
                 self.assertRaises(TimeoutError, waiting.result, 1)
             finally:
-                run(tool("corral"), "thaw", self.root)
+                thaw.communicate(timeout=PATIENCE_SECONDS)
             truncate.result(PATIENCE_SECONDS)
             waiting.result(PATIENCE_SECONDS)
             self.assertEqual(self.count_on_disk(marker), 1, call)
@@ -226,20 +230,6 @@ class Cluster(Durability, StandInTest):
         self.assertEqual([self.error_of_syncfs(root) for _ in range(2)], [errno.EIO, 0])
         self.check_names_become_stable()
 
-    def test_fenced_mount_blocks_nothing(self):
-        other = self.mount_other()
-        self.mount("norejoin")
-        root = self.open()
-        server = self.volume.server()
-        os.kill(server, signal.SIGSTOP)
-        try:
-            wait_until(lambda: "recovered" in run(tool("corral"), "events", other).stdout, "it is fenced", 240)
-        finally:
-            os.kill(server, signal.SIGCONT)
-        self.assertEqual([self.error_of_syncfs(root) for _ in range(3)], [errno.EIO] * 3)
-        for call in CALLS:
-            self.start(call, root).exception(PATIENCE_SECONDS)
-
     def test_syncs_beside_resizes_on_two_nodes(self):
         """A sync holds the locks that the server needs to reach its own mount, and waits for requests that need that."""
         other = self.mount_other()
@@ -262,6 +252,32 @@ class Cluster(Durability, StandInTest):
                 self.start(call, file).result(PATIENCE_SECONDS)
         for one in resizes:
             one.result(PATIENCE_SECONDS)
+
+
+class OnLun(cluster.LunTest):
+    def test_fenced_mount_blocks_nothing(self):
+        one, two, victim = (self.new_node() for _ in range(3))
+        victim.command[:0] = old_kernel()
+        victim.command[-3] += ",norejoin"
+        for node in self.nodes:
+            node.start()
+            wait_until(node.ready, f"{node.name} mounts", 90)
+        root = os.open(victim.root, os.O_RDONLY)
+        self.addCleanup(os.close, root)
+        system_call("syncfs", root)
+        server = status_of(victim.root)["pid"]
+        os.kill(server, signal.SIGSTOP)
+        try:
+            waiting = concurrent.futures.ThreadPoolExecutor().submit(system_call, "syncfs", root)
+            cluster.assert_logged("recovered node", one, two)
+        finally:
+            os.kill(server, signal.SIGCONT)
+        waiting.exception(PATIENCE_SECONDS)
+        cluster.assert_logged("no longer a cluster member", victim)
+        for _ in range(3):
+            with self.assertRaises(OSError) as caught:
+                system_call("syncfs", root)
+            self.assertEqual(caught.exception.errno, errno.EIO)
 
 
 if __name__ == "__main__":

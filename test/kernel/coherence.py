@@ -14,7 +14,6 @@ Exit status 77 where this cannot be tried."""
 
 import argparse
 import contextlib
-import glob
 import json
 import os
 import random
@@ -23,7 +22,7 @@ import shutil
 import sys
 import tempfile
 
-from machines import LONGEST_COMMAND_SECONDS, Archive, Kernel, Machine, make_root, run, skip
+from machines import E2E, LONGEST_COMMAND_SECONDS, PYTHON, Archive, Kernel, Machine, make_root, python_files, run, skip
 
 NODES = ("a", "b", "c")
 # A run is cut into several commands, each with time left to report a hang.
@@ -35,8 +34,6 @@ EVICTION_FILES = 28000
 # That check is slow, and only NOTIFY_PRUNE (6.18) has changed what it tests.
 EVICTION_SERIES = ("5.10", "6.1", "6.12", "6.18")
 SUITES = ("bullseye", "bookworm", "trixie", "trixie-backports")
-PYTHON = "/usr/bin/python3"
-E2E = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "e2e")
 LATE_EFFECTS = os.path.join(os.path.dirname(E2E), "differential", "late_effects.py")
 LATE_EFFECTS_MODULES = ("configfs", "fuse", "loop", "crc32c_generic", "ext4", "sch_tbf")
 LATE_EFFECTS_PROGRAMS = ("fsck.gfs2", "fsck.ext4", "fsfreeze", "mkfs.ext4", "tc", "tgtadm", "tgtd")
@@ -129,14 +126,6 @@ def check_hung_exec(guest: Machine) -> None:
     if guest.run("cat version"):
         raise RuntimeError("exec(2) has not waited for the hung mount")
     guest.run(f"kill -CONT {hung} && wait && umount /hung /served && rm hung served go")
-
-
-def python_files() -> list[str]:
-    """Debian's interpreter, its library and the e2e scripts."""
-    library = run(PYTHON, "-c", "import os; print(os.path.dirname(os.__file__))").strip()
-    everything = (path for path in glob.glob(f"{library}/**", recursive=True) if "/config-" not in path)
-    return [PYTHON, *filter(os.path.isfile, everything), *glob.glob(f"{E2E}/*.py"),
-            *glob.glob(f"{os.path.dirname(E2E)}/posix/*.py")]
 
 
 def run_e2e_scripts(guest: Machine) -> None:

@@ -4,6 +4,7 @@ busybox and the programs that the caller names; a shell on the serial line does 
   CORRAL_KERNEL_CACHE   where unpacked kernels stay (/var/cache/corral-test-kernel)
 """
 
+import glob
 import os
 import re
 import shutil
@@ -17,6 +18,8 @@ KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 SKIPPED = 77
 SUBNET = "10.77.0"
 LONGEST_COMMAND_SECONDS = 300
+PYTHON = "/usr/bin/python3"
+E2E = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "e2e")
 
 INIT = """#!/bin/busybox sh
 /bin/busybox --install -s /bin
@@ -130,6 +133,14 @@ class Kernel:
             said = run("modprobe", "-d", self.root, "-S", self.version, "--show-depends", name)
             files.update(dict.fromkeys(re.findall(r"^insmod (\S+)", said, re.MULTILINE)))
         return list(files)
+
+
+def python_files() -> list[str]:
+    """Debian's interpreter, its library and the e2e scripts."""
+    library = run(PYTHON, "-c", "import os; print(os.path.dirname(os.__file__))").strip()
+    everything = (path for path in glob.glob(f"{library}/**", recursive=True) if "/config-" not in path)
+    return [PYTHON, *filter(os.path.isfile, everything), *glob.glob(f"{E2E}/*.py"),
+            *glob.glob(f"{os.path.dirname(E2E)}/posix/*.py")]
 
 
 def make_root(kernel, modules, programs, init=INIT, files=()):

@@ -10,8 +10,7 @@ import sys
 import unittest
 
 import boot
-from coherence import E2E, PYTHON, python_files
-from machines import Kernel, Machine, make_root, run, skip
+from machines import E2E, PYTHON, Kernel, Machine, make_root, python_files, run, skip
 
 MODULES = ("configfs", "fuse", "loop", "virtio_pci", "virtio_blk")
 PROGRAMS = ("mount.corral", "mkfs.corral", "corral")
