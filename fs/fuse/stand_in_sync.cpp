@@ -16,12 +16,16 @@ std::uint64_t background_arrivals(const FrontCounters& counters) {
 }
 }  // namespace
 
+bool StandInSync::has_incarnation() const {
+  return dispatcher_.is_serving() && !context_.filesystem->volume().withdrawn;
+}
+
 bool StandInSync::is_serving() const {
-  return dispatcher_.is_serving() && !context_.caches.context().cut_off && !context_.filesystem->volume().withdrawn;
+  return has_incarnation() && !context_.caches.context().cut_off;
 }
 
 Task<Result<>> StandInSync::sync() {
-  if (!is_serving()) co_return fail(EIO);
+  if (!(context_.disconnected ? has_incarnation() : is_serving())) co_return fail(EIO);
   const auto outcome = std::make_shared<Completion<Result<>>>(context_.executor);
   dispatcher_.tasks().spawn(run(outcome));
   CO_TRY_VOID(co_await outcome->wait());
@@ -44,6 +48,7 @@ bool StandInSync::takes_loss_to_report() {
 }
 
 Task<Result<>> StandInSync::await_copies() {
+  if (context_.disconnected) co_return Result<>{};
   std::vector<BlockNo> files = context_.caches.open_files();
   std::erase_if(files, [this](BlockNo inode) { return !may_have_copies(inode); });
   if (files.empty()) co_return Result<>{};

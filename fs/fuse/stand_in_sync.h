@@ -29,7 +29,7 @@ class StandInSync {
   /// Returns at least the number of requests that the kernel has queued, if that can be found out.
   std::function<Task<std::optional<std::size_t>>()> count_queued;
 
-  /// One call at a time, and none while the connection is paused. Fails at once without an incarnation.
+  /// Not while the connection is paused, or is ending. Fails at once without an incarnation.
   Task<Result<>> sync();
   /// False while a thread may be waiting in the kernel.
   bool is_idle() const { return passing_.empty(); }
@@ -45,6 +45,7 @@ class StandInSync {
   Task<Result<>> await_queued_requests();
   Task<Result<>> await_replies(std::uint64_t mark);
   Task<Result<>> await_change();
+  bool has_incarnation() const;
   bool is_serving() const;
   bool takes_loss_to_report();
 

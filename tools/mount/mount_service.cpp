@@ -44,10 +44,10 @@ Task<Result<>> MountService::serve(std::function<void()> ready) {
     ready();
     co_await mount_.front->connection().ended();
   }
+  co_await mount_.stop_sync_device();
   // An unmount triggered by a signal blocks in the kernel until the following steps are done.
   Result<> unmounted = co_await unmount_volume();
   co_await mount_.maps.release_claim();
-  co_await mount_.sync_device.stop(unmounted);
   mount_.kernel_mount.release_claim();
   if (mount_.front) mount_.front->connection().finish();
   co_await mount_.leaving.join();

@@ -178,8 +178,8 @@ Task<int> SyncDevice::write(std::uint64_t offset, std::uint32_t size) {
 
 /// The kernel would log an I/O error for a page that is still dirty when this process exits. A write that began before
 /// this call may still arm a page, and the first fdatasync(2) waits for that write.
-Task<void> SyncDevice::stop(Result<> unmounted) {
-  if (std::exchange(outcome_, std::move(unmounted)) || !device_) co_return;
+Task<void> SyncDevice::stop(Result<> synced) {
+  if (std::exchange(outcome_, std::move(synced)) || !device_) co_return;
   co_await threads_.run([this] {
     for (int pass = 0; parked_ && pass < 2; ++pass)
       fdatasync(device_.get());

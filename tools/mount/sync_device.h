@@ -50,8 +50,8 @@ class SyncDevice {
   /// Continues with the inherited device.
   void resume();
 
-  /// Call this when the volume is unmounted. The write in flight gets the result of that. Releases the loop device.
-  Task<void> stop(Result<> unmounted);
+  /// Call this with the result of the last commit, which the write in flight gets. Releases the loop device.
+  Task<void> stop(Result<> synced);
   /// Set by stop().
   const std::optional<Result<>>& outcome() const { return outcome_; }
 

@@ -136,13 +136,19 @@ void MountParts::make_front(FileDescriptor channel, Filesystem* filesystem, std:
   front->continuity().use_records(std::move(ledger), std::move(losses));
 }
 
-/// An upgrade leaves the sync to the next program, and an unmount ends it by writing the volume.
+/// An upgrade leaves the sync to the next program, and an unmount leaves it to stop_sync_device().
 Task<Result<>> MountParts::sync_for_device() {
   while (!sync_device.outcome()) {
     if (front->connection().reads_requests()) co_return co_await front->connection().stand_in_sync().sync();
     co_await loop.executor().sleep_for(std::chrono::milliseconds(5));
   }
   co_return *sync_device.outcome();
+}
+
+Task<void> MountParts::stop_sync_device() {
+  Result<> synced;
+  if (sync_device.descriptor() >= 0) synced = co_await front->connection().stand_in_sync().sync();
+  co_await sync_device.stop(std::move(synced));
 }
 
 void MountParts::begin_lock_note() {

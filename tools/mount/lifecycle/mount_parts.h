@@ -43,6 +43,9 @@ struct MountParts {
   void share_file_locks();
   void attach_life();
 
+  /// When the connection has ended. A sync must not wait for the unmount, which waits for other processes.
+  Task<void> stop_sync_device();
+
   void remounted(unsigned long flags);
   /// Gives the supervisor what a successor needs after a crash.
   void update_supervisor();
