@@ -13,6 +13,7 @@ import mmap
 import os
 import signal
 import subprocess
+import sys
 import time
 import unittest
 
@@ -63,7 +64,7 @@ class StandInTest(unittest.TestCase):
         return descriptor
 
     def start(self, call, descriptor):
-        return self.threads.submit(os.sync) if call == "sync" else self.threads.submit(system_call, "syncfs", descriptor)
+        return self.threads.submit(os.sync if call == "sync" else lambda: system_call("syncfs", descriptor))
 
     def error_of_syncfs(self, descriptor):
         error = self.start("syncfs", descriptor).exception(PATIENCE_SECONDS)
@@ -113,7 +114,7 @@ class StandInTest(unittest.TestCase):
         return waiting.exception(PATIENCE_SECONDS)
 
 
-class Durability:
+class SingleNode(StandInTest):
     def test_names(self):
         self.mount()
         self.assertEqual(status_of(self.root)["missing_sync"], "")
@@ -129,6 +130,27 @@ class Durability:
             for page in range(0, 2 * dirty, 2):
                 mapping[page * PAGE:page * PAGE + len(marker)] = marker.encode()
             self.assertEqual(self.count_after(call, file, marker), dirty, call)
+
+    def test_stores_beside_a_busy_mapping(self):
+        """The other mapping keeps the kernel's queue of write-backs filled."""
+        self.mount("cache=64M")
+        file, mapping = self.map_file(2000)
+        code = ("import ctypes, mmap\n"
+                "pages = mmap.mmap(0, 0)\n"
+                "print(flush=True)\n"
+                "while True:\n"
+                "    for at in range(2 * mmap.PAGESIZE, len(pages), 2 * mmap.PAGESIZE): pages[at] ^= 1\n"
+                "    ctypes.CDLL(None).sync_file_range(0, ctypes.c_long(2 * mmap.PAGESIZE), ctypes.c_long(0), 2)")
+        with subprocess.Popen([sys.executable, "-c", code], stdin=file, stdout=subprocess.PIPE) as busy:
+            try:
+                assert busy.stdout and busy.stdout.readline()
+                for call in CALLS:
+                    marker = self.marker()
+                    mapping[:len(marker)] = marker.encode()
+                    self.assertEqual(self.count_after(call, file, marker), 1, call)
+                self.assertIsNone(busy.poll())
+            finally:
+                busy.kill()
 
     def test_stores_behind_a_truncate(self):
         """The kernel sends no write-back of a file while its truncate waits, here for a thaw."""
@@ -164,7 +186,7 @@ class Durability:
         self.check_names_become_stable()
 
 
-class SingleNode(Durability, StandInTest):
+class Devices(StandInTest):
     def attach_disk(self):
         device = run("losetup", "--find", "--show", self.volume.image).stdout.strip()
         self.addCleanup(run, "losetup", "-d", device)
@@ -176,7 +198,8 @@ class SingleNode(Durability, StandInTest):
         number = os.stat(self.root).st_dev
         self.assertNotEqual(number, os.stat(device).st_rdev)
         self.assertEqual(run("findmnt", "-no", "SOURCE", self.root).stdout.strip(), device)
-        self.assertIn(f"mounted on {self.root}", run(tool("mkfs.corral"), "-O", "-p", "lock_nolock", device, check=False).stderr)
+        refused = run(tool("mkfs.corral"), "-O", "-p", "lock_nolock", device, check=False)
+        self.assertIn(f"mounted on {self.root}", refused.stderr)
         self.assertRaises(OSError, os.open, device, os.O_RDONLY | os.O_EXCL)
         second = os.path.join(self.volume.folder, "second")
         os.mkdir(second)
@@ -211,7 +234,7 @@ class SingleNode(Durability, StandInTest):
         self.check_names_become_stable()
 
 
-class Cluster(Durability, StandInTest):
+class Cluster(SingleNode):
     clustered = True
 
     def mount_other(self):
@@ -231,7 +254,7 @@ class Cluster(Durability, StandInTest):
         self.check_names_become_stable()
 
     def test_syncs_beside_resizes_on_two_nodes(self):
-        """A sync holds the locks that the server needs to reach its own mount, and waits for requests that need that."""
+        """A sync holds the locks with which the server reaches its own mount, while it waits for the resizes."""
         other = self.mount_other()
         self.mount()
         file, mapping = self.map_file(1)

@@ -28,7 +28,8 @@ class Guest(unittest.TestCase):
 
     def prepare(self, files=()):
         self.kernel = Kernel(self.suite)
-        self.initramfs = make_root(self.kernel, MODULES, [os.path.join(self.tools, name) for name in PROGRAMS], files=files)
+        programs = [os.path.join(self.tools, name) for name in PROGRAMS]
+        self.initramfs = make_root(self.kernel, MODULES, programs, files=files)
         self.make_disk()
 
     def make_disk(self):
@@ -44,7 +45,9 @@ class Guest(unittest.TestCase):
         return guest
 
 
-class EachKernel:
+class Linux61(Guest):
+    suite = "bookworm"
+
     def test_power_cut(self):
         self.prepare()
         guest = self.boot()
@@ -68,19 +71,16 @@ class EachKernel:
         guest = self.boot()
         environment = ("PATH=/usr/sbin:/usr/bin:/bin CORRAL_TOOLS=/bin CORRAL_E2E_FAILURE_TIMEOUT=15 "
                        f"CORRAL_SYNC_CALLS=sync,syncfs PYTHONPATH={E2E}")
-        for cases in ("SingleNode", "Cluster"):
-            print(guest.run(f"{environment} {PYTHON} -m unittest -v --failfast stand_in_sync.{cases} </dev/null"))
+        for cases in ("Devices", "SingleNode", "Cluster"):
+            said = guest.run(f"{environment} {PYTHON} -m unittest --failfast stand_in_sync.{cases} </dev/null")
+            print(f"{cases}: {said.splitlines()[-3]}", flush=True)
 
 
-class Linux510(EachKernel, Guest):
+class Linux510(Linux61):
     suite = "bullseye"
 
 
-class Linux61(EachKernel, Guest):
-    suite = "bookworm"
-
-
-class Linux612(EachKernel, Guest):
+class Linux612(Linux61):
     suite = "trixie"
 
     def test_writing_to_mounted_devices_forbidden(self):
