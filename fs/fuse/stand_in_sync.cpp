@@ -2,11 +2,16 @@
 
 #include <limits>
 
+#include "fs/fuse/requests/durability.h"
+
 namespace corral {
 
 namespace {
 /// For what notifies nobody, such as the loss of the incarnation. No result depends on it.
 constexpr Duration kBetweenLooks = std::chrono::milliseconds(10);
+
+/// From this version on the kernel makes no copies, and may not start the write-back either.
+constexpr std::uint32_t kMinorOfLinux616 = 44;
 
 std::uint64_t background_arrivals(const FrontCounters& counters) {
   std::uint64_t sum = 0;
@@ -35,20 +40,24 @@ Task<Result<>> StandInSync::sync() {
 
 Task<void> StandInSync::run(std::shared_ptr<Completion<Result<>>> outcome) {
   next_unblocking_ = context_.executor.now() + kBetweenLooks;
-  Result<> done = co_await await_copies();
-  if (done) done = co_await handlers_.syncs().sync_volume();
-  outcome->set(std::move(done));
+  const Result<> written = co_await await_copies();
+  const Result<> committed = co_await handlers_.syncs().sync_volume();
+  outcome->set(committed ? written : committed);
 }
 
 /// The caller is unknown, but the kernel keeps the error until a syncfs(2) takes it (AS_EIO in filemap_check_errors()).
 /// It is not recorded as reported, so an fsync of the root still fails for each process.
 bool StandInSync::takes_loss_to_report() {
   const bool is_untold = context_.losses.owes_syncfs_error(0, std::numeric_limits<std::uint64_t>::max());
-  return is_untold && std::exchange(loss_reported_in_, context_.rejoins) != context_.rejoins;
+  if (!is_untold || loss_reported_in_ == context_.rejoins) return false;
+  // A rejoin evicts the kernel's inodes by a remount, which takes the error and discards it (fuse_reconfigure()).
+  if (!context_.caches.context().has_work()) loss_reported_in_ = context_.rejoins;
+  return true;
 }
 
 Task<Result<>> StandInSync::await_copies() {
   if (context_.disconnected) co_return Result<>{};
+  if (context_.minor >= kMinorOfLinux616) CO_TRY_VOID(co_await write_back_open_files(context_));
   std::vector<BlockNo> files = context_.caches.open_files();
   std::erase_if(files, [this](BlockNo inode) { return !may_have_copies(inode); });
   if (files.empty()) co_return Result<>{};
@@ -63,9 +72,7 @@ Task<Result<>> StandInSync::await_copies() {
 
 /// A copy keeps its handle open, so the RELEASE comes after it.
 bool StandInSync::may_have_copies(BlockNo inode) const {
-  const std::shared_ptr<CachedFile> file = context_.caches.active_file(inode);
-  const bool buffers_writes = (context_.agreed & FUSE_WRITEBACK_CACHE) != 0;
-  return file && (file->handles().dirtying != 0 || (buffers_writes && file->handles().writing != 0));
+  return may_have_dirty_pages(context_, inode);
 }
 
 /// Such a holder delays no write-back, but it may keep the lock until a thaw, or until another node is recovered.
@@ -135,11 +142,7 @@ Task<Result<>> StandInSync::await_replies(std::uint64_t mark) {
 /// The awaited request may need a call on the server's own mount, which the waiting sync blocks.
 Task<Result<>> StandInSync::await_change() {
   if (context_.executor.now() >= next_unblocking_) {
-    if (const Result<> unblocked = co_await context_.control.unblock_calls(); !unblocked) {
-      context_.log.warning("a sync fails, because it cannot wait for the stores to mapped files: {}",
-                           unblocked.error().describe());
-      co_return unblocked;
-    }
+    CO_TRY_VOID(co_await unblock_own_calls(context_));
     next_unblocking_ = context_.executor.now() + kBetweenLooks;
   } else {
     static_cast<void>(co_await dispatcher_.background_requests().changed.wait_until(next_unblocking_));

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """sync(2) and syncfs(2) on a kernel that sends no SYNCFS, where the mount sits on a stand-in device.
 
-On Linux 6.18 and later a preloaded library plays such a kernel. That kernel still waits for the write-back of mapped
-pages itself, and sync(2) would reach the mounts of other tests. So test/kernel/sync.py also runs this script in guests,
+On Linux 6.18 and later a preloaded library plays such a kernel. That kernel writes mapped pages back in another
+way, and sync(2) would reach the mounts of other tests. So test/kernel/sync.py also runs this script in guests,
 with CORRAL_SYNC_CALLS=sync,syncfs."""
 
 import concurrent.futures
@@ -40,6 +40,7 @@ def status_of(root):
 
 class StandInTest(unittest.TestCase):
     clustered = False
+    prefix = old_kernel()
 
     def setUp(self):
         self.threads = concurrent.futures.ThreadPoolExecutor(8)
@@ -55,7 +56,7 @@ class StandInTest(unittest.TestCase):
         """No commit happens by itself."""
         root = root or self.root
         node = [f"node={os.path.basename(root)}", "addr=127.0.0.1", f"port={free_port()}"] if self.clustered else []
-        run(*old_kernel(), tool("mount.corral"), "-o", ",".join(["commit=600", *node, *options]),
+        run(*self.prefix, tool("mount.corral"), "-o", ",".join(["commit=600", *node, *options]),
             device or self.volume.image, root)
 
     def open(self, name="", flags=os.O_RDONLY):
@@ -250,7 +251,8 @@ class Cluster(SingleNode):
         os.close(os.open(os.path.join(self.root, "lost"), os.O_CREAT))
         self.assertIsNotNone(self.kill_while_sync_waits("syncfs", root, [self.volume.server()]))
         wait_until(lambda: status_of(self.root).get("rejoins") == 1, "the node rejoins", 240)
-        self.assertEqual([self.error_of_syncfs(root) for _ in range(2)], [errno.EIO, 0])
+        self.assertEqual(self.error_of_syncfs(root), errno.EIO)
+        wait_until(lambda: self.error_of_syncfs(root) == 0, "the loss is reported no more")
         self.check_names_become_stable()
 
     def test_syncs_beside_resizes_on_two_nodes(self):
@@ -275,6 +277,12 @@ class Cluster(SingleNode):
                 self.start(call, file).result(PATIENCE_SECONDS)
         for one in resizes:
             one.result(PATIENCE_SECONDS)
+
+
+class WithSyncfs(SingleNode):
+    """The same on this host's kernel as it is."""
+
+    prefix = []
 
 
 class OnLun(cluster.LunTest):

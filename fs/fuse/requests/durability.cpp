@@ -57,6 +57,19 @@ Task<Result<>> collect_remote_stores(std::shared_ptr<CachedFile> file, std::uint
   co_await holding.finish(0, true, false);
   co_return collected;
 }
+
+Task<void> write_back_files(RequestContext& context, std::vector<BlockNo> inodes, std::shared_ptr<Event> done) {
+  for (const BlockNo inode : inodes) {
+    const std::shared_ptr<CachedFile> file = context.caches.active_file(inode);
+    if (!file || context.caches.context().cut_off) continue;
+    if ((context.agreed & FUSE_WRITEBACK_CACHE) != 0)
+      file->pages().note_cached(ByteRange{});
+    else if (co_await file->write_back_own_stores())
+      continue;
+    co_await file->drop_pages();
+  }
+  done->set();
+}
 }  // namespace
 
 std::uint64_t changed_node(const Message& request) {
@@ -127,6 +140,37 @@ Task<Result<>> collect_remote_changes(RequestContext& context, const Request& re
   if (cached_dinode(*context.filesystem, inode) == nullptr)
     CO_TRY_VOID(co_await context.operations().inodes.lock(held, GlockMode::shared));
   co_return Result<>{};
+}
+
+bool may_have_dirty_pages(const RequestContext& context, BlockNo inode) {
+  const std::shared_ptr<CachedFile> file = context.caches.active_file(inode);
+  const bool buffers_writes = (context.agreed & FUSE_WRITEBACK_CACHE) != 0;
+  return file && (file->handles().dirtying != 0 || (buffers_writes && file->handles().writing != 0));
+}
+
+/// A kernel with SB_I_NO_DATA_INTEGRITY ("writeback: don't block sync(2) for filesystems with no data integrity
+/// guarantees", also sent to the stable series) only wakes the flusher, and may send SYNCFS before any page.
+Task<Result<>> write_back_open_files(RequestContext& context) {
+  constexpr Duration kBetweenLooks = std::chrono::milliseconds(2);
+  std::vector<BlockNo> inodes = context.caches.open_files();
+  std::erase_if(inodes, [&context](BlockNo inode) { return !may_have_dirty_pages(context, inode); });
+  if (inodes.empty()) co_return Result<>{};
+  CacheContext& caches = context.caches.context();
+  const auto done = std::make_shared<Event>(context.executor);
+  if (!caches.cut_off) caches.spawn(write_back_files(context, std::move(inodes), done));
+  while (!done->is_set() && !caches.cut_off) {
+    static_cast<void>(co_await done->wait_until(context.executor.now() + kBetweenLooks));
+    if (!done->is_set()) CO_TRY_VOID(co_await unblock_own_calls(context));
+  }
+  if (caches.cut_off) co_return fail(EIO);
+  co_return Result<>{};
+}
+
+Task<Result<>> unblock_own_calls(RequestContext& context) {
+  const Result<> unblocked = co_await context.control.unblock_calls();
+  if (unblocked) co_return Result<>{};
+  context.log.warning("a sync cannot wait for the stores to mapped files: {}", unblocked.error().describe());
+  co_return fail(EIO);
 }
 
 }  // namespace corral

@@ -33,4 +33,11 @@ int flags_of_write(const fuse_write_in& in);
 /// The request is an FSYNC or FSYNCDIR.
 Task<Result<>> collect_remote_changes(RequestContext& context, const Request& request);
 
+/// Whether a handle of the file lets the kernel keep changes in its pages.
+bool may_have_dirty_pages(const RequestContext& context, BlockNo inode);
+/// Makes the kernel write back the dirty pages of all files, for a sync(2) or syncfs(2) that is waiting.
+Task<Result<>> write_back_open_files(RequestContext& context);
+/// See KernelControl::unblock_calls(). A failure is logged.
+Task<Result<>> unblock_own_calls(RequestContext& context);
+
 }  // namespace corral

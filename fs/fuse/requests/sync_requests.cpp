@@ -74,7 +74,9 @@ Task<void> SyncRequests::sync_all(Request request) {
   Result<> done;
   {
     const OnCancel killable = fail_if_killed(request);
+    const Result<> written = co_await write_back_open_files(context_);
     done = co_await sync_volume();
+    if (done) done = written;
   }
   if (request.is_answered()) co_return;
   if (!done) co_return context_.refuse(request, done.error());
