@@ -17,6 +17,7 @@
 #include "tools/mount/job_ending.h"
 #include "tools/mount/lifecycle/mount_state.h"
 #include "tools/mount/lock_note.h"
+#include "tools/mount/sync_device.h"
 
 namespace corral {
 
@@ -42,6 +43,9 @@ struct MountParts {
   Result<> check_same_volume() const;
   void share_file_locks();
   void attach_life();
+
+  /// When the connection has ended. A sync must not wait for the unmount, which waits for other processes.
+  Task<void> stop_sync_device();
 
   void remounted(unsigned long flags);
   /// Gives the supervisor what a successor needs after a crash.
@@ -71,6 +75,7 @@ struct MountParts {
   VolumeIdentity volume;  ///< as the first incarnation found it
   VolumeFacts facts;      ///< the same
   KernelMount kernel_mount;
+  SyncDevice sync_device{loop, log};
   MappedFiles maps;
   MountServices services;
   MountConsole console;
@@ -82,6 +87,7 @@ struct MountParts {
  private:
   SavedMount save_mount(bool with_tables) const;
   NamedDescriptors lasting_descriptors() const;
+  Task<Result<>> sync_for_device();
   void follow_settings(ClusterNode& node);
 
   std::string supervised_state_;  ///< what the supervisor has
