@@ -64,6 +64,12 @@ void Membership::leave_without_view() {
   perform(core_.leave_without_view());
 }
 
+RetryGate::Verdict Membership::judge(const RetryGate::Failure& failure) {
+  const RetryGate::Verdict verdict = core_.outage().judge(failure, environment_.executor.now());
+  if (verdict == RetryGate::Verdict::wait && core_.outage().needs_scan(failure.ended)) look_again_.set();
+  return verdict;
+}
+
 void Membership::received(Member from, std::span<const std::byte> bytes) {
   Result<MembershipMessage> message = decode_membership(bytes);
   if (!message) {
@@ -198,11 +204,11 @@ Task<void> Membership::scan_loop() {
       note_disk_size();
       update_peers();
       looked_ = begin;
-      environment_.user.lease_renewed();
     } else {
       warnings_.warn(fmt::format("membership cannot read the cluster area: {}", seen.error().describe()));
       perform(core_.scan_failed(environment_.executor.now()));
     }
+    environment_.user.lease_renewed();
     scanned_.notify_all();
     co_await look_again_.wait_until(begin + core_.scan_interval());
   }

@@ -37,7 +37,7 @@ class MembershipUser {
   /// See LastToLeave; ends with Membership::volume_settled().
   virtual void last_to_leave() = 0;
   virtual void ended(const MembershipEnded& event) = 0;
-  /// Membership::may_serve() may have become true.
+  /// Called after each heartbeat and scan. Membership::may_serve() may have become true.
   virtual void lease_renewed() = 0;
 };
 
@@ -67,6 +67,8 @@ class Membership final : private LinkUser {
   void leave();
   void leave_without_view();
   void give_recovery_up(Member dead) { core_.recoveries().give_up(dead); }
+  /// The judge of the filesystem's RetryGate. Its verdict may change with each lease_renewed().
+  RetryGate::Verdict judge(const RetryGate::Failure& failure);
   /// False while a write to the cluster area is in flight.
   bool is_idle() const { return !own_slot_.locked() && !view_record_.locked() && !healing_.locked(); }
   bool may_serve() const { return core_.may_serve(environment_.executor.now()); }

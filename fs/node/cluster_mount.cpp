@@ -187,9 +187,10 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
                                  : listen_for_peers(loop, header, settings.port, logger));
   options.port = mount->links_->port();
   mount->links_->read_slot = [where = *area](NodeId slot) { return where.read_slot(slot); };
-  mount->node_ = std::make_unique<ClusterNode>(
-      ClusterNode::Environment{loop.executor(), devices.volume, devices.writes, *mount->links_, *mount->fencer_, log},
-      *area, header, options, random);
+  mount->node_ =
+      std::make_unique<ClusterNode>(ClusterNode::Environment{loop.executor(), devices.volume, devices.writes,
+                                                             devices.retries, *mount->links_, *mount->fencer_, log},
+                                    *area, header, options, random);
   mount->links_->on_absence_note = std::bind_front(&AbsentNodes::add, &mount->node_->absent_nodes());
   if (options.mapping.digest != 0)
     mount->node_->mapping_to_keep = [&loop, &device, logger](bool node_lost) {

@@ -104,6 +104,9 @@ Task<Result<>> ClusterNode::start_membership() {
   incarnation_.membership = std::make_unique<Membership>(
       Membership::Environment{environment_.executor, area_, environment_.fencer, *this, *this, incarnation_.log},
       header_, options_, random_.split());
+  environment_.retries.set_judge([this](const RetryGate::Failure& failure) {
+    return incarnation_.membership ? incarnation_.membership->judge(failure) : RetryGate::Verdict::fail;
+  });
   environment_.writes.begin_only_if(
       [this] { return incarnation_.membership && environment_.executor.now() < incarnation_.membership->lease_end(); });
   while (!incarnation_.ended && !recovery_.all_replayed())
@@ -331,6 +334,7 @@ void ClusterNode::lease_renewed() {
   if (notices_ && !incarnation_.ended) share_obstacles();
   incarnation_.changed.notify_all();
   environment_.writes.look_again();
+  environment_.retries.look_again();
 }
 
 void ClusterNode::ended(const MembershipEnded& event) {
@@ -374,6 +378,7 @@ void ClusterNode::end(const Error& reason) {
   lost_partition_ = is_losing_partition();
   incarnation_.ended = reason;
   environment_.writes.shut(fail_device(EBADE, "this node is no longer a cluster member: {}", reason.message()).error());
+  environment_.retries.set_judge({});
   close();
   if (incarnation_.joined && left_) events_.report_own_event("leave", {});
   if (incarnation_.joined && !left_) {

@@ -55,8 +55,9 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   /// All outlive the node.
   struct Environment {
     Executor& executor;
-    Device& volume;     ///< from which journals are replayed; writes to it go through `writes`
-    WriteGate& writes;  ///< through which the filesystem writes: held while the lease has run out, shut with the node
+    Device& volume;      ///< from which journals are replayed; writes to it go through `writes`
+    WriteGate& writes;   ///< through which the filesystem writes: held while the lease has run out, shut with the node
+    RetryGate& retries;  ///< above `writes`; the membership is its judge
     cluster::LinkProvider& links;
     cluster::Fencer& fencer;
     LogSink& log;

@@ -5,6 +5,7 @@
 #include "base/disk/io_scheduler.h"
 #include "base/disk/kept_memory_device.h"
 #include "base/disk/multipath/path_gate.h"
+#include "base/disk/retry_gate.h"
 #include "base/disk/scsi/identity_guard.h"
 #include "base/disk/write_gate.h"
 
@@ -18,7 +19,8 @@ struct NodeDevices {
         paths(executor, mapping),
         area(executor, paths),
         writes(executor, paths),
-        scheduled(executor, writes),
+        retries(executor, writes),
+        scheduled(executor, retries),
         volume(executor, scheduled) {}
 
   /// Beneath all others: fails when a LUN is replaced.
@@ -31,6 +33,8 @@ struct NodeDevices {
   KeptMemoryDevice area;
   /// Holds writes back while the node's lease has run out, and is shut when the node is lost.
   WriteGate writes;
+  /// Holds failed commands during an outage of the whole array.
+  RetryGate retries;
   /// For the filesystem.
   IoScheduler scheduled;
   /// For replaying journals: as `scheduled`, for coroutines that end with the node while they wait for the device.

@@ -79,8 +79,8 @@ class MountedNode {
                                .journals = journals,
                                .incarnation = cluster::new_incarnation(world_.node.clock().wall(), random)};
     node = std::make_unique<ClusterNode>(
-        ClusterNode::Environment{world_.node, devices.volume, devices.writes, links, *fencer, sink_}, area, header,
-        about, random.split());
+        ClusterNode::Environment{world_.node, devices.volume, devices.writes, devices.retries, links, *fencer, sink_},
+        area, header, about, random.split());
     CO_TRY_VOID(co_await (saved != nullptr ? node->resume(*saved) : node->join()));
     if (watch_locks) lock_space = watch_locks(node->lock_space());
     Filesystem::Environment environment{.executor = world_.node,

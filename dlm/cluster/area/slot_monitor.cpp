@@ -90,7 +90,8 @@ bool SlotMonitor::is_damaged(NodeId node) const {
 Life SlotMonitor::life(NodeId node) const {
   const Observed* observed = find(node);
   if (observed == nullptr) return Life::unknown;
-  if (observed->silence >= timing_.failure_timeout && observed->repeats >= kRepeatsOfTheDead) return Life::dead;
+  if (observed->silence >= timing_.failure_timeout && observed->repeats >= kRepeatsOfTheDead)
+    return awaited_[node.value] ? Life::late : Life::dead;
   if (observed->was_damaged) return Life::late;
   if (!observed->changed_after) return Life::unknown;
   return observed->silence >= timing_.late_after ? Life::late : Life::alive;

@@ -5,6 +5,7 @@
 /// A damaged slot is never silent, because it may hide heartbeats. Its silence starts when it has been rewritten.
 #pragma once
 
+#include <bitset>
 #include <map>
 #include <optional>
 #include <vector>
@@ -17,8 +18,8 @@ namespace corral::cluster {
 enum class Life {
   unknown,  ///< not seen to change yet, nor silent for the failure timeout
   alive,    ///< seen to change lately
-  late,     ///< silent, but not for the failure timeout; or no heartbeat was seen since its slot was damaged
-  dead,     ///< silent for the failure timeout
+  late,  ///< silent, but not for the failure timeout, or awaited; or no heartbeat was seen since its slot was damaged
+  dead,  ///< silent for the failure timeout
 };
 
 class SlotMonitor {
@@ -30,6 +31,8 @@ class SlotMonitor {
   void scanned(Time began, Time ended, const std::vector<FoundSlot>& slots);
   /// No silence from before `now` counts.
   void judge_anew(Time now);
+  /// These slots are late instead of dead (membership/array_outage.h). Their silence still counts.
+  void set_awaited(std::bitset<kSlots> slots) { awaited_ = slots; }
 
   /// The slot as last read; null where it could never be read.
   const Slot* slot(NodeId node) const;
@@ -63,6 +66,7 @@ class SlotMonitor {
 
   Timing timing_;
   std::vector<Observed> observed_;
+  std::bitset<kSlots> awaited_;
   Time last_scan_{};
 };
 

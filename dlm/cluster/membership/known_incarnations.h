@@ -35,6 +35,7 @@ class KnownIncarnations {
   void forget_outdated(const Scan& scan);
   /// Restarts the silence timers at `now`.
   void judge_anew(Time now) { monitor_.judge_anew(now); }
+  void set_awaited(std::bitset<kSlots> slots) { monitor_.set_awaited(slots); }
   void connected(Member peer);
   /// The connection's MTU probe has arrived (ReachablePeers).
   void proven(Member peer) { peers_.proven(peer); }
@@ -70,6 +71,8 @@ class KnownIncarnations {
   /// process.
   bool process_ended(Member member) const;
   bool is_dead(Member member) const;
+  /// True once this node has fenced it.
+  bool is_fenced(Member member) const { return fenced_.contains(member); }
   /// True if the node can no longer write, and no longer serves because it has exited or its lease has expired.
   bool is_gone(Member member) const;
   /// True if the same node now holds another slot. A new incarnation starts only after the previous one has ended.

@@ -33,6 +33,8 @@ Actions MembershipCore::scanned(const Scan& scan) {
   node_.incarnations.scanned(scan);
   node_.take_settings(scan);
   if (has_heartbeat()) node_.excuse_silence(scan.began, scan.ended);
+  outage_.scanned(scan);
+  node_.incarnations.set_awaited(outage_.awaited());
   node_.take_record(scan);
   if (is_resuming()) resume(scan);
   if (node_.ended) return node_.take_actions();
@@ -213,10 +215,11 @@ Actions MembershipCore::claimed(Time now, const Result<>& result) {
 }
 
 /// A failed heartbeat write may still reach the disk. The other nodes would then see a live node and wait forever for
-/// its locks, although it cannot serve. Such a node therefore ends its incarnation.
+/// its locks, although it cannot serve. Such a node therefore ends its incarnation, unless the others have lost
+/// the disk too.
 void MembershipCore::end_if_heartbeats_fail(Time now) {
   const std::optional<Time> last = node_.lease.slot_written();
-  if (heartbeat_error_ && last && now - *last >= node_.timing.failure_timeout)
+  if (heartbeat_error_ && last && now - *last >= node_.timing.failure_timeout && !outage_.is_shared(now))
     node_.end(MembershipEnded::Why::lost, heartbeat_error_->within("this node cannot write its heartbeat"));
 }
 
@@ -226,6 +229,7 @@ Actions MembershipCore::heartbeat_written(Time began, Time ended, const Result<>
     heartbeat_error_.reset();
     node_.excuse_silence(ended, ended);
     node_.lease.heartbeat_written(began);
+    outage_.heartbeat_written(ended);
     return node_.take_actions();
   }
   node_.end_if_fenced(result.error());
@@ -236,6 +240,7 @@ Actions MembershipCore::heartbeat_written(Time began, Time ended, const Result<>
 
 /// After a silence of one timeout no heartbeat is tried until a scan has succeeded (Membership::look_first()).
 Actions MembershipCore::scan_failed(Time now) {
+  outage_.scan_failed(now);
   if (!node_.ended) end_if_heartbeats_fail(now);
   return node_.take_actions();
 }
@@ -357,6 +362,7 @@ Actions MembershipCore::received(Time now, Member from, const MembershipMessage&
       hurry_leader();
       break;
     case Type::ping:
+      if (message.number == 0 && node_.view.contains(from)) outage_.pinged(now);
       break;
   }
   return node_.take_actions();

@@ -5,6 +5,7 @@
 /// A rejoining node gets a new object. A member's failure passes through the components in this order:
 ///
 ///     KnownIncarnations   declares it dead, because it is silent or its host refuses connections
+///     ArrayOutage         postpones that while it is getting its paths back after an outage of the whole array
 ///     Arbiter             decides which members survive, and which of them leads
 ///     Leader              has it fenced, waits until it is gone, and installs a view without it
 ///     Recoveries          has its journal replayed and its slot freed, and announces the recovery
@@ -16,6 +17,7 @@
 
 #include <optional>
 
+#include "dlm/cluster/membership/array_outage.h"
 #include "dlm/cluster/membership/join_protocol.h"
 #include "dlm/cluster/membership/leader.h"
 
@@ -89,6 +91,7 @@ class MembershipCore {
   const Timing& timing() const { return node_.timing; }
   const SlotMonitor& monitor() const { return node_.incarnations.monitor(); }
   const ThisNode& node() const { return node_; }
+  const ArrayOutage& outage() const { return outage_; }
   bool is_leader() const { return node_.is_member() && arbiter_.leads(); }
   /// True while the slots show a network partition among the members. Some of them may be evicted.
   bool sees_split() const { return arbiter_.sees_split(); }
@@ -124,6 +127,7 @@ class MembershipCore {
   void install(Time now, View view, bool first);
 
   ThisNode node_;
+  ArrayOutage outage_{node_};
   ExpectedNodes expected_;
   Recoveries recoveries_;
   Joiners joiners_;

@@ -14,14 +14,14 @@ namespace corral::cluster {
 
 struct MembershipMessage {
   enum class Type : std::uint8_t {
-    join = 1,       ///< to every member: let me in; number: version that the two speak with each other
-    refuse = 2,     ///< answer to join; text says why; number 1: claim another slot and ask again
-    leave = 3,      ///< to every member: take me out of the view
-    reform = 4,     ///< to every member: a connection between members broke in view `number`
-    prepare = 5,    ///< from the leader: view `number` with `members` is to come
-    prepared = 6,   ///< answer to prepare
-    commit = 7,     ///< from the leader: view `number` is recorded
-    ping = 8,       ///< to every peer, every interval: a link that carries nothing does not notice that it is cut
+    join = 1,      ///< to every member: let me in; number: version that the two speak with each other
+    refuse = 2,    ///< answer to join; text says why; number 1: claim another slot and ask again
+    leave = 3,     ///< to every member: take me out of the view
+    reform = 4,    ///< to every member: a connection between members broke in view `number`
+    prepare = 5,   ///< from the leader: view `number` with `members` is to come
+    prepared = 6,  ///< answer to prepare
+    commit = 7,    ///< from the leader: view `number` is recorded
+    ping = 8,  ///< to every peer, after a successful scan: a link that carries nothing does not notice that it is cut
     recovered = 9,  ///< from the leader of view `number`: the journals of `members` are replayed, their slots freed
     resumed = 10,   ///< first on a connection: the last one ended because the sender was upgraded
   };

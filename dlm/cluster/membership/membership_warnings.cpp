@@ -37,6 +37,18 @@ void MembershipWarnings::scanned() {
   look_for_slots();
   look_at_clocks();
   look_at_links();
+  look_for_awaited();
+}
+
+void MembershipWarnings::look_for_awaited() {
+  const std::bitset<kSlots> awaited = core_.outage().awaited();
+  for (const Slot* slot : core_.monitor().occupied()) {
+    if (!awaited[slot->id.value] || core_.monitor().silence(slot->id) < core_.timing().failure_timeout) continue;
+    warn(
+        fmt::format("node {} has not reached the disk since an outage of the array, and is fenced unless its path "
+                    "returns within {} s",
+                    slot->name, ArrayOutage::kPathGrace / std::chrono::seconds(1)));
+  }
 }
 
 /// A new node has to wait if no slot is free and dead nodes are not recovered yet.

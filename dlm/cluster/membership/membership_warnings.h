@@ -48,6 +48,7 @@ class MembershipWarnings {
   void look_for_slots();
   void look_at_clocks();
   void look_at_links();
+  void look_for_awaited();
 
   const MembershipCore& core_;
   const LinkProvider& links_;

@@ -405,6 +405,69 @@ TEST_CASE("a node whose disk fails every command ends after the failure timeout,
   });
 }
 
+TEST_CASE("after an outage of the array a connected node gets a minute for its path, and no more", "[sim]") {
+  for_seeds(12, [](std::uint64_t seed) {
+    SimulatedCluster cluster({.seed = seed, .nodes = 4});
+    start_all(cluster);
+    let_rejoin(cluster, false);
+    const auto effect = seed % 2 == 0 ? SimulatedFault::Effect::stuck : SimulatedFault::Effect::error;
+    std::vector<Member> before;
+    std::vector<std::uint64_t> faults;
+    for (const auto& node : cluster.nodes) {
+      before.push_back(node->self());
+      faults.push_back(node->device.add_fault({.effect = effect}));
+    }
+    const auto has_key = [&](std::uint32_t i) { return cluster.shared.keys.contains(NodeFencer::key(before[i])); };
+    cluster.run_for(seed % 3 == 0 ? 2s : 20s);
+    cluster.kill(3, true);
+    cluster.node(0).device.remove_fault(faults[0]);
+    cluster.run_for(59s);
+    INFO(cluster.describe());
+    CHECK((has_key(1) && has_key(2)));
+    cluster.node(1).device.remove_fault(faults[1]);
+    // Node 1 may lead now, and then it waits for node 2 from its own return.
+    expect(cluster, 75s, {0, 1});
+    CHECK((cluster.node(0).self() == before[0] && cluster.node(1).self() == before[1]));
+    CHECK_FALSE((has_key(2) || has_key(3)));
+  });
+}
+
+TEST_CASE("a host that alone loses its disk is fenced after the failure timeout, also just after an outage", "[sim]") {
+  for_seeds(12, [](std::uint64_t seed) {
+    SimulatedCluster cluster({.seed = seed, .nodes = 3});
+    start_all(cluster);
+    const SimulatedFault fault{.effect = seed % 2 == 0 ? SimulatedFault::Effect::stuck : SimulatedFault::Effect::error};
+    std::vector<std::uint64_t> faults;
+    faults.reserve(cluster.nodes.size());
+    for (const auto& node : cluster.nodes)
+      faults.push_back(node->device.add_fault(fault));
+    cluster.run_for(10s);
+    for (std::uint32_t i = 0; i < 3; ++i)
+      cluster.node(i).device.remove_fault(faults[i]);
+    cluster.run_for(3s);
+    auto& victim = cluster.node(static_cast<std::uint32_t>(seed % 3));
+    const auto key = NodeFencer::key(victim.self());
+    let_rejoin(cluster, false);
+    victim.device.add_fault(fault);
+    cluster.run_for(6500ms);
+    INFO(cluster.describe());
+    CHECK_FALSE(cluster.shared.keys.contains(key));
+    CHECK(victim.end.has_value() == (fault.effect == SimulatedFault::Effect::error));
+  });
+}
+
+TEST_CASE("nodes whose commands all fail wait two minutes for the array", "[sim]") {
+  SimulatedCluster cluster({.seed = 1, .nodes = 2});
+  start_all(cluster);
+  let_rejoin(cluster, false);
+  for (const auto& node : cluster.nodes)
+    node->device.add_fault({});
+  cluster.run_for(118s);
+  CHECK_FALSE((cluster.node(0).end || cluster.node(1).end || cluster.node(0).serves()));
+  cluster.run_for(4s);
+  CHECK((cluster.node(0).end && cluster.node(1).end));
+}
+
 TEST_CASE("the last man stands", "[sim]") {
   for_seeds(20, [](std::uint64_t seed) {
     SimulatedCluster cluster({.seed = seed, .nodes = 5});

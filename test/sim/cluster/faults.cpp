@@ -68,6 +68,8 @@ void Faults::strike(FaultKind kind) {
       return host->leave();
     case FaultKind::stalled_disk:
       return stall_disk();
+    case FaultKind::array_outage:
+      return cut_array();
     default:
       return disturb_path(kind);
   }
@@ -229,6 +231,19 @@ void Faults::stall_disk() {
   for (auto& host : simulation_.hosts) {
     // The disk serves its queue in order: the host whose requests came first goes on first.
     if (host->has_mount()) begin_path_fault(*host, fault, lasts + draw(0ms, 50ms));
+  }
+}
+
+/// The outages do not overlap, because together they could exceed what a node is promised to survive.
+void Faults::cut_array() {
+  if (simulation_.time.clock.now() < next_outage_) return;
+  const Duration timeout = std::chrono::milliseconds(simulation_.swarm.failure_timeout_ms);
+  const Duration lasts = draw(timeout / 2, 3 * timeout);
+  const Duration spread = random_.chance(1, 4) ? cluster::ArrayOutage::kPathGrace : 3 * timeout;
+  next_outage_ = simulation_.time.clock.now() + lasts + spread + timeout;
+  for (auto& host : simulation_.hosts) {
+    const auto effect = random_.chance(1, 2) ? SimulatedFault::Effect::stuck : SimulatedFault::Effect::error;
+    if (host->has_mount()) begin_path_fault(*host, {.effect = effect}, lasts + draw(0ms, spread));
   }
 }
 

@@ -46,6 +46,7 @@ class Faults {
   void disturb_path(FaultKind kind);
   void begin_path_fault(Host& host, const SimulatedFault& fault, Duration lasts);
   void stall_disk();
+  void cut_array();
   void lose_registrations();
   void cut_rack_power();
   void set_wall_clocks();
@@ -55,6 +56,7 @@ class Faults {
   Random random_;
   Random clocks_;  ///< of its own, so that how often clocks are set changes no other fault
   std::vector<PathFault> path_faults_;
+  Time next_outage_{};
   Scope scope_;
 };
 

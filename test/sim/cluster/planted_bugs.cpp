@@ -36,6 +36,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"hoarded-blocks", "any", 2},
     {"ignored-carrier", "bad-link", 6},
     {"impatient-leader", "isolation", 9},
+    {"impatient-outage", "outage", 1},
     {"impatient-pin", "kernel-b", 14},
     {"leaked-block", "any", 2},
     {"lost-revoke", "power", 17, 1},
@@ -77,6 +78,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"unproven-path", "paths", 1},
     {"unreported-locks", "any", 2},
     {"unreported-operations", "deaths", 3},
+    {"unretried-command", "outage", 1},
     {"unrevoked-hand-over", "deaths", 44},
 }};
 }  // namespace

@@ -59,6 +59,12 @@ TEST_CASE("no lease outlasts another node's patience while the failure timeout c
     check_seed(seed, 40s, "timeouts");
 }
 
+TEST_CASE("an outage of the whole array costs no node, though the paths return far apart", "[simulation]") {
+  const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
+  for (std::uint64_t seed = first; seed < first + test::sweep_seeds(4); ++seed)
+    check_seed(seed, 40s, "outage");
+}
+
 TEST_CASE("seeds that once found a fault of a cluster", "[simulation][found]") {
   // A node that its first peers had taken for dead before it came in counted as recovered when it died later: what it
   // had locked was given on before its journal was replayed.

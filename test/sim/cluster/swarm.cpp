@@ -15,9 +15,9 @@ using namespace std::chrono_literals;
 
 std::string_view name_of(FaultKind kind) {
   static constexpr std::array<std::string_view, kFaultKinds> kNames = {
-      "kill",      "power-off",  "pause",     "split",        "one-way",       "broken-connection",
-      "slow-link", "stuck-path", "lingering", "failing-path", "read-errors",   "write-errors",
-      "lost-keys", "rack-power", "leave",     "stalled-disk", "small-packets", "cut-off"};
+      "kill",       "power-off",    "pause",         "split",       "one-way",      "broken-connection", "slow-link",
+      "stuck-path", "lingering",    "failing-path",  "read-errors", "write-errors", "lost-keys",         "rack-power",
+      "leave",      "stalled-disk", "small-packets", "cut-off",     "array-outage"};
   return kNames[static_cast<std::size_t>(kind)];
 }
 
@@ -25,7 +25,7 @@ namespace {
 
 constexpr std::string_view kScenarios[] = {
     "any",   "calm",   "mixed", "deaths", "network",       "disk",     "power",  "isolation", "watchdog", "freeze",
-    "locks", "growth", "stall", "killed", "small-packets", "majority", "copies", "quotas",    "timeouts"};
+    "locks", "growth", "stall", "killed", "small-packets", "majority", "copies", "quotas",    "timeouts", "outage"};
 
 std::vector<FaultKind> faults_of(std::string_view scenario) {
   using enum FaultKind;
@@ -34,6 +34,7 @@ std::vector<FaultKind> faults_of(std::string_view scenario) {
   if (scenario == "disk")
     return {stuck_path, lingering_commands, failing_path, read_errors, write_errors, lost_registrations};
   if (scenario == "stall") return {stalled_disk};
+  if (scenario == "outage") return {array_outage};
   if (scenario == "killed") return {kill, power_off, pause, split};
   if (scenario == "copies") return {kill, power_off, pause, split, leave};
   if (scenario == "timeouts") return {kill, power_off, pause, split, stuck_path, cut_off, leave};
@@ -50,6 +51,7 @@ std::vector<FaultKind> faults_of(std::string_view scenario) {
     all.push_back(static_cast<FaultKind>(i));
   // Beside other faults it would not be clear what a node died of.
   std::erase(all, stalled_disk);
+  std::erase(all, array_outage);
   // And they wait for longer than other faults of the network last.
   std::erase(all, small_packets);
   // What it is made of comes together here by chance.
@@ -60,8 +62,8 @@ std::vector<FaultKind> faults_of(std::string_view scenario) {
 void draw_faults(Swarm& swarm, std::string_view scenario, Random& random) {
   if (scenario == "calm" || scenario == "mixed") return;
   // Only together do they leave a node that hears nothing and can ask no other.
-  const bool all =
-      scenario == "isolation" || scenario == "stall" || scenario == "small-packets" || scenario == "timeouts";
+  const bool all = scenario == "isolation" || scenario == "stall" || scenario == "outage" ||
+                   scenario == "small-packets" || scenario == "timeouts";
   const std::uint64_t share = all ? 3 : random.between(1, 3);
   for (const FaultKind kind : faults_of(scenario)) {
     if (random.chance(share, scenario == "any" ? 6 : 3)) swarm.faults.push_back(kind);
@@ -172,7 +174,9 @@ Result<Swarm> draw_swarm(std::string_view scenario, Random& random) {
 }
 
 bool Swarm::all_nodes_live() const {
-  return !leaves_orphan && std::ranges::all_of(faults, [](FaultKind kind) { return kind == FaultKind::stalled_disk; });
+  return !leaves_orphan && std::ranges::all_of(faults, [](FaultKind kind) {
+    return kind == FaultKind::stalled_disk || kind == FaultKind::array_outage;
+  });
 }
 
 std::string Swarm::describe() const {

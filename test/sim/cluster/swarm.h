@@ -36,8 +36,9 @@ enum class FaultKind : std::uint8_t {
   stalled_disk,        ///< takes no writes for a while, or nothing, from whomever
   small_packets,       ///< between two nodes only small packets arrive, for a while
   cut_off,             ///< a node loses the others, and the disk before it can see what they make of that
+  array_outage,        ///< all commands of all hosts hang or fail, and the hosts' paths return far apart
 };
-inline constexpr std::size_t kFaultKinds = 18;
+inline constexpr std::size_t kFaultKinds = 19;
 std::string_view name_of(FaultKind kind);
 
 enum class Deed : std::uint8_t {
@@ -115,12 +116,13 @@ struct Swarm {
 };
 
 /// Scenarios by name: "any" (all of it by chance), "calm" (no faults), "mixed" (no faults, an even load: for
-/// measuring), "stall" (of the disk, for all nodes, which no node may die of), "deaths", "network", "disk", "power",
-/// "isolation" (from the others and from the disk), "watchdog" (a disk that keeps no node from writing), "killed"
-/// (processes that use the mounts, at any moment), "small-packets" (only these arrive between two nodes), "majority"
-/// (is needed to go on, while nodes die and come back), "copies" (of the disk, beside deaths and splits), "timeouts"
-/// (the failure timeout keeps changing, beside deaths, splits and isolation), and with any faults "freeze", "locks" (of
-/// fcntl and flock), "growth" (of the volume), "quotas" (of directories). EINVAL for another name.
+/// measuring), "stall" (of the disk, for all nodes, which no node may die of), "outage" (the same, with errors too, and
+/// paths that return one by one), "deaths", "network", "disk", "power", "isolation" (from the others and from the
+/// disk), "watchdog" (a disk that keeps no node from writing), "killed" (processes that use the mounts, at any moment),
+/// "small-packets" (only these arrive between two nodes), "majority" (is needed to go on, while nodes die and come
+/// back), "copies" (of the disk, beside deaths and splits), "timeouts" (the failure timeout keeps changing, beside
+/// deaths, splits and isolation), and with any faults "freeze", "locks" (of fcntl and flock), "growth" (of the volume),
+/// "quotas" (of directories). EINVAL for another name.
 std::string scenario_names();
 Result<Swarm> draw_swarm(std::string_view scenario, Random& random);
 
