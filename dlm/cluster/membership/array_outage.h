@@ -44,8 +44,9 @@ class ArrayOutage {
   bool needs_scan(Time failed) const { return scan_began_ < failed && scan_failed_ < failed; }
 
  private:
-  /// Heartbeats and pings are at most a tenth of the timeout apart, plus the disk's latency.
-  Duration shortest_outage() const { return node_.timing.own_timeout / 4; }
+  /// Heartbeats and pings are at most a tenth of the timeout apart, plus the disk's latency. After a change of the
+  /// setting, the longer timeout covers those that still follow the old pace.
+  Duration shortest_outage() const { return node_.timing.failure_timeout / 4; }
   bool has_company() const;
 
   const ThisNode& node_;

@@ -500,7 +500,8 @@ TEST_CASE("a node that cannot write its own heartbeat takes no other for dead") 
   for (int scans = 0; scans < 40; ++scans)
     REQUIRE_FALSE(fences());
   alone.writes_pass = true;
-  for (int scans = 0; scans < 9; ++scans)
+  // The other node is connected, so it gets a minute for its path in addition to the timeout.
+  for (int scans = 0; scans < 129; ++scans)
     REQUIRE_FALSE(fences());
   // The disk is well again, and the other one still silent.
   bool fenced = false;

@@ -426,9 +426,12 @@ TEST_CASE("after an outage of the array a connected node gets a minute for its p
     CHECK((has_key(1) && has_key(2)));
     cluster.node(1).device.remove_fault(faults[1]);
     // Node 1 may lead now, and then it waits for node 2 from its own return.
-    expect(cluster, 75s, {0, 1});
+    REQUIRE(cluster.run_until(70s, [&] { return !has_key(2) && !has_key(3); }));
+    // This fencer waits for stuck writes.
+    for (const std::uint32_t lost : {2, 3})
+      cluster.node(lost).device.remove_fault(faults[lost]);
+    expect(cluster, 20s, {0, 1});
     CHECK((cluster.node(0).self() == before[0] && cluster.node(1).self() == before[1]));
-    CHECK_FALSE((has_key(2) || has_key(3)));
   });
 }
 
