@@ -243,6 +243,7 @@ void FuseConnection::take_agreement(std::uint32_t minor, std::uint64_t flags) {
   context_.caches.context().sees_every_close = (flags & FUSE_POSIX_LOCKS) != 0;
   context_.caches.context().recent_kernel = minor >= protocol::kMinorOfPrune && context_.settings.trusts_version;
   context_.caches.context().notification_locks = context_.settings.notification_locks;
+  context_.caches.context().locks_eof_page = context_.settings.locks_eof_page;
   context_.caches.context().maps_direct_handles = (flags & protocol::kDirectIoAllowMmap) != 0;
   context_.caches.context().has_parallel_writes =
       minor >= protocol::kMinorOfLinux612 && context_.caches.context().maps_direct_handles;

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the differential tester in an emulated guest with a stock Debian kernel: three nodes on one image file.
 It first checks what else depends on the kernel's version: cached listings, i_nlink, the eviction of inodes, a hung
-exec(2), the name tester and the mixes of e2e/sharing.py.
+exec(2), the name tester, zeroed appends and the mixes of e2e/sharing.py.
 
     coherence.py SECONDS SERIES [-o MOUNT_OPTIONS] [--ext4] [OPTION OF THE TESTER...]
     coherence.py SECONDS SERIES --late-effects VOLUMES [OPTION OF late_effects.py...]
@@ -141,7 +141,7 @@ def python_files() -> list[str]:
 
 def run_e2e_scripts(guest: Machine) -> None:
     environment = "CORRAL_TOOLS=/bin CORRAL_E2E_FAILURE_TIMEOUT=60 CORRAL_SEEDS=1 CORRAL_SHARING_SECONDS=3"
-    for tests in ("sharing.Sharing", "name_tester"):
+    for tests in ("sharing.Sharing", "name_tester", "zeroed_appends"):
         # unittest prints failures at its end. A run that continues after one may be killed before it gets there.
         said = guest.run(f"{environment} PYTHONPATH={shlex.quote(E2E)} {PYTHON} "
                          f"-X faulthandler -m unittest --failfast {tests} </dev/null")
@@ -172,7 +172,8 @@ def kernels_by_series() -> dict[str, tuple[str, str]]:
 def test_kernel(series: str, kernel: Kernel, known: argparse.Namespace, arguments: list[str]) -> None:
     modules = ("virtio_pci", "virtio_blk", "crc32c_generic", "ext4") if known.ext4 else ("fuse", "loop")
     initramfs = make_root(kernel, ("configfs", *modules) if kernel.has_modules else (),
-                          [*programs(), shutil.which("fsck.gfs2")], files=["/usr/bin/stat", *python_files()])
+                          [*programs(), shutil.which("fsck.gfs2"), shutil.which("findmnt")],
+                          files=["/usr/bin/stat", *python_files()])
     with contextlib.ExitStack() as cleanup:
         cleanup.callback(shutil.rmtree, os.path.dirname(initramfs))
         disks = [os.path.join(os.path.dirname(initramfs), "ext4")] if known.ext4 else []

@@ -91,6 +91,9 @@ struct CacheContext {
   bool recent_kernel = false;
   /// NOTIFY_INVAL_ENTRY takes the directory's lock, even for a name without a dentry. The kernel's trial tells.
   bool notification_locks = true;
+  /// An append keeps the page that holds the EOF locked until its reply, even if that page is up to date ("fuse: update
+  /// i_size before unlocking the EOF folio in write-through writes"). The kernel's trial tells.
+  bool locks_eof_page = false;
   /// FUSE_DIRECT_IO_ALLOW_MMAP (Linux 6.6).
   bool maps_direct_handles = false;
   /// Linux 6.12 or later, with `maps_direct_handles`. See CachedFile::allow_parallel_writes().

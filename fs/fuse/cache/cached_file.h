@@ -16,6 +16,7 @@
 #include "fs/fuse/cache/readahead_brake.h"
 #include "fs/fuse/cache/remote_lowerings.h"
 #include "fs/fuse/cache/size_sync.h"
+#include "fs/fuse/cache/zeroed_appends.h"
 #include "fs/fuse/state/known_to_kernel.h"
 
 namespace corral {
@@ -39,6 +40,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   PageCache& pages() { return pages_; }
   SizeSync& size() { return size_; }
   RemoteLowerings& remote_lowerings() { return remote_lowerings_; }
+  ZeroedAppends& zeroed_appends() { return zeroed_appends_; }
   HandleCounts& handles() { return handles_; }
   /// Counts a handle with these open flags in (`step` 1) or out (-1), except in `all` and `opening`.
   void count_handle(std::uint32_t flags, bool direct, int step);
@@ -152,6 +154,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   PageCache pages_;
   DirectWriters direct_writers_;
   ReadaheadBrake brake_;
+  ZeroedAppends zeroed_appends_{*this};
   SizeSync size_;
   RemoteLowerings remote_lowerings_{*this};
   std::uint32_t inode_demotions_ = 0;

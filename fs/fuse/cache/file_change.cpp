@@ -204,6 +204,7 @@ FileWrite::FileWrite(std::shared_ptr<CachedFile> the_file, What what)
     : FileChange(std::move(the_file), std::nullopt), what_(what) {
   const CacheContext& context = file().context();
   file().note_use();
+  if (context.tracks_files) former_eof_ = file().known().size.expected();
   ++file().handles().pending_writes;
   span_.range = context.pages_of(what.offset, what.bytes);
   if (what.buffered) file().pages().add_buffered_write(span_);
@@ -228,15 +229,26 @@ InodeLock::Holder FileWrite::as_holder(bool within_size) const {
   const bool fills_last_page = what_.offset <= last_page && what_.offset + what_.bytes == span_.range.end;
   return {.unique = what_.unique,
           .kind = InodeLock::Kind::write,
-          .locked_page = what_.buffered && !fills_last_page ? std::optional(last_page) : std::nullopt,
+          .locked_page =
+              (what_.buffered && !fills_last_page) || may_lock_eof_page() ? std::optional(last_page) : std::nullopt,
           .offset = what_.buffered ? std::optional(what_.offset) : std::nullopt,
-          .shares = within_size && file().handles().parallel};
+          .shares = within_size && file().handles().parallel,
+          .locks_eof_page = may_lock_eof_page()};
+}
+
+/// The kernel ends a WRITE at a page that it keeps locked, so that page is the last one.
+bool FileWrite::may_lock_eof_page() const {
+  const CacheContext& context = file().context();
+  if (!context.locks_eof_page || !what_.buffered) return false;
+  const KernelSize& kernel = file().known().size;
+  return !context.tracks_files ||
+         (span_.range.end - context.page_bytes < kernel.high() && what_.offset + what_.bytes > kernel.low());
 }
 
 /// The bytes are in the page cache already, and finish_write() could not take all of them out again.
 bool FileWrite::is_irrevocable() const {
   const CacheContext& context = file().context();
-  if (context.tracks_files || !context.recent_kernel || !what_.buffered) return false;
+  if (!may_lock_eof_page() && (context.tracks_files || !context.recent_kernel || !what_.buffered)) return false;
   const std::optional<std::uint64_t> last_page = as_holder(false).locked_page;
   return last_page && file().pages().may_be_cached(context.pages_of(*last_page, 1));
 }
@@ -312,6 +324,7 @@ bool FileWrite::keeps_offset(std::uint64_t size) {
 
 void FileWrite::written(std::uint64_t offset, std::size_t bytes, std::uint64_t size_before) {
   if (!placed_at_) placed_at_ = offset;
+  former_eof_ = std::min(former_eof_, size_before);
   const std::uint64_t size = std::max(size_before, offset + bytes);
   // Other nodes will be waited for. They may be waiting for a barrier here, so this write must count as the holder.
   if (size != size_before && !holds_lock() && file().context().tracks_files) {

@@ -85,6 +85,8 @@ class FileWrite final : public FileChange, public FileOperations::Writer {
   Task<bool> take_back();
   /// True if nothing is left to do once the bytes are on the disk.
   bool may_reply_early() const;
+  /// The lower of i_size and the file's size before this write.
+  std::uint64_t former_eof() const { return former_eof_; }
   bool has_appended() const { return what_.appends && placed_at_.has_value(); }
   /// `replied`: the number of bytes in the reply, or 0 after a failure.
   Task<void> finish_write(std::size_t replied);
@@ -95,6 +97,7 @@ class FileWrite final : public FileChange, public FileOperations::Writer {
 
  private:
   InodeLock::Holder as_holder(bool within_size) const;
+  bool may_lock_eof_page() const;
   bool is_irrevocable() const;
   Task<Result<>> begin_direct();
   Task<void> keep_growth(bool has_failed);
@@ -103,6 +106,7 @@ class FileWrite final : public FileChange, public FileOperations::Writer {
   PageCache::Span span_;  ///< a buffered write, or the gate of a direct one
   PageCache::Span part_;  ///< of a direct write: until no later part can overtake it
   std::optional<std::uint64_t> placed_at_;
+  std::uint64_t former_eof_ = ByteRange::kNoEnd;
 };
 
 }  // namespace corral

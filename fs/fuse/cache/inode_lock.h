@@ -34,8 +34,9 @@ class InodeLock {
     std::optional<std::uint64_t> locked_page;
     std::optional<std::uint64_t> offset{};  ///< of a buffered write
     bool shrinks = false;                   ///< a truncate whose reply may lower i_size
-    bool yields = false;  ///< a truncate that has no pages and lets none be filled, so it delays no demotion
-    bool shares = false;  ///< a parallel direct write, which holds the lock shared (fuse_dio_lock())
+    bool yields = false;          ///< a truncate that has no pages and lets none be filled, so it delays no demotion
+    bool shares = false;          ///< a parallel direct write, which holds the lock shared (fuse_dio_lock())
+    bool locks_eof_page = false;  ///< `locked_page` may be locked although it is up to date; see CacheContext
     std::uint32_t pins = 0;
 
     bool is_direct_write() const { return kind == Kind::write && !offset; }

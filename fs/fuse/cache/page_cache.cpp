@@ -232,6 +232,9 @@ std::vector<ByteRange> PageCache::droppable(ByteRange range, const InodeLock::Pi
 Task<void> PageCache::look_at_locked_page(const Span& gate, InodeLock::Holder& holder) {
   const ByteRange page = file_.context().pages_of(*holder.locked_page, 1);
   if (!page.overlaps(gate.range) || (!gate.unknown && !may_be_cached(page))) co_return;
+  // An eviction would wait for the reply that it withholds, so the page is dropped after that reply. Another node
+  // could not rely on this, which is why a cluster mount has no buffered writers on such a kernel.
+  if (holder.locks_eof_page) co_return drop_lost_stores(page);
   const CachedFile::TargetToOpen own = file_.target_to_open();
   Result<bool> is_unlocked = co_await file_.context().control.is_uptodate(own, page.begin);
   if (!is_unlocked && !file_.context().is_final(is_unlocked.error())) is_unlocked = co_await try_locked_page(page);

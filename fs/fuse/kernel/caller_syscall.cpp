@@ -39,6 +39,12 @@ std::string line_of(std::uint32_t thread) {
   return first_line(fmt::format("/proc/{}/syscall", thread));
 }
 
+bool copy_from(std::uint32_t thread, std::uint64_t address, std::span<std::byte> bytes) {
+  const iovec here{bytes.data(), bytes.size()};
+  const iovec there{std::bit_cast<void*>(address), bytes.size()};
+  return process_vm_readv(static_cast<pid_t>(thread), &here, 1, &there, 1, 0) == std::ssize(bytes);
+}
+
 /// The end of the status, from the counts of context switches on. Empty unless the state is S, T or t.
 std::optional<std::string> interruptible_sleep(std::uint32_t thread) {
   const std::string status = process_status(std::to_string(thread));
@@ -118,10 +124,25 @@ bool is_wait_outside_fuse(std::string_view function, std::string_view call) {
 
 std::optional<std::uint32_t> read_memory(std::uint32_t thread, std::uint64_t address) {
   std::uint32_t value = 0;
-  const iovec here{&value, sizeof(value)};
-  const iovec there{std::bit_cast<void*>(address), sizeof(value)};
-  const ssize_t length = process_vm_readv(static_cast<pid_t>(thread), &here, 1, &there, 1, 0);
-  return length == static_cast<ssize_t>(sizeof(value)) ? std::optional(value) : std::nullopt;
+  return copy_from(thread, address, std::as_writable_bytes(std::span(&value, 1))) ? std::optional(value) : std::nullopt;
+}
+
+bool read_write_source(std::uint32_t thread, std::uint64_t offset, std::uint64_t length, std::uint64_t from,
+                       std::span<std::byte> bytes) {
+  // The thread goes to sleep just after it has queued the request.
+  std::string line = line_of(thread);
+  for (int tries = 0; line == "running" && tries < 10'000; ++tries, line = line_of(thread))
+    usleep(50);
+  const std::optional<Syscall> call = parse(line);
+  if (!call || (call->number != SYS_write && call->number != SYS_pwrite64)) return false;
+  // The arguments are the descriptor, the buffer, the count and pwrite's offset. The kernel splits a call at page
+  // boundaries, so a WRITE that starts elsewhere is the first.
+  const std::uint64_t count = call->arguments[2];
+  const bool is_first = count == length || offset % static_cast<std::uint64_t>(sysconf(_SC_PAGESIZE)) != 0;
+  if (call->number == SYS_write && !is_first) return false;
+  const std::uint64_t start = call->number == SYS_write ? offset : call->arguments[3];
+  return start <= from && from - start + bytes.size() <= count &&
+         copy_from(thread, call->arguments[1] + (from - start), bytes);
 }
 
 }  // namespace corral

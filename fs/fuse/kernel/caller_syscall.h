@@ -4,6 +4,7 @@
 #include <chrono>
 #include <cstdint>
 #include <optional>
+#include <span>
 #include <string_view>
 
 namespace corral {
@@ -33,6 +34,12 @@ bool is_check_to_change(std::string_view stack);
 
 /// Reads four bytes of the process's memory. Returns nullopt if the address is unmapped or inaccessible.
 std::optional<std::uint32_t> read_memory(std::uint32_t thread, std::uint64_t address);
+
+/// The thread waits for a WRITE of `length` bytes at `offset`. This fills `bytes` with what the thread's own buffer has
+/// for the file from offset `from` on. Returns false unless the call is write(2) or pwrite(2), and this process may
+/// trace the thread. It may wait for a page fault, so the event loop must not call it.
+bool read_write_source(std::uint32_t thread, std::uint64_t offset, std::uint64_t length, std::uint64_t from,
+                       std::span<std::byte> bytes);
 
 /// The CPU time that the thread has used. Empty if it sleeps or has exited, or if /proc does not show it.
 std::optional<std::chrono::nanoseconds> cpu_time_if_runnable(std::uint32_t thread);

@@ -139,6 +139,31 @@ class TrialCaller {
     const bool copied = copy_file_range(file_.get(), &from, file_.get(), &to, 1, 0) == 1;
     return copied && size(AT_STATX_DONT_SYNC) == ++board_.size;
   }
+  /// Starts the write-back of the dirty page at the EOF while a child's append to that page waits for its reply.
+  bool unlocks_eof_page() {
+    board_.sync_has_returned = true;
+    const std::uint64_t eof = size(AT_STATX_DONT_SYNC);
+    void* page = mmap(nullptr, eof + 1, PROT_READ | PROT_WRITE, MAP_SHARED, file_.get(), 0);
+    if (page == MAP_FAILED) return false;
+    // The child's exit must not write the page back.
+    madvise(page, eof + 1, MADV_DONTFORK);
+    auto* bytes = static_cast<volatile char*>(page);
+    bytes[0] = board_.content;
+    board_.holds_append = true;
+    const pid_t child = fork();
+    if (child == 0) _exit(pwrite(file_.get(), "+", 1, static_cast<off_t>(eof)) == 1 ? 0 : 1);
+    int status = 1;
+    while (child > 0 && !board_.append_is_pending && waitpid(child, &status, WNOHANG) == 0)
+      usleep(20);
+    const bool has_raced = board_.append_is_pending;
+    sync_file_range(file_.get(), 0, 0, SYNC_FILE_RANGE_WRITE);
+    board_.holds_append = false;
+    if (has_raced) waitpid(child, &status, 0);
+    zeroes_appends_ = has_raced && bytes[eof] == 0;
+    munmap(page, eof + 1);
+    return has_raced && !board_.append_has_blocked_caller;
+  }
+  bool zeroes_appends() const { return zeroes_appends_; }
 
  private:
   template <class Call>
@@ -174,6 +199,7 @@ class TrialCaller {
   const int root_;
   FileDescriptor file_;
   FileDescriptor directory_;
+  bool zeroes_appends_ = false;
 };
 
 struct Test {
@@ -205,11 +231,13 @@ constexpr auto kTests = std::to_array<Test>({
     {&TrialCaller::raises_size_after_copy,
      {"does not raise i_size after COPY_FILE_RANGE", Fallback::no_copy_range},
      protocol::kMinorOfLinux61},
+    {&TrialCaller::unlocks_eof_page, {"keeps the page at the EOF locked during an append", Fallback::direct_writers}},
 });
 
 struct TrialOutcome {
   int error = 0;
   std::uint32_t failed = 0;  ///< a bit for each test
+  bool zeroes_appends = false;
 };
 
 TrialOutcome run_tests(int root, TrialBoard& board) {
@@ -220,6 +248,7 @@ TrialOutcome run_tests(int root, TrialBoard& board) {
     const Test& test = kTests[number];
     if (board.minor >= test.least_minor && !(caller.*test.holds)()) outcome.failed |= 1U << number;
   }
+  outcome.zeroes_appends = caller.zeroes_appends();
   return outcome;
 }
 
@@ -271,6 +300,8 @@ std::string_view describe(Fallback fallback) {
       return "pages and attributes are handled as for Linux 6.12, which is slower";
     case Fallback::no_copy_range:
       return "copy_file_range(2) copies by read and write";
+    case Fallback::direct_writers:
+      return "files that are opened for writing on a cluster mount bypass the page cache";
     case Fallback::refuse:
       break;
   }
@@ -304,6 +335,7 @@ Result<KernelTrial> KernelTrial::run() {
   if (outcome.error != 0) return fail(outcome.error);
   KernelTrial trial;
   trial.failed_ = outcome.failed;
+  trial.zeroes_appends_ = outcome.zeroes_appends;
   return trial;
 }
 

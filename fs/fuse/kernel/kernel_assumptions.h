@@ -13,7 +13,7 @@
 namespace corral {
 
 /// What a cluster mount does if an assumption fails.
-enum class Fallback : std::uint8_t { refuse, no_leases, own_barrier, older_kernel, no_copy_range };
+enum class Fallback : std::uint8_t { refuse, no_leases, own_barrier, older_kernel, no_copy_range, direct_writers };
 
 struct FailedAssumption {
   std::string_view behaviour;  ///< what this kernel does
@@ -29,9 +29,13 @@ class KernelTrial {
 
   std::vector<FailedAssumption> failures() const;
   bool needs(Fallback fallback) const;
+  /// A write-back during an append zeroes the new bytes (fs/fuse/cache/zeroed_appends.h). That is no failure, because
+  /// every kernel from Linux 6.17 on has had the bug, and only a rare kind of application meets it.
+  bool zeroes_appends() const { return zeroes_appends_; }
 
  private:
   std::uint32_t failed_ = 0;  ///< a bit for each test
+  bool zeroes_appends_ = false;
 };
 
 }  // namespace corral

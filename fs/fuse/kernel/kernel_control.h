@@ -129,6 +129,14 @@ class KernelControl {
   virtual Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) = 0;
   /// See checks_to_change() in caller_syscall.h.
   virtual Task<bool> checks_to_change(std::uint32_t /*thread*/) { co_return false; }
+  /// Some bytes of a buffered WRITE whose thread waits for the reply. The ranges are offsets in the file.
+  struct WritePart {
+    std::uint32_t thread = 0;
+    ByteRange request;
+    ByteRange part;
+  };
+  /// See read_write_source() in caller_syscall.h.
+  virtual Task<std::vector<std::byte>> read_source(WritePart /*write*/) { co_return std::vector<std::byte>(); }
   enum class Fate : std::uint8_t {
     alive,   ///< or unknown
     killed,  ///< a fatal signal is pending, or the thread is exiting because of one

@@ -562,6 +562,17 @@ Task<bool> LinuxControl::checks_to_change(std::uint32_t thread) {
   co_return (co_await run(others_, 0, look, true)).error == 0;
 }
 
+Task<std::vector<std::byte>> LinuxControl::read_source(WritePart write) {
+  const auto bytes = std::make_shared<std::vector<std::byte>>(write.part.end - write.part.begin);
+  const auto read = [write, bytes] {
+    const std::uint64_t length = write.request.end - write.request.begin;
+    const bool found = read_write_source(write.thread, write.request.begin, length, write.part.begin, *bytes);
+    return Outcome{.error = found ? 0 : ENOENT};
+  };
+  if ((co_await run(others_, 0, read, true)).error != 0) co_return std::vector<std::byte>();
+  co_return std::move(*bytes);
+}
+
 std::optional<std::chrono::nanoseconds> LinuxControl::cpu_time_if_runnable(std::uint32_t thread) const {
   return corral::cpu_time_if_runnable(thread);
 }

@@ -64,6 +64,7 @@ class LinuxControl final : public KernelControl {
   void note_own_request(std::uint32_t thread, bool is_pending) override;
   Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) override;
   Task<bool> checks_to_change(std::uint32_t thread) override;
+  Task<std::vector<std::byte>> read_source(WritePart write) override;
   Fate fate(std::uint32_t thread) const override;
   std::uint32_t process_of(std::uint32_t thread) const override;
   bool is_gone(std::uint32_t thread) const override;

@@ -34,6 +34,9 @@ struct FrontSettings {
   bool trusts_version = true;  ///< for CacheContext::recent_kernel
   bool copies_ranges = true;
   bool notification_locks = true;  ///< see CacheContext
+  /// It may turn one of these on.
+  bool zeroes_appends = false;  ///< see fs/fuse/cache/zeroed_appends.h
+  bool locks_eof_page = false;  ///< see CacheContext
   /// The limit on background requests in flight (readahead, asynchronous O_DIRECT). Each may hold a large buffer.
   std::uint16_t background_requests = 64;
 };

@@ -184,7 +184,17 @@ class TrialServer {
         usleep(20);
       board_.sync_has_waited = !board_.sync_has_returned;
     }
+    if ((in.write_flags & FUSE_WRITE_CACHE) == 0 && board_.holds_append) hold_append();
     reply(fuse_write_out{.size = in.size, .padding = 0});
+  }
+
+  /// The caller may also sleep briefly for memory. To take that for the page's lock would only cost speed.
+  void hold_append() const {
+    const int enough_looks = caller_stat_ >= 0 ? 200 : 5000;
+    board_.append_is_pending = true;
+    for (int looks = 0; board_.holds_append && looks < enough_looks; usleep(100))
+      looks = caller_stat_ < 0 || is_blocked(caller_stat_) ? looks + 1 : 0;
+    board_.append_has_blocked_caller = board_.holds_append.load();
   }
 
   void invalidate(std::uint64_t node, std::int64_t offset) const {

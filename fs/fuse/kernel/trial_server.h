@@ -23,6 +23,7 @@ struct TrialBoard {
   std::atomic<bool> invalidates_before_reply = false;  ///< to GETATTR and SETATTR
   std::atomic<bool> inspects_caller = false;           ///< during a GETATTR
   std::atomic<bool> sync_has_returned = false;
+  std::atomic<bool> holds_append = false;  ///< the next WRITE gets its reply when this is cleared, or the caller blocks
 
   // The server sets these.
   std::atomic<std::uint32_t> minor = 0;
@@ -30,6 +31,8 @@ struct TrialBoard {
   std::atomic<bool> had_lock_owner = false;    ///< the last READ or WRITE
   std::atomic<bool> misjudged_caller = false;  ///< /proc showed it outside FUSE, or about to change a directory
   std::atomic<bool> is_notifying = false;
+  std::atomic<bool> append_is_pending = false;
+  std::atomic<bool> append_has_blocked_caller = false;
   std::atomic<std::uint32_t> notifier = 0;  ///< its name in /proc, once it is about to notify
   /// These stay true without /proc.
   std::atomic<bool> notifier_has_waited = true;  ///< for the directory's lock, during a MKDIR

@@ -61,6 +61,7 @@ Task<bool> FileRequests::bypasses_page_cache(CachedFile& file, std::uint32_t fla
   if (context_.settings.strict || !context_.control.reaches_mount()) co_return true;
   if (context_.lost_handles.shares_inode(file.inode()) || file.handles().parallel) co_return true;
   const std::uint32_t access = flags & O_ACCMODE;
+  if (access != O_RDONLY && context_.settings.locks_eof_page) co_return true;
   // An append that races with another node lands at a different offset than in the page cache. A direct read through a
   // cached handle stops at i_size.
   if ((flags & (access == O_RDONLY ? O_DIRECT : O_APPEND)) != 0) co_return true;
@@ -403,6 +404,19 @@ Task<Result<std::size_t>> FileRequests::write_bytes(const Request& request, cons
   co_return done;
 }
 
+/// With its writeback cache the kernel raises i_size before it unlocks the page.
+bool FileRequests::watches_appends() const {
+  return context_.settings.zeroes_appends && (context_.agreed & FUSE_WRITEBACK_CACHE) == 0;
+}
+
+void FileRequests::note_zeroed_append(BlockNo inode) {
+  if (context_.filesystem->volume().withdrawn || !context_.losses.discarded(context_.identity_of(inode))) return;
+  context_.log.warning(
+      "inode {} may have lost changes, because this kernel zeroes an append that races with the write-back of a "
+      "mapping; see corral lost, and extend such files with ftruncate(2) first",
+      inode.value);
+}
+
 /// Writeback takes no data glock. The node has held the glock since the page was filled, and keeps it until this reply.
 Task<void> FileRequests::write_back(Request request) {
   const auto in = request.fixed<fuse_write_in>();
@@ -419,6 +433,8 @@ Task<void> FileRequests::write_back(Request request) {
     co_await file->pages().wait();
   FileOperations::WriteHow how = how_to_write(request);
   how.flags &= ~O_APPEND;
+  if (watches_appends() && co_await file->zeroed_appends().written_back(in.offset, request.message().payload()))
+    note_zeroed_append(file->inode());
   Result<std::size_t> written = co_await write_bytes(request, how);
   if (!written && (written.error().code() == ENOSPC || written.error().code() == EDQUOT)) {
     // The kernel joins adjacent dirty pages in one WRITE, and only those over holes need space.
@@ -497,6 +513,11 @@ Task<void> FileRequests::write(Request request) {
   if (!written && context_.caches.shared() && direct)
     failed_writes_[in.fh] = {.thread = request.header().pid, .least_size = least_size};
   if (written && early.settle()) co_return;
+  if (written && is_buffered && watches_appends()) {
+    const std::span<const std::byte> data = request.message().payload().first(*written);
+    if (co_await file->zeroed_appends().written(request.header().pid, in.offset, data, change.former_eof()))
+      note_zeroed_append(file->inode());
+  }
   co_await change.finish_write(written.value_or(0));
   if (written)
     co_return request.succeed_with(fuse_write_out{.size = static_cast<std::uint32_t>(*written), .padding = 0});

@@ -63,6 +63,8 @@ class FileRequests {
   FileOperations::WriteHow how_to_write(const Request& request) const;
   Task<Result<std::size_t>> write_bytes(const Request& request, const FileOperations::WriteHow& how);
   Task<void> write_back(Request request);
+  bool watches_appends() const;
+  void note_zeroed_append(BlockNo inode);
   Task<Result<>> allocate_step(const Request& request, FileChange& change, int mode, std::uint64_t before);
   /// Carries out a ZERO_RANGE or PUNCH_HOLE on a cluster mount.
   Task<Result<>> zero_coherently(const Request& request, FileChange& change, std::uint64_t end);

@@ -175,6 +175,7 @@ Task<Result<std::size_t>> AddressSpace::write_some(Thread& thread, FileRef file,
   std::vector<PageRef> pages;
   std::size_t copied = 0;
   bool keeps_lock = false;
+  const std::uint64_t size = inode_.size;
   while (copied < bytes.size() && !keeps_lock) {
     const PageRef page = co_await grab(thread, (offset + copied) / kPageBytes);
     const std::size_t within = (offset + copied) % kPageBytes;
@@ -182,7 +183,7 @@ Task<Result<std::size_t>> AddressSpace::write_some(Thread& thread, FileRef file,
     thread.note("copies {} bytes into page {}, up to date: {}", part, page->index, page->uptodate);
     copied += part;
     page->uptodate |= part == kPageBytes;
-    keeps_lock = !page->uptodate;
+    keeps_lock = !page->uptodate || (inode_.rules.locks_eof_page && page->offset() < size && offset + copied > size);
     if (!keeps_lock) unlock(*page);
     pages.push_back(page);
   }
@@ -204,6 +205,7 @@ Task<Result<std::size_t>> AddressSpace::write_some(Thread& thread, FileRef file,
   if (reply.error != 0 && !inode_.rules.keeps_failed_write)
     for (const PageRef& page : pages)
       page->uptodate = false;
+  if (reply.error == 0 && inode_.rules.locks_eof_page) inode_.note_write(offset + reply.as<fuse_write_out>().size);
   if (keeps_lock) unlock(*pages.back());
   if (reply.error != 0 || reply.as<fuse_write_out>().size != copied)
     co_return fail(reply.error != 0 ? reply.error : EIO);
@@ -254,13 +256,13 @@ Task<void> AddressSpace::start_write_back(Thread& thread, PageRef page) {
     if (inode_.size <= page->offset()) co_return;
     // This destroys the bytes of a buffered write that has yet to raise i_size, on any FUSE filesystem. No server can
     // keep the flusher or an application from causing that, so the model does it for the server's own calls only.
-    if (!inode_.size_unstable || thread.origin != Thread::Origin::application) {
+    if (inode_.rules.zeroes_appends || !inode_.size_unstable || thread.origin != Thread::Origin::application) {
       thread.note("zeroes page {} from i_size {} on for its write-back", page->index, inode_.size);
       std::fill(page->bytes.begin() + static_cast<std::ptrdiff_t>(inode_.size % kPageBytes), page->bytes.end(), '\0');
     }
   }
-  const std::uint64_t length =
-      inode_.rules.writes_back_copies ? kPageBytes : std::min(kPageBytes, inode_.size - page->offset());
+  const bool is_whole = inode_.rules.writes_back_copies || inode_.rules.zeroes_appends;
+  const std::uint64_t length = is_whole ? kPageBytes : std::min(kPageBytes, inode_.size - page->offset());
   ++file->references;
   writing_.insert(page->index);
   page->being_copied = inode_.rules.writes_back_copies;

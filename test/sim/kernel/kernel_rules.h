@@ -34,6 +34,11 @@ struct KernelRules {
   bool reads_by_iomap = false;
   /// The pages of a failed buffered write stay up to date (fuse_send_write_pages()).
   bool keeps_failed_write = false;
+  /// An application's write-back zeroes a pending append too. Linux does that, but the oracles could not judge it.
+  bool zeroes_appends = false;
+  /// An append keeps the page that holds the EOF locked until it has raised i_size. This is a posted fix, which no
+  /// release has ("fuse: update i_size before unlocking the EOF folio in write-through writes").
+  bool locks_eof_page = false;
 };
 
 inline constexpr std::array<KernelRules, 4> kKernelRules{{

@@ -31,6 +31,7 @@ class KernelSimulation {
   bool has_gaps() const { return options_.scenario == "kernel-gaps"; }
   bool cuts_page() const { return options_.scenario == "kernel-cut"; }
   bool writes_image() const { return options_.scenario == "kernel-image"; }
+  bool locks_eof_page() const { return options_.scenario == "kernel-eof"; }
   Pace draw_pace(bool may_starve);
   void fail_run(std::string what);
   void check(const Result<>& done, std::string_view what);
@@ -84,7 +85,7 @@ KernelSimulation::KernelSimulation(const SimulationOptions& options, std::uint32
   const auto chosen = std::ranges::find(kKernelScenarios, options.scenario) - kKernelScenarios.begin();
   if (cuts_page())
     pattern_ = Pattern::one_node;
-  else if (chosen != 0 && !files_survive() && !has_gaps() && !writes_image())
+  else if (chosen != 0 && !files_survive() && !has_gaps() && !writes_image() && !locks_eof_page())
     pattern_ = rotates_log() ? Pattern::race : static_cast<Pattern>(chosen - 1);
   file_.calls = static_cast<std::uint32_t>(random_.next());
   if (random_.chance(1, 2)) file_.calls |= static_cast<std::uint32_t>(random_.next());
@@ -152,7 +153,8 @@ SimulationReport KernelSimulation::run() {
 Task<Result<>> KernelSimulation::mount(std::uint32_t number) {
   KernelHost& host = hosts_[number];
   const std::string name(1, static_cast<char>('a' + number));
-  const KernelRules& rules = kKernelRules[random_.below(kKernelRules.size())];
+  KernelRules rules = kKernelRules[random_.below(kKernelRules.size())];
+  rules.locks_eof_page = locks_eof_page() && !rules.writes_back_copies;
   trace_.line(name, "mount", "Linux {}", rules.name);
   host.kernel = std::make_unique<ModelKernel>(executor_, trace_, name, random_.split(), rules);
   host.kernel->connection.takes_requests_back = has_gaps();

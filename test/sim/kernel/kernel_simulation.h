@@ -11,6 +11,7 @@
 /// | kernel-gaps | the seed decides, and gaps in the request IDs make the server drop pages at close |
 /// | kernel-cut | one process cuts and extends a mapped file, with short stalls and one slow link |
 /// | kernel-image | the seed decides, and most writers use O_DIRECT, so that the kernel runs their writes in parallel |
+/// | kernel-eof | the seed decides, and the newer kernels keep the page at the EOF locked during an append |
 ///
 /// Bystanders on every node read, map, stat, chmod and link the file all the time, and some of them are starved. A
 /// wrong result, an error and a call that never returns each fail the run. No node fails.
@@ -23,9 +24,9 @@
 
 namespace corral::sim {
 
-inline constexpr std::array<std::string_view, 9> kKernelScenarios{"kernel",      "kernel-a",   "kernel-b",
-                                                                  "kernel-c",    "kernel-log", "kernel-wait",
-                                                                  "kernel-gaps", "kernel-cut", "kernel-image"};
+inline constexpr std::array<std::string_view, 10> kKernelScenarios{
+    "kernel",      "kernel-a",    "kernel-b",   "kernel-c",     "kernel-log",
+    "kernel-wait", "kernel-gaps", "kernel-cut", "kernel-image", "kernel-eof"};
 
 /// The writers play one round for each second of `options.time`, however long their stalls make it.
 SimulationReport simulate_kernels(const SimulationOptions& options, std::uint32_t nodes, DiskImage volume);

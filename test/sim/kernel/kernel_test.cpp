@@ -29,8 +29,8 @@ void apply(FileOracle& oracle, CellChange change) {
 TEST_CASE("applications get only right results, however threads stall", "[simulation][kernel]") {
   const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
   const std::uint64_t runs = test::sweep_seeds(12);
-  for (const std::string_view scenario :
-       {"kernel-a", "kernel-b", "kernel-c", "kernel-log", "kernel-wait", "kernel-gaps", "kernel-cut", "kernel-image"}) {
+  for (const std::string_view scenario : {"kernel-a", "kernel-b", "kernel-c", "kernel-log", "kernel-wait",
+                                          "kernel-gaps", "kernel-cut", "kernel-image", "kernel-eof"}) {
     for (std::uint64_t seed = first; seed < first + runs; ++seed) {
       INFO("replay with: corral-sim --seed " << seed << " --time 30 --scenario " << scenario);
       const SimulationReport report = run_kernels(seed, scenario);

@@ -17,6 +17,7 @@ Task<Result<BlockNo>> ServedKernel::create_file() {
 
 Task<Result<>> ServedKernel::mount(FrontSettings settings, Pace helpers) {
   settings.grants_leases = settings.notification_locks = !kernel->rules.skips_absent_names;
+  settings.locks_eof_page = kernel->rules.locks_eof_page;
   front = std::make_unique<Front>(kernel->threads.executor, kernel->connection.end(),
                                   std::make_unique<ModelControl>(*kernel, helpers), node->filesystem.get(),
                                   VolumeFacts::of(*node->filesystem), settings, Logger(node->log));

@@ -119,6 +119,8 @@ void MountParts::make_front(FileDescriptor channel, Filesystem* filesystem, std:
   fuse_device = device;
   FrontSettings settings = front_settings(arguments, is_clustered());
   if (is_clustered()) adapt_to_kernel(settings, kernel_trial, log);
+  settings.zeroes_appends = kernel_trial && kernel_trial->zeroes_appends();
+  settings.locks_eof_page = kernel_trial && kernel_trial->needs(Fallback::direct_writers);
   // The options lack the flags of a remount if that happened under release 0.3.0, two upgrades ago.
   if (filesystem == nullptr)
     settings.synchronous = is_mounted_with_sync(kernel_mount.device_number()).value_or(settings.synchronous);
