@@ -5,7 +5,9 @@
 namespace corral::cluster {
 
 void ArrayOutage::heartbeat_written(Time now) {
-  if (written_ && now - *written_ >= shortest_outage()) back_ = now;
+  // A failed heartbeat may still land, and the others keep trying for a failure timeout. That does not show a return.
+  if (written_ && now - *written_ >= shortest_outage())
+    back_ = std::max(now, *written_ + node_.timing.failure_timeout + shortest_outage());
   written_ = now;
 }
 

@@ -51,7 +51,7 @@ class ArrayOutage {
 
   const ThisNode& node_;
   std::optional<Time> written_;  ///< the completion of the last successful heartbeat
-  std::optional<Time> back_;     ///< the same for the first heartbeat after the last outage
+  std::optional<Time> back_;     ///< the end of this node's last outage
   Time scan_began_{};            ///< of the last successful scan
   Time scan_failed_{};
   Time readable_again_{};  ///< the end of the first successful scan after the last failed one
