@@ -30,12 +30,13 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"fsync-without-log", "power", 5, 1},
     {"grant-early", "any", 1},
     {"hasty-flush", "kernel-kills", 1},
-    {"hasty-judge", "stall", 3},
+    {"hasty-judge", "stall", 1},
     {"hasty-short-read", "kernel-b", 13},
     {"hasty-timeout", "timeouts", 42},
     {"hoarded-blocks", "any", 2},
     {"ignored-carrier", "bad-link", 6},
-    {"impatient-leader", "isolation", 9},
+    {"impatient-leader", "isolation", 11},
+    {"impatient-outage", "outage", 2},
     {"impatient-pin", "kernel-b", 14},
     {"leaked-block", "any", 2},
     {"lost-revoke", "power", 17, 1},
@@ -77,6 +78,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"unproven-path", "paths", 1},
     {"unreported-locks", "any", 2},
     {"unreported-operations", "deaths", 3},
+    {"unretried-command", "outage", 2},
     {"unrevoked-hand-over", "deaths", 44},
 }};
 }  // namespace
