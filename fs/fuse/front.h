@@ -50,6 +50,7 @@ class Front {
     context_.locks.set_locks(locks, watcher);
   }
   bool is_clustered() const { return context_.volume.shared; }
+  bool tracks_files() const { return context_.caches.tracks_files(); }
   void watch_locked_files(LockedFilesWatcher& watcher) { context_.locks.set_watcher(&watcher); }
 
   /// Call this before a file's data is changed outside the filesystem. No other node caches pages of the file while the

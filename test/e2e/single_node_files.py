@@ -80,7 +80,7 @@ class SingleNodeFiles(support.MountedTest):
             for number in range(1, 3):
                 mapping[0] = number
                 before = self.requests()["OPEN"]
-                # The server opens the file to write the store back first. It would not do so twice if it had kept it open.
+                # The server opens the file to write the store back first. A file that it had kept would need no OPEN.
                 os.utime(file.fileno(), (1, 1))
                 self.assertEqual(self.requests()["OPEN"] - before, 1)
 

@@ -100,6 +100,7 @@ void MountConsole::complete_status(nlohmann::json& status) const {
   status["release"] = cluster::release_version();
   status["program_replaced"] = running_program().ends_with(kDeletedMark);
   status["missing_sync"] = parts_.missing_sync();
+  status["tracks_files"] = parts_.front->tracks_files();
   status["options"] = describe_options(parts_.arguments);
   status["supervised"] = parts_.is_supervised;
   if (!parts_.is_supervised && parts_.arguments.restarts && parts_.arguments.rejoin)

@@ -380,6 +380,10 @@ std::string describe_mount(const json& mount, const std::optional<cluster::Obser
   if (const std::string missing = mount.value("supervisor_missing", ""); !missing.empty())
     text += line("Supervisor", "none, so a crash ends the mount: " + missing);
   if (const std::string missing = mount.value("missing_sync", ""); !missing.empty()) text += line("Warning", missing);
+  if (!mount.value("tracks_files", true))
+    text += line("Mappings",
+                 "a mapping can get SIGBUS in bytes that a running write is adding; to prevent that, mount as root and "
+                 "without writeback_cache, and mount again after an upgrade from 0.4.0");
   if (const json holders = mount.value("dead_descriptors", json::array()); !holders.empty())
     text += line("Dead descriptors", describe_dead_descriptors(holders) + " get EIO until they reopen their files");
   if (mount.value("withdrawn", false)) text += line("Withdrawn", mount.value("withdraw_reason", ""));
