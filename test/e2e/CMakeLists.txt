@@ -59,6 +59,8 @@ corral_e2e(scrub           scrub.py     4096)
 corral_e2e(zeroed_appends  zeroed_appends.py 4096)
 corral_e2e(kernel_trial    kernel_trial.py 4096)
 corral_e2e(stand_in_sync   stand_in_sync.py 4096)
+# It expects the same loop device at each mount. Another test's losetup --find could take that in between.
+set_tests_properties(e2e_stand_in_sync PROPERTIES RUN_SERIAL ON)
 corral_e2e(gate            gate.py      4096 PARTS 2)
 corral_e2e(handover        handover.py  4096 PARTS 2)
 corral_e2e(surviving_readers surviving_readers.py 4096)

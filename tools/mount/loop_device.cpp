@@ -134,8 +134,10 @@ Result<LoopDevice> LoopDevice::attach_stand_in(const FileDescriptor& backing, co
   TRY(const FileDescriptor control, open_loop_control());
   remove_unused_stand_ins(control);
   const unsigned number = stand_in_number(volume);
-  // Another mount may remove the new device before it is opened, as this one has just done with unused ones.
-  for (int attempt = 0; attempt < 3; ++attempt) {
+  // Another mount may remove the new device before it is opened, as this one has just done with unused ones. And
+  // the previous mount's device stays attached while udev or losetup has it open.
+  for (int attempt = 0; attempt < kAttachAttempts; ++attempt) {
+    std::this_thread::sleep_for(std::chrono::milliseconds(attempt));
     ioctl(control.get(), LOOP_CTL_ADD, number);
     if (auto loop = configure_loop(number, backing, name, false)) return loop;
   }

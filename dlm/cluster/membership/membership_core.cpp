@@ -219,7 +219,10 @@ Actions MembershipCore::claimed(Time now, const Result<>& result) {
 /// the disk too.
 void MembershipCore::end_if_heartbeats_fail(Time now) {
   const std::optional<Time> last = node_.lease.slot_written();
-  if (heartbeat_error_ && last && now - *last >= node_.timing.failure_timeout && !outage_.is_shared(now))
+  if (!heartbeat_error_ || !last || now - *last < node_.timing.failure_timeout) return;
+  // An array that refuses the write is not away.
+  const bool is_refused = heartbeat_error_->code() == EROFS || heartbeat_error_->code() == ENOSPC;
+  if (is_refused || !outage_.is_shared(now))
     node_.end(MembershipEnded::Why::lost, heartbeat_error_->within("this node cannot write its heartbeat"));
 }
 
