@@ -53,8 +53,6 @@ class LostStores(ClusterTest):
 
     def check_loss_is_reported(self, root, name):
         """The kernel has given its own error to msync(2), and would forget an unseen one with the inode."""
-        # The command finds the paths on the disk.
-        run("sync", root)
         listed = json.loads(run(tool("corral"), "lost", "--json", root).stdout)["list"]
         self.assertEqual([(file["path"], file["reported"]) for file in listed], [("/" + name, False)])
         self.assertIn("Lost changes", run(tool("corral"), "status", "--local", root, check=False).stdout)

@@ -98,7 +98,7 @@ bool MountCommands::knows(const json& request) {
   const std::string command = command_of(request);
   return command == "trim" || command == "quota-report" || command == "quota-set" || command == "quota-remove" ||
          command == "grow" || command == "add-journals" || command == "freeze" || command == "thaw" ||
-         command == "extents";
+         command == "extents" || command == "commit";
 }
 
 Task<Result<json>> MountCommands::run(json request, std::stop_token stop) {
@@ -130,6 +130,10 @@ Task<Result<json>> MountCommands::dispatch(const json& request, std::stop_token 
   if (command == "add-journals") co_return co_await add_journals(request, std::move(stop));
   if (command == "freeze") co_return co_await freeze(request, std::move(stop));
   if (command == "thaw") co_return co_await thaw();
+  if (command == "commit") {
+    CO_TRY_VOID(co_await filesystem_.operations().sync());
+    co_return json::object();
+  }
   co_return fail(EINVAL, "invalid command operation code");
 }
 

@@ -55,8 +55,11 @@ void add_former_paths(json& list, const std::map<BlockNo, std::string>& existing
   }
 }
 
-/// Before the rejoin, a file that is missing on the disk may still be in the node's journal.
-bool has_rejoined(const CorralMount& mount) {
+/// Otherwise a file that is missing on the disk may still be in the node's memory, or in a journal that awaits its
+/// replay. A mount of release 0.4.0 lacks the command, and lists no file that is newer than its rejoin.
+bool has_committed(const CorralMount& mount) {
+  const Result<json> committed = mount.ask({{"command", "commit"}});
+  if (committed || committed.error().code() != EINVAL) return committed.has_value();
   const Result<json> status = mount.ask({{"command", "status"}});
   return status && !status->value("withdrawn", false);
 }
@@ -114,7 +117,7 @@ int LostCommand::run() const {
     });
   Result<json> reply = ask_for_lost_files(*mount);
   if (reply && !without_paths_ && !(*reply)["list"].empty()) {
-    const bool is_replayed = has_rejoined(*mount);
+    const bool is_replayed = has_committed(*mount);
     const Result<> found = with_watched_volume(
         device_behind(mount->directory),
         [&](Executor&, const VolumeReader& volume) { return add_lost_paths(volume, (*reply)["list"], is_replayed); });
