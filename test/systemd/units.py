@@ -132,12 +132,17 @@ class OnHosts(unittest.TestCase):
         self.url = f"iscsi://{self.target.address}:{self.target.port}/{TARGET}/1?timeout=5&recovery=30"
         self.address = f"{self.network.subnet}.100"
 
-    def mount_process(self, host):
+    def supervisor(self, host):
         """The PID in this machine's namespace."""
         return processes("mount.corral", [host])[0]
 
+    def mount_process(self, host):
+        supervisor = self.supervisor(host)
+        children = read(supervisor, f"task/{supervisor}/children").split()
+        return next(int(child) for child in children if read(child, "comm") == "mount.corral\n")
+
     def kill_mount(self, host):
-        os.kill(processes("corral-restart", [host])[0], signal.SIGKILL)
+        os.kill(self.supervisor(host), signal.SIGKILL)
 
     def has_address(self):
         return [host for host in self.hosts if f" {self.address}/" in host.run("ip", "-4", "addr").stdout]

@@ -77,7 +77,9 @@ Result<> enter_scope_on_network(const std::string& description) {
 
 Result<bool> is_unmounted_after_network(const std::string& directory) {
   const std::string unit = unit_name_of_path(directory) + ".mount";
-  if (own_cgroup_name().starts_with("corral@") || unit.size() > kMostUnitNameBytes) return false;
+  const std::string caller = own_cgroup_name();
+  if (caller.starts_with("corral@") || caller.starts_with("corral-remount@") || unit.size() > kMostUnitNameBytes)
+    return false;
   TRY(std::optional<SystemdConnection> systemd, SystemdConnection::open());
   if (!systemd) return false;
   TRY(const bool is_seen, shares_mounts_with_systemd());

@@ -21,7 +21,7 @@
 namespace corral {
 
 /// Whether /etc/fstab or a mount unit lacks _netdev for this directory, so that systemd would stop the network first.
-/// corral@.service has an ordering of its own.
+/// corral@.service has an ordering of its own, which corral-remount@.service keeps when it replaces a dead mount.
 Result<bool> is_unmounted_after_network(const std::string& directory);
 
 /// For the daemon that `starter`, the mount.corral command, has forked. It stays where it is without systemd, in a
