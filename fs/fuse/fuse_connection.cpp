@@ -235,7 +235,7 @@ void FuseConnection::take_agreement(std::uint32_t minor, std::uint64_t flags) {
   context_.agreed = flags;
   handlers_.adapt_to_protocol();
   choose_tracking();
-  context_.caches.context().sees_every_close = (flags & FUSE_POSIX_LOCKS) != 0;
+  context_.caches.context().sees_every_close = (flags & FUSE_POSIX_LOCKS) != 0 || minor < protocol::kMinorOfNoFlush;
   context_.caches.context().recent_kernel = minor >= protocol::kMinorOfPrune && context_.settings.trusts_version;
   context_.caches.context().notification_locks = context_.settings.notification_locks;
   context_.caches.context().locks_eof_page = context_.settings.locks_eof_page;

@@ -46,6 +46,7 @@ struct NotifyPrune {
   std::uint64_t spare;
 };
 constexpr std::uint32_t kMinorOfPrune = 45;
+constexpr std::uint32_t kMinorOfNoFlush = 35;  ///< FOPEN_NOFLUSH, from Linux 5.16
 constexpr std::uint32_t kMinorOfLinux61 = 37;
 
 /// FOPEN_PARALLEL_DIRECT_WRITES (7.38): writes within i_size through a direct handle share the inode lock. The rules
