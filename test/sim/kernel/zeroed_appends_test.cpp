@@ -91,7 +91,8 @@ KernelRules with_posted_fix() {
 }  // namespace
 
 TEST_CASE("fsync fails if, and only if, a write-back has zeroed the append", "[kernel]") {
-  const std::uint64_t seeds = sweep_seeds(100);
+  // The smaller sample of a sanitizer build would not contain both outcomes.
+  const std::uint64_t seeds = std::max<std::uint64_t>(sweep_seeds(100), 100);
   std::uint64_t losses = 0;
   for (std::uint64_t seed = 1; seed <= seeds; ++seed) {
     INFO("seed " << seed);
