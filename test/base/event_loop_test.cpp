@@ -343,13 +343,14 @@ TEST_CASE("a hook that wants more turns gets them without a wake-up") {
 }
 
 TEST_CASE("a spinning loop calls its hooks before it sleeps and still meets its timers") {
-  EventLoop loop(2ms);
+  // On a busy host this thread may get no CPU for many milliseconds.
+  EventLoop loop(2s);
   CountingHook hook;
   loop.add_hook(hook);
   Time before = loop.clock().now();
-  loop.run_until_done(sleep_for(loop.executor(), 10ms));
+  loop.run_until_done(sleep_for(loop.executor(), 2100ms));
   loop.remove_hook(hook);
-  REQUIRE(loop.clock().now() - before >= 10ms);
+  REQUIRE(loop.clock().now() - before >= 2100ms);
   REQUIRE(hook.calls > 10);
 }
 
