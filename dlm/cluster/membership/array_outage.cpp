@@ -17,7 +17,7 @@ void ArrayOutage::scanned(const Scan& scan) {
 }
 
 void ArrayOutage::pinged(Time now) {
-  if (pinged_ != Time{} && now - pinged_ >= shortest_outage()) pings_resumed_ = now;
+  if (now - pinged_ >= shortest_outage()) pings_resumed_ = now;
   pinged_ = now;
 }
 
